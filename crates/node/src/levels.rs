@@ -41,7 +41,8 @@ use crate::service::MemberChange;
 /// | 1 | the directory of shards, and so the hash keyspace |
 /// | 2 | hashes, lists, sets and sorted sets in the hash keyspace, and transactions that watch keys |
 /// | 3 | in the directory: the balancer with its settings, preferred leaders, replicas that are added or removed; event loops |
-pub const LEVEL: Level = Level(3);
+/// | 4 | in the hash keyspace: streams, scripts, messages, eviction and the other [extended](quorate_redis::extended) commands |
+pub const LEVEL: Level = Level(4);
 
 /// The level from which on there may be a hash keyspace.
 pub(crate) const HASH_KEYSPACE: Level = Level(1);
@@ -51,6 +52,9 @@ pub(crate) const COLLECTIONS: Level = Level(2);
 
 /// The level from which on the directory says how shards are placed, and root's leader runs the balancer.
 pub(crate) const PLACEMENT: Level = Level(3);
+
+/// The level from which on the hash keyspace takes [extended](quorate_redis::extended) commands.
+pub(crate) const EXTENDED: Level = Level(4);
 
 impl<E: Engine> Shard<E> {
     /// What the leader is yet to note about this node, so that the cluster's level can be raised.

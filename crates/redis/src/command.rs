@@ -4,6 +4,7 @@
 use bytes::Bytes;
 
 use crate::collection::Collection;
+use crate::extended::Extended;
 use crate::number::Decimal;
 use crate::slot::{Position, Slot};
 
@@ -182,6 +183,8 @@ pub enum Command {
     Tick,
     /// Does something with hashes, lists, sets or sorted sets.
     Collection(Collection),
+    /// A command of one of the other families. It is in a box, so that the usual commands stay small.
+    Extended(Box<Extended>),
     /// Tells what a value is made of: a list of its type, its length, the bytes of its longest part, and whether all parts are
     /// integers (1 or 0). Of a value with more than [`DESCRIBED_MAX`] elements only the first two are told.
     Describe {
@@ -310,6 +313,7 @@ impl Command {
             | Command::Scan(_)
             | Command::Count { .. } => true,
             Command::Collection(collection) => collection.is_read(),
+            Command::Extended(extended) => extended.family().is_read(),
             Command::GetAndExpire { .. }
             | Command::GetAndDelete { .. }
             | Command::Set(_)
@@ -335,6 +339,7 @@ impl Command {
         match self {
             Command::Set(set) => set.gives_old,
             Command::Collection(collection) => collection.gives_values(),
+            Command::Extended(extended) => extended.family().gives_values(),
             Command::Get { .. }
             | Command::GetMany { .. }
             | Command::GetRange { .. }
@@ -356,6 +361,7 @@ impl Command {
             | Command::IncrementDecimal { .. }
             | Command::Copy { .. } => true,
             Command::Collection(collection) => collection.takes_room(),
+            Command::Extended(extended) => extended.family().takes_room(),
             Command::Batch(commands)
             | Command::Transaction(commands)
             | Command::Guarded { commands, .. } => commands.iter().any(Command::takes_room),
@@ -383,6 +389,7 @@ impl Command {
             | Command::Version { key }
             | Command::ExpiryTime { key } => visit(key),
             Command::Collection(collection) => collection.for_each_key(visit),
+            Command::Extended(extended) => extended.family().for_each_key(visit),
             Command::GetMany { keys } | Command::Delete { keys } | Command::Exists { keys } => {
                 keys.iter().for_each(visit);
             }
@@ -417,6 +424,17 @@ impl Command {
         }
     }
 
+    /// Whether it is or holds an [`Extended`] command, which not all versions know.
+    pub fn is_extended(&self) -> bool {
+        match self {
+            Command::Extended(_) => true,
+            Command::Batch(commands)
+            | Command::Transaction(commands)
+            | Command::Guarded { commands, .. } => commands.iter().any(Command::is_extended),
+            _ => false,
+        }
+    }
+
     /// About how many bytes it has.
     pub fn bytes(&self) -> usize {
         let mut bytes = 0;
@@ -427,6 +445,7 @@ impl Command {
                 Command::Append { value, .. } | Command::SetRange { value, .. } => value.len(),
                 Command::SetMany { pairs, .. } => pairs.iter().map(|(_, value)| value.len()).sum(),
                 Command::Collection(collection) => collection.bytes(),
+                Command::Extended(extended) => extended.family().bytes(),
                 _ => 0,
             }
     }

@@ -9,14 +9,27 @@
 //!
 //! Open first: `command.rs`, `store/mod.rs`, `store/elements.rs`.
 
+pub mod bitmap;
+pub mod cardinality;
 pub mod collection;
 pub mod command;
+pub mod dump;
+pub mod eviction;
+pub mod extended;
+pub mod field_expiry;
+pub mod geo;
+pub mod lock;
+pub mod message;
 pub mod number;
 pub mod pattern;
+pub mod rate_limit;
 pub mod reply;
 pub mod score;
+pub mod script;
 pub mod slot;
+pub mod sort;
 pub mod store;
+pub mod stream;
 pub mod wire;
 
 pub use command::Command;

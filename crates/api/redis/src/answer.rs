@@ -10,6 +10,7 @@ use crate::resp::value::Value;
 /// What a client is told.
 pub(crate) fn value(reply: Reply, form: Form) -> Value {
     match (reply, form) {
+        (reply, Form::Own(teller)) if !matches!(reply, Reply::Moved(_)) => teller.0(reply),
         (Reply::Refused(refusal), form) => Value::error(refused(refusal, form)),
         (Reply::Done, Form::Flag) => Value::Integer(1),
         (Reply::Missing, Form::Flag) => Value::Integer(0),

@@ -18,7 +18,7 @@ use super::{FIRST, SlotShard, Slots, machine};
 use crate::directory::ShardEntry;
 use crate::effects::Shared;
 use crate::error::Error;
-use crate::levels::COLLECTIONS;
+use crate::levels::{COLLECTIONS, EXTENDED};
 use crate::node::{Node, Timer};
 use crate::service::NodeResponse;
 
@@ -103,7 +103,9 @@ impl<E: Engine> Slots<E> {
             out.reply_early(id, NodeResponse::Slot(Err(error)));
             return;
         }
-        if command.is_of_collections() && self.level < COLLECTIONS {
+        if (self.level < COLLECTIONS && command.is_of_collections())
+            || (self.level < EXTENDED && command.is_extended())
+        {
             let error =
                 Error::Unsupported("the command is known only once all members are upgraded");
             out.reply_early(id, NodeResponse::Slot(Err(error)));

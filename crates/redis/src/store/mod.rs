@@ -37,25 +37,38 @@
 //!
 //! Read next: `strings.rs`, `elements.rs`, `keys.rs`, `walk.rs`, `removal.rs`.
 
+mod bitmap;
+mod cardinality;
 mod collections;
 mod combine;
 mod counts;
+mod dump;
 mod elements;
+mod eviction;
+mod extended;
+mod field_expiry;
 mod garbage;
+mod geo;
 mod hashes;
 mod keys;
 mod layout;
 mod lists;
+mod lock;
 mod map;
+mod message;
 mod meta;
 mod named;
 mod pending;
 mod random;
 mod ranks;
+mod rate_limit;
 mod removal;
+mod script;
 mod sets;
 pub mod snapshot;
+mod sort;
 mod sorted_sets;
+mod stream;
 mod strings;
 mod value;
 mod versions;
@@ -272,6 +285,7 @@ impl<E: Engine> Store<E> {
             Command::Version { key } => {
                 Ok(self.version(now, key)?.map_or(Reply::Missing, Reply::Value))
             }
+            Command::Extended(extended) => told(self.read_extended(now, extended)),
             Command::Collection(collection) => told(self.read_collection(now, collection)),
             _ => Ok(Reply::Refused(Refusal::Unsupported)),
         }
@@ -290,6 +304,7 @@ impl<E: Engine> Store<E> {
             | Command::Expire { .. }
             | Command::Rename { .. }
             | Command::Copy { .. } => told(self.change_key(command)),
+            Command::Extended(extended) => told(self.change_extended(extended)),
             Command::Collection(collection) => told(self.change_collection(collection)),
             Command::Clear { from, upto, limit } => self.clear(*from, *upto, *limit),
             Command::Tick => Ok(Reply::Done),
@@ -510,7 +525,7 @@ fn each(
         }
         let reply = if is_full && command.gives_values() {
             Reply::Refused(Refusal::AnswerTooLong)
-        } else if is_long && command.is_of_collections() {
+        } else if is_long && (command.is_of_collections() || command.is_extended()) {
             Reply::Refused(Refusal::TooManyElements)
         } else {
             let (reply, passed_now) = carry_out(command)?;

@@ -38,6 +38,7 @@ const COLLECTION: u8 = 27;
 const DESCRIBE: u8 = 28;
 const VERSION: u8 = 29;
 const GUARDED: u8 = 30;
+const EXTENDED: u8 = 31;
 
 pub(super) fn encode(command: &Command, into: &mut BytesMut) {
     let mut one = |kind: u8, key: &Bytes| {
@@ -158,6 +159,10 @@ fn encode_many(command: &Command, into: &mut BytesMut) {
             into.put_u8(COLLECTION);
             collection.put(into);
         }
+        Command::Extended(extended) => {
+            into.put_u8(EXTENDED);
+            extended.put(into);
+        }
         Command::Guarded { versions, commands } => {
             into.put_u8(GUARDED);
             versions.put(into);
@@ -258,6 +263,7 @@ pub(super) fn decode(reader: &mut Reader, may_be_batch: bool) -> Result<Command,
         },
         TICK => Command::Tick,
         COLLECTION => Command::Collection(Field::take(reader)?),
+        EXTENDED => Command::Extended(Box::new(Field::take(reader)?)),
         DESCRIBE => Command::Describe { key: key(reader)? },
         VERSION => Command::Version { key: key(reader)? },
         BATCH | TRANSACTION | GUARDED if !may_be_batch => return Err(WireError::TooDeep),

@@ -7,9 +7,22 @@
 //! others. A later version that needs another field gives the command another first byte, and does not propose it before every
 //! member knows it.
 
+mod bitmap;
+mod cardinality;
 mod collection;
 mod command;
+mod dump;
+mod eviction;
+mod extended;
+mod field_expiry;
+mod geo;
+mod lock;
+mod message;
+mod rate_limit;
 mod reply;
+mod script;
+mod sort;
+mod stream;
 mod token;
 
 use bytes::{Bytes, BytesMut};

@@ -8,7 +8,7 @@ use super::token::{Reader, put_all, put_bytes, put_next, put_number, put_signed}
 use crate::reply::{Refusal, Reply};
 
 /// How deep lists nest: the replies of a batch, those for each key, and the elements of a page.
-pub(super) const DEPTH_MAX: usize = 3;
+pub(super) const DEPTH_MAX: usize = 12;
 
 const DONE: u8 = 1;
 const MISSING: u8 = 2;

@@ -1,20 +1,34 @@
 //! From the words of a request to what the shards are asked.
 
+mod bitmap;
 pub(crate) mod blocking;
+mod cardinality;
+mod dump;
+mod eviction;
 mod expiry;
+mod field_expiry;
+mod geo;
 mod hashes;
 mod keys;
 mod lists;
+mod lock;
+mod message;
 mod ranges;
+mod rate_limit;
+mod script;
 mod sets;
+mod sort;
 mod sorted_sets;
+mod stream;
 mod strings;
 
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use quorate_redis::Command;
 use quorate_redis::number::parse_integer;
+use quorate_redis::{Command, Reply};
+
+use crate::resp::value::Value;
 
 pub(crate) use keys::{Walk, parse_walk};
 
@@ -87,7 +101,21 @@ pub(crate) enum Form {
     PoppedPairsFrom,
     /// How Redis would keep the value.
     Encoding,
+    /// As a function of the command's family says. It gets every reply but `Moved`.
+    Own(Teller),
 }
+
+/// Turns a reply into what the client is told. [`answer::value`](crate::answer::value) does that for plain ones and refusals.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Teller(pub(crate) fn(Reply) -> Value);
+
+impl PartialEq for Teller {
+    fn eq(&self, other: &Self) -> bool {
+        std::ptr::fn_addr_eq(self.0, other.0)
+    }
+}
+
+impl Eq for Teller {}
 
 impl Keyed {
     pub(crate) fn plain(command: Command) -> Self {
@@ -113,6 +141,18 @@ pub(crate) fn parse_keyed(name: &str, request: &[Bytes]) -> Option<Result<Keyed,
         .or_else(|| sets::parse(name, request))
         .or_else(|| sorted_sets::parse(name, request))
         .or_else(|| ranges::parse(name, request))
+        .or_else(|| bitmap::parse(name, request))
+        .or_else(|| cardinality::parse(name, request))
+        .or_else(|| dump::parse(name, request))
+        .or_else(|| eviction::parse(name, request))
+        .or_else(|| field_expiry::parse(name, request))
+        .or_else(|| geo::parse(name, request))
+        .or_else(|| lock::parse(name, request))
+        .or_else(|| message::parse(name, request))
+        .or_else(|| rate_limit::parse(name, request))
+        .or_else(|| script::parse(name, request))
+        .or_else(|| sort::parse(name, request))
+        .or_else(|| stream::parse(name, request))
         .or_else(|| Some(blocking::parse(name, request)?.map(|blocking| blocking.attempt)))
 }
 

@@ -1,0 +1,9 @@
+//! Commands on HyperLogLogs.
+
+use bytes::Bytes;
+
+use super::{ErrorText, Keyed};
+
+pub(super) fn parse(_: &str, _: &[Bytes]) -> Option<Result<Keyed, ErrorText>> {
+    None
+}

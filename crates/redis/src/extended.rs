@@ -1,0 +1,89 @@
+//! The commands beyond strings and collections. Each family has a module here, one in `store` and one in `wire`.
+
+use bytes::Bytes;
+
+use crate::bitmap::Bitmap;
+use crate::cardinality::Cardinality;
+use crate::dump::Dump;
+use crate::eviction::Eviction;
+use crate::field_expiry::FieldExpiry;
+use crate::geo::Geo;
+use crate::lock::Lock;
+use crate::message::Message;
+use crate::rate_limit::RateLimit;
+use crate::script::Script;
+use crate::sort::Sort;
+use crate::stream::Stream;
+
+/// What a node must know of a command to route it. See the methods of [`Command`](crate::Command) with the same names.
+pub trait Family {
+    /// Whether it changes nothing.
+    fn is_read(&self) -> bool;
+
+    /// Whether its reply may be long.
+    fn gives_values(&self) -> bool;
+
+    /// Whether it may make the data larger.
+    fn takes_room(&self) -> bool;
+
+    /// Visits each of its keys.
+    fn for_each_key(&self, visit: &mut dyn FnMut(&Bytes));
+
+    /// About how many bytes it has, without its keys.
+    fn bytes(&self) -> usize;
+}
+
+/// A command of one of the families.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Extended {
+    /// On strings as arrays of bits.
+    Bitmap(Bitmap),
+    /// On HyperLogLogs.
+    Cardinality(Cardinality),
+    /// On whole values, to export and import them.
+    Dump(Dump),
+    /// On the memory limit.
+    Eviction(Eviction),
+    /// On fields of hashes that expire.
+    FieldExpiry(FieldExpiry),
+    /// On places on the earth.
+    Geo(Geo),
+    /// On locks and leases.
+    Lock(Lock),
+    /// On channels and notifications.
+    Message(Message),
+    /// On rate limits.
+    RateLimit(RateLimit),
+    /// On scripts and functions.
+    Script(Script),
+    /// On values in another order.
+    Sort(Sort),
+    /// On streams.
+    Stream(Stream),
+}
+
+impl Extended {
+    /// The command, of whichever family it is.
+    pub fn family(&self) -> &dyn Family {
+        match self {
+            Extended::Bitmap(command) => command,
+            Extended::Cardinality(command) => command,
+            Extended::Dump(command) => command,
+            Extended::Eviction(command) => command,
+            Extended::FieldExpiry(command) => command,
+            Extended::Geo(command) => command,
+            Extended::Lock(command) => command,
+            Extended::Message(command) => command,
+            Extended::RateLimit(command) => command,
+            Extended::Script(command) => command,
+            Extended::Sort(command) => command,
+            Extended::Stream(command) => command,
+        }
+    }
+}
+
+impl From<Extended> for crate::Command {
+    fn from(command: Extended) -> Self {
+        crate::Command::Extended(Box::new(command))
+    }
+}

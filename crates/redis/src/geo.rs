@@ -1,0 +1,29 @@
+//! Commands on places on the earth.
+
+use bytes::Bytes;
+
+use crate::extended::Family;
+
+/// A command on places on the earth.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Geo {}
+
+impl Family for Geo {
+    fn is_read(&self) -> bool {
+        match *self {}
+    }
+
+    fn gives_values(&self) -> bool {
+        match *self {}
+    }
+
+    fn takes_room(&self) -> bool {
+        match *self {}
+    }
+
+    fn for_each_key(&self, _: &mut dyn FnMut(&Bytes)) {}
+
+    fn bytes(&self) -> usize {
+        match *self {}
+    }
+}

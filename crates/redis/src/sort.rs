@@ -1,0 +1,29 @@
+//! Commands on values in another order.
+
+use bytes::Bytes;
+
+use crate::extended::Family;
+
+/// A command on values in another order.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Sort {}
+
+impl Family for Sort {
+    fn is_read(&self) -> bool {
+        match *self {}
+    }
+
+    fn gives_values(&self) -> bool {
+        match *self {}
+    }
+
+    fn takes_room(&self) -> bool {
+        match *self {}
+    }
+
+    fn for_each_key(&self, _: &mut dyn FnMut(&Bytes)) {}
+
+    fn bytes(&self) -> usize {
+        match *self {}
+    }
+}

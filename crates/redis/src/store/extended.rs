@@ -1,0 +1,44 @@
+//! Which part of the store carries out the commands of which family.
+
+use quorate_engine::Engine;
+
+use super::Store;
+use super::elements::Outcome;
+use crate::command::UnixMillis;
+use crate::extended::Extended;
+
+impl<E: Engine> Store<E> {
+    pub(super) fn read_extended(&self, now: UnixMillis, command: &Extended) -> Outcome {
+        match command {
+            Extended::Bitmap(command) => self.read_bitmap(now, command),
+            Extended::Cardinality(command) => self.read_cardinality(now, command),
+            Extended::Dump(command) => self.read_dump(now, command),
+            Extended::Eviction(command) => self.read_eviction(now, command),
+            Extended::FieldExpiry(command) => self.read_field_expiry(now, command),
+            Extended::Geo(command) => self.read_geo(now, command),
+            Extended::Lock(command) => self.read_lock(now, command),
+            Extended::Message(command) => self.read_message(now, command),
+            Extended::RateLimit(command) => self.read_rate_limit(now, command),
+            Extended::Script(command) => self.read_script(now, command),
+            Extended::Sort(command) => self.read_sort(now, command),
+            Extended::Stream(command) => self.read_stream(now, command),
+        }
+    }
+
+    pub(super) fn change_extended(&mut self, command: &Extended) -> Outcome {
+        match command {
+            Extended::Bitmap(command) => self.change_bitmap(command),
+            Extended::Cardinality(command) => self.change_cardinality(command),
+            Extended::Dump(command) => self.change_dump(command),
+            Extended::Eviction(command) => self.change_eviction(command),
+            Extended::FieldExpiry(command) => self.change_field_expiry(command),
+            Extended::Geo(command) => self.change_geo(command),
+            Extended::Lock(command) => self.change_lock(command),
+            Extended::Message(command) => self.change_message(command),
+            Extended::RateLimit(command) => self.change_rate_limit(command),
+            Extended::Script(command) => self.change_script(command),
+            Extended::Sort(command) => self.change_sort(command),
+            Extended::Stream(command) => self.change_stream(command),
+        }
+    }
+}

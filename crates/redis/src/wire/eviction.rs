@@ -1,0 +1,16 @@
+//! The bytes of commands on the memory limit.
+
+use bytes::BytesMut;
+
+use super::WireError;
+use super::collection::Field;
+use super::token::Reader;
+use crate::eviction::Eviction;
+
+impl Field for Eviction {
+    fn put(&self, _: &mut BytesMut) {}
+
+    fn take(reader: &mut Reader) -> Result<Self, WireError> {
+        Err(WireError::Unknown { field: "kind of command", value: reader.byte("kind")?.into() })
+    }
+}

@@ -1,0 +1,63 @@
+//! The byte that says of which family a command is.
+
+use bytes::{BufMut, BytesMut};
+
+use super::WireError;
+use super::collection::Field;
+use super::token::Reader;
+use crate::extended::Extended;
+
+const BITMAP: u8 = 1;
+const CARDINALITY: u8 = 2;
+const DUMP: u8 = 3;
+const EVICTION: u8 = 4;
+const FIELD_EXPIRY: u8 = 5;
+const GEO: u8 = 6;
+const LOCK: u8 = 7;
+const MESSAGE: u8 = 8;
+const RATE_LIMIT: u8 = 9;
+const SCRIPT: u8 = 10;
+const SORT: u8 = 11;
+const STREAM: u8 = 12;
+
+fn put_in_family(family: u8, command: &impl Field, into: &mut BytesMut) {
+    into.put_u8(family);
+    command.put(into);
+}
+
+impl Field for Extended {
+    fn put(&self, into: &mut BytesMut) {
+        match self {
+            Extended::Bitmap(command) => put_in_family(BITMAP, command, into),
+            Extended::Cardinality(command) => put_in_family(CARDINALITY, command, into),
+            Extended::Dump(command) => put_in_family(DUMP, command, into),
+            Extended::Eviction(command) => put_in_family(EVICTION, command, into),
+            Extended::FieldExpiry(command) => put_in_family(FIELD_EXPIRY, command, into),
+            Extended::Geo(command) => put_in_family(GEO, command, into),
+            Extended::Lock(command) => put_in_family(LOCK, command, into),
+            Extended::Message(command) => put_in_family(MESSAGE, command, into),
+            Extended::RateLimit(command) => put_in_family(RATE_LIMIT, command, into),
+            Extended::Script(command) => put_in_family(SCRIPT, command, into),
+            Extended::Sort(command) => put_in_family(SORT, command, into),
+            Extended::Stream(command) => put_in_family(STREAM, command, into),
+        }
+    }
+
+    fn take(reader: &mut Reader) -> Result<Self, WireError> {
+        match reader.byte("family of commands")? {
+            BITMAP => Field::take(reader).map(Extended::Bitmap),
+            CARDINALITY => Field::take(reader).map(Extended::Cardinality),
+            DUMP => Field::take(reader).map(Extended::Dump),
+            EVICTION => Field::take(reader).map(Extended::Eviction),
+            FIELD_EXPIRY => Field::take(reader).map(Extended::FieldExpiry),
+            GEO => Field::take(reader).map(Extended::Geo),
+            LOCK => Field::take(reader).map(Extended::Lock),
+            MESSAGE => Field::take(reader).map(Extended::Message),
+            RATE_LIMIT => Field::take(reader).map(Extended::RateLimit),
+            SCRIPT => Field::take(reader).map(Extended::Script),
+            SORT => Field::take(reader).map(Extended::Sort),
+            STREAM => Field::take(reader).map(Extended::Stream),
+            value => Err(WireError::Unknown { field: "family of commands", value: value.into() }),
+        }
+    }
+}
