@@ -1,16 +1,20 @@
 #!/usr/bin/env python3
-"""Sends the same commands to a real Redis and to Quorate's Redis API, and compares the replies, errors included.
+"""Sends the same commands to a real Valkey and to Quorate's Redis API, and compares the replies, errors included.
 
     tests/redis/compare.py target/release/quorate
 
 The program is `quorate`, of which one node is started, or `standalone`, which has the API only. First come the cases of
 `cases.txt`, and then random commands of `grammar.py`, both in RESP2 and in RESP3. Differences that are meant are in
 `differences.py` with their reason; any other one fails.
+
+Each module in `families/` adds more commands. It has `CASES` and `draw(random)`. It may have `normal(words, reply)`, which
+drops what may differ from a reply, and `reason(words, valkey, quorate)`.
 """
 
 from __future__ import annotations
 
 import argparse
+import importlib
 import shlex
 import sys
 import tempfile
@@ -19,12 +23,13 @@ from ast import literal_eval
 from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
+from types import ModuleType
 
 sys.dont_write_bytecode = True
 
 from differences import reason
 from grammar import KEYS, PRICES, Grammar
-from servers import quorate, redis, running
+from servers import quorate, running, valkey
 from wire import Connection, Error, Reply, Unordered
 
 # Replies that are times: they may differ by as much as passes between the two servers.
@@ -40,28 +45,36 @@ WALKS = {"WALK": "SCAN", "HWALK": "HSCAN", "SWALK": "SSCAN", "ZWALK": "ZSCAN"}
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("program", help="the server that is compared with Redis")
+    parser.add_argument("program", help="the server that is compared with Valkey")
     parser.add_argument("--port", type=int, default=23_100, help="the first of ten ports")
     parser.add_argument("--commands", type=int, default=10_000, help="how many random commands to send")
     parser.add_argument("--seed", type=int, default=1, help="chooses the random commands")
+    names = sorted(path.stem for path in Path(__file__).with_name("families").glob("*.py"))
+    parser.add_argument("--family", choices=names, help="sends mostly the commands of this module of families/")
     options = parser.parse_args()
+    families = [importlib.import_module(f"families.{name}") for name in names if options.family in (None, name)]
     with tempfile.TemporaryDirectory() as name:
         directory, port = Path(name), options.port
         with (
-            running(redis(port, directory), port, directory / "redis.log"),
+            running(valkey(port, directory), port, directory / "valkey.log"),
             quorate(options.program, port + 1, directory) as (quorate_port, _),
         ):
-            comparison = Comparison(port, quorate_port)
-            comparison.run_cases(Path(__file__).with_name("cases.txt").read_text())
-            comparison.run_random(options.seed, options.commands)
+            comparison = Comparison(port, quorate_port, families)
+            if options.family is None:
+                comparison.run_cases(Path(__file__).with_name("cases.txt").read_text())
+            for family in families:
+                comparison.run_cases(family.CASES)
+            comparison.run_random(options.seed, options.commands, 0.5 if options.family is None else 0.9)
     sys.exit(comparison.report())
 
 
 class Comparison:
     """Two servers that get the same commands."""
 
-    def __init__(self, redis_port: int, quorate_port: int) -> None:
-        self.ports = (redis_port, quorate_port)
+    def __init__(self, valkey_port: int, quorate_port: int, families: list[ModuleType]) -> None:
+        self.ports = (valkey_port, quorate_port)
+        self.families = families
+        self.reasons = [*(family.reason for family in families if hasattr(family, "reason")), reason]
         self.asked = 0
         self.meant: Counter[str] = Counter()
         self.differences: list[str] = []
@@ -71,33 +84,46 @@ class Comparison:
             for block in blocks(text):
                 self.run(block, version)
 
-    def run_random(self, seed: int, count: int) -> None:
+    def run_random(self, seed: int, count: int, share_of_families: float) -> None:
         grammar = Grammar(seed)
+
+        def draw() -> list[str]:
+            if self.families and grammar.random.random() < share_of_families:
+                return grammar.random.choice(self.families).draw(grammar.random)
+            return grammar.draw()
+
         half = count // 2
-        self.run((grammar.draw() for _ in range(half)), "2")
-        self.run((grammar.draw() for _ in range(count - half)), "3")
+        self.run((draw() for _ in range(half)), "2")
+        self.run((draw() for _ in range(count - half)), "3")
+
+    def ask(self, connection: Connection, words: list[str]) -> Reply:
+        reply = ask(connection, words)
+        for family in self.families:
+            if hasattr(family, "normal"):
+                reply = family.normal(words, reply)
+        return reply
 
     def run(self, commands: Iterator[list[str]], version: str) -> None:
         """Sends commands to both, on new connections to empty databases."""
-        redis, quorate = (Connection(port) for port in self.ports)
-        for connection in (redis, quorate):
+        valkey, quorate = (Connection(port) for port in self.ports)
+        for connection in (valkey, quorate):
             connection.ask("HELLO", version)
             connection.ask("FLUSHALL")
         for words in commands:
             if words[0] == "PAUSE":
                 time.sleep(int(words[1]) / 1000)
                 continue
-            expected, found = ask(redis, words), ask(quorate, words)
+            expected, found = self.ask(valkey, words), self.ask(quorate, words)
             self.asked += 1
             if is_same(words[0].upper(), expected, found):
                 continue
-            why = reason(words, expected, found)
+            why = next(filter(None, (each(words, expected, found) for each in self.reasons)), None)
             if why is None:
                 line = shlex.join(words)
-                self.differences.append(f"{line}\n    Redis:   {expected!r:.200}\n    Quorate: {found!r:.200}")
+                self.differences.append(f"{line}\n    Valkey:  {expected!r:.200}\n    Quorate: {found!r:.200}")
             else:
                 self.meant[why] += 1
-        redis.close()
+        valkey.close()
         quorate.close()
 
     def report(self) -> int:
@@ -105,7 +131,7 @@ class Comparison:
             print(f"meant, {count} times: {why}")
         for difference in self.differences[:SHOWN_MAX]:
             print(difference)
-        print(f"{self.asked} commands, {len(self.differences)} replies that differ from those of Redis")
+        print(f"{self.asked} commands, {len(self.differences)} replies that differ from those of Valkey")
         return 1 if self.differences else 0
 
 
@@ -122,7 +148,7 @@ def ask(connection: Connection, words: list[str]) -> Reply:
     if name in WALKS:
         return walk(connection, WALKS[name], words[1:])
     if name == "DBSIZE":
-        # Redis counts keys that have expired until somebody asks for them.
+        # Valkey counts keys that have expired until somebody asks for them.
         connection.ask("EXISTS", *KEYS, *PRICES)
     reply = connection.ask(*words)
     if name in UNORDERED and isinstance(reply, list):

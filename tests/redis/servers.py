@@ -1,4 +1,4 @@
-"""Starts a real Redis, and the program that is compared with it, on ports of 127.0.0.1."""
+"""Starts a real Redis or Valkey, and the program that is compared with it, on ports of 127.0.0.1."""
 
 from __future__ import annotations
 
@@ -15,6 +15,9 @@ from wire import Connection, Status
 REDIS = "redis-server"
 # Which of the two it is decides the name by which it is called.
 REDIS_AS_TOOL = "redis-check-rdb"
+VALKEY = "valkey-server"
+VALKEY_VERSION = "9.1.0"
+TARGET = Path(os.environ.get("CARGO_TARGET_DIR") or Path(__file__).resolve().parents[2] / "target")
 READY_WITHIN_S = 60
 # As long as in Quorate, so that both refuse the same strings.
 STRING_BYTES_MAX = 16 << 20
@@ -95,6 +98,24 @@ def redis_program() -> str:
     if program is None:
         raise ServerError("there is no redis-server; install it, for instance with `apt-get install redis-server`")
     return program
+
+
+def valkey_program() -> str:
+    """The program of a real Valkey: the one on PATH, or else that of conda-forge, which is installed under target/ once."""
+    home = TARGET / "valkey"
+    program = shutil.which(VALKEY) or shutil.which(VALKEY, path=home / "bin")
+    if program is not None:
+        return program
+    if not shutil.which("micromamba"):
+        raise ServerError(f"there is no {VALKEY}; put Valkey {VALKEY_VERSION} on PATH, or micromamba, which installs it")
+    command = ["micromamba", "create", "-y", "-q", "-p", str(home.resolve()), "-c", "conda-forge", f"{VALKEY}={VALKEY_VERSION}"]
+    subprocess.run(command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, check=True)
+    return str(home / "bin" / VALKEY)
+
+
+def valkey(port: int, directory: Path) -> list[str]:
+    """The command of a real Valkey, with the options of `redis`."""
+    return [valkey_program(), *redis(port, directory)[1:]]
 
 
 def redis(port: int, directory: Path) -> list[str]:
