@@ -1,8 +1,10 @@
-"""Where Quorate's replies differ from those of Redis 7.0 on purpose, with the reason."""
+"""Where Quorate's replies differ from those of Valkey on purpose, with the reason."""
 
 from __future__ import annotations
 
 from wire import Error, Reply
+
+NESTED = "MULTI and WATCH are refused in a transaction with the texts of Redis, and do not abort it"
 
 
 def reason(words: list[str], redis: Reply, quorate: Reply) -> str | None:
@@ -13,6 +15,10 @@ def reason(words: list[str], redis: Reply, quorate: Reply) -> str | None:
     is_other_type = isinstance(redis, Error) and redis.text.startswith(("WRONGTYPE", "ERR no such key"))
     if is_wrong and (has_no_value or is_other_type):
         return "options and numbers are judged before the key is looked for, so that the data never decides what is refused"
+    if name in {"MULTI", "WATCH"} and isinstance(redis, Error) and "not allowed inside a transaction" in redis.text:
+        return NESTED if isinstance(quorate, Error) else None
+    if name.startswith("Z") and "LIMIT -1" in " ".join(words).upper() and quorate == []:
+        return "a negative offset gives no members, as in Redis; Valkey sometimes gives some"
     if name == "OBJECT" and isinstance(redis, bytes) and isinstance(quorate, bytes):
         return "OBJECT ENCODING tells of the value as it is, and Redis also keeps in mind how it was made"
     if name == "INCRBYFLOAT" and isinstance(redis, bytes) and isinstance(quorate, bytes) and abs(float(redis)) > 100:

@@ -1,4 +1,4 @@
-//! The scores of sorted sets: floating-point numbers of 64 bits that have an order, and the texts that Redis 7.0 has for them.
+//! The scores of sorted sets: floating-point numbers of 64 bits that have an order, and the texts that Valkey has for them.
 
 use std::fmt;
 
@@ -62,33 +62,28 @@ impl Score {
     }
 }
 
-/// How many digits a score is told with.
-const DIGITS: usize = 17;
+/// Whole numbers up to this size are told with all their digits.
+const WHOLE_MAX: f64 = (1_u64 << 62) as f64;
 
 impl fmt::Display for Score {
-    /// Writes 17 digits without the zeros at their end, as `printf("%.17g")` does.
+    /// Writes the fewest digits that give the same number back, with an exponent where Valkey has one.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let number = self.get();
         if number.is_infinite() {
             return f.write_str(if number > 0.0 { "inf" } else { "-inf" });
         }
-        let text = format!("{:.*e}", DIGITS - 1, number);
+        if number.fract() == 0.0 && number.abs() <= WHOLE_MAX {
+            return write!(f, "{}", number as i64);
+        }
+        let text = format!("{number:e}");
         let Some((digits, exponent)) = text.split_once('e') else { return f.write_str(&text) };
         let exponent: i32 = exponent.parse().unwrap_or_default();
-        if (-4..DIGITS as i32).contains(&exponent) {
-            let places = (DIGITS as i32 - 1 - exponent) as usize;
-            return f.write_str(without_zeros(&format!("{number:.places$}")));
+        // The power of ten of the last digit.
+        let last = exponent + 1 - digits.bytes().filter(u8::is_ascii_digit).count() as i32;
+        if (-6..=7).contains(&last) || (last < 0 && exponent.abs() < 4) {
+            return write!(f, "{number}");
         }
-        let sign = if exponent < 0 { '-' } else { '+' };
-        write!(f, "{}e{sign}{:02}", without_zeros(digits), exponent.unsigned_abs())
-    }
-}
-
-/// A number without the zeros behind its point, and without a point that nothing follows.
-fn without_zeros(text: &str) -> &str {
-    match text.contains('.') {
-        true => text.trim_end_matches('0').trim_end_matches('.'),
-        false => text,
+        write!(f, "{digits}e{exponent:+}")
     }
 }
 
@@ -113,16 +108,16 @@ mod tests {
     }
 
     #[test]
-    fn scores_are_told_as_redis_tells_them() {
+    fn scores_are_told_as_valkey_tells_them() {
         for (text, told) in [
             ("1", "1"),
             ("-2.50", "-2.5"),
-            ("0.1", "0.10000000000000001"),
+            ("0.1", "0.1"),
             ("1e3", "1000"),
             ("1e16", "10000000000000000"),
-            ("1e17", "1e+17"),
+            ("1e19", "1e+19"),
             ("0.0001", "0.0001"),
-            ("0.00001", "1.0000000000000001e-05"),
+            ("0.0000001", "1e-7"),
             ("+inf", "inf"),
             ("-Infinity", "-inf"),
             ("-0", "0"),

@@ -29,7 +29,7 @@ pub(crate) fn respond(request: &[Bytes]) -> Value {
             };
             Value::Map(covered().filter(is_asked_for).map(docs).collect())
         }
-        b"getkeys" if rest.len() > 1 => keys(rest),
+        b"getkeys" if !rest.is_empty() => keys(rest),
         b"count" | b"getkeys" => {
             let name = String::from_utf8_lossy(subcommand).to_lowercase();
             Value::Error(wrong_arity(&format!("command|{name}")))
