@@ -4,11 +4,13 @@
 //! it may take several tries.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_redis::{Reply, Slot};
 use tokio::time::{Instant, sleep, timeout_at};
 
+use crate::loads::{self, Waiter};
 use crate::memory::now;
 use crate::output::Output;
 use crate::parse::blocking::Blocking;
@@ -30,6 +32,8 @@ pub(crate) struct Blocked {
     until: Instant,
     /// Whether the client wants no reply.
     is_silent: bool,
+    /// Its place among the clients that wait for a key to be loaded.
+    waiter: Option<Arc<Waiter>>,
 }
 
 impl Session {
@@ -41,16 +45,23 @@ impl Session {
         output: &mut Output,
     ) -> io::Result<()> {
         let until = Instant::now() + blocking.timeout.unwrap_or(NEVER).min(NEVER);
-        self.blocked = Some(Blocked { blocking, since: now().0, until, is_silent });
-        self.try_again(output).await
+        let waiter = self.service.loads.join(&blocking.attempt.command);
+        let is_queued = waiter.is_some() && Instant::now() < until;
+        self.blocked = Some(Blocked { blocking, since: now().0, until, is_silent, waiter });
+        if is_queued { Ok(()) } else { self.try_again(output).await }
     }
 
     /// Tries the command again that the client waits for, and tells it what came of that. If there is nothing, it goes on
     /// waiting, unless its time is over.
     pub(crate) async fn try_again(&mut self, output: &mut Output) -> io::Result<()> {
         let Some(blocked) = self.blocked.clone() else { return Ok(()) };
-        let mut attempt = Pipeline::new(vec![blocked.blocking.attempt]);
-        let value = match attempt.next(&*self.service.keyspace).await {
+        let (attempt, keyspace) = (blocked.blocking.attempt, &*self.service.keyspace);
+        let value = match &blocked.waiter {
+            Some(waiter) => waiter.attempt(attempt, keyspace).await,
+            None => Pipeline::new(vec![attempt]).next(keyspace).await,
+        };
+        let value = match value {
+            value if loads::is_busy(&value) && Instant::now() < blocked.until => return Ok(()),
             Value::Null | Value::NullArray if Instant::now() < blocked.until => return Ok(()),
             Value::Null => Value::NullArray,
             value => value,
@@ -63,7 +74,10 @@ impl Session {
     pub(crate) fn chance(&self) -> impl Future<Output = ()> + Send + use<> {
         let (keyspace, blocked) = (self.service.keyspace.clone(), self.blocked.clone());
         async move {
-            let Some(Blocked { blocking, since, until, .. }) = blocked else { return };
+            let Some(Blocked { blocking, since, until, waiter, .. }) = blocked else { return };
+            if let Some(waiter) = waiter {
+                return timeout_at(until, waiter.wait(&*keyspace)).await.unwrap_or_default();
+            }
             let Some(question) = blocking.question(since) else { return };
             let slot = question.slot().unwrap_or(Slot::FIRST);
             while Instant::now() < until {

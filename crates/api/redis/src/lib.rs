@@ -12,6 +12,7 @@
 //! | `parse/` | turns a request into commands for shards |
 //! | `router.rs`, `walk.rs` | ask the shards: for some keys, and for all |
 //! | `blocked.rs` | waits for an element |
+//! | `loads.rs` | waits for a key that another client loads |
 //! | `answer.rs` | turns a shard's reply into what the client is told |
 //! | `login.rs`, `cluster.rs`, `describe.rs`, `about_node.rs` | answer what the node knows itself |
 //! | `memory.rs` | shards in memory, for tests and examples |
@@ -31,6 +32,7 @@ mod cluster;
 mod connection;
 mod describe;
 pub mod keyspace;
+mod loads;
 mod login;
 pub mod memory;
 mod output;

@@ -11,6 +11,7 @@ use tokio::sync::Semaphore;
 
 use crate::clients::Clients;
 use crate::keyspace::{Keyspace, Users};
+use crate::loads::Loads;
 
 /// Limits of the API.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,6 +55,7 @@ pub struct Service {
     pub(crate) users: Option<Arc<dyn Users>>,
     pub(crate) config: Config,
     pub(crate) clients: Clients,
+    pub(crate) loads: Loads,
     pub(crate) loops: EventLoops,
     pub(crate) permits: Arc<Semaphore>,
     pub(crate) request_memory: Arc<MemoryBudget>,
@@ -69,6 +71,7 @@ impl Service {
             keyspace,
             users,
             clients: Clients::default(),
+            loads: Loads::default(),
             loops: EventLoops::default(),
             permits: Arc::new(Semaphore::new(config.connections_max)),
             request_memory: Arc::new(MemoryBudget::new(config.request_memory_bytes)),

@@ -7,6 +7,7 @@
 //! | family | key | value | of |
 //! |---|---|---|---|
 //! | `n` | hash of the name, name | value, score, or nothing | hash, sorted set, set |
+//! | `t` | name | deadline | hash: `field_deadlines.rs`, which also uses the families of a sorted set |
 //! | `i` | place | element | list |
 //! | `s` | score, name | | sorted set |
 //! | 1 to 3 | score, name | how many are from there on | sorted set: `ranks.rs` |
@@ -18,6 +19,7 @@
 //! | 8 | how many elements there are |
 //! | 8 | list: the place of the first element |
 //! | 1, 8, 8 | sorted set: the levels of its ranks, the lowest and the highest score |
+//! | 8, 1, 8, 8 | hash, only if fields have deadlines: how many, and the same of their order |
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quorate_engine::{Engine, EngineError};
@@ -38,7 +40,7 @@ pub(super) const ITEMS: u8 = b'i';
 pub(super) const SCORES: u8 = b's';
 
 /// The most bytes that one command copies: all replicas hold them in memory.
-const COPIED_BYTES_MAX: usize = 128 << 20;
+pub(super) const COPIED_BYTES_MAX: usize = 128 << 20;
 
 /// Why a command was not carried out.
 pub(super) enum Failure {
@@ -88,6 +90,10 @@ pub(super) struct Elements {
     pub(super) highest: Score,
     /// Whether the member at an end was removed. The ends are found again when the value is written.
     pub(super) has_lost_end: bool,
+    /// How many fields of a hash have a deadline. They have ranks and ends as the members of a sorted set do.
+    pub(super) expiring: u64,
+    /// The time of the command that uses them. It is not stored.
+    pub(super) seen_at: UnixMillis,
 }
 
 impl Elements {
@@ -103,6 +109,8 @@ impl Elements {
             lowest: Score::HIGHEST,
             highest: Score::LOWEST,
             has_lost_end: false,
+            expiring: 0,
+            seen_at: UnixMillis(0),
         }
     }
 
@@ -117,9 +125,12 @@ impl Elements {
             let mut elements = Elements::new(value.kind, Slot::of(key), id);
             elements.version = rest.try_get_u64_le().ok()?;
             elements.length = rest.try_get_u64_le().ok()?;
+            if value.kind == Kind::Hash && !rest.is_empty() {
+                elements.expiring = rest.try_get_u64_le().ok()?;
+            }
             match value.kind {
                 Kind::List => elements.first = rest.try_get_i64_le().ok()?,
-                Kind::SortedSet => {
+                kind if kind == Kind::SortedSet || elements.expiring > 0 => {
                     elements.levels = rest.try_get_u8().ok()?;
                     elements.lowest = Score::from_be_bytes(rest.try_get_u64().ok()?.to_be_bytes())?;
                     elements.highest =
@@ -133,14 +144,17 @@ impl Elements {
         elements.map(Some).ok_or_else(|| damaged("the record of a value", "it has a wrong length"))
     }
 
-    fn encode(&self) -> Bytes {
+    pub(super) fn encode(&self) -> Bytes {
         let mut record = BytesMut::with_capacity(41);
         record.put_u64_le(self.id);
         record.put_u64_le(self.version);
         record.put_u64_le(self.length);
+        if self.expiring > 0 {
+            record.put_u64_le(self.expiring);
+        }
         match self.kind {
             Kind::List => record.put_i64_le(self.first),
-            Kind::SortedSet => {
+            kind if kind == Kind::SortedSet || self.expiring > 0 => {
                 record.put_u8(self.levels);
                 record.put_slice(&self.lowest.to_be_bytes());
                 record.put_slice(&self.highest.to_be_bytes());
@@ -148,6 +162,11 @@ impl Elements {
             _ => {}
         }
         record.freeze()
+    }
+
+    /// How many elements have a rank.
+    pub(super) fn ranked(&self) -> u64 {
+        if self.kind == Kind::Hash { self.expiring } else { self.length }
     }
 
     /// The key of a record.
@@ -184,7 +203,7 @@ impl<E: Engine> Store<E> {
     ) -> Outcome<Option<Elements>> {
         let Some(value) = self.live(now, key)? else { return Ok(None) };
         match Elements::of(key, &value)? {
-            Some(elements) if elements.kind == kind => Ok(Some(elements)),
+            Some(elements) if elements.kind == kind => Ok(Some(self.seen_at(now, elements)?)),
             _ => Err(Refusal::WrongType.into()),
         }
     }
@@ -194,7 +213,9 @@ impl<E: Engine> Store<E> {
         let Found { stored, live } = self.find(key)?;
         let elements = match &live {
             Some(value) => match Elements::of(key, value)? {
-                Some(elements) if elements.kind == kind => elements,
+                Some(elements) if elements.kind == kind => {
+                    Elements { seen_at: self.meta.now, ..elements }
+                }
                 _ => return Err(Refusal::WrongType.into()),
             },
             None => self.new_elements(kind, Slot::of(key)),
@@ -209,7 +230,7 @@ impl<E: Engine> Store<E> {
     }
 
     /// A number that no value of this store has had yet.
-    fn next_number(&mut self) -> u64 {
+    pub(super) fn next_number(&mut self) -> u64 {
         self.meta.numbers += 1;
         self.is_meta_stale = true;
         self.meta.numbers
@@ -230,7 +251,12 @@ impl<E: Engine> Store<E> {
         mut elements: Elements,
     ) -> Result<(), EngineError> {
         if elements.has_lost_end && elements.length > 0 {
+            let passed = self.passed.get();
             self.find_ends(&mut elements)?;
+            if elements.kind == Kind::Hash {
+                // Replicas differ in the expired fields that they still store.
+                self.passed.set(passed);
+            }
         }
         elements.version = self.next_number();
         let value = Value { kind: elements.kind, deadline, data: elements.encode() };
@@ -238,7 +264,7 @@ impl<E: Engine> Store<E> {
     }
 
     /// Another element was looked at: see [`Store::passed`].
-    fn count_passed(&self) {
+    pub(super) fn count_passed(&self) {
         self.passed.set(self.passed.get() + 1);
     }
 
@@ -266,6 +292,9 @@ impl<E: Engine> Store<E> {
 
     /// Copies all elements of a value to a new one in another slot, or in the same.
     pub(super) fn copy_elements(&mut self, from: &Elements, to: Slot) -> Outcome<Elements> {
+        if from.expiring > 0 {
+            return self.copy_fields(from, to);
+        }
         if from.length > crate::collection::ELEMENTS_MAX {
             return Err(Refusal::TooManyElements.into());
         }

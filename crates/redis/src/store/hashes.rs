@@ -4,31 +4,44 @@ use bytes::Bytes;
 use quorate_engine::Engine;
 
 use super::Store;
-use super::elements::{Open, Outcome};
+use super::elements::{Elements, Outcome};
 use super::named::check_names;
 use super::strings::{decimal_sum, integer_sum};
 use crate::collection::HashAction;
-use crate::command::{Kind, VALUE_BYTES_MAX};
+use crate::command::{Expiry, Kind, VALUE_BYTES_MAX};
 use crate::reply::{Refusal, Reply};
+
+/// Refuses fields whose names or values are too long.
+pub(super) fn check_fields(fields: &[(Bytes, Bytes)]) -> Result<(), Refusal> {
+    check_names(fields.iter().map(|(name, _)| name))?;
+    match fields.iter().any(|(_, value)| value.len() > VALUE_BYTES_MAX) {
+        true => Err(Refusal::ValueTooLong),
+        false => Ok(()),
+    }
+}
 
 impl<E: Engine> Store<E> {
     pub(super) fn change_hash(&mut self, key: &Bytes, action: &HashAction) -> Outcome {
         match action {
             HashAction::Set { fields, only_if_missing } => {
-                check_names(fields.iter().map(|(name, _)| name))?;
-                if fields.iter().any(|(_, value)| value.len() > VALUE_BYTES_MAX) {
-                    return Err(Refusal::ValueTooLong.into());
-                }
+                check_fields(fields)?;
                 let mut open = self.open_value(Kind::Hash, key)?;
-                let before = open.elements.length;
+                let hash = &mut open.elements;
+                let mut added = 0;
                 for (name, value) in fields {
-                    self.set_field(&mut open, name, value, *only_if_missing)?;
+                    let is_stored = self.is_stored(hash, name)?;
+                    let is_new = !is_stored || self.has_expired(hash, name)?;
+                    if is_new || !only_if_missing {
+                        self.pending.set(hash.name_key(name), Some(value.clone()));
+                        hash.length += u64::from(!is_stored);
+                        self.set_field_deadline(hash, name, None)?;
+                    }
+                    added += i64::from(is_new);
                 }
-                let added = open.elements.length - before;
                 if added > 0 || !only_if_missing {
                     self.close(open)?;
                 }
-                Ok(Reply::Integer(added as i64))
+                Ok(Reply::Integer(added))
             }
             HashAction::Increment { field, by } => self.edit_field(key, field, |before| {
                 let sum = integer_sum(before, *by)?;
@@ -41,23 +54,31 @@ impl<E: Engine> Store<E> {
         }
     }
 
-    fn set_field(
-        &mut self,
-        open: &mut Open,
-        name: &Bytes,
-        value: &Bytes,
-        only_if_missing: bool,
-    ) -> Outcome<()> {
-        let key = open.elements.name_key(name);
-        let is_new = open.elements.length == 0 || self.get(&key)?.is_none();
-        if is_new || !only_if_missing {
-            self.pending.set(key, Some(value.clone()));
-            open.elements.length += u64::from(is_new);
-        }
-        Ok(())
+    /// Whether a field has a record, even if it has expired.
+    fn is_stored(&self, hash: &Elements, name: &[u8]) -> Outcome<bool> {
+        Ok(hash.length > 0 && self.get(&hash.name_key(name))?.is_some())
     }
 
-    /// Replaces a field by what `change` makes of it, or of none.
+    /// Sets a field and when it expires. If that time has passed, the field is removed instead.
+    pub(super) fn set_field(
+        &mut self,
+        hash: &mut Elements,
+        name: &[u8],
+        value: &Bytes,
+        expiry: Expiry,
+    ) -> Outcome<()> {
+        let now = self.meta.now;
+        let before = self.field_deadline(hash, name)?.filter(|time| *time > now);
+        let deadline = expiry.deadline(now, before);
+        if deadline.is_some_and(|time| time <= now) {
+            return self.remove_name(hash, name).map(drop);
+        }
+        hash.length += u64::from(!self.is_stored(hash, name)?);
+        self.pending.set(hash.name_key(name), Some(value.clone()));
+        Ok(self.set_field_deadline(hash, name, deadline)?)
+    }
+
+    /// Replaces a field, which keeps its deadline, by what `change` makes of it, or of none.
     fn edit_field(
         &mut self,
         key: &Bytes,
@@ -68,10 +89,10 @@ impl<E: Engine> Store<E> {
         let mut open = self.open_value(Kind::Hash, key)?;
         let before = match open.elements.length {
             0 => None,
-            _ => self.get(&open.elements.name_key(name))?,
+            _ => self.live_element(&open.elements, name)?,
         };
         let (reply, after) = change(before.as_deref())?;
-        self.set_field(&mut open, name, &after, false)?;
+        self.set_field(&mut open.elements, name, &after, Expiry::Keep)?;
         self.close(open)?;
         Ok(reply)
     }

@@ -117,7 +117,7 @@ impl<E: Engine> Store<E> {
 
 impl ExpireCondition {
     /// Whether the deadline may change in this way.
-    fn allows(self, before: Option<UnixMillis>, after: Option<UnixMillis>) -> bool {
+    pub(super) fn allows(self, before: Option<UnixMillis>, after: Option<UnixMillis>) -> bool {
         let never = UnixMillis(u64::MAX);
         let (old, new) = (before.unwrap_or(never), after.unwrap_or(never));
         !(self.only_if_none && before.is_some()

@@ -110,7 +110,7 @@ impl<E: Engine> Store<E> {
         }
     }
 
-    fn item(&self, list: &Elements, index: u64) -> Result<Bytes, EngineError> {
+    pub(super) fn item(&self, list: &Elements, index: u64) -> Result<Bytes, EngineError> {
         let item = self.get(&list.item_key(index))?;
         item.ok_or_else(|| damaged("a list", "it has fewer elements than it says"))
     }
@@ -170,7 +170,7 @@ impl<E: Engine> Store<E> {
         Ok(found)
     }
 
-    fn push_item(&mut self, list: &mut Elements, to: End, item: Bytes) {
+    pub(super) fn push_item(&mut self, list: &mut Elements, to: End, item: Bytes) {
         list.length += 1;
         let index = match to {
             End::First => {

@@ -22,7 +22,7 @@
 //! | `m` | meta | what the store knows of itself, and how far its owner has applied |
 //! | `s` slot `c` | number | how many keys the slot has, and whether there is garbage |
 //! | `s` slot `d` id | | the value with this id is gone, and has elements left (`garbage.rs`) |
-//! | `s` slot `e` deadline key | | finds keys that have expired |
+//! | `s` slot `e` deadline key | | finds keys that have expired, or have a field that has |
 //! | `s` slot `k` hash key | value | the value of a key (`value.rs`) |
 //! | `s` slot `v` id family element | | the elements of a value (`elements.rs`) |
 //!
@@ -46,12 +46,14 @@ mod dump;
 mod elements;
 mod eviction;
 mod extended;
+mod field_deadlines;
 mod field_expiry;
 mod garbage;
 mod geo;
 mod hashes;
 mod keys;
 mod layout;
+mod leases;
 mod lists;
 mod lock;
 mod map;
@@ -387,8 +389,8 @@ impl<E: Engine> Store<E> {
     /// As [`Store::write`], and leaves all elements as they are.
     fn put(&mut self, key: &Bytes, stored: Option<&Value>, value: Option<Value>) {
         let slot = Slot::of(key);
-        let before = stored.and_then(|value| value.deadline);
-        let after = value.as_ref().and_then(|value| value.deadline);
+        let before = stored.and_then(Value::next_removal);
+        let after = value.as_ref().and_then(Value::next_removal);
         if before != after {
             if let Some(deadline) = before {
                 self.pending.set(layout::deadline_key(deadline, key), None);

@@ -37,7 +37,7 @@ pub(super) fn check_names<'a>(names: impl IntoIterator<Item = &'a Bytes>) -> Res
 }
 
 /// The name in the key of a record, and the hash before it.
-fn name_in(key: &Bytes) -> Result<(u32, Bytes), EngineError> {
+pub(super) fn name_in(key: &Bytes) -> Result<(u32, Bytes), EngineError> {
     let own = key.slice(layout::ELEMENT_PREFIX_BYTES..);
     let hash = own.first_chunk().copied().map(u32::from_be_bytes);
     let hash = hash.ok_or_else(|| damaged("an element", "its key is cut short"))?;
@@ -90,7 +90,7 @@ impl<E: Engine> Store<E> {
         let elements = elements.unwrap_or_else(|| Elements::new(kind, crate::Slot::of(key), 0));
         match action {
             Named::Length => Ok(Reply::Integer(elements.length as i64)),
-            Named::Get { names } => self.get_named(&elements, names),
+            Named::Get { names } => self.get_named(&elements, names).map(Reply::List),
             Named::All { part } => tell(kind, self.all_named(&elements)?, *part),
             Named::Page { from, limit, pattern } => {
                 self.page(&elements, *from, *limit, pattern.as_ref())
@@ -103,13 +103,14 @@ impl<E: Engine> Store<E> {
         }
     }
 
-    fn get_named(&self, elements: &Elements, names: &[Bytes]) -> Outcome {
+    /// What is told of the element with each name.
+    pub(super) fn get_named(&self, elements: &Elements, names: &[Bytes]) -> Outcome<Vec<Reply>> {
         let mut bytes = 0;
         let mut told = Vec::with_capacity(names.len());
         for name in names {
             let record = match elements.length {
                 0 => None,
-                _ => self.get(&elements.name_key(name))?,
+                _ => self.live_element(elements, name)?,
             };
             bytes += record.as_ref().map_or(0, Bytes::len);
             if bytes > ANSWER_BYTES_MAX {
@@ -118,7 +119,7 @@ impl<E: Engine> Store<E> {
             let record = record.map(|record| value(elements.kind, record)).transpose()?;
             told.push(record.unwrap_or(Reply::Missing));
         }
-        Ok(Reply::List(told))
+        Ok(told)
     }
 
     /// All elements, unless there are too many.
@@ -131,7 +132,7 @@ impl<E: Engine> Store<E> {
         }
         let mut bytes = 0;
         let mut found = Vec::with_capacity(elements.length as usize);
-        for record in self.records(elements.family(NAMES)) {
+        for record in self.live_records(elements, elements.family(NAMES)) {
             let (key, record) = record?;
             let (_, name) = name_in(&key)?;
             bytes += name.len() + record.len();
@@ -149,7 +150,7 @@ impl<E: Engine> Store<E> {
         let start = u32::try_from(from).unwrap_or(u32::MAX);
         let (_, end) = elements.family(NAMES);
         let start = std::ops::Bound::Included(elements.key(NAMES, &[&start.to_be_bytes()]));
-        let records = (elements.length > 0).then(|| self.records((start, end)));
+        let records = (elements.length > 0).then(|| self.live_records(elements, (start, end)));
         for record in records.into_iter().flatten() {
             let (key, record) = record?;
             let (hash, name) = name_in(&key)?;
@@ -210,7 +211,7 @@ impl<E: Engine> Store<E> {
             }
         }
         // Names that all have one hash hide each other from chance. The rest comes in order.
-        for record in self.records(elements.family(NAMES)) {
+        for record in self.live_records(elements, elements.family(NAMES)) {
             if chosen.len() as u64 == wanted {
                 break;
             }
@@ -228,9 +229,9 @@ impl<E: Engine> Store<E> {
         let (first, last) = elements.family(NAMES);
         let start = (random.next() as u32).to_be_bytes();
         let start = std::ops::Bound::Included(elements.key(NAMES, &[&start]));
-        let behind = self.records((start, last.clone()));
+        let behind = self.live_records(elements, (start, last.clone()));
         // Behind the last one the first follows.
-        let row = behind.chain(self.records((first, last))).take(IN_A_ROW);
+        let row = behind.chain(self.live_records(elements, (first, last))).take(IN_A_ROW);
         let mut row = row.collect::<Result<Vec<_>, _>>()?;
         if row.is_empty() {
             return Err(damaged("a value", "it has fewer elements than it says").into());
@@ -260,6 +261,10 @@ impl<E: Engine> Store<E> {
     pub(super) fn remove_name(&mut self, elements: &mut Elements, name: &[u8]) -> Outcome<bool> {
         let key = elements.name_key(name);
         let Some(record) = self.get(&key)? else { return Ok(false) };
+        if self.has_expired(elements, name)? {
+            return Ok(false);
+        }
+        self.set_field_deadline(elements, name, None)?;
         if elements.kind == Kind::SortedSet {
             self.remove_ranked(elements, score_in(&record)?, name)?;
         }

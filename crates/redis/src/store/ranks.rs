@@ -18,7 +18,7 @@ use bytes::Bytes;
 use quorate_engine::{Engine, EngineError};
 
 use super::Store;
-use super::elements::{Elements, Outcome, SCORES};
+use super::elements::{Elements, SCORES};
 use super::layout::{self, Bounds, damaged};
 use super::random::mix;
 use crate::score::Score;
@@ -131,7 +131,7 @@ impl<E: Engine> Store<E> {
         set: &mut Elements,
         score: Score,
         name: &[u8],
-    ) -> Outcome<()> {
+    ) -> Result<(), EngineError> {
         let place = place_of(score, name);
         let height = height(name);
         // Marks that are split by the new one: how many members of each are before it.
@@ -145,7 +145,7 @@ impl<E: Engine> Store<E> {
                         let before = rank - self.rank(set, &mark.place)?;
                         (mark, before)
                     }
-                    false => (Mark { place: Bytes::new(), count: set.length }, rank),
+                    false => (Mark { place: Bytes::new(), count: set.ranked() }, rank),
                 });
             }
         }
@@ -170,7 +170,7 @@ impl<E: Engine> Store<E> {
         set: &mut Elements,
         score: Score,
         name: &[u8],
-    ) -> Outcome<()> {
+    ) -> Result<(), EngineError> {
         let place = place_of(score, name);
         let height = height(name);
         for level in 1..=set.levels {

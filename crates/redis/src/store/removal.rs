@@ -1,4 +1,4 @@
-//! Removes what is out of reach: keys that have expired, slots that were given up, and garbage. A long removal is done in steps.
+//! Removes what is out of reach: keys and fields that have expired, slots that were given up, and garbage. A long removal is done in steps.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -105,19 +105,25 @@ impl<E: Engine> Store<E> {
         }
     }
 
-    /// Removes keys of a slot that have expired, and returns how many.
+    /// Removes keys and fields of a slot that have expired, and returns how many.
     fn remove_expired(&mut self, slot: Slot, limit: usize) -> Result<usize, EngineError> {
         let records = map::scan(&self.engine, &self.pending, layout::deadlines(slot));
         let records = records.take(limit.saturating_add(1)).collect::<Result<Vec<_>, _>>()?;
         let mut removed = 0;
-        let mut next = None;
+        let mut next: Option<UnixMillis> = None;
         for (raw, _) in records {
             let Place::Deadline(deadline, key) = layout::place(&raw)? else { continue };
-            if deadline > self.meta.now || removed == limit {
-                next = Some(deadline);
+            if deadline > self.meta.now || removed >= limit {
+                next = Some(next.map_or(deadline, |next| deadline.min(next)));
                 break;
             }
             let stored = self.load_value(&key)?;
+            if let Some(hash) = stored.as_ref().filter(|value| value.is_live(self.meta.now)) {
+                let (fields, hash) = self.remove_expired_fields(&key, hash, limit - removed)?;
+                next = next.into_iter().chain(hash.next_removal()).min();
+                removed += fields.max(1);
+                continue;
+            }
             self.write(&key, stored.as_ref(), None)?;
             removed += 1;
         }

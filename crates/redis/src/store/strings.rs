@@ -96,7 +96,7 @@ impl<E: Engine> Store<E> {
         }
     }
 
-    fn set(&mut self, set: &Set) -> Outcome {
+    pub(super) fn set(&mut self, set: &Set) -> Outcome {
         if set.value.len() > VALUE_BYTES_MAX {
             return Ok(Reply::Refused(Refusal::ValueTooLong));
         }
@@ -189,7 +189,7 @@ pub(super) fn decimal_sum(text: Option<&[u8]>, by: Decimal) -> Result<Bytes, Ref
 }
 
 /// Refuses a value that is no string.
-fn string(value: Option<Value>) -> Result<Option<Value>, Refusal> {
+pub(super) fn string(value: Option<Value>) -> Result<Option<Value>, Refusal> {
     match value {
         Some(value) if value.kind != Kind::String => Err(Refusal::WrongType),
         value => Ok(value),

@@ -32,7 +32,13 @@ impl Value {
 
     /// Whether it is there at a time.
     pub(super) fn is_live(&self, now: UnixMillis) -> bool {
-        self.deadline.is_none_or(|deadline| deadline > now)
+        self.deadline.is_none_or(|deadline| deadline > now) && !self.has_no_field_left(now)
+    }
+
+    /// When its record or one of its fields is to be removed.
+    pub(super) fn next_removal(&self) -> Option<UnixMillis> {
+        let own = self.lease().map(|lease| lease.until).or(self.deadline);
+        own.into_iter().chain(self.first_field_deadline()).min()
     }
 
     pub(super) fn encode(&self) -> Bytes {

@@ -19,6 +19,7 @@ impl<E: Engine> Store<E> {
         key: &Bytes,
     ) -> Result<Option<Bytes>, EngineError> {
         let value = self.live(now, key)?;
+        let value = value.map(|it| self.without_field_deadlines(now, key, it)).transpose()?;
         let hash = |record: Bytes| Bytes::copy_from_slice(&Sha256::digest(&record));
         Ok(value.map(|value| hash(value.encode())))
     }
@@ -54,14 +55,15 @@ impl<E: Engine> Store<E> {
             let (bytes, is_integer) = (value.data.len(), parse_integer(&value.data).is_some());
             return Ok(describe(bytes as u64, Some((bytes, is_integer))));
         };
-        if elements.length > DESCRIBED_MAX {
+        let elements = self.seen_at(now, elements)?;
+        if elements.length > DESCRIBED_MAX || elements.has_field_deadlines() {
             return Ok(describe(elements.length, None));
         }
         let family = if value.kind == Kind::List { ITEMS } else { NAMES };
         let (mut longest, mut are_integers) = (0, true);
         // Before a name there are 4 bytes of its hash.
         let name_at = elements.key(family, &[&[0; 4]]).len();
-        for record in self.records(elements.family(family)) {
+        for record in self.live_records(&elements, elements.family(family)) {
             let (key, record) = record?;
             let name = if family == NAMES { &key[name_at..] } else { &[] };
             longest = longest.max(name.len()).max(record.len());

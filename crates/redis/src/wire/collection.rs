@@ -187,6 +187,8 @@ macro_rules! variants {
     };
 }
 
+pub(super) use {fields, variants};
+
 variants!(Kind, "type" {
     1 => String {},
     2 => Hash {},

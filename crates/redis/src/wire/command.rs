@@ -173,7 +173,7 @@ fn encode_many(command: &Command, into: &mut BytesMut) {
     }
 }
 
-fn put_expiry(into: &mut BytesMut, expiry: Expiry) {
+pub(super) fn put_expiry(into: &mut BytesMut, expiry: Expiry) {
     match expiry {
         Expiry::Never => into.put_u8(0),
         Expiry::Keep => into.put_u8(1),
@@ -281,7 +281,7 @@ pub(super) fn decode(reader: &mut Reader, may_be_batch: bool) -> Result<Command,
     })
 }
 
-fn expiry(reader: &mut Reader) -> Result<Expiry, WireError> {
+pub(super) fn expiry(reader: &mut Reader) -> Result<Expiry, WireError> {
     Ok(match reader.byte("expiry")? {
         0 => Expiry::Never,
         1 => Expiry::Keep,

@@ -1,16 +1,21 @@
 //! The bytes of commands on locks and leases.
 
-use bytes::BytesMut;
+use bytes::{BufMut, BytesMut};
 
 use super::WireError;
-use super::collection::Field;
+use super::collection::{Field, variants};
 use super::token::Reader;
 use crate::lock::Lock;
 
-impl Field for Lock {
-    fn put(&self, _: &mut BytesMut) {}
-
-    fn take(reader: &mut Reader) -> Result<Self, WireError> {
-        Err(WireError::Unknown { field: "kind of command", value: reader.byte("kind")?.into() })
-    }
-}
+variants!(Lock, "kind of command on a lock" {
+    1 => Acquire { key, owner, ms },
+    2 => Extend { key, token, ms },
+    3 => Release { key, token },
+    4 => Holder { key },
+    5 => SetFenced { lock, token, key, value, expiry },
+    6 => Peek { key },
+    7 => Lease { key, ms },
+    8 => Fill { key, token, value, expiry },
+    9 => SetIfEqual { key, expected, value, expiry, gives_old },
+    10 => DeleteIfEqual { key, expected },
+});

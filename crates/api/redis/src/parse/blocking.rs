@@ -51,6 +51,7 @@ pub(crate) fn parse(name: &str, request: &[Bytes]) -> Option<Result<Blocking, Er
             let ends = end(&request[3]).and_then(|taken| Ok((taken, end(&request[4])?)));
             (ends.map(|(taken, put)| move_item(request, taken, put)), last)
         }
+        "cache.get" => return Some(super::lock::cache_get(request)),
         _ => return None,
     };
     Some(attempt.and_then(|attempt| Ok(Blocking { attempt, timeout: timeout(&request[seconds])? })))

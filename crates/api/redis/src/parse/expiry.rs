@@ -43,6 +43,14 @@ impl Unit {
         Ok(u64::try_from(ms).map_or(Expiry::At(UnixMillis(0)), Expiry::In))
     }
 
+    /// The same, where the number must not be below zero.
+    pub(super) fn not_negative(self, text: &[u8], name: &str) -> Result<Expiry, ErrorText> {
+        if integer(text)? < 0 {
+            return Err(format!("ERR invalid expire time in '{name}' command").into());
+        }
+        self.expiry(text, name)
+    }
+
     /// The same, where the number must be above zero.
     pub(super) fn future(self, text: &[u8], name: &str) -> Result<Expiry, ErrorText> {
         if integer(text)? <= 0 {
@@ -88,6 +96,19 @@ impl<'a> ExpiryOption<'a> {
             None => Ok(none),
             Some((None, _)) => Ok(word),
             Some((Some(unit), number)) => unit.future(number, name),
+        }
+    }
+
+    /// The same for fields of a hash, whose number may be zero.
+    pub(super) fn of_fields(
+        self,
+        name: &str,
+        none: Expiry,
+        word: Expiry,
+    ) -> Result<Expiry, ErrorText> {
+        match self.given {
+            Some((Some(unit), number)) => unit.not_negative(number, name),
+            _ => self.expiry(name, none, word),
         }
     }
 }

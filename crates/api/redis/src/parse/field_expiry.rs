@@ -1,9 +1,125 @@
 //! Commands on fields of hashes that expire.
 
 use bytes::Bytes;
+use quorate_redis::Reply;
+use quorate_redis::command::{ExpireCondition, Expiry, Kind, SetCondition, UnixMillis};
+use quorate_redis::extended::Extended;
+use quorate_redis::field_expiry::FieldExpiry;
 
-use super::{ErrorText, Keyed};
+use super::expiry::{ExpiryOption, Unit};
+use super::{ErrorText, Form, Keyed, SYNTAX, Teller, hashes, integer, keys};
+use crate::answer;
+use crate::resp::value::Value;
 
-pub(super) fn parse(_: &str, _: &[Bytes]) -> Option<Result<Keyed, ErrorText>> {
-    None
+const WRONG_COUNT: ErrorText = ErrorText::Borrowed(
+    "ERR numfields should be greater than 0 and match the provided number of fields",
+);
+
+pub(super) fn parse(name: &str, request: &[Bytes]) -> Option<Result<Keyed, ErrorText>> {
+    let key = || request[1].clone();
+    // These take any word in the place of `FIELDS`, as Valkey does.
+    let names = |error| counted(&request[3..], 1, error).map(<[Bytes]>::to_vec);
+    let times = |is_relative, form| {
+        let names = names(SYNTAX)?;
+        Ok(told(FieldExpiry::Times { key: key(), names, is_relative }, form))
+    };
+    Some(match name {
+        "hexpire" | "hpexpire" | "hexpireat" | "hpexpireat" => expire(name, request),
+        "httl" => times(true, Form::Own(Teller(seconds))),
+        "hpttl" => times(true, Form::Plain),
+        "hexpiretime" => times(false, Form::Own(Teller(seconds))),
+        "hpexpiretime" => times(false, Form::Plain),
+        "hpersist" => names(WRONG_COUNT).map(|names| {
+            let (expiry, condition) = (Expiry::Never, ExpireCondition::default());
+            told(FieldExpiry::Expire { key: key(), names, expiry, condition }, Form::Plain)
+        }),
+        "hgetdel" => names(WRONG_COUNT).map(|names| {
+            let expiry = Expiry::At(UnixMillis(0));
+            told(FieldExpiry::Get { key: key(), names, expiry }, Form::Plain)
+        }),
+        "hgetex" => get(request),
+        "hsetex" => set(request),
+        _ => return None,
+    })
+}
+
+fn told(command: FieldExpiry, form: Form) -> Keyed {
+    Keyed::told(Extended::FieldExpiry(command).into(), form)
+}
+
+fn seconds(reply: Reply) -> Value {
+    let rounded = |time| match time {
+        Reply::Integer(ms @ 0..) => Value::Integer(ms / 1000 + i64::from(ms % 1000 >= 500)),
+        other => answer::value(other, Form::Plain),
+    };
+    match reply {
+        Reply::List(times) => Value::Array(times.into_iter().map(rounded).collect()),
+        other => answer::value(other, Form::Plain),
+    }
+}
+
+/// The words before `FIELDS`, and those behind it, of which there is at least one.
+fn split(words: &[Bytes]) -> Result<(&[Bytes], &[Bytes]), ErrorText> {
+    let at = words.iter().position(|word| word.eq_ignore_ascii_case(b"fields"));
+    let at = at.filter(|at| at + 1 < words.len()).ok_or(WRONG_COUNT)?;
+    Ok((&words[..at], &words[at + 1..]))
+}
+
+/// The words behind a number of fields, if there are `each` for each field.
+fn counted(words: &[Bytes], each: usize, error: ErrorText) -> Result<&[Bytes], ErrorText> {
+    let count = usize::try_from(integer(&words[0])?).ok().filter(|count| *count > 0);
+    let is_right = count.and_then(|count| count.checked_mul(each)) == Some(words.len() - 1);
+    if is_right { Ok(&words[1..]) } else { Err(error) }
+}
+
+fn expire(name: &str, request: &[Bytes]) -> Result<Keyed, ErrorText> {
+    let (options, fields) = split(&request[3..])?;
+    let condition = keys::condition(options)?;
+    let names = counted(fields, 1, WRONG_COUNT)?.to_vec();
+    let unit = Unit { is_seconds: !name.starts_with("hp"), is_time: name.ends_with("at") };
+    let expiry = unit.not_negative(&request[2], name)?;
+    Ok(told(FieldExpiry::Expire { key: request[1].clone(), names, expiry, condition }, Form::Plain))
+}
+
+fn get(request: &[Bytes]) -> Result<Keyed, ErrorText> {
+    let (options, fields) = split(&request[2..])?;
+    let mut expiry = ExpiryOption::default();
+    let mut options = options.iter();
+    while let Some(option) = options.next() {
+        match option.to_ascii_lowercase().as_slice() {
+            b"persist" => expiry.take_word()?,
+            _ => expiry.take(Unit::of_option(option).ok_or(SYNTAX)?, options.next())?,
+        }
+    }
+    let names = counted(fields, 1, WRONG_COUNT)?;
+    Ok(match expiry.of_fields("hgetex", Expiry::Keep, Expiry::Never)? {
+        // A read, which needs no entry in the log.
+        Expiry::Keep => hashes::named(Kind::Hash, request, hashes::get(names), Form::Plain),
+        expiry => {
+            let (key, names) = (request[1].clone(), names.to_vec());
+            told(FieldExpiry::Get { key, names, expiry }, Form::Plain)
+        }
+    })
+}
+
+fn set(request: &[Bytes]) -> Result<Keyed, ErrorText> {
+    use SetCondition::{Always, Exists, Missing};
+    let (options, fields) = split(&request[2..])?;
+    let (mut if_key, mut if_fields, mut expiry) = (Always, Always, ExpiryOption::default());
+    let mut options = options.iter();
+    while let Some(option) = options.next() {
+        match option.to_ascii_lowercase().as_slice() {
+            b"nx" if if_key != Exists => if_key = Missing,
+            b"xx" if if_key != Missing => if_key = Exists,
+            b"fnx" if if_fields != Exists => if_fields = Missing,
+            b"fxx" if if_fields != Missing => if_fields = Exists,
+            b"keepttl" => expiry.take_word()?,
+            _ => expiry.take(Unit::of_option(option).ok_or(SYNTAX)?, options.next())?,
+        }
+    }
+    let (fields, _) = counted(fields, 2, WRONG_COUNT)?.as_chunks::<2>();
+    let fields = fields.iter().map(|[name, value]| (name.clone(), value.clone())).collect();
+    let expiry = expiry.of_fields("hsetex", Expiry::Never, Expiry::Keep)?;
+    let key = request[1].clone();
+    Ok(told(FieldExpiry::Set { key, fields, expiry, if_key, if_fields }, Form::Plain))
 }

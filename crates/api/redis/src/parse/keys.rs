@@ -40,8 +40,15 @@ pub(super) fn parse(name: &str, request: &[Bytes]) -> Option<Result<Keyed, Error
 
 fn expire(name: &str, request: &[Bytes]) -> Result<Keyed, ErrorText> {
     let unit = Unit { is_seconds: !name.starts_with('p'), is_time: name.ends_with("at") };
+    let condition = condition(&request[3..])?;
+    let expiry = unit.expiry(&request[2], name)?;
+    Ok(Keyed::plain(Command::Expire { key: request[1].clone(), expiry, condition }))
+}
+
+/// The options of `EXPIRE` and `HEXPIRE`.
+pub(super) fn condition(options: &[Bytes]) -> Result<ExpireCondition, ErrorText> {
     let mut condition = ExpireCondition::default();
-    for option in &request[3..] {
+    for option in options {
         match option.to_ascii_lowercase().as_slice() {
             b"nx" => condition.only_if_none = true,
             b"xx" => condition.only_if_some = true,
@@ -61,8 +68,7 @@ fn expire(name: &str, request: &[Bytes]) -> Result<Keyed, ErrorText> {
     if only_later && only_earlier {
         return Err("ERR GT and LT options at the same time are not compatible".into());
     }
-    let expiry = unit.expiry(&request[2], name)?;
-    Ok(Keyed::plain(Command::Expire { key: request[1].clone(), expiry, condition }))
+    Ok(condition)
 }
 
 fn copy(request: &[Bytes]) -> Result<Keyed, ErrorText> {

@@ -62,9 +62,14 @@ fn plain_set(key: Bytes, value: Bytes) -> Set {
 fn set(request: &[Bytes]) -> Result<Keyed, ErrorText> {
     let mut set = plain_set(request[1].clone(), request[2].clone());
     let mut expiry = ExpiryOption::default();
+    let mut expected = None;
     let mut options = request[3..].iter();
     while let Some(option) = options.next() {
         match option.to_ascii_lowercase().as_slice() {
+            b"nx" | b"xx" | b"ifeq" if expected.is_some() => return Err(SYNTAX),
+            b"ifeq" if set.condition == SetCondition::Always => {
+                expected = Some(options.next().ok_or(SYNTAX)?.clone());
+            }
             b"nx" if set.condition != SetCondition::Exists => set.condition = SetCondition::Missing,
             b"xx" if set.condition != SetCondition::Missing => set.condition = SetCondition::Exists,
             b"get" => set.gives_old = true,
@@ -73,7 +78,10 @@ fn set(request: &[Bytes]) -> Result<Keyed, ErrorText> {
         }
     }
     set.expiry = expiry.expiry("set", Expiry::Never, Expiry::Keep)?;
-    Ok(Keyed::plain(Command::Set(set)))
+    Ok(match expected {
+        Some(expected) => super::lock::set_if_equal(set, expected),
+        None => Keyed::plain(Command::Set(set)),
+    })
 }
 
 fn get_and_expire(request: &[Bytes]) -> Result<Keyed, ErrorText> {

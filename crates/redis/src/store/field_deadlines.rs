@@ -1,0 +1,242 @@
+//! How a hash keeps the deadlines of its fields.
+//!
+//! A field with a deadline has two more records. One finds the deadline by the field's name. The other puts the field into an
+//! order by deadline, which is that of a sorted set (`ranks.rs`). So the expired fields are counted without reading them. A hash
+//! without such fields has none of these records, and its own record is not longer.
+//!
+//! A field is gone for every command from its deadline on, and its records are removed later. Replicas do that at different
+//! times. So nothing that a command answers or decides may depend on how many expired fields are still stored: not the version
+//! of the hash, not a limit, and not [`Store::passed`].
+
+use bytes::Bytes;
+use quorate_engine::{Engine, EngineError};
+
+use super::Store;
+use super::elements::{COPIED_BYTES_MAX, Elements, NAMES, Outcome};
+use super::layout::{Bounds, damaged};
+use super::named::name_in;
+use super::ranks::place_in;
+use super::value::Value;
+use super::{map, ranks};
+use crate::collection::ELEMENTS_MAX;
+use crate::command::{Kind, UnixMillis};
+use crate::reply::Refusal;
+use crate::score::Score;
+use crate::slot::Slot;
+
+/// Where the deadlines are, by the names of their fields.
+const DEADLINES: u8 = b't';
+/// The length of the record of a hash in which no field has a deadline.
+const PLAIN_BYTES: usize = 24;
+/// Times are signed numbers for clients.
+pub(super) const LAST_TIME: UnixMillis = UnixMillis(i64::MAX as u64);
+
+/// A score that has the same order as the time.
+fn score_at(time: UnixMillis) -> Score {
+    let lowest = u64::from_be_bytes(Score::LOWEST.to_be_bytes());
+    Score::from_be_bytes((lowest + time.min(LAST_TIME).0).to_be_bytes()).unwrap_or(Score::HIGHEST)
+}
+
+fn time_of(score: Score) -> UnixMillis {
+    let [score, lowest] = [score, Score::LOWEST].map(|it| u64::from_be_bytes(it.to_be_bytes()));
+    UnixMillis(score - lowest)
+}
+
+impl Value {
+    /// The elements of a hash in which some field has a deadline. Their slot is not known.
+    fn expiring_hash(&self) -> Option<Elements> {
+        let is_such = self.kind == Kind::Hash && self.data.len() > PLAIN_BYTES;
+        is_such.then(|| Elements::of(&[], self).ok().flatten()).flatten()
+    }
+
+    /// Whether it is a hash whose fields have all expired.
+    pub(super) fn has_no_field_left(&self, now: UnixMillis) -> bool {
+        self.expiring_hash()
+            .is_some_and(|hash| hash.expiring == hash.length && time_of(hash.highest) <= now)
+    }
+
+    /// When the first of its fields expires.
+    pub(super) fn first_field_deadline(&self) -> Option<UnixMillis> {
+        self.expiring_hash().map(|hash| time_of(hash.lowest))
+    }
+}
+
+impl Elements {
+    /// Whether fields are stored that have expired.
+    fn has_expired_fields(&self) -> bool {
+        self.expiring > 0 && time_of(self.lowest) <= self.seen_at
+    }
+
+    /// Whether a field that has not expired has a deadline.
+    pub(super) fn has_field_deadlines(&self) -> bool {
+        self.expiring > 0 && time_of(self.highest) > self.seen_at
+    }
+}
+
+impl<E: Engine> Store<E> {
+    /// The elements as a read at a time sees them: their length counts no field that has expired. They must not be written back.
+    pub(super) fn seen_at(
+        &self,
+        now: UnixMillis,
+        mut elements: Elements,
+    ) -> Result<Elements, EngineError> {
+        elements.seen_at = now;
+        if elements.has_expired_fields() {
+            let passed = self.passed.get();
+            let expired = self.rank(&elements, &score_at(now).behind())?;
+            self.passed.set(passed);
+            elements.length = elements.length.saturating_sub(expired);
+        }
+        Ok(elements)
+    }
+
+    /// The value as it is once its expired fields are removed, and without what says when the others expire.
+    pub(super) fn without_field_deadlines(
+        &self,
+        now: UnixMillis,
+        key: &[u8],
+        value: Value,
+    ) -> Result<Value, EngineError> {
+        let Some(hash) = value.expiring_hash() else { return Ok(value) };
+        let hash = self.seen_at(now, Elements { slot: Slot::of(key), ..hash })?;
+        Ok(Value { data: Elements { expiring: 0, ..hash }.encode(), ..value })
+    }
+
+    /// When a field expires or has expired, if it has a deadline.
+    pub(super) fn field_deadline(
+        &self,
+        hash: &Elements,
+        name: &[u8],
+    ) -> Result<Option<UnixMillis>, EngineError> {
+        if hash.expiring == 0 {
+            return Ok(None);
+        }
+        let record = map::get(&self.engine, &self.pending, &hash.key(DEADLINES, &[name]))?;
+        let time = record.map(|record| record[..].try_into().map(u64::from_le_bytes)).transpose();
+        let time = time.map_err(|_| damaged("the deadline of a field", "it has a wrong length"))?;
+        Ok(time.map(UnixMillis))
+    }
+
+    /// Whether a stored element is a field that has expired.
+    pub(super) fn has_expired(
+        &self,
+        elements: &Elements,
+        name: &[u8],
+    ) -> Result<bool, EngineError> {
+        Ok(elements.has_expired_fields()
+            && self.field_deadline(elements, name)?.is_some_and(|time| time <= elements.seen_at))
+    }
+
+    /// The record of an element with a name, unless it is a field that has expired.
+    pub(super) fn live_element(
+        &self,
+        elements: &Elements,
+        name: &[u8],
+    ) -> Result<Option<Bytes>, EngineError> {
+        let record = self.get(&elements.name_key(name))?;
+        Ok(if record.is_some() && self.has_expired(elements, name)? { None } else { record })
+    }
+
+    /// Records of elements with names, without the fields that have expired.
+    pub(super) fn live_records<'a>(
+        &'a self,
+        elements: &'a Elements,
+        bounds: Bounds,
+    ) -> impl Iterator<Item = Result<(Bytes, Bytes), EngineError>> + use<'a, E> {
+        let may_have_expired = elements.has_expired_fields();
+        let live = move |record: Result<(Bytes, Bytes), EngineError>| {
+            let (key, value) = record?;
+            let is_gone = may_have_expired && self.has_expired(elements, &name_in(&key)?.1)?;
+            Ok((!is_gone).then_some((key, value)))
+        };
+        let records = map::scan(&self.engine, &self.pending, bounds);
+        records.filter_map(move |record| live(record).transpose()).inspect(|_| self.count_passed())
+    }
+
+    /// Gives a stored field a deadline, or none. The deadline must not have passed.
+    pub(super) fn set_field_deadline(
+        &mut self,
+        hash: &mut Elements,
+        name: &[u8],
+        deadline: Option<UnixMillis>,
+    ) -> Result<(), EngineError> {
+        let deadline = deadline.map(|time| time.min(LAST_TIME));
+        let before = self.field_deadline(hash, name)?;
+        if before == deadline {
+            return Ok(());
+        }
+        let passed = self.passed.get();
+        if let Some(before) = before {
+            self.remove_ranked(hash, score_at(before), name)?;
+            hash.expiring -= 1;
+        }
+        if let Some(deadline) = deadline {
+            self.insert_ranked(hash, score_at(deadline), name)?;
+            hash.expiring += 1;
+        }
+        self.passed.set(passed);
+        let record = deadline.map(|time| Bytes::copy_from_slice(&time.0.to_le_bytes()));
+        self.pending.set(hash.key(DEADLINES, &[name]), record);
+        if hash.expiring == 0 {
+            // Each level of the ranks has one mark left, whose place is empty.
+            (1..=hash.levels).for_each(|level| self.pending.set(hash.key(level, &[]), None));
+            (hash.levels, hash.lowest, hash.highest) = (0, Score::HIGHEST, Score::LOWEST);
+            hash.has_lost_end = false;
+        }
+        Ok(())
+    }
+
+    /// Copies the fields of a hash that have not expired, with their deadlines, to a new hash in a slot.
+    pub(super) fn copy_fields(&mut self, from: &Elements, to: Slot) -> Outcome<Elements> {
+        let from = self.seen_at(self.meta.now, from.clone())?;
+        if from.length > ELEMENTS_MAX {
+            return Err(Refusal::TooManyElements.into());
+        }
+        let (mut fields, mut bytes) = (Vec::new(), 0);
+        for record in self.live_records(&from, from.family(NAMES)) {
+            let (key, value) = record?;
+            bytes += key.len() + value.len();
+            if bytes > COPIED_BYTES_MAX {
+                return Err(Refusal::TooLongToCopy.into());
+            }
+            fields.push((name_in(&key)?.1, value));
+        }
+        let mut copy = self.new_elements(Kind::Hash, to);
+        for (name, value) in fields {
+            self.pending.set(copy.name_key(&name), Some(value));
+            copy.length += 1;
+            if let Some(deadline) = self.field_deadline(&from, &name)? {
+                self.set_field_deadline(&mut copy, &name, Some(deadline))?;
+            }
+        }
+        Ok(copy)
+    }
+
+    /// Removes up to so many expired fields of a hash that has other fields too. Returns how many, and the hash as it is then.
+    pub(super) fn remove_expired_fields(
+        &mut self,
+        key: &Bytes,
+        stored: &Value,
+        limit: usize,
+    ) -> Result<(usize, Value), EngineError> {
+        let hash = Elements::of(key, stored)?.filter(|hash| hash.expiring > 0);
+        let mut hash = hash.ok_or_else(|| damaged("a deadline", "nothing expires then"))?;
+        let mut names = Vec::new();
+        for record in self.records(self.members_from(&hash, &[])).take(limit) {
+            let place = place_in(&record?.0);
+            if time_of(ranks::score_of(&place)?) > self.meta.now {
+                break;
+            }
+            names.push(place.slice(size_of::<Score>()..));
+        }
+        for name in &names {
+            self.set_field_deadline(&mut hash, name, None)?;
+            self.pending.set(hash.name_key(name), None);
+            hash.length -= 1;
+        }
+        self.find_ends(&mut hash)?;
+        let value = Value { data: hash.encode(), ..stored.clone() };
+        self.put(key, Some(stored), Some(value.clone()));
+        Ok((names.len(), value))
+    }
+}
