@@ -38,5 +38,5 @@ pub use node::{
 };
 pub use replica::Replica;
 pub use slots::relay::{Forward, Outcome, Relay};
-pub use slots::{MUTANTS as SLOT_MUTANTS, PLACEMENT_MUTANTS, SlotShard};
+pub use slots::{EVICTION_MUTANTS, MUTANTS as SLOT_MUTANTS, PLACEMENT_MUTANTS, SlotShard};
 pub use trees::{Fill, Trees};

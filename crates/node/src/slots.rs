@@ -12,6 +12,7 @@
 //! names each founding member with the incarnation of its memory in the root group. A node that has lost its memory since has
 //! another incarnation there, and so its new replica does not count until the others have taken it in again.
 
+mod eviction;
 mod leaders;
 mod machine;
 mod moves;
@@ -57,6 +58,9 @@ pub const MUTANTS: &[&str] = &[
 /// The names of the deliberate bugs that show where members come and go, and many replicas move.
 pub const PLACEMENT_MUTANTS: &[&str] =
     &["follows_old_directories", "never_cancels_a_copy", "removes_a_member_that_a_shard_needs"];
+
+/// The names of the deliberate bugs that show under a memory limit.
+pub const EVICTION_MUTANTS: &[&str] = &["evicts_without_the_log"];
 
 /// Leaders look once in so many regular looks whether there are expired keys to remove, and whether to hand over or split.
 const LOOKS_PER_REMOVAL: u64 = 10;
@@ -470,6 +474,7 @@ impl<E: Engine> Slots<E> {
             let is_splitting = self.propose_split(group, shared, out);
             let is_moving = !is_splitting && self.propose_members(group, shared, out);
             let has_waits = self.age_waits(group);
+            self.make_room(group, shared, out);
             if !is_at_rest || is_splitting || is_moving || has_waits {
                 self.busy.insert(group);
             }
@@ -497,8 +502,13 @@ impl<E: Engine> Slots<E> {
 
     fn take_answers(&mut self, group: GroupId, shared: &mut Shared, out: &mut Out<'_, Node<E>>) {
         let Some(replica) = self.replicas.get_mut(&group) else { return };
-        for (id, response) in std::mem::take(&mut replica.own.answered) {
+        let answers = std::mem::take(&mut replica.own.answered);
+        let may_need_room = eviction::note_answers(replica, &answers);
+        for (id, response) in answers {
             self.answered(id, response, shared, out);
+        }
+        if may_need_room {
+            self.make_room(group, shared, out);
         }
     }
 }

@@ -80,6 +80,9 @@ pub enum Refusal {
     /// The value has more bytes than one command copies.
     #[error("the value is too long to be copied")]
     TooLongToCopy,
+    /// The shard is beyond its share of the memory limit, and can't evict.
+    #[error("the memory limit is reached")]
+    OutOfMemory,
     /// The list has no such element.
     #[error("the index is out of range")]
     NoSuchIndex,

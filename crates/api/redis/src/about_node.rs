@@ -8,6 +8,7 @@ use quorate_redis::command::VALUE_BYTES_MAX;
 use quorate_redis::pattern;
 
 use crate::memory::now;
+use crate::memory_limit;
 use crate::parse::{ErrorText, NOT_AN_INTEGER, Walk, integer, wrong_arity};
 use crate::resp::value::Value;
 use crate::session::{Port, Replies, Session};
@@ -37,7 +38,7 @@ pub(crate) fn respond(session: &mut Session, name: &str, request: &[Bytes]) -> V
         ("object", [_, which, ..]) if which.eq_ignore_ascii_case(b"encoding") => {
             Value::Error(wrong_arity("object|encoding"))
         }
-        ("object", _) => Value::error("ERR only OBJECT ENCODING is covered"),
+        ("object", _) => Value::error("ERR only OBJECT ENCODING, FREQ and IDLETIME are covered"),
         ("client", [_, subcommand, rest @ ..]) => client(session, subcommand, rest),
         ("config", [_, subcommand, rest @ ..]) => config(session, subcommand, rest),
         _ => Value::Error(wrong_arity(name)),
@@ -131,8 +132,6 @@ fn config(session: &Session, subcommand: &[u8], patterns: &[Bytes]) -> Value {
         ("cluster-enabled", is_cluster.to_owned()),
         ("databases", "1".to_owned()),
         ("maxclients", session.service.config.connections_max.to_string()),
-        ("maxmemory", "0".to_owned()),
-        ("maxmemory-policy", "noeviction".to_owned()),
         ("proto-max-bulk-len", VALUE_BYTES_MAX.to_string()),
         ("save", String::new()),
         ("timeout", "0".to_owned()),
@@ -153,6 +152,7 @@ pub(crate) async fn info(session: &Session, request: &[Bytes]) -> Value {
     };
     let is_cluster = session.port == Port::Cluster;
     let memory = ProcessStats::read().resident_bytes.unwrap_or(0);
+    let limit = memory_limit::info(session, memory).await;
     let uptime = service.started.elapsed().as_secs();
     let keyspace = match keys {
         0 => String::new(),
@@ -175,12 +175,9 @@ pub(crate) async fn info(session: &Session, request: &[Bytes]) -> Value {
                 service.config.connections_max
             ),
         ),
-        (
-            "Memory",
-            format!("used_memory:{memory}\r\nmaxmemory:0\r\nmaxmemory_policy:noeviction\r\n"),
-        ),
+        ("Memory", limit.memory),
         ("Persistence", "loading:0\r\naof_enabled:1\r\n".to_owned()),
-        ("Stats", format!("total_commands_processed:{}\r\n", service.commands())),
+        ("Stats", format!("total_commands_processed:{}\r\n{}", service.commands(), limit.stats)),
         ("Replication", "role:master\r\nconnected_slaves:0\r\n".to_owned()),
         ("Cluster", format!("cluster_enabled:{}\r\n", u8::from(is_cluster))),
         ("Keyspace", keyspace),

@@ -149,6 +149,7 @@ fn refused(refusal: Refusal, form: Form) -> &'static str {
         Refusal::ValueTooLong => "ERR string exceeds maximum allowed size (proto-max-bulk-len)",
         Refusal::KeyTooLong => "ERR a key has at most 32768 bytes",
         Refusal::NameTooLong => "ERR a field or member has at most 32768 bytes",
+        Refusal::OutOfMemory => "OOM command not allowed when used memory > 'maxmemory'.",
         Refusal::NoSuchKey => "ERR no such key",
         Refusal::NoSuchIndex => "ERR index out of range",
         Refusal::NotAScore => "ERR resulting score is not a number (NaN)",

@@ -15,6 +15,7 @@
 //! | `loads.rs` | waits for a key that another client loads |
 //! | `answer.rs` | turns a shard's reply into what the client is told |
 //! | `login.rs`, `cluster.rs`, `describe.rs`, `about_node.rs` | answer what the node knows itself |
+//! | `memory_limit.rs` | sets and tells `maxmemory` |
 //! | `memory.rs` | shards in memory, for tests and examples |
 //!
 //! What must never live here: a rule about data, and Raft.
@@ -35,6 +36,7 @@ pub mod keyspace;
 mod loads;
 mod login;
 pub mod memory;
+mod memory_limit;
 mod output;
 mod parse;
 mod resp;

@@ -6,6 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use quorate_engine::MemoryEngine;
 use quorate_redis::command::UnixMillis;
 use quorate_redis::slot::SLOTS;
+use quorate_redis::store::eviction::Evictor;
 use quorate_redis::{Command, Reply, Slot, SlotRange, Store};
 
 use crate::keyspace::{Asking, Keyspace, Member, Shard, Topology, Unavailable};
@@ -17,9 +18,8 @@ pub(crate) fn now() -> UnixMillis {
 }
 
 /// Shards in memory, with equal parts of the slots. All of them are led by one member, except those that are given to others.
-#[derive(Debug)]
 pub struct MemoryKeyspace {
-    stores: Vec<Mutex<Store>>,
+    stores: Vec<Mutex<(Store, Evictor)>>,
     topology: Mutex<Arc<Topology>>,
 }
 
@@ -48,7 +48,7 @@ impl MemoryKeyspace {
         let store = |shard: &Shard| {
             let mut store = Store::open(MemoryEngine::default()).expect("memory can be read");
             store.own(&shard.slots).expect("memory can be read");
-            Mutex::new(store)
+            Mutex::new((store, Evictor::new(now())))
         };
         MemoryKeyspace {
             stores: shards.iter().map(store).collect(),
@@ -63,14 +63,12 @@ impl MemoryKeyspace {
 
     fn carry_out(&self, slot: Slot, command: Command) -> Result<Reply, Unavailable> {
         let mut stores = self.stores.iter().map(lock);
-        let owner = stores.find(|store| store.slots().iter().any(|range| range.contains(slot)));
-        let Some(mut store) = owner else {
+        let owner = stores.find(|shard| shard.0.slots().iter().any(|range| range.contains(slot)));
+        let Some(mut shard) = owner else {
             return Err(Unavailable::NotDone(format!("no shard has slot {slot}")));
         };
-        let reply = match command.is_read() {
-            true => store.read(now(), &command),
-            false => store.apply(now(), command),
-        };
+        let (store, evictor) = &mut *shard;
+        let reply = evictor.carry_out(store, now(), command);
         store.commit();
         reply.map_err(|error| Unavailable::NotDone(error.to_string()))
     }

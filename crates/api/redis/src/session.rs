@@ -18,7 +18,7 @@ use crate::resp::value::{Resp, Value};
 use crate::router::{Pipeline, Watched};
 use crate::service::Service;
 use crate::table::{self, Spec};
-use crate::{about_node, cluster, describe, login, router, walk};
+use crate::{about_node, cluster, describe, login, memory_limit, router, walk};
 
 /// What a port is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -282,6 +282,7 @@ impl Session {
                     Err(walk) => self.walk(walk).await,
                 },
                 "command" => describe::respond(request),
+                "config" => memory_limit::config(self, request).await,
                 "info" => about_node::info(self, request).await,
                 "reset" => {
                     let client = self.client.clone();

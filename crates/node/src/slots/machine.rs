@@ -7,6 +7,7 @@ use quorate_engine::{BatchNumber, Engine, EngineError, Size, View};
 use quorate_kv::wire::WireError;
 use quorate_protocols::consensus::raft::{self, Index, Raft};
 use quorate_redis::command::UnixMillis;
+use quorate_redis::store::eviction::Evictor;
 use quorate_redis::store::snapshot::{SnapshotMark, SnapshotReader, SnapshotWriter};
 use quorate_redis::{Command, Reply, Store, wire};
 
@@ -44,6 +45,8 @@ pub struct Own<E: Engine> {
     pub(super) commands: u64,
     /// Requests that wait for an element.
     pub(super) waits: Waits,
+    /// What it has for eviction, while it leads and there is a memory limit.
+    pub(super) evictor: Option<Box<Evictor>>,
     /// When it has handed over, and whether it is to split.
     pub(super) leading: Leading,
 }
@@ -104,6 +107,7 @@ impl<E: Engine> StateMachine for Store<E> {
             led_at: 0,
             commands: 0,
             waits: Waits::default(),
+            evictor: None,
             leading: Leading::default(),
         }
     }

@@ -82,7 +82,7 @@ pub(super) enum Origin {
     Members,
     /// This node finds out whether it still leads, having this version of the directory.
     Confirm { version: u64 },
-    /// This node proposes to remove expired keys.
+    /// This node proposes to remove expired keys, or to evict.
     Removal,
 }
 
@@ -255,6 +255,10 @@ impl<E: Engine> Slots<E> {
             return;
         }
         let id = self.serve_for(group, origin);
+        let Some(command) = self.admit(group, id, command, shared, out) else {
+            self.requests.served.remove(&id);
+            return self.tell(origin, Outcome::NotNow, shared, out);
+        };
         if self.wait(group, id, &command, shared, out) {
             return;
         }

@@ -1,7 +1,10 @@
-//! How many keys each slot has, in memory; the engine has a record for each slot with keys.
+//! How many keys and bytes each slot has, in memory; the engine has a record for each slot with keys.
+//!
+//! The record holds the number of keys. A byte may follow that says whether there is garbage, and behind that the slot's bytes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Buf;
 use quorate_engine::EngineError;
 
 use super::garbage::Garbage;
@@ -16,6 +19,9 @@ const HAS_GARBAGE: u8 = 1;
 #[derive(Debug, Default)]
 pub(super) struct Counts {
     keys: BTreeMap<Slot, u64>,
+    /// The bytes of the slots that are owned, while there is a memory limit, and their sum.
+    bytes: BTreeMap<Slot, u64>,
+    all_bytes: u64,
     /// The slots whose record is not as it is here.
     stale: BTreeSet<Slot>,
     /// What the present command has changed, to be taken back if it fails.
@@ -28,6 +34,10 @@ impl Counts {
         let (count, has_garbage) = match record.split_first_chunk::<8>() {
             Some((count, [])) => (count, false),
             Some((count, [HAS_GARBAGE])) => (count, true),
+            Some((count, [flag, bytes @ ..])) if bytes.len() == 8 => {
+                self.set_bytes(slot, (&mut &*bytes).get_u64_le());
+                (count, *flag == HAS_GARBAGE)
+            }
             _ => return Err(damaged("the number of a slot's keys", "it has a wrong length")),
         };
         self.keys.insert(slot, u64::from_le_bytes(*count));
@@ -61,6 +71,35 @@ impl Counts {
         self.stale.insert(slot);
     }
 
+    /// The bytes of all slots that are owned.
+    pub(super) fn bytes(&self) -> u64 {
+        self.all_bytes
+    }
+
+    /// Counts bytes that came or went. This is not taken back with a command.
+    pub(super) fn add_bytes(&mut self, slot: Slot, by: i64) {
+        let before = self.bytes.get(&slot).copied().unwrap_or_default();
+        self.set_bytes(slot, before.saturating_add_signed(by));
+        self.touch(slot);
+    }
+
+    fn set_bytes(&mut self, slot: Slot, bytes: u64) {
+        let before =
+            if bytes > 0 { self.bytes.insert(slot, bytes) } else { self.bytes.remove(&slot) };
+        self.all_bytes = self.all_bytes.saturating_sub(before.unwrap_or(0)).saturating_add(bytes);
+    }
+
+    /// Sets the bytes of all slots to 0.
+    pub(super) fn clear_bytes(&mut self) {
+        self.stale.extend(std::mem::take(&mut self.bytes).into_keys());
+        self.all_bytes = 0;
+    }
+
+    /// Has the bytes of slots that were given up stop counting.
+    pub(super) fn give_up_bytes(&mut self, slots: &BTreeSet<Slot>) {
+        slots.iter().for_each(|slot| self.set_bytes(*slot, 0));
+    }
+
     /// Forgets a slot of which nothing is left.
     pub(super) fn forget(&mut self, slot: Slot) {
         self.keys.remove(&slot);
@@ -88,7 +127,13 @@ impl Counts {
             let count = self.keys.get(&slot).copied().unwrap_or_default();
             let mut record = count.to_le_bytes().to_vec();
             let has_garbage = garbage.is_in(slot);
-            record.extend(has_garbage.then_some(HAS_GARBAGE));
+            match self.bytes.get(&slot) {
+                Some(bytes) => {
+                    record.push(if has_garbage { HAS_GARBAGE } else { 0 });
+                    record.extend(bytes.to_le_bytes());
+                }
+                None => record.extend(has_garbage.then_some(HAS_GARBAGE)),
+            }
             let is_needed = count > 0 || has_garbage;
             if !is_needed {
                 self.keys.remove(&slot);

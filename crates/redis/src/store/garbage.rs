@@ -46,6 +46,11 @@ impl Garbage {
         self.values.is_empty()
     }
 
+    /// Whether the value with this id is gone, and has elements left.
+    pub(super) fn has(&self, slot: Slot, id: u64) -> bool {
+        self.values.contains_key(&(slot, id))
+    }
+
     /// Whether a slot has some.
     pub(super) fn is_in(&self, slot: Slot) -> bool {
         self.values.range((slot, 0)..=(slot, u64::MAX)).next().is_some()
@@ -61,6 +66,7 @@ impl<E: Engine> Store<E> {
     /// Has the elements of a value removed that is gone.
     pub(super) fn drop_elements(&mut self, elements: &Elements) -> Result<(), EngineError> {
         let Elements { slot, id, length, .. } = *elements;
+        self.drop_size(elements);
         if length > REMOVED_AT_ONCE {
             self.pending.set(layout::dropped_key(slot, id), Some(Bytes::new()));
             self.garbage.add(slot, id);

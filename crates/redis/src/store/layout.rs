@@ -16,6 +16,7 @@ const COUNT: u8 = b'c';
 const DEADLINE: u8 = b'e';
 const KEY: u8 = b'k';
 const DROPPED: u8 = b'd';
+const SIZE: u8 = b'u';
 const ELEMENT: u8 = b'v';
 
 const PREFIX_BYTES: usize = 4;
@@ -67,6 +68,16 @@ pub(super) fn dropped_key(slot: Slot, id: u64) -> Bytes {
     raw.freeze()
 }
 
+/// Where the bytes of a value's elements are summed up.
+pub(super) fn size_key(slot: Slot, id: u64) -> Bytes {
+    [&prefix(slot, SIZE)[..], &id.to_be_bytes()].concat().into()
+}
+
+/// A key before the records of all slots.
+pub(super) fn before_slots() -> Bytes {
+    Bytes::from_static(&[SLOT])
+}
+
 /// How many bytes are before an element's own, in its key.
 pub(super) const ELEMENT_PREFIX_BYTES: usize = PREFIX_BYTES + ID_BYTES + 1;
 
@@ -116,6 +127,8 @@ pub(super) enum Place {
     Dropped(Slot, u64),
     /// Of the value with this id.
     Element(Slot, u64),
+    /// Of the value with this id.
+    Size(Slot, u64),
 }
 
 /// Reads a key of the map.
@@ -139,11 +152,12 @@ pub(super) fn place(raw: &Bytes) -> Result<Place, EngineError> {
             let position = Position::new(slot, u32::from_be_bytes(*hash));
             Ok(Place::Value(position, raw.slice(PREFIX_BYTES + HASH_BYTES..)))
         }
-        DROPPED | ELEMENT => {
+        DROPPED | SIZE | ELEMENT => {
             let (id, rest) = rest.split_first_chunk::<ID_BYTES>().ok_or_else(unknown)?;
             let id = u64::from_be_bytes(*id);
             match (family, rest) {
                 (DROPPED, []) => Ok(Place::Dropped(slot, id)),
+                (SIZE, []) => Ok(Place::Size(slot, id)),
                 (ELEMENT, [_, ..]) => Ok(Place::Element(slot, id)),
                 _ => Err(unknown()),
             }
@@ -200,6 +214,7 @@ mod tests {
             (deadline_key(deadline, &key), Place::Deadline(deadline, key.clone())),
             (value_key(&key), Place::Value(Position::before_key(&key), key.clone())),
             (dropped_key(slot, 7), Place::Dropped(slot, 7)),
+            (size_key(slot, 7), Place::Size(slot, 7)),
             (element_key(slot, 7, b'n', &[b"a", b"b"]), Place::Element(slot, 7)),
         ];
         for (raw, expected) in records {

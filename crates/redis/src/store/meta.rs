@@ -3,12 +3,15 @@
 use bytes::{Buf, BufMut, Bytes};
 use quorate_engine::EngineError;
 
+use super::eviction::Limit;
 use super::layout::damaged;
 use crate::command::UnixMillis;
 use crate::slot::{Slot, SlotRange};
 
-/// The version of everything that the store writes to its engine: 1 before it first held a value with elements, and 2 since then.
-const FORMAT: u16 = 2;
+/// The version of everything that the store writes to its engine: 1 before it first held a value with elements, 2 since then,
+/// and 3 once the memory limit or its policy was set.
+const FORMAT: u16 = 3;
+const FORMAT_OF_ELEMENTS: u16 = 2;
 const FORMAT_OF_STRINGS: u16 = 1;
 
 /// What a store knows of itself, but for what its caller gave it to keep.
@@ -20,21 +23,31 @@ pub(super) struct Meta {
     pub(super) slots: Vec<SlotRange>,
     /// How many numbers it has given to values with elements and to their changes.
     pub(super) numbers: u64,
+    /// The memory limit.
+    pub(super) limit: Limit,
 }
 
 impl Meta {
     /// The record, with what the caller gave to keep at its end.
     pub(super) fn encode(&self, applied: &[u8]) -> Bytes {
         let mut record = Vec::with_capacity(20 + 4 * self.slots.len() + applied.len());
-        record.put_u16_le(if self.numbers == 0 { FORMAT_OF_STRINGS } else { FORMAT });
+        let format = match self.numbers {
+            _ if self.limit.is_configured() => FORMAT,
+            0 => FORMAT_OF_STRINGS,
+            _ => FORMAT_OF_ELEMENTS,
+        };
+        record.put_u16_le(format);
         record.put_u64_le(self.now.0);
         record.put_u16_le(self.slots.len() as u16);
         for SlotRange { first, last } in &self.slots {
             record.put_u16_le(first.number());
             record.put_u16_le(last.number());
         }
-        if self.numbers > 0 {
+        if format >= FORMAT_OF_ELEMENTS {
             record.put_u64_le(self.numbers);
+        }
+        if format >= FORMAT {
+            self.limit.encode(&mut record);
         }
         record.extend_from_slice(applied);
         record.into()
@@ -60,7 +73,8 @@ impl Meta {
             let slots = slots.collect::<Option<_>>()?;
             let numbers =
                 if format == FORMAT_OF_STRINGS { 0 } else { rest.try_get_u64_le().ok()? };
-            Some(Meta { now, slots, numbers })
+            let limit = if format < FORMAT { Limit::default() } else { Limit::decode(&mut rest)? };
+            Some(Meta { now, slots, numbers, limit })
         };
         let meta = read().ok_or_else(|| damaged(WHAT, "it is cut short"))?;
         Ok((meta, rest))

@@ -20,10 +20,11 @@
 //! | key | value | what for |
 //! |---|---|---|
 //! | `m` | meta | what the store knows of itself, and how far its owner has applied |
-//! | `s` slot `c` | number | how many keys the slot has, and whether there is garbage |
+//! | `s` slot `c` | number | how many keys and counted bytes the slot has, and whether there is garbage |
 //! | `s` slot `d` id | | the value with this id is gone, and has elements left (`garbage.rs`) |
 //! | `s` slot `e` deadline key | | finds keys that have expired, or have a field that has |
 //! | `s` slot `k` hash key | value | the value of a key (`value.rs`) |
+//! | `s` slot `u` id | number | the bytes of a value's elements, for the memory limit (`eviction/meter.rs`) |
 //! | `s` slot `v` id family element | | the elements of a value (`elements.rs`) |
 //!
 //! The hash is the key's CRC-32C. It makes a cursor of `SCAN` a number that stays good however many keys come and go.
@@ -44,7 +45,7 @@ mod combine;
 mod counts;
 mod dump;
 mod elements;
-mod eviction;
+pub mod eviction;
 mod extended;
 mod field_deadlines;
 mod field_expiry;
@@ -87,6 +88,7 @@ use crate::reply::{ANSWER_BYTES_MAX, Refusal, Reply};
 use crate::slot::{Slot, SlotRange};
 use counts::Counts;
 use elements::{Elements, told};
+use eviction::Limit;
 use garbage::Garbage;
 use layout::{META_KEY, Place, damaged};
 use meta::Meta;
@@ -107,6 +109,8 @@ pub struct Store<E: Engine = MemoryEngine> {
     meta: Meta,
     /// `meta.numbers` before the present command.
     numbers_before: u64,
+    /// The same of `meta.limit`.
+    limit_before: Limit,
     /// How many elements of collections the present command or read has looked at: a batch of long commands ends early.
     passed: Cell<u64>,
     /// What the caller last gave to keep.
@@ -159,6 +163,7 @@ impl<E: Engine> Store<E> {
             garbage: Garbage::default(),
             meta: Meta::default(),
             numbers_before: 0,
+            limit_before: Limit::default(),
             passed: Cell::new(0),
             applied: Vec::new(),
             is_meta_stale: false,
@@ -242,6 +247,7 @@ impl<E: Engine> Store<E> {
             Ok(Some(reply)) => Ok(reply),
             Err(error) => Err(error),
         };
+        let reply = reply.and_then(|reply| self.meter().map(|()| reply));
         if reply.is_err() {
             self.roll_back();
             return reply;
@@ -251,6 +257,7 @@ impl<E: Engine> Store<E> {
             _ => self.pending.changes().max(removal::AT_A_COMMAND),
         };
         self.remove_some(steps);
+        self.count_some(steps);
         reply
     }
 
@@ -337,6 +344,7 @@ impl<E: Engine> Store<E> {
         self.counts.begin();
         self.garbage.begin();
         self.numbers_before = self.meta.numbers;
+        self.limit_before = self.meta.limit.clone();
     }
 
     fn roll_back(&mut self) {
@@ -344,6 +352,7 @@ impl<E: Engine> Store<E> {
         self.counts.roll_back();
         self.garbage.roll_back();
         self.meta.numbers = self.numbers_before;
+        self.meta.limit = self.limit_before.clone();
     }
 
     /// The record of a key, even if it has expired.
@@ -475,9 +484,11 @@ impl<E: Engine> Store<E> {
         self.commit();
         let slots = removal::in_order(slots);
         let applied = Bytes::copy_from_slice(applied);
-        let info = SnapshotInfo { now: self.meta.now, slots, applied };
-        let view = self.engine.view();
-        Ok(SnapshotReader::new(view, info, self.meta.numbers, chunk_bytes_max))
+        let mut meta = Meta { slots, ..self.meta.clone() };
+        if meta.slots != self.meta.slots {
+            meta.limit = meta.limit.of_new_shard();
+        }
+        Ok(SnapshotReader::new(self.engine.view(), meta, applied, chunk_bytes_max))
     }
 
     /// Begins to take another store in. The one that is here stays in use.

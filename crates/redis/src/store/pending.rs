@@ -35,6 +35,15 @@ impl Pending {
         self.overwritten.len()
     }
 
+    /// The records that the present command has changed, each with what was pending for it before the command.
+    pub(super) fn written(&self) -> BTreeMap<&Bytes, &Option<Change>> {
+        let mut written = BTreeMap::new();
+        for (key, before) in &self.overwritten {
+            written.entry(key).or_insert(before);
+        }
+        written
+    }
+
     /// Takes back all that was done since the last [`Pending::begin`].
     pub(super) fn roll_back(&mut self) {
         for (key, before) in self.overwritten.drain(..).rev() {

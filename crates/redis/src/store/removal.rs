@@ -32,7 +32,12 @@ impl Deadlines {
         }
     }
 
-    fn set(&mut self, slot: Slot, deadline: Option<UnixMillis>) {
+    /// The slots in which keys may have a deadline.
+    pub(super) fn slots(&self) -> impl Iterator<Item = Slot> {
+        self.of_slots.keys().copied()
+    }
+
+    pub(super) fn set(&mut self, slot: Slot, deadline: Option<UnixMillis>) {
         if let Some(before) = self.of_slots.remove(&slot) {
             self.in_order.remove(&(before, slot));
         }
@@ -74,6 +79,7 @@ impl<E: Engine> Store<E> {
         }
         let given_up = self.counts.slots_from(Slot::FIRST).filter(|slot| !is_owned(slot)).collect();
         self.deadlines.given_up = given_up;
+        self.counts.give_up_bytes(&self.deadlines.given_up);
         self.meta.slots = slots;
         self.is_meta_stale = true;
         Ok(())
@@ -83,6 +89,7 @@ impl<E: Engine> Store<E> {
     pub(super) fn find_given_up(&mut self) {
         let slots = self.counts.slots_from(Slot::FIRST);
         self.deadlines.given_up = slots.filter(|slot| !self.meta.owns(*slot)).collect();
+        self.counts.give_up_bytes(&self.deadlines.given_up);
     }
 
     /// Removes at most about so many records. What can't be read is left for another time.
@@ -127,6 +134,7 @@ impl<E: Engine> Store<E> {
             self.write(&key, stored.as_ref(), None)?;
             removed += 1;
         }
+        self.meter()?;
         self.deadlines.set(slot, next);
         Ok(removed)
     }

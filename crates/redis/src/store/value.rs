@@ -41,6 +41,11 @@ impl Value {
         own.into_iter().chain(self.first_field_deadline()).min()
     }
 
+    /// The length of its record.
+    pub(super) fn encoded_bytes(&self) -> usize {
+        1 + self.deadline.map_or(0, |_| 8) + self.data.len()
+    }
+
     pub(super) fn encode(&self) -> Bytes {
         let place = KINDS.iter().position(|kind| *kind == self.kind);
         let kind = place.map_or(0, |place| place as u8 + 1);

@@ -38,6 +38,7 @@ const REFUSALS: &[Refusal] = &[
     Refusal::NoSuchIndex,
     Refusal::NotAScore,
     Refusal::TooLongToCopy,
+    Refusal::OutOfMemory,
 ];
 
 pub(super) fn encode(reply: &Reply, into: &mut BytesMut) {

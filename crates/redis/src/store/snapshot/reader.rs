@@ -41,11 +41,11 @@ impl SnapshotMark {
 impl<V: View> SnapshotReader<V> {
     pub(in crate::store) fn new(
         view: V,
-        info: SnapshotInfo,
-        numbers: u64,
+        meta: Meta,
+        applied: Bytes,
         chunk_bytes_max: usize,
     ) -> Self {
-        let meta = Meta { now: info.now, slots: info.slots.clone(), numbers };
+        let info = SnapshotInfo { now: meta.now, slots: meta.slots.clone(), applied };
         let meta = meta.encode(&info.applied);
         let mut first = BytesMut::with_capacity(4 + meta.len());
         first.put_u32_le(meta.len() as u32);

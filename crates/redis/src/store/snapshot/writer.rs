@@ -160,7 +160,8 @@ impl<E: Engine> SnapshotWriter<E> {
             return Err(self.inconsistent("its records are not in order"));
         }
         let slot = match place(key)? {
-            Place::Count(slot) if matches!(value.len(), 8 | 9) => slot,
+            Place::Count(slot) if matches!(value.len(), 8 | 9 | 17) => slot,
+            Place::Size(slot, _) if value.len() == 8 => slot,
             Place::Dropped(slot, _) | Place::Element(slot, _) => slot,
             Place::Deadline(_, key) => crate::Slot::of(&key),
             Place::Value(position, _) => {

@@ -1,0 +1,319 @@
+//! What the leader of a shard decides while there is a limit: which writes are let in, and when keys are evicted.
+//!
+//! What a write adds is known only once it is applied. So keys are evicted after the shard has passed its share, and three rules
+//! keep it near:
+//!
+//! 1. A batch ends where it would fill the room that is left. The rest of it is sent again, and is judged then.
+//! 2. A write that finds the shard beyond its share has keys evicted first. If it can't free as much as it brings while the
+//!    shard is far beyond, it waits.
+//! 3. If nothing can be evicted, the write is refused.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use quorate_engine::{Engine, EngineError};
+
+use super::accesses::Accesses;
+use super::victims::{Sampler, Search, Victims};
+use crate::collection::Collection;
+use crate::command::{Command, UnixMillis};
+use crate::eviction::{Eviction, Measure, Policy};
+use crate::extended::Extended;
+use crate::reply::Reply;
+use crate::store::Store;
+
+/// The most keys that one entry evicts.
+const VICTIMS_MAX: usize = 1024;
+/// How many keys a write may have evicted, however small it is.
+const VICTIMS_MIN: usize = 16;
+/// About what the smallest record counts.
+const RECORD_BYTES: u64 = 16;
+/// A batch may always bring this part of the share, so that a shard at its limit still takes batches.
+const SLACK_DIVISOR: u64 = 32;
+
+/// The leader's part of eviction. All of it is in memory: a new leader begins with a new one.
+pub struct Evictor {
+    accesses: Accesses,
+    sampler: Sampler,
+    /// The writes and steps that are under way, by the caller's numbers.
+    open: BTreeMap<u64, Effect>,
+    /// What they bring and free together.
+    added_bytes: u64,
+    freed_bytes: u64,
+    /// The keys that they evict.
+    chosen: BTreeSet<Bytes>,
+    /// The number of the tick that is under way.
+    tick: Option<u64>,
+}
+
+/// What an entry is expected to do.
+#[derive(Default)]
+struct Effect {
+    added_bytes: u64,
+    freed_bytes: u64,
+    victims: Vec<Bytes>,
+}
+
+/// An entry that the leader is to propose on its own. [`Evictor::begin`] gives its command.
+pub struct Step {
+    command: Command,
+    effect: Effect,
+}
+
+/// What becomes of a client's command.
+pub struct Admission {
+    /// What is to be proposed before it.
+    pub step: Option<Step>,
+    /// What is carried out in its place; none if it must be sent again later.
+    pub command: Option<Command>,
+}
+
+impl Evictor {
+    /// One that knows of no access yet.
+    pub fn new(now: UnixMillis) -> Self {
+        Evictor {
+            accesses: Accesses::new(now),
+            sampler: Sampler::new(Policy::default(), now.0),
+            open: BTreeMap::new(),
+            added_bytes: 0,
+            freed_bytes: 0,
+            chosen: BTreeSet::new(),
+            tick: None,
+        }
+    }
+
+    /// Judges a command for a store with a limit. The caller gives it a number, and calls [`Evictor::end`] when it is answered.
+    pub fn admit<E: Engine>(
+        &mut self,
+        store: &mut Store<E>,
+        now: UnixMillis,
+        number: u64,
+        mut command: Command,
+    ) -> Admission {
+        let mut step = None;
+        if command.takes_room() {
+            let share = store.usage().share_bytes;
+            let slack = share / SLACK_DIVISOR;
+            let expected = self.kept_bytes(store).saturating_add(self.added_bytes);
+            let parts = parts(&mut command);
+            parts.iter_mut().filter(|part| growth(part) > share).for_each(refuse);
+            let (mut length, mut bytes) = fitting(parts, share.saturating_sub(expected).max(slack));
+            let excess = self.excess(store);
+            if excess > 0 && bytes > 0 {
+                let keys_max = (VICTIMS_MIN as u64 + bytes / RECORD_BYTES).min(VICTIMS_MAX as u64);
+                let victims = self.choose(store, now, keys_max as usize);
+                if victims.are_all && self.chosen.is_empty() {
+                    (length, bytes) = (refuse_all(parts), 0);
+                } else if victims.bytes < bytes && excess.saturating_sub(victims.bytes) > slack {
+                    return Admission { step: Step::evicting(victims), command: None };
+                }
+                step = Step::evicting(victims);
+            }
+            if let Command::Batch(commands) = &mut command {
+                commands.truncate(length);
+            }
+            self.note(number, Effect { added_bytes: bytes, ..Effect::default() });
+        }
+        self.observe(store, now, &mut command);
+        Admission { step, command: Some(command) }
+    }
+
+    /// What the leader is to propose now, if anything: a tick that counts or removes records, or an eviction.
+    pub fn next_step<E: Engine>(&mut self, store: &mut Store<E>, now: UnixMillis) -> Option<Step> {
+        let is_beyond = self.excess(store) > 0;
+        let has_expired = is_beyond && store.next_removal().is_some_and(|due| due <= now);
+        if self.tick.is_none() && (store.usage().is_counting || has_expired) {
+            return Some(Step { command: Command::Tick, effect: Effect::default() });
+        }
+        let keys_max = VICTIMS_MAX.saturating_sub(self.chosen.len());
+        if !is_beyond || keys_max == 0 {
+            return None;
+        }
+        Step::evicting(self.choose(store, now, keys_max))
+    }
+
+    /// The command of a step that the caller proposes under a number. Every step must be begun.
+    pub fn begin(&mut self, number: u64, Step { command, effect }: Step) -> Command {
+        if command == Command::Tick {
+            self.tick = Some(number);
+        }
+        self.note(number, effect);
+        command
+    }
+
+    /// A command or a step was answered, in whatever way.
+    pub fn end(&mut self, number: u64) {
+        let Some(effect) = self.open.remove(&number) else { return };
+        self.tick.take_if(|tick| *tick == number);
+        self.added_bytes = self.added_bytes.saturating_sub(effect.added_bytes);
+        self.freed_bytes = self.freed_bytes.saturating_sub(effect.freed_bytes);
+        for key in &effect.victims {
+            self.chosen.remove(key);
+        }
+    }
+
+    /// Does all that a leader does for a command, for a store without a log.
+    ///
+    /// # Errors
+    /// As [`Store::apply`].
+    pub fn carry_out<E: Engine>(
+        &mut self,
+        store: &mut Store<E>,
+        now: UnixMillis,
+        command: Command,
+    ) -> Result<Reply, EngineError> {
+        let command = match store.is_limited() {
+            true => {
+                let Admission { step, command } = self.admit(store, now, 0, command);
+                self.end(0);
+                step.map(|step| self.apply(store, now, step)).transpose()?;
+                command.unwrap_or_else(|| Eviction::Refuse { keys: Vec::new() }.into())
+            }
+            false => command,
+        };
+        let reply = match command.is_read() {
+            true => store.read(now, &command)?,
+            false => store.apply(now, command)?,
+        };
+        while let Some(step) = self.next_step(store, now) {
+            self.apply(store, now, step)?;
+        }
+        Ok(reply)
+    }
+
+    fn apply<E: Engine>(
+        &mut self,
+        store: &mut Store<E>,
+        now: UnixMillis,
+        step: Step,
+    ) -> Result<Reply, EngineError> {
+        let command = self.begin(0, step);
+        self.end(0);
+        store.apply(now, command)
+    }
+
+    fn note(&mut self, number: u64, effect: Effect) {
+        self.added_bytes = self.added_bytes.saturating_add(effect.added_bytes);
+        self.freed_bytes = self.freed_bytes.saturating_add(effect.freed_bytes);
+        self.open.insert(number, effect);
+    }
+
+    /// The used bytes that no eviction under way frees.
+    fn kept_bytes<E: Engine>(&self, store: &Store<E>) -> u64 {
+        store.counts.bytes().saturating_sub(self.freed_bytes)
+    }
+
+    /// By how much those are beyond the share.
+    fn excess<E: Engine>(&self, store: &Store<E>) -> u64 {
+        self.kept_bytes(store).saturating_sub(store.usage().share_bytes)
+    }
+
+    fn choose<E: Engine>(
+        &mut self,
+        store: &mut Store<E>,
+        now: UnixMillis,
+        keys_max: usize,
+    ) -> Victims {
+        if store.meta.limit.settings.policy == Policy::NoEviction {
+            return Victims { are_all: true, ..Victims::default() };
+        }
+        let excess = self.excess(store);
+        Search::new(store, &mut self.sampler, &self.accesses, &mut self.chosen, now)
+            .choose(excess, keys_max)
+    }
+
+    /// Notes the keys that a command uses, and answers the questions about them.
+    fn observe<E: Engine>(&mut self, store: &Store<E>, now: UnixMillis, command: &mut Command) {
+        match command {
+            Command::Batch(commands)
+            | Command::Transaction(commands)
+            | Command::Guarded { commands, .. } => {
+                commands.iter_mut().for_each(|command| self.observe(store, now, command));
+            }
+            Command::Type { .. }
+            | Command::TimeLeft { .. }
+            | Command::ExpiryTime { .. }
+            | Command::Describe { .. }
+            | Command::Version { .. }
+            | Command::Delete { .. } => {}
+            command => {
+                if let Command::Extended(extended) = command
+                    && let Extended::Eviction(eviction) = &mut **extended
+                {
+                    return self.fill_in(now, eviction);
+                }
+                command.for_each_key(&mut |key| self.accesses.note(now, key, || store.keys()));
+            }
+        }
+    }
+
+    fn fill_in(&self, now: UnixMillis, command: &mut Eviction) {
+        if let Eviction::Access { key, measure, known } = command {
+            *known = Some(match measure {
+                Measure::IdleSeconds => self.accesses.idle_seconds(now, key),
+                Measure::Frequency => self.accesses.of(key).frequency(now).into(),
+            });
+        }
+    }
+}
+
+impl Step {
+    fn evicting(Victims { keys, bytes, .. }: Victims) -> Option<Step> {
+        let victims = keys.iter().map(|(key, _)| key.clone()).collect();
+        let effect = Effect { added_bytes: 0, freed_bytes: bytes, victims };
+        (!keys.is_empty())
+            .then(|| Step { command: Eviction::Evict { victims: keys }.into(), effect })
+    }
+}
+
+/// What is let in or refused on its own: each command of a batch, and a transaction as a whole.
+fn parts(command: &mut Command) -> &mut [Command] {
+    match command {
+        Command::Batch(commands) => commands,
+        command => std::slice::from_mut(command),
+    }
+}
+
+/// About how many bytes a command brings; 0 if it needs no room.
+fn growth(command: &Command) -> u64 {
+    match command {
+        Command::Transaction(commands) | Command::Guarded { commands, .. } => {
+            commands.iter().map(growth).sum()
+        }
+        Command::Collection(Collection::MoveMember { .. }) => 0,
+        command if command.takes_room() => command.bytes() as u64 + RECORD_BYTES,
+        _ => 0,
+    }
+}
+
+/// How many commands it takes to fill some room, or all of them, and the bytes that those bring.
+fn fitting(commands: &[Command], room: u64) -> (usize, u64) {
+    let mut bytes = 0;
+    for (place, command) in commands.iter().enumerate() {
+        bytes += growth(command);
+        if bytes > room {
+            return (place + 1, bytes);
+        }
+    }
+    (commands.len(), bytes)
+}
+
+/// Refuses the commands that need room, up to one that follows a deletion, which may make room for it. Returns how many commands
+/// come before that one.
+fn refuse_all(commands: &mut [Command]) -> usize {
+    let mut may_have_room = false;
+    for (place, command) in commands.iter_mut().enumerate() {
+        match growth(command) {
+            0 => may_have_room |= !command.is_read(),
+            _ if may_have_room => return place,
+            _ => refuse(command),
+        }
+    }
+    commands.len()
+}
+
+fn refuse(command: &mut Command) {
+    let mut keys = Vec::new();
+    command.for_each_key(&mut |key| keys.push(key.clone()));
+    *command = Eviction::Refuse { keys }.into();
+}

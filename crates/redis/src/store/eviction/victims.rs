@@ -1,0 +1,304 @@
+//! Chooses the keys to evict.
+//!
+//! As in Redis, a few keys are sampled for each victim, and the coldest of all samples wait in a small pool.
+//!
+//! An ordered map can't give a random key. So a sample takes two steps. A slot is drawn, with a chance that follows its number of
+//! keys. Then the slot's *hand* moves on to its next key, like that of a clock. Every key thus has the same chance, also if one
+//! `{tag}` holds most of them. The volatile policies move the hand over the slot's deadlines instead.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+
+use bytes::Bytes;
+use quorate_engine::{Engine, EngineError};
+
+use super::accesses::Accesses;
+use crate::command::UnixMillis;
+use crate::eviction::Policy;
+use crate::slot::{Position, Slot, SlotRange};
+use crate::store::layout::{self, Place};
+use crate::store::random::Random;
+use crate::store::value::Value;
+use crate::store::{Store, map};
+
+/// How many keys are sampled for each victim.
+const SAMPLES: usize = 5;
+/// How many candidates are kept.
+const POOL: usize = 16;
+/// How many slots are drawn together, since that takes a look at all slots.
+const DECK: u64 = 1024;
+/// After how many bytes of records a search ends.
+const SEARCH_BYTES: usize = 32 << 20;
+/// After how many keys that may not be evicted a search gives up.
+const MISSES_MAX: usize = 4096;
+/// A search that has passed so many of them and found no victim is not repeated for a while.
+const MISSES_OF_PAUSE: usize = 64;
+const PAUSE_MS: u64 = 100;
+/// After how many bytes of keys a search ends, so that its victims fit into an entry.
+const VICTIMS_BYTES: usize = 1 << 20;
+/// The most bytes of all hands. Beyond that, they begin again.
+const HANDS_BYTES: usize = 4 << 20;
+
+/// How warm a key is. The lowest is evicted first.
+type Rank = (u8, UnixMillis);
+
+/// What is kept between two searches.
+pub(super) struct Sampler {
+    /// The policy that all else is of.
+    policy: Policy,
+    /// Slots that were drawn and not sampled yet.
+    deck: Vec<Slot>,
+    /// The record of each slot that was sampled last.
+    hands: BTreeMap<Slot, Bytes>,
+    hands_bytes: usize,
+    pool: BTreeSet<(Rank, Bytes)>,
+    paused_until: UnixMillis,
+    random: Random,
+}
+
+/// The keys that a search has chosen.
+#[derive(Default)]
+pub(super) struct Victims {
+    /// With their versions.
+    pub(super) keys: Vec<(Bytes, Option<Bytes>)>,
+    /// What they count together.
+    pub(super) bytes: u64,
+    /// Whether no other key was found that may be evicted.
+    pub(super) are_all: bool,
+}
+
+/// One search for victims.
+pub(super) struct Search<'a, E: Engine> {
+    store: &'a mut Store<E>,
+    sampler: &'a mut Sampler,
+    accesses: &'a Accesses,
+    /// Keys that are being evicted. The search adds its own.
+    chosen: &'a mut BTreeSet<Bytes>,
+    now: UnixMillis,
+    /// Slots in which no other key may be evicted.
+    spent: BTreeSet<Slot>,
+    passed_bytes: usize,
+    misses: usize,
+}
+
+impl Sampler {
+    pub(super) fn new(policy: Policy, seed: u64) -> Self {
+        Sampler {
+            policy,
+            deck: Vec::new(),
+            hands: BTreeMap::new(),
+            hands_bytes: 0,
+            pool: BTreeSet::new(),
+            paused_until: UnixMillis(0),
+            random: Random::new(seed),
+        }
+    }
+
+    /// Draws slots by their weights: at equal distances along the sum of the weights, from a random start.
+    fn deal(&mut self, weights: &[(Slot, u64)]) {
+        let total: u128 = weights.iter().map(|(_, weight)| u128::from(*weight)).sum();
+        let cards = total.min(DECK.into());
+        let mut next = u128::from(self.random.next()) % total.max(1);
+        let mut passed = 0;
+        for (slot, weight) in weights {
+            passed += u128::from(*weight) * cards;
+            while next < passed {
+                self.deck.push(*slot);
+                next += total;
+            }
+        }
+    }
+
+    fn move_hand(&mut self, slot: Slot, to: &[u8]) {
+        if self.hands_bytes > HANDS_BYTES {
+            self.reset_hands();
+        }
+        let before = self.hands.insert(slot, Bytes::copy_from_slice(to));
+        self.hands_bytes = self.hands_bytes + to.len() - before.map_or(0, |hand| hand.len());
+    }
+
+    fn reset_hands(&mut self) {
+        self.hands.clear();
+        self.hands_bytes = 0;
+    }
+}
+
+impl<'a, E: Engine> Search<'a, E> {
+    pub(super) fn new(
+        store: &'a mut Store<E>,
+        sampler: &'a mut Sampler,
+        accesses: &'a Accesses,
+        chosen: &'a mut BTreeSet<Bytes>,
+        now: UnixMillis,
+    ) -> Self {
+        let policy = store.meta.limit.settings.policy;
+        if sampler.policy != policy {
+            *sampler = Sampler::new(policy, now.0);
+        }
+        if policy == Policy::VolatileTtl {
+            // The first deadline of a slot is its best candidate.
+            sampler.reset_hands();
+        }
+        let now = now.max(store.meta.now);
+        Search {
+            store,
+            sampler,
+            accesses,
+            chosen,
+            now,
+            spent: BTreeSet::new(),
+            passed_bytes: 0,
+            misses: 0,
+        }
+    }
+
+    /// Chooses keys until they count so many bytes, and at most so many keys. Keys that can't be read end the search.
+    pub(super) fn choose(mut self, bytes: u64, keys_max: usize) -> Victims {
+        if self.now < self.sampler.paused_until {
+            return Victims { are_all: true, ..Victims::default() };
+        }
+        let mut victims = Victims::default();
+        let mut key_bytes = 0;
+        // The pool may be full of keys that are no candidates any more.
+        for _ in 0..keys_max + POOL {
+            let is_long = self.passed_bytes > SEARCH_BYTES || key_bytes > VICTIMS_BYTES;
+            if victims.bytes >= bytes || victims.keys.len() >= keys_max || is_long {
+                break;
+            }
+            match self.choose_one(&mut victims) {
+                Ok(added) if !victims.are_all => key_bytes += added,
+                _ => break,
+            }
+        }
+        if self.chosen.is_empty() && self.misses >= MISSES_OF_PAUSE {
+            self.sampler.paused_until = self.now.after(PAUSE_MS);
+        }
+        victims
+    }
+
+    /// Makes the coldest candidate a victim, if it still is as cold. Returns the length of its key then, and else 0.
+    fn choose_one(&mut self, victims: &mut Victims) -> Result<usize, EngineError> {
+        self.fill_pool()?;
+        let Some((rank, key)) = self.sampler.pool.pop_first() else {
+            victims.are_all = true;
+            return Ok(0);
+        };
+        let Some(value) = self.candidate(&key)? else { return Ok(0) };
+        if self.rank(&key, &value) > rank {
+            return Ok(0);
+        }
+        let bytes = self.store.bytes_of(&key, &value)?;
+        victims.keys.push((key.clone(), self.store.version(self.now, &key)?));
+        victims.bytes = victims.bytes.saturating_add(bytes);
+        self.chosen.insert(key.clone());
+        Ok(key.len())
+    }
+
+    fn fill_pool(&mut self) -> Result<(), EngineError> {
+        let is_random =
+            matches!(self.sampler.policy, Policy::AllKeysRandom | Policy::VolatileRandom);
+        for _ in 0..if is_random { 1 } else { SAMPLES } {
+            let Some((key, value)) = self.sample()? else { break };
+            let rank = self.rank(&key, &value);
+            // A copy does not keep the engine's block in memory.
+            self.sampler.pool.insert((rank, Bytes::copy_from_slice(&key)));
+            if self.sampler.pool.len() > POOL {
+                self.sampler.pool.pop_last();
+            }
+        }
+        Ok(())
+    }
+
+    fn rank(&self, key: &[u8], value: &Value) -> Rank {
+        match self.sampler.policy {
+            _ if !value.is_live(self.now) => Rank::default(),
+            Policy::AllKeysLru | Policy::VolatileLru => (0, self.accesses.of(key).last),
+            Policy::AllKeysLfu | Policy::VolatileLfu => {
+                let access = self.accesses.of(key);
+                (access.frequency(self.now), access.last)
+            }
+            Policy::VolatileTtl => (0, value.deadline.unwrap_or_default()),
+            Policy::AllKeysRandom | Policy::VolatileRandom | Policy::NoEviction => Rank::default(),
+        }
+    }
+
+    /// The value of a key, if it may be evicted and is not being evicted.
+    fn candidate(&self, key: &Bytes) -> Result<Option<Value>, EngineError> {
+        if self.chosen.contains(key) || !self.store.meta.owns(Slot::of(key)) {
+            return Ok(None);
+        }
+        let Some(value) = self.store.load_value(key)? else { return Ok(None) };
+        Ok(self.store.may_evict(key, &value)?.then_some(value))
+    }
+
+    /// A candidate by chance; none if there is none.
+    fn sample(&mut self) -> Result<Option<(Bytes, Value)>, EngineError> {
+        while self.misses < MISSES_MAX
+            && let Some(slot) = self.draw_slot()
+        {
+            if !self.spent.contains(&slot)
+                && let Some(found) = self.next_in(slot)?
+            {
+                return Ok(Some(found));
+            }
+            self.spent.insert(slot);
+        }
+        Ok(None)
+    }
+
+    fn draw_slot(&mut self) -> Option<Slot> {
+        if self.sampler.deck.is_empty() {
+            let store = &*self.store;
+            let slots: Vec<Slot> = match self.sampler.policy.is_volatile() {
+                true => store.deadlines.slots().collect(),
+                false => store.counts.slots_from(Slot::FIRST).collect(),
+            };
+            let is_left = |slot: &Slot| store.meta.owns(*slot) && !self.spent.contains(slot);
+            let weigh = |slot| (slot, store.counts.of(SlotRange { first: slot, last: slot }));
+            let weights: Vec<_> = slots.into_iter().filter(is_left).map(weigh).collect();
+            self.sampler.deal(&weights);
+        }
+        let Sampler { deck, random, .. } = &mut *self.sampler;
+        (!deck.is_empty()).then(|| deck.swap_remove(random.below(deck.len() as u64) as usize))
+    }
+
+    /// Moves the hand of a slot to its next candidate, at most once around.
+    fn next_in(&mut self, slot: Slot) -> Result<Option<(Bytes, Value)>, EngineError> {
+        let is_volatile = self.sampler.policy.is_volatile();
+        let (start, end) = match is_volatile {
+            true => layout::deadlines(slot),
+            false => layout::values_from(Position::before_slot(slot)),
+        };
+        let turn = match self.sampler.hands.get(&slot).cloned() {
+            Some(hand) => {
+                vec![(Bound::Excluded(hand.clone()), end), (start, Bound::Included(hand))]
+            }
+            None => vec![(start, end)],
+        };
+        let store = &*self.store;
+        let records =
+            turn.into_iter().flat_map(|bounds| map::scan(&store.engine, &store.pending, bounds));
+        let mut is_empty = true;
+        for record in records {
+            let (raw, _) = record?;
+            is_empty = false;
+            let (Place::Value(_, key) | Place::Deadline(_, key)) = layout::place(&raw)? else {
+                continue;
+            };
+            if let Some(value) = self.candidate(&key)? {
+                self.passed_bytes += raw.len() + value.data.len();
+                self.sampler.move_hand(slot, &raw);
+                return Ok(Some((key, value)));
+            }
+            self.misses += usize::from(!self.chosen.contains(&key));
+            if self.misses >= MISSES_MAX {
+                self.sampler.move_hand(slot, &raw);
+                break;
+            }
+        }
+        if is_empty && is_volatile {
+            self.store.deadlines.set(slot, None);
+        }
+        Ok(None)
+    }
+}
