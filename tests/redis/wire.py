@@ -29,7 +29,14 @@ class Unordered:
     members: tuple[str, ...]
 
 
-Reply = Error | Status | Unordered | int | float | bytes | None | list["Reply"] | dict[str, "Reply"]
+@dataclass(frozen=True)
+class Push:
+    """What a server sends in RESP3 without a request."""
+
+    words: list[Reply]
+
+
+Reply = Error | Status | Unordered | Push | int | float | bytes | None | list["Reply"] | dict[str, "Reply"]
 
 
 class Connection:
@@ -69,6 +76,8 @@ class Connection:
             return self.file.read(int(rest) + 2)[:-2]
         if kind == b"*":
             return [self.read() for _ in range(int(rest))]
+        if kind == b">":
+            return Push([self.read() for _ in range(int(rest))])
         if kind == b"~":
             return Unordered(tuple(sorted(repr(self.read()) for _ in range(int(rest)))))
         if kind == b"%":

@@ -603,6 +603,7 @@ impl<E: Engine> Protocol for Node<E> {
             }
             Input::Lost { peer } => {
                 self.slots.forget_led_by(peer);
+                self.slots.drop_listeners_of(peer);
                 // Any of them may follow the peer, or send it a state. It happens seldom.
                 for group in self.shared.groups.clone() {
                     self.step_group(config, group, Input::Lost { peer }, out);

@@ -13,6 +13,7 @@
 //! another incarnation there, and so its new replica does not count until the others have taken it in again.
 
 mod eviction;
+mod feeds;
 mod leaders;
 mod machine;
 mod moves;
@@ -459,6 +460,8 @@ impl<E: Engine> Slots<E> {
         if self.looks.is_multiple_of(LOOKS_PER_REMOVAL) {
             self.propose_removals(shared, out);
             self.look_after_led(shared, out);
+        } else if self.has_listeners() {
+            self.propose_removals(shared, out);
         }
         let config = self.config.clone();
         for group in std::mem::take(&mut self.busy) {
@@ -475,7 +478,7 @@ impl<E: Engine> Slots<E> {
             let is_moving = !is_splitting && self.propose_members(group, shared, out);
             let has_waits = self.age_waits(group);
             self.make_room(group, shared, out);
-            if !is_at_rest || is_splitting || is_moving || has_waits {
+            if self.age_feeds(group) || !is_at_rest || is_splitting || is_moving || has_waits {
                 self.busy.insert(group);
             }
             self.take_answers(group, shared, out);
@@ -501,6 +504,7 @@ impl<E: Engine> Slots<E> {
     }
 
     fn take_answers(&mut self, group: GroupId, shared: &mut Shared, out: &mut Out<'_, Node<E>>) {
+        self.answer_feeds(group);
         let Some(replica) = self.replicas.get_mut(&group) else { return };
         let answers = std::mem::take(&mut replica.own.answered);
         let may_need_room = eviction::note_answers(replica, &answers);

@@ -16,6 +16,7 @@ pub mod command;
 pub mod dump;
 pub mod eviction;
 pub mod extended;
+pub mod feed;
 pub mod field_expiry;
 pub mod geo;
 pub mod lock;

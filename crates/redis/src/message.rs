@@ -1,29 +1,218 @@
-//! Commands on channels and notifications.
+//! Commands on channels and notifications, and what a shard tells the nodes that listen to it. See [`feed`](crate::feed) for how
+//! a shard keeps that.
+
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::extended::Family;
+use crate::extended::{Extended, Family};
+use crate::slot::Slot;
+
+/// The most bytes of topics that the clients of one node subscribe to, as [`Topic::bytes`] counts them. They fit into a request.
+pub const TOPICS_BYTES_MAX: usize = 16 << 20;
 
 /// A command on channels and notifications.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Message {}
+pub enum Message {
+    /// Sends a message, and answers how many subscriptions get it. Only the leader knows them, so only its reply is right.
+    Publish(Publication),
+    /// Answers how many clients subscribe to a topic.
+    Count {
+        /// The topic.
+        topic: Topic,
+    },
+    /// Answers the names of the topics that clients subscribe to, as [`Reply::Keys`](crate::Reply::Keys).
+    List {
+        /// A slot of the shard. The reply says where the next shard begins.
+        from: Slot,
+        /// Of which kind.
+        kind: TopicKind,
+        /// Which names, if not all: see [`crate::pattern`].
+        pattern: Option<Bytes>,
+    },
+    /// Asks for events: see [`Store::listen`](crate::Store::listen).
+    Listen(Listen),
+    /// Says who makes the changes of the commands that follow in its batch or transaction.
+    Sign {
+        /// A number that the client's node has chosen; not 0.
+        author: u64,
+    },
+}
+
+/// A message on a channel.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Publication {
+    /// The channel.
+    pub channel: Bytes,
+    /// What is sent.
+    pub payload: Bytes,
+    /// Whether the channel is in a slot, like a key. Any shard takes a message on another channel.
+    pub is_sharded: bool,
+}
+
+/// Something that a client subscribes to.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Topic {
+    /// What the name stands for.
+    pub kind: TopicKind,
+    /// The channel or the pattern.
+    pub name: Bytes,
+}
+
+/// See [`Topic`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum TopicKind {
+    /// The changes of all keys. It has no name.
+    Changes,
+    /// A channel.
+    Channel,
+    /// All channels that match a pattern.
+    Pattern,
+    /// A channel that is in a slot.
+    ShardChannel,
+}
+
+/// Tells one registration of a listener from all others of the shard: the leader's term, and a number within it.
+pub type Registration = (u64, u64);
+
+/// A node's request for the events of a shard. It may arrive twice, or late.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Listen {
+    /// The first slot of the shard.
+    pub slot: Slot,
+    /// A random number that names the listener.
+    pub listener: u64,
+    /// Rises with each request of the listener.
+    pub number: u64,
+    /// What the shard has answered before. Without it, the listener is registered.
+    pub registration: Option<Registration>,
+    /// The entry of the log up to which the listener has had all messages, if it has listened before.
+    pub complete_upto: Option<u64>,
+    /// How many events of this registration it has received.
+    pub received: u64,
+    /// How many clients subscribe to each topic: all topics when it registers, and later those that have changed.
+    pub topics: Vec<(Topic, u64)>,
+}
+
+/// The answer to [`Listen`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Delivery {
+    /// What the next request is to bring.
+    pub registration: Registration,
+    /// The last slot of the shard. It is lower after a split.
+    pub last: Slot,
+    /// Whether a message may have been published between [`Listen::complete_upto`] and the registration.
+    pub has_missed: bool,
+    /// The entry of the log up to which the listener now has all messages; 0 if more events wait.
+    pub complete_upto: u64,
+    /// The events that follow those that were received.
+    pub events: Vec<Event>,
+}
+
+/// What a listener is told.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Event {
+    /// A client has published a message.
+    Published(Publication),
+    /// A key was written, deleted or removed.
+    Changed {
+        /// The key.
+        key: Bytes,
+        /// See [`Message::Sign`]; 0 if the change was not signed.
+        author: u64,
+    },
+    /// Many keys were deleted.
+    Cleared,
+}
+
+impl Topic {
+    /// The changes of all keys.
+    pub const CHANGES: Topic = Topic::first(TopicKind::Changes);
+
+    /// The topic before all others of a kind.
+    pub const fn first(kind: TopicKind) -> Topic {
+        Topic { kind, name: Bytes::new() }
+    }
+
+    /// Its slot, if only one shard has its messages.
+    pub fn slot(&self) -> Option<Slot> {
+        (self.kind == TopicKind::ShardChannel).then(|| Slot::of(&self.name))
+    }
+
+    /// About how much memory it takes.
+    pub fn bytes(&self) -> usize {
+        self.name.len() + 64
+    }
+}
+
+impl Publication {
+    /// The entries of a table whose topics get this message: that of its channel, and those of the patterns that match.
+    pub fn receivers<'a, T>(
+        &'a self,
+        table: &'a BTreeMap<Topic, T>,
+    ) -> impl Iterator<Item = (&'a Topic, &'a T)> {
+        let kind = if self.is_sharded { TopicKind::ShardChannel } else { TopicKind::Channel };
+        let patterns = table
+            .range(Topic::first(TopicKind::Pattern)..)
+            .take_while(|(topic, _)| topic.kind == TopicKind::Pattern && !self.is_sharded)
+            .filter(|(topic, _)| crate::pattern::matches(&topic.name, &self.channel));
+        table.get_key_value(&Topic { kind, name: self.channel.clone() }).into_iter().chain(patterns)
+    }
+}
+
+impl Event {
+    /// About how much memory it takes.
+    pub fn bytes(&self) -> usize {
+        size_of::<Event>()
+            + match self {
+                Event::Published(message) => message.channel.len() + message.payload.len(),
+                Event::Changed { key, .. } => key.len(),
+                Event::Cleared => 0,
+            }
+    }
+}
 
 impl Family for Message {
     fn is_read(&self) -> bool {
-        match *self {}
+        matches!(self, Message::Count { .. } | Message::List { .. } | Message::Listen(_))
     }
 
     fn gives_values(&self) -> bool {
-        match *self {}
+        matches!(self, Message::List { .. } | Message::Listen(_))
     }
 
     fn takes_room(&self) -> bool {
-        match *self {}
+        false
     }
 
-    fn for_each_key(&self, _: &mut dyn FnMut(&Bytes)) {}
+    fn for_each_key(&self, visit: &mut dyn FnMut(&Bytes)) {
+        match self {
+            Message::Publish(message) if message.is_sharded => visit(&message.channel),
+            Message::Count { topic } if topic.kind == TopicKind::ShardChannel => visit(&topic.name),
+            _ => {}
+        }
+    }
 
     fn bytes(&self) -> usize {
-        match *self {}
+        match self {
+            Message::Publish(message) => message.channel.len() + message.payload.len(),
+            Message::Count { topic } => topic.bytes(),
+            Message::Listen(listen) => listen.topics.iter().map(|(topic, _)| topic.bytes()).sum(),
+            _ => 0,
+        }
+    }
+}
+
+impl From<Message> for crate::Command {
+    fn from(message: Message) -> Self {
+        Extended::Message(message).into()
+    }
+}
+
+impl crate::Command {
+    /// The command on channels or notifications that this is, if it is one.
+    pub fn as_message(&self) -> Option<&Message> {
+        let crate::Command::Extended(extended) = self else { return None };
+        if let Extended::Message(message) = &**extended { Some(message) } else { None }
     }
 }

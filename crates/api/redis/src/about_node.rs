@@ -13,8 +13,9 @@ use crate::parse::{ErrorText, NOT_AN_INTEGER, Walk, integer, wrong_arity};
 use crate::resp::value::Value;
 use crate::session::{Port, Replies, Session};
 
-/// The version of Redis whose commands are answered: clients ask for it to find out what they may send.
-pub(crate) const REDIS_VERSION: &str = "7.0.15";
+/// The version of Redis whose commands are answered: clients ask for it to find out what they may send. redis-py has no
+/// client-side cache below this one.
+pub(crate) const REDIS_VERSION: &str = "7.4.0";
 
 pub(crate) fn respond(session: &mut Session, name: &str, request: &[Bytes]) -> Value {
     match (name, request) {

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
+use crate::messages::Inbox;
 use crate::resp::value::Resp;
 
 /// A connected client.
@@ -15,6 +16,7 @@ pub(crate) struct Client {
     address: SocketAddr,
     connected: Instant,
     about: Mutex<About>,
+    pub(crate) inbox: Inbox,
 }
 
 /// What a client has said of itself.
@@ -59,14 +61,18 @@ impl Clients {
             last_command: "NULL",
             last_seen: now,
         };
-        let about = Mutex::new(about);
-        let client = Arc::new(Client { id: table.last, address, connected: now, about });
+        let (about, inbox) = (Mutex::new(about), Inbox::default());
+        let client = Arc::new(Client { id: table.last, address, connected: now, about, inbox });
         table.clients.insert(client.id, client.clone());
         client
     }
 
     pub(crate) fn remove(&self, id: u64) {
         lock(&self.table).clients.remove(&id);
+    }
+
+    pub(crate) fn get(&self, id: u64) -> Option<Arc<Client>> {
+        lock(&self.table).clients.get(&id).cloned()
     }
 
     pub(crate) fn count(&self) -> usize {

@@ -4,6 +4,8 @@
 //! client that sends many requests before it reads: most clients send a whole pipeline first. Once
 //! [`Config::unread_bytes_max`](crate::Config) wait, no more requests are read. If the client then reads nothing for
 //! [`Config::unread_timeout`](crate::Config), the connection is closed.
+//!
+//! Messages and invalidations are added to the output between two groups of requests.
 
 use std::io;
 use std::sync::Arc;
@@ -86,6 +88,9 @@ impl Connection {
     /// Serves the client until it goes, or has done what ends the connection.
     pub(crate) async fn serve(mut self) -> io::Result<()> {
         loop {
+            if !self.session.is_over && self.session.client.inbox.has_news() {
+                Box::pin(self.session.push(&mut self.output)).await?;
+            }
             if self.session.blocked.is_some() {
                 Box::pin(self.wait()).await?;
                 continue;
@@ -116,6 +121,7 @@ impl Connection {
     async fn wait(&mut self) -> io::Result<()> {
         let chance = self.session.chance();
         let may_read = self.input.len() < READ_BYTES_BUSY;
+        let client = self.session.client.clone();
         let is_due = tokio::select! {
             // If the client has gone, an element that is there now is for another.
             biased;
@@ -124,8 +130,10 @@ impl Connection {
                 false
             }
             () = chance => true,
+            () = client.inbox.news() => false,
         };
         if is_due {
+            self.session.track_again();
             return self.session.try_again(&mut self.output).await;
         }
         if self.is_read {
@@ -186,6 +194,7 @@ impl Connection {
             written = self.output.write(), if is_writing => return written,
             read = self.reader.read_buf(&mut self.input) => read?,
             _ = self.stopped.changed() => 0,
+            () = self.session.client.inbox.news() => return Ok(()),
         };
         self.is_read = read == 0;
         self.last_reads = [self.last_reads[1], read];

@@ -13,6 +13,7 @@
 //! | `router.rs`, `walk.rs` | ask the shards: for some keys, and for all |
 //! | `blocked.rs` | waits for an element |
 //! | `loads.rs` | waits for a key that another client loads |
+//! | `messages/` | pushes messages and invalidations to the clients that have asked for them |
 //! | `answer.rs` | turns a shard's reply into what the client is told |
 //! | `login.rs`, `cluster.rs`, `describe.rs`, `about_node.rs` | answer what the node knows itself |
 //! | `memory_limit.rs` | sets and tells `maxmemory` |
@@ -37,6 +38,7 @@ mod loads;
 mod login;
 pub mod memory;
 mod memory_limit;
+mod messages;
 mod output;
 mod parse;
 mod resp;

@@ -1,15 +1,22 @@
 //! A keyspace in memory, for tests and for trying the API out: some shards in one process, and nothing is durable.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use quorate_engine::MemoryEngine;
 use quorate_redis::command::UnixMillis;
+use quorate_redis::feed::Receipt;
+use quorate_redis::message::{Listen, Message};
 use quorate_redis::slot::SLOTS;
 use quorate_redis::store::eviction::Evictor;
 use quorate_redis::{Command, Reply, Slot, SlotRange, Store};
+use tokio::sync::Notify;
+use tokio::time::timeout;
 
 use crate::keyspace::{Asking, Keyspace, Member, Shard, Topology, Unavailable};
+
+/// How long a listener waits for events before expired keys are removed.
+const POLL: Duration = Duration::from_millis(100);
 
 /// The time of this machine.
 pub(crate) fn now() -> UnixMillis {
@@ -21,6 +28,8 @@ pub(crate) fn now() -> UnixMillis {
 pub struct MemoryKeyspace {
     stores: Vec<Mutex<(Store, Evictor)>>,
     topology: Mutex<Arc<Topology>>,
+    /// Told when a listener has got events, or has received some.
+    feeds: Notify,
 }
 
 impl MemoryKeyspace {
@@ -53,6 +62,7 @@ impl MemoryKeyspace {
         MemoryKeyspace {
             stores: shards.iter().map(store).collect(),
             topology: Mutex::new(Arc::new(Topology::new(me, members, shards))),
+            feeds: Notify::new(),
         }
     }
 
@@ -61,16 +71,62 @@ impl MemoryKeyspace {
         *lock(&self.topology) = Arc::new(topology);
     }
 
-    fn carry_out(&self, slot: Slot, command: Command) -> Result<Reply, Unavailable> {
+    fn shard(&self, slot: Slot) -> Result<MutexGuard<'_, (Store, Evictor)>, Unavailable> {
         let mut stores = self.stores.iter().map(lock);
         let owner = stores.find(|shard| shard.0.slots().iter().any(|range| range.contains(slot)));
-        let Some(mut shard) = owner else {
-            return Err(Unavailable::NotDone(format!("no shard has slot {slot}")));
-        };
+        owner.ok_or_else(|| Unavailable::NotDone(format!("no shard has slot {slot}")))
+    }
+
+    /// The reply to a command, and the listeners that have got events of it.
+    fn carry_out(
+        &self,
+        slot: Slot,
+        command: Command,
+    ) -> Result<(Reply, Vec<Receipt>), Unavailable> {
+        let mut shard = self.shard(slot)?;
         let (store, evictor) = &mut *shard;
         let reply = evictor.carry_out(store, now(), command);
         store.commit();
-        reply.map_err(|error| Unavailable::NotDone(error.to_string()))
+        let reply = reply.map_err(|error| Unavailable::NotDone(error.to_string()))?;
+        Ok((reply, store.feed_mut().take_receipts()))
+    }
+
+    /// Carries out a command, and answers once the listeners have received its events.
+    async fn answer(&self, slot: Slot, command: Command) -> Result<Reply, Unavailable> {
+        if let Some(Message::Listen(request)) = command.as_message() {
+            return self.listen(request).await;
+        }
+        let (reply, receipts) = self.carry_out(slot, command)?;
+        if !receipts.is_empty() {
+            self.feeds.notify_waiters();
+        }
+        for receipt in receipts {
+            let mut changed = self.feeds.notified();
+            while !self.shard(slot)?.0.feed().is_received(&receipt) {
+                changed.await;
+                changed = self.feeds.notified();
+            }
+        }
+        Ok(reply)
+    }
+
+    async fn listen(&self, request: &Listen) -> Result<Reply, Unavailable> {
+        let reply = self.shard(request.slot)?.0.listen(request);
+        self.feeds.notify_waiters();
+        if let Some(reply) = reply {
+            return Ok(reply);
+        }
+        let news = async {
+            let mut changed = self.feeds.notified();
+            while self.shard(request.slot).is_ok_and(|it| !it.0.feed().has_news(request.listener)) {
+                changed.await;
+                changed = self.feeds.notified();
+            }
+        };
+        if timeout(POLL, news).await.is_err() {
+            self.carry_out(request.slot, Command::Tick)?;
+        }
+        Ok(self.shard(request.slot)?.0.deliver(request.listener, request.slot))
     }
 }
 
@@ -80,7 +136,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Keyspace for MemoryKeyspace {
     fn ask(&self, slot: Slot, command: Command) -> Asking<'_, Reply> {
-        Box::pin(async move { self.carry_out(slot, command) })
+        Box::pin(self.answer(slot, command))
     }
 
     fn topology(&self) -> Arc<Topology> {

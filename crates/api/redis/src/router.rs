@@ -6,6 +6,8 @@
 //! The client is told of a command as soon as it and all before it are done. Replies that can't be told yet are limited: while
 //! they are long, only the shards that the client waits for are asked.
 //!
+//! A command without a key, such as `PUBLISH`, goes to the shard of the first slot.
+//!
 //! A command whose slot has moved did not happen, and is sent again by the new routes. Nothing else is repeated.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -170,7 +172,7 @@ impl Pipeline {
         let mut by_shard = BTreeMap::<usize, (Slot, Vec<Part>)>::new();
         let mut moved = None;
         let mut assign = |part: Part| {
-            let Some(slot) = part.command.slot() else { return };
+            let slot = part.command.slot().unwrap_or(Slot::FIRST);
             match topology.place_of(slot) {
                 Some(shard) => by_shard.entry(shard).or_insert((slot, Vec::new())).1.push(part),
                 None => {
@@ -251,7 +253,7 @@ impl Pipeline {
 /// The slot to ask, if there is only one part, and one shard does all of it.
 fn lone_slot(parts: &[Part], topology: &Topology) -> Option<Slot> {
     let [Part { command, is_split: false, .. }] = parts else { return None };
-    command.slot().filter(|slot| topology.place_of(*slot).is_some())
+    Some(command.slot().unwrap_or(Slot::FIRST)).filter(|slot| topology.place_of(*slot).is_some())
 }
 
 /// How many of a shard's parts go into its next batch. A transaction is sent by itself.

@@ -12,6 +12,7 @@ use tokio::sync::Semaphore;
 use crate::clients::Clients;
 use crate::keyspace::{Keyspace, Users};
 use crate::loads::Loads;
+use crate::messages::Hub;
 
 /// Limits of the API.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,6 +57,7 @@ pub struct Service {
     pub(crate) config: Config,
     pub(crate) clients: Clients,
     pub(crate) loads: Loads,
+    pub(crate) hub: Arc<Hub>,
     pub(crate) loops: EventLoops,
     pub(crate) permits: Arc<Semaphore>,
     pub(crate) request_memory: Arc<MemoryBudget>,
@@ -67,7 +69,13 @@ pub struct Service {
 impl Service {
     /// Serves a keyspace. Without `users`, no client needs to log in.
     pub fn new(keyspace: Arc<dyn Keyspace>, users: Option<Arc<dyn Users>>, config: Config) -> Self {
+        let reply_memory = Arc::new(MemoryBudget::new(config.reply_memory_bytes));
         Service {
+            hub: Arc::new(Hub::new(
+                keyspace.clone(),
+                config.unread_bytes_max,
+                reply_memory.clone(),
+            )),
             keyspace,
             users,
             clients: Clients::default(),
@@ -75,7 +83,7 @@ impl Service {
             loops: EventLoops::default(),
             permits: Arc::new(Semaphore::new(config.connections_max)),
             request_memory: Arc::new(MemoryBudget::new(config.request_memory_bytes)),
-            reply_memory: Arc::new(MemoryBudget::new(config.reply_memory_bytes)),
+            reply_memory,
             config,
             commands: AtomicU64::new(0),
             started: Instant::now(),

@@ -11,6 +11,7 @@ use quorate_redis::{Command, Slot, SlotRange};
 use crate::blocked::Blocked;
 use crate::clients::Client;
 use crate::keyspace::Topology;
+use crate::messages::{Subscriber, Subscription, pubsub};
 use crate::output::Output;
 use crate::parse::blocking::{self, Blocking};
 use crate::parse::{CROSS_SLOT, ErrorText, Keyed, Walk, parse_keyed, parse_walk, wrong_arity};
@@ -56,6 +57,7 @@ pub(crate) struct Session {
     pub(crate) resp: Resp,
     pub(crate) is_logged_in: bool,
     pub(crate) replies: Replies,
+    pub(crate) subscriber: Subscriber,
     /// Whether the connection ends when the replies are sent.
     pub(crate) is_over: bool,
     queue: Option<Queue>,
@@ -77,6 +79,7 @@ enum Step {
     Ask(Keyed),
     Block(Blocking),
     Walk(Walk),
+    Subscribe(Subscription),
     /// Something that concerns the connection or the node.
     Local(&'static str),
 }
@@ -84,6 +87,7 @@ enum Step {
 impl Session {
     pub(crate) fn new(service: Arc<Service>, port: Port, client: Arc<Client>) -> Self {
         Session {
+            subscriber: Subscriber::new(service.hub.clone(), client.clone()),
             service,
             port,
             client,
@@ -120,8 +124,19 @@ impl Session {
             let value = match self.step(&request) {
                 Step::Told(value) => Some(value),
                 Step::Ask(keyed) => {
+                    if pipeline.last().is_some_and(|last| keyed.waits_for(last)) {
+                        self.tell(&mut awaited, &mut pipeline, output).await?;
+                    }
                     pipeline.push(keyed);
                     None
+                }
+                Step::Subscribe(command) => {
+                    self.tell(&mut awaited, &mut pipeline, output).await?;
+                    Box::pin(self.change_subscriptions(command, &request[1..], output)).await?;
+                    if self.is_over {
+                        break;
+                    }
+                    continue;
                 }
                 Step::Block(blocking) => {
                     self.tell(&mut awaited, &mut pipeline, output).await?;
@@ -160,7 +175,7 @@ impl Session {
         for Awaited { value, is_silent } in awaited.drain(..) {
             let value = match value {
                 Some(value) => value,
-                None => pipeline.next(&*self.service.keyspace).await,
+                None => pipeline.next(self.keyspace()).await,
             };
             if !is_silent {
                 output.put(&value, self.resp).await?;
@@ -176,6 +191,10 @@ impl Session {
                 let mut about = self.client.about();
                 (about.last_command, about.last_seen) = (spec.name, Instant::now());
                 drop(about);
+                if let Some(value) = self.answer_subscriber(spec, request) {
+                    return Step::Told(value);
+                }
+                self.track(spec, request, self.queue.is_some());
                 self.step_of(spec, request)
             }
             Err(error) => {
@@ -235,12 +254,14 @@ impl Session {
             (Some(Ok(keyed)), _) => Step::Ask(keyed),
             (_, Some(Ok(walk))) => Step::Walk(walk),
             (Some(Err(error)), _) | (_, Some(Err(error))) => Step::Told(Value::Error(error)),
-            (None, None) => Step::Local(spec.name),
+            (None, None) => {
+                Subscription::named(spec.name).map_or(Step::Local(spec.name), Step::Subscribe)
+            }
         }
     }
 
     /// Refuses a command whose keys are in several slots, unless it may be split, and sends a cluster client to the right node.
-    fn check_slots(&self, keyed: &Keyed) -> Result<(), ErrorText> {
+    pub(crate) fn check_slots(&self, keyed: &Keyed) -> Result<(), ErrorText> {
         let is_cluster = self.port == Port::Cluster;
         if (is_cluster || !keyed.is_split) && !is_in_one_slot([&keyed.command]) {
             return Err(CROSS_SLOT);
@@ -284,7 +305,13 @@ impl Session {
                 "command" => describe::respond(request),
                 "config" => memory_limit::config(self, request).await,
                 "info" => about_node::info(self, request).await,
+                "pubsub" => pubsub::respond(&*self.service.keyspace, request).await,
+                "client" => match self.respond_on_tracking(request).await {
+                    Some(value) => value,
+                    None => about_node::respond(self, name, request),
+                },
                 "reset" => {
+                    self.subscriber.reset().await;
                     let client = self.client.clone();
                     *self = Session::new(self.service.clone(), self.port, client);
                     let mut about = self.client.about();
@@ -295,6 +322,7 @@ impl Session {
                 _ => about_node::respond(self, name, request),
             },
             Step::Told(value) => value,
+            Step::Subscribe(_) => unreachable!("`serve` carries it out"),
             Step::Ask(keyed) | Step::Block(Blocking { attempt: keyed, .. }) => {
                 Pipeline::new(vec![keyed]).next(&*self.service.keyspace).await
             }
@@ -360,7 +388,7 @@ impl Session {
         if !is_in_one_slot(commands.iter().map(|keyed| &keyed.command).chain([&guard])) {
             return Value::Error(CROSS_SLOT);
         }
-        let mut values = match router::run_whole(&*self.service.keyspace, watched, commands).await {
+        let mut values = match router::run_whole(self.keyspace(), watched, commands).await {
             Value::Array(values) => values.into_iter(),
             Value::NullArray => return Value::NullArray,
             // It says whether anything may have happened.

@@ -11,6 +11,7 @@ use quorate_redis::store::eviction::Evictor;
 use quorate_redis::store::snapshot::{SnapshotMark, SnapshotReader, SnapshotWriter};
 use quorate_redis::{Command, Reply, Store, wire};
 
+use super::feeds::Feeds;
 use super::leaders::Leading;
 use super::split::{Child, Split};
 use super::waits::Waits;
@@ -47,6 +48,8 @@ pub struct Own<E: Engine> {
     pub(super) waits: Waits,
     /// What it has for eviction, while it leads and there is a memory limit.
     pub(super) evictor: Option<Box<Evictor>>,
+    /// The nodes that listen for messages and changes.
+    pub(super) feeds: Feeds,
     /// When it has handed over, and whether it is to split.
     pub(super) leading: Leading,
 }
@@ -108,6 +111,7 @@ impl<E: Engine> StateMachine for Store<E> {
             commands: 0,
             waits: Waits::default(),
             evictor: None,
+            feeds: Feeds::default(),
             leading: Leading::default(),
         }
     }
@@ -159,6 +163,7 @@ impl<E: Engine> StateMachine for Store<E> {
         id: Option<RequestId>,
         _: &mut Out<'_, Node<E>>,
     ) -> Result<(), Stop> {
+        shard.store.feed_mut().begin_entry(index.0);
         let payload = match shard.raft.log().get(index) {
             Some(entry) if entry.origin.is_some() => entry.payload.clone(),
             // It opens a term, or changes the members.
@@ -177,6 +182,7 @@ impl<E: Engine> StateMachine for Store<E> {
         };
         shard.own.commands += 1;
         if let Some(id) = id {
+            shard.own.feeds.note(id, shard.store.feed_mut().take_receipts());
             shard.own.answered.push((id, NodeResponse::Slot(Ok(reply))));
         }
         Ok(())

@@ -262,6 +262,9 @@ impl<E: Engine> Slots<E> {
         if self.wait(group, id, &command, shared, out) {
             return;
         }
+        if self.listen(group, id, &command, shared, out) {
+            return;
+        }
         let request = if command.is_read() {
             if let Some(replica) = self.replicas.get_mut(&group) {
                 replica.queries.insert(id, machine::Read { at: self.now, command });
@@ -279,6 +282,15 @@ impl<E: Engine> Slots<E> {
         let id = RequestId(self.requests.last_served);
         self.requests.served.insert(id, (group, origin));
         id
+    }
+
+    /// The node whose client has made a request that a replica here carries out.
+    pub(super) fn sender_of(&self, id: RequestId) -> Option<NodeId> {
+        match self.requests.served.get(&id)?.1 {
+            Origin::Here(_) => Some(self.config.raft.me),
+            Origin::Peer { node, .. } => Some(node),
+            _ => None,
+        }
     }
 
     /// A replica is gone, and answers none of the requests that it was given.

@@ -84,6 +84,7 @@ use quorate_engine::{Batch, BatchNumber, Engine, EngineError, MemoryEngine, Size
 
 use crate::collection::ELEMENTS_MAX;
 use crate::command::{Command, KEY_BYTES_MAX, UnixMillis};
+use crate::feed::Feed;
 use crate::reply::{ANSWER_BYTES_MAX, Refusal, Reply};
 use crate::slot::{Slot, SlotRange};
 use counts::Counts;
@@ -91,6 +92,7 @@ use elements::{Elements, told};
 use eviction::Limit;
 use garbage::Garbage;
 use layout::{META_KEY, Place, damaged};
+use message::Changes;
 use meta::Meta;
 use pending::Pending;
 use removal::Deadlines;
@@ -105,6 +107,8 @@ pub struct Store<E: Engine = MemoryEngine> {
     pending: Pending,
     counts: Counts,
     deadlines: Deadlines,
+    feed: Feed,
+    changes: Changes,
     garbage: Garbage,
     meta: Meta,
     /// `meta.numbers` before the present command.
@@ -160,6 +164,8 @@ impl<E: Engine> Store<E> {
             pending: Pending::default(),
             counts: Counts::default(),
             deadlines: Deadlines::default(),
+            feed: Feed::default(),
+            changes: Changes::default(),
             garbage: Garbage::default(),
             meta: Meta::default(),
             numbers_before: 0,
@@ -258,6 +264,7 @@ impl<E: Engine> Store<E> {
         };
         self.remove_some(steps);
         self.count_some(steps);
+        self.dispatch_events();
         reply
     }
 
@@ -308,7 +315,7 @@ impl<E: Engine> Store<E> {
         if let Some(refused) = self.refuse(command) {
             return Ok(refused);
         }
-        match command {
+        let reply = match command {
             Command::Delete { .. }
             | Command::Expire { .. }
             | Command::Rename { .. }
@@ -321,7 +328,9 @@ impl<E: Engine> Store<E> {
                 Ok(Reply::Refused(Refusal::Unsupported))
             }
             _ => told(self.change_string(command)),
-        }
+        }?;
+        self.announce(command);
+        Ok(reply)
     }
 
     /// The reply to a command that is not to be carried out here.
@@ -341,6 +350,7 @@ impl<E: Engine> Store<E> {
     fn begin(&mut self) {
         self.passed.set(0);
         self.pending.begin();
+        self.feed.begin();
         self.counts.begin();
         self.garbage.begin();
         self.numbers_before = self.meta.numbers;
@@ -349,6 +359,7 @@ impl<E: Engine> Store<E> {
 
     fn roll_back(&mut self) {
         self.pending.roll_back();
+        self.roll_back_events();
         self.counts.roll_back();
         self.garbage.roll_back();
         self.meta.numbers = self.numbers_before;
@@ -397,6 +408,7 @@ impl<E: Engine> Store<E> {
 
     /// As [`Store::write`], and leaves all elements as they are.
     fn put(&mut self, key: &Bytes, stored: Option<&Value>, value: Option<Value>) {
+        self.note_change(key, stored, value.as_ref());
         let slot = Slot::of(key);
         let before = stored.and_then(Value::next_removal);
         let after = value.as_ref().and_then(Value::next_removal);

@@ -109,6 +109,7 @@ impl<E: Engine> Store<E> {
                 Ok(removed) => records = records.saturating_sub(removed.max(1)),
                 Err(_) => return self.roll_back(),
             }
+            self.announce_removals();
         }
     }
 

@@ -30,6 +30,10 @@ impl<E: Engine> Store<E> {
         now: UnixMillis,
         command: &Command,
     ) -> Result<Option<Reply>, EngineError> {
+        if matches!(command, Command::Transaction(_)) && command.is_extended() {
+            // A command without a key must not happen where those beside it have moved away.
+            return Ok(self.refuse(command).filter(|reply| matches!(reply, Reply::Moved(_))));
+        }
         let Command::Guarded { versions, .. } = command else { return Ok(None) };
         if let Some(refused) = self.refuse(command) {
             return Ok(Some(refused));

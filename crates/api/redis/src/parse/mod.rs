@@ -12,7 +12,7 @@ mod hashes;
 mod keys;
 mod lists;
 mod lock;
-mod message;
+pub(crate) mod message;
 mod ranges;
 mod rate_limit;
 mod script;

@@ -34,6 +34,8 @@ pub(crate) enum Value {
     Array(Vec<Value>),
     /// An array in RESP2.
     Set(Vec<Value>),
+    /// What is sent without a request. An array in RESP2.
+    Push(Vec<Value>),
     /// An array of arrays, and in RESP2 an array of all.
     Pairs(Vec<(Value, Value)>),
     /// An array of keys and values in RESP2.
@@ -87,6 +89,11 @@ impl Value {
             Value::Array(values) | Value::Set(values) => {
                 let is_set = matches!(self, Value::Set(_)) && resp == Resp::V3;
                 let kind = if is_set { b'~' } else { b'*' };
+                line(into, kind, values.len().to_string().as_bytes());
+                values.iter().for_each(|value| value.encode(resp, into));
+            }
+            Value::Push(values) => {
+                let kind = if resp == Resp::V2 { b'*' } else { b'>' };
                 line(into, kind, values.len().to_string().as_bytes());
                 values.iter().for_each(|value| value.encode(resp, into));
             }

@@ -1,0 +1,298 @@
+//! The subscriptions of all clients of this node, and the links that bring their events.
+//!
+//! Each shard has a link, which runs while a topic needs it. A change of the subscriptions gets a *version*. It is confirmed once
+//! every shard that it concerns has taken it in; only then is the client told that it has subscribed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_frontend::memory_budget::MemoryBudget;
+use quorate_redis::message::{Event, Publication, TOPICS_BYTES_MAX, Topic, TopicKind};
+use quorate_redis::{Slot, SlotRange};
+use tokio::sync::{Notify, watch};
+use tokio::time::timeout;
+
+use super::inbox::{Push, Room, Shared};
+use super::link::{self, FIRST_ENTRY};
+use super::lock;
+use super::readers::Readers;
+use crate::clients::Client;
+use crate::keyspace::{Keyspace, Unavailable};
+use crate::parse::ErrorText;
+
+/// The most patterns of all clients of a node: each message is matched against them.
+const PATTERNS_MAX: usize = 4096;
+/// How long a client waits for the shards to confirm a change.
+const CONFIRMED_WITHIN: Duration = Duration::from_secs(5);
+/// The channel on which clients of RESP2 get redirected invalidations. These do not come from a shard.
+pub(super) const INVALIDATIONS: &str = "__redis__:invalidate";
+
+/// See the module.
+pub(crate) struct Hub {
+    pub(super) keyspace: Arc<dyn Keyspace>,
+    pub(super) room: Room,
+    pub(super) readers: Mutex<Readers>,
+    table: Mutex<Table>,
+    /// The newest version that is confirmed, with all before it.
+    confirmed: watch::Sender<u64>,
+}
+
+#[derive(Default)]
+struct Table {
+    /// The clients of each topic, by their numbers.
+    topics: BTreeMap<Topic, BTreeMap<u64, Arc<Client>>>,
+    bytes: usize,
+    patterns: usize,
+    version: u64,
+    /// By their first slots. Together they have all slots, once there are any.
+    links: BTreeMap<Slot, Link>,
+}
+
+struct Link {
+    slots: SlotRange,
+    /// Tells its task of changes, while one runs.
+    task: Option<Arc<Notify>>,
+    /// The topics that have changed since its last request.
+    changed: BTreeSet<Topic>,
+    /// The oldest version that its shard has not confirmed.
+    unconfirmed: Option<u64>,
+}
+
+/// What a link is to tell its shard.
+pub(super) struct Update {
+    pub(super) version: u64,
+    pub(super) topics: Vec<(Topic, u64)>,
+}
+
+/// What a link may have missed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Gap {
+    Changes,
+    /// Messages and changes.
+    Messages,
+}
+
+impl Link {
+    fn new(slots: SlotRange) -> Self {
+        Link { slots, task: None, changed: BTreeSet::new(), unconfirmed: None }
+    }
+
+    fn has(&self, topic: &Topic) -> bool {
+        topic.slot().is_none_or(|slot| self.slots.contains(slot))
+    }
+}
+
+impl Hub {
+    /// At most `bytes_max` wait for one client, and all share `memory`.
+    pub(crate) fn new(
+        keyspace: Arc<dyn Keyspace>,
+        bytes_max: usize,
+        memory: Arc<MemoryBudget>,
+    ) -> Self {
+        let (room, confirmed) = (Room { bytes_max, memory }, watch::Sender::new(0));
+        Hub { keyspace, room, readers: Mutex::default(), table: Mutex::default(), confirmed }
+    }
+
+    /// Subscribes a client to all of some topics, or to none. Returns the version that has them.
+    pub(super) fn subscribe(
+        self: &Arc<Self>,
+        client: &Arc<Client>,
+        topics: &BTreeSet<Topic>,
+    ) -> Result<u64, ErrorText> {
+        let mut table = lock(&self.table);
+        let new = topics.iter().filter(|topic| !table.topics.contains_key(topic));
+        let bytes = table.bytes + new.clone().map(Topic::bytes).sum::<usize>();
+        let patterns = table.patterns + new.filter(|it| it.kind == TopicKind::Pattern).count();
+        if bytes > TOPICS_BYTES_MAX {
+            return Err(
+                "ERR the channels of this node's clients would take more than 16 MiB".into()
+            );
+        }
+        if patterns > PATTERNS_MAX {
+            return Err("ERR the clients of a node subscribe to at most 4096 patterns".into());
+        }
+        (table.bytes, table.patterns) = (bytes, patterns);
+        for topic in topics {
+            table.topics.entry(topic.clone()).or_default().insert(client.id, client.clone());
+        }
+        if table.links.is_empty() {
+            table.links = self.first_links();
+        }
+        let version = table.note_changes(topics);
+        for link in table.links.values_mut().filter(|link| link.unconfirmed.is_some()) {
+            self.start(link, None);
+        }
+        self.note_confirmed(&table);
+        Ok(version)
+    }
+
+    /// Ends subscriptions of a client. Returns the version that is without them.
+    pub(super) fn unsubscribe(&self, client: &Client, topics: &BTreeSet<Topic>) -> u64 {
+        if topics.is_empty() {
+            return 0;
+        }
+        let mut table = lock(&self.table);
+        for topic in topics {
+            let Some(clients) = table.topics.get_mut(topic) else { continue };
+            clients.remove(&client.id);
+            if clients.is_empty() {
+                table.topics.remove(topic);
+                table.bytes -= topic.bytes();
+                table.patterns -= usize::from(topic.kind == TopicKind::Pattern);
+            }
+        }
+        let version = table.note_changes(topics);
+        self.note_confirmed(&table);
+        version
+    }
+
+    /// Waits until the shards have confirmed a version.
+    pub(super) async fn confirmation(&self, version: u64) -> Result<(), Unavailable> {
+        let mut confirmed = self.confirmed.subscribe();
+        match timeout(CONFIRMED_WITHIN, confirmed.wait_for(|upto| *upto >= version)).await {
+            Ok(Ok(_)) => Ok(()),
+            _ => Err(Unavailable::NotDone("a shard does not answer".into())),
+        }
+    }
+
+    /// A link for each shard that is known. If one has been split since, its link finds that out.
+    fn first_links(&self) -> BTreeMap<Slot, Link> {
+        let topology = self.keyspace.topology();
+        let ranges = topology.shards().iter().flat_map(|shard| &shard.slots);
+        let lasts: BTreeSet<Slot> = ranges.map(|range| range.last).chain([Slot::LAST]).collect();
+        let firsts = [Slot::FIRST].into_iter().chain(lasts.iter().filter_map(|last| last.next()));
+        let link =
+            |(first, last): (Slot, &Slot)| (first, Link::new(SlotRange { first, last: *last }));
+        firsts.zip(&lasts).map(link).collect()
+    }
+
+    /// Starts the task of a link, unless it runs.
+    fn start(self: &Arc<Self>, link: &mut Link, complete_upto: Option<u64>) {
+        if link.task.is_none() {
+            let changes = link.task.insert(Arc::default()).clone();
+            tokio::spawn(link::run(self.clone(), link.slots.first, changes, complete_upto));
+        }
+    }
+
+    fn note_confirmed(&self, table: &Table) {
+        let oldest = table.links.values().filter_map(|link| link.unconfirmed).min();
+        let upto = oldest.map_or(table.version, |oldest| oldest - 1);
+        self.confirmed.send_if_modified(|known| std::mem::replace(known, upto) != upto);
+    }
+
+    /// What a link is to send next: all its topics if it registers, and else those that have changed. None if its task is to end.
+    pub(super) fn update(&self, first: Slot, registers: bool) -> Option<Update> {
+        let mut guard = lock(&self.table);
+        let Table { topics, links, version, .. } = &mut *guard;
+        let link = links.get_mut(&first)?;
+        let changed = std::mem::take(&mut link.changed);
+        if (registers || changed.is_empty()) && !topics.keys().any(|topic| link.has(topic)) {
+            *link = Link::new(link.slots);
+            self.note_confirmed(&guard);
+            return None;
+        }
+        let count = |topic: Topic| {
+            let clients = topics.get(&topic).map_or(0, BTreeMap::len);
+            (topic, clients as u64)
+        };
+        let topics = if registers {
+            topics.keys().filter(|topic| link.has(topic)).cloned().map(count).collect()
+        } else {
+            changed.into_iter().map(count).collect()
+        };
+        Some(Update { version: *version, topics })
+    }
+
+    /// A link's shard has confirmed a version, and ends with the slot `last`. If it was split, the rest gets another link.
+    /// `has_listened` says whether clients have relied on the link before.
+    pub(super) fn confirm(
+        self: &Arc<Self>,
+        first: Slot,
+        version: u64,
+        last: Slot,
+        has_listened: bool,
+    ) {
+        let mut table = lock(&self.table);
+        let Some(link) = table.links.get_mut(&first) else { return };
+        let unconfirmed = link.unconfirmed;
+        if unconfirmed.is_some_and(|oldest| oldest <= version) {
+            link.unconfirmed = (!link.changed.is_empty()).then_some(version + 1);
+        }
+        let rest = last.next().and_then(|next| SlotRange::new(next, link.slots.last));
+        if let Some(rest) = rest.filter(|_| last >= first) {
+            link.slots.last = last;
+            let mut link = Link { unconfirmed, ..Link::new(rest) };
+            self.start(&mut link, has_listened.then_some(FIRST_ENTRY));
+            table.links.insert(rest.first, link);
+        }
+        if unconfirmed.is_some() {
+            self.note_confirmed(&table);
+        }
+    }
+
+    /// Gives events to the clients that want them.
+    pub(super) fn fan_out(&self, events: Vec<Event>) {
+        for event in events {
+            match event {
+                Event::Published(message) => self.publish(&message),
+                Event::Changed { key, author } => {
+                    lock(&self.readers).change(&key, author, &self.room)
+                }
+                Event::Cleared => lock(&self.readers).flush(&self.room),
+            }
+        }
+    }
+
+    fn publish(&self, message: &Publication) {
+        // Copies, so that a client that does not read keeps no other messages in memory.
+        let [channel, payload] =
+            [&message.channel, &message.payload].map(|bytes| Bytes::copy_from_slice(bytes));
+        let mut reservation = self.room.memory.reservation();
+        let is_scarce = reservation.grow_to(channel.len() + payload.len()).is_err();
+        let copy = Publication { channel, payload, is_sharded: message.is_sharded };
+        let shared = Arc::new(Shared { message: copy, _reservation: reservation });
+        for (topic, clients) in message.receivers(&lock(&self.table).topics) {
+            let pattern = (topic.kind == TopicKind::Pattern).then_some(&topic.name);
+            for client in clients.values() {
+                let push = Push::Message(shared.clone(), pattern.cloned());
+                client.inbox.add(push, &self.room, is_scarce);
+            }
+        }
+    }
+
+    /// Makes visible what a link may have missed: caches are flushed, and subscribers are disconnected.
+    pub(super) fn report(&self, first: Slot, gap: Gap) {
+        lock(&self.readers).flush(&self.room);
+        let table = lock(&self.table);
+        let Some(link) = table.links.get(&first) else { return };
+        let is_affected = |topic: &Topic| {
+            let is_channel = topic.kind != TopicKind::Changes && topic.name != INVALIDATIONS;
+            gap == Gap::Messages && is_channel && link.has(topic)
+        };
+        for (_, clients) in table.topics.iter().filter(|(topic, _)| is_affected(topic)) {
+            clients.values().for_each(|client| client.inbox.end_with_gap());
+        }
+    }
+}
+
+impl Table {
+    /// Has the links tell their shards of topics whose clients have changed. Returns the new version.
+    fn note_changes(&mut self, topics: &BTreeSet<Topic>) -> u64 {
+        self.version += 1;
+        for link in self.links.values_mut() {
+            for topic in topics {
+                // A link that does not run has told its shard nothing that must be taken back.
+                if link.has(topic) && (link.task.is_some() || self.topics.contains_key(topic)) {
+                    link.changed.insert(topic.clone());
+                    link.unconfirmed.get_or_insert(self.version);
+                }
+            }
+            if let Some(task) = link.task.as_ref().filter(|_| !link.changed.is_empty()) {
+                task.notify_one();
+            }
+        }
+        self.version
+    }
+}

@@ -1,0 +1,182 @@
+//! What waits to be pushed to one client. The hub never waits for a client: one that leaves too much unread is disconnected.
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::task::Poll;
+
+use bytes::Bytes;
+use futures_util::task::AtomicWaker;
+use quorate_frontend::memory_budget::{MemoryBudget, Reservation};
+use quorate_redis::message::Publication;
+
+use super::lock;
+
+/// How much each client may leave unread when the memory that all share is taken.
+const FREE_BYTES: usize = 64 << 10;
+
+/// A message that all its receivers share, with the memory that it takes.
+#[derive(Debug)]
+pub(super) struct Shared {
+    pub(super) message: Publication,
+    pub(super) _reservation: Reservation,
+}
+
+/// Something that a client is sent without asking.
+#[derive(Debug)]
+pub(super) enum Push {
+    /// A message, and the pattern by which the client gets it.
+    Message(Arc<Shared>, Option<Bytes>),
+    /// A key that this client caches has changed. Without a key, any may have.
+    Invalidation(Option<Bytes>),
+    /// The same for another client, which redirects to this one.
+    Redirected(Option<Bytes>),
+}
+
+/// Why a connection is to be closed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum End {
+    /// The client does not read.
+    Overflow,
+    /// It may have missed a message. It still gets those that came before.
+    Gap,
+}
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(crate) struct Inbox {
+    queue: Mutex<Queue>,
+    /// Whether there is a push or an end. A connection looks at this for each request, so it takes no lock.
+    has_news: AtomicBool,
+    waker: AtomicWaker,
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    pushes: VecDeque<Push>,
+    bytes: usize,
+    /// The memory of the queue beside that of its messages, once it is long.
+    reservation: Option<Reservation>,
+    own_bytes: usize,
+    end: Option<End>,
+}
+
+/// How much may wait for a client.
+pub(super) struct Room {
+    pub(super) bytes_max: usize,
+    /// What all clients share.
+    pub(super) memory: Arc<MemoryBudget>,
+}
+
+impl Push {
+    /// How much memory it keeps, and how much of that it does not share with other clients.
+    fn bytes(&self) -> (usize, usize) {
+        let own = size_of::<Push>();
+        match self {
+            Push::Message(shared, _) => {
+                (own + shared.message.channel.len() + shared.message.payload.len(), own)
+            }
+            Push::Invalidation(key) | Push::Redirected(key) => {
+                let bytes = own + key.as_ref().map_or(0, Bytes::len);
+                (bytes, bytes)
+            }
+        }
+    }
+}
+
+impl Inbox {
+    /// Adds a push, or ends the connection if there is no room. `is_scarce` says that the shared memory had none for its message.
+    pub(super) fn add(&self, push: Push, room: &Room, mut is_scarce: bool) {
+        let mut guard = lock(&self.queue);
+        let queue = &mut *guard;
+        let is_repeated = matches!(
+            (&push, queue.pushes.back()),
+            (Push::Invalidation(None), Some(Push::Invalidation(None)))
+        );
+        if queue.end.is_some() || is_repeated {
+            return;
+        }
+        let (bytes, own_bytes) = push.bytes();
+        queue.bytes += bytes;
+        queue.own_bytes += own_bytes;
+        queue.pushes.push_back(push);
+        if queue.own_bytes > FREE_BYTES {
+            let reservation = queue.reservation.get_or_insert_with(|| room.memory.reservation());
+            is_scarce |= reservation.grow_to(queue.own_bytes).is_err();
+        }
+        if queue.bytes > if is_scarce { FREE_BYTES } else { room.bytes_max } {
+            *queue = Queue { end: Some(End::Overflow), ..Queue::default() };
+        }
+        self.wake();
+    }
+
+    /// Has the connection closed behind the pushes that are there.
+    pub(super) fn end_with_gap(&self) {
+        let mut queue = lock(&self.queue);
+        queue.end.get_or_insert(End::Gap);
+        self.wake();
+    }
+
+    fn wake(&self) {
+        self.has_news.store(true, Ordering::Release);
+        self.waker.wake();
+    }
+
+    /// How many pushes wait.
+    pub(super) fn len(&self) -> usize {
+        lock(&self.queue).pushes.len()
+    }
+
+    /// The next push, if there is one. The end comes behind the last.
+    pub(super) fn take(&self) -> Result<Option<Push>, End> {
+        let mut queue = lock(&self.queue);
+        let Some(push) = queue.pushes.pop_front() else { return queue.end.map_or(Ok(None), Err) };
+        let (bytes, own_bytes) = push.bytes();
+        queue.bytes -= bytes;
+        queue.own_bytes -= own_bytes;
+        if queue.pushes.is_empty() && queue.end.is_none() {
+            *queue = Queue::default();
+            self.has_news.store(false, Ordering::Release);
+        }
+        Ok(Some(push))
+    }
+
+    /// Drops all that waits.
+    pub(super) fn clear(&self) {
+        let mut queue = lock(&self.queue);
+        *queue = Queue::default();
+        self.has_news.store(false, Ordering::Release);
+    }
+
+    /// Drops the messages that wait, and keeps the invalidations.
+    pub(super) fn drop_messages(&self) {
+        let mut queue = lock(&self.queue);
+        queue.pushes.retain(|push| !matches!(push, Push::Message(..)));
+        queue.bytes = queue.pushes.iter().map(|push| push.bytes().0).sum();
+        queue.own_bytes = queue.bytes;
+        self.has_news.store(!queue.pushes.is_empty() || queue.end.is_some(), Ordering::Release);
+    }
+
+    /// Whether there is a push or an end.
+    pub(crate) fn has_news(&self) -> bool {
+        self.has_news.load(Ordering::Acquire)
+    }
+
+    /// Waits until there is a push or an end.
+    pub(crate) async fn news(&self) {
+        self.until(|| self.has_news()).await;
+    }
+
+    /// Waits until the client has left too much unread.
+    pub(super) async fn overflow(&self) {
+        self.until(|| lock(&self.queue).end == Some(End::Overflow)).await;
+    }
+
+    fn until(&self, is_so: impl Fn() -> bool) -> impl Future<Output = ()> {
+        poll_fn(move |context| {
+            self.waker.register(context.waker());
+            if is_so() { Poll::Ready(()) } else { Poll::Pending }
+        })
+    }
+}

@@ -1,0 +1,83 @@
+//! The task that asks one shard for its events, by long polls. See [`quorate_redis::feed`] for the shard's side.
+//!
+//! After any failure the link registers again. Changes of keys may have been missed then. Whether messages were, the shard says.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_redis::message::{Delivery, Listen, Message};
+use quorate_redis::{Reply, Slot};
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::hub::{Gap, Hub, Update};
+
+/// The entry that the first state of a shard stands for. A shard that was split off has had no message up to there.
+pub(super) const FIRST_ENTRY: u64 = 1;
+/// How long an answer may take. A leader answers a long poll several times a second.
+const ANSWERED_WITHIN: Duration = Duration::from_secs(3);
+/// While a shard is silent, caches are flushed so often.
+const FLUSH_EVERY: Duration = Duration::from_secs(1);
+/// After so long a silence, subscribers are disconnected: another node may reach the shard.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// Follows the shard that begins with the slot `first`, until no topic needs it. `changes` tells of changed subscriptions.
+pub(super) async fn run(
+    hub: Arc<Hub>,
+    first: Slot,
+    changes: Arc<Notify>,
+    complete_upto: Option<u64>,
+) {
+    let mut request = Listen {
+        slot: first,
+        listener: getrandom::u64().unwrap_or_default(),
+        number: 0,
+        registration: None,
+        complete_upto,
+        received: 0,
+        topics: Vec::new(),
+    };
+    let (mut heard, mut flushed) = (Instant::now(), Instant::now());
+    while let Some(Update { version, topics }) = hub.update(first, request.registration.is_none()) {
+        request.number += 1;
+        let is_poll = request.registration.is_some() && topics.is_empty();
+        let command = Message::Listen(Listen { topics, ..request.clone() }).into();
+        let reply = tokio::select! {
+            biased;
+            reply = timeout(ANSWERED_WITHIN, hub.keyspace.ask(first, command)) => reply,
+            // The shard keeps the events until a later request says that they were received.
+            () = changes.notified(), if is_poll => continue,
+        };
+        let delivery = match reply {
+            Ok(Ok(Reply::Value(bytes))) => Delivery::decode(bytes).ok(),
+            Ok(Ok(Reply::Done)) if is_poll && heard.elapsed() < ANSWERED_WITHIN => continue,
+            _ => None,
+        };
+        if let Some(delivery) = delivery {
+            take(&hub, &mut request, version, delivery);
+            (heard, flushed) = (Instant::now(), Instant::now());
+            continue;
+        }
+        (request.registration, request.received) = (None, 0);
+        if request.complete_upto.is_some() && flushed.elapsed() > FLUSH_EVERY {
+            let is_lost = heard.elapsed() > SILENCE_MAX;
+            hub.report(first, if is_lost { Gap::Messages } else { Gap::Changes });
+            flushed = Instant::now();
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+/// Passes on what the shard has answered to a request with a version of the subscriptions, and prepares the next request.
+fn take(hub: &Arc<Hub>, request: &mut Listen, version: u64, delivery: Delivery) {
+    let has_listened = request.complete_upto.is_some();
+    if request.registration.is_none() && has_listened {
+        hub.report(request.slot, if delivery.has_missed { Gap::Messages } else { Gap::Changes });
+    }
+    request.registration = Some(delivery.registration);
+    request.received += delivery.events.len() as u64;
+    request.complete_upto = request.complete_upto.max(Some(delivery.complete_upto));
+    hub.fan_out(delivery.events);
+    hub.confirm(request.slot, version, delivery.last, has_listened);
+}

@@ -1,0 +1,130 @@
+//! Which clients of this node are to be told when a key changes.
+//!
+//! A client is told once of a key that it has read, and must read it again to be told again. A client that broadcasts is told of
+//! every key with one of its prefixes, and needs no memory for keys.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::inbox::{Push, Room};
+use crate::clients::Client;
+
+/// The most memory for the keys that all clients have read. Beyond it, the cache of the client with the most is flushed.
+const BYTES_MAX: usize = 64 << 20;
+/// About how much memory a key of a client takes beside its bytes.
+const KEY_OVERHEAD_BYTES: usize = 128;
+
+/// See the module.
+#[derive(Default)]
+pub(super) struct Readers {
+    clients: BTreeMap<u64, Reader>,
+    /// Each key with each client that has read it.
+    keys: BTreeSet<(Bytes, u64)>,
+    bytes: usize,
+    /// The prefixes of the clients that broadcast.
+    prefixes: BTreeMap<u64, Vec<Bytes>>,
+}
+
+struct Reader {
+    client: Arc<Client>,
+    /// The author of the changes that it is not told of.
+    author: Option<u64>,
+    keys: BTreeSet<Bytes>,
+    bytes: usize,
+    /// Whether it has read anything since its cache was flushed.
+    has_cache: bool,
+}
+
+impl Reader {
+    fn tell(&self, key: &Bytes, author: u64, room: &Room) {
+        if self.author != Some(author) {
+            let key = Bytes::copy_from_slice(key);
+            self.client.inbox.add(Push::Invalidation(Some(key)), room, false);
+        }
+    }
+}
+
+impl Readers {
+    /// Adds a client, or changes its options. It broadcasts if it has prefixes.
+    pub(super) fn add(&mut self, client: &Arc<Client>, author: Option<u64>, prefixes: &[Bytes]) {
+        let (keys, bytes, has_cache) = (BTreeSet::new(), 0, false);
+        let new = Reader { client: client.clone(), author, keys, bytes, has_cache };
+        self.clients.entry(client.id).or_insert(new).author = author;
+        if !prefixes.is_empty() {
+            self.prefixes.insert(client.id, prefixes.to_vec());
+        }
+    }
+
+    pub(super) fn remove(&mut self, id: u64) {
+        self.forget_keys(id);
+        self.clients.remove(&id);
+        self.prefixes.remove(&id);
+    }
+
+    /// A client is about to read a key.
+    pub(super) fn note(&mut self, id: u64, key: &[u8], room: &Room) {
+        if self.bytes > BYTES_MAX
+            && let Some((largest, _)) = self.clients.iter().max_by_key(|(_, reader)| reader.bytes)
+        {
+            self.flush_client(*largest, room);
+        }
+        let Some(reader) = self.clients.get_mut(&id) else { return };
+        reader.has_cache = true;
+        if !reader.keys.contains(key) {
+            let key = Bytes::copy_from_slice(key);
+            reader.bytes += key.len() + KEY_OVERHEAD_BYTES;
+            self.bytes += key.len() + KEY_OVERHEAD_BYTES;
+            reader.keys.insert(key.clone());
+            self.keys.insert((key, id));
+        }
+    }
+
+    /// A key has changed.
+    pub(super) fn change(&mut self, key: &Bytes, author: u64, room: &Room) {
+        let all = (key.clone(), 0)..=(key.clone(), u64::MAX);
+        let ids: Vec<u64> = self.keys.range(all).map(|(_, id)| *id).collect();
+        for id in ids {
+            let Some(reader) = self.clients.get_mut(&id) else { continue };
+            // A client keeps what it has written itself, so it must be told of the next change.
+            if reader.author != Some(author) {
+                self.keys.remove(&(key.clone(), id));
+                reader.keys.remove(key);
+                reader.bytes -= key.len() + KEY_OVERHEAD_BYTES;
+                self.bytes -= key.len() + KEY_OVERHEAD_BYTES;
+                reader.tell(key, author, room);
+            }
+        }
+        for (id, prefixes) in &self.prefixes {
+            if prefixes.iter().any(|prefix| key.starts_with(prefix))
+                && let Some(reader) = self.clients.get(id)
+            {
+                reader.tell(key, author, room);
+            }
+        }
+    }
+
+    /// Any key may have changed.
+    pub(super) fn flush(&mut self, room: &Room) {
+        for id in self.clients.keys().copied().collect::<Vec<_>>() {
+            self.flush_client(id, room);
+        }
+    }
+
+    fn flush_client(&mut self, id: u64, room: &Room) {
+        self.forget_keys(id);
+        let Some(reader) = self.clients.get_mut(&id) else { return };
+        if std::mem::take(&mut reader.has_cache) || self.prefixes.contains_key(&id) {
+            reader.client.inbox.add(Push::Invalidation(None), room, false);
+        }
+    }
+
+    fn forget_keys(&mut self, id: u64) {
+        let Some(reader) = self.clients.get_mut(&id) else { return };
+        self.bytes -= std::mem::take(&mut reader.bytes);
+        for key in std::mem::take(&mut reader.keys) {
+            self.keys.remove(&(key, id));
+        }
+    }
+}

@@ -1,0 +1,47 @@
+//! The keyspace of a client that is not to be told of its own writes (`NOLOOP`): each write says who made it.
+
+use std::sync::Arc;
+
+use quorate_redis::message::Message;
+use quorate_redis::{Command, Reply, Slot};
+
+use crate::keyspace::{Asking, Keyspace, Topology};
+
+/// Puts a [`Message::Sign`] before the commands of each write, and takes its reply off again.
+pub(super) struct Signed {
+    pub(super) keyspace: Arc<dyn Keyspace>,
+    pub(super) author: u64,
+}
+
+impl Keyspace for Signed {
+    fn ask(&self, slot: Slot, mut command: Command) -> Asking<'_, Reply> {
+        if command.is_read() {
+            return self.keyspace.ask(slot, command);
+        }
+        let sign = Message::Sign { author: self.author }.into();
+        let is_single = match &mut command {
+            Command::Batch(commands)
+            | Command::Transaction(commands)
+            | Command::Guarded { commands, .. } => {
+                commands.insert(0, sign);
+                false
+            }
+            _ => {
+                command = Command::Batch(vec![sign, command]);
+                true
+            }
+        };
+        Box::pin(async move {
+            let mut replies = match self.keyspace.ask(slot, command).await? {
+                Reply::List(replies) => replies.into_iter().skip(1),
+                whole => return Ok(whole),
+            };
+            let only = if is_single { replies.next() } else { None };
+            Ok(only.unwrap_or_else(|| Reply::List(replies.collect())))
+        })
+    }
+
+    fn topology(&self) -> Arc<Topology> {
+        self.keyspace.topology()
+    }
+}

@@ -1,0 +1,292 @@
+//! `CLIENT TRACKING`: a client caches what it has read, and is told when that changes.
+//!
+//! A key is noted before it is read, and a connection pushes nothing between that and the reply. So each later change is told, and
+//! behind the value that it makes stale. A change shortly before the read may be told too, which costs the client one more read.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_redis::command::KEY_BYTES_MAX;
+use quorate_redis::message::Topic;
+
+use super::hub::INVALIDATIONS;
+use super::inbox::Push;
+use super::lock;
+use super::signed::Signed;
+use crate::answer;
+use crate::keyspace::Keyspace;
+use crate::parse::{ErrorText, SYNTAX, integer, parse_keyed, wrong_arity};
+use crate::resp::value::{Resp, Value};
+use crate::session::Session;
+use crate::table::Spec;
+
+/// The most prefixes of a client, and the longest: each change is compared with them.
+const PREFIXES_MAX: usize = 256;
+const PREFIX_BYTES_MAX: usize = 1024;
+
+/// How a client tracks.
+#[derive(Default)]
+pub(super) struct Tracking {
+    options: Options,
+    /// Whether `CLIENT CACHING` has made an exception for the next command or transaction.
+    has_exception: bool,
+    is_redirect_broken: bool,
+    /// The keys that the open transaction, or the command that waits, is to read.
+    keys: Vec<Bytes>,
+    /// With `NOLOOP`.
+    signed: Option<Arc<Signed>>,
+}
+
+#[derive(Default)]
+struct Options {
+    redirect: Option<u64>,
+    broadcasts: bool,
+    prefixes: Vec<Bytes>,
+    opts_in: bool,
+    opts_out: bool,
+    no_loop: bool,
+}
+
+impl Session {
+    /// The keyspace that this client's commands go to.
+    pub(crate) fn keyspace(&self) -> &dyn Keyspace {
+        match self.subscriber.tracking.as_ref().and_then(|tracking| tracking.signed.as_ref()) {
+            Some(signed) => &**signed,
+            None => &*self.service.keyspace,
+        }
+    }
+
+    /// Answers the subcommands of `CLIENT` that are about tracking.
+    pub(crate) async fn respond_on_tracking(&mut self, request: &[Bytes]) -> Option<Value> {
+        let name = request.get(1)?.to_ascii_lowercase();
+        let tracking = self.subscriber.tracking.as_deref_mut();
+        let told = match (&name[..], &request[2..]) {
+            (b"tracking", [switch, options @ ..]) => self.switch_tracking(switch, options).await,
+            (b"caching", [which]) => make_exception(tracking, which),
+            (b"getredir", []) => return Some(redirect(tracking.as_deref())),
+            (b"trackinginfo", []) => return Some(describe(tracking.as_deref())),
+            (b"tracking" | b"caching" | b"getredir" | b"trackinginfo", _) => {
+                Err(wrong_arity(&format!("client|{}", String::from_utf8_lossy(&name))))
+            }
+            _ => return None,
+        };
+        Some(told.map_or_else(Value::Error, |()| Value::OK))
+    }
+
+    async fn switch_tracking(&mut self, switch: &[u8], words: &[Bytes]) -> Result<(), ErrorText> {
+        let mut options = self.parse_options(words)?;
+        if switch.eq_ignore_ascii_case(b"off") {
+            self.subscriber.stop_tracking();
+            return Ok(());
+        }
+        if !switch.eq_ignore_ascii_case(b"on") {
+            return Err(SYNTAX);
+        }
+        options.follow(self.subscriber.tracking.as_ref().map(|tracking| &tracking.options))?;
+        let hub = self.service.hub.clone();
+        if self.subscriber.tracking.is_none() {
+            let version = hub.subscribe(&self.client, &[Topic::CHANGES].into())?;
+            // From here on, the subscription ends with the connection.
+            self.subscriber.tracking = Some(Box::default());
+            if let Err(error) = hub.confirmation(version).await
+                && let Value::Error(text) = answer::unavailable(&error)
+            {
+                self.subscriber.stop_tracking();
+                return Err(text);
+            }
+        }
+        let author = options.no_loop.then(|| getrandom::u64().unwrap_or_default() | 1);
+        lock(&hub.readers).add(&self.client, author, &options.prefixes);
+        let signed =
+            author.map(|author| Arc::new(Signed { keyspace: hub.keyspace.clone(), author }));
+        self.subscriber.tracking =
+            Some(Box::new(Tracking { options, signed, ..Tracking::default() }));
+        Ok(())
+    }
+
+    fn parse_options(&self, mut words: &[Bytes]) -> Result<Options, ErrorText> {
+        let mut options = Options::default();
+        while let Some(word) = words.split_off_first() {
+            match &word.to_ascii_lowercase()[..] {
+                b"bcast" => options.broadcasts = true,
+                b"optin" => options.opts_in = true,
+                b"optout" => options.opts_out = true,
+                b"noloop" => options.no_loop = true,
+                b"prefix" => {
+                    let prefix = words.split_off_first().ok_or(SYNTAX)?;
+                    if prefix.len() > PREFIX_BYTES_MAX || options.prefixes.len() == PREFIXES_MAX {
+                        return Err(TOO_MANY_PREFIXES.into());
+                    }
+                    options.prefixes.push(Bytes::copy_from_slice(prefix));
+                }
+                b"redirect" => {
+                    let id = words.split_off_first().ok_or(SYNTAX)?;
+                    if options.redirect.is_some() {
+                        return Err(
+                            "ERR A client can only redirect to a single other client".into()
+                        );
+                    }
+                    let target = self.service.clients.get(integer(id)? as u64);
+                    let missing = "ERR The client ID you want redirect to does not exist";
+                    options.redirect = Some(target.ok_or(missing)?.id);
+                }
+                _ => return Err(SYNTAX),
+            }
+        }
+        Ok(options)
+    }
+
+    /// Notes the keys that a request is about to read. Those of a transaction are noted at its `EXEC`.
+    pub(crate) fn track(&mut self, spec: &Spec, request: &[Bytes], is_queued: bool) {
+        let Some(tracking) = &mut self.subscriber.tracking else { return };
+        if !is_queued {
+            tracking.keys.clear();
+        }
+        let Options { broadcasts, opts_in, .. } = tracking.options;
+        let is_cached = !broadcasts && opts_in == tracking.has_exception;
+        if is_cached && (spec.is("readonly") || spec.group == "scripting") {
+            tracking.keys.extend(spec.keys_in(request).into_iter().cloned());
+            // The table does not say where the keys of each command are.
+            if let Some(Ok(keyed)) = parse_keyed(spec.name, request) {
+                keyed.command.for_each_key(&mut |key| tracking.keys.push(key.clone()));
+            }
+        }
+        let stays_queued = is_queued && !matches!(spec.name, "exec" | "discard");
+        if !stays_queued && !matches!(spec.name, "multi" | "client") {
+            tracking.has_exception = false;
+        }
+        if !is_queued || spec.name == "exec" {
+            self.track_again();
+        }
+    }
+
+    /// Notes the keys of the last request. A command that has waited reads them again.
+    pub(crate) fn track_again(&self) {
+        let Some(tracking) = &self.subscriber.tracking else { return };
+        let hub = &self.service.hub;
+        for key in tracking.keys.iter().filter(|key| key.len() <= KEY_BYTES_MAX) {
+            lock(&hub.readers).note(self.client.id, key, &hub.room);
+        }
+    }
+
+    /// What this client is sent for an invalidation of its own cache, unless that goes to another client.
+    pub(super) fn invalidation(&mut self, key: Option<Bytes>) -> Option<Value> {
+        let tracking = self.subscriber.tracking.as_mut()?;
+        let is_resp3 = self.resp == Resp::V3;
+        let Some(id) = tracking.options.redirect else {
+            return self.redirected(key).filter(|_| is_resp3);
+        };
+        if let Some(target) = self.service.clients.get(id) {
+            target.inbox.add(Push::Redirected(key), &self.service.hub.room, false);
+            return None;
+        }
+        tracking.is_redirect_broken = true;
+        let words = vec![Value::bulk("tracking-redir-broken"), Value::Integer(id as i64)];
+        is_resp3.then_some(Value::Push(words))
+    }
+
+    /// An invalidation as this client can take it. In RESP2 only a subscriber can.
+    pub(super) fn redirected(&self, key: Option<Bytes>) -> Option<Value> {
+        let keys = key.map_or(Value::Null, |key| Value::Array(vec![Value::Bulk(key)]));
+        match self.resp {
+            Resp::V3 => Some(Value::Push(vec![Value::bulk("invalidate"), keys])),
+            Resp::V2 if self.is_in_subscriber_mode() => {
+                Some(Value::Push(vec![Value::bulk("message"), Value::bulk(INVALIDATIONS), keys]))
+            }
+            Resp::V2 => None,
+        }
+    }
+}
+
+const TOO_MANY_PREFIXES: &str = "ERR a client has at most 256 prefixes of at most 1024 bytes";
+
+impl Options {
+    /// Refuses options that contradict each other or those that the client has already. Adds the prefixes that it has.
+    fn follow(&mut self, before: Option<&Options>) -> Result<(), ErrorText> {
+        let switch = |what: &str| {
+            let rest = "before disabling tracking for this client, and then re-enabling it with a different mode.";
+            Err(format!("ERR You can't switch {what} {rest}").into())
+        };
+        if !self.broadcasts && !self.prefixes.is_empty() {
+            return Err("ERR PREFIX option requires BCAST mode to be enabled".into());
+        }
+        if before.is_some_and(|before| before.broadcasts != self.broadcasts) {
+            return switch("BCAST mode on/off");
+        }
+        if self.broadcasts && (self.opts_in || self.opts_out) {
+            return Err("ERR OPTIN and OPTOUT are not compatible with BCAST".into());
+        }
+        if self.opts_in && self.opts_out {
+            return Err("ERR You can't specify both OPTIN mode and OPTOUT mode".into());
+        }
+        if before.is_some_and(|it| (it.opts_in && self.opts_out) || (it.opts_out && self.opts_in)) {
+            return switch("OPTIN/OPTOUT mode");
+        }
+        let known = before.map_or(&[][..], |before| &before.prefixes);
+        for (place, prefix) in self.prefixes.iter().enumerate() {
+            check_overlap(prefix, known, "an existing")?;
+            check_overlap(prefix, &self.prefixes[place + 1..], "another provided")?;
+        }
+        if self.broadcasts && self.prefixes.is_empty() {
+            self.prefixes.push(Bytes::new());
+        }
+        self.prefixes.extend_from_slice(known);
+        self.prefixes.sort();
+        self.prefixes.dedup();
+        if self.prefixes.len() > PREFIXES_MAX { Err(TOO_MANY_PREFIXES.into()) } else { Ok(()) }
+    }
+}
+
+fn check_overlap(prefix: &Bytes, others: &[Bytes], which: &str) -> Result<(), ErrorText> {
+    let overlaps = |other: &&Bytes| other.starts_with(prefix) || prefix.starts_with(other);
+    let Some(other) = others.iter().find(overlaps) else { return Ok(()) };
+    let [prefix, other] = [prefix, other].map(|bytes| String::from_utf8_lossy(bytes));
+    let rule = "Prefixes for a single client must not overlap.";
+    Err(format!("ERR Prefix '{prefix}' overlaps with {which} prefix '{other}'. {rule}").into())
+}
+
+/// `CLIENT CACHING YES | NO`
+fn make_exception(tracking: Option<&mut Tracking>, which: &[u8]) -> Result<(), ErrorText> {
+    let tracking = tracking.ok_or(
+        "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode enabled",
+    )?;
+    let (is_valid, word, mode) = match &which.to_ascii_lowercase()[..] {
+        b"yes" => (tracking.options.opts_in, "YES", "OPTIN"),
+        b"no" => (tracking.options.opts_out, "NO", "OPTOUT"),
+        _ => return Err(SYNTAX),
+    };
+    if !is_valid {
+        let rule = format!("is only valid when tracking is enabled in {mode} mode.");
+        return Err(format!("ERR CLIENT CACHING {word} {rule}").into());
+    }
+    tracking.has_exception = true;
+    Ok(())
+}
+
+/// `CLIENT GETREDIR`
+fn redirect(tracking: Option<&Tracking>) -> Value {
+    Value::Integer(tracking.map_or(-1, |it| it.options.redirect.unwrap_or_default() as i64))
+}
+
+/// `CLIENT TRACKINGINFO`
+fn describe(tracking: Option<&Tracking>) -> Value {
+    let off = Tracking::default();
+    let Tracking { options, has_exception, is_redirect_broken, .. } = tracking.unwrap_or(&off);
+    let flags = [
+        (if tracking.is_some() { "on" } else { "off" }, true),
+        ("bcast", options.broadcasts),
+        ("optin", options.opts_in),
+        ("caching-yes", options.opts_in && *has_exception),
+        ("optout", options.opts_out),
+        ("caching-no", options.opts_out && *has_exception),
+        ("noloop", options.no_loop),
+        ("broken_redirect", *is_redirect_broken),
+    ];
+    let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| Value::bulk(name));
+    let prefixes = options.prefixes.iter().cloned().map(Value::Bulk);
+    Value::Map(vec![
+        (Value::bulk("flags"), Value::Set(flags.collect())),
+        (Value::bulk("redirect"), redirect(tracking)),
+        (Value::bulk("prefixes"), Value::Array(prefixes.collect())),
+    ])
+}

@@ -1,0 +1,280 @@
+//! The feed of a shard: the nodes that listen to it, and the events that they have not received yet.
+//!
+//! A *listener* is a node whose clients subscribe to something. It registers at the shard's leader with its topics, and then asks
+//! for events again and again ([`Listen`]). Each request says how many events it has received, so none is lost or repeated.
+//!
+//! The feed is in the leader's memory. It is no part of the replicated state, and nothing that is stored depends on it. Another
+//! leader has no listeners, and they register again. Every replica remembers the last entry of the log that had a message. So the
+//! new leader can tell whether a listener may have missed one.
+//!
+//! A listener that leaves too much unreceived is dropped. It finds that out in the same way.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::message::{
+    Delivery, Event, Listen, Publication, Registration, TOPICS_BYTES_MAX, Topic, TopicKind,
+};
+use crate::slot::Slot;
+
+/// The most listeners of a shard.
+const LISTENERS_MAX: usize = 1024;
+/// The most bytes of events that wait for one listener.
+const QUEUE_BYTES_MAX: usize = 64 << 20;
+/// After how many bytes of events a delivery ends.
+const DELIVERY_BYTES: usize = 4 << 20;
+
+/// See the module.
+#[derive(Debug, Default)]
+pub struct Feed {
+    listeners: BTreeMap<u64, Listener>,
+    /// The last registration.
+    registration: Registration,
+    /// The entry of the log that was last applied.
+    index: u64,
+    /// No entry behind this one had a message.
+    last_message: u64,
+    /// The events of the entry that is being applied, and how many of them can no longer be taken back.
+    staged: Vec<Event>,
+    kept: usize,
+    /// Who has got events of the last entry.
+    receipts: Vec<Receipt>,
+}
+
+#[derive(Debug, Default)]
+struct Listener {
+    registration: Registration,
+    has_missed: bool,
+    /// That of its newest request.
+    number: u64,
+    /// How many of its clients subscribe to each.
+    topics: BTreeMap<Topic, u64>,
+    topics_bytes: usize,
+    received: u64,
+    /// The events that follow those that it has received.
+    queue: VecDeque<Event>,
+    queue_bytes: usize,
+}
+
+/// Says that a listener has got events, and finds out when it has received them: see [`Feed::is_received`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Receipt {
+    /// The listener.
+    pub listener: u64,
+    /// Whether a client's message is among the events.
+    pub has_message: bool,
+    registration: Registration,
+    events: u64,
+}
+
+/// What becomes of a [`Listen`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Listened {
+    /// It is to be answered with a delivery now.
+    Due,
+    /// It may wait until there are events.
+    Waits,
+    /// It is not taken: the listener has sent a newer one, or this replica is behind, or has too many listeners.
+    NotNow,
+    /// The listener is not registered any more.
+    Unknown,
+}
+
+impl Feed {
+    /// Whether any node listens.
+    pub fn has_listeners(&self) -> bool {
+        !self.listeners.is_empty()
+    }
+
+    /// The next entry of the log is to be applied. To be called for each entry.
+    pub fn begin_entry(&mut self, index: u64) {
+        self.skip_to(index.saturating_sub(1));
+        self.receipts.clear();
+        self.index = index;
+    }
+
+    /// The store has the effects of all entries up to this one. Those that it has not applied itself, because they came with a
+    /// snapshot or before a restart, may have had messages.
+    pub fn skip_to(&mut self, index: u64) {
+        if index > self.index {
+            self.last_message = index;
+            self.listeners.clear();
+        }
+        self.index = index;
+    }
+
+    /// Says in which term this replica leads, or 0. The listeners of another term are dropped.
+    pub fn lead_in(&mut self, term: u64) {
+        if term != self.registration.0 {
+            self.registration.0 = term;
+            self.listeners.clear();
+        }
+    }
+
+    /// Drops a listener.
+    pub fn drop_listener(&mut self, listener: u64) {
+        self.listeners.remove(&listener);
+    }
+
+    /// Whether a listener has events to receive, or is to be told that it was dropped.
+    pub fn has_news(&self, listener: u64) -> bool {
+        self.listeners.get(&listener).is_none_or(|listener| !listener.queue.is_empty())
+    }
+
+    /// The receipts for the events of the entry that was last applied.
+    pub fn take_receipts(&mut self) -> Vec<Receipt> {
+        std::mem::take(&mut self.receipts)
+    }
+
+    /// Whether the listener has received these events, or never will.
+    pub fn is_received(&self, receipt: &Receipt) -> bool {
+        self.listeners.get(&receipt.listener).is_none_or(|listener| {
+            // One without topics asks no more.
+            listener.registration != receipt.registration
+                || listener.received >= receipt.events
+                || listener.topics.is_empty()
+        })
+    }
+
+    /// Takes a listener's request in.
+    pub fn listen(&mut self, request: &Listen) -> Listened {
+        let known = self.listeners.get(&request.listener);
+        match (request.registration, known) {
+            (_, Some(known)) if request.number < known.number => return Listened::NotNow,
+            (Some(registration), Some(known)) if registration == known.registration => {}
+            (Some(_), _) => return Listened::Unknown,
+            (None, Some(known)) if request.number == known.number => return Listened::Due,
+            (None, _) => {
+                let is_behind = request.complete_upto.is_some_and(|upto| upto > self.index);
+                if is_behind || self.listeners.len() >= LISTENERS_MAX {
+                    return Listened::NotNow;
+                }
+                self.registration.1 += 1;
+                let has_missed = request.complete_upto.is_some_and(|upto| upto < self.last_message);
+                let registration = self.registration;
+                let listener = Listener { registration, has_missed, ..Listener::default() };
+                self.listeners.insert(request.listener, listener);
+            }
+        }
+        let Some(listener) = self.listeners.get_mut(&request.listener) else {
+            return Listened::Unknown;
+        };
+        listener.update(request);
+        if listener.topics_bytes > TOPICS_BYTES_MAX {
+            self.drop_listener(request.listener);
+            return Listened::Unknown;
+        }
+        let is_plain = request.registration.is_some() && request.topics.is_empty();
+        if is_plain && listener.queue.is_empty() { Listened::Waits } else { Listened::Due }
+    }
+
+    /// What a listener is to be sent, if it is registered. The shard ends with the slot `last`.
+    pub(crate) fn delivery(&self, listener: u64, last: Slot) -> Option<Delivery> {
+        let Listener { registration, has_missed, queue, .. } = self.listeners.get(&listener)?;
+        let mut bytes = 0;
+        let fits = |event: &&Event| {
+            let before = bytes;
+            bytes += event.bytes();
+            before < DELIVERY_BYTES
+        };
+        let events: Vec<Event> = queue.iter().take_while(fits).cloned().collect();
+        let complete_upto = if events.len() == queue.len() { self.index } else { 0 };
+        let (registration, has_missed) = (*registration, *has_missed);
+        Some(Delivery { registration, last, has_missed, complete_upto, events })
+    }
+
+    /// How many subscriptions get a message.
+    pub(crate) fn receivers(&self, message: &Publication) -> u64 {
+        let tables = self.listeners.values().map(|listener| &listener.topics);
+        let counts = tables.flat_map(|topics| message.receivers(topics));
+        counts.fold(0, |sum, (_, count)| sum.saturating_add(*count))
+    }
+
+    /// How many clients subscribe to a topic.
+    pub(crate) fn subscribers(&self, topic: &Topic) -> u64 {
+        let counts = self.listeners.values().filter_map(|listener| listener.topics.get(topic));
+        counts.fold(0, |sum, count| sum.saturating_add(*count))
+    }
+
+    /// The topics of a kind, once for each listener that has them.
+    pub(crate) fn topics(&self, kind: TopicKind) -> impl Iterator<Item = &Topic> {
+        self.listeners.values().flat_map(move |listener| {
+            let topics = listener.topics.range(Topic::first(kind)..).map(|(topic, _)| topic);
+            topics.take_while(move |topic| topic.kind == kind)
+        })
+    }
+
+    /// Adds an event of the present command.
+    pub(crate) fn stage(&mut self, event: Event) {
+        self.staged.push(event);
+    }
+
+    /// Begins a command. The events of those before it can no longer be taken back.
+    pub(crate) fn begin(&mut self) {
+        self.kept = self.staged.len();
+    }
+
+    /// Takes back the events since the last [`Feed::begin`].
+    pub(crate) fn roll_back(&mut self) {
+        self.staged.truncate(self.kept);
+    }
+
+    /// Gives the staged events to the listeners that want them.
+    pub(crate) fn dispatch(&mut self) {
+        if self.staged.is_empty() {
+            return;
+        }
+        let events = std::mem::take(&mut self.staged);
+        self.kept = 0;
+        if events.iter().any(|event| matches!(event, Event::Published(_))) {
+            self.last_message = self.index;
+        }
+        let receipts = &mut self.receipts;
+        self.listeners.retain(|id, listener| {
+            receipts.extend(listener.add(*id, &events));
+            listener.queue_bytes <= QUEUE_BYTES_MAX
+        });
+    }
+}
+
+impl Listener {
+    fn update(&mut self, request: &Listen) {
+        self.number = request.number;
+        while self.received < request.received
+            && let Some(event) = self.queue.pop_front()
+        {
+            self.received += 1;
+            self.queue_bytes -= event.bytes();
+        }
+        for (topic, count) in &request.topics {
+            if self.topics.remove(topic).is_some() {
+                self.topics_bytes -= topic.bytes();
+            }
+            if *count > 0 {
+                // A copy, so that the name does not keep the whole request in memory.
+                let name = bytes::Bytes::copy_from_slice(&topic.name);
+                self.topics.insert(Topic { kind: topic.kind, name }, *count);
+                self.topics_bytes += topic.bytes();
+            }
+        }
+    }
+
+    /// Queues the events that it wants. Returns a receipt if there are any.
+    fn add(&mut self, id: u64, events: &[Event]) -> Option<Receipt> {
+        let (before, mut has_message) = (self.queue.len(), false);
+        let wants_changes = self.topics.contains_key(&Topic::CHANGES);
+        for event in events {
+            let is_wanted = match event {
+                Event::Published(message) => message.receivers(&self.topics).next().is_some(),
+                Event::Changed { .. } | Event::Cleared => wants_changes,
+            };
+            if is_wanted {
+                has_message |= matches!(event, Event::Published(_));
+                self.queue_bytes += event.bytes();
+                self.queue.push_back(event.clone());
+            }
+        }
+        let (registration, events) = (self.registration, self.received + self.queue.len() as u64);
+        let receipt = Receipt { listener: id, has_message, registration, events };
+        (self.queue.len() > before).then_some(receipt)
+    }
+}
