@@ -26,6 +26,8 @@ pub const ONLY_LIVE: u32 = 1 << 31;
 pub const KEY_BYTES_MAX: usize = 32 << 10;
 /// The longest value, in bytes. A command with it fits into an entry of the log.
 pub const VALUE_BYTES_MAX: usize = 16 << 20;
+/// The most bytes of strings that one command reads to combine or to compare them: other clients wait for it.
+pub const STRINGS_BYTES_MAX: usize = 256 << 20;
 
 /// Up to how many elements [`Command::Describe`] looks at.
 pub const DESCRIBED_MAX: u64 = 512;

@@ -56,6 +56,24 @@ pub enum Refusal {
     /// The value is no decimal number.
     #[error("the value is not a number")]
     NotANumber,
+    /// The string is not in the format of a HyperLogLog.
+    #[error("the string is not a HyperLogLog")]
+    NotAHyperLogLog,
+    /// The string begins as a HyperLogLog, and its registers are damaged.
+    #[error("the HyperLogLog is damaged")]
+    DamagedHyperLogLog,
+    /// An element is to be sorted by a string that is no number.
+    #[error("a weight is not a number")]
+    NotAWeight,
+    /// A value that is to be compared is no string.
+    #[error("a value is not a string")]
+    NotStrings,
+    /// The product of the lengths of two strings is too large to find their common subsequence.
+    #[error("the strings are too long to be compared")]
+    TooLongToCompare,
+    /// The command would read more than [`STRINGS_BYTES_MAX`](crate::command::STRINGS_BYTES_MAX) of strings.
+    #[error("the strings have too many bytes for this command")]
+    TooManyBytes,
     /// The sum does not fit.
     #[error("the sum is too large")]
     Overflow,

@@ -144,6 +144,16 @@ fn refused(refusal: Refusal, form: Form) -> &'static str {
         Refusal::NotAnInteger => "ERR value is not an integer or out of range",
         Refusal::NotANumber if form == Form::Field => "ERR hash value is not a float",
         Refusal::NotANumber => "ERR value is not a valid float",
+        Refusal::NotAHyperLogLog => "WRONGTYPE Key is not a valid HyperLogLog string value.",
+        Refusal::DamagedHyperLogLog => "INVALIDOBJ Corrupted HLL object detected",
+        Refusal::NotAWeight => "ERR One or more scores can't be converted into double",
+        Refusal::NotStrings => "ERR The specified keys must contain string values",
+        Refusal::TooLongToCompare => {
+            "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len"
+        }
+        Refusal::TooManyBytes => {
+            "ERR the command would read more than 256 MiB of strings; ask for less at a time"
+        }
         Refusal::Overflow if form == Form::Decimal => "ERR increment would produce NaN or Infinity",
         Refusal::Overflow => "ERR increment or decrement would overflow",
         Refusal::ValueTooLong => "ERR string exceeds maximum allowed size (proto-max-bulk-len)",

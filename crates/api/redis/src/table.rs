@@ -45,6 +45,16 @@ impl Spec {
         }
     }
 
+    /// The key behind the last option `STORE` or `STOREDIST`, if the command has such options.
+    fn stored_to<'a>(&self, request: &'a [Bytes]) -> Option<&'a Bytes> {
+        let has_option = matches!(self.name, "sort" | "georadius" | "georadiusbymember");
+        let options = request.get(self.arity.unsigned_abs() as usize..).filter(|_| has_option)?;
+        let is_store = |word: &Bytes| {
+            [&b"store"[..], b"storedist"].iter().any(|it| word.eq_ignore_ascii_case(it))
+        };
+        options.windows(2).rfind(|pair| is_store(&pair[0])).map(|pair| &pair[1])
+    }
+
     /// The keys in a request.
     pub(crate) fn keys_in<'a>(&self, request: &'a [Bytes]) -> Vec<&'a Bytes> {
         if let Some(at) = self.count_at()
@@ -53,6 +63,9 @@ impl Spec {
             let count = usize::try_from(count).unwrap_or_default();
             let written = request[1..at].iter().filter(|_| self.name.ends_with("store"));
             return written.chain(request[at + 1..].iter().take(count)).collect();
+        }
+        if let Some(to) = self.stored_to(request) {
+            return vec![&request[1], to];
         }
         let [first, last, step] = self.keys;
         let length = request.len() as i64;
@@ -145,6 +158,7 @@ mod tests {
         assert_eq!(keys("GET a"), "a");
         assert_eq!(keys("MSET a 1 b 2"), "a b");
         assert_eq!(keys("copy a b REPLACE"), "a b");
+        assert_eq!(keys("SORT a ALPHA STORE b"), "a b");
         assert_eq!(keys("PING a"), "");
         assert_eq!(keys("ZUNION 2 a b WITHSCORES"), "a b");
         assert_eq!(keys("ZINTERSTORE a 2 b c WEIGHTS 1 2"), "a b c");

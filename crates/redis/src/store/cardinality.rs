@@ -1,18 +1,77 @@
 //! Carries out commands on HyperLogLogs.
 
+use bytes::Bytes;
 use quorate_engine::Engine;
 
-use super::Store;
 use super::elements::Outcome;
+use super::value::Value;
+use super::{Found, Store};
 use crate::cardinality::Cardinality;
+use crate::cardinality::sketch::{REGISTERS, Sketch};
 use crate::command::UnixMillis;
+use crate::reply::{Refusal, Reply};
 
 impl<E: Engine> Store<E> {
-    pub(super) fn read_cardinality(&self, _: UnixMillis, command: &Cardinality) -> Outcome {
-        match *command {}
+    pub(super) fn read_cardinality(&self, now: UnixMillis, command: &Cardinality) -> Outcome {
+        let Cardinality::Count { keys } = command else { return Err(Refusal::Unsupported.into()) };
+        Ok(Reply::Integer(self.merged_sketch(now, keys)?.estimate()))
     }
 
     pub(super) fn change_cardinality(&mut self, command: &Cardinality) -> Outcome {
-        match *command {}
+        match command {
+            Cardinality::Add { key, elements } => {
+                let is_written = self.change_sketch(key, |sketch| {
+                    elements.iter().filter(|element| sketch.add(element)).count() > 0
+                })?;
+                Ok(Reply::Integer(is_written.into()))
+            }
+            Cardinality::Merge { to, from } => {
+                // The target is one of the sources, and is the first whose damage is reported.
+                let merged = self.merged_sketch(self.meta.now, [to].into_iter().chain(from))?;
+                self.change_sketch(to, |sketch| {
+                    *sketch = merged;
+                    true
+                })?;
+                Ok(Reply::Done)
+            }
+            Cardinality::Count { .. } => Err(Refusal::Unsupported.into()),
+        }
+    }
+
+    /// The union of the sketches under some keys.
+    fn merged_sketch<'a>(
+        &self,
+        now: UnixMillis,
+        keys: impl IntoIterator<Item = &'a Bytes>,
+    ) -> Outcome<Sketch> {
+        let (mut merged, mut total) = (Sketch::default(), 0);
+        for key in keys {
+            if let Some(string) = self.look_string(now, key)? {
+                // A sparse string is short, but takes the work of all its registers.
+                self.spend_bytes(&mut total, string.length().max(REGISTERS))?;
+                merged.merge(&Sketch::decode(&self.all_bytes(&string)?)?);
+            }
+        }
+        Ok(merged)
+    }
+
+    /// Writes a sketch if it is new, or if `change` says that it has changed it. Returns whether it was written.
+    fn change_sketch(
+        &mut self,
+        key: &Bytes,
+        change: impl FnOnce(&mut Sketch) -> bool,
+    ) -> Outcome<bool> {
+        let Found { stored, live } = self.find(key)?;
+        let mut sketch = match &live {
+            Some(value) => Sketch::decode(&self.string_bytes(key, value)?)?,
+            None => Sketch::default(),
+        };
+        self.count_bytes(REGISTERS);
+        let is_due = change(&mut sketch) || live.is_none();
+        if is_due {
+            let value = Value::string(sketch.encode(), live.and_then(|value| value.deadline));
+            self.write(key, stored.as_ref(), Some(value))?;
+        }
+        Ok(is_due)
     }
 }

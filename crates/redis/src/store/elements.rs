@@ -9,6 +9,7 @@
 //! | `n` | hash of the name, name | value, score, or nothing | hash, sorted set, set |
 //! | `t` | name | deadline | hash: `field_deadlines.rs`, which also uses the families of a sorted set |
 //! | `i` | place | element | list |
+//! | `p` | number | page | paged string: `pages.rs` |
 //! | `s` | score, name | | sorted set |
 //! | 1 to 3 | score, name | how many are from there on | sorted set: `ranks.rs` |
 //!
@@ -18,6 +19,7 @@
 //! | 8 | a number that is another after each change |
 //! | 8 | how many elements there are |
 //! | 8 | list: the place of the first element |
+//! | 4 | paged string: its length in bytes. Its elements are its pages. |
 //! | 1, 8, 8 | sorted set: the levels of its ranks, the lowest and the highest score |
 //! | 8, 1, 8, 8 | hash, only if fields have deadlines: how many, and the same of their order |
 
@@ -27,7 +29,7 @@ use quorate_engine::{Engine, EngineError};
 use super::layout::{self, Bounds, damaged};
 use super::value::Value;
 use super::{Found, Store, map};
-use crate::command::{Kind, UnixMillis};
+use crate::command::{Kind, UnixMillis, VALUE_BYTES_MAX};
 use crate::reply::{Refusal, Reply};
 use crate::score::Score;
 use crate::slot::Slot;
@@ -83,6 +85,8 @@ pub(super) struct Elements {
     pub(super) length: u64,
     /// The place of a list's first element. The others follow without a gap.
     pub(super) first: i64,
+    /// How many bytes a paged string has.
+    pub(super) string_bytes: u32,
     /// How many levels the ranks of a sorted set have.
     pub(super) levels: u8,
     /// The ends of a sorted set. A search that begins there does not pass what was removed.
@@ -105,6 +109,7 @@ impl Elements {
             version: id,
             length: 0,
             first: 0,
+            string_bytes: 0,
             levels: 0,
             lowest: Score::HIGHEST,
             highest: Score::LOWEST,
@@ -114,9 +119,9 @@ impl Elements {
         }
     }
 
-    /// Those of a value under a key; none if it is a string.
+    /// Those of a value under a key; none if it is a string that is not paged.
     pub(super) fn of(key: &[u8], value: &Value) -> Result<Option<Self>, EngineError> {
-        if value.kind == Kind::String {
+        if value.kind == Kind::String && !value.is_paged {
             return Ok(None);
         }
         let mut rest = value.data.clone();
@@ -129,6 +134,10 @@ impl Elements {
                 elements.expiring = rest.try_get_u64_le().ok()?;
             }
             match value.kind {
+                Kind::String => {
+                    let bytes = rest.try_get_u32_le().ok();
+                    elements.string_bytes = bytes.filter(|it| *it as usize <= VALUE_BYTES_MAX)?;
+                }
                 Kind::List => elements.first = rest.try_get_i64_le().ok()?,
                 kind if kind == Kind::SortedSet || elements.expiring > 0 => {
                     elements.levels = rest.try_get_u8().ok()?;
@@ -153,6 +162,7 @@ impl Elements {
             record.put_u64_le(self.expiring);
         }
         match self.kind {
+            Kind::String => record.put_u32_le(self.string_bytes),
             Kind::List => record.put_i64_le(self.first),
             kind if kind == Kind::SortedSet || self.expiring > 0 => {
                 record.put_u8(self.levels);
@@ -259,7 +269,8 @@ impl<E: Engine> Store<E> {
             }
         }
         elements.version = self.next_number();
-        let value = Value { kind: elements.kind, deadline, data: elements.encode() };
+        let is_paged = elements.kind == Kind::String;
+        let value = Value { kind: elements.kind, deadline, is_paged, data: elements.encode() };
         self.write(key, stored, (elements.length > 0).then_some(value))
     }
 

@@ -1,9 +1,12 @@
 //! Commands on strings.
 
-use bytes::{Bytes, BytesMut};
+use std::ops::Range;
+
+use bytes::Bytes;
 use quorate_engine::Engine;
 
-use super::elements::{Failure, Outcome};
+use super::elements::Outcome;
+use super::pages::StoredString;
 use super::value::Value;
 use super::{Found, Store};
 use crate::command::{Command, Expiry, Kind, Set, SetCondition, UnixMillis, VALUE_BYTES_MAX};
@@ -28,17 +31,17 @@ impl Expiry {
 
 impl<E: Engine> Store<E> {
     pub(super) fn read_string(&self, now: UnixMillis, command: &Command) -> Outcome {
-        let string =
-            |key: &Bytes| Ok::<_, Failure>(string(self.live(now, key)?)?.map(|it| it.data));
         Ok(match command {
-            Command::Get { key } => value_or_missing(string(key)?),
+            Command::Get { key } => {
+                value_or_missing(self.bytes_if_any(key, &self.live(now, key)?)?)
+            }
             Command::GetMany { keys } => {
                 let mut bytes = 0;
                 let mut replies = Vec::with_capacity(keys.len());
                 for key in keys {
                     // What is no string counts as missing here.
                     let value = self.live(now, key)?.filter(|value| value.kind == Kind::String);
-                    let data = value.map(|value| value.data);
+                    let data = self.bytes_if_any(key, &value)?;
                     bytes += data.as_ref().map_or(0, Bytes::len);
                     if bytes > ANSWER_BYTES_MAX {
                         return Ok(Reply::Refused(Refusal::AnswerTooLong));
@@ -48,9 +51,12 @@ impl<E: Engine> Store<E> {
                 Reply::List(replies)
             }
             Command::GetRange { key, start, end } => {
-                Reply::Value(part(&string(key)?.unwrap_or_default(), *start, *end))
+                let string = self.look_string(now, key)?.unwrap_or_default();
+                Reply::Value(self.bytes_in(&string, part(string.length(), *start, *end))?)
             }
-            Command::Length { key } => length(string(key)?.map_or(0, |data| data.len())),
+            Command::Length { key } => {
+                length(self.look_string(now, key)?.as_ref().map_or(0, StoredString::length))
+            }
             _ => Reply::Refused(Refusal::Unsupported),
         })
     }
@@ -63,27 +69,23 @@ impl<E: Engine> Store<E> {
             }
             Command::GetAndExpire { key, expiry } => {
                 let Found { stored, live } = self.find(key)?;
-                let Some(value) = string(live)? else { return Ok(Reply::Missing) };
+                let Some(value) = live else { return Ok(Reply::Missing) };
                 let deadline = expiry.deadline(self.meta.now, value.deadline);
-                let data = value.data.clone();
+                let data = self.string_bytes(key, &value)?;
                 self.write(key, stored.as_ref(), Some(Value { deadline, ..value }))?;
                 Ok(Reply::Value(data))
             }
             Command::GetAndDelete { key } => {
                 let Found { stored, live } = self.find(key)?;
-                let live = string(live)?;
+                let data = self.bytes_if_any(key, &live)?;
                 self.write(key, stored.as_ref(), None)?;
-                Ok(value_or_missing(live.map(|value| value.data)))
+                Ok(value_or_missing(data))
             }
-            Command::Append { key, value } => self.edit(key, |before| {
-                let before = before.unwrap_or_default();
-                if before.len() + value.len() > VALUE_BYTES_MAX {
-                    return Err(Refusal::ValueTooLong);
-                }
-                let after = [before, value].concat();
-                Ok((length(after.len()), after.into()))
-            }),
-            Command::SetRange { key, offset, value } => self.set_range(key, *offset, value),
+            Command::Append { key, value } => self.write_part(key, None, value),
+            Command::SetRange { key, value, .. } if value.is_empty() => {
+                self.read_string(self.meta.now, &Command::Length { key: key.clone() })
+            }
+            Command::SetRange { key, offset, value } => self.write_part(key, Some(*offset), value),
             Command::Increment { key, by } => self.edit(key, |before| {
                 let sum = integer_sum(before, *by)?;
                 Ok((Reply::Integer(sum), sum.to_string().into()))
@@ -101,9 +103,7 @@ impl<E: Engine> Store<E> {
             return Ok(Reply::Refused(Refusal::ValueTooLong));
         }
         let Found { stored, live } = self.find(&set.key)?;
-        if set.gives_old {
-            string(live.clone())?;
-        }
+        let old = if set.gives_old { self.bytes_if_any(&set.key, &live)? } else { None };
         let is_due = match set.condition {
             SetCondition::Always => true,
             SetCondition::Missing => live.is_none(),
@@ -116,7 +116,7 @@ impl<E: Engine> Store<E> {
             self.write(&set.key, stored.as_ref(), Some(value))?;
         }
         Ok(match (set.gives_old, is_due) {
-            (true, _) => value_or_missing(live.map(|value| value.data)),
+            (true, _) => value_or_missing(old),
             (false, true) => Reply::Done,
             (false, false) => Reply::Missing,
         })
@@ -140,21 +140,17 @@ impl<E: Engine> Store<E> {
         Ok(if only_if_none_exists { Reply::Integer(1) } else { Reply::Done })
     }
 
-    fn set_range(&mut self, key: &Bytes, offset: u64, value: &Bytes) -> Outcome {
-        if value.is_empty() {
-            return self.read_string(self.meta.now, &Command::Length { key: key.clone() });
-        }
-        self.edit(key, |before| {
-            let before = before.unwrap_or_default();
-            let end =
-                usize::try_from(offset).ok().and_then(|offset| offset.checked_add(value.len()));
-            let end = end.filter(|end| *end <= VALUE_BYTES_MAX).ok_or(Refusal::ValueTooLong)?;
-            let mut after = BytesMut::with_capacity(before.len().max(end));
-            after.extend_from_slice(before);
-            after.resize(before.len().max(end), 0);
-            after[end - value.len()..end].copy_from_slice(value);
-            Ok((length(after.len()), after.freeze()))
-        })
+    /// Writes over a part of a string, or at its end if there is no offset. A whole string stays whole: see `pages.rs`.
+    fn write_part(&mut self, key: &Bytes, offset: Option<u64>, part: &Bytes) -> Outcome {
+        let open = self.open_string(key)?;
+        let offset = offset.map(|offset| usize::try_from(offset).unwrap_or(usize::MAX));
+        let offset = offset.unwrap_or(open.length());
+        self.close_with_part(open, offset, part).map(length)
+    }
+
+    /// The bytes of a value under a key, if there is one. A value that is no string is refused.
+    fn bytes_if_any(&self, key: &[u8], value: &Option<Value>) -> Outcome<Option<Bytes>> {
+        value.as_ref().map(|value| self.string_bytes(key, value)).transpose()
     }
 
     /// Replaces a string, which keeps its deadline, by what `change` makes of it, or of none.
@@ -164,9 +160,8 @@ impl<E: Engine> Store<E> {
         change: impl FnOnce(Option<&[u8]>) -> Result<(Reply, Bytes), Refusal>,
     ) -> Outcome {
         let Found { stored, live } = self.find(key)?;
-        let live = string(live)?;
         let deadline = live.as_ref().and_then(|value| value.deadline);
-        let (reply, after) = change(live.as_ref().map(|value| &value.data[..]))?;
+        let (reply, after) = change(self.bytes_if_any(key, &live)?.as_deref())?;
         self.write(key, stored.as_ref(), Some(Value::string(after, deadline)))?;
         Ok(reply)
     }
@@ -188,10 +183,11 @@ pub(super) fn decimal_sum(text: Option<&[u8]>, by: Decimal) -> Result<Bytes, Ref
     Ok(number.plus(by).ok_or(Refusal::Overflow)?.to_string().into())
 }
 
-/// Refuses a value that is no string.
+/// Refuses a value whose `data` are not the bytes of a string. [`Store::string_bytes`] reads paged strings too.
 pub(super) fn string(value: Option<Value>) -> Result<Option<Value>, Refusal> {
     match value {
         Some(value) if value.kind != Kind::String => Err(Refusal::WrongType),
+        Some(value) if value.is_paged => Err(Refusal::Unsupported),
         value => Ok(value),
     }
 }
@@ -204,14 +200,14 @@ fn length(bytes: usize) -> Reply {
     Reply::Integer(bytes as i64)
 }
 
-/// The bytes from `start` to `end`, both included. Negative numbers count from the end.
-fn part(data: &Bytes, start: i64, end: i64) -> Bytes {
-    let length = data.len() as i64;
+/// The places from `start` to `end`, both included, in a string of so many bytes. Negative numbers count from the end.
+fn part(bytes: usize, start: i64, end: i64) -> Range<usize> {
+    let length = bytes as i64;
     let place = |at: i64| if at < 0 { at.saturating_add(length).max(0) } else { at };
     let is_reversed = start < 0 && end < 0 && start > end;
     let (start, end) = (place(start), place(end).min(length - 1));
     if is_reversed || start > end {
-        return Bytes::new();
+        return 0..0;
     }
-    data.slice(start as usize..=end as usize)
+    start as usize..end as usize + 1
 }

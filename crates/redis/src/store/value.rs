@@ -2,9 +2,9 @@
 //!
 //! | bytes | |
 //! |---|---|
-//! | 1 | the type, from 1 on: string, hash, list, set, sorted set; bit 7 is set if a time follows |
+//! | 1 | the type, from 1 on: string, hash, list, set, sorted set; bit 7 is set if a time follows, bit 6 if a string is paged |
 //! | 8 | when it expires, little-endian, if it does |
-//! | … | a string's bytes; for the other types where their elements are (`elements.rs`) |
+//! | … | a string's bytes; for a paged string and the other types where their elements are (`elements.rs`) |
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quorate_engine::EngineError;
@@ -15,6 +15,7 @@ use crate::command::{Kind, UnixMillis};
 /// The number of a type is its place here, counted from 1.
 const KINDS: [Kind; 5] = [Kind::String, Kind::Hash, Kind::List, Kind::Set, Kind::SortedSet];
 const EXPIRES: u8 = 0x80;
+const PAGED: u8 = 0x40;
 
 /// A value with its type.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,12 +23,14 @@ pub(super) struct Value {
     pub(super) kind: Kind,
     /// When it expires, if it does.
     pub(super) deadline: Option<UnixMillis>,
+    /// Whether it is a string whose bytes are not in `data`: see `pages.rs`.
+    pub(super) is_paged: bool,
     pub(super) data: Bytes,
 }
 
 impl Value {
     pub(super) fn string(data: Bytes, deadline: Option<UnixMillis>) -> Self {
-        Value { kind: Kind::String, deadline, data }
+        Value { kind: Kind::String, deadline, is_paged: false, data }
     }
 
     /// Whether it is there at a time.
@@ -49,6 +52,7 @@ impl Value {
     pub(super) fn encode(&self) -> Bytes {
         let place = KINDS.iter().position(|kind| *kind == self.kind);
         let kind = place.map_or(0, |place| place as u8 + 1);
+        let kind = if self.is_paged { kind | PAGED } else { kind };
         let mut record = BytesMut::with_capacity(9 + self.data.len());
         match self.deadline {
             Some(deadline) => {
@@ -69,8 +73,10 @@ impl Value {
             0 => None,
             _ => Some(record.try_get_u64_le().map_err(|_| why("it is cut short"))?),
         };
-        let kind = usize::from(kind & !EXPIRES).checked_sub(1).and_then(|place| KINDS.get(place));
+        let is_paged = kind & !EXPIRES == PAGED | 1;
+        let kind = if is_paged { 1 } else { kind & !EXPIRES };
+        let kind = usize::from(kind).checked_sub(1).and_then(|place| KINDS.get(place));
         let kind = *kind.ok_or_else(|| why("its type is not known"))?;
-        Ok(Value { kind, deadline: deadline.map(UnixMillis), data: record })
+        Ok(Value { kind, deadline: deadline.map(UnixMillis), is_paged, data: record })
     }
 }

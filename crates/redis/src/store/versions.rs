@@ -59,6 +59,10 @@ impl<E: Engine> Store<E> {
             let (bytes, is_integer) = (value.data.len(), parse_integer(&value.data).is_some());
             return Ok(describe(bytes as u64, Some((bytes, is_integer))));
         };
+        if value.is_paged {
+            let bytes = elements.string_bytes;
+            return Ok(describe(bytes.into(), Some((bytes as usize, false))));
+        }
         let elements = self.seen_at(now, elements)?;
         if elements.length > DESCRIBED_MAX || elements.has_field_deadlines() {
             return Ok(describe(elements.length, None));

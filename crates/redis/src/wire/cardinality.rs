@@ -1,16 +1,14 @@
 //! The bytes of commands on HyperLogLogs.
 
-use bytes::BytesMut;
+use bytes::{BufMut, BytesMut};
 
 use super::WireError;
-use super::collection::Field;
+use super::collection::{Field, variants};
 use super::token::Reader;
 use crate::cardinality::Cardinality;
 
-impl Field for Cardinality {
-    fn put(&self, _: &mut BytesMut) {}
-
-    fn take(reader: &mut Reader) -> Result<Self, WireError> {
-        Err(WireError::Unknown { field: "kind of command", value: reader.byte("kind")?.into() })
-    }
-}
+variants!(Cardinality, "kind of command on a HyperLogLog" {
+    1 => Add { key, elements },
+    2 => Count { keys },
+    3 => Merge { to, from },
+});

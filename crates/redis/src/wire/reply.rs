@@ -39,6 +39,12 @@ const REFUSALS: &[Refusal] = &[
     Refusal::NotAScore,
     Refusal::TooLongToCopy,
     Refusal::OutOfMemory,
+    Refusal::NotAHyperLogLog,
+    Refusal::DamagedHyperLogLog,
+    Refusal::NotAWeight,
+    Refusal::NotStrings,
+    Refusal::TooLongToCompare,
+    Refusal::TooManyBytes,
 ];
 
 pub(super) fn encode(reply: &Reply, into: &mut BytesMut) {

@@ -1,16 +1,27 @@
-//! The bytes of commands on values in another order.
+//! The bytes of commands that order and compare values.
 
-use bytes::BytesMut;
+use bytes::{BufMut, BytesMut};
 
 use super::WireError;
-use super::collection::Field;
+use super::collection::{Field, fields, variants};
 use super::token::Reader;
-use crate::sort::Sort;
+use crate::sort::{Common, Lookup, Sort, Sorting};
 
-impl Field for Sort {
-    fn put(&self, _: &mut BytesMut) {}
+variants!(Sort, "kind of command that orders values" {
+    1 => Subsequence { keys, told },
+    = 2 => Elements(sorting),
+});
 
-    fn take(reader: &mut Reader) -> Result<Self, WireError> {
-        Err(WireError::Unknown { field: "kind of command", value: reader.byte("kind")?.into() })
-    }
-}
+variants!(Common, "part of a subsequence" {
+    1 => Bytes {},
+    2 => Length {},
+    3 => Runs { length_min, with_lengths },
+});
+
+fields!(Sorting { key, by, is_alphabetic, is_descending, offset, limit, get, to });
+
+variants!(Lookup, "lookup" {
+    1 => Element {},
+    2 => Nothing {},
+    3 => Key { prefix, suffix, field },
+});

@@ -31,6 +31,8 @@ pub(crate) enum Value {
     NullArray,
     /// A text in RESP2.
     Number(Score),
+    /// The same for a number whose digits are chosen already.
+    Decimal(String),
     Array(Vec<Value>),
     /// An array in RESP2.
     Set(Vec<Value>),
@@ -74,6 +76,8 @@ impl Value {
             }
             Value::Number(score) if resp == Resp::V2 => bulk(into, score.to_string().as_bytes()),
             Value::Number(score) => line(into, b',', score.to_string().as_bytes()),
+            Value::Decimal(text) if resp == Resp::V2 => bulk(into, text.as_bytes()),
+            Value::Decimal(text) => line(into, b',', text.as_bytes()),
             Value::Pairs(pairs) => {
                 let is_flat = resp == Resp::V2;
                 let length = if is_flat { 2 * pairs.len() } else { pairs.len() };

@@ -1,0 +1,286 @@
+//! Strings that are stored in pages, so that a change of one bit writes one small record.
+//!
+//! A string is *whole*, with its bytes in the record of its value, or *paged*. A paged string has an id as a hash has
+//! (`elements.rs`), and a record for each page. The zeros at the end of a page are not stored, and a page of zeros has no record.
+//!
+//! A string becomes paged when a command on bits leaves it longer than [`WHOLE_BYTES_MAX`], and stays so until it is replaced. No
+//! other command makes one paged: those exist below feature level 4, where a replica may not know pages.
+//!
+//! Code that needs the bytes of a string calls [`Store::string_bytes`], and never reads [`Value::data`].
+
+use std::collections::BTreeMap;
+use std::ops::{Bound, Range};
+
+use bytes::Bytes;
+use quorate_engine::{Engine, EngineError};
+
+use super::elements::{Elements, Outcome};
+use super::layout::damaged;
+use super::value::Value;
+use super::{Found, Store};
+use crate::command::{Kind, STRINGS_BYTES_MAX, UnixMillis, VALUE_BYTES_MAX};
+use crate::reply::Refusal;
+use crate::slot::Slot;
+
+/// The family of the records of pages. Their keys end with the number of the page.
+const PAGES: u8 = b'p';
+const PAGE_BYTES: usize = 4096;
+/// The longest string that a command on bits leaves whole.
+const WHOLE_BYTES_MAX: usize = 4 * PAGE_BYTES;
+/// Work on so many bytes counts as much as a look at one element: see [`Store::passed`].
+const BYTES_PER_ELEMENT: usize = 256;
+
+/// A string as it is stored.
+pub(super) enum StoredString {
+    Whole(Bytes),
+    Paged(Elements),
+}
+
+/// A string that a command is changing. Nothing is written before [`Store::close_string`].
+pub(super) struct OpenString {
+    key: Bytes,
+    stored: Option<Value>,
+    deadline: Option<UnixMillis>,
+    before: StoredString,
+    length: usize,
+    /// The pages that have changed, by their numbers, each of full length.
+    changed: BTreeMap<usize, Vec<u8>>,
+}
+
+impl Default for StoredString {
+    fn default() -> Self {
+        StoredString::Whole(Bytes::new())
+    }
+}
+
+impl StoredString {
+    /// The string of a value under a key. A value of another type is refused.
+    pub(super) fn of(key: &[u8], value: &Value) -> Outcome<Self> {
+        if value.kind != Kind::String {
+            return Err(Refusal::WrongType.into());
+        }
+        Ok(match Elements::of(key, value)? {
+            Some(pages) => StoredString::Paged(pages),
+            None => StoredString::Whole(value.data.clone()),
+        })
+    }
+
+    /// How many bytes it has.
+    pub(super) fn length(&self) -> usize {
+        match self {
+            StoredString::Whole(bytes) => bytes.len(),
+            StoredString::Paged(pages) => pages.string_bytes as usize,
+        }
+    }
+}
+
+impl OpenString {
+    /// How many bytes it has now.
+    pub(super) fn length(&self) -> usize {
+        self.length
+    }
+
+    /// Adds zeros until it has at least so many bytes.
+    pub(super) fn grow(&mut self, length: usize) -> Result<(), Refusal> {
+        if length > VALUE_BYTES_MAX {
+            return Err(Refusal::ValueTooLong);
+        }
+        self.length = self.length.max(length);
+        Ok(())
+    }
+}
+
+impl Elements {
+    fn page_key(&self, page: usize) -> Bytes {
+        self.key(PAGES, &[&(page as u32).to_be_bytes()])
+    }
+}
+
+impl<E: Engine> Store<E> {
+    /// The string under a key at a time; none if there is no value.
+    pub(super) fn look_string(&self, now: UnixMillis, key: &[u8]) -> Outcome<Option<StoredString>> {
+        self.live(now, key)?.map(|value| StoredString::of(key, &value)).transpose()
+    }
+
+    /// All bytes of the string in a value, whole or paged. A value of another type is refused.
+    pub(super) fn string_bytes(&self, key: &[u8], value: &Value) -> Outcome<Bytes> {
+        Ok(self.all_bytes(&StoredString::of(key, value)?)?)
+    }
+
+    pub(super) fn all_bytes(&self, string: &StoredString) -> Result<Bytes, EngineError> {
+        self.bytes_in(string, 0..string.length())
+    }
+
+    /// Some bytes of a string. Zeros follow its end.
+    pub(super) fn bytes_in(
+        &self,
+        string: &StoredString,
+        range: Range<usize>,
+    ) -> Result<Bytes, EngineError> {
+        let pages = match string {
+            _ if range.is_empty() => return Ok(Bytes::new()),
+            StoredString::Whole(bytes) if range.end <= bytes.len() => return Ok(bytes.slice(range)),
+            StoredString::Whole(bytes) => {
+                let mut part = bytes.get(range.start..).unwrap_or_default().to_vec();
+                part.resize(range.len(), 0);
+                return Ok(part.into());
+            }
+            StoredString::Paged(pages) => pages,
+        };
+        self.count_bytes(range.len());
+        let mut part = vec![0; range.len()];
+        let (first, last) = (range.start / PAGE_BYTES, (range.end - 1) / PAGE_BYTES);
+        if first == last {
+            let page = self.get(&pages.page_key(first))?.unwrap_or_default();
+            copy_overlap(&page, first * PAGE_BYTES, &mut part, range.start);
+            return Ok(part.into());
+        }
+        let bounds = [first, last].map(|page| Bound::Included(pages.page_key(page)));
+        for record in self.records(bounds.into()) {
+            let (key, page) = record?;
+            let number = key.last_chunk().map(|number| u32::from_be_bytes(*number) as usize);
+            let number = number.ok_or_else(|| damaged("a page", "its key is cut short"))?;
+            copy_overlap(&page, number * PAGE_BYTES, &mut part, range.start);
+        }
+        Ok(part.into())
+    }
+
+    /// Notes work on so many bytes, so that a batch of long commands ends early.
+    pub(super) fn count_bytes(&self, bytes: usize) {
+        self.passed.set(self.passed.get() + (bytes / BYTES_PER_ELEMENT) as u64);
+    }
+
+    /// The same for a command that reads many strings, and has read `total` bytes before. Refuses to read too many.
+    pub(super) fn spend_bytes(&self, total: &mut usize, bytes: usize) -> Result<(), Refusal> {
+        self.count_bytes(bytes);
+        *total += bytes;
+        if *total > STRINGS_BYTES_MAX { Err(Refusal::TooManyBytes) } else { Ok(()) }
+    }
+
+    /// Begins to change a string, which may be a new one.
+    pub(super) fn open_string(&self, key: &Bytes) -> Outcome<OpenString> {
+        let Found { stored, live } = self.find(key)?;
+        let before = live.as_ref().map(|value| StoredString::of(key, value)).transpose()?;
+        let (before, deadline) = (before.unwrap_or_default(), live.and_then(|it| it.deadline));
+        let (key, length) = (key.clone(), before.length());
+        Ok(OpenString { key, stored, deadline, before, length, changed: BTreeMap::new() })
+    }
+
+    /// Some bytes of a string as it is now.
+    pub(super) fn open_bytes_in(
+        &self,
+        open: &OpenString,
+        range: Range<usize>,
+    ) -> Result<Vec<u8>, EngineError> {
+        let mut part = Vec::from(self.bytes_in(&open.before, range.clone())?);
+        for (number, page) in open.changed.range(pages_of(&range)) {
+            copy_overlap(page, number * PAGE_BYTES, &mut part, range.start);
+        }
+        Ok(part)
+    }
+
+    /// Writes over a part of a string, which grows if it must.
+    pub(super) fn overwrite(&self, open: &mut OpenString, at: usize, bytes: &[u8]) -> Outcome<()> {
+        let end = at.saturating_add(bytes.len());
+        open.grow(end)?;
+        for number in pages_of(&(at..end)) {
+            let start = number * PAGE_BYTES;
+            let mut page = match open.changed.remove(&number) {
+                Some(page) => page,
+                None => self.bytes_in(&open.before, start..start + PAGE_BYTES)?.into(),
+            };
+            copy_overlap(bytes, at, &mut page, start);
+            open.changed.insert(number, page);
+        }
+        Ok(())
+    }
+
+    /// Writes a string, if it has changed. A long one becomes paged.
+    pub(super) fn close_string(&mut self, open: OpenString) -> Result<(), EngineError> {
+        if open.changed.is_empty() && open.length == open.before.length() {
+            return Ok(());
+        }
+        let pages = match &open.before {
+            StoredString::Whole(_) if open.length <= WHOLE_BYTES_MAX => {
+                let bytes = self.open_bytes_in(&open, 0..open.length)?;
+                let value = Value::string(bytes.into(), open.deadline);
+                return self.write(&open.key, open.stored.as_ref(), Some(value));
+            }
+            StoredString::Whole(bytes) => self.new_pages(&open.key, bytes),
+            StoredString::Paged(pages) => pages.clone(),
+        };
+        for (number, page) in &open.changed {
+            self.pending.set(pages.page_key(*number), page_record(page));
+        }
+        self.keep(&open.key, open.stored.as_ref(), open.deadline, with_length(pages, open.length))
+    }
+
+    /// Writes over a part of a string that was just opened, and returns its new length. A whole one stays whole.
+    pub(super) fn close_with_part(
+        &mut self,
+        mut open: OpenString,
+        at: usize,
+        part: &[u8],
+    ) -> Outcome<usize> {
+        open.grow(at.saturating_add(part.len()))?;
+        let length = open.length;
+        if let StoredString::Whole(before) = &open.before {
+            let mut bytes = vec![0; length];
+            copy_overlap(before, 0, &mut bytes, 0);
+            copy_overlap(part, at, &mut bytes, 0);
+            let value = Value::string(bytes.into(), open.deadline);
+            self.write(&open.key, open.stored.as_ref(), Some(value))?;
+        } else {
+            self.overwrite(&mut open, at, part)?;
+            self.close_string(open)?;
+        }
+        Ok(length)
+    }
+
+    /// Writes a new string over a key, which then never expires. A long one is paged, and an empty one deletes the key.
+    pub(super) fn keep_bits(&mut self, key: &Bytes, bytes: Bytes) -> Result<(), EngineError> {
+        let stored = self.load_value(key)?;
+        if bytes.len() <= WHOLE_BYTES_MAX {
+            let value = (!bytes.is_empty()).then(|| Value::string(bytes, None));
+            return self.write(key, stored.as_ref(), value);
+        }
+        let pages = self.new_pages(key, &bytes);
+        self.keep(key, stored.as_ref(), None, with_length(pages, bytes.len()))
+    }
+
+    /// Writes some bytes as the pages of a new string.
+    fn new_pages(&mut self, key: &[u8], bytes: &[u8]) -> Elements {
+        let pages = self.new_elements(Kind::String, Slot::of(key));
+        for (number, page) in bytes.chunks(PAGE_BYTES).enumerate() {
+            if let Some(record) = page_record(page) {
+                self.pending.set(pages.page_key(number), Some(record));
+            }
+        }
+        self.count_bytes(bytes.len());
+        pages
+    }
+}
+
+/// The same pages as those of a string of so many bytes.
+fn with_length(pages: Elements, bytes: usize) -> Elements {
+    Elements { length: bytes.div_ceil(PAGE_BYTES) as u64, string_bytes: bytes as u32, ..pages }
+}
+
+/// The numbers of the pages that have some bytes.
+fn pages_of(bytes: &Range<usize>) -> Range<usize> {
+    bytes.start / PAGE_BYTES..bytes.end.div_ceil(PAGE_BYTES)
+}
+
+/// The record of a page; none if it has only zeros.
+fn page_record(page: &[u8]) -> Option<Bytes> {
+    let last = page.iter().rposition(|byte| *byte != 0)?;
+    Some(Bytes::copy_from_slice(&page[..=last]))
+}
+
+/// Copies the bytes that two parts of one string have in common. Each comes with the place of its first byte.
+fn copy_overlap(from: &[u8], from_at: usize, to: &mut [u8], to_at: usize) {
+    let (start, end) = (from_at.max(to_at), (from_at + from.len()).min(to_at + to.len()));
+    if start < end {
+        to[start - to_at..end - to_at].copy_from_slice(&from[start - from_at..end - from_at]);
+    }
+}
