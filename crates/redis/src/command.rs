@@ -296,6 +296,8 @@ pub enum Kind {
     Set,
     /// Names in the order of their scores.
     SortedSet,
+    /// Entries in the order of their ids, and the groups that read them.
+    Stream,
 }
 
 impl Command {
@@ -430,6 +432,7 @@ impl Command {
     pub fn is_extended(&self) -> bool {
         match self {
             Command::Extended(_) => true,
+            Command::Scan(scan) => scan.kind == Some(Kind::Stream),
             Command::Batch(commands)
             | Command::Transaction(commands)
             | Command::Guarded { commands, .. } => commands.iter().any(Command::is_extended),

@@ -6,6 +6,7 @@ use thiserror::Error;
 use crate::command::Kind;
 use crate::score::Score;
 use crate::slot::{Position, Slot};
+use crate::stream::StreamRefusal;
 
 /// The reply to a [`Command`](crate::Command).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -104,6 +105,9 @@ pub enum Refusal {
     /// The list has no such element.
     #[error("the index is out of range")]
     NoSuchIndex,
+    /// A command on a stream breaks one of its rules.
+    #[error(transparent)]
+    Stream(StreamRefusal),
     /// The sum of two scores is no number.
     #[error("the score is not a number")]
     NotAScore,

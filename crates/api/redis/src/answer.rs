@@ -114,6 +114,7 @@ fn type_name(kind: Kind) -> &'static str {
         Kind::List => "list",
         Kind::Set => "set",
         Kind::SortedSet => "zset",
+        Kind::Stream => "stream",
     }
 }
 
@@ -134,6 +135,7 @@ fn encoding(described: &[Reply]) -> &'static str {
         Kind::Set | Kind::Hash => "hashtable",
         Kind::SortedSet if longest <= 64 && *length <= 128 => "listpack",
         Kind::SortedSet => "skiplist",
+        Kind::Stream => "stream",
     }
 }
 
@@ -162,6 +164,7 @@ fn refused(refusal: Refusal, form: Form) -> &'static str {
         Refusal::OutOfMemory => "OOM command not allowed when used memory > 'maxmemory'.",
         Refusal::NoSuchKey => "ERR no such key",
         Refusal::NoSuchIndex => "ERR index out of range",
+        Refusal::Stream(refusal) => crate::parse::stream::refused(refusal),
         Refusal::NotAScore => "ERR resulting score is not a number (NaN)",
         Refusal::TooManyElements => {
             "ERR the value has too many elements for this command, which takes up to 1048576"

@@ -1,4 +1,4 @@
-//! A client that waits for an element (`BLPOP` and the like). Meanwhile none of its other commands is carried out.
+//! A client that waits for an element (`BLPOP`, `XREAD` and the like). Meanwhile none of its other commands is carried out.
 //!
 //! The shard says when there is an element, and the client's command is tried again then. Another client may have been faster, so
 //! it may take several tries.
@@ -54,20 +54,20 @@ impl Session {
     /// Tries the command again that the client waits for, and tells it what came of that. If there is nothing, it goes on
     /// waiting, unless its time is over.
     pub(crate) async fn try_again(&mut self, output: &mut Output) -> io::Result<()> {
-        let Some(blocked) = self.blocked.clone() else { return Ok(()) };
-        let (attempt, keyspace) = (blocked.blocking.attempt, &*self.service.keyspace);
+        let Some(blocked) = &mut self.blocked else { return Ok(()) };
+        let (attempt, keyspace) = (blocked.blocking.attempt.clone(), &*self.service.keyspace);
         let value = match &blocked.waiter {
             Some(waiter) => waiter.attempt(attempt, keyspace).await,
             None => Pipeline::new(vec![attempt]).next(keyspace).await,
         };
-        let value = match value {
-            value if loads::is_busy(&value) && Instant::now() < blocked.until => return Ok(()),
-            Value::Null | Value::NullArray if Instant::now() < blocked.until => return Ok(()),
-            Value::Null => Value::NullArray,
-            value => value,
-        };
+        let is_in_vain = blocked.blocking.is_in_vain(&value);
+        if (is_in_vain || loads::is_busy(&value)) && Instant::now() < blocked.until {
+            return Ok(());
+        }
+        let value = if is_in_vain { Value::NullArray } else { value };
+        let is_silent = blocked.is_silent;
         self.blocked = None;
-        if blocked.is_silent { Ok(()) } else { output.put(&value, self.resp).await }
+        if is_silent { Ok(()) } else { output.put(&value, self.resp).await }
     }
 
     /// Waits until it is worth while to try again. The future can be dropped.

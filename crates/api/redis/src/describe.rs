@@ -70,6 +70,7 @@ fn categories(spec: &Spec) -> Vec<&'static str> {
         "list" => Some("@list"),
         "set" => Some("@set"),
         "sorted-set" => Some("@sortedset"),
+        "stream" => Some("@stream"),
         _ => None,
     };
     let access = [("write", "@write"), ("readonly", "@read")];

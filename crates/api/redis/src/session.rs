@@ -304,6 +304,7 @@ impl Session {
                 },
                 "command" => describe::respond(request),
                 "config" => memory_limit::config(self, request).await,
+                "xgroup" | "xinfo" => crate::parse::stream::help(name),
                 "info" => about_node::info(self, request).await,
                 "pubsub" => pubsub::respond(&*self.service.keyspace, request).await,
                 "client" => match self.respond_on_tracking(request).await {

@@ -67,6 +67,9 @@ impl Spec {
         if let Some(to) = self.stored_to(request) {
             return vec![&request[1], to];
         }
+        if matches!(self.name, "xread" | "xreadgroup") {
+            return crate::parse::stream::keys_in(self.name, request).iter().collect();
+        }
         let [first, last, step] = self.keys;
         let length = request.len() as i64;
         let last = if last < 0 { length + last } else { last.min(length - 1) };

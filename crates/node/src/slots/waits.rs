@@ -1,9 +1,11 @@
-//! Requests that wait until a list or a sorted set has an element, for `BLPOP` and the like.
+//! Requests that wait until a list or a sorted set has an element, or a stream an entry: for `BLPOP`, `XREAD` and the like.
 //!
 //! The leader of the shard keeps them, and answers as many as there are elements, the longest waiting first. The answer is only a
 //! hint: the client's node then tries to take the element by a command of the log, and waits again if another was faster. So a
 //! leader need not prove that it still leads. After a short time a request is answered in any case, and its sender asks again: so
 //! nothing is lost when the shard gets another leader.
+//!
+//! Reading a stream takes nothing away, so an entry answers all plain readers, and one consumer of each group.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,6 +14,7 @@ use quorate_core::{GroupId, Out, RequestId};
 use quorate_engine::Engine;
 use quorate_redis::collection::Collection;
 use quorate_redis::command::UnixMillis;
+use quorate_redis::stream::Stream;
 use quorate_redis::{Command, Reply, Store};
 
 use super::Slots;
@@ -55,8 +58,17 @@ enum Look {
         key: Bytes,
         length: i64,
     },
-    /// The slot has moved.
-    Elsewhere(Reply),
+    /// A reply that every such request gets: a stream has an entry, or the slot has moved.
+    ForAll(Reply),
+}
+
+/// Since when the client of a request waits, and in which consumer group. None if it is no request that waits.
+fn waiter(command: &Command) -> Option<(u64, Option<&Bytes>)> {
+    match (command, Stream::of(command)) {
+        (Command::Collection(Collection::Await { since, .. }), _) => Some((*since, None)),
+        (_, Some(Stream::Await { since, group, .. })) => Some((*since, group.as_ref())),
+        _ => None,
+    }
 }
 
 fn look<E: Engine>(store: &Store<E>, now: UnixMillis, command: &Command) -> Look {
@@ -68,7 +80,7 @@ fn look<E: Engine>(store: &Store<E>, now: UnixMillis, command: &Command) -> Look
             _ => Look::Nothing,
         },
         Ok(Reply::Missing) | Err(_) => Look::Nothing,
-        Ok(reply) => Look::Elsewhere(reply),
+        Ok(reply) => Look::ForAll(reply),
     }
 }
 
@@ -82,21 +94,21 @@ impl<E: Engine> Slots<E> {
         shared: &mut Shared,
         out: &mut Out<'_, Node<E>>,
     ) -> bool {
-        let Command::Collection(Collection::Await { since, .. }) = command else {
-            return false;
-        };
+        let Some((since, _)) = waiter(command) else { return false };
+        let skips_look = self.config.mutants().has("waits_only_for_later_writes");
         let now = self.now;
         if let Some(replica) = self.replicas.get_mut(&group) {
             let reply = match look(&replica.store, now, command) {
                 Look::Nothing => None,
+                Look::Element { .. } if skips_look => None,
                 Look::Element { .. } => Some(Reply::Done),
-                Look::Elsewhere(reply) => Some(reply),
+                Look::ForAll(reply) => Some(reply),
             };
             match reply {
                 Some(reply) => replica.own.answered.push((id, NodeResponse::Slot(Ok(reply)))),
                 None => {
                     let wait = Wait { command: command.clone(), looks: 0 };
-                    replica.own.waits.open.insert((*since, id), wait);
+                    replica.own.waits.open.insert((since, id), wait);
                     self.busy.insert(group);
                 }
             }
@@ -113,7 +125,7 @@ impl<E: Engine> Slots<E> {
         if written.is_empty() {
             return;
         }
-        let mut given = BTreeMap::<Bytes, i64>::new();
+        let mut given = BTreeMap::<(Bytes, Option<&Bytes>), i64>::new();
         let mut answered = Vec::new();
         for (place, wait) in &replica.own.waits.open {
             let mut is_due = false;
@@ -124,11 +136,12 @@ impl<E: Engine> Slots<E> {
             let reply = match look(&replica.store, now, &wait.command) {
                 Look::Nothing => None,
                 Look::Element { key, length } => {
-                    let given = given.entry(key).or_default();
+                    let consumers = waiter(&wait.command).and_then(|(_, group)| group);
+                    let given = given.entry((key, consumers)).or_default();
                     *given += 1;
                     (*given <= length).then_some(Reply::Done)
                 }
-                Look::Elsewhere(reply) => Some(reply),
+                Look::ForAll(reply) => Some(reply),
             };
             answered.extend(reply.map(|reply| (*place, reply)));
         }

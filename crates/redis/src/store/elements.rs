@@ -1,4 +1,4 @@
-//! Values with elements: hashes, lists, sets and sorted sets.
+//! Values with elements: hashes, lists, sets, sorted sets and streams.
 //!
 //! The record of such a value has no element, only an *id* and what is needed to find them. Each element has a record of its own
 //! (or two), whose key begins with the id. So a command on one element reads and writes some small records, however many there
@@ -12,6 +12,7 @@
 //! | `p` | number | page | paged string: `pages.rs` |
 //! | `s` | score, name | | sorted set |
 //! | 1 to 3 | score, name | how many are from there on | sorted set: `ranks.rs` |
+//! | `b`, `e`, `g`, `h`, `m` | | | stream: `stream/records.rs` |
 //!
 //! | bytes | of the value's record |
 //! |---|---|
@@ -252,7 +253,7 @@ impl<E: Engine> Store<E> {
         self.keep(&key, stored.as_ref(), deadline, elements)
     }
 
-    /// Gives a key these elements, unless there are none.
+    /// Gives a key these elements, unless there are none. Only a stream may be empty.
     pub(super) fn keep(
         &mut self,
         key: &Bytes,
@@ -271,7 +272,8 @@ impl<E: Engine> Store<E> {
         elements.version = self.next_number();
         let is_paged = elements.kind == Kind::String;
         let value = Value { kind: elements.kind, deadline, is_paged, data: elements.encode() };
-        self.write(key, stored, (elements.length > 0).then_some(value))
+        let exists = elements.length > 0 || elements.kind == Kind::Stream;
+        self.write(key, stored, exists.then_some(value))
     }
 
     /// Another element was looked at: see [`Store::passed`].
@@ -305,6 +307,10 @@ impl<E: Engine> Store<E> {
     pub(super) fn copy_elements(&mut self, from: &Elements, to: Slot) -> Outcome<Elements> {
         if from.expiring > 0 {
             return self.copy_fields(from, to);
+        }
+        if from.kind == Kind::Stream {
+            let contents = self.export_stream(from)?;
+            return self.import_stream(to, &contents);
         }
         if from.length > crate::collection::ELEMENTS_MAX {
             return Err(Refusal::TooManyElements.into());

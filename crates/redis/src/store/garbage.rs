@@ -3,8 +3,12 @@
 //! A deletion of a value with many elements writes a note, and the elements are removed in steps. So it takes no longer than
 //! that of a string, and the same holds for a value that expires or is written over. Nothing finds the elements meanwhile: a new
 //! value has a new id.
+//!
+//! A note may also name a range of the records of a value that stays, such as the trimmed part of a stream. It then has an id of
+//! its own, and holds the first and the last key of the range.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 
 use bytes::Bytes;
 use quorate_engine::{Engine, EngineError};
@@ -12,6 +16,7 @@ use quorate_engine::{Engine, EngineError};
 use super::Store;
 use super::elements::Elements;
 use super::layout::{self, Place};
+use crate::command::Kind;
 use crate::slot::Slot;
 
 /// Up to how many elements go with their value.
@@ -67,10 +72,9 @@ impl<E: Engine> Store<E> {
     pub(super) fn drop_elements(&mut self, elements: &Elements) -> Result<(), EngineError> {
         let Elements { slot, id, length, .. } = *elements;
         self.drop_size(elements);
-        if length > REMOVED_AT_ONCE {
-            self.pending.set(layout::dropped_key(slot, id), Some(Bytes::new()));
-            self.garbage.add(slot, id);
-            self.counts.touch(slot);
+        // The length of a stream says nothing of its groups.
+        if length > REMOVED_AT_ONCE || elements.kind == Kind::Stream {
+            self.note_garbage(slot, id, Bytes::new());
             return Ok(());
         }
         let records = self.records(layout::elements(slot, id, None));
@@ -79,6 +83,19 @@ impl<E: Engine> Store<E> {
             self.pending.set(key, None);
         }
         Ok(())
+    }
+
+    /// Has the records removed from one key to another of the same length. No command may read or write there again.
+    pub(super) fn drop_range(&mut self, slot: Slot, first: &[u8], last: &[u8]) {
+        assert!(first.len() == last.len() && first <= last, "a note is split in the middle");
+        let id = self.next_number();
+        self.note_garbage(slot, id, [first, last].concat().into());
+    }
+
+    fn note_garbage(&mut self, slot: Slot, id: u64, note: Bytes) {
+        self.pending.set(layout::dropped_key(slot, id), Some(note));
+        self.garbage.add(slot, id);
+        self.counts.touch(slot);
     }
 
     /// Reads the notes of a slot.
@@ -99,12 +116,24 @@ impl<E: Engine> Store<E> {
     pub(super) fn remove_garbage(&mut self, limit: usize) -> Result<usize, EngineError> {
         let Some(((slot, id), from)) = self.garbage.values.first_key_value() else { return Ok(0) };
         let (slot, id) = (*slot, *id);
-        let records = self.records(layout::elements(slot, id, from.clone())).take(limit);
+        let range = self.get(&layout::dropped_key(slot, id))?.filter(|note| !note.is_empty());
+        let bounds = match range.clone() {
+            Some(mut first) => {
+                let last = first.split_off(first.len() / 2);
+                (Bound::Included(from.clone().unwrap_or(first)), Bound::Included(last))
+            }
+            None => layout::elements(slot, id, from.clone()),
+        };
+        let records = self.records(bounds).take(limit);
         let keys = records.map(|record| record.map(|(key, _)| key));
         let keys = keys.collect::<Result<Vec<_>, _>>()?;
         let (removed, last) = (keys.len(), keys.last().cloned());
         for key in keys {
             self.pending.set(key, None);
+        }
+        if range.is_some() {
+            // These records count until now. If their value is gone too, its note has the lower id, and has left none.
+            self.meter()?;
         }
         if removed < limit {
             self.pending.set(layout::dropped_key(slot, id), None);

@@ -195,6 +195,7 @@ variants!(Kind, "type" {
     3 => List {},
     4 => Set {},
     5 => SortedSet {},
+    6 => Stream {},
 });
 
 variants!(Collection, "kind of command on a collection" {

@@ -6,6 +6,7 @@ use super::WireError;
 use super::collection::Field;
 use super::token::{Reader, put_all, put_bytes, put_next, put_number, put_signed};
 use crate::reply::{Refusal, Reply};
+use crate::stream::StreamRefusal;
 
 /// How deep lists nest: the replies of a batch, those for each key, and the elements of a page.
 pub(super) const DEPTH_MAX: usize = 12;
@@ -45,6 +46,16 @@ const REFUSALS: &[Refusal] = &[
     Refusal::NotStrings,
     Refusal::TooLongToCompare,
     Refusal::TooManyBytes,
+    Refusal::Stream(StreamRefusal::IdTooLow),
+    Refusal::Stream(StreamRefusal::NoIdLeft),
+    Refusal::Stream(StreamRefusal::EntryTooLong),
+    Refusal::Stream(StreamRefusal::BelowEntry),
+    Refusal::Stream(StreamRefusal::BelowDeleted),
+    Refusal::Stream(StreamRefusal::BelowLength),
+    Refusal::Stream(StreamRefusal::NoStream),
+    Refusal::Stream(StreamRefusal::NoGroup),
+    Refusal::Stream(StreamRefusal::GroupExists),
+    Refusal::Stream(StreamRefusal::Inconsistent),
 ];
 
 pub(super) fn encode(reply: &Reply, into: &mut BytesMut) {

@@ -1,4 +1,4 @@
-//! Commands that wait until a list or a sorted set has an element.
+//! Commands that wait until a list or a sorted set has an element, or a stream an entry.
 
 use std::time::Duration;
 
@@ -9,7 +9,8 @@ use quorate_redis::command::Kind;
 
 use super::hashes::collection;
 use super::lists::{end, pop_any};
-use super::{ErrorText, Form, Keyed};
+use super::{ErrorText, Form, Keyed, stream};
+use crate::resp::value::Value;
 
 /// What is tried, and for how long.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,9 +28,15 @@ impl Blocking {
             Command::Collection(Collection::MoveItem { from, .. }) => {
                 (Kind::List, vec![from.clone()])
             }
-            _ => return None,
+            command => return stream::question(command, since),
         };
         Some(Command::Collection(Collection::Await { kind, keys, since }))
+    }
+
+    /// Takes note of what an attempt has come to. Returns whether it has found nothing.
+    pub(crate) fn is_in_vain(&mut self, told: &Value) -> bool {
+        matches!(told, Value::Null | Value::NullArray)
+            || stream::pin(&mut self.attempt.command, told)
     }
 }
 
@@ -46,6 +53,7 @@ pub(crate) fn parse(name: &str, request: &[Bytes]) -> Option<Result<Blocking, Er
         "bzpopmax" => (pop(Kind::SortedSet, End::Last, Form::PoppedFlat), last),
         "blmpop" => (pop_any(Kind::List, &request[2..]), 1),
         "bzmpop" => (pop_any(Kind::SortedSet, &request[2..]), 1),
+        "xread" | "xreadgroup" => return stream::blocking(name, request).map(Ok),
         "brpoplpush" => (Ok(move_item(request, End::Last, End::First)), last),
         "blmove" => {
             let ends = end(&request[3]).and_then(|taken| Ok((taken, end(&request[4])?)));

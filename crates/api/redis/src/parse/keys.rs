@@ -109,6 +109,7 @@ fn kind_of(name: &[u8]) -> Option<Kind> {
         b"list" => Some(Kind::List),
         b"set" => Some(Kind::Set),
         b"zset" => Some(Kind::SortedSet),
+        b"stream" => Some(Kind::Stream),
         _ => None,
     }
 }

@@ -19,7 +19,7 @@ mod script;
 mod sets;
 mod sort;
 mod sorted_sets;
-mod stream;
+pub(crate) mod stream;
 mod strings;
 
 use std::borrow::Cow;

@@ -40,6 +40,8 @@ pub(crate) enum Value {
     Push(Vec<Value>),
     /// An array of arrays, and in RESP2 an array of all.
     Pairs(Vec<(Value, Value)>),
+    /// A map, and in RESP2 an array with an array for each key and its value.
+    Keyed(Vec<(Value, Value)>),
     /// An array of keys and values in RESP2.
     Map(Vec<(Value, Value)>),
 }
@@ -101,7 +103,15 @@ impl Value {
                 line(into, kind, values.len().to_string().as_bytes());
                 values.iter().for_each(|value| value.encode(resp, into));
             }
-            Value::Map(pairs) => {
+            Value::Keyed(pairs) if resp == Resp::V2 => {
+                line(into, b'*', pairs.len().to_string().as_bytes());
+                for (key, value) in pairs {
+                    line(into, b'*', b"2");
+                    key.encode(resp, into);
+                    value.encode(resp, into);
+                }
+            }
+            Value::Map(pairs) | Value::Keyed(pairs) => {
                 let (kind, length) =
                     if resp == Resp::V2 { (b'*', 2 * pairs.len()) } else { (b'%', pairs.len()) };
                 line(into, kind, length.to_string().as_bytes());

@@ -1,0 +1,271 @@
+//! The records of a stream, and their keys. Numbers have 8 bytes and ids 16, big-endian.
+//!
+//! | family | key | value |
+//! |---|---|---|
+//! | `h` | | the [`Head`] |
+//! | `e` | epoch, id | an entry: each name and value behind its length in 4 bytes |
+//! | `b` | epoch, id | a block: how many entries there are up to this id, behind the block before (`entries.rs`) |
+//! | `g` | name | a [`GroupRecord`] |
+//! | `m` | group's number, `c`, name | a [`ConsumerRecord`] |
+//! | `m` | group's number, `p`, id | a [`PendingRecord`] |
+//! | `m` | group's number, `o`, consumer's number, id | nothing: finds the pending entries of one consumer |
+
+use std::ops::Bound;
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use quorate_engine::EngineError;
+
+use crate::command::{UnixMillis, VALUE_BYTES_MAX};
+use crate::store::elements::Elements;
+use crate::store::layout::{Bounds, damaged};
+use crate::stream::{Id, StreamRefusal};
+
+const HEAD: u8 = b'h';
+const ENTRIES: u8 = b'e';
+const BLOCKS: u8 = b'b';
+const GROUPS: u8 = b'g';
+const MEMBERS: u8 = b'm';
+
+/// Stands for a number that is not known.
+const NONE: u64 = u64::MAX;
+
+/// A stream as a command sees it.
+pub(super) struct State {
+    /// Its length is the number of entries.
+    pub(super) elements: Elements,
+    pub(super) head: Head,
+}
+
+/// What a stream knows of itself.
+#[derive(Default)]
+pub(super) struct Head {
+    /// The id of the first entry, or zero. Records before it are garbage.
+    pub(super) first_id: Id,
+    pub(super) last_id: Id,
+    pub(super) max_deleted_id: Id,
+    pub(super) entries_added: u64,
+    /// Rises when an empty stream gets an entry. Ids may begin again then, and must not meet the garbage of earlier ones.
+    pub(super) epoch: u64,
+    /// No block ends behind this id.
+    pub(super) blocks_end: Id,
+    /// How many entries are behind the last block.
+    pub(super) tail: u64,
+    pub(super) groups: u64,
+    /// The last number that a group or a consumer was given.
+    pub(super) numbers: u64,
+}
+
+/// A consumer group.
+pub(super) struct GroupRecord {
+    /// Never used again in this stream, so a new group shares nothing with an old one of the same name.
+    pub(super) number: u64,
+    pub(super) last_id: Id,
+    pub(super) entries_read: Option<u64>,
+    pub(super) consumers: u64,
+    pub(super) pending: u64,
+    /// No lower id is pending. A search that begins here does not pass what the engine still has of acknowledged entries.
+    pub(super) pending_from: Id,
+}
+
+/// A consumer.
+pub(super) struct ConsumerRecord {
+    pub(super) number: u64,
+    pub(super) seen_at: UnixMillis,
+    pub(super) active_at: Option<UnixMillis>,
+    pub(super) pending: u64,
+}
+
+/// An entry that was delivered and not acknowledged.
+pub(super) struct PendingRecord {
+    pub(super) delivered_at: UnixMillis,
+    pub(super) deliveries: u64,
+    pub(super) consumer: Bytes,
+}
+
+impl State {
+    pub(super) fn head_key(elements: &Elements) -> Bytes {
+        elements.key(HEAD, &[])
+    }
+
+    pub(super) fn entry_key(&self, id: Id) -> Bytes {
+        self.elements.key(ENTRIES, &[&self.head.epoch.to_be_bytes(), &id.to_be_bytes()])
+    }
+
+    pub(super) fn block_key(&self, end: Id) -> Bytes {
+        self.elements.key(BLOCKS, &[&self.head.epoch.to_be_bytes(), &end.to_be_bytes()])
+    }
+
+    pub(super) fn group_key(&self, name: &[u8]) -> Bytes {
+        self.elements.key(GROUPS, &[name])
+    }
+
+    pub(super) fn groups(&self) -> Bounds {
+        self.elements.family(GROUPS)
+    }
+
+    /// Two keys of one length, between which all consumers and pending entries of a group are.
+    pub(super) fn members(&self, group: &GroupRecord) -> (Bytes, Bytes) {
+        (self.member_key(group, 0, &[]), self.member_key(group, u8::MAX, &[]))
+    }
+
+    pub(super) fn consumer_key(&self, group: &GroupRecord, name: &[u8]) -> Bytes {
+        self.member_key(group, b'c', name)
+    }
+
+    pub(super) fn consumers(&self, group: &GroupRecord) -> Bounds {
+        let end = self.member_key(group, b'c' + 1, &[]);
+        (Bound::Included(self.consumer_key(group, &[])), Bound::Excluded(end))
+    }
+
+    pub(super) fn pending_key(&self, group: &GroupRecord, id: Id) -> Bytes {
+        self.member_key(group, b'p', &id.to_be_bytes())
+    }
+
+    pub(super) fn owned_key(&self, group: &GroupRecord, consumer: u64, id: Id) -> Bytes {
+        let number = group.number.to_be_bytes();
+        self.elements.key(MEMBERS, &[&number, b"o", &consumer.to_be_bytes(), &id.to_be_bytes()])
+    }
+
+    fn member_key(&self, group: &GroupRecord, kind: u8, rest: &[u8]) -> Bytes {
+        self.elements.key(MEMBERS, &[&group.number.to_be_bytes(), &[kind], rest])
+    }
+}
+
+impl Head {
+    pub(super) fn next_number(&mut self) -> u64 {
+        self.numbers += 1;
+        self.numbers
+    }
+
+    pub(super) fn encode(&self) -> Bytes {
+        let ids = [self.first_id, self.last_id, self.max_deleted_id, self.blocks_end];
+        encode(&ids, &[self.entries_added, self.epoch, self.tail, self.groups, self.numbers], &[])
+    }
+
+    pub(super) fn decode(mut record: Bytes) -> Result<Self, EngineError> {
+        let [first_id, last_id, max_deleted_id, blocks_end] = take_ids(&mut record)?;
+        let [entries_added, epoch, tail, groups, numbers] = take_numbers(&mut record)?;
+        Ok(Head {
+            first_id,
+            last_id,
+            max_deleted_id,
+            entries_added,
+            epoch,
+            blocks_end,
+            tail,
+            groups,
+            numbers,
+        })
+    }
+}
+
+impl GroupRecord {
+    pub(super) fn encode(&self) -> Bytes {
+        let read = self.entries_read.unwrap_or(NONE);
+        let numbers = [self.number, read, self.consumers, self.pending];
+        encode(&[self.last_id, self.pending_from], &numbers, &[])
+    }
+
+    pub(super) fn decode(mut record: Bytes) -> Result<Self, EngineError> {
+        let [last_id, pending_from] = take_ids(&mut record)?;
+        let [number, read, consumers, pending] = take_numbers(&mut record)?;
+        let entries_read = (read != NONE).then_some(read);
+        Ok(GroupRecord { number, last_id, entries_read, consumers, pending, pending_from })
+    }
+}
+
+impl ConsumerRecord {
+    pub(super) fn encode(&self) -> Bytes {
+        let active_at = self.active_at.map_or(NONE, |at| at.0);
+        encode(&[], &[self.number, self.seen_at.0, active_at, self.pending], &[])
+    }
+
+    pub(super) fn decode(mut record: Bytes) -> Result<Self, EngineError> {
+        let [number, seen_at, active_at, pending] = take_numbers(&mut record)?;
+        let active_at = (active_at != NONE).then_some(UnixMillis(active_at));
+        Ok(ConsumerRecord { number, seen_at: UnixMillis(seen_at), active_at, pending })
+    }
+}
+
+impl PendingRecord {
+    pub(super) fn idle_ms(&self, now: UnixMillis) -> u64 {
+        now.0.saturating_sub(self.delivered_at.0)
+    }
+
+    pub(super) fn encode(&self) -> Bytes {
+        encode(&[], &[self.delivered_at.0, self.deliveries], &self.consumer)
+    }
+
+    pub(super) fn decode(mut record: Bytes) -> Result<Self, EngineError> {
+        let [delivered_at, deliveries] = take_numbers(&mut record)?;
+        Ok(PendingRecord { delivered_at: UnixMillis(delivered_at), deliveries, consumer: record })
+    }
+}
+
+pub(super) fn encode_block(entries: u64) -> Bytes {
+    encode(&[], &[entries], &[])
+}
+
+pub(super) fn decode_block(mut record: Bytes) -> Result<u64, EngineError> {
+    take_numbers(&mut record).map(|[entries]| entries)
+}
+
+/// The record of an entry. It is no longer than that of a string, which a snapshot relies on.
+pub(super) fn encode_entry(fields: &[(Bytes, Bytes)]) -> Result<Bytes, StreamRefusal> {
+    let strings = || fields.iter().flat_map(|(name, value)| [name, value]);
+    let bytes: usize = strings().map(|string| 4 + string.len()).sum();
+    if bytes > VALUE_BYTES_MAX {
+        return Err(StreamRefusal::EntryTooLong);
+    }
+    let mut record = BytesMut::with_capacity(bytes);
+    for string in strings() {
+        record.put_u32(string.len() as u32);
+        record.put_slice(string);
+    }
+    Ok(record.freeze())
+}
+
+pub(super) fn decode_entry(mut record: Bytes) -> Result<Vec<(Bytes, Bytes)>, EngineError> {
+    let take = |record: &mut Bytes| {
+        let length = record.try_get_u32().map_err(|_| cut_short())? as usize;
+        if length <= record.len() { Ok(record.split_to(length)) } else { Err(cut_short()) }
+    };
+    let mut fields = Vec::new();
+    while !record.is_empty() {
+        fields.push((take(&mut record)?, take(&mut record)?));
+    }
+    Ok(fields)
+}
+
+/// The id at the end of a key.
+pub(super) fn id_in(key: &[u8]) -> Result<Id, EngineError> {
+    key.last_chunk().copied().map(Id::from_be_bytes).ok_or_else(cut_short)
+}
+
+fn encode(ids: &[Id], numbers: &[u64], rest: &[u8]) -> Bytes {
+    let mut record = BytesMut::with_capacity(16 * ids.len() + 8 * numbers.len() + rest.len());
+    ids.iter().for_each(|id| record.put_slice(&id.to_be_bytes()));
+    numbers.iter().for_each(|number| record.put_u64(*number));
+    record.put_slice(rest);
+    record.freeze()
+}
+
+fn take_ids<const N: usize>(record: &mut Bytes) -> Result<[Id; N], EngineError> {
+    let mut ids = [Id::ZERO; N];
+    for id in &mut ids {
+        [id.ms, id.sequence] = take_numbers(record)?;
+    }
+    Ok(ids)
+}
+
+fn take_numbers<const N: usize>(record: &mut Bytes) -> Result<[u64; N], EngineError> {
+    let mut numbers = [0; N];
+    for number in &mut numbers {
+        *number = record.try_get_u64().map_err(|_| cut_short())?;
+    }
+    Ok(numbers)
+}
+
+fn cut_short() -> EngineError {
+    damaged("a record of a stream", "it is cut short")
+}

@@ -1,0 +1,397 @@
+//! Commands on streams: logs of entries with rising ids, which consumer groups read together.
+//!
+//! In a reply, an id is its text, and an entry is a list of its id and a list of its names and values. A command that finds no
+//! group answers a list of [`StreamRefusal::NoGroup`], the key and the group's name, since the client's error names both.
+
+mod contents;
+mod id;
+
+use bytes::Bytes;
+use thiserror::Error;
+
+use crate::extended::{Extended, Family};
+use crate::{Command, Refusal};
+pub use contents::{Consumer, Contents, Delivery, Entry, Group};
+pub use id::Id;
+
+/// A command on streams.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Stream {
+    /// Does something with one stream.
+    Entries {
+        /// Its key.
+        key: Bytes,
+        /// What is done.
+        action: Action,
+    },
+    /// Does something with one consumer group.
+    Group {
+        /// The key of its stream.
+        key: Bytes,
+        /// Its name.
+        group: Bytes,
+        /// What is done.
+        action: GroupAction,
+    },
+    /// Reads entries of several streams. The reply has two lists. The first has the key and the entries of each stream that has
+    /// any. If none has, the second has the id that each start stood for. A long reply ends early.
+    Read {
+        /// Keys, and where to begin.
+        streams: Vec<(Bytes, Start)>,
+        /// How many entries of each stream at most.
+        count: u64,
+    },
+    /// Delivers entries to a consumer. The reply is as that of [`Stream::Read`], and its second list is empty.
+    ReadGroup {
+        /// The name of the group in each stream.
+        group: Bytes,
+        /// The consumer, which is created if it is new.
+        consumer: Bytes,
+        /// Keys. With an id, the consumer's pending entries behind it are delivered again. Without, new entries are delivered.
+        streams: Vec<(Bytes, Option<Id>)>,
+        /// How many entries of each stream at most.
+        count: u64,
+        /// Whether new entries are pending until they are acknowledged.
+        needs_ack: bool,
+    },
+    /// Answers whether a read is worth trying: `Missing` if not, and `Done` if it is for every client that asks. For a group
+    /// with new entries it answers the key and about how many there are. The shard may delay `Missing`.
+    Await {
+        /// The group that reads, if one does.
+        group: Option<Bytes>,
+        /// Keys, and the ids behind which entries count. A group has its own id instead.
+        streams: Vec<(Bytes, Id)>,
+        /// Since when the client waits. The consumer that has waited longest is answered first.
+        since: u64,
+    },
+}
+
+/// What is done with one stream.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// Adds an entry, and answers its id.
+    Add {
+        /// Its id.
+        id: NewId,
+        /// Its names and values.
+        fields: Vec<(Bytes, Bytes)>,
+        /// What is removed afterwards.
+        trim: Option<Trim>,
+        /// Whether a missing stream is created. Else the reply is `Missing`.
+        creates: bool,
+    },
+    /// Answers how many entries there are.
+    Length,
+    /// Answers the entries between two ids, which are included.
+    Range {
+        /// The lowest id.
+        from: Id,
+        /// The highest id.
+        to: Id,
+        /// How many at most. With 0, a stream that exists answers `Missing`.
+        count: u64,
+        /// Whether the highest comes first.
+        reversed: bool,
+    },
+    /// Deletes entries, and answers how many existed.
+    Delete {
+        /// Their ids.
+        ids: Vec<Id>,
+    },
+    /// Removes the oldest entries, and answers how many.
+    Trim(Trim),
+    /// Sets what the stream knows of its past: see [`Contents`].
+    SetId {
+        /// The last id.
+        last_id: Id,
+        /// How many entries were ever added, if that changes.
+        entries_added: Option<u64>,
+        /// The highest deleted id, if that changes.
+        max_deleted_id: Option<Id>,
+    },
+    /// Answers the length, the last id, the highest deleted id, the number of added entries, the first id, the number of groups,
+    /// and the first and the last entry.
+    Info,
+    /// Answers the first five of [`Action::Info`], the entries, and the groups with their consumers and pending entries.
+    FullInfo {
+        /// How many entries each list has at most.
+        count: u64,
+    },
+    /// Answers for each group its name, the numbers of consumers and pending entries, its last id, the entries read, and its lag.
+    Groups,
+}
+
+/// What is done with one consumer group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum GroupAction {
+    /// Creates it.
+    Create {
+        /// Where it begins.
+        position: GroupPosition,
+        /// Whether a missing stream is created.
+        creates_stream: bool,
+    },
+    /// Moves it to another place in the stream.
+    Move(GroupPosition),
+    /// Deletes it. Answers 1 if it existed, and else 0.
+    Destroy,
+    /// Adds a consumer. Answers 1 if it is new, and else 0.
+    AddConsumer(Bytes),
+    /// Deletes a consumer with its pending entries, and answers how many these were.
+    RemoveConsumer(Bytes),
+    /// Acknowledges entries, and answers how many were pending.
+    Acknowledge(Vec<Id>),
+    /// Answers the number of pending entries, their lowest and highest id, and each consumer that has some with their number.
+    PendingSummary,
+    /// Answers the id, the consumer, the idle time and the number of deliveries of pending entries.
+    Pending {
+        /// The lowest id.
+        from: Id,
+        /// The highest id.
+        to: Id,
+        /// How many at most.
+        count: u64,
+        /// Only those that were not delivered for so many milliseconds.
+        idle_ms_min: u64,
+        /// Only those of this consumer.
+        consumer: Option<Bytes>,
+    },
+    /// Gives pending entries to another consumer, and answers them.
+    Claim {
+        /// Who gets which.
+        claim: Claim,
+        /// Their ids.
+        ids: Vec<Id>,
+        /// What else is set.
+        options: ClaimOptions,
+    },
+    /// The same for the pending entries from an id on. Answers the id at which to go on, the entries, and the ids that are not
+    /// pending any more because their entries were deleted.
+    AutoClaim {
+        /// Who gets which.
+        claim: Claim,
+        /// The lowest id.
+        from: Id,
+        /// How many at most. Ten times as many are looked at.
+        count: u64,
+    },
+    /// Answers for each consumer its name, its pending entries, and the milliseconds since it was seen and since it was active.
+    Consumers,
+}
+
+/// The id of a new entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NewId {
+    /// The command's time, or the id behind the last one if that is higher.
+    Next,
+    /// The next id of this millisecond.
+    NextIn(u64),
+    /// This id.
+    Exactly(Id),
+}
+
+/// Which of the oldest entries are removed. An entry goes only if all three fields allow it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Trim {
+    /// So many entries stay.
+    pub length: u64,
+    /// Entries from this id on stay.
+    pub min_id: Option<Id>,
+    /// So many go at most.
+    pub limit: u64,
+}
+
+/// Where a read begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Start {
+    /// Behind the last id, so that only later entries count.
+    End,
+    /// At the last id.
+    Last,
+    /// Behind this id.
+    After(Id),
+}
+
+/// The place of a group in its stream: see [`Group`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct GroupPosition {
+    /// The last delivered id; none for the last id of the stream.
+    pub id: Option<Id>,
+    /// How many entries were added up to there, if that is known.
+    pub entries_read: Option<u64>,
+}
+
+/// Who takes pending entries over.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Claim {
+    /// The consumer, which is created if it is new.
+    pub consumer: Bytes,
+    /// It gets only entries that were not delivered for so many milliseconds.
+    pub idle_ms_min: u64,
+    /// Whether only ids are answered. Then the claim does not count as a delivery.
+    pub only_ids: bool,
+}
+
+/// What a claim of named entries sets beside their consumer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ClaimOptions {
+    /// The time of the delivery, unless that is in the future.
+    pub delivered_at: Option<u64>,
+    /// Without such a time: how many milliseconds ago the delivery was.
+    pub idle_ms: u64,
+    /// The number of deliveries.
+    pub deliveries: Option<u64>,
+    /// Whether entries that are not pending become so.
+    pub is_forced: bool,
+    /// The group's last delivered id rises to this.
+    pub last_id: Id,
+}
+
+/// Why a command on a stream was refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+pub enum StreamRefusal {
+    /// The id of a new entry is not above the last one.
+    #[error("the id is not above the last one")]
+    IdTooLow,
+    /// The last id is the highest that there is.
+    #[error("the stream has no id left")]
+    NoIdLeft,
+    /// An entry is longer than [`VALUE_BYTES_MAX`](crate::command::VALUE_BYTES_MAX).
+    #[error("the entry is too long")]
+    EntryTooLong,
+    /// The new last id is below that of an entry.
+    #[error("the id is below that of an entry")]
+    BelowEntry,
+    /// The new last id is below that of a deleted entry.
+    #[error("the id is below that of a deleted entry")]
+    BelowDeleted,
+    /// Fewer entries would have been added than there are.
+    #[error("the stream has more entries than that")]
+    BelowLength,
+    /// A group is changed whose stream does not exist.
+    #[error("there is no such stream")]
+    NoStream,
+    /// The group does not exist.
+    #[error("there is no such group")]
+    NoGroup,
+    /// The group exists already.
+    #[error("the group exists already")]
+    GroupExists,
+    /// [`Contents`] break one of their rules.
+    #[error("the contents are those of no stream")]
+    Inconsistent,
+}
+
+impl From<StreamRefusal> for Refusal {
+    fn from(refusal: StreamRefusal) -> Self {
+        Refusal::Stream(refusal)
+    }
+}
+
+impl From<Stream> for Command {
+    fn from(command: Stream) -> Self {
+        Extended::Stream(command).into()
+    }
+}
+
+impl Stream {
+    /// The command on streams that a command is, if it is one.
+    pub fn of(command: &Command) -> Option<&Stream> {
+        match command {
+            Command::Extended(extended) => match &**extended {
+                Extended::Stream(stream) => Some(stream),
+                _ => None,
+            },
+            _ => None,
+        }
+    }
+}
+
+impl GroupAction {
+    /// The consumer that it names.
+    pub fn consumer(&self) -> Option<&Bytes> {
+        match self {
+            GroupAction::AddConsumer(name) | GroupAction::RemoveConsumer(name) => Some(name),
+            GroupAction::Pending { consumer, .. } => consumer.as_ref(),
+            GroupAction::Claim { claim, .. } | GroupAction::AutoClaim { claim, .. } => {
+                Some(&claim.consumer)
+            }
+            _ => None,
+        }
+    }
+}
+
+impl Family for Stream {
+    fn is_read(&self) -> bool {
+        match self {
+            Stream::Entries { action, .. } => !matches!(
+                action,
+                Action::Add { .. } | Action::Delete { .. } | Action::Trim(_) | Action::SetId { .. }
+            ),
+            Stream::Group { action, .. } => matches!(
+                action,
+                GroupAction::PendingSummary | GroupAction::Pending { .. } | GroupAction::Consumers
+            ),
+            Stream::Read { .. } | Stream::Await { .. } => true,
+            Stream::ReadGroup { .. } => false,
+        }
+    }
+
+    fn gives_values(&self) -> bool {
+        match self {
+            Stream::Entries { action: Action::Length, .. } => false,
+            Stream::Group {
+                action: GroupAction::Claim { .. } | GroupAction::AutoClaim { .. },
+                ..
+            }
+            | Stream::ReadGroup { .. } => true,
+            _ => self.is_read(),
+        }
+    }
+
+    /// Consumers go on while the disk is full: they must work a stream off before it can be trimmed.
+    fn takes_room(&self) -> bool {
+        matches!(
+            self,
+            Stream::Entries { action: Action::Add { .. }, .. }
+                | Stream::Group {
+                    action: GroupAction::Create { .. } | GroupAction::AddConsumer(_),
+                    ..
+                }
+        )
+    }
+
+    fn for_each_key(&self, visit: &mut dyn FnMut(&Bytes)) {
+        match self {
+            Stream::Entries { key, .. } | Stream::Group { key, .. } => visit(key),
+            Stream::Read { streams, .. } => streams.iter().for_each(|(key, _)| visit(key)),
+            Stream::ReadGroup { streams, .. } => streams.iter().for_each(|(key, _)| visit(key)),
+            Stream::Await { streams, .. } => streams.iter().for_each(|(key, _)| visit(key)),
+        }
+    }
+
+    fn bytes(&self) -> usize {
+        let of_ids = |count: usize| count * size_of::<Id>();
+        match self {
+            Stream::Entries { action: Action::Add { fields, .. }, .. } => {
+                fields.iter().map(|(name, value)| name.len() + value.len() + 2).sum()
+            }
+            Stream::Entries { action: Action::Delete { ids }, .. } => of_ids(ids.len()),
+            Stream::Entries { .. } => 0,
+            Stream::Group { group, action, .. } => {
+                let ids = match action {
+                    GroupAction::Acknowledge(ids) | GroupAction::Claim { ids, .. } => ids.len(),
+                    _ => 0,
+                };
+                group.len() + action.consumer().map_or(0, Bytes::len) + of_ids(ids)
+            }
+            Stream::Read { streams, .. } => of_ids(streams.len()),
+            Stream::ReadGroup { group, consumer, streams, .. } => {
+                group.len() + consumer.len() + of_ids(streams.len())
+            }
+            Stream::Await { group, streams, .. } => {
+                group.as_ref().map_or(0, Bytes::len) + of_ids(streams.len())
+            }
+        }
+    }
+}
