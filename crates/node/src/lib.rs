@@ -38,5 +38,7 @@ pub use node::{
 };
 pub use replica::Replica;
 pub use slots::relay::{Forward, Outcome, Relay};
-pub use slots::{EVICTION_MUTANTS, MUTANTS as SLOT_MUTANTS, PLACEMENT_MUTANTS, SlotShard};
+pub use slots::{
+    EVICTION_MUTANTS, MUTANTS as SLOT_MUTANTS, PLACEMENT_MUTANTS, SlotShard, TIME_MUTANTS,
+};
 pub use trees::{Fill, Trees};

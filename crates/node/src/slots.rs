@@ -56,6 +56,10 @@ pub const MUTANTS: &[&str] = &[
     "keeps_slots_after_split",
 ];
 
+/// The names of the deliberate bugs that show in locks, rate limits and expiry.
+pub const TIME_MUTANTS: &[&str] =
+    &["reads_at_the_time_of_the_last_write", "writes_at_the_time_of_the_last_tick"];
+
 /// The names of the deliberate bugs that show where members come and go, and many replicas move.
 pub const PLACEMENT_MUTANTS: &[&str] =
     &["follows_old_directories", "never_cancels_a_copy", "removes_a_member_that_a_shard_needs"];

@@ -9,6 +9,7 @@ mod disks;
 mod growth;
 mod loops;
 mod texts;
+mod timed;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -40,6 +41,7 @@ use growth::Growth;
 pub use growth::GrowthTally;
 use loops::InLoops;
 use texts::{Text, TextInput, TextOutput};
+pub use timed::{Timed, judge_timed};
 
 const CLIENTS: u64 = 5;
 /// Who makes the keyspace, has shards split and replicas moved.
@@ -93,6 +95,16 @@ pub fn judge_growth(mutants: Mutants, plan: &Plan) -> Outcome<SlotTrial> {
 }
 
 fn run(mutants: Mutants, plan: &Plan, growth: Option<Growth>) -> Outcome<SlotTrial> {
+    run_beside(mutants, plan, growth, |trial| trial)
+}
+
+/// Runs a workload that `wrap` makes of the trial, with more clients.
+fn run_beside<W: Workload<Node>>(
+    mutants: Mutants,
+    plan: &Plan,
+    growth: Option<Growth>,
+    wrap: impl FnOnce(SlotTrial) -> W,
+) -> Outcome<W> {
     let seed = plan.replay.seed;
     let machines = machines(plan);
     let nodes: Vec<NodeId> = (1..=machines.count as u64).map(NodeId).collect();
@@ -134,7 +146,7 @@ fn run(mutants: Mutants, plan: &Plan, growth: Option<Growth>) -> Outcome<SlotTri
     let replicas = if nodes.len() > 3 && seed.is_multiple_of(2) { 3 } else { 0 };
     let trial = SlotTrial::new(plan.bounds.operations, replicas, growth, machines);
     let Outcome { result, trace, workload } =
-        Simulation::new(plan.clone(), configs, disk, InLoops::new(trial, machines))
+        Simulation::new(plan.clone(), configs, disk, InLoops::new(wrap(trial), machines))
             .on(machines)
             .run();
     Outcome { result, trace, workload: workload.workload }

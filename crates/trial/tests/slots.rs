@@ -61,6 +61,56 @@ fn every_mutant_of_the_hash_keyspace_is_caught() {
     }
 }
 
+const TIMED_COMMAND: &str = "TIMED_REPLAY={replay} cargo test -p quorate-trial --test slots locks";
+
+/// How many seeds locks, expiry and rate limits must stand, unless `TIMED_SEEDS` says otherwise.
+const TIMED_SEEDS: u64 = 40;
+
+#[test]
+fn locks_expiry_and_rate_limits_keep_their_promises() {
+    if let Ok(replay) = std::env::var("TIMED_REPLAY") {
+        let replay: Replay = replay.parse().expect("it is a replay");
+        let plan = Plan::of(&replay, &slots::bounds(replay.seed, TIMED_COMMAND));
+        let outcome = slots::judge_timed(Mutants::NONE, &plan);
+        outcome.result.unwrap_or_else(|failure| panic!("{failure}"));
+        return;
+    }
+    let seeds = std::env::var("TIMED_SEEDS").ok();
+    let seeds = seeds.map_or(TIMED_SEEDS, |seeds| seeds.parse().expect("it is a number"));
+    let threads = std::thread::available_parallelism().map_or(1, usize::from);
+    let tallies: Mutex<BTreeMap<&str, usize>> = Mutex::default();
+    let campaign = run_seeds(0..seeds, threads, Until::AllSeeds, |seed| {
+        let plan = Plan::draw(seed, &slots::bounds(seed, TIMED_COMMAND));
+        let outcome = slots::judge_timed(Mutants::NONE, &plan);
+        let mut tallies = tallies.lock().expect("no thread panics with the lock");
+        for (name, count) in outcome.workload.tally() {
+            *tallies.entry(name).or_default() += count;
+        }
+        outcome.result
+    });
+    let tallies = tallies.into_inner().expect("no thread has panicked with the lock");
+    println!("{campaign}\n{tallies:?}");
+    let failures: Vec<String> = campaign.failures.iter().map(ToString::to_string).collect();
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+    for (name, count) in tallies {
+        assert!(count > 0, "no run saw any {name}");
+    }
+}
+
+#[test]
+fn every_mutant_of_time_is_caught() {
+    let threads = std::thread::available_parallelism().map_or(1, usize::from);
+    for name in quorate_node::TIME_MUTANTS {
+        let campaign = run_seeds(0..TIMED_SEEDS, threads, Until::FirstFailure, |seed| {
+            let plan = Plan::draw(seed, &slots::bounds(seed, TIMED_COMMAND));
+            slots::judge_timed(Mutants::only(name), &plan).result
+        });
+        let failure = campaign.failures.first();
+        let failure = failure.unwrap_or_else(|| panic!("{TIMED_SEEDS} seeds did not catch {name}"));
+        println!("{name:36} {:5}  {:.90}", failure.replay.seed, failure.what);
+    }
+}
+
 const GROWTH_COMMAND: &str =
     "GROWTH_REPLAY={replay} cargo test -p quorate-trial --test slots members";
 

@@ -267,11 +267,15 @@ impl<E: Engine> Slots<E> {
         }
         let request = if command.is_read() {
             if let Some(replica) = self.replicas.get_mut(&group) {
-                replica.queries.insert(id, machine::Read { at: self.now, command });
+                let is_timeless = self.config.mutants().has("reads_at_the_time_of_the_last_write");
+                let at = if is_timeless { UnixMillis(0) } else { self.now };
+                replica.queries.insert(id, machine::Read { at, command });
             }
             raft::Request::Read
         } else {
-            raft::Request::Propose(machine::entry(self.now, &command))
+            let is_timeless = self.config.mutants().has("writes_at_the_time_of_the_last_tick");
+            let at = if is_timeless && command != Command::Tick { UnixMillis(0) } else { self.now };
+            raft::Request::Propose(machine::entry(at, &command))
         };
         self.step(group, Input::Ask { id, request }, shared, out);
     }
