@@ -1,9 +1,9 @@
 //! Clients that wait while another client loads a key (`CACHE.GET … WAIT`).
 //!
 //! The clients of a node that wait for one key form a queue. Only the first one asks the shard. It repeats a read, which adds
-//! nothing to the log, until there is a value or the lease has ended. A value goes to the whole queue. If there is neither a value
-//! nor a lease, the first client alone asks for the lease. So the load on the shard depends on the number of nodes, and not on the
-//! number of clients.
+//! nothing to the log, until there is a value or the lease has ended. A value goes to the whole queue. If there is neither a
+//! value nor a lease, the first client alone asks for the lease. So the work of the shard depends on the number of nodes, and
+//! not on the number of clients.
 //!
 //! A client takes a value only from a read that began after its own command arrived. That keeps the command linearizable.
 
@@ -64,12 +64,12 @@ pub(crate) struct Waiter {
     queue: Arc<Queue>,
     /// How many reads had begun when its command arrived.
     arrived: u64,
-    turn: Mutex<Option<Turn>>,
+    next: Mutex<Option<Next>>,
 }
 
-/// What a client has waited for.
+/// What a client does when its wait is over.
 #[derive(Debug)]
-enum Turn {
+enum Next {
     Answer(Reply),
     /// It may ask for the lease. The others wait until it has.
     Lease(OwnedMutexGuard<Option<Found>>),
@@ -90,7 +90,7 @@ impl Loads {
             queue
         });
         let arrived = queue.reads.load(Ordering::SeqCst);
-        Some(Arc::new(Waiter { queue, arrived, turn: Mutex::default() }))
+        Some(Arc::new(Waiter { queue, arrived, next: Mutex::default() }))
     }
 }
 
@@ -116,27 +116,27 @@ impl Waiter {
         let queue = &self.queue;
         let mut head = queue.head.clone().lock_owned().await;
         let mut pause = PAUSE_MIN;
-        let turn = loop {
+        let next = loop {
             if let Some(found) = head.as_ref().filter(|found| found.read > self.arrived) {
-                break Turn::Answer(found.reply.clone());
+                break Next::Answer(found.reply.clone());
             }
             let read = queue.reads.fetch_add(1, Ordering::SeqCst) + 1;
             match keyspace.ask(Slot::of(&queue.key), queue.peek()).await {
-                Ok(Reply::Missing) => break Turn::Lease(head),
+                Ok(Reply::Missing) => break Next::Lease(head),
                 Ok(Reply::Integer(_) | Reply::Moved(_)) | Err(_) => sleep(pause).await,
                 Ok(reply) => *head = Some(Found { read, reply }),
             }
             pause = PAUSE_MAX.min(pause * 2);
         };
-        *lock(&self.turn) = Some(turn);
+        *lock(&self.next) = Some(next);
     }
 
     /// What the client is told now. `lease` is its command, which is sent only if the key has neither a value nor a lease.
     pub(crate) async fn attempt(&self, lease: Keyed, keyspace: &dyn Keyspace) -> Value {
-        let turn = lock(&self.turn).take();
-        let _head = match turn {
-            Some(Turn::Answer(reply)) => return answer::value(reply, lease.form),
-            Some(Turn::Lease(head)) => Some(head),
+        let next = lock(&self.next).take();
+        let _head = match next {
+            Some(Next::Answer(reply)) => return answer::value(reply, lease.form),
+            Some(Next::Lease(head)) => Some(head),
             None => {
                 let peek = Keyed::told(self.queue.peek(), lease.form);
                 match Pipeline::new(vec![peek]).next(keyspace).await {

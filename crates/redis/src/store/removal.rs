@@ -1,4 +1,4 @@
-//! Removes what is out of reach: keys and fields that have expired, slots that were given up, and garbage. A long removal is done in steps.
+//! Removes what is out of reach: expired keys and fields, slots that were given up, and garbage. It is done in steps.
 
 use std::collections::{BTreeMap, BTreeSet};
 
