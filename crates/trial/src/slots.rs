@@ -5,6 +5,7 @@
 //! node answers for every key, replicas are equal, and each slot has exactly one shard. One key is a set that members are
 //! drawn from by chance: all replicas must have drawn the same. The balancer runs, and must leave replicas and leaders spread.
 
+mod cache;
 mod disks;
 mod growth;
 mod loops;
@@ -36,6 +37,7 @@ use quorate_sim::{
 use quorate_storage::log::{LogId, LogOptions};
 
 use crate::versions::{Versions, Writer};
+pub use cache::{Cache, judge_cache};
 use disks::Disks;
 use growth::Growth;
 pub use growth::GrowthTally;

@@ -42,6 +42,56 @@ fn seeds_of_the_hash_keyspace_break_no_rule() {
     }
 }
 
+const CACHE_COMMAND: &str = "CACHE_REPLAY={replay} cargo test -p quorate-trial --test slots cache";
+
+/// How many seeds the cache must stand, unless `CACHE_SEEDS` says otherwise.
+const CACHE_SEEDS: u64 = 32;
+
+#[test]
+fn a_cache_loses_only_what_it_may_and_keeps_its_limit() {
+    if let Ok(replay) = std::env::var("CACHE_REPLAY") {
+        let replay: Replay = replay.parse().expect("it is a replay");
+        let plan = Plan::of(&replay, &slots::bounds(replay.seed, CACHE_COMMAND));
+        let outcome = slots::judge_cache(Mutants::NONE, &plan);
+        outcome.result.unwrap_or_else(|failure| panic!("{failure}"));
+        return;
+    }
+    let seeds = std::env::var("CACHE_SEEDS").ok();
+    let seeds = seeds.map_or(CACHE_SEEDS, |seeds| seeds.parse().expect("it is a number"));
+    let threads = std::thread::available_parallelism().map_or(1, usize::from);
+    let tallies: Mutex<BTreeMap<&str, u64>> = Mutex::default();
+    let campaign = run_seeds(0..seeds, threads, Until::AllSeeds, |seed| {
+        let plan = Plan::draw(seed, &slots::bounds(seed, CACHE_COMMAND));
+        let outcome = slots::judge_cache(Mutants::NONE, &plan);
+        let mut tallies = tallies.lock().expect("no thread panics with the lock");
+        for (name, count) in outcome.workload.tally {
+            *tallies.entry(name).or_default() += count;
+        }
+        outcome.result
+    });
+    let tallies = tallies.into_inner().expect("no thread has panicked with the lock");
+    println!("{campaign}\n{tallies:?}");
+    let failures: Vec<String> = campaign.failures.iter().map(ToString::to_string).collect();
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+    for name in ["hits", "evictions", "writes without room", "splits"] {
+        assert!(tallies.get(name) > Some(&0), "no run saw any {name}");
+    }
+}
+
+#[test]
+fn every_mutant_of_the_cache_is_caught() {
+    let threads = std::thread::available_parallelism().map_or(1, usize::from);
+    for name in quorate_node::EVICTION_MUTANTS {
+        let campaign = run_seeds(0..CACHE_SEEDS, threads, Until::FirstFailure, |seed| {
+            let plan = Plan::draw(seed, &slots::bounds(seed, CACHE_COMMAND));
+            slots::judge_cache(Mutants::only(name), &plan).result
+        });
+        let failure = campaign.failures.first();
+        let failure = failure.unwrap_or_else(|| panic!("{CACHE_SEEDS} seeds did not catch {name}"));
+        println!("{name:36} {:5}  {:.90}", failure.replay.seed, failure.what);
+    }
+}
+
 /// A bug that this many seeds don't show is not caught.
 const SEEDS_MAX: u64 = 1_000;
 

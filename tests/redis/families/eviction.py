@@ -1,4 +1,4 @@
-"""The settings of the memory limit. The limit stays far away, since Valkey counts other bytes; `../eviction.py` reaches it."""
+"""The settings of the memory limit. The limit stays far away, since Valkey counts other bytes; `../maxmemory.py` reaches it."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Fills three nodes beyond their memory limit, kills leaders, splits a shard, and compares hit rates with those of Valkey.
 
-tests/redis/eviction.py target/release/quorate
+tests/redis/maxmemory.py target/release/quorate
 """
 
 from __future__ import annotations
