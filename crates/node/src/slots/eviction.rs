@@ -16,28 +16,43 @@ use crate::node::Node;
 use crate::service::NodeResponse;
 
 impl<E: Engine> Slots<E> {
-    /// What the leader here carries out for a command; none if the command is to be sent again later.
+    /// What the leader here carries out for a command, and the name of that request; none if the command is to be sent again
+    /// later.
     pub(super) fn admit(
         &mut self,
         group: GroupId,
-        id: RequestId,
+        origin: Origin,
         command: Command,
         shared: &mut Shared,
         out: &mut Out<'_, Node<E>>,
-    ) -> Option<Command> {
+    ) -> Option<(RequestId, Command)> {
         let (replica, now) = (self.replicas.get_mut(&group)?, self.now);
         if !replica.store.is_limited() {
-            return Some(command);
+            return Some((self.serve_for(group, origin), command));
         }
         if command.takes_room() && !has_caught_up(replica) {
             return None;
         }
         let evictor = replica.own.evictor.get_or_insert_with(|| Box::new(Evictor::new(now)));
-        let Admission { step, command } = evictor.admit(&mut replica.store, now, id.0, command);
-        if let Some(step) = step {
+        let Admission { eviction, request } = evictor.admit(&mut replica.store, now, command);
+        if let Some(step) = eviction {
             self.propose_step(group, step, shared, out);
         }
-        command
+        // Only now, since Raft takes requests in the order of their names.
+        self.begin_step(group, origin, request?)
+    }
+
+    /// Names the request for a step, unless the evictor is gone.
+    fn begin_step(
+        &mut self,
+        group: GroupId,
+        origin: Origin,
+        step: Step,
+    ) -> Option<(RequestId, Command)> {
+        self.replicas.get(&group)?.own.evictor.as_ref()?;
+        let id = self.serve_for(group, origin);
+        let evictor = self.replicas.get_mut(&group)?.own.evictor.as_mut()?;
+        Some((id, evictor.begin(id.0, step)))
     }
 
     /// Proposes the next step towards the limit, if the shard is led from here and needs one.
@@ -68,14 +83,11 @@ impl<E: Engine> Slots<E> {
         shared: &mut Shared,
         out: &mut Out<'_, Node<E>>,
     ) {
-        let id = self.serve_for(group, Origin::Removal);
-        let Some(replica) = self.replicas.get_mut(&group) else { return };
-        let Some(evictor) = &mut replica.own.evictor else { return };
-        let command = evictor.begin(id.0, step);
-        if self.config.mutants().has("evicts_without_the_log") && command != Command::Tick {
-            evictor.end(id.0);
-            replica.store.apply(self.now, command).ok();
-            return;
+        let Some((id, mut command)) = self.begin_step(group, Origin::Removal, step) else { return };
+        if self.config.mutants().has("evicts_without_the_log")
+            && let Some(replica) = self.replicas.get_mut(&group)
+        {
+            replica.store.apply(self.now, std::mem::replace(&mut command, Command::Tick)).ok();
         }
         let request = raft::Request::Propose(machine::entry(self.now, &command));
         self.step(group, Input::Ask { id, request }, shared, out);

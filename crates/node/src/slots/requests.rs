@@ -254,9 +254,7 @@ impl<E: Engine> Slots<E> {
             self.tell(origin, outcome, shared, out);
             return;
         }
-        let id = self.serve_for(group, origin);
-        let Some(command) = self.admit(group, id, command, shared, out) else {
-            self.requests.served.remove(&id);
+        let Some((id, command)) = self.admit(group, origin, command, shared, out) else {
             return self.tell(origin, Outcome::NotNow, shared, out);
         };
         if self.wait(group, id, &command, shared, out) {

@@ -19,7 +19,7 @@ use crate::collection::Collection;
 use crate::command::{Command, UnixMillis};
 use crate::eviction::{Eviction, Measure, Policy};
 use crate::extended::Extended;
-use crate::reply::Reply;
+use crate::reply::{Refusal, Reply};
 use crate::store::Store;
 
 /// The most keys that one entry evicts.
@@ -35,7 +35,7 @@ const SLACK_DIVISOR: u64 = 32;
 pub struct Evictor {
     accesses: Accesses,
     sampler: Sampler,
-    /// The writes and steps that are under way, by the caller's numbers.
+    /// The steps that are under way, by the caller's numbers.
     open: BTreeMap<u64, Effect>,
     /// What they bring and free together.
     added_bytes: u64,
@@ -54,7 +54,7 @@ struct Effect {
     victims: Vec<Bytes>,
 }
 
-/// An entry that the leader is to propose on its own. [`Evictor::begin`] gives its command.
+/// A command that the leader is to carry out. [`Evictor::begin`] gives it.
 pub struct Step {
     command: Command,
     effect: Effect,
@@ -63,9 +63,9 @@ pub struct Step {
 /// What becomes of a client's command.
 pub struct Admission {
     /// What is to be proposed before it.
-    pub step: Option<Step>,
+    pub eviction: Option<Step>,
     /// What is carried out in its place; none if it must be sent again later.
-    pub command: Option<Command>,
+    pub request: Option<Step>,
 }
 
 impl Evictor {
@@ -82,15 +82,14 @@ impl Evictor {
         }
     }
 
-    /// Judges a command for a store with a limit. The caller gives it a number, and calls [`Evictor::end`] when it is answered.
+    /// Judges a command for a store with a limit.
     pub fn admit<E: Engine>(
         &mut self,
         store: &mut Store<E>,
         now: UnixMillis,
-        number: u64,
         mut command: Command,
     ) -> Admission {
-        let mut step = None;
+        let (mut eviction, mut effect) = (None, Effect::default());
         if command.takes_room() {
             let share = store.usage().share_bytes;
             let slack = share / SLACK_DIVISOR;
@@ -105,17 +104,17 @@ impl Evictor {
                 if victims.are_all && self.chosen.is_empty() {
                     (length, bytes) = (refuse_all(parts), 0);
                 } else if victims.bytes < bytes && excess.saturating_sub(victims.bytes) > slack {
-                    return Admission { step: Step::evicting(victims), command: None };
+                    return Admission { eviction: Step::evicting(victims), request: None };
                 }
-                step = Step::evicting(victims);
+                eviction = Step::evicting(victims);
             }
             if let Command::Batch(commands) = &mut command {
                 commands.truncate(length);
             }
-            self.note(number, Effect { added_bytes: bytes, ..Effect::default() });
+            effect.added_bytes = bytes;
         }
         self.observe(store, now, &mut command);
-        Admission { step, command: Some(command) }
+        Admission { eviction, request: Some(Step { command, effect }) }
     }
 
     /// What the leader is to propose now, if anything: a tick that counts or removes records, or an eviction.
@@ -132,16 +131,18 @@ impl Evictor {
         Step::evicting(self.choose(store, now, keys_max))
     }
 
-    /// The command of a step that the caller proposes under a number. Every step must be begun.
+    /// The command of a step that the caller carries out under a number. Every eviction must be begun, and ended.
     pub fn begin(&mut self, number: u64, Step { command, effect }: Step) -> Command {
         if command == Command::Tick {
             self.tick = Some(number);
         }
-        self.note(number, effect);
+        self.added_bytes = self.added_bytes.saturating_add(effect.added_bytes);
+        self.freed_bytes = self.freed_bytes.saturating_add(effect.freed_bytes);
+        self.open.insert(number, effect);
         command
     }
 
-    /// A command or a step was answered, in whatever way.
+    /// A step was answered, in whatever way.
     pub fn end(&mut self, number: u64) {
         let Some(effect) = self.open.remove(&number) else { return };
         self.tick.take_if(|tick| *tick == number);
@@ -162,26 +163,22 @@ impl Evictor {
         now: UnixMillis,
         command: Command,
     ) -> Result<Reply, EngineError> {
-        let command = match store.is_limited() {
-            true => {
-                let Admission { step, command } = self.admit(store, now, 0, command);
-                self.end(0);
-                step.map(|step| self.apply(store, now, step)).transpose()?;
-                command.unwrap_or_else(|| Eviction::Refuse { keys: Vec::new() }.into())
-            }
-            false => command,
+        let Admission { eviction, request } = match store.is_limited() {
+            true => self.admit(store, now, command),
+            false => Admission {
+                eviction: None,
+                request: Some(Step { command, effect: Effect::default() }),
+            },
         };
-        let reply = match command.is_read() {
-            true => store.read(now, &command)?,
-            false => store.apply(now, command)?,
-        };
+        eviction.map(|step| self.run(store, now, step)).transpose()?;
+        let reply = request.map(|step| self.run(store, now, step)).transpose()?;
         while let Some(step) = self.next_step(store, now) {
-            self.apply(store, now, step)?;
+            self.run(store, now, step)?;
         }
-        Ok(reply)
+        Ok(reply.unwrap_or(Reply::Refused(Refusal::OutOfMemory)))
     }
 
-    fn apply<E: Engine>(
+    fn run<E: Engine>(
         &mut self,
         store: &mut Store<E>,
         now: UnixMillis,
@@ -189,13 +186,7 @@ impl Evictor {
     ) -> Result<Reply, EngineError> {
         let command = self.begin(0, step);
         self.end(0);
-        store.apply(now, command)
-    }
-
-    fn note(&mut self, number: u64, effect: Effect) {
-        self.added_bytes = self.added_bytes.saturating_add(effect.added_bytes);
-        self.freed_bytes = self.freed_bytes.saturating_add(effect.freed_bytes);
-        self.open.insert(number, effect);
+        if command.is_read() { store.read(now, &command) } else { store.apply(now, command) }
     }
 
     /// The used bytes that no eviction under way frees.
