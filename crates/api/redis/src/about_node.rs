@@ -9,6 +9,7 @@ use quorate_redis::pattern;
 
 use crate::memory::now;
 use crate::memory_limit;
+use crate::monitoring;
 use crate::parse::{ErrorText, NOT_AN_INTEGER, Walk, integer, wrong_arity};
 use crate::resp::value::Value;
 use crate::session::{Port, Replies, Session};
@@ -30,6 +31,9 @@ pub(crate) fn respond(session: &mut Session, name: &str, request: &[Bytes]) -> V
             let ms = now().0;
             let parts = [ms / 1000, ms % 1000 * 1000];
             Value::Array(parts.map(|part| Value::bulk(part.to_string())).into())
+        }
+        ("acl" | "lastsave" | "latency" | "module" | "role" | "slowlog", _) => {
+            monitoring::respond(session, name, request)
         }
         ("quit", _) => {
             session.is_over = true;
@@ -132,9 +136,11 @@ fn config(session: &Session, subcommand: &[u8], patterns: &[Bytes]) -> Value {
         ("appendonly", "yes".to_owned()),
         ("cluster-enabled", is_cluster.to_owned()),
         ("databases", "1".to_owned()),
+        ("latency-monitor-threshold", "0".to_owned()),
         ("maxclients", session.service.config.connections_max.to_string()),
         ("proto-max-bulk-len", VALUE_BYTES_MAX.to_string()),
         ("save", String::new()),
+        ("slowlog-log-slower-than", "-1".to_owned()),
         ("timeout", "0".to_owned()),
     ];
     let is_asked_for = |name: &str| {

@@ -39,6 +39,7 @@ mod login;
 pub mod memory;
 mod memory_limit;
 mod messages;
+mod monitoring;
 mod output;
 mod parse;
 mod resp;

@@ -45,6 +45,8 @@ pub(crate) enum Replies {
 #[derive(Debug, Default)]
 struct Queue {
     commands: Vec<Result<Keyed, ErrorText>>,
+    /// Requests that this node answers by itself, each with its place among all commands and its name.
+    local: Vec<(usize, &'static str, Vec<Bytes>)>,
     /// Whether a command was refused, so that none will be carried out.
     is_broken: bool,
 }
@@ -230,6 +232,11 @@ impl Session {
         if let Some(queue) = &mut self.queue
             && !matches!(spec.name, "exec" | "discard" | "multi" | "watch" | "quit" | "reset")
         {
+            if matches!(spec.name, "ping" | "echo" | "time") {
+                let place = queue.commands.len() + queue.local.len();
+                queue.local.push((place, spec.name, request.to_vec()));
+                return Step::Told(Value::Simple("QUEUED"));
+            }
             let refused = misplaced.or_else(|| {
                 let name = spec.name.to_uppercase();
                 let text = format!("ERR {name} is refused in a transaction: it has no key");
@@ -395,11 +402,17 @@ impl Session {
             // It says whether anything may have happened.
             error => return error,
         };
-        let told = queue.commands.into_iter().map(|command| match command {
+        let mut told = queue.commands.into_iter().map(|command| match command {
             Ok(_) => values.next().unwrap_or(Value::Null),
             Err(error) => Value::Error(error),
         });
-        Value::Array(told.collect())
+        let mut all = Vec::new();
+        for (place, name, request) in queue.local {
+            all.extend(told.by_ref().take(place - all.len()));
+            all.push(about_node::respond(self, name, &request));
+        }
+        all.extend(told);
+        Value::Array(all)
     }
 }
 
