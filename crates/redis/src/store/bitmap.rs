@@ -131,12 +131,16 @@ impl<E: Engine> Store<E> {
     }
 
     fn combine_bits(&mut self, operator: Operator, to: &Bytes, from: &[Bytes]) -> Outcome {
-        let (mut result, mut total) = (Vec::new(), 0);
-        // Behind the shortest string, an intersection has only zeros.
-        let mut shortest = usize::MAX;
-        for (place, key) in from.iter().enumerate() {
+        let (mut strings, mut total) = (Vec::with_capacity(from.len()), 0);
+        for key in from {
             let string = self.look_string(self.meta.now, key)?.unwrap_or_default();
             self.spend_bytes(&mut total, string.length())?;
+            strings.push(string);
+        }
+        let mut result = Vec::new();
+        // Behind the shortest string, an intersection has only zeros.
+        let mut shortest = usize::MAX;
+        for (place, string) in strings.into_iter().enumerate() {
             let bytes = self.all_bytes(&string)?;
             shortest = shortest.min(bytes.len());
             result.resize(result.len().max(bytes.len()), 0);

@@ -1,0 +1,142 @@
+//! Strings that are stored in pages: beside a plain model, and what becomes of their records.
+
+use bytes::Bytes;
+use proptest::prelude::*;
+use quorate_engine::{Engine, View};
+use quorate_redis::bitmap::{Access, Action, BitRange, Bitmap, IntegerType, Operator, Overflow};
+use quorate_redis::command::{UnixMillis, VALUE_BYTES_MAX};
+use quorate_redis::extended::Extended;
+use quorate_redis::wire::{decode_command, encode_command};
+use quorate_redis::{Command, Refusal, Reply, Store};
+
+const PAGE_BYTES: usize = 4096;
+const LAST_BIT: usize = 8 * VALUE_BYTES_MAX - 1;
+
+/// Applies a command as a replica gets it.
+#[track_caller]
+fn apply(store: &mut Store, command: Command) -> Reply {
+    let command = decode_command(encode_command(&command)).expect("it comes back");
+    store.apply(UnixMillis(1), command).expect("the engine can be read")
+}
+
+fn key() -> Bytes {
+    "bits".into()
+}
+
+fn set_bit(offset: usize, bit: bool) -> Command {
+    let action = Action::Set { value: bit.into(), overflow: Overflow::Wrap };
+    let accesses = vec![Access { offset: offset as u64, integer: IntegerType::BIT, action }];
+    Extended::Bitmap(Bitmap::Fields { key: key(), accesses }).into()
+}
+
+fn count(key: Bytes) -> Command {
+    Extended::Bitmap(Bitmap::Count { key, range: BitRange::default() }).into()
+}
+
+/// The lengths of all records that the engine holds.
+fn records(mut store: Store) -> Vec<usize> {
+    store.commit();
+    let view = store.into_engine().view();
+    view.scan(..).map(|record| record.expect("memory can be read").1.len()).collect()
+}
+
+/// A byte near the beginning of a page.
+fn place() -> impl Strategy<Value = usize> {
+    (0..7_usize, 0..6_usize).prop_map(|(page, byte)| (page * PAGE_BYTES + byte).saturating_sub(3))
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(48))]
+
+    #[test]
+    fn a_paged_string_is_as_a_vector(
+        steps in prop::collection::vec((0..4, place(), place(), any::<u8>()), 1..20),
+    ) {
+        let (mut store, mut model) = (Store::in_memory(), Vec::<u8>::new());
+        for (kind, at, other, byte) in steps {
+            let part = Bytes::from(vec![byte % 3; other % 5000 + 1]);
+            let command = match kind {
+                0 => {
+                    model.extend_from_slice(&part);
+                    Command::Append { key: key(), value: part }
+                }
+                1 => {
+                    model.resize(model.len().max(at + part.len()), 0);
+                    model[at..at + part.len()].copy_from_slice(&part);
+                    Command::SetRange { key: key(), offset: at as u64, value: part }
+                }
+                _ => {
+                    let (bit, is_set) = (byte % 8, kind == 2);
+                    model.resize(model.len().max(at + 1), 0);
+                    model[at] = model[at] & !(0x80 >> bit) | u8::from(is_set) << (7 - bit);
+                    set_bit(8 * at + usize::from(bit), is_set)
+                }
+            };
+            apply(&mut store, command);
+            let read = Command::GetRange { key: key(), start: other as i64, end: -1 };
+            let expected = Bytes::copy_from_slice(model.get(other..).unwrap_or_default());
+            prop_assert!(apply(&mut store, read) == Reply::Value(expected));
+        }
+        let ones = model.iter().map(|byte| i64::from(byte.count_ones())).sum();
+        prop_assert_eq!(apply(&mut store, count(key())), Reply::Integer(ones));
+        let all = apply(&mut store, Command::Get { key: key() });
+        prop_assert!(all == Reply::Value(model.into()));
+    }
+}
+
+#[test]
+fn the_last_bit_of_the_longest_string_takes_one_page() {
+    let mut store = Store::in_memory();
+    apply(&mut store, set_bit(LAST_BIT, true));
+    let beyond = apply(&mut store, set_bit(LAST_BIT + 1, true));
+    assert_eq!(beyond, Reply::Refused(Refusal::ValueTooLong));
+    let length = apply(&mut store, Command::Length { key: key() });
+    assert_eq!(length, Reply::Integer(VALUE_BYTES_MAX as i64));
+    assert!(records(store).iter().sum::<usize>() < 2 * PAGE_BYTES);
+}
+
+#[test]
+fn a_watch_sees_a_bit_that_has_changed_and_no_other() {
+    let mut store = Store::in_memory();
+    let mut version_after = |offset, bit| {
+        apply(&mut store, set_bit(offset, bit));
+        apply(&mut store, Command::Version { key: key() })
+    };
+    let first = version_after(LAST_BIT, true);
+    assert_eq!(version_after(5, false), first);
+    assert_ne!(version_after(5, true), first);
+}
+
+#[test]
+fn pages_go_with_their_key_and_into_snapshots() {
+    let mut store = Store::in_memory();
+    (0..100).for_each(|page| _ = apply(&mut store, set_bit(8 * PAGE_BYTES * page, true)));
+    let (copy, moved) = (Bytes::from("copy"), Bytes::from("moved"));
+    apply(&mut store, Command::Copy { from: key(), to: copy.clone(), replace: false });
+    apply(&mut store, set_bit(1, true));
+    apply(&mut store, Command::Rename { from: key(), to: moved.clone(), only_if_missing: false });
+
+    let mut other = Store::in_memory();
+    let mut writer = other.import().expect("memory can be written");
+    let mut reader = store.snapshot(4096).expect("memory can be read");
+    while let Some(chunk) = reader.read().expect("memory can be read") {
+        writer.add(&chunk).expect("the chunk is whole");
+    }
+    other.adopt(writer).expect("the snapshot is whole");
+    assert_eq!(apply(&mut other, count(copy.clone())), Reply::Integer(100));
+    assert_eq!(apply(&mut other, count(moved.clone())), Reply::Integer(101));
+
+    apply(&mut other, Command::Delete { keys: vec![copy, moved] });
+    apply(&mut other, Command::Tick);
+    assert_eq!(records(other).len(), records(Store::in_memory()).len());
+}
+
+#[test]
+fn a_combination_of_too_many_bytes_is_refused_and_changes_nothing() {
+    let mut store = Store::in_memory();
+    apply(&mut store, set_bit(LAST_BIT, true));
+    let combine = Bitmap::Combine { operator: Operator::Xor, to: key(), from: vec![key(); 17] };
+    let reply = apply(&mut store, Extended::Bitmap(combine).into());
+    assert_eq!(reply, Reply::Refused(Refusal::TooManyBytes));
+    assert_eq!(apply(&mut store, Command::Length { key: key() }), Reply::Integer(1 << 24));
+}
