@@ -51,6 +51,7 @@ def main() -> None:
         dialogues_are_those_of_valkey(port, nodes[0].redis_port)
         messages_come_once_and_in_order(nodes)
         changes_through_any_node_are_told(nodes)
+        expiry_and_eviction_are_notified(nodes)
         redis_py_subscribes_and_caches(nodes)
         a_subscriber_that_does_not_read_is_closed(nodes)
         a_split_leaves_no_hidden_gap(nodes)
@@ -95,8 +96,8 @@ def play(port: int, version: int, lines: list[str]) -> Iterator[list[list[Reply]
             else:
                 # The client that has asked comes first: once it is answered, the others were sent their part.
                 sent = [sent_to(clients[each]) for each in [name, *sorted(set(clients) - {name})]]
-                # Keys of several shards are told in any order, and so are the patterns that match a channel.
-                yield [sent[0], *(sorted(pushes, key=repr) for pushes in sent[1:])]
+                # Keys of several shards are told in any order.
+                yield [sorted(each, key=repr) if words[0] == "MSET" else each for each in sent]
         for client in clients.values():
             client.send("RESET")
             sent_to(client)
@@ -166,6 +167,28 @@ def changes_through_any_node_are_told(nodes: list[Node]) -> None:
             pass
 
 
+def expiry_and_eviction_are_notified(nodes: list[Node]) -> None:
+    """Leaves the setting on, for the tests of splits and leaders."""
+    assert ask(nodes[0], "CONFIG", "SET", "notify-keyspace-events", "E$xe") == OK
+    for event, words in (
+        ("expired", ["PEXPIRE", "doomed", "50"]),
+        ("evicted", ["CONFIG", "SET", "maxmemory-policy", "allkeys-random", "maxmemory", "1"]),
+    ):
+        channel = f"__keyevent@0__:{event}"
+        assert ask(nodes[0], "SET", "doomed", 1) == OK
+        with closing(subscribe(nodes[1], "SUBSCRIBE", channel)) as subscriber, closing(track(nodes[2], "doomed")) as client:
+            ask(nodes[0], *words)
+            assert subscriber.read() == Push([b"message", channel.encode(), b"doomed"])
+            assert client.read() == Push([b"invalidate", [b"doomed"]])
+    assert ask(nodes[0], "CONFIG", "SET", "maxmemory", "0") == OK
+
+
+def check_all_shards_notify(node: Node) -> None:
+    with closing(subscribe(node, "SUBSCRIBE", "__keyevent@0__:set")) as subscriber:
+        assert ask(node, "MSET", *(word for number in range(50) for word in (number, 1))) == OK
+        assert sorted(map(payload, sent_to(subscriber))) == list(range(50))
+
+
 def redis_py_subscribes_and_caches(nodes: list[Node]) -> None:
     import redis  # type: ignore[import-not-found]
     from redis.cache import CacheConfig  # type: ignore[import-not-found]
@@ -212,6 +235,7 @@ def a_split_leaves_no_hidden_gap(nodes: list[Node]) -> None:
     assert all(isinstance(publish_beside_a_key(publisher, number), int) for number in range(30))
     print(f"after a split the subscriber {check_no_hidden_gap(subscriber, list(range(30)))}")
     subscriber.close()
+    check_all_shards_notify(nodes[2])
 
 
 def a_dead_leader_leaves_no_hidden_gap(nodes: list[Node]) -> None:
@@ -219,6 +243,7 @@ def a_dead_leader_leaves_no_hidden_gap(nodes: list[Node]) -> None:
     dead = next(node for node in nodes if node.member_id() == leader)
     one, other = (node for node in nodes if node is not dead)
     subscriber, client = subscribe(one, "SUBSCRIBE", "last"), track(one, "cached")
+    notified = subscribe(one, "PSUBSCRIBE", "__keyspace*")
     # Publishers must not wait for this one.
     lost = subscribe(dead, "SUBSCRIBE", "last")
     publisher, acknowledged = connect(other.redis_port), []
@@ -229,7 +254,10 @@ def a_dead_leader_leaves_no_hidden_gap(nodes: list[Node]) -> None:
             acknowledged.append(number)
     assert client.read() == FLUSH
     print(f"after the death of the leader the subscriber {check_no_hidden_gap(subscriber, acknowledged)}")
+    assert notified.file.read() == b"", "notifications may have been missed"
     lost.close()
+    await_leaders([one, other], SHARDS + 1)
+    check_all_shards_notify(other)
     again = subscribe(one, "SUBSCRIBE", "again")
     assert publisher.ask("PUBLISH", "again", 1) == 1 and payload(again.read()) == 1
 

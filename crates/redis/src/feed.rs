@@ -168,7 +168,7 @@ impl Feed {
     }
 
     /// What a listener is to be sent, if it is registered. The shard ends with the slot `last`.
-    pub(crate) fn delivery(&self, listener: u64, last: Slot) -> Option<Delivery> {
+    pub(crate) fn delivery(&self, listener: u64, last: Slot, notifies: bool) -> Option<Delivery> {
         let Listener { registration, has_missed, queue, .. } = self.listeners.get(&listener)?;
         let mut bytes = 0;
         let fits = |event: &&Event| {
@@ -179,7 +179,7 @@ impl Feed {
         let events: Vec<Event> = queue.iter().take_while(fits).cloned().collect();
         let complete_upto = if events.len() == queue.len() { self.index } else { 0 };
         let (registration, has_missed) = (*registration, *has_missed);
-        Some(Delivery { registration, last, has_missed, complete_upto, events })
+        Some(Delivery { registration, last, has_missed, notifies, complete_upto, events })
     }
 
     /// How many subscriptions get a message.
@@ -264,7 +264,9 @@ impl Listener {
         let wants_changes = self.topics.contains_key(&Topic::CHANGES);
         for event in events {
             let is_wanted = match event {
-                Event::Published(message) => message.receivers(&self.topics).next().is_some(),
+                Event::Published(message) | Event::Notified(message) => {
+                    message.receivers(&self.topics).next().is_some()
+                }
                 Event::Changed { .. } | Event::Cleared => wants_changes,
             };
             if is_wanted {

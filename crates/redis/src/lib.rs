@@ -21,6 +21,7 @@ pub mod field_expiry;
 pub mod geo;
 pub mod lock;
 pub mod message;
+pub mod notification;
 pub mod number;
 pub mod pattern;
 pub mod rate_limit;

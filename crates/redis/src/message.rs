@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use crate::extended::{Extended, Family};
+use crate::notification::Setting;
 use crate::slot::Slot;
 
 /// The most bytes of topics that the clients of one node subscribe to, as [`Topic::bytes`] counts them. They fit into a request.
@@ -32,6 +33,13 @@ pub enum Message {
     },
     /// Asks for events: see [`Store::listen`](crate::Store::listen).
     Listen(Listen),
+    /// Answers which keyspace notifications a shard sends: see [`Setting::from_reply`].
+    Notify {
+        /// A slot of the shard.
+        slot: Slot,
+        /// A setting that the shard takes first, unless it has a greater one.
+        offer: Option<Setting>,
+    },
     /// Says who makes the changes of the commands that follow in its batch or transaction.
     Sign {
         /// A number that the client's node has chosen; not 0.
@@ -103,6 +111,8 @@ pub struct Delivery {
     pub last: Slot,
     /// Whether a message may have been published between [`Listen::complete_upto`] and the registration.
     pub has_missed: bool,
+    /// Whether the shard sends keyspace notifications. Those from before the registration are missed.
+    pub notifies: bool,
     /// The entry of the log up to which the listener now has all messages; 0 if more events wait.
     pub complete_upto: u64,
     /// The events that follow those that were received.
@@ -114,6 +124,8 @@ pub struct Delivery {
 pub enum Event {
     /// A client has published a message.
     Published(Publication),
+    /// The shard has published a keyspace notification.
+    Notified(Publication),
     /// A key was written, deleted or removed.
     Changed {
         /// The key.
@@ -165,7 +177,9 @@ impl Event {
     pub fn bytes(&self) -> usize {
         size_of::<Event>()
             + match self {
-                Event::Published(message) => message.channel.len() + message.payload.len(),
+                Event::Published(message) | Event::Notified(message) => {
+                    message.channel.len() + message.payload.len()
+                }
                 Event::Changed { key, .. } => key.len(),
                 Event::Cleared => 0,
             }
@@ -174,7 +188,10 @@ impl Event {
 
 impl Family for Message {
     fn is_read(&self) -> bool {
-        matches!(self, Message::Count { .. } | Message::List { .. } | Message::Listen(_))
+        !matches!(
+            self,
+            Message::Publish(_) | Message::Sign { .. } | Message::Notify { offer: Some(_), .. }
+        )
     }
 
     fn gives_values(&self) -> bool {

@@ -30,6 +30,15 @@ MULTI
 PUBLISH news hello
 EXEC
 
+CONFIG GET notify-keyspace-events
+CONFIG SET notify-keyspace-events AKEn
+CONFIG GET notify-key*
+CONFIG SET notify-keyspace-events n$Kdx
+CONFIG SET notify-keyspace-events Ex?
+CONFIG SET notify-keyspace-events
+CONFIG GET notify-keyspace-events
+CONFIG SET notify-keyspace-events ""
+
 CLIENT GETREDIR
 CLIENT GETREDIR a
 CLIENT TRACKINGINFO

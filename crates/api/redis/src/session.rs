@@ -11,7 +11,7 @@ use quorate_redis::{Command, Slot, SlotRange};
 use crate::blocked::Blocked;
 use crate::clients::Client;
 use crate::keyspace::Topology;
-use crate::messages::{Subscriber, Subscription, pubsub};
+use crate::messages::{Subscriber, Subscription, notifications, pubsub};
 use crate::output::Output;
 use crate::parse::blocking::{self, Blocking};
 use crate::parse::{CROSS_SLOT, ErrorText, Keyed, Walk, parse_keyed, parse_walk, wrong_arity};
@@ -19,7 +19,7 @@ use crate::resp::value::{Resp, Value};
 use crate::router::{Pipeline, Watched};
 use crate::service::Service;
 use crate::table::{self, Spec};
-use crate::{about_node, cluster, describe, login, memory_limit, router, walk};
+use crate::{about_node, cluster, describe, login, router, walk};
 
 /// What a port is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -310,8 +310,8 @@ impl Session {
                     Err(walk) => self.walk(walk).await,
                 },
                 "command" => describe::respond(request),
-                "config" => memory_limit::config(self, request).await,
                 "xgroup" | "xinfo" => crate::parse::stream::help(name),
+                "config" => notifications::config(self, request).await,
                 "info" => about_node::info(self, request).await,
                 "pubsub" => pubsub::respond(&*self.service.keyspace, request).await,
                 "client" => match self.respond_on_tracking(request).await {

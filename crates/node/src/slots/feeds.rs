@@ -159,7 +159,7 @@ impl<E: Engine> Slots<E> {
         }
     }
 
-    /// Whether a node listens to a shard that is led from here. Expired keys are then removed at each look, so that it is told soon.
+    /// Whether a node listens to a shard that is led from here. Expired keys are then removed at each look.
     pub(super) fn has_listeners(&self) -> bool {
         let mut busy = self.busy.iter().filter_map(|group| self.replicas.get(group));
         busy.any(|replica| replica.store.feed().has_listeners())

@@ -7,10 +7,12 @@ use quorate_engine::Engine;
 
 use super::Store;
 use super::elements::Outcome;
+use super::notifications::{Change, Name};
 use super::value::Value;
+use crate::collection::Collection;
 use crate::command::{Command, UnixMillis};
 use crate::feed::{Feed, Listened};
-use crate::message::{Event, Listen, Message, TopicKind};
+use crate::message::{Event, Listen, Message, Publication, TopicKind};
 use crate::pattern;
 use crate::reply::{ANSWER_BYTES_MAX, Refusal, Reply};
 use crate::slot::{Position, Slot};
@@ -18,7 +20,7 @@ use crate::slot::{Position, Slot};
 /// What the present command has done to keys. It is noted only while a node listens.
 #[derive(Debug, Default)]
 pub(super) struct Changes {
-    keys: Vec<Bytes>,
+    keys: Vec<Change>,
     /// See [`Message::Sign`].
     author: u64,
 }
@@ -51,7 +53,9 @@ impl<E: Engine> Store<E> {
     /// The reply to a listener that has asked for a slot: a [`Delivery`](crate::message::Delivery), or `Missing` if it must
     /// register again.
     pub fn deliver(&self, listener: u64, slot: Slot) -> Reply {
-        let delivery = self.last_owned(slot).and_then(|last| self.feed.delivery(listener, last));
+        let notifies = self.meta.notifications.classes.is_on();
+        let delivery =
+            self.last_owned(slot).and_then(|last| self.feed.delivery(listener, last, notifies));
         delivery.map_or(Reply::Missing, |delivery| Reply::Value(delivery.encode()))
     }
 
@@ -63,6 +67,7 @@ impl<E: Engine> Store<E> {
     pub(super) fn read_message(&self, _: UnixMillis, command: &Message) -> Outcome {
         match command {
             Message::Count { topic } => Ok(integer(self.feed.subscribers(topic))),
+            Message::Notify { slot, .. } => Ok(self.tell_setting(*slot)),
             Message::List { from, kind, pattern } => {
                 self.list_topics(*from, *kind, pattern.as_ref())
             }
@@ -90,12 +95,25 @@ impl<E: Engine> Store<E> {
                 self.feed.stage(Event::Published(message.clone()));
                 Ok(integer(self.feed.receivers(message)))
             }
+            Message::Notify { slot, offer: Some(offer) } => {
+                if self.meta.owns(*slot) && offer.version > 0 && *offer > self.meta.notifications {
+                    self.meta.notifications = *offer;
+                    self.is_meta_stale = true;
+                }
+                Ok(self.tell_setting(*slot))
+            }
             Message::Sign { author } => {
                 self.changes.author = *author;
                 Ok(Reply::Done)
             }
             _ => Err(Refusal::Unsupported.into()),
         }
+    }
+
+    /// See [`Message::Notify`].
+    fn tell_setting(&self, slot: Slot) -> Reply {
+        self.last_owned(slot)
+            .map_or(Reply::Moved(slot), |last| self.meta.notifications.to_reply(last))
     }
 
     /// Notes that the record of a key is written.
@@ -105,9 +123,15 @@ impl<E: Engine> Store<E> {
         before: Option<&Value>,
         after: Option<&Value>,
     ) {
-        if self.feed.has_listeners() && (before.is_some() || after.is_some()) {
-            // A copy, so that the key does not keep a whole entry of the log in memory.
-            self.changes.keys.push(Bytes::copy_from_slice(key));
+        if !self.feed.has_listeners() {
+            return;
+        }
+        // The record of a lease stands for a key that is missing.
+        let [before, after] =
+            [before, after].map(|it| it.filter(|it| it.lease().is_none()).cloned());
+        if before.is_some() || after.is_some() {
+            // A copy, so that an event does not keep a whole entry of the log in memory.
+            self.changes.keys.push(Change { key: Bytes::copy_from_slice(key), before, after });
         }
     }
 
@@ -116,12 +140,38 @@ impl<E: Engine> Store<E> {
         if self.changes.keys.is_empty() {
             return;
         }
-        let keys = std::mem::take(&mut self.changes.keys);
-        if let Command::Clear { .. } = command {
-            return self.feed.stage(Event::Cleared);
+        let mut changes = std::mem::take(&mut self.changes.keys);
+        match command {
+            Command::Clear { .. } => return self.feed.stage(Event::Cleared),
+            // Redis tells of the push first.
+            Command::Collection(Collection::MoveItem { .. }) => changes.reverse(),
+            _ => {}
         }
-        for key in keys {
-            self.feed.stage(Event::Changed { key, author: self.changes.author });
+        for change in changes {
+            if self.meta.notifications.classes.is_on() {
+                for (name, key) in change.events(command, self.meta.now) {
+                    self.notify(name, key);
+                }
+            }
+            self.feed.stage(Event::Changed { key: change.key, author: self.changes.author });
+        }
+    }
+
+    /// Stages the keyspace notifications of an event, as far as the setting has them.
+    fn notify(&mut self, (class, name): Name, key: &[u8]) {
+        let (classes, name) = (self.meta.notifications.classes, name.as_bytes());
+        let channels =
+            [(b'K', b"__keyspace@0__:", key, name), (b'E', b"__keyevent@0__:", name, key)];
+        for (letter, prefix, subject, payload) in channels {
+            if classes.has(class) && classes.has(letter) {
+                let channel = [prefix, subject].concat().into();
+                let payload = Bytes::copy_from_slice(payload);
+                self.feed.stage(Event::Notified(Publication {
+                    channel,
+                    payload,
+                    is_sharded: false,
+                }));
+            }
         }
     }
 

@@ -6,11 +6,13 @@ use quorate_engine::EngineError;
 use super::eviction::Limit;
 use super::layout::damaged;
 use crate::command::UnixMillis;
+use crate::notification::{Classes, Setting};
 use crate::slot::{Slot, SlotRange};
 
 /// The version of everything that the store writes to its engine: 1 before it first held a value with elements, 2 since then,
-/// and 3 once the memory limit or its policy was set.
-const FORMAT: u16 = 3;
+/// 3 once the memory limit or its policy was set, and 4 once keyspace notifications were.
+const FORMAT: u16 = 4;
+const FORMAT_OF_LIMIT: u16 = 3;
 const FORMAT_OF_ELEMENTS: u16 = 2;
 const FORMAT_OF_STRINGS: u16 = 1;
 
@@ -25,6 +27,8 @@ pub(super) struct Meta {
     pub(super) numbers: u64,
     /// The memory limit.
     pub(super) limit: Limit,
+    /// Which keyspace notifications it sends.
+    pub(super) notifications: Setting,
 }
 
 impl Meta {
@@ -32,7 +36,8 @@ impl Meta {
     pub(super) fn encode(&self, applied: &[u8]) -> Bytes {
         let mut record = Vec::with_capacity(20 + 4 * self.slots.len() + applied.len());
         let format = match self.numbers {
-            _ if self.limit.is_configured() => FORMAT,
+            _ if self.notifications.version > 0 => FORMAT,
+            _ if self.limit.is_configured() => FORMAT_OF_LIMIT,
             0 => FORMAT_OF_STRINGS,
             _ => FORMAT_OF_ELEMENTS,
         };
@@ -46,8 +51,12 @@ impl Meta {
         if format >= FORMAT_OF_ELEMENTS {
             record.put_u64_le(self.numbers);
         }
-        if format >= FORMAT {
+        if format >= FORMAT_OF_LIMIT {
             self.limit.encode(&mut record);
+        }
+        if format >= FORMAT {
+            record.put_u64_le(self.notifications.version);
+            record.put_u32_le(self.notifications.classes.0);
         }
         record.extend_from_slice(applied);
         record.into()
@@ -73,8 +82,14 @@ impl Meta {
             let slots = slots.collect::<Option<_>>()?;
             let numbers =
                 if format == FORMAT_OF_STRINGS { 0 } else { rest.try_get_u64_le().ok()? };
-            let limit = if format < FORMAT { Limit::default() } else { Limit::decode(&mut rest)? };
-            Some(Meta { now, slots, numbers, limit })
+            let limit =
+                if format < FORMAT_OF_LIMIT { Limit::default() } else { Limit::decode(&mut rest)? };
+            let mut notifications = Setting::default();
+            if format >= FORMAT {
+                notifications.version = rest.try_get_u64_le().ok()?;
+                notifications.classes = Classes(rest.try_get_u32_le().ok()?);
+            }
+            Some(Meta { now, slots, numbers, limit, notifications })
         };
         let meta = read().ok_or_else(|| damaged(WHAT, "it is cut short"))?;
         Ok((meta, rest))

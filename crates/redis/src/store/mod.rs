@@ -61,6 +61,7 @@ mod map;
 mod message;
 mod meta;
 mod named;
+mod notifications;
 mod pages;
 mod pending;
 mod random;

@@ -6,6 +6,7 @@ use super::WireError;
 use super::collection::{Field, fields, variants};
 use super::token::{Reader, put_number};
 use crate::message::{Delivery, Event, Listen, Message, Publication, Topic, TopicKind};
+use crate::notification::{Classes, Setting};
 use crate::slot::Slot;
 
 impl Field for Slot {
@@ -18,10 +19,21 @@ impl Field for Slot {
     }
 }
 
+impl Field for Classes {
+    fn put(&self, into: &mut BytesMut) {
+        self.0.put(into);
+    }
+
+    fn take(reader: &mut Reader) -> Result<Self, WireError> {
+        Field::take(reader).map(Classes)
+    }
+}
+
 variants!(Message, "kind of command on channels" {
     1 => Count { topic },
     2 => List { from, kind, pattern },
     3 => Sign { author },
+    6 => Notify { slot, offer },
     = 4 => Publish(message),
     = 5 => Listen(listen),
 });
@@ -37,12 +49,14 @@ variants!(Event, "kind of event" {
     1 => Changed { key, author },
     2 => Cleared {},
     = 3 => Published(message),
+    = 4 => Notified(message),
 });
 
 fields!(Publication { channel, payload, is_sharded });
+fields!(Setting { version, classes });
 fields!(Topic { kind, name });
 fields!(Listen { slot, listener, number, registration, complete_upto, received, topics });
-fields!(Delivery { registration, last, has_missed, complete_upto, events });
+fields!(Delivery { registration, last, has_missed, notifies, complete_upto, events });
 
 impl Delivery {
     /// Its bytes, which a shard sends as a [`Reply::Value`](crate::Reply::Value).

@@ -14,7 +14,7 @@ use quorate_redis::{Slot, SlotRange};
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
-use super::inbox::{Push, Room, Shared};
+use super::inbox::{Limits, Push, Shared};
 use super::link::{self, FIRST_ENTRY};
 use super::lock;
 use super::readers::Readers;
@@ -32,7 +32,7 @@ pub(super) const INVALIDATIONS: &str = "__redis__:invalidate";
 /// See the module.
 pub(crate) struct Hub {
     pub(super) keyspace: Arc<dyn Keyspace>,
-    pub(super) room: Room,
+    pub(super) limits: Limits,
     pub(super) readers: Mutex<Readers>,
     table: Mutex<Table>,
     /// The newest version that is confirmed, with all before it.
@@ -67,10 +67,12 @@ pub(super) struct Update {
 }
 
 /// What a link may have missed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Gap {
     Changes,
-    /// Messages and changes.
+    /// Keyspace notifications and changes.
+    Notifications,
+    /// All of these, and messages.
     Messages,
 }
 
@@ -91,8 +93,8 @@ impl Hub {
         bytes_max: usize,
         memory: Arc<MemoryBudget>,
     ) -> Self {
-        let (room, confirmed) = (Room { bytes_max, memory }, watch::Sender::new(0));
-        Hub { keyspace, room, readers: Mutex::default(), table: Mutex::default(), confirmed }
+        let (limits, confirmed) = (Limits { bytes_max, memory }, watch::Sender::new(0));
+        Hub { keyspace, limits, readers: Mutex::default(), table: Mutex::default(), confirmed }
     }
 
     /// Subscribes a client to all of some topics, or to none. Returns the version that has them.
@@ -236,11 +238,11 @@ impl Hub {
     pub(super) fn fan_out(&self, events: Vec<Event>) {
         for event in events {
             match event {
-                Event::Published(message) => self.publish(&message),
+                Event::Published(message) | Event::Notified(message) => self.publish(&message),
                 Event::Changed { key, author } => {
-                    lock(&self.readers).change(&key, author, &self.room)
+                    lock(&self.readers).change(&key, author, &self.limits)
                 }
-                Event::Cleared => lock(&self.readers).flush(&self.room),
+                Event::Cleared => lock(&self.readers).flush(&self.limits),
             }
         }
     }
@@ -249,7 +251,7 @@ impl Hub {
         // Copies, so that a client that does not read keeps no other messages in memory.
         let [channel, payload] =
             [&message.channel, &message.payload].map(|bytes| Bytes::copy_from_slice(bytes));
-        let mut reservation = self.room.memory.reservation();
+        let mut reservation = self.limits.memory.reservation();
         let is_scarce = reservation.grow_to(channel.len() + payload.len()).is_err();
         let copy = Publication { channel, payload, is_sharded: message.is_sharded };
         let shared = Arc::new(Shared { message: copy, _reservation: reservation });
@@ -257,19 +259,21 @@ impl Hub {
             let pattern = (topic.kind == TopicKind::Pattern).then_some(&topic.name);
             for client in clients.values() {
                 let push = Push::Message(shared.clone(), pattern.cloned());
-                client.inbox.add(push, &self.room, is_scarce);
+                client.inbox.add(push, &self.limits, is_scarce);
             }
         }
     }
 
     /// Makes visible what a link may have missed: caches are flushed, and subscribers are disconnected.
     pub(super) fn report(&self, first: Slot, gap: Gap) {
-        lock(&self.readers).flush(&self.room);
+        lock(&self.readers).flush(&self.limits);
         let table = lock(&self.table);
         let Some(link) = table.links.get(&first) else { return };
         let is_affected = |topic: &Topic| {
             let is_channel = topic.kind != TopicKind::Changes && topic.name != INVALIDATIONS;
-            gap == Gap::Messages && is_channel && link.has(topic)
+            let is_missed =
+                gap == Gap::Messages || (gap == Gap::Notifications && may_be_notified(topic));
+            is_channel && is_missed && link.has(topic)
         };
         for (_, clients) in table.topics.iter().filter(|(topic, _)| is_affected(topic)) {
             clients.values().for_each(|client| client.inbox.end_with_gap());
@@ -294,5 +298,14 @@ impl Table {
             }
         }
         self.version
+    }
+}
+
+/// Whether keyspace notifications may be among the messages of a topic. Their channels begin with `__key`.
+fn may_be_notified(topic: &Topic) -> bool {
+    let is_wild = |byte: &u8| topic.kind == TopicKind::Pattern && b"*?[\\".contains(byte);
+    match topic.name.iter().position(is_wild) {
+        Some(literal) if b"__key".starts_with(&topic.name[..literal]) => true,
+        _ => topic.kind != TopicKind::ShardChannel && topic.name.starts_with(b"__key"),
     }
 }

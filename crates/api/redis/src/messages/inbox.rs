@@ -63,7 +63,7 @@ struct Queue {
 }
 
 /// How much may wait for a client.
-pub(super) struct Room {
+pub(super) struct Limits {
     pub(super) bytes_max: usize,
     /// What all clients share.
     pub(super) memory: Arc<MemoryBudget>,
@@ -87,7 +87,7 @@ impl Push {
 
 impl Inbox {
     /// Adds a push, or ends the connection if there is no room. `is_scarce` says that the shared memory had none for its message.
-    pub(super) fn add(&self, push: Push, room: &Room, mut is_scarce: bool) {
+    pub(super) fn add(&self, push: Push, limits: &Limits, mut is_scarce: bool) {
         let mut guard = lock(&self.queue);
         let queue = &mut *guard;
         let is_repeated = matches!(
@@ -102,10 +102,10 @@ impl Inbox {
         queue.own_bytes += own_bytes;
         queue.pushes.push_back(push);
         if queue.own_bytes > FREE_BYTES {
-            let reservation = queue.reservation.get_or_insert_with(|| room.memory.reservation());
+            let reservation = queue.reservation.get_or_insert_with(|| limits.memory.reservation());
             is_scarce |= reservation.grow_to(queue.own_bytes).is_err();
         }
-        if queue.bytes > if is_scarce { FREE_BYTES } else { room.bytes_max } {
+        if queue.bytes > if is_scarce { FREE_BYTES } else { limits.bytes_max } {
             *queue = Queue { end: Some(End::Overflow), ..Queue::default() };
         }
         self.wake();

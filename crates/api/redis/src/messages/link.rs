@@ -73,7 +73,12 @@ pub(super) async fn run(
 fn take(hub: &Arc<Hub>, request: &mut Listen, version: u64, delivery: Delivery) {
     let has_listened = request.complete_upto.is_some();
     if request.registration.is_none() && has_listened {
-        hub.report(request.slot, if delivery.has_missed { Gap::Messages } else { Gap::Changes });
+        let gap = match (delivery.has_missed, delivery.notifies) {
+            (true, _) => Gap::Messages,
+            (false, true) => Gap::Notifications,
+            (false, false) => Gap::Changes,
+        };
+        hub.report(request.slot, gap);
     }
     request.registration = Some(delivery.registration);
     request.received += delivery.events.len() as u64;

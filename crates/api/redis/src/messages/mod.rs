@@ -11,12 +11,14 @@
 //! | `inbox.rs` | holds a bounded number of bytes for one client |
 //! | `subscriber.rs` | `SUBSCRIBE` and the like |
 //! | `pubsub.rs` | `PUBSUB` |
+//! | `notifications.rs` | sets and tells `notify-keyspace-events` |
 //! | `tracking.rs`, `readers.rs` | `CLIENT TRACKING`, and who has read which key |
 //! | `signed.rs` | marks the writes of a client that is not to be told of them |
 
 mod hub;
 mod inbox;
 mod link;
+pub(crate) mod notifications;
 pub(crate) mod pubsub;
 mod readers;
 mod signed;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::inbox::{Push, Room};
+use super::inbox::{Limits, Push};
 use crate::clients::Client;
 
 /// The most memory for the keys that all clients have read. Beyond it, the cache of the client with the most is flushed.
@@ -38,10 +38,10 @@ struct Reader {
 }
 
 impl Reader {
-    fn tell(&self, key: &Bytes, author: u64, room: &Room) {
+    fn tell(&self, key: &Bytes, author: u64, limits: &Limits) {
         if self.author != Some(author) {
             let key = Bytes::copy_from_slice(key);
-            self.client.inbox.add(Push::Invalidation(Some(key)), room, false);
+            self.client.inbox.add(Push::Invalidation(Some(key)), limits, false);
         }
     }
 }
@@ -64,11 +64,11 @@ impl Readers {
     }
 
     /// A client is about to read a key.
-    pub(super) fn note(&mut self, id: u64, key: &[u8], room: &Room) {
+    pub(super) fn note(&mut self, id: u64, key: &[u8], limits: &Limits) {
         if self.bytes > BYTES_MAX
             && let Some((largest, _)) = self.clients.iter().max_by_key(|(_, reader)| reader.bytes)
         {
-            self.flush_client(*largest, room);
+            self.flush_client(*largest, limits);
         }
         let Some(reader) = self.clients.get_mut(&id) else { return };
         reader.has_cache = true;
@@ -82,7 +82,7 @@ impl Readers {
     }
 
     /// A key has changed.
-    pub(super) fn change(&mut self, key: &Bytes, author: u64, room: &Room) {
+    pub(super) fn change(&mut self, key: &Bytes, author: u64, limits: &Limits) {
         let all = (key.clone(), 0)..=(key.clone(), u64::MAX);
         let ids: Vec<u64> = self.keys.range(all).map(|(_, id)| *id).collect();
         for id in ids {
@@ -93,30 +93,30 @@ impl Readers {
                 reader.keys.remove(key);
                 reader.bytes -= key.len() + KEY_OVERHEAD_BYTES;
                 self.bytes -= key.len() + KEY_OVERHEAD_BYTES;
-                reader.tell(key, author, room);
+                reader.tell(key, author, limits);
             }
         }
         for (id, prefixes) in &self.prefixes {
             if prefixes.iter().any(|prefix| key.starts_with(prefix))
                 && let Some(reader) = self.clients.get(id)
             {
-                reader.tell(key, author, room);
+                reader.tell(key, author, limits);
             }
         }
     }
 
     /// Any key may have changed.
-    pub(super) fn flush(&mut self, room: &Room) {
+    pub(super) fn flush(&mut self, limits: &Limits) {
         for id in self.clients.keys().copied().collect::<Vec<_>>() {
-            self.flush_client(id, room);
+            self.flush_client(id, limits);
         }
     }
 
-    fn flush_client(&mut self, id: u64, room: &Room) {
+    fn flush_client(&mut self, id: u64, limits: &Limits) {
         self.forget_keys(id);
         let Some(reader) = self.clients.get_mut(&id) else { return };
         if std::mem::take(&mut reader.has_cache) || self.prefixes.contains_key(&id) {
-            reader.client.inbox.add(Push::Invalidation(None), room, false);
+            reader.client.inbox.add(Push::Invalidation(None), limits, false);
         }
     }
 

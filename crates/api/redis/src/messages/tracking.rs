@@ -1,7 +1,7 @@
 //! `CLIENT TRACKING`: a client caches what it has read, and is told when that changes.
 //!
-//! A key is noted before it is read, and a connection pushes nothing between that and the reply. So each later change is told, and
-//! behind the value that it makes stale. A change shortly before the read may be told too, which costs the client one more read.
+//! A key is noted before it is read, and a connection pushes nothing between that and the reply. So each later change is told,
+//! behind the value that it makes stale. A change shortly before the read may be told too, which costs one more read.
 
 use std::sync::Arc;
 
@@ -165,7 +165,7 @@ impl Session {
         let Some(tracking) = &self.subscriber.tracking else { return };
         let hub = &self.service.hub;
         for key in tracking.keys.iter().filter(|key| key.len() <= KEY_BYTES_MAX) {
-            lock(&hub.readers).note(self.client.id, key, &hub.room);
+            lock(&hub.readers).note(self.client.id, key, &hub.limits);
         }
     }
 
@@ -177,7 +177,7 @@ impl Session {
             return self.redirected(key).filter(|_| is_resp3);
         };
         if let Some(target) = self.service.clients.get(id) {
-            target.inbox.add(Push::Redirected(key), &self.service.hub.room, false);
+            target.inbox.add(Push::Redirected(key), &self.service.hub.limits, false);
             return None;
         }
         tracking.is_redirect_broken = true;

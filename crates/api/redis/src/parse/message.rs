@@ -18,8 +18,8 @@ pub(super) fn parse(name: &str, request: &[Bytes]) -> Option<Result<Keyed, Error
 }
 
 impl Keyed {
-    /// Whether the commands before it in a pipeline, of which `last` is the last, must be done before it is sent. A message is not
-    /// sent before the writes that it may announce, nor before earlier messages that go through another shard.
+    /// Whether the commands before it in a pipeline, of which `last` is the last, must be done before it is sent. A message is
+    /// not sent before the writes that it may announce, nor before earlier messages that go through another shard.
     pub(crate) fn waits_for(&self, last: &Keyed) -> bool {
         self.command.as_message().is_some()
             && (last.command.as_message().is_none() || last.command.slot() != self.command.slot())

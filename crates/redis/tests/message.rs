@@ -1,0 +1,113 @@
+//! The feed of a shard: each event reaches a listener once, or the listener is told that it may have missed one.
+
+use bytes::Bytes;
+use quorate_redis::command::UnixMillis;
+use quorate_redis::message::{Delivery, Event, Listen, Message, Publication, Topic, TopicKind};
+use quorate_redis::notification::{Classes, Setting};
+use quorate_redis::{Command, Reply, Slot, SlotRange, Store, wire};
+
+fn news(payload: impl Into<Bytes>) -> Publication {
+    Publication { channel: "news".into(), payload: payload.into(), is_sharded: false }
+}
+
+/// Applies a command as an entry of the log.
+fn apply(store: &mut Store, index: u64, command: impl Into<Command>) -> Reply {
+    let command = wire::decode_command(wire::encode_command(&command.into())).expect("it is whole");
+    store.feed_mut().begin_entry(index);
+    store.apply(UnixMillis(index), command).expect("memory can be read")
+}
+
+/// The first request of a listener with two subscribers.
+fn register(complete_upto: Option<u64>) -> Listen {
+    Listen {
+        slot: Slot::FIRST,
+        listener: 7,
+        number: 1,
+        registration: None,
+        complete_upto,
+        received: 0,
+        topics: vec![(Topic { kind: TopicKind::Channel, name: "news".into() }, 2)],
+    }
+}
+
+fn poll(registered: &Delivery, number: u64, received: u64) -> Listen {
+    let registration = Some(registered.registration);
+    Listen { number, registration, received, topics: Vec::new(), ..register(None) }
+}
+
+fn listen(store: &mut Store, request: &Listen) -> Delivery {
+    match store.listen(request) {
+        Some(Reply::Value(bytes)) => Delivery::decode(bytes).expect("it is whole"),
+        other => panic!("the listener was answered {other:?}"),
+    }
+}
+
+#[test]
+fn events_are_kept_until_they_are_received_and_late_requests_change_nothing() {
+    let mut store = Store::in_memory();
+    let registered = listen(&mut store, &register(None));
+    assert_eq!(apply(&mut store, 1, Message::Publish(news("a"))), Reply::Integer(2));
+    let receipt = store.feed_mut().take_receipts()[0];
+    for number in [2, 2, 3] {
+        let events = listen(&mut store, &poll(&registered, number, 0)).events;
+        assert_eq!(events, [Event::Published(news("a"))]);
+    }
+    assert!(!store.feed().is_received(&receipt));
+    assert_eq!(store.listen(&register(None)), Some(Reply::Done));
+    assert_eq!(store.listen(&poll(&registered, 4, 1)), None);
+    assert!(store.feed().is_received(&receipt));
+}
+
+#[test]
+fn another_leader_knows_whether_a_message_was_missed() {
+    let mut store = Store::in_memory();
+    apply(&mut store, 1, Message::Publish(news("a")));
+    apply(&mut store, 2, Command::Tick);
+    for (term, complete_upto, has_missed) in [(1, 0, true), (2, 1, false), (3, 2, false)] {
+        store.feed_mut().lead_in(term);
+        assert_eq!(listen(&mut store, &register(Some(complete_upto))).has_missed, has_missed);
+    }
+    store.feed_mut().lead_in(4);
+    // It would repeat the messages of entry 3.
+    assert_eq!(store.listen(&register(Some(3))), Some(Reply::Done));
+    // It has not seen entries 3 to 8.
+    apply(&mut store, 9, Command::Tick);
+    assert!(listen(&mut store, &register(Some(2))).has_missed);
+}
+
+#[test]
+fn a_listener_that_falls_behind_is_dropped() {
+    let mut store = Store::in_memory();
+    let registered = listen(&mut store, &register(None));
+    let payload = Bytes::from(vec![0; 1 << 20]);
+    for _ in 0..64 {
+        let publish = Message::Publish(news(payload.clone())).into();
+        store.apply(UnixMillis(1), publish).expect("memory can be read");
+    }
+    assert_eq!(store.listen(&poll(&registered, 2, 0)), Some(Reply::Missing));
+}
+
+#[test]
+fn a_transaction_whose_keys_have_moved_publishes_nothing() {
+    let mut store = Store::in_memory();
+    store.own(&[SlotRange { first: Slot::FIRST, last: Slot::FIRST }]).expect("memory can be read");
+    let registered = listen(&mut store, &register(None));
+    let commands = vec![Message::Publish(news("a")).into(), Command::Get { key: "key".into() }];
+    let reply = apply(&mut store, 1, Command::Transaction(commands));
+    assert_eq!(reply, Reply::Moved(Slot::of(b"key")));
+    assert_eq!(store.listen(&poll(&registered, 2, 0)), None);
+}
+
+#[test]
+fn the_greatest_setting_of_notifications_is_kept_over_a_restart() {
+    let notify = |offer| Message::Notify { slot: Slot::FIRST, offer };
+    let setting =
+        |version, letters| Classes::parse(letters).map(|classes| Setting { version, classes });
+    let mut store = Store::in_memory();
+    let told = apply(&mut store, 1, notify(setting(2, b"Ex")));
+    assert_eq!(apply(&mut store, 2, notify(setting(1, b"KA"))), told);
+    store.commit_with(b"applied");
+    let mut store = Store::open(store.into_engine()).expect("memory can be read");
+    assert_eq!(store.applied(), b"applied");
+    assert_eq!(apply(&mut store, 3, notify(None)), told);
+}
