@@ -117,8 +117,11 @@ async function newcomer(page, home) {
   await stepTo(page, "hears no leader");
   const left = (await page.locator(".timeout .left").allInnerTexts()).map((text) => parseInt(text));
   holds("the others' election timeouts are still running, and differ", left.length === 3 && left[1] > 0 && left[2] > 0 && left[1] !== left[2]);
+  const timers = await page.locator(".timeout i:first-child").allInnerTexts();
+  holds("each timer says what it is for", timers.join() === "retry in,random wait,random wait");
   await stepTo(page, "so it leads");
   const leader = page.locator(".node", { hasText: "leader" });
+  holds("the leader shows how it won, and the key names heartbeats", /elected by a majority/.test(await leader.innerText()) && /heartbeat/.test(key));
   holds("a leader has no timeout, and its entry has index and term",
     !(await leader.locator(".timeout").isVisible()) && (await leader.locator(".cell small").innerText()) === "1:1");
   await leader.click();

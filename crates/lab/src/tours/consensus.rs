@@ -11,12 +11,13 @@ pub(super) const TOURS: &[Tour] = &[
         captions: &[
             at(
                 "hears no leader",
-                "Three servers are to keep the same log, a list of requests, so one must lead. Each has a random timeout, and \
-                 n1's ran out first.",
+                "Three servers are to keep the same log, a list of requests, so one must lead. Each waits a random time. \
+                 n1's wait ended first, so it asks for votes, and will try again if that fails.",
             ),
             at(
                 "binds it to nothing",
-                "n1 only asks whether it would win. So a server that was cut off cannot disturb a leader that works.",
+                "This first round is a poll, the pre-vote. A server that still hears a leader answers no. So a server that has \
+                 only lost its own link cannot start an election against a leader that works.",
             ),
             at(
                 "So it enters term",
@@ -26,6 +27,11 @@ pub(super) const TOURS: &[Tour] = &[
                 "a majority, so it leads",
                 "With its own vote n1 has two of three: a majority. Each server has one vote in a term, so no other can get a \
                  majority in this term.",
+            ),
+            at(
+                "which leads term 1",
+                "The leader now sends heartbeats. Each one starts a follower's timeout again, so there is no new election \
+                 while they come.",
             ),
             at(
                 "commits it",
@@ -49,6 +55,11 @@ pub(super) const TOURS: &[Tour] = &[
             at(
                 "crashes",
                 "The leader is gone, with requests under way. The others do not know it yet. They only hear nothing.",
+            ),
+            at(
+                "would not vote for n2",
+                "n2 asks first, and is refused: its log lacks an entry that n3 has. A server votes only for a log that is not \
+                 behind its own, so a new leader has everything that was committed.",
             ),
             at(
                 "a majority, so it leads",

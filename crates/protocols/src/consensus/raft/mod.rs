@@ -1,4 +1,4 @@
-//! Raft: a replicated log; what a majority holds is committed, in one order, for ever.
+//! Raft: a replicated log; what a majority holds is committed, in one order, and stays so.
 //!
 //! Source: Ongaro, "Consensus: bridging theory and practice", 2014 (the thesis; § below refers to the paper,
 //! Ongaro and Ousterhout, "In search of an understandable consensus algorithm (extended version)", 2014).
@@ -592,18 +592,18 @@ impl Protocol for Raft {
     }
 
     fn view(&self) -> String {
-        let role = match &self.role {
-            Role::Follower { leader: Some(leader) } => format!("follower of {leader}"),
-            Role::Follower { leader: None } => "follower".into(),
-            Role::PreCandidate { votes } => format!("pre-candidate with {}", votes.len()),
-            Role::Candidate { votes, .. } => format!("candidate with {}", votes.len()),
-            Role::Leader(_) => "leader".into(),
+        let (role, detail) = match &self.role {
+            Role::Follower { leader: Some(leader) } => ("follower", format!(" follows={leader}")),
+            Role::Follower { leader: None } => ("follower", String::new()),
+            Role::PreCandidate { votes } => ("pre-candidate", format!(" votes={}", votes.len())),
+            Role::Candidate { votes, .. } => ("candidate", format!(" votes={}", votes.len())),
+            Role::Leader(_) => ("leader", String::new()),
         };
         let base = match self.log.base().index {
             Index(0) => String::new(),
             base => format!(" base={base}"),
         };
         let (term, commit, last) = (self.term, self.commit, self.log.last_index());
-        format!("{role}@{term}{base} commit={commit} last={last}")
+        format!("{role}@{term}{detail}{base} commit={commit} last={last}")
     }
 }

@@ -50,6 +50,12 @@ function spokenState(card, name, role, plight, words) {
 const spokenFacts = facts => facts.filter(([kind]) => kind !== 'role').map(([kind, name, one, many]) =>
   `${name} ${kind === 'entries' ? many.map(([text]) => text).join(' ') || 'empty' : [one].flat().join(' ') || 'none'}`).join(', ');
 
+/** What a Raft member's election timer is for. All followers give their leader the same time; only the wait after that is random. */
+function timeoutName(role, facts) {
+  if (role?.endsWith('candidate')) return 'retry in';
+  return facts.some(([, name]) => name === 'follows') ? 'timeout' : 'random wait';
+}
+
 /** Writes the state that a node has after a step into its card. */
 export function fillCard(card, recording, lane, row) {
   const name = recording.lanes[lane];
@@ -73,7 +79,7 @@ export function fillCard(card, recording, lane, row) {
   for (const fact of facts) WRITERS[fact[0]]?.(card, fact, recording);
   if (!recording.longestTimeout) return;
   const timeout = element('span', '', card, 'timeout');
-  element('i', 'timeout', timeout);
+  element('i', timeoutName(role, facts), timeout);
   element('span', '', timeout, 'bar');
   element('i', '', timeout, 'left');
 }
@@ -106,8 +112,8 @@ export function writeKey(parent, recording, isFixed) {
     explain('', 'cell firm', recording.hasTerms ? 'committed' : 'certain');
     explain('', 'cell', 'not yet');
   }
-  if (recording.hasTerms) element('span', '2:1 is entry 2, of term 1', parent, 'numbers');
-  if (recording.arrows.some(arrow => arrow.isRoutine)) explain('', 'routine', 'routine message');
+  if (recording.hasTerms) element('span', '2:1 is entry 2, of term 1; @1 is term 1', parent, 'numbers');
+  if (recording.arrows.some(arrow => arrow.isRoutine)) explain('', 'routine', recording.longestTimeout ? 'heartbeat' : 'routine message');
 }
 
 /** The same for a node in a crowd, where there is room for a colour alone. */

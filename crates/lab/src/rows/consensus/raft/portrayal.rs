@@ -1,7 +1,5 @@
 //! Raft's steps in plain sentences, and its members as they are drawn.
 
-use std::cmp::Ordering;
-
 use quorate_core::{Input, NodeId};
 use quorate_flawed::raft::{
     Append, Entry as LogEntry, Index, Message, Outcome, Raft, Request, Term, Timer, VoteKind, words,
@@ -19,7 +17,7 @@ fn draw(raft: &Raft) -> Vec<Fact> {
     let role = if raft.is_leader() {
         "leader"
     } else if raft.is_pre_candidate() {
-        "asks first"
+        "pre-candidate"
     } else if raft.is_candidate() {
         "candidate"
     } else {
@@ -40,6 +38,8 @@ fn draw(raft: &Raft) -> Vec<Fact> {
         raft.vote().filter(|_| raft.followed().is_none() && !raft.is_leader())
     {
         facts.push(value("voted for", vote.to_string()));
+    } else if raft.is_leader() {
+        facts.push(value("elected by", "a majority".to_owned()));
     } else if let Some(leader) = raft.followed() {
         facts.push(value("follows", leader.to_string()));
     }
@@ -71,7 +71,7 @@ fn tell(moved: &Moved<'_, Raft>) -> Option<String> {
     match moved.input {
         Input::Deliver { from, message } => told_message(moved, *from, message),
         Input::Fire(Timer::Election) if before.followed().is_some() => Some(format!(
-            "{me} has not heard its leader {} for a while, and suspects that it is gone.",
+            "{me} got no heartbeat from {} in time. It waits a random time more, so that members seldom ask for votes together.",
             before.followed()?
         )),
         Input::Fire(Timer::Election) if after.is_pre_candidate() => Some(format!(
@@ -79,7 +79,7 @@ fn tell(moved: &Moved<'_, Raft>) -> Option<String> {
             after.term().next()
         )),
         Input::Fire(Timer::Heartbeat) if before.is_leader() => {
-            Some(format!("{me} tells its followers that it still leads."))
+            Some(format!("{me} sends a heartbeat: it tells its followers that it still leads."))
         }
         Input::Fire(Timer::Quorum) if before.is_leader() && !after.is_leader() => {
             Some(format!("{me} no longer hears from a majority, so it stops leading."))
@@ -196,18 +196,14 @@ fn asked_for_vote(
     let own = (before.log().last_term(), before.log().last_index());
     let is_vote = kind != VoteKind::Pre;
     if is_vote && after.term() == term && after.vote() == Some(from) {
-        let length = match last.cmp(&own) {
-            Ordering::Equal => "its log is as long",
-            Ordering::Greater => "its log has all that the voter's has",
-            Ordering::Less => {
-                return format!(
-                    "{me} votes for {from}, although the log of {from} lacks entries that {me} has."
-                );
-            }
+        return match last < own {
+            true => format!(
+                "{me} votes for {from}, although the log of {from} lacks entries that {me} has."
+            ),
+            false => format!(
+                "{me} votes for {from}: the log of {from} is not behind that of {me}, and {me} remembers no other vote in term {term}."
+            ),
         };
-        return format!(
-            "{me} votes for {from}: {length}, and {me} remembers no other vote in term {term}."
-        );
     }
     let refusal = if before.is_leader() && after.is_leader() {
         Some(format!("{me} leads itself"))
@@ -292,7 +288,9 @@ fn followed(moved: &Moved<'_, Raft>, from: NodeId, append: &Append) -> Option<St
         parts.push(format!("learns that all up to entry {} is committed", after.commit()));
     }
     match parts.as_slice() {
-        [] if append.entries.is_empty() => Some(format!("{me} hears that {from} still leads.")),
+        [] if append.entries.is_empty() => {
+            Some(format!("{me} gets a heartbeat from {from}, and starts its timeout again."))
+        }
         [] => Some(format!("{me} has these entries already.")),
         [first @ .., last] if !first.is_empty() => {
             Some(format!("{me} {}, and {last}.", first.join(", ")))
