@@ -6,8 +6,8 @@
 //! detection", 2018, section 4.
 //! Model: crash and recovery, incarnations survive crashes; messages are lost, repeated, delayed and reordered.
 //! Safety: completeness, a node that is down is confirmed within a round of probes, the length of a suspicion, and the time
-//! for news to spread; incarnation, only a node itself raises its own; accuracy, no node is confirmed that some helper
-//! reaches in time for it to refute.
+//! for news to spread, counted from the last news of a new incarnation of it; incarnation, only a node itself raises its
+//! own; accuracy, no node is confirmed that some helper reaches in time for it to refute.
 //! Liveness: refutation, once there are no more faults, every node considers all others alive. Needs: messages that arrive.
 //! Periods and probes are numbered without end, so this is checked by random simulation.
 //! Departures: the order of a round is drawn step by step instead of shuffled beforehand, which is equivalent; confirmed

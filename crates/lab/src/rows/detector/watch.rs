@@ -148,6 +148,11 @@ impl Watch {
         Ok(())
     }
 
+    /// Gives a detector its whole time again to notice that a node is down.
+    pub(super) fn start_again(&mut self, detector: NodeId, node: NodeId) {
+        self.down.remove(&(detector, node));
+    }
+
     /// Checks that no running node suspects another running one, and that no node has made a mistake for some time.
     pub(super) fn settled<P: Detector>(
         &self,

@@ -36,6 +36,23 @@ pub(crate) struct Facts {
     watch: Watch,
     /// Incarnations, which outlive a crash.
     incarnations: BTreeMap<NodeId, Incarnation>,
+    /// The latest incarnation that the first node knows of the second, if that is not its first.
+    heard: BTreeMap<(NodeId, NodeId), Incarnation>,
+}
+
+impl Facts {
+    /// News of a later incarnation overrides a confirmation, however old that news is: a paused node may have kept it. So
+    /// detection starts again. A node that is down has no further incarnations, so that cannot go on.
+    fn note_news(&mut self, observer: NodeId, state: &swim::Swim) {
+        let row = (observer, NodeId(0))..=(observer, NodeId(u64::MAX));
+        let before: BTreeMap<_, _> = self.heard.extract_if(row, |_, _| true).collect();
+        for (node, _, incarnation) in state.known().filter(|known| known.2 > Incarnation(0)) {
+            if before.get(&(observer, node)).is_none_or(|before| *before < incarnation) {
+                self.watch.start_again(observer, node);
+            }
+            self.heard.insert((observer, node), incarnation);
+        }
+    }
 }
 
 /// How long a period is, in milliseconds.
@@ -86,7 +103,7 @@ const HELPED: &[Goal<Swim>] = &[
 const CLAIMS: &[Claim] = &[
     Claim::new(
         "completeness",
-        "A node that is down is confirmed by all running nodes within a round, a suspicion and the spreading of news, once none of its messages is under way.",
+        "A node that is down is confirmed by all running nodes within a round, a suspicion and the spreading of news, once none of its messages is under way. The time starts again at a node that hears of a later incarnation of it.",
     ),
     Claim::new(
         "accuracy",
@@ -143,6 +160,8 @@ const SCENARIOS: &[Scenario] = scenarios! {
         "A member is paused for 600 ms and suspected. It learns that, and refutes the suspicion in time.";
     "too_slow_to_refute" breaks "accuracy" in "nodes=3&seed=2&faults=pause:n1@300+3000&lasts=4000":
         "It is paused for three seconds, and confirmed although it is up: the others cannot distinguish a pause from a crash.";
+    "old_news_revives_a_dead_member" in "nodes=5&seed=3&strict=0&lifeguard=0&lasts=12000&faults=crash:n2@1000+4000,pause:n1@3291+8042,cut:n3@5434+4103,crash:n3@6486+74,crash:n2@8258+3936":
+        "n3 has confirmed n2 without knowing that n2 had come back in between. A member that was paused then tells it of that later incarnation, and n3 has to suspect n2 once more.";
     "one_bad_link" in "nodes=3&strict=2&faults=link:n1.n2@200+1000&lasts=1200":
         "Two members can't reach each other. The third probes for them, and no node is suspected.";
     "asymmetric_partition" in "nodes=3&seed=1&strict=0&faults=unheard:n1@200+2500&lasts=3000":
@@ -319,6 +338,7 @@ impl Harness for Swim {
                 return Err(Broken::new("incarnation", what));
             }
         }
+        facts.note_news(moved, state);
         if self.strict == 2 && state.suspicions() > 0 {
             return Err(Broken::new("one_bad_link", format!("{moved} suspects a node")));
         }
