@@ -15,6 +15,8 @@ use crate::setup::Setup;
 const SETTINGS: u64 = 0x7365_7474;
 /// The same of the settings that a row has of its own.
 const OWN_SETTINGS: u64 = 0x6f77_6e73;
+/// The same of the choice of a harsh setup.
+const HARSH: u64 = 0x6861_7273;
 
 /// How long a message takes at the most where there is no bound.
 const DELAY_MAX_MS: u64 = 60_000;
@@ -55,6 +57,9 @@ pub struct Allowed {
     pub clocks: bool,
     /// Settings of the row's own that go with it, as [`Setup::read`] takes them. Each seed draws one of these.
     pub settings: &'static [&'static str],
+    /// Whole setups whose faults come in an order that chance hardly ever draws, and that has broken such a protocol. One seed
+    /// in eight takes one of them, and draws only the delays.
+    pub harsh: &'static [&'static str],
 }
 
 impl Default for Allowed {
@@ -68,6 +73,7 @@ impl Default for Allowed {
             pauses: true,
             clocks: true,
             settings: &[""],
+            harsh: &[],
         }
     }
 }
@@ -113,6 +119,12 @@ impl Allowed {
     /// The settings of the row's own that a seed draws.
     pub(crate) fn draw_settings(&self, seed: u64) -> &'static str {
         Rng::for_purpose(seed, OWN_SETTINGS).pick::<&str>(self.settings)
+    }
+
+    /// The harsh setup that a seed draws, if it draws one.
+    pub(crate) fn draw_harsh(&self, seed: u64) -> Option<&'static str> {
+        let mut rng = Rng::for_purpose(seed, HARSH);
+        (!self.harsh.is_empty() && rng.below(8) == 0).then(|| *rng.pick(self.harsh))
     }
 
     /// The setup that a seed draws, from the usual one of a row.

@@ -186,6 +186,10 @@ impl<E: Harness> Row for Adapter<E> {
 
     fn drawn_setup(&self, seed: u64) -> Setup {
         let allowed = E::allowed();
+        if let Some(harsh) = allowed.draw_harsh(seed) {
+            let setup = E::setup().read(harsh, Self::ABOUT);
+            return Setup { seed, ..setup.expect("the settings of a row are its own") };
+        }
         let usual = E::setup().read(allowed.draw_settings(seed), Self::ABOUT);
         allowed.draw(usual.expect("the settings of a row are its own"), seed)
     }

@@ -323,7 +323,11 @@ impl BenOr {
         out.disarm(Remind);
         broadcast(config, Message::Decided(bit), out);
         for id in std::mem::take(&mut self.waiting) {
-            out.reply(id, bit);
+            // The decision may rest on this node's own vote, so it is told only when that vote is durable.
+            match config.mutants.has("decides_before_durable") {
+                true => out.reply_early(id, bit),
+                false => out.reply(id, bit),
+            }
         }
     }
 

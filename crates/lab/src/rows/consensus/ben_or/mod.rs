@@ -4,7 +4,7 @@ pub(crate) mod portrayal;
 
 use std::time::Duration;
 
-use quorate_core::{LabMutants, NodeId};
+use quorate_core::{LabMutants, NodeId, RequestId};
 use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::consensus::ben_or::{self, Bit, Phase, Remind, Tie};
 use quorate_protocols::consensus::flp::{Config, Scheduled, Timer};
@@ -186,9 +186,14 @@ const CLAIMS: &[Claim] = &[
     Claim::new("termination", "Every node decides, with probability 1."),
 ];
 
+/// n1 crashes while its disk is slow, and the only node that knows its vote is then cut off.
+const CRASH_BEFORE_SYNC: &str = "sync=50&delay=10-10&loss=0&duplicates=0&crashes=0&inputs=3&lasts=3000&asks=n1@0,n2@0,n3@0&faults=cut:n3@0+100,crash:n1@80+5,cut:n2@80+2900";
+
 const MUTANTS: &[Mutant] = mutants! {
     "common_values_ignored" breaks "agreement" in "loss=0&duplicates=0&crashes=0&delay=10-10&lasts=1000&inputs=4&asks=n1@0,n2@0,n3@0&faults=unheard:n1@20+900":
         "A node tosses its coin although a value was proposed to it.";
+    "decides_before_durable" breaks "agreement" in CRASH_BEFORE_SYNC:
+        "A node tells a client its decision before the vote on which it rests is durable. After a crash it may vote differently.";
     "reports_a_toss" breaks "validity" in "inputs=7": "A node tosses its coin even before the first round.";
     "waits_for_all" breaks "termination" in "loss=0&crashes=0&lasts=3000&patience=0&faults=crash:n3@0+10000&asks=n1@0,n2@0":
         "A node waits for the votes of all, as if no node could be down.";
@@ -249,7 +254,11 @@ impl Harness for BenOr {
     }
 
     fn allowed() -> Allowed {
-        Allowed { settings: &["", "nodes=5&requests=5", "hostile=1"], ..Allowed::default() }
+        Allowed {
+            settings: &["", "nodes=5&requests=5", "hostile=1"],
+            harsh: &[CRASH_BEFORE_SYNC],
+            ..Allowed::default()
+        }
     }
 
     fn new(setup: &Setup, mutants: LabMutants) -> Result<Self, String> {
@@ -281,6 +290,22 @@ impl Harness for BenOr {
                 Err(Broken::new("validity", what))
             }
             _ => Ok(()),
+        }
+    }
+
+    fn answered(
+        &self,
+        node: NodeId,
+        _: RequestId,
+        bit: &Bit,
+        decided: &mut Decided,
+    ) -> Result<(), Broken> {
+        match *decided.get_or_insert(*bit) {
+            before if before == *bit => Ok(()),
+            before => {
+                let what = format!("{node} answered {bit:?}, and {before:?} was decided before");
+                Err(Broken::new("agreement", what))
+            }
         }
     }
 

@@ -26,6 +26,9 @@ pub(crate) struct Broadcast {
     mutants: LabMutants,
 }
 
+/// One epoch follows another, while copies of old messages keep arriving.
+const OLD_EPOCHS_RETURN: &str = "requests=30&lasts=4000&late=50&duplicates=50&loss=0&crashes=0&partitions=0&faults=cut:n3@945+401,cut:n2@1135+666,cut:n1@1433+458,cut:n1@2355+939,cut:n2@2869+845,cut:n3@3513+599";
+
 /// What nodes may forget: all that any of them has delivered.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Facts {
@@ -103,7 +106,7 @@ impl Harness for Broadcast {
             "delivers_what_it_proposes" breaks "primary_integrity":
                 "A leader delivers a proposal before a majority has it.";
             "accepts_with_a_gap" breaks "prefix": "A follower accepts a proposal though it lacks the one before.";
-            "accepts_after_a_later_promise" breaks "primary_integrity" in "requests=30&lasts=4000&late=50&duplicates=50&loss=0&crashes=0&partitions=0&faults=cut:n3@945+401,cut:n2@1135+666,cut:n1@1433+458,cut:n1@2355+939,cut:n2@2869+845,cut:n3@3513+599":
+            "accepts_after_a_later_promise" breaks "primary_integrity" in OLD_EPOCHS_RETURN:
                 "A follower that has promised a new epoch still accepts proposals of the one before.";
             "keeps_its_own_history" breaks "primary_integrity":
                 "A new leader begins with its own history, not with the newest that a majority told.";
@@ -141,7 +144,7 @@ impl Harness for Broadcast {
     }
 
     fn allowed() -> Allowed {
-        Allowed { settings: &["", "nodes=5"], ..Allowed::default() }
+        Allowed { settings: &["", "nodes=5"], harsh: &[OLD_EPOCHS_RETURN], ..Allowed::default() }
     }
 
     fn new(setup: &Setup, mutants: LabMutants) -> Result<Self, String> {
