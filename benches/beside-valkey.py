@@ -4,6 +4,8 @@
 redis-benchmark sends SET and GET for random keys, from 50 clients, without a pipeline and in pipelines of 16. All keys are
 written first, so every GET finds a value. All values are the same 256 bytes, so Quorate's files compress well.
 
+--commands names other commands to measure, or `all`. --memory measures instead what a small hash and a small sorted set take.
+
 Quorate runs as one node and as five; all clients talk to the first node. Valkey is one server in both cases, because it does not
 wait for its replicas. Each case runs in rounds that alternate between the two databases, and the table has the medians.
 
@@ -34,8 +36,29 @@ sys.dont_write_bytecode = True
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tools"))
 from local_cluster import READY_WITHIN_S, TARGET, Cluster, ClusterError, QuorateCluster, stop_when_terminated
 
-# The command, and how many of it a client sends before it reads the replies.
-CASES = [("SET", 1), ("GET", 1), ("SET", 16), ("GET", 16)]
+# The words of each command, in which redis-benchmark replaces __rand_int__. None stands for its own test of that name. A command
+# that reads or removes comes after the one that writes.
+COMMANDS: dict[str, str | None] = {
+    "SET": None,
+    "GET": None,
+    "INCR": "INCR counter:__rand_int__",
+    "HSET": "HSET hash field:__rand_int__ value",
+    "HGET": "HGET hash field:__rand_int__",
+    "LPUSH": "LPUSH list value",
+    "RPOP": "RPOP list",
+    "SADD": "SADD set member:__rand_int__",
+    "ZADD": "ZADD sorted __rand_int__ member:__rand_int__",
+    "ZRANK": "ZRANK sorted member:__rand_int__",
+    "XADD": "XADD stream * field value",
+    "SETBIT": "SETBIT bits:__rand_int__ 100 1",
+    "PFADD": "PFADD visitors __rand_int__",
+    "PUBLISH": "PUBLISH channel value",
+    "EVAL": "EVAL return(redis.call('INCR',KEYS[1])) 1 counter:__rand_int__",
+}
+# How many commands a client sends before it reads the replies.
+PIPELINES = [1, 16]
+# How many elements a small value has.
+SMALL = 10
 CLIENTS = 50
 VALUE_BYTES = 256
 ROUNDS = 3
@@ -120,8 +143,9 @@ def generator_cpu_s() -> float:
 def measure(server: Server, name: str, pipeline: int, args: argparse.Namespace) -> Round:
     """One run of redis-benchmark. It fails at the first error that the server answers."""
     requests = args.requests * (PIPELINED_TIMES if pipeline > 1 else 1)
-    flags = {"-p": server.port, "-t": name, "-P": pipeline, "-n": requests, "-r": args.keys, "-c": CLIENTS, "-d": VALUE_BYTES}
+    flags = {"-p": server.port, "-P": pipeline, "-n": requests, "-r": args.keys, "-c": CLIENTS, "-d": VALUE_BYTES}
     command = ["redis-benchmark", "--csv", *(str(word) for flag in flags.items() for word in flag)]
+    command += (COMMANDS[name] or f"-t {name}").split()
     server_before, generator_before = cpu_s(server.pids), generator_cpu_s()
     done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
     server_s, generator_s = cpu_s(server.pids) - server_before, generator_cpu_s() - generator_before
@@ -157,12 +181,45 @@ def beside(nodes: int, loops: int, args: argparse.Namespace) -> Iterator[str]:
         ours, theirs = Server(cluster.base_port + REDIS_PORT_OFFSET, cluster.pids()), Server(valkey.base_port, valkey.pids())
         fill(ours, args.keys)
         fill(theirs, args.keys)
-        for name, pipeline in CASES:
+        for pipeline, name in itertools.product(PIPELINES, args.commands):
             pairs = [(measure(ours, name, pipeline, args), measure(theirs, name, pipeline, args)) for _ in range(ROUNDS)]
             case = f"{name}, {'no pipeline' if pipeline == 1 else f'pipelines of {pipeline}'}"
             ratio = cell([our.ops_per_s / their.ops_per_s for our, their in pairs])
             yield row(f"{case}: {label}", [our for our, _ in pairs], ratio)
             yield row("… Valkey", [their for _, their in pairs], "")
+
+
+def resident_bytes(server: Server) -> int:
+    pages = sum(int(Path(f"/proc/{pid}/statm").read_text().split()[1]) for pid in server.pids)
+    return pages * os.sysconf("SC_PAGE_SIZE")
+
+
+def fill_small(server: Server, name: str, keys: range) -> None:
+    """Writes small hashes or sorted sets: names of 7 bytes, with numbers."""
+    chance = random.Random(keys.start)
+    lines = []
+    for key in keys:
+        pairs = ((f"name:{place:02}", str(chance.randrange(10**8))) for place in range(SMALL))
+        words = (word for pair in pairs for word in (pair if name == "HSET" else reversed(pair)))
+        lines.append(f"{name} key:{key:012} {' '.join(words)}\r\n")
+    command = ["redis-cli", "-p", str(server.port), "--pipe"]
+    if subprocess.run(command, input="".join(lines), stdout=subprocess.DEVNULL, text=True, check=False).returncode != 0:
+        raise ClusterError(f"port {server.port} did not take all keys")
+
+
+def memory(args: argparse.Namespace) -> Iterator[str]:
+    """Yields a table of how much the memory of one node grows for each small value."""
+    yield f"| bytes for each of {args.keys:,} values | Quorate | Valkey |\n|---|--:|--:|"
+    directory = TARGET / "beside-valkey"
+    for name, what in [("HSET", f"hash of {SMALL} fields"), ("ZADD", f"sorted set of {SMALL} members")]:
+        with QuorateCluster(args.binary, directory / "quorate", 1) as cluster, Valkey(args.valkey, directory / "valkey") as valkey:
+            grown = []
+            for server in Server(cluster.base_port + REDIS_PORT_OFFSET, cluster.pids()), Server(valkey.base_port, valkey.pids()):
+                wait_until_it_writes(server.port)
+                before = resident_bytes(server)
+                fill_small(server, name, range(args.keys))
+                grown.append(resident_bytes(server) - before)
+            yield f"| {what} | {' | '.join(number(each / args.keys) for each in grown)} |"
 
 
 def setting(args: argparse.Namespace) -> str:
@@ -188,7 +245,10 @@ def main() -> None:
     parser.add_argument("--event-loops", type=int, nargs="+", default=[1], help="those of each node [default: 1]")
     parser.add_argument("--keys", type=int, default=1_000_000, help="how many keys there are [default: 1000000]")
     parser.add_argument("--requests", type=int, default=300_000, help="those of a round without pipelines [default: 300000]")
+    parser.add_argument("--commands", nargs="+", default=["SET", "GET"], choices=[*COMMANDS, "all"], help="[default: SET GET]")
+    parser.add_argument("--memory", action="store_true", help="measures the memory of small values instead")
     args = parser.parse_args()
+    args.commands = [name for name in COMMANDS if name in args.commands or "all" in args.commands]
     if min(args.keys, args.requests, *args.nodes, *args.event_loops) < 1:
         parser.error("--nodes, --event-loops, --keys and --requests must be at least 1")
     for program, advice in [
@@ -207,11 +267,9 @@ def main() -> None:
             print(text, flush=True)
             print(text, file=report, flush=True)
 
-        say(setting(args))
-        say(HEADER)
-        for nodes, loops in itertools.product(args.nodes, args.event_loops):
-            for line in beside(nodes, loops, args):
-                say(line)
+        speeds = (beside(nodes, loops, args) for nodes, loops in itertools.product(args.nodes, args.event_loops))
+        for line in memory(args) if args.memory else itertools.chain([setting(args), HEADER], *speeds):
+            say(line)
     print(f"\nwritten to {report.name}")
 
 
