@@ -124,7 +124,7 @@ mod tests {
         let mut page = format!(
             "# Commands of the Redis API\n\n\
              Made from the table that a node answers `COMMAND` from; `QUORATE_RECORD=1 cargo test -p quorate-api-redis` writes this page. \
-             [REDIS.md](REDIS.md) has the rest of the API.\n\nOf the {} commands of Redis 7.0, {covered} are covered. The others are refused by name.\n\n\
+             [REDIS.md](REDIS.md) has the rest of the API.\n\nOf these {} commands of Redis, Valkey and Quorate, {covered} are covered. The others are refused by name.\n\n\
              *Keys in several slots* says what becomes of a command whose keys are in more than one of the 16,384 slots:\n\n\
              - *split*: each shard does its part. The parts do not take effect at one moment. Clients of the cluster port get `CROSSSLOT`, \
              as from Redis Cluster.\n\
