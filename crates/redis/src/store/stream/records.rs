@@ -26,6 +26,8 @@ const BLOCKS: u8 = b'b';
 const GROUPS: u8 = b'g';
 const MEMBERS: u8 = b'm';
 
+/// The most fields of an entry. With more, it might not fit into any reply.
+const FIELDS_MAX: usize = 1 << 19;
 /// Stands for a number that is not known.
 const NONE: u64 = u64::MAX;
 
@@ -214,7 +216,7 @@ pub(super) fn decode_block(mut record: Bytes) -> Result<u64, EngineError> {
 pub(super) fn encode_entry(fields: &[(Bytes, Bytes)]) -> Result<Bytes, StreamRefusal> {
     let strings = || fields.iter().flat_map(|(name, value)| [name, value]);
     let bytes: usize = strings().map(|string| 4 + string.len()).sum();
-    if bytes > VALUE_BYTES_MAX {
+    if bytes > VALUE_BYTES_MAX || fields.len() > FIELDS_MAX {
         return Err(StreamRefusal::EntryTooLong);
     }
     let mut record = BytesMut::with_capacity(bytes);

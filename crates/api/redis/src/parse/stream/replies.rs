@@ -138,7 +138,9 @@ pub(crate) fn refused(refusal: StreamRefusal) -> &'static str {
         StreamRefusal::NoIdLeft => {
             "ERR The stream has exhausted the last possible ID, unable to add more items"
         }
-        StreamRefusal::EntryTooLong => "ERR an entry of a stream has at most 16 MiB",
+        StreamRefusal::EntryTooLong => {
+            "ERR an entry of a stream has at most 16 MiB and 524288 fields"
+        }
         StreamRefusal::BelowEntry => {
             "ERR The ID specified in XSETID is smaller than the target stream top item"
         }
