@@ -40,5 +40,6 @@ pub use replica::Replica;
 pub use slots::relay::{Forward, Outcome, Relay};
 pub use slots::{
     EVICTION_MUTANTS, MUTANTS as SLOT_MUTANTS, PLACEMENT_MUTANTS, SlotShard, TIME_MUTANTS,
+    WAIT_MUTANTS,
 };
 pub use trees::{Fill, Trees};

@@ -60,6 +60,9 @@ pub const MUTANTS: &[&str] = &[
 pub const TIME_MUTANTS: &[&str] =
     &["reads_at_the_time_of_the_last_write", "writes_at_the_time_of_the_last_tick"];
 
+/// The names of the deliberate bugs that show where clients wait for elements.
+pub const WAIT_MUTANTS: &[&str] = &["waits_only_for_later_writes"];
+
 /// The names of the deliberate bugs that show where members come and go, and many replicas move.
 pub const PLACEMENT_MUTANTS: &[&str] =
     &["follows_old_directories", "never_cancels_a_copy", "removes_a_member_that_a_shard_needs"];

@@ -9,6 +9,7 @@ mod cache;
 mod disks;
 mod growth;
 mod loops;
+mod queues;
 mod texts;
 mod timed;
 
@@ -42,6 +43,7 @@ use disks::Disks;
 use growth::Growth;
 pub use growth::GrowthTally;
 use loops::InLoops;
+pub use queues::{Queues, judge_queues};
 use texts::{Text, TextInput, TextOutput};
 pub use timed::{Timed, judge_timed};
 

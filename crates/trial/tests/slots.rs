@@ -161,6 +161,54 @@ fn every_mutant_of_time_is_caught() {
     }
 }
 
+const QUEUES_COMMAND: &str =
+    "QUEUES_REPLAY={replay} cargo test -p quorate-trial --test slots queues";
+
+/// How many seeds the queues must stand, unless `QUEUES_SEEDS` says otherwise.
+const QUEUES_SEEDS: u64 = 40;
+
+#[test]
+fn queues_lose_nothing_give_nothing_twice_and_wake_their_clients() {
+    if let Ok(replay) = std::env::var("QUEUES_REPLAY") {
+        let replay: Replay = replay.parse().expect("it is a replay");
+        let plan = Plan::of(&replay, &slots::bounds(replay.seed, QUEUES_COMMAND));
+        let outcome = slots::judge_queues(Mutants::NONE, &plan);
+        outcome.result.unwrap_or_else(|failure| panic!("{failure}"));
+        return;
+    }
+    let seeds = std::env::var("QUEUES_SEEDS").ok();
+    let seeds = seeds.map_or(QUEUES_SEEDS, |seeds| seeds.parse().expect("it is a number"));
+    let threads = std::thread::available_parallelism().map_or(1, usize::from);
+    let tallies = Mutex::new([0; 4]);
+    let campaign = run_seeds(0..seeds, threads, Until::AllSeeds, |seed| {
+        let plan = Plan::draw(seed, &slots::bounds(seed, QUEUES_COMMAND));
+        let outcome = slots::judge_queues(Mutants::NONE, &plan);
+        let counts = outcome.workload.taken().into_iter().chain([outcome.workload.wake_ups]);
+        let mut tallies = tallies.lock().expect("no thread panics with the lock");
+        tallies.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count);
+        outcome.result
+    });
+    let tallies = tallies.into_inner().expect("no thread has panicked with the lock");
+    println!("{campaign}\ndelivered, read, popped, woken: {tallies:?}");
+    let failures: Vec<String> = campaign.failures.iter().map(ToString::to_string).collect();
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+    assert!(!tallies.contains(&0), "a kind of client never got anything");
+}
+
+#[test]
+fn the_judge_of_queues_catches_lost_wake_ups_and_repeated_writes() {
+    let threads = std::thread::available_parallelism().map_or(1, usize::from);
+    for name in quorate_node::WAIT_MUTANTS.iter().chain(&["takes_repeated_requests"]) {
+        let campaign = run_seeds(0..SEEDS_MAX, threads, Until::FirstFailure, |seed| {
+            let plan = Plan::draw(seed, &slots::bounds(seed, QUEUES_COMMAND));
+            slots::judge_queues(Mutants::only(name), &plan).result
+        });
+        let failure = campaign.failures.first();
+        let failure = failure.unwrap_or_else(|| panic!("{SEEDS_MAX} seeds did not catch {name}"));
+        println!("{name:36} {:5}  {:.90}", failure.replay.seed, failure.what);
+    }
+}
+
 const GROWTH_COMMAND: &str =
     "GROWTH_REPLAY={replay} cargo test -p quorate-trial --test slots members";
 
