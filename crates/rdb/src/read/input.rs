@@ -1,0 +1,116 @@
+//! The lengths and strings of which everything else is made.
+
+use std::io::{self, Read};
+
+use bytes::Bytes;
+
+use super::lzf;
+use crate::Error;
+use crate::checksum::crc64;
+
+/// By how much a string grows before its next bytes have arrived.
+const STEP_BYTES: usize = 64 << 10;
+
+/// Bytes of unknown origin.
+pub(super) struct Input<'a> {
+    source: Box<dyn Read + 'a>,
+    pub(super) string_bytes_max: usize,
+    /// How many bytes were read.
+    pub(super) offset: u64,
+    /// The checksum of these, if one is kept.
+    pub(super) checksum: Option<u64>,
+}
+
+/// What the first bytes of a string say.
+enum Head {
+    Length(u64),
+    /// The string is stored in the special way with this number.
+    Special(u8),
+}
+
+impl<'a> Input<'a> {
+    pub(super) fn new(source: impl Read + 'a, string_bytes_max: usize) -> Self {
+        Input { source: Box::new(source), string_bytes_max, offset: 0, checksum: None }
+    }
+
+    fn fill(&mut self, bytes: &mut [u8]) -> Result<(), Error> {
+        self.source.read_exact(bytes).map_err(|error| match error.kind() {
+            io::ErrorKind::UnexpectedEof => Error::Truncated,
+            _ => Error::Io(error),
+        })?;
+        self.offset += bytes.len() as u64;
+        self.checksum = self.checksum.map(|crc| crc64(crc, bytes));
+        Ok(())
+    }
+
+    pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N], Error> {
+        let mut bytes = [0; N];
+        self.fill(&mut bytes)?;
+        Ok(bytes)
+    }
+
+    pub(super) fn byte(&mut self) -> Result<u8, Error> {
+        Ok(self.array::<1>()?[0])
+    }
+
+    /// A time in milliseconds. It is negative if it is above `i64::MAX`.
+    pub(super) fn time(&mut self) -> Result<u64, Error> {
+        self.array().map(u64::from_le_bytes)
+    }
+
+    fn head(&mut self) -> Result<Head, Error> {
+        let first = self.byte()?;
+        Ok(match first {
+            0x00..=0x3f => Head::Length(first.into()),
+            0x40..=0x7f => Head::Length(u64::from(first & 0x3f) << 8 | u64::from(self.byte()?)),
+            0x80 => Head::Length(u32::from_be_bytes(self.array()?).into()),
+            0x81 => Head::Length(u64::from_be_bytes(self.array()?)),
+            0x82..=0xbf => return Err(Error::Damaged("a length has an unknown form")),
+            0xc0..=0xff => Head::Special(first & 0x3f),
+        })
+    }
+
+    /// A length, a count, or any other number without a sign.
+    pub(super) fn number(&mut self) -> Result<u64, Error> {
+        match self.head()? {
+            Head::Length(number) => Ok(number),
+            Head::Special(_) => Err(Error::Damaged("a string is where a number belongs")),
+        }
+    }
+
+    pub(super) fn skip_numbers(&mut self, count: usize) -> Result<(), Error> {
+        (0..count).try_for_each(|_| self.number().map(drop))
+    }
+
+    pub(super) fn string(&mut self) -> Result<Bytes, Error> {
+        let bytes = match self.head()? {
+            Head::Length(length) => self.bytes(length)?,
+            Head::Special(0) => i8::from_le_bytes(self.array()?).to_string().into(),
+            Head::Special(1) => i16::from_le_bytes(self.array()?).to_string().into(),
+            Head::Special(2) => i32::from_le_bytes(self.array()?).to_string().into(),
+            Head::Special(3) => {
+                let (compressed, plain) = (self.number()?, self.number()?);
+                let plain = self.allowed(plain)?;
+                lzf::expand(&self.bytes(compressed)?, plain)?
+            }
+            Head::Special(_) => return Err(Error::Damaged("a string has an unknown form")),
+        };
+        Ok(bytes.into())
+    }
+
+    pub(super) fn bytes(&mut self, length: u64) -> Result<Vec<u8>, Error> {
+        let length = self.allowed(length)?;
+        let mut bytes = Vec::new();
+        while bytes.len() < length {
+            let before = bytes.len();
+            bytes.resize(length.min(before + STEP_BYTES), 0);
+            self.fill(&mut bytes[before..])?;
+        }
+        Ok(bytes)
+    }
+
+    fn allowed(&self, length: u64) -> Result<usize, Error> {
+        let length = usize::try_from(length).ok().filter(|it| *it <= self.string_bytes_max);
+        length.ok_or(Error::TooLong(self.string_bytes_max))
+    }
+}
