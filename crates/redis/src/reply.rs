@@ -102,6 +102,24 @@ pub enum Refusal {
     /// The shard is beyond its share of the memory limit, and can't evict.
     #[error("the memory limit is reached")]
     OutOfMemory,
+    /// There is a value already that is not to be replaced.
+    #[error("the key exists")]
+    KeyExists,
+    /// A payload has an unknown version or a wrong checksum.
+    #[error("the version or the checksum of the payload is wrong")]
+    PayloadChecksum,
+    /// A payload holds no value.
+    #[error("the payload is not well formed")]
+    PayloadFormat,
+    /// A payload holds the value of a module.
+    #[error("the payload is of a module")]
+    PayloadOfModule,
+    /// A payload has too many elements, or expands to more than [`EXPANDED_BYTES_MAX`](crate::dump::EXPANDED_BYTES_MAX).
+    #[error("the payload is too long")]
+    PayloadTooLong,
+    /// A later import has written to the slot.
+    #[error("a later import has written to the slot")]
+    ImportOvertaken,
     /// The list has no such element.
     #[error("the index is out of range")]
     NoSuchIndex,

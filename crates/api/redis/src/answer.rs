@@ -163,6 +163,16 @@ fn refused(refusal: Refusal, form: Form) -> &'static str {
         Refusal::NameTooLong => "ERR a field or member has at most 32768 bytes",
         Refusal::OutOfMemory => "OOM command not allowed when used memory > 'maxmemory'.",
         Refusal::NoSuchKey => "ERR no such key",
+        Refusal::KeyExists => "BUSYKEY Target key name already exists.",
+        Refusal::PayloadChecksum => "ERR DUMP payload version or checksum are wrong",
+        Refusal::PayloadFormat => "ERR Bad data format",
+        Refusal::PayloadOfModule => {
+            "ERR the payload has the value of a module, and there are no modules"
+        }
+        Refusal::PayloadTooLong => {
+            "ERR a payload has at most 1048576 elements and 64 MiB when it is expanded"
+        }
+        Refusal::ImportOvertaken => "ERR a later import has written to this slot",
         Refusal::NoSuchIndex => "ERR index out of range",
         Refusal::Stream(refusal) => crate::parse::stream::refused(refusal),
         Refusal::NotAScore => "ERR resulting score is not a number (NaN)",

@@ -14,6 +14,7 @@
 //! | `blocked.rs` | waits for an element |
 //! | `loads.rs` | waits for a key that another client loads |
 //! | `messages/` | pushes messages and invalidations to the clients that have asked for them |
+//! | `export.rs` | sends all keys as an RDB file |
 //! | `answer.rs` | turns a shard's reply into what the client is told |
 //! | `login.rs`, `cluster.rs`, `describe.rs`, `about_node.rs` | answer what the node knows itself |
 //! | `memory_limit.rs` | sets and tells `maxmemory` |
@@ -33,6 +34,7 @@ mod clients;
 mod cluster;
 mod connection;
 mod describe;
+mod export;
 pub mod keyspace;
 mod loads;
 mod login;
@@ -50,7 +52,9 @@ mod session;
 mod table;
 mod walk;
 
+pub use export::CHANGED_KEY_NOTE;
 pub use keyspace::Keyspace;
+pub use parse::slot_of_imported;
 pub use serve::{Serving, serve};
 pub use service::{Config, Service};
 pub use session::Port;

@@ -10,6 +10,7 @@ use quorate_redis::{Command, Slot, SlotRange};
 
 use crate::blocked::Blocked;
 use crate::clients::Client;
+use crate::export;
 use crate::keyspace::Topology;
 use crate::messages::{Subscriber, Subscription, notifications, pubsub};
 use crate::output::Output;
@@ -58,6 +59,7 @@ pub(crate) struct Session {
     pub(crate) client: Arc<Client>,
     pub(crate) resp: Resp,
     pub(crate) is_logged_in: bool,
+    pub(crate) wishes: export::Wishes,
     pub(crate) replies: Replies,
     pub(crate) subscriber: Subscriber,
     /// Whether the connection ends when the replies are sent.
@@ -95,6 +97,7 @@ impl Session {
             client,
             resp: Resp::V2,
             is_logged_in: false,
+            wishes: export::Wishes::default(),
             replies: Replies::All,
             is_over: false,
             queue: None,
@@ -139,6 +142,11 @@ impl Session {
                         break;
                     }
                     continue;
+                }
+                Step::Local("sync") => {
+                    self.tell(&mut awaited, &mut pipeline, output).await?;
+                    Box::pin(export::sync(self, output)).await?;
+                    return Ok(if self.is_over { Vec::new() } else { requests.collect() });
                 }
                 Step::Block(blocking) => {
                     self.tell(&mut awaited, &mut pipeline, output).await?;
@@ -318,6 +326,7 @@ impl Session {
                     Some(value) => value,
                     None => about_node::respond(self, name, request),
                 },
+                "replconf" => self.wishes.take(request),
                 "reset" => {
                     self.subscriber.reset().await;
                     let client = self.client.clone();

@@ -14,6 +14,8 @@ use crate::slot::{Slot, SlotRange};
 
 /// Behind the number of keys in the record of a slot that has elements of values that are gone.
 const HAS_GARBAGE: u8 = 1;
+/// In the same byte: the slot has records that outlast its keys.
+const IS_PINNED: u8 = 2;
 
 /// The number of keys by slot. Keys that have expired count until they are removed.
 #[derive(Debug, Default)]
@@ -22,6 +24,8 @@ pub(super) struct Counts {
     /// The bytes of the slots that are owned, while there is a memory limit, and their sum.
     bytes: BTreeMap<Slot, u64>,
     all_bytes: u64,
+    /// The slots that keep their record without any key.
+    pinned: BTreeSet<Slot>,
     /// The slots whose record is not as it is here.
     stale: BTreeSet<Slot>,
     /// What the present command has changed, to be taken back if it fails.
@@ -31,17 +35,25 @@ pub(super) struct Counts {
 impl Counts {
     /// Takes a slot's record in. Returns whether the slot has garbage.
     pub(super) fn load(&mut self, slot: Slot, record: &[u8]) -> Result<bool, EngineError> {
-        let (count, has_garbage) = match record.split_first_chunk::<8>() {
-            Some((count, [])) => (count, false),
-            Some((count, [HAS_GARBAGE])) => (count, true),
-            Some((count, [flag, bytes @ ..])) if bytes.len() == 8 => {
+        let (count, flags) = match record.split_first_chunk::<8>() {
+            Some((count, [])) => (count, 0),
+            Some((count, [flags @ 1..=3])) => (count, *flags),
+            Some((count, [flags, bytes @ ..])) if bytes.len() == 8 => {
                 self.set_bytes(slot, (&mut &*bytes).get_u64_le());
-                (count, *flag == HAS_GARBAGE)
+                (count, *flags)
             }
             _ => return Err(damaged("the number of a slot's keys", "it has a wrong length")),
         };
         self.keys.insert(slot, u64::from_le_bytes(*count));
-        Ok(has_garbage)
+        self.pinned.extend((flags & IS_PINNED != 0).then_some(slot));
+        Ok(flags & HAS_GARBAGE != 0)
+    }
+
+    /// Has a slot keep its record from now on, because it has other records that outlast its keys.
+    pub(super) fn pin(&mut self, slot: Slot) {
+        if self.pinned.insert(slot) {
+            self.touch(slot);
+        }
     }
 
     /// Has the slot's record written again, because garbage came or went.
@@ -103,6 +115,7 @@ impl Counts {
     /// Forgets a slot of which nothing is left.
     pub(super) fn forget(&mut self, slot: Slot) {
         self.keys.remove(&slot);
+        self.pinned.remove(&slot);
         self.stale.remove(&slot);
     }
 
@@ -126,15 +139,16 @@ impl Counts {
         for slot in std::mem::take(&mut self.stale) {
             let count = self.keys.get(&slot).copied().unwrap_or_default();
             let mut record = count.to_le_bytes().to_vec();
-            let has_garbage = garbage.is_in(slot);
+            let has_garbage = if garbage.is_in(slot) { HAS_GARBAGE } else { 0 };
+            let flags = has_garbage | if self.pinned.contains(&slot) { IS_PINNED } else { 0 };
             match self.bytes.get(&slot) {
                 Some(bytes) => {
-                    record.push(if has_garbage { HAS_GARBAGE } else { 0 });
+                    record.push(flags);
                     record.extend(bytes.to_le_bytes());
                 }
-                None => record.extend(has_garbage.then_some(HAS_GARBAGE)),
+                None => record.extend((flags != 0).then_some(flags)),
             }
-            let is_needed = count > 0 || has_garbage;
+            let is_needed = count > 0 || flags != 0;
             if !is_needed {
                 self.keys.remove(&slot);
             }

@@ -14,6 +14,7 @@ pub(super) const META_KEY: &[u8] = b"m";
 const SLOT: u8 = b's';
 const COUNT: u8 = b'c';
 const DEADLINE: u8 = b'e';
+const IMPORT: u8 = b'i';
 const KEY: u8 = b'k';
 const DROPPED: u8 = b'd';
 const SIZE: u8 = b'u';
@@ -40,6 +41,11 @@ fn prefix(slot: Slot, family: u8) -> [u8; PREFIX_BYTES] {
 /// Where the number of a slot's keys is.
 pub(super) fn count_key(slot: Slot) -> Bytes {
     Bytes::copy_from_slice(&prefix(slot, COUNT))
+}
+
+/// Where it is counted how many commands of an import a slot has carried out.
+pub(super) fn import_key(slot: Slot) -> Bytes {
+    Bytes::copy_from_slice(&prefix(slot, IMPORT))
 }
 
 /// Where a value is.
@@ -121,6 +127,7 @@ pub(super) fn dropped(slot: Slot) -> Bounds {
 pub(super) enum Place {
     Meta,
     Count(Slot),
+    Import(Slot),
     Deadline(UnixMillis, Bytes),
     Value(Position, Bytes),
     /// Of the value with this id, which is gone.
@@ -142,6 +149,7 @@ pub(super) fn place(raw: &Bytes) -> Result<Place, EngineError> {
     let slot = Slot::new(u16::from_be_bytes([high, low])).ok_or_else(unknown)?;
     match family {
         COUNT if rest.is_empty() => Ok(Place::Count(slot)),
+        IMPORT if rest.is_empty() => Ok(Place::Import(slot)),
         DEADLINE => {
             let (deadline, _) = rest.split_first_chunk::<DEADLINE_BYTES>().ok_or_else(unknown)?;
             let deadline = UnixMillis(u64::from_be_bytes(*deadline));

@@ -23,6 +23,7 @@
 //! | `s` slot `c` | number | how many keys and counted bytes the slot has, and whether there is garbage |
 //! | `s` slot `d` id | | the value with this id is gone, and has elements left (`garbage.rs`) |
 //! | `s` slot `e` deadline key | | finds keys that have expired, or have a field that has |
+//! | `s` slot `i` | run, count | how far the latest import has come (`dump/import.rs`) |
 //! | `s` slot `k` hash key | value | the value of a key (`value.rs`) |
 //! | `s` slot `u` id | number | the bytes of a value's elements, for the memory limit (`eviction/meter.rs`) |
 //! | `s` slot `v` id family element | | the elements of a value (`elements.rs`) |

@@ -56,6 +56,12 @@ const REFUSALS: &[Refusal] = &[
     Refusal::Stream(StreamRefusal::NoGroup),
     Refusal::Stream(StreamRefusal::GroupExists),
     Refusal::Stream(StreamRefusal::Inconsistent),
+    Refusal::KeyExists,
+    Refusal::PayloadChecksum,
+    Refusal::PayloadFormat,
+    Refusal::PayloadOfModule,
+    Refusal::PayloadTooLong,
+    Refusal::ImportOvertaken,
 ];
 
 pub(super) fn encode(reply: &Reply, into: &mut BytesMut) {

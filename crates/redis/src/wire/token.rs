@@ -37,11 +37,26 @@ pub(super) fn put_next(into: &mut BytesMut, next: Option<Position>) {
 /// Takes the parts off some bytes of unknown origin.
 pub(super) struct Reader {
     rest: Bytes,
+    /// Whether it is within the commands of another command.
+    is_nested: bool,
 }
 
 impl Reader {
     pub(super) fn new(bytes: Bytes) -> Self {
-        Reader { rest: bytes }
+        Reader { rest: bytes, is_nested: false }
+    }
+
+    /// Reads the commands within a command. These may hold no others, so that the stack is bounded.
+    pub(super) fn nested<T>(
+        &mut self,
+        read: impl FnOnce(&mut Self) -> Result<T, WireError>,
+    ) -> Result<T, WireError> {
+        if std::mem::replace(&mut self.is_nested, true) {
+            return Err(WireError::TooDeep);
+        }
+        let inner = read(self);
+        self.is_nested = false;
+        inner
     }
 
     /// Refuses what is left over.

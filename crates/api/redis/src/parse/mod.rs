@@ -30,6 +30,7 @@ use quorate_redis::{Command, Reply};
 
 use crate::resp::value::Value;
 
+pub use dump::slot_of_imported;
 pub(crate) use keys::{Walk, parse_walk};
 
 /// The text of an error, with its code.

@@ -24,6 +24,8 @@ pub(crate) enum Value {
     Error(Cow<'static, str>),
     Integer(i64),
     Bulk(Bytes),
+    /// Bytes that are sent as they are: a part of a file.
+    Raw(Bytes),
     /// A text for people.
     Text(String),
     Null,
@@ -65,6 +67,7 @@ impl Value {
             Value::Error(text) => line(into, b'-', text.replace(['\r', '\n'], " ").as_bytes()),
             Value::Integer(number) => line(into, b':', number.to_string().as_bytes()),
             Value::Bulk(bytes) => bulk(into, bytes),
+            Value::Raw(bytes) => into.put_slice(bytes),
             Value::Text(text) if resp == Resp::V2 => bulk(into, text.as_bytes()),
             Value::Text(text) => {
                 line(into, b'=', (text.len() + 4).to_string().as_bytes());

@@ -163,6 +163,7 @@ impl<E: Engine> SnapshotWriter<E> {
             Place::Count(slot) if matches!(value.len(), 8 | 9 | 17) => slot,
             Place::Size(slot, _) if value.len() == 8 => slot,
             Place::Dropped(slot, _) | Place::Element(slot, _) => slot,
+            Place::Import(slot) => slot,
             Place::Deadline(_, key) => crate::Slot::of(&key),
             Place::Value(position, _) => {
                 Value::decode(value.clone())?;

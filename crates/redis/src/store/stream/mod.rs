@@ -17,6 +17,7 @@ mod entries;
 mod groups;
 mod info;
 mod lag;
+mod parts;
 mod records;
 mod transfer;
 

@@ -1,0 +1,318 @@
+//! `SYNC`: sends all keys as an RDB file, which is how `redis-cli --rdb` takes a backup.
+//!
+//! The keys are walked as by `SCAN`, and each value is read with a linearizable read. So the file is no snapshot of one moment.
+//! A large value is read in parts. The format wants its length first, so the parts wait in a temporary file.
+//!
+//! The length of the file is not known either. It is sent between two copies of a random mark, as in Redis' diskless replication.
+//! If a shard fails for long, the connection is closed without the second mark, and the client reports an error.
+
+use std::fs::File;
+use std::io::{self, Read, Seek, Write};
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_rdb::read::Payload;
+use quorate_rdb::write::{Shape, Writer};
+use quorate_rdb::{Element, Kind};
+use quorate_redis::dump::Dump;
+use quorate_redis::number::parse_integer;
+use quorate_redis::slot::Position;
+use quorate_redis::{SlotRange, command};
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep};
+
+use crate::keyspace::Keyspace;
+use crate::memory::now;
+use crate::output::Output;
+use crate::parse::{Keyed, SYNTAX, Walk};
+use crate::resp::value::{Resp, Value};
+use crate::router::Pipeline;
+use crate::session::{Port, Session};
+use crate::walk;
+
+/// How many exports a node serves at one time.
+pub(crate) const EXPORTS_MAX: usize = 2;
+/// How many keys are asked for together.
+const KEYS_TOGETHER: u32 = 500;
+/// How many bytes are collected before they are sent.
+const CHUNK_BYTES: usize = 256 << 10;
+/// For how long a read is repeated that has failed, and how long it pauses before.
+const RETRY_FOR: Duration = Duration::from_secs(60);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// How often a large value is begun again because it was replaced while it was read.
+const BEGINNINGS_MAX: usize = 5;
+/// The note in the file that names a key whose value has changed between its parts.
+pub const CHANGED_KEY_NOTE: &str = "quorate-changed-key";
+
+/// What a client has said with `REPLCONF`.
+#[derive(Debug, Default)]
+pub(crate) struct Wishes {
+    /// Whether it takes a file that ends with a mark.
+    takes_mark: bool,
+    /// Whether it wants the file alone. A replica would wait for the changes that follow.
+    is_file_only: bool,
+}
+
+impl Wishes {
+    /// Answers `REPLCONF`.
+    pub(crate) fn take(&mut self, request: &[Bytes]) -> Value {
+        for pair in request[1..].chunks(2) {
+            let [option, value] = pair else { return Value::Error(SYNTAX) };
+            match &option.to_ascii_lowercase()[..] {
+                b"capa" => self.takes_mark |= value.eq_ignore_ascii_case(b"eof"),
+                b"rdb-only" => self.is_file_only = value == "1",
+                _ => {
+                    let option = String::from_utf8_lossy(&option[..option.len().min(128)]);
+                    return Value::error(format!("ERR Unrecognized REPLCONF option: {option}"));
+                }
+            }
+        }
+        Value::OK
+    }
+}
+
+/// Answers `SYNC`. The connection ends with the file.
+pub(crate) async fn sync(session: &mut Session, output: &mut Output) -> io::Result<()> {
+    let service = session.service.clone();
+    let permit = service.exports.try_acquire();
+    let refusal = if !session.wishes.takes_mark || !session.wishes.is_file_only {
+        "ERR SYNC is for `redis-cli --rdb` from version 6.2 on; a replica can't follow this server"
+    } else if session.port == Port::Cluster {
+        "ERR SYNC sends the keys of all shards; use the port for plain clients"
+    } else if permit.is_err() {
+        "ERR this node is sending two RDB files already; try again later"
+    } else {
+        session.is_over = true;
+        let export = Export { keyspace: &*service.keyspace, output, file: Writer::new(false) };
+        return export.run().await.inspect_err(|error| {
+            tracing::warn!(client = session.client.id, %error, "gives up sending an RDB file");
+        });
+    };
+    output.put(&Value::error(refusal), session.resp).await
+}
+
+/// A shard's reply to [`Dump::Part`].
+struct Part {
+    deadline: Option<u64>,
+    id: i64,
+    version: i64,
+    payload: Bytes,
+    next: Option<Bytes>,
+}
+
+impl Part {
+    /// None within if the key is gone.
+    fn of(reply: &Value) -> Option<Option<Part>> {
+        use Value::{Array, Bulk, Integer};
+        let Array(told) = reply else { return (*reply == Value::Null).then_some(None) };
+        let [Integer(deadline), Integer(id), Integer(version), Bulk(payload), next] = &told[..]
+        else {
+            return None;
+        };
+        let next = if let Bulk(next) = next { Some(next.clone()) } else { None };
+        let (deadline, payload) = (u64::try_from(*deadline).ok(), payload.clone());
+        Some(Some(Part { deadline, id: *id, version: *version, payload, next }))
+    }
+}
+
+struct Export<'a> {
+    keyspace: &'a dyn Keyspace,
+    output: &'a mut Output,
+    file: Writer,
+}
+
+impl Export<'_> {
+    async fn run(mut self) -> io::Result<()> {
+        let mut random = [0; 20];
+        getrandom::fill(&mut random).map_err(|error| io::Error::other(error.to_string()))?;
+        let mark: String = random.iter().map(|byte| format!("{byte:02x}")).collect();
+        send(self.output, format!("$EOF:{mark}\r\n").into()).await?;
+        self.file = Writer::new(self.finds_field_deadline().await?);
+        self.file.aux(b"ctime", (now().0 / 1000).to_string().as_bytes());
+        let mut next = Some(Position::START);
+        while let Some(from) = next {
+            let keys;
+            (keys, next) = self.keys(from, None).await?;
+            let mut reads = Pipeline::new(keys.iter().map(|key| read(key, Bytes::new())).collect());
+            for key in &keys {
+                let first = match Part::of(&reads.next(self.keyspace).await) {
+                    Some(first) => first,
+                    None => self.part(key, Bytes::new()).await?,
+                };
+                self.value(key, first).await?;
+            }
+        }
+        send(self.output, [self.file.end(), mark.into()].concat()).await
+    }
+
+    /// Whether a hash has a field that expires. That decides on the version of the file, which is in its first bytes.
+    async fn finds_field_deadline(&self) -> io::Result<bool> {
+        let ask = |key: &Bytes| Keyed::plain(Dump::HasDeadlines { key: key.clone() }.into());
+        let mut next = Some(Position::START);
+        while let Some(from) = next {
+            let keys;
+            (keys, next) = self.keys(from, Some(command::Kind::Hash)).await?;
+            let mut reads = Pipeline::new(keys.iter().map(ask).collect());
+            for key in &keys {
+                let (mut reply, began) = (reads.next(self.keyspace).await, Instant::now());
+                while !matches!(reply, Value::Integer(_)) {
+                    pause(began, &reply).await?;
+                    reply = Pipeline::new(vec![ask(key)]).next(self.keyspace).await;
+                }
+                if reply == Value::Integer(1) {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    /// Some keys of a type or of any from a place on, and where to go on.
+    async fn keys(
+        &self,
+        from: Position,
+        kind: Option<command::Kind>,
+    ) -> io::Result<(Vec<Bytes>, Option<Position>)> {
+        let scan =
+            || Walk::Scan { from, limit: KEYS_TOGETHER, pattern: None, kind: kind.map(Some) };
+        let page = |reply: &Value| {
+            let Value::Array(page) = reply else { return None };
+            let [Value::Bulk(cursor), Value::Array(keys)] = &page[..] else { return None };
+            let next = Position::from_number(parse_integer(cursor)? as u64)?;
+            let key =
+                |key: &Value| if let Value::Bulk(key) = key { Some(key.clone()) } else { None };
+            Some((keys.iter().filter_map(key).collect(), (next != Position::START).then_some(next)))
+        };
+        let began = Instant::now();
+        loop {
+            let reply = walk::run(self.keyspace, &[SlotRange::ALL], scan()).await;
+            match page(&reply) {
+                Some(page) => return Ok(page),
+                None => pause(began, &reply).await?,
+            }
+        }
+    }
+
+    /// A part of a value; none if the key is gone.
+    async fn part(&self, key: &Bytes, from: Bytes) -> io::Result<Option<Part>> {
+        let began = Instant::now();
+        loop {
+            let reply = Pipeline::new(vec![read(key, from.clone())]).next(self.keyspace).await;
+            match Part::of(&reply) {
+                Some(part) => return Ok(part),
+                None => pause(began, &reply).await?,
+            }
+        }
+    }
+
+    async fn value(&mut self, key: &Bytes, mut first: Option<Part>) -> io::Result<()> {
+        for _ in 0..BEGINNINGS_MAX {
+            let Some(part) = first else { return Ok(()) };
+            if part.next.is_none() {
+                let (kind, elements) = elements(&part.payload)?;
+                let mut shape = Shape::new(kind);
+                shape.add(&elements);
+                if !shape.is_empty() {
+                    self.begin_key(key, part.deadline, &shape)?;
+                    self.file.part(&shape, &elements, true);
+                }
+                return self.send_if_due().await;
+            }
+            if self.large_value(key, part).await? {
+                return Ok(());
+            }
+            first = self.part(key, Bytes::new()).await?;
+        }
+        Err(io::Error::other("a large value is replaced faster than it can be read"))
+    }
+
+    /// Writes a value that has several parts. Returns false, and writes nothing, if it was deleted or replaced meanwhile.
+    async fn large_value(&mut self, key: &Bytes, mut part: Part) -> io::Result<bool> {
+        let (id, version) = (part.id, part.version);
+        let mut shape = Shape::new(elements(&part.payload)?.0);
+        let (mut spool, mut lengths) = (spawn_blocking(tempfile::tempfile).await??, Vec::new());
+        loop {
+            shape.add(&elements(&part.payload)?.1);
+            lengths.push(part.payload.len());
+            let payload = part.payload.clone();
+            (spool, ()) = on_disk(spool, move |file| file.write_all(&payload)).await?;
+            let Some(from) = part.next.take() else { break };
+            match self.part(key, from).await? {
+                Some(next) if next.id == id => part = next,
+                _ => return Ok(false),
+            }
+        }
+        if shape.is_empty() {
+            return Ok(true);
+        }
+        if part.version != version {
+            self.file.aux(CHANGED_KEY_NOTE.as_bytes(), key);
+        }
+        self.begin_key(key, part.deadline, &shape)?;
+        (spool, ()) = on_disk(spool, File::rewind).await?;
+        for (place, length) in lengths.iter().enumerate() {
+            let mut payload = vec![0; *length];
+            let read = move |file: &mut File| file.read_exact(&mut payload).map(|()| payload);
+            let (file, payload) = on_disk(spool, read).await?;
+            spool = file;
+            self.file.part(&shape, &elements(&payload)?.1, place + 1 == lengths.len());
+            self.send_if_due().await?;
+        }
+        Ok(true)
+    }
+
+    fn begin_key(&mut self, key: &[u8], deadline: Option<u64>, shape: &Shape) -> io::Result<()> {
+        if !self.file.takes(shape) {
+            return Err(io::Error::other("the first field got a deadline after the file began"));
+        }
+        self.file.key(key, deadline, shape);
+        Ok(())
+    }
+
+    async fn send_if_due(&mut self) -> io::Result<()> {
+        if self.file.waiting() < CHUNK_BYTES {
+            return Ok(());
+        }
+        send(self.output, self.file.take()).await
+    }
+}
+
+fn read(key: &Bytes, from: Bytes) -> Keyed {
+    Keyed::plain(Dump::Part { key: key.clone(), from }.into())
+}
+
+fn elements(payload: &[u8]) -> io::Result<(Kind, Vec<Element>)> {
+    let payload = Payload::open(payload).map_err(io::Error::other)?;
+    let mut elements = Vec::new();
+    let read = payload.elements(quorate_redis::dump::EXPANDED_BYTES_MAX, &mut |element| {
+        elements.push(element);
+        Ok::<(), quorate_rdb::Error>(())
+    });
+    read.map(|()| (payload.kind(), elements)).map_err(io::Error::other)
+}
+
+/// Sends bytes, and waits until the client has taken them.
+async fn send(output: &mut Output, bytes: Vec<u8>) -> io::Result<()> {
+    output.put(&Value::Raw(bytes.into()), Resp::V2).await?;
+    while !output.is_done() {
+        output.write_in_time().await?;
+    }
+    Ok(())
+}
+
+/// Waits before a read is repeated, or gives up.
+async fn pause(began: Instant, reply: &Value) -> io::Result<()> {
+    if began.elapsed() > RETRY_FOR {
+        return Err(io::Error::other(format!("a shard answers {reply:?}")));
+    }
+    sleep(RETRY_PAUSE).await;
+    Ok(())
+}
+
+/// Works on a file in another thread, since the disk may be slow and this one serves other clients.
+async fn on_disk<T: Send + 'static>(
+    mut file: File,
+    work: impl FnOnce(&mut File) -> io::Result<T> + Send + 'static,
+) -> io::Result<(File, T)> {
+    spawn_blocking(move || work(&mut file).map(|done| (file, done))).await?
+}

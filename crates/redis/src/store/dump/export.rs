@@ -1,0 +1,138 @@
+//! From values to payloads.
+
+use std::ops::Bound;
+
+use bytes::Bytes;
+use quorate_engine::{Engine, EngineError};
+use quorate_rdb::{self as rdb, Element};
+
+use crate::collection::ELEMENTS_MAX;
+use crate::command::{Command, Kind, UnixMillis};
+use crate::dump::{PART_BYTES, PART_ELEMENTS};
+use crate::reply::{ANSWER_BYTES_MAX, Refusal, Reply};
+use crate::store::Store;
+use crate::store::elements::{Elements, ITEMS, NAMES, Outcome};
+use crate::store::field_deadlines::LAST_TIME;
+use crate::store::layout::ELEMENT_PREFIX_BYTES;
+use crate::store::named::{name_in, score_in};
+
+/// After how many elements or bytes a page ends.
+#[derive(Clone, Copy)]
+pub(in crate::store) struct Room {
+    elements: usize,
+    bytes: usize,
+}
+
+/// Some elements of a value.
+pub(in crate::store) struct Page {
+    pub(in crate::store) kind: rdb::Kind,
+    pub(in crate::store) elements: Vec<Element>,
+    /// Where to go on, unless these are the last.
+    pub(in crate::store) next: Option<Bytes>,
+}
+
+impl Room {
+    pub(in crate::store) fn is_filled_by(self, elements: usize, bytes: usize) -> bool {
+        elements >= self.elements || bytes >= self.bytes
+    }
+}
+
+impl Page {
+    fn payload(&self) -> Outcome {
+        let payload = rdb::write::payload(self.kind, &self.elements);
+        if payload.len() > ANSWER_BYTES_MAX {
+            return Err(Refusal::AnswerTooLong.into());
+        }
+        Ok(Reply::Value(payload.into()))
+    }
+}
+
+impl<E: Engine> Store<E> {
+    pub(super) fn export_whole(&self, now: UnixMillis, key: &Bytes) -> Outcome {
+        let Some(value) = self.live(now, key)? else { return Ok(Reply::Missing) };
+        let elements = Elements::of(key, &value)?.map(|it| self.seen_at(now, it)).transpose()?;
+        if elements.as_ref().is_some_and(|elements| elements.length > ELEMENTS_MAX) {
+            return Err(Refusal::TooManyElements.into());
+        }
+        let room = Room { elements: usize::MAX, bytes: ANSWER_BYTES_MAX };
+        match self.export_page(now, key, elements.as_ref(), &[], room)? {
+            Page { next: Some(_), .. } => Err(Refusal::AnswerTooLong.into()),
+            page => page.payload(),
+        }
+    }
+
+    pub(super) fn export_part(&self, now: UnixMillis, key: &Bytes, from: &[u8]) -> Outcome {
+        let Some(value) = self.live(now, key)? else { return Ok(Reply::Missing) };
+        let elements = Elements::of(key, &value)?.map(|it| self.seen_at(now, it)).transpose()?;
+        let room = Room { elements: PART_ELEMENTS, bytes: PART_BYTES };
+        let page = self.export_page(now, key, elements.as_ref(), from, room)?;
+        let (id, version) = elements.map_or((0, 0), |elements| (elements.id, elements.version));
+        Ok(Reply::List(vec![
+            Reply::Integer(value.deadline.map_or(-1, |time| time.0.min(i64::MAX as u64) as i64)),
+            Reply::Integer(id as i64),
+            Reply::Integer(version as i64),
+            page.payload()?,
+            page.next.map_or(Reply::Missing, Reply::Value),
+        ]))
+    }
+
+    fn export_page(
+        &self,
+        now: UnixMillis,
+        key: &Bytes,
+        value: Option<&Elements>,
+        from: &[u8],
+        room: Room,
+    ) -> Outcome<Page> {
+        let Some(value) = value.filter(|value| value.kind != Kind::String) else {
+            let Reply::Value(text) = self.read_string(now, &Command::Get { key: key.clone() })?
+            else {
+                return Err(Refusal::AnswerTooLong.into());
+            };
+            let elements = vec![Element::String(text)];
+            return Ok(Page { kind: rdb::Kind::String, elements, next: None });
+        };
+        let (kind, family) = match value.kind {
+            Kind::List => (rdb::Kind::List, ITEMS),
+            Kind::Set => (rdb::Kind::Set, NAMES),
+            Kind::SortedSet => (rdb::Kind::SortedSet, NAMES),
+            Kind::Hash => (rdb::Kind::Hash, NAMES),
+            Kind::Stream => return self.stream_page(value, from, room),
+            Kind::String => return Err(Refusal::WrongType.into()),
+        };
+        let start = Bound::Included(value.key(family, &[from]));
+        let (mut page, mut bytes) = (Page { kind, elements: Vec::new(), next: None }, 0);
+        for record in self.live_records(value, (start, value.family(family).1)) {
+            let (place, record) = record?;
+            if room.is_filled_by(page.elements.len(), bytes) {
+                page.next = Some(place.slice(ELEMENT_PREFIX_BYTES..));
+                break;
+            }
+            let element = self.export_element(value, &place, record)?;
+            bytes += element.bytes();
+            page.elements.push(element);
+        }
+        Ok(page)
+    }
+
+    /// The element in a record of a value.
+    fn export_element(
+        &self,
+        value: &Elements,
+        place: &Bytes,
+        record: Bytes,
+    ) -> Result<Element, EngineError> {
+        if value.kind == Kind::List {
+            return Ok(Element::Item(record));
+        }
+        let (_, name) = name_in(place)?;
+        Ok(match value.kind {
+            Kind::SortedSet => Element::Scored(name, score_in(&record)?.get()),
+            Kind::Hash => {
+                let deadline = self.field_deadline(value, &name)?.map(|time| time.min(LAST_TIME).0);
+                Element::Field { name, value: record, deadline }
+            }
+            _ => Element::Member(name),
+        })
+    }
+}

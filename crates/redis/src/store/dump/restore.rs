@@ -1,0 +1,167 @@
+//! From payloads to values. A payload is read and checked whole before anything is written.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use quorate_engine::Engine;
+use quorate_rdb::read::Payload;
+use quorate_rdb::{self as rdb, Element};
+
+use crate::collection::{AddCondition, ELEMENTS_MAX, End, ListAction, SortedAction};
+use crate::command::{
+    Command, ExpireCondition, Expiry, Kind, Set, SetCondition, UnixMillis, VALUE_BYTES_MAX,
+};
+use crate::dump::{EXPANDED_BYTES_MAX, Existing};
+use crate::reply::{Refusal, Reply};
+use crate::score::Score;
+use crate::store::elements::Outcome;
+use crate::store::named::check_names;
+use crate::store::{Found, Store};
+use crate::stream::StreamRefusal;
+
+impl From<rdb::Error> for Refusal {
+    fn from(error: rdb::Error) -> Self {
+        match error {
+            rdb::Error::Checksum | rdb::Error::Version(_) => Refusal::PayloadChecksum,
+            rdb::Error::TooLong(_) => Refusal::PayloadTooLong,
+            rdb::Error::Module(_) => Refusal::PayloadOfModule,
+            _ => Refusal::PayloadFormat,
+        }
+    }
+}
+
+impl<E: Engine> Store<E> {
+    pub(super) fn restore(
+        &mut self,
+        key: &Bytes,
+        payload: &[u8],
+        expiry: Expiry,
+        existing: Existing,
+    ) -> Outcome {
+        let Found { stored, live } = self.find(key)?;
+        if live.is_some() && existing == Existing::Refuse {
+            return Err(Refusal::KeyExists.into());
+        }
+        let payload = Payload::open(payload).map_err(Refusal::from)?;
+        let elements = self.expand(&payload)?;
+        check_unique(&elements)?;
+        match existing {
+            // All fields so far may have expired. Any other value that is gone has lost its first parts.
+            Existing::Extend if live.is_none() && payload.kind() != rdb::Kind::Hash => {
+                return Err(Refusal::NoSuchKey.into());
+            }
+            Existing::Extend => {}
+            Existing::Refuse | Existing::Replace => self.write(key, stored.as_ref(), None)?,
+        }
+        match payload.kind() {
+            rdb::Kind::Stream => self.extend_stream(key, &elements)?,
+            kind => self.add_elements(key, kind, elements)?,
+        };
+        if matches!(expiry, Expiry::In(_) | Expiry::At(_)) {
+            let condition = ExpireCondition::default();
+            self.change_key(&Command::Expire { key: key.clone(), expiry, condition })?;
+        }
+        Ok(Reply::Done)
+    }
+
+    /// The elements of a payload, if all are within the limits.
+    fn expand(&self, payload: &Payload) -> Result<Vec<Element>, Refusal> {
+        let (mut elements, mut bytes, mut consumer_bytes) = (Vec::new(), 0, 0);
+        let read = payload.elements(EXPANDED_BYTES_MAX, &mut |element| {
+            // A pending entry is stored with the name of its consumer.
+            match &element {
+                Element::Consumer { name, .. } => consumer_bytes = name.len(),
+                Element::Pending { .. } => bytes += consumer_bytes,
+                _ => {}
+            }
+            bytes += element.bytes();
+            if bytes > EXPANDED_BYTES_MAX || elements.len() as u64 == ELEMENTS_MAX {
+                return Err(Refusal::PayloadTooLong);
+            }
+            check_limits(&element)?;
+            elements.push(element);
+            Ok(())
+        });
+        // A short payload may be much work, and a batch of those must end early.
+        self.passed.set(self.passed.get() + elements.len().max(bytes / 64) as u64);
+        read?;
+        if elements.is_empty() { Err(Refusal::PayloadFormat) } else { Ok(elements) }
+    }
+
+    fn add_elements(&mut self, key: &Bytes, kind: rdb::Kind, elements: Vec<Element>) -> Outcome {
+        let (mut texts, mut members, mut fields) = (Vec::new(), Vec::new(), Vec::new());
+        for element in elements {
+            match element {
+                Element::String(text) | Element::Item(text) | Element::Member(text) => {
+                    texts.push(text);
+                }
+                Element::Scored(name, score) => {
+                    members.push((Score::new(score).unwrap_or_default(), name));
+                }
+                Element::Field { name, value, deadline } => fields.push((name, value, deadline)),
+                _ => {}
+            }
+        }
+        match kind {
+            rdb::Kind::String => self.change_string(&Command::Set(Set {
+                key: key.clone(),
+                value: texts.pop().unwrap_or_default(),
+                expiry: Expiry::Never,
+                condition: SetCondition::Always,
+                gives_old: false,
+            })),
+            rdb::Kind::List => {
+                let push = ListAction::Push { values: texts, to: End::Last, only_if_exists: false };
+                self.change_list(key, &push)
+            }
+            rdb::Kind::Set => self.add_members(key, &texts),
+            rdb::Kind::SortedSet => {
+                let condition = AddCondition::default();
+                let add = SortedAction::Add { members, condition, counts_changed: false };
+                self.change_sorted(key, &add)
+            }
+            rdb::Kind::Hash => {
+                let mut open = self.open_value(Kind::Hash, key)?;
+                for (name, value, deadline) in fields {
+                    let expiry =
+                        deadline.map_or(Expiry::Never, |time| Expiry::At(UnixMillis(time)));
+                    self.set_field(&mut open.elements, &name, &value, expiry)?;
+                }
+                self.close(open)?;
+                Ok(Reply::Done)
+            }
+            rdb::Kind::Stream => Err(Refusal::Unsupported.into()),
+        }
+    }
+}
+
+fn check_limits(element: &Element) -> Result<(), Refusal> {
+    check_names(element.name())?;
+    match element {
+        Element::String(value) | Element::Item(value) | Element::Field { value, .. }
+            if value.len() > VALUE_BYTES_MAX =>
+        {
+            Err(Refusal::ValueTooLong)
+        }
+        Element::Entry { id, .. } if *id == rdb::Id::default() => Err(Refusal::PayloadFormat),
+        Element::Entry { fields, .. } if element.bytes() + 4 * fields.len() > VALUE_BYTES_MAX => {
+            Err(StreamRefusal::EntryTooLong.into())
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Refuses a name that is there twice. The consumers of different groups may have one name.
+fn check_unique(elements: &[Element]) -> Result<(), Refusal> {
+    let (mut names, mut consumers) = (BTreeSet::new(), BTreeSet::new());
+    let is_unique = elements.iter().all(|element| match element {
+        Element::Consumer { name, .. } => consumers.insert(name),
+        _ => {
+            if let Element::Group { .. } = element {
+                consumers.clear();
+            }
+            element.name().is_none_or(|name| names.insert(name))
+        }
+    });
+    if is_unique { Ok(()) } else { Err(Refusal::PayloadFormat) }
+}
