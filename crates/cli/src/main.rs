@@ -41,6 +41,7 @@ mod mirror;
 mod output;
 mod password;
 mod quoting;
+mod redis;
 mod role;
 mod serve;
 mod shards;
@@ -111,6 +112,7 @@ enum Command {
     Endpoint(Box<endpoint::EndpointCommandArgs>),
     Check(Box<check::CheckArgs>),
     MakeMirror(Box<mirror::MirrorArgs>),
+    Redis(Box<redis::RedisArgs>),
     Auth(Box<auth::AuthArgs>),
     User(Box<user::UserArgs>),
     Role(Box<role::RoleArgs>),
@@ -162,6 +164,7 @@ fn carry_out(cli: Cli) -> Result<ExitCode, CliError> {
         Command::Endpoint(args) => endpoint::run(*args),
         Command::Check(args) => check::run(*args),
         Command::MakeMirror(args) => mirror::run(*args),
+        Command::Redis(args) => redis::run(*args),
         Command::Auth(args) => auth::run(*args),
         Command::User(args) => user::run(*args),
         Command::Role(args) => role::run(*args),

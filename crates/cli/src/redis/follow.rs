@@ -1,0 +1,151 @@
+//! `quorate redis follow`: three threads that receive, apply, and report.
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read};
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::{Duration, Instant};
+
+use tokio::runtime::Runtime;
+
+use super::backlog::Backlog;
+use super::changes::Changes;
+use super::link::{Frame, Link, Server, no_resp, read_frame};
+use super::snapshot::{self, Choice, Loader};
+use super::source::{Progress, Replica, offset_at};
+use super::target::Target;
+use crate::error::CliError;
+use crate::hold::Stop;
+use crate::{complain, print, waiting_runtime};
+
+/// How often the lag is measured.
+const REPORT_INTERVAL: Duration = Duration::from_millis(500);
+
+const INCOMPLETE: &str = "The cluster is no complete copy of the source. Don't switch to it. \
+                          Delete its keys with FLUSHALL, and begin again.";
+
+pub(super) fn run(source: &Server, target: Target, choice: &Choice) -> Result<(), CliError> {
+    let began = Instant::now();
+    let lost = |error: io::Error| CliError::NotDone(format!("{}: {error}", source.address));
+    source.connect().and_then(|mut link| offset_at(&mut link)).map_err(lost)?;
+    print(&format!("receiving the snapshot of {}\n", source.address))?;
+    let (mut replica, file) = Replica::begin(source).map_err(lost)?;
+    let start = replica.offset;
+    let (backlog, progress) = (Backlog::default(), Progress::default());
+    let runtime = waiting_runtime()?;
+    let mut stop = runtime.block_on(async { Stop::listen() })?;
+    std::thread::scope(|threads| {
+        threads.spawn(|| report(source, &progress, &runtime, &mut stop));
+        let receiver = threads.spawn(|| {
+            let received = replica.receive(&backlog, &progress);
+            backlog.close();
+            received
+        });
+        let copied = snapshot::check(&file, "the snapshot", choice).map(|contents| {
+            let _ = print(&contents.to_string());
+            let mut changes = Changes::new(target, choice, began, contents.selected);
+            let applied = import(file, &mut changes, choice)
+                .and_then(|()| apply(&backlog, start, &mut changes, &progress));
+            (release(&mut changes, applied), changes.counts)
+        });
+        progress.is_over.store(true, SeqCst);
+        let received = receiver.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        let (applied, counts) = copied?;
+        let ended = applied.and_then(|()| received.map_err(lost));
+        ended.map_err(|error| CliError::NotDone(format!("{error}\n{INCOMPLETE}")))?;
+        print(&format!("finished at offset {}: {counts}\n", progress.applied.load(SeqCst)))
+    })
+}
+
+fn import(file: File, changes: &mut Changes, choice: &Choice) -> Result<(), CliError> {
+    let loaded = Loader::new(&mut changes.target, Some(&mut changes.held)).file(&file, choice)?;
+    // A reader of the output that has gone is no reason to give the copy up.
+    let _ = print(&format!("{loaded}\n"));
+    Ok(())
+}
+
+/// Applies the commands from an offset on, until the backlog ends. A command or transaction that is not whole there is left out.
+fn apply(
+    backlog: &Backlog,
+    start: u64,
+    changes: &mut Changes,
+    progress: &Progress,
+) -> Result<(), CliError> {
+    // The limit is never reached. It counts the bytes.
+    let mut input = BufReader::with_capacity(256 << 10, backlog).take(u64::MAX);
+    let mut offset = start;
+    let mut is_ended = false;
+    loop {
+        let is_idle = input.get_ref().buffer().is_empty() && backlog.is_empty();
+        if is_ended || (!changes.is_in_transaction() && (is_idle || changes.target.is_full())) {
+            changes.target.flush()?;
+            progress.commands.store(changes.counts.applied, SeqCst);
+            progress.applied.store(offset, SeqCst);
+            progress.is_imported.store(true, SeqCst);
+        }
+        if is_ended {
+            return Ok(());
+        }
+        match next_command(&mut input) {
+            Ok(command) => changes.take(command)?,
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => is_ended = true,
+            Err(error) => return Err(CliError::NotDone(format!("the source: {error}"))),
+        }
+        if !is_ended && !changes.is_in_transaction() {
+            offset = start.saturating_add(u64::MAX - input.limit());
+        }
+    }
+}
+
+fn next_command(input: &mut dyn BufRead) -> io::Result<super::link::Words> {
+    read_frame(input).map(Frame::texts)?.filter(|words| !words.is_empty()).ok_or_else(no_resp)
+}
+
+/// Gives the keys their deadlines, also after a failure: else they would never expire.
+fn release(changes: &mut Changes, applied: Result<(), CliError>) -> Result<(), CliError> {
+    if applied.is_err() {
+        changes.target.abandon();
+    }
+    let released = changes.held.release(&mut changes.target);
+    applied.and(released)
+}
+
+/// Prints the lag whenever it changes, and listens for the operator.
+fn report(source: &Server, progress: &Progress, runtime: &Runtime, stop: &mut Stop) {
+    let (mut link, mut printed) = (None, String::new());
+    while !progress.is_over.load(SeqCst) {
+        let line = if !progress.is_imported.load(SeqCst) {
+            String::new()
+        } else if progress.is_finishing.load(SeqCst) {
+            printed.clone()
+        } else {
+            lag(source, &mut link, progress)
+        };
+        if line != printed {
+            let _ = print(&line);
+            printed = line;
+        }
+        let signal =
+            runtime.block_on(async { tokio::time::timeout(REPORT_INTERVAL, stop.asked()).await });
+        if signal.is_ok() {
+            if progress.is_finishing.swap(true, SeqCst) {
+                complain(&format!("interrupted\n{INCOMPLETE}"));
+                std::process::exit(1);
+            }
+            let _ = print("finishing: the last commands are applied, and deadlines are set\n");
+        }
+    }
+}
+
+/// How far the cluster is behind what the source has carried out until now.
+fn lag(source: &Server, link: &mut Option<Link>, progress: &Progress) -> String {
+    let connected = link.take().map_or_else(|| source.connect(), Ok);
+    let asked = connected.and_then(|mut it| Ok((offset_at(&mut it)?, it)));
+    let (applied, commands) = (progress.applied.load(SeqCst), progress.commands.load(SeqCst));
+    match asked {
+        Ok((offset, connected)) => {
+            *link = Some(connected);
+            format!("lag: {} bytes; {commands} commands applied\n", offset.saturating_sub(applied))
+        }
+        Err(error) => format!("lag: unknown ({error}); {commands} commands applied\n"),
+    }
+}

@@ -1,0 +1,209 @@
+//! `quorate redis`: moves the data of a Redis or a Valkey into a cluster, through the Redis port of any node.
+//!
+//! | module | what it does |
+//! |---|---|
+//! | [`snapshot`] | checks an RDB file, and turns its keys into commands |
+//! | [`target`] | has the cluster carry out each command exactly once |
+//! | [`follow`], [`changes`] | import a running server's snapshot, and then apply its commands |
+//! | [`source`], [`backlog`] | receive both as a replica does, and keep them on disk until they are applied |
+//! | [`deadlines`] | keeps keys from expiring here while the source decides on that |
+//! | [`link`] | a connection in RESP2 |
+
+mod backlog;
+mod changes;
+mod deadlines;
+mod follow;
+mod link;
+mod snapshot;
+mod source;
+mod target;
+
+use std::fs::File;
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+
+use crate::endpoints::{TlsChoice, credentials};
+use crate::error::CliError;
+use crate::{print, quoting};
+use link::Server;
+use snapshot::{Choice, Loader};
+use target::Target;
+
+/// Move the data of a Redis or a Valkey into the cluster
+#[derive(Debug, Args)]
+#[command(after_help = "The cluster must serve the Redis API, and have no keys in it yet:\n\n  \
+quorate redis import dump.rdb --to 127.0.0.1:6379\n  quorate redis follow old-redis:6379 --to 127.0.0.1:6379")]
+pub(crate) struct RedisArgs {
+    #[command(subcommand)]
+    command: RedisCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum RedisCommand {
+    /// Check an RDB file, and write its keys
+    Import(ImportArgs),
+    /// Copy the keys of a running server, and then each change, until Ctrl-C
+    Follow(FollowArgs),
+}
+
+#[derive(Debug, Args)]
+struct ImportArgs {
+    /// The RDB file
+    file: PathBuf,
+
+    /// Only check the file, and print what it holds
+    #[arg(long)]
+    check: bool,
+
+    #[command(flatten)]
+    choice: Choice,
+
+    #[command(flatten)]
+    target: TargetArgs,
+}
+
+#[derive(Debug, Args)]
+struct FollowArgs {
+    /// The Redis or Valkey to follow
+    #[arg(value_name = "HOST:PORT")]
+    source: String,
+
+    /// The user at the source; `default` if it has only a password
+    #[arg(long, value_name = "NAME[:PASSWORD]", help_heading = "The source")]
+    source_user: Option<String>,
+
+    /// The password of --source-user
+    #[arg(long, env = "QUORATE_SOURCE_PASSWORD", hide_env_values = true)]
+    #[arg(value_name = "PASSWORD", help_heading = "The source")]
+    source_password: Option<String>,
+
+    /// Use TLS, and trust the authorities of this machine
+    #[arg(long, help_heading = "The source")]
+    source_tls: bool,
+
+    /// Use TLS, and trust the authorities in this file
+    #[arg(long, value_name = "FILE", help_heading = "The source")]
+    source_cacert: Option<PathBuf>,
+
+    /// Use TLS, and show this certificate
+    #[arg(long, value_name = "FILE", help_heading = "The source")]
+    source_cert: Option<PathBuf>,
+
+    /// The key of --source-cert
+    #[arg(long, value_name = "FILE", help_heading = "The source")]
+    source_key: Option<PathBuf>,
+
+    #[command(flatten)]
+    choice: Choice,
+
+    #[command(flatten)]
+    target: TargetArgs,
+}
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "The cluster")]
+struct TargetArgs {
+    /// Redis ports for plain clients, HOST:PORT,…; the next one is used when one fails
+    #[arg(long, value_name = "LIST", value_delimiter = ',', default_value = "127.0.0.1:6379")]
+    to: Vec<String>,
+
+    /// The user, if authentication is on; without a password, the command asks for it
+    #[arg(long, value_name = "NAME[:PASSWORD]", env = "QUORATE_USER", hide_env_values = true)]
+    user: Option<String>,
+
+    /// The password of --user
+    #[arg(long, env = "QUORATE_PASSWORD", hide_env_values = true)]
+    password: Option<String>,
+
+    /// Use TLS, and trust the authorities of this machine
+    #[arg(long)]
+    tls: bool,
+
+    /// Use TLS, and trust the authorities in this file
+    #[arg(long, value_name = "FILE", env = "QUORATE_CACERT", hide_env_values = true)]
+    cacert: Option<PathBuf>,
+
+    /// Use TLS, and show this certificate
+    #[arg(long, value_name = "FILE", env = "QUORATE_CERT", hide_env_values = true)]
+    cert: Option<PathBuf>,
+
+    /// The key of --cert
+    #[arg(long, value_name = "FILE", env = "QUORATE_KEY", hide_env_values = true)]
+    key: Option<PathBuf>,
+}
+
+impl TargetArgs {
+    /// Connects, and refuses a cluster that has keys unless they may be replaced.
+    fn connect(self, choice: &Choice) -> Result<Target, CliError> {
+        let TargetArgs { to, user, password, tls, cacert, cert, key } = self;
+        let advice = "give the password with --user NAME:PASSWORD or QUORATE_PASSWORD";
+        let user = user.map(|user| credentials(user, || password, advice)).transpose()?;
+        let files =
+            TlsChoice { cacert, cert, key, trusts_anyone: false, is_plain: true, flags: "--" };
+        let dialer = files.dialer(tls, &[])?;
+        let server = |address| Server::new(address, user.clone(), dialer.clone());
+        let mut target = Target::connect(to.into_iter().map(server).collect::<Result<_, _>>()?)?;
+        match target.ask(link::words(&["DBSIZE"]))?.integer() {
+            Some(keys) if keys > 0 && !choice.replace => Err(CliError::NotDone(format!(
+                "the cluster has {keys} keys already, and nothing was written. With --replace, \
+                 keys of the same name are replaced and the others stay"
+            ))),
+            _ => Ok(target),
+        }
+    }
+}
+
+/// `quorate redis`
+pub(crate) fn run(args: RedisArgs) -> Result<(), CliError> {
+    match args.command {
+        RedisCommand::Import(args) => import(args),
+        RedisCommand::Follow(args) => follow(args),
+    }
+}
+
+fn import(ImportArgs { file: path, check, choice, target }: ImportArgs) -> Result<(), CliError> {
+    let opened = File::open(&path);
+    let file =
+        opened.map_err(|error| CliError::File { action: "read", path: path.clone(), error })?;
+    let contents = snapshot::check(&file, &quoting::path(&path), &choice)?;
+    print(&contents.to_string())?;
+    if check {
+        return Ok(());
+    }
+    let mut target = target.connect(&choice)?;
+    let loaded = Loader::new(&mut target, None).file(&file, &choice).map_err(|error| {
+        let advice = "Some keys may have been written. Import the file again with --replace.";
+        CliError::NotDone(format!("{error}\n{advice}"))
+    })?;
+    print(&format!("{loaded}\n"))
+}
+
+fn follow(args: FollowArgs) -> Result<(), CliError> {
+    let advice = "give the password with --source-user NAME:PASSWORD or QUORATE_SOURCE_PASSWORD";
+    let password = args.source_password;
+    let user = args.source_user.or_else(|| password.is_some().then(|| "default".into()));
+    let user = user.map(|user| credentials(user, || password, advice)).transpose()?;
+    let files = TlsChoice {
+        cacert: args.source_cacert,
+        cert: args.source_cert,
+        key: args.source_key,
+        trusts_anyone: false,
+        is_plain: true,
+        flags: "--source-",
+    };
+    let source = Server::new(args.source, user, files.dialer(args.source_tls, &[])?)?;
+    follow::run(&source, args.target.connect(&args.choice)?, &args.choice)
+}
+
+/// A key or a word of a command in a message.
+fn shown(bytes: &[u8]) -> String {
+    const SHOWN_BYTES: usize = 100;
+    let more = if bytes.len() > SHOWN_BYTES { "…" } else { "" };
+    format!("{}{more}", bytes[..bytes.len().min(SHOWN_BYTES)].escape_ascii())
+}
+
+/// The name and the first argument of a command in a message. Values are left out, since they may be secret.
+fn shown_command(words: &[bytes::Bytes]) -> String {
+    words.iter().take(2).map(|word| shown(word)).collect::<Vec<_>>().join(" ")
+}

@@ -1,0 +1,335 @@
+//! Checks an RDB file, and turns its keys into commands. The file is read twice, and never held in memory.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::fs::File;
+use std::io::{BufReader, Seek};
+
+use bytes::Bytes;
+use clap::Args;
+use quorate_api_redis::CHANGED_KEY_NOTE;
+use quorate_rdb::read::{Key, Reader, Record, Visit};
+use quorate_rdb::{Element, Kind, write};
+use quorate_redis::command::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use quorate_redis::number::parse_integer;
+
+use super::deadlines::Held;
+use super::link::number;
+use super::shown;
+use super::target::Target;
+use crate::error::CliError;
+
+/// The longest string that is read. It may be a node of a list or a stream, with several elements.
+pub(super) const STRING_BYTES_MAX: usize = 4 * VALUE_BYTES_MAX;
+/// The longest element: its payload must be a string that a node takes, with the names of a group and a consumer.
+const ELEMENT_BYTES_MAX: usize = VALUE_BYTES_MAX - 4 * KEY_BYTES_MAX;
+/// The most elements and bytes of a part of a value, unless it has only one. Other clients of a shard wait for it.
+const PART_ELEMENTS: usize = 4096;
+const PART_BYTES: usize = 1 << 20;
+/// How many notes about a file are printed.
+const NOTES_MAX: usize = 20;
+
+/// What is taken from the source.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "What is written")]
+pub(super) struct Choice {
+    /// Write into a cluster that has keys: those of the same name are replaced, and the others stay
+    #[arg(long)]
+    pub(super) replace: bool,
+
+    /// Take the keys of this database, and skip all others [default: 0, and there must be no other]
+    #[arg(long, value_name = "NUMBER")]
+    pub(super) db: Option<u64>,
+
+    /// Skip libraries of functions
+    #[arg(long)]
+    pub(super) skip_functions: bool,
+}
+
+/// What a file holds.
+#[derive(Default)]
+pub(super) struct Contents {
+    /// How many keys of each type the chosen database has.
+    keys: BTreeMap<Kind, u64>,
+    /// How many the others have.
+    other_keys: u64,
+    libraries: u64,
+    notes: Vec<String>,
+    /// The database of the commands that follow the file, until one is selected.
+    pub(super) selected: u64,
+}
+
+/// What was written.
+#[derive(Default)]
+pub(super) struct Loaded {
+    keys: u64,
+    expired: u64,
+    libraries: u64,
+    repeated: u64,
+}
+
+/// Writes values to the cluster.
+pub(super) struct Loader<'a> {
+    target: &'a mut Target,
+    /// Changes the times of keys, while a source is followed.
+    held: Option<&'a mut Held>,
+}
+
+/// The part of a value that is being collected.
+#[derive(Default)]
+struct Part {
+    elements: Vec<Element>,
+    bytes: usize,
+    /// What each further part of a stream must begin with: its counters, and the present group and consumer.
+    heads: Vec<Element>,
+    /// Whether a part was sent before.
+    is_later: bool,
+}
+
+impl Choice {
+    pub(super) fn database(&self) -> u64 {
+        self.db.unwrap_or(0)
+    }
+}
+
+impl From<quorate_rdb::Error> for CliError {
+    fn from(error: quorate_rdb::Error) -> Self {
+        CliError::NotDone(error.to_string())
+    }
+}
+
+/// Reads a whole file, and refuses it if it is damaged or has something that can't be imported. `name` is for the message.
+pub(super) fn check(file: &File, name: &str, choice: &Choice) -> Result<Contents, CliError> {
+    let refuse = |why: String| CliError::NotDone(format!("{name}: {why}\nNothing was written."));
+    let mut reader = open(file).map_err(|error| refuse(error.to_string()))?;
+    let mut contents = Contents::default();
+    loop {
+        let noted = match reader.record() {
+            Ok(None) => return Ok(contents),
+            Ok(Some(record)) => contents.add(record, &mut reader, choice),
+            Err(error) => Err(error.into()),
+        };
+        noted.map_err(|error| refuse(format!("at byte {}: {error}", reader.offset())))?;
+    }
+}
+
+fn open(mut file: &File) -> Result<Reader<'_>, quorate_rdb::Error> {
+    file.rewind().map_err(quorate_rdb::Error::Io)?;
+    Reader::open(BufReader::with_capacity(256 << 10, file), STRING_BYTES_MAX)
+}
+
+impl Contents {
+    fn add(
+        &mut self,
+        record: Record,
+        reader: &mut Reader,
+        choice: &Choice,
+    ) -> Result<(), CliError> {
+        match record {
+            Record::Key(key) if key.database == choice.database() => {
+                let checked = check_name(&key.name).and_then(|()| reader.elements(&mut check_size));
+                let name = || shown(&key.name);
+                checked.map_err(|error| CliError::NotDone(format!("key `{}`: {error}", name())))?;
+                *self.keys.entry(key.kind).or_default() += 1;
+            }
+            Record::Key(_) if choice.db.is_some() => self.other_keys += 1,
+            Record::Key(key) => return Err(other_database(key.database)),
+            Record::Library(_) => self.libraries += 1,
+            Record::ModuleData(module) => {
+                self.note(format!("The data of the module {module} is skipped. It has no key."));
+            }
+            Record::Aux { name, value } if name == CHANGED_KEY_NOTE => {
+                self.note(format!("The key `{}` changed while it was saved.", shown(&value)));
+            }
+            Record::Aux { name, value } if name == "repl-stream-db" => {
+                self.selected = parse_integer(&value).unwrap_or(0).max(0) as u64;
+            }
+            Record::Aux { .. } => {}
+        }
+        Ok(())
+    }
+
+    fn note(&mut self, note: String) {
+        if self.notes.len() < NOTES_MAX && !self.notes.contains(&note) {
+            self.notes.push(note);
+        }
+    }
+}
+
+pub(super) fn other_database(number: u64) -> CliError {
+    CliError::NotDone(format!(
+        "database {number} is in use, and Quorate has one database. \
+         With --db NUMBER that one is taken, and the others are skipped"
+    ))
+}
+
+fn check_name(name: &Bytes) -> Result<(), CliError> {
+    check_length("a key or name", name.len(), KEY_BYTES_MAX)
+}
+
+fn check_size(element: Element) -> Result<(), CliError> {
+    element.name().map_or(Ok(()), check_name)?;
+    match &element {
+        Element::String(text) => check_length("a string", text.len(), VALUE_BYTES_MAX),
+        // In a listpack, each name and value has up to 10 bytes beside it.
+        Element::Entry { fields, .. } => {
+            check_length("an entry", element.bytes() + 16 * fields.len(), ELEMENT_BYTES_MAX)
+        }
+        _ => check_length("an element", element.bytes(), ELEMENT_BYTES_MAX),
+    }
+}
+
+fn check_length(what: &str, bytes: usize, bytes_max: usize) -> Result<(), CliError> {
+    if bytes > bytes_max {
+        return Err(CliError::NotDone(format!("{what} has more than {bytes_max} bytes")));
+    }
+    Ok(())
+}
+
+impl<'a> Loader<'a> {
+    pub(super) fn new(target: &'a mut Target, held: Option<&'a mut Held>) -> Self {
+        Loader { target, held }
+    }
+
+    /// Writes what is in a file that was checked.
+    pub(super) fn file(&mut self, file: &File, choice: &Choice) -> Result<Loaded, CliError> {
+        let mut reader = open(file)?;
+        let mut loaded = Loaded::default();
+        // The source that is followed may still give a key more time.
+        let gone_at = self.held.is_none().then(|| self.target.began_ms());
+        while let Some(record) = reader.record()? {
+            match record {
+                Record::Key(key) if key.database != choice.database() => {}
+                Record::Key(key) if key.deadline.is_some_and(|it| Some(it) <= gone_at) => {
+                    loaded.expired += 1;
+                }
+                Record::Key(key) => {
+                    self.value(&key, &mut |visit| reader.elements(visit))?;
+                    loaded.keys += 1;
+                }
+                Record::Library(code) if !choice.skip_functions => {
+                    load_library(self.target, code)?;
+                    loaded.libraries += 1;
+                }
+                _ => {}
+            }
+        }
+        self.target.flush()?;
+        Ok(Loaded { repeated: self.target.repeated, ..loaded })
+    }
+
+    /// Replaces the value of a key by the elements that `read` visits.
+    pub(super) fn value(
+        &mut self,
+        key: &Key,
+        read: &mut dyn FnMut(Visit<CliError>) -> Result<(), CliError>,
+    ) -> Result<(), CliError> {
+        let deadline = key.deadline.map(|deadline| match &mut self.held {
+            Some(held) => held.key(deadline),
+            None => deadline,
+        });
+        let mut part = Part::default();
+        read(&mut |mut element| {
+            if let (Element::Field { deadline: Some(deadline), .. }, Some(held)) =
+                (&mut element, &mut self.held)
+            {
+                *deadline = held.field(*deadline);
+            }
+            if part.is_full_before(&element) {
+                self.send(key, &mut part, None)?;
+            }
+            part.push(element);
+            Ok(())
+        })?;
+        self.send(key, &mut part, deadline)
+    }
+
+    /// Sends a part. Only the last one has the deadline, so that a value does not expire between its parts.
+    fn send(&mut self, key: &Key, part: &mut Part, deadline: Option<u64>) -> Result<(), CliError> {
+        let (name, is_later) = (key.name.clone(), part.is_later);
+        let elements = part.take();
+        let payload = || Bytes::from(write::payload(key.kind, &elements));
+        match &elements[..] {
+            [] => self.target.write(vec!["DEL".into(), name]),
+            [Element::String(text)] => {
+                let mut set = vec!["SET".into(), name, text.clone()];
+                set.extend(deadline.into_iter().flat_map(|time| ["PXAT".into(), number(time)]));
+                self.target.write(set)
+            }
+            _ if is_later => {
+                self.target.write(vec!["EXTEND".into(), name.clone(), payload()])?;
+                let expire = deadline.map(|time| vec!["PEXPIREAT".into(), name, number(time)]);
+                expire.map_or(Ok(()), |expire| self.target.write(expire))
+            }
+            _ => {
+                let time = number(deadline.unwrap_or(0));
+                let options = ["REPLACE".into(), "ABSTTL".into()];
+                self.target
+                    .write([&["RESTORE".into(), name, time, payload()][..], &options].concat())
+            }
+        }
+    }
+}
+
+/// Loads a library of functions. That may be repeated, since it replaces the one of its name.
+pub(super) fn load_library(target: &mut Target, code: Bytes) -> Result<(), CliError> {
+    let loaded = target.ask(vec!["FUNCTION".into(), "LOAD".into(), "REPLACE".into(), code]);
+    let advice = "--skip-functions leaves the libraries out.";
+    loaded.map(drop).map_err(|error| CliError::NotDone(format!("{error}\n{advice}")))
+}
+
+impl Part {
+    fn is_full_before(&self, next: &Element) -> bool {
+        self.bytes > 0
+            && (self.elements.len() >= PART_ELEMENTS || self.bytes + next.bytes() > PART_BYTES)
+    }
+
+    fn push(&mut self, element: Element) {
+        let depth = match element {
+            Element::Counters { .. } => Some(0),
+            Element::Group { .. } => Some(1),
+            Element::Consumer { .. } => Some(2),
+            _ => None,
+        };
+        if let Some(depth) = depth {
+            self.heads.truncate(depth);
+            self.heads.push(element.clone());
+        }
+        self.bytes += element.bytes();
+        self.elements.push(element);
+    }
+
+    /// Its elements. It becomes the next part.
+    fn take(&mut self) -> Vec<Element> {
+        (self.bytes, self.is_later) = (0, true);
+        std::mem::replace(&mut self.elements, self.heads.clone())
+    }
+}
+
+impl fmt::Display for Contents {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "checked: {} keys", self.keys.values().sum::<u64>())?;
+        for (kind, count) in &self.keys {
+            let name = match kind {
+                Kind::String => "strings",
+                Kind::List => "lists",
+                Kind::Set => "sets",
+                Kind::SortedSet => "sorted sets",
+                Kind::Hash => "hashes",
+                Kind::Stream => "streams",
+            };
+            write!(f, ", {count} {name}")?;
+        }
+        let Contents { libraries, other_keys, .. } = self;
+        writeln!(f, "; {libraries} libraries; {other_keys} keys of other databases are skipped")?;
+        self.notes.iter().try_for_each(|note| writeln!(f, "{note}"))
+    }
+}
+
+impl fmt::Display for Loaded {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Loaded { keys, expired, libraries, repeated } = self;
+        write!(f, "imported: {keys} keys, {libraries} libraries; {expired} keys had expired; ")?;
+        write!(f, "{repeated} requests were repeated")
+    }
+}

@@ -1,0 +1,303 @@
+//! Has the cluster carry out commands exactly once and, within each slot, in order.
+//!
+//! The commands of a slot are numbered, and are sent within `IMPORT`. The slot counts those that it has carried out, and skips
+//! them when they come again. So a request can be repeated after any failure, also if it may have happened.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use quorate_api_redis::slot_of_imported;
+use quorate_redis::Slot;
+use quorate_redis::command::VALUE_BYTES_MAX;
+
+use super::link::{Frame, Link, Server, Words, number, words};
+use super::shown_command;
+use crate::error::CliError;
+
+/// For how long requests are repeated while none of them succeeds, and how long the pause is.
+const RETRY_FOR: Duration = Duration::from_secs(120);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// How much is collected before it is sent. Sizes are those of [`size`].
+const WINDOW_BYTES: usize = 4 << 20;
+const WINDOW_COMMANDS: usize = 8192;
+/// How much one request holds, unless its first command has more.
+const REQUEST_BYTES: usize = 2 * WINDOW_BYTES;
+/// What a node takes in a request, less the words of `IMPORT` itself.
+const COMMAND_BYTES_MAX: usize = (32 << 20) - 1024;
+const COMMAND_WORDS_MAX: usize = (1 << 20) - 8;
+
+/// The cluster that is written to.
+pub(super) struct Target {
+    /// The first one is used.
+    servers: VecDeque<Server>,
+    link: Option<Link>,
+    /// The time of a node when the import began, in microseconds. It is the number of the import.
+    run: u64,
+    /// How many commands each slot has carried out.
+    counts: BTreeMap<Slot, u64>,
+    /// The commands that follow those.
+    queues: BTreeMap<Slot, VecDeque<Words>>,
+    queued_bytes: usize,
+    queued_commands: usize,
+    /// How many requests were sent again.
+    pub(super) repeated: u64,
+}
+
+impl Target {
+    /// Connects to the first server that answers.
+    pub(super) fn connect(servers: VecDeque<Server>) -> Result<Target, CliError> {
+        let mut faults = Vec::new();
+        for (place, server) in servers.iter().enumerate() {
+            match begin(server) {
+                Ok((link, run)) => {
+                    let mut servers = servers.clone();
+                    servers.rotate_left(place);
+                    return Ok(Target {
+                        servers,
+                        link: Some(link),
+                        run,
+                        counts: BTreeMap::new(),
+                        queues: BTreeMap::new(),
+                        queued_bytes: 0,
+                        queued_commands: 0,
+                        repeated: 0,
+                    });
+                }
+                Err(error) => faults.push(format!("{}: {error}", server.address)),
+            }
+        }
+        let advice = "Nothing was written. --to names the Redis port of a node of Quorate.";
+        Err(CliError::NotDone(format!("{}\n{advice}", faults.join("\n"))))
+    }
+
+    /// When the import began by the clock of a node, in milliseconds.
+    pub(super) fn began_ms(&self) -> u64 {
+        self.run / 1000
+    }
+
+    /// Adds a command to those that wait.
+    pub(super) fn push(&mut self, command: Words) -> Result<(), CliError> {
+        let bytes = size(&command);
+        if bytes > COMMAND_BYTES_MAX
+            || command.len() > COMMAND_WORDS_MAX
+            || command.iter().any(|word| word.len() > VALUE_BYTES_MAX)
+        {
+            return Err(refused(&command, "it is longer than a request may be"));
+        }
+        let slot = slot_of_imported(&command).map_err(|why| refused(&command, &why))?;
+        self.queues.entry(slot).or_default().push_back(command);
+        self.queued_bytes += bytes;
+        self.queued_commands += 1;
+        Ok(())
+    }
+
+    /// Whether enough commands wait.
+    pub(super) fn is_full(&self) -> bool {
+        self.queued_bytes >= WINDOW_BYTES || self.queued_commands >= WINDOW_COMMANDS
+    }
+
+    /// Adds a command, and sends all if they are enough.
+    pub(super) fn write(&mut self, command: Words) -> Result<(), CliError> {
+        self.push(command)?;
+        if self.is_full() { self.flush() } else { Ok(()) }
+    }
+
+    /// Returns when all commands were carried out.
+    pub(super) fn flush(&mut self) -> Result<(), CliError> {
+        while !self.queues.is_empty() {
+            let slots: Vec<Slot> = self.queues.keys().copied().collect();
+            let requests = slots.iter().map(|slot| self.request(*slot)).collect();
+            for (slot, reply) in slots.into_iter().zip(self.ask_all(requests)?) {
+                self.take_count(slot, &reply)?;
+            }
+        }
+        self.forget_queued();
+        Ok(())
+    }
+
+    /// Gives up the commands that wait. Their numbers may be used up, so what follows is another import.
+    pub(super) fn abandon(&mut self) {
+        self.forget_queued();
+        self.run += 1;
+        self.counts.values_mut().for_each(|count| *count = 0);
+    }
+
+    fn forget_queued(&mut self) {
+        self.queues.clear();
+        (self.queued_bytes, self.queued_commands) = (0, 0);
+    }
+
+    /// The reply to a request that may be repeated, unless it is an error.
+    pub(super) fn ask(&mut self, request: Words) -> Result<Frame, CliError> {
+        match self.ask_all(vec![request.clone()])?.remove(0) {
+            Frame::Error(why) => Err(refused(&request, &why)),
+            frame => Ok(frame),
+        }
+    }
+
+    /// The replies to requests that may be repeated in any order. Each is repeated until it has an answer.
+    pub(super) fn ask_all(&mut self, mut requests: Vec<Words>) -> Result<Vec<Frame>, CliError> {
+        let mut replies = vec![Frame::Null; requests.len()];
+        let mut places: Vec<usize> = (0..requests.len()).collect();
+        let mut last_success = Instant::now();
+        while !requests.is_empty() {
+            let told = self.try_once(&requests).unwrap_or_else(|error| {
+                let address = &self.servers[0].address;
+                vec![Frame::Error(format!("TRYAGAIN {address}: {error}")); requests.len()]
+            });
+            let mut fault = None;
+            let asked = std::mem::take(&mut places).into_iter().zip(std::mem::take(&mut requests));
+            for ((place, request), reply) in asked.zip(told) {
+                match reply {
+                    Frame::Error(why) if is_passing(&why) => {
+                        fault = Some(why);
+                        places.push(place);
+                        requests.push(request);
+                    }
+                    reply => (replies[place], last_success) = (reply, Instant::now()),
+                }
+            }
+            if let Some(why) = fault {
+                self.prepare_retry(last_success, &why)?;
+                self.repeated += requests.len() as u64;
+            }
+        }
+        Ok(replies)
+    }
+
+    /// Calls `visit` with pages of the keys in the slots that this import has written to. `options` are those of `SCAN`.
+    pub(super) fn walk(
+        &mut self,
+        options: &[&str],
+        visit: &mut dyn FnMut(&mut Target, Words) -> Result<(), CliError>,
+    ) -> Result<(), CliError> {
+        self.flush()?;
+        let mut cursor = Some(number(0));
+        while let Some(from) = cursor {
+            let request = [vec!["SCAN".into(), from], words(&["COUNT", "1000"]), words(options)];
+            let mut keys;
+            (cursor, keys) = page(self.ask(request.concat())?)?;
+            keys.retain(|key| self.counts.contains_key(&Slot::of(key)));
+            visit(self, keys)?;
+        }
+        self.flush()
+    }
+
+    fn try_once(&mut self, requests: &[Words]) -> std::io::Result<Vec<Frame>> {
+        let link = match self.link.take() {
+            Some(link) => link,
+            None => self.servers[0].connect()?,
+        };
+        self.link.insert(link).ask_all(requests)
+    }
+
+    /// Turns to the next server, or gives up.
+    fn prepare_retry(&mut self, last_success: Instant, why: &str) -> Result<(), CliError> {
+        self.link = None;
+        if last_success.elapsed() > RETRY_FOR {
+            let seconds = RETRY_FOR.as_secs();
+            return Err(CliError::NotDone(format!(
+                "the cluster has failed for {seconds} s: {why}"
+            )));
+        }
+        self.servers.rotate_left(1);
+        std::thread::sleep(RETRY_PAUSE);
+        Ok(())
+    }
+
+    /// The request with the next commands of a slot.
+    fn request(&mut self, slot: Slot) -> Words {
+        let before = *self.counts.entry(slot).or_default();
+        let mut request = vec!["IMPORT".into(), number(self.run), number(before)];
+        let mut bytes = 0;
+        for (place, command) in self.queues[&slot].iter().enumerate() {
+            bytes += size(command);
+            if place > 0 && bytes > REQUEST_BYTES {
+                break;
+            }
+            request.push(number(command.len()));
+            request.extend_from_slice(command);
+        }
+        request
+    }
+
+    /// Takes the commands off a slot's queue that its reply counts.
+    fn take_count(&mut self, slot: Slot, reply: &Frame) -> Result<(), CliError> {
+        let (count, refusal) = match reply {
+            Frame::Integer(count) => (*count, None),
+            Frame::Array(told) => match &told[..] {
+                [Frame::Integer(count), Frame::Error(why)] => (*count, Some(why)),
+                _ => return Err(unexpected()),
+            },
+            Frame::Error(why) => return Err(refused(&self.queues[&slot][0], why)),
+            _ => return Err(unexpected()),
+        };
+        let (queue, known) =
+            (self.queues.entry(slot).or_default(), self.counts.entry(slot).or_default());
+        let done = u64::try_from(count).ok().and_then(|count| count.checked_sub(*known));
+        let done =
+            done.filter(|done| *done <= queue.len() as u64 && (*done > 0 || refusal.is_some()));
+        let done = done.ok_or_else(|| {
+            CliError::NotDone(format!(
+                "slot {slot} counts {count} commands, and had {known} before"
+            ))
+        })?;
+        queue.drain(..done as usize);
+        *known += done;
+        match (queue.front(), refusal) {
+            (Some(command), Some(why)) => return Err(refused(command, why)),
+            (Some(_), None) => {}
+            (None, _) => drop(self.queues.remove(&slot)),
+        }
+        Ok(())
+    }
+}
+
+/// Connects to a node, and returns its time in microseconds.
+fn begin(server: &Server) -> std::io::Result<(Link, u64)> {
+    let mut link = server.connect()?;
+    let known = link.ask(&["COMMAND", "INFO", "import"])?;
+    if known == Frame::Array(vec![Frame::Null]) {
+        return Err(std::io::Error::other("it is no node of Quorate, or one of an older version"));
+    }
+    let Frame::Array(time) = link.ask(&["TIME"])? else { return Err(super::link::no_resp()) };
+    let part = |place: usize| u64::try_from(time.get(place)?.integer()?).ok();
+    let run = part(0).and_then(|seconds| seconds.checked_mul(1_000_000)?.checked_add(part(1)?));
+    Ok((link, run.ok_or_else(super::link::no_resp)?))
+}
+
+/// The reply to `SCAN` or `HSCAN`: where to go on, and what was found.
+pub(super) fn page(reply: Frame) -> Result<(Option<Bytes>, Words), CliError> {
+    let Frame::Array(mut parts) = reply else { return Err(unexpected()) };
+    match (parts.pop().and_then(Frame::texts), parts.pop()) {
+        (Some(found), Some(Frame::Text(cursor))) => Ok(((cursor != "0").then_some(cursor), found)),
+        _ => Err(unexpected()),
+    }
+}
+
+/// About how many bytes a command takes in a request.
+fn size(command: &[Bytes]) -> usize {
+    command.iter().map(|word| word.len() + 16).sum()
+}
+
+/// Whether an error is about the state of the cluster, and not about the request.
+fn is_passing(error: &str) -> bool {
+    error.starts_with("CLUSTERDOWN")
+        || error.starts_with("TRYAGAIN")
+        || error.ends_with("may have happened")
+        || error.ends_with("try again later")
+}
+
+pub(super) fn refused(command: &[Bytes], why: &str) -> CliError {
+    let advice = match why.split(' ').next() {
+        Some("MOVED") => "\nThis is the port for cluster clients. --to needs the one before it.",
+        Some("CROSSSLOT") => "\nGive these keys one {tag}; the program needs that here as well.",
+        _ => "",
+    };
+    CliError::NotDone(format!("`{}` is refused: {why}{advice}", shown_command(command)))
+}
+
+pub(super) fn unexpected() -> CliError {
+    CliError::NotDone("the cluster sent a reply of an unexpected form".into())
+}
