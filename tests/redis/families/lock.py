@@ -20,6 +20,11 @@ DELIFEQ lock me
 DELIFEQ lock new
 SET lock new IFEQ new
 EXISTS lock
+
+SETBIT bitmap 800000 1
+SET bitmap new IFEQ other
+SET bitmap new IFEQ other GET
+DELIFEQ bitmap other
 """
 
 VALUES = ["", "0", "1"]

@@ -9,7 +9,6 @@ use quorate_engine::{Engine, EngineError};
 
 use super::Store;
 use super::elements::Outcome;
-use super::strings::string;
 use super::value::Value;
 use crate::command::UnixMillis;
 use crate::reply::Reply;
@@ -40,8 +39,10 @@ impl<E: Engine> Store<E> {
         {
             return Ok(Reply::Integer((lease.until.0 - now.0) as i64));
         }
-        let value = string(stored.filter(|value| value.is_live(now)))?;
-        Ok(value.map_or(Reply::Missing, |value| Reply::Value(value.data)))
+        match stored.filter(|value| value.is_live(now)) {
+            Some(value) => Ok(Reply::Value(self.string_bytes(key, &value)?)),
+            None => Ok(Reply::Missing),
+        }
     }
 
     /// See [`Lock::Lease`](crate::lock::Lock::Lease).

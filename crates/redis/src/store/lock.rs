@@ -64,7 +64,7 @@ impl<E: Engine> Store<E> {
             Lock::Acquire { key, owner, ms } => return self.acquire(key, owner, *ms),
             Lock::Lease { key, ms } => return self.lease(key, *ms),
             Lock::SetIfEqual { key, expected, value, expiry, gives_old } => {
-                let old = string(self.live(now, key)?)?.map(|old| old.data);
+                let old = self.whole_string(now, key)?;
                 let is_equal = old.as_ref() == Some(expected);
                 self.set_if(is_equal, key, value, *expiry)?;
                 return Ok(match old {
@@ -85,11 +85,15 @@ impl<E: Engine> Store<E> {
                 self.set_if(self.is_leased(key, *token)?, key, value, *expiry)?
             }
             Lock::DeleteIfEqual { key, expected } => {
-                let old = string(self.live(now, key)?)?;
-                self.delete_if(old.is_some_and(|old| old.data == *expected), key)?
+                self.delete_if(self.whole_string(now, key)?.as_ref() == Some(expected), key)?
             }
         };
         Ok(Reply::Integer(i64::from(is_done)))
+    }
+
+    /// The string under a key, also if it is a bitmap in pages.
+    fn whole_string(&self, now: UnixMillis, key: &[u8]) -> Outcome<Option<Bytes>> {
+        self.live(now, key)?.map(|value| self.string_bytes(key, &value)).transpose()
     }
 
     /// The lock under a key, unless it is free. Any other value is refused.
