@@ -183,7 +183,13 @@ def the_limit_outlives_leaders_splits_and_restarts(nodes: Sequence[Node]) -> Non
     assert pipeline(client, [("SET", f"new:{key}", VALUE, "EX", 3600) for key in cached]) == [OK] * len(cached)
     assert await_limit(others, LIMIT)["evicted_keys"] > before["evicted_keys"] + len(cached) // 2
     leader.start()
-    wait_until(nodes, "a split is planned", lambda: others[0].command("shards", "split", str(shard["id"])) is not None)
+
+    def is_split() -> bool:
+        # The slot is named, so that a second try splits nothing.
+        others[0].command("shards", "split", str(shard["id"]), "--at", "4096")
+        return len(others[0].shards()) > SHARDS
+
+    wait_until(nodes, "a shard is split", is_split)
     await_leaders(nodes, SHARDS + 1)
     before = await_limit(nodes, LIMIT)
     for node in nodes:
