@@ -24,6 +24,7 @@ use quorate_kv::request::{Level, TXN_OPERATIONS_MAX};
 use quorate_kv::store::{DELETED_AT_ONCE, applied_in};
 use quorate_protocols::consensus::raft::{self, Raft};
 use quorate_redis::command::UnixMillis;
+use quorate_redis::script::Evaluator;
 
 use crate::directory::Directory;
 use crate::effects::{EffectAdapter, Shared};
@@ -102,6 +103,8 @@ pub struct Config {
     pub collected_at_once: usize,
     /// How patient the placement of shards is.
     pub placement: PlacementConfig,
+    /// What runs the scripts of the hash keyspace. Without one they are refused.
+    pub evaluator: Option<&'static dyn Evaluator>,
 }
 
 impl Config {
@@ -126,6 +129,7 @@ impl Config {
             deleted_at_once: DELETED_AT_ONCE,
             collected_at_once: 500,
             placement: PlacementConfig::default(),
+            evaluator: None,
         }
     }
 
@@ -171,6 +175,8 @@ pub enum Timer {
     Requests,
     /// As [`Timer::Overdue`], for shards of the hash keyspace.
     OverdueSlots,
+    /// Scripts are evaluated again after a pause.
+    Scripts,
     /// Groups that sleep are looked after.
     Peers,
     /// A timer of one replica.
@@ -591,6 +597,7 @@ impl<E: Engine> Protocol for Node<E> {
             Input::Fire(Timer::Requests) => {
                 self.slots.look_after_requests(&mut self.shared, out);
             }
+            Input::Fire(Timer::Scripts) => self.slots.resume_scripts(&mut self.shared, out),
             Input::Fire(Timer::OverdueSlots) => self.slots.give_up_overdue(&mut self.shared, out),
             Input::Fire(Timer::Group(group, timer)) => {
                 self.step_group(config, group, Input::Fire(timer), out);

@@ -19,6 +19,7 @@ mod machine;
 mod moves;
 pub(crate) mod relay;
 mod requests;
+mod scripts;
 mod split;
 mod waits;
 
@@ -46,6 +47,7 @@ use crate::wire::{decode_snapshot, encode_snapshot};
 pub use machine::SlotShard;
 use relay::Taken;
 use requests::Requests;
+use scripts::Pace;
 use split::Child;
 
 /// The names of the deliberate bugs that concern only the hash keyspace.
@@ -54,6 +56,7 @@ pub const MUTANTS: &[&str] = &[
     "denies_what_it_has_forgotten",
     "begins_a_child_again",
     "keeps_slots_after_split",
+    "applies_stale_scripts",
 ];
 
 /// The names of the deliberate bugs that show in locks, rate limits and expiry.
@@ -106,6 +109,7 @@ pub(crate) struct Slots<E: Engine> {
     now: UnixMillis,
     requests: Requests,
     taken: Taken,
+    pace: Pace,
     /// The cluster's feature level, as far as this node knows.
     level: Level,
     /// The members of the root group, with the incarnations of their memories.
@@ -150,6 +154,7 @@ impl<E: Engine> Slots<E> {
             now: UnixMillis(0),
             requests: Requests::default(),
             taken: Taken::default(),
+            pace: Pace::default(),
             level: Level(0),
             root_members: Arc::default(),
             root_members_version: 0,
@@ -401,6 +406,9 @@ impl<E: Engine> Slots<E> {
         let Some(replica) = self.replicas.get_mut(&group) else { return false };
         let config = self.config.clone();
         let before = replica.applied();
+        if let Input::Ask { id, request: raft::Request::Propose(_) } = &input {
+            replica.own.scripts.last_write = Some(*id);
+        }
         replica.step(&config, input, &mut EffectAdapter { group, shared }, out);
         self.halted = replica.halted().map(|_| group).or(self.halted);
         if replica.applied() != before {
@@ -415,6 +423,7 @@ impl<E: Engine> Slots<E> {
         }
         self.note_waiting(group, out);
         self.take_answers(group, shared, out);
+        self.begin_round(group, shared, out);
         true
     }
 
@@ -483,7 +492,7 @@ impl<E: Engine> Slots<E> {
             let is_at_rest = replica.is_at_rest();
             let is_splitting = self.propose_split(group, shared, out);
             let is_moving = !is_splitting && self.propose_members(group, shared, out);
-            let has_waits = self.age_waits(group);
+            let has_waits = self.age_waits(group) | self.age_held(group, shared, out);
             self.make_room(group, shared, out);
             if self.age_feeds(group) || !is_at_rest || is_splitting || is_moving || has_waits {
                 self.busy.insert(group);

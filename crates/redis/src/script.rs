@@ -1,29 +1,183 @@
-//! Commands on scripts and functions.
+//! Scripts and functions: a call of one, what evaluates it, and the registry that keeps their sources.
+//!
+//! A [`Call`] never reaches the log. The shard's leader [evaluates](crate::Store::evaluate) it, and replicates the commands that
+//! it has written. So a script may read a clock or draw random numbers, and replicas stay equal.
+
+use std::fmt::Debug;
+use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::extended::Family;
+use crate::command::{Command, UnixMillis};
+use crate::extended::{Extended, Family};
+use crate::reply::Reply;
+
+/// The key by which commands without a key are routed. It is in the first slot, where the registry is.
+static NO_KEY: Bytes = Bytes::new();
 
 /// A command on scripts and functions.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Script {}
+pub enum Script {
+    /// Calls a script. Only [`Store::evaluate`](crate::Store::evaluate) carries it out.
+    Call(Call),
+    /// Puts a script into the registry. A registry that is full is emptied first.
+    Keep {
+        /// The name by which it is found.
+        digest: Bytes,
+        /// Its text.
+        source: Bytes,
+    },
+    /// Answers the text of a script in the registry, or `Missing`.
+    Fetch {
+        /// Its name.
+        digest: Bytes,
+    },
+    /// Removes all scripts from the registry.
+    Flush,
+    /// Answers a list of the catalog's version and the catalog of functions. Its first version is 0, and has no bytes.
+    Catalog {
+        /// The version that the sender has. If that is the present one, the reply is `Missing`.
+        known: u64,
+    },
+    /// Replaces the catalog of functions, and adds 1 to its version.
+    SetCatalog {
+        /// The version to be replaced. If the catalog has another, the reply is `Missing`.
+        replaces: u64,
+        /// Bytes that the store does not look into.
+        catalog: Bytes,
+    },
+}
+
+/// A call of a script, or of a function in a library.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Call {
+    /// The text of the script or library.
+    pub source: Bytes,
+    /// A hash of the text, by which an evaluator finds what it has compiled before.
+    pub digest: Bytes,
+    /// The name of the function, if the text is a library.
+    pub function: Option<Bytes>,
+    /// The keys that the client has declared. They are in one slot.
+    pub keys: Vec<Bytes>,
+    /// For a call without keys: a key of the slot that it may use.
+    pub anchor: Option<Bytes>,
+    /// The other arguments.
+    pub arguments: Vec<Bytes>,
+    /// Whether it may not write.
+    pub is_read_only: bool,
+}
+
+/// Runs scripts of some language.
+pub trait Evaluator: Debug + Sync {
+    /// Runs a script, and stops it after `time_max`.
+    fn evaluate(&self, call: &Call, data: &mut dyn Data, time_max: Duration) -> Evaluation;
+}
+
+/// A shard as a script sees it.
+pub trait Data {
+    /// The time. It stands still during a script.
+    fn now(&self) -> UnixMillis;
+
+    /// Carries out a single command. None if the script has read or written too much, or the store has failed: then the script
+    /// must be aborted.
+    fn carry_out(&mut self, command: Command) -> Option<Reply>;
+}
+
+/// What came of a script.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Evaluation {
+    /// The reply to the call.
+    pub reply: Reply,
+    /// Whether its writes are taken back.
+    pub is_aborted: bool,
+    /// How long it ran.
+    pub spent: Duration,
+}
+
+/// What came of some requests with scripts that were evaluated one after the other.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Round {
+    /// The time that they saw.
+    pub at: UnixMillis,
+    /// The replies to the first requests. The others are left for another round.
+    pub replies: Vec<Reply>,
+    /// What they wrote, to be applied as one [`Command::Transaction`] at that time, to the state that they saw.
+    pub writes: Vec<Command>,
+    /// The reply to each write. None for a message: how many receive it does not depend on the state.
+    pub written: Vec<Option<Reply>>,
+    /// How long the scripts ran.
+    pub spent: Duration,
+}
+
+impl Call {
+    /// A key of the slot that it may use, if that is known.
+    pub fn home(&self) -> Option<&Bytes> {
+        self.keys.first().or(self.anchor.as_ref())
+    }
+}
+
+impl From<Script> for Command {
+    fn from(command: Script) -> Self {
+        Extended::Script(command).into()
+    }
+}
+
+impl Command {
+    /// The call of a script that it is, if it is one.
+    pub fn as_call(&self) -> Option<&Call> {
+        let Command::Extended(extended) = self else { return None };
+        match &**extended {
+            Extended::Script(Script::Call(call)) => Some(call),
+            _ => None,
+        }
+    }
+
+    /// Whether it is or holds a call of a script.
+    pub fn has_call(&self) -> bool {
+        match self {
+            Command::Batch(commands)
+            | Command::Transaction(commands)
+            | Command::Guarded { commands, .. } => commands.iter().any(Command::has_call),
+            _ => self.as_call().is_some(),
+        }
+    }
+}
 
 impl Family for Script {
     fn is_read(&self) -> bool {
-        match *self {}
+        match self {
+            Script::Call(call) => call.is_read_only,
+            Script::Fetch { .. } | Script::Catalog { .. } => true,
+            Script::Keep { .. } | Script::Flush | Script::SetCatalog { .. } => false,
+        }
     }
 
     fn gives_values(&self) -> bool {
-        match *self {}
+        matches!(self, Script::Call(_) | Script::Fetch { .. } | Script::Catalog { .. })
     }
 
     fn takes_room(&self) -> bool {
-        match *self {}
+        // Whether a call does is known only from its writes.
+        matches!(self, Script::Keep { .. } | Script::SetCatalog { .. })
     }
 
-    fn for_each_key(&self, _: &mut dyn FnMut(&Bytes)) {}
+    fn for_each_key(&self, visit: &mut dyn FnMut(&Bytes)) {
+        match self {
+            Script::Call(call) if !call.keys.is_empty() => call.keys.iter().for_each(visit),
+            Script::Call(Call { anchor: Some(anchor), .. }) => visit(anchor),
+            _ => visit(&NO_KEY),
+        }
+    }
 
     fn bytes(&self) -> usize {
-        match *self {}
+        match self {
+            Script::Call(call) => {
+                call.source.len() + call.arguments.iter().map(Bytes::len).sum::<usize>()
+            }
+            Script::Keep { source: bytes, .. } | Script::SetCatalog { catalog: bytes, .. } => {
+                bytes.len()
+            }
+            Script::Fetch { .. } | Script::Flush | Script::Catalog { .. } => 0,
+        }
     }
 }

@@ -419,6 +419,7 @@ fn node_config(config: &Config, node_identity: &NodeIdentity) -> node::Config {
     raft.awaits_founders = !config.founds_with_majority;
     let mut node = node::Config::new(vec![DEFAULT_GROUP], raft);
     node.slot_shards_sleep_after = Some(SLEEPS_AFTER);
+    node.evaluator = Some(&quorate_api_redis::LuaEvaluator);
     node.flush_entries = config.snapshot_count;
     node.quota_bytes = config.quota_bytes;
     // As in etcd: long enough for another leader to be found before it is over.

@@ -10,6 +10,7 @@ mod disks;
 mod growth;
 mod loops;
 mod queues;
+mod scripts;
 mod texts;
 mod timed;
 
@@ -129,6 +130,7 @@ fn run_beside<W: Workload<Node>>(
         // Never 0: such a leader sleeps before its look at the members, without which it promotes no learner.
         config.slot_shards_sleep_after =
             [None, Some(1), Some(1), Some(3)][(seed / 11 % 4) as usize];
+        config.evaluator = Some(&scripts::Interpreter);
         config.flush_entries = [5, 20, 1_000_000][(seed / 5 % 3) as usize];
         (config.event_loop, config.event_loops) = (event_loop(id), machines.loops as u32);
         config.groups.retain(|_| event_loop(id) == EventLoop::FIRST);
@@ -368,7 +370,8 @@ impl SlotTrial {
         let now = clients.now().0;
         let body = RequestBody::Slot {
             slot: Slot::of(key.as_bytes()),
-            command: command(key, &input),
+            command: scripts::sometimes(self.written, key, &input)
+                .unwrap_or_else(|| command(key, &input)),
             at: UnixMillis(now / 1_000_000),
         };
         let Some(id) = clients.ask(node, NodeRequest::new(DEFAULT_GROUP, body)) else {

@@ -49,6 +49,7 @@ fn timer(timer: &Timer) -> Label {
         Timer::Flush => Label::new("flush").routine(),
         Timer::Overdue | Timer::OverdueSlots => Label::new("overdue"),
         Timer::Requests => Label::new("requests").routine(),
+        Timer::Scripts => Label::new("scripts").routine(),
         Timer::Collect => Label::new("collect").routine(),
         Timer::Upkeep => Label::new("upkeep").routine(),
         Timer::Peers => Label::new("peers").routine(),

@@ -15,6 +15,7 @@
 //! | `loads.rs` | waits for a key that another client loads |
 //! | `messages/` | pushes messages and invalidations to the clients that have asked for them |
 //! | `export.rs` | sends all keys as an RDB file |
+//! | `scripting/` | scripts and functions in Lua |
 //! | `answer.rs` | turns a shard's reply into what the client is told |
 //! | `login.rs`, `cluster.rs`, `describe.rs`, `about_node.rs` | answer what the node knows itself |
 //! | `memory_limit.rs` | sets and tells `maxmemory` |
@@ -46,6 +47,7 @@ mod output;
 mod parse;
 mod resp;
 mod router;
+mod scripting;
 mod serve;
 mod service;
 mod session;
@@ -55,6 +57,7 @@ mod walk;
 pub use export::CHANGED_KEY_NOTE;
 pub use keyspace::Keyspace;
 pub use parse::slot_of_imported;
+pub use scripting::LuaEvaluator;
 pub use serve::{Serving, serve};
 pub use service::{Config, Service};
 pub use session::Port;

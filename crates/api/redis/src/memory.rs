@@ -14,9 +14,12 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use crate::keyspace::{Asking, Keyspace, Member, Shard, Topology, Unavailable};
+use crate::scripting::LuaEvaluator;
 
 /// How long a listener waits for events before expired keys are removed.
 const POLL: Duration = Duration::from_millis(100);
+/// How long a script may run.
+const SCRIPT_TIME_MAX: Duration = Duration::from_millis(200);
 
 /// The time of this machine.
 pub(crate) fn now() -> UnixMillis {
@@ -85,7 +88,15 @@ impl MemoryKeyspace {
     ) -> Result<(Reply, Vec<Receipt>), Unavailable> {
         let mut shard = self.shard(slot)?;
         let (store, evictor) = &mut *shard;
-        let reply = evictor.carry_out(store, now(), command);
+        let reply = match command.has_call() {
+            true => store.evaluate(now(), [&command], &LuaEvaluator, SCRIPT_TIME_MAX).and_then(
+                |mut round| {
+                    store.apply(round.at, Command::Transaction(round.writes))?;
+                    Ok(round.replies.remove(0))
+                },
+            ),
+            false => evictor.carry_out(store, now(), command),
+        };
         store.commit();
         let reply = reply.map_err(|error| Unavailable::NotDone(error.to_string()))?;
         Ok((reply, store.feed_mut().take_receipts()))

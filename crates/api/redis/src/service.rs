@@ -13,6 +13,7 @@ use crate::clients::Clients;
 use crate::keyspace::{Keyspace, Users};
 use crate::loads::Loads;
 use crate::messages::Hub;
+use crate::scripting::Known;
 
 /// Limits of the API.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,6 +58,7 @@ pub struct Service {
     pub(crate) config: Config,
     pub(crate) clients: Clients,
     pub(crate) loads: Loads,
+    pub(crate) scripts: Known,
     pub(crate) hub: Arc<Hub>,
     pub(crate) loops: EventLoops,
     pub(crate) permits: Arc<Semaphore>,
@@ -81,6 +83,7 @@ impl Service {
             users,
             clients: Clients::default(),
             loads: Loads::default(),
+            scripts: Known::default(),
             loops: EventLoops::default(),
             permits: Arc::new(Semaphore::new(config.connections_max)),
             exports: Semaphore::new(crate::export::EXPORTS_MAX),

@@ -20,7 +20,7 @@ use crate::resp::value::{Resp, Value};
 use crate::router::{Pipeline, Watched};
 use crate::service::Service;
 use crate::table::{self, Spec};
-use crate::{about_node, cluster, describe, login, router, walk};
+use crate::{about_node, cluster, describe, login, router, scripting, walk};
 
 /// What a port is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -121,12 +121,19 @@ impl Session {
         let mut awaited = Vec::with_capacity(requests.len());
         let mut pipeline = Vec::new();
         let mut requests = requests.into_iter();
+        let mut has_catalog = false;
         while let Some(request) = requests.next() {
             let is_skipped = self.replies == Replies::NotNext;
             if is_skipped {
                 self.replies = Replies::All;
             }
-            let value = match self.step(&request) {
+            let found = match scripting::is_call(&request[0]) && self.may_ask() {
+                true => {
+                    Box::pin(scripting::look_up(&self.service, &request, &mut has_catalog)).await
+                }
+                false => Ok(()),
+            };
+            let value = match self.step(&request, found) {
                 Step::Told(value) => Some(value),
                 Step::Ask(keyed) => {
                     if pipeline.last().is_some_and(|last| keyed.waits_for(last)) {
@@ -194,9 +201,9 @@ impl Session {
         Ok(())
     }
 
-    /// Finds out what a request asks for.
-    fn step(&mut self, request: &[Bytes]) -> Step {
-        match self.check(request) {
+    /// Finds out what a request asks for. `found` says whether its script could be looked up, if it has one.
+    fn step(&mut self, request: &[Bytes], found: Result<(), ErrorText>) -> Step {
+        match self.check(request).and_then(|spec| found.map(|()| spec)) {
             Ok(spec) => {
                 let mut about = self.client.about();
                 (about.last_command, about.last_seen) = (spec.name, Instant::now());
@@ -232,8 +239,13 @@ impl Session {
     }
 
     fn step_of(&mut self, spec: &'static Spec, request: &[Bytes]) -> Step {
-        let keyed = parse_keyed(spec.name, request);
+        let keyed = parse_keyed(spec.name, request)
+            .or_else(|| scripting::parse(&self.service.scripts, spec.name, request));
         let misplaced = match &keyed {
+            Some(Ok(keyed)) if scripting::has_no_slot(keyed) => match self.queue {
+                Some(_) => None,
+                None => return Step::Local(spec.name),
+            },
             Some(Ok(keyed)) => self.check_slots(keyed).err(),
             _ => None,
         };
@@ -317,6 +329,9 @@ impl Session {
                     Ok(value) => value,
                     Err(walk) => self.walk(walk).await,
                 },
+                _ if matches!(name, "script" | "function") || scripting::is_call(&request[0]) => {
+                    scripting::respond(&self.service, name, request).await
+                }
                 "command" => describe::respond(request),
                 "xgroup" | "xinfo" => crate::parse::stream::help(name),
                 "config" => notifications::config(self, request).await,
@@ -400,7 +415,8 @@ impl Session {
             return Value::error(text);
         }
         let fine = queue.commands.iter().filter_map(|command| command.as_ref().ok());
-        let commands: Vec<Keyed> = fine.cloned().collect();
+        let mut commands: Vec<Keyed> = fine.cloned().collect();
+        scripting::anchor(&mut commands, watched.first().map(|(key, _)| key));
         let guard = Command::Guarded { versions: watched.clone(), commands: Vec::new() };
         if !is_in_one_slot(commands.iter().map(|keyed| &keyed.command).chain([&guard])) {
             return Value::Error(CROSS_SLOT);

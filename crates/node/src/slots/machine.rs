@@ -13,6 +13,7 @@ use quorate_redis::{Command, Reply, Store, wire};
 
 use super::feeds::Feeds;
 use super::leaders::Leading;
+use super::scripts::Scripts;
 use super::split::{Child, Split};
 use super::waits::Waits;
 use crate::node::{Config, Node};
@@ -27,6 +28,8 @@ pub type SlotShard<E> = Replica<Store<E>>;
 const COMMAND: u8 = 1;
 /// An entry that splits the shard.
 pub(super) const SPLIT: u8 = 2;
+/// An entry that holds what scripts have written, with the last index that they saw (`scripts.rs`).
+const ROUND: u8 = 3;
 
 /// What such a replica has beside its store.
 pub struct Own<E: Engine> {
@@ -46,6 +49,8 @@ pub struct Own<E: Engine> {
     pub(super) commands: u64,
     /// Requests that wait for an element.
     pub(super) waits: Waits,
+    /// Requests with scripts, and the writes behind them.
+    pub(super) scripts: Scripts,
     /// What it has for eviction, while it leads and there is a memory limit.
     pub(super) evictor: Option<Box<Evictor>>,
     /// The nodes that listen for messages and changes.
@@ -69,24 +74,36 @@ pub(super) fn entry(at: UnixMillis, command: &Command) -> Bytes {
     entry.freeze()
 }
 
+/// The entry for the writes of scripts that saw the state after an index.
+pub(super) fn round_entry(seen: Index, at: UnixMillis, writes: &Command) -> Bytes {
+    let mut entry = BytesMut::new();
+    entry.put_u8(ROUND);
+    entry.put_u64_le(seen.0);
+    entry.put_u64_le(at.0);
+    entry.put_slice(&wire::encode_command(writes));
+    entry.freeze()
+}
+
 /// What an entry holds.
 enum Entry {
-    Command(UnixMillis, Command),
+    /// A command, which may be meant only for the state after an index.
+    Command(UnixMillis, Command, Option<Index>),
     Split(Split),
 }
 
 fn read_entry(mut entry: Bytes) -> Result<Entry, WireError> {
-    match entry.try_get_u8().map_err(|_| WireError::Missing("kind of command"))? {
-        COMMAND => {}
+    let seen = match entry.try_get_u8().map_err(|_| WireError::Missing("kind of command"))? {
+        COMMAND => None,
+        ROUND => Some(Index(entry.try_get_u64_le().map_err(|_| WireError::Missing("index"))?)),
         SPLIT => return Split::read(entry).map(Entry::Split),
         kind => {
             return Err(WireError::Unknown { field: "kind of command", value: u64::from(kind) });
         }
-    }
+    };
     let at = entry.try_get_u64_le().map_err(|_| WireError::Missing("time"))?;
     let command = wire::decode_command(entry)
         .map_err(|_| WireError::Unknown { field: "command of a hash keyspace", value: 0 })?;
-    Ok(Entry::Command(UnixMillis(at), command))
+    Ok(Entry::Command(UnixMillis(at), command, seen))
 }
 
 impl<E: Engine> StateMachine for Store<E> {
@@ -110,6 +127,7 @@ impl<E: Engine> StateMachine for Store<E> {
             led_at: 0,
             commands: 0,
             waits: Waits::default(),
+            scripts: Scripts::default(),
             evictor: None,
             feeds: Feeds::default(),
             leading: Leading::default(),
@@ -171,7 +189,12 @@ impl<E: Engine> StateMachine for Store<E> {
             None => unreachable!("an entry was compacted before it was applied"),
         };
         let reply = match read_entry(payload).map_err(Stop::Unknown)? {
-            Entry::Command(at, command) => {
+            Entry::Command(_, _, Some(seen))
+                if seen != index.previous() && !config.mutants().has("applies_stale_scripts") =>
+            {
+                Reply::Missing
+            }
+            Entry::Command(at, command, _) => {
                 shard.own.waits.note(&command);
                 shard.store.apply(at, command).map_err(Stop::Engine)?
             }

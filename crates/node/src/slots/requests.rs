@@ -84,6 +84,20 @@ pub(super) enum Origin {
     Confirm { version: u64 },
     /// This node proposes to remove expired keys, or to evict.
     Removal,
+    /// This node proposes what a round of scripts has written.
+    Scripts,
+}
+
+impl Requests {
+    /// Whether a replica here has yet to answer a request.
+    pub(super) fn is_served(&self, id: RequestId) -> bool {
+        self.served.contains_key(&id)
+    }
+
+    /// Forgets the name of a request that Raft was not given, and returns for whom it is.
+    pub(super) fn withdraw(&mut self, id: RequestId) -> Option<Origin> {
+        self.served.remove(&id).map(|(_, origin)| origin)
+    }
 }
 
 impl<E: Engine> Slots<E> {
@@ -263,6 +277,9 @@ impl<E: Engine> Slots<E> {
         if self.listen(group, id, &command, shared, out) {
             return;
         }
+        if self.hold(group, id, &command, shared, out) {
+            return;
+        }
         let request = if command.is_read() {
             if let Some(replica) = self.replicas.get_mut(&group) {
                 let is_timeless = self.config.mutants().has("reads_at_the_time_of_the_last_write");
@@ -332,6 +349,9 @@ impl<E: Engine> Slots<E> {
         out: &mut Out<'_, Node<E>>,
     ) {
         let Some((group, origin)) = self.requests.served.remove(&id) else { return };
+        if let Origin::Scripts = origin {
+            return self.end_round(group, response, shared, out);
+        }
         if let Origin::Split = origin {
             if let Some(replica) = self.replicas.get_mut(&group) {
                 replica.own.is_splitting = false;
@@ -379,7 +399,11 @@ impl<E: Engine> Slots<E> {
     ) {
         match origin {
             Origin::Here(number) => self.take_outcome(number, outcome, shared, out),
-            Origin::Split | Origin::Members | Origin::Confirm { .. } | Origin::Removal => {}
+            Origin::Split
+            | Origin::Members
+            | Origin::Confirm { .. }
+            | Origin::Removal
+            | Origin::Scripts => {}
             Origin::Peer { node, id, run } => {
                 // Early: a reply is about committed entries, and all else says that nothing was done or nothing is known.
                 shared.outbox.push_relay(node, true, Relay::Answer { id, run, outcome });

@@ -1,16 +1,19 @@
 //! The bytes of commands on scripts and functions.
 
-use bytes::BytesMut;
+use bytes::{BufMut, BytesMut};
 
 use super::WireError;
-use super::collection::Field;
+use super::collection::{Field, fields, variants};
 use super::token::Reader;
-use crate::script::Script;
+use crate::script::{Call, Script};
 
-impl Field for Script {
-    fn put(&self, _: &mut BytesMut) {}
+variants!(Script, "kind of command on scripts" {
+    1 => Keep { digest, source },
+    2 => Fetch { digest },
+    3 => Flush {},
+    4 => Catalog { known },
+    5 => SetCatalog { replaces, catalog },
+    = 6 => Call(call),
+});
 
-    fn take(reader: &mut Reader) -> Result<Self, WireError> {
-        Err(WireError::Unknown { field: "kind of command", value: reader.byte("kind")?.into() })
-    }
-}
+fields!(Call { source, digest, function, keys, anchor, arguments, is_read_only });

@@ -15,7 +15,6 @@ mod lock;
 pub(crate) mod message;
 mod ranges;
 mod rate_limit;
-mod script;
 mod sets;
 mod sort;
 mod sorted_sets;
@@ -151,7 +150,6 @@ pub(crate) fn parse_keyed(name: &str, request: &[Bytes]) -> Option<Result<Keyed,
         .or_else(|| lock::parse(name, request))
         .or_else(|| message::parse(name, request))
         .or_else(|| rate_limit::parse(name, request))
-        .or_else(|| script::parse(name, request))
         .or_else(|| sort::parse(name, request))
         .or_else(|| stream::parse(name, request))
         .or_else(|| Some(blocking::parse(name, request)?.map(|blocking| blocking.attempt)))

@@ -28,6 +28,8 @@ pub(crate) enum Value {
     Raw(Bytes),
     /// A text for people.
     Text(String),
+    /// Any value in the bytes of RESP3.
+    Encoded(Bytes),
     Null,
     /// Where an array would be.
     NullArray,
@@ -75,6 +77,8 @@ impl Value {
                 into.put_slice(text.as_bytes());
                 into.put_slice(b"\r\n");
             }
+            Value::Encoded(bytes) if resp == Resp::V2 => super::encoded::put_as_resp2(bytes, into),
+            Value::Encoded(bytes) => into.put_slice(bytes),
             Value::Null => into.put_slice(if resp == Resp::V2 { b"$-1\r\n" } else { b"_\r\n" }),
             Value::NullArray => {
                 into.put_slice(if resp == Resp::V2 { b"*-1\r\n" } else { b"_\r\n" });
@@ -127,14 +131,14 @@ impl Value {
     }
 }
 
-fn line(into: &mut BytesMut, kind: u8, text: &[u8]) {
+pub(crate) fn line(into: &mut BytesMut, kind: u8, text: &[u8]) {
     into.reserve(text.len() + 3);
     into.put_u8(kind);
     into.put_slice(text);
     into.put_slice(b"\r\n");
 }
 
-fn bulk(into: &mut BytesMut, bytes: &[u8]) {
+pub(crate) fn bulk(into: &mut BytesMut, bytes: &[u8]) {
     line(into, b'$', bytes.len().to_string().as_bytes());
     into.reserve(bytes.len() + 2);
     into.put_slice(bytes);

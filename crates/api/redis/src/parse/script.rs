@@ -1,9 +1,0 @@
-//! Commands on scripts and functions.
-
-use bytes::Bytes;
-
-use super::{ErrorText, Keyed};
-
-pub(super) fn parse(_: &str, _: &[Bytes]) -> Option<Result<Keyed, ErrorText>> {
-    None
-}

@@ -1,0 +1,131 @@
+//! `EVAL`, `EVALSHA` and `FCALL`, also with `_RO`: from the words of a request to a call for a shard.
+
+use bytes::Bytes;
+use quorate_redis::Reply;
+use quorate_redis::number::parse_integer;
+use quorate_redis::script::{Call, Script};
+
+use super::scripts::{self, NO_SCRIPT};
+use super::{Known, ask, functions, lock, source};
+use crate::answer;
+use crate::parse::{ErrorText, Form, Keyed, NOT_AN_INTEGER, Teller};
+use crate::resp::value::Value;
+use crate::service::Service;
+
+const NAMES: [&str; 6] = ["eval", "eval_ro", "evalsha", "evalsha_ro", "fcall", "fcall_ro"];
+
+/// Whether a command calls a script or a function. Its name may have capitals.
+pub(crate) fn is_call(name: &[u8]) -> bool {
+    NAMES.iter().any(|known| name.eq_ignore_ascii_case(known.as_bytes()))
+}
+
+/// Gets from the registry what [`parse`] needs for a call. `has_catalog` tells whether the catalog was read since the request
+/// arrived.
+pub(crate) async fn look_up(
+    service: &Service,
+    request: &[Bytes],
+    has_catalog: &mut bool,
+) -> Result<(), ErrorText> {
+    let [name, script, _, ..] = request else { return Ok(()) };
+    let name = name.to_ascii_lowercase();
+    if name.starts_with(b"evalsha") {
+        scripts::find(service, script).await?;
+    } else if name.starts_with(b"fcall") && !*has_catalog {
+        functions::refresh(service).await?;
+        *has_catalog = true;
+    }
+    Ok(())
+}
+
+/// What a request asks of the shard of its keys; none if it is no call.
+pub(crate) fn parse(
+    known: &Known,
+    name: &str,
+    request: &[Bytes],
+) -> Option<Result<Keyed, ErrorText>> {
+    NAMES.contains(&name).then(|| call(known, name, request).map(|call| keyed(call, told)))
+}
+
+fn call(known: &Known, name: &str, request: &[Bytes]) -> Result<Call, ErrorText> {
+    let script = &request[1];
+    let function = name.starts_with("fcall").then(|| lock(&known.catalog).find(script));
+    let function = function.map(|found| found.ok_or("ERR Function not found")).transpose()?;
+    let count = parse_integer(&request[2]).ok_or(match function {
+        Some(_) => "ERR Bad number of keys provided".into(),
+        None => NOT_AN_INTEGER,
+    })?;
+    let count = usize::try_from(count).map_err(|_| "ERR Number of keys can't be negative")?;
+    let (keys, arguments) = request[3..]
+        .split_at_checked(count)
+        .ok_or("ERR Number of keys can't be greater than number of args")?;
+    let (call, writes) = match function {
+        Some((call, writes)) => (call, Some(writes)),
+        None => {
+            let (digest, source) = if name.starts_with("evalsha") {
+                lock(&known.scripts).get(script).ok_or(NO_SCRIPT)?
+            } else {
+                source::check_length(script)?;
+                (source::sha1_hex(script), script.clone())
+            };
+            let writes = source::declares_writes(&source)?;
+            lock(&known.scripts).put(&digest, &source);
+            (Call { source, digest, ..Call::default() }, writes)
+        }
+    };
+    if name.ends_with("_ro") && writes == Some(true) {
+        return Err("ERR Can not execute a script with write flag using *_ro command.".into());
+    }
+    let is_read_only = name.ends_with("_ro") || writes == Some(false);
+    Ok(Call { keys: keys.to_vec(), arguments: arguments.to_vec(), is_read_only, ..call })
+}
+
+fn keyed(call: Call, teller: fn(Reply) -> Value) -> Keyed {
+    Keyed::told(Script::Call(call).into(), Form::Own(Teller(teller)))
+}
+
+fn told(reply: Reply) -> Value {
+    match reply {
+        Reply::Value(encoded) => Value::Encoded(encoded),
+        Reply::Keys { .. } => Value::error(
+            "ERR a script in a transaction without keys can't use any; the script had no effect",
+        ),
+        reply => answer::value(reply, Form::Plain),
+    }
+}
+
+/// A script without keys is stopped at the first key that it uses, and is run again in the slot of that key.
+pub(super) async fn call_without_keys(
+    service: &Service,
+    name: &str,
+    request: &[Bytes],
+) -> Result<Value, ErrorText> {
+    let key_or_told = |reply| match reply {
+        Reply::Keys { mut keys, .. } => Value::Bulk(keys.pop().unwrap_or_default()),
+        reply => told(reply),
+    };
+    let call = call(&service.scripts, name, request)?;
+    match ask(service, keyed(call.clone(), key_or_told)).await? {
+        Value::Bulk(key) => ask(service, keyed(Call { anchor: Some(key), ..call }, told)).await,
+        value => Ok(value),
+    }
+}
+
+/// Whether it calls a script without keys.
+pub(crate) fn has_no_slot(keyed: &Keyed) -> bool {
+    keyed.command.as_call().is_some_and(|call| call.home().is_none())
+}
+
+/// Puts the scripts of a transaction that have no keys into the slot of its other keys, of which `watched` is one.
+pub(crate) fn anchor(commands: &mut [Keyed], watched: Option<&Bytes>) {
+    let mut anchor = watched.cloned();
+    for keyed in commands.iter().filter(|keyed| !has_no_slot(keyed)) {
+        keyed.command.for_each_key(&mut |key| {
+            anchor.get_or_insert_with(|| key.clone());
+        });
+    }
+    for command in commands.iter_mut().filter(|keyed| has_no_slot(keyed)) {
+        if let Some(call) = command.command.as_call() {
+            *command = keyed(Call { anchor: anchor.clone(), ..call.clone() }, told);
+        }
+    }
+}

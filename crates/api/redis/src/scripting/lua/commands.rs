@@ -1,0 +1,155 @@
+//! `redis.call` and `redis.pcall`: a script's commands take the same way as a client's, from their words to their reply in RESP.
+
+use bytes::{Bytes, BytesMut};
+use mlua::{Lua, MultiValue};
+use quorate_redis::script::{Call, Data};
+use quorate_redis::{Command, Slot};
+
+use super::errors::coded;
+use super::meter::{Abort, Meter};
+use super::values;
+use crate::parse::{ErrorText, Keyed, parse_keyed};
+use crate::resp::value::{Resp, Value};
+use crate::{answer, table};
+
+/// The most bytes of one command: its words may all be one long string of Lua.
+const COMMAND_BYTES_MAX: usize = 24 << 20;
+
+/// The way of a running script to its shard.
+pub(super) struct Commands<'a> {
+    call: &'a Call,
+    data: &'a mut dyn Data,
+    meter: &'a Meter,
+    /// The version in which it gets replies.
+    resp: Resp,
+}
+
+impl<'a> Commands<'a> {
+    pub(super) fn new(call: &'a Call, data: &'a mut dyn Data, meter: &'a Meter) -> Self {
+        Commands { call, data, meter, resp: Resp::V2 }
+    }
+
+    pub(super) fn resp(&self) -> Resp {
+        self.resp
+    }
+
+    pub(super) fn set_resp(&mut self, arguments: &[f64]) -> mlua::Result<()> {
+        self.resp = match arguments {
+            [2.0] => Resp::V2,
+            [3.0] => Resp::V3,
+            [_] => return Err(coded("ERR RESP version must be 2 or 3.")),
+            _ => return Err(coded("ERR server.setresp() requires one argument.")),
+        };
+        Ok(())
+    }
+
+    /// Carries out a command. An error is raised, or else returned as a table.
+    pub(super) fn call(
+        &mut self,
+        lua: &Lua,
+        words: MultiValue,
+        raises: bool,
+    ) -> mlua::Result<mlua::Value> {
+        self.meter.check()?;
+        let value = match self.words(words)? {
+            Some(request) => self.carry_out(&request)?,
+            None => Value::error("ERR Command arguments must be strings or integers"),
+        };
+        if let (Value::Error(error), true) = (&value, raises) {
+            return Err(coded(error.clone()));
+        }
+        let mut encoded = BytesMut::new();
+        value.encode(self.resp, &mut encoded);
+        values::from_resp(lua, &mut &encoded[..], self.meter)
+    }
+
+    /// None if one is neither a string nor a number.
+    fn words(&self, words: MultiValue) -> mlua::Result<Option<Vec<Bytes>>> {
+        let (mut request, mut bytes) = (Vec::with_capacity(words.len()), 0);
+        for word in words {
+            let word = match word {
+                mlua::Value::String(text) => Bytes::copy_from_slice(&text.as_bytes()),
+                mlua::Value::Integer(number) => number.to_string().into(),
+                mlua::Value::Number(number) => values::number_text(number).into(),
+                _ => return Ok(None),
+            };
+            bytes += word.len();
+            if bytes > COMMAND_BYTES_MAX {
+                return Err(self.meter.abort(Abort::Data));
+            }
+            request.push(word);
+        }
+        Ok(Some(request))
+    }
+
+    fn carry_out(&mut self, request: &[Bytes]) -> mlua::Result<Value> {
+        let name = match self.check(request) {
+            Ok(name) => name,
+            Err(error) => return Ok(Value::Error(error)),
+        };
+        let Keyed { command, form, .. } = match parse_keyed(name, request) {
+            Some(Ok(keyed)) => keyed,
+            Some(Err(error)) => return Ok(Value::Error(error)),
+            None => return Ok(self.without_keys(name, request)),
+        };
+        if self.call.is_read_only && !command.is_read() {
+            return Ok(Value::Error(READ_ONLY));
+        }
+        if !self.is_at_home(&command)? {
+            return Ok(Value::error(
+                "ERR Script attempted to access keys that do not hash to the same slot",
+            ));
+        }
+        let reply = self.data.carry_out(command).ok_or_else(|| self.meter.abort(Abort::Data))?;
+        Ok(answer::value(reply, form))
+    }
+
+    /// The name of the command, if it is one that the script may send.
+    fn check(&self, request: &[Bytes]) -> Result<&'static str, ErrorText> {
+        let name =
+            request.first().ok_or("ERR Please specify at least one argument for this call")?;
+        let spec = table::find(name).ok_or("ERR Unknown command called from script")?;
+        if !spec.takes(request.len()) {
+            return Err("ERR Wrong number of args calling command from script".into());
+        }
+        match spec.coverage {
+            Err(_) => Err(NOT_ALLOWED),
+            Ok(_) if self.call.is_read_only && spec.is("write") => Err(READ_ONLY),
+            Ok(_) => Ok(spec.name),
+        }
+    }
+
+    fn without_keys(&self, name: &str, request: &[Bytes]) -> Value {
+        match (name, &request[1..]) {
+            ("ping", []) => Value::Simple("PONG"),
+            ("ping" | "echo", [text]) => Value::Bulk(text.clone()),
+            ("select", [database]) if database == "0" => Value::OK,
+            ("time", []) => {
+                let now = self.data.now().0;
+                let parts = [now / 1000, now % 1000 * 1000];
+                Value::Array(parts.map(|part| Value::bulk(part.to_string())).into())
+            }
+            _ => Value::Error(NOT_ALLOWED),
+        }
+    }
+
+    /// Whether all keys of a command are in the script's slot. A script without a slot is stopped, to be sent to that of the key.
+    fn is_at_home(&self, command: &Command) -> mlua::Result<bool> {
+        let home = self.call.home().map(|key| Slot::of(key));
+        let mut stranger = None;
+        command.for_each_key(&mut |key| {
+            if stranger.is_none() && home != Some(Slot::of(key)) {
+                stranger = Some(key.clone());
+            }
+        });
+        match (stranger, home) {
+            (Some(key), None) => Err(self.meter.abort(Abort::Homeless(key))),
+            (stranger, _) => Ok(stranger.is_none()),
+        }
+    }
+}
+
+const READ_ONLY: ErrorText =
+    ErrorText::Borrowed("ERR Write commands are not allowed from read-only scripts.");
+const NOT_ALLOWED: ErrorText =
+    ErrorText::Borrowed("ERR This Valkey command is not allowed from script");

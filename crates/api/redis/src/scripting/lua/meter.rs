@@ -1,0 +1,78 @@
+//! Stops a script at its limits. Once it is stopped, every further check fails, so `pcall` can't keep it alive.
+
+use std::cell::{Cell, RefCell};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use thiserror::Error;
+
+/// How many small steps of a library are made between two looks at the clock.
+const STEPS_PER_CHECK: usize = 1024;
+
+/// Why a script was stopped. Its writes are taken back.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub(super) enum Abort {
+    #[error("the script ran for longer than its limit")]
+    Time,
+    #[error("the script needs more memory than its limit")]
+    Memory,
+    #[error("the script reads or writes more than one command may")]
+    Data,
+    #[error("the reply of the script has more than 16 MiB, or more than 128 levels")]
+    Reply,
+    /// It has no slot yet, and tried to use this key.
+    #[error("the script has no slot")]
+    Homeless(Bytes),
+}
+
+/// The limits of the script that runs.
+pub(super) struct Meter {
+    began: Cell<Instant>,
+    time_max: Cell<Duration>,
+    steps: Cell<usize>,
+    abort: RefCell<Option<Abort>>,
+}
+
+impl Meter {
+    pub(super) fn new() -> Self {
+        Meter {
+            began: Cell::new(Instant::now()),
+            time_max: Cell::new(Duration::MAX),
+            steps: Cell::new(0),
+            abort: RefCell::new(None),
+        }
+    }
+
+    /// A script begins.
+    pub(super) fn start(&self, time_max: Duration) {
+        self.began.set(Instant::now());
+        self.time_max.set(time_max);
+        self.abort.replace(None);
+    }
+
+    /// Why the script was stopped, if it was.
+    pub(super) fn aborted(&self) -> Option<Abort> {
+        self.abort.borrow().clone()
+    }
+
+    /// Stops the script, and returns the error that unwinds it.
+    pub(super) fn abort(&self, why: Abort) -> mlua::Error {
+        mlua::Error::runtime(self.abort.borrow_mut().get_or_insert(why))
+    }
+
+    /// Fails if the script is stopped, or has used its time.
+    pub(super) fn check(&self) -> mlua::Result<()> {
+        let is_late = self.began.get().elapsed() > self.time_max.get();
+        if is_late || self.abort.borrow().is_some() { Err(self.abort(Abort::Time)) } else { Ok(()) }
+    }
+
+    /// Counts small steps of a library, and checks now and then.
+    pub(super) fn step(&self, steps: usize) -> mlua::Result<()> {
+        self.steps.set(self.steps.get() + steps);
+        if self.steps.get() < STEPS_PER_CHECK {
+            return Ok(());
+        }
+        self.steps.set(0);
+        self.check()
+    }
+}

@@ -1,0 +1,85 @@
+//! Lua 5.1 in a sandbox. Each thread that evaluates scripts has one interpreter, which keeps what it has compiled.
+//!
+//! | module | what it does |
+//! |---|---|
+//! | `sandbox.rs`, `prelude.lua` | make the globals that a script sees, and run it |
+//! | `meter.rs`, `errors.rs` | stop a script at its limits, and word its errors |
+//! | `commands.rs`, `values.rs` | `redis.call`, and the conversion between replies and values of Lua |
+//! | `register.rs` | `redis.register_function` |
+//! | `libraries/` | `redis`, `cjson`, `cmsgpack`, `bit`, `struct`, and string patterns |
+
+mod commands;
+mod errors;
+mod libraries;
+mod meter;
+mod register;
+mod sandbox;
+mod values;
+
+use std::cell::Cell;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::{Duration, Instant};
+
+use bytes::BytesMut;
+use quorate_redis::Reply;
+use quorate_redis::script::{Call, Data, Evaluation, Evaluator};
+
+use super::functions::Declared;
+use crate::parse::ErrorText;
+use crate::resp::value::{Resp, Value};
+use meter::Abort;
+use sandbox::Sandbox;
+
+/// How long a library may run to register its functions.
+const LOAD_TIME_MAX: Duration = Duration::from_millis(500);
+
+thread_local! {
+    static SANDBOX: Cell<Option<Sandbox>> = const { Cell::new(None) };
+}
+
+/// Evaluates scripts and functions in Lua. The reply to a call is a value with the bytes of RESP3, or the first key that a call
+/// without keys has tried to use.
+#[derive(Clone, Copy, Debug)]
+pub struct LuaEvaluator;
+
+impl Evaluator for LuaEvaluator {
+    fn evaluate(&self, call: &Call, data: &mut dyn Data, time_max: Duration) -> Evaluation {
+        let began = Instant::now();
+        // The bindings panic where they can't go on, for example without room for a reference. No script may stop the node.
+        let outcome = catch_unwind(AssertUnwindSafe(|| {
+            let sandbox = SANDBOX.take().map_or_else(Sandbox::new, Ok);
+            let sandbox = sandbox.map_err(|_| Abort::Memory)?;
+            let outcome = sandbox.run(call, data, time_max);
+            SANDBOX.set(sandbox.recycle());
+            outcome
+        }));
+        let outcome = outcome.unwrap_or(Err(Abort::Memory));
+        let is_aborted = outcome.is_err();
+        let reply = match outcome {
+            Ok(encoded) => Reply::Value(encoded),
+            Err(Abort::Homeless(key)) => Reply::Keys { keys: vec![key], next: None },
+            Err(abort) => Reply::Value(encoded_error(format!("ERR {abort}; it had no effect"))),
+        };
+        Evaluation { reply, is_aborted, spent: began.elapsed() }
+    }
+}
+
+/// Refuses a script that does not compile.
+pub(super) fn check_script(source: &[u8]) -> Result<(), ErrorText> {
+    new_sandbox()?.compile(source, false).map(drop)
+}
+
+/// The functions that a library registers.
+pub(super) fn check_library(source: &[u8]) -> Result<Vec<Declared>, ErrorText> {
+    new_sandbox()?.declared(source, LOAD_TIME_MAX)
+}
+
+fn new_sandbox() -> Result<Sandbox, ErrorText> {
+    Sandbox::new().map_err(|error| format!("ERR Lua could not be started: {error}").into())
+}
+
+fn encoded_error(text: impl Into<ErrorText>) -> bytes::Bytes {
+    let mut encoded = BytesMut::new();
+    Value::error(text).encode(Resp::V3, &mut encoded);
+    encoded.freeze()
+}

@@ -1,0 +1,227 @@
+//! An interpreter whose scripts reach nothing but their shard, and leave nothing behind.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use mlua::chunk::ChunkMode;
+use mlua::{
+    Function, HookTriggers, Lua, LuaOptions, MultiValue, StdLib, Table, Value, Variadic, VmState,
+};
+use quorate_redis::script::{Call, Data};
+
+use super::commands::Commands;
+use super::errors::{self, LIBRARY, SCRIPT};
+use super::meter::{Abort, Meter};
+use super::register::Registered;
+use super::{encoded_error, libraries, values};
+use crate::parse::ErrorText;
+use crate::scripting::functions::Declared;
+use crate::scripting::source;
+
+/// The memory of an interpreter, with its garbage.
+const MEMORY_BYTES_MAX: usize = 96 << 20;
+/// An interpreter that has more after a script is dropped, with all that it has compiled.
+const KEPT_BYTES_MAX: usize = 32 << 20;
+/// So few, because one instruction may copy a long string.
+const INSTRUCTIONS_PER_CHECK: u32 = 32;
+
+/// What a piece of the client's code has returned, or the text of its error with the place.
+type Ended = Result<Value, (String, Option<String>)>;
+
+pub(super) struct Sandbox {
+    lua: Lua,
+    meter: Rc<Meter>,
+    /// The globals, and `redis` among them. Scripts see them only through proxies.
+    globals: Table,
+    redis: Table,
+    proxies: Vec<Table>,
+    /// Compiled scripts and compiled libraries, by their digests.
+    compiled: [Table; 2],
+    /// Lua's own `xpcall`, and a handler for it that notes where an error was raised.
+    xpcall: Function,
+    note_place: Function,
+    place: Rc<RefCell<Option<String>>>,
+    random: libraries::Random,
+}
+
+impl Sandbox {
+    pub(super) fn new() -> mlua::Result<Self> {
+        let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, LuaOptions::new())?;
+        let meter = Rc::new(Meter::new());
+        let random = libraries::Random::default();
+        let globals = libraries::all(&lua, &meter, &random)?;
+        let redis = globals.raw_get("redis")?;
+        let shared = meter.clone();
+        let caught = lua.create_function(move |lua, error| errors::caught(lua, &shared, error))?;
+        let prelude = lua.load(include_str!("prelude.lua")).set_name("=sandbox");
+        let proxies = prelude.call((&globals, caught))?;
+        let place = Rc::new(RefCell::new(None));
+        let shared = place.clone();
+        let note_place = lua.create_function(move |lua, error: Value| {
+            shared.replace(errors::place(lua));
+            Ok(error)
+        })?;
+        let shared = meter.clone();
+        let triggers = HookTriggers::new().every_nth_instruction(INSTRUCTIONS_PER_CHECK);
+        lua.set_global_hook(triggers, move |_, _| shared.check().map(|()| VmState::Continue))?;
+        lua.set_memory_limit(MEMORY_BYTES_MAX)?;
+        let compiled = [lua.create_table()?, lua.create_table()?];
+        let xpcall = lua.globals().raw_get("xpcall")?;
+        Ok(Sandbox {
+            lua,
+            meter,
+            globals,
+            redis,
+            proxies,
+            compiled,
+            xpcall,
+            note_place,
+            place,
+            random,
+        })
+    }
+
+    /// Prepares it for the next script. None if that needs a new one.
+    pub(super) fn recycle(self) -> Option<Self> {
+        (self.lua.used_memory() <= KEPT_BYTES_MAX && self.clean().is_ok()).then_some(self)
+    }
+
+    pub(super) fn compile(&self, source: &[u8], is_library: bool) -> Result<Function, ErrorText> {
+        let (name, what) =
+            if is_library { (LIBRARY, "function") } else { (SCRIPT, "script (new function)") };
+        let chunk = self.lua.load(source::body(source)?).set_name(name).set_mode(ChunkMode::Text);
+        // The parser of Lua 5.1 does not keep the chunk's name from the collector (CVE-2025-49844).
+        self.lua.gc_stop();
+        let compiled = self
+            .globals
+            .raw_get("_G")
+            .and_then(|globals| chunk.set_environment(globals).into_function());
+        self.lua.gc_restart();
+        compiled.map_err(|error| match error {
+            mlua::Error::SyntaxError { message, .. } => {
+                format!("ERR Error compiling {what}: {message}").into()
+            }
+            error => format!("ERR Error compiling {what}: {error}").into(),
+        })
+    }
+
+    /// What a library says of its functions.
+    pub(super) fn declared(
+        &self,
+        source: &[u8],
+        time_max: Duration,
+    ) -> Result<Vec<Declared>, ErrorText> {
+        let library = self.compile(source, true)?;
+        self.meter.start(time_max);
+        let registered = self.register(&library);
+        if let Some(abort) = self.meter.aborted() {
+            return Err(format!("ERR Error registering functions: {abort}").into());
+        }
+        registered.map_err(|error| format!("ERR Error registering functions: {error}"))??.declared()
+    }
+
+    /// Runs a call, and returns its reply in RESP3. An error of the script is a reply too: what it wrote before stays.
+    pub(super) fn run(
+        &self,
+        call: &Call,
+        data: &mut dyn Data,
+        time_max: Duration,
+    ) -> Result<Bytes, Abort> {
+        self.meter.start(time_max);
+        self.random.reset();
+        let reply = self.reply(call, data);
+        // Outside the client's code, only a lack of memory or a limit makes Lua fail.
+        self.meter.aborted().map_or(reply.map_err(|_| Abort::Memory), Err)
+    }
+
+    fn reply(&self, call: &Call, data: &mut dyn Data) -> mlua::Result<Bytes> {
+        self.meter.check()?;
+        let body = match self.body(call)? {
+            Ok(body) => body,
+            Err(error) => return Ok(encoded_error(error)),
+        };
+        let commands = RefCell::new(Commands::new(call, data, &self.meter));
+        let ended = self.lua.scope(|scope| {
+            let commands = &commands;
+            for (name, raises) in [("call", true), ("pcall", false)] {
+                let function = move |lua: &Lua, words: MultiValue| {
+                    commands.borrow_mut().call(lua, words, raises)
+                };
+                self.redis.raw_set(name, scope.create_function(function)?)?;
+            }
+            let set = |_: &Lua, version: Variadic<f64>| commands.borrow_mut().set_resp(&version);
+            self.redis.raw_set("setresp", scope.create_function(set)?)?;
+            self.protected(&body)
+        })?;
+        match ended {
+            Ok(value) => values::to_resp3(&value, commands.borrow().resp(), &self.meter),
+            Err((text, Some(place))) => Ok(encoded_error(format!("{text} script: on {place}."))),
+            Err((text, None)) => Ok(encoded_error(text)),
+        }
+    }
+
+    /// What is to be run for a call, with its keys and arguments in place.
+    fn body(&self, call: &Call) -> mlua::Result<Result<Function, ErrorText>> {
+        let cache = &self.compiled[usize::from(call.function.is_some())];
+        let digest = self.lua.create_string(&call.digest)?;
+        let chunk = match cache.raw_get::<Option<Function>>(&digest)? {
+            Some(chunk) => chunk,
+            None => match self.compile(&call.source, call.function.is_some()) {
+                Ok(chunk) => cache.raw_set(digest, &chunk).map(|()| chunk)?,
+                Err(error) => return Ok(Err(error)),
+            },
+        };
+        let list = |words: &[Bytes]| {
+            let list = self.lua.create_table_with_capacity(words.len(), 0)?;
+            for word in words {
+                self.meter.step(1)?;
+                list.raw_push(self.lua.create_string(word)?)?;
+            }
+            mlua::Result::Ok(list)
+        };
+        let (keys, arguments) = (list(&call.keys)?, list(&call.arguments)?);
+        let Some(name) = &call.function else {
+            self.globals.raw_set("KEYS", keys)?;
+            self.globals.raw_set("ARGV", arguments)?;
+            return Ok(Ok(chunk));
+        };
+        // The library runs again for each call, so that its local variables keep nothing.
+        Ok(match self.register(&chunk)?.map(|registered| registered.into_function(name)) {
+            Ok(Some(function)) => Ok(function.bind((keys, arguments))?),
+            Ok(None) => Err("ERR Function not found".into()),
+            Err(error) => Err(error),
+        })
+    }
+
+    /// Runs a library.
+    fn register(&self, library: &Function) -> mlua::Result<Result<Registered, ErrorText>> {
+        let mut registered = Registered::default();
+        let ended = self.lua.scope(|scope| {
+            let add = scope.create_function_mut(|_, arguments| registered.add(arguments))?;
+            self.redis.raw_set("register_function", add)?;
+            self.protected(library)
+        })?;
+        self.redis.raw_set("register_function", Value::Nil)?;
+        let failure = |(text, _)| format!("ERR Error registering functions: {text}").into();
+        Ok(ended.map(|_| registered).map_err(failure))
+    }
+
+    fn protected(&self, body: &Function) -> mlua::Result<Ended> {
+        let (is_ok, value): (bool, Value) = self.xpcall.call((body, &self.note_place))?;
+        let place = self.place.take();
+        Ok(if is_ok { Ok(value) } else { Err((errors::told(&self.meter, &value), place)) })
+    }
+
+    /// Removes what a call has brought or left.
+    fn clean(&self) -> mlua::Result<()> {
+        for name in ["KEYS", "ARGV"] {
+            self.globals.raw_set(name, Value::Nil)?;
+        }
+        for name in ["call", "pcall", "setresp", "register_function"] {
+            self.redis.raw_set(name, Value::Nil)?;
+        }
+        self.proxies.iter().filter(|proxy| !proxy.is_empty()).try_for_each(Table::clear)
+    }
+}

@@ -1,0 +1,193 @@
+//! Evaluates requests with scripts against the store, notes what they write, and takes all of it back.
+//!
+//! The store is a function of its commands and their times. So the writes, applied to the same state at the same time, do exactly
+//! what the scripts saw them do. A command that chooses by chance brings its seed.
+
+use std::time::Duration;
+
+use quorate_engine::{Engine, EngineError};
+
+use crate::collection::ELEMENTS_MAX;
+use crate::command::{Command, UnixMillis};
+use crate::eviction::Policy;
+use crate::message::Message;
+use crate::reply::{Refusal, Reply};
+use crate::script::{Call, Data, Evaluator, Round};
+use crate::store::{BATCH_BYTES, Store, each};
+use crate::wire;
+
+/// The most bytes of commands that a round writes: they fit into an entry of the log.
+const WRITTEN_BYTES_MAX: usize = 24 << 20;
+/// A round takes no further request once it has used this part of a limit. The last request has all the rest.
+const SHARE: u32 = 16;
+
+/// A round that is being evaluated.
+struct Evaluating<'a, E: Engine> {
+    store: &'a mut Store<E>,
+    evaluator: &'a dyn Evaluator,
+    time_max: Duration,
+    round: Round,
+    /// The bytes of the writes.
+    written_bytes: usize,
+    /// The bytes of the replies to the writes.
+    replied_bytes: usize,
+    /// How many writes there were before the present script.
+    kept: usize,
+    /// Whether a request has named its author. That holds to the end of the entry, so no other request may follow.
+    is_signed: bool,
+    /// Why the engine could not be read during a script.
+    failure: Option<EngineError>,
+}
+
+impl<E: Engine> Store<E> {
+    /// Evaluates the first request, and as many more as fit into a round. The store is left as it was. All scripts together
+    /// run for at most `time_max`.
+    ///
+    /// # Errors
+    /// If the engine could not be read.
+    pub fn evaluate<'a>(
+        &mut self,
+        at: UnixMillis,
+        requests: impl IntoIterator<Item = &'a Command>,
+        evaluator: &dyn Evaluator,
+        time_max: Duration,
+    ) -> Result<Round, EngineError> {
+        let before = self.meta.now;
+        self.meta.now = before.max(at);
+        self.begin();
+        let evaluating = Evaluating {
+            round: Round { at: self.meta.now, ..Round::default() },
+            store: self,
+            evaluator,
+            time_max,
+            written_bytes: 0,
+            replied_bytes: 0,
+            kept: 0,
+            is_signed: false,
+            failure: None,
+        };
+        let round = evaluating.run(requests);
+        self.roll_back();
+        self.meta.now = before;
+        round
+    }
+}
+
+impl<E: Engine> Evaluating<'_, E> {
+    fn run<'a>(
+        mut self,
+        requests: impl IntoIterator<Item = &'a Command>,
+    ) -> Result<Round, EngineError> {
+        let mut bytes = 0;
+        for request in requests {
+            let reply = self.request(request)?;
+            bytes += reply.bytes();
+            self.round.replies.push(reply);
+            if self.is_full() || self.is_signed || bytes > BATCH_BYTES {
+                break;
+            }
+        }
+        Ok(self.round)
+    }
+
+    fn is_full(&self) -> bool {
+        self.round.spent > self.time_max / SHARE
+            || self.written_bytes.max(self.replied_bytes) > BATCH_BYTES / SHARE as usize
+            || self.store.passed.get() > ELEMENTS_MAX / u64::from(SHARE)
+    }
+
+    /// Keys are evicted after a round. A shard that is far beyond its share has none to evict, or can't keep up.
+    fn is_out_of_memory(&self) -> bool {
+        if !self.store.is_limited() {
+            return false;
+        }
+        let usage = self.store.usage();
+        let evicts = usage.settings.policy != Policy::NoEviction;
+        let slack = if evicts { usage.share_bytes / 2 } else { 0 };
+        usage.used_bytes > usage.share_bytes.saturating_add(slack)
+    }
+
+    fn request(&mut self, request: &Command) -> Result<Reply, EngineError> {
+        if let Some(reply) = self.store.guard(self.round.at, request)? {
+            return Ok(reply);
+        }
+        each(request, |command| {
+            let reply = match command.as_call() {
+                Some(call) => match self.store.refuse(command) {
+                    Some(refused) => refused,
+                    None => self.call(call)?,
+                },
+                None => self.single(command.clone())?.unwrap_or_else(Reply::Refused),
+            };
+            let ends_early = matches!(request, Command::Batch(_)) && self.is_full();
+            Ok((reply, if ends_early { u64::MAX } else { self.store.passed.get() }))
+        })
+    }
+
+    fn call(&mut self, call: &Call) -> Result<Reply, EngineError> {
+        self.kept = self.round.writes.len();
+        let (evaluator, time_left) =
+            (self.evaluator, self.time_max.saturating_sub(self.round.spent));
+        let evaluation = evaluator.evaluate(call, self, time_left);
+        self.round.spent += evaluation.spent;
+        if let Some(error) = self.failure.take() {
+            return Err(error);
+        }
+        if evaluation.is_aborted && self.round.writes.len() > self.kept {
+            self.rewind(self.kept)?;
+        }
+        Ok(evaluation.reply)
+    }
+
+    /// Takes back all writes but the first ones. What they have used of the limits stays used.
+    fn rewind(&mut self, kept: usize) -> Result<(), EngineError> {
+        self.round.writes.truncate(kept);
+        self.round.written.truncate(kept);
+        let passed = self.store.passed.get();
+        self.store.roll_back();
+        self.store.begin();
+        for write in &self.round.writes {
+            self.store.carry_out(write)?;
+        }
+        self.store.passed.set(passed);
+        Ok(())
+    }
+
+    /// Carries out a command that is no call. It is refused where the transaction of all writes would refuse it.
+    fn single(&mut self, command: Command) -> Result<Result<Reply, Refusal>, EngineError> {
+        if self.store.passed.get() > ELEMENTS_MAX {
+            return Ok(Err(Refusal::TooManyElements));
+        }
+        if command.is_read() {
+            return self.store.carry_out(&command).map(Ok);
+        }
+        self.written_bytes += wire::encode_command(&command).len();
+        if self.written_bytes > WRITTEN_BYTES_MAX {
+            return Ok(Err(Refusal::ValueTooLong));
+        }
+        if self.replied_bytes > BATCH_BYTES {
+            return Ok(Err(Refusal::AnswerTooLong));
+        }
+        let reply = self.store.carry_out(&command)?;
+        self.replied_bytes += reply.bytes();
+        let is_of_state = command.as_message().is_none();
+        self.is_signed |= matches!(command.as_message(), Some(Message::Sign { .. }));
+        self.round.writes.push(command);
+        self.round.written.push(is_of_state.then(|| reply.clone()));
+        Ok(Ok(reply))
+    }
+}
+
+impl<E: Engine> Data for Evaluating<'_, E> {
+    fn now(&self) -> UnixMillis {
+        self.round.at
+    }
+
+    fn carry_out(&mut self, command: Command) -> Option<Reply> {
+        // As in Redis, a script that has begun to write may go on.
+        if command.takes_room() && self.round.writes.len() == self.kept && self.is_out_of_memory() {
+            return Some(Reply::Refused(Refusal::OutOfMemory));
+        }
+        self.single(command).map_err(|error| self.failure = Some(error)).ok()?.ok()
+    }
+}

@@ -1,0 +1,53 @@
+//! Rounds of scripts, and the registry.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_redis::command::UnixMillis;
+use quorate_redis::script::{Call, Data, Evaluation, Evaluator, Script};
+use quorate_redis::{Command, Reply, Store};
+
+const NOW: UnixMillis = UnixMillis(1_000);
+
+/// Its one script adds 1 to its key. It is aborted afterwards if it has an argument.
+#[derive(Debug)]
+struct Counter;
+
+impl Evaluator for Counter {
+    fn evaluate(&self, call: &Call, data: &mut dyn Data, _: Duration) -> Evaluation {
+        let reply = data.carry_out(Command::Increment { key: call.keys[0].clone(), by: 1 });
+        let is_aborted = !call.arguments.is_empty();
+        Evaluation { reply: reply.unwrap(), is_aborted, spent: Duration::ZERO }
+    }
+}
+
+fn count(arguments: Vec<Bytes>) -> Command {
+    Script::Call(Call { keys: vec!["n".into()], arguments, ..Call::default() }).into()
+}
+
+#[test]
+fn a_round_changes_nothing_until_its_writes_are_applied_and_leaves_out_aborted_scripts() {
+    let mut store = Store::in_memory();
+    let requests = [count(vec![]), count(vec!["abort".into()]), count(vec![])];
+    let round = store.evaluate(NOW, &requests, &Counter, Duration::from_secs(1)).unwrap();
+    assert_eq!(round.replies, [1, 2, 2].map(Reply::Integer));
+    assert_eq!((store.keys(), store.now()), (0, UnixMillis(0)));
+    store.apply(round.at, Command::Transaction(round.writes)).unwrap();
+    assert_eq!(store.read(NOW, &Command::Get { key: "n".into() }), Ok(Reply::Value("2".into())));
+}
+
+#[test]
+fn the_registry_is_no_key_and_is_there_when_the_store_is_opened_again() {
+    let mut store = Store::in_memory();
+    store.apply(NOW, Script::Keep { digest: "d".into(), source: "text".into() }.into()).unwrap();
+    for _ in 0..2 {
+        // The empty key is in the registry's slot.
+        store.apply(NOW, Command::Increment { key: Bytes::new(), by: 1 }).unwrap();
+        store.apply(NOW, Command::Delete { keys: vec![Bytes::new()] }).unwrap();
+        store.commit();
+        store = Store::open(store.into_engine()).unwrap();
+    }
+    assert_eq!(store.keys(), 0);
+    let fetched = store.read(NOW, &Script::Fetch { digest: "d".into() }.into());
+    assert_eq!(fetched, Ok(Reply::Value("text".into())));
+}
