@@ -14,6 +14,8 @@
 //! | `blocked.rs` | waits for an element |
 //! | `loads.rs` | waits for a key that another client loads |
 //! | `messages/` | pushes messages and invalidations to the clients that have asked for them |
+//! | `export.rs` | sends all keys as an RDB file |
+//! | `scripting/` | scripts and functions in Lua |
 //! | `answer.rs` | turns a shard's reply into what the client is told |
 //! | `login.rs`, `cluster.rs`, `describe.rs`, `about_node.rs` | answer what the node knows itself |
 //! | `memory_limit.rs` | sets and tells `maxmemory` |
@@ -33,6 +35,7 @@ mod clients;
 mod cluster;
 mod connection;
 mod describe;
+mod export;
 pub mod keyspace;
 mod loads;
 mod login;
@@ -44,13 +47,17 @@ mod output;
 mod parse;
 mod resp;
 mod router;
+mod scripting;
 mod serve;
 mod service;
 mod session;
 mod table;
 mod walk;
 
+pub use export::CHANGED_KEY_NOTE;
 pub use keyspace::Keyspace;
+pub use parse::slot_of_imported;
+pub use scripting::LuaEvaluator;
 pub use serve::{Serving, serve};
 pub use service::{Config, Service};
 pub use session::Port;

@@ -13,6 +13,7 @@ use crate::clients::Clients;
 use crate::keyspace::{Keyspace, Users};
 use crate::loads::Loads;
 use crate::messages::Hub;
+use crate::scripting::Known;
 
 /// Limits of the API.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,9 +58,11 @@ pub struct Service {
     pub(crate) config: Config,
     pub(crate) clients: Clients,
     pub(crate) loads: Loads,
+    pub(crate) scripts: Known,
     pub(crate) hub: Arc<Hub>,
     pub(crate) loops: EventLoops,
     pub(crate) permits: Arc<Semaphore>,
+    pub(crate) exports: Semaphore,
     pub(crate) request_memory: Arc<MemoryBudget>,
     pub(crate) reply_memory: Arc<MemoryBudget>,
     pub(crate) commands: AtomicU64,
@@ -80,8 +83,10 @@ impl Service {
             users,
             clients: Clients::default(),
             loads: Loads::default(),
+            scripts: Known::default(),
             loops: EventLoops::default(),
             permits: Arc::new(Semaphore::new(config.connections_max)),
+            exports: Semaphore::new(crate::export::EXPORTS_MAX),
             request_memory: Arc::new(MemoryBudget::new(config.request_memory_bytes)),
             reply_memory,
             config,
