@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use quorate_engine::{Engine, View};
 use quorate_redis::command::{UnixMillis, VALUE_BYTES_MAX};
 use quorate_redis::stream::{
-    Action, GroupAction, GroupPosition, Id, NewId, Stream, StreamRefusal, Trim,
+    Action, Claim, ClaimOptions, GroupAction, GroupPosition, Id, NewId, Stream, StreamRefusal, Trim,
 };
 use quorate_redis::{Command, Refusal, Reply, Store, wire};
 
@@ -102,6 +102,39 @@ fn a_long_read_ends_early_and_a_long_range_is_refused() {
     }
     assert_eq!(apply(&mut store, on_stream(range())), Reply::Refused(Refusal::AnswerTooLong));
     assert_eq!([(); 3].map(|()| consume(&mut store)), [2, 1, 0]);
+}
+
+#[test]
+fn a_batch_ends_early_after_many_empty_fields() {
+    let mut store = Store::in_memory();
+    let (id, fields) = (NewId::Next, vec![Default::default(); 100_000]);
+    apply(&mut store, on_stream(Action::Add { id, fields, trim: None, creates: true }));
+    let replies = apply(&mut store, Command::Batch(vec![on_stream(range()).into(); 20]));
+    assert_eq!(items(&replies).len(), 11);
+}
+
+#[test]
+fn a_claim_of_ids_does_not_read_without_limit() {
+    let mut store = Store::in_memory();
+    apply(&mut store, add(1, vec![0; 1 << 20].into()));
+    consume(&mut store);
+    let claim = Claim { consumer: "bob".into(), idle_ms_min: 0, only_ids: true };
+    let (ids, options) = (vec![id(1); 256], ClaimOptions::default());
+    let refused = apply(&mut store, on_group(GroupAction::Claim { claim, ids, options }));
+    assert_eq!(refused, Reply::Refused(Refusal::TooManyBytes));
+}
+
+#[test]
+fn a_command_that_changes_no_group_keeps_the_version() {
+    let mut store = Store::in_memory();
+    add_all(&mut store, 1..3);
+    consume(&mut store);
+    let version = |store: &mut Store| apply(store, Command::Version { key: "stream".into() });
+    let before = version(&mut store);
+    apply(&mut store, on_group(GroupAction::Acknowledge(vec![id(7)])));
+    apply(&mut store, on_group(GroupAction::AddConsumer("ann".into())));
+    apply(&mut store, on_group(GroupAction::RemoveConsumer("bob".into())));
+    assert_eq!(version(&mut store), before);
 }
 
 proptest! {

@@ -205,9 +205,10 @@ impl<E: Engine> Store<E> {
     ) -> Outcome {
         // A shorter reply would say that the other entries can't be claimed, so the whole claim is refused.
         let mut budget = Budget::of_reply();
-        let mut entries = Vec::with_capacity(ids.len());
+        let (mut entries, mut read) = (Vec::with_capacity(ids.len()), 0);
         for id in ids {
             let record = self.load_entry(stream, *id)?;
+            self.spend_bytes(&mut read, record.as_ref().map_or(0, Bytes::len))?;
             let entry = record.map(|record| claimed(claim, *id, record, &mut budget));
             entries.push(entry.transpose()?);
         }
@@ -247,7 +248,7 @@ impl<E: Engine> Store<E> {
         let (now, count) = (self.meta.now, count.min(CLAIMS_MAX));
         let mut budget = Budget::of_reply();
         let (mut taken, mut replies, mut deleted) = (Vec::new(), Vec::new(), Vec::new());
-        let mut next = Id::ZERO;
+        let (mut next, mut read) = (Id::ZERO, 0);
         let records = self.pending_between(stream, &group.record, from, Id::MAX, false);
         for (looks, record) in (0..).zip(records) {
             let (id, record) = record?;
@@ -256,7 +257,12 @@ impl<E: Engine> Store<E> {
                 break;
             }
             let pending = PendingRecord::decode(record)?;
-            match self.load_entry(stream, id)? {
+            let entry = self.load_entry(stream, id)?;
+            if self.spend_bytes(&mut read, entry.as_ref().map_or(0, Bytes::len)).is_err() {
+                next = id;
+                break;
+            }
+            match entry {
                 None => deleted.push(id),
                 Some(_) if pending.idle_ms(now) < claim.idle_ms_min => {}
                 Some(record) => {

@@ -75,7 +75,16 @@ impl<E: Engine> Store<E> {
             (None, _) => return Ok(no_group(key, name)),
             (Some(group), _) => group,
         };
+        let counts = |group: &OpenGroup| (group.record.consumers, group.record.pending);
+        let before = counts(&group);
         let reply = self.act_on_group(&mut stream, &mut group, action)?;
+        if let GroupAction::AddConsumer(_)
+        | GroupAction::RemoveConsumer(_)
+        | GroupAction::Acknowledge(_) = action
+            && counts(&group) == before
+        {
+            return Ok(reply);
+        }
         if *action == GroupAction::Destroy {
             let (first, last) = stream.members(&group.record);
             self.drop_range(stream.elements.slot, &first, &last);

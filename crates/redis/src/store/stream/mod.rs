@@ -82,6 +82,26 @@ impl From<StreamRefusal> for Failure {
 
 impl<E: Engine> Store<E> {
     pub(super) fn read_stream(&self, now: UnixMillis, command: &Stream) -> Outcome {
+        self.counted(self.answer_on_stream(now, command))
+    }
+
+    pub(super) fn change_stream(&mut self, command: &Stream) -> Outcome {
+        let outcome = self.carry_out_on_stream(command);
+        self.counted(outcome)
+    }
+
+    /// Counts the work of a reply, so that a batch of long ones ends early. An entry may have many fields without any bytes, so
+    /// each field counts as an element. A reply that became too long was gathered up to its limit.
+    fn counted(&self, outcome: Outcome) -> Outcome {
+        match &outcome {
+            Ok(reply) => self.passed.set(self.passed.get() + leaves(reply) / 2),
+            Err(Failure::Refused(Refusal::AnswerTooLong)) => self.count_bytes(ANSWER_BYTES_MAX),
+            Err(_) => {}
+        }
+        outcome
+    }
+
+    fn answer_on_stream(&self, now: UnixMillis, command: &Stream) -> Outcome {
         match command {
             Stream::Entries { key, action } => match (self.look_stream(now, key)?, action) {
                 (None, Action::Length) => Ok(Reply::Integer(0)),
@@ -115,7 +135,7 @@ impl<E: Engine> Store<E> {
         }
     }
 
-    pub(super) fn change_stream(&mut self, command: &Stream) -> Outcome {
+    fn carry_out_on_stream(&mut self, command: &Stream) -> Outcome {
         match command {
             Stream::Entries { key, action } => self.change_entries(key, action),
             Stream::Group { key, group, action } => {
@@ -187,6 +207,11 @@ fn entries_reply(entries: ById<'_>, count: u64, budget: &mut Budget) -> Outcome 
         replies.push(budget.entry(id, record)?);
     }
     Ok(Reply::List(replies))
+}
+
+/// How many strings and numbers a reply has.
+fn leaves(reply: &Reply) -> u64 {
+    if let Reply::List(replies) = reply { replies.iter().map(leaves).sum() } else { 1 }
 }
 
 fn first_id(mut records: ById<'_>) -> Result<Option<Id>, EngineError> {
