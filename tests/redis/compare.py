@@ -186,7 +186,7 @@ def walk(connection: Connection, command: str, options: list[str]) -> Reply:
             return page
         cursor, keys = page
         assert isinstance(keys, list)
-        if command in {"HSCAN", "ZSCAN"}:
+        if command in {"HSCAN", "ZSCAN"} and not {"NOVALUES", "NOSCORES"} & set(options):
             keys = list(zip(keys[::2], keys[1::2], strict=True))  # type: ignore[arg-type]
         found.update(map(repr, keys))
         if cursor == b"0":

@@ -27,6 +27,23 @@ SORT {u}list BY age:*
 SORT {u}list GET *{u}
 COMMAND GETKEYS SORT a ALPHA STORE b
 
+# A rank with its score, and pages without values.
+ZADD board 1.5 ann 2 bob 3 cy
+ZRANK board ann WITHSCORE
+ZREVRANK board ann withscore
+ZRANK board dan WITHSCORE
+ZRANK none ann WITHSCORE
+ZRANK board ann WITHSCORES
+ZRANK board ann WITHSCORE WITHSCORE
+ZWALK board NOSCORES COUNT 1
+ZWALK board NOVALUES
+HSET user name ann town Oslo
+ZRANK user name WITHSCORE
+HWALK user NOVALUES
+HWALK user MATCH t* NOVALUES
+HWALK user NOSCORES
+HWALK none NOVALUES
+
 # Common subsequences, up to the longest strings that are compared.
 MSET {s}a ohmytext {s}b mynewtext
 LCS {s}a {s}b

@@ -58,6 +58,27 @@ XPENDING {q}jobs none
 XADD {q}jobs 4 job d
 EXEC
 
+# In scripts, which do not wait.
+EVAL "return redis.call('xadd', KEYS[1], 'maxlen', '~', 1000, 1, 'a', 'b')" 1 s
+EVAL "redis.call('xadd', KEYS[1], '1-*', 'c', 1); return redis.call('xrange', KEYS[1], '-', '+')" 1 s
+EVAL "local id = redis.call('xadd', KEYS[1], '*', 'a', 'b'); return redis.call('xdel', KEYS[1], id)" 1 t
+EVAL "return redis.call('xread', 'block', 0, 'streams', KEYS[1], '$')" 1 s
+EVAL "return redis.call('xread', 'streams', KEYS[1], 0)" 1 s
+EVAL "redis.setresp(3); return redis.call('xread', 'streams', KEYS[1], 0).map.s" 1 s
+EVAL "return redis.pcall('xreadgroup', 'group', 'g', 'ann', 'streams', KEYS[1], '>')" 1 s
+EVAL "return redis.call('xgroup', 'create', 's', 'g', 0)" 0
+EVAL "return redis.call('xreadgroup', 'group', 'g', 'ann', 'block', 0, 'streams', KEYS[1], '>')" 1 s
+EVAL "redis.call('xdel', KEYS[1], 1); return redis.call('xreadgroup', 'group', 'g', 'ann', 'streams', KEYS[1], 0)" 1 s
+EVAL "return redis.call('xautoclaim', KEYS[1], 'g', 'bob', 0, 0)" 1 s
+EVAL_RO "return redis.call('xinfo', 'groups', KEYS[1])" 1 s
+EVAL "return {redis.call('xack', KEYS[1], 'g', '1-1'), redis.call('xpending', KEYS[1], 'g')}" 1 s
+XINFO STREAM s FULL
+
+# Timeouts that end too late.
+XREAD BLOCK 9223372036854775807 STREAMS s 0
+XREADGROUP GROUP g ann BLOCK 9223372036854775000 STREAMS s >
+BLPOP s 9223372036854775
+
 # The ends of the ids.
 XADD ends 0-* a b
 XADD ends 0-0 a b

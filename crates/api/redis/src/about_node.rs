@@ -92,9 +92,18 @@ fn client(session: &mut Session, subcommand: &[u8], rest: &[Bytes]) -> Value {
                 client.about().library_version = text;
                 Value::OK
             }
-            _ => Value::error("ERR Unrecognized option or a text with spaces"),
+            (known @ (b"lib-name" | b"lib-ver"), Err(_)) => Value::error(format!(
+                "ERR {} cannot contain spaces, newlines or special characters.",
+                String::from_utf8_lossy(known)
+            )),
+            _ => {
+                Value::error(format!("ERR Unrecognized option '{}'", String::from_utf8_lossy(what)))
+            }
         },
-        (b"no-evict" | b"no-touch", [_]) => Value::OK,
+        (b"no-evict" | b"no-touch", [how]) => match how.to_ascii_lowercase().as_slice() {
+            b"on" | b"off" => Value::OK,
+            _ => Value::error("ERR syntax error"),
+        },
         (b"reply", [which]) => {
             session.replies = match which.to_ascii_lowercase().as_slice() {
                 b"on" => Replies::All,
@@ -104,7 +113,11 @@ fn client(session: &mut Session, subcommand: &[u8], rest: &[Bytes]) -> Value {
             };
             Value::OK
         }
-        (name @ (b"id" | b"info" | b"getname" | b"setname" | b"setinfo" | b"reply"), _) => {
+        (
+            name @ (b"id" | b"info" | b"getname" | b"setname" | b"setinfo" | b"reply" | b"no-evict"
+            | b"no-touch"),
+            _,
+        ) => {
             let name = String::from_utf8_lossy(name);
             Value::Error(wrong_arity(&format!("client|{name}")))
         }

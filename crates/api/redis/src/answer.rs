@@ -61,6 +61,9 @@ fn list(mut replies: Vec<Reply>, form: Form) -> Value {
         Form::Names => Value::Array(replies.into_iter().step_by(2).map(plain).collect()),
         Form::Encoding => Value::bulk(encoding(&replies)),
         Form::Page => Value::Array(replies.into_iter().map(text).collect()),
+        Form::PageOfNames => {
+            Value::Array(replies.into_iter().map(|part| value(part, Form::Names)).collect())
+        }
         Form::Popped
         | Form::PoppedMany
         | Form::PoppedFrom

@@ -1,4 +1,4 @@
-//! Commands that order and compare values: they sort the elements of one, or find what two strings have in common.
+//! Commands that order and compare values: they sort the elements of one, rank a member, or find what two strings have in common.
 
 pub(crate) mod subsequence;
 
@@ -19,6 +19,15 @@ pub enum Sort {
     },
     /// Sorts the elements of a list, a set or a sorted set.
     Elements(Sorting),
+    /// Answers a list of the rank and the score of a member of a sorted set, or `Missing`.
+    Rank {
+        /// The key of the set.
+        key: Bytes,
+        /// The member.
+        member: Bytes,
+        /// Whether the highest score has rank 0.
+        reversed: bool,
+    },
 }
 
 /// What is told of a common subsequence.
@@ -101,7 +110,7 @@ impl Family for Sort {
     }
 
     fn gives_values(&self) -> bool {
-        self.is_read()
+        self.is_read() && !matches!(self, Sort::Rank { .. })
     }
 
     fn takes_room(&self) -> bool {
@@ -111,6 +120,7 @@ impl Family for Sort {
     fn for_each_key(&self, visit: &mut dyn FnMut(&Bytes)) {
         match self {
             Sort::Subsequence { keys, .. } => [&keys.0, &keys.1].into_iter().for_each(visit),
+            Sort::Rank { key, .. } => visit(key),
             Sort::Elements(sorting) => {
                 [&sorting.key].into_iter().chain(&sorting.to).for_each(visit)
             }
@@ -120,6 +130,7 @@ impl Family for Sort {
     fn bytes(&self) -> usize {
         match self {
             Sort::Subsequence { .. } => 0,
+            Sort::Rank { member, .. } => member.len(),
             Sort::Elements(sorting) => {
                 sorting.by.iter().chain(&sorting.get).map(Lookup::bytes).sum()
             }

@@ -27,6 +27,14 @@ impl<E: Engine> Store<E> {
     pub(super) fn read_sort(&self, now: UnixMillis, command: &Sort) -> Outcome {
         match command {
             Sort::Subsequence { keys, told } => self.common_subsequence(now, keys, *told),
+            Sort::Rank { key, member, reversed } => {
+                let Some(set) = self.look(now, Kind::SortedSet, key)? else {
+                    return Ok(Reply::Missing);
+                };
+                let Some(score) = self.score(&set, member)? else { return Ok(Reply::Missing) };
+                let rank = SortedAction::Rank { member: member.clone(), reversed: *reversed };
+                Ok(Reply::List(vec![self.read_sorted(&set, &rank)?, Reply::Score(score)]))
+            }
             Sort::Elements(sorting) => {
                 let tell = |string: Option<Bytes>| string.map_or(Reply::Missing, Reply::Value);
                 Ok(Reply::List(self.sort_elements(now, sorting)?.into_iter().map(tell).collect()))
@@ -39,13 +47,13 @@ impl<E: Engine> Store<E> {
             return Err(Refusal::Unsupported.into());
         };
         let sorted = self.sort_elements(self.meta.now, sorting)?;
-        let values: Vec<Bytes> = sorted.into_iter().map(Option::unwrap_or_default).collect();
-        let stored = self.load_value(to)?;
-        self.write(to, stored.as_ref(), None)?;
-        if values.is_empty() {
-            return Ok(Reply::Integer(0));
+        let (length, stored) = (sorted.len(), self.load_value(to)?);
+        let mut list = self.new_elements(Kind::List, Slot::of(to));
+        for value in sorted {
+            self.push_item(&mut list, End::Last, value.unwrap_or_default());
         }
-        self.change_list(to, &ListAction::Push { values, to: End::Last, only_if_exists: false })
+        self.keep(to, stored.as_ref(), None, list)?;
+        Ok(Reply::Integer(length as i64))
     }
 
     /// What a sorting gets for each of its elements, in order.

@@ -9,6 +9,7 @@ use crate::sort::{Common, Lookup, Sort, Sorting};
 
 variants!(Sort, "kind of command that orders values" {
     1 => Subsequence { keys, told },
+    3 => Rank { key, member, reversed },
     = 2 => Elements(sorting),
 });
 

@@ -10,6 +10,7 @@ use quorate_redis::command::Kind;
 use super::hashes::collection;
 use super::lists::{end, pop_any};
 use super::{ErrorText, Form, Keyed, stream};
+use crate::memory::now;
 use crate::resp::value::Value;
 
 /// What is tried, and for how long.
@@ -79,6 +80,12 @@ fn timeout(text: &[u8]) -> Result<Option<Duration>, ErrorText> {
         return Err("ERR timeout is negative".into());
     }
     let timeout = Duration::try_from_secs_f64(seconds);
-    let timeout = timeout.map_err(|_| "ERR timeout is out of range")?;
+    let timeout = in_range(timeout.unwrap_or(Duration::MAX))?;
     Ok(Some(timeout).filter(|timeout| !timeout.is_zero()))
+}
+
+/// Refuses a timeout whose end, in milliseconds since 1970, is no signed number of 64 bits.
+pub(super) fn in_range(timeout: Duration) -> Result<Duration, ErrorText> {
+    let end = i64::try_from(timeout.as_millis() + u128::from(now().0));
+    end.map(|_| timeout).map_err(|_| "ERR timeout is out of range".into())
 }

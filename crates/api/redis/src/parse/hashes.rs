@@ -77,20 +77,27 @@ pub(super) fn remove(kind: Kind, request: &[Bytes]) -> Keyed {
 pub(super) fn page(kind: Kind, request: &[Bytes]) -> Result<Keyed, ErrorText> {
     let from = str::from_utf8(&request[2]).ok().and_then(|text| text.parse().ok());
     let from = from.ok_or("ERR invalid cursor")?;
-    let (mut limit, mut pattern) = (10, None);
+    let (mut limit, mut pattern, mut form) = (10, None, Form::Page);
     let mut options = request[3..].iter();
     while let Some(option) = options.next() {
-        let argument = options.next().ok_or(SYNTAX)?;
+        let mut argument = || options.next().ok_or(SYNTAX);
         match option.to_ascii_lowercase().as_slice() {
-            b"count" => match integer(argument)? {
+            b"novalues" if kind != Kind::Hash => {
+                return Err("ERR NOVALUES option can only be used in HSCAN".into());
+            }
+            b"noscores" if kind != Kind::SortedSet => {
+                return Err("ERR NOSCORES option can only be used in ZSCAN".into());
+            }
+            b"novalues" | b"noscores" => form = Form::PageOfNames,
+            b"count" => match integer(argument()?)? {
                 ..1 => return Err(SYNTAX),
                 count => limit = u32::try_from(count).unwrap_or(u32::MAX),
             },
-            b"match" => pattern = Some(argument.clone()).filter(|pattern| pattern != "*"),
+            b"match" => pattern = Some(argument()?.clone()).filter(|pattern| pattern != "*"),
             _ => return Err(SYNTAX),
         }
     }
-    Ok(named(kind, request, Named::Page { from, limit, pattern }, Form::Page))
+    Ok(named(kind, request, Named::Page { from, limit, pattern }, form))
 }
 
 /// `HRANDFIELD`, `SRANDMEMBER` and `ZRANDMEMBER`. `both` is the option that asks for values or scores too.

@@ -85,6 +85,8 @@ pub(crate) enum Form {
     Names,
     /// A part of a value, and where to go on.
     Page,
+    /// The same without values or scores.
+    PageOfNames,
     /// The one element that was taken off, or nothing.
     Popped,
     /// The elements that were taken off.

@@ -1,16 +1,21 @@
 //! Commands on sorted sets. [`super::ranges`] has those on parts of them.
 
 use bytes::Bytes;
+use quorate_redis::Reply;
 use quorate_redis::collection::{
     AddCondition, Aggregate, Collection, Combine, End, How, Named, SortedAction, Then,
 };
 use quorate_redis::command::Kind;
+use quorate_redis::extended::Extended;
 use quorate_redis::score::Score;
+use quorate_redis::sort::Sort;
 
 use super::hashes::{collection, get, named, page, remove, sample};
 use super::lists::pop_any;
 use super::sets::{counted_keys, limit};
-use super::{ErrorText, Form, Keyed, SYNTAX, integer, positive};
+use super::{ErrorText, Form, Keyed, SYNTAX, Teller, integer, positive, wrong_arity};
+use crate::answer;
+use crate::resp::value::Value;
 
 pub(super) fn parse(name: &str, request: &[Bytes]) -> Option<Result<Keyed, ErrorText>> {
     let kind = Kind::SortedSet;
@@ -26,10 +31,7 @@ pub(super) fn parse(name: &str, request: &[Bytes]) -> Option<Result<Keyed, Error
         "zmscore" => Ok(named(kind, request, get(&request[2..]), Form::Plain)),
         "zscan" => page(kind, request),
         "zrandmember" => sample(kind, "withscores", request),
-        "zrank" | "zrevrank" => {
-            let (member, reversed) = (request[2].clone(), name == "zrevrank");
-            Ok(sorted(request, SortedAction::Rank { member, reversed }, Form::Plain))
-        }
+        "zrank" | "zrevrank" => rank(name, request),
         "zpopmin" => pop(request, End::First),
         "zpopmax" => pop(request, End::Last),
         "zmpop" => pop_any(kind, &request[1..]),
@@ -96,6 +98,24 @@ fn add(request: &[Bytes]) -> Result<Keyed, ErrorText> {
         _ => SortedAction::Add { members, condition, counts_changed },
     };
     Ok(sorted(request, action, Form::Plain))
+}
+
+/// `ZRANK key member [WITHSCORE]` and `ZREVRANK`
+fn rank(name: &str, request: &[Bytes]) -> Result<Keyed, ErrorText> {
+    let (member, reversed) = (request[2].clone(), name == "zrevrank");
+    let tell = |reply| match reply {
+        Reply::Missing => Value::NullArray,
+        reply => answer::value(reply, Form::Plain),
+    };
+    match &request[3..] {
+        [] => Ok(sorted(request, SortedAction::Rank { member, reversed }, Form::Plain)),
+        [option] if option.eq_ignore_ascii_case(b"withscore") => {
+            let command = Extended::Sort(Sort::Rank { key: request[1].clone(), member, reversed });
+            Ok(Keyed::told(command.into(), Form::Own(Teller(tell))))
+        }
+        [_] => Err(SYNTAX),
+        _ => Err(wrong_arity(name)),
+    }
 }
 
 fn pop(request: &[Bytes], from: End) -> Result<Keyed, ErrorText> {

@@ -8,7 +8,7 @@ use quorate_redis::number::parse_integer;
 use quorate_redis::stream::{Id, Start, Stream};
 
 use super::{all_if_zero, id, replies, told, zero_if_negative};
-use crate::parse::blocking::Blocking;
+use crate::parse::blocking::{Blocking, in_range};
 use crate::parse::{ErrorText, Form, Keyed, SYNTAX, Teller, integer};
 use crate::resp::value::Value;
 
@@ -16,15 +16,15 @@ use crate::resp::value::Value;
 #[derive(Default)]
 struct Options<'a> {
     count: u64,
-    block_ms: Option<u64>,
+    block: Option<Duration>,
     /// The group and the consumer.
     group: Option<(&'a Bytes, &'a Bytes)>,
     skips_ack: bool,
 }
 
-/// The read, and for how many milliseconds it may wait.
-pub(super) fn parse(name: &str, request: &[Bytes]) -> Result<(Keyed, Option<u64>), ErrorText> {
-    let (Options { count, block_ms, group, skips_ack }, keys, ids) = split(name, request)?;
+/// The read, and for how long it may wait.
+pub(super) fn parse(name: &str, request: &[Bytes]) -> Result<(Keyed, Option<Duration>), ErrorText> {
+    let (Options { count, block, group, skips_ack }, keys, ids) = split(name, request)?;
     let (count, keys) = (all_if_zero(count), keys.iter().cloned());
     let command = match group {
         Some((group, consumer)) => {
@@ -45,7 +45,7 @@ pub(super) fn parse(name: &str, request: &[Bytes]) -> Result<(Keyed, Option<u64>
             Stream::Read { streams: keys.zip(starts).collect(), count }
         }
     };
-    Ok((told(command, replies::read), block_ms))
+    Ok((told(command, replies::read), block))
 }
 
 /// The keys of such a request; none if it is wrong.
@@ -55,8 +55,8 @@ pub(crate) fn keys_in<'a>(name: &str, request: &'a [Bytes]) -> &'a [Bytes] {
 
 /// The read as one that waits, if it has `BLOCK` and is right.
 pub(in crate::parse) fn blocking(name: &str, request: &[Bytes]) -> Option<Blocking> {
-    let (keyed, block_ms) = parse(name, request).ok()?;
-    let timeout = Some(Duration::from_millis(block_ms?)).filter(|timeout| !timeout.is_zero());
+    let (keyed, block) = parse(name, request).ok()?;
+    let timeout = Some(block?).filter(|timeout| !timeout.is_zero());
     let attempt = Keyed { form: Form::Own(Teller(replies::attempt)), ..keyed };
     Some(Blocking { attempt, timeout })
 }
@@ -112,7 +112,8 @@ fn split<'a>(
             (b"block", [ms, rest @ ..]) => {
                 let ms =
                     parse_integer(ms).ok_or("ERR timeout is not an integer or out of range")?;
-                options.block_ms = Some(u64::try_from(ms).map_err(|_| "ERR timeout is negative")?);
+                let ms = u64::try_from(ms).map_err(|_| "ERR timeout is negative")?;
+                options.block = Some(in_range(Duration::from_millis(ms))?);
                 rest
             }
             (b"group", [_, _, ..]) if !is_group => return Err(only_for_groups("GROUP").into()),
