@@ -23,6 +23,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools"))
 PACKAGE = "redis==8.2.1"
 WORKERS = 8
 ROUNDS = 200
+WITHIN_S = 180
 
 
 def main() -> None:
@@ -49,11 +50,15 @@ def main() -> None:
             use(plain)
             use_all_types(plain)
             use_many_keys(plain)
+            use_script_and_stream(plain)
+            use_messages(plain)
             count_together(lambda: redis.Redis(port=port))
             cluster = redis.RedisCluster(host="127.0.0.1", port=cluster_port, protocol=version, decode_responses=True)
             use(cluster)
             use_all_types(cluster)
             use_cluster(cluster)
+            use_script_and_stream(cluster)
+            use_messages(cluster)
             print(f"redis-py {redis.__version__} works in RESP{version}, plain and in cluster mode")
         use_cli(port, cluster_port)
 
@@ -97,6 +102,26 @@ def use_all_types(client: Any) -> None:
     assert client.zscore("{t}board", "ann") == 1.5
     assert client.zunion(["{t}board", "{t}one"], aggregate="MAX")[-1] == "bob"
     assert client.delete("{t}list", "{t}one", "{t}two", "{t}board", "{t}hash") == 4
+
+
+def use_script_and_stream(client: Any) -> None:
+    """A script adds an entry to a stream, and a group reads it."""
+    assert client.xgroup_create("jobs", "workers", mkstream=True) is True
+    add = client.register_script("return redis.call('xadd', KEYS[1], '*', 'job', ARGV[1])")
+    entry = add(keys=["jobs"], args=["mail"])
+    assert client.xreadgroup("workers", "ann", {"jobs": ">"})
+    assert client.xclaim("jobs", "workers", "bob", 0, [entry]) == [(entry, {"job": "mail"})]
+    assert client.xack("jobs", "workers", entry) == 1
+    assert client.delete("jobs") == 1
+
+
+def use_messages(client: Any) -> None:
+    """A subscriber gets what is published."""
+    with client.pubsub() as subscriber:
+        subscriber.subscribe("news")
+        assert subscriber.get_message(timeout=WITHIN_S)["type"] == "subscribe"
+        assert client.publish("news", "hello") >= 1
+        assert subscriber.get_message(timeout=WITHIN_S)["data"] == "hello"
 
 
 def use_many_keys(client: Any) -> None:

@@ -1,15 +1,16 @@
 #!/usr/bin/env python3
-"""Has stock clients for Node and for Rust use three nodes: ioredis, node-redis and the crate redis, plain and in cluster mode.
+"""Has stock clients use three nodes, plain and in cluster mode: ioredis, node-redis, the crate redis and phpredis.
 
     tests/redis/other_clients.py target/release/quorate
 
-Needs `node`, `npm` and `cargo`. The clients are installed under target/.
+Needs `node`, `npm` and `cargo`. Their clients are installed under target/. Root gets PHP and phpredis from Debian.
 """
 
 from __future__ import annotations
 
 import argparse
 import os
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -25,17 +26,37 @@ from wire import Status
 NODES = 3
 SHARDS = 6
 PACKAGES = ["ioredis@6.2.0", "redis@6.4.0"]
+# A script may take a part of the election timeout. With this one, a busy machine stops none.
+ELECTION_TIMEOUT = {"QUORATE_ELECTION_TIMEOUT": "5000"}
 HERE = Path(__file__).resolve().parent
 
 
-def install(home: Path) -> list[list[str]]:
-    """Installs the clients, and returns their commands."""
+def install_from_npm(home: Path, packages: list[str]) -> dict[str, str]:
+    """Installs these packages, and returns the environment in which `node` finds them."""
     home.mkdir(parents=True, exist_ok=True)
-    npm = ["npm", "install", "--no-audit", "--no-fund", "--loglevel=error", "--prefix", str(home), *PACKAGES]
+    npm = ["npm", "install", "--no-audit", "--no-fund", "--loglevel=error", "--prefix", str(home), *packages]
+    subprocess.run(npm, stdin=subprocess.DEVNULL, check=True)
+    return os.environ | {"NODE_PATH": str(home / "node_modules")}
+
+
+def build_rust_client(home: Path) -> str:
+    """Builds the program that uses the crate, and returns its path."""
     cargo = ["cargo", "build", "--quiet", "--locked", "--target-dir", str(home)]
-    for command in (npm, cargo):
-        subprocess.run(command, cwd=HERE / "rust-client", stdin=subprocess.DEVNULL, check=True)
-    return [["node", str(HERE / "node_clients.cjs")], [str(home / "debug" / "quorate-redis-crate-test")]]
+    subprocess.run(cargo, cwd=HERE / "rust-client", stdin=subprocess.DEVNULL, check=True)
+    return str(home / "debug" / "quorate-redis-crate-test")
+
+
+def has_phpredis() -> bool:
+    return bool(shutil.which("php")) and subprocess.run(["php", "--ri", "redis"], capture_output=True, check=False).returncode == 0
+
+
+def install_phpredis() -> None:
+    if not has_phpredis() and os.geteuid() == 0 and shutil.which("apt-get"):
+        environment = os.environ | {"DEBIAN_FRONTEND": "noninteractive"}
+        for words in (["update"], ["install", "-y", "--no-install-recommends", "php-cli", "php-redis"]):
+            subprocess.run(["apt-get", "-qq", *words], env=environment, check=True, stdout=subprocess.DEVNULL)
+    if not has_phpredis():
+        sys.exit("there is no PHP with phpredis; install them, for instance with `apt-get install php-cli php-redis`")
 
 
 def is_settled(node: Node) -> bool:
@@ -53,8 +74,10 @@ def main() -> None:
     parser.add_argument("--port", type=int, default=23_800, help="the first of thirty ports")
     options = parser.parse_args()
     home = (TARGET / "redis-clients").resolve()
-    commands = install(home)
-    environment = os.environ | {"NODE_PATH": str(home / "node_modules")}
+    environment = install_from_npm(home, PACKAGES)
+    install_phpredis()
+    commands = [["node", str(HERE / "node_clients.cjs")], [build_rust_client(home)], ["php", str(HERE / "php_client.php")]]
+    os.environ.update(ELECTION_TIMEOUT)
     with (
         tempfile.TemporaryDirectory() as name,
         cluster(options.program, options.port, Path(name), NODES, SHARDS) as nodes,

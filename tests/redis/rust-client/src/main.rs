@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use redis::cluster::ClusterClient;
+use redis::streams::{StreamReadOptions, StreamReadReply};
 use redis::{Client, Commands, ConnectionLike, RedisResult};
 
 const KEYS: u32 = 100;
@@ -13,9 +14,15 @@ fn main() -> RedisResult<()> {
     for protocol in ["resp2", "resp3"] {
         let url = |port| format!("redis://127.0.0.1:{port}/?protocol={protocol}");
         let mut plain = Client::open(url(port))?.get_connection()?;
+        let mut subscriber = Client::open(url(port))?.get_connection()?;
         use_keys(&mut plain)?;
         use_transaction(&mut plain)?;
-        use_keys(&mut ClusterClient::new([url(cluster_port)])?.get_connection()?)?;
+        use_script_and_stream(&mut plain)?;
+        use_messages(&mut plain, &mut subscriber)?;
+        let mut cluster = ClusterClient::new([url(cluster_port)])?.get_connection()?;
+        use_keys(&mut cluster)?;
+        use_script_and_stream(&mut cluster)?;
+        use_messages(&mut cluster, &mut subscriber)?;
         println!("the crate redis works in {protocol}, plain and in cluster mode");
     }
     Ok(())
@@ -39,6 +46,32 @@ fn use_keys(connection: &mut impl ConnectionLike) -> RedisResult<()> {
     assert_eq!(board, [("ann".into(), 1.5)]);
     assert_eq!(connection.del::<_, u32>(&["{r}hash", "{r}list", "{r}board"])?, 3);
     assert_eq!(connection.get::<_, Option<u32>>("{r}hash")?, None);
+    Ok(())
+}
+
+/// A script adds an entry to a stream, and a group reads it.
+fn use_script_and_stream(connection: &mut impl ConnectionLike) -> RedisResult<()> {
+    let key = "rust:jobs";
+    let () = connection.xgroup_create_mkstream(key, "workers", "$")?;
+    let script = "return redis.call('xadd', KEYS[1], '*', 'job', ARGV[1])";
+    let id: String =
+        redis::cmd("EVAL").arg(script).arg(1).arg(key).arg("mail").query(connection)?;
+    let options = StreamReadOptions::default().group("workers", "ann");
+    let read: StreamReadReply = connection.xread_options(&[key], &[">"], &options)?;
+    assert_eq!(read.keys[0].ids[0].get("job"), Some("mail".to_owned()));
+    assert_eq!(connection.xack::<_, _, _, u32>(key, "workers", &[id])?, 1);
+    connection.del(key)
+}
+
+/// A subscriber gets what is published.
+fn use_messages(
+    publisher: &mut impl ConnectionLike,
+    subscriber: &mut redis::Connection,
+) -> RedisResult<()> {
+    let mut subscriber = subscriber.as_pubsub();
+    subscriber.subscribe("rust:news")?;
+    assert_eq!(publisher.publish::<_, _, u32>("rust:news", "hello")?, 1);
+    assert_eq!(subscriber.get_message()?.get_payload::<String>()?, "hello");
     Ok(())
 }
 
