@@ -190,14 +190,23 @@ pub(crate) async fn info(session: &Session, request: &[Bytes]) -> Value {
         (
             "Clients",
             format!(
-                "connected_clients:{}\r\nmaxclients:{}\r\n",
+                "connected_clients:{}\r\nblocked_clients:{}\r\nmaxclients:{}\r\n",
                 service.connections(),
+                service.clients.blocked(),
                 service.config.connections_max
             ),
         ),
         ("Memory", limit.memory),
         ("Persistence", "loading:0\r\naof_enabled:1\r\n".to_owned()),
-        ("Stats", format!("total_commands_processed:{}\r\n{}", service.commands(), limit.stats)),
+        (
+            "Stats",
+            format!(
+                "total_connections_received:{}\r\ntotal_commands_processed:{}\r\n{}",
+                service.clients.total(),
+                service.commands(),
+                limit.stats
+            ),
+        ),
         ("Replication", "role:master\r\nconnected_slaves:0\r\n".to_owned()),
         ("Cluster", format!("cluster_enabled:{}\r\n", u8::from(is_cluster))),
         ("Keyspace", keyspace),

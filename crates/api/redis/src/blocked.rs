@@ -48,6 +48,7 @@ impl Session {
         let waiter = self.service.loads.join(&blocking.attempt.command);
         let is_queued = waiter.is_some() && Instant::now() < until;
         self.blocked = Some(Blocked { blocking, since: now().0, until, is_silent, waiter });
+        self.client.about().is_blocked = true;
         if is_queued { Ok(()) } else { self.try_again(output).await }
     }
 
@@ -67,6 +68,7 @@ impl Session {
         let value = if is_in_vain { Value::NullArray } else { value };
         let is_silent = blocked.is_silent;
         self.blocked = None;
+        self.client.about().is_blocked = false;
         if is_silent { Ok(()) } else { output.put(&value, self.resp).await }
     }
 

@@ -29,6 +29,8 @@ pub(crate) struct About {
     pub(crate) resp: Resp,
     pub(crate) last_command: &'static str,
     pub(crate) last_seen: Instant,
+    /// Whether it waits in a command like `BLPOP`.
+    pub(crate) is_blocked: bool,
 }
 
 /// All connected clients by their numbers, which rise.
@@ -60,6 +62,7 @@ impl Clients {
             resp: Resp::V2,
             last_command: "NULL",
             last_seen: now,
+            is_blocked: false,
         };
         let (about, inbox) = (Mutex::new(about), Inbox::default());
         let client = Arc::new(Client { id: table.last, address, connected: now, about, inbox });
@@ -77,6 +80,17 @@ impl Clients {
 
     pub(crate) fn count(&self) -> usize {
         lock(&self.table).clients.len()
+    }
+
+    /// How many clients have connected since the node started.
+    pub(crate) fn total(&self) -> u64 {
+        lock(&self.table).last
+    }
+
+    /// How many clients wait in a command like `BLPOP`.
+    pub(crate) fn blocked(&self) -> usize {
+        let clients: Vec<_> = lock(&self.table).clients.values().cloned().collect();
+        clients.iter().filter(|client| client.about().is_blocked).count()
     }
 
     /// A line for each client, or for those of some numbers.
