@@ -140,6 +140,9 @@ def use_many_keys(client: Any) -> None:
     assert client.get("{user:1}:visits") == "2"
     lock = client.info("server")
     assert lock["quorate_version"], lock
+    # `redis-cli --stat` shows these two.
+    assert client.info("clients")["blocked_clients"] == 0
+    assert client.info("stats")["total_connections_received"] > 0
 
 
 def use_cluster(client: Any) -> None:
