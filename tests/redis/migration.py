@@ -297,7 +297,8 @@ def value(server: Any, key: bytes) -> Any:
     return server.ask("LRANGE", key, 0, -1) if kind == "list" else server.ask("GET", key)
 
 
-def pairs(flat: list[Any]) -> dict[bytes, Any]:
+def pairs(flat: list[Any] | Error) -> dict[bytes, Any]:
+    assert not isinstance(flat, Error), flat
     return dict(zip(flat[::2], flat[1::2], strict=True))
 
 
