@@ -185,3 +185,18 @@ fn the_value_of_a_module_is_refused_by_name() {
     let file = b"REDIS0009\x07\x01k\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03";
     assert!(matches!(read(file), Err(Error::Module(name)) if name == "ReJSON-RL"));
 }
+
+#[test]
+fn the_compressed_strings_of_a_payload_are_limited_together() {
+    // A list of three elements. Each is the byte `a`, and a reference that repeats it 99 times.
+    let element = [0xc3, 5, 0x40, 100, 0, b'a', 0xe0, 90, 0];
+    let mut bytes = [&[1, 3][..], &element.repeat(3), &[10, 0]].concat();
+    let step = |crc: u64| (crc >> 1) ^ ((crc & 1) * 0x95ac_9329_ac4b_c9b5);
+    let add = |crc: u64, byte: &u8| (0..8).fold(crc ^ u64::from(*byte), |crc, _| step(crc));
+    let checksum = bytes.iter().fold(0, add);
+    bytes.extend(checksum.to_le_bytes());
+    let payload = Payload::open(&bytes).expect("it is whole");
+    let read = |bytes_max| payload.elements_within(bytes_max, &mut |_| Ok::<(), Error>(()));
+    assert!(matches!(read(300), (Ok(()), 300)));
+    assert!(matches!(read(299), (Err(Error::TooLong(299)), 200)));
+}

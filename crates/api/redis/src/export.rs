@@ -1,4 +1,4 @@
-//! `SYNC`: sends all keys as an RDB file, which is how `redis-cli --rdb` takes a backup.
+//! `SYNC`: sends all keys and libraries of functions as an RDB file, which is how `redis-cli --rdb` takes a backup.
 //!
 //! The keys are walked as by `SCAN`, and each value is read with a linearizable read. So the file is no snapshot of one moment.
 //! A large value is read in parts. The format wants its length first, so the parts wait in a temporary file.
@@ -27,8 +27,9 @@ use crate::output::Output;
 use crate::parse::{Keyed, SYNTAX, Walk};
 use crate::resp::value::{Resp, Value};
 use crate::router::Pipeline;
+use crate::service::Service;
 use crate::session::{Port, Session};
-use crate::walk;
+use crate::{scripting, walk};
 
 /// How many exports a node serves at one time.
 pub(crate) const EXPORTS_MAX: usize = 2;
@@ -84,7 +85,7 @@ pub(crate) async fn sync(session: &mut Session, output: &mut Output) -> io::Resu
     } else {
         session.is_over = true;
         let export = Export { keyspace: &*service.keyspace, output, file: Writer::new(false) };
-        return export.run().await.inspect_err(|error| {
+        return export.run(&service).await.inspect_err(|error| {
             tracing::warn!(client = session.client.id, %error, "gives up sending an RDB file");
         });
     };
@@ -122,13 +123,16 @@ struct Export<'a> {
 }
 
 impl Export<'_> {
-    async fn run(mut self) -> io::Result<()> {
+    async fn run(mut self, service: &Service) -> io::Result<()> {
         let mut random = [0; 20];
         getrandom::fill(&mut random).map_err(|error| io::Error::other(error.to_string()))?;
         let mark: String = random.iter().map(|byte| format!("{byte:02x}")).collect();
         send(self.output, format!("$EOF:{mark}\r\n").into()).await?;
         self.file = Writer::new(self.finds_field_deadline().await?);
         self.file.aux(b"ctime", (now().0 / 1000).to_string().as_bytes());
+        for code in libraries(service).await? {
+            self.file.library(&code);
+        }
         let mut next = Some(Position::START);
         while let Some(from) = next {
             let keys;
@@ -274,6 +278,26 @@ impl Export<'_> {
             return Ok(());
         }
         send(self.output, self.file.take()).await
+    }
+}
+
+/// The source code of each library of functions.
+async fn libraries(service: &Service) -> io::Result<Vec<Bytes>> {
+    let request = ["FUNCTION", "LIST", "WITHCODE"].map(Bytes::from);
+    let code = |library: &Value| {
+        let Value::Map(fields) = library else { return None };
+        let field = fields.iter().find(|(name, _)| *name == Value::bulk("library_code"))?;
+        if let Value::Bulk(code) = &field.1 { Some(code.clone()) } else { None }
+    };
+    let began = Instant::now();
+    loop {
+        let reply = scripting::respond(service, "function", &request).await;
+        if let Value::Array(libraries) = &reply
+            && let Some(codes) = libraries.iter().map(code).collect::<Option<Vec<_>>>()
+        {
+            return Ok(codes);
+        }
+        pause(began, &reply).await?;
     }
 }
 

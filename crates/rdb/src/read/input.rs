@@ -15,6 +15,8 @@ const STEP_BYTES: usize = 64 << 10;
 pub(super) struct Input<'a> {
     source: Box<dyn Read + 'a>,
     pub(super) string_bytes_max: usize,
+    /// How many more bytes the compressed strings may have together, once they are expanded.
+    pub(super) expansion_left: u64,
     /// How many bytes were read.
     pub(super) offset: u64,
     /// The checksum of these, if one is kept.
@@ -30,7 +32,13 @@ enum Head {
 
 impl<'a> Input<'a> {
     pub(super) fn new(source: impl Read + 'a, string_bytes_max: usize) -> Self {
-        Input { source: Box::new(source), string_bytes_max, offset: 0, checksum: None }
+        Input {
+            source: Box::new(source),
+            string_bytes_max,
+            expansion_left: u64::MAX,
+            offset: 0,
+            checksum: None,
+        }
     }
 
     fn fill(&mut self, bytes: &mut [u8]) -> Result<(), Error> {
@@ -91,6 +99,8 @@ impl<'a> Input<'a> {
             Head::Special(3) => {
                 let (compressed, plain) = (self.number()?, self.number()?);
                 let plain = self.allowed(plain)?;
+                let left = self.expansion_left.checked_sub(plain as u64);
+                self.expansion_left = left.ok_or(Error::TooLong(self.string_bytes_max))?;
                 lzf::expand(&self.bytes(compressed)?, plain)?
             }
             Head::Special(_) => return Err(Error::Damaged("a string has an unknown form")),

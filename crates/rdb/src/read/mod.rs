@@ -188,6 +188,19 @@ impl<'a> Payload<'a> {
     ) -> Result<(), E> {
         self.encoding.read(&mut Input::new(self.value, string_bytes_max), visit)
     }
+
+    /// As [`Payload::elements`], but all compressed strings together may expand to at most `bytes_max`. That bounds the work also
+    /// for what is never visited, such as the deleted entries of a stream. Returns the expanded bytes too, also after an error.
+    pub fn elements_within<E: From<Error>>(
+        &self,
+        bytes_max: usize,
+        visit: Visit<E>,
+    ) -> (Result<(), E>, u64) {
+        let mut input = Input::new(self.value, bytes_max);
+        input.expansion_left = bytes_max as u64;
+        let read = self.encoding.read(&mut input, visit);
+        (read, bytes_max as u64 - input.expansion_left)
+    }
 }
 
 fn known(version: u16) -> Result<u16, Error> {

@@ -11,6 +11,7 @@ use super::notifications::{Change, Name};
 use super::value::Value;
 use crate::collection::Collection;
 use crate::command::{Command, UnixMillis};
+use crate::extended::Extended;
 use crate::feed::{Feed, Listened};
 use crate::message::{Event, Listen, Message, Publication, TopicKind};
 use crate::pattern;
@@ -145,6 +146,12 @@ impl<E: Engine> Store<E> {
             Command::Clear { .. } => return self.feed.stage(Event::Cleared),
             // Redis tells of the push first.
             Command::Collection(Collection::MoveItem { .. }) => changes.reverse(),
+            // A value is restored in several steps, which are one change for clients.
+            Command::Extended(command) if matches!(**command, Extended::Dump(_)) => {
+                if let Some(last) = changes.split_off(1).pop() {
+                    changes[0].after = last.after;
+                }
+            }
             _ => {}
         }
         for change in changes {

@@ -7,6 +7,7 @@ use super::value::Value;
 use crate::bitmap::Bitmap;
 use crate::collection::{Collection, End, HashAction, How, ListAction, SortedAction, Span};
 use crate::command::{Command, Expiry, Kind, UnixMillis};
+use crate::dump::{Dump, Existing};
 use crate::eviction::Eviction;
 use crate::extended::Extended;
 use crate::field_expiry::FieldExpiry;
@@ -43,7 +44,7 @@ impl Change {
             Some(_) if !was_live => vec![HEXPIRED, DEL],
             _ => Vec::new(),
         };
-        if !was_live && self.after.is_some() {
+        if (!was_live || replaces_key(by)) && self.after.is_some() {
             names.push(NEW);
         }
         let mut events: Vec<_> = names.into_iter().map(|name| (name, &self.key)).collect();
@@ -219,6 +220,12 @@ impl Change {
             (false, Some(true)) => &[HEXPIRED],
         })
     }
+}
+
+/// Whether a command deletes its key and creates it again.
+fn replaces_key(command: &Command) -> bool {
+    let Command::Extended(command) = command else { return false };
+    matches!(**command, Extended::Dump(Dump::Restore { existing: Existing::Replace, .. }))
 }
 
 fn of_sorted_set(action: &SortedAction) -> &'static str {

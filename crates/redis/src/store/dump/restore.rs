@@ -67,7 +67,7 @@ impl<E: Engine> Store<E> {
     /// The elements of a payload, if all are within the limits.
     fn expand(&self, payload: &Payload) -> Result<Vec<Element>, Refusal> {
         let (mut elements, mut bytes, mut consumer_bytes) = (Vec::new(), 0, 0);
-        let read = payload.elements(EXPANDED_BYTES_MAX, &mut |element| {
+        let (read, expanded) = payload.elements_within(EXPANDED_BYTES_MAX, &mut |element| {
             // A pending entry is stored with the name of its consumer.
             match &element {
                 Element::Consumer { name, .. } => consumer_bytes = name.len(),
@@ -83,7 +83,8 @@ impl<E: Engine> Store<E> {
             Ok(())
         });
         // A short payload may be much work, and a batch of those must end early.
-        self.passed.set(self.passed.get() + elements.len().max(bytes / 64) as u64);
+        let work = (elements.len().max(bytes / 64) as u64).max(expanded / 64);
+        self.passed.set(self.passed.get() + work);
         read?;
         if elements.is_empty() { Err(Refusal::PayloadFormat) } else { Ok(elements) }
     }
@@ -144,6 +145,9 @@ fn check_limits(element: &Element) -> Result<(), Refusal> {
             Err(Refusal::ValueTooLong)
         }
         Element::Entry { id, .. } if *id == rdb::Id::default() => Err(Refusal::PayloadFormat),
+        Element::Counters { added, .. } if i64::try_from(*added).is_err() => {
+            Err(Refusal::PayloadFormat)
+        }
         Element::Entry { fields, .. } if element.bytes() + 4 * fields.len() > VALUE_BYTES_MAX => {
             Err(StreamRefusal::EntryTooLong.into())
         }
