@@ -4,7 +4,7 @@
 //! | destination | function |
 //! |---|---|
 //! | a line to be pasted into a shell | [`shell_word`] |
-//! | a terminal | [`lines`], which all output passes; [`printable`] and [`path`] for what must stay in its line, such as a name |
+//! | a terminal | [`lines`], which all output passes; [`printable`], [`path`] and [`bytes()`] for what must stay in its line |
 //! | fields between double quotes, as etcdctl has them | `quote` in `go_string.rs` |
 //! | the log | `serve/logging.rs`, each field with [`printable`] |
 //! | a line of the audit | `part` in `quorate-api-etcd` |
@@ -18,6 +18,12 @@ pub(crate) use quorate_trace::{printable, shell_word};
 /// A path in a line of text.
 pub(crate) fn path(path: impl AsRef<Path>) -> String {
     printable(&path.as_ref().to_string_lossy())
+}
+
+/// Bytes in a line of text, such as a key. Those that are not UTF-8 are written as `\xff`.
+pub(crate) fn bytes(bytes: &[u8]) -> String {
+    let chunks = bytes.utf8_chunks();
+    chunks.map(|it| printable(it.valid()) + &it.invalid().escape_ascii().to_string()).collect()
 }
 
 /// Text of several lines, none of which controls the terminal.
@@ -76,7 +82,9 @@ mod tests {
             assert!(!shown.trim_end().contains(|c: char| c.is_control() || c == '\u{202e}'));
             assert_eq!(lines(&shown), shown);
             assert_eq!(path(name), printable(name));
+            assert_eq!(bytes(name.as_bytes()), printable(name));
         }
+        assert_eq!(bytes(b"a\n\x9b\xff"), "a\\n\\x9b\\xff");
         assert_eq!(lines("a\tb\r\n\x1b[1mc\n"), "a\tb\\r\n\\u001b[1mc\n");
     }
 

@@ -12,6 +12,7 @@ use tokio::net::TcpStream;
 use tokio::runtime::Runtime;
 
 use crate::error::CliError;
+use crate::quoting;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// For how long the other side may neither send nor take a byte.
@@ -185,7 +186,7 @@ fn read_nested(input: &mut dyn BufRead, depth_left: usize) -> io::Result<Frame> 
     let (kind, rest) = line.split_first().ok_or_else(no_resp)?;
     Ok(match (kind, parse_integer(rest)) {
         (b'+', _) => Frame::Text(Bytes::copy_from_slice(rest)),
-        (b'-', _) => Frame::Error(String::from_utf8_lossy(rest).into_owned()),
+        (b'-', _) => Frame::Error(quoting::bytes(rest)),
         (b':', Some(number)) => Frame::Integer(number),
         (b'$' | b'*', Some(-1)) => Frame::Null,
         (b'$', Some(length @ 0..=STRING_BYTES_MAX)) => {

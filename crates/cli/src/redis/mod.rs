@@ -200,7 +200,7 @@ fn follow(args: FollowArgs) -> Result<(), CliError> {
 fn shown(bytes: &[u8]) -> String {
     const SHOWN_BYTES: usize = 100;
     let more = if bytes.len() > SHOWN_BYTES { "…" } else { "" };
-    format!("{}{more}", bytes[..bytes.len().min(SHOWN_BYTES)].escape_ascii())
+    format!("{}{more}", quoting::bytes(&bytes[..bytes.len().min(SHOWN_BYTES)]))
 }
 
 /// The name and the first argument of a command in a message. Values are left out, since they may be secret.

@@ -14,6 +14,7 @@ use quorate_redis::command::VALUE_BYTES_MAX;
 use super::link::{Frame, Link, Server, Words, number, words};
 use super::shown_command;
 use crate::error::CliError;
+use crate::quoting;
 
 /// For how long requests are repeated while none of them succeeds, and how long the pause is.
 const RETRY_FOR: Duration = Duration::from_secs(120);
@@ -295,6 +296,8 @@ pub(super) fn refused(command: &[Bytes], why: &str) -> CliError {
         Some("CROSSSLOT") => "\nGive these keys one {tag}; the program needs that here as well.",
         _ => "",
     };
+    // The reason may repeat a word of the command.
+    let why = quoting::printable(why);
     CliError::NotDone(format!("`{}` is refused: {why}{advice}", shown_command(command)))
 }
 
