@@ -24,7 +24,7 @@ from typing import Any
 
 sys.dont_write_bytecode = True
 
-from nodes import WITHIN_S, Node, ask, await_leaders, cluster, wait_until
+from nodes import WITHIN_S, Node, PatientConnection, ask, await_leaders, cluster, wait_until
 from servers import running, valkey_program
 from wire import Connection, Error, Status, encode
 
@@ -56,15 +56,16 @@ class Setup:
     def cluster(self) -> Connection:
         """A connection to the cluster, which is emptied."""
         wait_until(self.nodes, "the keys are deleted", lambda: ask(self.nodes[0], "FLUSHALL") == OK)
-        return Connection(self.nodes[0].redis_port, WITHIN_S)
+        return PatientConnection(self.nodes[0].redis_port)
 
     @contextmanager
     def source(self, file: str, *options: str) -> Iterator[Connection]:
         """A real server, with the keys of a file if that exists."""
         port = self.port
         place = ["--port", str(port), "--bind", "127.0.0.1", "--dir", str(self.directory), "--dbfilename", file, "--save", ""]
-        with running([self.server, *place, *options], port, self.directory / f"{file}.log"), closing(Connection(port)) as source:
-            source.ask("DEL", "ready")
+        command = [self.server, *place, "--repl-timeout", str(WITHIN_S), *options]
+        with running(command, port, self.directory / f"{file}.log"), closing(Connection(port, WITHIN_S)) as source:
+            wait_until(self.nodes, "the server has loaded its file", lambda: source.ask("EXISTS", "ready") == 0)
             yield source
 
 
@@ -77,6 +78,7 @@ def main() -> None:
         setup = Setup(options.program, valkey_program(), options.port, Path(name), nodes)
         for check in (
             payloads_are_exchanged,
+            restore_sends_the_same_events,
             a_file_is_imported_and_exported,
             a_wrong_file_writes_nothing,
             a_command_that_is_refused_ends_following,
@@ -99,20 +101,49 @@ def payloads_are_exchanged(setup: Setup) -> None:
             assert_same(contents(copy), expected)
 
 
+def restore_sends_the_same_events(setup: Setup) -> None:
+    with setup.source("events.rdb") as source:
+        source.ask("RPUSH", "list", 1)
+        payload: Any = source.ask("DUMP", "list")
+        expected = restore_events(source, setup.port, payload)
+    # A command that is repeated after a timeout sends its events again.
+    tries = (restore_events(setup.cluster(), setup.nodes[0].redis_port, payload) for _ in range(3))
+    assert expected in tries, expected
+
+
+def restore_events(server: Connection, port: int, payload: bytes) -> list[bytes]:
+    """The events of a key that is restored in each way."""
+    assert server.ask("CONFIG", "SET", "notify-keyspace-events", "KAn") == OK
+    with closing(PatientConnection(port)) as listener:
+        listener.ask("SUBSCRIBE", "__keyspace@0__:key")
+        for deadline in (FAR_MS, 0, FAR_MS, 1, 1):
+            assert server.ask("RESTORE", "key", deadline, payload, "REPLACE", "ABSTTL") == OK
+        server.ask("SET", "key", 1)
+        events: list[bytes] = []
+        while b"set" not in events:
+            message: Any = listener.read()
+            events.append(message[2])
+    assert server.ask("CONFIG", "SET", "notify-keyspace-events", "") == OK
+    return events
+
+
 def a_file_is_imported_and_exported(setup: Setup) -> None:
     with setup.source("first.rdb") as source:
         here = setup.cluster()
         fill(source, LARGE)
+        send(source, [("FUNCTION", "LOAD", library("saved"))])
         assert source.ask("SAVE") == OK
         expected = contents(source)
     code, said = setup.run("import", str(setup.directory / "first.rdb"))
     assert code == 0 and f"imported: {len(expected)} keys" in said, said
     assert_same(contents(here), expected)
+    assert here.ask("FCALL", "saved", 1, "key") == b"saved"
     client = str(Path(valkey_program()).with_name("valkey-cli"))
     backup = [client, "-p", str(setup.nodes[1].redis_port), "--rdb", str(setup.directory / "backup.rdb")]
     subprocess.run(backup, capture_output=True, check=True, timeout=WITHIN_S)
     with setup.source("backup.rdb") as restored:
         assert_same(contents(restored), expected)
+        assert restored.ask("FCALL", "saved", 1, "key") == b"saved"
 
 
 def a_wrong_file_writes_nothing(setup: Setup) -> None:
@@ -138,7 +169,7 @@ def a_command_that_is_refused_ends_following(setup: Setup) -> None:
         with following(setup) as (follower, log):
             wait_until(setup.nodes, "the snapshot is imported", lambda: "lag: 0 " in log.read_text())
             send(source, [("FLUSHALL",), ("SET", "a", 1, "PXAT", FAR_MS)])
-            assert source.ask("WAIT", 1, 20_000) == 1
+            wait_until(setup.nodes, "all is acknowledged", lambda: source.ask("WAIT", 1, 1000) == 1)
             source.ask("RENAME", "a", "b")
             assert follower.wait(WITHIN_S) == 1 and "`RENAME a` is refused: CROSSSLOT" in log.read_text(), log.read_text()
         assert here.ask("KEYS", "*") == [b"a"] and here.ask("PEXPIRETIME", "a") == FAR_MS
@@ -149,18 +180,19 @@ def a_source_is_followed_through_failures(setup: Setup) -> None:
     with setup.source("followed.rdb", *options) as source:
         here = setup.cluster()
         fill(source, 300)
+        send(source, [("FUNCTION", "LOAD", library("early"))])
         with following(setup) as (follower, log):
             wait_until(setup.nodes, "the snapshot is imported", lambda: "lag: 0 " in log.read_text())
             # The deadline is held, so that the key is still there when a later one arrives.
-            send(source, [("MULTI",), ("SET", "session", 1, "PX", 60_000), ("EXEC",)])
+            send(source, [("MULTI",), ("SET", "session", 1, "PX", 3_600_000), ("EXEC",)])
             wait_until(setup.nodes, "the key is there", lambda: here.ask("EXISTS", "session") == 1)
             held: Any = here.ask("PEXPIRETIME", "session")
             assert held > FAR_MS
-            send(source, [("PEXPIREAT", "session", FAR_MS), ("SET", "brief", 1, "PX", 1)])
+            send(source, [("PEXPIREAT", "session", FAR_MS), ("SET", "brief", 1, "PX", 1), ("FUNCTION", "LOAD", library("late"))])
             with writing(setup.port):
                 await_change(setup, setup.nodes[0])
                 assert source.ask("CLIENT", "KILL", "TYPE", "replica") == 1
-                leader = next(node for node in setup.nodes if leads(node))
+                leader = await_leader(setup)
                 await_change(setup, leader)
                 leader.kill()
                 setup.nodes.remove(leader)
@@ -168,12 +200,29 @@ def a_source_is_followed_through_failures(setup: Setup) -> None:
                 await_change(setup, setup.nodes[0])
             follower.send_signal(signal.SIGINT)
             assert follower.wait(WITHIN_S) == 0, log.read_text()
-        assert_same(contents(Connection(setup.nodes[0].redis_port, WITHIN_S)), contents(source))
+        here = PatientConnection(setup.nodes[0].redis_port)
+        assert_same(contents(here), contents(source))
+        assert [here.ask("FCALL", name, 1, "key") for name in ("early", "late")] == [b"early", b"late"]
 
 
-def leads(node: Node) -> bool:
-    with closing(Connection(node.redis_port + 1)) as connection:
-        return connection.ask("EXISTS", "counter") in (0, 1)
+def library(name: str) -> str:
+    """A library with one function, which has its name and returns it."""
+    return f"#!lua name={name}\nredis.register_function('{name}', function() return '{name}' end)"
+
+
+def await_leader(setup: Setup) -> Node:
+    """The node that leads the shard of the counter."""
+    leaders: list[Node] = []
+
+    def is_found() -> bool:
+        for node in setup.nodes:
+            with closing(Connection(node.redis_port + 1, WITHIN_S)) as connection:
+                if connection.ask("EXISTS", "counter") in (0, 1):
+                    leaders.append(node)
+        return bool(leaders)
+
+    wait_until(setup.nodes, "the counter's shard has a leader", is_found)
+    return leaders[0]
 
 
 def await_change(setup: Setup, node: Node) -> None:
@@ -204,7 +253,7 @@ def writing(port: int) -> Iterator[None]:
     is_over, random = threading.Event(), Random(1)
 
     def write() -> None:
-        with closing(Connection(port)) as source:
+        with closing(Connection(port, WITHIN_S)) as source:
             number = 0
             while not is_over.wait(0.005):
                 number += 1

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from servers import ServerError
-from wire import Connection, Reply
+from wire import Connection, Error, Reply, encode
 
 PORTS_PER_NODE = 10
 # Long enough for a machine that is busy with other work. No test waits that long unless it fails.
@@ -121,3 +121,30 @@ def ask(node: Node, *words: str | int) -> Reply:
             return connection.ask(*words)
     except OSError:
         return None
+
+
+class PatientConnection(Connection):
+    """A connection that repeats a command which has timed out, as it may on a busy machine. It is for commands that can be repeated."""
+
+    def __init__(self, port: int) -> None:
+        super().__init__(port, WITHIN_S)
+
+    def ask(self, *words: str | bytes | int) -> Reply:
+        return self.ask_all([words])[0]
+
+    def ask_all(self, commands: Sequence[Sequence[str | bytes | int]]) -> list[Reply]:
+        """The replies to a pipeline. All commands from the first one that has timed out are sent again."""
+        replies: list[Reply] = []
+        deadline = time.monotonic() + WITHIN_S
+        while rest := commands[len(replies) :]:
+            self.socket.sendall(b"".join(encode(*words) for words in rest))
+            for reply in [self.read() for _ in rest]:
+                if has_timed_out(reply) and time.monotonic() < deadline:
+                    time.sleep(0.1)
+                    break
+                replies.append(reply)
+        return replies
+
+
+def has_timed_out(reply: Reply) -> bool:
+    return isinstance(reply, Error) and (reply.text.startswith("CLUSTERDOWN") or reply.text.endswith("may have happened"))
