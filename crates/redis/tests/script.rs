@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_redis::command::UnixMillis;
+use quorate_redis::message::Message;
 use quorate_redis::script::{Call, Data, Evaluation, Evaluator, Script};
-use quorate_redis::{Command, Reply, Store};
+use quorate_redis::{Command, Reply, Slot, SlotRange, Store};
 
 const NOW: UnixMillis = UnixMillis(1_000);
 
@@ -34,6 +35,31 @@ fn a_round_changes_nothing_until_its_writes_are_applied_and_leaves_out_aborted_s
     assert_eq!((store.keys(), store.now()), (0, UnixMillis(0)));
     store.apply(round.at, Command::Transaction(round.writes)).unwrap();
     assert_eq!(store.read(NOW, &Command::Get { key: "n".into() }), Ok(Reply::Value("2".into())));
+}
+
+#[test]
+fn an_aborted_script_does_not_repeat_the_writes_before_it() {
+    let mut store = Store::in_memory();
+    // Repeated for each abort, these would be 100 million writes.
+    let mut commands = vec![count(vec![]); 10_000];
+    commands.extend(vec![count(vec!["abort".into()]); 10_000]);
+    let request = Command::Transaction(commands);
+    let round = store.evaluate(NOW, [&request], &Counter, Duration::from_secs(1)).unwrap();
+    assert_eq!((round.writes.len(), store.keys()), (10_000, 0));
+}
+
+#[test]
+fn a_write_to_a_slot_that_has_moved_does_not_undo_its_round() {
+    let mut store = Store::in_memory();
+    let (home, away) = (Slot::of(b"n"), Slot::of(b"m"));
+    store.own(&[SlotRange { first: home, last: home }]).unwrap();
+    let moved = Command::Increment { key: "m".into(), by: 1 };
+    let request = Command::Batch(vec![Message::Sign { author: 1 }.into(), count(vec![]), moved]);
+    let round = store.evaluate(NOW, [&request], &Counter, Duration::from_secs(1)).unwrap();
+    let replies = vec![Reply::Done, Reply::Integer(1), Reply::Moved(away)];
+    assert_eq!(round.replies, [Reply::List(replies)]);
+    store.apply(round.at, Command::Transaction(round.writes)).unwrap();
+    assert_eq!(store.keys(), 1);
 }
 
 #[test]

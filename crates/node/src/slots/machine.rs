@@ -205,6 +205,7 @@ impl<E: Engine> StateMachine for Store<E> {
         };
         shard.own.commands += 1;
         if let Some(id) = id {
+            shard.own.scripts.last_write.take_if(|last| *last == id);
             shard.own.feeds.note(id, shard.store.feed_mut().take_receipts());
             shard.own.answered.push((id, NodeResponse::Slot(Ok(reply))));
         }

@@ -350,7 +350,7 @@ impl<E: Engine> Slots<E> {
     ) {
         let Some((group, origin)) = self.requests.served.remove(&id) else { return };
         if let Origin::Scripts = origin {
-            return self.end_round(group, response, shared, out);
+            return self.end_round(group, id, response, shared, out);
         }
         if let Origin::Split = origin {
             if let Some(replica) = self.replicas.get_mut(&group) {

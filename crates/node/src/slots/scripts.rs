@@ -10,7 +10,7 @@
 //!
 //! Scripts run on the event loop. Their time is limited, and after a long round the loop sends its heartbeats before the next.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use quorate_core::{GroupId, Input, Out, RequestId};
@@ -37,9 +37,9 @@ pub(super) struct Scripts {
     calls: VecDeque<Held>,
     /// Other writes that wait behind them.
     writes: VecDeque<Held>,
-    /// The round whose entry is proposed.
-    proposed: Option<Proposed>,
-    /// The write that was proposed last. Raft may not have put it into the log yet.
+    /// The rounds that are not answered yet. All but the last are applied, and wait until listeners have their messages.
+    proposed: BTreeMap<RequestId, Proposed>,
+    /// The write or round that was proposed last, until it is applied. Raft may not have put it into the log yet.
     pub(super) last_write: Option<RequestId>,
 }
 
@@ -119,9 +119,7 @@ impl<E: Engine> Slots<E> {
         }
         let is_behind = scripts.last_write.is_some_and(|id| self.requests.is_served(id))
             || replica.applied() != replica.raft().log().last_index();
-        if scripts.proposed.is_some()
-            || (is_behind && !self.config.mutants().has("applies_stale_scripts"))
-        {
+        if is_behind && !self.config.mutants().has("applies_stale_scripts") {
             return;
         }
         if self.pace.spent > self.script_time_max() / 16 {
@@ -136,8 +134,11 @@ impl<E: Engine> Slots<E> {
         let round = self.evaluate(group);
         let Some(replica) = self.replicas.get_mut(&group) else { return };
         let writes = std::mem::take(&mut replica.own.scripts.writes);
-        if let Some(request) = round {
+        if let Some((request, proposed)) = round {
             let id = self.serve_for(group, Origin::Scripts);
+            if let Some(replica) = self.replicas.get_mut(&group) {
+                replica.own.scripts.proposed.insert(id, proposed);
+            }
             self.step(group, Input::Ask { id, request }, shared, out);
         }
         for Held { id, command, .. } in writes {
@@ -155,7 +156,7 @@ impl<E: Engine> Slots<E> {
     }
 
     /// Evaluates a round, and returns the proposal of its entry. None if no script waits, or if they were refused.
-    fn evaluate(&mut self, group: GroupId) -> Option<raft::Request> {
+    fn evaluate(&mut self, group: GroupId) -> Option<(raft::Request, Proposed)> {
         let time_max = self.script_time_max();
         let replica = self.replicas.get_mut(&group)?;
         let is_full = replica.upkeep.is_full();
@@ -175,10 +176,10 @@ impl<E: Engine> Slots<E> {
             Ok(round) if is_full && round.writes.iter().any(Command::takes_room) => Error::NoSpace,
             Ok(round) => {
                 let calls = calls.drain(..round.replies.len()).zip(round.replies).collect();
-                replica.own.scripts.proposed = Some(Proposed { calls, written: round.written });
+                let proposed = Proposed { calls, written: round.written };
                 let writes = Command::Transaction(round.writes);
                 let entry = machine::round_entry(replica.applied(), round.at, &writes);
-                return Some(raft::Request::Propose(entry));
+                return Some((raft::Request::Propose(entry), proposed));
             }
             Err(error) => error,
         };
@@ -192,12 +193,15 @@ impl<E: Engine> Slots<E> {
     pub(super) fn end_round(
         &mut self,
         group: GroupId,
+        id: RequestId,
         response: NodeResponse,
         shared: &mut Shared,
         out: &mut Out<'_, Node<E>>,
     ) {
         let Some(replica) = self.replicas.get_mut(&group) else { return };
-        let Some(Proposed { calls, written }) = replica.own.scripts.proposed.take() else { return };
+        let Some(Proposed { calls, written }) = replica.own.scripts.proposed.remove(&id) else {
+            return;
+        };
         let is_as_seen = |replies: &[Reply]| {
             let is_same =
                 |(reply, seen): (_, &Option<Reply>)| seen.iter().all(|seen| seen == reply);

@@ -66,7 +66,17 @@ impl Counts {
     }
 
     pub(super) fn roll_back(&mut self) {
-        for (slot, by) in std::mem::take(&mut self.changed) {
+        self.roll_back_to(0);
+    }
+
+    /// How many changes the present command has made.
+    pub(super) fn changes(&self) -> usize {
+        self.changed.len()
+    }
+
+    /// Takes back all but so many of them.
+    pub(super) fn roll_back_to(&mut self, kept: usize) {
+        for (slot, by) in self.changed.split_off(kept).into_iter().rev() {
             self.shift(slot, -by);
         }
     }

@@ -37,7 +37,17 @@ impl Garbage {
     }
 
     pub(super) fn roll_back(&mut self) {
-        for place in std::mem::take(&mut self.added) {
+        self.roll_back_to(0);
+    }
+
+    /// How many notes the present command has added.
+    pub(super) fn changes(&self) -> usize {
+        self.added.len()
+    }
+
+    /// Takes back all but so many of them.
+    pub(super) fn roll_back_to(&mut self, kept: usize) {
+        for place in self.added.split_off(kept) {
             self.values.remove(&place);
         }
     }

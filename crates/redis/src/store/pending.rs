@@ -46,7 +46,12 @@ impl Pending {
 
     /// Takes back all that was done since the last [`Pending::begin`].
     pub(super) fn roll_back(&mut self) {
-        for (key, before) in self.overwritten.drain(..).rev() {
+        self.roll_back_to(0);
+    }
+
+    /// Takes back all but so many of the present command's [changes](Pending::changes).
+    pub(super) fn roll_back_to(&mut self, kept: usize) {
+        for (key, before) in self.overwritten.drain(kept..).rev() {
             match before {
                 Some(change) => self.changes.insert(key, change),
                 None => self.changes.remove(&key),

@@ -21,6 +21,16 @@ const WRITTEN_BYTES_MAX: usize = 24 << 20;
 /// A round takes no further request once it has used this part of a limit. The last request has all the rest.
 const SHARE: u32 = 16;
 
+/// How much a round had written when a script began. An abort goes back there, at the cost of that script's writes alone.
+#[derive(Clone, Copy, Default)]
+struct Savepoint {
+    writes: usize,
+    records: usize,
+    counts: usize,
+    garbage: usize,
+    numbers: u64,
+}
+
 /// A round that is being evaluated.
 struct Evaluating<'a, E: Engine> {
     store: &'a mut Store<E>,
@@ -31,8 +41,7 @@ struct Evaluating<'a, E: Engine> {
     written_bytes: usize,
     /// The bytes of the replies to the writes.
     replied_bytes: usize,
-    /// How many writes there were before the present script.
-    kept: usize,
+    before_script: Savepoint,
     /// Whether a request has named its author. That holds to the end of the entry, so no other request may follow.
     is_signed: bool,
     /// Why the engine could not be read during a script.
@@ -62,7 +71,7 @@ impl<E: Engine> Store<E> {
             time_max,
             written_bytes: 0,
             replied_bytes: 0,
-            kept: 0,
+            before_script: Savepoint::default(),
             is_signed: false,
             failure: None,
         };
@@ -125,7 +134,7 @@ impl<E: Engine> Evaluating<'_, E> {
     }
 
     fn call(&mut self, call: &Call) -> Result<Reply, EngineError> {
-        self.kept = self.round.writes.len();
+        self.before_script = self.savepoint();
         let (evaluator, time_left) =
             (self.evaluator, self.time_max.saturating_sub(self.round.spent));
         let evaluation = evaluator.evaluate(call, self, time_left);
@@ -133,24 +142,32 @@ impl<E: Engine> Evaluating<'_, E> {
         if let Some(error) = self.failure.take() {
             return Err(error);
         }
-        if evaluation.is_aborted && self.round.writes.len() > self.kept {
-            self.rewind(self.kept)?;
+        if evaluation.is_aborted {
+            self.rewind();
         }
         Ok(evaluation.reply)
     }
 
-    /// Takes back all writes but the first ones. What they have used of the limits stays used.
-    fn rewind(&mut self, kept: usize) -> Result<(), EngineError> {
-        self.round.writes.truncate(kept);
-        self.round.written.truncate(kept);
-        let passed = self.store.passed.get();
-        self.store.roll_back();
-        self.store.begin();
-        for write in &self.round.writes {
-            self.store.carry_out(write)?;
+    fn savepoint(&self) -> Savepoint {
+        Savepoint {
+            writes: self.round.writes.len(),
+            records: self.store.pending.changes(),
+            counts: self.store.counts.changes(),
+            garbage: self.store.garbage.changes(),
+            numbers: self.store.meta.numbers,
         }
-        self.store.passed.set(passed);
-        Ok(())
+    }
+
+    /// Takes back the writes of the present script. What they have used of the limits stays used. Their events stay too: all
+    /// events are dropped when the evaluation ends.
+    fn rewind(&mut self) {
+        let Savepoint { writes, records, counts, garbage, numbers } = self.before_script;
+        self.round.writes.truncate(writes);
+        self.round.written.truncate(writes);
+        self.store.pending.roll_back_to(records);
+        self.store.counts.roll_back_to(counts);
+        self.store.garbage.roll_back_to(garbage);
+        self.store.meta.numbers = numbers;
     }
 
     /// Carries out a command that is no call. It is refused where the transaction of all writes would refuse it.
@@ -160,6 +177,10 @@ impl<E: Engine> Evaluating<'_, E> {
         }
         if command.is_read() {
             return self.store.carry_out(&command).map(Ok);
+        }
+        // A write to a slot that has moved away would have the transaction of all writes refused.
+        if let Some(refused) = self.store.refuse(&command) {
+            return Ok(Ok(refused));
         }
         self.written_bytes += wire::encode_command(&command).len();
         if self.written_bytes > WRITTEN_BYTES_MAX {
@@ -185,7 +206,8 @@ impl<E: Engine> Data for Evaluating<'_, E> {
 
     fn carry_out(&mut self, command: Command) -> Option<Reply> {
         // As in Redis, a script that has begun to write may go on.
-        if command.takes_room() && self.round.writes.len() == self.kept && self.is_out_of_memory() {
+        let has_written = self.round.writes.len() > self.before_script.writes;
+        if command.takes_room() && !has_written && self.is_out_of_memory() {
             return Some(Reply::Refused(Refusal::OutOfMemory));
         }
         self.single(command).map_err(|error| self.failure = Some(error)).ok()?.ok()

@@ -2,6 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use mlua::{Lua, MultiValue};
+use quorate_redis::command::VALUE_BYTES_MAX;
 use quorate_redis::script::{Call, Data};
 use quorate_redis::{Command, Slot};
 
@@ -74,7 +75,8 @@ impl<'a> Commands<'a> {
                 _ => return Ok(None),
             };
             bytes += word.len();
-            if bytes > COMMAND_BYTES_MAX {
+            // A command gets no longer word from a script than from a client.
+            if bytes > COMMAND_BYTES_MAX || word.len() > VALUE_BYTES_MAX {
                 return Err(self.meter.abort(Abort::Data));
             }
             request.push(word);
