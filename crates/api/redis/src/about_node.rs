@@ -92,9 +92,18 @@ fn client(session: &mut Session, subcommand: &[u8], rest: &[Bytes]) -> Value {
                 client.about().library_version = text;
                 Value::OK
             }
-            _ => Value::error("ERR Unrecognized option or a text with spaces"),
+            (known @ (b"lib-name" | b"lib-ver"), Err(_)) => Value::error(format!(
+                "ERR {} cannot contain spaces, newlines or special characters.",
+                String::from_utf8_lossy(known)
+            )),
+            _ => {
+                Value::error(format!("ERR Unrecognized option '{}'", String::from_utf8_lossy(what)))
+            }
         },
-        (b"no-evict" | b"no-touch", [_]) => Value::OK,
+        (b"no-evict" | b"no-touch", [how]) => match how.to_ascii_lowercase().as_slice() {
+            b"on" | b"off" => Value::OK,
+            _ => Value::error("ERR syntax error"),
+        },
         (b"reply", [which]) => {
             session.replies = match which.to_ascii_lowercase().as_slice() {
                 b"on" => Replies::All,
@@ -104,7 +113,11 @@ fn client(session: &mut Session, subcommand: &[u8], rest: &[Bytes]) -> Value {
             };
             Value::OK
         }
-        (name @ (b"id" | b"info" | b"getname" | b"setname" | b"setinfo" | b"reply"), _) => {
+        (
+            name @ (b"id" | b"info" | b"getname" | b"setname" | b"setinfo" | b"reply" | b"no-evict"
+            | b"no-touch"),
+            _,
+        ) => {
             let name = String::from_utf8_lossy(name);
             Value::Error(wrong_arity(&format!("client|{name}")))
         }
@@ -177,14 +190,23 @@ pub(crate) async fn info(session: &Session, request: &[Bytes]) -> Value {
         (
             "Clients",
             format!(
-                "connected_clients:{}\r\nmaxclients:{}\r\n",
+                "connected_clients:{}\r\nblocked_clients:{}\r\nmaxclients:{}\r\n",
                 service.connections(),
+                service.clients.blocked(),
                 service.config.connections_max
             ),
         ),
         ("Memory", limit.memory),
         ("Persistence", "loading:0\r\naof_enabled:1\r\n".to_owned()),
-        ("Stats", format!("total_commands_processed:{}\r\n{}", service.commands(), limit.stats)),
+        (
+            "Stats",
+            format!(
+                "total_connections_received:{}\r\ntotal_commands_processed:{}\r\n{}",
+                service.clients.total(),
+                service.commands(),
+                limit.stats
+            ),
+        ),
         ("Replication", "role:master\r\nconnected_slaves:0\r\n".to_owned()),
         ("Cluster", format!("cluster_enabled:{}\r\n", u8::from(is_cluster))),
         ("Keyspace", keyspace),
