@@ -51,6 +51,7 @@ def main() -> None:
         dialogues_are_those_of_valkey(port, nodes[0].redis_port)
         messages_come_once_and_in_order(nodes)
         changes_through_any_node_are_told(nodes)
+        a_blocked_client_gets_messages_and_then_its_element(nodes)
         expiry_and_eviction_are_notified(nodes)
         redis_py_subscribes_and_caches(nodes)
         a_subscriber_that_does_not_read_is_closed(nodes)
@@ -165,6 +166,16 @@ def changes_through_any_node_are_told(nodes: list[Node]) -> None:
         assert ask(nodes[2], "FLUSHALL") == OK
         while client.read() != FLUSH:
             pass
+
+
+def a_blocked_client_gets_messages_and_then_its_element(nodes: list[Node]) -> None:
+    with closing(subscribe(nodes[0], "SUBSCRIBE", "news")) as client:
+        client.send("BLPOP", "jobs", 0)
+        for number in range(10):
+            assert ask(nodes[1], "PUBLISH", "news", number) == 1
+            assert payload(client.read()) == number
+        assert ask(nodes[2], "RPUSH", "jobs", "job") == 1
+        assert client.read() == [b"jobs", b"job"]
 
 
 def expiry_and_eviction_are_notified(nodes: list[Node]) -> None:

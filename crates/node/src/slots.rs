@@ -484,6 +484,9 @@ impl<E: Engine> Slots<E> {
             if self.children.iter().any(|(parent, _)| *parent == group) {
                 // Its store must not be durable without the slots that it gave up before they are durable elsewhere.
                 self.busy.insert(group);
+                // Its listeners learn of the split from the answers to their polls.
+                self.age_feeds(group);
+                self.take_answers(group, shared, out);
                 continue;
             }
             let Some(replica) = self.replicas.get_mut(&group) else { continue };

@@ -145,7 +145,7 @@ impl Feed {
             (None, Some(known)) if request.number == known.number => return Listened::Due,
             (None, _) => {
                 let is_behind = request.complete_upto.is_some_and(|upto| upto > self.index);
-                if is_behind || self.listeners.len() >= LISTENERS_MAX {
+                if is_behind || (known.is_none() && self.listeners.len() >= LISTENERS_MAX) {
                     return Listened::NotNow;
                 }
                 self.registration.1 += 1;

@@ -1,7 +1,9 @@
 //! The feed of a shard: each event reaches a listener once, or the listener is told that it may have missed one.
 
 use bytes::Bytes;
-use quorate_redis::command::UnixMillis;
+use quorate_redis::command::{Expiry, UnixMillis};
+use quorate_redis::eviction::{Eviction, Policy};
+use quorate_redis::extended::Extended;
 use quorate_redis::message::{Delivery, Event, Listen, Message, Publication, Topic, TopicKind};
 use quorate_redis::notification::{Classes, Setting};
 use quorate_redis::{Command, Reply, Slot, SlotRange, Store, wire};
@@ -110,4 +112,60 @@ fn the_greatest_setting_of_notifications_is_kept_over_a_restart() {
     let mut store = Store::open(store.into_engine()).expect("memory can be read");
     assert_eq!(store.applied(), b"applied");
     assert_eq!(apply(&mut store, 3, notify(None)), told);
+}
+
+#[test]
+fn a_limit_and_notifications_are_kept_alone_and_together_in_restarts_and_snapshots() {
+    let notify = |offer| Message::Notify { slot: Slot::FIRST, offer };
+    let settings = |store: &mut Store| {
+        (store.usage().settings, apply(store, 9, notify(None)), store.applied().to_vec())
+    };
+    for (has_limit, notifies) in [(false, false), (true, false), (false, true), (true, true)] {
+        let mut store = Store::in_memory();
+        if has_limit {
+            let (bytes_max, policy) = (Some(1 << 20), Some(Policy::AllKeysLfu));
+            apply(&mut store, 1, Extended::Eviction(Eviction::Configure { bytes_max, policy }));
+        }
+        if notifies {
+            let setting = Classes::parse(b"Ex").map(|classes| Setting { version: 1, classes });
+            apply(&mut store, 2, notify(setting));
+        }
+        store.commit_with(b"applied");
+        let expected = settings(&mut store);
+        let mut reader = store.snapshot(64).expect("memory can be read");
+        let mut other = Store::in_memory();
+        let mut writer = other.import().expect("memory can be written");
+        while let Some(chunk) = reader.read().expect("memory can be read") {
+            writer.add(&chunk).expect("it is whole");
+        }
+        other.adopt(writer).expect("it is whole");
+        assert_eq!(settings(&mut other), expected);
+        let mut store = Store::open(store.into_engine()).expect("memory can be read");
+        assert_eq!(settings(&mut store), expected);
+    }
+}
+
+#[test]
+fn a_client_is_not_the_author_of_an_expiry_that_its_command_finds() {
+    let (mut store, key) = (Store::in_memory(), Bytes::from("key"));
+    let pairs = vec![(key.clone(), "value".into())];
+    apply(&mut store, 1, Command::SetMany { pairs, only_if_none_exists: false });
+    let expiry = Expiry::At(UnixMillis(3));
+    apply(&mut store, 2, Command::GetAndExpire { key: key.clone(), expiry });
+    let topics = vec![(Topic::CHANGES, 1)];
+    let registered = listen(&mut store, &Listen { topics, ..register(None) });
+    let delete = Command::Delete { keys: vec![key.clone()] };
+    apply(&mut store, 3, Command::Batch(vec![Message::Sign { author: 5 }.into(), delete]));
+    let events = listen(&mut store, &poll(&registered, 2, 0)).events;
+    assert_eq!(events, [Event::Changed { key, author: 0 }]);
+}
+
+#[test]
+fn a_listener_can_register_again_when_no_other_is_taken() {
+    let mut store = Store::in_memory();
+    let is_taken = |listener: &u64| {
+        store.listen(&Listen { listener: *listener, ..register(None) }) != Some(Reply::Done)
+    };
+    assert_eq!((0..2000).take_while(is_taken).count(), 1024);
+    listen(&mut store, &Listen { number: 2, ..register(None) });
 }

@@ -119,27 +119,32 @@ impl Connection {
 
     /// Waits for what the session is blocked by. A client that goes meanwhile gets nothing.
     async fn wait(&mut self) -> io::Result<()> {
-        let chance = self.session.chance();
-        let may_read = self.input.len() < READ_BYTES_BUSY;
+        // It outlasts the pushes. Otherwise each would leave a question at the shard, and frequent ones would let none be answered.
+        let mut chance = Box::pin(self.session.chance());
         let client = self.session.client.clone();
-        let is_due = tokio::select! {
-            // If the client has gone, an element that is there now is for another.
-            biased;
-            read = self.read(), if may_read => {
-                read?;
-                false
+        while !self.is_read && !self.session.is_over {
+            let may_read = self.input.len() < READ_BYTES_BUSY;
+            let is_due = tokio::select! {
+                // If the client has gone, an element that is there now is for another.
+                biased;
+                read = self.read(), if may_read => {
+                    read?;
+                    false
+                }
+                () = &mut chance => true,
+                () = client.inbox.news() => false,
+            };
+            if is_due {
+                drop(chance);
+                self.session.track_again();
+                return self.session.try_again(&mut self.output).await;
             }
-            () = chance => true,
-            () = client.inbox.news() => false,
-        };
-        if is_due {
-            self.session.track_again();
-            return self.session.try_again(&mut self.output).await;
+            if !self.session.is_over && client.inbox.has_news() {
+                self.session.push(&mut self.output).await?;
+            }
         }
-        if self.is_read {
-            self.session.blocked = None;
-            self.session.is_over = true;
-        }
+        self.session.blocked = None;
+        self.session.is_over = true;
         Ok(())
     }
 

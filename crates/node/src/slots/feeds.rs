@@ -6,6 +6,8 @@
 //! The answer to a command that has published is held until the listeners have received the message. So the publisher's next
 //! message comes later, even through another shard. The answer to any other write waits only for the listeners of the node that
 //! sent it. A client's own node then knows of the change when the client does, and a dead node holds up no such write.
+//!
+//! Only answers to clients are held. The next round of scripts, and the writes behind it, do not wait for a listener.
 
 use std::collections::BTreeMap;
 
@@ -31,6 +33,8 @@ pub(super) struct Feeds {
     listeners: BTreeMap<u64, Listener>,
     /// Who has got events of the commands that were applied and are not answered yet.
     receipts: BTreeMap<RequestId, Vec<Receipt>>,
+    /// The same of the last round of scripts, until its clients are answered.
+    pub(super) of_round: Vec<Receipt>,
     /// The answers that wait for listeners.
     held: Vec<(RequestId, NodeResponse, Vec<Receipt>)>,
 }
@@ -50,6 +54,11 @@ impl Feeds {
         if !receipts.is_empty() {
             self.receipts.insert(id, receipts);
         }
+    }
+
+    /// Whether a request was carried out, and its answer waits for listeners.
+    pub(super) fn holds(&self, id: RequestId) -> bool {
+        self.held.iter().any(|(held, ..)| *held == id)
     }
 
     fn is_idle(&self) -> bool {

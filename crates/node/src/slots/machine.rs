@@ -188,7 +188,9 @@ impl<E: Engine> StateMachine for Store<E> {
             Some(_) => return Ok(()),
             None => unreachable!("an entry was compacted before it was applied"),
         };
-        let reply = match read_entry(payload).map_err(Stop::Unknown)? {
+        let entry = read_entry(payload).map_err(Stop::Unknown)?;
+        let is_round = matches!(entry, Entry::Command(_, _, Some(_)));
+        let reply = match entry {
             Entry::Command(_, _, Some(seen))
                 if seen != index.previous() && !config.mutants().has("applies_stale_scripts") =>
             {
@@ -205,7 +207,12 @@ impl<E: Engine> StateMachine for Store<E> {
         };
         shard.own.commands += 1;
         if let Some(id) = id {
-            shard.own.feeds.note(id, shard.store.feed_mut().take_receipts());
+            let receipts = shard.store.feed_mut().take_receipts();
+            if is_round {
+                shard.own.feeds.of_round = receipts;
+            } else {
+                shard.own.feeds.note(id, receipts);
+            }
             shard.own.answered.push((id, NodeResponse::Slot(Ok(reply))));
         }
         Ok(())

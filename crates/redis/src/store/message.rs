@@ -153,7 +153,11 @@ impl<E: Engine> Store<E> {
                     self.notify(name, key);
                 }
             }
-            self.feed.stage(Event::Changed { key: change.key, author: self.changes.author });
+            // A command that only finds a key expired is not the author of that change.
+            let has_expired = change.after.is_none()
+                && change.before.is_some_and(|value| !value.is_live(self.meta.now));
+            let author = if has_expired { 0 } else { self.changes.author };
+            self.feed.stage(Event::Changed { key: change.key, author });
         }
     }
 

@@ -4,6 +4,7 @@
 //! every shard that it concerns has taken it in; only then is the client told that it has subscribed.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -24,6 +25,8 @@ use crate::parse::ErrorText;
 
 /// The most patterns of all clients of a node: each message is matched against them.
 const PATTERNS_MAX: usize = 4096;
+/// The most memory for the subscriptions of all clients of a node. Each client has its own copy of a name.
+const SUBSCRIPTIONS_BYTES_MAX: usize = 256 << 20;
 /// How long a client waits for the shards to confirm a change.
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(5);
 /// The channel on which clients of RESP2 get redirected invalidations. These do not come from a shard.
@@ -34,6 +37,10 @@ pub(crate) struct Hub {
     pub(super) keyspace: Arc<dyn Keyspace>,
     pub(super) limits: Limits,
     pub(super) readers: Mutex<Readers>,
+    /// A random number, by which the shards know this node's links.
+    pub(super) name: u64,
+    /// How many requests the links have sent.
+    pub(super) requests: AtomicU64,
     table: Mutex<Table>,
     /// The newest version that is confirmed, with all before it.
     confirmed: watch::Sender<u64>,
@@ -43,7 +50,10 @@ pub(crate) struct Hub {
 struct Table {
     /// The clients of each topic, by their numbers.
     topics: BTreeMap<Topic, BTreeMap<u64, Arc<Client>>>,
+    /// Of the topics, each counted once.
     bytes: usize,
+    /// The same, each counted for each of its clients.
+    subscriptions_bytes: usize,
     patterns: usize,
     version: u64,
     /// By their first slots. Together they have all slots, once there are any.
@@ -93,11 +103,18 @@ impl Hub {
         bytes_max: usize,
         memory: Arc<MemoryBudget>,
     ) -> Self {
-        let (limits, confirmed) = (Limits { bytes_max, memory }, watch::Sender::new(0));
-        Hub { keyspace, limits, readers: Mutex::default(), table: Mutex::default(), confirmed }
+        Hub {
+            keyspace,
+            limits: Limits { bytes_max, memory },
+            readers: Mutex::default(),
+            name: getrandom::u64().unwrap_or_default(),
+            requests: AtomicU64::new(1),
+            table: Mutex::default(),
+            confirmed: watch::Sender::new(0),
+        }
     }
 
-    /// Subscribes a client to all of some topics, or to none. Returns the version that has them.
+    /// Subscribes a client to all of some new topics, or to none. Returns the version that has them.
     pub(super) fn subscribe(
         self: &Arc<Self>,
         client: &Arc<Client>,
@@ -115,7 +132,13 @@ impl Hub {
         if patterns > PATTERNS_MAX {
             return Err("ERR the clients of a node subscribe to at most 4096 patterns".into());
         }
-        (table.bytes, table.patterns) = (bytes, patterns);
+        let all = table.subscriptions_bytes + topics.iter().map(Topic::bytes).sum::<usize>();
+        if all > SUBSCRIPTIONS_BYTES_MAX {
+            return Err(
+                "ERR the subscriptions of this node's clients would take more than 256 MiB".into(),
+            );
+        }
+        (table.bytes, table.subscriptions_bytes, table.patterns) = (bytes, all, patterns);
         for topic in topics {
             table.topics.entry(topic.clone()).or_default().insert(client.id, client.clone());
         }
@@ -135,10 +158,13 @@ impl Hub {
         if topics.is_empty() {
             return 0;
         }
-        let mut table = lock(&self.table);
+        let mut guard = lock(&self.table);
+        let table = &mut *guard;
         for topic in topics {
             let Some(clients) = table.topics.get_mut(topic) else { continue };
-            clients.remove(&client.id);
+            if clients.remove(&client.id).is_some() {
+                table.subscriptions_bytes -= topic.bytes();
+            }
             if clients.is_empty() {
                 table.topics.remove(topic);
                 table.bytes -= topic.bytes();
@@ -146,7 +172,7 @@ impl Hub {
             }
         }
         let version = table.note_changes(topics);
-        self.note_confirmed(&table);
+        self.note_confirmed(table);
         version
     }
 

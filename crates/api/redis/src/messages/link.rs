@@ -3,12 +3,13 @@
 //! After any failure the link registers again. Changes of keys may have been missed then. Whether messages were, the shard says.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorate_redis::message::{Delivery, Listen, Message};
 use quorate_redis::{Reply, Slot};
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::hub::{Gap, Hub, Update};
 
@@ -31,7 +32,8 @@ pub(super) async fn run(
 ) {
     let mut request = Listen {
         slot: first,
-        listener: getrandom::u64().unwrap_or_default(),
+        // The same for each task of a link, so that it takes the place of the task before it.
+        listener: hub.name ^ u64::from(first.number()),
         number: 0,
         registration: None,
         complete_upto,
@@ -40,18 +42,19 @@ pub(super) async fn run(
     };
     let (mut heard, mut flushed) = (Instant::now(), Instant::now());
     while let Some(Update { version, topics }) = hub.update(first, request.registration.is_none()) {
-        request.number += 1;
+        request.number = hub.requests.fetch_add(1, Ordering::Relaxed);
         let is_poll = request.registration.is_some() && topics.is_empty();
         let command = Message::Listen(Listen { topics, ..request.clone() }).into();
+        let deadline = if is_poll { heard } else { Instant::now() } + ANSWERED_WITHIN;
         let reply = tokio::select! {
             biased;
-            reply = timeout(ANSWERED_WITHIN, hub.keyspace.ask(first, command)) => reply,
+            reply = timeout_at(deadline, hub.keyspace.ask(first, command)) => reply,
             // The shard keeps the events until a later request says that they were received.
             () = changes.notified(), if is_poll => continue,
         };
         let delivery = match reply {
             Ok(Ok(Reply::Value(bytes))) => Delivery::decode(bytes).ok(),
-            Ok(Ok(Reply::Done)) if is_poll && heard.elapsed() < ANSWERED_WITHIN => continue,
+            Ok(Ok(Reply::Done)) if is_poll && Instant::now() < deadline => continue,
             _ => None,
         };
         if let Some(delivery) = delivery {
