@@ -9,6 +9,7 @@ The dialogues of `messages.txt` are compared with Valkey. redis-py is in an envi
 from __future__ import annotations
 
 import argparse
+import os
 import shlex
 import subprocess
 import sys
@@ -41,6 +42,8 @@ def main() -> None:
 
         python = python_with("redis-py", PACKAGE)
         sys.exit(subprocess.run([python, __file__, *sys.argv[1:], "--inside"], check=False).returncode)
+    # An election flushes caches, so a busy machine must not cause one. A killed leader is still replaced quickly.
+    os.environ["QUORATE_ELECTION_TIMEOUT"] = "2000"
     with tempfile.TemporaryDirectory() as name, ExitStack() as stack:
         directory, port = Path(name), options.port + 30
         stack.enter_context(running(valkey(port, directory), port, directory / "valkey.log"))

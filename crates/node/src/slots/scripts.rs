@@ -117,7 +117,8 @@ impl<E: Engine> Slots<E> {
         if !replica.raft().is_leader() || replica.why_unusable(&self.config).is_some() {
             return self.refuse_held(group, 0, shared, out);
         }
-        let is_behind = scripts.last_write.is_some_and(|id| self.requests.is_served(id))
+        let is_under_way = |id| self.requests.is_served(id) && !replica.own.feeds.holds(id);
+        let is_behind = scripts.last_write.is_some_and(is_under_way)
             || replica.applied() != replica.raft().log().last_index();
         if scripts.proposed.is_some()
             || (is_behind && !self.config.mutants().has("applies_stale_scripts"))
@@ -197,6 +198,7 @@ impl<E: Engine> Slots<E> {
         out: &mut Out<'_, Node<E>>,
     ) {
         let Some(replica) = self.replicas.get_mut(&group) else { return };
+        let receipts = std::mem::take(&mut replica.own.feeds.of_round);
         let Some(Proposed { calls, written }) = replica.own.scripts.proposed.take() else { return };
         let is_as_seen = |replies: &[Reply]| {
             let is_same =
@@ -218,6 +220,7 @@ impl<E: Engine> Slots<E> {
         };
         for (held, reply) in calls {
             let response = failure.clone().unwrap_or(NodeResponse::Slot(Ok(reply)));
+            replica.own.feeds.note(held.id, receipts.clone());
             replica.own.answered.push((held.id, response));
         }
         self.take_answers(group, shared, out);
