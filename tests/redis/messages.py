@@ -99,7 +99,10 @@ def play(port: int, version: int, lines: list[str]) -> Iterator[list[list[Reply]
                 yield [[clients[name].read()]]
             else:
                 # The client that has asked comes first: once it is answered, the others were sent their part.
-                sent = [sent_to(clients[each]) for each in [name, *sorted(set(clients) - {name})]]
+                order = [clients[each] for each in [name, *sorted(set(clients) - {name})]]
+                first = [sent_to(client) for client in order]
+                # A push may follow the first PING: if that arrived together with the command, or if it is redirected.
+                sent = [before + sent_to(client) for before, client in zip(first, order, strict=True)]
                 # Keys of several shards are told in any order.
                 yield [sorted(each, key=repr) if words[0] == "MSET" else each for each in sent]
         for client in clients.values():

@@ -119,7 +119,7 @@ impl Connection {
 
     /// Waits for what the session is blocked by. A client that goes meanwhile gets nothing.
     async fn wait(&mut self) -> io::Result<()> {
-        // It outlasts the pushes. Otherwise each would leave a question at the shard, and frequent ones would let none be answered.
+        // It outlasts the pushes. If each began another question to the shard, frequent pushes would let none be answered.
         let mut chance = Box::pin(self.session.chance());
         let client = self.session.client.clone();
         while !self.is_read && !self.session.is_over {
