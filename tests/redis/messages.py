@@ -9,6 +9,7 @@ The dialogues of `messages.txt` are compared with Valkey. redis-py is in an envi
 from __future__ import annotations
 
 import argparse
+import os
 import shlex
 import subprocess
 import sys
@@ -41,6 +42,8 @@ def main() -> None:
 
         python = python_with("redis-py", PACKAGE)
         sys.exit(subprocess.run([python, __file__, *sys.argv[1:], "--inside"], check=False).returncode)
+    # An election flushes caches, so a busy machine must not cause one. A killed leader is still replaced quickly.
+    os.environ["QUORATE_ELECTION_TIMEOUT"] = "2000"
     with tempfile.TemporaryDirectory() as name, ExitStack() as stack:
         directory, port = Path(name), options.port + 30
         stack.enter_context(running(valkey(port, directory), port, directory / "valkey.log"))
@@ -51,6 +54,7 @@ def main() -> None:
         dialogues_are_those_of_valkey(port, nodes[0].redis_port)
         messages_come_once_and_in_order(nodes)
         changes_through_any_node_are_told(nodes)
+        a_blocked_client_gets_messages_and_then_its_element(nodes)
         expiry_and_eviction_are_notified(nodes)
         redis_py_subscribes_and_caches(nodes)
         a_subscriber_that_does_not_read_is_closed(nodes)
@@ -95,7 +99,10 @@ def play(port: int, version: int, lines: list[str]) -> Iterator[list[list[Reply]
                 yield [[clients[name].read()]]
             else:
                 # The client that has asked comes first: once it is answered, the others were sent their part.
-                sent = [sent_to(clients[each]) for each in [name, *sorted(set(clients) - {name})]]
+                order = [clients[each] for each in [name, *sorted(set(clients) - {name})]]
+                first = [sent_to(client) for client in order]
+                # A push may follow the first PING: if that arrived together with the command, or if it is redirected.
+                sent = [before + sent_to(client) for before, client in zip(first, order, strict=True)]
                 # Keys of several shards are told in any order.
                 yield [sorted(each, key=repr) if words[0] == "MSET" else each for each in sent]
         for client in clients.values():
@@ -165,6 +172,16 @@ def changes_through_any_node_are_told(nodes: list[Node]) -> None:
         assert ask(nodes[2], "FLUSHALL") == OK
         while client.read() != FLUSH:
             pass
+
+
+def a_blocked_client_gets_messages_and_then_its_element(nodes: list[Node]) -> None:
+    with closing(subscribe(nodes[0], "SUBSCRIBE", "news")) as client:
+        client.send("BLPOP", "jobs", 0)
+        for number in range(10):
+            assert ask(nodes[1], "PUBLISH", "news", number) == 1
+            assert payload(client.read()) == number
+        assert ask(nodes[2], "RPUSH", "jobs", "job") == 1
+        assert client.read() == [b"jobs", b"job"]
 
 
 def expiry_and_eviction_are_notified(nodes: list[Node]) -> None:
