@@ -167,3 +167,14 @@ fn many_fields_expire_at_one_moment_and_are_removed_in_steps() {
     assert_eq!(remove_all(&mut store, 11), 2);
     assert_eq!(records(store), 4);
 }
+
+#[test]
+fn a_read_knows_whether_it_may_find_something_expired() {
+    let mut store = Store::in_memory();
+    apply(&mut store, 1, &set(0..1, Expiry::Never));
+    apply(&mut store, 1, &set(1..2, Expiry::In(10)));
+    let may = |now, read: Command| store.may_see_expiry(UnixMillis(now), &read);
+    assert!(!may(10, named(Named::Length)));
+    assert!(may(11, Command::Batch(vec![named(Named::Length)])));
+    assert!(!may(11, Command::Get { key: OTHER.into() }));
+}

@@ -5,8 +5,8 @@ use quorate_core::Out;
 use quorate_kv::error::Error as StoreError;
 use quorate_protocols::consensus::raft::Index;
 
+use super::Replica;
 use super::state_machine::{StateMachine, Stop};
-use super::{Replica, Waiting};
 use crate::effects::EffectAdapter;
 use crate::error::Error;
 use crate::node::{Config, Node};
@@ -72,8 +72,12 @@ impl<S: StateMachine> Replica<S> {
             if !is_due(entry.key().0, self.applied) || self.failed.is_some() {
                 break;
             }
-            let ((_, id), Waiting { asked, .. }) = entry.remove_entry();
-            let response = S::answer(self, &asked);
+            let ((_, id), mut waiting) = entry.remove_entry();
+            if let Some(index) = S::postpone(self, &mut waiting.asked) {
+                self.readable.insert((index, id), waiting);
+                continue;
+            }
+            let response = S::answer(self, &waiting.asked);
             if let NodeResponse::Done {
                 outcome: Err(Error::Store(StoreError::Storage(error))),
                 ..

@@ -88,6 +88,10 @@ pub trait StateMachine: Sized {
         id: Option<RequestId>,
         out: &mut Out<'_, Node<Self::Engine>>,
     ) -> Result<(), Stop>;
+    /// A later index for which a read must wait, although the state has come to the one that Raft has named. At most once.
+    fn postpone(_replica: &Replica<Self>, _query: &mut Self::Query) -> Option<Index> {
+        None
+    }
     /// Answers a read from the state as it is.
     fn answer(replica: &mut Replica<Self>, query: &Self::Query) -> NodeResponse;
     /// Passes an answer on to where the request came from.

@@ -61,8 +61,16 @@ pub struct Own<E: Engine> {
 
 /// A read, and the time at which it is answered.
 pub struct Read {
-    pub(super) at: UnixMillis,
-    pub(super) command: Command,
+    at: UnixMillis,
+    command: Command,
+    /// Whether it was made to wait for the entries that were in the log before it.
+    is_postponed: bool,
+}
+
+impl Read {
+    pub(super) fn new(at: UnixMillis, command: Command) -> Self {
+        Read { at, command, is_postponed: false }
+    }
 }
 
 /// The entry for a command that the leader took at a time.
@@ -209,6 +217,17 @@ impl<E: Engine> StateMachine for Store<E> {
             shard.own.answered.push((id, NodeResponse::Slot(Ok(reply))));
         }
         Ok(())
+    }
+
+    /// An entry that is not committed yet has an earlier time than the read. It may extend a deadline that has passed for the
+    /// read, and the key would be gone and then come back. So a read that may find something expired waits for the log.
+    fn postpone(shard: &SlotShard<E>, read: &mut Read) -> Option<Index> {
+        let last = shard.raft.log().last_index();
+        let waits = !read.is_postponed
+            && last > shard.applied
+            && shard.store.may_see_expiry(read.at, &read.command);
+        read.is_postponed |= waits;
+        waits.then_some(last)
     }
 
     fn answer(shard: &mut SlotShard<E>, read: &Read) -> NodeResponse {

@@ -85,7 +85,7 @@ impl<E: Engine> Slots<E> {
         let command = Command::Count { from: Slot::FIRST, upto: Slot::FIRST };
         let id = self.serve_for(group, Origin::Confirm { version });
         if let Some(replica) = self.replicas.get_mut(&group) {
-            replica.queries.insert(id, Read { at: self.now, command });
+            replica.queries.insert(id, Read::new(self.now, command));
         }
         self.step(group, Input::Ask { id, request: raft::Request::Read }, shared, out);
         true

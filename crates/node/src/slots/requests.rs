@@ -284,7 +284,7 @@ impl<E: Engine> Slots<E> {
             if let Some(replica) = self.replicas.get_mut(&group) {
                 let is_timeless = self.config.mutants().has("reads_at_the_time_of_the_last_write");
                 let at = if is_timeless { UnixMillis(0) } else { self.now };
-                replica.queries.insert(id, machine::Read { at, command });
+                replica.queries.insert(id, machine::Read::new(at, command));
             }
             raft::Request::Read
         } else {

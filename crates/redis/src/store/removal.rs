@@ -5,14 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_engine::{Engine, EngineError};
 
 use super::layout::{self, Place};
+use super::value::Value;
 use super::{Store, map};
-use crate::command::UnixMillis;
+use crate::command::{Command, KEY_BYTES_MAX, UnixMillis};
 use crate::slot::{Slot, SlotRange};
 
 /// How many records a command removes at least beside its own work. If it has changed more, it removes as many, so that garbage
 /// never comes faster than it goes.
 pub(super) const AT_A_COMMAND: usize = 16;
-/// How many records a [`Command::Tick`](crate::Command::Tick) removes.
+/// How many records a [`Command::Tick`] removes.
 pub(super) const AT_A_TICK: usize = 4096;
 
 /// For each slot a time before which none of its keys expires. It may be too early, and never too late.
@@ -54,12 +55,35 @@ impl Deadlines {
 }
 
 impl<E: Engine> Store<E> {
-    /// When a [`Command::Tick`](crate::Command::Tick) could next remove something, if ever. It may be too early. A shard that
+    /// When a [`Command::Tick`] could next remove something, if ever. It may be too early. A shard that
     /// has no other commands needs ticks to get rid of expired keys.
     pub fn next_removal(&self) -> Option<UnixMillis> {
         match self.deadlines.given_up.is_empty() && self.garbage.is_empty() {
             true => self.deadlines.in_order.first().map(|(deadline, _)| *deadline),
             false => Some(self.meta.now),
+        }
+    }
+
+    /// Whether a read at a time may find something expired that a command with an earlier time would still find.
+    pub fn may_see_expiry(&self, at: UnixMillis, read: &Command) -> bool {
+        if at <= self.meta.now || self.deadlines.due(at).is_none() {
+            return false;
+        }
+        match read {
+            Command::Scan(_) => true,
+            Command::Batch(reads) | Command::Transaction(reads) => {
+                reads.iter().any(|read| self.may_see_expiry(at, read))
+            }
+            _ => {
+                let is_due = |value: Value| value.next_removal().is_some_and(|time| time <= at);
+                let mut may = false;
+                read.for_each_key(&mut |key| {
+                    if !may && key.len() <= KEY_BYTES_MAX {
+                        may = self.load_value(key).map_or(true, |value| value.is_some_and(is_due));
+                    }
+                });
+                may
+            }
         }
     }
 
