@@ -250,7 +250,13 @@ impl<E: Engine> Store<E> {
     /// Writes the record of a value that has changed, or deletes it if it has no element left.
     pub(super) fn close(&mut self, open: Open) -> Result<(), EngineError> {
         let Open { key, stored, deadline, elements } = open;
-        self.keep(&key, stored.as_ref(), deadline, elements)
+        let (is_hash, passed) = (elements.kind == Kind::Hash, self.passed.get());
+        self.keep(&key, stored.as_ref(), deadline, elements)?;
+        if is_hash {
+            // Replicas differ in the expired fields that they still store.
+            self.passed.set(passed);
+        }
+        Ok(())
     }
 
     /// Gives a key these elements, unless there are none. Only a stream may be empty.
@@ -262,12 +268,7 @@ impl<E: Engine> Store<E> {
         mut elements: Elements,
     ) -> Result<(), EngineError> {
         if elements.has_lost_end && elements.length > 0 {
-            let passed = self.passed.get();
             self.find_ends(&mut elements)?;
-            if elements.kind == Kind::Hash {
-                // Replicas differ in the expired fields that they still store.
-                self.passed.set(passed);
-            }
         }
         elements.version = self.next_number();
         let is_paged = elements.kind == Kind::String;

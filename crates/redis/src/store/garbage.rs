@@ -16,6 +16,7 @@ use quorate_engine::{Engine, EngineError};
 use super::Store;
 use super::elements::Elements;
 use super::layout::{self, Place};
+use super::value::Value;
 use crate::command::Kind;
 use crate::slot::Slot;
 
@@ -68,8 +69,25 @@ impl Garbage {
 }
 
 impl<E: Engine> Store<E> {
-    /// Has the elements of a value removed that is gone.
-    pub(super) fn drop_elements(&mut self, elements: &Elements) -> Result<(), EngineError> {
+    /// Has the elements of a value removed that is gone. What had expired does not count as [passed](Store::passed): another
+    /// replica may have removed it already, and both must end a batch at the same command.
+    pub(super) fn drop_value(&mut self, value: &Value, old: &Elements) -> Result<(), EngineError> {
+        let (now, before) = (self.meta.now, self.passed.get());
+        let passed = if !value.is_live(now) {
+            Some(0)
+        } else if old.expiring > 0 {
+            // As many as of a hash without deadlines, which it may be on another replica.
+            let length = self.seen_at(now, old.clone())?.length;
+            Some(if length > REMOVED_AT_ONCE { 0 } else { length })
+        } else {
+            None
+        };
+        self.drop_elements(old)?;
+        self.passed.set(passed.map_or(self.passed.get(), |passed| before + passed));
+        Ok(())
+    }
+
+    fn drop_elements(&mut self, elements: &Elements) -> Result<(), EngineError> {
         let Elements { slot, id, length, .. } = *elements;
         self.drop_size(elements);
         // The length of a stream says nothing of its groups.
@@ -144,5 +162,43 @@ impl<E: Engine> Store<E> {
             self.garbage.values.insert((slot, id), last);
         }
         Ok(removed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::collection::{Collection, Named};
+    use crate::command::{Command, Expiry, SetCondition, UnixMillis};
+    use crate::extended::Extended;
+    use crate::field_expiry::FieldExpiry;
+
+    const KEY: &str = "hash";
+
+    fn set(fields: std::ops::Range<u32>, expiry: Expiry) -> Command {
+        let fields = fields.map(|field| (field.to_string().into(), Bytes::new())).collect();
+        let (key, if_key, if_fields) = (KEY.into(), SetCondition::Always, SetCondition::Always);
+        Extended::FieldExpiry(FieldExpiry::Set { key, fields, expiry, if_key, if_fields }).into()
+    }
+
+    #[test]
+    fn a_deletion_passes_as_many_elements_whether_expired_ones_were_removed_or_not() {
+        let action = Named::Remove { names: vec!["0".into(), "1".into()] };
+        let remove = Collection::Named { kind: Kind::Hash, key: KEY.into(), action };
+        for command in [Command::Delete { keys: vec![KEY.into()] }, Command::Collection(remove)] {
+            for (lasting, expiring) in [(0, 30), (2, 30), (2, 90), (70, 30)] {
+                let [late, early] = [false, true].map(|is_removed| {
+                    let mut store = Store::in_memory();
+                    store.apply(UnixMillis(1), set(0..lasting, Expiry::Never)).unwrap();
+                    store.apply(UnixMillis(1), set(100..100 + expiring, Expiry::In(1))).unwrap();
+                    store.meta.now = UnixMillis(2);
+                    store.remove_some(if is_removed { usize::MAX } else { 0 });
+                    store.begin();
+                    store.carry_out(&command).unwrap();
+                    store.passed.get()
+                });
+                assert_eq!(late, early, "{command:?} of {lasting} and {expiring} fields");
+            }
+        }
     }
 }

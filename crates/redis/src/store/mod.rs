@@ -400,10 +400,10 @@ impl<E: Engine> Store<E> {
             Some(value) => Elements::of(key, value),
             None => Ok(None),
         };
-        if let Some(old) = elements(stored)?
+        if let Some((stored, old)) = stored.zip(elements(stored)?)
             && elements(value.as_ref())?.is_none_or(|new| new.id != old.id)
         {
-            self.drop_elements(&old)?;
+            self.drop_value(stored, &old)?;
         }
         self.put(key, stored, value);
         Ok(())

@@ -149,7 +149,9 @@ impl<E: Engine> Store<E> {
         let last = log.length.checked_sub(1).map(|index| self.entry(log, index)).transpose()?;
         let sum = last.map_or(0, |last| last.after);
         let same_time = last.filter(|last| last.time == now.0);
-        self.pop_items(log, End::First, outside.min(TRIMMED_MAX))?;
+        // The last entry stays: a list that is emptied leaves its records to the deletion of its key.
+        let trimmed = outside.min(TRIMMED_MAX).min(log.length.saturating_sub(1));
+        self.pop_items(log, End::First, trimmed)?;
         self.pop_items(log, End::Last, u64::from(same_time.is_some()))?;
         let before = same_time.map_or(sum, |last| last.before);
         let entry = encode(WINDOW, [now.0, before, sum.wrapping_add(request.cost.into())]);
