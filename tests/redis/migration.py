@@ -65,7 +65,7 @@ class Setup:
         place = ["--port", str(port), "--bind", "127.0.0.1", "--dir", str(self.directory), "--dbfilename", file, "--save", ""]
         command = [self.server, *place, "--repl-timeout", str(WITHIN_S), *options]
         with running(command, port, self.directory / f"{file}.log"), closing(Connection(port, WITHIN_S)) as source:
-            wait_until(self.nodes, "the server has loaded its file", lambda: source.ask("EXISTS", "ready") == 0)
+            wait_until(self.nodes, "the server has loaded its file", lambda: source.ask("DEL", "ready") in (0, 1))
             yield source
 
 
