@@ -3,7 +3,7 @@
 //! A shard applies many entries in a turn and writes them as one batch. A command that the engine's failure has
 //! interrupted is taken back alone.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeBounds;
 
 use bytes::Bytes;
@@ -12,12 +12,17 @@ use quorate_engine::Batch;
 /// The new value of a record, or none if the record is to go.
 type Change = Option<Bytes>;
 
+/// From how many bytes on a value is long: it is kept once for taking back, however often a command writes over it.
+const LONG_BYTES: usize = 4 << 10;
+
 /// The changes of the commands since the last batch.
 #[derive(Debug, Default)]
 pub(super) struct Pending {
     changes: BTreeMap<Bytes, Change>,
     /// What the present command has written over, oldest first: none where nothing was pending.
     overwritten: Vec<(Bytes, Option<Change>)>,
+    /// The records of which `overwritten` has a long value since the last mark.
+    long: BTreeSet<Bytes>,
 }
 
 impl Pending {
@@ -28,6 +33,12 @@ impl Pending {
     /// Begins a command. What those before it did can no longer be taken back.
     pub(super) fn begin(&mut self) {
         self.overwritten.clear();
+        self.mark();
+    }
+
+    /// Makes the present number of [changes](Pending::changes) one to which they can be [taken back](Pending::roll_back_to).
+    pub(super) fn mark(&mut self) {
+        self.long.clear();
     }
 
     /// How many records the present command has changed.
@@ -51,6 +62,7 @@ impl Pending {
 
     /// Takes back all but so many of the present command's [changes](Pending::changes).
     pub(super) fn roll_back_to(&mut self, kept: usize) {
+        self.mark();
         for (key, before) in self.overwritten.drain(kept..).rev() {
             match before {
                 Some(change) => self.changes.insert(key, change),
@@ -62,7 +74,11 @@ impl Pending {
     /// Sets a record, or removes it.
     pub(super) fn set(&mut self, key: Bytes, value: Change) {
         let before = self.changes.insert(key.clone(), value);
-        self.overwritten.push((key, before));
+        // A transaction may append to a string of megabytes thousands of times.
+        let is_long = matches!(&before, Some(Some(before)) if before.len() >= LONG_BYTES);
+        if !is_long || self.long.insert(key.clone()) {
+            self.overwritten.push((key, before));
+        }
     }
 
     /// What becomes of a record, if anything does.
@@ -87,5 +103,28 @@ impl Pending {
                 None => batch.delete(key),
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_value_that_is_written_over_again_and_again_is_kept_once_for_each_mark() {
+        let key = Bytes::from_static(b"key");
+        let version = |number: u8| Some(Bytes::from(vec![number; LONG_BYTES]));
+        let mut pending = Pending::default();
+        pending.set(key.clone(), version(0));
+        pending.begin();
+        (1..=50).for_each(|number| pending.set(key.clone(), version(number)));
+        pending.mark();
+        let kept = pending.changes();
+        (51..=100).for_each(|number| pending.set(key.clone(), version(number)));
+        assert_eq!((kept, pending.changes()), (1, 2));
+        pending.roll_back_to(kept);
+        assert_eq!(pending.get(&key), Some(&version(50)));
+        pending.roll_back();
+        assert_eq!(pending.get(&key), Some(&version(0)));
     }
 }

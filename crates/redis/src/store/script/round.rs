@@ -134,6 +134,7 @@ impl<E: Engine> Evaluating<'_, E> {
     }
 
     fn call(&mut self, call: &Call) -> Result<Reply, EngineError> {
+        self.store.pending.mark();
         self.before_script = self.savepoint();
         let (evaluator, time_left) =
             (self.evaluator, self.time_max.saturating_sub(self.round.spent));
