@@ -15,6 +15,9 @@ use crate::script::Script;
 use crate::sort::Sort;
 use crate::stream::Stream;
 
+/// Why a node refuses a command that some member does not know yet.
+pub const BEFORE_UPGRADE: &str = "the command is known only once all members are upgraded";
+
 /// What a node must know of a command to route it. See the methods of [`Command`](crate::Command) with the same names.
 pub trait Family {
     /// Whether it changes nothing.

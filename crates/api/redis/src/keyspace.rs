@@ -4,6 +4,7 @@ use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use quorate_redis::extended::BEFORE_UPGRADE;
 use quorate_redis::{Command, Reply, Slot, SlotRange};
 use thiserror::Error;
 
@@ -41,6 +42,13 @@ pub enum Unavailable {
     /// The command may have happened.
     #[error("{0}")]
     Unknown(String),
+}
+
+impl Unavailable {
+    /// Whether the command was refused because some member does not know it yet. Then no such command has ever happened.
+    pub(crate) fn is_before_upgrade(&self) -> bool {
+        matches!(self, Unavailable::NotDone(why) if why.contains(BEFORE_UPGRADE))
+    }
 }
 
 /// The number of a member, as the cluster knows it.

@@ -134,7 +134,10 @@ async fn survey(keyspace: &dyn Keyspace, slots: &[SlotRange]) -> Result<Vec<Usag
     for range in slots {
         let mut next = Some(range.first);
         while let Some(slot) = next.filter(|slot| *slot <= range.last) {
-            let usage = ask(keyspace, slot, Eviction::Usage { slot }).await?;
+            let usage = match ask(keyspace, slot, Eviction::Usage { slot }).await {
+                Err(error) if error.is_before_upgrade() => return Ok(shards),
+                usage => usage?,
+            };
             if usage.settings.version == 0 && shards.is_empty() {
                 return Ok(shards);
             }

@@ -120,8 +120,7 @@ impl<E: Engine> Slots<E> {
         if (self.level < COLLECTIONS && command.is_of_collections())
             || (self.level < EXTENDED && command.is_extended())
         {
-            let error =
-                Error::Unsupported("the command is known only once all members are upgraded");
+            let error = Error::Unsupported(quorate_redis::extended::BEFORE_UPGRADE);
             out.reply_early(id, NodeResponse::Slot(Err(error)));
             return;
         }

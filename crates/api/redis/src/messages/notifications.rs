@@ -61,7 +61,10 @@ fn parse(pairs: &[Bytes]) -> Result<Classes, Value> {
 }
 
 async fn get(keyspace: &dyn Keyspace) -> Result<Classes, Unavailable> {
-    let (setting, _) = ask(keyspace, Slot::FIRST, None).await?;
+    let (setting, _) = match ask(keyspace, Slot::FIRST, None).await {
+        Err(error) if error.is_before_upgrade() => return Ok(Classes::default()),
+        answer => answer?,
+    };
     if setting.version > 0 {
         spread(keyspace, setting).await?;
     }
