@@ -12,9 +12,9 @@ HASHES = ["{tag}hash1", "{tag}hash2"]
 LISTS = ["{tag}list1", "{tag}list2"]
 SETS = ["{tag}set1", "{tag}set2", "{tag}set3"]
 SORTED = ["{tag}sorted1", "{tag}sorted2", "{tag}sorted3"]
-# All members have the same score: what a range by name means is not defined else.
+# All members have the same score: what a range by name means is not defined else. So no other command may write to it.
 NAMED = "{tag}named"
-ALL = [*HASHES, *LISTS, *SETS, *SORTED, NAMED]
+ALL = [*HASHES, *LISTS, *SETS, *SORTED]
 
 NAMES = ["a", "b", "c", "d", "e", "10", "-3", "", "a longer name", "x" * 70]
 VALUES = ["", "0", "7", "-12", "1.5", "text", "9223372036854775807", "y" * 70]
@@ -225,5 +225,5 @@ class CollectionsGrammar:
 
     def same_type(self, key: str) -> str:
         """Another key that holds the same type, mostly."""
-        family = next((keys for keys in (HASHES, LISTS, SETS, SORTED) if key in keys), [NAMED])
+        family = next(keys for keys in (HASHES, LISTS, SETS, SORTED) if key in keys)
         return self.key(family)
