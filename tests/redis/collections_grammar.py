@@ -137,7 +137,7 @@ class CollectionsGrammar:
             [
                 [self.pick(["SINTER", "SUNION", "SDIFF"]), *keys],
                 [self.pick(["SINTERSTORE", "SUNIONSTORE", "SDIFFSTORE"]), self.key(SETS), *keys],
-                ["SINTERCARD", self.pick([str(len(keys)), "0", "9"]), *keys, *limit],
+                ["SINTERCARD", self.pick([str(len(keys)), "0", "99"]), *keys, *limit],
                 ["SMOVE", self.key(SETS), self.key(SETS), self.pick(NAMES)],
             ]
         )
@@ -192,7 +192,7 @@ class CollectionsGrammar:
 
     def several_sorted(self) -> Words:
         keys = [self.key([*SORTED, *SORTED, *SETS]) for _ in range(self.random.randint(1, 3))]
-        count = self.pick([str(len(keys))] * 8 + ["0", "9", "x"])
+        count = self.pick([str(len(keys))] * 8 + ["0", "99", "x"])
         weights = self.maybe("WEIGHTS", *(self.pick(["1", "2", "-0.5", "1", "x"]) for _ in keys))
         options = [*weights, *self.maybe("AGGREGATE", self.pick(["SUM", "min", "MAX", "x"]))]
         scores = self.maybe("WITHSCORES")

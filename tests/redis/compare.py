@@ -188,6 +188,9 @@ def walk(connection: Connection, command: str, options: list[str]) -> Reply:
         assert isinstance(keys, list)
         if command in {"HSCAN", "ZSCAN"} and not {"NOVALUES", "NOSCORES"} & set(options):
             keys = list(zip(keys[::2], keys[1::2], strict=True))  # type: ignore[arg-type]
+            if command == "ZSCAN":
+                # Valkey tells the scores of a large set with more digits here than anywhere else.
+                keys = [(name, float(score)) for name, score in keys]  # type: ignore[misc, arg-type]
         found.update(map(repr, keys))
         if cursor == b"0":
             return sorted(found)  # type: ignore[return-value]

@@ -19,6 +19,8 @@ def reason(words: list[str], redis: Reply, quorate: Reply) -> str | None:
         return NESTED if isinstance(quorate, Error) else None
     if name.startswith("Z") and "LIMIT -1" in " ".join(words).upper() and quorate == []:
         return "a negative offset gives no members, as in Redis; Valkey sometimes gives some"
+    if name == "SRANDMEMBER" and len(words) > 3 and isinstance(redis, Error) and is_wrong:
+        return "a wrong count is refused before a word too many"
     if name == "OBJECT" and isinstance(redis, bytes) and isinstance(quorate, bytes):
         return "OBJECT ENCODING tells of the value as it is, and Redis also keeps in mind how it was made"
     if name == "INCRBYFLOAT" and isinstance(redis, bytes) and isinstance(quorate, bytes) and abs(float(redis)) > 100:
