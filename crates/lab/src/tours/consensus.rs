@@ -24,14 +24,19 @@ pub(super) const TOURS: &[Tour] = &[
                 "Now the election begins, and with it a new term: a numbered period with at most one leader.",
             ),
             at(
+                "votes for n1",
+                "A server that votes draws a new random wait, to give the candidate time. Once it hears a leader, a fixed \
+                 timeout takes the place of that wait.",
+            ),
+            at(
                 "a majority, so it leads",
                 "With its own vote n1 has two of three: a majority. Each server has one vote in a term, so no other can get a \
                  majority in this term.",
             ),
             at(
                 "which leads term 1",
-                "The leader now sends heartbeats. Each one starts a follower's timeout again, so there is no new election \
-                 while they come.",
+                "From now on the leader sends an “Append” every 50 ms, an empty one if nothing is new. These are its heartbeats. \
+                 Each starts a follower's timeout of 500 ms again, so there is no new election while they come.",
             ),
             at(
                 "commits it",
@@ -54,12 +59,13 @@ pub(super) const TOURS: &[Tour] = &[
             ),
             at(
                 "crashes",
-                "The leader is gone, with requests under way. The others do not know it yet. They only hear nothing.",
+                "The leader crashes while it sends v1, which reaches n3 but not n2. They do not know of the crash. They only \
+                 hear nothing.",
             ),
             at(
                 "would not vote for n2",
-                "n2 asks first, and is refused: its log lacks an entry that n3 has. A server votes only for a log that is not \
-                 behind its own, so a new leader has everything that was committed.",
+                "n2 is refused: its log lacks v1, which n3 has. n3 cannot know whether n1 has committed v1 and told a client so. \
+                 That is why a server never votes for a log that is behind its own.",
             ),
             at(
                 "a majority, so it leads",
