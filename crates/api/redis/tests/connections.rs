@@ -85,7 +85,10 @@ async fn wrong_input_ends_its_connection_with_an_error_after_what_came_before() 
         ("*2000000\r\n", "-ERR Protocol error: invalid multibulk length\r\n"),
         ("*1\r\nPING\r\n", "-ERR Protocol error: expected '$', got 'P'\r\n"),
         ("SET a 1\nQUIT\nSET a 2\n", "+OK\r\n+OK\r\n"),
-        ("GET a\nXADD s * a 1\n", "$1\r\n1\r\n-ERR XADD is refused: there are no streams\r\n"),
+        (
+            "GET a\nMONITOR\n",
+            "$1\r\n1\r\n-ERR MONITOR is refused: it would slow all clients down\r\n",
+        ),
         (
             "CLIENT REPLY OFF\nPING\nCLIENT REPLY ON\nCLIENT REPLY SKIP\nPING\nECHO a\n",
             "+OK\r\n$1\r\na\r\n",
