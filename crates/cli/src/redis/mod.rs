@@ -4,7 +4,7 @@
 //! |---|---|
 //! | [`snapshot`] | checks an RDB file, and turns its keys into commands |
 //! | [`target`] | has the cluster carry out each command exactly once |
-//! | [`follow`], [`changes`] | import a running server's snapshot, and then apply its commands |
+//! | [`follow`](mod@follow), [`changes`] | import a running server's snapshot, and then apply its commands |
 //! | [`source`], [`backlog`] | receive both as a replica does, and keep them on disk until they are applied |
 //! | [`deadlines`] | keeps keys from expiring here while the source decides on that |
 //! | [`link`] | a connection in RESP2 |
