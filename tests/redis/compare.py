@@ -36,6 +36,7 @@ from wire import Connection, Error, Reply, Unordered
 TIMES_MS = {"PTTL", "PEXPIRETIME"}
 TIMES_S = {"TTL", "EXPIRETIME"}
 SHOWN_MAX = 20
+SHARE_OF_TRANSACTIONS = 0.01
 # Replies whose elements are in no order. RESP3 says so itself of some.
 UNORDERED = {"KEYS", "HKEYS", "HVALS", "SMEMBERS", "SINTER", "SUNION", "SDIFF"}
 # Replies that depend on chance.
@@ -87,14 +88,18 @@ class Comparison:
     def run_random(self, seed: int, count: int, share_of_families: float) -> None:
         grammar = Grammar(seed)
 
-        def draw() -> list[str]:
-            if self.families and grammar.random.random() < share_of_families:
-                return grammar.random.choice(self.families).draw(grammar.random)
-            return grammar.draw()
+        def draw(count: int) -> Iterator[list[str]]:
+            for _ in range(count):
+                if grammar.random.random() < SHARE_OF_TRANSACTIONS:
+                    yield from grammar.transaction()
+                elif self.families and grammar.random.random() < share_of_families:
+                    yield grammar.random.choice(self.families).draw(grammar.random)
+                else:
+                    yield grammar.draw()
 
         half = count // 2
-        self.run((draw() for _ in range(half)), "2")
-        self.run((draw() for _ in range(count - half)), "3")
+        self.run(draw(half), "2")
+        self.run(draw(count - half), "3")
 
     def ask(self, connection: Connection, words: list[str]) -> Reply:
         reply = ask(connection, words)

@@ -65,6 +65,16 @@ class Grammar:
             return self.collections.draw()
         return self.random.choice(self.rules)()
 
+    def transaction(self) -> list[Words]:
+        """A transaction in one slot. It may watch a key, which may be changed before it begins."""
+        pick = self.random.choice
+        key = pick(ONE_SLOT)
+        # A new value: a string that is written with the value that it has counts as unchanged here.
+        change = ["SET", key, f"watched {self.random.random()}"]
+        before = pick([[], [["WATCH", key]], [["WATCH", key], change], [["WATCH", key], change, ["UNWATCH"]]])
+        inside = [["INCR", key], ["GET", pick(ONE_SLOT)], ["SET", key, pick(VALUES)], ["DEL", key], ["GET"]]
+        return [*before, ["MULTI"], *self.random.choices(inside, k=3), [pick(["EXEC", "EXEC", "DISCARD"])]]
+
     def key(self) -> str:
         return self.random.choice(KEYS)
 
