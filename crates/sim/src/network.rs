@@ -169,6 +169,10 @@ impl Network {
         link.cuts == 0 && link.connection == connection
     }
 
+    pub(crate) fn is_cut(&self, from: usize, to: usize) -> bool {
+        self.links[from * self.nodes + to].cuts > 0
+    }
+
     pub(crate) fn cut(&mut self, from: usize, to: usize) {
         self.link(from, to).cuts += 1;
     }
@@ -247,6 +251,7 @@ mod tests {
         network.reset(1, 0);
         let after = network.carry((0, 1), Time::ZERO, &mut rng, &mut counters).expect("carried");
         assert!(!network.arrives(0, 1, before.connection));
+        assert!(!network.is_cut(0, 1), "a reset is no cut");
         assert!(network.arrives(0, 1, after.connection));
     }
 

@@ -295,7 +295,8 @@ where
         }
         if !self.shared.network.arrives(from as usize, to as usize, connection) {
             self.shared.counters.cut += 1;
-            self.shared.log(|log| log.lose(id, Why::Cut));
+            let is_cut = self.shared.network.is_cut(from as usize, to as usize);
+            self.shared.log(|log| log.lose(id, if is_cut { Why::Cut } else { Why::Reset }));
             return Ok(());
         }
         let message = match letter.parcel.take() {

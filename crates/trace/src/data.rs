@@ -1,7 +1,7 @@
 //! The model as JSON, for the scripts that draw it: `page.js`, and the lab's page.
 
 use crate::json::Json;
-use crate::label::plain;
+use crate::label::{is_refusal, plain};
 use crate::log::{Clock, Reach, Why};
 use crate::model::{Fate, MarkKind, Model, SpanKind};
 use crate::portrait::Fact;
@@ -25,6 +25,7 @@ pub(crate) fn data(model: &Model) -> String {
             json.flag(kind.is_routine);
             json.number(kind.count as u64);
             json.flag(kind.is_shown);
+            json.flag(is_refusal(&kind.name));
         });
         json.field("rows");
         each(json, &model.rows, |json, row| {
@@ -50,6 +51,7 @@ pub(crate) fn data(model: &Model) -> String {
                 Fate::Lost(Why::Dropped) => 3,
                 Fate::Lost(Why::Down) => 4,
                 Fate::Lost(Why::Unread) => 5,
+                Fate::Lost(Why::Reset) => 6,
             });
             json.flag(arrow.is_copy);
         });

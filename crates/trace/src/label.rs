@@ -97,6 +97,13 @@ pub(crate) fn plain(text: &str) -> String {
     plain
 }
 
+/// Whether the name of a kind of message says no, as `Refused` and `I would not` do. The page draws all such messages alike.
+pub(crate) fn is_refusal(kind: &str) -> bool {
+    // A `no` alone is only the first word of what a message carries.
+    matches!(kind, "Refuse" | "Refused" | "Fenced")
+        || (kind.contains(' ') && kind.split(' ').any(|word| matches!(word, "no" | "not")))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -120,6 +127,12 @@ mod tests {
             assert_eq!(Label::new(text).kind, "Append");
         }
         assert_eq!(Label::new("").kind, "");
+    }
+
+    #[test]
+    fn a_refusal_is_known_by_a_whole_word_of_its_kind() {
+        assert!(["Refused", "I would not", "no vote"].into_iter().all(is_refusal));
+        assert!(!["Notify", "I would", "no", ""].into_iter().any(is_refusal));
     }
 
     #[test]

@@ -28,6 +28,8 @@ pub enum Clock {
 pub enum Why {
     /// The link was cut when it was sent, or while it was on its way.
     Cut,
+    /// Its connection broke while it was on its way, as when one end crashes. The link itself carries.
+    Reset,
     /// The network lost it.
     Dropped,
     /// The receiver was down.
@@ -40,6 +42,7 @@ impl fmt::Display for Why {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Why::Cut => "cut",
+            Why::Reset => "reset",
             Why::Dropped => "dropped",
             Why::Down => "down",
             Why::Unread => "unread",

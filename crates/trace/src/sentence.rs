@@ -138,7 +138,8 @@ impl Teller {
             What::Lose { message, why } => {
                 let message = log.message(*message);
                 let (from, to, text) = (message.from, message.to, &message.label.kind);
-                format!("“{text}” from {from} does not reach {to}: {}.", reason(*why, to))
+                let reason = self.reason(*why, from, to);
+                format!("“{text}” from {from} does not reach {to}: {reason}.")
             }
             What::Duplicate { message, .. } => {
                 let message = log.message(*message);
@@ -158,6 +159,20 @@ impl Teller {
             }
             What::Note { what } => capital(what) + ".",
             what => capital(&crate::text::words(log, what)) + ".",
+        }
+    }
+
+    /// Why a message does not arrive.
+    fn reason(&self, why: Why, from: NodeId, to: NodeId) -> String {
+        match why {
+            Why::Cut => "the link is cut".to_owned(),
+            Why::Reset if self.down.contains(&from) => {
+                format!("{from} has crashed, and that broke their connection")
+            }
+            Why::Reset => "their connection broke while it was on its way".to_owned(),
+            Why::Dropped => "the network loses it".to_owned(),
+            Why::Down => format!("{to} is down"),
+            Why::Unread => format!("{to} cannot read it"),
         }
     }
 
@@ -261,15 +276,6 @@ fn forgetting(lost: u64) -> String {
         0 => String::new(),
         1 => " and forgets what was not yet on its disk, one record".to_owned(),
         _ => format!(" and forgets what was not yet on its disk, {lost} records"),
-    }
-}
-
-fn reason(why: Why, to: NodeId) -> String {
-    match why {
-        Why::Cut => "the link is cut".to_owned(),
-        Why::Dropped => "the network loses it".to_owned(),
-        Why::Down => format!("{to} is down"),
-        Why::Unread => format!("{to} cannot read it"),
     }
 }
 
@@ -402,6 +408,23 @@ mod tests {
             "The end.",
         ];
         assert_eq!(sentences(&log), expected);
+    }
+
+    #[test]
+    fn a_broken_connection_is_told_with_the_crash_of_the_sender() {
+        let mut log = StepLog::in_order([N1, N2]);
+        log.fire(N1, "tick");
+        let (first, second) = (log.send(N1, N2, "Ping"), log.send(N1, N2, "Ping"));
+        log.view(N1, "idle");
+        log.lose(first, Why::Reset);
+        log.crash(N1, None, 0);
+        log.lose(second, Why::Reset);
+        let expected = [
+            "“Ping” from n1 does not reach n2: their connection broke while it was on its way.",
+            "n1 crashes.",
+            "“Ping” from n1 does not reach n2: n1 has crashed, and that broke their connection.",
+        ];
+        assert_eq!(sentences(&log)[1..], expected);
     }
 
     #[test]
