@@ -60,7 +60,7 @@ pub(super) const TOURS: &[Tour] = &[
             ),
             at(
                 "n2 has now executed",
-                "Three commits show that enough correct replicas are prepared. Every later view will keep the request.",
+                "Three commits show that enough correct replicas are prepared. Every later primary will keep the request.",
             ),
             at(
                 "n4 has now executed",
@@ -82,8 +82,8 @@ pub(super) const TOURS: &[Tour] = &[
             ),
             at(
                 "asks for view 1",
-                "The backups give up on the primary. None can know whether the request was executed somewhere, so each shows \
-                 its certificates.",
+                "The backups ask for a new view: a numbered period with one primary. None can know whether the request was \
+                 executed somewhere, so each shows its certificates.",
             ),
             at(
                 "n4 enters it",
@@ -106,7 +106,8 @@ pub(super) const TOURS: &[Tour] = &[
             ),
             at(
                 "gives up on the leader",
-                "n1 is dead. Each node sends its highest certificate to the next leader, and to no other node.",
+                "n1 is dead. Each node goes on to the next view, a numbered period with one leader. It sends its highest \
+                 certificate to that leader, and to no other node.",
             ),
             at(
                 "proposes in view 5",

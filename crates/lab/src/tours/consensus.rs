@@ -11,8 +11,8 @@ pub(super) const TOURS: &[Tour] = &[
         captions: &[
             at(
                 "hears no leader",
-                "Three servers are to keep the same log, a list of requests, so one must lead. Each waits a random time. \
-                 n1's wait ended first, so it asks for votes, and will try again if that fails.",
+                "Three servers are to keep the same log, a list of requests. They elect one to lead for a term: a numbered \
+                 period. Each waits a random time. n1's wait ended first, so it asks for votes.",
             ),
             at(
                 "binds it to nothing",
@@ -21,7 +21,8 @@ pub(super) const TOURS: &[Tour] = &[
             ),
             at(
                 "So it enters term",
-                "Now the election begins, and with it a new term: a numbered period with at most one leader.",
+                "Now the election begins, and with it term 1. Each election has a new term, and a term has at most one leader. \
+                 If n1 gets no majority in time, it tries again.",
             ),
             at(
                 "votes for n1",
@@ -32,6 +33,11 @@ pub(super) const TOURS: &[Tour] = &[
                 "a majority, so it leads",
                 "With its own vote n1 has two of three: a majority. Each server has one vote in a term, so no other can get a \
                  majority in this term.",
+            ),
+            at(
+                "n1 leads already",
+                "A new leader cannot tell which entries of earlier terms are final. So it adds an empty one, the dash in its \
+                 log. Once a majority holds that, all entries before it are final too.",
             ),
             at(
                 "which leads term 1",
@@ -69,8 +75,8 @@ pub(super) const TOURS: &[Tour] = &[
             ),
             at(
                 "a majority, so it leads",
-                "A new term, a new leader. Only a server whose log has everything that was committed can get a majority of the \
-                 votes.",
+                "A new leader, for a new numbered period: term 2. Only a server with all committed entries can get a majority. \
+                 Its empty entry will commit v1 too, which n1 left unfinished.",
             ),
         ],
         next: "Choose the bug “grants to shorter logs” and look for a seed that breaks it: now a server that lacks entries can lead.",
@@ -106,7 +112,7 @@ pub(super) const TOURS: &[Tour] = &[
         captions: &[
             at(
                 "appends entry",
-                "Figure 8 of the Raft paper. Watch the colours in the logs: each is a term.",
+                "Figure 8 of the Raft paper. Watch the colours in the logs: each is a term, the numbered period of one leader.",
             ),
             at(
                 "crashes",

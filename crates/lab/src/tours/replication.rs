@@ -191,7 +191,7 @@ pub(super) const TOURS: &[Tour] = &[
             at("n2 crashes", "The primary is gone. Its backup has all that was ever answered."),
             at(
                 "is the primary now",
-                "The view service has missed n2, and names a new primary and a new backup.",
+                "The view service has missed n2, and names a new primary and a new backup. Such a numbered pair is a view.",
             ),
             at("tells its client what n3 has answered", "The new primary has the write."),
         ],

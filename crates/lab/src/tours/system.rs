@@ -126,7 +126,7 @@ pub(super) const TOURS: &[Tour] = &[
             at(
                 "n1 elects n3",
                 "The controller compares no logs. Any in-sync replica has all that is committed. v2 is only at n2, and was \
-                 never acknowledged.",
+                 never acknowledged. A new epoch begins: a numbered period with one leader.",
             ),
             at(
                 "It drops v2",

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_core::NodeId;
 use quorate_flawed::raft::{
-    Change, Message, Raft, Record, Refusal, Request, Response, Timer, VoteKind, words,
+    Change, Message, Outcome, Raft, Record, Refusal, Request, Response, Timer, VoteKind, words,
 };
 use quorate_sim::Describe;
 use quorate_trace::Label;
@@ -106,6 +106,9 @@ fn kind(message: &Message) -> Option<&'static str> {
         Message::Vote { is_pre: true, .. } => Some("I would not"),
         Message::Vote { is_granted: true, .. } => Some("my vote"),
         Message::Vote { .. } => Some("no vote"),
+        Message::Appended { outcome: Outcome::Conflict { .. } | Outcome::Stale, .. } => {
+            Some("not appended")
+        }
         _ => None,
     }
 }

@@ -34,14 +34,15 @@ fn draw(raft: &Raft) -> Vec<Fact> {
             let needed = raft.membership().voters().len() / 2 + 1;
             facts.push(Fact::Nodes { name: "votes", nodes: nodes.collect(), needed });
         }
-    } else if let Some(vote) =
-        raft.vote().filter(|_| raft.followed().is_none() && !raft.is_leader())
-    {
-        facts.push(value("voted for", vote.to_string()));
     } else if raft.is_leader() {
         facts.push(value("elected by", "a majority".to_owned()));
     } else if let Some(leader) = raft.followed() {
         facts.push(value("follows", leader.to_string()));
+    } else if let Some(vote) = raft.vote().filter(|_| raft.log().last_term() < raft.term()) {
+        // An entry of this term shows that its election is over. A vote that came back into view then would look like a new one.
+        facts.push(value("voted for", vote.to_string()));
+    } else {
+        facts.push(value("follows", "no one".to_owned()));
     }
     let log = raft.log();
     let numbers = log.first_index().0..=log.last_index().0;
@@ -78,6 +79,11 @@ fn tell(moved: &Moved<'_, Raft>) -> Option<String> {
             "{me} hears no leader. Before it enters term {}, it asks the others whether they would vote.",
             after.term().next()
         )),
+        Input::Lost { peer } if before.followed() == Some(*peer) && after.followed().is_none() => {
+            Some(format!(
+                "{me} loses its connection with {peer}, and stops following it. After a short random wait it will ask for votes."
+            ))
+        }
         Input::Fire(Timer::Heartbeat) if before.is_leader() => {
             Some(format!("{me} sends a heartbeat: it tells its followers that it still leads."))
         }
@@ -145,7 +151,7 @@ fn leads(me: NodeId, before: &Raft, after: &Raft) -> String {
     let votes = before.votes().map_or(0, |votes| votes.len());
     let majority = (voters / 2 + 1).max(votes);
     format!(
-        "{me} has {majority} of {voters} votes, a majority, so it leads term {}. It begins with an empty entry.",
+        "{me} has {majority} of {voters} votes, a majority, so it leads term {}. It adds an empty entry, to commit any older ones with it.",
         after.term()
     )
 }
@@ -243,15 +249,32 @@ fn vote(moved: &Moved<'_, Raft>, from: NodeId, is_pre: bool, is_granted: bool) -
     }
     match (is_granted, is_pre) {
         (true, true) if before.votes() == after.votes() => {
-            format!("{from} would vote for {me}, but {me} no longer asks that.")
+            let why = not_counted(me, after, from, is_pre);
+            format!("{from} would vote for {me}. That changes nothing: {why}.")
         }
         (true, false) if before.votes() == after.votes() => {
-            format!("The vote of {from} reaches {me} when it is no longer needed.")
+            let why = not_counted(me, after, from, is_pre);
+            format!("The vote of {from} reaches {me}. That changes nothing: {why}.")
         }
         (true, true) => format!("{from} would vote for {me}."),
         (true, false) => format!("{me} has the vote of {from}."),
         (false, true) => format!("{from} would not vote for {me}."),
         (false, false) => format!("{from} does not vote for {me}."),
+    }
+}
+
+/// Why a member has no use for a yes to its request for votes.
+fn not_counted(me: NodeId, raft: &Raft, from: NodeId, is_pre: bool) -> String {
+    match raft.votes() {
+        None if raft.is_leader() => format!("{me} leads already"),
+        None => format!("{me} has stopped asking for votes"),
+        Some(_) if is_pre && !raft.is_pre_candidate() => {
+            format!("{me} had enough such answers, and has begun the election")
+        }
+        Some(votes) if is_pre == raft.is_pre_candidate() && votes.contains(&from) => {
+            format!("{me} has counted {from} already")
+        }
+        Some(_) => format!("it answers an earlier attempt of {me}"),
     }
 }
 
