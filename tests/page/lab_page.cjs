@@ -142,6 +142,75 @@ async function newcomer(page, home) {
     [...document.querySelectorAll(".node .head")].every((head) => head.scrollWidth <= head.clientWidth)));
 }
 
+/** In the browser: keeps what each canvas has drawn since it was last wiped, as `window.drawn`. */
+function watchCanvas() {
+  const pen = CanvasRenderingContext2D.prototype;
+  let box = null, corners = [];
+  const watch = (name, note) => {
+    const original = pen[name];
+    pen[name] = function (...given) { note(this, ...given); return original.apply(this, given); };
+  };
+  const wipe = (_, x, y, width, height) => { if (x === 0 && y === 0 && Math.min(width, height) > 100) window.drawn = { texts: [], heads: [] }; };
+  const corner = (on, x, y) => corners.push(on.getTransform().transformPoint({ x, y }));
+  watch("clearRect", wipe);
+  watch("fillRect", wipe);
+  watch("beginPath", () => { corners = []; });
+  watch("moveTo", corner);
+  watch("lineTo", corner);
+  watch("roundRect", (on, x, y, width, height) => { box = { x, y, width, height, fill: on.fillStyle }; });
+  watch("fillText", (_, text) => window.drawn?.texts.push({ text, box }));
+  watch("fill", () => {
+    if (corners.length !== 3) return;
+    const [tip, a, b] = corners;
+    window.drawn?.heads.push({ x: tip.x, y: tip.y, angle: Math.atan2(tip.y - (a.y + b.y) / 2, tip.x - (a.x + b.x) / 2) });
+  });
+}
+
+/** In the browser: what the stage has drawn, and where its cards are. */
+function onStage() {
+  const { x, y } = document.querySelector("#stage canvas").getBoundingClientRect();
+  const cards = [...document.querySelectorAll(".node")].map((card) => card.getBoundingClientRect())
+    .map((box) => ({ x: box.x - x, y: box.y - y, width: box.width, height: box.height }));
+  return { ...window.drawn, cards };
+}
+
+const overlap = (a, b) => a.x < b.x + b.width && b.x < a.x + a.width && a.y < b.y + b.height && b.y < a.y + a.height;
+const pointsAt = (head, card) =>
+  Math.cos(Math.atan2(card.y + card.height / 2 - head.y, card.x + card.width / 2 - head.x) - head.angle) > 0.99;
+
+/** A still picture is enough: it shows where a message goes, whether it says no, and how many votes are missing. */
+async function stills(browser, home, [width, height]) {
+  const context = await browser.newContext({ viewport: { width, height }, reducedMotion: "reduce" });
+  const page = await open(context, home);
+  await page.addInitScript(watchCanvas);
+  await show(page, `${home}#raft?scenario=the_leader_crashes`);
+  await stepTo(page, "n2 would vote for n1");
+  const isYes = ({ text }) => text === "I would";
+  const yes = (await page.evaluate(onStage)).texts.find(isYes);
+  await stepTo(page, "votes for n1");
+  holds(`at ${width} a candidate says how many more votes it needs`, /votes ●○ needs\s1\smore/.test((await cards(page))[0]));
+  await stepTo(page, "n3 would not vote for n2");
+  const { texts, heads, cards: boxes } = await page.evaluate(onStage);
+  const no = texts.find(({ text }) => text === "I would not");
+  const [red, green] = [1, 3].map((at) => parseInt(no.box.fill.slice(at, at + 2), 16));
+  holds("a refusal is red, unlike a yes, and the key says so",
+    red > 2 * green && no.box.fill !== yes.box.fill && /a refusal/.test(await page.locator("#key").innerText()));
+  const others = texts.filter((other) => other !== no).map((other) => other.box);
+  holds("no card and no other label covers it", ![...boxes, ...others].some((box) => overlap(box, no.box)));
+  const around = { x: no.box.x - 20, y: no.box.y - 20, width: no.box.width + 40, height: no.box.height + 40 };
+  holds("an arrowhead at the message points to its receiver",
+    heads.some((head) => overlap({ ...head, width: 0, height: 0 }, around) && pointsAt(head, boxes[1])));
+  await stepTo(page, "n3 hears no leader");
+  if (await page.locator("#view-diagram").isVisible()) await page.click("#view-diagram");
+  await page.frameLocator("#diagram").locator("#canvas").waitFor();
+  const diagram = page.frames()[1];
+  // n2 was a pre-candidate a few steps before, so the last lane has the second such label.
+  await diagram.waitForFunction(() => window.drawn?.texts.filter(({ text }) => text.startsWith("pre-")).length === 2);
+  assert.deepEqual(await diagram.evaluate(() => window.drawn.texts.map(({ text }) => text).filter((text) => text.endsWith("…"))), []);
+  holds("no label of the diagram is cut, not even in its last lane", true);
+  await context.close();
+}
+
 /** Crashes the leader by hand; the link shows the same in another browser. */
 async function strike(browser, page, home) {
   await show(page, `${home}#raft?scenario=a_first_election`);
@@ -229,6 +298,7 @@ async function bugs(page, home) {
   await show(page, `${home}#paxos`);
   await ran(page, "Every claim held");
   holds("the usual setup of Paxos holds", (await page.locator(".claim.held").count()) === 3);
+  holds("the verdict says what a claim is", /A claim is a promise/.test(await chip(page)));
   await page.selectOption("#mutant", "ignores_what_was_accepted");
   await page.waitForFunction(() => document.querySelector("#caption").innerText.includes("It does no harm in this run"));
   holds("a bug that does not show says what to press", (await chip(page)).includes("Every claim held"));
@@ -340,10 +410,10 @@ function misfits(share) {
   const isOff = (box) => box.left < stage.left - 1 || box.right > stage.right + 1 || box.top < stage.top - 1 || box.bottom > stage.bottom + 1;
   const nodes = [...document.querySelectorAll(".node")].map((card) => card.getBoundingClientRect());
   const player = document.querySelector("#player").getBoundingClientRect();
-  const overlap = nodes.length < 10 && nodes.some((a, at) => nodes.slice(at + 1).some((b) =>
+  const isCrowded = nodes.length < 10 && nodes.some((a, at) => nodes.slice(at + 1).some((b) =>
     a.left < b.right && b.left < a.right && a.top < b.bottom && b.top < a.bottom));
   return [["no node", !nodes.length], ["the stage is cut off", isOut(stage)], ["a node is cut off", nodes.some(isOff)],
-    ["nodes overlap", overlap], ["the player is cut off", isOut(player)],
+    ["nodes overlap", isCrowded], ["the player is cut off", isOut(player)],
     ["it scrolls sideways", document.documentElement.scrollWidth > innerWidth]].filter(([, is]) => is).map(([what]) => what);
 }
 
@@ -498,6 +568,7 @@ async function served(browser, context, home) {
   holds("every protocol is on the page", (await page.locator("a.row").count()) === rows.length && rows.length > 2);
   await player(page, home);
   await newcomer(page, home);
+  for (const size of [SIZES[0], SIZES[2]]) await stills(browser, home, size);
   await strike(browser, page, home);
   await links(page, home);
   await bugs(page, home);

@@ -7,14 +7,18 @@ const rows = D.rows.map(([at, lane, lines, view, told]) => ({ at, lane, lines, v
 const arrows = D.arrows.map(([from, to, sent, ends, kind, label, fate, copy]) => ({ from, to, sent, ends, kind, label, fate, copy }));
 const marks = D.marks.map(([row, lane, name, label, number]) => ({ row, lane, name, label, number }));
 const states = D.states.map(([row, lane, role, label, detail]) => ({ row, lane, role, label, detail }));
-const kinds = D.kinds.map(([name, timer, routine, count, shown]) => ({ name, timer, routine, count, shown: !!shown && !timer }));
+const kinds = D.kinds.map(([name, timer, routine, count, shown, refuses]) =>
+  ({ name, timer, routine, count, shown: !!shown && !timer, refuses }));
 const failed = D.failed.length ? { row: D.failed[0], rule: D.failed[1], what: D.failed[2] } : null;
-const FATES = ['arrived', 'was still on its way when the run ended', 'was lost: the link was cut', 'was lost: the network dropped it', 'was lost: the receiver was down', 'was lost: the receiver could not read it'];
+const FATES = ['arrived', 'was still on its way when the run ended', 'was lost: the link was cut', 'was lost: the network dropped it', 'was lost: the receiver was down', 'was lost: the receiver could not read it',
+  'was lost: its connection broke'];
 // Okabe and Ito's colours, which people tell apart whatever their eyes; shapes, dashes and words say the same.
 const COLOURS = ['#0072b2', '#d55e00', '#009e73', '#b8548d', '#3a9bd9', '#c98500'];
 /// Whether this page stands beside another that shows the same run; the two tell each other which step is shown.
 const isBeside = location.hash === '#beside' && window.parent !== window;
 const ROW = 15, DECADE = 9, GAP_MAX = 60, TOP = 46;
+/// A label up to this width is written whole, even if it reaches over the next lane.
+const WHOLE_MAX = 220;
 /// Where times are written, and where the lanes begin; and the least room of a lane. Beside the stage there is little of it.
 const [TIMES, AXIS, LANE_MIN] = isBeside ? [22, 84, 96] : [34, 118, 110];
 const show = { disk: false, clients: true, details: true, faults: true };
@@ -105,6 +109,12 @@ function span(ns) {
   return (ns / 1e9).toFixed(2) + ' s';
 }
 
+/// Sets the pen's font, and measures a text in it.
+function widthOf(text, { bold = false, size = 11 }) {
+  pen.font = `${bold ? '600 ' : ''}${size}px system-ui, "DejaVu Sans", sans-serif`;
+  return pen.measureText(text).width;
+}
+
 function fitted(text, room) {
   if (pen.measureText(text).width <= room) return text;
   let low = 0, high = text.length;
@@ -114,8 +124,8 @@ function fitted(text, room) {
 
 /// Writes where there is room: at `x`, `y`, and not over what was written before. Says whether it did.
 function write(text, x, y, room, { colour = ink.ink, bold = false, size = 11, must = false, filled = false } = {}) {
-  pen.font = `${bold ? '600 ' : ''}${size}px system-ui, "DejaVu Sans", sans-serif`;
-  text = fitted(text, Math.min(room, width - x - 4));
+  room = Math.min(room, width - x - 4);
+  if (widthOf(text, { bold, size }) > room) text = fitted(text, room);
   if (!text) return false;
   const box = [x - 2, y - size + 1, x + pen.measureText(text).width + 2, y + 3];
   if (!must && boxes.some(b => b[0] < box[2] && b[2] > box[0] && b[1] < box[3] && b[3] > box[1])) return false;
@@ -125,6 +135,16 @@ function write(text, x, y, room, { colour = ink.ink, bold = false, size = 11, mu
   pen.fillStyle = colour;
   pen.fillText(text, x, y);
   return true;
+}
+
+/// Writes beside a point, `off` to its right or (if negative) to its left. A label that would leave the diagram there goes to the
+/// other side. Returns the side that it took, 1 or -1; 0 if there was no free place.
+function writeBeside(text, x, y, off, style) {
+  const wanted = Math.ceil(Math.min(widthOf(text, style), Math.max(gap - 34, WHOLE_MAX)));
+  const roomOn = side => Math.min(wanted, (side > 0 ? width - 4 - x : x - AXIS) - Math.abs(off));
+  const side = roomOn(Math.sign(off)) >= roomOn(-Math.sign(off)) ? Math.sign(off) : -Math.sign(off);
+  const left = side > 0 ? x + Math.abs(off) : x - Math.abs(off) - roomOn(side);
+  return write(text, left, y, roomOn(side), style) ? side : 0;
 }
 
 // ---- drawing
@@ -247,13 +267,12 @@ function drawStates(from, to, detail) {
     if (!!s.detail !== detail) continue;
     const y = yOf(s.row);
     if (y < from || y > to || (s.row < 0 && detail)) continue;
-    const x = xOf(s.lane) + 12;
-    if (detail) { write(s.label, x, y + 4, gap - 30, { colour: ink.faint, size: 10 }); continue; }
-    const colour = COLOURS[s.role % COLOURS.length];
+    const x = xOf(s.lane);
+    if (detail) { writeBeside(s.label, x, y + 4, 12, { colour: ink.faint, size: 10 }); continue; }
     const at = y + (s.row < 0 ? 16 : 4);
-    if (write(s.label, x + 8, at, gap - 34, { bold: true })) {
-      pen.fillStyle = colour; pen.fillRect(x, at - 8, 5, 9);
-    }
+    // What the lanes begin with stands in one line, so each keeps to its own room.
+    const side = s.row < 0 ? Number(write(s.label, x + 20, at, gap - 34, { bold: true })) : writeBeside(s.label, x, at, 20, { bold: true });
+    if (side) { pen.fillStyle = COLOURS[s.role % COLOURS.length]; pen.fillRect(x + side * 14.5 - 2.5, at - 8, 5, 9); }
   }
 }
 
@@ -271,7 +290,7 @@ function drawArrow(i) {
   const a = arrows[i], [x1, y1, x2, y2, side] = ends(a);
   const isPicked = [picked, hovered].some(p => p && p.arrow === i);
   const lost = a.fate > 1;
-  const colour = isPicked ? ink.pick : COLOURS[a.kind % COLOURS.length];
+  const colour = isPicked ? ink.pick : kinds[a.kind].refuses ? ink.alarm : COLOURS[a.kind % COLOURS.length];
   pen.globalAlpha = kinds[a.kind].routine && !isPicked ? 0.55 : 1;
   line(x1, y1, x2, y2, colour, isPicked ? 2.5 : 1.3, a.copy ? [5, 4] : []);
   drawn.push([i, x1, y1, x2, y2]);
@@ -292,18 +311,21 @@ function labelArrow(i, scroll) {
   const a = arrows[i], [x1, y1, x2, y2, side] = ends(a);
   const isPicked = picked && picked.arrow === i;
   const reach = Math.abs(x2 - x1), slope = (y2 - y1) / (x2 - x1 || 1);
+  const { name, refuses } = kinds[a.kind];
   if (a.fate > 1 && a.sent === a.ends) {
-    write(`⇥ ${D.lanes[a.to]} ${a.label}`, side > 0 ? x2 + 7 : x2 - Math.min(7 + gap * 0.4, 90), y2 + 4, gap * 0.4, { colour: ink.faint, size: 10 });
+    writeBeside(`⇥ ${D.lanes[a.to]} ${isBeside ? name : a.label}`, x2, y2 + 4, side * 7, { colour: ink.faint, size: 10 });
     return;
   }
+  const style = { colour: isPicked ? ink.pick : refuses ? ink.alarm : ink.ink, size: 10.5 };
+  // A narrow diagram has room for the kind of a message, and the rest is a click away.
+  const label = isBeside && widthOf(a.label, style) > gap - 34 ? name : a.label;
+  const room = Math.max(gap - 34, Math.ceil(widthOf(name, style)));
   for (let near = 0; near < Math.max(1, Math.round(reach / gap)); near++) {
     const left = side > 0 ? x2 - gap * (near + 1) + 18 : x2 + gap * near + 12;
-    const room = gap - 34, x = left + 4;
+    const x = left + 4;
     const y = y1 + slope * (x + room / 3 - x1) - 3;
     if (y < scroll - 20 || y > scroll + height + 20) continue;
-    // A narrow diagram has room for the kind of a message, and the rest is a click away.
-    const label = isBeside && pen.measureText(a.label).width > room ? kinds[a.kind].name : a.label;
-    if (write(label, x, y, room, { colour: isPicked ? ink.pick : ink.ink, size: 10.5 })) return;
+    if (write(label, x, y, room, style)) return;
   }
 }
 
@@ -315,7 +337,7 @@ function drawMarks(from, to) {
     if (durable < from || y > to) continue;
     if (m.name === 'fire') {
       line(x - 9, y, x + 9, y, ink.ink, 2);
-      write(m.label, x - 15 - Math.min(gap * 0.28, 80), y + 4, gap * 0.28, { size: 10 });
+      writeBeside(m.label, x, y + 4, -15, { size: 10 });
     } else if (m.name === 'persist') {
       line(x - 8, y, x - 8, durable, ink.ink, 1);
       pen.strokeStyle = ink.ink; pen.lineWidth = 1.3; pen.fillStyle = ink.paper;
@@ -324,10 +346,10 @@ function drawMarks(from, to) {
     } else if (m.name === 'ask' || m.name === 'reply') {
       const tip = m.name === 'ask' ? x - 6 : x - 18, tail = m.name === 'ask' ? x - 18 : x - 6, d = tip > tail ? -5 : 5;
       line(tail, y, tip, y, ink.ink, 1.5); line(tip, y, tip + d, y - 3, ink.ink, 1.5); line(tip, y, tip + d, y + 3, ink.ink, 1.5);
-      write(m.label, x - 24 - Math.min(gap * 0.26, 90), y + 4, gap * 0.26, { size: 10, colour: ink.faint });
+      writeBeside(m.label, x, y + 4, -24, { size: 10, colour: ink.faint });
     } else if (m.name === 'crash') {
       line(x - 7, y - 7, x + 7, y + 7, ink.ink, 2.5); line(x - 7, y + 7, x + 7, y - 7, ink.ink, 2.5);
-      write('crash', x + 12, y + 4, gap - 30, { bold: true });
+      writeBeside('crash', x, y + 4, 12, { bold: true });
     } else if (m.name === 'boot') {
       pen.fillStyle = ink.ink; pen.beginPath(); pen.moveTo(x - 7, y - 5); pen.lineTo(x + 7, y - 5); pen.lineTo(x, y + 5); pen.fill();
     } else {

@@ -34,9 +34,10 @@ const WRITERS = {
     element('i', `${name} `, line);
     if (!needed) { element('b', nodes.join(' ') || 'none', line); return; }
     // As many marks as it takes, filled for each node that counts.
-    element('b', '●'.repeat(nodes.length) + '○'.repeat(Math.max(needed - nodes.length, 0)), line, 'pips');
-    element('i', ` ${needed} needed`, line);
-    line.title = `${name}: ${nodes.join(', ')}; ${needed} are enough`;
+    const missing = Math.max(needed - nodes.length, 0);
+    element('b', '●'.repeat(nodes.length) + '○'.repeat(missing), line, 'pips');
+    if (missing) element('i', ` needs\u00a0${missing}\u00a0more`, line);
+    line.title = `${name}: ${nodes.join(', ')}; it takes ${needed} in all`;
   },
 };
 
@@ -53,7 +54,7 @@ const spokenFacts = facts => facts.filter(([kind]) => kind !== 'role').map(([kin
 /** What a Raft member's election timer is for. All followers give their leader the same time; only the wait after that is random. */
 function timeoutName(role, facts) {
   if (role?.endsWith('candidate')) return 'retry in';
-  return facts.some(([, name]) => name === 'follows') ? 'timeout' : 'random wait';
+  return facts.some(([, name, whom]) => name === 'follows' && /^n\d/.test(whom)) ? 'timeout' : 'random wait';
 }
 
 /** Writes the state that a node has after a step into its card. */
@@ -113,6 +114,7 @@ export function writeKey(parent, recording, isFixed) {
     explain('', 'cell', 'not yet');
   }
   if (recording.hasTerms) element('span', '2:1 is entry 2, of term 1; @1 is term 1', parent, 'numbers');
+  if (recording.arrows.some(arrow => arrow.isRefusal && !arrow.isRoutine)) explain('', 'refusal', 'a refusal');
   if (recording.arrows.some(arrow => arrow.isRoutine)) explain('', 'routine', recording.longestTimeout ? 'heartbeat or greeting' : 'routine message');
 }
 

@@ -10,6 +10,7 @@ const SEEDS = 1000;
 export function showVerdict(kind, headline, text = '') {
   for (const id of ['verdict', 'chip']) $(id).className = kind;
   $('chip').textContent = { held: '✓ ', broken: '✗ ' }[kind] ? `${{ held: '✓', broken: '✗' }[kind]} ${headline}` : headline;
+  if (kind) element('small', `${kind === 'held' ? 'A claim' : 'That'} is a promise of the protocol`, $('chip'));
   $('verdict').replaceChildren();
   element('strong', headline, $('verdict'));
   if (text) element('span', text, $('verdict'));
@@ -18,6 +19,7 @@ export function showVerdict(kind, headline, text = '') {
 /** The claims, each with whether it held in this run. */
 export function showClaims(row, broken) {
   $('claims').replaceChildren();
+  if (row.claims.length) element('p', 'A claim is a promise of the protocol. Every run is checked against these:', $('claims'), 'hint');
   for (const claim of row.claims) {
     const state = claim.name === broken ? 'broken' : broken ? 'open' : 'held';
     const line = element('div', '', $('claims'), `claim ${state}`);

@@ -39,9 +39,10 @@ export class Recording {
     this.isTimed = !!data.timed;
     this.delay = data.delay;
     this.rows = data.rows.map(([at, lane, lines, view, told, quiet]) => ({ at, lane, lines, view, told, isQuiet: !!quiet }));
-    this.kinds = data.kinds.map(([name, timer, routine]) => ({ name, isTimer: !!timer, isRoutine: !!routine }));
+    this.kinds = data.kinds.map(([name, timer, routine, , , refusal]) =>
+      ({ name, isTimer: !!timer, isRoutine: !!routine, isRefusal: !!refusal }));
     this.arrows = data.arrows.map(([from, to, sent, ends, kind, label, fate]) =>
-      ({ from, to, sent, ends, kind, label, fate, isRoutine: this.kinds[kind].isRoutine }));
+      ({ from, to, sent, ends, kind, label, fate, isRoutine: this.kinds[kind].isRoutine, isRefusal: this.kinds[kind].isRefusal }));
     this.arrows.sort((a, b) => a.sent - b.sent);
     this.roles = data.roles;
     this.states = byLane(this.lanes, data.states.map(([row, lane, role]) => ({ row, lane, role })));

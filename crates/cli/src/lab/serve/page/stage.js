@@ -8,8 +8,20 @@ import { CROWD } from './recording.js';
 const NAMED_MAX = 60;
 /** How near a link must be pressed, in pixels. */
 const NEAR = 12;
-/** Half of a usual label: so far from a card a message is seen to leave. */
-const LABEL = [36, 10];
+/** Half the height of a label, and how far its arrowhead stands out. */
+const HALF_LABEL = 9, HEAD = 15;
+/** Among more messages than `FEW`, a label that stands further than `BUSY_REACH` from its link would mislead. */
+const FEW = 6, BUSY_REACH = 18;
+/** The ways in which a label may step aside, the shortest first: to the right, downwards, and how far that is. */
+const DETOURS = [[0, 0, 0], ...Array.from({ length: 24 * 8 }, (_, at) => {
+  const distance = 6 * (1 + (at >> 3)), angle = (at % 8 - 2) * Math.PI / 4;
+  return [distance * Math.cos(angle), distance * Math.sin(angle), distance];
+})];
+
+const angleOf = ([x1, y1], [x2, y2]) => Math.atan2(y2 - y1, x2 - x1);
+
+/** How much of its time on the stage a message has behind it. What is lost as soon as it is sent is seen for a moment. */
+const shareOf = (arrow, position) => Math.min((position - arrow.leaves) / (arrow.arrives - arrow.leaves || 0.6), 1);
 
 /** Where nodes in a ring lie, on one axis. Two stand side by side, all others begin at the top. */
 const ring = (count, along) => Array.from({ length: count }, (_, lane) =>
@@ -31,8 +43,10 @@ export class Stage {
   #shown = [];
   /** Half the width and height of each card, as last drawn. */
   #sizes = [];
-  /** The labels of this moment: the middle and the width of each. */
-  #labels = [];
+  /** The width and height of the stage. */
+  #extent = [0, 0];
+  /** The cards and labels of this moment: the middle of each, and half its width and height. */
+  #taken = [];
   #recording = null;
   #player;
 
@@ -88,6 +102,7 @@ export class Stage {
     if (!this.#recording) return;
     const width = this.root.clientWidth, height = this.root.clientHeight, count = this.#cards.length;
     const ratio = window.devicePixelRatio || 1;
+    this.#extent = [width, height];
     this.canvas.width = width * ratio;
     this.canvas.height = height * ratio;
     this.pen.setTransform(ratio, 0, 0, ratio, 0, 0);
@@ -116,11 +131,11 @@ export class Stage {
     if (recording !== this.#recording) { this.#take(recording); return; }
     const row = this.#player.row;
     this.#cards.forEach((card, lane) => this.#refresh(card, lane, row, position));
-    this.#labels = [];
-    this.pen.clearRect(0, 0, this.root.clientWidth, this.root.clientHeight);
+    this.pen.clearRect(0, 0, ...this.#extent);
     this.#sizes = this.isCrowd ? [] : this.#cards.map(card => [card.offsetWidth / 2 + 2, card.offsetHeight / 2 + 2]);
+    this.#taken = this.#sizes.map((size, lane) => [...this.#places[lane], ...size]);
     if (!this.isCrowd) this.#drawLinks(row);
-    for (const arrow of recording.underWay(position)) this.#drawMessage(arrow, position);
+    this.#drawMessages(position);
   }
 
   /** Writes a node again only if something about it has changed. */
@@ -163,44 +178,92 @@ export class Stage {
         pen.setLineDash({ cut: [3, 7], slow: [1, 6] }[state] ?? []);
         pen.beginPath(); pen.moveTo(x1, y1); pen.lineTo(x2, y2); pen.stroke();
         pen.setLineDash([]);
-        if (state) this.#write(state, (x1 + x2) / 2, (y1 + y2) / 2, state === 'cut' ? ink.bad : ink.faint);
+        const place = state && this.#reserve([(x1 + x2) / 2, (y1 + y2) / 2], [this.#halfLabel(state), HALF_LABEL], BUSY_REACH);
+        if (place) this.#write(state, place, state === 'cut' ? ink.bad : ink.faint);
       }
     }
   }
 
-  /** Writes a label, unless it would lie over another of this moment. Says whether it did. */
-  #write(text, x, y, colour) {
-    const { pen, ink } = this;
-    pen.font = '600 12px system-ui, "DejaVu Sans", sans-serif';
-    const width = pen.measureText(text).width + 10;
-    if (this.#labels.some(([otherX, otherY, other]) => Math.abs(x - otherX) < (width + other) / 2 && Math.abs(y - otherY) < 17)) return false;
-    this.#labels.push([x, y, width]);
-    pen.fillStyle = ink.paper;
-    pen.beginPath(); pen.roundRect(x - width / 2, y - 9, width, 18, 9); pen.fill();
-    pen.strokeStyle = colour; pen.lineWidth = 1.5; pen.stroke();
-    pen.fillStyle = ink.ink; pen.textAlign = 'center'; pen.textBaseline = 'middle';
-    pen.fillText(text, x, y + 0.5);
-    return true;
+  /** Half the width of the label with that text. Sets the pen's font. */
+  #halfLabel(text) {
+    this.pen.font = '600 12px system-ui, "DejaVu Sans", sans-serif';
+    return this.pen.measureText(text).width / 2 + 5;
   }
 
-  #drawMessage(arrow, position) {
+  /** Takes the free place for a label that is nearest to a point: on the stage, and over no card and no other label.
+      None if there is none within `reach`. */
+  #reserve([x, y], [halfWidth, halfHeight], reach) {
+    const [width, height] = this.#extent;
+    for (const [dx, dy, distance] of DETOURS) {
+      if (distance > reach) break;
+      const atX = Math.max(halfWidth, Math.min(x + dx, width - halfWidth)), atY = Math.max(halfHeight, Math.min(y + dy, height - halfHeight));
+      if (this.#taken.some(box => Math.abs(atX - box[0]) < halfWidth + box[2] && Math.abs(atY - box[1]) < halfHeight + box[3])) continue;
+      this.#taken.push([atX, atY, halfWidth, halfHeight]);
+      return [atX, atY];
+    }
+    return null;
+  }
+
+  /** Draws a label around a point. */
+  #write(text, [x, y], colour, isFilled = false) {
     const { pen, ink } = this;
-    const [[x1, y1], [x2, y2]] = this.#ends(arrow.from, arrow.to, arrow.isRoutine ? undefined : LABEL);
-    const took = arrow.arrives - arrow.leaves, isLost = arrow.fate > 1;
-    // What is lost as soon as it is sent is seen to go a part of the way.
-    const share = took > 0 ? (position - arrow.leaves) / took : (position - arrow.leaves) / 0.6;
-    const way = isLost && took <= 0 ? Math.min(share, 1) * 0.4 : Math.min(share, 1) * (isLost ? 0.85 : 1);
-    const x = x1 + (x2 - x1) * way, y = y1 + (y2 - y1) * way;
-    const colour = isLost && share > 0.7 ? ink.bad : COLOURS[arrow.kind % COLOURS.length];
-    const name = this.#recording.kinds[arrow.kind].name;
-    if (!this.isCrowd && !arrow.isRoutine && this.#write(isLost && share > 0.7 ? `✗ ${name}` : name, x, y, colour)) return;
-    pen.globalAlpha = arrow.isRoutine ? 0.45 : 0.9;
+    const half = this.#halfLabel(text);
+    pen.fillStyle = isFilled ? colour : ink.paper;
+    pen.beginPath(); pen.roundRect(x - half, y - HALF_LABEL, 2 * half, 2 * HALF_LABEL, HALF_LABEL); pen.fill();
+    pen.strokeStyle = colour; pen.lineWidth = 1.5; pen.stroke();
+    pen.fillStyle = isFilled ? ink.paper : ink.ink; pen.textAlign = 'center'; pen.textBaseline = 'middle';
+    pen.fillText(text, x, y + 0.5);
+  }
+
+  /** Draws an arrowhead whose base is at a point. */
+  #point([x, y], angle, length, colour) {
+    const { pen } = this;
+    pen.save(); pen.translate(x, y); pen.rotate(angle);
     pen.fillStyle = colour;
-    // Behind the labels, which stay legible.
-    pen.globalCompositeOperation = 'destination-over';
-    pen.beginPath(); pen.arc(x, y, arrow.isRoutine ? 3 : 5, 0, 7); pen.fill();
-    pen.globalCompositeOperation = 'source-over';
-    pen.globalAlpha = 1;
+    pen.beginPath(); pen.moveTo(length, 0); pen.lineTo(0, -length * 0.5); pen.lineTo(0, length * 0.5); pen.fill();
+    pen.restore();
+  }
+
+  /** Where a message is, with so much room between it and the cards at its ends. */
+  #placeOf(arrow, position, room) {
+    const [[x1, y1], [x2, y2]] = this.#ends(arrow.from, arrow.to, room);
+    const way = shareOf(arrow, position) * (arrow.fate <= 1 ? 1 : arrow.arrives > arrow.leaves ? 0.85 : 0.4);
+    return [x1 + (x2 - x1) * way, y1 + (y2 - y1) * way];
+  }
+
+  /** Draws the messages that are under way: with their names as far as there is room, and refusals before all others. */
+  #drawMessages(position) {
+    const { pen, ink } = this;
+    const arrows = this.#recording.underWay(position).sort((a, b) => b.isRefusal - a.isRefusal);
+    const isBusy = arrows.filter(arrow => !arrow.isRoutine).length > FEW;
+    const labels = [];
+    for (const arrow of arrows) {
+      const isLost = arrow.fate > 1 && shareOf(arrow, position) > 0.7;
+      const colour = isLost || arrow.isRefusal ? ink.bad : COLOURS[arrow.kind % COLOURS.length];
+      const text = `${isLost ? '✗ ' : ''}${this.#recording.kinds[arrow.kind].name}`;
+      const angle = angleOf(this.#places[arrow.from], this.#places[arrow.to]);
+      if (!this.isCrowd && !arrow.isRoutine) {
+        const half = this.#halfLabel(text);
+        const room = [half + HEAD * Math.abs(Math.cos(angle)), HALF_LABEL + 2 + HEAD * Math.abs(Math.sin(angle))];
+        const reach = isBusy && !arrow.isRefusal ? BUSY_REACH : Infinity;
+        const place = this.#reserve(this.#placeOf(arrow, position, room.map(side => side + 1)), room, reach);
+        if (place) { labels.push({ arrow, text, half, place, colour, isFilled: arrow.isRefusal && !isLost }); continue; }
+      }
+      pen.globalAlpha = arrow.isRoutine ? 0.5 : 0.9;
+      this.#point(this.#placeOf(arrow, position, [HEAD / 2, HEAD / 2]), angle, arrow.isRoutine ? 8 : 12, colour);
+      pen.globalAlpha = 1;
+    }
+    // A still picture shows the direction: a line comes from the sender, and a head points to the receiver.
+    for (const { arrow, place, colour } of labels) {
+      pen.strokeStyle = colour; pen.lineWidth = 2;
+      pen.beginPath(); pen.moveTo(...this.#places[arrow.from]); pen.lineTo(...place); pen.stroke();
+    }
+    for (const { arrow, text, half, place: [x, y], colour, isFilled } of labels) {
+      const angle = angleOf([x, y], this.#places[arrow.to]);
+      const rim = Math.min(half / Math.abs(Math.cos(angle)), HALF_LABEL / Math.abs(Math.sin(angle))) + 3;
+      this.#point([x + rim * Math.cos(angle), y + rim * Math.sin(angle)], angle, HEAD - 3, colour);
+      this.#write(text, [x, y], colour, isFilled);
+    }
   }
 
   /** The link that is near a point, as the places of its ends. */
