@@ -183,6 +183,7 @@ impl Serving {
         loop {
             let has_more = self.work();
             self.count();
+            let needs_history = self.hub.as_ref().is_some_and(Hub::needs_history);
             if awaited.is_none()
                 && let Some(hub) = self.hub.as_ref().filter(|hub| hub.watches() > 0)
             {
@@ -221,8 +222,8 @@ impl Serving {
                         hub.tick();
                     }
                 }
-                () = tokio::time::sleep(PAUSE), if self.is_unread => {
-                    // The history may be readable again before the next change comes.
+                () = tokio::time::sleep(PAUSE), if self.is_unread || needs_history => {
+                    // The hub needs a history that it can read, and the next change may never come.
                     match node.history(None).await {
                         Ok(history) => {
                             if let Some(hub) = &mut self.hub {
@@ -242,6 +243,7 @@ impl Serving {
     fn work(&mut self) -> bool {
         let Some(hub) = &mut self.hub else { return false };
         let outcome = hub.work();
+        hub.close_history();
         if let Err(error) = &outcome
             && !self.is_unread
         {

@@ -167,12 +167,14 @@ impl World {
         }
     }
 
+    fn write(&mut self, key: u8) {
+        let put = self.put(key);
+        self.apply(&Command::Put(put));
+    }
+
     fn act(&mut self, act: Act) {
         match act {
-            Act::Put(key) => {
-                let put = self.put(key);
-                self.apply(&Command::Put(put));
-            }
+            Act::Put(key) => self.write(key),
             Act::Delete(from, to) => {
                 let range = KeyRange { start: name(from), end: RangeEnd::Before(name(to)) };
                 self.apply(&Command::DeleteRange(DeleteRangeRequest { range, prev_kv: false }));
@@ -216,6 +218,7 @@ impl World {
             }
             Act::Work => {
                 self.hub.work().expect("nothing is damaged");
+                self.hub.close_history();
             }
             Act::Tick => self.hub.tick(),
             Act::Take(stream) => self.take(stream),
@@ -498,6 +501,7 @@ fn a_watch_that_keeps_up_outlives_compactions_at_the_newest_revision() {
         }
         if number % 3 == 0 {
             hub.work().expect("nothing is damaged");
+            hub.close_history();
             listen(&mut hub);
         }
     }
@@ -509,6 +513,36 @@ fn a_watch_that_keeps_up_outlives_compactions_at_the_newest_revision() {
     assert_eq!(told, Vec::from_iter(2..=PUTS + 1));
     while store.collect_garbage(100).expect("nothing is damaged") {}
     assert!(!store.has_garbage(), "once all is told, nothing is kept for the watch");
+}
+
+#[test]
+fn a_watch_of_the_past_that_comes_with_an_older_history_than_the_closed_one_waits_for_another() {
+    let mut world = World::new(Mutants::NONE);
+    let stream = StreamId(0);
+    let watch = |key| Watch::of(KeyRange { start: name(key), end: RangeEnd::Single });
+    let first = world.history();
+    world.hub.create(stream, 1, watch(1), first);
+    world.write(0);
+    let older = world.history();
+    world.write(0);
+    let newer = world.history();
+    world.hub.learn(newer);
+    while world.hub.work().expect("nothing is damaged") {}
+    world.hub.close_history();
+    assert!(!world.hub.needs_history());
+
+    world.hub.create(stream, 2, Watch { start: Revision(2), ..watch(0) }, older);
+    assert!(!world.hub.work().expect("nothing is damaged"), "it can do nothing now");
+    assert!(world.hub.needs_history());
+    let present = world.history();
+    world.hub.learn(present);
+    while world.hub.work().expect("nothing is damaged") {}
+    let told = world.hub.take_notices().into_iter().flat_map(|(_, notice)| match notice {
+        Notice::Events { events, .. } => events,
+        _ => Vec::new(),
+    });
+    assert_eq!(told.map(|event| event.kv.mod_revision.0).collect::<Vec<_>>(), [2, 3]);
+    assert!(!world.hub.needs_history());
 }
 
 #[test]

@@ -353,11 +353,10 @@ impl WatchWorkload {
                     break;
                 }
             }
-            if !seat.is_awaiting {
-                let request = NodeRequest::new(
-                    WATCHED,
-                    RequestBody::History { beyond: Some(seat.hub.known()) },
-                );
+            seat.hub.close_history();
+            if !seat.is_awaiting || seat.hub.needs_history() {
+                let beyond = Some(seat.hub.known()).filter(|_| !seat.hub.needs_history());
+                let request = NodeRequest::new(WATCHED, RequestBody::History { beyond });
                 if let Some(id) = clients.ask(node, request) {
                     seat.is_awaiting = true;
                     self.open.insert((node, id), Purpose::More);

@@ -46,7 +46,7 @@ pub struct PreparedChanges<V> {
     pub auth: Arc<AuthTable>,
     range_tombstones: Vec<RangeTombstone>,
     /// See [`Followers`].
-    _follower: Option<Arc<()>>,
+    pub(crate) follower: Option<Arc<()>>,
 }
 
 /// Readers of old changes that will ask for the next ones. A compaction keeps these until the readers have them. Otherwise it
@@ -89,7 +89,7 @@ struct Ordered {
 
 impl Ordered {
     fn last_revision(&self) -> Option<Revision> {
-        self.events.last().map(|(_, event)| event.kv.mod_revision)
+        self.last.map(|(place, _)| place.revision)
     }
 
     /// Counts the gaps before a change, whether it is told or not.
@@ -122,8 +122,8 @@ impl<E: Engine> Store<E> {
     /// answer is dropped, whatever is compacted.
     pub fn prepare_changes(&mut self) -> PreparedChanges<E::View> {
         self.commit();
-        let _follower = Some(self.followers.add(self.meta.revision));
-        PreparedChanges { _follower, ..self.committed_changes() }
+        let follower = Some(self.followers.add(self.meta.revision));
+        PreparedChanges { follower, ..self.committed_changes() }
     }
 
     /// The store's past as it is now, if all that was applied is committed.
@@ -135,7 +135,7 @@ impl<E: Engine> Store<E> {
             whole_after: self.meta.collecting,
             auth: self.auth.clone(),
             range_tombstones: self.range_tombstones.clone(),
-            _follower: None,
+            follower: None,
         }
     }
 }
@@ -153,20 +153,38 @@ impl<V: View> PreparedChanges<V> {
         portion: Portion,
         prev_kv: bool,
     ) -> Result<Changes, EngineError> {
+        self.read_wanted(from, upto, portion, prev_kv, &|_| true)
+    }
+
+    /// As [`PreparedChanges::read`], but only of the keys that are wanted. The values of the others are not read. Their changes
+    /// count for the portion all the same.
+    pub(crate) fn read_wanted(
+        &self,
+        from: Revision,
+        upto: Revision,
+        portion: Portion,
+        prev_kv: bool,
+        is_wanted: &dyn Fn(&Bytes) -> bool,
+    ) -> Result<Changes, EngineError> {
         let map = Map::new(&self.view);
         let upto = upto.min(self.now);
         let mut events = Ordered::default();
-        let mut bytes = 0;
+        let (mut changes, mut bytes) = (0, 0);
         for found in self.noted(from, upto) {
             let (place, change) = found?;
             if let Some(last) = events.last_revision()
                 && last < place.revision
-                && (events.events.len() >= portion.changes || bytes >= portion.bytes)
+                && (changes >= portion.changes || bytes >= portion.bytes)
             {
                 let upto = Revision(place.revision.0 - 1);
                 return Ok(Changes { events: events.finish(), upto });
             }
             let gaps = events.pass(place);
+            changes += 1;
+            if !is_wanted(&change.key) {
+                bytes += change.key.len();
+                continue;
+            }
             if place.revision <= self.whole_after && change.ended_within(place.revision) {
                 // What it ended is garbage, and may be gone or not: no watch gets it.
                 events.events.retain(|(_, event)| event.kv.key != change.key);

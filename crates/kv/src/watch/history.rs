@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use quorate_engine::{Engine, EngineError, View};
 
 use crate::request::Revision;
@@ -38,8 +39,11 @@ pub struct History {
     pub whole_after: Revision,
     /// Users, roles and permissions, as of then.
     pub auth: Arc<AuthTable>,
-    /// None once it is released: it would keep files from being removed.
+    /// None once it is closed or released. A view keeps files from being removed, and writes must copy what it shares.
     past: Option<Arc<Past>>,
+    /// Keeps the changes after `now` in the store.
+    follower: Option<Arc<()>>,
+    is_released: bool,
 }
 
 /// How far a store that has come to this revision can be watched. A watch waits for a revision, and none comes after the
@@ -49,7 +53,9 @@ fn watchable(revision: Revision) -> Revision {
 }
 
 /// Reads a past in whichever engine it is: see [`PreparedChanges::read`].
-type Past = dyn Fn(Revision, Revision, Portion, bool) -> Result<Changes, EngineError> + Send + Sync;
+type Past = dyn Fn(Revision, Revision, Portion, bool, &dyn Fn(&Bytes) -> bool) -> Result<Changes, EngineError>
+    + Send
+    + Sync;
 
 impl History {
     /// The history in a store that is being prepared.
@@ -60,8 +66,12 @@ impl History {
         let PreparedChanges { compacted, whole_after, .. } = changes;
         let auth = changes.auth.clone();
         let now = watchable(changes.now);
-        let past = move |from, upto, portion, prev_kv| changes.read(from, upto, portion, prev_kv);
-        History { term, now, compacted, whole_after, auth, past: Some(Arc::new(past)) }
+        let follower = changes.follower.clone();
+        let past: Arc<Past> = Arc::new(move |from, upto, portion, prev_kv, is_wanted| {
+            changes.read_wanted(from, upto, portion, prev_kv, is_wanted)
+        });
+        let past = Some(past);
+        History { term, now, compacted, whole_after, auth, past, follower, is_released: false }
     }
 
     /// See [`PreparedChanges::read`]. It may read from the disk, so this is not for an event loop.
@@ -75,17 +85,40 @@ impl History {
         portion: Portion,
         prev_kv: bool,
     ) -> Result<Changes, EngineError> {
-        let past = self.past.as_ref().expect("a history was released and then read");
-        past(from, upto, portion, prev_kv)
+        self.read_wanted(from, upto, portion, prev_kv, &|_| true)
     }
 
-    pub(super) fn is_released(&self) -> bool {
+    /// The same, of the keys that are wanted.
+    pub(super) fn read_wanted(
+        &self,
+        from: Revision,
+        upto: Revision,
+        portion: Portion,
+        prev_kv: bool,
+        is_wanted: &dyn Fn(&Bytes) -> bool,
+    ) -> Result<Changes, EngineError> {
+        let past = self.past.as_ref().expect("a history was closed and then read");
+        past(from, upto, portion, prev_kv, is_wanted)
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
         self.past.is_none()
     }
 
-    /// Lets go of what it was read from.
-    pub(super) fn release(&mut self) {
+    pub(super) fn is_released(&self) -> bool {
+        self.is_released
+    }
+
+    /// Drops the view that it is read from. The store still keeps the changes that come next.
+    pub(super) fn close(&mut self) {
         self.past = None;
+    }
+
+    /// Closes it, and lets the store drop the changes that come next.
+    pub(super) fn release(&mut self) {
+        self.close();
+        drop(self.follower.take());
+        self.is_released = true;
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use quorate_core::Mutants;
 use quorate_engine::EngineError;
 
@@ -173,6 +174,21 @@ impl Hub {
     pub fn learn(&mut self, history: History) {
         self.take_newer(history);
         self.rest();
+    }
+
+    /// Drops the view of the store if all watches have been told everything. While a view is held, each write copies the part of
+    /// the memtable that it changes. An owner that calls this must heed [`Hub::needs_history`].
+    pub fn close_history(&mut self) {
+        let is_abreast = self.position >= self.history.now && self.newer.is_none();
+        if is_abreast && self.streams.values().all(|stream| stream.behind.is_empty()) {
+            self.history.close();
+        }
+    }
+
+    /// Whether a watch waits for the present history, though the store may have nothing new. It began in the past, and came with
+    /// an older history than the one that was closed.
+    pub fn needs_history(&self) -> bool {
+        self.history.is_closed() && self.newer.is_none() && !self.behind.is_empty()
     }
 
     /// Lets go of the history if there are no watches: the next one comes with its own.
@@ -354,12 +370,12 @@ impl Hub {
             self.turn_to_newer();
             return Err(error);
         }
-        if !self.behind.is_empty() {
+        if !self.behind.is_empty() && !self.history.is_closed() {
             self.catch_up()?;
         }
         self.tell_progress();
         let is_abreast = self.position >= self.history.now && self.newer.is_none();
-        Ok(!is_abreast || !self.behind.is_empty())
+        Ok(!is_abreast || (!self.behind.is_empty() && !self.history.is_closed()))
     }
 
     /// Tells the level watches of what comes next.
@@ -383,8 +399,9 @@ impl Hub {
             return Ok(());
         }
         let wants_prev_kv = self.prev_kv_wanted > 0;
-        let changes =
-            self.history.read(from, self.history.now, self.limits.portion, wants_prev_kv)?;
+        let (upto, portion) = (self.history.now, self.limits.portion);
+        let is_watched = |key: &Bytes| self.level.concerns(key);
+        let changes = self.history.read_wanted(from, upto, portion, wants_prev_kv, &is_watched)?;
         self.position = changes.upto;
         let mut told: BTreeMap<WatchKey, Vec<Arc<Event>>> = BTreeMap::new();
         for event in changes.events.into_iter().map(Arc::new) {
@@ -429,7 +446,9 @@ impl Hub {
         }
         let from = from.max(self.history.compacted);
         let wants_prev_kv = served.iter().any(|(_, key)| self.watches[key].watch.prev_kv);
-        let changes = self.history.read(from, self.position, self.limits.portion, wants_prev_kv)?;
+        let (upto, portion) = (self.position, self.limits.portion);
+        let is_watched = |key: &Bytes| index.concerns(key);
+        let changes = self.history.read_wanted(from, upto, portion, wants_prev_kv, &is_watched)?;
         let mut told: BTreeMap<WatchKey, Vec<Arc<Event>>> = BTreeMap::new();
         for event in changes.events.into_iter().map(Arc::new) {
             index.each(&event.kv.key, |key| {

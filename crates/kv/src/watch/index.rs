@@ -116,6 +116,13 @@ impl Index {
         each_under(&self.tree, key, &mut name);
     }
 
+    /// Whether a change of this key concerns any watch.
+    pub fn concerns(&self, key: &Bytes) -> bool {
+        let mut is_watched = false;
+        self.each(key, |_| is_watched = true);
+        is_watched
+    }
+
     fn rebuild(&mut self) {
         let mut nodes: Vec<Node> =
             std::mem::take(&mut self.tree).into_iter().filter(|node| !node.is_gone).collect();
@@ -216,6 +223,7 @@ mod tests {
                     !is_gone && range.holds(&key)
                 });
                 let expected: Vec<WatchKey> = concerned.map(|(watch, _)| watch).collect();
+                prop_assert_eq!(index.concerns(&key), !expected.is_empty());
                 prop_assert_eq!(found, expected);
             }
             prop_assert_eq!(index.is_empty(), ranges.iter().all(|(_, is_gone)| *is_gone));

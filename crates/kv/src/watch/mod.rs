@@ -8,7 +8,8 @@
 //! watch costs a bounded amount of memory, however slow its client is. It can lose only changes that a compaction has dropped,
 //! and is told so.
 //!
-//! What lives here: the hub, as a state machine. Its owner gives it newer histories and lets it [`Hub::work`].
+//! What lives here: the hub, as a state machine. Its owner gives it newer histories and lets it [`Hub::work`]. The hub reads the
+//! values only of keys that are watched, and holds a view of the store only while it has something to read.
 //!
 //! Invariants:
 //! - A watch gets the changes of one revision in one notice, and of no revision twice.
