@@ -275,7 +275,7 @@ async fn carry_out(
         }
         Method::Put => unary(message, |request| face.put(request)).await,
         Method::Txn => unary(message, |request| face.txn(request)).await,
-        // The future of a call is copied several times on its way into a task. Boxed, the others don't make it larger.
+        // Boxed, so that the future of a read or a write stays small.
         _ => return Box::pin(carry_out_rare(face, method, message)).await,
     };
     Ok(answered(Payload::unary(framed?)))

@@ -190,6 +190,8 @@ fn connection(
         let under_way = (request.version() != Version::HTTP_2).then(|| requests.begin());
         let answering =
             respond(face.clone(), caller.clone(), request, is_for_metrics, under_way.clone());
+        // Boxed, because hyper and tokio copy the future several times on its way into a task.
+        let answering = Box::pin(answering);
         async move {
             let answer = answering.await;
             Ok::<_, Infallible>(answer.map(|payload| Answer { payload, _under_way: under_way }))
@@ -247,7 +249,7 @@ async fn respond(
         drop(head.headers);
         return grpc::call(&face, uri.path(), metadata, body).await;
     }
-    // Boxed, since the future of a call is copied several times on its way into a task, and this one is larger.
+    // Boxed, so that the future of a call stays small.
     Box::pin(respond_with_page(face, caller, request, is_for_metrics, under_way)).await
 }
 

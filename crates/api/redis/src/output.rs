@@ -83,7 +83,9 @@ impl Output {
         }
         if self.buffer.is_empty() {
             // A long reply would keep its memory for as long as the client is connected.
-            self.buffer = BytesMut::new();
+            if self.buffer.try_reclaim(2 * FIRST_BYTES) {
+                self.buffer = BytesMut::new();
+            }
             self.writer.flush().await?;
             self.is_flushed = true;
         }

@@ -57,8 +57,13 @@ pub enum WireError {
 /// The bytes of a command.
 pub fn encode_command(command: &Command) -> Bytes {
     let mut bytes = BytesMut::new();
-    command::encode(command, &mut bytes);
+    put_command(command, &mut bytes);
     bytes.freeze()
+}
+
+/// Appends the bytes of a command.
+pub fn put_command(command: &Command, bytes: &mut BytesMut) {
+    command::encode(command, bytes);
 }
 
 /// The command in some bytes. Its keys and values share them, and keep them in memory.
