@@ -12,7 +12,7 @@ use quorate_core::Mutants;
 use quorate_kv::watch::{History, Hub, Limits, Notice, Refusal, StreamId, Watch};
 use quorate_node::error::Error;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
-use tokio::time::MissedTickBehavior;
+use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::node_client::NodeClient;
 
@@ -180,6 +180,8 @@ impl Serving {
         let node = self.node.clone();
         // The next history, while there are watches.
         let mut awaited = None;
+        // When the node may be asked for its present history. It outlasts the turns, or frequent orders would postpone it.
+        let mut ask_at = Instant::now();
         loop {
             let has_more = self.work();
             self.count();
@@ -222,7 +224,8 @@ impl Serving {
                         hub.tick();
                     }
                 }
-                () = tokio::time::sleep(PAUSE), if self.is_unread || needs_history => {
+                () = tokio::time::sleep_until(ask_at), if self.is_unread || needs_history => {
+                    ask_at = Instant::now() + PAUSE;
                     // The hub needs a history that it can read, and the next change may never come.
                     match node.history(None).await {
                         Ok(history) => {
@@ -328,10 +331,10 @@ mod tests {
     use super::*;
     use crate::store_readers::StoreReaders;
 
-    #[tokio::test]
-    async fn what_could_not_be_read_is_told_once_it_can_though_nothing_new_comes() {
-        let disk = MemoryDisk::new();
-        let mut store = Store::open(MemoryEngine::open(disk.clone()), Mutants::NONE).unwrap();
+    /// Shorter than [`PAUSE`], so that the server never rests for that long.
+    const PROGRESS_INTERVAL: Duration = Duration::from_millis(10);
+
+    fn put(store: &mut Store) -> History {
         let put = PutRequest {
             key: "k".into(),
             value: "v".into(),
@@ -341,17 +344,42 @@ mod tests {
             ignore_lease: false,
         };
         store.apply(&Command::Put(put)).unwrap();
+        History::new(1, store.prepare_changes())
+    }
+
+    #[tokio::test]
+    async fn what_could_not_be_read_is_told_once_it_can_though_nothing_new_comes() {
+        let disk = MemoryDisk::new();
+        let mut store = Store::open(MemoryEngine::open(disk.clone()), Mutants::NONE).unwrap();
+        put(&mut store);
         disk.set_failing(true);
         let unreadable = History::new(1, store.prepare_changes());
         disk.set_failing(false);
+        await_the_first_put(store, None, unreadable).await;
+    }
 
+    #[tokio::test]
+    async fn a_watch_with_an_older_history_than_the_server_is_told_though_nothing_new_comes() {
+        let mut store = Store::in_memory();
+        let older = put(&mut store);
+        let newer = put(&mut store);
+        await_the_first_put(store, Some(newer), older).await;
+    }
+
+    /// Watches a store from its first put on, with a history. Another watch may have brought a history before.
+    async fn await_the_first_put(mut store: Store, before: Option<History>, history: History) {
         let (node, mut questions) = Handle::channel();
         let node = NodeClient::new(node, GroupId(1), StoreReaders::default(), Arc::default());
-        let watch_server = WatchServer::new(node, Duration::from_secs(3600));
+        let watch_server = WatchServer::new(node, PROGRESS_INTERVAL);
         let (stream, mut notices) = watch_server.open();
         let range = KeyRange { start: "k".into(), end: RangeEnd::Single };
+        if let Some(history) = before {
+            let watch = Watch::of(range.clone());
+            watch_server.order(Order::Create { stream, id: 2, watch, history });
+            assert!(matches!(notices.recv().await, Some(Notice::Created { .. })));
+        }
         let watch = Watch { start: Revision(2), ..Watch::of(range) };
-        watch_server.order(Order::Create { stream, id: 1, watch, history: unreadable });
+        watch_server.order(Order::Create { stream, id: 1, watch, history });
         let mut waiting = Vec::new();
         let node = async {
             while let Some(question) = questions.recv().await {
