@@ -30,8 +30,6 @@ const COMMAND: u8 = 1;
 pub(super) const SPLIT: u8 = 2;
 /// An entry that holds what scripts have written, with the last index that they saw (`scripts.rs`).
 const ROUND: u8 = 3;
-/// Room for what the entry of a simple command has beside its keys and values.
-const ENTRY_OVERHEAD_BYTES: usize = 32;
 
 /// What such a replica has beside its store.
 pub struct Own<E: Engine> {
@@ -77,10 +75,11 @@ impl Read {
 
 /// The entry for a command that the leader took at a time.
 pub(super) fn entry(at: UnixMillis, command: &Command) -> Bytes {
-    let mut entry = BytesMut::with_capacity(command.bytes() + ENTRY_OVERHEAD_BYTES);
+    let command = wire::encode_command(command);
+    let mut entry = BytesMut::with_capacity(1 + size_of::<u64>() + command.len());
     entry.put_u8(COMMAND);
     entry.put_u64_le(at.0);
-    wire::put_command(command, &mut entry);
+    entry.put_slice(&command);
     entry.freeze()
 }
 
@@ -90,7 +89,7 @@ pub(super) fn round_entry(seen: Index, at: UnixMillis, writes: &Command) -> Byte
     entry.put_u8(ROUND);
     entry.put_u64_le(seen.0);
     entry.put_u64_le(at.0);
-    wire::put_command(writes, &mut entry);
+    entry.put_slice(&wire::encode_command(writes));
     entry.freeze()
 }
 

@@ -56,14 +56,11 @@ pub enum WireError {
 
 /// The bytes of a command.
 pub fn encode_command(command: &Command) -> Bytes {
-    let mut bytes = BytesMut::new();
-    put_command(command, &mut bytes);
+    /// Room for what a simple command has beside its keys and values.
+    const OVERHEAD_BYTES: usize = 24;
+    let mut bytes = BytesMut::with_capacity(command.bytes() + OVERHEAD_BYTES);
+    command::encode(command, &mut bytes);
     bytes.freeze()
-}
-
-/// Appends the bytes of a command.
-pub fn put_command(command: &Command, bytes: &mut BytesMut) {
-    command::encode(command, bytes);
 }
 
 /// The command in some bytes. Its keys and values share them, and keep them in memory.

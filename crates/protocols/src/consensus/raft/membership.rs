@@ -97,7 +97,8 @@ impl Membership {
     /// The largest value that a majority has reached; while there are two majorities to win, both. Of nobody, nothing.
     pub fn reached_by_majority<T: Ord + Copy + Default>(&self, reached: impl Fn(NodeId) -> T) -> T {
         let by_majority_of = |voters: &mut dyn Iterator<Item = NodeId>| {
-            let mut values: Vec<T> = voters.map(&reached).collect();
+            let mut values = Vec::with_capacity(self.members.len());
+            values.extend(voters.map(&reached));
             if values.is_empty() { T::default() } else { quorum::reached_by_majority(&mut values) }
         };
         let now = by_majority_of(&mut voters_of(&self.members));
