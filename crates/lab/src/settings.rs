@@ -217,6 +217,7 @@ const SHOWN: &[Shown] = &[
     major("reduces", "Reduce tasks"),
     major("replicas", "Nodes that keep the data"),
     major("calvin.replicas", "Copies of all data"),
+    major("reserve", "Revisions that are reserved at a time"),
     choice(
         "resolution",
         "Concurrent changes",
@@ -246,6 +247,7 @@ const SHOWN: &[Shown] = &[
     major("servers", "Nodes that store keys"),
     major("resilience.servers", "Servers"),
     minor("sets_back", "Requests that set a clock back (%)"),
+    major("shards", "Shards"),
     major("proof_of_work.share", "Hash power of the attacker (%)"),
     choice("byzantine_generals.signed", "Messages", &[(0, "oral"), (1, "signed")]),
     major("skew", "Clocks are apart by (ms)"),
@@ -319,6 +321,7 @@ const SHOWN: &[Shown] = &[
     major("units", "Units of each node"),
     choice("view_on_disk", "The view number is on disk", NO_YES),
     minor("hotstuff.views", "Last view that is explored"),
+    major("voters", "Voters of each group"),
     minor("common_coin.votes", "Explorations deliver all (1) or estimates alone (0)"),
     major("wait", "Transactions wait (% of what is safe)"),
     major("cap_pacelc.wait", "A node waits for the other (ms, -1: without a limit)"),

@@ -151,4 +151,30 @@ pub(super) const TOURS: &[Tour] = &[
         ],
         next: "Play “Write skew”: two transactions commit, and no serial order explains them.",
     },
+    Tour {
+        row: "sequencer",
+        scenario: "a_watch_passes_an_idle_shard",
+        title: "A watch waits for a shard that has no writes",
+        place: 0,
+        captions: &[
+            at(
+                "asks only now",
+                "A revision that n2 had fetched earlier could be smaller than one that a client has seen at another shard \
+                 since. So it asks after the write has arrived.",
+            ),
+            at(
+                "A majority of root has confirmed n1",
+                "n1 could have been deposed without knowing it. One round of messages excludes that, and needs no disk.",
+            ),
+            at(
+                "n1 hears that s1 is settled",
+                "The watch has the write, and cannot deliver it yet: s2 might still commit a write with a smaller revision.",
+            ),
+            at(
+                "n3 has proved that it still leads",
+                "n3 has no write under way, and any later leader of s2 will get greater revisions. So the watch can go on.",
+            ),
+        ],
+        next: "Play “A deposed leader cannot settle”: the same proof fails, and keeps a read from missing a write.",
+    },
 ];

@@ -105,6 +105,7 @@ shown! {
     rpc
     saga
     secondary_indexes
+    sequencer
     session_guarantees
     sets
     spanner

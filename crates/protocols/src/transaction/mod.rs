@@ -3,6 +3,7 @@
 pub mod calvin;
 pub mod percolator;
 pub mod saga;
+pub mod sequencer;
 pub mod spanner;
 pub mod three_phase_commit;
 pub mod two_phase_commit;

@@ -4,6 +4,7 @@ mod asked;
 mod calvin;
 mod percolator;
 mod saga;
+mod sequencer;
 mod spanner;
 mod three_phase_commit;
 mod two_phase_commit;
@@ -17,4 +18,5 @@ pub(crate) const ROWS: &[&dyn Row] = &[
     &Adapter::<percolator::Percolator>::NEW,
     &Adapter::<spanner::Spanner>::NEW,
     &Adapter::<calvin::Calvin>::NEW,
+    &Adapter::<sequencer::Sequencer>::NEW,
 ];
