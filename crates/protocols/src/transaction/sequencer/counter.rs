@@ -2,7 +2,8 @@
 //!
 //! A request that is sent after a revision was granted gets a greater one:
 //!
-//! - A request is answered after a round that *began after it arrived*. So no newer sequencer had granted anything when it was sent.
+//! - A request is answered after a round that *began after it arrived*. So no newer sequencer had granted anything when it was
+//!   sent.
 //! - Within a term the counter only rises.
 //! - Only revisions that root's log has reserved are granted, and a new sequencer starts above all of them.
 
@@ -26,8 +27,8 @@ pub enum SequencerAction<A> {
 
 /// Root's leader in one term. `A` says where an answer goes.
 ///
-/// It does no I/O. After each input the host takes [`Sequencer::next_action`] until there is none. The host drops the sequencer when
-/// the term ends. The requests are then lost, and their senders repeat them.
+/// It does no I/O. After each input the host takes [`Sequencer::next_action`] until there is none. The host drops the sequencer
+/// when the term ends. The requests are then lost, and their senders repeat them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Sequencer<A> {
     /// The current revision: no later grant has one up to this. None until the term is open.

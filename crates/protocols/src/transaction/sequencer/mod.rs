@@ -12,10 +12,10 @@
 //! Liveness: every write and read is answered, and a watch comes to every write, also past idle shards and gaps in the revisions.
 //! Needs: a majority of root and of each shard, and leaders that stay long enough.
 //! Departures: a group does not run Raft. Its leader takes over the newest log of a majority, and sends its whole log with each
-//! change; the first copy of a term is the opening entry. Only leaders apply entries. Any node may lead, also one that has no vote,
-//! so that one voter can stand for a majority in explorations. A node campaigns when a group does not answer it. Each shard asks
-//! the sequencer by itself, while a server would add up the requests of its shards. Reads and watches cover all shards, and share
-//! their node's copy of the writes. A watch is answered once for each request, and begins again when its node restarts.
+//! change; the first copy of a term is the opening entry. Only leaders apply entries. Any node may lead, also one that has no
+//! vote, so that one voter can stand for a majority in explorations. A node campaigns when a group does not answer it. Each shard
+//! asks the sequencer by itself, while a server would add up the requests of its shards. Reads and watches cover all shards, and
+//! share their node's copy of the writes. A watch is answered once for each request, and begins again when its node restarts.
 //! Omitted: transactions over several shards, splits, compaction, changes of members, and leases in place of confirmations.
 //! Cost: a write at its shard's leader takes 6 message delays and 10 messages with three voters in each group. 4 delays and 6
 //! messages are for the revision; they need no disk, and are shared by the writes that wait together.
@@ -138,7 +138,8 @@ pub enum Message {
     Settle(Group, Revision, Revision),
     /// To a shard's leader: tell me when you are settled beyond this revision, but do nothing for it.
     Follow(Group, Revision),
-    /// From a shard's leader: these are all writes after the first revision up to the second. That stays true, so it may arrive late.
+    /// From a shard's leader: these are all writes after the first revision up to the second. That stays true, so it may arrive
+    /// late.
     Settled(Group, Revision, Revision, Vec<Event>),
 }
 

@@ -29,7 +29,8 @@ pub struct Ticket(
 pub enum ShardAction<W> {
     /// Ask the sequencer for so many revisions, and call [`ShardLeader::granted`] with the answer. Repeat it until one comes.
     Ask(Ticket, u64),
-    /// Append the writes to the shard's log, in this order and only in this term. Call [`ShardLeader::applied`] as they are applied.
+    /// Append the writes to the shard's log, in this order and only in this term. Call [`ShardLeader::applied`] as they are
+    /// applied.
     Append(Vec<(Revision, W)>),
     /// Ask the shard's voters from now on, and call [`ShardLeader::confirmed`] when a majority knows no newer term.
     Confirm(Round),
@@ -119,9 +120,9 @@ impl<W> ShardLeader<W> {
 
     /// Has the shard settle to a revision that the sequencer has granted *already*.
     ///
-    /// A write up to that revision can still come from three places: the request to the sequencer that is under way, an entry that
-    /// is not applied yet, and a newer leader. The leader waits for the first two. A round that begins after this call excludes the
-    /// third: any newer leader opens its term later, asks later, and gets greater revisions.
+    /// A write up to that revision can still come from three places: the request to the sequencer that is under way, an entry
+    /// that is not applied yet, and a newer leader. The leader waits for the first two. A round that begins after this call
+    /// excludes the third: any newer leader opens its term later, asks later, and gets greater revisions.
     pub fn settle(&mut self, revision: Revision) {
         let is_covered = self.demands.iter().any(|demand| demand.revision >= revision);
         if revision <= self.settled || is_covered || self.mutants.has("idle_shard_never_settles") {

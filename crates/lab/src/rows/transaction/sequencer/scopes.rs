@@ -1,7 +1,7 @@
 //! The bounds within which the sequencer is explored.
 //!
-//! With two nodes and one voter in each group, n1 leads root and s2, and n2 leads s1. Each group's voter is the other node. So a leader
-//! needs messages for every commit and round, and the other node can depose it without its knowledge.
+//! With two nodes and one voter in each group, n1 leads root and s2, and n2 leads s1. Each group's voter is the other node. So a
+//! leader needs messages for every commit and round, and the other node can depose it without its knowledge.
 
 use quorate_explore::Bounds;
 use quorate_protocols::transaction::sequencer::{Group, Term, Timer};
