@@ -47,7 +47,7 @@
 //!
 //! 1. `src/log.rs`: the life of a record, from `append` to `sync`.
 //! 2. `src/log/recovery.rs`: how a torn tail is told from rot.
-//! 3. `tests/crashes.rs`: what must hold, whatever the disk does.
+//! 3. `tests/log/crashes.rs`: what must hold, whatever the disk does.
 //!
 //! How long a sync takes on a given disk, beside the same writes without the log:
 //! `cargo run --release -p quorate-storage --example sync_latency -- DIRECTORY`.

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use quorate_torture::NodeIndex;
 use quorate_torture::command::with_flag;
 
-use crate::{FAILED, cluster, fails};
+use super::{FAILED, cluster, fails};
 
 const FIRST: NodeIndex = NodeIndex(0);
 const SECOND: NodeIndex = NodeIndex(1);

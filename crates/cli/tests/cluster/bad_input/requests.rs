@@ -4,7 +4,7 @@ use etcd_client::{Error, GetOptions, Txn, TxnOp};
 use quorate_torture::NodeIndex;
 use tonic::Code;
 
-use crate::cluster;
+use super::cluster;
 
 #[track_caller]
 fn assert_refused<T>(outcome: Result<T, Error>, code: Code, message: &str) {

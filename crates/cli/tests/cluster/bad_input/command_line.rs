@@ -3,7 +3,7 @@
 use std::net::TcpListener;
 use std::process::Command;
 
-use crate::{FAILED, MISUSED, fails};
+use super::{FAILED, MISUSED, fails};
 
 /// `quorate` with these arguments and nothing from the environment.
 fn quorate(arguments: &[&str]) -> Command {

@@ -1,8 +1,6 @@
 //! Three processes that use TLS between each other and with clients: which clients are served, which are refused, and which
 //! settings change without a restart.
 
-mod frames;
-
 use std::fs::{self, File};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -18,6 +16,8 @@ use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
+
+use crate::frames;
 
 const WITHIN: Duration = Duration::from_secs(60);
 

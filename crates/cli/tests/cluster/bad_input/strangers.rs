@@ -10,7 +10,7 @@ use quorate_torture::{Cluster, NodeIndex};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::cluster;
+use super::cluster;
 
 const FIRST: NodeIndex = NodeIndex(0);
 const STRANGERS: &str = "quorate_peer_strangers_total";

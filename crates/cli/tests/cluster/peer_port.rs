@@ -1,13 +1,13 @@
 //! Connections to the peer port from processes that are no members.
 
-mod frames;
-
 use std::time::Duration;
 
 use quorate_core::NodeId;
 use quorate_torture::{Cluster, NodeIndex};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
+
+use crate::frames;
 
 #[tokio::test]
 async fn nobody_removes_a_member_through_the_peer_port_but_another_member() {

@@ -1,0 +1,27 @@
+//! Nodes as processes, and what their clients and operators see: `cargo test -p quorate --test cluster NAME`.
+//!
+//! New tests with real nodes belong here. Each program in `tests/` compiles the clients again, and cargo runs one program
+//! after another. `open_files.rs` stands apart, because it changes a limit of its own process.
+
+mod auth;
+mod bad_input;
+mod compaction;
+mod corruption;
+mod founding;
+mod frames;
+mod gateway;
+mod lock;
+mod log_ends;
+mod long_reads;
+mod members;
+mod mirror;
+mod multitudes;
+mod operators;
+mod overload;
+mod peer_port;
+mod restore;
+mod slow_peer;
+mod snapshots;
+mod stock_client;
+mod tls;
+mod watches;

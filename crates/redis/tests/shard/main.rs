@@ -1,0 +1,12 @@
+//! The store of a shard, by data type and by feature. The tests are one program, so that what they share is compiled once.
+
+mod bitmap;
+mod collections;
+mod dump;
+mod eviction;
+mod field_expiry;
+mod lock;
+mod message;
+mod script;
+mod store;
+mod stream;

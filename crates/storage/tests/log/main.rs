@@ -1,0 +1,8 @@
+//! The log and the data directory on a simulated disk. The tests are one program, so that what they share is compiled once.
+
+mod corruption;
+mod crashes;
+mod full_disk;
+mod memory_disk;
+mod restoring;
+mod set_aside;
