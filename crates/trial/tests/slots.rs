@@ -1,78 +1,166 @@
-//! Many seeds of the hash keyspace: none may break a rule.
+//! Many seeds of the hash keyspace: none may break a rule, and each deliberate bug is caught.
+//!
+//! | workload | one run again | another number of seeds |
+//! |---|---|---|
+//! | [`KEYSPACE`] | `SLOTS_REPLAY` | `SLOTS_SEEDS` |
+//! | [`CACHE`] | `CACHE_REPLAY` | `CACHE_SEEDS` |
+//! | [`TIMED`] | `TIMED_REPLAY` | `TIMED_SEEDS` |
+//! | [`QUEUES`] | `QUEUES_REPLAY` | `QUEUES_SEEDS` |
+//! | [`GROWTH`] | `GROWTH_REPLAY` | `GROWTH_SEEDS` |
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
 use quorate_core::Mutants;
-use quorate_sim::{Plan, Replay, Until, run_seeds};
-use quorate_trial::slots;
+use quorate_sim::{Bounds, Outcome, Plan, Replay, Until, run_seeds};
+use quorate_trial::slots::{self, Cache, Queues, SlotTrial, Timed};
 
-const COMMAND: &str = "SLOTS_REPLAY={replay} cargo test -p quorate-trial --test slots";
+/// A bug that this many seeds don't show is not caught.
+const SEEDS_MAX: u64 = 1_000;
 
-/// How many seeds the healthy database must stand.
-const SEEDS: u64 = 400;
+/// A workload, and how it is run.
+struct Trial<W> {
+    /// How the names of its environment variables begin.
+    prefix: &'static str,
+    /// The arguments of `cargo test` that choose its test.
+    arguments: &'static str,
+    /// How many seeds the healthy database must stand.
+    seeds: u64,
+    bounds: fn(u64, &str) -> Bounds,
+    judge: fn(Mutants, &Plan) -> Outcome<W>,
+}
 
-#[test]
-fn seeds_of_the_hash_keyspace_break_no_rule() {
-    let replay = std::env::var("SLOTS_REPLAY").ok();
-    if let Some(replay) = replay.map(|replay| replay.parse().expect("it is a replay")) {
-        let plan = Plan::of(&replay, &slots::bounds(replay.seed, COMMAND));
-        let outcome = slots::judge(Mutants::NONE, &plan);
-        outcome.result.unwrap_or_else(|failure| panic!("{failure}"));
-        return;
-    }
-    let threads = std::thread::available_parallelism().map_or(1, usize::from);
-    let tallies: Mutex<BTreeMap<&str, u32>> = Mutex::default();
-    let campaign = run_seeds(0..SEEDS, threads, Until::AllSeeds, |seed| {
-        let plan = Plan::draw(seed, &slots::bounds(seed, COMMAND));
-        let outcome = slots::judge(Mutants::NONE, &plan);
-        let mut tallies = tallies.lock().expect("nobody panics with the tallies in hand");
-        for (name, count) in outcome.workload.tally.each() {
-            *tallies.entry(name).or_default() += count;
+/// How often the runs saw something, by its name.
+type Tallies = BTreeMap<&'static str, u64>;
+
+const KEYSPACE: Trial<SlotTrial> = Trial {
+    prefix: "SLOTS",
+    arguments: "--test slots",
+    seeds: 400,
+    bounds: slots::bounds,
+    judge: slots::judge,
+};
+const CACHE: Trial<Cache> = Trial {
+    prefix: "CACHE",
+    arguments: "--test slots cache",
+    seeds: 32,
+    bounds: slots::bounds,
+    judge: slots::judge_cache,
+};
+const TIMED: Trial<Timed> = Trial {
+    prefix: "TIMED",
+    arguments: "--test slots locks",
+    seeds: 40,
+    bounds: slots::bounds,
+    judge: slots::judge_timed,
+};
+const QUEUES: Trial<Queues> = Trial {
+    prefix: "QUEUES",
+    arguments: "--test slots queues",
+    seeds: 40,
+    bounds: slots::bounds,
+    judge: slots::judge_queues,
+};
+const GROWTH: Trial<SlotTrial> = Trial {
+    prefix: "GROWTH",
+    arguments: "--test slots members",
+    seeds: 100,
+    bounds: slots::growth_bounds,
+    judge: slots::judge_growth,
+};
+
+impl<W> Trial<W> {
+    /// Runs the seeds, of which none may break a rule, and adds up what `tally` counts in each run. If the environment names
+    /// a replay, only that is run, and there are no tallies.
+    fn stand<T>(&self, tally: impl Fn(W) -> T + Sync) -> Option<Tallies>
+    where
+        T: IntoIterator<Item = (&'static str, u64)>,
+    {
+        if let Some(replay) = self.variable("REPLAY") {
+            let replay: Replay = replay.parse().expect("it is a replay");
+            let plan = Plan::of(&replay, &self.bounds_of(replay.seed));
+            (self.judge)(Mutants::NONE, &plan).result.unwrap_or_else(|failure| panic!("{failure}"));
+            return None;
         }
-        outcome.result
-    });
-    let tallies = tallies.into_inner().expect("nobody panicked with the tallies in hand");
-    println!("{campaign}\n{tallies:?}");
-    let failures: Vec<String> = campaign.failures.iter().map(ToString::to_string).collect();
-    assert!(failures.is_empty(), "{}", failures.join("\n"));
-    assert!(tallies["undecided"] <= SEEDS as u32 / 10, "too many histories were not searched");
-    for (name, count) in tallies {
-        assert!(count > 0 || name == "undecided", "no run saw any {name}");
+        let tallies: Mutex<Tallies> = Mutex::default();
+        let campaign = run_seeds(0..self.seeds_wanted(), threads(), Until::AllSeeds, |seed| {
+            let outcome = self.run(Mutants::NONE, seed);
+            let mut tallies = tallies.lock().expect("no thread panics with the lock");
+            for (name, count) in tally(outcome.workload) {
+                *tallies.entry(name).or_default() += count;
+            }
+            outcome.result
+        });
+        let tallies = tallies.into_inner().expect("no thread has panicked with the lock");
+        println!("{campaign}\n{tallies:?}");
+        let failures: Vec<String> = campaign.failures.iter().map(ToString::to_string).collect();
+        assert!(failures.is_empty(), "{}", failures.join("\n"));
+        Some(tallies)
+    }
+
+    /// Asserts that each of these mutants breaks a rule within so many seeds.
+    fn catch(&self, mutants: &[&'static str], seeds: u64) {
+        for name in mutants {
+            let run = |seed| self.run(Mutants::only(name), seed).result;
+            let campaign = run_seeds(0..seeds, threads(), Until::FirstFailure, run);
+            let failure = campaign.failures.first();
+            let failure = failure.unwrap_or_else(|| panic!("{seeds} seeds did not catch {name}"));
+            let what = failure.what.lines().next().unwrap_or_default();
+            println!(
+                "{name:36} {:5}  {:9}  {what:.90}",
+                failure.replay.seed,
+                failure.rule.to_string()
+            );
+        }
+    }
+
+    fn run(&self, mutants: Mutants, seed: u64) -> Outcome<W> {
+        (self.judge)(mutants, &Plan::draw(seed, &self.bounds_of(seed)))
+    }
+
+    fn bounds_of(&self, seed: u64) -> Bounds {
+        let Trial { prefix, arguments, .. } = self;
+        let command = format!("{prefix}_REPLAY={{replay}} cargo test -p quorate-trial {arguments}");
+        (self.bounds)(seed, &command)
+    }
+
+    fn seeds_wanted(&self) -> u64 {
+        self.variable("SEEDS").map_or(self.seeds, |seeds| seeds.parse().expect("it is a number"))
+    }
+
+    fn variable(&self, suffix: &str) -> Option<String> {
+        std::env::var(format!("{}_{suffix}", self.prefix)).ok()
     }
 }
 
-const CACHE_COMMAND: &str = "CACHE_REPLAY={replay} cargo test -p quorate-trial --test slots cache";
+fn threads() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
 
-/// How many seeds the cache must stand, unless `CACHE_SEEDS` says otherwise.
-const CACHE_SEEDS: u64 = 32;
+#[track_caller]
+fn assert_all_seen(tallies: Tallies) {
+    for (name, count) in tallies {
+        assert!(count > 0, "no run saw any {name}");
+    }
+}
+
+#[test]
+fn seeds_of_the_hash_keyspace_break_no_rule() {
+    let tally = |trial: SlotTrial| trial.tally.each().map(|(name, count)| (name, count.into()));
+    let Some(mut tallies) = KEYSPACE.stand(tally) else { return };
+    let undecided = tallies.remove("undecided").expect("they are counted");
+    assert!(undecided <= KEYSPACE.seeds_wanted() / 10, "too many histories were not searched");
+    assert_all_seen(tallies);
+}
+
+#[test]
+fn every_mutant_of_the_hash_keyspace_is_caught() {
+    KEYSPACE.catch(quorate_node::SLOT_MUTANTS, SEEDS_MAX);
+}
 
 #[test]
 fn a_cache_loses_only_what_it_may_and_keeps_its_limit() {
-    if let Ok(replay) = std::env::var("CACHE_REPLAY") {
-        let replay: Replay = replay.parse().expect("it is a replay");
-        let plan = Plan::of(&replay, &slots::bounds(replay.seed, CACHE_COMMAND));
-        let outcome = slots::judge_cache(Mutants::NONE, &plan);
-        outcome.result.unwrap_or_else(|failure| panic!("{failure}"));
-        return;
-    }
-    let seeds = std::env::var("CACHE_SEEDS").ok();
-    let seeds = seeds.map_or(CACHE_SEEDS, |seeds| seeds.parse().expect("it is a number"));
-    let threads = std::thread::available_parallelism().map_or(1, usize::from);
-    let tallies: Mutex<BTreeMap<&str, u64>> = Mutex::default();
-    let campaign = run_seeds(0..seeds, threads, Until::AllSeeds, |seed| {
-        let plan = Plan::draw(seed, &slots::bounds(seed, CACHE_COMMAND));
-        let outcome = slots::judge_cache(Mutants::NONE, &plan);
-        let mut tallies = tallies.lock().expect("no thread panics with the lock");
-        for (name, count) in outcome.workload.tally {
-            *tallies.entry(name).or_default() += count;
-        }
-        outcome.result
-    });
-    let tallies = tallies.into_inner().expect("no thread has panicked with the lock");
-    println!("{campaign}\n{tallies:?}");
-    let failures: Vec<String> = campaign.failures.iter().map(ToString::to_string).collect();
-    assert!(failures.is_empty(), "{}", failures.join("\n"));
+    let Some(tallies) = CACHE.stand(|cache| cache.tally) else { return };
     for name in ["hits", "evictions", "writes without room", "splits"] {
         assert!(tallies.get(name) > Some(&0), "no run saw any {name}");
     }
@@ -80,189 +168,61 @@ fn a_cache_loses_only_what_it_may_and_keeps_its_limit() {
 
 #[test]
 fn every_mutant_of_the_cache_is_caught() {
-    let threads = std::thread::available_parallelism().map_or(1, usize::from);
-    for name in quorate_node::EVICTION_MUTANTS {
-        let campaign = run_seeds(0..CACHE_SEEDS, threads, Until::FirstFailure, |seed| {
-            let plan = Plan::draw(seed, &slots::bounds(seed, CACHE_COMMAND));
-            slots::judge_cache(Mutants::only(name), &plan).result
-        });
-        let failure = campaign.failures.first();
-        let failure = failure.unwrap_or_else(|| panic!("{CACHE_SEEDS} seeds did not catch {name}"));
-        println!("{name:36} {:5}  {:.90}", failure.replay.seed, failure.what);
-    }
+    CACHE.catch(quorate_node::EVICTION_MUTANTS, CACHE.seeds);
 }
-
-/// A bug that this many seeds don't show is not caught.
-const SEEDS_MAX: u64 = 1_000;
-
-#[test]
-fn every_mutant_of_the_hash_keyspace_is_caught() {
-    let threads = std::thread::available_parallelism().map_or(1, usize::from);
-    for name in quorate_node::SLOT_MUTANTS {
-        let campaign = run_seeds(0..SEEDS_MAX, threads, Until::FirstFailure, |seed| {
-            let plan = Plan::draw(seed, &slots::bounds(seed, COMMAND));
-            slots::judge(Mutants::only(name), &plan).result
-        });
-        let failure = campaign.failures.into_iter().next();
-        let failure = failure.unwrap_or_else(|| panic!("{SEEDS_MAX} seeds did not catch {name}"));
-        let what: String =
-            failure.what.lines().next().unwrap_or_default().chars().take(90).collect();
-        println!("{name:32} {:5}  {:9}  {what}", failure.replay.seed, failure.rule.to_string());
-    }
-}
-
-const TIMED_COMMAND: &str = "TIMED_REPLAY={replay} cargo test -p quorate-trial --test slots locks";
-
-/// How many seeds locks, expiry and rate limits must stand, unless `TIMED_SEEDS` says otherwise.
-const TIMED_SEEDS: u64 = 40;
 
 #[test]
 fn locks_expiry_and_rate_limits_keep_their_promises() {
-    if let Ok(replay) = std::env::var("TIMED_REPLAY") {
-        let replay: Replay = replay.parse().expect("it is a replay");
-        let plan = Plan::of(&replay, &slots::bounds(replay.seed, TIMED_COMMAND));
-        let outcome = slots::judge_timed(Mutants::NONE, &plan);
-        outcome.result.unwrap_or_else(|failure| panic!("{failure}"));
-        return;
-    }
-    let seeds = std::env::var("TIMED_SEEDS").ok();
-    let seeds = seeds.map_or(TIMED_SEEDS, |seeds| seeds.parse().expect("it is a number"));
-    let threads = std::thread::available_parallelism().map_or(1, usize::from);
-    let tallies: Mutex<BTreeMap<&str, usize>> = Mutex::default();
-    let campaign = run_seeds(0..seeds, threads, Until::AllSeeds, |seed| {
-        let plan = Plan::draw(seed, &slots::bounds(seed, TIMED_COMMAND));
-        let outcome = slots::judge_timed(Mutants::NONE, &plan);
-        let mut tallies = tallies.lock().expect("no thread panics with the lock");
-        for (name, count) in outcome.workload.tally() {
-            *tallies.entry(name).or_default() += count;
-        }
-        outcome.result
-    });
-    let tallies = tallies.into_inner().expect("no thread has panicked with the lock");
-    println!("{campaign}\n{tallies:?}");
-    let failures: Vec<String> = campaign.failures.iter().map(ToString::to_string).collect();
-    assert!(failures.is_empty(), "{}", failures.join("\n"));
-    for (name, count) in tallies {
-        assert!(count > 0, "no run saw any {name}");
-    }
+    let tally = |timed: Timed| timed.tally().map(|(name, count)| (name, count as u64));
+    let Some(tallies) = TIMED.stand(tally) else { return };
+    assert_all_seen(tallies);
 }
 
 #[test]
 fn every_mutant_of_time_is_caught() {
-    let threads = std::thread::available_parallelism().map_or(1, usize::from);
-    for name in quorate_node::TIME_MUTANTS {
-        let campaign = run_seeds(0..TIMED_SEEDS, threads, Until::FirstFailure, |seed| {
-            let plan = Plan::draw(seed, &slots::bounds(seed, TIMED_COMMAND));
-            slots::judge_timed(Mutants::only(name), &plan).result
-        });
-        let failure = campaign.failures.first();
-        let failure = failure.unwrap_or_else(|| panic!("{TIMED_SEEDS} seeds did not catch {name}"));
-        println!("{name:36} {:5}  {:.90}", failure.replay.seed, failure.what);
-    }
+    TIMED.catch(quorate_node::TIME_MUTANTS, TIMED.seeds);
 }
-
-const QUEUES_COMMAND: &str =
-    "QUEUES_REPLAY={replay} cargo test -p quorate-trial --test slots queues";
-
-/// How many seeds the queues must stand, unless `QUEUES_SEEDS` says otherwise.
-const QUEUES_SEEDS: u64 = 40;
 
 #[test]
 fn queues_lose_nothing_give_nothing_twice_and_wake_their_clients() {
-    if let Ok(replay) = std::env::var("QUEUES_REPLAY") {
-        let replay: Replay = replay.parse().expect("it is a replay");
-        let plan = Plan::of(&replay, &slots::bounds(replay.seed, QUEUES_COMMAND));
-        let outcome = slots::judge_queues(Mutants::NONE, &plan);
-        outcome.result.unwrap_or_else(|failure| panic!("{failure}"));
-        return;
-    }
-    let seeds = std::env::var("QUEUES_SEEDS").ok();
-    let seeds = seeds.map_or(QUEUES_SEEDS, |seeds| seeds.parse().expect("it is a number"));
-    let threads = std::thread::available_parallelism().map_or(1, usize::from);
-    let tallies = Mutex::new([0; 4]);
-    let campaign = run_seeds(0..seeds, threads, Until::AllSeeds, |seed| {
-        let plan = Plan::draw(seed, &slots::bounds(seed, QUEUES_COMMAND));
-        let outcome = slots::judge_queues(Mutants::NONE, &plan);
-        let counts = outcome.workload.taken().into_iter().chain([outcome.workload.wake_ups]);
-        let mut tallies = tallies.lock().expect("no thread panics with the lock");
-        tallies.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count);
-        outcome.result
-    });
-    let tallies = tallies.into_inner().expect("no thread has panicked with the lock");
-    println!("{campaign}\ndelivered, read, popped, woken: {tallies:?}");
-    let failures: Vec<String> = campaign.failures.iter().map(ToString::to_string).collect();
-    assert!(failures.is_empty(), "{}", failures.join("\n"));
-    assert!(!tallies.contains(&0), "a kind of client never got anything");
+    let tally = |queues: Queues| {
+        let [delivered, read, popped] = queues.taken();
+        [
+            ("deliveries", delivered),
+            ("reads", read),
+            ("pops", popped),
+            ("wake-ups", queues.wake_ups),
+        ]
+        .map(|(name, count)| (name, count as u64))
+    };
+    let Some(tallies) = QUEUES.stand(tally) else { return };
+    assert_all_seen(tallies);
 }
 
 #[test]
 fn the_judge_of_queues_catches_lost_wake_ups_and_repeated_writes() {
-    let threads = std::thread::available_parallelism().map_or(1, usize::from);
-    for name in quorate_node::WAIT_MUTANTS.iter().chain(&["takes_repeated_requests"]) {
-        let campaign = run_seeds(0..SEEDS_MAX, threads, Until::FirstFailure, |seed| {
-            let plan = Plan::draw(seed, &slots::bounds(seed, QUEUES_COMMAND));
-            slots::judge_queues(Mutants::only(name), &plan).result
-        });
-        let failure = campaign.failures.first();
-        let failure = failure.unwrap_or_else(|| panic!("{SEEDS_MAX} seeds did not catch {name}"));
-        println!("{name:36} {:5}  {:.90}", failure.replay.seed, failure.what);
-    }
+    QUEUES.catch(quorate_node::WAIT_MUTANTS, SEEDS_MAX);
+    QUEUES.catch(&["takes_repeated_requests"], SEEDS_MAX);
 }
-
-const GROWTH_COMMAND: &str =
-    "GROWTH_REPLAY={replay} cargo test -p quorate-trial --test slots members";
-
-/// How many seeds the balancer must stand, unless `GROWTH_SEEDS` says otherwise.
-const GROWTH_SEEDS: u64 = 100;
 
 #[test]
 fn while_members_come_and_go_no_rule_breaks_and_the_cluster_ends_balanced() {
-    if let Ok(replay) = std::env::var("GROWTH_REPLAY") {
-        let replay: Replay = replay.parse().expect("it is a replay");
-        let plan = Plan::of(&replay, &slots::growth_bounds(replay.seed, GROWTH_COMMAND));
-        let outcome = slots::judge_growth(Mutants::NONE, &plan);
-        outcome.result.unwrap_or_else(|failure| panic!("{failure}"));
-        return;
-    }
-    let seeds = std::env::var("GROWTH_SEEDS").ok();
-    let seeds = seeds.map_or(GROWTH_SEEDS, |seeds| seeds.parse().expect("it is a number"));
-    let threads = std::thread::available_parallelism().map_or(1, usize::from);
-    let tallies: Mutex<BTreeMap<&str, u32>> = Mutex::default();
-    let campaign = run_seeds(0..seeds, threads, Until::AllSeeds, |seed| {
-        let plan = Plan::draw(seed, &slots::growth_bounds(seed, GROWTH_COMMAND));
-        let outcome = slots::judge_growth(Mutants::NONE, &plan);
-        let growth = outcome.workload.growth_tally();
-        let mut tallies = tallies.lock().expect("no thread panics with the lock");
-        for (name, count) in [
-            ("moves", outcome.workload.tally.moves),
+    let tally = |trial: SlotTrial| {
+        let growth = trial.growth_tally();
+        [
+            ("moves", trial.tally.moves),
             ("splits by size", growth.split_by_size),
             ("members lost while joining", growth.lost_while_joining),
             ("members removed with replicas", growth.removed_with_replicas),
             ("members removed empty", growth.removed_empty),
-        ] {
-            *tallies.entry(name).or_default() += count;
-        }
-        outcome.result
-    });
-    let tallies = tallies.into_inner().expect("no thread has panicked with the lock");
-    println!("{campaign}\n{tallies:?}");
-    let failures: Vec<String> = campaign.failures.iter().map(ToString::to_string).collect();
-    assert!(failures.is_empty(), "{}", failures.join("\n"));
-    for (name, count) in tallies {
-        assert!(count > 0, "no run saw any {name}");
-    }
+        ]
+        .map(|(name, count)| (name, count.into()))
+    };
+    let Some(tallies) = GROWTH.stand(tally) else { return };
+    assert_all_seen(tallies);
 }
 
 #[test]
 fn every_mutant_of_placement_is_caught() {
-    let threads = std::thread::available_parallelism().map_or(1, usize::from);
-    for name in quorate_node::PLACEMENT_MUTANTS {
-        let campaign = run_seeds(0..SEEDS_MAX, threads, Until::FirstFailure, |seed| {
-            let plan = Plan::draw(seed, &slots::growth_bounds(seed, GROWTH_COMMAND));
-            slots::judge_growth(Mutants::only(name), &plan).result
-        });
-        let failure = campaign.failures.first();
-        let failure = failure.unwrap_or_else(|| panic!("{SEEDS_MAX} seeds did not catch {name}"));
-        println!("{name:36} {:5}  {:.90}", failure.replay.seed, failure.what);
-    }
+    GROWTH.catch(quorate_node::PLACEMENT_MUTANTS, SEEDS_MAX);
 }
