@@ -62,6 +62,18 @@ fn replaced_names_do_not_come_back() {
     assert_none(&violations(".rs", |file, text| replaced_names(REPLACED, file, text)));
 }
 
+/// `Cargo.toml` turns debug assertions on for `protocols` alone. Elsewhere, no test would evaluate one.
+#[test]
+fn only_protocols_assert_in_debug_builds_alone() {
+    let forms =
+        ["assert!", "assert_eq!", "assert_ne!", "assertions"].map(|it| format!("debug_{it}"));
+    assert_none(&violations(".rs", |file, text| {
+        let is_off = file.starts_with("crates/") && !file.starts_with("crates/protocols/");
+        let found = forms.iter().filter(|form| is_off && text.contains(form.as_str()));
+        found.map(|form| format!("{file}: {form} is off in tests; use assert!")).collect()
+    }));
+}
+
 #[test]
 fn each_check_finds_what_it_is_for() {
     let body = "        step();\n".repeat(99);
