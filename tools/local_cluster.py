@@ -6,6 +6,7 @@ script, an error, Ctrl-C or SIGTERM (`stop_when_terminated`). Everything listens
 Run by itself, it installs etcd and prints where its binaries are.
 """
 
+import fcntl
 import json
 import os
 import random
@@ -25,9 +26,12 @@ TARGET = Path(os.environ.get("CARGO_TARGET_DIR") or ROOT / "target")
 NODES = 5
 PORTS_PER_NODE = 10
 # Below the ports that Linux hands out by itself, so that no connection takes one between the look and the start.
-BASE_PORTS = range(13_000, 32_000)
+# Also below the fixed ports of other scripts, which may start later.
+BASE_PORTS = range(13_000, 22_000, PORTS_PER_NODE)
 READY_WITHIN_S = 60
 STOP_WITHIN_S = 10
+# The sockets by which this process holds ports: see `free_base_port`.
+CLAIMS = []
 
 
 class ClusterError(Exception):
@@ -38,11 +42,16 @@ def python_with(home, *packages):
     """The interpreter of an environment of its own under target/, in which these packages of PyPI are."""
     home = TARGET / home
     python, installed = home / "bin" / "python", home / "installed"
-    if not installed.exists() or installed.read_text().split() != list(packages):
-        venv.create(home, with_pip=True, clear=True)
-        pip = [str(python), "-m", "pip", "install", "--quiet", "--disable-pip-version-check"]
-        subprocess.run([*pip, *packages], check=True, stdin=subprocess.DEVNULL)
-        installed.write_text("\n".join(packages))
+    home.parent.mkdir(parents=True, exist_ok=True)
+    with open(f"{home}.lock", "w") as lock:
+        # Scripts that run side by side may need the same environment.
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not installed.exists() or installed.read_text().split() != list(packages):
+            # A pip of its own would take longer to install than most packages do.
+            venv.create(home, clear=True)
+            pip = [Path(sys.base_prefix) / "bin" / "python3", "-m", "pip", "--python", python, "--disable-pip-version-check"]
+            subprocess.run([*pip, "install", "--quiet", *packages], check=True, stdin=subprocess.DEVNULL)
+            installed.write_text("\n".join(packages))
     return python
 
 
@@ -63,13 +72,31 @@ def stop_when_terminated():
 
 
 def free_base_port(nodes=NODES):
-    """A port from which on a cluster has all of its ports free."""
+    """A port from which on a cluster has all of its ports free.
+
+    No other script is given them until this one ends, not even while a node is down: this process holds the UDP port with the
+    number of each node's first port.
+    """
     for _ in range(1000):
         base = random.choice(BASE_PORTS)
-        ports = [base + PORTS_PER_NODE * k + offset for k in range(nodes) for offset in (0, 1)]
-        if all(map(is_free, ports)):
+        firsts = [base + PORTS_PER_NODE * k for k in range(nodes)]
+        if all(is_free(first) and is_free(first + 1) for first in firsts) and claim(firsts):
             return base
     raise ClusterError(f"no {nodes * 2} free ports were found between {BASE_PORTS[0]} and {BASE_PORTS[-1]}")
+
+
+def claim(ports):
+    """Binds all of these UDP ports until this process ends, or none. Returns whether it did."""
+    held = [socket.socket(type=socket.SOCK_DGRAM) for _ in ports]
+    try:
+        for holder, port in zip(held, ports):
+            holder.bind(("127.0.0.1", port))
+    except OSError:
+        for holder in held:
+            holder.close()
+        return False
+    CLAIMS.extend(held)
+    return True
 
 
 def is_free(port):

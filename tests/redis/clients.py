@@ -172,6 +172,11 @@ def count_together(connect: Any) -> None:
 
 def use_cli(port: int, cluster_port: int) -> None:
     """redis-cli, on the plain port and as a cluster client."""
+    from servers import redis_program
+
+    if not shutil.which("redis-cli"):
+        # Debian has both programs in one package.
+        redis_program()
     program = shutil.which("redis-cli")
     if program is None:
         sys.exit("there is no redis-cli; install it, for instance with `apt-get install redis-tools`")
