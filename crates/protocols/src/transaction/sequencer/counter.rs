@@ -18,8 +18,10 @@ use super::rounds::{Round, Rounds};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SequencerAction<A> {
     /// Append to root's log that revisions up to this one are taken, and call [`Sequencer::reserved`] when that is applied.
+    /// It is asked for only once, so a host whose log refuses it must try again.
     Reserve(Revision),
-    /// Ask root's voters from now on, and call [`Sequencer::confirmed`] when a majority knows no newer term.
+    /// Ask root's voters from now on, and call [`Sequencer::confirmed`] when a majority knows no newer term. Repeat it until
+    /// then: no other round begins meanwhile.
     Confirm(Round),
     /// Answer a request. Its revisions end with this one; if it asked for none, this is the current revision.
     Grant(A, Revision),
@@ -28,7 +30,7 @@ pub enum SequencerAction<A> {
 /// Root's leader in one term. `A` says where an answer goes.
 ///
 /// It does no I/O. After each input the host takes [`Sequencer::next_action`] until there is none. The host drops the sequencer
-/// when the term ends. The requests are then lost, and their senders repeat them.
+/// when the node stops leading. The requests are then lost, and their senders repeat them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Sequencer<A> {
     /// The current revision: no later grant has one up to this. None until the term is open.
@@ -56,10 +58,11 @@ impl<A> Sequencer<A> {
         }
     }
 
-    /// The term's opening entry is applied. Earlier terms have reserved the revisions up to `reserved`.
+    /// The term's opening entry is applied. Earlier terms have reserved the revisions up to `reserved`, which is 0 in a new log.
     pub fn open(&mut self, reserved: Revision) {
-        self.reserved =
-            if self.mutants.has("ignores_the_reserve") { Revision::EMPTY } else { reserved };
+        let known = Some(reserved).filter(|_| !self.mutants.has("ignores_the_reserve"));
+        // No write may have the revision of the empty store.
+        self.reserved = known.unwrap_or_default().max(Revision::EMPTY);
         self.current = Some(self.reserved);
     }
 
@@ -91,6 +94,8 @@ impl<A> Sequencer<A> {
         if let Some(round) = self.rounds.begin() {
             return Some(SequencerAction::Confirm(round));
         }
+        // A request for more revisions than are left gets no answer: its revisions would be those of other requests.
+        while self.waiting.pop_front_if(|it| current.0.checked_add(it.1).is_none()).is_some() {}
         let &(_, count, round) = self.waiting.front()?;
         let last = current.plus(count);
         if last > self.reserved && !self.is_reserving {
@@ -113,5 +118,36 @@ impl<A> Sequencer<A> {
     /// How many rounds a majority has answered.
     pub fn rounds(&self) -> u64 {
         self.rounds.confirmed().0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The grants of a new sequencer whose root answers everything.
+    fn grants(reserved: Revision, counts: &[u64]) -> Vec<(usize, Revision)> {
+        let mut sequencer = Sequencer::new(10, LabMutants::NONE);
+        sequencer.open(reserved);
+        counts.iter().enumerate().for_each(|(asker, count)| sequencer.ask(asker, *count));
+        let mut grants = Vec::new();
+        while let Some(action) = sequencer.next_action() {
+            match action {
+                SequencerAction::Reserve(upto) => sequencer.reserved(upto),
+                SequencerAction::Confirm(round) => sequencer.confirmed(round),
+                SequencerAction::Grant(asker, last) => grants.push((asker, last)),
+            }
+        }
+        grants
+    }
+
+    #[test]
+    fn the_first_write_comes_after_the_empty_store() {
+        assert_eq!(grants(Revision(0), &[0, 1]), [(0, Revision::EMPTY), (1, Revision(2))]);
+    }
+
+    #[test]
+    fn a_request_for_more_revisions_than_are_left_is_dropped() {
+        assert_eq!(grants(Revision(5), &[u64::MAX, 1, 1]), [(1, Revision(6)), (2, Revision(7))]);
     }
 }

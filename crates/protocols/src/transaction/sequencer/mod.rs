@@ -11,14 +11,18 @@
 //! Reads and watches wait for that.
 //! Liveness: every write and read is answered, and a watch comes to every write, also past idle shards and gaps in the revisions.
 //! Needs: a majority of root and of each shard, and leaders that stay long enough.
-//! Departures: a group does not run Raft. Its leader takes over the newest log of a majority, and sends its whole log with each
-//! change; the first copy of a term is the opening entry. Only leaders apply entries. Any node may lead, also one that has no
-//! vote, so that one voter can stand for a majority in explorations. A node campaigns when a group does not answer it. Each shard
-//! asks the sequencer by itself, while a server would add up the requests of its shards. Reads and watches cover all shards, and
-//! share their node's copy of the writes. A watch is answered once for each request, and begins again when its node restarts.
-//! Omitted: transactions over several shards, splits, compaction, changes of members, and leases in place of confirmations.
+//! Departures: a group does not run Raft. Each term belongs to one node, and term 0 needs no election. A leader takes over the
+//! newest log of a majority, and sends its whole log with each change; the first copy of a term is the opening entry. Only
+//! leaders apply entries, in the step that commits them. Any node may lead, also one that has no vote, so that one voter can
+//! stand for a majority in explorations. A node campaigns when a group does not answer it. A write is only a name. Nodes repeat
+//! it until it is answered, and a shard's log takes each name once. Each shard asks the sequencer by itself, while a server would
+//! add up the requests of its shards. Reads and watches cover all shards, and share their node's copy of the writes. A node has
+//! one watch, which starts at the first write, is answered once for each request, and begins again when the node restarts.
+//! Omitted: transactions over several shards, splits, compaction, changes of members, leases in place of confirmations, and
+//! reserving ahead of need.
 //! Cost: a write at its shard's leader takes 6 message delays and 10 messages with three voters in each group. 4 delays and 6
-//! messages are for the revision; they need no disk, and are shared by the writes that wait together.
+//! messages are for the revision, and are shared by the writes that wait together. They need no disk, unless the reserve is used
+//! up.
 //! Boundary: without a majority of root no shard can write, even if all its own voters are well (the trace `root_stops_all`).
 //! Read next: `ShardLeader::settle` in `shard.rs`, then the trace `a_watch_passes_an_idle_shard`.
 

@@ -147,7 +147,8 @@ impl Node {
             Message::Group(group, term, it) => self.on_replicate(from, (group, term), it, outbox),
             Message::Grant(Purpose::Client(incarnation, id), current) => {
                 // Request ids begin again after a crash, and an older revision may lack writes that the client knows.
-                if incarnation == self.incarnation
+                let is_trusted = outbox.config.mutants.has("takes_a_grant_from_before_its_crash");
+                if (incarnation == self.incarnation || is_trusted)
                     && let Some(refusal) = self.reader.on_current(id, current)
                 {
                     outbox.out.reply(id, refusal);
@@ -161,7 +162,7 @@ impl Node {
             }
             Message::Settled(shard, after, upto, events) => {
                 self.disarm(Timer::Elect(shard), outbox);
-                self.reader.on_settled(shard, after, upto, events);
+                self.reader.on_settled(shard, after, upto, events, outbox.config.mutants);
             }
             message => {
                 if let Some(leading) = self.leading.get_mut(&addressee(&message)) {

@@ -98,9 +98,11 @@ impl Reader {
         after: Revision,
         upto: Revision,
         events: Vec<Event>,
+        mutants: LabMutants,
     ) {
         // An answer to an earlier incarnation may begin beyond what this one has.
-        if let Some(position) = self.positions.get_mut(&shard).filter(|known| after <= **known) {
+        let joins = |known: Revision| after <= known || mutants.has("takes_writes_beyond_a_hole");
+        if let Some(position) = self.positions.get_mut(&shard).filter(|known| joins(**known)) {
             *position = upto.max(*position);
             self.events.extend(events);
         }
@@ -143,7 +145,7 @@ impl Reader {
             let unbroken = (Revision::EMPTY.0 + 1..).take_while(has_write).last();
             upto = upto.min(unbroken.map_or(Revision::EMPTY, Revision));
         }
-        if upto <= self.delivered {
+        if upto <= self.delivered && !mutants.has("answers_without_progress") {
             return None;
         }
         let id = self.watchers.pop_front()?;

@@ -30,9 +30,11 @@ pub enum ShardAction<W> {
     /// Ask the sequencer for so many revisions, and call [`ShardLeader::granted`] with the answer. Repeat it until one comes.
     Ask(Ticket, u64),
     /// Append the writes to the shard's log, in this order and only in this term. Call [`ShardLeader::applied`] as they are
-    /// applied.
+    /// applied, also for a write that changes nothing. A host whose log refuses them must try again before it appends later ones,
+    /// or stop leading.
     Append(Vec<(Revision, W)>),
-    /// Ask the shard's voters from now on, and call [`ShardLeader::confirmed`] when a majority knows no newer term.
+    /// Ask the shard's voters from now on, and call [`ShardLeader::confirmed`] when a majority knows no newer term. Repeat
+    /// it until then: no other round begins meanwhile.
     Confirm(Round),
 }
 
@@ -48,7 +50,8 @@ struct Demand {
 /// A shard's leader in one term. `W` is a write.
 ///
 /// It does no I/O. After each input the host takes [`ShardLeader::next_action`] until there is none, and then looks at
-/// [`ShardLeader::settled`]. The host drops the leader when the term ends. Writes that were not appended have then not happened.
+/// [`ShardLeader::settled`]. The host drops the leader when the node stops leading. Writes that were not appended have then not
+/// happened.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ShardLeader<W> {
     /// That of the newest batch.
@@ -96,16 +99,19 @@ impl<W> ShardLeader<W> {
         self.applied(last);
     }
 
-    /// A write has arrived.
+    /// A write has arrived. One that arrives twice gets two revisions, so the host must know it again if clients repeat writes.
     pub fn write(&mut self, write: W) {
         self.queued.push(write);
     }
 
     /// The sequencer has granted the revisions that end with `last`. An answer to any but the open request is ignored.
     pub fn granted(&mut self, ticket: Ticket, last: Revision) {
-        let Some((_, count)) = self.unanswered().filter(|(open, _)| *open == ticket) else {
+        let Some((open, count)) = self.unanswered() else { return };
+        let is_of_the_term = ticket.0 == open.0 || self.mutants.has("takes_an_earlier_terms_grant");
+        let is_of_the_batch = ticket.1 == open.1 || self.mutants.has("takes_a_grant_twice");
+        if !is_of_the_term || !is_of_the_batch {
             return;
-        };
+        }
         self.first = last.0.checked_sub(count).map(|before| Revision(before + 1));
         self.spare = self.mutants.has("fetches_in_advance").then_some(last);
     }
