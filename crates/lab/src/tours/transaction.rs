@@ -158,9 +158,9 @@ pub(super) const TOURS: &[Tour] = &[
         place: 0,
         captions: &[
             at(
-                "asks only now",
+                "until it has a revision",
                 "A revision that n2 had fetched earlier could be smaller than one that a client has seen at another shard \
-                 since. So it asks after the write has arrived.",
+                 since. So it asks only now, after the write has arrived.",
             ),
             at(
                 "A majority of root has confirmed n1",

@@ -12,12 +12,14 @@ use quorate_trace::{Fact, StepLog, Teller};
 /// How long a run that shows a bug is looked for. Most take milliseconds, but tests may run on a busy machine.
 const FOUND_WITHIN: Duration = Duration::from_secs(30);
 
-/// Bugs of three-phase commit that need an order of events which hardly any seed has. The explorer finds them.
-const ONLY_EXPLORED: [&str; 4] = [
+/// Bugs that only the explorer finds. Those of three-phase commit need an order of events which hardly any seed has. The last is
+/// the sequencer's, and needs the id of a request to be given out again after a crash, which no simulation does.
+const ONLY_EXPLORED: [&str; 5] = [
     "aborts_if_one_is_uncertain",
     "commits_if_one_has_precommitted",
     "listens_to_the_dead",
     "takes_part_after_a_crash",
+    "takes_a_grant_from_before_its_crash",
 ];
 
 /// The setups in which a row is looked at: all scenarios, and its usual one.

@@ -70,19 +70,19 @@ impl Clients {
                 Err(Broken::new("real_time", what))
             }
             (Request::Read, Response::Read(at, events)) => self.read(*at, events),
-            (Request::ReadAt(at), Response::Read(_, events)) => self.read(at, events),
+            (Request::ReadAt(named), Response::Read(at, events)) if named == *at => {
+                self.read(named, events)
+            }
             (Request::ReadAt(at), Response::FutureRevision) if at > known => Ok(()),
             (Request::ReadAt(at), Response::FutureRevision) => {
                 let what = format!("{at:?} is refused as future, and a client knew {known:?}");
                 Err(Broken::new("real_time", what))
             }
-            (Request::Watch, Response::Created(events, progress)) => {
-                self.watches.remove(&node);
-                self.watch(node, events, *progress)
-            }
-            (Request::Watch, Response::Watched(events, progress)) => {
-                self.watch(node, events, *progress)
-            }
+            // Only a crash lets a watch begin again, whatever the node calls its answer.
+            (
+                Request::Watch,
+                Response::Created(events, progress) | Response::Watched(events, progress),
+            ) => self.watch(node, events, *progress),
             _ => Err(Broken::new("termination", format!("{request:?} is answered {response:?}"))),
         }
     }
@@ -152,6 +152,10 @@ impl Clients {
         }
         if progress < reported.max(last) {
             return broken("progress", format!("goes back to {progress:?}"));
+        }
+        // Otherwise a watch that is stuck could answer every request, and would never be seen to wait.
+        if progress == reported {
+            return broken("watch_liveness", format!("answers, and is still at {progress:?}"));
         }
         self.watches.insert(node, (last, progress));
         self.watched_upto = self.watched_upto.max(progress);

@@ -56,7 +56,7 @@ const CLAIMS: &[Claim] = &[
 /// A setup in which only the named faults strike.
 macro_rules! scripted {
     ($words:literal) => {
-        concat!("loss=0&duplicates=0&late=0&crashes=0&partitions=0&pauses=0&delay=3-3&", $words)
+        concat!("loss=0&duplicates=0&crashes=0&partitions=0&pauses=0&delay=3-3&", $words)
     };
 }
 
@@ -70,6 +70,13 @@ const SLOW_ELECTION: &str = scripted!(
 /// A read or a watch begins at the shard's leader. Then that is cut off, and n3 takes over and writes.
 const DEPOSED_READER: &str = scripted!("shards=1&asks=n2.1@5,n3@20&faults=cut:n2@12+480");
 const DEPOSED_WATCHER: &str = scripted!("shards=1&asks=n2.2@5,n3@20&faults=cut:n2@12+480");
+/// The sequencer's answer for w1 takes so long that n2 crashes, leads its shard again, and has asked for w3 when it arrives.
+const SLOW_GRANT: &str =
+    scripted!("asks=n2@0,n3.4@20,n2@100&faults=slow:n1.n2-400@8+600,crash:n2@15+10");
+/// n3 has w1, and asks the shard for what came after it. It crashes and forgets w1 before the answer arrives.
+const SLOW_ANSWER: &str = scripted!(
+    "shards=1&asks=n2@0,n3.1@30,n2@60,n3.1@90,n3.1@200&faults=slow:n2.n3-50@103+20,crash:n3@125+5"
+);
 /// One voter of the shard is cut off for the whole run.
 const VOTER_GONE: &str = scripted!("nodes=4&shards=1&asks=n1.1@0&faults=cut:n4@0+800&patience=0");
 
@@ -79,15 +86,20 @@ const MUTANTS: &[Mutant] = mutants! {
     "believes_that_it_leads" breaks "real_time": "The sequencer answers without a confirmation, so also when it is deposed.";
     "joins_a_round_under_way" breaks "real_time" in SLOW_ROUND: "The sequencer answers a request after a round that began before the request came.";
     "asks_before_it_leads" breaks "snapshot" in SLOW_ELECTION: "A candidate asks for revisions, and later numbers a write below what the old leader has settled.";
+    "takes_a_grant_twice" breaks "uniqueness": "A leader takes a repeated answer of the sequencer for the answer to its next request.";
+    "takes_an_earlier_terms_grant" breaks "real_time" in SLOW_GRANT: "A leader numbers a write with revisions that it asked for in an earlier term.";
+    "takes_a_grant_from_before_its_crash" breaks "real_time": "A node reads at a revision that it asked for before it crashed.";
     "settles_before_its_term_opens" breaks "snapshot": "A new leader settles before it has applied the writes of earlier terms.";
     "proves_in_parallel" breaks "snapshot" in DEPOSED_READER: "A leader proves that it leads while a read still waits for its revision.";
     "settles_past_its_request" breaks "snapshot": "A leader settles while the sequencer's answer for its writes is under way.";
     "settles_past_its_log" breaks "snapshot": "A leader settles beyond an entry that it has not applied yet.";
     "trusts_the_clients_revision" breaks "snapshot": "Shards settle to a revision that a client names, although it was never handed out.";
+    "takes_writes_beyond_a_hole" breaks "snapshot" in SLOW_ANSWER: "A node that has restarted takes a shard's late answer, which leaves out the writes that it had before.";
     "follows_the_fastest_shard" breaks "watch_order": "A watch delivers a write before the other shards are settled to it.";
     "reports_progress_early" breaks "progress": "A watch reports the position of its furthest shard, ahead of its events.";
     "idle_shard_never_settles" breaks "watch_liveness": "A shard is settled only as far as its last write.";
     "waits_for_the_next_revision" breaks "watch_liveness": "A watch stops at a revision that no write has.";
+    "answers_without_progress" breaks "watch_liveness": "A watch answers that nothing has happened, instead of waiting for the shards.";
     "watch_only_listens" breaks "watch_liveness" in DEPOSED_WATCHER: "A watch never asks the sequencer, and so does not notice that it follows a deposed leader.";
     "settles_with_all" breaks "termination" in VOTER_GONE: "A leader settles only when all voters have confirmed it, instead of a majority.";
 };
@@ -115,9 +127,9 @@ const PARAMETERS: &[Parameter] = &[
     Parameter::new("reads", 0..=100, 55, "how many of a hundred requests read or watch"),
     Parameter::new(
         "kinds",
-        0..=127,
+        0..=255,
         0,
-        "what clients ask in explorations, as a sum: 1 and 2 write at s1 through n1 and n2, 4 at s2 through n1, 8 and 16 read at n1 and n2, 32 watches at n1, 64 reads at r2 there; 0 is anything anywhere",
+        "what clients ask in explorations, as a sum: 1 and 2 write at s1 through n1 and n2, 4 at s2 through n1, 8 and 16 read at n1 and n2, 32 watches at n1, 64 and 128 read at r2 at n1 and n2; 0 is anything anywhere",
     ),
 ];
 
@@ -131,6 +143,10 @@ const SCENARIOS: &[Scenario] = scenarios! {
         "n1 is cut off, and n2 becomes the sequencer above the reserve. n1 comes back and still believes that it leads. Root does not confirm it, so its client reads at the new revision.";
     "a_deposed_leader_cannot_settle" in "asks=n3@5,n2.1@490&faults=cut:n2@0+480&shards=1&delay=3-3&lasts=550":
         "n2 is cut off, and n3 takes over the shard and writes. n2 comes back and tries to settle for a read. Its proof fails, and it gets the write from n3.";
+    "a_grant_outlives_its_term" in "asks=n2@0,n3.4@20,n2@100&faults=slow:n1.n2-400@8+600,crash:n2@15+10&delay=3-3&lasts=700":
+        "The sequencer's answer r2 is slow. n2 crashes, and s2 commits a write at r3. n2 leads s1 again and waits for a revision when r2 arrives. It ignores r2, which would put the new write before the one at r3.";
+    "a_sequencer_dies_while_it_reserves" in "asks=n2@0,n2@30&faults=crash:n1@37+300&reserve=1&delay=3-3&lasts=350":
+        "The reserve is used up, and n1 crashes when the voters have stored the next one. n2 cannot know whether n1 has granted r3. It starts above it, and r3 stays a gap.";
     "root_stops_all" breaks "termination" in "nodes=5&asks=n3.4@5&faults=cut:n1.n2@0+400&delay=3-3&lasts=400&patience=0":
         "n3 leads s2, and reaches all of its voters. But two of root's three voters are cut off, so the write gets no revision.";
 };
@@ -175,21 +191,16 @@ impl Harness for Sequencer {
         ..about!(Transaction, "sequencer", "transaction/sequencer/mod.rs")
     };
 
+    /// Late messages are left to the drawn settings: a link leaves out `late=0`, so it could not turn them off.
     fn setup() -> Setup {
         let faulty = Setup { crashes: 1, partitions: 2, pauses: 1, loss: 10, ..Setup::default() };
-        Setup {
-            requests: 20,
-            lasts_ms: 800,
-            patience_ms: 10_000,
-            duplicates: 10,
-            late: 10,
-            ..faulty
-        }
+        Setup { requests: 20, lasts_ms: 800, patience_ms: 10_000, duplicates: 10, ..faulty }
     }
 
     fn allowed() -> Allowed {
         let settings = &["", "reserve=1&timeout=50", "shards=1", "nodes=5&shards=3", "voters=1"];
-        let harsh = &[SLOW_ROUND, SLOW_ELECTION, DEPOSED_READER, DEPOSED_WATCHER];
+        let harsh =
+            &[SLOW_ROUND, SLOW_ELECTION, SLOW_GRANT, SLOW_ANSWER, DEPOSED_READER, DEPOSED_WATCHER];
         Allowed { settings, harsh, ..Allowed::default() }
     }
 
@@ -231,7 +242,8 @@ impl Harness for Sequencer {
         if self.kinds == 0 {
             return all;
         }
-        let kinds = [(1, 0), (2, 0), (1, 4), (1, 1), (2, 1), (1, 2), (1, 3)].into_iter().zip(0..);
+        let kinds =
+            [(1, 0), (2, 0), (1, 4), (1, 1), (2, 1), (1, 2), (1, 3), (2, 3)].into_iter().zip(0..);
         let chosen = kinds.filter(|((at, _), bit)| *at == node.0 && self.kinds >> bit & 1 == 1);
         chosen.filter_map(|((_, which), _)| all.get(which).copied()).collect()
     }

@@ -46,7 +46,7 @@ fn tell(moved: &Moved<'_, Node>) -> Option<String> {
     Some(match moved.input {
         Input::Ask { request: Request::Write(shard, write), .. } => {
             let next = match leads(moved.after, *shard) {
-                true => "needs a revision for it, and asks only now",
+                true => "keeps it until it has a revision for it",
                 false => "passes it to the shard's leader",
             };
             format!("A client sends {write:?} for {shard:?}. {me} {next}.")
@@ -89,11 +89,11 @@ fn delivery(moved: &Moved<'_, Node>, from: NodeId, message: &Message) -> String 
             };
             format!("{from} asks for {wanted}. Root must first confirm that {me} still leads.")
         }
+        Message::Grant(_, last) if moved.before == after => {
+            format!("The answer {last:?} changes nothing: {me} no longer waits for it.")
+        }
         Message::Grant(Purpose::Client(..), current) => {
             format!("{me} learns that the current revision is {current:?}.")
-        }
-        Message::Grant(Purpose::Batch(shard, _), last) if moved.before == after => {
-            format!("{me} no longer waits for that answer for {shard:?}, so {last:?} stays a gap.")
         }
         Message::Grant(Purpose::Batch(shard, _), last) => {
             format!("{me} numbers its writes up to {last:?}, and appends them to {shard:?}.")

@@ -103,5 +103,13 @@ pub(super) fn all() -> Vec<Scope<Sequencer>> {
             &[],
             &[READ],
         ),
+        // Only explorations give out the ids of requests again after a crash, as a server may.
+        scope(
+            "one shard, three writes or reads at r2, a crash",
+            "nodes=2&voters=1&shards=1&kinds=129",
+            Bounds { crashes: 1, ..asks(3) },
+            &[],
+            &[READ],
+        ),
     ]
 }
