@@ -10,6 +10,7 @@ use quorate_torture::cluster::DEADLINE;
 use quorate_torture::{Cluster, NodeIndex};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::sync::RwLock;
 use tokio::task::JoinSet;
 use tonic::Code;
 
@@ -19,6 +20,9 @@ const MIB: u64 = 1 << 20;
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 /// HTTP/2's question whether the other side is there.
 const PING: [u8; 17] = [0, 0, 8, 6, 0, 0, 0, 0, 0, 1, 2, 3, 4, 5, 6, 7, 8];
+
+/// The flood of puts must arrive before the first of them times out, after five seconds. So no other flood runs beside it.
+static FLOODS: RwLock<()> = RwLock::const_new(());
 
 async fn cluster(size: usize) -> Cluster {
     Cluster::start(env!("CARGO_BIN_EXE_quorate"), size).await.expect("a cluster starts")
@@ -99,6 +103,7 @@ async fn puts_beyond_what_is_admitted_are_refused_at_once_and_the_rest_are_done(
     /// What may be under way in one group.
     const ADMITTED: usize = 20_000;
     const SENT: usize = 24_000;
+    let _turn = FLOODS.write().await;
     let mut cluster = cluster(3).await;
     let leader = cluster.leader().await.expect("there is one");
     let clients = clients(&cluster, leader).await;
@@ -143,6 +148,7 @@ async fn puts_beyond_what_is_admitted_are_refused_at_once_and_the_rest_are_done(
 async fn a_client_that_writes_as_fast_as_it_can_keeps_no_other_from_writing() {
     const SENT: usize = 30_000;
     const GROWTH_MAX: u64 = 256 * MIB;
+    let _turn = FLOODS.read().await;
     let mut cluster = cluster(1).await;
     let node = Watched::of(&mut cluster);
     let before = node.memory("VmRSS");
@@ -194,6 +200,7 @@ async fn connections_that_come_and_go_leave_no_file_and_no_memory_behind() {
     const CONNECTIONS: usize = 20_000;
     const AT_ONCE: usize = 100;
     const GROWTH_MAX: u64 = 64 * MIB;
+    let _turn = FLOODS.read().await;
     let mut cluster = cluster(1).await;
     let node = Watched::of(&mut cluster);
     let address = cluster.client_address(FIRST);
@@ -228,6 +235,7 @@ async fn who_asks_for_much_and_reads_nothing_takes_no_memory_and_holds_nobody_up
     const READERS: usize = 16;
     /// Half of one answer; all of them together would be sixteen.
     const GROWTH_MAX: u64 = (VALUES * VALUE_BYTES / 2) as u64;
+    let _turn = FLOODS.read().await;
     let mut cluster = cluster(1).await;
     let mut client = cluster.client(FIRST).await.expect("a client");
     for number in 0..VALUES {
@@ -267,6 +275,7 @@ async fn however_many_long_answers_nobody_reads_others_get_theirs() {
     const VALUE_BYTES: usize = 128 << 10;
     /// Too much for an immediate answer, and less than a client accepts.
     const READ: usize = 16;
+    let _turn = FLOODS.read().await;
     let cluster = cluster(1).await;
     let mut client = cluster.client(FIRST).await.expect("a client");
     for number in 0..VALUES {
@@ -297,6 +306,7 @@ async fn however_many_long_answers_nobody_reads_others_get_theirs() {
 #[tokio::test]
 async fn pings_without_end_take_no_memory_and_hold_nobody_up() {
     const GROWTH_MAX: u64 = 16 * MIB;
+    let _turn = FLOODS.read().await;
     let mut cluster = cluster(1).await;
     let mut client = cluster.client(FIRST).await.expect("a client");
     put(&mut client).await;
