@@ -89,6 +89,7 @@ static NODE: LazyLock<SocketAddr> = LazyLock::new(|| {
                 },
                 addresses: BTreeMap::new(),
                 hang_up_after: Duration::ZERO,
+                loop_starts_within: Duration::ZERO,
                 // The receiver of this handle is dropped, so the connection of each enquiry is
                 // closed.
                 enquiries: Handle::channel().0,

@@ -62,6 +62,8 @@ pub struct Options {
     pub addresses: BTreeMap<NodeId, Vec<String>>,
     /// How long the connection to a former peer stays open, so that the peer can still be told that it was removed.
     pub hang_up_after: Duration,
+    /// How long a call for an event loop waits for that loop to start.
+    pub loop_starts_within: Duration,
     /// Answers requests from processes that are no peers.
     pub enquiries: Handle<Bytes, Bytes>,
     /// Who says whether a certificate is that of the peer that shows it, or why not.
@@ -119,9 +121,8 @@ where
         recovered: Recovered<P, V>,
         options: Options,
     ) -> (Self, NodeHandle<P>) {
-        let Options { identity, addresses, hang_up_after, enquiries, callers, listeners, dialer } =
-            options;
-        let port = PeerPort::new(identity, hang_up_after, dialer);
+        let Options { identity, addresses, enquiries, callers, listeners, dialer, .. } = options;
+        let port = PeerPort::new(identity, options.hang_up_after, dialer);
         let (events, peer_events) = mpsc::channel(PEER_EVENTS_MAX);
         let (mut driver, handle) =
             Self::boot(config, recovered, &port, 0, (events.clone(), peer_events));
@@ -132,6 +133,7 @@ where
             metrics: driver.world.metrics.clone(),
             enquiries,
             callers,
+            loop_starts_within: options.loop_starts_within,
             log_throttle: Arc::default(),
             level: driver.level.clone(),
         };

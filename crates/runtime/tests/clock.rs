@@ -105,6 +105,7 @@ async fn a_deadline_that_passes_while_inputs_are_taken_fires_before_the_end_of_t
         identity: Identity { cluster: 1, me, address: "localhost:1".into(), level: 0 },
         addresses: BTreeMap::new(),
         hang_up_after: Duration::ZERO,
+        loop_starts_within: Duration::ZERO,
         enquiries: Handle::channel().0,
         callers: Handle::channel().0,
         listeners: Vec::new(),

@@ -152,6 +152,7 @@ fn start(
         identity: Identity { cluster: 1, me, address: addresses[&me].clone(), level: 0 },
         addresses: addresses.iter().map(|(peer, at)| (*peer, vec![at.clone()])).collect(),
         hang_up_after: std::time::Duration::ZERO,
+        loop_starts_within: std::time::Duration::ZERO,
         enquiries: echo(),
         callers: Handle::channel().0,
         listeners: vec![listener.into()],

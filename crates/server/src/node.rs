@@ -44,6 +44,8 @@ use crate::wal_dir::{self, WalDirError};
 
 /// How long one that is no member any more may still be told so.
 const HANG_UP_AFTER: Duration = Duration::from_secs(5);
+/// How long a peer that has started one of its event loops earlier is kept waiting for the same loop here.
+const LOOP_STARTS_WITHIN: Duration = Duration::from_secs(5);
 
 /// Why a node stopped, or did not start.
 #[derive(Debug, Error)]
@@ -227,6 +229,7 @@ async fn run(
         },
         addresses: node_identity.addresses.clone(),
         hang_up_after: HANG_UP_AFTER,
+        loop_starts_within: LOOP_STARTS_WITHIN,
         enquiries,
         callers,
         listeners: ports.peers,

@@ -47,6 +47,7 @@ pub(crate) struct Acceptor<M> {
     pub(crate) enquiries: Handle<Bytes, Bytes>,
     /// Who says whether a certificate is that of the peer that shows it.
     pub(crate) callers: Handle<Caller, Result<(), String>>,
+    pub(crate) loop_starts_within: Duration,
     pub(crate) log_throttle: Arc<LogThrottle>,
     /// What peers must know: see [`crate::Roster::level`].
     pub(crate) level: Arc<AtomicU32>,
@@ -60,6 +61,7 @@ impl<M> Clone for Acceptor<M> {
             metrics: self.metrics.clone(),
             enquiries: self.enquiries.clone(),
             callers: self.callers.clone(),
+            loop_starts_within: self.loop_starts_within,
             log_throttle: self.log_throttle.clone(),
             level: self.level.clone(),
         }
@@ -228,7 +230,8 @@ impl<M: Send + 'static> Acceptor<M> {
         match admitted {
             Ok(Admitted::Peer(permit, hello)) => {
                 // If the loop has not started by then, the peer dials again.
-                let inbox = timeout(HELLO_TIMEOUT, self.port.inbox(hello.event_loop)).await;
+                let inbox =
+                    timeout(self.loop_starts_within, self.port.inbox(hello.event_loop)).await;
                 let Ok(Some(Inbox { events, thread })) = inbox else { return };
                 let acceptor = Acceptor { events, ..self };
                 thread.spawn(async move {
