@@ -11,12 +11,12 @@ pub(super) const TOURS: &[Tour] = &[
         captions: &[
             at(
                 "hears no leader",
-                "Three servers are to keep the same log, a list of requests. They elect one to lead for a term: a numbered \
-                 period. Each waits a random time. n1's wait ended first, so it asks for votes.",
+                "Three servers keep the same log, a list of requests. One leads for a term, a numbered period, and decides \
+                 their order. Each waits a random time, so that they do not all stand together. n1 is first.",
             ),
             at(
                 "binds it to nothing",
-                "This first round is a poll, the pre-vote. A server that still hears a leader answers no. So a server that has \
+                "n1 begins with a poll, the pre-vote. A server that still hears a leader answers no. So a server that has \
                  only lost its own link cannot start an election against a leader that works.",
             ),
             at(
@@ -26,8 +26,8 @@ pub(super) const TOURS: &[Tour] = &[
             ),
             at(
                 "votes for n1",
-                "A server that votes draws a new random wait, to give the candidate time. Once it hears a leader, a fixed \
-                 timeout takes the place of that wait.",
+                "A server votes only if the candidate's log is not behind its own, so that the new leader lacks nothing \
+                 important. Then it draws a new random wait, to give the candidate time.",
             ),
             at(
                 "a majority, so it leads",
@@ -36,13 +36,13 @@ pub(super) const TOURS: &[Tour] = &[
             ),
             at(
                 "n1 leads already",
-                "A new leader cannot tell which entries of earlier terms are final. So it adds an empty one, the dash in its \
-                 log. Once a majority holds that, all entries before it are final too.",
+                "A new leader may find older entries, and cannot tell which are committed: final. So it always adds an empty \
+                 one, the dash in its log. Once a majority holds that, all before it are committed too.",
             ),
             at(
                 "which leads term 1",
-                "From now on the leader sends an “Append” every 50 ms, an empty one if nothing is new. These are its heartbeats. \
-                 Each starts a follower's timeout of 500 ms again, so there is no new election while they come.",
+                "The leader sends an “Append” every 50 ms as its heartbeat. Each restarts a follower's timeout of 500 ms. If \
+                 that runs out, the follower draws a random wait again, and then stands for election.",
             ),
             at(
                 "commits it",
@@ -50,7 +50,7 @@ pub(super) const TOURS: &[Tour] = &[
                  votes from a majority, and one of those voters has the entry. So it will never be lost.",
             ),
         ],
-        next: "Press the leader and crash it. Who leads next, and in which term?",
+        next: "Now the leader takes requests of clients, such as v1. Press it and crash it. Who leads next, and in which term?",
     },
     Tour {
         row: "raft",

@@ -115,7 +115,7 @@ export function writeKey(parent, recording, isFixed) {
   }
   if (recording.hasTerms) element('span', '2:1 is entry 2, of term 1; @1 is term 1', parent, 'numbers');
   if (recording.arrows.some(arrow => arrow.isRefusal && !arrow.isRoutine)) explain('', 'refusal', 'a refusal');
-  if (recording.arrows.some(arrow => arrow.isRoutine)) explain('', 'routine', recording.longestTimeout ? 'heartbeat or greeting' : 'routine message');
+  if (recording.arrows.some(arrow => arrow.isRoutine)) explain('', 'routine', recording.longestTimeout ? 'heartbeat, or hello at the start' : 'routine message');
 }
 
 /** The same for a node in a crowd, where there is room for a colour alone. */
