@@ -109,11 +109,11 @@ class Node:
         with urllib.request.urlopen(request, timeout=COMMAND_WITHIN_S) as answer:
             return json.load(answer)
 
-    def member(self):
-        """How the node is listed once the cluster knows where clients reach it, with words for its ports."""
+    def member(self, name=None):
+        """How the node is listed once the cluster knows where clients reach it, and its new name if it has one. Ports are words."""
         deadline = time.monotonic() + LISTED_WITHIN_S
         member = self.ask("cluster/member/list")["members"][0]
-        while "clientURLs" not in member and time.monotonic() < deadline:
+        while ("clientURLs" not in member or name not in (None, member.get("name"))) and time.monotonic() < deadline:
             time.sleep(0.02)
             member = self.ask("cluster/member/list")["members"][0]
         text = f"{member['name']} {member['peerURLs']} {member.get('clientURLs')}"

@@ -95,7 +95,7 @@ def started_again_with_other_initial_flags(s):
         ):
             node.stop()
             serves = node.start([f"--{key}={value}" for key, value in (usual | changed).items()])
-            s.note(f"{list(changed)}: {'serves as ' + node.member() if serves else 'does not start'}")
+            s.note(f"{list(changed)}: {'serves as ' + node.member(changed.get('name')) if serves else 'does not start'}")
             if serves:
                 after = node.ask("cluster/member/list")
                 is_same = before["members"][0]["ID"] == after["members"][0]["ID"]
