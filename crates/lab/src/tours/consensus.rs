@@ -12,7 +12,7 @@ pub(super) const TOURS: &[Tour] = &[
             at(
                 "hears no leader",
                 "Three servers keep the same log, a list of requests. One leads for a term, a numbered period, and decides \
-                 their order. Each waits a random time, so that they do not all stand together. n1 is first.",
+                 their order. Each waits a random time, so that one asks for votes first. That is n1.",
             ),
             at(
                 "binds it to nothing",
