@@ -1,5 +1,6 @@
 """One case on one server: what it asks goes over the wire as it is, and with its answer into the transcript."""
 
+import contextlib
 import queue
 import threading
 import time
@@ -13,6 +14,8 @@ ANSWER_WITHIN_S = 10
 PASSWORD = "open sesame"
 # Larger than any answer here, so that no limit is the client's.
 MESSAGE_BYTES_MAX = 64 << 20
+# etcd answers these from what the node that is asked, or the leader, has applied so far. That may lack an acknowledged write.
+NOT_LINEARIZABLE = ("Lease.LeaseTimeToLive", "Lease.LeaseLeases")
 
 
 class Refusal:
@@ -107,6 +110,10 @@ class Session:
 
     def call(self, name, /, node=0, token=None, **fields):
         """Asks once. Returns the answer, a list of them if the method gives a stream, or a refusal."""
+        if name in NOT_LINEARIZABLE:
+            # It is refused while users are needed.
+            with contextlib.suppress(grpc.RpcError):
+                self.server.catch_up()
         method = self.server.methods[name]
         return self.send(method, method.request(**fields), node, token)
 

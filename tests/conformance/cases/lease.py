@@ -117,6 +117,7 @@ def keeping_alive_in_a_row_is_answered_in_order(s):
 @case
 def keeping_alive_through_every_node(s):
     grant(s, 508, 30)
+    s.server.catch_up()
     for node in range(3):
         stream = s.stream("Lease.LeaseKeepAlive", node)
         stream.send(ID=508)
@@ -174,7 +175,6 @@ def leases_are_listed(s):
     for lease, ttl in ((514, 100), (512, 200), (513, 300)):
         grant(s, lease, ttl)
     s.call("Lease.LeaseLeases")
-    s.server.catch_up()
     s.call("Lease.LeaseLeases", 1)
 
 
