@@ -3,12 +3,17 @@
 //! A copy-on-write B-tree. One thread writes. A view is only a handle on the root. While a view is held, a write copies
 //! the nodes on its path; otherwise it changes the nodes in place. So an overwritten value is kept only if a view can
 //! still see it.
+//!
+//! A node is one piece of memory. A large tree is mostly outside the processor's caches, and a search waits for each pointer
+//! that it follows.
 
 mod keys;
+pub(super) mod prefetch;
 
 use std::ops::Bound;
 use std::sync::Arc;
 
+use arrayvec::ArrayVec;
 use bytes::Bytes;
 
 use keys::{Fences, Keys};
@@ -29,7 +34,7 @@ const ENTRY_BYTES: u64 = 120;
 /// Changes in memory, ordered by key. A clone is as the original was, and shares what neither of them changes.
 #[derive(Clone)]
 pub(super) struct Memtable {
-    root: Arc<Node>,
+    root: Node,
     /// Keys and values.
     bytes: u64,
     /// Values that were deleted. Their memory may be shared with what is still here.
@@ -39,21 +44,21 @@ pub(super) struct Memtable {
 
 #[derive(Clone)]
 enum Node {
-    Leaf(Leaf),
-    Inner(Inner),
+    Leaf(Arc<Leaf>),
+    Inner(Arc<Inner>),
 }
 
-#[derive(Clone)]
+#[derive(Clone, Default)]
 struct Leaf {
-    keys: Keys,
-    values: Vec<Option<Bytes>>,
+    keys: Keys<LEAF_KEYS_MAX>,
+    values: ArrayVec<Option<Bytes>, LEAF_KEYS_MAX>,
 }
 
-#[derive(Clone)]
+#[derive(Clone, Default)]
 struct Inner {
     /// The first key that may be in each child but the first.
-    keys: Keys,
-    children: Vec<Arc<Node>>,
+    keys: Keys<INNER_KEYS_MAX>,
+    children: ArrayVec<Node, { INNER_KEYS_MAX + 1 }>,
 }
 
 /// What an insertion did to a node.
@@ -63,14 +68,12 @@ enum Inserted {
     /// A new value replaces one of so many bytes.
     Replaced(usize),
     /// A new entry; and the node has become two, of which the second begins with the key.
-    Split(Bytes, Arc<Node>),
+    Split(Bytes, Node),
 }
 
 impl Default for Memtable {
     fn default() -> Self {
-        let keys = Keys::with_capacity(LEAF_KEYS_MAX);
-        let leaf = Leaf { keys, values: Vec::with_capacity(LEAF_KEYS_MAX) };
-        Memtable { root: Arc::new(Node::Leaf(leaf)), bytes: 0, deleted_bytes: 0, entries: 0 }
+        Memtable { root: Node::Leaf(Arc::default()), bytes: 0, deleted_bytes: 0, entries: 0 }
     }
 }
 
@@ -79,23 +82,26 @@ impl Memtable {
         let is_deletion = value.is_none();
         let value_bytes = value.as_ref().map_or(0, Bytes::len);
         let bytes = (key.len() + value_bytes) as u64;
-        match Arc::make_mut(&mut self.root).insert(key, value, Fences::default()) {
+        match self.root.insert(key, value, Fences::default()) {
             Inserted::Replaced(before) => {
                 self.bytes = self.bytes + value_bytes as u64 - before as u64;
                 self.deleted_bytes += if is_deletion { before as u64 } else { 0 };
                 return;
             }
             Inserted::New => {}
-            Inserted::Split(first, right) => {
-                let mut keys = Keys::with_capacity(INNER_KEYS_MAX);
-                keys.insert(0, first);
-                let mut children = Vec::with_capacity(INNER_KEYS_MAX + 1);
-                children.extend([self.root.clone(), right]);
-                self.root = Arc::new(Node::Inner(Inner { keys, children }));
-            }
+            Inserted::Split(first, right) => self.grow(first, right),
         }
         self.bytes += bytes;
         self.entries += 1;
+    }
+
+    /// Puts a new root above the two halves of the old one.
+    #[cold]
+    fn grow(&mut self, first: Bytes, right: Node) {
+        let mut root = Inner::default();
+        root.keys.insert(0, first);
+        root.children.extend([self.root.clone(), right]);
+        self.root = Node::Inner(Arc::new(root));
     }
 
     /// The bytes of its keys and values.
@@ -115,7 +121,7 @@ impl Memtable {
 
     /// The change to a key, if there is one.
     pub(super) fn get(&self, key: &[u8]) -> Option<&Option<Bytes>> {
-        let mut node = &*self.root;
+        let mut node = &self.root;
         loop {
             match node {
                 Node::Inner(inner) => node = &inner.children[inner.place_of(key)],
@@ -160,8 +166,8 @@ impl Memtable {
 impl Node {
     fn insert(&mut self, key: Bytes, value: Option<Bytes>, fences: Fences<'_>) -> Inserted {
         match self {
-            Node::Leaf(leaf) => leaf.insert(key, value, fences),
-            Node::Inner(inner) => inner.insert(key, value, fences),
+            Node::Leaf(leaf) => Arc::make_mut(leaf).insert(key, value, fences),
+            Node::Inner(inner) => Arc::make_mut(inner).insert(key, value, fences),
         }
     }
 }
@@ -180,17 +186,22 @@ impl Leaf {
             self.values.insert(at, value);
             return Inserted::New;
         }
+        self.split(at, (key, value), fences)
+    }
+
+    /// Inserts into a full leaf.
+    #[cold]
+    fn split(&mut self, at: usize, (key, value): Change, fences: Fences<'_>) -> Inserted {
         let middle = middle(at, LEAF_KEYS_MAX);
         let first = self.keys.get(middle).unwrap_or(&key).clone();
         let mut right = Leaf {
             keys: self.keys.split_off(middle, &first, fences),
-            values: Vec::with_capacity(LEAF_KEYS_MAX),
+            values: self.values.drain(middle..).collect(),
         };
-        right.values.extend(self.values.drain(middle..));
         let (half, at) = if key < first { (&mut *self, at) } else { (&mut right, at - middle) };
         half.keys.insert(at, key);
         half.values.insert(at, value);
-        Inserted::Split(first, Arc::new(Node::Leaf(right)))
+        Inserted::Split(first, Node::Leaf(Arc::new(right)))
     }
 }
 
@@ -206,8 +217,7 @@ impl Inner {
             low: at.checked_sub(1).and_then(|before| self.keys.get(before)).or(fences.low),
             high: self.keys.get(at).or(fences.high),
         };
-        let child = Arc::make_mut(&mut self.children[at]);
-        let (first, child) = match child.insert(key, value, around) {
+        let (first, child) = match self.children[at].insert(key, value, around) {
             Inserted::Split(first, child) => (first, child),
             done => return done,
         };
@@ -216,26 +226,31 @@ impl Inner {
             self.children.insert(at + 1, child);
             return Inserted::New;
         }
+        self.split(at, first, child, fences)
+    }
+
+    /// Adds a child behind that at `at` to a full node.
+    #[cold]
+    fn split(&mut self, at: usize, first: Bytes, child: Node, fences: Fences<'_>) -> Inserted {
         // Each half keeps a key less than it has children: the one between them goes up.
         let middle = middle(at, INNER_KEYS_MAX).min(INNER_KEYS_MAX - 1);
         let between = self.keys.get(middle).expect("a full node is empty").clone();
         let mut keys = self.keys.split_off(middle, &between, fences);
         keys.remove_first();
-        let mut children = Vec::with_capacity(INNER_KEYS_MAX + 1);
-        children.extend(self.children.drain(middle + 1..));
-        let mut right = Inner { keys, children };
+        let mut right = Inner { keys, children: self.children.drain(middle + 1..).collect() };
         let (half, at) =
             if at <= middle { (&mut *self, at) } else { (&mut right, at - middle - 1) };
         half.keys.insert(at, first);
         half.children.insert(at + 1, child);
-        Inserted::Split(between, Arc::new(Node::Inner(right)))
+        Inserted::Split(between, Node::Inner(Arc::new(right)))
     }
 }
 
 /// Frees a node, unless a view still reads it.
-fn free(node: Arc<Node>, pause: &mut impl FnMut()) {
-    let Some(Node::Inner(Inner { children, .. })) = Arc::into_inner(node) else { return };
-    let is_above_leaves = matches!(children.first().map(|child| &**child), Some(Node::Leaf(_)));
+fn free(node: Node, pause: &mut impl FnMut()) {
+    let Node::Inner(inner) = node else { return };
+    let Some(Inner { children, .. }) = Arc::into_inner(inner) else { return };
+    let is_above_leaves = matches!(children.first(), Some(Node::Leaf(_)));
     children.into_iter().for_each(|child| free(child, pause));
     if is_above_leaves {
         pause();
@@ -269,7 +284,7 @@ impl<'a> Gap<'a> {
                         Bound::Unbounded if is_start => 0,
                         Bound::Unbounded => inner.children.len() - 1,
                     };
-                    path.push((inner, child));
+                    path.push((&**inner, child));
                     node = &inner.children[child];
                 }
                 Node::Leaf(leaf) => break leaf,
@@ -314,7 +329,7 @@ impl<'a> Gap<'a> {
     /// Goes to a leaf below the end of the path.
     fn descend(&mut self, choose: impl Fn(&Inner) -> usize) {
         while let Some((inner, at)) = self.path.last() {
-            match &*inner.children[*at] {
+            match &inner.children[*at] {
                 Node::Inner(below) => self.path.push((below, choose(below))),
                 Node::Leaf(leaf) => {
                     self.leaf = leaf;

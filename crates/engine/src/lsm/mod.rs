@@ -43,6 +43,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use arrayvec::ArrayVec;
 use bytes::Bytes;
 use lsm_tree::config::CompressionPolicy;
 use lsm_tree::{CompressionType, Config, SequenceNumberCounter};
@@ -51,6 +52,7 @@ use crate::{Batch, BatchNumber, Engine, Result, Size, View};
 use background::{Background, OpenTree, Retired, Sealed};
 use budget::Account;
 use memtable::Memtable;
+use memtable::prefetch::GROUP;
 use scan::Snapshot;
 use steps::{MergeInSteps, Orders};
 use tree_dir::TreeDir;
@@ -215,6 +217,16 @@ impl View for LsmEngine {
 impl Engine for LsmEngine {
     type View = LsmView;
     type Import = LsmImport;
+
+    fn prefetch(&self, mut keys: impl Iterator<Item = Bytes>) {
+        loop {
+            let group: ArrayVec<Bytes, GROUP> = keys.by_ref().take(GROUP).collect();
+            self.now.memtables.iter().for_each(|memtable| memtable.prefetch(&group));
+            if !group.is_full() {
+                return;
+            }
+        }
+    }
 
     fn write(&mut self, batch: &mut Batch) -> BatchNumber {
         let active = Arc::make_mut(&mut self.now.memtables[0]);

@@ -5,6 +5,9 @@
 //! truncation, and poor man's normalized keys). A search compares the numbers, which are adjacent in memory, and reads the
 //! keys only if two numbers are equal and the keys are longer.
 
+use std::hint::black_box;
+
+use arrayvec::ArrayVec;
 use bytes::Bytes;
 
 /// How many bytes a number is made of.
@@ -25,21 +28,19 @@ impl Fences<'_> {
     }
 }
 
-/// Keys, rising.
-#[derive(Clone)]
-pub(super) struct Keys {
+/// At most `N` keys, rising.
+#[derive(Clone, Default)]
+pub(super) struct Keys<const N: usize> {
     /// How many bytes they and all that can be searched for among them begin with.
     shared: usize,
     /// What follows those. Where one key is before another, its number is not the higher one.
-    heads: Vec<u128>,
-    keys: Vec<Bytes>,
+    heads: ArrayVec<u128, N>,
+    keys: ArrayVec<Bytes, N>,
 }
 
-impl Keys {
-    /// No keys yet, of all that there can be.
-    pub(super) fn with_capacity(keys_max: usize) -> Self {
-        Keys { shared: 0, heads: Vec::with_capacity(keys_max), keys: Vec::with_capacity(keys_max) }
-    }
+impl<const N: usize> Keys<N> {
+    /// How many numbers a block has: see [`Keys::count_below`].
+    const BLOCK: usize = N.isqrt();
 
     pub(super) fn len(&self) -> usize {
         self.keys.len()
@@ -52,7 +53,7 @@ impl Keys {
     /// Where a key is, or else where it would be.
     pub(super) fn search(&self, key: &[u8]) -> Result<usize, usize> {
         let head = head(key, self.shared);
-        let start = self.heads.partition_point(|other| *other < head);
+        let start = self.count_below(head);
         let ties = self.heads[start..].iter().take_while(|other| **other == head).count();
         let whole = self.shared + HEAD_BYTES;
         let found = self.keys[start..start + ties].binary_search_by(|other| {
@@ -65,6 +66,27 @@ impl Keys {
         found.map(|at| start + at).map_err(|at| start + at)
     }
 
+    /// Where a key is likely to be, by the numbers alone.
+    pub(super) fn guess(&self, key: &[u8]) -> usize {
+        self.count_below(head(key, self.shared))
+    }
+
+    /// Loads what a search reads first.
+    pub(super) fn touch(&self) {
+        let lasts = self.heads.iter().skip(Self::BLOCK - 1).step_by(Self::BLOCK);
+        black_box((self.shared, self.keys.len(), lasts.fold(0, |all, head| all | head)));
+    }
+
+    /// How many numbers are below one. It finds the right block, and counts in that. The loads of each of
+    /// the two steps do not depend on each other, so their cache misses overlap. In a binary search each waits for the last.
+    fn count_below(&self, head: u128) -> usize {
+        let block = Self::BLOCK;
+        let is_below = |other: &&u128| **other < head;
+        let lasts = self.heads.chunks_exact(block).map(|heads| &heads[block - 1]);
+        let start = block * lasts.filter(is_below).count();
+        start + self.heads[start..].iter().take(block).filter(is_below).count()
+    }
+
     /// Adds a key where [`Keys::search`] did not find it.
     pub(super) fn insert(&mut self, at: usize, key: Bytes) {
         self.heads.insert(at, head(&key, self.shared));
@@ -73,10 +95,8 @@ impl Keys {
 
     /// Splits off the keys from `at` on. From here on `between` is between the two.
     pub(super) fn split_off(&mut self, at: usize, between: &Bytes, fences: Fences<'_>) -> Self {
-        let mut right = Keys::with_capacity(self.keys.capacity());
-        right.shared = self.shared;
-        right.heads.extend(self.heads.drain(at..));
-        right.keys.extend(self.keys.drain(at..));
+        let (heads, keys) = (self.heads.drain(at..).collect(), self.keys.drain(at..).collect());
+        let mut right = Keys { shared: self.shared, heads, keys };
         self.share(Fences { high: Some(between), ..fences }.shared_bytes());
         right.share(Fences { low: Some(between), ..fences }.shared_bytes());
         right

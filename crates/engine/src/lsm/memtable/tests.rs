@@ -39,6 +39,13 @@ fn write(memtable: &mut Memtable, model: &mut Model, changes: &[Change]) {
 }
 
 fn assert_same(memtable: &Memtable, model: &Model, range: &(Bound<Bytes>, Bound<Bytes>)) {
+    // The ends of the range stand for keys that are not there.
+    let ends = [&range.0, &range.1].map(|end| match end {
+        Bound::Included(key) | Bound::Excluded(key) => key.clone(),
+        Bound::Unbounded => Bytes::new(),
+    });
+    let spread = model.keys().step_by(model.len() / prefetch::GROUP + 1).cloned();
+    memtable.prefetch(&ends.into_iter().chain(spread).take(prefetch::GROUP).collect());
     for (key, value) in model {
         assert_eq!(memtable.get(key), Some(value));
     }
@@ -88,8 +95,8 @@ fn keys_that_rise_fall_or_are_scattered_make_a_tree_of_several_levels() {
             .map(|number| (Bytes::from(order(number).to_be_bytes().to_vec()), None))
             .collect();
         write(&mut memtable, &mut model, &changes);
-        let Node::Inner(root) = &*memtable.root else { panic!("the root is a leaf") };
-        assert!(matches!(&*root.children[0], Node::Inner(_)), "the tree has two levels");
+        let Node::Inner(root) = &memtable.root else { panic!("the root is a leaf") };
+        assert!(matches!(&root.children[0], Node::Inner(_)), "the tree has two levels");
         assert_same(&memtable, &model, &everything);
     }
 }
