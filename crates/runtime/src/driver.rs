@@ -23,6 +23,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use quorate_core::{Host, Input, NodeId, Protocol, RequestId, Visible, World};
 use quorate_storage::vfs::Vfs;
 use quorate_tls::Dialer;
@@ -205,7 +206,8 @@ where
     /// Runs the node until `shutdown` ends or all handles are gone, and gives it back as it is then; or until the log
     /// fails: then the process must end, since what is on the disk is no longer known.
     pub async fn run(mut self, shutdown: impl Future<Output = ()>) -> Result<P, DriverError> {
-        let mut shutdown = std::pin::pin!(shutdown);
+        // In a set it is polled only when it was woken itself, and not in every turn. It may be a large future.
+        let mut shutdown = FuturesUnordered::from_iter([shutdown]);
         let mut messages = Vec::with_capacity(BATCH_MAX);
         let mut questions = Vec::with_capacity(BATCH_MAX);
         // Whether the last turn with requests wrote to the log.
@@ -218,7 +220,7 @@ where
             let has_work = self.world.timers.has_now() || (is_behind && retry_at.is_none());
             tokio::select! {
                 biased;
-                () = &mut shutdown => break,
+                _ = shutdown.next() => break,
                 _ = self.peer_events.recv_many(&mut messages, BATCH_MAX) => {}
                 taken = self.questions.recv_many(&mut questions, BATCH_MAX) => {
                     if taken == 0 {
