@@ -32,6 +32,9 @@ pub const STRINGS_BYTES_MAX: usize = 256 << 20;
 /// Up to how many elements [`Command::Describe`] looks at.
 pub const DESCRIBED_MAX: u64 = 512;
 
+/// The most bytes of the replies to a batch that begins with [`Command::KEEP_SHORT`].
+pub const SHORT_BATCH_BYTES: usize = 256 << 10;
+
 /// A request to one shard. All its keys must be in slots of that shard; else it is answered
 /// [`Moved`](crate::Reply::Moved), and nothing of it happens.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -335,6 +338,24 @@ impl Command {
             Command::Batch(commands)
             | Command::Transaction(commands)
             | Command::Guarded { commands, .. } => commands.iter().all(Command::is_read),
+        }
+    }
+
+    /// Begins a [batch](Command::Batch) of reads that is to end before its replies are longer than [`SHORT_BATCH_BYTES`]. It asks
+    /// for nothing, so a version that does not know this meaning answers the batch as any other.
+    pub const KEEP_SHORT: Command = Command::Exists { keys: Vec::new() };
+
+    /// Whether it is a batch of reads that begins with [`Command::KEEP_SHORT`].
+    pub fn is_short_batch(&self) -> bool {
+        matches!(self, Command::Batch(reads) if reads.first() == Some(&Command::KEEP_SHORT))
+            && self.is_read()
+    }
+
+    /// The commands of a batch, or else the command itself.
+    pub fn parts(&self) -> &[Command] {
+        match self {
+            Command::Batch(commands) => commands,
+            command => std::slice::from_ref(command),
         }
     }
 

@@ -11,6 +11,8 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Fuse};
 use quorate_frontend::memory_budget::Reservation;
 use quorate_redis::command::VALUE_BYTES_MAX;
 use quorate_tls::Stream;
@@ -53,7 +55,8 @@ pub(crate) struct Connection {
     output: Output,
     /// Whether no more requests come: the client has said so, or the node stops.
     is_read: bool,
-    stopped: watch::Receiver<bool>,
+    /// Ends when the node stops. It is kept, because each new wait would join and leave a list that all connections share.
+    stopped: Fuse<BoxFuture<'static, ()>>,
 }
 
 impl Connection {
@@ -61,8 +64,10 @@ impl Connection {
         service: &Arc<Service>,
         session: Session,
         stream: Stream,
-        stopped: watch::Receiver<bool>,
+        mut stopped: watch::Receiver<bool>,
     ) -> Self {
+        // Either way the port is closed.
+        let stopped = async move { stopped.changed().await.unwrap_or_default() }.boxed().fuse();
         let (reader, writer) = tokio::io::split(stream);
         let config = &service.config;
         Connection {
@@ -198,7 +203,7 @@ impl Connection {
             biased;
             written = self.output.write(), if is_writing => return written,
             read = self.reader.read_buf(&mut self.input) => read?,
-            _ = self.stopped.changed() => 0,
+            () = &mut self.stopped => 0,
             () = self.session.client.inbox.news() => return Ok(()),
         };
         self.is_read = read == 0;

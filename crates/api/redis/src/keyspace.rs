@@ -94,22 +94,19 @@ pub struct Topology {
     me: MemberId,
     members: Vec<Member>,
     shards: Vec<Shard>,
-    /// For each slot the place of its shard among `shards`, and `NO_SHARD` if there is none.
-    by_slot: Vec<u32>,
+    /// The slots of all shards in order, each range with the place of its shard among `shards`.
+    ranges: Vec<(SlotRange, usize)>,
 }
-
-const NO_SHARD: u32 = u32::MAX;
 
 impl Topology {
     /// What the member `me` knows of the members and shards.
     pub fn new(me: MemberId, members: Vec<Member>, shards: Vec<Shard>) -> Self {
-        let mut by_slot = vec![NO_SHARD; usize::from(quorate_redis::slot::SLOTS)];
-        for (place, shard) in (0..).zip(&shards) {
-            for slot in shard.slots.iter().flat_map(|range| range.iter()) {
-                by_slot[usize::from(slot.number())] = place;
-            }
+        let mut ranges = Vec::with_capacity(shards.len());
+        for (place, shard) in shards.iter().enumerate() {
+            ranges.extend(shard.slots.iter().map(|range| (*range, place)));
         }
-        Topology { me, members, shards, by_slot }
+        ranges.sort();
+        Topology { me, members, shards, ranges }
     }
 
     /// The member that knows this.
@@ -134,8 +131,9 @@ impl Topology {
 
     /// The place of a slot's shard among [`Topology::shards`], if the slot has one.
     pub fn place_of(&self, slot: Slot) -> Option<usize> {
-        let place = self.by_slot[usize::from(slot.number())];
-        (place != NO_SHARD).then_some(place as usize)
+        let begun = self.ranges.partition_point(|(range, _)| range.first <= slot);
+        let (range, place) = self.ranges[..begun].last()?;
+        range.contains(slot).then_some(*place)
     }
 
     /// The shard of a slot, if it has one.

@@ -11,6 +11,7 @@
 //! | `session.rs` | finds out what becomes of a request |
 //! | `parse/` | turns a request into commands for shards |
 //! | `router.rs`, `walk.rs` | ask the shards: for some keys, and for all |
+//! | `batcher.rs` | lets single commands of many clients share a request to their shard |
 //! | `blocked.rs` | waits for an element |
 //! | `loads.rs` | waits for a key that another client loads |
 //! | `messages/` | pushes messages and invalidations to the clients that have asked for them |
@@ -30,6 +31,7 @@
 
 mod about_node;
 mod answer;
+mod batcher;
 mod blocked;
 mod clients;
 mod cluster;

@@ -9,6 +9,7 @@ use quorate_frontend::listener::KeepAlive;
 use quorate_frontend::memory_budget::MemoryBudget;
 use tokio::sync::Semaphore;
 
+use crate::batcher::Batchers;
 use crate::clients::Clients;
 use crate::keyspace::{Keyspace, Users};
 use crate::loads::Loads;
@@ -54,6 +55,7 @@ impl Default for Config {
 /// The Redis API of one node.
 pub struct Service {
     pub(crate) keyspace: Arc<dyn Keyspace>,
+    pub(crate) batchers: Batchers,
     pub(crate) users: Option<Arc<dyn Users>>,
     pub(crate) config: Config,
     pub(crate) clients: Clients,
@@ -79,6 +81,7 @@ impl Service {
                 config.unread_bytes_max,
                 reply_memory.clone(),
             )),
+            batchers: Batchers::default(),
             keyspace,
             users,
             clients: Clients::default(),

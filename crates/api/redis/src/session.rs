@@ -8,6 +8,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use quorate_redis::{Command, Slot, SlotRange};
 
+use crate::batcher::Batcher;
 use crate::blocked::Blocked;
 use crate::clients::Client;
 use crate::export;
@@ -20,7 +21,7 @@ use crate::resp::value::{Resp, Value};
 use crate::router::{Pipeline, Watched};
 use crate::service::Service;
 use crate::table::{self, Spec};
-use crate::{about_node, cluster, describe, login, router, scripting, walk};
+use crate::{about_node, answer, cluster, describe, login, router, scripting, walk};
 
 /// What a port is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,6 +65,7 @@ pub(crate) struct Session {
     pub(crate) subscriber: Subscriber,
     /// Whether the connection ends when the replies are sent.
     pub(crate) is_over: bool,
+    batcher: Arc<Batcher>,
     queue: Option<Queue>,
     /// What must not have changed for the next transaction to happen.
     watched: Vec<Watched>,
@@ -92,6 +94,7 @@ impl Session {
     pub(crate) fn new(service: Arc<Service>, port: Port, client: Arc<Client>) -> Self {
         Session {
             subscriber: Subscriber::new(service.hub.clone(), client.clone()),
+            batcher: service.batchers.of_this_thread(&service.keyspace),
             service,
             port,
             client,
@@ -118,7 +121,8 @@ impl Session {
         requests: Vec<Vec<Bytes>>,
         output: &mut Output,
     ) -> io::Result<Vec<Vec<Bytes>>> {
-        let mut awaited = Vec::with_capacity(requests.len());
+        let is_alone = requests.len() == 1;
+        let mut awaited = Vec::new();
         let mut pipeline = Vec::new();
         let mut requests = requests.into_iter();
         let mut has_catalog = false;
@@ -136,6 +140,13 @@ impl Session {
             let value = match self.step(&request, found) {
                 Step::Told(value) => Some(value),
                 Step::Ask(keyed) => {
+                    if is_alone && let Some(value) = self.ask_with_others(&keyed).await {
+                        self.service.commands.fetch_add(1, Ordering::Relaxed);
+                        if !is_skipped && self.replies == Replies::All {
+                            output.put(&value, self.resp).await?;
+                        }
+                        return Ok(Vec::new());
+                    }
                     if pipeline.last().is_some_and(|last| keyed.waits_for(last)) {
                         self.tell(&mut awaited, &mut pipeline, output).await?;
                     }
@@ -178,6 +189,17 @@ impl Session {
         }
         self.tell(&mut awaited, &mut pipeline, output).await?;
         Ok(Vec::new())
+    }
+
+    /// Has a command share a batch with those of other clients. None if it did not happen, and is to be sent by itself.
+    async fn ask_with_others(&self, keyed: &Keyed) -> Option<Value> {
+        if !Batcher::takes(&keyed.command) || self.signs() {
+            return None;
+        }
+        Some(match self.batcher.ask(keyed.command.clone()).await? {
+            Ok(reply) => answer::value(reply, keyed.form),
+            Err(error) => answer::unavailable(&error),
+        })
     }
 
     /// Carries out a pipeline, and adds all awaited replies to the output.
@@ -239,8 +261,10 @@ impl Session {
     }
 
     fn step_of(&mut self, spec: &'static Spec, request: &[Bytes]) -> Step {
-        let keyed = parse_keyed(spec.name, request)
-            .or_else(|| scripting::parse(&self.service.scripts, spec.name, request));
+        let mut keyed = parse_keyed(spec.name, request);
+        if keyed.is_none() {
+            keyed = scripting::parse(&self.service.scripts, spec.name, request);
+        }
         let misplaced = match &keyed {
             Some(Ok(keyed)) if scripting::has_no_slot(keyed) => match self.queue {
                 Some(_) => None,
@@ -277,10 +301,14 @@ impl Session {
         {
             return Step::Block(blocking);
         }
-        match (keyed, parse_walk(spec.name, request)) {
-            (Some(Ok(keyed)), _) => Step::Ask(keyed),
+        let error = match keyed {
+            Some(Ok(keyed)) => return Step::Ask(keyed),
+            Some(Err(error)) => Some(error),
+            None => None,
+        };
+        match (error, parse_walk(spec.name, request)) {
             (_, Some(Ok(walk))) => Step::Walk(walk),
-            (Some(Err(error)), _) | (_, Some(Err(error))) => Step::Told(Value::Error(error)),
+            (Some(error), _) | (_, Some(Err(error))) => Step::Told(Value::Error(error)),
             (None, None) => {
                 Subscription::named(spec.name).map_or(Step::Local(spec.name), Step::Subscribe)
             }
@@ -290,7 +318,9 @@ impl Session {
     /// Refuses a command whose keys are in several slots, unless it may be split, and sends a cluster client to the right node.
     pub(crate) fn check_slots(&self, keyed: &Keyed) -> Result<(), ErrorText> {
         let is_cluster = self.port == Port::Cluster;
-        if (is_cluster || !keyed.is_split) && !is_in_one_slot([&keyed.command]) {
+        let mut keys = 0;
+        keyed.command.for_each_key(&mut |_| keys += 1);
+        if keys > 1 && (is_cluster || !keyed.is_split) && !is_in_one_slot([&keyed.command]) {
             return Err(CROSS_SLOT);
         }
         match is_cluster.then(|| keyed.command.slot()).flatten() {

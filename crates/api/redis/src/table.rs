@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
+use foldhash::fast::FixedState;
 use quorate_redis::number::parse_integer;
 
 /// A row of the table.
@@ -87,12 +88,19 @@ pub(crate) static SPECS: LazyLock<Vec<Spec>> = LazyLock::new(|| {
     lines.filter(|line| !line.starts_with('#')).map(spec).collect()
 });
 
-static BY_NAME: LazyLock<HashMap<&'static [u8], &'static Spec>> =
+/// No command has a longer name.
+const NAME_BYTES_MAX: usize = 32;
+
+static BY_NAME: LazyLock<HashMap<&'static [u8], &'static Spec, FixedState>> =
     LazyLock::new(|| SPECS.iter().map(|spec| (spec.name.as_bytes(), spec)).collect());
 
 /// The row of a command, whose name may have capitals.
 pub(crate) fn find(name: &[u8]) -> Option<&'static Spec> {
-    BY_NAME.get(&name.to_ascii_lowercase()[..]).copied()
+    let mut room = [0; NAME_BYTES_MAX];
+    let lower = room.get_mut(..name.len())?;
+    lower.copy_from_slice(name);
+    lower.make_ascii_lowercase();
+    BY_NAME.get(&*lower).copied()
 }
 
 fn spec(line: &'static str) -> Spec {

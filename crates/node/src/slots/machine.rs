@@ -199,6 +199,7 @@ impl<E: Engine> StateMachine for Store<E> {
         };
         let entry = read_entry(payload).map_err(Stop::Unknown)?;
         let is_round = matches!(entry, Entry::Command(_, _, Some(_)));
+        let is_batch = matches!(entry, Entry::Command(_, Command::Batch(_), _));
         let reply = match entry {
             Entry::Command(_, _, Some(seen))
                 if seen != index.previous() && !config.mutants().has("applies_stale_scripts") =>
@@ -214,7 +215,7 @@ impl<E: Engine> StateMachine for Store<E> {
                 Reply::Done
             }
         };
-        shard.own.commands += 1;
+        shard.own.commands += if is_batch { carried_out(&reply) } else { 1 };
         if let Some(id) = id {
             let receipts = shard.store.feed_mut().take_receipts();
             if is_round {
@@ -239,11 +240,17 @@ impl<E: Engine> StateMachine for Store<E> {
     }
 
     fn answer(shard: &mut SlotShard<E>, read: &Read) -> NodeResponse {
-        shard.own.commands += 1;
-        match shard.store.read(read.at, &read.command) {
-            Ok(reply) => NodeResponse::Slot(Ok(reply)),
-            Err(error) => shard.refused(error),
-        }
+        let reply = match shard.store.read(read.at, &read.command) {
+            Ok(reply) => reply,
+            Err(error) => return shard.refused(error),
+        };
+        shard.own.commands += match &read.command {
+            Command::Batch(_) => {
+                carried_out(&reply).saturating_sub(read.command.is_short_batch().into())
+            }
+            _ => 1,
+        };
+        NodeResponse::Slot(Ok(reply))
     }
 
     fn take_answer(
@@ -300,6 +307,12 @@ impl<E: Engine> Incoming for SnapshotWriter<E> {
     fn applied(&self) -> Option<Bytes> {
         self.info().map(|info| info.applied.clone())
     }
+}
+
+/// How many commands of a batch were carried out, by its reply.
+fn carried_out(reply: &Reply) -> u64 {
+    let Reply::List(replies) = reply else { return 0 };
+    replies.iter().filter(|reply| !matches!(reply, Reply::Moved(_))).count() as u64
 }
 
 /// Whether a reply says that the shard does not own the command's slots, so that nothing has happened.

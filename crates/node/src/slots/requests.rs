@@ -367,11 +367,11 @@ impl<E: Engine> Slots<E> {
             }
             return;
         }
-        if let (Origin::Here(number), NodeResponse::Slot(Ok(reply))) = (origin, &response)
+        if let (Origin::Here(number), NodeResponse::Slot(Ok(_))) = (origin, &response)
             && !machine::is_moved(&response)
         {
             if let Some(open) = self.requests.open.remove(&number) {
-                out.reply_early(open.id, NodeResponse::Slot(Ok(reply.clone())));
+                out.reply_early(open.id, response);
             }
             return;
         }

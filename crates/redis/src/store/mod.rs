@@ -86,7 +86,7 @@ use bytes::Bytes;
 use quorate_engine::{Batch, BatchNumber, Engine, EngineError, MemoryEngine, Size};
 
 use crate::collection::ELEMENTS_MAX;
-use crate::command::{Command, KEY_BYTES_MAX, UnixMillis};
+use crate::command::{Command, KEY_BYTES_MAX, SHORT_BATCH_BYTES, UnixMillis};
 use crate::feed::Feed;
 use crate::reply::{ANSWER_BYTES_MAX, Refusal, Reply};
 use crate::slot::{Slot, SlotRange};
@@ -250,6 +250,7 @@ impl<E: Engine> Store<E> {
             self.meta.now = at;
             self.is_meta_stale = true;
         }
+        self.prefetch(&command);
         self.begin();
         let reply = match self.guard(self.meta.now, &command) {
             Ok(None) => each(&command, |command| Ok((self.carry_out(command)?, self.passed.get()))),
@@ -278,10 +279,24 @@ impl<E: Engine> Store<E> {
     pub fn read(&self, at: UnixMillis, command: &Command) -> Result<Reply, EngineError> {
         let now = at.max(self.meta.now);
         self.passed.set(0);
+        self.prefetch(command);
         match self.guard(now, command)? {
             None => each(command, |command| Ok((self.answer(now, command)?, self.passed.get()))),
             Some(reply) => Ok(reply),
         }
+    }
+
+    /// Tells the engine which records the commands of a batch will read first.
+    fn prefetch(&self, command: &Command) {
+        let Command::Batch(commands) = command else { return };
+        let first_record = |command: &Command| {
+            let mut first = None;
+            command.for_each_key(&mut |key| {
+                first.get_or_insert_with(|| layout::value_key(key));
+            });
+            first
+        };
+        self.engine.prefetch(commands.iter().take(PREFETCHED_MAX).filter_map(first_record));
     }
 
     /// Answers a single read.
@@ -530,6 +545,9 @@ impl<E: Engine> Store<E> {
     }
 }
 
+/// For how many commands of a batch records are prefetched. More would push the first ones out of the processor's caches again.
+const PREFETCHED_MAX: usize = 256;
+
 /// After how many bytes of replies a batch ends early: with the longest reply behind them, all fit into a message.
 const BATCH_BYTES: usize = ANSWER_BYTES_MAX / 2;
 
@@ -544,6 +562,7 @@ fn each(
         Command::Transaction(commands) | Command::Guarded { commands, .. } => (commands, true),
         command => return Ok(carry_out(command)?.0),
     };
+    let is_short = command.is_short_batch();
     let mut replies = Vec::with_capacity(commands.len());
     let (mut bytes, mut passed) = (0, 0);
     for command in commands {
@@ -561,6 +580,9 @@ fn each(
             reply
         };
         bytes += reply.bytes();
+        if is_short && bytes > SHORT_BATCH_BYTES {
+            break;
+        }
         replies.push(reply);
     }
     Ok(Reply::List(replies))

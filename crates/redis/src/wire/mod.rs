@@ -58,7 +58,8 @@ pub enum WireError {
 pub fn encode_command(command: &Command) -> Bytes {
     /// Room for what a simple command has beside its keys and values.
     const OVERHEAD_BYTES: usize = 24;
-    let mut bytes = BytesMut::with_capacity(command.bytes() + OVERHEAD_BYTES);
+    let room = |command: &Command| command.bytes() + OVERHEAD_BYTES;
+    let mut bytes = BytesMut::with_capacity(command.parts().iter().map(room).sum());
     command::encode(command, &mut bytes);
     bytes.freeze()
 }

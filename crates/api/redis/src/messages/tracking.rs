@@ -56,6 +56,11 @@ impl Session {
         }
     }
 
+    /// Whether this client's writes say who made them.
+    pub(crate) fn signs(&self) -> bool {
+        self.subscriber.tracking.as_ref().is_some_and(|tracking| tracking.signed.is_some())
+    }
+
     /// Answers the subcommands of `CLIENT` that are about tracking.
     pub(crate) async fn respond_on_tracking(&mut self, request: &[Bytes]) -> Option<Value> {
         let name = request.get(1)?.to_ascii_lowercase();

@@ -136,25 +136,29 @@ impl Keyed {
 /// What a request asks of the shards of its keys; none if it is another kind of request. `name` is in lower case, and the request
 /// has as many words as the command takes.
 pub(crate) fn parse_keyed(name: &str, request: &[Bytes]) -> Option<Result<Keyed, ErrorText>> {
-    strings::parse(name, request)
-        .or_else(|| keys::parse(name, request))
-        .or_else(|| hashes::parse(name, request))
-        .or_else(|| lists::parse(name, request))
-        .or_else(|| sets::parse(name, request))
-        .or_else(|| sorted_sets::parse(name, request))
-        .or_else(|| ranges::parse(name, request))
-        .or_else(|| bitmap::parse(name, request))
-        .or_else(|| cardinality::parse(name, request))
-        .or_else(|| dump::parse(name, request))
-        .or_else(|| eviction::parse(name, request))
-        .or_else(|| field_expiry::parse(name, request))
-        .or_else(|| geo::parse(name, request))
-        .or_else(|| lock::parse(name, request))
-        .or_else(|| message::parse(name, request))
-        .or_else(|| rate_limit::parse(name, request))
-        .or_else(|| sort::parse(name, request))
-        .or_else(|| stream::parse(name, request))
-        .or_else(|| Some(blocking::parse(name, request)?.map(|blocking| blocking.attempt)))
+    type Parse = fn(&str, &[Bytes]) -> Option<Result<Keyed, ErrorText>>;
+    const FAMILIES: [Parse; 19] = [
+        strings::parse,
+        keys::parse,
+        hashes::parse,
+        lists::parse,
+        sets::parse,
+        sorted_sets::parse,
+        ranges::parse,
+        bitmap::parse,
+        cardinality::parse,
+        dump::parse,
+        eviction::parse,
+        field_expiry::parse,
+        geo::parse,
+        lock::parse,
+        message::parse,
+        rate_limit::parse,
+        sort::parse,
+        stream::parse,
+        |name, request| Some(blocking::parse(name, request)?.map(|blocking| blocking.attempt)),
+    ];
+    FAMILIES.iter().find_map(|parse| parse(name, request))
 }
 
 pub(crate) fn integer(text: &[u8]) -> Result<i64, ErrorText> {

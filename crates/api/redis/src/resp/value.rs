@@ -67,12 +67,12 @@ impl Value {
             Value::Simple(text) => line(into, b'+', text.as_bytes()),
             // An end of line in it would end the reply early.
             Value::Error(text) => line(into, b'-', text.replace(['\r', '\n'], " ").as_bytes()),
-            Value::Integer(number) => line(into, b':', number.to_string().as_bytes()),
+            Value::Integer(number) => number_line(into, b':', *number),
             Value::Bulk(bytes) => bulk(into, bytes),
             Value::Raw(bytes) => into.put_slice(bytes),
             Value::Text(text) if resp == Resp::V2 => bulk(into, text.as_bytes()),
             Value::Text(text) => {
-                line(into, b'=', (text.len() + 4).to_string().as_bytes());
+                number_line(into, b'=', text.len() + 4);
                 into.put_slice(b"txt:");
                 into.put_slice(text.as_bytes());
                 into.put_slice(b"\r\n");
@@ -90,7 +90,7 @@ impl Value {
             Value::Pairs(pairs) => {
                 let is_flat = resp == Resp::V2;
                 let length = if is_flat { 2 * pairs.len() } else { pairs.len() };
-                line(into, b'*', length.to_string().as_bytes());
+                number_line(into, b'*', length);
                 for (one, other) in pairs {
                     if !is_flat {
                         line(into, b'*', b"2");
@@ -102,16 +102,16 @@ impl Value {
             Value::Array(values) | Value::Set(values) => {
                 let is_set = matches!(self, Value::Set(_)) && resp == Resp::V3;
                 let kind = if is_set { b'~' } else { b'*' };
-                line(into, kind, values.len().to_string().as_bytes());
+                number_line(into, kind, values.len());
                 values.iter().for_each(|value| value.encode(resp, into));
             }
             Value::Push(values) => {
                 let kind = if resp == Resp::V2 { b'*' } else { b'>' };
-                line(into, kind, values.len().to_string().as_bytes());
+                number_line(into, kind, values.len());
                 values.iter().for_each(|value| value.encode(resp, into));
             }
             Value::Keyed(pairs) if resp == Resp::V2 => {
-                line(into, b'*', pairs.len().to_string().as_bytes());
+                number_line(into, b'*', pairs.len());
                 for (key, value) in pairs {
                     line(into, b'*', b"2");
                     key.encode(resp, into);
@@ -121,7 +121,7 @@ impl Value {
             Value::Map(pairs) | Value::Keyed(pairs) => {
                 let (kind, length) =
                     if resp == Resp::V2 { (b'*', 2 * pairs.len()) } else { (b'%', pairs.len()) };
-                line(into, kind, length.to_string().as_bytes());
+                number_line(into, kind, length);
                 for (key, value) in pairs {
                     key.encode(resp, into);
                     value.encode(resp, into);
@@ -138,8 +138,12 @@ pub(crate) fn line(into: &mut BytesMut, kind: u8, text: &[u8]) {
     into.put_slice(b"\r\n");
 }
 
+fn number_line(into: &mut BytesMut, kind: u8, number: impl itoa::Integer) {
+    line(into, kind, itoa::Buffer::new().format(number).as_bytes());
+}
+
 pub(crate) fn bulk(into: &mut BytesMut, bytes: &[u8]) {
-    line(into, b'$', bytes.len().to_string().as_bytes());
+    number_line(into, b'$', bytes.len());
     into.reserve(bytes.len() + 2);
     into.put_slice(bytes);
     into.put_slice(b"\r\n");

@@ -1,0 +1,215 @@
+//! Puts the commands of many connections into one batch for each shard.
+//!
+//! Most clients send one command and wait for its reply. Alone, each command would be a request to the node, an entry of the
+//! log or a read of Raft, and perhaps a message to the leader. Commands that arrive together share all of that, as those of a
+//! pipeline do.
+//!
+//! A batch is not a transaction: each command has its own reply. A command joins before its batch is sent, so it takes effect
+//! between its arrival and its reply. But the commands of a batch wait together and fail together, so only those join that are
+//! alike:
+//!
+//! - They are short, and on one string.
+//! - Reads do not share a batch with writes, which a full disk refuses.
+//! - A batch of reads ends before a long value, which may take long on its way from the leader.
+//! - A batch of writes is small enough for one step of eviction to make room for it.
+//! - Each thread has its own batches, because a thread that waits for a disk sends nothing.
+//!
+//! While several writes wait, the connections first read the requests that have arrived, for at most 1 ms. Nothing
+//! waits for a request that has not arrived.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::{self, ThreadId};
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use quorate_redis::{Command, Reply, Slot};
+use tokio::sync::oneshot;
+
+use crate::keyspace::{Keyspace, Unavailable};
+
+/// The longest command that joins a batch, in bytes of its key and value.
+const COMMAND_BYTES_MAX: usize = 4 << 10;
+/// The most commands of a batch.
+const COMMANDS_MAX: usize = 256;
+/// The most bytes that a batch writes. One step of eviction frees as much, however small the values are.
+const WRITTEN_BYTES_MAX: usize = 15 << 10;
+/// What the memory limit counts for a write beside its key and value.
+const WRITE_OVERHEAD_BYTES: usize = 16;
+/// For how long connections may go on reading writes that then share a sync.
+const GATHER_FOR: Duration = Duration::from_millis(1);
+/// After how many yields without a new command there is none left to read. In the first, the runtime finds the sockets that have
+/// bytes; in the second, their connections run.
+const QUIET_YIELDS: u32 = 2;
+
+/// What became of a command in a batch. None if it certainly did not happen, and is to be sent by itself: its slot has moved, or
+/// the batch has ended before it.
+type Outcome = Option<Result<Reply, Unavailable>>;
+
+/// One batcher for each thread that serves connections.
+#[derive(Default)]
+pub(crate) struct Batchers(Mutex<HashMap<ThreadId, Arc<Batcher>>>);
+
+/// See the module.
+pub(crate) struct Batcher {
+    keyspace: Arc<dyn Keyspace>,
+    /// While there are any, one task is about to send them.
+    waiting: Mutex<Vec<(Command, oneshot::Sender<Outcome>)>>,
+}
+
+/// Commands for one shard, and the connections that wait for them.
+struct Batch {
+    slot: Slot,
+    commands: Vec<Command>,
+    outcomes: Vec<oneshot::Sender<Outcome>>,
+    written_bytes: usize,
+}
+
+impl Batchers {
+    /// The batcher for the connections that are served on the caller's thread.
+    pub(crate) fn of_this_thread(&self, keyspace: &Arc<dyn Keyspace>) -> Arc<Batcher> {
+        let mut batchers = lock(&self.0);
+        batchers
+            .entry(thread::current().id())
+            .or_insert_with(|| Batcher::new(keyspace.clone()))
+            .clone()
+    }
+}
+
+impl Batcher {
+    fn new(keyspace: Arc<dyn Keyspace>) -> Arc<Self> {
+        Arc::new(Batcher { keyspace, waiting: Mutex::default() })
+    }
+
+    /// Whether a command may share a batch with those of other clients.
+    pub(crate) fn takes(command: &Command) -> bool {
+        let is_simple = match command {
+            Command::Get { .. } | Command::Increment { .. } => true,
+            // The old value may be long, and the reply to a write can't be left out.
+            Command::Set(set) => !set.gives_old,
+            _ => false,
+        };
+        is_simple && command.bytes() <= COMMAND_BYTES_MAX
+    }
+
+    /// Adds a command that it [takes](Batcher::takes) to the next batch of its shard.
+    pub(crate) fn ask(self: &Arc<Self>, command: Command) -> impl Future<Output = Outcome> + use<> {
+        let (sender, outcome) = oneshot::channel();
+        let mut waiting = self.waiting();
+        waiting.push((command, sender));
+        let is_first = waiting.len() == 1;
+        drop(waiting);
+        if is_first {
+            // It runs behind the connections that are ready now.
+            tokio::spawn(self.clone().send_waiting());
+        }
+        let stopped = |_| Some(Err(Unavailable::Unknown("the node has stopped".into())));
+        async move { outcome.await.unwrap_or_else(stopped) }
+    }
+
+    fn waiting(&self) -> MutexGuard<'_, Vec<(Command, oneshot::Sender<Outcome>)>> {
+        lock(&self.waiting)
+    }
+
+    async fn send_waiting(self: Arc<Self>) {
+        if self.waiting().iter().filter(|(command, _)| !command.is_read()).count() > 1 {
+            self.gather().await;
+        }
+        join_all(self.take_batches().into_iter().map(|batch| batch.send(&*self.keyspace))).await;
+    }
+
+    /// Lets the connections run for as long as they bring commands.
+    async fn gather(&self) {
+        let until = Instant::now() + GATHER_FOR;
+        let (mut known, mut quiet) = (self.waiting().len(), 0);
+        while quiet < QUIET_YIELDS && known < COMMANDS_MAX && Instant::now() < until {
+            tokio::task::yield_now().await;
+            let before = std::mem::replace(&mut known, self.waiting().len());
+            quiet = if known > before { 0 } else { quiet + 1 };
+        }
+    }
+
+    /// Sorts what waits into batches.
+    fn take_batches(&self) -> Vec<Batch> {
+        let waiting = {
+            let mut waiting = self.waiting();
+            let room = Vec::with_capacity(waiting.len());
+            std::mem::replace(&mut *waiting, room)
+        };
+        let topology = self.keyspace.topology();
+        // A shard may get more than its share.
+        let expected = 2 * waiting.len().min(COMMANDS_MAX).div_ceil(topology.shards().len().max(1));
+        let (mut batches, mut open) = (Vec::new(), BTreeMap::new());
+        for (command, outcome) in waiting {
+            let slot = command.slot().unwrap_or(Slot::FIRST);
+            let Some(shard) = topology.place_of(slot) else {
+                let _ = outcome.send(None);
+                continue;
+            };
+            let is_read = command.is_read();
+            let new = || Batch::new(slot, expected);
+            let batch = open.entry((shard, is_read)).or_insert_with(new);
+            let bytes = if is_read { 0 } else { command.bytes() + WRITE_OVERHEAD_BYTES };
+            if batch.commands.len() == COMMANDS_MAX
+                || batch.written_bytes + bytes > WRITTEN_BYTES_MAX
+            {
+                batches.push(std::mem::replace(batch, new()));
+            }
+            batch.written_bytes += bytes;
+            batch.commands.push(command);
+            batch.outcomes.push(outcome);
+        }
+        batches.extend(open.into_values());
+        batches
+    }
+}
+
+impl Batch {
+    fn new(slot: Slot, expected: usize) -> Self {
+        let (commands, outcomes) = (Vec::with_capacity(expected), Vec::with_capacity(expected));
+        Batch { slot, commands, outcomes, written_bytes: 0 }
+    }
+
+    /// Has the shard carry it out, and tells each connection what became of its command.
+    async fn send(self, keyspace: &dyn Keyspace) {
+        let replies = ask(keyspace, self.slot, self.commands).await;
+        let mut replies = replies.map(Vec::into_iter);
+        for outcome in self.outcomes {
+            let told = match &mut replies {
+                Ok(replies) => replies.next().filter(|it| !matches!(it, Reply::Moved(_))).map(Ok),
+                Err(error) => Some(Err(error.clone())),
+            };
+            // Its connection may have ended.
+            let _ = outcome.send(told);
+        }
+    }
+}
+
+/// The replies to the first so many of some commands that are alike. The others did not happen.
+async fn ask(
+    keyspace: &dyn Keyspace,
+    slot: Slot,
+    mut commands: Vec<Command>,
+) -> Result<Vec<Reply>, Unavailable> {
+    if commands.len() == 1 {
+        return Ok(vec![keyspace.ask(slot, commands.remove(0)).await?]);
+    }
+    let is_read = commands.iter().all(Command::is_read);
+    if is_read {
+        commands.insert(0, Command::KEEP_SHORT);
+    }
+    match keyspace.ask(slot, Command::Batch(commands)).await? {
+        Reply::List(replies) => Ok(replies.into_iter().skip(usize::from(is_read)).collect()),
+        // Alone, each may fare better.
+        Reply::Moved(_) | Reply::Refused(_) => Ok(Vec::new()),
+        _ => Err(Unavailable::Unknown("the shard has answered a batch with no list".into())),
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // Nothing panics under these locks.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests;
