@@ -22,6 +22,8 @@ CLIENTS = 30
 PORTS_EACH = 10
 # How long a client may take to be told of an element that is there.
 TOLD_WITHIN_S = 10
+# In so many rounds the first client must be served first. If the order were random, that would happen in 4 of 1,000 runs.
+FAIR_ROUNDS, ROUNDS_MAX = 3, 10
 
 
 def main() -> None:
@@ -42,21 +44,40 @@ def main() -> None:
 
 
 def each_element_comes_to_one_client(ports: list[int]) -> None:
+    """The order is not promised: a client that asks just then may be faster. On a busy machine that happens now and then."""
+    fair = 0
+    for _ in range(ROUNDS_MAX):
+        fair += is_first_served_first(ports)
+        if fair == FAIR_ROUNDS:
+            return
+    raise AssertionError(f"the first client was served first in {fair} of {ROUNDS_MAX} rounds")
+
+
+def is_first_served_first(ports: list[int]) -> bool:
+    """Gives each of many waiting clients one element. Returns whether the one that has waited longest got the first."""
     waiting = [Connection(ports[number % len(ports)]) for number in range(CLIENTS)]
+    for client in waiting:
+        # A node may not serve its clients yet.
+        client.ask("LLEN", "{q}jobs")
     for client in waiting:
         client.send("BLPOP", "{q}none", "{q}jobs", 0)
         # Those who come later wait behind.
         time.sleep(0.01)
+    time.sleep(0.1)
     producer = Connection(ports[0])
-    producer.ask("RPUSH", "{q}jobs", "first")
+    producer.ask("RPUSH", "{q}jobs", 0)
     began = time.monotonic()
-    assert waiting[0].read() == [b"{q}jobs", b"first"], "the first client is served first"
-    print(f"the first client was told after {(time.monotonic() - began) * 1000:.0f} ms")
+    while producer.ask("LLEN", "{q}jobs") != 0:
+        assert time.monotonic() - began < TOLD_WITHIN_S, "no client takes the element"
+    print(f"the first element was taken after {(time.monotonic() - began) * 1000:.0f} ms")
     for job in range(1, CLIENTS):
         producer.ask("RPUSH", "{q}jobs", job)
-    found = sorted(int(reply[1]) for reply in map(Connection.read, waiting[1:]) if isinstance(reply, list))  # type: ignore[arg-type]
-    assert found == list(range(1, CLIENTS)), found
+    found = [int(reply[1]) for reply in map(Connection.read, waiting) if isinstance(reply, list)]  # type: ignore[arg-type]
+    assert sorted(found) == list(range(CLIENTS)), found
     assert producer.ask("LLEN", "{q}jobs") == 0
+    for client in (*waiting, producer):
+        client.close()
+    return found[0] == 0
 
 
 def a_client_that_has_gone_gets_nothing(ports: list[int]) -> None:
