@@ -111,6 +111,9 @@ pub enum Error {
     /// The directory of shards is not the one any more that the new one was made from.
     #[error("the directory of shards has changed meanwhile; try again")]
     DirectoryChanged,
+    /// What a write of a sharded keyspace assumes is not true any more.
+    #[error("the request has kept meeting other writes; try again")]
+    Conflict,
     /// A request that the store does not carry out.
     #[error("not supported: {0}")]
     Unsupported(&'static str),

@@ -2,7 +2,7 @@
 //!
 //! What lives here: the requests that clients can make ([`request`], [`auth`]), the rules by which one is refused
 //! ([`validate`]), the multi-version store that carries them out ([`store`]), the hub that sends changes to watches
-//! ([`watch`]), and the bytes of a command ([`wire`]).
+//! ([`watch`]), the bytes of a command ([`wire`]), and what root and its shards tell each other ([`ledger`]).
 //!
 //! What must never live here: Raft and members (`quorate-node`), the codes and texts of a client protocol, and a clock, a
 //! socket, a file, a thread, randomness, or an order that depends on a hash. Stores that are given the same commands in the
@@ -12,6 +12,7 @@
 
 pub mod auth;
 pub mod error;
+pub mod ledger;
 pub mod lock_queue;
 pub mod request;
 pub mod store;

@@ -6,6 +6,7 @@
 use bytes::Bytes;
 
 use crate::auth::{AuthCommand, AuthQuery, AuthResponse};
+use crate::ledger::LedgerCommand;
 
 /// The longest key, in bytes. Each zero byte counts twice, since the store escapes it. The engine's limit is 65,535, and the
 /// store adds 15 bytes.
@@ -114,7 +115,38 @@ impl Event {
     }
 }
 
+/// The first key behind a key.
+pub fn after(key: &[u8]) -> Bytes {
+    [key, &[0]].concat().into()
+}
+
 impl KeyRange {
+    /// Every key there can be.
+    pub fn all() -> Self {
+        KeyRange { start: Bytes::new(), end: RangeEnd::Unbounded }
+    }
+
+    /// A range of one key.
+    pub fn only(key: &Bytes) -> Self {
+        KeyRange { start: key.clone(), end: RangeEnd::Single }
+    }
+
+    /// The keys that are in both ranges; none if there can't be any.
+    pub fn within(&self, other: &KeyRange) -> Option<KeyRange> {
+        let start = (&self.start).max(&other.start).clone();
+        if !self.holds(&start) || !other.holds(&start) {
+            return None;
+        }
+        let end = match (&self.end, &other.end) {
+            (RangeEnd::Single, _) | (_, RangeEnd::Single) => RangeEnd::Single,
+            (RangeEnd::Before(end), RangeEnd::Before(other)) => {
+                RangeEnd::Before(end.min(other).clone())
+            }
+            (end, RangeEnd::Unbounded) | (RangeEnd::Unbounded, end) => end.clone(),
+        };
+        Some(KeyRange { start, end })
+    }
+
     /// Whether it holds no key, by its bounds alone.
     pub fn is_empty(&self) -> bool {
         matches!(&self.end, RangeEnd::Before(end) if *end <= self.start)
@@ -198,6 +230,22 @@ impl RangeRequest {
             max_create_revision: Revision(0),
         }
     }
+
+    /// Whether it leaves keys out for their revisions.
+    pub fn has_bounds(&self) -> bool {
+        let of_writes = [self.min_mod_revision, self.max_mod_revision];
+        of_writes != [Revision(0); 2]
+            || [self.min_create_revision, self.max_create_revision] != [Revision(0); 2]
+    }
+
+    /// Whether its bounds let a key through that was last written, and created, at these revisions.
+    pub fn admits(&self, written: Revision, created: Revision) -> bool {
+        let is_within = |revision: Revision, min: Revision, max: Revision| {
+            (min.0 == 0 || revision >= min) && (max.0 == 0 || revision <= max)
+        };
+        is_within(written, self.min_mod_revision, self.max_mod_revision)
+            && is_within(created, self.min_create_revision, self.max_create_revision)
+    }
 }
 
 /// Writes one key.
@@ -263,6 +311,35 @@ pub struct Compare {
     pub relation: Relation,
     /// What they are compared with.
     pub target: CompareTarget,
+}
+
+impl Compare {
+    /// Whether the condition holds for one key of its range. A key that is not there has 0 for all numbers, and its value compares
+    /// with nothing.
+    pub fn holds_for(&self, kv: Option<&KeyValue>) -> bool {
+        let ordering = match &self.target {
+            CompareTarget::Version(expected) => kv.map_or(0, |kv| kv.version).cmp(expected),
+            CompareTarget::CreateRevision(expected) => {
+                kv.map(|kv| kv.create_revision).unwrap_or_default().cmp(expected)
+            }
+            CompareTarget::ModRevision(expected) => {
+                kv.map(|kv| kv.mod_revision).unwrap_or_default().cmp(expected)
+            }
+            CompareTarget::Lease(expected) => {
+                kv.map(|kv| kv.lease).unwrap_or_default().cmp(expected)
+            }
+            CompareTarget::Value(expected) => {
+                let Some(kv) = kv else { return false };
+                kv.value.cmp(expected)
+            }
+        };
+        match self.relation {
+            Relation::Equal => ordering.is_eq(),
+            Relation::NotEqual => ordering.is_ne(),
+            Relation::Greater => ordering.is_gt(),
+            Relation::Less => ordering.is_lt(),
+        }
+    }
 }
 
 /// One operation of a transaction.
@@ -361,6 +438,8 @@ pub enum Command {
     RaiseLevel(RaiseLevelRequest),
     /// The directory of shards is replaced. Only nodes propose this.
     SetDirectory(SetDirectoryRequest),
+    /// The ledger of a sharded keyspace is changed. Only nodes propose this.
+    Ledger(LedgerCommand),
 }
 
 /// What changes nothing, and so is answered from the store of one replica.
@@ -508,6 +587,8 @@ pub enum Response {
     Leases(LeasesResponse),
     /// To what nodes propose by themselves: it is done, or was not this node's to do.
     Ticked,
+    /// To a commit in the ledger: the revision that it made, or the one that stood if it changed no key.
+    Committed(Revision),
     /// To what is about users and roles.
     Auth(AuthResponse),
 }

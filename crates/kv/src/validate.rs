@@ -63,7 +63,8 @@ pub fn validate<'a>(request: impl Into<Request<'a>>, operations_max: usize) -> R
             | Command::LeaseRenew(_)
             | Command::Tick(_)
             | Command::RaiseLevel(_)
-            | Command::SetDirectory(_),
+            | Command::SetDirectory(_)
+            | Command::Ledger(_),
         )
         | Request::Query(Query::LeaseStatus { .. } | Query::Leases | Query::Auth(_)) => Ok(()),
         Request::Command(Command::Auth(command)) => check_auth(command),

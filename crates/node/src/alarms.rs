@@ -66,7 +66,8 @@ fn is_change(command: &Command) -> bool {
         | Command::Tick(_)
         | Command::Auth(_)
         | Command::RaiseLevel(_)
-        | Command::SetDirectory(_) => false,
+        | Command::SetDirectory(_)
+        | Command::Ledger(_) => false,
     }
 }
 
@@ -82,7 +83,8 @@ pub fn takes_room(command: &Command) -> bool {
         | Command::Tick(_)
         | Command::Auth(_)
         | Command::RaiseLevel(_)
-        | Command::SetDirectory(_) => false,
+        | Command::SetDirectory(_)
+        | Command::Ledger(_) => false,
     }
 }
 

@@ -8,12 +8,17 @@ use quorate_kv::request::{Event, LeaseId, Revision};
 use quorate_kv::store::AuthDump;
 use quorate_kv::store::dump::{Dump, Dumped};
 
+use crate::ranges::remote::{Fetch, Merged};
+
 /// A store as it was at the time of the request. The data stays on the disk, and the store goes on meanwhile.
 #[derive(Clone)]
 pub struct Backup {
     term: u64,
     revision: Revision,
     store: Arc<dyn Source>,
+    is_sharded: bool,
+    /// What reads the keys of root's shards.
+    shards: Option<Fetch>,
 }
 
 /// Reads a backup. It reads from the disk, so don't call it in an event loop.
@@ -86,11 +91,17 @@ impl<V: View + Send> Contents for Dump<V> {
 
 impl Backup {
     /// Makes a backup of a dump, at a replica in this term.
-    pub(crate) fn new<V>(term: u64, dump: Dump<V>) -> Self
+    pub(crate) fn new<V>(term: u64, dump: Dump<V>, is_sharded: bool) -> Self
     where
         V: View + Clone + Send + Sync + 'static,
     {
-        Backup { term, revision: dump.revision, store: Arc::new(dump) }
+        Backup { term, revision: dump.revision, store: Arc::new(dump), is_sharded, shards: None }
+    }
+
+    /// The same, with the keys in root's shards if it has any.
+    #[must_use]
+    pub fn with_shards(self, fetch: Fetch) -> Self {
+        Backup { shards: self.is_sharded.then_some(fetch), ..self }
     }
 
     /// The replica's term.
@@ -105,7 +116,11 @@ impl Backup {
 
     /// Begins to read it. `memory_bytes` is as in [`Dump::within`].
     pub fn contents(&self, memory_bytes: usize) -> Box<dyn Contents> {
-        self.store.contents(memory_bytes)
+        let root = self.store.contents(memory_bytes);
+        match self.shards.clone() {
+            Some(fetch) => Box::new(Merged::new(root, self.revision, fetch)),
+            None => root,
+        }
     }
 }
 

@@ -1,4 +1,5 @@
-//! The directory of the hash keyspace: which shard holds which slots, and which nodes have a replica of it.
+//! The directory: which shard holds which slots of the hash keyspace, and which nodes have a replica of it. What it says of the
+//! shards of etcd's keyspace is in `ranges.rs`.
 //!
 //! It is a part of the root group's state, and every node has a copy in its own replica of root. It says which replicas there
 //! are to be. For requests it is only a hint: a shard's own store knows which slots the shard owns, and checks that when an
@@ -8,6 +9,7 @@
 //! the directory at the same time never undo each other's changes.
 
 mod placement;
+mod ranges;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,6 +25,7 @@ use quorate_redis::{Slot, SlotRange};
 use crate::event_loops::{EVENT_LOOPS_MAX, EventLoop};
 use crate::wire::WireError;
 pub use placement::{Placement, PlacementChange, REPLICAS};
+pub use ranges::{RANGES_MAX, is_range};
 
 /// The first group that can be a shard of the hash keyspace. Those below are for the node's configuration.
 const FIRST_GROUP: u32 = 1 << 10;
@@ -30,10 +33,10 @@ const FIRST_GROUP: u32 = 1 << 10;
 /// The most shards that the keyspace begins with.
 pub const SHARDS_MAX: u32 = 1 << 10;
 
-/// The shards of the hash keyspace.
+/// The shards of both keyspaces.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct Directory {
-    /// Counts the changes; 0 while there is no hash keyspace.
+    /// Counts the changes; 0 while there are no shards.
     #[prost(uint64, tag = "1")]
     pub version: u64,
     /// The group that the next new shard gets. No group is used twice.
@@ -48,6 +51,12 @@ pub struct Directory {
     /// How they are placed.
     #[prost(message, optional, tag = "4")]
     placement: Option<Placement>,
+    /// The live shards of etcd's keyspace, in the order of their keys.
+    #[prost(message, repeated, tag = "5")]
+    ranges: Vec<ShardEntry>,
+    /// Those that were split, and are kept until their children run.
+    #[prost(message, repeated, tag = "6")]
+    retired: Vec<ShardEntry>,
 }
 
 /// One shard.
@@ -80,6 +89,12 @@ pub struct ShardEntry {
     /// Whether a replica was moved by hand.
     #[prost(bool, tag = "10")]
     is_pinned: bool,
+    /// The first key of a shard of etcd's keyspace.
+    #[prost(bytes = "bytes", tag = "11")]
+    start: Bytes,
+    /// The group that such a shard comes from, as long as that is kept; else 0.
+    #[prost(uint32, tag = "12")]
+    parent: u32,
 }
 
 /// A split that is to be made.
@@ -123,6 +138,9 @@ impl Directory {
         let directory = Directory::decode(bytes)?;
         if directory.event_loops > EVENT_LOOPS_MAX {
             return Err(WireError::Unknown("number of event loops"));
+        }
+        if !directory.has_ranges_in_order() {
+            return Err(WireError::Unknown("order of keys"));
         }
         let mut next = 0;
         for shard in &directory.shards {
@@ -169,13 +187,22 @@ impl Directory {
         EventLoop::of(slot, self.event_loops)
     }
 
-    /// The empty directory of a keyspace that is to have so many event loops.
-    pub(crate) fn with_event_loops(count: u32) -> Self {
+    /// This directory, for a hash keyspace that is to have so many event loops.
+    pub(crate) fn with_event_loops(self, count: u32) -> Self {
         // Earlier versions must be able to keep a directory of one loop.
-        Directory { event_loops: if count > 1 { count } else { 0 }, ..Directory::default() }
+        Directory { event_loops: if count > 1 { count } else { 0 }, ..self }
     }
 
-    /// The shard of a group.
+    /// The live shards of both keyspaces: those that the balancer places.
+    pub fn placed(&self) -> impl Iterator<Item = &ShardEntry> {
+        self.shards.iter().chain(&self.ranges)
+    }
+
+    fn placed_mut(&mut self) -> impl Iterator<Item = &mut ShardEntry> {
+        self.shards.iter_mut().chain(&mut self.ranges)
+    }
+
+    /// The shard of the hash keyspace that is a group.
     pub fn shard(&self, group: GroupId) -> Option<&ShardEntry> {
         self.shards.iter().find(|shard| shard.group == group.0)
     }
@@ -210,8 +237,7 @@ impl Directory {
             version: self.version + 1,
             next_group: first_group + shards,
             shards: (0..shards).map(entry).collect(),
-            event_loops: self.event_loops,
-            placement: None,
+            ..self.clone()
         }
     }
 }
@@ -224,10 +250,10 @@ impl Directory {
 
     /// A shard that is not being changed.
     fn idle_shard(&mut self, group: GroupId) -> Result<&mut ShardEntry, &'static str> {
-        let shard = self.shards.iter_mut().find(|shard| shard.group == group.0);
+        let shard = self.placed_mut().find(|shard| shard.group == group.0);
         let shard =
             shard.ok_or("a change of a shard that does not exist; see quorate shards list")?;
-        if shard.plan.is_some() || shard.is_moving() {
+        if !shard.is_idle() {
             return Err(
                 "two changes of one shard at a time; try again when its split or move is over",
             );
@@ -241,6 +267,9 @@ impl Directory {
         group: GroupId,
         at: Option<Slot>,
     ) -> Result<Directory, &'static str> {
+        if is_range(group) {
+            return Err("a split of a shard of etcd's keyspace at a slot; name a key");
+        }
         let mut next = self.clone();
         let shard = next.idle_shard(group)?;
         let middle = (shard.first_slot + shard.last_slot).div_ceil(2);
@@ -291,7 +320,7 @@ impl Directory {
     /// The next directory, in which the nodes that were to join or to leave a shard have done so.
     pub(crate) fn complete_move(&self, group: GroupId) -> Directory {
         let mut next = self.clone();
-        for shard in next.shards.iter_mut().filter(|shard| shard.group == group.0) {
+        for shard in next.placed_mut().filter(|shard| shard.group == group.0) {
             shard.leaving.clear();
             shard.joining_node = None;
         }
@@ -443,7 +472,8 @@ mod tests {
     fn each_event_loop_has_whole_shards_and_as_many_as_the_others() {
         for loops in 1..=EVENT_LOOPS_MAX {
             for shards in [1, 4, 7, 100, SHARDS_MAX] {
-                let directory = Directory::with_event_loops(loops).found(shards, 0, &root(&[1]));
+                let directory =
+                    Directory::default().with_event_loops(loops).found(shards, 0, &root(&[1]));
                 let each = directory.shards().len() / loops as usize;
                 for (place, shard) in directory.shards().iter().enumerate() {
                     for slot in [shard.slots().first, shard.slots().last] {

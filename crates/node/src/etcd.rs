@@ -22,6 +22,7 @@ use crate::effects::EffectAdapter;
 use crate::error::Error;
 use crate::members::MembershipRequests;
 use crate::node::{Config, Node};
+use crate::ranges::is_own_request;
 use crate::replica::Replica;
 use crate::replica::state_machine::{Incoming, Outgoing, StateMachine, Stop};
 use crate::service::{NodeResponse, Role, Status};
@@ -47,6 +48,8 @@ pub struct Own {
     unread: Vec<(RequestId, quorate_kv::store::Applied)>,
     /// Backups that are to be given once all deletions are written.
     backups: Vec<RequestId>,
+    /// Answers that are for the node itself: see [`reply`].
+    kept_answers: Vec<(RequestId, NodeResponse)>,
     lease_time: LeaseTime,
     balancing: Balancing,
     long_polls: LongPolls,
@@ -55,7 +58,26 @@ pub struct Own {
     stats: Stats,
 }
 
+/// Answers a client. An answer to the node's own request, and a request that is for the shards after all, are kept for the node.
+fn reply<E: Engine>(
+    own: &mut Own,
+    id: RequestId,
+    response: NodeResponse,
+    out: &mut Out<'_, Node<E>>,
+) {
+    if is_own_request(id) || matches!(response, NodeResponse::Returned(_)) {
+        own.kept_answers.push((id, response));
+    } else {
+        out.reply_early(id, response);
+    }
+}
+
 impl<E: Engine> Shard<E> {
+    /// Takes the answers that are for the node itself.
+    pub(crate) fn take_kept_answers(&mut self) -> Vec<(RequestId, NodeResponse)> {
+        std::mem::take(&mut self.own.kept_answers)
+    }
+
     /// How this replica is doing. What its node counts is left at 0.
     pub fn status(&self, config: &Config) -> Status {
         let standing = self.raft.membership().get(config.raft.me).map(|member| member.standing);
@@ -147,6 +169,7 @@ impl<E: Engine> StateMachine for Store<E> {
             has_compacted: false,
             unread: Vec::new(),
             backups: Vec::new(),
+            kept_answers: Vec::new(),
             lease_time: LeaseTime::default(),
             balancing: Balancing::default(),
             long_polls: LongPolls::default(),
@@ -224,8 +247,8 @@ impl<E: Engine> StateMachine for Store<E> {
         shard.answer(asked)
     }
 
-    fn reply(_: &mut Own, id: RequestId, response: NodeResponse, out: &mut Out<'_, Node<E>>) {
-        out.reply_early(id, response);
+    fn reply(own: &mut Own, id: RequestId, response: NodeResponse, out: &mut Out<'_, Node<E>>) {
+        reply(own, id, response, out);
     }
 
     fn take_answer(

@@ -42,7 +42,8 @@ use crate::service::MemberChange;
 /// | 2 | hashes, lists, sets and sorted sets in the hash keyspace, and transactions that watch keys |
 /// | 3 | in the directory: the balancer with its settings, preferred leaders, replicas that are added or removed; event loops |
 /// | 4 | in the hash keyspace: streams, scripts, messages, eviction and the other [extended](quorate_redis::extended) commands |
-pub const LEVEL: Level = Level(4);
+/// | 5 | etcd's keyspace in [shards](crate::ranges): root's ledger, and those shards in the directory |
+pub const LEVEL: Level = Level(5);
 
 /// The level from which on there may be a hash keyspace.
 pub(crate) const HASH_KEYSPACE: Level = Level(1);
@@ -54,7 +55,10 @@ pub(crate) const COLLECTIONS: Level = Level(2);
 pub(crate) const PLACEMENT: Level = Level(3);
 
 /// The level from which on the hash keyspace takes [extended](quorate_redis::extended) commands.
-pub(crate) const EXTENDED: Level = Level(4);
+pub const EXTENDED: Level = Level(4);
+
+/// The level from which on etcd's keyspace may have shards.
+pub const RANGES: Level = Level(5);
 
 impl<E: Engine> Shard<E> {
     /// What the leader is yet to note about this node, so that the cluster's level can be raised.

@@ -7,7 +7,7 @@
 //! What must never live here: what a key, a lease or a user is (`quorate-kv`), how a group agrees (`quorate-protocols`),
 //! anything that only one client protocol needs, and a clock, a socket, a file, a thread or randomness.
 //!
-//! Open first: `service.rs`, `node.rs`, `replica.rs`, `etcd/requests.rs`, `slots.rs`.
+//! Open first: `service.rs`, `node.rs`, `replica.rs`, `etcd/requests.rs`, `slots.rs`, `ranges.rs`.
 
 mod alarms;
 pub mod backup;
@@ -21,6 +21,7 @@ pub mod long_read;
 pub mod members;
 mod node;
 mod outbox;
+pub mod ranges;
 mod releases;
 mod replica;
 pub mod restore;

@@ -9,10 +9,11 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use quorate_engine::{EngineError, View};
-use quorate_kv::request::{KeyValue, Response, Revision};
+use quorate_kv::request::{KeyValue, RangeResponse, Response, Revision};
 use quorate_kv::store::{Measure, PreparedAnswer, PreparedDigest, PreparedRange};
 
 use crate::error::Error;
+use crate::ranges::remote::{self, Fetch};
 
 /// A read of a range.
 #[derive(Clone)]
@@ -68,7 +69,45 @@ impl<V: View + Send> Reader for PreparedRange<V> {
     }
 }
 
+/// An answer that was gathered from shards, and how many of its keys were given.
+struct Gathered(Arc<RangeResponse>, usize);
+
+impl Range for Gathered {
+    fn reader(&self) -> Box<dyn Reader> {
+        Box::new(Gathered(self.0.clone(), 0))
+    }
+}
+
+impl Reader for Gathered {
+    fn measure(
+        &mut self,
+        size: &mut dyn FnMut(&KeyValue) -> usize,
+    ) -> Result<Measure, EngineError> {
+        let RangeResponse { revision, ref kvs, more, count } = *self.0;
+        Ok(Measure { revision, count, more, kvs: kvs.len(), bytes: kvs.iter().map(size).sum() })
+    }
+
+    fn read(
+        &mut self,
+        take: &mut dyn FnMut(KeyValue) -> ControlFlow<()>,
+    ) -> Result<bool, EngineError> {
+        let Gathered(answer, given) = self;
+        for kv in &answer.kvs[*given..] {
+            *given += 1;
+            if take(kv.clone()).is_break() {
+                break;
+            }
+        }
+        Ok(*given < answer.kvs.len())
+    }
+}
+
 impl LongRead {
+    /// One whose answer is in memory already.
+    pub(crate) fn of_answer(term: u64, answer: RangeResponse) -> Self {
+        LongRead { term, range: Arc::new(Gathered(Arc::new(answer), 0)) }
+    }
+
     pub(crate) fn new<V>(term: u64, range: PreparedRange<V>) -> Self
     where
         V: View + Clone + Send + Sync + 'static,
@@ -153,11 +192,17 @@ pub struct LongDigest {
     pub compact_revision: Revision,
     /// The newest.
     pub upto: Revision,
+    is_sharded: bool,
     digest: Arc<dyn Fn() -> Result<u64, EngineError> + Send + Sync>,
 }
 
 impl LongDigest {
-    pub(crate) fn new<V>(term: u64, revision: Revision, digest: PreparedDigest<V>) -> Self
+    pub(crate) fn new<V>(
+        term: u64,
+        revision: Revision,
+        digest: PreparedDigest<V>,
+        is_sharded: bool,
+    ) -> Self
     where
         V: View + Send + Sync + 'static,
     {
@@ -166,8 +211,17 @@ impl LongDigest {
             revision,
             compact_revision: digest.compacted,
             upto: digest.upto,
+            is_sharded,
             digest: Arc::new(move || digest.compute()),
         }
+    }
+
+    /// The same, of the keys in root's shards if it has any.
+    #[must_use]
+    pub fn with_shards(self, fetch: Fetch) -> Self {
+        let LongDigest { compact_revision, upto, .. } = self;
+        let of_shards = move || remote::digest(fetch.clone(), compact_revision, upto);
+        if self.is_sharded { LongDigest { digest: Arc::new(of_shards), ..self } } else { self }
     }
 
     /// Computes it. It reads all of the store from the disk, so this is not for an event loop.

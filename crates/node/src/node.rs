@@ -26,11 +26,12 @@ use quorate_protocols::consensus::raft::{self, Raft};
 use quorate_redis::command::UnixMillis;
 use quorate_redis::script::Evaluator;
 
-use crate::directory::Directory;
+use crate::directory::{Directory, is_range};
 use crate::effects::{EffectAdapter, Shared};
 use crate::error::Error;
 use crate::etcd::{Admitted, PlacementConfig, Shard};
 use crate::event_loops::{self, EventLoop, RootState};
+use crate::ranges::{self, RangeShard, Ranges};
 use crate::releases::LogLength;
 use crate::service::{NodeRequest, NodeResponse, RequestBody, Status};
 use crate::sleepers::Sleepers;
@@ -177,6 +178,8 @@ pub enum Timer {
     OverdueSlots,
     /// Scripts are evaluated again after a pause.
     Scripts,
+    /// Reads of many keys in shards go on after a pause.
+    Pages,
     /// Groups that sleep are looked after.
     Peers,
     /// A timer of one replica.
@@ -250,6 +253,7 @@ pub struct Node<E: Engine = MemoryEngine> {
     /// Those of etcd's keyspace. The first is root.
     pub(crate) shards: BTreeMap<GroupId, Shard<E>>,
     pub(crate) slots: Slots<E>,
+    pub(crate) ranges: Ranges<E>,
     pub(crate) shared: Shared,
     pub(crate) sleepers: Sleepers,
     is_overdue_armed: bool,
@@ -281,7 +285,12 @@ impl<E: Engine> Node<E> {
         self.slots.replicas()
     }
 
-    /// Which shards the hash keyspace has, as far as this node knows.
+    /// The replicas of the shards that root's keys have gone into, by group.
+    pub fn range_shards(&self) -> impl Iterator<Item = (GroupId, &RangeShard<E>)> {
+        self.ranges.replicas()
+    }
+
+    /// Which shards there are, as far as this node knows.
     pub fn directory(&self) -> &Directory {
         self.slots.directory()
     }
@@ -290,7 +299,11 @@ impl<E: Engine> Node<E> {
     /// it. It must not run then: it would give that state up for another member's, and all members may have the same
     /// trouble.
     pub fn why_unread(&self) -> Option<&EngineError> {
-        self.shards.values().find_map(Shard::why_unread).or(self.slots.why_unread())
+        self.shards
+            .values()
+            .find_map(Shard::why_unread)
+            .or(self.slots.why_unread())
+            .or(self.ranges.why_unread())
     }
 
     /// Why this node can never serve one of its shards: its state is damaged or missing, and there is no other replica
@@ -310,6 +323,8 @@ impl<E: Engine> Node<E> {
         }
         let halted = self.shards.iter().find_map(|(group, shard)| Some((*group, shard.halted()?)));
         let halted = halted.or_else(|| self.slots.halted());
+        let halted = halted
+            .or_else(|| self.ranges.halted().and_then(|(group, it)| Some((group, it.halted()?))));
         halted.map(|(group, (index, error))| {
             format!("entry {index} of shard {group} can't be applied: {error}")
         })
@@ -323,7 +338,7 @@ impl<E: Engine> Node<E> {
     /// What the stores lie in, of a node that has stopped.
     pub fn into_engines(self) -> impl Iterator<Item = (GroupId, E)> {
         let shards = self.shards.into_iter().map(|(group, shard)| (group, shard.into_engine()));
-        shards.chain(self.slots.into_engines())
+        shards.chain(self.slots.into_engines()).chain(self.ranges.into_engines())
     }
 
     /// Counts up whenever the members or their peer URLs change; 0 while there are no members.
@@ -346,7 +361,8 @@ impl<E: Engine> Node<E> {
     pub fn nonsense(&self) -> u64 {
         let shards = self.shards.values().map(Shard::raft);
         let slots = self.slots.replicas().map(|(_, replica)| replica.raft());
-        self.strays + shards.chain(slots).map(Raft::nonsense).sum::<u64>()
+        let ranges = self.ranges.replicas().map(|(_, replica)| replica.raft());
+        self.strays + shards.chain(slots).chain(ranges).map(Raft::nonsense).sum::<u64>()
     }
 
     /// The number of messages that were of a kind which this version doesn't know.
@@ -395,8 +411,9 @@ impl<E: Engine> Node<E> {
             Admitted::Answer(NodeResponse::Status(status)) => {
                 let (messages_unread, messages_nonsense) = (self.unread, self.nonsense());
                 let status = Status { messages_unread, messages_nonsense, ..status };
-                out.reply_early(id, NodeResponse::Status(status));
+                out.reply_early(id, NodeResponse::Status(self.ranges.add_to(status)));
             }
+            Admitted::Coordinate(request) => self.coordinate(config, id, request, out),
             Admitted::Answer(response) => out.reply_early(id, response),
             Admitted::Settled => shard.finish_members(out),
             Admitted::Ask(request) => {
@@ -428,6 +445,9 @@ impl<E: Engine> Node<E> {
                 }
                 self.follow_root(group, out);
             }
+            (None, Some(input)) if is_range(group) => {
+                self.strays += u64::from(!self.step_range(group, input, out));
+            }
             (None, Some(input)) => {
                 let is_here = self.slots.step(group, input, &mut self.shared, out);
                 self.strays += u64::from(!is_here);
@@ -446,7 +466,7 @@ impl<E: Engine> Node<E> {
         }
     }
 
-    fn arm_collect(&mut self, out: &mut Out<'_, Self>) {
+    pub(crate) fn arm_collect(&mut self, out: &mut Out<'_, Self>) {
         if !self.is_collect_armed {
             self.is_collect_armed = true;
             out.arm(Timer::Collect, COLLECT_INTERVAL..COLLECT_INTERVAL);
@@ -455,7 +475,7 @@ impl<E: Engine> Node<E> {
 
     fn collect_garbage(&mut self, config: &Config, out: &mut Out<'_, Self>) {
         self.is_collect_armed = false;
-        let mut has_more = false;
+        let mut has_more = self.collect_range_garbage(out);
         for group in config.groups.iter().copied() {
             self.with_shard(group, |shard, effects| {
                 has_more |= shard.collect_garbage(config, effects, out);
@@ -491,6 +511,7 @@ impl<E: Engine> Node<E> {
             self.follow_root(group, out);
         }
         self.slots.keep_up(&mut self.shared, out);
+        self.keep_up_ranges(config, out);
         out.arm(Timer::Upkeep, config.upkeep_interval..config.upkeep_interval);
     }
 
@@ -538,10 +559,13 @@ impl<E: Engine> Protocol for Node<E> {
             (*group, engine, durable.groups.remove(group).unwrap_or_default())
         };
         let configured: Vec<_> = config.groups.iter().map(&mut take).collect();
-        let found = Found { engines: durable.engines, logs: durable.groups };
+        let mut found = Found { engines: durable.engines, logs: durable.groups };
+        let found_ranges = found.take_ranges();
+        let slots = Slots::new(config, durable.trees, found);
         let mut node = Node {
             shards: BTreeMap::new(),
-            slots: Slots::new(config, durable.trees, found),
+            ranges: Ranges::new(slots.config().clone()),
+            slots,
             shared: Shared::new(groups, durable.log_length),
             sleepers: Sleepers::default(),
             is_overdue_armed: false,
@@ -559,6 +583,7 @@ impl<E: Engine> Protocol for Node<E> {
             }
         }
         node.follow_root(DEFAULT_GROUP, out);
+        node.recover_ranges(found_ranges, out);
         out.arm(Timer::Upkeep, config.upkeep_interval..config.upkeep_interval);
         node.shared.outbox.send(out);
         node
@@ -576,7 +601,11 @@ impl<E: Engine> Protocol for Node<E> {
                     self.step_group(config, group, Input::Deliver { from, message }, out);
                 }
                 for relay in relays {
-                    self.slots.hear(from, relay, arrived_at_ms, &mut self.shared, out);
+                    if ranges::is_call(&relay) {
+                        self.hear_call(from, relay, out);
+                    } else {
+                        self.slots.hear(from, relay, arrived_at_ms, &mut self.shared, out);
+                    }
                 }
             }
             Input::Fire(Timer::Heartbeat) => {
@@ -593,6 +622,7 @@ impl<E: Engine> Protocol for Node<E> {
                 self.keep_up(config, out);
                 self.shorten_log(config, out);
             }
+            Input::Fire(Timer::Pages) => self.resume_paused(out),
             Input::Fire(Timer::Peers) => self.look_after_sleepers(config, out),
             Input::Fire(Timer::Requests) => {
                 self.slots.look_after_requests(&mut self.shared, out);
@@ -617,13 +647,15 @@ impl<E: Engine> Protocol for Node<E> {
                 }
             }
         }
+        self.run_ranges(config, out);
         self.shared.outbox.send(out);
     }
 
     fn view(&self) -> String {
         let slots = self.slots.replicas().map(|(group, shard)| (group, shard.view()));
         let all = self.shards.iter().map(|(group, shard)| (*group, shard.view())).chain(slots);
-        let all: Vec<(GroupId, String)> = all.collect();
+        let ranges = self.ranges.replicas().map(|(group, shard)| (group, shard.view()));
+        let all: Vec<(GroupId, String)> = all.chain(ranges).collect();
         // With one shard there is nothing to tell apart.
         if let [(_, only)] = &all[..] {
             return only.clone();

@@ -16,6 +16,7 @@ use quorate_core::{GroupId, Out};
 use quorate_engine::Engine;
 use quorate_protocols::consensus::raft;
 
+use crate::directory::is_range;
 use crate::effects::Shared;
 use crate::node::{Config, Node, Record};
 
@@ -151,7 +152,9 @@ impl<E: Engine> Node<E> {
             let is_here = self.with_shard(group, |shard, effects| {
                 shard.write_log_again(config, bytes_max, effects, out);
             });
-            if is_here.is_none() {
+            if is_range(group) {
+                self.write_range_log_again(group, bytes_max, out);
+            } else if is_here.is_none() {
                 self.slots.write_log_again(group, bytes_max, &mut self.shared, out);
             }
             if self.shared.releases.length.written - written >= config.raft.append_bytes_max as u64

@@ -1,9 +1,12 @@
 //! One replica of one shard, whatever its data model is: a Raft member, the state that its committed entries make, and the
 //! requests that wait for them.
 //!
-//! What a data model adds is behind [`StateMachine`]: that of etcd in `etcd.rs`, and that of hash keyspaces in `slots.rs`.
+//! What a data model adds is behind [`StateMachine`]: that of root in `etcd.rs`, that of its shards in `ranges.rs`, and that of
+//! hash keyspaces in `slots.rs`.
 
 mod apply;
+pub(crate) mod birth;
+pub(crate) mod placing;
 pub(crate) mod state_machine;
 pub(crate) mod transfers;
 pub(crate) mod upkeep;

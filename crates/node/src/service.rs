@@ -14,6 +14,7 @@ use crate::error::Error;
 use crate::event_loops::{LoopRequest, RootState};
 use crate::long_read::{LongAnswer, LongDigest, LongRead};
 use crate::members::MemberInfo;
+use crate::ranges::{RangesReply, RangesRequest};
 use crate::stats::Stats;
 
 /// A request to one node. Any node takes any request: if only the leader can carry it out, the node passes it on.
@@ -88,6 +89,8 @@ pub enum RequestBody {
         /// What the clock of this node shows.
         at: UnixMillis,
     },
+    /// Do something with the shards of etcd's keyspace.
+    Ranges(RangesRequest),
     /// Keep the event loops of the node in step.
     Loops(LoopRequest),
     /// List the shards of the hash keyspace, as far as this node knows them.
@@ -99,7 +102,7 @@ pub enum RequestBody {
         /// The first slot of the new shard; if none is given, that in the middle.
         at: Option<Slot>,
     },
-    /// Move a replica of a shard of the hash keyspace to another node, and pin the shard. The plan is made when the answer comes.
+    /// Move a replica of a shard of either keyspace to another node, and pin the shard. The plan is made when the answer comes.
     MoveReplica {
         /// The shard.
         group: GroupId,
@@ -269,6 +272,10 @@ pub enum NodeResponse {
     Shards(Vec<ShardStatus>),
     /// To a command of the hash keyspace whose slot is in another event loop. It did not happen, and is given back.
     OtherLoop(Box<RequestBody>),
+    /// To a request about the shards of etcd's keyspace.
+    Ranges(Result<RangesReply, Error>),
+    /// Root gives a request back to its node, since the keys went into shards meanwhile. No client gets this.
+    Returned(Box<NodeRequest>),
     /// To [`LoopRequest::Root`].
     Root(RootState),
     /// To [`LoopRequest::Follow`]: the next directory, if a shard of the loop was changed and root does not know it yet.

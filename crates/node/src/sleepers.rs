@@ -96,6 +96,7 @@ impl<E: Engine> Node<E> {
     pub(crate) fn note_sleep(&mut self, config: &Config, group: GroupId, out: &mut Out<'_, Self>) {
         let shard = self.shards.get(&group).map(|shard| shard.raft());
         let raft = shard.or_else(|| Some(self.slots.replica(group)?.raft()));
+        let raft = raft.or_else(|| Some(self.ranges.replica(group)?.raft()));
         self.sleepers.note(&config.raft, group, raft);
         self.arm_peers(config, out);
     }

@@ -31,19 +31,19 @@ use quorate_core::{GroupId, Input, Out};
 use quorate_engine::{Engine, EngineError, MemoryEngine, View};
 use quorate_kv::request::Level;
 use quorate_kv::wire::WireError;
-use quorate_protocols::consensus::raft::{self, Index, Log, Membership, Raft, Snapshot, Term};
+use quorate_protocols::consensus::raft::{self, Index, Membership, Raft};
 use quorate_redis::command::UnixMillis;
 use quorate_redis::store::snapshot::{SnapshotError, SnapshotReader};
 use quorate_redis::{Slot, Store};
 
-use crate::directory::{Directory, Founding, ShardEntry};
+use crate::directory::{Directory, Founding, ShardEntry, is_range};
 use crate::effects::{EffectAdapter, Shared};
 use crate::event_loops::{Memory, RootState};
 use crate::node::{Config, Node};
 use crate::replica::Replica;
+use crate::replica::birth::{FIRST, first_marker, remember};
 use crate::service::ShardStatus;
 use crate::trees::{Fill, Trees};
-use crate::wire::{decode_snapshot, encode_snapshot};
 pub use machine::SlotShard;
 use relay::Taken;
 use requests::Requests;
@@ -130,6 +130,14 @@ pub(crate) struct Found<E> {
     pub(crate) logs: BTreeMap<GroupId, raft::Durable>,
 }
 
+impl<E> Found<E> {
+    /// Takes out those of etcd's keyspace.
+    pub(crate) fn take_ranges(&mut self) -> Self {
+        let engines = self.engines.extract_if(.., |group, _| is_range(*group)).collect();
+        Found { engines, logs: self.logs.extract_if(.., |group, _| is_range(*group)).collect() }
+    }
+}
+
 impl<E: Engine> Slots<E> {
     /// No replica yet: those that were found start at the first [`Slots::follow`].
     pub(crate) fn new(config: &Config, trees: Box<dyn Trees<E>>, found: Found<E>) -> Self {
@@ -172,6 +180,21 @@ impl<E: Engine> Slots<E> {
     /// All replicas.
     pub(crate) fn replicas(&self) -> impl Iterator<Item = (GroupId, &SlotShard<E>)> {
         self.replicas.iter().map(|(group, replica)| (*group, replica))
+    }
+
+    /// The configuration of replicas other than root.
+    pub(crate) fn config(&self) -> &Arc<Config> {
+        &self.config
+    }
+
+    /// Where the replicas of both keyspaces come from.
+    pub(crate) fn trees(&mut self) -> &mut dyn Trees<E> {
+        &mut *self.trees
+    }
+
+    /// This node's memory in the root group.
+    pub(crate) fn memory(&self) -> Memory {
+        self.memory
     }
 
     /// The directory, as this node knows it.
@@ -298,7 +321,7 @@ impl<E: Engine> Slots<E> {
     }
 
     /// Whether the directory that this node knows is older than one that it has followed.
-    pub(super) fn is_behind(&self) -> bool {
+    pub(crate) fn is_behind(&self) -> bool {
         self.directory.version < self.trees.followed()
             && !self.config.mutants().has("follows_old_directories")
     }
@@ -366,7 +389,8 @@ impl<E: Engine> Slots<E> {
         shared: &mut Shared,
         out: &mut Out<'_, Node<E>>,
     ) {
-        self.remember(&engine, &mut durable);
+        let marker = quorate_redis::store::applied_in(&engine).ok().flatten();
+        remember(marker, self.config.raft.me, self.memory.incarnation, &mut durable);
         if !shared.groups.contains(&group) {
             shared.groups.push(group);
         }
@@ -377,22 +401,6 @@ impl<E: Engine> Slots<E> {
         self.halted = replica.halted().map(|_| group).or(self.halted);
         self.replicas.insert(group, replica);
         self.busy.insert(group);
-    }
-
-    /// A member whose log knows nothing speaks for this node's memory in the root group. If its state names another
-    /// incarnation, this node has lost its memory since then, and perhaps what it has promised as a member of this shard.
-    fn remember(&self, engine: &E, durable: &mut raft::Durable) {
-        if durable.log != Log::default() || durable.memory_lost || durable.incarnation > 0 {
-            return;
-        }
-        let applied = quorate_redis::store::applied_in(engine).ok().flatten();
-        let state = applied.and_then(|applied| decode_snapshot(applied).ok());
-        let member = state.and_then(|state| state.membership.get(self.config.raft.me).cloned());
-        if member.is_none_or(|member| member.incarnation == self.memory.incarnation) {
-            durable.incarnation = self.memory.incarnation;
-        } else {
-            durable.memory_lost = true;
-        }
     }
 
     /// Gives one replica an input. Returns whether there is such a replica.
@@ -536,9 +544,6 @@ impl<E: Engine> Slots<E> {
     }
 }
 
-/// The index that the first state of a shard stands for.
-const FIRST: Index = Index(1);
-
 /// Puts the first state of an empty shard into its engine, durably.
 fn found<E: Engine>(engine: E, founding: &Founding) -> Result<E, EngineError> {
     let mut first = Store::open(MemoryEngine::default())?;
@@ -561,9 +566,4 @@ fn fill<E: Engine>(engine: E, state: &mut SnapshotReader<impl View>) -> Result<E
 /// Why a shard could not begin here.
 fn not_begun(error: SnapshotError) -> EngineError {
     EngineError::Io { action: "begin", what: "a shard".into(), why: error.to_string() }
-}
-
-/// What a store keeps of the first entry of a shard's log.
-fn first_marker(membership: Arc<Membership>) -> Vec<u8> {
-    encode_snapshot(&Snapshot { index: FIRST, term: Term(1), membership })
 }

@@ -10,7 +10,9 @@ use super::layout::{Place, at_or_before, damaged, history_prefix, index_bounds, 
 use super::map::Map;
 use super::range_tombstones::RangeTombstone;
 use super::version::{Change, Version};
+use super::write::order_of;
 use super::{AuthTable, Store};
+use crate::error::Error;
 use crate::request::{Event, KeyValue, LeaseId, Revision};
 
 /// How much is read in one go. A revision is never parted, so one with more changes is read whole.
@@ -31,6 +33,15 @@ pub struct Changes {
     pub upto: Revision,
 }
 
+/// Some changes of a shard.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PageOfChanges {
+    /// Each with a number. Those of one revision from all shards are in order if they are sorted by it, and then by key.
+    pub events: Vec<(u32, Event)>,
+    /// The place at which to go on, if there are more. Within a revision it means something only to this replica.
+    pub next: Option<(Revision, u32)>,
+}
+
 /// A store's past, from its last compaction up to when it was prepared. It may go to another thread.
 #[derive(Clone, Debug)]
 pub struct PreparedChanges<V> {
@@ -44,6 +55,8 @@ pub struct PreparedChanges<V> {
     pub whole_after: Revision,
     /// Users, roles and permissions.
     pub auth: Arc<AuthTable>,
+    /// Whether the changes are in shards, and not here.
+    pub is_sharded: bool,
     range_tombstones: Vec<RangeTombstone>,
     /// See [`Followers`].
     pub(crate) follower: Option<Arc<()>>,
@@ -126,14 +139,54 @@ impl<E: Engine> Store<E> {
         PreparedChanges { follower, ..self.committed_changes() }
     }
 
+    /// Some changes of a shard in the order of their places, from one on and up to a revision: about as many as the portion has
+    /// room for, even if that parts a revision. All that was applied must be committed, and all deletions written.
+    ///
+    /// # Errors
+    /// `Compacted`, and `Storage` if the engine could not be read.
+    pub fn page_of_changes(
+        &self,
+        (revision, sub): (Revision, u32),
+        upto: Revision,
+        portion: Portion,
+        prev_kv: bool,
+    ) -> Result<PageOfChanges, Error> {
+        if revision < self.meta.compacted {
+            return Err(Error::Compacted);
+        }
+        let (mut page, mut bytes) = (PageOfChanges::default(), 0);
+        if revision > upto {
+            return Ok(page);
+        }
+        let past = self.committed_changes();
+        let map = Map::new(&past.view);
+        for pair in map.scan(index_bounds(Place { revision, sub }, Place::last(upto))) {
+            let (raw, record) = pair?;
+            let place = place_of_index(&raw)?;
+            if page.events.len() >= portion.changes.max(1) || bytes >= portion.bytes.max(1) {
+                page.next = Some((place.revision, place.sub));
+                break;
+            }
+            if let Some(event) = past.event(map, Change::decode(&record, place)?, place, prev_kv)? {
+                bytes += event.bytes();
+                page.events.push((order_of(place), event));
+            }
+        }
+        Ok(page)
+    }
+
     /// The store's past as it is now, if all that was applied is committed.
     pub fn committed_changes(&self) -> PreparedChanges<E::View> {
         PreparedChanges {
             view: self.engine.view(),
             now: self.meta.revision,
             compacted: self.meta.compacted,
-            whole_after: self.meta.collecting,
+            whole_after: match self.ledger {
+                Some(_) => self.kept_revision(),
+                None => self.meta.collecting,
+            },
             auth: self.auth.clone(),
+            is_sharded: self.ledger.is_some(),
             range_tombstones: self.range_tombstones.clone(),
             follower: None,
         }

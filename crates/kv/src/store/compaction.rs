@@ -33,14 +33,18 @@ impl<E: Engine> Store<E> {
         Ok(CompactResponse { revision: self.meta.revision })
     }
 
-    /// The last compaction whose garbage is all gone.
+    /// The last compaction whose garbage is all gone, or is left to the shards.
     pub fn collected(&self) -> Revision {
-        self.meta.collected
+        if self.ledger.is_some() { self.meta.compacted } else { self.meta.collected }
     }
 
     /// Whether there is garbage, though it may have to stay for a while, or a deletion to be written.
     pub fn has_garbage(&self) -> bool {
-        self.has_unwritten_deletions() || self.meta.collected < self.meta.compacted
+        self.has_unwritten_deletions()
+            || match &self.ledger {
+                Some(ledger) => ledger.is_purging(),
+                None => self.meta.collected < self.meta.compacted,
+            }
     }
 
     /// The newest revision whose garbage may go.
@@ -64,7 +68,13 @@ impl<E: Engine> Store<E> {
         if self.has_unwritten_deletions() {
             // A compaction finds garbage by the changes, which must all be there.
             self.write_hidden(changes_max.div_ceil(WORK_OF_A_DELETION))?;
-            return Ok(self.has_unwritten_deletions() || self.is_collectable());
+            return Ok(self.has_unwritten_deletions()
+                || self.is_collectable()
+                || self.ledger.is_some());
+        }
+        if self.ledger.is_some() {
+            // Root's own keys stay as they are while shards copy them.
+            return self.purge(changes_max);
         }
         if !self.is_collectable() {
             return Ok(false);

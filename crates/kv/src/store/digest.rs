@@ -9,7 +9,7 @@ use super::map::Map;
 use super::range_tombstones::RangeTombstone;
 use super::version::Version;
 use crate::error::Error;
-use crate::request::Revision;
+use crate::request::{Event, Revision};
 
 impl<E: Engine> Store<E> {
     /// A hash of everything that can still be read, at every revision. Stores that were given the same commands have
@@ -65,6 +65,17 @@ impl<V: View> PreparedDigest<V> {
         let map = Map::new(&self.view).hidden_by(&self.range_tombstones);
         digest(map, self.compacted, self.upto)
     }
+}
+
+/// A hash of one change. The digest of a keyspace with shards is the sum of these.
+pub fn hash_of_event(event: &Event) -> u64 {
+    let (mut digest, kv) = (Digest::new(), &event.kv);
+    digest.add_bytes(&kv.key);
+    digest.add_bytes(&kv.value);
+    for number in [kv.mod_revision.0, kv.create_revision.0, kv.version, kv.lease.0] {
+        digest.add(number);
+    }
+    digest.finish()
 }
 
 fn digest<V: View>(

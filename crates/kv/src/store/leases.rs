@@ -47,7 +47,7 @@ pub const TICK_MS_MAX: u64 = 500;
 /// How much longer than its time to live a lease is kept, so that it never ends early.
 pub const SLACK_MS: u64 = 2 * TICK_MS_MAX;
 
-const BINDING: u8 = b'b';
+pub(super) const BINDING: u8 = b'b';
 const CLOCK_KEY: &[u8] = b"c";
 const LEASE: u8 = b'l';
 
@@ -142,7 +142,8 @@ impl<E: Engine> Store<E> {
         self.expired(clock_ms).next()
     }
 
-    fn expired(&self, clock_ms: u64) -> impl Iterator<Item = LeaseId> {
+    /// The leases that are over when the clock has come this far, in the order of their deadlines.
+    pub fn expired(&self, clock_ms: u64) -> impl Iterator<Item = LeaseId> {
         let is_over = move |deadline_ms| {
             deadline_ms <= clock_ms || self.mutants.has("leases_end_without_being_over")
         };
@@ -168,6 +169,17 @@ impl<E: Engine> Store<E> {
     /// Whether a key may be bound to this lease: it was granted, or is none.
     pub(super) fn lease_exists(&self, lease: LeaseId) -> bool {
         lease == LeaseId(0) || self.leases.by_id.contains_key(&lease)
+    }
+
+    /// Whether the time of a lease is over; none if there is no such lease.
+    pub(super) fn is_lease_over(&self, id: LeaseId) -> Option<bool> {
+        Some(self.leases.by_id.get(&id)?.deadline_ms <= self.leases.clock_ms)
+    }
+
+    /// Forgets a lease. Its keys are deleted by the caller, or by the shards.
+    pub(super) fn drop_lease(&mut self, id: LeaseId) {
+        self.pending.set(lease_key(id), None);
+        self.leases.remove(id);
     }
 
     pub(super) fn grant_lease(
@@ -209,6 +221,15 @@ impl<E: Engine> Store<E> {
         if !self.leases.by_id.contains_key(&id) {
             return Err(Error::LeaseNotFound);
         }
+        self.delete_bound(id, step)
+    }
+
+    /// Deletes the keys that are bound to a lease, and the lease if it is here.
+    pub(super) fn delete_bound(
+        &mut self,
+        id: LeaseId,
+        step: &mut Step,
+    ) -> Result<LeaseRevokeResponse, Error> {
         let ending = self.ending(id, self.at_once(self.deletions_left))?;
         self.end(ending, step)
     }
@@ -248,9 +269,8 @@ impl<E: Engine> Store<E> {
                 self.hide(Scope::Lease(id), place);
             }
         }
-        self.pending.set(lease_key(id), None);
         self.pending.check()?;
-        self.leases.remove(id);
+        self.drop_lease(id);
         Ok(LeaseRevokeResponse { revision: step.now() })
     }
 
@@ -267,7 +287,10 @@ impl<E: Engine> Store<E> {
     }
 
     /// How a lease is doing; `keys` asks for what is bound to it.
-    pub(super) fn lease_status(&self, id: LeaseId, keys: bool) -> Result<LeaseStatus, Error> {
+    ///
+    /// # Errors
+    /// `Storage` if the engine could not be read.
+    pub fn lease_status(&self, id: LeaseId, keys: bool) -> Result<LeaseStatus, Error> {
         let revision = self.meta.revision;
         let Some(lease) = self.leases.by_id.get(&id) else {
             let none = LeaseStatus { revision, left_seconds: None, ttl_seconds: 0, keys: vec![] };
@@ -287,7 +310,7 @@ impl<E: Engine> Store<E> {
     }
 
     /// Every lease, the one that ends next first.
-    pub(super) fn all_leases(&self) -> LeasesResponse {
+    pub fn all_leases(&self) -> LeasesResponse {
         let leases = self.leases.by_deadline.iter().map(|(_, id)| *id).collect();
         LeasesResponse { revision: self.meta.revision, leases }
     }
@@ -365,6 +388,11 @@ fn lease_key(id: LeaseId) -> Bytes {
     raw.push(LEASE);
     raw.put_i64(id.0);
     raw.into()
+}
+
+/// The key in the key of a binding.
+pub(super) fn key_of_binding(raw: &[u8]) -> &[u8] {
+    raw.get(1 + size_of::<i64>()..).unwrap_or_default()
 }
 
 fn binding_key(id: LeaseId, key: &[u8]) -> Bytes {

@@ -21,6 +21,8 @@
 //! | `d` | | the directory of shards: see `directory.rs` |
 //! | `a`, `p`, `u` | | users and roles: see `auth/mod.rs` |
 //! | `b`, `c`, `l` | | leases: see `leases.rs` |
+//! | `n`, `o` | | root of a sharded keyspace: see `ledger.rs` |
+//! | `f`, `s` | | a shard of it: see `staged.rs` |
 //! | `r` place | change | what was changed, in order: for compaction, and for watches |
 //! | `t` | | deletions of many keys that are not all written: see `range_tombstones.rs` |
 //!
@@ -87,14 +89,18 @@ pub mod dump;
 mod emptied;
 mod layout;
 mod leases;
+mod ledger;
 pub mod load;
 mod map;
 mod meta;
+mod pages;
+mod part;
 mod pending;
 mod prepared;
 mod range_tombstones;
 mod read;
 pub mod snapshot;
+mod staged;
 mod txn;
 mod version;
 mod visible;
@@ -107,21 +113,25 @@ use quorate_core::Mutants;
 use quorate_engine::{Batch, BatchNumber, Engine, EngineError, MemoryEngine, Size, View};
 
 use crate::error::Error;
+use crate::ledger::LedgerCommand;
 use crate::request::{Command, Level, Query, RangeRequest, Response, Revision, TXN_OPERATIONS_MAX};
 use crate::validate::{is_read_only, validate};
 pub use answer::{Answered, Applied, PreparedAnswer};
 use arena::Arena;
 pub use auth::{AuthDump, AuthTable, UserDump};
 use changes::Followers;
-pub use changes::{Changes, Portion, PreparedChanges};
-pub use digest::PreparedDigest;
+pub use changes::{Changes, PageOfChanges, Portion, PreparedChanges};
+pub use digest::{PreparedDigest, hash_of_event};
 use directory::Directory;
 use emptied::Emptied;
 use layout::{META_KEY, all_keys, damaged};
 use leases::Leases;
 pub use leases::{Ending, SLACK_MS, TICK_MS_MAX};
+pub use ledger::Ledger;
 use map::Map;
 use meta::Meta;
+pub use pages::{Binding, Page, PageRequest};
+pub use part::PreparedPart;
 use pending::Pending;
 pub use prepared::{Measure, PreparedRange, Read};
 pub use range_tombstones::DELETED_AT_ONCE;
@@ -173,6 +183,7 @@ pub struct Store<E: Engine = MemoryEngine> {
     leases: Leases,
     auth: Arc<AuthTable>,
     directory: Directory,
+    ledger: Option<Ledger>,
     followers: Followers,
     /// Oldest first.
     range_tombstones: Vec<RangeTombstone>,
@@ -198,6 +209,7 @@ struct Tables {
     leases: Leases,
     auth: Arc<AuthTable>,
     directory: Directory,
+    ledger: Option<Ledger>,
     range_tombstones: Vec<RangeTombstone>,
 }
 
@@ -207,6 +219,7 @@ impl Tables {
         Leases::hold(raw)
             || auth::holds(raw)
             || directory::holds(raw)
+            || Ledger::hold(raw)
             || range_tombstones::holds(raw)
     }
 
@@ -215,6 +228,7 @@ impl Tables {
             leases: Leases::read(map)?,
             auth: auth::read(map)?,
             directory: directory::read(map)?,
+            ledger: Ledger::read(map)?,
             range_tombstones: range_tombstones::read(map)?,
         })
     }
@@ -266,7 +280,7 @@ impl<E: Engine> Store<E> {
     }
 
     fn of(engine: E, meta: Meta, tables: Tables, applied: &[u8], mutants: Mutants) -> Self {
-        let Tables { leases, auth, directory, range_tombstones } = tables;
+        let Tables { leases, auth, directory, ledger, range_tombstones } = tables;
         Store {
             engine,
             pending: Pending::default(),
@@ -277,6 +291,7 @@ impl<E: Engine> Store<E> {
             leases,
             auth,
             directory,
+            ledger,
             followers: Followers::default(),
             range_tombstones,
             emptied: Emptied::default(),
@@ -451,6 +466,7 @@ impl<E: Engine> Store<E> {
                 self.set_directory(request)?;
                 Response::Ticked
             }
+            Command::Ledger(command) => self.change_ledger(command, step)?,
         })
     }
 
@@ -600,7 +616,7 @@ impl<E: Engine> Store<E> {
         }
         self.pending = Pending::default();
         (self.leases, self.auth) = (tables.leases, tables.auth);
-        self.directory = tables.directory;
+        (self.directory, self.ledger) = (tables.directory, tables.ledger);
         self.range_tombstones = tables.range_tombstones;
         self.emptied.forget();
         self.meta = meta;
@@ -642,6 +658,7 @@ fn may_write(command: &Command) -> bool {
     match command {
         Command::Put(_) | Command::DeleteRange(_) | Command::LeaseRevoke(_) => true,
         Command::Txn(txn) => !is_read_only(txn),
+        Command::Ledger(command) => matches!(command, LedgerCommand::Commit(_)),
         Command::Compact(_)
         | Command::LeaseGrant(_)
         | Command::LeaseRenew(_)

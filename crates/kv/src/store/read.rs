@@ -302,15 +302,7 @@ fn limit(request: &RangeRequest) -> usize {
 }
 
 fn is_within_bounds(request: &RangeRequest, version: &Version) -> bool {
-    let is_within = |revision: Revision, min: Revision, max: Revision| {
-        (min.0 == 0 || revision >= min) && (max.0 == 0 || revision <= max)
-    };
-    is_within(version.place.revision, request.min_mod_revision, request.max_mod_revision)
-        && is_within(
-            version.create_revision,
-            request.min_create_revision,
-            request.max_create_revision,
-        )
+    request.admits(version.place.revision, version.create_revision)
 }
 
 /// What a sort compares.

@@ -5,8 +5,7 @@
 //! of a chosen block could not be carried out. Only an engine that cannot be read makes the execution of a plan fail. Reads
 //! in it see the writes before them; conditions do not.
 
-use std::cmp::Ordering;
-
+use bytes::Bytes;
 use quorate_engine::{Engine, EngineError, View};
 
 use super::Store;
@@ -16,8 +15,8 @@ use super::version::Version;
 use super::write::Step;
 use crate::error::Error;
 use crate::request::{
-    Compare, CompareTarget, Operation, PutRequest, RangeEnd, RangeRequest, Relation, Response,
-    Revision, TxnRequest, TxnResponse,
+    Compare, Operation, PutRequest, RangeEnd, RangeRequest, Response, Revision, TxnRequest,
+    TxnResponse,
 };
 
 /// What a nested transaction answers as its revision: etcd fills in that of the outermost one alone.
@@ -149,7 +148,7 @@ impl<V: View> State<'_, V> {
     fn holds(self, compare: &Compare, allowance: &mut Allowance) -> Result<bool, Error> {
         if compare.range.end == RangeEnd::Single {
             let version = self.map.live(&compare.range.start)?;
-            return Ok(is_related(compare, version.as_ref()));
+            return Ok(is_related(compare, version));
         }
         let mut is_empty = true;
         for passed in self.map.pass_now(&compare.range) {
@@ -158,7 +157,7 @@ impl<V: View> State<'_, V> {
             }
             let Some((_, record)) = passed? else { continue };
             is_empty = false;
-            if !is_related(compare, Some(&Version::decode(record)?)) {
+            if !is_related(compare, Some(Version::decode(record)?)) {
                 return Ok(false);
             }
         }
@@ -166,27 +165,6 @@ impl<V: View> State<'_, V> {
     }
 }
 
-fn is_related(compare: &Compare, version: Option<&Version>) -> bool {
-    let ordering = match &compare.target {
-        CompareTarget::Version(expected) => version.map_or(0, |v| v.version).cmp(expected),
-        CompareTarget::CreateRevision(expected) => {
-            version.map(|v| v.create_revision).unwrap_or_default().cmp(expected)
-        }
-        CompareTarget::ModRevision(expected) => {
-            version.map(|v| v.place.revision).unwrap_or_default().cmp(expected)
-        }
-        CompareTarget::Lease(expected) => {
-            version.map(|v| v.lease).unwrap_or_default().cmp(expected)
-        }
-        CompareTarget::Value(expected) => {
-            let Some(value) = version.and_then(|v| v.value.as_ref()) else { return false };
-            value.cmp(expected)
-        }
-    };
-    match compare.relation {
-        Relation::Equal => ordering == Ordering::Equal,
-        Relation::NotEqual => ordering != Ordering::Equal,
-        Relation::Greater => ordering == Ordering::Greater,
-        Relation::Less => ordering == Ordering::Less,
-    }
+fn is_related(compare: &Compare, version: Option<Version>) -> bool {
+    compare.holds_for(version.map(|version| version.into_key_value(Bytes::new(), false)).as_ref())
 }

@@ -15,12 +15,28 @@ use crate::request::{
     RangeRequest, RangeResponse, Response, Revision,
 };
 
+/// The changes of one operation of a sharded write have the same upper bits in their places. Operations beyond so many, and
+/// those behind a deletion in a shard of a million keys, share them or have later ones.
+const RANK_SHIFT: u32 = 20;
+const RANKS: u32 = 2047;
+
+/// Changes of one revision from several shards are sorted by this number of their places, and then by their keys.
+pub(super) fn order_of(place: Place) -> u32 {
+    match place.sub >> RANK_SHIFT {
+        // It was made before there were shards.
+        0 => place.sub,
+        rank => rank << RANK_SHIFT,
+    }
+}
+
 /// One command on its way from the revision before it to the one it makes, if it changes anything.
 pub(super) struct Step {
     base: Revision,
     next: Revision,
     /// The number of the next place.
     next_sub: u32,
+    /// The least number that the next place may have: see [`Step::begin_rank`].
+    rank_sub: u32,
     /// Whether a deletion is written later, so that there are gaps between places.
     has_gaps: bool,
     /// The number of operations so far.
@@ -33,7 +49,16 @@ pub(super) struct Step {
 
 impl Step {
     pub(super) fn new(base: Revision, next: Revision, reads: Option<Allowance>) -> Self {
-        Step { base, next, next_sub: 0, has_gaps: false, operations: 0, reads, blanks: Vec::new() }
+        Step {
+            base,
+            next,
+            next_sub: 0,
+            rank_sub: 0,
+            has_gaps: false,
+            operations: 0,
+            reads,
+            blanks: Vec::new(),
+        }
     }
 
     /// What came of the command.
@@ -46,8 +71,15 @@ impl Step {
         if self.next_sub > 0 { self.next } else { self.base }
     }
 
+    /// Begins the operation that has so many before it in a write of a sharded keyspace. Its places say so, and the changes of
+    /// several shards can be put into the order of their operations ([`order_of`]).
+    pub(super) fn begin_rank(&mut self, rank: u32) {
+        self.rank_sub = rank.saturating_add(1).min(RANKS) << RANK_SHIFT;
+    }
+
     /// The place of the next change.
     pub(super) fn take_place(&mut self) -> Place {
+        self.next_sub = self.next_sub.max(self.rank_sub);
         let place = Place { revision: self.next, sub: self.next_sub };
         self.next_sub += if self.has_gaps { 2 } else { 1 };
         place
@@ -56,12 +88,13 @@ impl Step {
     /// Whether so many places may be taken for changes that are written later, though there may be fewer of them. Half of
     /// the revision's places are left for changes that are written now.
     fn has_places(&self, changes: u64) -> bool {
-        changes <= u64::from((u32::MAX / 2).saturating_sub(self.next_sub))
+        changes <= u64::from((u32::MAX / 2).saturating_sub(self.next_sub.max(self.rank_sub)))
     }
 
     /// The first place of up to so many changes that are written later, for which there must be places. One before them and
     /// one behind them stay free, and one between any two changes that follow. So it can be told which were written later.
     pub(super) fn take_places(&mut self, changes: u64) -> Place {
+        self.next_sub = self.next_sub.max(self.rank_sub);
         let place = Place { revision: self.next, sub: self.next_sub.saturating_add(1) };
         let taken = u32::try_from(changes).unwrap_or(u32::MAX).saturating_add(1);
         self.next_sub = place.sub.saturating_add(taken);

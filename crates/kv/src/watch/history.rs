@@ -39,6 +39,8 @@ pub struct History {
     pub whole_after: Revision,
     /// Users, roles and permissions, as of then.
     pub auth: Arc<AuthTable>,
+    /// Whether the changes are in shards. Then they must be [read by](History::read_by) a function that asks those.
+    pub is_sharded: bool,
     /// None once it is closed or released. A view keeps files from being removed, and writes must copy what it shares.
     past: Option<Arc<Past>>,
     /// Keeps the changes after `now` in the store.
@@ -63,7 +65,7 @@ impl History {
     where
         V: View + Send + Sync + 'static,
     {
-        let PreparedChanges { compacted, whole_after, .. } = changes;
+        let PreparedChanges { compacted, whole_after, is_sharded, .. } = changes;
         let auth = changes.auth.clone();
         let now = watchable(changes.now);
         let follower = changes.follower.clone();
@@ -71,7 +73,35 @@ impl History {
             changes.read_wanted(from, upto, portion, prev_kv, is_wanted)
         });
         let past = Some(past);
-        History { term, now, compacted, whole_after, auth, past, follower, is_released: false }
+        History {
+            term,
+            now,
+            compacted,
+            whole_after,
+            auth,
+            is_sharded,
+            past,
+            follower,
+            is_released: false,
+        }
+    }
+
+    /// The same history, whose changes are read by this function: from a revision up to another, a portion, with or without
+    /// what the keys held before. Root has no changes of its own while its keys are in shards.
+    pub fn read_by(
+        self,
+        read: impl Fn(Revision, Revision, Portion, bool) -> Result<Changes, EngineError>
+        + Send
+        + Sync
+        + 'static,
+    ) -> Self {
+        let now = self.now;
+        let past: Arc<Past> = Arc::new(move |from, upto, portion, prev_kv, is_wanted| {
+            let mut changes = read(from, upto.min(now), portion, prev_kv)?;
+            changes.events.retain(|event| is_wanted(&event.kv.key));
+            Ok(changes)
+        });
+        History { past: Some(past), ..self }
     }
 
     /// See [`PreparedChanges::read`]. It may read from the disk, so this is not for an event loop.

@@ -30,6 +30,9 @@ pub(super) fn command(message: messages::Command) -> Result<Command, WireError> 
         messages::Request::SetDirectory(messages::SetDirectory { version, directory }) => {
             Command::SetDirectory(SetDirectoryRequest { version, directory })
         }
+        messages::Request::Ledger(message) => {
+            Command::Ledger(message.command.ok_or(WireError::Missing("change of the ledger"))?)
+        }
     })
 }
 

@@ -32,6 +32,9 @@ pub(super) fn command(command: &Command) -> messages::Command {
             let (version, directory) = (*version, directory.clone());
             messages::Request::SetDirectory(messages::SetDirectory { version, directory })
         }
+        Command::Ledger(command) => {
+            messages::Request::Ledger(messages::Ledger { command: Some(command.clone()) })
+        }
     };
     messages::Command { request: Some(request), principal: None }
 }

@@ -4,9 +4,11 @@
 use bytes::Bytes;
 use prost::{Message, Oneof};
 
+use crate::ledger::LedgerCommand;
+
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Command {
-    #[prost(oneof = "Request", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 12, 13")]
+    #[prost(oneof = "Request", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 12, 13, 14")]
     pub(super) request: Option<Request>,
     /// Absent if the command has no user.
     #[prost(message, optional, tag = "10")]
@@ -47,6 +49,15 @@ pub(super) enum Request {
     /// Since level 1.
     #[prost(message, tag = "13")]
     SetDirectory(SetDirectory),
+    /// Since level 5.
+    #[prost(message, tag = "14")]
+    Ledger(Ledger),
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct Ledger {
+    #[prost(oneof = "LedgerCommand", tags = "1, 2, 3")]
+    pub(super) command: Option<LedgerCommand>,
 }
 
 #[derive(Clone, PartialEq, Message)]

@@ -18,7 +18,7 @@ const REPLICAS_MAX: u32 = 15;
 /// The size above which a shard splits, unless the operator says otherwise.
 const SPLIT_BYTES: u64 = 512 << 20;
 
-/// How the shards of the hash keyspace are placed.
+/// How the shards of both keyspaces are placed.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct Placement {
     /// How many replicas each shard has, if there are so many voters.
@@ -105,7 +105,7 @@ impl Directory {
     ) -> Result<Directory, &'static str> {
         let mut next = self.clone();
         let placement = next.placement.as_mut().ok_or(
-            "placement before there is a hash keyspace, and all members run a version with the balancer",
+            "placement before there are shards, and all members run a version with the balancer",
         )?;
         match change {
             PlacementChange::Replicas(replicas @ 1..=REPLICAS_MAX) => placement.replicas = replicas,
@@ -124,7 +124,7 @@ impl Directory {
             }
             PlacementChange::Undrain(node) => placement.draining.retain(|other| *other != node.0),
             PlacementChange::Unpin(group) => {
-                let shard = next.shards.iter_mut().find(|shard| shard.group == group.0);
+                let shard = next.placed_mut().find(|shard| shard.group == group.0);
                 shard.ok_or("a shard that does not exist")?.is_pinned = false;
             }
         }
@@ -141,7 +141,7 @@ impl Directory {
         let mut next = self.clone();
         next.placement.as_mut()?.draining.retain(|node| root.get(NodeId(*node)).is_some());
         for (place, step) in steps {
-            next.shards[*place].begin(*step);
+            next.placed_mut().nth(*place)?.begin(*step);
         }
         (next != *self).then(|| Directory { version: self.version + 1, ..next })
     }
@@ -177,7 +177,7 @@ impl ShardEntry {
             leaving: self.leaving().collect(),
             leader: self.preferred_leader(),
             is_pinned: self.is_pinned,
-            is_splitting: self.plan.is_some(),
+            is_splitting: self.plan.is_some() || self.parent != 0,
         }
     }
 

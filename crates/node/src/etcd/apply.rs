@@ -12,9 +12,10 @@ use quorate_protocols::consensus::raft::Index;
 use super::Shard;
 use crate::effects::EffectAdapter;
 use crate::long_read::LongAnswer;
-use crate::node::{Config, Node};
+use crate::node::{Config, DEFAULT_GROUP, Node};
+use crate::ranges::concerns_keys;
 use crate::replica::state_machine::Stop;
-use crate::service::NodeResponse;
+use crate::service::{NodeRequest, NodeResponse, RequestBody};
 
 impl<E: Engine> Shard<E> {
     /// Applies a committed entry, and answers the request that it was proposed for.
@@ -25,6 +26,12 @@ impl<E: Engine> Shard<E> {
         id: Option<RequestId>,
         out: &mut Out<'_, Node<E>>,
     ) -> Result<(), Stop> {
+        if let Some(request) = self.request_for_shards(index) {
+            // It was proposed before this node knew of the shards. It has not happened, and its node begins it again.
+            let returned = id.map(|id| (id, NodeResponse::Returned(Box::new(request))));
+            self.own.kept_answers.extend(returned);
+            return Ok(());
+        }
         let outcome = match self.carry_out(config, index, id.is_some()) {
             Ok(Err(StoreError::Storage(error))) => return Err(Stop::Engine(error)),
             Ok(outcome) => outcome,
@@ -69,8 +76,21 @@ impl<E: Engine> Shard<E> {
         if is_waiting {
             self.own.compactions.push_back((self.store.compact_revision(), id, response));
         } else {
-            out.reply_early(id, response);
+            super::reply(&mut self.own, id, response, out);
         }
+    }
+
+    /// The request in an entry, if it would change keys that are in shards now.
+    fn request_for_shards(&self, index: Index) -> Option<NodeRequest> {
+        self.store.ledger()?;
+        let entry = self.raft.log().get(index).filter(|entry| entry.origin.is_some())?;
+        let (user, command) = wire::decode_with_principal(entry.payload.clone()).ok()?;
+        let request = |command| NodeRequest {
+            shard: DEFAULT_GROUP,
+            user,
+            body: RequestBody::Command(command),
+        };
+        concerns_keys(&command).then(|| request(command))
     }
 
     /// Whether an entry is a compaction that is to be answered once its garbage is gone.
@@ -146,7 +166,7 @@ impl<E: Engine> Shard<E> {
         })
     }
 
-    /// Where a revision comes from is decided here, and only here: with one shard it is counted.
+    /// Where a revision comes from is decided here, and only here: it is counted, also for the writes of shards.
     pub(crate) fn change(
         &mut self,
         change: impl FnOnce(&mut Store<E>, Revision) -> Result<Applied, StoreError>,

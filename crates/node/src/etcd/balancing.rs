@@ -34,6 +34,10 @@ pub struct PlacementConfig {
     pub split_after: Duration,
     /// The number of shards from which on none splits by itself.
     pub shards_max: usize,
+    /// A shard of etcd's keyspace splits if it has had more writes than this for [`PlacementConfig::split_after`].
+    pub split_writes_per_second: u32,
+    /// How long a write to such shards may take from its evaluation to its commit. Root keeps all commits for as long.
+    pub commit_within: Duration,
 }
 
 impl Default for PlacementConfig {
@@ -44,6 +48,8 @@ impl Default for PlacementConfig {
             lost_after: Duration::from_secs(300),
             split_after: Duration::from_secs(60),
             shards_max: 256,
+            split_writes_per_second: 5_000,
+            commit_within: Duration::from_secs(2),
         }
     }
 }
@@ -105,7 +111,7 @@ impl<E: Engine> Shard<E> {
         members.iter_mut().for_each(|it| it.is_draining = placement.is_draining(it.node));
         let is_balancing = placement.is_balancing;
         let rules = Rules { is_balancing, ..Rules::new(placement.replicas as usize) };
-        let shards: Vec<_> = directory.shards().iter().map(ShardEntry::for_balancer).collect();
+        let shards: Vec<_> = directory.placed().map(ShardEntry::for_balancer).collect();
         let mut steps = balancer::next_steps(&members, &shards, &rules);
         if config.mutants().has("never_cancels_a_copy") {
             steps.retain(|(_, step)| !matches!(step, balancer::Step::Cancel { .. }));
@@ -119,7 +125,8 @@ impl<E: Engine> Shard<E> {
     /// not may go if each of its shards has a live majority without it: the balancer then repairs them.
     pub(super) fn why_not_removable(&self, config: &Config, node: NodeId) -> Option<Error> {
         let directory = self.directory();
-        let mut shards = directory.shards().iter().filter(|shard| shard.is_at(node)).peekable();
+        let shards = directory.placed().chain(directory.retired());
+        let mut shards = shards.filter(|shard| shard.is_at(node)).peekable();
         shards.peek()?;
         if directory.placement().is_none() {
             return Some(Error::MemberHasReplicas);

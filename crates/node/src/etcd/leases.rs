@@ -48,7 +48,8 @@ impl<E: Engine> Shard<E> {
         let term = self.raft().term();
         let is_mine = self.raft().is_leader() && self.own.lease_time.term == term;
         let from_ms = self.store().lease_clock_ms();
-        let is_behind = self.store().first_expired(from_ms).is_some();
+        let is_behind =
+            self.store().ledger().is_none() && self.store().first_expired(from_ms).is_some();
         // What ends with a lease is not to change either, in a cluster whose members differ.
         let is_still = self.membership_requests().alarms().is_corrupt();
         if !is_mine || is_still || self.store().leases() == 0 || (counted.is_zero() && !is_behind) {
@@ -72,7 +73,9 @@ impl<E: Engine> Shard<E> {
         let is_counted = tick.term == term.0 && tick.from_ms == self.store().lease_clock_ms();
         let passed_ms = if is_counted { tick.by_ms.min(TICK_MS_MAX) } else { 0 };
         let clock_ms = self.store().lease_clock_ms().saturating_add(passed_ms);
-        for ending in self.store().endings(clock_ms, ENDED_PER_TICK)? {
+        // With shards, the leader ends each lease by a commit of its own (`ranges/leases.rs`).
+        let ended_max = if self.store().ledger().is_some() { 0 } else { ENDED_PER_TICK };
+        for ending in self.store().endings(clock_ms, ended_max)? {
             self.change(|store, next| store.end_lease(ending, next))?;
         }
         if tick.term == term.0 {

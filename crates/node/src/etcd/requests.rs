@@ -2,8 +2,9 @@
 
 use quorate_core::{GroupId, NodeId, Out, RequestId};
 use quorate_engine::Engine;
-use quorate_kv::auth::Principal;
-use quorate_kv::request::{Command, Query, Response, Revision, SetDirectoryRequest};
+use quorate_kv::auth::{AuthQuery, Principal};
+use quorate_kv::ledger::LedgerCommand;
+use quorate_kv::request::{Command, KeyValue, Query, Response, Revision, SetDirectoryRequest};
 use quorate_kv::store::{Allowance, Answered, Read};
 use quorate_kv::validate;
 use quorate_kv::wire;
@@ -15,7 +16,8 @@ use crate::directory::{Directory, PlacementChange, REPLICAS, SHARDS_MAX};
 use crate::error::Error;
 use crate::levels::{HASH_KEYSPACE, PLACEMENT};
 use crate::long_read::{LongAnswer, LongDigest, LongRead};
-use crate::node::{Config, Node};
+use crate::node::{Config, DEFAULT_GROUP, Node};
+use crate::ranges::{concerns_keys, reads_keys};
 use crate::service::{MemberChange, NodeRequest, NodeResponse, RequestBody};
 
 /// A query, and the user that asks it.
@@ -36,6 +38,8 @@ pub(crate) enum Admitted {
     Ask(raft::Request),
     /// It waits, or is about the members and can be answered now.
     Settled,
+    /// It is valid, and is for the shards.
+    Coordinate(NodeRequest),
 }
 
 impl<E: Engine> Shard<E> {
@@ -46,8 +50,11 @@ impl<E: Engine> Shard<E> {
         id: RequestId,
         request: NodeRequest,
     ) -> Admitted {
-        let NodeRequest { user: principal, body, .. } = request;
+        let NodeRequest { user: principal, body, shard } = request;
+        let is_sharded = self.store.ledger().is_some();
+        let coordinate = |user, body| Admitted::Coordinate(NodeRequest { shard, user, body });
         match body {
+            RequestBody::Ranges(_) => coordinate(principal, body),
             RequestBody::Status => Admitted::Answer(NodeResponse::Status(self.status(config))),
             RequestBody::TransferLeadership { to } => Admitted::Ask(raft::Request::Transfer(to)),
             RequestBody::Backup => {
@@ -96,7 +103,10 @@ impl<E: Engine> Shard<E> {
                 Admitted::Answer(self.refused(Error::Unsupported("a command of another keyspace")))
             }
             RequestBody::Command(
-                Command::Tick(_) | Command::RaiseLevel(_) | Command::SetDirectory(_),
+                Command::Tick(_)
+                | Command::RaiseLevel(_)
+                | Command::SetDirectory(_)
+                | Command::Ledger(_),
             ) => {
                 let refusal = Error::Unsupported("what is for nodes alone to propose");
                 Admitted::Answer(self.done(Err(refusal)))
@@ -110,6 +120,9 @@ impl<E: Engine> Shard<E> {
                     grant.ttl_seconds = grant.ttl_seconds.max(config.lease_ttl_seconds_min);
                 }
                 match validate::validate(&command, config.operations_max) {
+                    Ok(()) if is_sharded && concerns_keys(&command) => {
+                        coordinate(principal, RequestBody::Command(command))
+                    }
                     Ok(()) => {
                         let entry = wire::encode_for(principal.as_ref(), &command);
                         Admitted::Ask(raft::Request::Propose(entry))
@@ -119,6 +132,9 @@ impl<E: Engine> Shard<E> {
             }
             RequestBody::Query { query, serializable } => {
                 match validate::validate(&query, config.operations_max) {
+                    Ok(()) if is_sharded && reads_keys(&query) => {
+                        coordinate(principal, RequestBody::Query { query, serializable })
+                    }
                     Ok(()) if serializable => Admitted::Answer(match self.why_unusable(config) {
                         Some(error) => self.done(Err(error)),
                         None => self.answer(&Asked { principal, query }),
@@ -144,7 +160,8 @@ impl<E: Engine> Shard<E> {
             Some(error) => Err(error),
             None => self.store.prepare_digest(upto).map_err(Error::from),
         };
-        NodeResponse::Digest(digest.map(|digest| LongDigest::new(term, now, digest)))
+        let is_sharded = self.store.ledger().is_some();
+        NodeResponse::Digest(digest.map(|digest| LongDigest::new(term, now, digest, is_sharded)))
     }
 
     /// Proposes a directory with the first shards of the hash keyspace.
@@ -154,15 +171,20 @@ impl<E: Engine> Shard<E> {
             "a hash keyspace before all members run with --redis, which takes some seconds to be known"
         } else if !(1..=SHARDS_MAX).contains(&shards) {
             "so many shards; a keyspace begins with 1 to 1,024"
-        } else if self.store.directory_version() > 0 {
+        } else if !self.directory().is_empty() {
             "a second hash keyspace"
         } else {
             let members = self.raft.committed_membership();
             let is_placed = self.store.level() >= PLACEMENT;
-            let replicas = if is_placed && replicas == 0 { REPLICAS } else { replicas };
-            let directory =
-                Directory::with_event_loops(config.event_loops).found(shards, replicas, members);
-            let directory = if is_placed { directory.with_placement(replicas) } else { directory };
+            let directory = self.directory().with_event_loops(config.event_loops);
+            // The shards of etcd's keyspace may have been first.
+            let chosen = directory.placement().map(|placement| placement.replicas);
+            let replicas =
+                chosen.unwrap_or(if is_placed && replicas == 0 { REPLICAS } else { replicas });
+            let mut directory = directory.found(shards, replicas, members);
+            if is_placed && chosen.is_none() {
+                directory = directory.with_placement(replicas);
+            }
             return Admitted::Ask(proposal(&directory));
         };
         Admitted::Answer(self.refused(Error::Unsupported(refusal)))
@@ -210,7 +232,8 @@ impl<E: Engine> Shard<E> {
             Some(error) => Err(error),
             None => self.store.dump().map_err(Error::from),
         };
-        NodeResponse::Backup(backup.map(|dump| Backup::new(term, dump)))
+        let is_sharded = self.store.ledger().is_some();
+        NodeResponse::Backup(backup.map(|dump| Backup::new(term, dump, is_sharded)))
     }
 
     /// Answers the requests for a backup that have waited until all deletions were written.
@@ -228,9 +251,39 @@ impl<E: Engine> Shard<E> {
         NodeResponse::Done { term: self.raft.term().0, outcome: outcome.map_err(Into::into) }
     }
 
+    /// What to ask of Raft so that the answer comes once the store has all that is committed now.
+    pub(crate) fn catch_up(&mut self, id: RequestId) -> raft::Request {
+        // Any query does that needs no user.
+        self.queries.insert(id, Asked { principal: None, query: Query::Auth(AuthQuery::TokenKey) });
+        raft::Request::Read
+    }
+
+    /// Counts what the shards have answered, and gives the answer its term. A long one is sent in pieces.
+    pub(crate) fn pass_on(&mut self, response: NodeResponse) -> NodeResponse {
+        let NodeResponse::Done { outcome, .. } = response else { return response };
+        if let Ok(answer) = &outcome {
+            self.own.stats.count(answer, 0);
+        }
+        let size = |kv: &KeyValue| kv.key.len() + kv.value.len();
+        match outcome {
+            Ok(Response::Range(range))
+                if range.kvs.iter().map(size).sum::<usize>() > Allowance::SHORT.bytes =>
+            {
+                NodeResponse::LongRead(LongRead::of_answer(self.raft.term().0, range))
+            }
+            outcome => self.done(outcome),
+        }
+    }
+
     /// Checks the permission for a query, and answers it from the store. A query that takes long is returned for another
     /// thread.
     pub(super) fn answer(&mut self, Asked { principal, query }: &Asked) -> NodeResponse {
+        if self.store.ledger().is_some() && reads_keys(query) {
+            // The keys went into shards while it waited.
+            let body = RequestBody::Query { query: query.clone(), serializable: false };
+            let request = NodeRequest { shard: DEFAULT_GROUP, user: principal.clone(), body };
+            return NodeResponse::Returned(Box::new(request));
+        }
         if let Err(error) = self.store.authorize_query(principal.as_ref(), query) {
             return self.done(Err(error));
         }
@@ -261,7 +314,12 @@ impl<E: Engine> Shard<E> {
 
 /// What to ask of root for a new directory.
 pub(crate) fn proposal(directory: &Directory) -> raft::Request {
-    let (version, directory) = (directory.version, directory.to_bytes());
-    let command = Command::SetDirectory(SetDirectoryRequest { version, directory });
+    let command = match directory.route() {
+        Some(route) => Command::Ledger(LedgerCommand::Route(route)),
+        None => {
+            let (version, directory) = (directory.version, directory.to_bytes());
+            Command::SetDirectory(SetDirectoryRequest { version, directory })
+        }
+    };
     raft::Request::Propose(wire::encode(&command))
 }

@@ -16,8 +16,8 @@ use super::split::is_settled;
 use super::{LOOKS_PER_REMOVAL, Slots};
 use crate::directory::{Directory, ShardEntry};
 use crate::effects::Shared;
-use crate::members::MemberInfo;
 use crate::node::Node;
+use crate::replica::placing;
 
 /// The shortest and the longest pause between two handovers by one replica, in regular looks.
 const PAUSE_MIN: u64 = 10;
@@ -159,15 +159,8 @@ impl<E: Engine> Slots<E> {
         self.hand_over(shard.group(), heir, shared, out);
     }
 
-    /// Whether another voter answers, has caught up, and has room on its disk.
     fn can_take_over(&self, raft: &Raft, node: NodeId) -> bool {
-        let has_room =
-            |member: &raft::Member| !MemberInfo::decode_or_default(&member.context).has_full_disk();
-        node != self.config.raft.me
-            && raft.membership().is_voter(node)
-            && raft.is_active(&self.config.raft, node)
-            && raft.acknowledged(node).is_some_and(|index| index >= raft.commit())
-            && self.root_members.get(node).is_some_and(has_room)
+        placing::can_take_over(&self.config, raft, &self.root_members, node)
     }
 
     fn hand_over(

@@ -9,10 +9,9 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-use quorate_core::{GroupId, Input, NodeId, Out};
+use quorate_core::{GroupId, Input, Out};
 use quorate_engine::Engine;
-use quorate_protocols::consensus::raft::{self, Change, Standing};
+use quorate_protocols::consensus::raft::{self, Change};
 use quorate_redis::{Command, Slot};
 
 use super::Slots;
@@ -21,6 +20,7 @@ use super::requests::Origin;
 use crate::directory::Directory;
 use crate::effects::Shared;
 use crate::node::{Node, Timer};
+use crate::replica::placing::{self, Next};
 
 impl<E: Engine> Slots<E> {
     /// Proposes the next step towards the members that the directory wants for a shard, if its leader is here. Returns whether
@@ -40,23 +40,13 @@ impl<E: Engine> Slots<E> {
             return false;
         }
         let members = replica.raft().membership();
-        let standing = |node: NodeId| members.get(node).map(|member| member.standing);
-        let missing = shard.nodes().find(|node| standing(*node).is_none());
-        let learner = shard.nodes().find(|node| standing(*node) == Some(Standing::Learner));
         let me = self.config.raft.me;
-        // Silent ones go first, since the others may be needed for a majority. The leader goes last.
-        let former =
-            members.members.keys().copied().filter(|node| shard.nodes().all(|n| n != *node));
-        let former = former
-            .min_by_key(|node| (replica.raft().is_active(&self.config.raft, *node), *node == me));
-        let change = match (missing, learner, former) {
-            (Some(node), ..) => Change::AddLearner { node, context: Bytes::new() },
-            // It was removed from the cluster, and is about to stop. The balancer cancels the move.
-            (_, Some(node), _) if self.root_members.get(node).is_none() => return true,
-            (_, Some(node), _) => Change::Promote { node },
-            (.., Some(node)) => Change::Remove { node },
-            (None, None, None) => return shard.is_moving() && self.confirm(group, shared, out),
-        };
+        let change =
+            match placing::next_change(&self.config, replica.raft(), &self.root_members, shard) {
+                Next::Change(change) => change,
+                Next::Wait => return true,
+                Next::Done => return shard.is_moving() && self.confirm(group, shared, out),
+            };
         let is_changing = !Arc::ptr_eq(members, replica.raft().committed_membership());
         if is_changing || replica.own.change.is_some() {
             return true;
@@ -95,16 +85,8 @@ impl<E: Engine> Slots<E> {
     pub(super) fn completed_move(&self) -> Option<Directory> {
         self.directory.left_by().find_map(|group| {
             let replica = self.replicas.get(&group)?;
-            let raft = replica.raft();
-            let shard = self.directory.shard(group)?;
-            let members = raft.committed_membership();
-            // One that has lost its memory is not waited for: it may never get its vote back.
-            let has_learner = members.members.values().any(|it| it.standing == Standing::Learner);
-            let is_done = raft.is_leader()
-                && replica.own.led_at == self.directory.version
-                && Arc::ptr_eq(members, raft.membership())
-                && !has_learner
-                && members.members.keys().copied().eq(shard.nodes());
+            let is_done = replica.own.led_at == self.directory.version
+                && placing::has_moved(replica.raft(), self.directory.shard(group)?);
             is_done.then(|| self.directory.complete_move(group))
         })
     }

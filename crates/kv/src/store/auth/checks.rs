@@ -3,6 +3,8 @@
 //! For a transaction, both blocks are checked, whichever is carried out. Otherwise a refusal would tell how the conditions came
 //! out.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use quorate_engine::Engine;
 
@@ -10,10 +12,25 @@ use super::spans::Reach;
 use super::table::{Rights, only};
 use crate::auth::{Access, AuthQuery, Denial, Principal};
 use crate::error::Error;
+use crate::ledger::LedgerCommand;
 use crate::request::{
     Command, DeleteRangeRequest, LeaseId, Operation, PutRequest, Query, TxnRequest,
 };
-use crate::store::{Allowance, Store};
+use crate::store::layout::live_key;
+use crate::store::{Allowance, AuthTable, Binding, Store};
+
+impl Store {
+    /// A store that has only these users and bound keys. It judges the requests of a sharded keyspace, whose users are in root and
+    /// whose keys are in the shards.
+    pub fn for_permissions(auth: Arc<AuthTable>, bindings: &[Binding]) -> Self {
+        let mut store = Store { auth, ..Store::in_memory() };
+        for (lease, key) in bindings {
+            store.rebind(key, LeaseId(0), *lease);
+            store.pending.set(live_key(key), Some(Bytes::new()));
+        }
+        store
+    }
+}
 
 impl<E: Engine> Store<E> {
     /// Refuses a command that the user may not make; every command without a user, while authentication is enabled.
@@ -21,6 +38,9 @@ impl<E: Engine> Store<E> {
     /// # Errors
     /// `UserEmpty`, `AuthOldRevision` and `PermissionDenied`; `Storage` if the engine could not be read.
     pub fn authorize(&self, principal: Option<&Principal>, command: &Command) -> Result<(), Error> {
+        if let Command::Ledger(command) = command {
+            return self.authorize_ledger(principal, command);
+        }
         let is_of_node =
             matches!(command, Command::Tick(_) | Command::RaiseLevel(_) | Command::SetDirectory(_));
         if !self.auth.is_enabled() || is_of_node {
@@ -36,9 +56,33 @@ impl<E: Engine> Store<E> {
             | Command::LeaseRenew(_)
             | Command::Tick(_)
             | Command::RaiseLevel(_)
-            | Command::SetDirectory(_) => Ok(()),
+            | Command::SetDirectory(_)
+            | Command::Ledger(_) => Ok(()),
             Command::Compact(_) | Command::Auth(_) => Ok(rights.require_root()?),
         }
+    }
+
+    /// A write of a sharded keyspace was judged when it was evaluated. That did not cover the keys which were bound since.
+    fn authorize_ledger(
+        &self,
+        principal: Option<&Principal>,
+        command: &LedgerCommand,
+    ) -> Result<(), Error> {
+        let (LedgerCommand::Commit(commit), Some(ledger)) = (command, &self.ledger) else {
+            return Ok(());
+        };
+        if commit.judged_leases.is_empty() {
+            return Ok(());
+        }
+        let rights = self.auth.rights(principal, self.mutants).map_err(|_| Error::Conflict)?;
+        for (_, write) in ledger.writes_after(commit.seen) {
+            if write.lease.is_some_and(|lease| commit.judged_leases.contains(&lease)) {
+                rights
+                    .require_write(&write.span.range(), self.mutants)
+                    .map_err(|_| Error::Conflict)?;
+            }
+        }
+        Ok(())
     }
 
     /// Refuses a query that the user may not make.

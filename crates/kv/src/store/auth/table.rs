@@ -111,9 +111,19 @@ impl AuthTable {
         self.settings.enabled.is_some()
     }
 
+    /// Counts the changes, as [`AuthResponse::auth_revision`](crate::auth::AuthResponse::auth_revision) does.
+    pub fn revision(&self) -> u64 {
+        self.settings.revision
+    }
+
     /// Rises with every change, that authentication is enabled included.
     pub fn version(&self) -> u64 {
         2 * self.settings.revision + u64::from(self.is_enabled())
+    }
+
+    /// Whether a user is known, and may not do everything. Only then the keys that are bound to a lease matter.
+    pub fn restricts(&self, principal: Option<&Principal>) -> bool {
+        self.is_enabled() && self.rights(principal, Mutants::NONE).is_ok_and(|it| !it.is_root())
     }
 
     /// Refuses a user that may not read a range now.

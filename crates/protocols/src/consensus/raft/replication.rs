@@ -460,6 +460,15 @@ impl Raft {
         self.advance_commit(config, out);
     }
 
+    /// Leader: tells all followers the commit index at the end of this batch. Otherwise only those learn it before the next
+    /// message whose own proposals were committed.
+    pub fn spread_commit(&mut self, out: &mut Out<'_, Self>) {
+        if let Role::Leader(leader) = &mut self.role {
+            leader.progress.values_mut().for_each(Progress::owes_message);
+            self.arm_flush(out);
+        }
+    }
+
     /// Leader: commits what a majority holds durably.
     pub(super) fn advance_commit(&mut self, config: &Config, out: &mut Out<'_, Self>) {
         let Role::Leader(leader) = &self.role else { return };

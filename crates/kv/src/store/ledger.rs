@@ -1,0 +1,335 @@
+//! Root's part of a sharded keyspace: the ledger of recent commits, which gives each write its revision.
+//!
+//! A write was evaluated at some revision, without locks. It is committed if no commit since then has changed what it
+//! assumes. So it has the same effect as if it had been evaluated here, and the order of revisions is a serial order.
+//!
+//! | key | value | what for |
+//! |---|---|---|
+//! | `n` | [`Head`] | there from the first shards on |
+//! | `o` revision | [`Commit`], without what it assumes | a commit that is recent, or that a shard has yet to apply |
+//!
+//! # Invariants
+//! - Every commit above the floor is here. One below it is here as long as one of its shards may lack it.
+//! - A commit names only shards that were live at its revision.
+//! - Root's own keys do not change from the first shards on. They are removed in steps once these have their copies.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+
+use bytes::{Buf, Bytes};
+use prost::Message;
+use quorate_engine::{Engine, EngineError, View};
+
+use super::Store;
+use super::layout::{damaged, is_live};
+use super::map::Map;
+use super::write::Step;
+use crate::error::Error;
+use crate::ledger::{Commit, Due, Forget, LedgerCommand, Position, Route, Write};
+use crate::request::{LeaseId, Response, Revision, SetDirectoryRequest};
+
+const HEAD_KEY: &[u8] = b"n";
+const COMMIT: u8 = b'o';
+
+/// The families that hold keys, their versions, changes and bindings, in order.
+const FAMILIES_OF_KEYS: [u8; 4] = *b"bhkr";
+
+#[derive(Clone, PartialEq, Message)]
+struct Head {
+    /// The revision of root when the first shards began.
+    #[prost(int64, tag = "1")]
+    since: i64,
+    #[prost(int64, tag = "2")]
+    floor: i64,
+    /// As [`Ledger::last`] was when this was written.
+    #[prost(message, repeated, tag = "3")]
+    last: Vec<Position>,
+    #[prost(uint32, repeated, tag = "4")]
+    live: Vec<u32>,
+    #[prost(bool, tag = "5")]
+    keeps_keys: bool,
+}
+
+/// The ledger, as the engine has it too.
+#[derive(Clone, Debug, Default)]
+pub struct Ledger {
+    since: Revision,
+    floor: Revision,
+    last: BTreeMap<u32, Revision>,
+    live: BTreeSet<u32>,
+    keeps_keys: bool,
+    commits: BTreeMap<Revision, Commit>,
+    by_shard: BTreeSet<(u32, Revision)>,
+    /// Where the removal of root's own keys goes on; none when it is over. It begins again at each start.
+    purged_below: Option<Bytes>,
+}
+
+impl Ledger {
+    /// The revision of root when the first shards began.
+    pub fn since(&self) -> Revision {
+        self.since
+    }
+
+    /// A write that was evaluated below this revision is not committed any more.
+    pub fn floor(&self) -> Revision {
+        self.floor
+    }
+
+    /// The revision of a shard's last commit, or of its birth. A replica that is settled to it knows all of the shard's past.
+    pub fn last(&self, shard: u32) -> Option<Revision> {
+        self.last.get(&shard).copied()
+    }
+
+    /// Whether a shard takes writes.
+    pub fn is_live(&self, shard: u32) -> bool {
+        self.live.contains(&shard)
+    }
+
+    /// The commits of a shard after a revision, in order.
+    pub fn commits_of(
+        &self,
+        shard: u32,
+        after: Revision,
+    ) -> impl Iterator<Item = (Revision, &Commit)> {
+        let revisions = self.by_shard.range((shard, after.next())..=(shard, Revision::LAST));
+        revisions.filter_map(|(_, revision)| Some((*revision, self.commits.get(revision)?)))
+    }
+
+    /// The same, as the shard is told of them.
+    pub fn due(&self, shard: u32, after: Revision) -> impl Iterator<Item = Due> {
+        self.commits_of(shard, after).map(|(revision, commit)| Due {
+            revision: revision.0,
+            id: commit.id.clone(),
+            ended_lease: commit.ending.as_ref().map(|ending| ending.lease),
+        })
+    }
+
+    /// Whether it holds no commit.
+    pub fn is_empty(&self) -> bool {
+        self.commits.is_empty()
+    }
+
+    /// The writes of the commits after a revision, each with its commit.
+    pub(super) fn writes_after(&self, seen: i64) -> impl Iterator<Item = (&Commit, &Write)> {
+        let later = self.commits.range(Revision(seen).next()..).map(|(_, commit)| commit);
+        later.flat_map(|commit| commit.writes.iter().map(move |write| (commit, write)))
+    }
+
+    /// Whether root has keys of its own that may go.
+    pub(super) fn is_purging(&self) -> bool {
+        !self.keeps_keys && self.purged_below.is_some()
+    }
+
+    /// Whether a key of the map is the ledger's.
+    pub(super) fn hold(raw: &[u8]) -> bool {
+        raw == HEAD_KEY || raw.first() == Some(&COMMIT)
+    }
+
+    /// That in a map; none if the keyspace is not sharded.
+    pub(super) fn read(map: Map<'_, impl View>) -> Result<Option<Self>, EngineError> {
+        let malformed = |error: prost::DecodeError| damaged("the ledger", error.to_string());
+        let Some(head) = map.get(HEAD_KEY)? else { return Ok(None) };
+        let head = Head::decode(head).map_err(malformed)?;
+        let mut ledger = Ledger {
+            since: Revision(head.since),
+            floor: Revision(head.floor),
+            last: head.last.iter().map(|it| (it.shard, Revision(it.revision))).collect(),
+            live: head.live.into_iter().collect(),
+            keeps_keys: head.keeps_keys,
+            purged_below: Some(Bytes::new()),
+            ..Ledger::default()
+        };
+        let family = |byte: u8| Bytes::copy_from_slice(&[byte]);
+        for pair in map.scan((Bound::Included(family(COMMIT)), Bound::Excluded(family(COMMIT + 1))))
+        {
+            let (raw, record) = pair?;
+            let revision = (&raw[1..]).try_get_i64();
+            let revision = revision.map_err(|_| damaged("the ledger", "a key is cut short"))?;
+            ledger.add(Revision(revision), Commit::decode(&record[..]).map_err(malformed)?);
+        }
+        Ok(Some(ledger))
+    }
+
+    fn add(&mut self, revision: Revision, commit: Commit) {
+        for shard in &commit.shards {
+            self.by_shard.insert((*shard, revision));
+            self.last.entry(*shard).and_modify(|last| *last = revision.max(*last));
+        }
+        self.commits.insert(revision, commit);
+    }
+
+    fn head(&self) -> Bytes {
+        let last =
+            self.last.iter().map(|(shard, last)| Position { shard: *shard, revision: last.0 });
+        let head = Head {
+            since: self.since.0,
+            floor: self.floor.0,
+            last: last.collect(),
+            live: self.live.iter().copied().collect(),
+            keeps_keys: self.keeps_keys,
+        };
+        head.encode_to_vec().into()
+    }
+}
+
+/// Whether a write of an earlier commit changes what a commit assumes.
+fn conflicts(commit: &Commit, earlier: &Commit, write: &Write) -> bool {
+    let deletes = |key: &Bytes| write.is_deletion && write.span.holds(key);
+    commit.unchanged.iter().any(|span| span.meets(&write.span))
+        || commit.present.iter().any(deletes)
+        || commit.ending.as_ref().is_some_and(|ending| {
+            let is_witness = ending.witness.as_ref().is_some_and(|key| write.span.holds(key));
+            match write.lease {
+                // The end of another lease deletes no key of this one.
+                _ if write.is_deletion => {
+                    is_witness && earlier.ending.as_ref().is_none_or(|it| it.lease == ending.lease)
+                }
+                Some(lease) if lease == ending.lease => {
+                    !commit.writes.iter().any(|covered| covered.span.holds(&write.span.start))
+                }
+                Some(_) => is_witness,
+                None => false,
+            }
+        })
+}
+
+fn commit_key(revision: Revision) -> Bytes {
+    [&[COMMIT][..], &revision.0.to_be_bytes()].concat().into()
+}
+
+impl<E: Engine> Store<E> {
+    /// The ledger, if the keys are in shards. Then this store's own keys must not be read or written.
+    pub fn ledger(&self) -> Option<&Ledger> {
+        self.ledger.as_ref()
+    }
+
+    /// The oldest revision that the shards keep. It follows a compaction at the pace of the floor, so that a write can still read
+    /// its answer, and a watch that keeps up its changes.
+    pub fn kept_revision(&self) -> Revision {
+        self.ledger.as_ref().map_or(self.meta.compacted, |it| it.floor.min(self.meta.compacted))
+    }
+
+    pub(super) fn change_ledger(
+        &mut self,
+        command: &LedgerCommand,
+        step: &mut Step,
+    ) -> Result<Response, Error> {
+        match command {
+            LedgerCommand::Route(route) => self.route(route)?,
+            LedgerCommand::Commit(commit) => return self.commit_write(commit, step),
+            LedgerCommand::Forget(forget) => self.forget(forget),
+        }
+        Ok(Response::Ticked)
+    }
+
+    fn route(&mut self, route: &Route) -> Result<(), Error> {
+        let (version, directory) = (route.version, route.directory.clone());
+        self.set_directory(&SetDirectoryRequest { version, directory })?;
+        let now = self.meta.revision;
+        let ledger = self.ledger.get_or_insert_with(|| Ledger {
+            since: now,
+            floor: now,
+            purged_below: Some(Bytes::new()),
+            ..Ledger::default()
+        });
+        let shards = route.live.iter().chain(&route.retired);
+        ledger.last = shards.map(|shard| (*shard, ledger.last(*shard).unwrap_or(now))).collect();
+        ledger.live = route.live.iter().copied().collect();
+        ledger.keeps_keys = route.keeps_keys;
+        self.pending.set(Bytes::from_static(HEAD_KEY), Some(ledger.head()));
+        Ok(())
+    }
+
+    fn commit_write(&mut self, commit: &Commit, step: &mut Step) -> Result<Response, Error> {
+        if !self.still_holds(commit) {
+            return Err(Error::Conflict);
+        }
+        if let Some(ending) = &commit.ending {
+            self.drop_lease(LeaseId(ending.lease));
+        }
+        if !commit.writes.is_empty() {
+            let revision = step.take_place().revision;
+            let kept = Commit { unchanged: Vec::new(), present: Vec::new(), ..commit.clone() };
+            let record = Bytes::from(kept.encode_to_vec());
+            // It is kept for seconds, and must not keep the message that it came in.
+            let kept = Commit::decode(record.clone()).expect("it was encoded just now");
+            self.pending.set(commit_key(revision), Some(record));
+            self.ledger.as_mut().expect("a commit holds only in a ledger").add(revision, kept);
+        }
+        Ok(Response::Committed(step.now()))
+    }
+
+    /// Whether all that a commit assumes is true now.
+    fn still_holds(&self, commit: &Commit) -> bool {
+        let Some(ledger) = &self.ledger else { return false };
+        let is_recent =
+            Revision(commit.seen) >= ledger.floor || self.mutants.has("commits_below_the_floor");
+        let is_routed = commit.shards.iter().all(|shard| ledger.is_live(*shard))
+            || self.mutants.has("commits_to_a_retired_shard");
+        let mut leases = commit.writes.iter().filter_map(|write| write.lease);
+        let has_leases = leases.all(|lease| self.lease_exists(LeaseId(lease)))
+            || self.mutants.has("binds_to_an_ended_lease");
+        let may_end = commit.ending.as_ref().is_none_or(|ending| {
+            self.is_lease_over(LeaseId(ending.lease)).is_some_and(|over| over || !ending.is_expiry)
+        });
+        let assumes_nothing =
+            commit.unchanged.is_empty() && commit.present.is_empty() && commit.ending.is_none();
+        let is_unopposed = || {
+            let mut writes = ledger.writes_after(commit.seen);
+            assumes_nothing
+                || !writes.any(|(earlier, write)| conflicts(commit, earlier, write))
+                || self.mutants.has("ignores_conflicts")
+        };
+        let is_permitted = commit.auth_version == self.auth.version();
+        is_recent && is_routed && has_leases && may_end && is_permitted && is_unopposed()
+    }
+
+    fn forget(&mut self, forget: &Forget) {
+        let Some(ledger) = &mut self.ledger else { return };
+        ledger.floor = ledger.floor.max(Revision(forget.floor).min(self.meta.revision));
+        let applied: BTreeMap<u32, i64> =
+            forget.applied.iter().map(|it| (it.shard, it.revision)).collect();
+        let is_careless = self.mutants.has("forgets_unapplied_commits");
+        let Ledger { commits, by_shard, last, floor, .. } = ledger;
+        let is_applied = |revision: &Revision, commit: &mut Commit| {
+            let has = |shard| applied.get(shard).is_some_and(|applied| *applied >= revision.0);
+            commit.shards.iter().all(|shard| has(shard) || !last.contains_key(shard)) || is_careless
+        };
+        for (revision, commit) in commits.extract_if(..=*floor, is_applied) {
+            for shard in commit.shards {
+                by_shard.remove(&(shard, revision));
+            }
+            self.pending.set(commit_key(revision), None);
+        }
+        self.pending.set(Bytes::from_static(HEAD_KEY), Some(ledger.head()));
+    }
+
+    /// Removes so many records of the keys that root had before its shards. Returns whether there are more.
+    pub(super) fn purge(&mut self, records_max: usize) -> Result<bool, EngineError> {
+        let ledger = self.ledger.as_ref().filter(|ledger| ledger.is_purging());
+        let Some(from) = ledger.and_then(|ledger| ledger.purged_below.clone()) else {
+            return Ok(false);
+        };
+        self.commit();
+        let families = FAMILIES_OF_KEYS.into_iter().filter(|family| from.first() <= Some(family));
+        let records = families.flat_map(|family| {
+            let start = from.clone().max(Bytes::copy_from_slice(&[family]));
+            let end = Bytes::copy_from_slice(&[family + 1]);
+            self.map().scan((Bound::Included(start), Bound::Excluded(end)))
+        });
+        let doomed: Vec<_> = records.take(records_max).collect::<Result<_, _>>()?;
+        let next = doomed.last().map(|(raw, _)| raw.clone());
+        for (raw, _) in doomed {
+            self.meta.live_keys -= u64::from(is_live(&raw));
+            self.batch.delete(raw);
+        }
+        self.meta.bytes = 0;
+        self.is_meta_stale = true;
+        self.commit();
+        let has_more = next.is_some();
+        if let Some(ledger) = &mut self.ledger {
+            ledger.purged_below = next;
+        }
+        Ok(has_more)
+    }
+}

@@ -1,0 +1,85 @@
+//! Copies the keys of a range, with their past, into a store of their own: the first state of a shard.
+
+use std::ops::Bound;
+
+use bytes::Bytes;
+use quorate_engine::{Engine, EngineError, Import, View};
+
+use super::Store;
+use super::layout::{
+    META_KEY, Place, history_bounds, index_bounds, key_of_history, live_bounds, place_of_index,
+    split_history,
+};
+use super::leases::{BINDING, key_of_binding};
+use super::meta::Meta;
+use super::version::{Change, Version};
+use crate::request::{KeyRange, Level, Revision};
+
+/// A part of a store as it was when this was prepared. It may go to another thread.
+pub struct PreparedPart<V> {
+    view: V,
+    meta: Meta,
+    range: KeyRange,
+}
+
+impl<E: Engine> Store<E> {
+    /// Prepares a copy of a range; none while deletions are yet to be written. What was applied is committed.
+    pub fn prepare_part(&mut self, range: KeyRange) -> Option<PreparedPart<E::View>> {
+        if self.has_unwritten_deletions() {
+            return None;
+        }
+        self.commit();
+        let meta = Meta {
+            // Root counts on for its shards, and its own keys stay as they were.
+            revision: self.ledger.as_ref().map_or(self.meta.revision, |ledger| ledger.since()),
+            compacted: self.meta.collecting,
+            live_keys: 0,
+            bytes: 0,
+            level: Level(0),
+            ..self.meta
+        };
+        Some(PreparedPart { view: self.engine.view(), meta, range })
+    }
+}
+
+impl<V: View> PreparedPart<V> {
+    /// Makes it the state of an engine, durably. `applied` is what [`Store::applied`] will say.
+    ///
+    /// # Errors
+    /// What could not be read or written. Then the engine is as it was.
+    pub fn copy_into<E: Engine>(self, engine: &mut E, applied: &[u8]) -> Result<(), EngineError> {
+        let PreparedPart { view, mut meta, range } = self;
+        // The families are copied in the order of their first bytes.
+        let mut import = engine.import()?;
+        let family = |byte: u8| Bytes::copy_from_slice(&[byte]);
+        for pair in
+            view.scan((Bound::Included(family(BINDING)), Bound::Excluded(family(BINDING + 1))))
+        {
+            let (raw, record) = pair?;
+            if range.holds(key_of_binding(&raw)) {
+                import.add(raw, record)?;
+            }
+        }
+        for pair in history_bounds(&range).into_iter().flat_map(|bounds| view.scan(bounds)) {
+            let (raw, record) = pair?;
+            let key = key_of_history(split_history(&raw)?.0);
+            meta.bytes += Version::decode(record.clone())?.size(&key);
+            import.add(raw, record)?;
+        }
+        for pair in live_bounds(&range).into_iter().flat_map(|bounds| view.scan(bounds)) {
+            let (raw, record) = pair?;
+            meta.bytes += Version::decode(record.clone())?.size(&raw[1..]);
+            meta.live_keys += 1;
+            import.add(raw, record)?;
+        }
+        import.add(Bytes::from_static(META_KEY), meta.encode(applied, false))?;
+        for pair in view.scan(index_bounds(Place::first(Revision(0)), Place::last(Revision::LAST)))
+        {
+            let (raw, record) = pair?;
+            if range.holds(&Change::decode(&record, place_of_index(&raw)?)?.key) {
+                import.add(raw, record)?;
+            }
+        }
+        engine.adopt(import)
+    }
+}

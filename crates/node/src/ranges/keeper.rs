@@ -1,0 +1,301 @@
+//! What nodes do for the shards by themselves, and for an operator. Root's leader shortens the ledger, drops shards whose
+//! children run, splits those that are too large or too busy, and ends leases. A shard's leader reports a move that is over.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_core::{GroupId, NodeId};
+use quorate_engine::Engine;
+use quorate_kv::error::Error as StoreError;
+use quorate_kv::ledger::{Forget, LedgerCommand, Position};
+use quorate_kv::request::{Command, KeyRange, LeaseId, Response, Revision};
+use quorate_kv::store::Ledger;
+
+use super::leases::{self, Ender};
+use super::messages::{Kind, ReplicaState};
+use super::read::Scan;
+use super::requests::RangeStatus;
+use super::tasks::{Context, Owner, View};
+use crate::directory::{Directory, RANGES_MAX};
+use crate::error::Error;
+use crate::etcd::{ENDED_PER_TICK, PlacementConfig, proposal};
+use crate::node::{Config, DEFAULT_GROUP, Node};
+use crate::service::NodeResponse;
+
+/// Root's leader looks at all shards so many times within [`PlacementConfig::commit_within`].
+const ROUNDS: u32 = 4;
+
+/// A task of the node itself. One of each runs at a time.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Chore {
+    Round,
+    Move,
+    Expiry(LeaseId),
+}
+
+/// What a node keeps for its chores.
+#[derive(Default)]
+pub(super) struct Keeper {
+    running: BTreeSet<Chore>,
+    /// Root's revision at some times, oldest first. The first is the next floor, once it is old enough.
+    revisions: VecDeque<(Duration, Revision)>,
+    /// Since when shards have had too many writes.
+    busy_since: BTreeMap<GroupId, Duration>,
+}
+
+impl Keeper {
+    pub(super) fn end(&mut self, chore: Chore) {
+        self.running.remove(&chore);
+    }
+
+    /// Takes note of root's revision. Returns the newest that is so old.
+    fn revision_before(&mut self, age: Duration, now: Duration, revision: Revision) -> Revision {
+        self.revisions.push_back((now, revision));
+        let is_old =
+            |note: Option<&(Duration, Revision)>| note.is_some_and(|(at, _)| *at + age <= now);
+        while is_old(self.revisions.get(1)) {
+            self.revisions.pop_front();
+        }
+        self.revisions.front().filter(|it| is_old(Some(it))).map_or(Revision(0), |it| it.1)
+    }
+
+    /// The key in the middle of the writes to a shard that has had too many for a while.
+    fn busiest_key(
+        &mut self,
+        config: &PlacementConfig,
+        (directory, ledger): (&Directory, &Ledger),
+        (floor, now): (Revision, Duration),
+    ) -> Option<Bytes> {
+        let writes_max =
+            f64::from(config.split_writes_per_second) * config.commit_within.as_secs_f64();
+        let commits = |group: GroupId| ledger.commits_of(group.0, floor.max(ledger.floor()));
+        let groups = directory.ranges().iter().map(|shard| shard.group());
+        let busy = groups.filter(|group| commits(*group).nth(writes_max as usize).is_some());
+        let since = |group| self.busy_since.get(&group).copied().unwrap_or(now);
+        self.busy_since = busy.map(|group| (group, since(group))).collect();
+        let mut due =
+            self.busy_since.iter().filter(|(_, since)| now >= **since + config.split_after);
+        due.find_map(|(group, _)| {
+            let range = directory.keys_of(*group)?;
+            let writes = commits(*group).flat_map(|(_, commit)| &commit.writes);
+            let mut keys: Vec<&Bytes> =
+                writes.map(|it| &it.span.start).filter(|key| range.holds(key)).collect();
+            keys.sort_unstable();
+            // One key can't be split.
+            let first = *keys.first()?;
+            keys[keys.len() / 2..].iter().find(|key| **key != first).map(|key| (*key).clone())
+        })
+    }
+}
+
+impl<E: Engine> Node<E> {
+    /// Begins the chores that are due.
+    pub(super) fn start_chores(&mut self, config: &Config) {
+        if let Some(next) = self.completed_range_move() {
+            self.start_chore(config, Chore::Move, async move |cx| {
+                cx.propose(proposal(&next)).await.map(drop)
+            });
+        }
+        let Some(root) = self.shards.get(&DEFAULT_GROUP) else { return };
+        let (store, placement, now) = (root.store(), config.placement, self.ranges.now());
+        let floor =
+            self.ranges.keeper.revision_before(placement.commit_within, now, store.revision());
+        let Some(ledger) = store.ledger().filter(|_| root.raft().is_leader()) else { return };
+        // What ends with a lease is not to change in a cluster whose members differ.
+        let is_still = root.membership_requests().alarms().is_corrupt();
+        let expired =
+            store.expired(store.lease_clock_ms()).take(if is_still { 0 } else { ENDED_PER_TICK });
+        let expired: Vec<LeaseId> = expired.collect();
+        if self.ranges.is_due(placement.commit_within / ROUNDS) {
+            let state = (&**self.slots.directory(), ledger);
+            let busiest = self.ranges.keeper.busiest_key(&placement, state, (floor, now));
+            let floor = (floor > ledger.floor() || !ledger.is_empty()).then_some(floor);
+            self.start_chore(config, Chore::Round, async move |cx| {
+                round(&cx, placement, floor, busiest).await
+            });
+        }
+        for id in expired {
+            self.start_chore(config, Chore::Expiry(id), async move |cx| {
+                leases::end(&cx, Ender::Clock, id).await.map(drop)
+            });
+        }
+    }
+
+    /// If a chore fails, a later look begins it again.
+    fn start_chore(
+        &mut self,
+        config: &Config,
+        chore: Chore,
+        work: impl AsyncFnOnce(Context) -> Result<(), Error> + 'static,
+    ) {
+        if self.ranges.keeper.running.insert(chore) {
+            let node = (&config.raft, self.slots.memory().run);
+            self.ranges.tasks.start(Owner::Node(chore), node, |cx| {
+                Box::pin(async move {
+                    NodeResponse::Done {
+                        term: 0,
+                        outcome: work(cx).await.map(|()| Response::Ticked),
+                    }
+                })
+            });
+        }
+    }
+}
+
+/// What a replica of each shard says of itself, as far as one answers.
+async fn states(cx: &Context, directory: &Directory) -> BTreeMap<GroupId, ReplicaState> {
+    let groups = directory.ranges().iter().map(|shard| shard.group());
+    let asked: Vec<_> = groups.map(|group| (group, cx.ask(group, Kind::Status(())))).collect();
+    let mut states = BTreeMap::new();
+    for (group, reply) in asked {
+        if let Ok(Some(reply)) = reply.await {
+            states.insert(group, reply.replica);
+        }
+    }
+    states
+}
+
+/// One look of root's leader at all shards. There is no floor if there is nothing to forget.
+async fn round(
+    cx: &Context,
+    config: PlacementConfig,
+    floor: Option<Revision>,
+    busiest: Option<Bytes>,
+) -> Result<(), Error> {
+    let states = states(cx, &cx.directory()).await;
+    if let Some(floor) = floor {
+        let applied =
+            states.iter().map(|(group, it)| Position { shard: group.0, revision: it.settled });
+        let forget = Forget { floor: floor.0, applied: applied.collect() };
+        cx.command(None, &Command::Ledger(LedgerCommand::Forget(forget))).await?;
+    }
+    let directory = cx.directory();
+    let is_established = |group| {
+        states.get(&group).is_some_and(|it| it.is_established)
+            || cx.mutants.has("drops_a_parent_early")
+    };
+    if let Some(next) = directory.drop_parents(is_established) {
+        return cx.propose(proposal(&next)).await.map(drop);
+    }
+    if directory.ranges().len() >= config.shards_max {
+        return Ok(());
+    }
+    let bytes_max = directory.placement().map(|it| it.split_bytes).filter(|bytes| *bytes > 0);
+    let Some(bytes_max) = bytes_max else { return Ok(()) };
+    let is_idle = |group: &GroupId| directory.range(*group).is_some_and(|it| it.is_idle());
+    let large =
+        states.iter().filter(|(group, it)| it.bytes > bytes_max && it.keys > 1 && is_idle(group));
+    match large.max_by_key(|(_, state)| state.bytes) {
+        Some((group, _)) => split(cx, Some(*group), None).await,
+        None if busiest.is_some() => split(cx, None, busiest).await,
+        None => Ok(()),
+    }
+}
+
+/// The shards.
+pub(super) async fn list(cx: &Context) -> Result<Vec<RangeStatus>, Error> {
+    let directory = cx.view(false, Some(Vec::new())).await?.directory;
+    let states = states(cx, &directory).await;
+    let all = directory.ranges_over(&KeyRange::all()).zip(directory.ranges());
+    let all = all.map(|((group, range), shard)| {
+        let state = states.get(&group).copied().unwrap_or_default();
+        RangeStatus {
+            group,
+            range,
+            leader: state.leader.map(NodeId),
+            nodes: shard.nodes().collect(),
+            leaving: shard.leaving().collect(),
+            keys: state.keys,
+            bytes: state.bytes,
+            is_beginning: shard.parent().is_some(),
+            is_moving: shard.is_moving(),
+            is_pinned: shard.is_pinned(),
+            preferred_leader: shard.preferred_leader(),
+        }
+    });
+    Ok(all.collect())
+}
+
+/// Puts the keys of root into so many shards, which get about the same number of keys.
+pub(super) async fn begin(cx: &Context, shards: u32, replicas: u32) -> Result<(), Error> {
+    if !(1..=RANGES_MAX).contains(&shards) {
+        return Err(Error::Unsupported("so many shards; a keyspace begins with 1 to 64"));
+    }
+    cx.view(true, Some(Vec::new()))
+        .await?
+        .directory
+        .check_unsharded()
+        .map_err(Error::Unsupported)?;
+    let bounds = match dividers(cx, &KeyRange::all(), shards as usize).await? {
+        Some(bounds) => bounds,
+        // There are too few keys to go by. Most keys begin with a printable character.
+        None => (1..shards).map(|part| vec![(0x2f + part * 0x4c / shards) as u8].into()).collect(),
+    };
+    change_directory(cx, |view| view.directory.first_ranges(&bounds, replicas, &view.members)).await
+}
+
+/// Splits a shard in two.
+pub(super) async fn split(
+    cx: &Context,
+    group: Option<GroupId>,
+    at: Option<Bytes>,
+) -> Result<(), Error> {
+    let at = match (group, at) {
+        (_, Some(at)) => at,
+        (Some(group), None) => {
+            let directory = cx.view(true, Some(Vec::new())).await?.directory;
+            let range = directory.keys_of(group).ok_or(Error::Unsupported(
+                "a change of a shard that does not exist; see quorate shards list",
+            ))?;
+            let middle = dividers(cx, &range, 2).await?.and_then(|mut bounds| bounds.pop());
+            middle.ok_or(Error::Unsupported(
+                "a split of a shard with fewer than two keys, unless a key is named",
+            ))?
+        }
+        (None, None) => return Err(Error::Unsupported("a split that names no shard and no key")),
+    };
+    change_directory(cx, |view| view.directory.split_range(group, &at, &view.members)).await
+}
+
+/// Makes the next directory again if another change came first.
+async fn change_directory(
+    cx: &Context,
+    next: impl Fn(&View) -> Result<Directory, &'static str>,
+) -> Result<(), Error> {
+    cx.attempts(async |_| {
+        let next = next(&cx.view(true, Some(Vec::new())).await?).map_err(Error::Unsupported)?;
+        match cx.propose(proposal(&next)).await {
+            Err(Error::Store(StoreError::DirectoryChanged)) => Err(StoreError::Conflict.into()),
+            outcome => outcome.map(drop),
+        }
+    })
+    .await
+}
+
+/// The keys that divide a range into so many parts with about as many keys each; none if it has too few.
+async fn dividers(
+    cx: &Context,
+    range: &KeyRange,
+    parts: usize,
+) -> Result<Option<Vec<Bytes>>, Error> {
+    // Every `step`th key is kept, and the step doubles whenever there are too many.
+    let (mut sample, mut step, mut passed) = (Vec::new(), 1, 0);
+    let mut scan = Scan::new(range, Revision::LAST);
+    while parts > 1
+        && let Some((kvs, _)) = scan.next(cx, usize::MAX, true).await?
+    {
+        for kv in kvs {
+            if passed % step == 0 {
+                sample.push(Bytes::copy_from_slice(&kv.key));
+            }
+            passed += 1;
+            if sample.len() == 64 * parts {
+                sample = sample.into_iter().step_by(2).collect();
+                step *= 2;
+            }
+        }
+    }
+    let divider = |part: usize| sample[part * sample.len() / parts].clone();
+    Ok((parts == 1 || sample.len() >= parts).then(|| (1..parts).map(divider).collect()))
+}

@@ -1,0 +1,275 @@
+//! The requests that a node coordinates: each becomes a task.
+
+use bytes::Bytes;
+use quorate_core::{GroupId, NodeId, Out, RequestId};
+use quorate_engine::Engine;
+use quorate_kv::auth::{AuthAnswer, AuthQuery, AuthResponse, Principal};
+use quorate_kv::error::Error as StoreError;
+use quorate_kv::ledger::Commit;
+use quorate_kv::request::{
+    Command, KeyRange, KeyValue, LeaseStatus, LeasesResponse, Query, RangeEnd, RangeResponse,
+    Response, Revision,
+};
+use quorate_kv::store::{Allowance, Changes, Portion};
+
+use super::leases::{self, Ender};
+use super::read::{self, Scan};
+use super::tasks::{Context, Owner, View};
+use super::write::{self, Plan};
+use super::{answer, changes, keeper};
+use crate::error::Error;
+use crate::levels::RANGES;
+use crate::node::{Config, DEFAULT_GROUP, Node};
+use crate::service::{NodeRequest, NodeResponse, RequestBody};
+
+/// A request about the shards of etcd's keyspace. It is taken from anyone: the API checks the permission.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RangesRequest {
+    /// List the shards; there are none while the keys are in root.
+    List,
+    /// Put the keys of root into shards. The directory has them when the answer comes.
+    Begin {
+        /// How many.
+        shards: u32,
+        /// How many replicas each has; 0 for the usual number. A hash keyspace that is there already has decided that.
+        replicas: u32,
+    },
+    /// Split a shard. The directory has the new ones when the answer comes.
+    Split {
+        /// The shard; if none is given, that of the key.
+        group: Option<GroupId>,
+        /// The first key of the upper part; if none is given, that in the middle.
+        at: Option<Bytes>,
+    },
+    /// Give changes, as [`History::read`](quorate_kv::watch::History::read) does.
+    Changes {
+        /// The first revision.
+        from: Revision,
+        /// The last.
+        upto: Revision,
+        /// How much to give.
+        portion: Portion,
+        /// Whether to give what the keys held before.
+        prev_kv: bool,
+    },
+    /// Give a page of all keys.
+    Keys {
+        /// Where it begins.
+        from: Bytes,
+        /// The revision.
+        at: Revision,
+    },
+    /// Give those of some keys that are there.
+    Fetch {
+        /// The keys.
+        keys: Vec<Bytes>,
+        /// The revision.
+        at: Revision,
+    },
+}
+
+/// The answer to a [`RangesRequest`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RangesReply {
+    /// The directory was changed.
+    Done,
+    /// The shards, in the order of their keys.
+    List(Vec<RangeStatus>),
+    /// Changes.
+    Changes(Changes),
+    /// Keys with their values, and where the next page begins.
+    Keys(Vec<KeyValue>, Option<Bytes>),
+}
+
+/// A shard of etcd's keyspace.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RangeStatus {
+    /// The shard.
+    pub group: GroupId,
+    /// Its keys.
+    pub range: KeyRange,
+    /// The leader, if a replica has answered and knows one.
+    pub leader: Option<NodeId>,
+    /// The nodes that have a replica.
+    pub nodes: Vec<NodeId>,
+    /// Other nodes, which are giving their replicas up.
+    pub leaving: Vec<NodeId>,
+    /// The number of keys; 0 if no replica has answered.
+    pub keys: u64,
+    /// The size of its keys and values, old versions included.
+    pub bytes: u64,
+    /// Whether the shard that it comes from is still kept.
+    pub is_beginning: bool,
+    /// Whether a replica of it is being added, removed or moved.
+    pub is_moving: bool,
+    /// Whether a replica of it was moved by hand.
+    pub is_pinned: bool,
+    /// The node that should lead it.
+    pub preferred_leader: Option<NodeId>,
+}
+
+/// Whether a command is for the shards, once there are any.
+pub(crate) fn concerns_keys(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::Put(_) | Command::DeleteRange(_) | Command::Txn(_) | Command::LeaseRevoke(_)
+    )
+}
+
+/// Whether a query is. What a user may know of a lease depends on its keys.
+pub(crate) fn reads_keys(query: &Query) -> bool {
+    !matches!(query, Query::Auth(query) if !matches!(query, AuthQuery::RenewLease(_)))
+}
+
+impl<E: Engine> Node<E> {
+    /// Begins with a request that root has found valid.
+    pub(crate) fn coordinate(
+        &mut self,
+        config: &Config,
+        id: RequestId,
+        request: NodeRequest,
+        out: &mut Out<'_, Self>,
+    ) {
+        let is_early = matches!(request.body, RequestBody::Ranges(RangesRequest::Begin { .. }))
+            && self.level() < RANGES;
+        let refusal = if is_early {
+            Error::Unsupported(
+                "shards before all members run with --shards, which takes some seconds to be known",
+            )
+        } else if self.ranges.tasks.len() >= config.raft.requests_max {
+            Error::TooManyRequests
+        } else {
+            let node = (&config.raft, self.slots.memory().run);
+            return self
+                .ranges
+                .tasks
+                .start(Owner::Client(id), node, |cx| Box::pin(run(cx, request)));
+        };
+        let term = self.shards.get(&DEFAULT_GROUP).map_or(0, |root| root.raft().term().0);
+        out.reply_early(id, NodeResponse::Done { term, outcome: Err(refusal) });
+    }
+}
+
+/// The node adds the term to the answer.
+async fn run(cx: Context, request: NodeRequest) -> NodeResponse {
+    let user = request.user.as_ref();
+    let outcome = match request.body {
+        RequestBody::Command(Command::LeaseRevoke(id)) => {
+            leases::end(&cx, Ender::User(user), id).await
+        }
+        RequestBody::Command(command) => write::write(&cx, user, &command).await,
+        RequestBody::Query { query, serializable } => {
+            let attempt =
+                async |before| answer_query(&cx, user, &query, before > 0 || !serializable).await;
+            cx.attempts(attempt).await
+        }
+        RequestBody::Ranges(request) => {
+            return NodeResponse::Ranges(Box::pin(answer_request(&cx, request)).await);
+        }
+        other => unreachable!("{other:?} was given to the shards"),
+    };
+    NodeResponse::Done { term: 0, outcome }
+}
+
+async fn answer_query(
+    cx: &Context,
+    user: Option<&Principal>,
+    query: &Query,
+    is_fresh: bool,
+) -> Result<Response, Error> {
+    let named = match query {
+        Query::Leases => None,
+        Query::LeaseStatus { id, .. } | Query::Auth(AuthQuery::RenewLease(id)) => Some(vec![*id]),
+        _ => Some(Vec::new()),
+    };
+    let mut view = cx.view(is_fresh, named.clone()).await?;
+    if let Some(judge) = leases::judge(cx, &view, user, named.as_deref()).await? {
+        judge.authorize_query(user, query)?;
+    }
+    let revision = view.revision;
+    Ok(match query {
+        Query::Range(request) => {
+            let at = readable(&view, request.revision.filter(|at| at.0 > 0).unwrap_or(revision))?;
+            let range = read::range(cx, request, at, &mut { Allowance::TXN.bytes }).await?;
+            Response::Range(RangeResponse { revision, ..range })
+        }
+        Query::Txn(txn) if !quorate_kv::validate::is_read_only(txn) => {
+            return Err(StoreError::Unsupported(
+                "a transaction that writes must go through the log",
+            )
+            .into());
+        }
+        Query::Txn(txn) => {
+            let plan = Plan::make(cx, &view, txn, &mut Commit::default()).await?;
+            Response::Txn(answer::of(cx, &plan, revision, None).await?)
+        }
+        Query::LeaseStatus { id, keys } => {
+            let status =
+                view.leases.remove(id).expect("a view has the leases that it was asked for");
+            let bound = match *keys && status.left_seconds.is_some() {
+                true => leases::bindings(cx, &view, Some(*id)).await?,
+                false => Vec::new(),
+            };
+            let keys = bound.into_iter().map(|(_, key)| key).collect();
+            Response::LeaseStatus(LeaseStatus { keys, ..status })
+        }
+        Query::Leases => Response::Leases(LeasesResponse { revision, leases: view.all_leases }),
+        Query::Auth(_) => {
+            let auth_revision = view.auth.revision();
+            Response::Auth(AuthResponse { revision, auth_revision, answer: AuthAnswer::Done })
+        }
+    })
+}
+
+/// Refuses a revision that can't be read.
+fn readable(view: &View, at: Revision) -> Result<Revision, StoreError> {
+    match at {
+        at if at > view.revision => Err(StoreError::FutureRevision),
+        at if at < view.compacted => Err(StoreError::Compacted),
+        at => Ok(at),
+    }
+}
+
+async fn answer_request(cx: &Context, request: RangesRequest) -> Result<RangesReply, Error> {
+    let outcome = match request {
+        RangesRequest::List => return keeper::list(cx).await.map(RangesReply::List),
+        RangesRequest::Begin { shards, replicas } => {
+            return keeper::begin(cx, shards, replicas).await.map(|()| RangesReply::Done);
+        }
+        RangesRequest::Split { group, at } => {
+            return keeper::split(cx, group, at).await.map(|()| RangesReply::Done);
+        }
+        RangesRequest::Changes { from, upto, portion, prev_kv } => {
+            let attempt =
+                async |before| match changes::read(cx, (from, upto), portion, prev_kv).await {
+                    Err(Error::Store(StoreError::Conflict)) if before > 0 => {
+                        readable(&cx.view(true, Some(Vec::new())).await?, from)?;
+                        Err(StoreError::Conflict.into())
+                    }
+                    outcome => outcome,
+                };
+            return cx.attempts(attempt).await.map(RangesReply::Changes);
+        }
+        RangesRequest::Keys { from, at } => {
+            let mut scan = Scan::new(&KeyRange { start: from, end: RangeEnd::Unbounded }, at);
+            let page = scan.next(cx, usize::MAX, false).await;
+            let next = scan.rest().map(|rest| rest.start.clone());
+            page.map(|page| RangesReply::Keys(page.unwrap_or_default().0, next))
+        }
+        RangesRequest::Fetch { keys, at } => fetch(cx, &keys, at).await,
+    };
+    // A scan meets no other conflict.
+    outcome.map_err(|error| match error {
+        Error::Store(StoreError::Conflict) => StoreError::Compacted.into(),
+        other => other,
+    })
+}
+
+async fn fetch(cx: &Context, keys: &[Bytes], at: Revision) -> Result<RangesReply, Error> {
+    let mut kvs = Vec::new();
+    for key in keys {
+        let page = Scan::new(&KeyRange::only(key), at).next(cx, 1, false).await?;
+        kvs.extend(page.unwrap_or_default().0);
+    }
+    Ok(RangesReply::Keys(kvs, None))
+}

@@ -1,0 +1,263 @@
+//! A transaction over many shards: it is evaluated, staged and committed. A put or a deletion is one of a single operation.
+
+use std::collections::BTreeMap;
+
+use bytes::{BufMut, Bytes};
+use quorate_core::GroupId;
+use quorate_kv::auth::Principal;
+use quorate_kv::error::Error as StoreError;
+use quorate_kv::ledger::{Commit, LedgerCommand, Span, Stage, Write};
+use quorate_kv::request::{
+    Command, DeleteRangeRequest, KeyRange, LeaseId, Operation, PutRequest, Response, Revision,
+    TxnRequest, TxnResponse,
+};
+use quorate_kv::wire;
+
+use super::messages::Kind;
+use super::tasks::{Context, View};
+use super::{answer, leases, read};
+use crate::error::Error;
+
+/// The blocks that a transaction's conditions have chosen.
+pub(super) struct Plan<'a> {
+    succeeded: bool,
+    operations: &'a [Operation],
+    /// One for each transaction among the operations, in order.
+    nested: Vec<Plan<'a>>,
+}
+
+impl<'a> Plan<'a> {
+    /// Judges the conditions at the revision of a view, and refuses what could not be carried out then. What the plan depends on
+    /// is added to `commit`.
+    pub(super) async fn make(
+        cx: &Context,
+        view: &View,
+        txn: &'a TxnRequest,
+        commit: &mut Commit,
+    ) -> Result<Plan<'a>, Error> {
+        let mut succeeded = true;
+        for compare in &txn.compare {
+            if succeeded {
+                succeeded = read::holds(cx, compare, view.revision).await?;
+                commit.unchanged.push(Span::of(&compare.range));
+            }
+        }
+        let operations = if succeeded { &txn.success } else { &txn.failure };
+        let mut nested = Vec::new();
+        for operation in operations {
+            match operation {
+                Operation::Range(range) => match range.revision {
+                    None | Some(Revision(0)) => {}
+                    Some(at) if at > view.revision => return Err(StoreError::FutureRevision.into()),
+                    Some(at) if at < view.compacted => return Err(StoreError::Compacted.into()),
+                    Some(_) => {}
+                },
+                Operation::Put(put) => check_put(cx, view, put, commit).await?,
+                Operation::DeleteRange(_) => {}
+                Operation::Txn(txn) => {
+                    nested.push(Box::pin(Plan::make(cx, view, txn, commit)).await?)
+                }
+            }
+        }
+        Ok(Plan { succeeded, operations, nested })
+    }
+
+    /// The reads, puts and deletions in the order in which they are carried out.
+    pub(super) fn operations(&self) -> Vec<&'a Operation> {
+        let mut nested = self.nested.iter();
+        let flat = self.operations.iter().flat_map(|operation| match operation {
+            Operation::Txn(_) => nested.next().map(Plan::operations).unwrap_or_default(),
+            other => vec![other],
+        });
+        flat.collect()
+    }
+
+    /// The answer, given those of the operations. A nested transaction has the revision 0, as in etcd.
+    pub(super) fn response(
+        &self,
+        revision: Revision,
+        answers: &mut impl Iterator<Item = Response>,
+    ) -> TxnResponse {
+        let mut nested = self.nested.iter();
+        let responses = self.operations.iter().filter_map(|operation| match operation {
+            Operation::Txn(_) => Some(Response::Txn(nested.next()?.response(Revision(0), answers))),
+            _ => answers.next(),
+        });
+        TxnResponse { revision, succeeded: self.succeeded, responses: responses.collect() }
+    }
+}
+
+async fn check_put(
+    cx: &Context,
+    view: &View,
+    put: &PutRequest,
+    commit: &mut Commit,
+) -> Result<(), Error> {
+    if put.ignore_value || put.ignore_lease {
+        let kept = read::first(cx, &KeyRange::only(&put.key), view.revision).await?;
+        commit.present.push(kept.ok_or(StoreError::KeyNotFound)?.key);
+    }
+    if view.has_lease(put.lease) { Ok(()) } else { Err(StoreError::LeaseNotFound.into()) }
+}
+
+/// Carries out a put, a deletion or a transaction.
+pub(super) async fn write(
+    cx: &Context,
+    user: Option<&Principal>,
+    command: &Command,
+) -> Result<Response, Error> {
+    let alone = |operation| TxnRequest { success: vec![operation], ..TxnRequest::default() };
+    let txn = match command {
+        Command::Put(put) => &alone(Operation::Put(put.clone())),
+        Command::DeleteRange(delete) => &alone(Operation::DeleteRange(delete.clone())),
+        Command::Txn(txn) => txn,
+        _ => unreachable!("a command that writes no key was given to the shards"),
+    };
+    // A plain put reads nothing, and root checks all that it assumes. So an old view does, unless it leads to a refusal.
+    let is_blind = matches!(command, Command::Put(put) if !put.ignore_value && !put.ignore_lease);
+    let mut response = cx
+        .attempts(async |before| {
+            let is_fresh = before > 0 || !is_blind;
+            let view = cx.view(is_fresh, Some(leases::named_in(txn))).await?;
+            let (plan, commit) = match evaluate(cx, &view, user, command, txn).await {
+                Err(Error::Store(_)) if !is_fresh => return Err(StoreError::Conflict.into()),
+                outcome => outcome?,
+            };
+            carry_out(cx, &view, user, &plan, commit).await
+        })
+        .await?;
+    Ok(match command {
+        Command::Txn(_) => Response::Txn(response),
+        _ => response.responses.pop().expect("an operation has an answer"),
+    })
+}
+
+/// Step 1. The commit has no writes if the transaction changes nothing at the revision of the view.
+async fn evaluate<'a>(
+    cx: &Context,
+    view: &View,
+    user: Option<&Principal>,
+    command: &Command,
+    txn: &'a TxnRequest,
+) -> Result<(Plan<'a>, Commit), Error> {
+    let named = leases::named_in(txn);
+    if let Some(judge) = leases::judge(cx, view, user, Some(&named)).await? {
+        judge.authorize(user, command)?;
+    }
+    if matches!(command, Command::Put(put) if !view.has_lease(put.lease)) {
+        // For a put alone, etcd says this before it looks for the key.
+        return Err(StoreError::LeaseNotFound.into());
+    }
+    let mut commit = new_commit(view, user, &named);
+    let plan = Plan::make(cx, view, txn, &mut commit).await?;
+    let operations = plan.operations();
+    let mut changes = operations.iter().any(|operation| matches!(operation, Operation::Put(_)));
+    for operation in &operations {
+        if let (Operation::DeleteRange(delete), false) = (operation, changes)
+            && let Some(witness) = read::first(cx, &delete.range, view.revision).await?
+        {
+            // As long as this key is there, the deletion needs a revision.
+            commit.present.push(witness.key);
+            changes = true;
+        }
+    }
+    if changes {
+        commit.writes = operations.into_iter().filter_map(write_of).collect();
+    }
+    Ok((plan, commit))
+}
+
+/// A commit that assumes only that the user's permissions stay, also for these leases.
+pub(super) fn new_commit(view: &View, user: Option<&Principal>, leases: &[LeaseId]) -> Commit {
+    let judged = leases.iter().filter(|_| view.auth.restricts(user));
+    Commit {
+        seen: view.revision.0,
+        auth_version: view.auth.version(),
+        judged_leases: judged.map(|lease| lease.0).collect(),
+        ..Commit::default()
+    }
+}
+
+/// What an operation may change.
+pub(super) fn write_of(operation: &Operation) -> Option<Write> {
+    match operation {
+        Operation::Put(put) => Some(Write {
+            span: Span::of(&KeyRange::only(&put.key)),
+            is_deletion: false,
+            lease: (!put.ignore_lease).then_some(put.lease.0),
+        }),
+        Operation::DeleteRange(delete) if !delete.range.is_empty() => {
+            Some(Write { span: Span::of(&delete.range), is_deletion: true, lease: None })
+        }
+        _ => None,
+    }
+}
+
+/// Steps 2 and 3, and the answer.
+async fn carry_out(
+    cx: &Context,
+    view: &View,
+    user: Option<&Principal>,
+    plan: &Plan<'_>,
+    mut commit: Commit,
+) -> Result<TxnResponse, Error> {
+    if commit.writes.is_empty() {
+        return answer::of(cx, plan, view.revision, None).await;
+    }
+    let stages = stages(cx, view, plan);
+    commit.shards = stages.keys().map(|group| group.0).collect();
+    commit.id = stages.values().next().map(|stage| stage.id.clone()).unwrap_or_default();
+    let staged: Vec<_> =
+        stages.into_iter().map(|(group, it)| cx.ask(group, Kind::Stage(it))).collect();
+    for reply in staged.into_iter().filter(|_| !cx.mutants.has("commits_before_it_is_staged")) {
+        reply.await?.ok_or(StoreError::Conflict)?;
+    }
+    let made = commit_at_root(cx, user, commit).await?;
+    match answer::of(cx, plan, Revision(made.0 - 1), Some(made)).await {
+        Err(error @ Error::Store(StoreError::AnswerTooLarge)) => Err(error),
+        // It has happened, and must not be tried again.
+        outcome => outcome.map_err(|_| StoreError::AnswerUnreadable.into()),
+    }
+}
+
+/// Step 3. Returns the revision afterwards.
+pub(super) async fn commit_at_root(
+    cx: &Context,
+    user: Option<&Principal>,
+    commit: Commit,
+) -> Result<Revision, Error> {
+    let user = user.filter(|_| !commit.judged_leases.is_empty());
+    match cx.command(user, &Command::Ledger(LedgerCommand::Commit(Box::new(commit)))).await? {
+        Response::Committed(revision) => Ok(revision),
+        other => unreachable!("root has answered a commit with {other:?}"),
+    }
+}
+
+/// The operations of each shard.
+fn stages(cx: &Context, view: &View, plan: &Plan<'_>) -> BTreeMap<GroupId, Stage> {
+    let mut parts: BTreeMap<GroupId, (Vec<Operation>, Vec<u32>)> = BTreeMap::new();
+    for (operation, rank) in plan.operations().into_iter().zip(0..) {
+        let Some(write) = write_of(operation) else { continue };
+        for (group, range) in view.directory.ranges_over(&write.span.range()) {
+            let (operations, ranks) = parts.entry(group).or_default();
+            operations.push(match operation {
+                Operation::Put(put) => Operation::Put(PutRequest { prev_kv: false, ..put.clone() }),
+                _ => Operation::DeleteRange(DeleteRangeRequest { range, prev_kv: false }),
+            });
+            ranks.push(rank);
+        }
+    }
+    let encode =
+        |success| wire::encode(&Command::Txn(TxnRequest { success, ..TxnRequest::default() }));
+    let parts: Vec<_> =
+        parts.into_iter().map(|(group, (all, ranks))| (group, encode(all), ranks)).collect();
+    // A node that has lost its memory may use a run again before it knows. So the name depends on the content too.
+    let checksum =
+        parts.iter().fold(0, |sum, (_, operations, _)| crc32c::crc32c_append(sum, operations));
+    let mut id = view.revision.0.to_be_bytes().to_vec();
+    cx.name.into_iter().for_each(|number| prost::encoding::encode_varint(number, &mut id));
+    id.put_u32(checksum);
+    let id = Bytes::from(id);
+    let stage = |(group, operations, ranks)| (group, Stage { id: id.clone(), operations, ranks });
+    parts.into_iter().map(stage).collect()
+}
