@@ -21,6 +21,8 @@ import urllib.request
 import venv
 from pathlib import Path
 
+from resharding import Resharding
+
 ROOT = Path(__file__).resolve().parent.parent
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR") or ROOT / "target")
 NODES = 5
@@ -173,11 +175,12 @@ def is_healthy(endpoint):
 
 
 class QuorateCluster(Cluster):
-    """`quorate up`."""
+    """`quorate up`; with shards that split and move, if the environment asks for that (see `resharding`)."""
 
     def __init__(self, binary, directory, nodes=NODES):
         super().__init__(directory, nodes)
         self.binary = Path(binary).resolve()
+        self.shards, self.resharding = os.environ.get("RESHARD"), None
 
     def another(self, directory):
         """A cluster of the same binary and size."""
@@ -185,7 +188,19 @@ class QuorateCluster(Cluster):
 
     def start(self):
         where = ["--dir", str(self.directory / "cluster"), "--base-port", str(self.base_port)]
-        self.launch([str(self.binary), "up", "--nodes", str(self.nodes), *where], "up.log")
+        shards = ["--shards", self.shards] if self.shards else []
+        self.launch([str(self.binary), "up", "--nodes", str(self.nodes), *where, *shards], "up.log")
+
+    def wait_until_healthy(self):
+        super().wait_until_healthy()
+        if self.shards and not self.resharding:
+            self.resharding = Resharding(self.endpoints(), replicas=max(1, min(3, self.nodes - 1)))
+            self.resharding.start()
+
+    def stop(self):
+        if self.resharding:
+            print(f"{self.shards} shards at first; {self.resharding.stop()}")
+        super().stop()
 
     def pids(self):
         """The process of each node, in order."""

@@ -138,6 +138,11 @@ pub(crate) struct ServeArgs {
     #[arg(long, value_name = "URLS", value_delimiter = ',', env = "QUORATE_LISTEN_METRICS_URLS")]
     listen_metrics_urls: Vec<String>,
 
+    /// Put the keys of the etcd API into so many shards, up to 64, once all members run with this flag; it can't be undone
+    #[arg(long, value_name = "N", env = "QUORATE_SHARDS")]
+    #[arg(default_value_t = Settings::default().shards)]
+    shards: usize,
+
     /// Serve the Redis API too, beside each port for clients: at 6379, and for cluster clients at 6380, if that is 2379
     #[arg(long, env = "QUORATE_REDIS", action = ArgAction::Set)]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
@@ -301,6 +306,7 @@ impl ServeArgs {
             redis: self.redis,
             redis_port_offset: self.redis_port_offset,
             redis_shards: self.redis_shards,
+            shards: self.shards,
             event_loops: self.event_loops,
             max_txn_ops: self.max_txn_ops,
             max_learners: self.max_learners,

@@ -1,8 +1,12 @@
-//! `quorate shards`: the shards of the hash keyspace.
+//! `quorate shards`: the shards of the hash keyspace, and those of etcd's.
 
 mod placement;
+mod ranges;
 
-use clap::{Args, Subcommand};
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
+
+use clap::{Args, Subcommand, ValueEnum};
 use quorate_client::proto::shards::Shard;
 use serde_json::{Value, json};
 
@@ -13,7 +17,7 @@ use crate::print;
 use crate::status::bytes;
 use crate::table::{self, Align};
 
-/// List, split, move and balance the shards of the hash keyspace, or create it
+/// List, split, move and balance shards, or create the hash keyspace
 #[derive(Debug, Args)]
 pub(crate) struct ShardsArgs {
     #[command(subcommand)]
@@ -37,8 +41,20 @@ struct ListArgs {
     #[arg(long)]
     json: bool,
 
+    /// Only the shards of one keyspace [default: both; with --json, hash]
+    #[arg(long)]
+    keyspace: Option<Keyspace>,
+
     #[command(flatten)]
     endpoints: EndpointArgs,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Keyspace {
+    /// That of the etcd API
+    Etcd,
+    /// That of the Redis API
+    Hash,
 }
 
 /// Create the hash keyspace
@@ -60,9 +76,14 @@ struct CreateArgs {
 #[derive(Debug, Args)]
 struct SplitArgs {
     /// The shard
-    id: u32,
+    #[arg(required_unless_present = "before")]
+    id: Option<u32>,
 
-    /// The first slot of the new shard [default: the one in the middle]
+    /// In etcd's keyspace: the first key of the upper part [default: the one in the middle]
+    #[arg(long, value_name = "KEY", conflicts_with = "at")]
+    before: Option<OsString>,
+
+    /// In the hash keyspace: the first slot of the new shard [default: the one in the middle]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..16_384))]
     at: Option<u32>,
 
@@ -102,10 +123,7 @@ pub(crate) fn run(args: &ShardsArgs) -> Result<(), CliError> {
             endpoints.call(async |client| client.create_hash_keyspace(*shards, replicas).await)?;
             print(&format!("The hash keyspace begins with {shards} shards.\n"))
         }
-        ShardsCommand::Split(SplitArgs { id, at, endpoints }) => {
-            endpoints.call(async |client| client.split_shard(*id, *at).await)?;
-            print(&format!("Shard {id} is being split.\n"))
-        }
+        ShardsCommand::Split(args) => split(args),
         ShardsCommand::Move(MoveArgs { id, from, to, endpoints }) => {
             endpoints.call(async |client| client.move_replica(*id, *from, *to).await)?;
             print(&format!("Shard {id} is moving from {from:x} to {to:x}.\n"))
@@ -113,15 +131,57 @@ pub(crate) fn run(args: &ShardsArgs) -> Result<(), CliError> {
     }
 }
 
-fn list(ListArgs { json, endpoints }: &ListArgs) -> Result<(), CliError> {
-    let shards = endpoints.call(async |client| client.shards().await)?;
-    match json {
-        true => print_json(shards.iter().map(as_json).collect()),
-        false if shards.is_empty() => {
-            print("There is no hash keyspace. Create it with quorate shards create.\n")
+fn split(SplitArgs { id, before, at, endpoints }: &SplitArgs) -> Result<(), CliError> {
+    match (*id, before) {
+        (Some(id), None) if id < ranges::FIRST_ID || at.is_some() => {
+            endpoints.call(async |client| client.split_shard(id, *at).await)?;
+            print(&format!("Shard {id} is being split.\n"))
         }
-        false => print(&as_table(&shards)),
+        (_, Some(key)) if key.is_empty() => Err(CliError::NotDone("--before needs a key".into())),
+        (id, key) => {
+            let key = key.clone().map(OsString::into_vec);
+            endpoints.call(async |client| client.split_range(id, key).await)?;
+            print("Two new shards take its place; see quorate shards list.\n")
+        }
     }
+}
+
+fn list(ListArgs { json, keyspace, endpoints }: &ListArgs) -> Result<(), CliError> {
+    let keyspace = keyspace.or(json.then_some(Keyspace::Hash));
+    let (ranges, shards) = endpoints.call(async |client| {
+        let ranges =
+            if keyspace == Some(Keyspace::Hash) { Vec::new() } else { client.ranges().await? };
+        let shards =
+            if keyspace == Some(Keyspace::Etcd) { Vec::new() } else { client.shards().await? };
+        Ok((ranges, shards))
+    })?;
+    if *json {
+        return print_json(
+            ranges.iter().map(ranges::as_json).chain(shards.iter().map(as_json)).collect(),
+        );
+    }
+    print(&match (ranges.is_empty(), shards.is_empty()) {
+        (true, true) if keyspace == Some(Keyspace::Etcd) => {
+            "The keys of the etcd API are not in shards. For that, start all members with --shards N.\n".into()
+        }
+        (true, true) => "There is no hash keyspace. Create it with quorate shards create.\n".into(),
+        (true, false) => as_table(&shards),
+        (false, true) => ranges::as_table(&ranges),
+        (false, false) => format!("{}\n{}", ranges::as_table(&ranges), as_table(&shards)),
+    })
+}
+
+fn leader_cell(leader: u64) -> String {
+    if leader == 0 { "-".into() } else { format!("{leader:x}") }
+}
+
+fn members_cell(members: &[u64]) -> String {
+    members.iter().map(|node| format!("{node:x}")).collect::<Vec<_>>().join(" ")
+}
+
+/// The names of the states that hold.
+fn state_cell(states: &[(bool, &str)]) -> String {
+    states.iter().filter(|(is, _)| *is).map(|(_, name)| *name).collect::<Vec<_>>().join(" ")
 }
 
 fn as_json(shard: &Shard) -> Value {
@@ -145,28 +205,21 @@ fn as_json(shard: &Shard) -> Value {
 
 fn as_table(shards: &[Shard]) -> String {
     let row = |shard: &Shard| {
-        let leader = match shard.leader {
-            0 => "-".into(),
-            leader => format!("{leader:x}"),
-        };
-        let members: Vec<String> = shard.members.iter().map(|node| format!("{node:x}")).collect();
         let states = [
             (shard.is_being_split, "splitting"),
             (shard.is_moving, "moving"),
             (shard.is_catching_up, "catching-up"),
             (shard.is_pinned, "pinned"),
         ];
-        let states: Vec<&str> =
-            states.iter().filter(|(is, _)| *is).map(|(_, name)| *name).collect();
         vec![
             shard.id.to_string(),
             format!("{}-{}", shard.first_slot, shard.last_slot),
-            leader,
-            members.join(" "),
+            leader_cell(shard.leader),
+            members_cell(&shard.members),
             shard.keys.to_string(),
             bytes(i64::try_from(shard.bytes).unwrap_or(i64::MAX)),
             shard.commands.to_string(),
-            states.join(" "),
+            state_cell(&states),
         ]
     };
     let rows: Vec<Vec<String>> = shards.iter().map(row).collect();

@@ -62,6 +62,10 @@ pub(crate) struct UpArgs {
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     base_port: Option<u16>,
 
+    /// Put the keys of the etcd API into so many shards, if they are in none yet; it can't be undone
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=64))]
+    shards: Option<u16>,
+
     /// Start a node again when it dies
     #[arg(long)]
     restart: bool,
@@ -74,8 +78,9 @@ pub(crate) fn run(args: UpArgs) -> Result<(), CliError> {
         let layout = Layout::open(&args.dir, args.nodes, args.base_port)?;
         layout.check_ports()?;
         layout.write(&args.dir)?;
-        let nodes = start_all(&layout, &args.dir)?;
-        let mut cluster = Cluster { dir: args.dir, layout, nodes, restart: args.restart };
+        let nodes = start_all(&layout, &args.dir, args.shards)?;
+        let mut cluster =
+            Cluster { dir: args.dir, layout, nodes, restart: args.restart, shards: args.shards };
         cluster.note_pids()?;
         // Whatever happens, the nodes are stopped in order before anyone reads the reason.
         let outcome = cluster.run(&mut stop).await;
@@ -96,8 +101,8 @@ fn this_program(called: Option<OsString>) -> String {
     path.map_or("quorate".into(), |path| shell_word(&path))
 }
 
-fn start_all(layout: &Layout, dir: &Path) -> Result<Vec<Node>, CliError> {
-    layout.members.iter().map(|member| Node::start(layout, member, dir)).collect()
+fn start_all(layout: &Layout, dir: &Path, shards: Option<u16>) -> Result<Vec<Node>, CliError> {
+    layout.members.iter().map(|member| Node::start(layout, member, dir, shards)).collect()
 }
 
 /// A command to try the Redis API with, if the nodes serve it: they take their settings from the environment of this process.
@@ -138,6 +143,7 @@ struct Cluster {
     layout: Layout,
     nodes: Vec<Node>,
     restart: bool,
+    shards: Option<u16>,
 }
 
 impl Cluster {
@@ -193,7 +199,8 @@ impl Cluster {
                 report.push(obituary);
             }
             if self.restart && self.nodes[at].dead_for().is_some_and(|dead| dead >= RESTART_AFTER) {
-                self.nodes[at] = Node::start(&self.layout, &self.layout.members[at], &self.dir)?;
+                self.nodes[at] =
+                    Node::start(&self.layout, &self.layout.members[at], &self.dir, self.shards)?;
                 let (name, pid) = (&self.layout.members[at].name, self.nodes[at].pid());
                 report.push(format!("{name} was started again, with pid {pid}"));
                 has_restarted = true;

@@ -1,4 +1,6 @@
-//! The shards of the hash keyspace.
+//! The shards of the hash keyspace, and those of etcd's.
+
+use tonic::Code;
 
 use crate::client::{BoxFuture, Client};
 use crate::error::ClientError;
@@ -6,7 +8,7 @@ use crate::proto::shards::configure_request::Change;
 use crate::proto::shards::shards_client::ShardsClient;
 use crate::proto::shards::{
     ConfigureRequest, CreateRequest, ListRequest, MoveRequest, PlacementRequest, PlacementResponse,
-    Shard, SplitRequest,
+    Range, RangesRequest, Shard, SplitRangeRequest, SplitRequest,
 };
 
 impl Client {
@@ -17,6 +19,36 @@ impl Client {
                 ShardsClient::new(connection).list(ListRequest {}).await
             };
             Ok(self.ask(list).await?.shards)
+        })
+    }
+
+    /// Lists the shards of etcd's keyspace. There are none if it is not in shards, or the node is of a version without them.
+    pub fn ranges(&self) -> BoxFuture<'_, Result<Vec<Range>, ClientError>> {
+        Box::pin(async move {
+            let list = |connection| async move {
+                ShardsClient::new(connection).ranges(RangesRequest {}).await
+            };
+            match self.ask(list).await {
+                Err(ClientError::Refused { code: Code::Unimplemented, .. }) => Ok(Vec::new()),
+                answer => Ok(answer?.ranges),
+            }
+        })
+    }
+
+    /// Splits a shard of etcd's keyspace before a key, or in the middle. Without an id, it is the shard of the key.
+    pub fn split_range(
+        &self,
+        id: Option<u32>,
+        key: Option<Vec<u8>>,
+    ) -> BoxFuture<'_, Result<(), ClientError>> {
+        let request =
+            SplitRangeRequest { id: id.unwrap_or_default(), key: key.unwrap_or_default().into() };
+        Box::pin(async move {
+            let split = |connection| {
+                let request = request.clone();
+                async move { ShardsClient::new(connection).split_range(request).await }
+            };
+            self.change(split).await.map(|_| ())
         })
     }
 

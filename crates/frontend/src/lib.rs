@@ -20,6 +20,7 @@
 //!
 //! Open first: `node_client.rs`, `listener.rs`, `watch_server.rs`.
 
+mod blocking;
 pub mod event_loops;
 pub mod head_timeout;
 pub mod listener;

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use bytes::Bytes;
 use quorate_core::{GroupId, NodeId};
 use quorate_kv::auth::Principal;
 use quorate_kv::error::Error as StoreError;
@@ -16,6 +17,8 @@ use quorate_node::backup::Backup;
 use quorate_node::directory::{Placement, PlacementChange};
 use quorate_node::error::Error;
 use quorate_node::long_read::{LongDigest, LongRead};
+use quorate_node::ranges::remote::{self, Fetch};
+use quorate_node::ranges::{RangeStatus, RangesReply, RangesRequest};
 use quorate_node::service::{
     MemberChange, Members, NodeRequest, NodeResponse, RequestBody, ShardStatus, Status,
 };
@@ -23,6 +26,7 @@ use quorate_redis::Slot;
 use quorate_redis::command::UnixMillis;
 use quorate_runtime::{Handle, Metrics};
 
+use crate::blocking;
 use crate::event_loops::EventLoops;
 use crate::store_readers::StoreReaders;
 
@@ -161,7 +165,7 @@ impl NodeClient {
     /// See [`NodeClient`].
     pub async fn backup(&self) -> Result<Backup, Error> {
         match self.send(RequestBody::Backup).await? {
-            NodeResponse::Backup(outcome) => outcome,
+            NodeResponse::Backup(outcome) => Ok(outcome?.with_shards(self.fetch())),
             other => Err(refusal(other)),
         }
     }
@@ -172,7 +176,7 @@ impl NodeClient {
     /// See [`NodeClient`].
     pub async fn digest(&self, upto: Option<Revision>) -> Result<LongDigest, Error> {
         match self.send(RequestBody::Digest { upto }).await? {
-            NodeResponse::Digest(outcome) => outcome,
+            NodeResponse::Digest(outcome) => Ok(outcome?.with_shards(self.fetch())),
             other => Err(refusal(other)),
         }
     }
@@ -183,7 +187,7 @@ impl NodeClient {
     /// See [`NodeClient`].
     pub async fn history(&self, beyond: Option<Known>) -> Result<History, Error> {
         match self.send(RequestBody::History { beyond }).await? {
-            NodeResponse::History(outcome) => outcome,
+            NodeResponse::History(outcome) => Ok(remote::history(outcome?, || self.fetch())),
             other => Err(refusal(other)),
         }
     }
@@ -284,6 +288,50 @@ impl NodeClient {
     /// See [`NodeClient`].
     pub async fn split_shard(&self, group: GroupId, at: Option<Slot>) -> Result<(), Error> {
         self.change_directory(RequestBody::SplitShard { group, at }).await
+    }
+
+    /// The shards of etcd's keyspace, in the order of their keys; none while the keys are in root.
+    ///
+    /// # Errors
+    /// See [`NodeClient`].
+    pub async fn ranges(&self) -> Result<Vec<RangeStatus>, Error> {
+        match self.ask_ranges(RangesRequest::List).await? {
+            RangesReply::List(shards) => Ok(shards),
+            other => unreachable!("the node answered a question about shards with {other:?}"),
+        }
+    }
+
+    /// Puts etcd's keys into so many shards.
+    ///
+    /// # Errors
+    /// See [`NodeClient`].
+    pub async fn begin_ranges(&self, shards: u32) -> Result<(), Error> {
+        self.ask_ranges(RangesRequest::Begin { shards, replicas: 0 }).await.map(|_| ())
+    }
+
+    /// Splits a shard of etcd's keyspace, as [`RangesRequest::Split`] says.
+    ///
+    /// # Errors
+    /// See [`NodeClient`].
+    pub async fn split_range(
+        &self,
+        group: Option<GroupId>,
+        at: Option<Bytes>,
+    ) -> Result<(), Error> {
+        self.ask_ranges(RangesRequest::Split { group, at }).await.map(|_| ())
+    }
+
+    async fn ask_ranges(&self, request: RangesRequest) -> Result<RangesReply, Error> {
+        match self.send(RequestBody::Ranges(request)).await? {
+            NodeResponse::Ranges(outcome) => outcome,
+            other => Err(refusal(other)),
+        }
+    }
+
+    /// What histories, backups and digests read shards with. They are never read on the node's own thread.
+    fn fetch(&self) -> Fetch {
+        let client = self.clone();
+        Arc::new(move |request| blocking::wait_for(client.ask_ranges(request)))
     }
 
     /// Has a replica of a shard move from one node to another.

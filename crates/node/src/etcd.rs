@@ -4,12 +4,13 @@ mod apply;
 mod balancing;
 mod leases;
 mod long_polls;
+mod names;
 mod requests;
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use quorate_core::{Out, RequestId};
+use quorate_core::{Input, Out, RequestId};
 use quorate_engine::{BatchNumber, Engine, EngineError, MemoryEngine, Size};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Level, Revision};
@@ -32,6 +33,7 @@ pub use balancing::PlacementConfig;
 pub use leases::ENDED_PER_TICK;
 use leases::LeaseTime;
 use long_polls::LongPolls;
+use names::Names;
 use requests::Asked;
 pub(crate) use requests::{Admitted, proposal};
 
@@ -50,6 +52,7 @@ pub struct Own {
     backups: Vec<RequestId>,
     /// Answers that are for the node itself: see [`reply`].
     kept_answers: Vec<(RequestId, NodeResponse)>,
+    names: Names,
     lease_time: LeaseTime,
     balancing: Balancing,
     long_polls: LongPolls,
@@ -73,6 +76,11 @@ fn reply<E: Engine>(
 }
 
 impl<E: Engine> Shard<E> {
+    /// Gives a proposal the name that it has in Raft.
+    pub(crate) fn rename(&mut self, input: &mut Input<Raft>) {
+        self.own.names.rename(input);
+    }
+
     /// Takes the answers that are for the node itself.
     pub(crate) fn take_kept_answers(&mut self) -> Vec<(RequestId, NodeResponse)> {
         std::mem::take(&mut self.own.kept_answers)
@@ -170,6 +178,7 @@ impl<E: Engine> StateMachine for Store<E> {
             unread: Vec::new(),
             backups: Vec::new(),
             kept_answers: Vec::new(),
+            names: Names::default(),
             lease_time: LeaseTime::default(),
             balancing: Balancing::default(),
             long_polls: LongPolls::default(),
@@ -256,7 +265,7 @@ impl<E: Engine> StateMachine for Store<E> {
         id: RequestId,
         response: raft::Response,
     ) -> Option<(RequestId, raft::Response)> {
-        own.membership_requests.take(id, response)
+        own.membership_requests.take(own.names.original(id), response)
     }
 
     fn after_applying(

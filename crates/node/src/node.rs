@@ -432,6 +432,7 @@ impl<E: Engine> Node<E> {
     ) {
         let mut input = Some(input);
         let stepped = self.with_shard(group, |shard, effects| {
+            shard.rename(input.as_mut()?);
             shard.step(config, input.take()?, effects, out);
             Some((shard.has_waiting(), shard.store().has_garbage()))
         });

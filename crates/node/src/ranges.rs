@@ -201,7 +201,10 @@ impl<E: Engine> Node<E> {
     /// Does the regular work.
     pub(crate) fn keep_up_ranges(&mut self, config: &Config, out: &mut Out<'_, Self>) {
         self.ranges.looks = self.ranges.looks.saturating_add(1);
-        if self.slots.directory().ranges().is_empty() && self.ranges.replicas.is_empty() {
+        let is_unsharded =
+            self.slots.directory().ranges().is_empty() && self.ranges.replicas.is_empty();
+        // All shards of etcd's keyspace are in the event loop of root.
+        if is_unsharded || !self.shards.contains_key(&DEFAULT_GROUP) {
             return;
         }
         self.follow_ranges(out);

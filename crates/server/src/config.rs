@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use quorate_api_etcd::SpanConfig;
 use quorate_core::NodeId;
-use quorate_node::directory::SHARDS_MAX;
+use quorate_node::directory::{RANGES_MAX, SHARDS_MAX};
 use quorate_node::event_loops::EVENT_LOOPS_MAX;
 use quorate_storage::data_dir;
 use quorate_storage::vfs::DiskVfs;
@@ -120,6 +120,8 @@ pub struct Settings {
     pub redis_port_offset: u16,
     /// `--redis-shards`
     pub redis_shards: usize,
+    /// `--shards`
+    pub shards: usize,
     /// `--event-loops`
     pub event_loops: usize,
     /// `--max-txn-ops`
@@ -186,6 +188,7 @@ impl Default for Settings {
             redis: false,
             redis_port_offset: 4000,
             redis_shards: 4,
+            shards: 0,
             event_loops: 1,
             max_txn_ops: 128,
             max_learners: 1,
@@ -271,6 +274,8 @@ pub struct Config {
     pub listen_redis: Vec<[Listener; 2]>,
     /// How far these ports are above those for clients. It is the same at all nodes, so that each knows the ports of the others.
     pub redis_port_offset: u16,
+    /// With how many shards etcd's keyspace begins, if it has none yet; 0 leaves its keys in root.
+    pub shards: u32,
     /// With how many shards the hash keyspace begins, if this node creates it.
     pub redis_shards: u32,
     /// How many event loops it gets then.
@@ -420,6 +425,10 @@ impl Config {
             listen_metrics: metrics,
             listen_redis,
             redis_port_offset: settings.redis_port_offset,
+            shards: match settings.shards {
+                0 => 0,
+                shards => limits::count("shards", shards, RANGES_MAX)?,
+            },
             redis_shards: limits::count("redis-shards", settings.redis_shards, SHARDS_MAX)?,
             event_loops: limits::count("event-loops", settings.event_loops, EVENT_LOOPS_MAX)?,
             advertise_client_urls,

@@ -13,7 +13,7 @@ use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::store_readers::StoreReaders;
 use quorate_kv::request::Level;
 use quorate_node::members::MemberInfo;
-use quorate_node::{self as node, DEFAULT_GROUP, Durable, Node};
+use quorate_node::{self as node, DEFAULT_GROUP, Durable, Node, levels};
 use quorate_protocols::consensus::raft;
 use quorate_runtime::{Driver, DriverError, Handle, Identity, Metrics, Options, open_files};
 use quorate_storage::data_dir::{DataDir, DataDirError, Origin};
@@ -36,6 +36,7 @@ use crate::maintenance::Maintenance;
 use crate::membership::MembershipService;
 use crate::node_identity::{self, FindError, JoinError, NodeIdentity};
 use crate::ports::Ports;
+use crate::ranges;
 use crate::recovery::{self, draw_log_id};
 use crate::redis;
 use crate::service_manager::ServiceManager;
@@ -270,6 +271,7 @@ async fn run(
     let face = Face::new(face_config, handle, leader, metrics).with_clocks(clock, clocks);
     let face = face.with_event_loops(loops);
     let mut faces = serve_clients(ports.clients, ports.metrics, face, &stopped);
+    tokio::spawn(ranges::keep(client.clone(), config.shards));
     let redis_client = (client, node_identity.node());
     redis::serve(ports.redis, &config, connections_max, redis_client, &stopped, &mut faces);
     let mut end = End::Asked;
@@ -409,8 +411,8 @@ fn addresses(listeners: &[Listener]) -> String {
     all.join(", ")
 }
 
-/// After how many election timeouts without a request a shard of the hash keyspace sends no more heartbeats. Waking delays no
-/// request. Etcd's keyspace stays awake.
+/// After how many election timeouts without a request a shard sends no more heartbeats. Waking delays no request. Root stays
+/// awake.
 const SLEEPS_AFTER: u32 = 10;
 
 fn node_config(config: &Config, node_identity: &NodeIdentity) -> node::Config {
@@ -431,10 +433,11 @@ fn node_config(config: &Config, node_identity: &NodeIdentity) -> node::Config {
     node.operations_max = config.txn_operations_max;
     node.learners_max = config.learners_max;
     node.event_loops = config.event_loops;
-    if config.listen_redis.is_empty() {
-        // Only the hash keyspace needs a level so far.
-        node.level_needed = Level(0);
-    }
+    node.level_needed = match (config.shards, config.listen_redis.is_empty()) {
+        (1.., _) => levels::RANGES,
+        (0, false) => levels::EXTENDED,
+        (0, true) => Level(0),
+    };
     node
 }
 

@@ -14,6 +14,7 @@
 //! locks (`locks.rs`) and users (`users.rs`).
 
 pub mod campaign;
+pub mod ranges;
 pub mod slots;
 pub mod workload;
 

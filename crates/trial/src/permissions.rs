@@ -66,7 +66,8 @@ impl Needs {
             | Command::LeaseRenew(_)
             | Command::Tick(_)
             | Command::RaiseLevel(_)
-            | Command::SetDirectory(_) => return None,
+            | Command::SetDirectory(_)
+            | Command::Ledger(_) => return None,
         }
         Some(needs)
     }

@@ -52,6 +52,7 @@ fn timer(timer: &Timer) -> Label {
         Timer::Scripts => Label::new("scripts").routine(),
         Timer::Collect => Label::new("collect").routine(),
         Timer::Upkeep => Label::new("upkeep").routine(),
+        Timer::Pages => Label::new("pages"),
         Timer::Peers => Label::new("peers").routine(),
         Timer::Group(group, timer) => {
             let name = raft::words::timer(*timer);
@@ -104,6 +105,7 @@ fn body(group: GroupId, body: &RequestBody) -> Label {
         RequestBody::ChangeMembers(change) => in_group(group, &self::change(change)).into(),
         RequestBody::Slot { slot, command, .. } => format!("slot {slot}: {command:?}").into(),
         RequestBody::Shards => "shards".into(),
+        RequestBody::Ranges(_) => "ranges".into(),
         RequestBody::Loops(_) => "event loops".into(),
         RequestBody::Placement => "placement".into(),
         RequestBody::ChangePlacement(change) => format!("{change:?}").into(),
@@ -136,6 +138,7 @@ fn response(response: &NodeResponse) -> Label {
         NodeResponse::Slot(Ok(reply)) => format!("{reply:?}").into(),
         NodeResponse::Shards(shards) => format!("{} shards", shards.len()).into(),
         NodeResponse::OtherLoop(_) => "another event loop".into(),
+        NodeResponse::Ranges(_) | NodeResponse::Returned(_) => "ranges".into(),
         NodeResponse::Root(_) | NodeResponse::DueDirectory(_) => "event loops".into(),
         NodeResponse::Placement(placement) => format!("{placement:?}").into(),
         NodeResponse::LongRead(_) => "a long read".into(),
@@ -204,6 +207,7 @@ fn done(response: &Response) -> String {
         },
         Response::Leases(all) => format!("{} leases", all.leases.len()),
         Response::Ticked => "ticked".to_owned(),
+        Response::Committed(revision) => format!("committed at {}", revision.0),
         Response::Auth(auth) => format!("{:?}", auth.answer),
     }
 }
@@ -229,6 +233,7 @@ fn command(command: &Command) -> String {
         Command::Auth(change) => format!("{change:?}"),
         Command::RaiseLevel(raise) => format!("raise to level {}", raise.level.0),
         Command::SetDirectory(set) => format!("directory {}", set.version),
+        Command::Ledger(_) => "ledger".into(),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Many seeds of the hash keyspace: none may break a rule, and each deliberate bug is caught.
+//! Many seeds of the keyspaces that have shards: none may break a rule, and each deliberate bug is caught.
 //!
 //! | workload | one run again | another number of seeds |
 //! |---|---|---|
@@ -7,12 +7,16 @@
 //! | [`TIMED`] | `TIMED_REPLAY` | `TIMED_SEEDS` |
 //! | [`QUEUES`] | `QUEUES_REPLAY` | `QUEUES_SEEDS` |
 //! | [`GROWTH`] | `GROWTH_REPLAY` | `GROWTH_SEEDS` |
+//! | [`RANGES`] | `RANGES_REPLAY` | `RANGES_SEEDS` |
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
+use std::time::Duration;
 
 use quorate_core::Mutants;
 use quorate_sim::{Bounds, Outcome, Plan, Replay, Until, run_seeds};
+use quorate_trial::ranges::costs::{Request, Setup, measure};
+use quorate_trial::ranges::{self, RangeTrial};
 use quorate_trial::slots::{self, Cache, Queues, SlotTrial, Timed};
 
 /// A bug that this many seeds don't show is not caught.
@@ -67,6 +71,13 @@ const GROWTH: Trial<SlotTrial> = Trial {
     seeds: 100,
     bounds: slots::growth_bounds,
     judge: slots::judge_growth,
+};
+const RANGES: Trial<RangeTrial> = Trial {
+    prefix: "RANGES",
+    arguments: "--test slots etcd",
+    seeds: 200,
+    bounds: ranges::bounds,
+    judge: ranges::judge,
 };
 
 impl<W> Trial<W> {
@@ -225,4 +236,59 @@ fn while_members_come_and_go_no_rule_breaks_and_the_cluster_ends_balanced() {
 #[test]
 fn every_mutant_of_placement_is_caught() {
     GROWTH.catch(quorate_node::PLACEMENT_MUTANTS, SEEDS_MAX);
+}
+
+#[test]
+fn shards_of_the_etcd_keyspace_answer_as_one_store_would() {
+    let Some(tallies) = RANGES.stand(|trial| trial.tally()) else { return };
+    assert_all_seen(tallies);
+}
+
+#[test]
+fn every_mutant_of_ranges_is_caught() {
+    RANGES.catch(quorate_node::ranges::MUTANTS, SEEDS_MAX);
+}
+
+/// With `--nocapture`, this prints two tables of `docs/PERFORMANCE.md`.
+#[test]
+fn more_shards_cost_a_request_no_more_round_trips_and_more_nodes_cost_a_node_no_more() {
+    let (long, short) = (Duration::from_millis(1), Duration::from_nanos(100));
+    let alone = Setup {
+        nodes: 3,
+        shards: 0,
+        clients: 1,
+        request: Request::Put,
+        requests: 120,
+        delay: long,
+        sync: short,
+    };
+    println!("request, shards: round trips, syncs in a row, all messages, all syncs");
+    for (request, round_trips_max) in
+        [(Request::Put, 4.5), (Request::Read, 2.0), (Request::Transfer, 6.5)]
+    {
+        for shards in [0, 1, 4, 32] {
+            let network = measure(Setup { request, shards, ..alone });
+            let disk = measure(Setup { request, shards, delay: short, sync: long, ..alone });
+            let round_trips = network.time.div_duration_f64(2 * long);
+            let (messages, syncs) = (3.0 * network.messages_per_node, 3.0 * network.syncs_per_node);
+            let in_a_row = disk.time.div_duration_f64(long);
+            println!(
+                "{request:?}, {shards}: {round_trips:.1}, {in_a_row:.1}, {messages:.1}, {syncs:.1}"
+            );
+            assert!(round_trips <= round_trips_max, "{request:?} with {shards} shards");
+        }
+    }
+    println!("shards, nodes: messages and syncs of each node for a put, with 64 clients");
+    let busy = Setup { clients: 64, requests: 2_000, delay: long / 4, sync: long, ..alone };
+    for shards in [0, 32] {
+        let costs = [5, 10, 20].map(|nodes| {
+            let cost = measure(Setup { nodes, shards, ..busy });
+            println!(
+                "{shards}, {nodes}: {:.2}, {:.3}",
+                cost.messages_per_node, cost.syncs_per_node
+            );
+            cost
+        });
+        assert!(shards == 0 || costs[2].messages_per_node <= costs[0].messages_per_node);
+    }
 }

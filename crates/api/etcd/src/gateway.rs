@@ -98,6 +98,8 @@ const PATHS: &[(&str, Method)] = &[
     ("shards/move", Method::ReplicaMove),
     ("shards/placement", Method::Placement),
     ("shards/configure", Method::PlacementChange),
+    ("shards/ranges", Method::RangeList),
+    ("shards/splitrange", Method::RangeSplit),
 ];
 
 /// Answers one request to a path that begins with [`PREFIX`].

@@ -370,6 +370,8 @@ async fn carry_out_rare(
         Method::KeyspaceCreate => unary(message, |request| face.keyspace_create(request)).await,
         Method::ShardSplit => unary(message, |request| face.shard_split(request)).await,
         Method::ReplicaMove => unary(message, |request| face.replica_move(request)).await,
+        Method::RangeList => unary(message, |request| face.range_list(request)).await,
+        Method::RangeSplit => unary(message, |request| face.range_split(request)).await,
         Method::Placement => unary(message, |request| face.placement(request)).await,
         Method::PlacementChange => unary(message, |request| face.placement_change(request)).await,
     };

@@ -139,6 +139,8 @@ methods! {
         ReplicaMove = "Move" Unary,
         Placement = "Placement" Unary,
         PlacementChange = "Configure" Unary,
+        RangeList = "Ranges" Unary,
+        RangeSplit = "SplitRange" Unary,
     }
     "grpc.health.v1.Health" {
         HealthCheck = "Check" Unary,
@@ -175,15 +177,19 @@ impl Method {
             | Method::Downgrade
             | Method::KeyspaceCreate
             | Method::ShardSplit
+            | Method::RangeSplit
             | Method::ReplicaMove
             | Method::PlacementChange
             // The node refuses these by itself, but passwords are hashed before it is asked.
             | Method::UserAdd
             | Method::UserChangePassword => OpenTo::Root,
             // Stock clients look at alarms to see how a node is; to change one takes root.
-            Method::MemberList | Method::Alarm | Method::Status | Method::ShardList | Method::Placement => {
-                OpenTo::Users
-            }
+            Method::MemberList
+            | Method::Alarm
+            | Method::Status
+            | Method::ShardList
+            | Method::RangeList
+            | Method::Placement => OpenTo::Users,
             // The node checks the permissions for each request.
             _ => OpenTo::All,
         }
@@ -220,6 +226,7 @@ impl Method {
                 | Method::RoleList
                 | Method::Status
                 | Method::ShardList
+                | Method::RangeList
                 | Method::Hash
                 | Method::HashKv
                 | Method::Leader

@@ -98,7 +98,7 @@ pub(crate) fn store_code(error: &StoreError) -> Code {
         | StoreError::FutureRevision
         | StoreError::NoRevisionLeft
         | StoreError::LeaseTtlTooLarge => Code::OutOfRange,
-        StoreError::AnswerTooLarge => Code::ResourceExhausted,
+        StoreError::AnswerTooLarge | StoreError::Conflict => Code::ResourceExhausted,
         StoreError::AnswerUnreadable => node_code(&NodeError::TimedOut),
         // The code that etcd gives to a corrupt cluster. Any other trouble may pass, and other nodes may not have it.
         StoreError::Storage(error) if error.is_damage() => Code::DataLoss,
@@ -153,6 +153,8 @@ pub(crate) fn store_text(error: &StoreError) -> Cow<'static, str> {
         StoreError::InvalidAuthToken => "invalid auth token",
         StoreError::InvalidAuthMgmt => "invalid auth management",
         StoreError::AuthOldRevision => "revision of auth store is old",
+        // Clients know from this text that nothing has happened.
+        StoreError::Conflict => return node_text(&NodeError::TooManyRequests),
         StoreError::DirectoryChanged => "the directory of shards has changed; try again",
         StoreError::Unsupported(what) => return format!("not supported: {what}").into(),
     };

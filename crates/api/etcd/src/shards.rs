@@ -1,12 +1,15 @@
-//! The service for the shards of the hash keyspace, which etcd does not have.
+//! The service for the shards of both keyspaces, which etcd does not have.
 
 use quorate_core::{GroupId, NodeId};
+use quorate_kv::request::RangeEnd;
 use quorate_node::directory::PlacementChange;
+use quorate_node::ranges::RangeStatus;
 use quorate_node::service::ShardStatus;
 use quorate_redis::Slot;
 
 use crate::error::Error;
 use crate::face::Face;
+use crate::method::OpenTo;
 use crate::proto::shards as wire;
 
 impl Face {
@@ -39,6 +42,27 @@ impl Face {
         };
         self.node.split_shard(GroupId(request.id), at).await?;
         Ok(wire::SplitResponse {})
+    }
+
+    /// Where shards end tells something about keys, which only root may see all of.
+    pub(crate) async fn range_list(
+        &self,
+        _: wire::RangesRequest,
+    ) -> Result<wire::RangesResponse, Error> {
+        let is_root = self.admit(OpenTo::Root).await.is_ok();
+        let shards = self.node.ranges().await?;
+        Ok(wire::RangesResponse {
+            ranges: shards.into_iter().map(|it| range(it, is_root)).collect(),
+        })
+    }
+
+    pub(crate) async fn range_split(
+        &self,
+        wire::SplitRangeRequest { id, key }: wire::SplitRangeRequest,
+    ) -> Result<wire::SplitRangeResponse, Error> {
+        let at = Some(key).filter(|key| !key.is_empty());
+        self.node.split_range((id != 0).then_some(GroupId(id)), at).await?;
+        Ok(wire::SplitRangeResponse {})
     }
 
     pub(crate) async fn replica_move(
@@ -79,6 +103,26 @@ impl Face {
         };
         self.node.change_placement(change).await?;
         Ok(wire::ConfigureResponse {})
+    }
+}
+
+fn range(status: RangeStatus, shows_keys: bool) -> wire::Range {
+    let end = if let RangeEnd::Before(end) = status.range.end { end } else { Default::default() };
+    let (start, end) = if shows_keys { (status.range.start, end) } else { Default::default() };
+    wire::Range {
+        id: status.group.0,
+        start,
+        end,
+        are_keys_hidden: !shows_keys,
+        leader: status.leader.map_or(0, |node| node.0),
+        members: status.nodes.iter().map(|node| node.0).collect(),
+        leaving: status.leaving.iter().map(|node| node.0).collect(),
+        keys: status.keys,
+        bytes: status.bytes,
+        is_beginning: status.is_beginning,
+        is_moving: status.is_moving,
+        is_pinned: status.is_pinned,
+        preferred_leader: status.preferred_leader.map_or(0, |node| node.0),
     }
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
-use quorate_client::proto::shards::Shard;
+use quorate_client::Client;
 use quorate_client::proto::shards::configure_request::Change;
 use serde_json::json;
 
@@ -119,8 +119,15 @@ fn drain(DrainArgs { named, wait }: &DrainArgs) -> Result<(), CliError> {
     if !wait {
         return Ok(());
     }
-    let is_there = |shard: &Shard| shard.members.contains(&id) || shard.leaving.contains(&id);
-    while named.endpoints.call(async |client| client.shards().await)?.iter().any(is_there) {
+    let is_among =
+        |members: &[u64], leaving: &[u64]| members.contains(&id) || leaving.contains(&id);
+    let has_replicas = async |client: &Client| {
+        // A shard that was split stays where it is until its parts have begun.
+        let ranges = client.ranges().await?;
+        Ok(ranges.iter().any(|it| it.is_beginning || is_among(&it.members, &it.leaving))
+            || client.shards().await?.iter().any(|it| is_among(&it.members, &it.leaving)))
+    };
+    while named.endpoints.call(has_replicas)? {
         std::thread::sleep(LOOK_EVERY);
     }
     print(&format!("{name} has no replicas, and can be removed.\n"))
@@ -139,7 +146,7 @@ fn placement(args: &PlacementArgs) -> Result<(), CliError> {
         client.placement().await
     })?;
     if placement.replicas == 0 {
-        let why = "there is no hash keyspace, or not all members run a version with the balancer; see quorate shards list";
+        let why = "there are no shards, or not all members run a version with the balancer; see quorate shards list";
         return Err(CliError::NotDone(why.into()));
     }
     if args.json {

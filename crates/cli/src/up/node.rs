@@ -47,6 +47,7 @@ impl Node {
         layout: &Layout,
         member: &Member,
         cluster: &Path,
+        shards: Option<u16>,
     ) -> Result<Self, CliError> {
         let dir = member.dir(cluster);
         let file_error =
@@ -63,6 +64,7 @@ impl Node {
             .map_err(|error| file_error("find", Path::new("this binary"), error))?;
         let mut child = Command::new(&binary)
             .args(arguments(layout, member, cluster))
+            .args(shards.map(|shards| format!("--shards={shards}")))
             // What a file or a variable says about one node cannot hold for all of them.
             .env_remove("QUORATE_CONFIG")
             .env_remove("QUORATE_CONFIG_FILE")

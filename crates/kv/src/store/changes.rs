@@ -97,16 +97,22 @@ impl Followers {
 struct Ordered {
     /// Each with the number of gaps before it at its revision.
     events: Vec<(u32, Event)>,
+    gaps: Gaps,
+}
+
+/// Counts the gaps between the places of each revision.
+#[derive(Default)]
+pub(super) struct Gaps {
     last: Option<(Place, u32)>,
 }
 
-impl Ordered {
-    fn last_revision(&self) -> Option<Revision> {
+impl Gaps {
+    pub(super) fn last_revision(&self) -> Option<Revision> {
         self.last.map(|(place, _)| place.revision)
     }
 
     /// Counts the gaps before a change, whether it is told or not.
-    fn pass(&mut self, place: Place) -> u32 {
+    pub(super) fn pass(&mut self, place: Place) -> u32 {
         let gaps = match self.last {
             Some((last, gaps)) if last.revision == place.revision => {
                 gaps + u32::from(place.sub > last.sub.saturating_add(1))
@@ -116,7 +122,9 @@ impl Ordered {
         self.last = Some((place, gaps));
         gaps
     }
+}
 
+impl Ordered {
     fn finish(mut self) -> Vec<Event> {
         if self.events.iter().any(|(gaps, _)| *gaps > 0) {
             self.events.sort_by(|(gaps, event), (other_gaps, other)| {
@@ -169,7 +177,8 @@ impl<E: Engine> Store<E> {
             }
             if let Some(event) = past.event(map, Change::decode(&record, place)?, place, prev_kv)? {
                 bytes += event.bytes();
-                page.events.push((order_of(place), event));
+                let sub = Change::number_in(&record)?.unwrap_or(place.sub);
+                page.events.push((order_of(sub), event));
             }
         }
         Ok(page)
@@ -225,14 +234,14 @@ impl<V: View> PreparedChanges<V> {
         let (mut changes, mut bytes) = (0, 0);
         for found in self.noted(from, upto) {
             let (place, change) = found?;
-            if let Some(last) = events.last_revision()
+            if let Some(last) = events.gaps.last_revision()
                 && last < place.revision
                 && (changes >= portion.changes || bytes >= portion.bytes)
             {
                 let upto = Revision(place.revision.0 - 1);
                 return Ok(Changes { events: events.finish(), upto });
             }
-            let gaps = events.pass(place);
+            let gaps = events.gaps.pass(place);
             changes += 1;
             if !is_wanted(&change.key) {
                 bytes += change.key.len();

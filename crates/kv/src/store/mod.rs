@@ -33,7 +33,8 @@
 //! - *version*: a byte, 0 for a tombstone and 1 else; varints of the place's two numbers, of the revisions since the
 //!   creation, of the version and of the lease; and the value.
 //! - *change*: a byte, of which bit 0 is set for a deletion and bit 1 if a version ended here; then for that, as varints,
-//!   how many revisions earlier it was made, the other number of its place, and the size of key and value; and the key.
+//!   how many revisions earlier it was made, the other number of its place, and the size of key and value; and the key. In a
+//!   shard, bit 2 says that a varint follows the byte: see `part.rs`.
 //! - *meta*: `Meta::encode` in `meta.rs`.
 //!
 //! A superseded version moves from `k` to `h` as it is. An event of a change is its version, at the change's place; what

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use quorate_engine::{Engine, EngineError, Import, View};
 
 use super::Store;
+use super::changes::Gaps;
 use super::layout::{
     META_KEY, Place, history_bounds, index_bounds, key_of_history, live_bounds, place_of_index,
     split_history,
@@ -20,6 +21,7 @@ pub struct PreparedPart<V> {
     view: V,
     meta: Meta,
     range: KeyRange,
+    is_of_root: bool,
 }
 
 impl<E: Engine> Store<E> {
@@ -38,7 +40,12 @@ impl<E: Engine> Store<E> {
             level: Level(0),
             ..self.meta
         };
-        Some(PreparedPart { view: self.engine.view(), meta, range })
+        Some(PreparedPart {
+            view: self.engine.view(),
+            meta,
+            range,
+            is_of_root: self.ledger.is_some(),
+        })
     }
 }
 
@@ -48,7 +55,7 @@ impl<V: View> PreparedPart<V> {
     /// # Errors
     /// What could not be read or written. Then the engine is as it was.
     pub fn copy_into<E: Engine>(self, engine: &mut E, applied: &[u8]) -> Result<(), EngineError> {
-        let PreparedPart { view, mut meta, range } = self;
+        let PreparedPart { view, mut meta, range, is_of_root } = self;
         // The families are copied in the order of their first bytes.
         let mut import = engine.import()?;
         let family = |byte: u8| Bytes::copy_from_slice(&[byte]);
@@ -73,13 +80,46 @@ impl<V: View> PreparedPart<V> {
             import.add(raw, record)?;
         }
         import.add(Bytes::from_static(META_KEY), meta.encode(applied, false))?;
+        let (mut gaps, mut revision) = (Gaps::default(), Vec::new());
         for pair in view.scan(index_bounds(Place::first(Revision(0)), Place::last(Revision::LAST)))
         {
             let (raw, record) = pair?;
-            if range.holds(&Change::decode(&record, place_of_index(&raw)?)?.key) {
-                import.add(raw, record)?;
+            let place = place_of_index(&raw)?;
+            if gaps.last_revision() != Some(place.revision) {
+                copy_changes(&mut revision, &range, &mut import)?;
             }
+            let key = Change::decode(&record, place)?.key;
+            // In a shard, a gap says only that the changes between are in other shards.
+            let gaps = gaps.pass(place) * u32::from(is_of_root);
+            revision.push(Noted { raw, record, key, gaps });
         }
+        copy_changes(&mut revision, &range, &mut import)?;
         engine.adopt(import)
     }
+}
+
+/// A record of the index, with the number of gaps before it at its revision.
+struct Noted {
+    raw: Bytes,
+    record: Bytes,
+    key: Bytes,
+    gaps: u32,
+}
+
+/// Copies the changes of one revision. Where a deletion was written later, each gets its number in the order in which watches are
+/// told of them. That can't be found out once they are in different shards.
+fn copy_changes(
+    changes: &mut Vec<Noted>,
+    range: &KeyRange,
+    import: &mut impl Import,
+) -> Result<(), EngineError> {
+    if let Some(first) = changes.iter().position(|change| change.gaps > 0) {
+        let mut order: Vec<usize> = (first..changes.len()).collect();
+        order.sort_by_key(|at| (changes[*at].gaps, &changes[*at].key));
+        for (at, number) in order.into_iter().zip(first as u32..) {
+            changes[at].record = Change::numbered(&changes[at].record, number);
+        }
+    }
+    let mut kept = changes.drain(..).filter(|change| range.holds(&change.key));
+    kept.try_for_each(|change| import.add(change.raw, change.record))
 }

@@ -113,6 +113,8 @@ pub(super) struct Change {
 /// The bits of a change's first byte.
 const DELETES: u8 = 1;
 const ENDS: u8 = 2;
+/// Only in a shard: see [`Change::numbered`].
+const NUMBERED: u8 = 4;
 
 impl Change {
     /// Whether it ended what the same revision had written.
@@ -146,12 +148,30 @@ impl Change {
         })
     }
 
+    /// A record with the number that its place would have if no deletion of its revision had been written later. Replicas differ
+    /// in their places then, and agree in these numbers.
+    pub(super) fn numbered(record: &[u8], number: u32) -> Bytes {
+        let Some((bits, rest)) = record.split_first() else { return Bytes::new() };
+        let mut numbered = vec![bits | NUMBERED];
+        encode_varint(number.into(), &mut numbered);
+        numbered.extend_from_slice(rest);
+        numbered.into()
+    }
+
+    /// That number, if a record has one.
+    pub(super) fn number_in(mut record: &[u8]) -> Result<Option<u32>, EngineError> {
+        (take_byte(&mut record)? & NUMBERED != 0).then(|| take_sub(&mut record)).transpose()
+    }
+
     /// The change in a record that was noted at `place`.
     pub(super) fn decode(record: &Bytes, place: Place) -> Result<Self, EngineError> {
         let mut rest = &record[..];
         let bits = take_byte(&mut rest)?;
-        if bits & !(DELETES | ENDS) != 0 {
+        if bits & !(DELETES | ENDS | NUMBERED) != 0 {
             return Err(malformed("its kind is unknown"));
+        }
+        if bits & NUMBERED != 0 {
+            take_sub(&mut rest)?;
         }
         let mut ended = None;
         if bits & ENDS != 0 {

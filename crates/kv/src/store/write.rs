@@ -21,10 +21,10 @@ const RANK_SHIFT: u32 = 20;
 const RANKS: u32 = 2047;
 
 /// Changes of one revision from several shards are sorted by this number of their places, and then by their keys.
-pub(super) fn order_of(place: Place) -> u32 {
-    match place.sub >> RANK_SHIFT {
+pub(super) fn order_of(sub: u32) -> u32 {
+    match sub >> RANK_SHIFT {
         // It was made before there were shards.
-        0 => place.sub,
+        0 => sub,
         rank => rank << RANK_SHIFT,
     }
 }

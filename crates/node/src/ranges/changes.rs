@@ -18,6 +18,10 @@ pub(super) async fn read(
     prev_kv: bool,
 ) -> Result<Changes, Error> {
     let view = cx.view(false, Some(Vec::new())).await?;
+    if view.directory.ranges().is_empty() {
+        // This node has yet to learn of the shards.
+        return Err(Error::NoLeader);
+    }
     // The directory is at least as new as this revision, so its shards have all changes up to it.
     let mut upto = upto.min(view.revision);
     let wanted = ChangesWanted {

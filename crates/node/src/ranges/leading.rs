@@ -29,7 +29,8 @@ impl<E: Engine> Node<E> {
         }
     }
 
-    /// Has one shard do so, if it is led from here. With `tidies`, also if there is only something to remove.
+    /// Has one shard do so, if it is led from here, or its leader has not done it for a while: that node's replica of root may be
+    /// stuck. With `tidies`, also if there is only something to remove.
     pub(super) fn advance(&mut self, group: GroupId, tidies: bool, out: &mut Out<'_, Self>) {
         let Some(advance) = self.due_advance(group, tidies) else { return };
         if let Some(replica) = self.ranges.replicas.get_mut(&group) {
@@ -51,12 +52,16 @@ impl<E: Engine> Node<E> {
             store.compact_revision() < root.store().kept_revision()
                 || store.has_staged_below(ledger.floor()).unwrap_or(false)
         };
-        let is_ready = replica.raft().is_leader()
+        let is_leader = replica.raft().is_leader();
+        let is_left_behind = store.revision() < replica.own.last_commits[1];
+        let is_ready = (is_leader || is_left_behind)
             && !replica.own.is_advancing
             && replica.applied() >= FIRST
             && replica.why_unusable(config).is_none()
             && root.why_unusable(config).is_none();
-        if !is_ready || (store.revision() >= last && !(tidies && is_live && is_littered())) {
+        if !is_ready
+            || (store.revision() >= last && !(tidies && is_leader && is_live && is_littered()))
+        {
             return None;
         }
         let commits: Vec<Due> = ledger.due(group.0, store.revision()).take(COMMITS_MAX).collect();
@@ -73,9 +78,14 @@ impl<E: Engine> Node<E> {
         Some(Advance { commits, upto: upto.0, floor, compacted })
     }
 
-    /// The regular work of a replica that leads.
+    /// The regular work of a replica that leads, or may have to step in.
     pub(super) fn lead_range(&mut self, group: GroupId, out: &mut Out<'_, Self>) {
         self.advance(group, true, out);
+        let ledger = self.shards.get(&DEFAULT_GROUP).and_then(|root| root.store().ledger());
+        if let (Some(ledger), Some(replica)) = (ledger, self.ranges.replicas.get_mut(&group)) {
+            let last = ledger.last(group.0).unwrap_or_default();
+            replica.own.last_commits = [last, replica.own.last_commits[0]];
+        }
         let (config, directory) = (self.ranges.config.clone(), self.slots.directory().clone());
         let is_due = self.ranges.is_due(config.raft.election_timeout * HANDS_OVER_EVERY);
         let shard = directory.range(group).filter(|_| !self.slots.is_behind());

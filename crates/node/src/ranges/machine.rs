@@ -5,7 +5,7 @@ use prost::{Message, Oneof};
 use quorate_core::{Out, RequestId};
 use quorate_engine::{BatchNumber, Engine, EngineError, MemoryEngine, Size};
 use quorate_kv::ledger::{Advance, Stage};
-use quorate_kv::request::Response;
+use quorate_kv::request::{Response, Revision};
 use quorate_kv::store::Store;
 use quorate_kv::store::snapshot::{SnapshotReader, SnapshotWriter};
 use quorate_kv::wire::WireError;
@@ -31,6 +31,8 @@ pub struct Own {
     pub(super) change: Option<RequestId>,
     /// Whether it has proposed to advance, and has no answer.
     pub(super) is_advancing: bool,
+    /// The shard's last commit in the ledger, at the last look and at the one before.
+    pub(super) last_commits: [Revision; 2],
     /// Whether it is finding out if it still leads.
     pub(super) is_confirming: bool,
     /// The version of the directory that was known when it last found that it leads.

@@ -52,6 +52,9 @@ pub(super) struct BindingsWanted {
     pub(super) from: Cursor,
     #[prost(bool, tag = "2")]
     pub(super) is_one_lease: bool,
+    /// How many to give at most.
+    #[prost(uint32, tag = "3")]
+    pub(super) take: u32,
 }
 
 /// A page of changes.

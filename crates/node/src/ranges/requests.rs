@@ -3,12 +3,11 @@
 use bytes::Bytes;
 use quorate_core::{GroupId, NodeId, Out, RequestId};
 use quorate_engine::Engine;
-use quorate_kv::auth::{AuthAnswer, AuthQuery, AuthResponse, Principal};
+use quorate_kv::auth::{Access, AuthAnswer, AuthQuery, AuthResponse, Principal};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::ledger::Commit;
 use quorate_kv::request::{
-    Command, KeyRange, KeyValue, LeaseStatus, LeasesResponse, Query, RangeEnd, RangeResponse,
-    Response, Revision,
+    Command, KeyRange, KeyValue, LeasesResponse, Query, RangeEnd, RangeResponse, Response, Revision,
 };
 use quorate_kv::store::{Allowance, Changes, Portion};
 
@@ -182,8 +181,11 @@ async fn answer_query(
         Query::LeaseStatus { id, .. } | Query::Auth(AuthQuery::RenewLease(id)) => Some(vec![*id]),
         _ => Some(Vec::new()),
     };
-    let mut view = cx.view(is_fresh, named.clone()).await?;
-    if let Some(judge) = leases::judge(cx, &view, user, named.as_deref()).await? {
+    let view = cx.view(is_fresh, named.clone()).await?;
+    let access = if matches!(query, Query::Leases) { Access::Read } else { Access::Write };
+    if !matches!(query, Query::LeaseStatus { .. })
+        && let Some(judge) = leases::judge(cx, &view, user, named.as_deref(), access).await?
+    {
         judge.authorize_query(user, query)?;
     }
     let revision = view.revision;
@@ -204,14 +206,7 @@ async fn answer_query(
             Response::Txn(answer::of(cx, &plan, revision, None).await?)
         }
         Query::LeaseStatus { id, keys } => {
-            let status =
-                view.leases.remove(id).expect("a view has the leases that it was asked for");
-            let bound = match *keys && status.left_seconds.is_some() {
-                true => leases::bindings(cx, &view, Some(*id)).await?,
-                false => Vec::new(),
-            };
-            let keys = bound.into_iter().map(|(_, key)| key).collect();
-            Response::LeaseStatus(LeaseStatus { keys, ..status })
+            Response::LeaseStatus(leases::status(cx, &view, user, (*id, *keys)).await?)
         }
         Query::Leases => Response::Leases(LeasesResponse { revision, leases: view.all_leases }),
         Query::Auth(_) => {

@@ -97,7 +97,10 @@ pub(super) fn read<E: Engine>(store: &Store<E>, kind: &Kind) -> Result<Reply, St
         }
         Kind::Bindings(wanted) => {
             let from = (LeaseId(wanted.from.lease), wanted.from.key.clone());
-            let (found, next) = store.bindings(from, wanted.is_one_lease, Allowance::SHORT)?;
+            // The key that the allowance has no room for is given too.
+            let keys = (wanted.take as usize).min(Allowance::SHORT.keys).saturating_sub(1);
+            let allowance = Allowance { keys, ..Allowance::SHORT };
+            let (found, next) = store.bindings(from, wanted.is_one_lease, allowance)?;
             let bound = |(lease, key): (LeaseId, _)| Item {
                 kv: Version { key, lease: lease.0, ..Version::default() },
                 ..Item::default()

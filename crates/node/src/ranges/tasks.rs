@@ -3,7 +3,7 @@
 //! A task is as deterministic as the rest of the node. It does no I/O and has no waker: it leaves [`Call`]s in its mailbox, the
 //! node carries them out, and polls the task again when one is answered.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::Pin;
 use std::rc::Rc;
@@ -27,6 +27,8 @@ use crate::service::NodeResponse;
 
 /// How often a request begins again at most, if its time does not run out before.
 const ATTEMPTS_MAX: u32 = 1000;
+/// How much the answers may take that are being gathered at one time. Short ones are never refused.
+const HELD_BYTES_MAX: usize = 2 * Allowance::TXN.bytes;
 /// So many bytes of a page take as long as to pass over one key.
 const BYTES_PER_KEY: usize = Allowance::SHORT.bytes / Allowance::SHORT.keys;
 
@@ -89,6 +91,9 @@ struct Mailbox {
     surroundings: Surroundings,
     /// How many keys it has passed over since its last pause.
     work: usize,
+    /// How many bytes of an answer it has gathered, and how many all tasks have.
+    held: usize,
+    all_held: Rc<Cell<usize>>,
 }
 
 /// A task's hands.
@@ -176,6 +181,18 @@ impl Context {
         }
     }
 
+    /// Says that it has gathered so many bytes of its answer. It is refused if all tasks together have too many.
+    pub(super) fn hold(&self, bytes: usize) -> Result<(), Error> {
+        let mut mailbox = self.mailbox.borrow_mut();
+        let all = mailbox.all_held.get() - mailbox.held + bytes;
+        if all > HELD_BYTES_MAX && bytes > Allowance::SHORT.bytes {
+            return Err(Error::TooManyRequests);
+        }
+        mailbox.all_held.set(all);
+        mailbox.held = bytes;
+        Ok(())
+    }
+
     /// Makes attempts until one meets no conflict. Each is told how many were before it.
     pub(super) async fn attempts<T>(
         &self,
@@ -233,6 +250,7 @@ pub(super) struct Tasks {
     running: BTreeMap<u64, Task>,
     last: u64,
     ready: VecDeque<u64>,
+    all_held: Rc<Cell<usize>>,
 }
 
 impl Tasks {
@@ -252,7 +270,10 @@ impl Tasks {
         work: impl FnOnce(Context) -> Work,
     ) {
         self.last += 1;
-        let mailbox = Rc::<RefCell<Mailbox>>::default();
+        let mailbox = Rc::new(RefCell::new(Mailbox {
+            all_held: self.all_held.clone(),
+            ..Mailbox::default()
+        }));
         let context = Context {
             mailbox: mailbox.clone(),
             name: [config.me.0, run, self.last],
@@ -279,6 +300,7 @@ impl Tasks {
         task.mailbox.borrow_mut().surroundings = surroundings();
         match task.work.as_mut().poll(&mut task::Context::from_waker(Waker::noop())) {
             Poll::Ready(response) => {
+                self.all_held.set(self.all_held.get() - task.mailbox.borrow().held);
                 Some(Polled::Over(self.running.remove(&number)?.owner, response))
             }
             Poll::Pending => {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::{BufMut, Bytes};
 use quorate_core::GroupId;
-use quorate_kv::auth::Principal;
+use quorate_kv::auth::{Access, Principal};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::ledger::{Commit, LedgerCommand, Span, Stage, Write};
 use quorate_kv::request::{
@@ -37,10 +37,7 @@ impl<'a> Plan<'a> {
     ) -> Result<Plan<'a>, Error> {
         let mut succeeded = true;
         for compare in &txn.compare {
-            if succeeded {
-                succeeded = read::holds(cx, compare, view.revision).await?;
-                commit.unchanged.push(Span::of(&compare.range));
-            }
+            succeeded = succeeded && read::holds(cx, compare, view.revision, commit).await?;
         }
         let operations = if succeeded { &txn.success } else { &txn.failure };
         let mut nested = Vec::new();
@@ -141,7 +138,7 @@ async fn evaluate<'a>(
     txn: &'a TxnRequest,
 ) -> Result<(Plan<'a>, Commit), Error> {
     let named = leases::named_in(txn);
-    if let Some(judge) = leases::judge(cx, view, user, Some(&named)).await? {
+    if let Some(judge) = leases::judge(cx, view, user, Some(&named), Access::Write).await? {
         judge.authorize(user, command)?;
     }
     if matches!(command, Command::Put(put) if !view.has_lease(put.lease)) {

@@ -7,14 +7,14 @@ use std::task::Poll;
 
 use quorate_core::{GroupId, Mutants};
 use quorate_engine::{Engine, EngineError, MemoryDisk, MemoryEngine};
-use quorate_kv::request::{Command, RaiseLevelRequest};
+use quorate_kv::request::{Command, Level, RaiseLevelRequest};
 use quorate_kv::store::Store;
 use quorate_node::levels::LEVEL;
 use quorate_node::{DEFAULT_GROUP, Durable, Fill, Trees};
 
 /// The engines of one node. It is a handle: clones are of the same disks.
 #[derive(Clone, Default)]
-pub(super) struct Disks(Rc<RefCell<Places>>);
+pub(crate) struct Disks(Rc<RefCell<Places>>);
 
 /// What is on them.
 #[derive(Default)]
@@ -38,10 +38,15 @@ struct Place {
 impl Disks {
     /// Those of a new node, whose cluster knows all that this version does.
     pub(super) fn new() -> Self {
+        Disks::at_level(LEVEL)
+    }
+
+    /// Those of a new node, whose cluster has a level.
+    pub(crate) fn at_level(level: Level) -> Self {
         let root = MemoryDisk::new();
         let engine = MemoryEngine::open(root.clone());
         let mut store = Store::open(engine, Mutants::NONE).expect("an empty engine is a store");
-        let raise = RaiseLevelRequest { level: LEVEL, term: 0 };
+        let raise = RaiseLevelRequest { level, term: 0 };
         store.apply(&Command::RaiseLevel(raise)).expect("a level can be raised");
         store.commit();
         let mut engine = store.into_engine();
@@ -54,7 +59,7 @@ impl Disks {
     }
 
     /// What the node knows whose log is empty.
-    pub(super) fn base(&self) -> Durable {
+    pub(crate) fn base(&self) -> Durable {
         let mut disks = self.0.borrow_mut();
         disks.by_group.values_mut().for_each(|place| place.is_made = false);
         let open = |(group, place): (&GroupId, &Place)| {

@@ -23,6 +23,8 @@ pub(super) const PLACEMENT: PlacementConfig = PlacementConfig {
     lost_after: Duration::from_secs(3),
     split_after: Duration::from_secs(1),
     shards_max: 6,
+    split_writes_per_second: u32::MAX,
+    commit_within: Duration::from_secs(2),
 };
 /// Some shards are larger than this.
 const SPLIT_BYTES: u64 = 400;

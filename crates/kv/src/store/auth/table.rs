@@ -126,6 +126,23 @@ impl AuthTable {
         self.is_enabled() && self.rights(principal, Mutants::NONE).is_ok_and(|it| !it.is_root())
     }
 
+    /// The first key from one on for which a user lacks a permission, or at which to ask again; none if all are permitted.
+    pub fn first_denied(
+        &self,
+        principal: Option<&Principal>,
+        access: Access,
+        from: &Bytes,
+    ) -> Option<Bytes> {
+        match self
+            .rights(principal, Mutants::NONE)
+            .map_or(Reach::Nowhere, |it| it.reach(access, from))
+        {
+            Reach::Nowhere => Some(from.clone()),
+            Reach::Before(end) => Some(end.clone()),
+            Reach::End => None,
+        }
+    }
+
     /// Refuses a user that may not read a range now.
     pub(crate) fn require_read(
         &self,

@@ -1,0 +1,81 @@
+//! The shards of etcd's keyspace, as `quorate shards list` shows them.
+
+use quorate_client::proto::shards::Range;
+use serde_json::{Value, json};
+
+use super::{leader_cell, members_cell, state_cell};
+use crate::status::bytes;
+use crate::table::{self, Align};
+use crate::{base64, quoting};
+
+/// The first id that a shard of etcd's keyspace can have.
+pub(super) const FIRST_ID: u32 = 1_000_000;
+
+/// How many bytes of a key a table shows.
+const SHOWN_BYTES: usize = 48;
+
+/// Keys are in base64, as in all other JSON of etcd.
+pub(super) fn as_json(shard: &Range) -> Value {
+    json!({
+        "id": shard.id,
+        "start": base64::encode(&shard.start),
+        "end": base64::encode(&shard.end),
+        "are_keys_hidden": shard.are_keys_hidden,
+        "leader": shard.leader,
+        "members": shard.members,
+        "leaving": shard.leaving,
+        "keys": shard.keys,
+        "bytes": shard.bytes,
+        "is_beginning": shard.is_beginning,
+        "is_moving": shard.is_moving,
+        "is_pinned": shard.is_pinned,
+        "preferred_leader": shard.preferred_leader,
+    })
+}
+
+pub(super) fn as_table(shards: &[Range]) -> String {
+    let row = |shard: &Range| {
+        let start = match &shard.start[..] {
+            _ if shard.are_keys_hidden => "(for root only)".into(),
+            [] => "(the first)".into(),
+            key if key.len() > SHOWN_BYTES => format!("{}...", quoting::bytes(&key[..SHOWN_BYTES])),
+            key => quoting::bytes(key),
+        };
+        let states = [
+            (shard.is_beginning, "beginning"),
+            (shard.is_moving, "moving"),
+            (shard.is_pinned, "pinned"),
+        ];
+        vec![
+            shard.id.to_string(),
+            start,
+            leader_cell(shard.leader),
+            members_cell(&shard.members),
+            shard.keys.to_string(),
+            bytes(i64::try_from(shard.bytes).unwrap_or(i64::MAX)),
+            state_cell(&states),
+        ]
+    };
+    let header = [
+        ("shard", Align::Right),
+        ("from key", Align::Left),
+        ("leader", Align::Left),
+        ("members", Align::Left),
+        ("keys", Align::Right),
+        ("size", Align::Right),
+        ("state", Align::Left),
+    ];
+    table::render(&header, &shards.iter().map(row).collect::<Vec<_>>())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_stays_text_in_the_table() {
+        let shard = Range { id: FIRST_ID, start: "a\n\x1b[2Jb".into(), ..Range::default() };
+        let text = as_table(&[shard]);
+        assert_eq!((text.lines().count(), text.contains('\x1b')), (2, false), "{text}");
+    }
+}

@@ -1,0 +1,67 @@
+//! Puts etcd's keyspace into shards if `--shards` asks for that, and logs how they change.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorate_core::GroupId;
+use quorate_frontend::node_client::NodeClient;
+use quorate_node::error::Error;
+use quorate_node::levels::RANGES;
+use quorate_node::ranges::RangeStatus;
+use quorate_node::service::Role;
+use tracing::{info, warn};
+
+/// How often the shards are looked at, and how often a node that waits for them looks.
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+const WAIT_EVERY: Duration = Duration::from_millis(100);
+/// After so many looks without shards, the log says what they wait for.
+const PATIENCE: u32 = 300;
+
+/// Runs until the node stops. `wanted` is the number of first shards; 0 leaves the keys where they are.
+pub(crate) async fn keep(client: NodeClient, wanted: u32) {
+    let mut known = BTreeMap::new();
+    for looks in 1.. {
+        let shards = match client.ranges().await {
+            Err(Error::Stopped) => return,
+            Err(_) => None,
+            Ok(shards) => Some(shards),
+        };
+        let is_waiting = wanted > 0 && known.is_empty();
+        match shards {
+            Some(shards) if !shards.is_empty() => tell(&mut known, shards),
+            Some(_) if is_waiting => begin(&client, wanted, looks == PATIENCE).await,
+            _ => {}
+        }
+        tokio::time::sleep(if is_waiting { WAIT_EVERY } else { LOOK_EVERY }).await;
+    }
+}
+
+/// Only the leader begins, since that takes a pass over all keys.
+async fn begin(client: &NodeClient, shards: u32, is_late: bool) {
+    let Ok(status) = client.status().await else { return };
+    if status.level < RANGES {
+        if is_late {
+            warn!("the keys are not in shards yet; all members must run with --shards, and answer");
+        }
+    } else if status.role == Role::Leader
+        && let Err(error) = client.begin_ranges(shards).await
+    {
+        // It is tried again.
+        tracing::debug!(%error, "the first shards were not made");
+    }
+}
+
+fn tell(known: &mut BTreeMap<GroupId, RangeStatus>, shards: Vec<RangeStatus>) {
+    let before = std::mem::replace(known, shards.into_iter().map(|it| (it.group, it)).collect());
+    if !known.keys().eq(before.keys()) {
+        let split: Vec<u32> =
+            before.keys().filter(|it| !known.contains_key(it)).map(|it| it.0).collect();
+        info!(shards = known.len(), ?split, "etcd's keyspace is in shards");
+    }
+    let has_moved =
+        |now: &&RangeStatus| before.get(&now.group).is_some_and(|it| it.nodes != now.nodes);
+    let moved: Vec<u32> = known.values().filter(has_moved).map(|shard| shard.group.0).collect();
+    if !moved.is_empty() {
+        info!(shards = ?moved, "replicas come or go; see quorate shards list");
+    }
+}

@@ -1,0 +1,316 @@
+//! Etcd's keyspace in shards on trial. A cluster begins without shards and at feature level 0. While faults strike and clients
+//! use it through any node, its level is raised, its keys go into shards, and these are split and moved.
+//!
+//! Clients send transactions of every kind, move money between accounts, take leases and compact. Two watchers read all changes.
+//! Everything that they were told must be what one store without shards would have said (`judge.rs`).
+
+pub mod costs;
+mod judge;
+mod operator;
+mod requests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use quorate_core::{GroupId, Mutants, NodeId, RequestId};
+use quorate_kv::request::{Level, Revision};
+use quorate_kv::store::{DELETED_AT_ONCE, Portion};
+use quorate_node::error::Error;
+use quorate_node::ranges::{RangesReply, RangesRequest};
+use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
+use quorate_node::{self as node, DEFAULT_GROUP, Node, PlacementConfig};
+use quorate_protocols::consensus::raft::properties::Properties;
+use quorate_protocols::consensus::raft::{self, Term};
+use quorate_sim::{Bounds, Clients, Cluster, LogDisk, Outcome, Plan, Simulation, Workload};
+use quorate_storage::log::{LogId, LogOptions};
+
+use crate::slots::disks::Disks;
+use crate::versions::{Versions, Writer};
+use judge::Judge;
+use operator::Operator;
+use requests::Requests;
+
+const CLIENTS: u64 = 5;
+/// The tokens of the watchers, and of the operator.
+const WATCHERS: [u64; 2] = [CLIENTS, CLIENTS + 1];
+const OPERATOR: u64 = CLIENTS + 2;
+
+/// The frame of a seed's plan.
+pub fn bounds(seed: u64, command: &str) -> Bounds {
+    Bounds {
+        nodes: if seed.is_multiple_of(3) { 5 } else { 3 },
+        safety: Duration::from_secs(10),
+        liveness: Duration::from_secs(60),
+        operations: 250,
+        command: command.to_owned(),
+        ..Bounds::default()
+    }
+}
+
+/// Runs one plan, and judges it.
+pub fn judge(mutants: Mutants, plan: &Plan) -> Outcome<RangeTrial> {
+    let seed = plan.replay.seed;
+    let choose = |divisor: u64, of: usize| (seed / divisor) as usize % of;
+    let trial = RangeTrial {
+        judge: Judge::default(),
+        requests: Requests::default(),
+        operator: Operator::new([1, 2, 4][choose(23, 3)], [0, 3, 2][choose(2, 3)]),
+        open: BTreeMap::new(),
+        operations_left: plan.bounds.operations,
+        watched: [Revision(1); 2],
+        final_reads: BTreeSet::new(),
+        properties: BTreeMap::new(),
+        is_over: false,
+    };
+    simulate(plan, Level(0), trial, |config| {
+        let raft = &mut config.raft;
+        raft.election_timeout = Duration::from_millis([500, 150, 60][choose(2, 3)]);
+        raft.heartbeat_interval = raft.election_timeout / 10;
+        raft.entries_kept = [0, 3, 30][choose(7, 3)];
+        raft.mutants = mutants;
+        config.slot_shards_sleep_after = [None, Some(1), Some(3)][choose(11, 3)];
+        config.flush_entries = [5, 20, 1_000_000][choose(5, 3)];
+        config.upkeep_interval = Duration::from_millis([100, 30][choose(13, 2)]);
+        config.deleted_at_once = [0, 1, DELETED_AT_ONCE][choose(17, 3)];
+        config.collected_at_once = [3, 1000][choose(19, 2)];
+        config.lease_ttl_seconds_min = 0;
+        config.placement = PlacementConfig {
+            interval: Duration::from_millis(100),
+            split_after: Duration::from_millis(200),
+            shards_max: 6,
+            split_writes_per_second: [5_000, 10][choose(29, 2)],
+            commit_within: Duration::from_millis([1_000, 200][choose(3, 2)]),
+            ..PlacementConfig::default()
+        };
+    })
+}
+
+/// Runs a workload on nodes whose cluster begins at a level.
+fn simulate<W: Workload<Node>>(
+    plan: &Plan,
+    level: Level,
+    workload: W,
+    configure: impl Fn(&mut node::Config),
+) -> Outcome<W> {
+    let nodes: Vec<NodeId> = (1..=plan.bounds.nodes as u64).map(NodeId).collect();
+    let config = |me: &NodeId| {
+        let mut raft = raft::Config::new(*me, nodes.clone());
+        raft.append_bytes_max = 2 << 10;
+        raft.awaits_founders = true;
+        let mut config = node::Config::new(vec![DEFAULT_GROUP], raft);
+        configure(&mut config);
+        config
+    };
+    let seed = plan.replay.seed;
+    let disk = |_| {
+        let disks = Disks::at_level(level);
+        let mut options = LogOptions::new(LogId(1));
+        options.segment_bytes = 64 << 10;
+        let records = Writer::default().records(Versions::new(seed));
+        LogDisk::with_options(records, options, move || disks.base())
+    };
+    Simulation::new(plan.clone(), nodes.iter().map(config).collect(), disk, workload).run()
+}
+
+fn ask(clients: &mut Clients<'_, Node>, node: NodeId, body: RequestBody) -> Option<RequestId> {
+    clients.ask(node, NodeRequest::new(DEFAULT_GROUP, body))
+}
+
+/// The workload of one run.
+pub struct RangeTrial {
+    judge: Judge,
+    requests: Requests,
+    operator: Operator,
+    open: BTreeMap<(NodeId, RequestId), Purpose>,
+    operations_left: u32,
+    /// Up to which revision each watcher has all changes.
+    watched: [Revision; 2],
+    /// The nodes that have answered a read of all keys, once all was well.
+    final_reads: BTreeSet<NodeId>,
+    properties: BTreeMap<GroupId, Properties>,
+    is_over: bool,
+}
+
+#[derive(Clone, Copy)]
+enum Purpose {
+    /// A client's, by its number at the judge.
+    Operation {
+        client: u64,
+        number: usize,
+        is_final: bool,
+    },
+    Watch(usize),
+}
+
+impl RangeTrial {
+    /// How often the run saw something, by its name. The tests demand that all of it is there.
+    pub fn tally(&self) -> Vec<(&'static str, u64)> {
+        self.judge.tally().into_iter().chain(self.operator.tally()).collect()
+    }
+
+    fn think(token: u64, clients: &mut Clients<'_, Node>) {
+        let range = Duration::from_micros(100)..Duration::from_millis(500);
+        let after = clients.rng().duration_by_magnitude(&range);
+        clients.wake_after(after, token);
+    }
+
+    fn act(&mut self, client: u64, clients: &mut Clients<'_, Node>) {
+        let is_busy = self.open.values().any(|it| matches!(it, Purpose::Operation { .. }));
+        let unread = clients.cluster().nodes().find(|node| !self.final_reads.contains(node));
+        let (node, body, is_final) = match unread {
+            _ if self.operations_left > 0 => {
+                let watched = self.watched[0].min(self.watched[1]);
+                let body =
+                    self.requests.draw(client, (self.judge.newest(), watched), clients.rng());
+                (clients.any_node(), body, false)
+            }
+            Some(node) if clients.is_healed() && !is_busy && self.operator.is_at_rest() => {
+                (node, requests::read_all(), true)
+            }
+            _ => {
+                self.is_over = unread.is_none() && self.watched == [self.judge.newest(); 2];
+                return clients.wake_after(Duration::from_millis(100), client);
+            }
+        };
+        let Some(id) = ask(clients, node, body.clone()) else {
+            return clients.wake_after(Duration::from_millis(20), client);
+        };
+        self.operations_left = self.operations_left.saturating_sub(1);
+        let number = self.judge.invoke(body);
+        self.open.insert((node, id), Purpose::Operation { client, number, is_final });
+    }
+
+    fn watch(&mut self, watcher: usize, clients: &mut Clients<'_, Node>) {
+        let portion = Portion { changes: *clients.rng().pick(&[1, 5, 1000]), bytes: usize::MAX };
+        let (from, upto) = (self.watched[watcher].next(), Revision::LAST);
+        let request = RangesRequest::Changes { from, upto, portion, prev_kv: watcher == 0 };
+        let node = clients.any_node();
+        match ask(clients, node, RequestBody::Ranges(request)) {
+            Some(id) => drop(self.open.insert((node, id), Purpose::Watch(watcher))),
+            None => RangeTrial::think(WATCHERS[watcher], clients),
+        }
+    }
+
+    /// Replicas of a shard that have applied the same hold the same.
+    fn check_replicas(cluster: &Cluster<'_, Node>) -> Result<(), String> {
+        let mut states = BTreeMap::new();
+        for (id, node) in cluster.live() {
+            if let Some(why) = node.why_halted() {
+                return Err(format!("{id} must stop: {why}"));
+            }
+            for (group, shard) in node.range_shards() {
+                let state = requests::contents(&shard.store().0);
+                let (first, known) =
+                    states.entry((group, shard.applied())).or_insert((id, state.clone()));
+                if *known != state {
+                    return Err(format!("{first} and {id} hold different states of {group}"));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Workload<Node> for RangeTrial {
+    fn start(&mut self, clients: &mut Clients<'_, Node>) {
+        (0..=OPERATOR).for_each(|token| RangeTrial::think(token, clients));
+    }
+
+    fn wake(&mut self, token: u64, clients: &mut Clients<'_, Node>) {
+        match token {
+            OPERATOR => {
+                self.operator.act(clients);
+                clients.wake_after(Duration::from_millis(60), OPERATOR);
+            }
+            CLIENTS.. => self.watch((token - CLIENTS) as usize, clients),
+            client => self.act(client, clients),
+        }
+    }
+
+    fn reply(
+        &mut self,
+        node: NodeId,
+        id: RequestId,
+        response: NodeResponse,
+        clients: &mut Clients<'_, Node>,
+    ) {
+        match self.open.remove(&(node, id)) {
+            Some(Purpose::Operation { client, number, is_final }) => {
+                let NodeResponse::Done { outcome, .. } = response.put_together() else {
+                    unreachable!("no answer is long enough to come in pieces");
+                };
+                if is_final && outcome.is_ok() {
+                    self.final_reads.insert(node);
+                }
+                self.requests.learn(client, outcome.as_ref().ok());
+                self.judge.complete(number, outcome);
+                RangeTrial::think(client, clients);
+            }
+            Some(Purpose::Watch(watcher)) => {
+                if let NodeResponse::Ranges(Ok(RangesReply::Changes(changes))) = response {
+                    let before = self.watched[watcher];
+                    self.watched[watcher] = before.max(changes.upto);
+                    self.judge.watched(watcher, before, changes);
+                }
+                RangeTrial::think(WATCHERS[watcher], clients);
+            }
+            None => Operator::hear(&response, clients),
+        }
+    }
+
+    fn crashed(
+        &mut self,
+        node: NodeId,
+        orphans: &BTreeSet<RequestId>,
+        clients: &mut Clients<'_, Node>,
+    ) {
+        for id in orphans {
+            let timed_out = NodeResponse::Done { term: 0, outcome: Err(Error::TimedOut) };
+            self.reply(node, *id, timed_out, clients);
+        }
+        self.properties.values_mut().for_each(|properties| properties.forget(node));
+    }
+
+    fn healed(&mut self, _: &mut Clients<'_, Node>) {
+        self.operations_left = self.operations_left.min(30);
+        self.judge.healed();
+    }
+
+    fn invariant(&mut self, stepped: NodeId, cluster: &Cluster<'_, Node>) -> Result<(), String> {
+        for (group, shard) in cluster.state(stepped).into_iter().flat_map(Node::range_shards) {
+            if let Some(error) = shard.failure() {
+                return Err(format!(
+                    "{stepped} has given up its state of {group}, though no disk rots: {error}"
+                ));
+            }
+            let begin = || Properties::beginning_with(Term(1));
+            self.properties
+                .entry(group)
+                .or_insert_with(begin)
+                .observe_member(stepped, shard.raft())?;
+        }
+        Ok(())
+    }
+
+    fn is_done(&self) -> bool {
+        self.is_over
+    }
+
+    fn verdict(&mut self, cluster: &Cluster<'_, Node>) -> Result<(), String> {
+        self.judge.replay(self.watched[0])?;
+        if !self.is_over {
+            let why = operator::unsettled(cluster).unwrap_or_else(|| "the run is not over".into());
+            let states = cluster
+                .live()
+                .map(|(id, node)| format!("{id}: {}", quorate_core::Protocol::view(node)));
+            return Err(format!(
+                "all has been well for long, yet {why}; {} final reads were made, and the watchers are at {:?} of {:?}; {}",
+                self.final_reads.len(),
+                self.watched,
+                self.judge.newest(),
+                states.collect::<Vec<_>>().join("; ")
+            ));
+        }
+        RangeTrial::check_replicas(cluster)
+    }
+}

@@ -1,0 +1,144 @@
+//! The operator of a keyspace with shards: has the level raised and the shards begin, and then splits and moves some.
+
+use std::collections::BTreeMap;
+
+use quorate_core::{GroupId, NodeId};
+use quorate_node::directory::{Directory, PlacementChange};
+use quorate_node::ranges::RangesRequest;
+use quorate_node::service::{NodeResponse, RequestBody};
+use quorate_node::{DEFAULT_GROUP, Node};
+use quorate_sim::{Clients, Cluster};
+
+use super::{ask, requests};
+
+/// How many splits and moves it asks for.
+const CHANGES: u32 = 8;
+/// Some shards are larger than this.
+const SPLIT_BYTES: u64 = 150;
+
+pub(super) struct Operator {
+    /// With how many shards and replicas the keyspace begins.
+    first: (u32, u32),
+    changes_left: u32,
+    /// Where the replicas of each shard were last.
+    places: BTreeMap<GroupId, Vec<NodeId>>,
+    moves: u64,
+    /// Whether the keys went into shards while faults struck.
+    began_under_faults: bool,
+    is_at_rest: bool,
+}
+
+/// The newest directory that a node has.
+pub(super) fn directory(cluster: &Cluster<'_, Node>) -> Directory {
+    let directories = cluster.live().map(|(_, node)| node.directory());
+    directories.max_by_key(|directory| directory.version).cloned().unwrap_or_default()
+}
+
+/// What is yet to happen by itself, if anything.
+pub(super) fn unsettled(cluster: &Cluster<'_, Node>) -> Option<String> {
+    let directory = directory(cluster);
+    if directory.ranges().is_empty() {
+        return Some("there are no shards".into());
+    }
+    for shard in directory.ranges() {
+        let has = |node: &Node| node.range_shards().any(|(group, _)| group == shard.group());
+        if !shard.is_idle()
+            || !cluster.live().filter(|(_, node)| has(node)).map(|it| it.0).eq(shard.nodes())
+        {
+            return Some(format!("a shard is not in its place: {shard:?}"));
+        }
+    }
+    cluster.live().find_map(|(id, node)| {
+        let root = node.shard(DEFAULT_GROUP)?.store();
+        let why = if root.live_keys() > 0 {
+            "root has keys of its own"
+        } else if root.ledger().is_none_or(|ledger| !ledger.is_empty()) {
+            "the ledger is not empty"
+        } else if root.first_expired(root.lease_clock_ms()).is_some() {
+            "a lease has not ended"
+        } else if node.range_shards().any(|(group, _)| directory.keys_of(group).is_none()) {
+            "a shard that was split is still there"
+        } else {
+            return None;
+        };
+        Some(format!("at {id}, {why}"))
+    })
+}
+
+impl Operator {
+    pub(super) fn new(shards: u32, replicas: u32) -> Self {
+        Operator {
+            first: (shards, replicas),
+            changes_left: CHANGES,
+            places: BTreeMap::new(),
+            moves: 0,
+            began_under_faults: false,
+            is_at_rest: false,
+        }
+    }
+
+    pub(super) fn tally(&self) -> [(&'static str, u64); 3] {
+        let splits = (self.places.len() as u64).saturating_sub(self.first.0.into()) / 2;
+        [
+            ("splits", splits),
+            ("moves", self.moves),
+            ("first shards under faults", self.began_under_faults.into()),
+        ]
+    }
+
+    /// Whether all is well, and nothing was left to happen at the last look.
+    pub(super) fn is_at_rest(&self) -> bool {
+        self.is_at_rest
+    }
+
+    /// Each node is told regularly that time has passed, as in production.
+    pub(super) fn act(&mut self, clients: &mut Clients<'_, Node>) {
+        let directory = directory(&clients.cluster());
+        self.began_under_faults |= !directory.ranges().is_empty() && !clients.is_healed();
+        self.is_at_rest = clients.is_healed() && unsettled(&clients.cluster()).is_none();
+        for shard in directory.ranges().iter().filter(|shard| !shard.is_moving()) {
+            let nodes: Vec<NodeId> = shard.nodes().collect();
+            let before = self.places.insert(shard.group(), nodes.clone());
+            self.moves += u64::from(before.is_some_and(|before| before != nodes));
+        }
+        for node in clients.cluster().nodes() {
+            ask(clients, node, RequestBody::Tick);
+            if directory.ranges().is_empty() {
+                ask(clients, node, RequestBody::Status);
+            }
+        }
+        let (node, (shards, replicas)) = (clients.any_node(), self.first);
+        if directory.ranges().is_empty() {
+            ask(clients, node, RequestBody::Ranges(RangesRequest::Begin { shards, replicas }));
+        } else if self.changes_left > 0 && !clients.is_healed() && clients.rng().below(10) == 0 {
+            self.changes_left -= 1;
+            let change = draw_change(&directory, clients);
+            ask(clients, node, change);
+        }
+    }
+
+    /// Passes on to the leader what a node has to announce.
+    pub(super) fn hear(response: &NodeResponse, clients: &mut Clients<'_, Node>) {
+        if let NodeResponse::Status(status) = response
+            && let (Some(change), Some(leader)) = (&status.announcement, status.leader)
+        {
+            ask(clients, leader, RequestBody::ChangeMembers((**change).clone()));
+        }
+    }
+}
+
+fn draw_change(directory: &Directory, clients: &mut Clients<'_, Node>) -> RequestBody {
+    let shard = clients.rng().pick(directory.ranges());
+    let (with, without): (Vec<NodeId>, Vec<NodeId>) =
+        clients.cluster().nodes().partition(|node| shard.nodes().any(|other| other == *node));
+    let split = |group, at| RequestBody::Ranges(RangesRequest::Split { group, at });
+    match clients.rng().below(12) {
+        0..5 if !without.is_empty() => {
+            let (from, to) = (*clients.rng().pick(&with), *clients.rng().pick(&without));
+            RequestBody::MoveReplica { group: shard.group(), from, to }
+        }
+        5 => RequestBody::ChangePlacement(PlacementChange::SplitBytes(SPLIT_BYTES)),
+        6..8 => split(Some(shard.group()), None),
+        _ => split(None, Some(requests::any_bound(clients.rng()))),
+    }
+}

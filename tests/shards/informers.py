@@ -1,0 +1,291 @@
+#!/usr/bin/env python3
+"""Clients use a cluster as Kubernetes does, while its keys go into shards, these split by size, and nodes are killed.
+
+    tests/shards/informers.py target/release/quorate
+
+Writers create, update and delete objects under conditions, and move money between accounts. Informers list in pages and watch
+from there. In the end their caches must be the store, with every revision seen once. Then a node loses its disk, a member is
+drained, many keys are deleted at one revision, and a backup is restored.
+"""
+
+from __future__ import annotations
+
+import base64
+import http.client
+import json
+import os
+import random
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+import urllib.request
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+sys.dont_write_bytecode = True
+sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools"))
+from local_cluster import QuorateCluster, stop_when_terminated
+from resharding import OPENER, Json, Refused, ask, shards, wait_for_rest
+
+LOST = (Refused, OSError, http.client.HTTPException, ValueError)
+ACCOUNTS = ["/accounts/a", "/registry/pods/0300/account", "/zone/account"]
+TOTAL = 300
+OBJECTS = 600
+VALUE_BYTES = 4000
+LOAD_S = 15
+WITHIN_S = 60
+
+
+def b64(text: str) -> str:
+    return base64.b64encode(text.encode()).decode()
+
+
+EVERYTHING: Json = {"key": b64("\0"), "range_end": b64("\0")}
+
+
+def put(key: str, value: str) -> Json:
+    return {"request_put": {"key": b64(key), "value": b64(value)}}
+
+
+def is_at(key: str, revision: object) -> Json:
+    return {"key": b64(key), "target": "MOD", "result": "EQUAL", "mod_revision": revision}
+
+
+def until(what: str, holds: Callable[[], object]) -> None:
+    deadline = time.monotonic() + WITHIN_S
+    while True:
+        try:
+            if holds():
+                return
+        except LOST as error:
+            what = f"{what} ({error})"[:1000]
+        assert time.monotonic() < deadline, f"not within {WITHIN_S} s: {what}"
+        time.sleep(0.1)
+
+
+def listing(endpoint: str) -> tuple[int, dict[str, Json]]:
+    """All keys at one revision, read in pages."""
+    revision, start, found = 0, EVERYTHING["key"], {}
+    while True:
+        page = ask(endpoint, "kv/range", key=start, range_end=b64("\0"), limit=100, revision=revision)
+        revision = revision or int(page["header"]["revision"])
+        found |= {kv["key"]: kv for kv in page.get("kvs", [])}
+        if not page.get("more"):
+            return revision, found
+        start = base64.b64encode(base64.b64decode(page["kvs"][-1]["key"]) + b"\0").decode()
+
+
+def watch(endpoint: str, start: int) -> Iterator[list[Json]]:
+    body = json.dumps({"create_request": EVERYTHING | {"start_revision": start}}).encode()
+    with OPENER.open(urllib.request.Request(f"http://{endpoint}/v3/watch", body), timeout=2) as answer:
+        for line in answer:
+            result = json.loads(line).get("result", {})
+            assert not result.get("canceled"), result
+            yield result.get("events", [])
+
+
+class Cluster(QuorateCluster):
+    """One whose nodes are started again when they die, and that serves Redis clients too."""
+
+    def start(self) -> None:
+        where = ["--dir", str(self.directory / "cluster"), "--base-port", str(self.base_port)]
+        flags = ["--shards", self.shards] if self.shards else []
+        self.launch([str(self.binary), "up", "--restart", "--nodes", str(self.nodes), *where, *flags], "up.log")
+
+    def switch(self, count: int) -> None:
+        self.stop()
+        self.processes, self.shards = [], str(count)
+        self.start()
+        self.shards = None
+        self.wait_until_healthy()
+
+    def run(self, *words: str) -> str:
+        command = [str(self.binary), *words, "--endpoints", self.endpoints()[0]]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=WITHIN_S, check=False)
+        assert done.returncode == 0, f"{words}: {done.stderr}"
+        return done.stdout
+
+
+class Informer:
+    """A cache of all keys, which a watch keeps up to date."""
+
+    def __init__(self, endpoints: list[str]) -> None:
+        self.endpoints, self.is_over = endpoints, threading.Event()
+        self.revision, self.cache = listing(endpoints[0])
+        self.events = 0
+
+    def follow(self) -> None:
+        while not self.is_over.is_set():
+            try:
+                for events in watch(random.choice(self.endpoints), self.revision + 1):
+                    self.take(events)
+            except LOST:
+                time.sleep(0.05)
+
+    def take(self, events: list[Json]) -> None:
+        before = self.revision
+        for event in events:
+            kv, revision = event["kv"], int(event["kv"]["mod_revision"])
+            assert revision > before and revision - self.revision in (0, 1), f"{revision} came after {self.revision}"
+            if revision > self.revision:
+                self.check_accounts()
+            if event.get("type") == "DELETE":
+                del self.cache[kv["key"]]
+            else:
+                self.cache[kv["key"]] = kv
+            self.revision, self.events = revision, self.events + 1
+
+    def check_accounts(self) -> None:
+        money = sum(int(base64.b64decode(self.cache[b64(key)]["value"])) for key in ACCOUNTS)
+        assert money == TOTAL, f"the accounts hold {money} at revision {self.revision}"
+
+
+def transfer(endpoint: str) -> None:
+    keys = random.sample(ACCOUNTS, 2)
+    read = ask(endpoint, "kv/txn", success=[{"request_range": {"key": b64(key)}} for key in keys])
+    kvs = [response["response_range"]["kvs"][0] for response in read["responses"]]
+    first, second = (int(base64.b64decode(kv["value"])) for kv in kvs)
+    money = random.randint(0, first)
+    compare = [is_at(key, kv["mod_revision"]) for key, kv in zip(keys, kvs, strict=True)]
+    ask(endpoint, "kv/txn", compare=compare, success=[put(keys[0], str(first - money)), put(keys[1], str(second + money))])
+
+
+def write(endpoints: list[str], is_over: threading.Event) -> dict[int, tuple[str, str]]:
+    """Returns the puts that were acknowledged, by their revisions."""
+    acknowledged = {}
+    while not is_over.wait(0.01):
+        endpoint, key = random.choice(endpoints), f"/registry/pods/{random.randrange(OBJECTS):04}"
+        value = str(random.random())
+        try:
+            transfer(endpoint)
+            known = ask(endpoint, "kv/range", key=b64(key)).get("kvs", [{"mod_revision": 0}])[0]
+            deletes = random.random() < 0.1
+            change = {"request_delete_range": {"key": b64(key)}} if deletes else put(key, value.ljust(VALUE_BYTES))
+            done = ask(endpoint, "kv/txn", compare=[is_at(key, known["mod_revision"])], success=[change])
+            if done.get("succeeded") and not deletes:
+                acknowledged[int(done["header"]["revision"])] = (key, value)
+        except LOST:
+            time.sleep(0.05)
+    return acknowledged
+
+
+def under_load(cluster: Cluster) -> None:
+    endpoints, is_over = cluster.endpoints(), threading.Event()
+    informers = [Informer(endpoints) for _ in range(2)]
+    with ThreadPoolExecutor(8) as pool:
+        following = [pool.submit(informer.follow) for informer in informers]
+        writing = [pool.submit(write, endpoints, is_over) for _ in range(3)]
+        try:
+            cluster.switch(2)
+            wait_for_rest(endpoints[0])
+            cluster.run("shards", "placement", "--split-mib", "1", "--replicas", "3")
+            for victim in random.sample(range(cluster.nodes), 3):
+                time.sleep(LOAD_S / 3)
+                os.kill(cluster.pids()[victim], signal.SIGKILL)
+            is_over.set()
+            acknowledged = {revision: it for future in writing for revision, it in future.result().items()}
+            until("all nodes answer", lambda: all(ask(it, "kv/range", key=b64("x")) for it in endpoints))
+            revision, store = listing(endpoints[0])
+            ended = [future for future in following if future.done()]
+            until("the informers have all changes", lambda: ended or all(it.revision >= revision for it in informers))
+        finally:
+            is_over.set()
+            for informer in informers:
+                informer.is_over.set()
+        for future in following:
+            future.result()
+    assert all(informer.cache == store for informer in informers), "a cache differs from the store"
+    for at, (key, value) in acknowledged.items():
+        found = ask(endpoints[at % cluster.nodes], "kv/range", key=b64(key), revision=at)["kvs"][0]
+        assert base64.b64decode(found["value"]).decode().strip() == value, f"the put of revision {at} is lost"
+    cluster.run("shards", "placement", "--split-mib", "0")
+    count = len(wait_for_rest(endpoints[0]))
+    assert count > 2 and len(acknowledged) > 20, (count, len(acknowledged))
+    print(f"{count} shards from 2; {len(acknowledged)} objects written, {informers[0].events} events for each informer, no gap")
+
+
+def hashes(cluster: Cluster) -> set[int]:
+    revision = int(ask(cluster.endpoints()[0], "kv/range", key=b64("x"))["header"]["revision"])
+    return {ask(it, "maintenance/hashkv", timeout=WITHIN_S, revision=revision)["hash"] for it in cluster.endpoints()}
+
+
+def operate(cluster: Cluster) -> None:
+    endpoints = cluster.endpoints()
+    revision, store = listing(endpoints[0])
+    cluster.run("compaction", str(revision - 20))
+    until("all members have one hash", lambda: len(hashes(cluster)) == 1)
+    before = hashes(cluster)
+    os.kill(cluster.pids()[4], signal.SIGSTOP)
+    shutil.rmtree(cluster.directory / "cluster" / "n5" / "data")
+    os.kill(cluster.pids()[4], signal.SIGKILL)
+    cluster.run("shards", "split", "--before", "/registry/pods/0123/")
+    cluster.run("shards", "drain", "n4", "--wait")
+    until("the hash is as before", lambda: hashes(cluster) == before)
+    assert listing(endpoints[4]) == listing(endpoints[3]) == (revision, store)
+    print("a node without its disk and one without replicas answer as before, and the hash has stayed")
+
+
+def delete_many(cluster: Cluster) -> None:
+    endpoint = cluster.endpoints()[3]
+    keys = [f"/many/{number:05}" for number in range(12_800)]
+    for first in range(0, len(keys), 128):
+        ask(endpoint, "kv/txn", success=[put(key, "") for key in keys[first : first + 128]])
+    cluster.run("shards", "split", "--before", keys[6000])
+    done = ask(endpoint, "kv/deleterange", timeout=WITHIN_S, key=b64("/many/"), range_end=b64("/many0"))
+    assert int(done["deleted"]) == len(keys), done
+    told: list[Json] = []
+
+    def is_told() -> bool:
+        told.extend(next(events for events in watch(endpoint, int(done["header"]["revision"])) if events))
+        return True
+
+    until("a watch is told of the deletion", is_told)
+    assert [event["kv"]["key"] for event in told] == [b64(key) for key in keys]
+    print(f"{len(keys)} keys of two shards were deleted at one revision, and a watch got them together and in order")
+
+
+def restore(cluster: Cluster) -> None:
+    backup, restored = cluster.directory / "backup", cluster.directory / "restored"
+    # It has an old revision to keep, and keys from before the compaction.
+    revision, store = listing(cluster.endpoints()[3])
+    old = ask(cluster.endpoints()[0], "kv/range", timeout=WITHIN_S, revision=revision - 1, **EVERYTHING)["kvs"]
+    cluster.run("snapshot", "save", str(backup))
+    cluster.stop()
+    endpoint = cluster.endpoints()[0]
+    peer = f"http://127.0.0.1:{cluster.base_port + 1}"
+    identity = ["--name=r", f"--data-dir={restored}", f"--initial-cluster=r={peer}", f"--initial-advertise-peer-urls={peer}"]
+    subprocess.run([cluster.binary, "snapshot", "restore", backup, *identity], check=True, capture_output=True)
+    ports = [f"--listen-client-urls=http://{endpoint}", f"--listen-peer-urls={peer}"]
+    cluster.launch([str(cluster.binary), "serve", *identity, *ports, "--shards=4"], "restored.log")
+    until("the restored node has shards", lambda: len(shards(endpoint)) == 4)
+    assert listing(endpoint) == (revision, store)
+    assert ask(endpoint, "kv/range", timeout=WITHIN_S, revision=revision - 1, **EVERYTHING)["kvs"] == old
+    assert int(ask(endpoint, "kv/put", key=b64("next"))["header"]["revision"]) == revision + 1
+    print(f"a backup was restored with its {len(store)} keys and their past, and goes on at revision {revision + 1}")
+
+
+def main() -> None:
+    stop_when_terminated()
+    # Both keyspaces share the directory and the balancer, and the second event loop must leave these shards alone.
+    os.environ |= {"QUORATE_REDIS": "true", "QUORATE_REDIS_PORT_OFFSET": "2", "QUORATE_EVENT_LOOPS": "2"}
+    with tempfile.TemporaryDirectory(prefix="quorate-shards-") as folder, Cluster(sys.argv[1], Path(folder) / "c") as cluster:
+        endpoint = cluster.endpoints()[0]
+        ask(endpoint, "kv/txn", success=[put(key, str(TOTAL // len(ACCOUNTS))) for key in ACCOUNTS])
+        for first in range(0, OBJECTS, 100):
+            objects = [put(f"/registry/pods/{number:04}", " " * VALUE_BYTES) for number in range(first, first + 100)]
+            ask(endpoint, "kv/txn", success=objects)
+        under_load(cluster)
+        operate(cluster)
+        strays = [path for path in (cluster.directory / "cluster" / "n1").rglob("100????") if path.parent.parent.name != "data"]
+        assert not strays, f"another event loop has replicas: {strays}"
+        delete_many(cluster)
+        restore(cluster)
+
+
+if __name__ == "__main__":
+    main()
