@@ -67,6 +67,50 @@ export function mergeShards(members) {
   return [...shards.values()].sort((one, other) => one.firstSlot - other.firstSlot);
 }
 
+/** The least part of the strip that a shard gets, and how much of the strip those parts may take together. */
+const SHARE_MIN = 0.02;
+const SHARES_MIN_TOTAL = 0.75;
+
+/** The part of the strip that each shard gets: a least part, and of the rest as much as it has of all keys. They add up to 1. */
+export function shares(ranges) {
+  const keys = ranges.reduce((sum, range) => sum + range.keys, 0);
+  const least = Math.min(SHARE_MIN, SHARES_MIN_TOTAL / ranges.length);
+  return ranges.map((range) => (keys ? least + (1 - least * ranges.length) * range.keys / keys : 1 / ranges.length));
+}
+
+const ESCAPES = new Map([["\n", "\\n"], ["\r", "\\r"], ["\t", "\\t"], ["\\", "\\\\"]]);
+/** Characters that can't be seen, look like a space, or change the text around them. */
+const UNPRINTABLE = /(?! )[\p{C}\p{Z}\p{Default_Ignorable_Code_Point}]/u;
+const UTF8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
+
+/** A key in base64 as one line of about `lengthMax` characters at most. Bytes that are not UTF-8 are written as `\xff`. */
+export function keyText(base64, lengthMax) {
+  // A key may be long, so only its head is decoded. A character has at most four bytes, which are fewer than eight in base64.
+  const bytes = Uint8Array.from(atob(base64.slice(0, 8 * lengthMax)), (byte) => byte.charCodeAt(0));
+  let text = "";
+  let at = 0;
+  while (at < bytes.length && text.length < lengthMax) {
+    const { shown, length } = firstCharacter(bytes.subarray(at));
+    text += shown;
+    at += length;
+  }
+  return at < bytes.length ? `${text}…` : text;
+}
+
+/** How the first character is shown, and its length in bytes. */
+function firstCharacter(bytes) {
+  const length = 1 + [0xc0, 0xe0, 0xf0].filter((lead) => bytes[0] >= lead).length;
+  let character;
+  try {
+    character = UTF8.decode(bytes.subarray(0, length));
+  } catch {
+    return { shown: `\\x${bytes[0].toString(16)}`, length: 1 };
+  }
+  const code = character.codePointAt(0).toString(16);
+  const escaped = code.length > 4 ? `\\u{${code}}` : `\\u${code.padStart(4, "0")}`;
+  return { shown: ESCAPES.get(character) ?? (UNPRINTABLE.test(character) ? escaped : character), length };
+}
+
 /** Where a browser on `here` can ask a member: never on its own machine, unless the page itself comes from there. */
 export function reachable(urls, here) {
   const isLocal = (host) => /^(localhost|127\..*|\[::1\])$/.test(host);

@@ -1,6 +1,6 @@
 // The console: asks each member how it is, every two seconds, through the same API as every client.
 import { leaderOf, mergeShards, rate, reachable, readMetrics, verdict } from "./cluster.js";
-import { drawLoad, drawMembers, drawRing, drawShards } from "./draw.js";
+import { drawLoad, drawMembers, drawRanges, drawRing, drawShards, drawStrip } from "./draw.js";
 
 const EVERY_MS = 2000;
 const PATIENCE_MS = 3000;
@@ -14,6 +14,11 @@ const histories = [{ name: "writes", values: [] }, { name: "reads", values: [] }
 let members = [];
 let token;
 let isWhole = false;
+/** The shards of etcd's keyspace, as they were last listed. */
+let ranges = [];
+/** Where and why the last request for them failed, if it did. */
+let rangesFailure;
+let areRangesWhole = false;
 
 /** A member has answered, and has said no. */
 class Refusal extends Error {}
@@ -75,10 +80,36 @@ function plain(shard) {
   };
 }
 
+/** The same for a shard of etcd's keyspace. Its first key stays in base64. */
+function plainRange(range) {
+  const [leader, keys, bytes] = [range.leader ?? "0", Number(range.keys ?? 0), Number(range.bytes ?? 0)];
+  return {
+    id: String(range.id), start: range.start ?? "", areKeysHidden: range.are_keys_hidden, leader, members: range.members ?? [],
+    leaving: range.leaving ?? [], keys, bytes, isSilent: leader === "0" && bytes === 0 && keys === 0,
+    isBeginning: range.is_beginning, isMoving: range.is_moving, isPinned: range.is_pinned,
+  };
+}
+
+/**
+ * Asks one member only, because that member asks a replica of every shard. The leader comes first: the node of this page may be
+ * cut off from the others. After a failure the last list stays, and the next refresh asks another member.
+ */
+async function listRanges(fallback) {
+  const origins = [leaderOf(members)?.origin, fallback, ...members.map((member) => member.origin)];
+  const origin = origins.find((origin) => origin && origin !== rangesFailure?.origin) ?? fallback;
+  try {
+    ranges = ((await call(origin, "shards/ranges")).ranges ?? []).map(plainRange);
+    rangesFailure = undefined;
+  } catch (error) {
+    rangesFailure = { origin, problem: error instanceof Refusal ? error.message : `nothing comes from ${origin}` };
+  }
+}
+
 async function refresh() {
   const { origin, said: list } = await callAny("cluster/member/list", { linearizable: false });
   const known = new Map(members.map((member) => [member.id, member]));
   const own = list.header?.member_id;
+  const listing = listRanges(origin);
   members = await Promise.all(list.members.map((listed) => {
     const id = listed.ID;
     const urls = reachable(listed.clientURLs ?? [], location.hostname);
@@ -88,16 +119,19 @@ async function refresh() {
     return look({ ...known.get(id), id, name, urls, isStarted, isLearner: Boolean(listed.isLearner) });
   }));
   members.sort((one, other) => one.name.localeCompare(other.name, "en", { numeric: true }));
+  await listing;
 }
 
 function remember(shards) {
   const all = (add, ...names) => members.map((member) => rate(member.before, member.now, ...names)).filter((value) => value !== undefined)
     .reduce(add, 0);
-  // Every member applies every write, and reads happen where they are asked.
+  const sum = (total, value) => total + value;
+  const most = (highest, value) => Math.max(highest, value);
+  // Without shards, every member counts every write. With shards, only the member that was asked does, as for reads.
   const newest = [
-    all((most, value) => Math.max(most, value), "etcd_mvcc_put_total", "etcd_mvcc_delete_total"),
-    all((sum, value) => sum + value, "etcd_mvcc_range_total"),
-    shards.reduce((sum, shard) => sum + (shard.rate ?? 0), 0),
+    all(ranges.length > 0 ? sum : most, "etcd_mvcc_put_total", "etcd_mvcc_delete_total"),
+    all(sum, "etcd_mvcc_range_total"),
+    shards.reduce((total, shard) => total + (shard.rate ?? 0), 0),
   ];
   histories.forEach(({ values }, at) => {
     values.push(newest[at]);
@@ -141,6 +175,18 @@ function draw() {
     $("all").hidden = left === 0;
     $("all").textContent = `Show ${left} more`;
   }
+  showRanges();
+}
+
+function showRanges() {
+  $("ranges-section").hidden = ranges.length === 0;
+  if (ranges.length === 0) return;
+  $("ranges-stale").hidden = !rangesFailure;
+  $("ranges-stale").textContent = rangesFailure ? `This list may be out of date: ${rangesFailure.problem}.` : "";
+  drawStrip($("strip"), ranges, members);
+  const left = drawRanges($("range-rows"), ranges, members, areRangesWhole);
+  $("all-ranges").hidden = left === 0;
+  $("all-ranges").textContent = `Show ${left} more`;
 }
 
 function tell(text, isWell) {
@@ -183,5 +229,9 @@ $("login").addEventListener("submit", async (event) => {
 $("all").addEventListener("click", () => {
   isWhole = true;
   draw();
+});
+$("all-ranges").addEventListener("click", () => {
+  areRangesWhole = true;
+  showRanges();
 });
 goOn();

@@ -1,5 +1,5 @@
-// Draws the members, the load and the shards. Names come from users, so everything is set as text.
-import { count, rate, size } from "./cluster.js";
+// Draws the members, the load and the shards. Names and keys come from users, so everything is set as text.
+import { count, keyText, rate, shares, size } from "./cluster.js";
 
 const SVG = "http://www.w3.org/2000/svg";
 const SLOTS = 16384;
@@ -7,12 +7,18 @@ const SLOTS = 16384;
 const ROWS = 20;
 /** More arcs than this can't be told apart: neighbours with one leader become one. */
 const ARCS_MAX = 512;
+/** Characters of a key in the table, and in its tooltip. */
+const KEY_LENGTH = 64;
+const KEY_LENGTH_IN_TOOLTIP = 256;
 const COLOURS = ["#2f7ed8", "#d9822b", "#3c9d5b", "#b04fb8", "#c4453c", "#1f9aa0", "#8a7a1f", "#7560d0"];
 
 export const colour = (members, id) => {
   const at = members.findIndex((member) => member.id === id);
   return at < 0 ? "var(--line)" : COLOURS[at % COLOURS.length];
 };
+
+const nameOf = (members, id) => members.find((member) => member.id === id)?.name ?? id;
+const many = (number, what) => `${count(number)} ${what}${number === 1 ? "" : "s"}`;
 
 function element(name, text, ...children) {
   const made = document.createElement(name);
@@ -108,7 +114,6 @@ export function drawRing(place, shards, members) {
     made.textContent = words;
     return made;
   };
-  const many = (number, what) => `${count(number)} ${what}${number === 1 ? "" : "s"}`;
   const label = `${many(shards.length, "shard")} with ${many(keys, "key")}`;
   place.replaceChildren(shape("svg", { viewBox: "0 0 200 200", role: "img", "aria-label": label },
     ...arcs.map(({ first, last, leader, title }) => arc(first, last, colour(members, leader), title)),
@@ -117,18 +122,69 @@ export function drawRing(place, shards, members) {
 
 /** The busiest shards first. Returns how many rows were left out. */
 export function drawShards(rows, shards, members, isWhole) {
-  const name = (id) => members.find((member) => member.id === id)?.name ?? id;
+  const name = (id) => nameOf(members, id);
   const sorted = [...shards].sort((one, other) => (other.rate ?? 0) - (one.rate ?? 0) || one.firstSlot - other.firstSlot);
   const shown = isWhole ? sorted : sorted.slice(0, ROWS);
   rows.replaceChildren(...shown.map((shard) => {
-    const dot = element("span");
-    dot.className = "dot";
-    dot.style.setProperty("--node", colour(members, shard.leader));
-    const leader = element("td", undefined, dot, shard.leader === "0" ? "none" : name(shard.leader));
+    const leader = leaderCell(members, shard.leader);
     const doing = [shard.isBeingSplit && "being split", shard.isMoving && "moving"].filter(Boolean).join(", ");
     return element("tr", undefined, element("td", shard.id), element("td", `${shard.firstSlot}–${shard.lastSlot}`), leader,
       element("td", shard.members.map(name).join(" ") + (doing && ` (${doing})`)), element("td", count(shard.keys)),
       element("td", size(shard.bytes)), element("td", count(shard.rate)));
   }));
   return sorted.length - shown.length;
+}
+
+function leaderCell(members, leader) {
+  const dot = element("span");
+  dot.className = "dot";
+  dot.style.setProperty("--node", colour(members, leader));
+  return element("td", undefined, dot, leader === "0" ? "none" : nameOf(members, leader));
+}
+
+/** etcd's keyspace from left to right, each shard in the colour of its leader. */
+export function drawStrip(place, ranges, members) {
+  const widths = shares(ranges);
+  // The gaps shrink with the segments, or many shards would leave only gaps.
+  const gap = Math.min(0.003, 0.15 / ranges.length);
+  let x = 0;
+  const segments = ranges.map((range, at) => {
+    const from = range.start ? ` from ${keyText(range.start, KEY_LENGTH)}` : "";
+    const leader = range.leader === "0" ? "no leader" : `led by ${nameOf(members, range.leader)}`;
+    const title = shape("title", {}, `shard ${range.id}${from}\n${range.isSilent ? leader : `${many(range.keys, "key")}, ${leader}`}`);
+    const segment = shape("rect", { x, width: widths[at] - gap, height: 1, fill: colour(members, range.leader) }, title);
+    x += widths[at];
+    return segment;
+  });
+  const total = (name) => ranges.reduce((sum, range) => sum + range[name], 0);
+  const atLeast = ranges.some((range) => range.isSilent) ? "at least " : "";
+  const label = `${many(ranges.length, "shard")} with ${atLeast}${many(total("keys"), "key")}, ${size(total("bytes"))}`;
+  // The table may be cut off before these.
+  const leaderless = ranges.filter((range) => range.leader === "0").length;
+  const warning = leaderless ? [Object.assign(element("b", `${count(leaderless)} without a leader`), { className: "ill" })] : [];
+  place.replaceChildren(element("figcaption", undefined, element("b", label), ...warning, element("span", "in key order, wider with more keys")),
+    shape("svg", { viewBox: `0 0 ${1 - gap} 1`, preserveAspectRatio: "none", role: "img", "aria-label": label }, ...segments));
+}
+
+/** The shards of etcd's keyspace in the order of their keys. Returns how many rows were left out. */
+export function drawRanges(rows, ranges, members, isWhole) {
+  const shown = isWhole ? ranges : ranges.slice(0, ROWS);
+  rows.replaceChildren(...shown.map((range) => {
+    const names = (ids) => ids.map((id) => nameOf(members, id)).sort((one, other) => one.localeCompare(other, "en", { numeric: true })).join(" ");
+    const leaving = range.leaving.length ? ` (${names(range.leaving)} leaving)` : "";
+    const states = [range.leader === "0" && "no leader", range.isBeginning && "beginning", range.isMoving && "moving", range.isPinned && "pinned"];
+    const state = element("td", states.filter(Boolean).join(", "));
+    state.classList.toggle("ill", range.leader === "0");
+    return element("tr", undefined, element("td", range.id), firstKeyCell(range), leaderCell(members, range.leader),
+      element("td", names(range.members) + leaving), element("td", range.isSilent ? "–" : count(range.keys)),
+      element("td", range.isSilent ? "–" : size(range.bytes)), state);
+  }));
+  return ranges.length - shown.length;
+}
+
+function firstKeyCell({ start, areKeysHidden }) {
+  if (!start) return Object.assign(element("td", areKeysHidden ? "(for root only)" : "(the first)"), { className: "absent" });
+  const key = element("code", keyText(start, KEY_LENGTH));
+  key.title = keyText(start, KEY_LENGTH_IN_TOOLTIP);
+  return element("td", undefined, key);
 }
