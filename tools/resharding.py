@@ -5,6 +5,7 @@ With `RESHARD=N` in the environment, every `QuorateCluster` of `local_cluster` b
 
 from __future__ import annotations
 
+import base64
 import json
 import random
 import threading
@@ -20,7 +21,7 @@ OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 BEGUN_WITHIN_S = 60
 PAUSE_S = 0.7
 # Shards are not merged, so the splits must end.
-SPLITS_MAX = 24
+SPLITS_MAX = 32
 
 
 class Refused(Exception):
@@ -78,9 +79,13 @@ class Resharding(threading.Thread):
     def change(self, endpoint: str, chance: random.Random) -> None:
         fullest = max(shards(endpoint), key=lambda it: (int(it.get("keys", 0)), chance.random()))
         others = [member for member in self.members if member not in fullest["members"]]
-        may_split = int(fullest.get("keys", 0)) > 1 and self.splits < SPLITS_MAX
-        if may_split and (not others or chance.random() < 0.6):
-            ask(endpoint, "shards/splitrange", id=fullest["id"])
+        if self.splits < SPLITS_MAX and (not others or chance.random() < 0.4):
+            if int(fullest.get("keys", 0)) > 1:
+                ask(endpoint, "shards/splitrange", id=fullest["id"])
+            else:
+                # Scripts have few keys at a time, and most of these are letters.
+                letters = "".join(chance.choices("abcdefk", k=chance.choice([1, 1, 2])))
+                ask(endpoint, "shards/splitrange", key=base64.b64encode(letters.encode()).decode())
             self.splits += 1
         elif others:
             ends = {"from": chance.choice(fullest["members"]), "to": chance.choice(others)}

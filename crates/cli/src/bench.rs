@@ -21,6 +21,7 @@ mod load;
 mod pace;
 mod processes;
 mod report;
+mod transaction;
 mod watches;
 
 use std::io::IsTerminal;
@@ -56,6 +57,8 @@ enum Workload {
     Get,
     /// Both, in the proportion of --read-share
     Mixed,
+    /// Compare two random keys and write both, in a transaction
+    Txn,
     /// Write each of --keys once, in transactions, and say how long that took
     Fill,
     /// Watch each of --keys, in --streams, and say what that takes and whether all are told
@@ -195,7 +198,7 @@ pub(crate) fn run(args: BenchArgs) -> Result<(), CliError> {
     match args.workload {
         Workload::Fill => return run_fill(&args),
         Workload::Watches | Workload::Leases => return run_multitude(&args),
-        Workload::Put | Workload::Get | Workload::Mixed => {}
+        Workload::Put | Workload::Get | Workload::Mixed | Workload::Txn => {}
     }
     let plan = args.plan()?;
     let runtime = waiting_runtime()?;
@@ -293,6 +296,7 @@ impl BenchArgs {
         let operation = match self.workload {
             Workload::Put | Workload::Fill | Workload::Watches | Workload::Leases => Operation::Put,
             Workload::Get => Operation::Get,
+            Workload::Txn => Operation::Txn,
             Workload::Mixed => Operation::Mixed { read_share: self.read_share },
         };
         Ok(Plan {

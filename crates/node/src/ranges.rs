@@ -62,7 +62,7 @@ use tasks::Tasks;
 
 /// The names of the deliberate bugs that concern only a keyspace with shards. The first five are in the ledger.
 pub const MUTANTS: &[&str] = &[
-    "ignores_conflicts",
+    "commits_despite_conflicts",
     "commits_below_the_floor",
     "commits_to_a_retired_shard",
     "binds_to_an_ended_lease",

@@ -25,6 +25,7 @@ use crate::bench::figures::{self, Figures};
 use crate::bench::keys::{Keys, Random, Values};
 use crate::bench::pace::{Alarm, Schedule};
 use crate::bench::processes::{self, Usage};
+use crate::bench::transaction;
 use crate::error::CliError;
 
 /// How long a client that failed waits, so that a node that refuses immediately is not asked a million times.
@@ -39,6 +40,7 @@ const LATENCY_NS_MAX: u64 = 120_000_000_000;
 pub(crate) enum Operation {
     Put,
     Get,
+    Txn,
     Mixed { read_share: f64 },
 }
 
@@ -422,6 +424,11 @@ impl Lane {
         let is_read = match self.plan.operation {
             Operation::Put => false,
             Operation::Get => true,
+            Operation::Txn => {
+                let other = self.plan.keys.key(random.below(self.plan.keys.count()));
+                let txn = transaction::over([key, other], self.values.pick(random));
+                return Ok(kv.txn(txn).await?.into_inner().succeeded);
+            }
             Operation::Mixed { read_share } => random.chance(read_share),
         };
         if is_read {

@@ -132,6 +132,7 @@ fn operation(plan: &Plan) -> String {
     match plan.operation {
         Operation::Put => "puts".into(),
         Operation::Get => reads.into(),
+        Operation::Txn => "transactions".into(),
         Operation::Mixed { read_share } => format!("puts with {:.0} % {reads}", read_share * 100.0),
     }
 }
@@ -183,6 +184,7 @@ fn plan_as_json(plan: &Plan) -> Value {
     let (workload, read_share) = match plan.operation {
         Operation::Put => ("put", 0.0),
         Operation::Get => ("get", 1.0),
+        Operation::Txn => ("txn", 0.0),
         Operation::Mixed { read_share } => ("mixed", read_share),
     };
     json!({

@@ -67,7 +67,15 @@ impl<V: View> PreparedDigest<V> {
     }
 }
 
-/// A hash of one change. The digest of a keyspace with shards is the sum of these.
+/// A hash of the revisions that a digest is of.
+pub fn hash_of_revisions(compacted: Revision, upto: Revision) -> u64 {
+    let mut digest = Digest::new();
+    digest.add(upto.0);
+    digest.add(compacted.0);
+    digest.finish()
+}
+
+/// A hash of one change. The digest of a keyspace with shards is the sum of these, and of [`hash_of_revisions`].
 pub fn hash_of_event(event: &Event) -> u64 {
     let (mut digest, kv) = (Digest::new(), &event.kv);
     digest.add_bytes(&kv.key);

@@ -278,7 +278,7 @@ impl<E: Engine> Store<E> {
             let mut writes = ledger.writes_after(commit.seen);
             assumes_nothing
                 || !writes.any(|(earlier, write)| conflicts(commit, earlier, write))
-                || self.mutants.has("ignores_conflicts")
+                || self.mutants.has("commits_despite_conflicts")
         };
         let is_permitted = commit.auth_version == self.auth.version();
         is_recent && is_routed && has_leases && may_end && is_permitted && is_unopposed()

@@ -122,7 +122,7 @@ use arena::Arena;
 pub use auth::{AuthDump, AuthTable, UserDump};
 use changes::Followers;
 pub use changes::{Changes, PageOfChanges, Portion, PreparedChanges};
-pub use digest::{PreparedDigest, hash_of_event};
+pub use digest::{PreparedDigest, hash_of_event, hash_of_revisions};
 use directory::Directory;
 use emptied::Emptied;
 use layout::{META_KEY, all_keys, damaged};

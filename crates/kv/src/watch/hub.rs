@@ -448,7 +448,16 @@ impl Hub {
         let wants_prev_kv = served.iter().any(|(_, key)| self.watches[key].watch.prev_kv);
         let (upto, portion) = (self.position, self.limits.portion);
         let is_watched = |key: &Bytes| index.concerns(key);
-        let changes = self.history.read_wanted(from, upto, portion, wants_prev_kv, &is_watched)?;
+        let mut changes =
+            self.history.read_wanted(from, upto, portion, wants_prev_kv, &is_watched)?;
+        if self.history.is_sharded {
+            // Shards keep what is compacted for some seconds more, for the watches that keep up.
+            let compacted = changes
+                .events
+                .iter_mut()
+                .take_while(|it| it.kv.mod_revision <= self.history.compacted);
+            compacted.for_each(|event| event.prev_kv = None);
+        }
         let mut told: BTreeMap<WatchKey, Vec<Arc<Event>>> = BTreeMap::new();
         for event in changes.events.into_iter().map(Arc::new) {
             index.each(&event.kv.key, |key| {

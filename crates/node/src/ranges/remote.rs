@@ -12,7 +12,7 @@ use quorate_engine::EngineError;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Event, KeyValue, LeaseId, Revision};
 use quorate_kv::store::dump::Dumped;
-use quorate_kv::store::{Allowance, AuthDump, Changes, Portion, hash_of_event};
+use quorate_kv::store::{Allowance, AuthDump, Changes, Portion, hash_of_event, hash_of_revisions};
 use quorate_kv::watch::History;
 
 use super::{RangesReply, RangesRequest};
@@ -114,7 +114,7 @@ pub(crate) fn digest(
     upto: Revision,
 ) -> Result<u64, EngineError> {
     let mut versions = Versions::new(fetch, compacted, compacted.next(), upto);
-    let mut sum = 0_u64;
+    let mut sum = hash_of_revisions(compacted, upto);
     while let Some(events) = versions.next()? {
         sum = events.iter().map(hash_of_event).fold(sum, u64::wrapping_add);
     }

@@ -71,7 +71,7 @@ pub struct Cost {
 pub fn measure(setup: Setup) -> Cost {
     let bounds = Bounds {
         nodes: setup.nodes,
-        safety: TIMES[2],
+        safety: 2 * TIMES[2],
         liveness: Duration::from_secs(60),
         ..Bounds::default()
     };

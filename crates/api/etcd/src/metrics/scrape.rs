@@ -129,8 +129,8 @@ fn totals(shown: &Shown<'_>) -> Vec<(&'static str, &'static str, u64)> {
             stats.leases_revoked,
         ),
         ("etcd_debugging_lease_renewed", "Leases that were renewed", stats.leases_renewed),
-        ("etcd_mvcc_put", "Puts that this node has applied", stats.puts),
-        ("etcd_mvcc_delete", "Deletions that this node has applied", stats.deletes),
+        ("etcd_mvcc_put", "Puts applied here; with shards, asked here", stats.puts),
+        ("etcd_mvcc_delete", "Deletions, counted as puts are", stats.deletes),
         ("etcd_mvcc_range", "Ranges that this node has read", stats.ranges),
         ("etcd_mvcc_txn", "Requests that were more than one put, deletion or read", stats.txns),
         (
