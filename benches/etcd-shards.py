@@ -17,7 +17,6 @@ from pathlib import Path
 sys.dont_write_bytecode = True
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tools"))
 from local_cluster import TARGET, Cluster, EtcdCluster, QuorateCluster, stop_when_terminated
-from resharding import wait_for_rest
 
 NODES = 3
 ROUNDS = 3
@@ -29,18 +28,6 @@ HEADER = "| | put, µs | read, µs | transaction, µs | puts/s | reads/s | puts/
 def bench(binary: Path, cluster: Cluster, *words: str) -> str:
     command = [str(binary), "bench", *words, "--json", "--endpoints", ",".join(cluster.endpoints())]
     return subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=True).stdout
-
-
-def switch(cluster: QuorateCluster, shards: int) -> None:
-    """The keys are there first, so that the shards share them evenly."""
-    bench(cluster.binary, cluster, "fill")
-    cluster.stop()
-    cluster.processes, cluster.shards = [], str(shards)
-    cluster.start()
-    # They are not to split and move.
-    cluster.shards = None
-    cluster.wait_until_healthy()
-    wait_for_rest(cluster.endpoints()[0])
 
 
 def main() -> None:
@@ -55,7 +42,9 @@ def main() -> None:
         for shards in (0, 1, 4, 32):
             cluster = stack.enter_context(QuorateCluster(args.binary, folder / str(shards), NODES))
             if shards:
-                switch(cluster, shards)
+                # The keys are there first, so that the shards share them evenly.
+                bench(args.binary, cluster, "fill")
+                cluster.switch(shards)
             clusters[f"`--shards {shards}`"] = cluster
         found: dict[str, list[list[float]]] = {name: [[] for _ in CASES] for name in clusters}
         for _ in range(ROUNDS):

@@ -21,7 +21,7 @@ import urllib.request
 import venv
 from pathlib import Path
 
-from resharding import Resharding
+from resharding import Resharding, wait_for_rest
 
 ROOT = Path(__file__).resolve().parent.parent
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR") or ROOT / "target")
@@ -177,9 +177,9 @@ def is_healthy(endpoint):
 class QuorateCluster(Cluster):
     """`quorate up`; with shards that split and move, if the environment asks for that (see `resharding`)."""
 
-    def __init__(self, binary, directory, nodes=NODES):
+    def __init__(self, binary, directory, nodes=NODES, flags=()):
         super().__init__(directory, nodes)
-        self.binary = Path(binary).resolve()
+        self.binary, self.flags = Path(binary).resolve(), list(flags)
         self.shards, self.resharding = os.environ.get("RESHARD"), None
 
     def another(self, directory):
@@ -189,7 +189,16 @@ class QuorateCluster(Cluster):
     def start(self):
         where = ["--dir", str(self.directory / "cluster"), "--base-port", str(self.base_port)]
         shards = ["--shards", self.shards] if self.shards else []
-        self.launch([str(self.binary), "up", "--nodes", str(self.nodes), *where, *shards], "up.log")
+        self.launch([str(self.binary), "up", "--nodes", str(self.nodes), *where, *shards, *self.flags], "up.log")
+
+    def switch(self, shards):
+        """Starts all nodes again, so that their keys go into so many shards. Returns when these are at rest."""
+        self.stop()
+        self.processes = []
+        self.flags += ["--shards", str(shards)]
+        self.start()
+        self.wait_until_healthy()
+        wait_for_rest(self.endpoints()[0])
 
     def wait_until_healthy(self):
         super().wait_until_healthy()

@@ -29,7 +29,7 @@ from pathlib import Path
 
 sys.dont_write_bytecode = True
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools"))
-from local_cluster import QuorateCluster, stop_when_terminated
+from local_cluster import QuorateCluster, etcd_binaries, stop_when_terminated
 from resharding import OPENER, Json, Refused, ask, shards, wait_for_rest
 
 LOST = (Refused, OSError, http.client.HTTPException, ValueError)
@@ -90,19 +90,7 @@ def watch(endpoint: str, start: int) -> Iterator[list[Json]]:
 
 
 class Cluster(QuorateCluster):
-    """One whose nodes are started again when they die, and that serves Redis clients too."""
-
-    def start(self) -> None:
-        where = ["--dir", str(self.directory / "cluster"), "--base-port", str(self.base_port)]
-        flags = ["--shards", self.shards] if self.shards else []
-        self.launch([str(self.binary), "up", "--restart", "--nodes", str(self.nodes), *where, *flags], "up.log")
-
-    def switch(self, count: int) -> None:
-        self.stop()
-        self.processes, self.shards = [], str(count)
-        self.start()
-        self.shards = None
-        self.wait_until_healthy()
+    """One that the command line is used with."""
 
     def run(self, *words: str) -> str:
         command = [str(self.binary), *words, "--endpoints", self.endpoints()[0]]
@@ -182,7 +170,6 @@ def under_load(cluster: Cluster) -> None:
         writing = [pool.submit(write, endpoints, is_over) for _ in range(3)]
         try:
             cluster.switch(2)
-            wait_for_rest(endpoints[0])
             cluster.run("shards", "placement", "--split-mib", "1", "--replicas", "3")
             for victim in random.sample(range(cluster.nodes), 3):
                 time.sleep(LOAD_S / 3)
@@ -207,6 +194,22 @@ def under_load(cluster: Cluster) -> None:
     count = len(wait_for_rest(endpoints[0]))
     assert count > 2 and len(acknowledged) > 20, (count, len(acknowledged))
     print(f"{count} shards from 2; {len(acknowledged)} objects written, {informers[0].events} events for each informer, no gap")
+
+
+def with_stock_watch(cluster: Cluster, work: Callable[[Cluster], None]) -> None:
+    """A watch of etcdctl outlasts the restart of all members, and the switch."""
+    told = cluster.directory / "watch.log"
+    words = [str(etcd_binaries() / "etcdctl"), "--endpoints", ",".join(cluster.endpoints()), "watch", "/signal", "--rev=1"]
+    with told.open("wb") as output, subprocess.Popen(words, stdout=output, stderr=output) as watcher:
+        try:
+            ask(cluster.endpoints()[0], "kv/put", key=b64("/signal"), value=b64("before"))
+            until("etcdctl watches", lambda: "before" in told.read_text())
+            work(cluster)
+            ask(cluster.endpoints()[0], "kv/put", key=b64("/signal"), value=b64("after"))
+            until("etcdctl goes on", lambda: watcher.poll() is not None or "after" in told.read_text())
+        finally:
+            watcher.kill()
+    assert [line for line in told.read_text().split() if line in ("before", "after")] == ["before", "after"], told.read_text()
 
 
 def hashes(cluster: Cluster) -> set[int]:
@@ -273,13 +276,16 @@ def main() -> None:
     stop_when_terminated()
     # Both keyspaces share the directory and the balancer, and the second event loop must leave these shards alone.
     os.environ |= {"QUORATE_REDIS": "true", "QUORATE_REDIS_PORT_OFFSET": "2", "QUORATE_EVENT_LOOPS": "2"}
-    with tempfile.TemporaryDirectory(prefix="quorate-shards-") as folder, Cluster(sys.argv[1], Path(folder) / "c") as cluster:
+    with (
+        tempfile.TemporaryDirectory(prefix="quorate-shards-") as folder,
+        Cluster(sys.argv[1], Path(folder) / "c", flags=["--restart"]) as cluster,
+    ):
         endpoint = cluster.endpoints()[0]
         ask(endpoint, "kv/txn", success=[put(key, str(TOTAL // len(ACCOUNTS))) for key in ACCOUNTS])
         for first in range(0, OBJECTS, 100):
             objects = [put(f"/registry/pods/{number:04}", " " * VALUE_BYTES) for number in range(first, first + 100)]
             ask(endpoint, "kv/txn", success=objects)
-        under_load(cluster)
+        with_stock_watch(cluster, under_load)
         operate(cluster)
         strays = [path for path in (cluster.directory / "cluster" / "n1").rglob("100????") if path.parent.parent.name != "data"]
         assert not strays, f"another event loop has replicas: {strays}"

@@ -164,7 +164,8 @@ fn list(ListArgs { json, keyspace, endpoints }: &ListArgs) -> Result<(), CliErro
         (true, true) if keyspace == Some(Keyspace::Etcd) => {
             "The keys of the etcd API are not in shards. For that, start all members with --shards N.\n".into()
         }
-        (true, true) => "There is no hash keyspace. Create it with quorate shards create.\n".into(),
+        (true, true) => "There is no hash keyspace. Create it with quorate shards create.\n\
+             The keys of the etcd API go into shards once all members run with --shards.\n".into(),
         (true, false) => as_table(&shards),
         (false, true) => ranges::as_table(&ranges),
         (false, false) => format!("{}\n{}", ranges::as_table(&ranges), as_table(&shards)),

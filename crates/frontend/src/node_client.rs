@@ -321,6 +321,14 @@ impl NodeClient {
         self.ask_ranges(RangesRequest::Split { group, at }).await.map(|_| ())
     }
 
+    /// Returns once each shard of etcd's keyspace that has a replica at a member has shown that a majority of it works.
+    ///
+    /// # Errors
+    /// See [`NodeClient`].
+    pub async fn confirm_ranges(&self, member: NodeId) -> Result<(), Error> {
+        self.ask_ranges(RangesRequest::Confirm { member }).await.map(|_| ())
+    }
+
     async fn ask_ranges(&self, request: RangesRequest) -> Result<RangesReply, Error> {
         match self.send(RequestBody::Ranges(request)).await? {
             NodeResponse::Ranges(outcome) => outcome,

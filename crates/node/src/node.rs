@@ -411,7 +411,10 @@ impl<E: Engine> Node<E> {
             Admitted::Answer(NodeResponse::Status(status)) => {
                 let (messages_unread, messages_nonsense) = (self.unread, self.nonsense());
                 let status = Status { messages_unread, messages_nonsense, ..status };
-                out.reply_early(id, NodeResponse::Status(self.ranges.add_to(status)));
+                out.reply_early(
+                    id,
+                    NodeResponse::Status(self.ranges.add_to(status, self.slots.directory())),
+                );
             }
             Admitted::Coordinate(request) => self.coordinate(config, id, request, out),
             Admitted::Answer(response) => out.reply_early(id, response),

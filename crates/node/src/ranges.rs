@@ -37,6 +37,7 @@ pub mod remote;
 mod replicas;
 mod requests;
 mod serving;
+mod splits;
 mod tasks;
 mod write;
 
@@ -48,6 +49,7 @@ use quorate_core::{GroupId, Out};
 use quorate_engine::{Engine, EngineError};
 use quorate_kv::request::Revision;
 
+use crate::directory::Directory;
 use crate::node::{Config, DEFAULT_GROUP, Node};
 use crate::replica::Replica;
 use crate::service::Status;
@@ -139,14 +141,17 @@ impl<E: Engine> Ranges<E> {
         self.replicas.into_iter().map(|(group, replica)| (group, replica.into_engine()))
     }
 
-    /// Root's status, with what the replicas here hold. The quota is for all of them together.
-    pub(crate) fn add_to(&self, root: Status) -> Status {
+    /// Root's status, with what the replicas here hold. The quota is for those of live shards together, so that the copies of a
+    /// split do not count twice.
+    pub(crate) fn add_to(&self, root: Status, directory: &Directory) -> Status {
         let replicas = || self.replicas.values();
         let occupied_bytes =
             root.occupied_bytes + replicas().map(Replica::occupied_bytes).sum::<u64>();
+        let live = directory.ranges().iter().filter_map(|shard| self.replicas.get(&shard.group()));
         let is_over_quota = root.is_over_quota
-            || (!self.replicas.is_empty()
-                && root.quota_bytes.is_some_and(|it| occupied_bytes > it));
+            || root
+                .quota_bytes
+                .is_some_and(|quota| live.map(Replica::occupied_bytes).sum::<u64>() > quota);
         let trouble = || replicas().find_map(Replica::store_trouble).map(ToString::to_string);
         Status {
             keys: root.keys + replicas().map(|it| it.store.0.live_keys()).sum::<usize>(),

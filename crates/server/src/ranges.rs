@@ -1,4 +1,4 @@
-//! Puts etcd's keyspace into shards if `--shards` asks for that, and logs how they change.
+//! Puts etcd's keyspace into shards if `--shards` asks for that, and logs how they change, and which have no leader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,17 +9,18 @@ use quorate_node::error::Error;
 use quorate_node::levels::RANGES;
 use quorate_node::ranges::RangeStatus;
 use quorate_node::service::Role;
+use quorate_tls::LogThrottle;
 use tracing::{info, warn};
 
 /// How often the shards are looked at, and how often a node that waits for them looks.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 const WAIT_EVERY: Duration = Duration::from_millis(100);
 /// After so many looks without shards, the log says what they wait for.
-const PATIENCE: u32 = 300;
+const PATIENCE: u32 = 100;
 
 /// Runs until the node stops. `wanted` is the number of first shards; 0 leaves the keys where they are.
 pub(crate) async fn keep(client: NodeClient, wanted: u32) {
-    let mut known = BTreeMap::new();
+    let (mut known, throttle) = (BTreeMap::new(), LogThrottle::default());
     for looks in 1.. {
         let shards = match client.ranges().await {
             Err(Error::Stopped) => return,
@@ -28,7 +29,7 @@ pub(crate) async fn keep(client: NodeClient, wanted: u32) {
         };
         let is_waiting = wanted > 0 && known.is_empty();
         match shards {
-            Some(shards) if !shards.is_empty() => tell(&mut known, shards),
+            Some(shards) if !shards.is_empty() => tell(&mut known, shards, &throttle),
             Some(_) if is_waiting => begin(&client, wanted, looks == PATIENCE).await,
             _ => {}
         }
@@ -51,12 +52,25 @@ async fn begin(client: &NodeClient, shards: u32, is_late: bool) {
     }
 }
 
-fn tell(known: &mut BTreeMap<GroupId, RangeStatus>, shards: Vec<RangeStatus>) {
+fn tell(
+    known: &mut BTreeMap<GroupId, RangeStatus>,
+    shards: Vec<RangeStatus>,
+    throttle: &LogThrottle,
+) {
     let before = std::mem::replace(known, shards.into_iter().map(|it| (it.group, it)).collect());
     if !known.keys().eq(before.keys()) {
         let split: Vec<u32> =
             before.keys().filter(|it| !known.contains_key(it)).map(|it| it.0).collect();
         info!(shards = known.len(), ?split, "etcd's keyspace is in shards");
+    }
+    // A shard without a leader at two looks in a row is not just electing one.
+    let is_leaderless = |shard: &RangeStatus| shard.leader.is_none() && !shard.is_beginning;
+    let lost = known
+        .values()
+        .filter(|now| is_leaderless(now) && before.get(&now.group).is_some_and(is_leaderless));
+    let lost: Vec<u32> = lost.map(|shard| shard.group.0).collect();
+    if !lost.is_empty() && throttle.is_news("no leader") {
+        warn!(shards = ?lost, "shards have no leader, and their keys can't be written; start their members, which quorate shards list names");
     }
     let has_moved =
         |now: &&RangeStatus| before.get(&now.group).is_some_and(|it| it.nodes != now.nodes);

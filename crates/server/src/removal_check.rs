@@ -28,6 +28,8 @@ pub(crate) async fn check_shards_of(member: NodeId, client: &NodeClient) -> Resu
             reads.spawn(async move { client.command_slot(slot, read).await.is_ok() });
         }
     }
+    let client = client.clone();
+    reads.spawn(async move { client.confirm_ranges(member).await.is_ok() });
     match tokio::time::timeout(ANSWERS_WITHIN, reads.join_all()).await {
         Ok(answered) if !answered.contains(&false) => Ok(()),
         _ => Err(Error::MemberHasReplicas),

@@ -249,19 +249,40 @@ fn every_mutant_of_ranges_is_caught() {
     RANGES.catch(quorate_node::ranges::MUTANTS, SEEDS_MAX);
 }
 
+/// One client, and a network that is much slower than the disks.
+const ALONE: Setup = Setup {
+    nodes: 3,
+    shards: 0,
+    clients: 1,
+    request: Request::Put,
+    requests: 120,
+    delay: Duration::from_millis(1),
+    sync: Duration::from_nanos(100),
+    has_bad_link: false,
+    split_writes_per_second: u32::MAX,
+};
+
+#[test]
+fn a_shard_goes_on_although_the_node_of_its_leader_hears_nothing_from_root() {
+    // Each node leads a shard, and each key is read after it was written.
+    let setup =
+        Setup { shards: 3, request: Request::Transfer, requests: 20, has_bad_link: true, ..ALONE };
+    assert!(measure(setup).time < Duration::from_millis(700));
+}
+
+#[test]
+fn a_shard_splits_if_it_has_too_many_writes() {
+    let shards_at = |split_writes_per_second| {
+        measure(Setup { shards: 1, requests: 600, split_writes_per_second, ..ALONE }).shards
+    };
+    assert!(shards_at(50) > 1);
+    assert_eq!(shards_at(500), 1);
+}
+
 /// With `--nocapture`, this prints two tables of `docs/PERFORMANCE.md`.
 #[test]
 fn more_shards_cost_a_request_no_more_round_trips_and_more_nodes_cost_a_node_no_more() {
-    let (long, short) = (Duration::from_millis(1), Duration::from_nanos(100));
-    let alone = Setup {
-        nodes: 3,
-        shards: 0,
-        clients: 1,
-        request: Request::Put,
-        requests: 120,
-        delay: long,
-        sync: short,
-    };
+    let (long, short, alone) = (ALONE.delay, ALONE.sync, ALONE);
     println!("request, shards: round trips, syncs in a row, all messages, all syncs");
     for (request, round_trips_max) in
         [(Request::Put, 4.5), (Request::Read, 2.0), (Request::Transfer, 6.5)]

@@ -17,7 +17,7 @@ use quorate_node::error::Error as NodeError;
 use quorate_node::service::{NodeRequest, NodeResponse};
 use quorate_runtime::{Handle, Metrics};
 use quorate_tls::LogThrottle;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 
 use crate::error::Error;
 use crate::leader::LeaderMonitor;
@@ -143,6 +143,8 @@ pub struct Face {
     pub(crate) runtime: Arc<Metrics>,
     /// What was said of failed health checks.
     pub(crate) log_throttle: Arc<LogThrottle>,
+    /// Whether the node has been told to stop.
+    pub(crate) is_stopping: watch::Sender<bool>,
 }
 
 impl Face {
@@ -176,6 +178,7 @@ impl Face {
             clocks: None,
             runtime,
             log_throttle: Arc::default(),
+            is_stopping: watch::Sender::new(false),
         }
     }
 
@@ -193,6 +196,15 @@ impl Face {
     pub(crate) async fn clock_of(&self, node: NodeId) -> Option<ClockReading> {
         let asked = self.clocks.as_ref()?.ask(node);
         tokio::time::timeout(CLOCK_WITHIN, asked).await.ok()?.ok()?
+    }
+
+    /// Ends once the node has been told to stop.
+    pub(crate) fn stopping(&self) -> impl Future<Output = ()> + Send + use<> {
+        let mut is_stopping = self.is_stopping.subscribe();
+        async move {
+            // The wait fails if the face is gone.
+            let _ = is_stopping.wait_for(|is_stopping| *is_stopping).await;
+        }
     }
 
     /// The face for the calls of one user.

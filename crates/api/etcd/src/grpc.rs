@@ -145,6 +145,13 @@ where
             if method.shape() == Shape::Unary {
                 face.counters.count_sent(method, 0);
             }
+            if matches!(
+                method,
+                Method::Watch | Method::LeaseKeepAlive | Method::Observe | Method::HealthWatch
+            ) {
+                // It would never end by itself. With this error clients go on at another node; one that is cut off gives up.
+                messages.end_when(face.stopping(), NodeError::Stopped);
+            }
             messages.answer(call);
         }
     }
@@ -191,7 +198,7 @@ where
     if method.shape() != Shape::Unary
         && let Payload::Stream { messages, .. } = answer.body_mut()
     {
-        messages.end_when(lost);
+        messages.end_when(lost, NodeError::NoLeader);
     }
     Ok(answer)
 }

@@ -234,6 +234,10 @@ async fn metrics(face: &Face, headers: &HeaderMap) -> Response<Payload> {
         0 => Vec::new(),
         _ => face.node.shards().await.unwrap_or_default(),
     };
+    let ranges = match status.level >= quorate_node::levels::RANGES {
+        true => face.node.ranges().await.unwrap_or_default(),
+        false => Vec::new(),
+    };
     let open_metrics = metrics::open_metrics(&metrics::Shown {
         member: face.config.member_id,
         counters: &face.counters,
@@ -241,6 +245,7 @@ async fn metrics(face: &Face, headers: &HeaderMap) -> Response<Payload> {
         runtime: &face.runtime,
         status: &status,
         shards: &shards,
+        ranges: &ranges,
     });
     let mut accepted = headers.get_all(header::ACCEPT).iter().filter_map(|kind| kind.to_str().ok());
     if accepted.any(|kinds| kinds.contains("application/openmetrics-text")) {

@@ -18,6 +18,7 @@ use prometheus_client::registry::Registry;
 use quorate_core::NodeId;
 use quorate_frontend::watch_server::Watched;
 use quorate_node::error::Error as NodeError;
+use quorate_node::ranges::RangeStatus;
 use quorate_node::service::{ShardStatus, Status};
 use quorate_runtime::Metrics as RuntimeMetrics;
 use quorate_runtime::metrics::Durations;
@@ -213,6 +214,7 @@ pub(crate) struct Shown<'a> {
     pub(crate) runtime: &'a RuntimeMetrics,
     pub(crate) status: &'a Status,
     pub(crate) shards: &'a [ShardStatus],
+    pub(crate) ranges: &'a [RangeStatus],
 }
 
 /// The text of `/metrics`, in OpenMetrics.
@@ -221,6 +223,7 @@ pub(crate) fn open_metrics(shown: &Shown<'_>) -> String {
     registry.register_collector(Box::new(Scrape::new(shown)));
     let shards = shards::Shards { member: shown.member, shards: shown.shards.to_vec() };
     registry.register_collector(Box::new(shards));
+    registry.register_collector(Box::new(shards::Ranges(shown.ranges.to_vec())));
     let mut text = String::with_capacity(16 * 1024);
     text::encode(&mut text, &registry).expect("a string takes what is written to it");
     text.lines().flat_map(|line| [with_bound_last(line), "\n".into()]).collect()

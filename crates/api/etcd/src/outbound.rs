@@ -21,8 +21,8 @@ pub(crate) struct Outbound {
     call: Option<OpenCall>,
     /// What is still to come of what stands before the one message of a unary call.
     prefix_left: usize,
-    /// Ends when there is no leader. Then the call ends with an error.
-    leader_lost: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
+    /// When one of these ends, so does the call, with that error.
+    ends: Vec<Pin<Box<dyn Future<Output = NodeError> + Send>>>,
 }
 
 impl fmt::Debug for Outbound {
@@ -33,7 +33,7 @@ impl fmt::Debug for Outbound {
 
 impl From<Receiver<Result<Bytes, Error>>> for Outbound {
     fn from(messages: Receiver<Result<Bytes, Error>>) -> Self {
-        Outbound { messages, call: None, prefix_left: PREFIX_BYTES, leader_lost: None }
+        Outbound { messages, call: None, prefix_left: PREFIX_BYTES, ends: Vec::new() }
     }
 }
 
@@ -43,9 +43,16 @@ impl Outbound {
         self.call = Some(call);
     }
 
-    /// Ends the call with an error once `leader_lost` ends.
-    pub(crate) fn end_when(&mut self, leader_lost: impl Future<Output = ()> + Send + 'static) {
-        self.leader_lost = Some(Box::pin(leader_lost));
+    /// Ends the call with an error once `end` ends.
+    pub(crate) fn end_when(
+        &mut self,
+        end: impl Future<Output = ()> + Send + 'static,
+        error: NodeError,
+    ) {
+        self.ends.push(Box::pin(async {
+            end.await;
+            error
+        }));
     }
 
     pub(crate) async fn recv(&mut self) -> Option<Result<Bytes, Error>> {
@@ -58,12 +65,12 @@ impl Outbound {
     ) -> Poll<Option<Result<Bytes, Error>>> {
         let mut polled = self.messages.poll_recv(context);
         if polled.is_pending()
-            && let Some(lost) = &mut self.leader_lost
-            && lost.as_mut().poll(context).is_ready()
+            && let Some(Poll::Ready(error)) =
+                self.ends.iter_mut().map(|end| end.as_mut().poll(context)).find(Poll::is_ready)
         {
-            self.leader_lost = None;
+            self.ends.clear();
             self.messages.close();
-            polled = Poll::Ready(Some(Err(NodeError::NoLeader.into())));
+            polled = Poll::Ready(Some(Err(error.into())));
         }
         match &polled {
             Poll::Ready(Some(Ok(framed))) => self.count(framed.len()),

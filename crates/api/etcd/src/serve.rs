@@ -161,6 +161,7 @@ async fn accept_all(
         });
     }
     drop(accepting);
+    face.is_stopping.send_replace(true);
     let drain_timeout = Duration::from_millis(face.config.drain_timeout_ms);
     if tokio::time::timeout(drain_timeout, graceful.shutdown()).await.is_err() {
         tracing::info!(connections = connections.len(), "cut off connections with calls under way");

@@ -42,6 +42,7 @@ pub(super) fn as_table(shards: &[Range]) -> String {
             key => quoting::bytes(key),
         };
         let states = [
+            (shard.leader == 0, "no-leader"),
             (shard.is_beginning, "beginning"),
             (shard.is_moving, "moving"),
             (shard.is_pinned, "pinned"),

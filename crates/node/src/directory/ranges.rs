@@ -132,10 +132,13 @@ impl Directory {
         }
         let mut next = self.clone();
         let parent = next.idle_shard(named.unwrap_or(group))?.clone();
-        if parent.group != group.0 || parent.start == *at {
+        if parent.group != group.0 {
             return Err(
-                "a split that leaves a half without keys; choose a key of the shard other than its first",
+                "a split before a key of another shard; leave the id out, or see quorate shards list",
             );
+        }
+        if parent.start == *at {
+            return Err("a split before a key at which a shard begins already");
         }
         // The youngest shard is live, so no group is used twice.
         let youngest = self.ranges.iter().map(|shard| shard.group).max().unwrap_or(FIRST_RANGE);

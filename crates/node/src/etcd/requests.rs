@@ -27,10 +27,6 @@ pub struct Asked {
 }
 
 /// How a new request goes on.
-#[expect(
-    clippy::large_enum_variant,
-    reason = "it is short-lived, and a box would cost each read an allocation"
-)]
 pub(crate) enum Admitted {
     /// It is answered immediately.
     Answer(NodeResponse),

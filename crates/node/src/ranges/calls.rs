@@ -176,7 +176,7 @@ impl<E: Engine> Node<E> {
                         Kind::Keys(wanted) => last.min(wanted.at),
                         Kind::Changes(wanted) => last.min(wanted.upto),
                         Kind::Bindings(_) => last,
-                        Kind::Stage(_) | Kind::Status(()) => 0,
+                        Kind::Stage(_) | Kind::Status(()) | Kind::Confirm(()) => 0,
                     };
                     let (question, since) =
                         (Question { kind: Some(kind), needs }, self.ranges.now());

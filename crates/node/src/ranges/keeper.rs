@@ -1,23 +1,24 @@
 //! What nodes do for the shards by themselves, and for an operator. Root's leader shortens the ledger, drops shards whose
 //! children run, splits those that are too large or too busy, and ends leases. A shard's leader reports a move that is over.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{GroupId, NodeId};
 use quorate_engine::Engine;
-use quorate_kv::error::Error as StoreError;
 use quorate_kv::ledger::{Forget, LedgerCommand, Position};
 use quorate_kv::request::{Command, KeyRange, LeaseId, Response, Revision};
 use quorate_kv::store::Ledger;
 
 use super::leases::{self, Ender};
 use super::messages::{Kind, ReplicaState};
-use super::read::Scan;
 use super::requests::RangeStatus;
-use super::tasks::{Context, Owner, View};
-use crate::directory::{Directory, RANGES_MAX};
+use super::splits;
+use super::tasks::{Context, Owner};
+use crate::directory::Directory;
 use crate::error::Error;
 use crate::etcd::{ENDED_PER_TICK, PlacementConfig, proposal};
 use crate::node::{Config, DEFAULT_GROUP, Node};
@@ -42,7 +43,11 @@ pub(super) struct Keeper {
     revisions: VecDeque<(Duration, Revision)>,
     /// Since when shards have had too many writes.
     busy_since: BTreeMap<GroupId, Duration>,
+    declined: Declined,
 }
+
+/// The large shards that were not worth a split, each with its size then.
+type Declined = Rc<RefCell<BTreeMap<GroupId, u64>>>;
 
 impl Keeper {
     pub(super) fn end(&mut self, chore: Chore) {
@@ -111,8 +116,9 @@ impl<E: Engine> Node<E> {
             let state = (&**self.slots.directory(), ledger);
             let busiest = self.ranges.keeper.busiest_key(&placement, state, (floor, now));
             let floor = (floor > ledger.floor() || !ledger.is_empty()).then_some(floor);
+            let declined = self.ranges.keeper.declined.clone();
             self.start_chore(config, Chore::Round, async move |cx| {
-                round(&cx, placement, floor, busiest).await
+                round(&cx, placement, floor, busiest, declined).await
             });
         }
         for id in expired {
@@ -162,6 +168,7 @@ async fn round(
     config: PlacementConfig,
     floor: Option<Revision>,
     busiest: Option<Bytes>,
+    declined: Declined,
 ) -> Result<(), Error> {
     let states = states(cx, &cx.directory()).await;
     if let Some(floor) = floor {
@@ -184,11 +191,20 @@ async fn round(
     let bytes_max = directory.placement().map(|it| it.split_bytes).filter(|bytes| *bytes > 0);
     let Some(bytes_max) = bytes_max else { return Ok(()) };
     let is_idle = |group: &GroupId| directory.range(*group).is_some_and(|it| it.is_idle());
-    let large =
-        states.iter().filter(|(group, it)| it.bytes > bytes_max && it.keys > 1 && is_idle(group));
-    match large.max_by_key(|(_, state)| state.bytes) {
-        Some((group, _)) => split(cx, Some(*group), None).await,
-        None if busiest.is_some() => split(cx, None, busiest).await,
+    let is_large = |(group, state): &(&GroupId, &ReplicaState)| {
+        let declined = declined.borrow().get(group).copied().unwrap_or(0);
+        // One that was not worth a split is looked at again when it has grown by a quarter of the limit.
+        state.bytes > bytes_max && state.bytes.abs_diff(declined) > bytes_max / 4 && is_idle(group)
+    };
+    declined.borrow_mut().retain(|group, _| directory.keys_of(*group).is_some());
+    match states.iter().filter(is_large).max_by_key(|(_, state)| state.bytes) {
+        Some((group, state)) => {
+            if !splits::split_by_size(cx, *group, bytes_max / 8).await? {
+                declined.borrow_mut().insert(*group, state.bytes);
+            }
+            Ok(())
+        }
+        None if busiest.is_some() => splits::split(cx, None, busiest).await,
         None => Ok(()),
     }
 }
@@ -217,85 +233,15 @@ pub(super) async fn list(cx: &Context) -> Result<Vec<RangeStatus>, Error> {
     Ok(all.collect())
 }
 
-/// Puts the keys of root into so many shards, which get about the same number of keys.
-pub(super) async fn begin(cx: &Context, shards: u32, replicas: u32) -> Result<(), Error> {
-    if !(1..=RANGES_MAX).contains(&shards) {
-        return Err(Error::Unsupported("so many shards; a keyspace begins with 1 to 64"));
+/// Has each shard that has a replica at a member show that a majority of it works.
+pub(super) async fn confirm(cx: &Context, member: NodeId) -> Result<(), Error> {
+    let directory = cx.view(false, Some(Vec::new())).await?.directory;
+    if directory.retired().iter().any(|shard| shard.is_at(member)) {
+        return Err(Error::ChangeUnderWay);
     }
-    cx.view(true, Some(Vec::new()))
-        .await?
-        .directory
-        .check_unsharded()
-        .map_err(Error::Unsupported)?;
-    let bounds = match dividers(cx, &KeyRange::all(), shards as usize).await? {
-        Some(bounds) => bounds,
-        // There are too few keys to go by. Most keys begin with a printable character.
-        None => (1..shards).map(|part| vec![(0x2f + part * 0x4c / shards) as u8].into()).collect(),
-    };
-    change_directory(cx, |view| view.directory.first_ranges(&bounds, replicas, &view.members)).await
-}
-
-/// Splits a shard in two.
-pub(super) async fn split(
-    cx: &Context,
-    group: Option<GroupId>,
-    at: Option<Bytes>,
-) -> Result<(), Error> {
-    let at = match (group, at) {
-        (_, Some(at)) => at,
-        (Some(group), None) => {
-            let directory = cx.view(true, Some(Vec::new())).await?.directory;
-            let range = directory.keys_of(group).ok_or(Error::Unsupported(
-                "a change of a shard that does not exist; see quorate shards list",
-            ))?;
-            let middle = dividers(cx, &range, 2).await?.and_then(|mut bounds| bounds.pop());
-            middle.ok_or(Error::Unsupported(
-                "a split of a shard with fewer than two keys, unless a key is named",
-            ))?
-        }
-        (None, None) => return Err(Error::Unsupported("a split that names no shard and no key")),
-    };
-    change_directory(cx, |view| view.directory.split_range(group, &at, &view.members)).await
-}
-
-/// Makes the next directory again if another change came first.
-async fn change_directory(
-    cx: &Context,
-    next: impl Fn(&View) -> Result<Directory, &'static str>,
-) -> Result<(), Error> {
-    cx.attempts(async |_| {
-        let next = next(&cx.view(true, Some(Vec::new())).await?).map_err(Error::Unsupported)?;
-        match cx.propose(proposal(&next)).await {
-            Err(Error::Store(StoreError::DirectoryChanged)) => Err(StoreError::Conflict.into()),
-            outcome => outcome.map(drop),
-        }
-    })
-    .await
-}
-
-/// The keys that divide a range into so many parts with about as many keys each; none if it has too few.
-async fn dividers(
-    cx: &Context,
-    range: &KeyRange,
-    parts: usize,
-) -> Result<Option<Vec<Bytes>>, Error> {
-    // Every `step`th key is kept, and the step doubles whenever there are too many.
-    let (mut sample, mut step, mut passed) = (Vec::new(), 1, 0);
-    let mut scan = Scan::new(range, Revision::LAST);
-    while parts > 1
-        && let Some((kvs, _)) = scan.next(cx, usize::MAX, true).await?
-    {
-        for kv in kvs {
-            if passed % step == 0 {
-                sample.push(Bytes::copy_from_slice(&kv.key));
-            }
-            passed += 1;
-            if sample.len() == 64 * parts {
-                sample = sample.into_iter().step_by(2).collect();
-                step *= 2;
-            }
-        }
+    let shards = directory.ranges().iter().filter(|shard| shard.is_at(member));
+    for reply in shards.map(|shard| cx.ask(shard.group(), Kind::Confirm(()))).collect::<Vec<_>>() {
+        reply.await?.ok_or(Error::ChangeUnderWay)?;
     }
-    let divider = |part: usize| sample[part * sample.len() / parts].clone();
-    Ok((parts == 1 || sample.len() >= parts).then(|| (1..parts).map(divider).collect()))
+    Ok(())
 }

@@ -84,7 +84,7 @@ fn done() -> NodeResponse {
 impl<E: Engine> StateMachine for RangeStore<E> {
     type Engine = E;
     type Own = Own;
-    /// A leader reads only to find out that it still leads.
+    /// Raft is asked for a read only to find out that the leader still leads.
     type Query = ();
     type Outgoing = SnapshotReader<E::View>;
     type Incoming = SnapshotWriter<E>;

@@ -8,7 +8,7 @@ use quorate_kv::request::{KeyValue, LeaseId, Revision};
 /// A question for one shard.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Question {
-    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5")]
+    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 7")]
     pub(super) kind: Option<Kind>,
     /// The replica answers once it is settled to this revision.
     #[prost(int64, tag = "6")]
@@ -30,6 +30,9 @@ pub(super) enum Kind {
     /// Only what every reply says.
     #[prost(message, tag = "5")]
     Status(()),
+    /// The same, once a majority has confirmed the shard's leader.
+    #[prost(message, tag = "7")]
+    Confirm(()),
 }
 
 /// A page of keys: see [`PageRequest`](quorate_kv::store::PageRequest).

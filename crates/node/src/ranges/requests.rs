@@ -15,7 +15,7 @@ use super::leases::{self, Ender};
 use super::read::{self, Scan};
 use super::tasks::{Context, Owner, View};
 use super::write::{self, Plan};
-use super::{answer, changes, keeper};
+use super::{answer, changes, keeper, splits};
 use crate::error::Error;
 use crate::levels::RANGES;
 use crate::node::{Config, DEFAULT_GROUP, Node};
@@ -39,6 +39,11 @@ pub enum RangesRequest {
         group: Option<GroupId>,
         /// The first key of the upper part; if none is given, that in the middle.
         at: Option<Bytes>,
+    },
+    /// Find out whether each shard that has a replica at a member has a leader that a majority follows.
+    Confirm {
+        /// The member.
+        member: NodeId,
     },
     /// Give changes, as [`History::read`](quorate_kv::watch::History::read) does.
     Changes {
@@ -70,7 +75,7 @@ pub enum RangesRequest {
 /// The answer to a [`RangesRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RangesReply {
-    /// The directory was changed.
+    /// It is done.
     Done,
     /// The shards, in the order of their keys.
     List(Vec<RangeStatus>),
@@ -229,10 +234,13 @@ async fn answer_request(cx: &Context, request: RangesRequest) -> Result<RangesRe
     let outcome = match request {
         RangesRequest::List => return keeper::list(cx).await.map(RangesReply::List),
         RangesRequest::Begin { shards, replicas } => {
-            return keeper::begin(cx, shards, replicas).await.map(|()| RangesReply::Done);
+            return splits::begin(cx, shards, replicas).await.map(|()| RangesReply::Done);
         }
         RangesRequest::Split { group, at } => {
-            return keeper::split(cx, group, at).await.map(|()| RangesReply::Done);
+            return splits::split(cx, group, at).await.map(|()| RangesReply::Done);
+        }
+        RangesRequest::Confirm { member } => {
+            return keeper::confirm(cx, member).await.map(|()| RangesReply::Done);
         }
         RangesRequest::Changes { from, upto, portion, prev_kv } => {
             let attempt =

@@ -9,6 +9,7 @@ use quorate_engine::Engine;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{KeyValue, LeaseId, Revision};
 use quorate_kv::store::{Allowance, PageRequest, Portion, Store};
+use quorate_protocols::consensus::raft;
 
 use super::RangeShard;
 use super::machine::Entry;
@@ -34,7 +35,8 @@ pub(super) struct Asker {
 /// Why a replica's Raft was asked.
 #[derive(Clone, Copy)]
 pub(super) enum Purpose {
-    Stage(Asker),
+    /// For a coordinator.
+    Question(Asker),
     Advance,
     /// Members come or go, or the leader hands over.
     Members,
@@ -125,7 +127,7 @@ pub(super) fn read<E: Engine>(store: &Store<E>, kind: &Kind) -> Result<Reply, St
                 |(at, place): (Revision, _)| Cursor { revision: at.0, place, ..Cursor::default() };
             Reply { items: changes.collect(), next: page.next.map(next), ..Reply::default() }
         }
-        Kind::Stage(_) | Kind::Status(()) => Reply::default(),
+        Kind::Stage(_) | Kind::Status(()) | Kind::Confirm(()) => Reply::default(),
     })
 }
 
@@ -166,10 +168,10 @@ impl<E: Engine> Node<E> {
         out: &mut Out<'_, Self>,
     ) {
         let (config, now) = (self.ranges.config.clone(), self.ranges.now());
-        let has_state = |it: &&RangeShard<E>| {
+        let has_state = |it: &&mut RangeShard<E>| {
             it.applied() >= FIRST && it.why_unusable(&config).is_none() && !it.is_stalled()
         };
-        let replica = self.ranges.replicas.get(&group).filter(has_state);
+        let replica = self.ranges.replicas.get_mut(&group).filter(has_state);
         let (Some(replica), Some(kind)) = (replica, question.kind) else {
             return self.tell(asker, Err(Unserved::NotNow), out);
         };
@@ -179,9 +181,14 @@ impl<E: Engine> Node<E> {
                 self.tell(asker, Err(Unserved::NoSpace), out);
             }
             Kind::Stage(stage) => {
-                let id = serving.name(group, Purpose::Stage(asker));
+                let id = serving.name(group, Purpose::Question(asker));
                 let request = Entry::Stage(stage).proposal();
                 self.step_range(group, Input::Ask { id, request }, out);
+            }
+            Kind::Confirm(()) => {
+                let id = serving.name(group, Purpose::Question(asker));
+                replica.queries.insert(id, ());
+                self.step_range(group, Input::Ask { id, request: raft::Request::Read }, out);
             }
             kind if replica.store.0.revision().0 >= question.needs => {
                 self.answer_read(asker, group, &kind, out);
@@ -245,7 +252,7 @@ impl<E: Engine> Node<E> {
             _ => Some(&Error::NotLeader),
         };
         match purpose {
-            Purpose::Stage(asker) => {
+            Purpose::Question(asker) => {
                 let replica = state_of(replica, &self.ranges.config);
                 let outcome = match error {
                     None => Ok(Reply { replica, ..Reply::default() }),
@@ -277,7 +284,7 @@ impl<E: Engine> Node<E> {
         let asked = asked.extract_if(.., |_, (of, _)| *of == group);
         let mut askers: Vec<Asker> = asked
             .filter_map(
-                |(_, (_, it))| if let Purpose::Stage(asker) = it { Some(asker) } else { None },
+                |(_, (_, it))| if let Purpose::Question(asker) = it { Some(asker) } else { None },
             )
             .collect();
         askers.extend(waiting.extract_if(.., |key, _| key.0 == group).map(|(_, read)| read.0));

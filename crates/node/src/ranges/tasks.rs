@@ -239,6 +239,10 @@ struct Task {
 }
 
 /// What came of a poll.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "it is short-lived, and a box would cost each request an allocation"
+)]
 pub(super) enum Polled {
     Calls(Vec<(Caller, Call)>),
     Over(Owner, NodeResponse),

@@ -8,11 +8,11 @@ use quorate_core::{NodeId, RequestId};
 use quorate_kv::request::{
     Command, Compare, CompareTarget, KeyRange, Operation, Query, RangeRequest, Relation, TxnRequest,
 };
-use quorate_node::Node;
 use quorate_node::levels::RANGES;
 use quorate_node::ranges::RangesRequest;
 use quorate_node::service::{NodeResponse, RequestBody};
-use quorate_sim::{Bounds, Clients, Cluster, Plan, Workload};
+use quorate_node::{DEFAULT_GROUP, Node};
+use quorate_sim::{Bounds, Clients, Cluster, Fault, Plan, Workload};
 
 use super::requests::put;
 use super::{ask, operator, simulate};
@@ -51,6 +51,10 @@ pub struct Setup {
     pub delay: Duration,
     /// How long a sync takes.
     pub sync: Duration,
+    /// Whether root's leader and one other node do not hear each other. Clients then ask a third.
+    pub has_bad_link: bool,
+    /// See [`PlacementConfig`](quorate_node::PlacementConfig). Such a shard splits within a second.
+    pub split_writes_per_second: u32,
 }
 
 /// What one request has cost on average.
@@ -62,6 +66,8 @@ pub struct Cost {
     pub messages_per_node: f64,
     /// Syncs of each node's log.
     pub syncs_per_node: f64,
+    /// How many shards there were in the end.
+    pub shards: usize,
 }
 
 /// Measures it.
@@ -71,7 +77,7 @@ pub struct Cost {
 pub fn measure(setup: Setup) -> Cost {
     let bounds = Bounds {
         nodes: setup.nodes,
-        safety: 2 * TIMES[2],
+        safety: 3 * TIMES[2],
         liveness: Duration::from_secs(60),
         ..Bounds::default()
     };
@@ -87,10 +93,13 @@ pub fn measure(setup: Setup) -> Cost {
         time: 0,
         counted: (0, 0),
         cost: None,
+        only: None,
     };
     let outcome = simulate(&plan, RANGES, meter, |config| {
         config.raft.append_bytes_max = 4 << 10;
         config.slot_shards_sleep_after = Some(10);
+        config.placement.split_writes_per_second = setup.split_writes_per_second;
+        config.placement.split_after = Duration::from_millis(500);
     });
     outcome.result.unwrap_or_else(|failure| panic!("{failure}"));
     outcome.workload.cost.expect("the verdict has seen it")
@@ -106,11 +115,27 @@ struct Meter {
     /// The messages and syncs before the measurement.
     counted: (u64, u64),
     cost: Option<Cost>,
+    /// The only node to ask, if there is one.
+    only: Option<NodeId>,
 }
 
 /// Keys that follow each other are far apart.
 fn key(number: u64) -> Bytes {
     format!("{:04}", number * 389 % KEYS).into()
+}
+
+/// Cuts root's leader off from one node. Returns a node that hears both.
+fn spoil_link(clients: &mut Clients<'_, Node>) -> NodeId {
+    let leads = |node: &Node| node.shard(DEFAULT_GROUP).is_some_and(|root| root.raft().is_leader());
+    let mut nodes: Vec<(bool, NodeId)> =
+        clients.cluster().live().map(|(id, node)| (!leads(node), id)).collect();
+    nodes.sort_unstable();
+    clients.inflict(Fault::SlowLink {
+        ends: (nodes[0].1, nodes[1].1),
+        by: 2 * TIMES[2],
+        lasts: 2 * TIMES[2],
+    });
+    nodes[2].1
 }
 
 impl Meter {
@@ -135,7 +160,7 @@ impl Meter {
                 failure: Vec::new(),
             })),
         };
-        let node = NodeId(1 + self.sent % self.setup.nodes as u64);
+        let node = self.only.unwrap_or(NodeId(1 + self.sent % self.setup.nodes as u64));
         self.open.insert(ask(clients, node, body).expect("no node is down"), clients.now().0);
     }
 }
@@ -163,6 +188,9 @@ impl Workload<Node> for Meter {
             )),
             (_, shards) => {
                 assert_eq!(operator::directory(&clients.cluster()).ranges().len(), shards as usize);
+                if self.setup.has_bad_link {
+                    self.only = Some(spoil_link(clients));
+                }
                 self.counted = (clients.counters().sent, clients.counters().syncs);
                 (0..self.setup.clients).for_each(|_| self.send(clients));
             }
@@ -187,6 +215,7 @@ impl Workload<Node> for Meter {
                 time: Duration::from_nanos(self.time / self.sent),
                 messages_per_node: share(clients.counters().sent - self.counted.0),
                 syncs_per_node: share(clients.counters().syncs - self.counted.1),
+                shards: operator::directory(&clients.cluster()).ranges().len(),
             });
         }
     }

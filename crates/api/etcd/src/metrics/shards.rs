@@ -1,4 +1,4 @@
-//! The metrics of the hash keyspace: totals, and some for each replica that this node has.
+//! The metrics of shards: totals, and in the hash keyspace some for each replica that this node has.
 
 use std::fmt;
 
@@ -8,6 +8,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use quorate_core::NodeId;
+use quorate_node::ranges::RangeStatus;
 use quorate_node::service::ShardStatus;
 
 use super::scrape::gauge;
@@ -58,6 +59,32 @@ impl Collector for Shards {
         let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
         for (shard, labels) in shown() {
             ConstCounter::new(shard.commands).encode(family.encode_family(&labels)?)?;
+        }
+        Ok(())
+    }
+}
+
+/// The shards of etcd's keyspace.
+#[derive(Debug)]
+pub(super) struct Ranges(pub(super) Vec<RangeStatus>);
+
+impl Collector for Ranges {
+    fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
+        if self.0.is_empty() {
+            return Ok(());
+        }
+        let changing = self.0.iter().filter(|shard| shard.is_moving || shard.is_beginning);
+        let leaderless = self.0.iter().filter(|shard| shard.leader.is_none());
+        for (name, help, count) in [
+            ("quorate_etcd_shards", "Shards of etcd's keyspace", self.0.len()),
+            (
+                "quorate_etcd_shards_changing",
+                "Those that begin, or change a replica",
+                changing.count(),
+            ),
+            ("quorate_etcd_shards_leaderless", "Those that name no leader", leaderless.count()),
+        ] {
+            gauge(&mut encoder, name, help, count as i64)?;
         }
         Ok(())
     }

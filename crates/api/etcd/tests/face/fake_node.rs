@@ -126,6 +126,7 @@ impl FakeNode {
             (
                 RequestBody::Slot { .. }
                 | RequestBody::Shards
+                | RequestBody::Ranges(_)
                 | RequestBody::Loops(_)
                 | RequestBody::Placement
                 | RequestBody::ChangePlacement(_)
