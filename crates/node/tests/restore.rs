@@ -10,7 +10,7 @@ use quorate_kv::request::{
 };
 use quorate_kv::store::Store;
 use quorate_kv::store::snapshot::SnapshotInfo;
-use quorate_node::restore::{Restore, RestoreError};
+use quorate_node::restore::{Restore, RestoreError, found_cluster};
 use quorate_protocols::consensus::raft::Membership;
 
 fn put(store: &mut Store, key: &str, value: &str) -> Revision {
@@ -79,6 +79,22 @@ fn a_restored_store_goes_on_from_the_revision_of_the_backup_or_from_a_higher_one
     assert_eq!(content(&raised, 0), content(&old, 0), "what is there stays as it is");
     assert_eq!(content(&raised, old.revision().0), Err(Error::Compacted));
     assert_eq!(put(&mut raised, "a", "4"), revision.next());
+}
+
+#[test]
+fn no_revision_that_clients_saw_after_the_backup_is_given_out_again() {
+    let mut lost = old_store();
+    let seen = put(&mut lost, "a", "after the backup");
+    let first_revision = |mutants| {
+        let mut backup = old_store();
+        backup.commit();
+        let backup = Store::open(backup.into_engine(), mutants).expect("it can be read");
+        let members = Membership::of_voters([NodeId(7)]);
+        let (_, engine) = found_cluster(backup, members, Some(100)).expect("it is whole");
+        put(&mut Store::open(engine, mutants).expect("it can be read"), "a", "after the restore")
+    };
+    assert!(first_revision(Mutants::NONE) > seen);
+    assert_eq!(first_revision(Mutants::only("restore_hands_out_revisions_again")), seen);
 }
 
 #[test]

@@ -48,6 +48,7 @@ const OUT_OF_REACH: &[&str] = &[
     "auth_ignores_bound_keys",
     "limits_count_when_applied",
     "refusal_leaves_traces",
+    "restore_hands_out_revisions_again",
     "snapshots_leave_the_level_behind",
     "writes_only_committed_entries_again",
     "sleeps_while_others_wait",

@@ -183,9 +183,7 @@ async fn begin_under_leader<B>(
 where
     B: Body<Data = Bytes> + Send + Unpin + 'static,
 {
-    if face.node.status().await?.leader.is_none() {
-        return Err(NodeError::NoLeader.into());
-    }
+    face.leader_monitor.require().await?;
     let lost = face.leader_monitor.lost();
     if method.waits_for_turn() {
         return tokio::select! {

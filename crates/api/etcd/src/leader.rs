@@ -5,27 +5,54 @@
 //! Kubernetes' API server does that, because its caches depend on its watches.
 
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use quorate_frontend::node_client::NodeClient;
+use quorate_node::error::Error;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 /// How often the node is asked for its leader within one election timeout.
 const CHECKS_PER_TIMEOUT: u32 = 4;
 /// For how many election timeouts there may be no leader, as in etcd: the first election may fail.
 const TIMEOUTS_WITHOUT_MAX: u32 = 3;
+/// For how many election timeouts after its start a node may be looking for its first leader.
+const TIMEOUTS_OF_A_START: u32 = 10;
 
 /// Asks the node for its leader, from the first call that requires one until the face is dropped.
 #[derive(Debug)]
 pub(crate) struct LeaderMonitor {
     node: NodeClient,
     election_timeout: Duration,
+    started: Instant,
+    has_had_leader: AtomicBool,
     is_lost: OnceLock<watch::Receiver<bool>>,
 }
 
 impl LeaderMonitor {
     pub(crate) fn new(node: NodeClient, election_timeout: Duration) -> Self {
-        LeaderMonitor { node, election_timeout, is_lost: OnceLock::new() }
+        LeaderMonitor {
+            node,
+            election_timeout,
+            started: Instant::now(),
+            has_had_leader: AtomicBool::new(false),
+            is_lost: OnceLock::new(),
+        }
+    }
+
+    /// Fails if the node has no leader. Just after its start it waits for one: etcd takes no calls until then, and its clients
+    /// give a watch up if they come back to a node that says it has none.
+    pub(crate) async fn require(&self) -> Result<(), Error> {
+        while self.node.status().await?.leader.is_none() {
+            let is_starting = self.started.elapsed() < self.election_timeout * TIMEOUTS_OF_A_START;
+            if !is_starting || self.has_had_leader.load(Ordering::Relaxed) {
+                return Err(Error::NoLeader);
+            }
+            tokio::time::sleep(self.election_timeout / CHECKS_PER_TIMEOUT).await;
+        }
+        self.has_had_leader.store(true, Ordering::Relaxed);
+        Ok(())
     }
 
     /// Ends once the node has had no leader for three election timeouts.

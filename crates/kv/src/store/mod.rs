@@ -163,6 +163,7 @@ pub const MUTANTS: &[&str] = &[
     "snapshots_leave_the_level_behind",
     "limits_count_when_applied",
     "refusal_leaves_traces",
+    "restore_hands_out_revisions_again",
 ];
 
 /// How high a revision may be raised without a write: as many again are left for what is written then.
@@ -634,7 +635,9 @@ impl<E: Engine> Store<E> {
         let Some(revision) = raised.filter(|raised| *raised <= REVISION_RAISED_MAX) else {
             return false;
         };
-        self.meta.revision = revision;
+        if !self.mutants.has("restore_hands_out_revisions_again") {
+            self.meta.revision = revision;
+        }
         self.is_meta_stale = true;
         true
     }

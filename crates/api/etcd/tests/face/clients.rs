@@ -38,7 +38,8 @@ fn assert_no_leader(refused: &Status) {
 #[tokio::test]
 async fn who_requires_a_leader_is_refused_where_there_is_none() {
     let node = FakeNode { is_leaderless: true, ..FakeNode::default() };
-    let served = Served::start(node.start()).await;
+    let config = FaceConfig { election_timeout: Duration::from_millis(20), ..config(NodeId(1)) };
+    let served = Served::start_with(config, node.start()).await;
     let get = || RangeRequest { key: "k".into(), serializable: true, ..Default::default() };
     served.kv().await.range(get()).await.expect("it is content with this node");
     let refused = served.kv().await.range(requiring_a_leader(get())).await;
@@ -47,6 +48,26 @@ async fn who_requires_a_leader_is_refused_where_there_is_none() {
     let mut client = WatchClient::new(served.channel().await);
     let refused = client.watch(requiring_a_leader(watches)).await;
     assert_no_leader(&refused.expect_err("there is none"));
+}
+
+#[tokio::test]
+async fn a_node_that_has_just_started_waits_for_its_first_leader_and_for_no_later_one() {
+    let node = FakeNode::default();
+    let has_none = node.has_lost_leader.clone();
+    has_none.store(true, Relaxed);
+    let served = Served::start(node.start()).await;
+    let get = async || {
+        let request = RangeRequest { key: "k".into(), serializable: true, ..Default::default() };
+        served.kv().await.range(requiring_a_leader(request)).await
+    };
+    let elect = async {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        has_none.store(false, Relaxed);
+    };
+    tokio::join!(get(), elect).0.expect("it has waited");
+    has_none.store(true, Relaxed);
+    let refused = tokio::time::timeout(Duration::from_secs(5), get()).await;
+    assert_no_leader(&refused.expect("it does not wait").expect_err("there is none"));
 }
 
 #[tokio::test]
