@@ -65,6 +65,7 @@ const { address, ids, user, picture } = JSON.parse(process.argv[1]);
         fills: all("#strip rect").map((segment) => getComputedStyle(segment).fill),
         colours: Object.fromEntries(all("#members li").map((card) =>
           [card.querySelector("h3 span").textContent, getComputedStyle(card).borderLeftColor])),
+        verdict: document.querySelector("#verdict").textContent,
         markup: all("main script, #range-rows code *").length,
         arcs: all("#ring path").length,
       };
@@ -97,12 +98,13 @@ def call(port: int, method: str, **fields: bytes) -> dict:
         return json.load(answer)
 
 
-def await_shards(port: int, count: int) -> list[int]:
+def await_shards(port: int, count: int, replicas: int = NODES) -> list[int]:
     """The ids of the shards in key order, once there are so many and each can be split."""
     deadline = time.monotonic() + SHARDS_WITHIN_S
     while True:
         ranges = call(port, "shards/ranges").get("ranges", [])
-        if len(ranges) == count and all(shard.get("leader") and not shard.get("is_beginning") for shard in ranges):
+        ready = [it for it in ranges if it.get("leader") and not it.get("is_beginning") and len(it["members"]) == replicas]
+        if len(ranges) == len(ready) == count:
             return [shard["id"] for shard in ranges]
         if time.monotonic() > deadline:
             sys.exit(f"FAILED  no {count} settled shards within {SHARDS_WITHIN_S} s: {ranges}")
@@ -153,6 +155,11 @@ def sharded_cluster(program: str, port: int, directory: Path, environment: dict[
             run("shards", "split", "--before", key)
             ids = await_shards(port, len(ids) + 1)
         check_shards(read_page(port, ids, "", environment))
+
+        run("shards", "placement", "--replicas", "1")
+        await_shards(port, len(ids), replicas=1)
+        verdict = read_page(port, ids, "", environment)["verdict"]
+        holds("with one replica of each shard, no member may fail", "None of them may fail" in verdict, verdict)
 
         run("user", "add", "root:secret")
         run("user", "grant-role", "root", "root")

@@ -22,8 +22,8 @@ export function rate(before, now, ...names) {
 
 const NUMBERS = ["None", "One", "Two", "Three", "Four"];
 
-/** How the cluster is, in a sentence or two, and whether that is well. */
-export function verdict(members) {
+/** How the cluster is, in a sentence or two, and whether that is well. A shard may be on fewer members than there are. */
+export function verdict(members, shards) {
   const voters = members.filter((member) => !member.isLearner);
   const silent = voters.filter((member) => !member.now);
   const majority = Math.floor(voters.length / 2) + 1;
@@ -34,13 +34,18 @@ export function verdict(members) {
     return { isWell: false, text: `${wait} ${majority} of ${voters.length} members must reach each other; ${answering} answer here.` };
   }
   if (voters.length === 1) return { isWell: true, text: `${leader.name} is the only member.` };
-  const spare = answering - majority;
+  const answers = (id) => members.some((member) => member.id === id && member.now);
+  const spares = shards.map((shard) => shard.members.filter(answers).length - Math.floor(shard.members.length / 2) - 1);
+  const spare = Math.min(answering - majority, ...spares);
   if (silent.length === 0) {
-    return { isWell: true, text: `All ${voters.length} members answer, and ${leader.name} leads. ${mayFail(spare, "of them")}` };
+    const text = `All ${voters.length} members answer, and ${leader.name} leads. ${mayFail(Math.max(spare, 0), "of them")}`;
+    return { isWell: true, text };
   }
   const names = silent.map((member) => member.name).join(", ");
   const verb = silent.length === 1 ? "does" : "do";
-  return { isWell: false, text: `${names} ${verb} not answer here. ${leader.name} leads. ${mayFail(Math.max(spare, 0), "of the others")}` };
+  const lost = spares.filter((spare) => spare < 0).length;
+  const rest = lost ? `${lost} of ${shards.length} shards have no majority here.` : mayFail(Math.max(spare, 0), "of the others");
+  return { isWell: false, text: `${names} ${verb} not answer here. ${leader.name} leads. ${rest}` };
 }
 
 function mayFail(spare, ofWhom) {

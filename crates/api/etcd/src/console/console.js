@@ -160,10 +160,10 @@ function troubles() {
 }
 
 function draw() {
-  const said = verdict(members);
+  const shards = withRates(mergeShards(members));
+  const said = verdict(members, [...shards, ...ranges]);
   tell(said.text, said.isWell);
   $("troubles").replaceChildren(...troubles().map((text) => Object.assign(document.createElement("li"), { textContent: text })));
-  const shards = withRates(mergeShards(members));
   remember(shards);
   drawMembers($("members"), members, leaderOf(members));
   drawLoad($("load"), histories.filter((_, at) => at < 2 || shards.length > 0));
