@@ -20,6 +20,8 @@ Json = dict[str, Any]
 OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 BEGUN_WITHIN_S = 60
 PAUSE_S = 0.7
+# The first changes follow each other more closely, for scripts that take only seconds.
+FIRST_CHANGES, FIRST_PAUSE_S = 12, 0.15
 # Shards are not merged, so the splits must end.
 SPLITS_MAX = 32
 
@@ -43,12 +45,16 @@ def shards(endpoint: str, token: str = "") -> list[Json]:
     return list(ask(endpoint, "shards/ranges", token).get("ranges", []))
 
 
-def wait_for_rest(endpoint: str, token: str = "") -> list[Json]:
-    """The shards, once there are some and each has a leader and is in its place."""
+def is_at_rest(shard: Json) -> bool:
+    return bool(shard.get("leader")) and not shard.get("is_beginning") and not shard.get("is_moving")
+
+
+def wait_for_rest(endpoint: str, token: str = "", replicas: int | None = None) -> list[Json]:
+    """The shards, once there are some and each has a leader, is in its place, and has so many replicas."""
     deadline = time.monotonic() + BEGUN_WITHIN_S
     while True:
         found = shards(endpoint, token)
-        if found and all(it.get("leader") and not it.get("is_beginning") and not it.get("is_moving") for it in found):
+        if found and all(is_at_rest(it) and replicas in (None, len(it["members"])) for it in found):
             return found
         if time.monotonic() > deadline:
             raise Refused(f"the shards have not come to rest within {BEGUN_WITHIN_S} s: {found}")
@@ -66,10 +72,11 @@ class Resharding(threading.Thread):
         wait_for_rest(endpoints[0])
         # Replicas can move only where a member has none.
         ask(endpoints[0], "shards/configure", replicas=replicas)
+        wait_for_rest(endpoints[0], replicas=replicas)
 
     def run(self) -> None:
         chance = random.Random(1)
-        while not self.is_over.wait(PAUSE_S):
+        while not self.is_over.wait(FIRST_PAUSE_S if self.splits + self.moves < FIRST_CHANGES else PAUSE_S):
             try:
                 self.change(chance.choice(self.endpoints), chance)
             except (Refused, OSError):
@@ -77,9 +84,12 @@ class Resharding(threading.Thread):
                 pass
 
     def change(self, endpoint: str, chance: random.Random) -> None:
-        fullest = max(shards(endpoint), key=lambda it: (int(it.get("keys", 0)), chance.random()))
+        resting = [shard for shard in shards(endpoint) if is_at_rest(shard)]
+        if not resting:
+            return
+        fullest = max(resting, key=lambda it: (int(it.get("keys", 0)), chance.random()))
         others = [member for member in self.members if member not in fullest["members"]]
-        if self.splits < SPLITS_MAX and (not others or chance.random() < 0.4):
+        if self.splits < SPLITS_MAX and (not others or self.splits <= self.moves // 2):
             if int(fullest.get("keys", 0)) > 1:
                 ask(endpoint, "shards/splitrange", id=fullest["id"])
             else:

@@ -132,7 +132,7 @@ def one_large_key(endpoint: str) -> None:
 def lost_majority(cluster: QuorateCluster, token: str) -> None:
     endpoint = cluster.endpoints()[0]
     ask(endpoint, "shards/configure", token, replicas=1)
-    until("each shard has one replica", lambda: all(len(it["members"]) == 1 for it in wait_for_rest(endpoint, token)))
+    wait_for_rest(endpoint, token, replicas=1)
     os.kill(cluster.pids()[2], signal.SIGKILL)
     log = cluster.directory / "cluster" / "n1" / "log"
     until("the log says so", lambda: "shards have no leader" in log.read_text())

@@ -92,7 +92,8 @@ impl Face {
     ) -> Result<wire::StatusResponse, Error> {
         let status = self.node.status().await?;
         let members = self.node.members(false).await?.members;
-        let in_use = status.bytes.min(status.occupied_bytes);
+        // Never 0, as in etcd, also at a member without keys: JSON would leave the field out.
+        let in_use = status.bytes.max(1).min(status.occupied_bytes);
         let as_wire = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
         let mut errors = Vec::new();
         if status.leader.is_none() {
