@@ -314,8 +314,8 @@ pub struct Compare {
 }
 
 impl Compare {
-    /// Whether the condition holds for one key of its range. A key that is not there has 0 for all numbers, and its value compares
-    /// with nothing.
+    /// Whether the condition holds for one key of its range. A key that is not there has 0 for all numbers, and its value
+    /// compares with nothing.
     pub fn holds_for(&self, kv: Option<&KeyValue>) -> bool {
         let ordering = match &self.target {
             CompareTarget::Version(expected) => kv.map_or(0, |kv| kv.version).cmp(expected),

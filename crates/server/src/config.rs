@@ -425,10 +425,7 @@ impl Config {
             listen_metrics: metrics,
             listen_redis,
             redis_port_offset: settings.redis_port_offset,
-            shards: match settings.shards {
-                0 => 0,
-                shards => limits::count("shards", shards, RANGES_MAX)?,
-            },
+            shards: limits::count_or_none("shards", settings.shards, RANGES_MAX)?,
             redis_shards: limits::count("redis-shards", settings.redis_shards, SHARDS_MAX)?,
             event_loops: limits::count("event-loops", settings.event_loops, EVENT_LOOPS_MAX)?,
             advertise_client_urls,

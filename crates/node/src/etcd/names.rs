@@ -1,5 +1,5 @@
-//! Raft needs the names of proposals to rise. Those of clients do, and so do those of the node's own tasks, but not both together.
-//! So from a task's first proposal on, all get new names. Without shards none does.
+//! Raft needs the names of proposals to rise. Those of clients do, and so do those of the node's own tasks, but not both
+//! together. So from a task's first proposal on, all get new names. Without shards none does.
 
 use std::collections::BTreeMap;
 

@@ -131,22 +131,33 @@ impl<E: Engine> Shard<E> {
                     Ok(()) if is_sharded && reads_keys(&query) => {
                         coordinate(principal, RequestBody::Query { query, serializable })
                     }
-                    Ok(()) if serializable => Admitted::Answer(match self.why_unusable(config) {
-                        Some(error) => self.done(Err(error)),
-                        None => self.answer(&Asked { principal, query }),
-                    }),
-                    // Raft bounds the reads it has under way; those that wait for the store to catch up are ours to bound.
-                    Ok(()) if self.readable.len() >= config.raft.requests_max => {
-                        Admitted::Answer(self.done(Err(Error::TooManyRequests)))
-                    }
-                    Ok(()) => {
-                        self.queries.insert(id, Asked { principal, query });
-                        Admitted::Ask(raft::Request::Read)
-                    }
+                    Ok(()) => self.admit_read(config, id, Asked { principal, query }, serializable),
                     Err(error) => Admitted::Answer(self.done(Err(error))),
                 }
             }
         }
+    }
+
+    /// A valid query that this replica's own store can answer.
+    fn admit_read(
+        &mut self,
+        config: &Config,
+        id: RequestId,
+        asked: Asked,
+        serializable: bool,
+    ) -> Admitted {
+        if serializable {
+            return Admitted::Answer(match self.why_unusable(config) {
+                Some(error) => self.done(Err(error)),
+                None => self.answer(&asked),
+            });
+        }
+        // Raft bounds the reads it has under way; those that wait for the store to catch up are ours to bound.
+        if self.readable.len() >= config.raft.requests_max {
+            return Admitted::Answer(self.done(Err(Error::TooManyRequests)));
+        }
+        self.queries.insert(id, asked);
+        Admitted::Ask(raft::Request::Read)
     }
 
     /// A hash of the store up to a revision, which the caller computes.

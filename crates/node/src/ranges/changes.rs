@@ -9,8 +9,8 @@ use super::messages::{ChangesWanted, Cursor, Item, Kind, Reply};
 use super::tasks::Context;
 use crate::error::Error;
 
-/// The changes from one revision on, and none after `upto`: all, or about as many whole revisions as the portion has room for, and
-/// at least one. It is `Conflict` if a shard was split or compacted meanwhile.
+/// The changes from one revision on, and none after `upto`: all, or about as many whole revisions as the portion has room for,
+/// and at least one. It is `Conflict` if a shard was split or compacted meanwhile.
 pub(super) async fn read(
     cx: &Context,
     (from, upto): (Revision, Revision),

@@ -82,6 +82,11 @@ pub(super) fn count(flag: &'static str, value: usize, most: u32) -> Result<u32, 
     check_range(flag, value, 1, most as usize).map(|count| count as u32)
 }
 
+/// A number from 0 to `most`.
+pub(super) fn count_or_none(flag: &'static str, value: usize, most: u32) -> Result<u32, BadValue> {
+    check_range(flag, value, 0, most as usize).map(|count| count as u32)
+}
+
 fn bad(flag: &'static str, value: &str, fault: &'static str) -> BadValue {
     BadValue { flag, value: value.into(), fault }
 }

@@ -20,8 +20,8 @@ use crate::store::layout::live_key;
 use crate::store::{Allowance, AuthTable, Binding, Store};
 
 impl Store {
-    /// A store that has only these users and bound keys. It judges the requests of a sharded keyspace, whose users are in root and
-    /// whose keys are in the shards.
+    /// A store that has only these users and bound keys. It judges the requests of a sharded keyspace, whose users are in root
+    /// and whose keys are in the shards.
     pub fn for_permissions(auth: Arc<AuthTable>, bindings: &[Binding]) -> Self {
         let mut store = Store { auth, ..Store::in_memory() };
         for (lease, key) in bindings {
