@@ -76,6 +76,8 @@ pub const MUTANTS: &[&str] = &[
     "copies_before_the_last_commit",
     "drops_a_parent_early",
     "idle_shard_never_settles",
+    "promotes_a_former_replica",
+    "follows_an_outdated_directory",
 ];
 
 /// The part of a node that has to do with the shards of etcd's keyspace.

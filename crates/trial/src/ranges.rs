@@ -54,7 +54,7 @@ pub fn judge(mutants: Mutants, plan: &Plan) -> Outcome<RangeTrial> {
     let trial = RangeTrial {
         judge: Judge::default(),
         requests: Requests::default(),
-        operator: Operator::new([1, 2, 4][choose(23, 3)], [0, 3, 2][choose(2, 3)]),
+        operator: Operator::new([1, 2, 4][choose(23, 3)], [0, 3, 2, 1][choose(31, 4)]),
         open: BTreeMap::new(),
         operations_left: plan.bounds.operations,
         watched: [Revision(1); 2],

@@ -18,6 +18,7 @@ use crate::effects::EffectAdapter;
 use crate::node::{DEFAULT_GROUP, Node, Timer};
 use crate::replica::Replica;
 use crate::replica::birth::{FIRST, first_marker, remember};
+use crate::replica::placing;
 use crate::slots::Found;
 use crate::trees::Fill;
 
@@ -64,7 +65,11 @@ impl<E: Engine> Node<E> {
                 self.begin_range(group, engine, durable, out);
             }
         }
-        let is_former = |group: &GroupId| directory.range(*group).is_none_or(|it| !it.is_at(me));
+        let is_former = |group: &GroupId| {
+            let raft = self.ranges.replicas[group].raft();
+            directory.range(*group).is_none_or(|it| !it.is_at(me))
+                && !placing::is_outdated(&self.ranges.config, raft, directory.version)
+        };
         let former: Vec<GroupId> = self.ranges.replicas.keys().copied().filter(is_former).collect();
         former.into_iter().for_each(|group| self.remove_range(group, out));
     }

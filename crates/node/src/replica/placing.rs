@@ -1,10 +1,14 @@
 //! How a shard's leader makes its members those that the directory wants. `root` are the members of the cluster.
+//!
+//! Nodes learn a directory at different times. A node that left a shard and is wanted back may still have its former replica,
+//! and remove it later, by a directory that is outdated. So the entry that takes a node in names the version of the directory
+//! that wants it. A replica gets its vote only once it has that entry, and from then on no older directory counts for it.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_core::NodeId;
-use quorate_protocols::consensus::raft::{self, Change, Membership, Raft, Standing};
+use quorate_protocols::consensus::raft::{self, Change, Index, Membership, Raft, Standing};
 
 use crate::directory::ShardEntry;
 use crate::members::MemberInfo;
@@ -13,7 +17,8 @@ use crate::node::Config;
 /// What a leader is to do next about its members.
 pub(crate) enum Next {
     Change(Change),
-    /// A learner was removed from the cluster, and is about to stop. The balancer cancels the move.
+    /// A learner is behind, or this node's directory is. Or a learner was removed from the cluster, and the balancer is about
+    /// to cancel the move.
     Wait,
     Done,
 }
@@ -23,8 +28,11 @@ pub(crate) fn next_change(
     config: &Config,
     raft: &Raft,
     root: &Membership,
-    shard: &ShardEntry,
+    (shard, version): (&ShardEntry, u64),
 ) -> Next {
+    if is_outdated(config, raft, version) {
+        return Next::Wait;
+    }
     let members = raft.membership();
     let standing = |node: NodeId| members.get(node).map(|member| member.standing);
     let missing = shard.nodes().find(|node| standing(*node).is_none());
@@ -34,12 +42,35 @@ pub(crate) fn next_change(
     let former =
         former.min_by_key(|node| (raft.is_active(&config.raft, *node), *node == config.raft.me));
     match (missing, learner, former) {
-        (Some(node), ..) => Next::Change(Change::AddLearner { node, context: Bytes::new() }),
+        (Some(node), ..) => {
+            let context = Bytes::copy_from_slice(&version.to_be_bytes());
+            Next::Change(Change::AddLearner { node, context })
+        }
         (_, Some(node), _) if root.get(node).is_none() => Next::Wait,
+        (_, Some(node), _) if !knows_the_members(config, raft, node) => Next::Wait,
         (_, Some(node), _) => Next::Change(Change::Promote { node }),
         (.., Some(node)) => Next::Change(Change::Remove { node }),
         (None, None, None) => Next::Done,
     }
+}
+
+/// Whether a member of this replica's shard was taken in by a newer directory than that of this version.
+pub(crate) fn is_outdated(config: &Config, raft: &Raft, version: u64) -> bool {
+    let wanted_by =
+        |member: &raft::Member| member.context[..].try_into().map_or(0, u64::from_be_bytes);
+    raft.membership().members.values().any(|member| wanted_by(member) > version)
+        && !config.mutants().has("follows_an_outdated_directory")
+}
+
+/// Whether a node has acknowledged the last change of the members. An answer of its former replica may still be on its way.
+fn knows_the_members(config: &Config, raft: &Raft, node: NodeId) -> bool {
+    let log = raft.log();
+    let lacks_no_change = |held: Index| {
+        let mut lacked = (held.0 + 1..=log.last_index().0).map(|index| log.get(Index(index)));
+        lacked.all(|entry| entry.is_some_and(|entry| entry.membership.is_none()))
+    };
+    raft.acknowledged(node).is_some_and(lacks_no_change)
+        || config.mutants().has("promotes_a_former_replica")
 }
 
 /// Whether a member leads, and its shard has committed the members that the directory wants.

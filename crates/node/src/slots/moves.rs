@@ -41,8 +41,9 @@ impl<E: Engine> Slots<E> {
         }
         let members = replica.raft().membership();
         let me = self.config.raft.me;
+        let wanted = (shard, self.directory.version);
         let change =
-            match placing::next_change(&self.config, replica.raft(), &self.root_members, shard) {
+            match placing::next_change(&self.config, replica.raft(), &self.root_members, wanted) {
                 Next::Change(change) => change,
                 Next::Wait => return true,
                 Next::Done => return shard.is_moving() && self.confirm(group, shared, out),
@@ -97,7 +98,13 @@ impl<E: Engine> Slots<E> {
         // Until the upper half of a split is copied, the old shard's files may be the only ones that have it.
         let is_copied = |group: &GroupId| self.children.iter().any(|(parent, _)| parent == group);
         let is_former = |group: &GroupId| {
-            self.directory.shard(*group).is_some_and(|shard| !shard.is_at(me)) && !is_copied(group)
+            self.directory.shard(*group).is_some_and(|shard| !shard.is_at(me))
+                && !is_copied(group)
+                && !placing::is_outdated(
+                    &self.config,
+                    self.replicas[group].raft(),
+                    self.directory.version,
+                )
         };
         let former: Vec<GroupId> = self.replicas.keys().copied().filter(is_former).collect();
         for group in former {

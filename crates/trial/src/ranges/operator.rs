@@ -1,4 +1,5 @@
-//! The operator of a keyspace with shards: has the level raised and the shards begin, and then splits and moves some.
+//! The operator of a keyspace with shards: has the level raised and the shards begin, and then splits some, and moves
+//! replicas there and back.
 
 use std::collections::BTreeMap;
 
@@ -99,7 +100,15 @@ impl Operator {
         for shard in directory.ranges().iter().filter(|shard| !shard.is_moving()) {
             let nodes: Vec<NodeId> = shard.nodes().collect();
             let before = self.places.insert(shard.group(), nodes.clone());
-            self.moves += u64::from(before.is_some_and(|before| before != nodes));
+            let Some(before) = before.filter(|before| *before != nodes) else { continue };
+            self.moves += 1;
+            // The node that has left may not know it yet.
+            let from = nodes.iter().find(|node| !before.contains(node));
+            let to = before.iter().find(|node| !nodes.contains(node));
+            if let (Some(&from), Some(&to), false) = (from, to, clients.is_healed()) {
+                let node = clients.any_node();
+                ask(clients, node, RequestBody::MoveReplica { group: shard.group(), from, to });
+            }
         }
         for node in clients.cluster().nodes() {
             ask(clients, node, RequestBody::Tick);
