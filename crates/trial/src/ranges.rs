@@ -77,6 +77,8 @@ pub fn judge(mutants: Mutants, plan: &Plan) -> Outcome<RangeTrial> {
         config.placement = PlacementConfig {
             interval: Duration::from_millis(100),
             split_after: Duration::from_millis(200),
+            // The shorter time has moves cancelled.
+            down_after: Duration::from_millis([10_000, 300][choose(37, 2)]),
             shards_max: 6,
             split_writes_per_second: [5_000, 10][choose(29, 2)],
             commit_within: Duration::from_millis([1_000, 200][choose(3, 2)]),

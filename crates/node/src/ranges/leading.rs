@@ -99,44 +99,32 @@ impl<E: Engine> Node<E> {
         let can_take_over = |node: &_| placing::can_take_over(&config, raft, root, *node);
         let is_busy = replica.own.change.is_some()
             || !Arc::ptr_eq(raft.membership(), raft.committed_membership());
-        let (purpose, request) =
-            match placing::next_change(&config, raft, root, (shard, directory.version)) {
-                Next::Wait => return,
-                Next::Change(_) if is_busy => return,
-                Next::Change(change) => {
-                    // A leader that leaves hands over first, once in a term.
-                    let is_leaving = change == Change::Remove { node: config.raft.me };
-                    let mut heirs = shard.preferred_leader().into_iter().chain(shard.nodes());
-                    match heirs.find(can_take_over) {
-                        Some(heir) if is_leaving && replica.own.left_in != raft.term() => {
-                            replica.own.left_in = raft.term();
-                            (Purpose::Members, raft::Request::Transfer(heir))
-                        }
-                        _ => (Purpose::Members, raft::Request::ChangeMembership(change)),
+        let request = match placing::next_change(&config, raft, root, (shard, directory.version)) {
+            Next::Wait => return,
+            Next::Change(_) if is_busy => return,
+            Next::Change(change) => {
+                // A leader that leaves hands over first, once in a term.
+                let is_leaving = change == Change::Remove { node: config.raft.me };
+                let mut heirs = shard.preferred_leader().into_iter().chain(shard.nodes());
+                match heirs.find(can_take_over) {
+                    Some(heir) if is_leaving && replica.own.left_in != raft.term() => {
+                        replica.own.left_in = raft.term();
+                        raft::Request::Transfer(heir)
                     }
+                    _ => placing::noting(raft, change, directory.version),
                 }
-                Next::Done if shard.is_moving() => {
-                    if replica.own.led_at == directory.version || replica.own.is_confirming {
-                        return;
-                    }
-                    replica.own.is_confirming = true;
-                    (Purpose::Confirm { version: directory.version }, raft::Request::Read)
+            }
+            Next::Done => {
+                let is_balancing = directory.placement().is_some_and(|it| it.is_balancing);
+                match shard.preferred_leader().filter(can_take_over) {
+                    Some(heir) if is_due && is_balancing => raft::Request::Transfer(heir),
+                    _ => return,
                 }
-                Next::Done => {
-                    let is_balancing = directory.placement().is_some_and(|it| it.is_balancing);
-                    match shard.preferred_leader().filter(can_take_over) {
-                        Some(heir) if is_due && is_balancing => {
-                            (Purpose::Members, raft::Request::Transfer(heir))
-                        }
-                        _ => return,
-                    }
-                }
-            };
-        let id = self.ranges.serving.name(group, purpose);
-        match request {
-            raft::Request::ChangeMembership(_) => replica.own.change = Some(id),
-            raft::Request::Read => drop(replica.queries.insert(id, ())),
-            _ => {}
+            }
+        };
+        let id = self.ranges.serving.name(group, Purpose::Members);
+        if let raft::Request::ChangeMembership(_) = request {
+            replica.own.change = Some(id);
         }
         self.step_range(group, Input::Ask { id, request }, out);
     }
@@ -146,7 +134,7 @@ impl<E: Engine> Node<E> {
         let directory = self.slots.directory();
         let is_done = |shard: &&ShardEntry| {
             self.ranges.replica(shard.group()).is_some_and(|replica| {
-                replica.own.led_at == directory.version && placing::has_moved(replica.raft(), shard)
+                placing::has_moved(&self.ranges.config, replica.raft(), (shard, directory.version))
             })
         };
         let done = directory.ranges().iter().filter(|shard| shard.is_moving()).find(is_done)?;

@@ -33,10 +33,6 @@ pub struct Own {
     pub(super) is_advancing: bool,
     /// The shard's last commit in the ledger, at the last look and at the one before.
     pub(super) last_commits: [Revision; 2],
-    /// Whether it is finding out if it still leads.
-    pub(super) is_confirming: bool,
-    /// The version of the directory that was known when it last found that it leads.
-    pub(super) led_at: u64,
     /// The term in which it has tried to hand over because it is leaving the shard.
     pub(super) left_in: Term,
     /// How often it has become another replica's state.

@@ -40,10 +40,6 @@ pub(super) enum Purpose {
     Advance,
     /// Members come or go, or the leader hands over.
     Members,
-    /// It finds out whether it still leads, having this version of the directory.
-    Confirm {
-        version: u64,
-    },
 }
 
 /// Why a replica has no reply.
@@ -266,12 +262,6 @@ impl<E: Engine> Node<E> {
                 // After a refusal the next look tries again.
                 if error.is_none() {
                     self.advance(group, false, out);
-                }
-            }
-            Purpose::Confirm { version } => {
-                replica.own.is_confirming = false;
-                if error.is_none() {
-                    replica.own.led_at = version;
                 }
             }
             Purpose::Members => {}

@@ -1,8 +1,9 @@
 //! How a shard's leader makes its members those that the directory wants. `root` are the members of the cluster.
 //!
-//! Nodes learn a directory at different times. A node that left a shard and is wanted back may still have its former replica,
-//! and remove it later, by a directory that is outdated. So the entry that takes a node in names the version of the directory
-//! that wants it. A replica gets its vote only once it has that entry, and from then on no older directory counts for it.
+//! Nodes learn a directory at different times. By an outdated one, a leader could undo a move whose old replica is about to be
+//! removed, and a node could remove a replica that its shard has taken in again. So each change of a shard's members *notes* the
+//! version of the directory that it follows, in the members' contexts, and no older one counts for a replica that has the note.
+//! A move is complete only by a version that is noted, and a learner gets its vote only once it has the note.
 
 use std::sync::Arc;
 
@@ -42,24 +43,43 @@ pub(crate) fn next_change(
     let former =
         former.min_by_key(|node| (raft.is_active(&config.raft, *node), *node == config.raft.me));
     match (missing, learner, former) {
-        (Some(node), ..) => {
-            let context = Bytes::copy_from_slice(&version.to_be_bytes());
-            Next::Change(Change::AddLearner { node, context })
-        }
+        (Some(node), ..) => Next::Change(Change::AddLearner { node, context: note(version) }),
         (_, Some(node), _) if root.get(node).is_none() => Next::Wait,
         (_, Some(node), _) if !knows_the_members(config, raft, node) => Next::Wait,
         (_, Some(node), _) => Next::Change(Change::Promote { node }),
         (.., Some(node)) => Next::Change(Change::Remove { node }),
-        (None, None, None) => Next::Done,
+        // The members are right, and only the note is missing.
+        _ if shard.is_moving() && !is_noted(config, members, version) => {
+            Next::Change(Change::All(Vec::new()))
+        }
+        _ => Next::Done,
     }
 }
 
-/// Whether a member of this replica's shard was taken in by a newer directory than that of this version.
+fn note(version: u64) -> Bytes {
+    Bytes::copy_from_slice(&version.to_be_bytes())
+}
+
+/// The version that the last change of these members followed; 0 if it is not noted.
+fn noted(members: &Membership) -> u64 {
+    let of = |member: &raft::Member| member.context[..].try_into().map_or(0, u64::from_be_bytes);
+    members.members.values().map(of).max().unwrap_or(0)
+}
+
+fn is_noted(config: &Config, members: &Membership, version: u64) -> bool {
+    noted(members) == version || config.mutants().has("completes_a_move_without_a_note")
+}
+
+/// The request for a change that follows this version of the directory.
+pub(crate) fn noting(raft: &Raft, change: Change, version: u64) -> raft::Request {
+    let update = |node: &NodeId| Change::Update { node: *node, context: note(version) };
+    let updates = raft.membership().members.keys().map(update);
+    raft::Request::ChangeMembership(Change::All(updates.chain([change]).collect()))
+}
+
+/// Whether this replica's shard has followed a newer directory than that of this version.
 pub(crate) fn is_outdated(config: &Config, raft: &Raft, version: u64) -> bool {
-    let wanted_by =
-        |member: &raft::Member| member.context[..].try_into().map_or(0, u64::from_be_bytes);
-    raft.membership().members.values().any(|member| wanted_by(member) > version)
-        && !config.mutants().has("follows_an_outdated_directory")
+    noted(raft.membership()) > version && !config.mutants().has("follows_an_outdated_directory")
 }
 
 /// Whether a node has acknowledged the last change of the members. An answer of its former replica may still be on its way.
@@ -74,13 +94,18 @@ fn knows_the_members(config: &Config, raft: &Raft, node: NodeId) -> bool {
 }
 
 /// Whether a member leads, and its shard has committed the members that the directory wants.
-pub(crate) fn has_moved(raft: &Raft, shard: &ShardEntry) -> bool {
+pub(crate) fn has_moved(
+    config: &Config,
+    raft: &Raft,
+    (shard, version): (&ShardEntry, u64),
+) -> bool {
     let members = raft.committed_membership();
     // One that has lost its memory is not waited for: it may never get its vote back.
     let has_learner = members.members.values().any(|it| it.standing == Standing::Learner);
     raft.is_leader()
         && Arc::ptr_eq(members, raft.membership())
         && !has_learner
+        && is_noted(config, members, version)
         && members.members.keys().copied().eq(shard.nodes())
 }
 

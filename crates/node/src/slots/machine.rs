@@ -41,10 +41,6 @@ pub struct Own<E: Engine> {
     pub(super) change: Option<RequestId>,
     /// Whether a split is proposed.
     pub(super) is_splitting: bool,
-    /// Whether it is finding out if it still leads.
-    pub(super) is_confirming: bool,
-    /// The version of the directory that was known when it last found that it leads.
-    pub(super) led_at: u64,
     /// How many commands it has carried out since the node started.
     pub(super) commands: u64,
     /// Requests that wait for an element.
@@ -132,8 +128,6 @@ impl<E: Engine> StateMachine for Store<E> {
             children: Vec::new(),
             change: None,
             is_splitting: false,
-            is_confirming: false,
-            led_at: 0,
             commands: 0,
             waits: Waits::default(),
             scripts: Scripts::default(),

@@ -3,19 +3,18 @@
 //! 1. Root changes the nodes that the directory wants a replica at. The new node begins with an empty one.
 //! 2. The shard's leader makes its members those nodes, one step at a time: it takes the new one in without a vote, gives it a
 //!    vote once it has caught up, and lets the old one go.
-//! 3. The leader has root note that the old node has left. First it makes sure that it still leads: another leader may have
-//!    taken the old node in again since. Only then does that node remove its replica, and keeps a mark that it
-//!    had one: if it gets another one later, that one does not vote before the others know that it remembers nothing.
+//! 3. The leader has root note that the old node has left. Only then does that node remove its replica, and keeps a mark
+//!    that it had one: if it gets another one later, that one does not vote before the others know that it remembers nothing.
+//!
+//! `replica/placing.rs` says why this is safe although nodes learn of the steps at different times.
 
 use std::sync::Arc;
 
 use quorate_core::{GroupId, Input, Out};
 use quorate_engine::Engine;
 use quorate_protocols::consensus::raft::{self, Change};
-use quorate_redis::{Command, Slot};
 
 use super::Slots;
-use super::machine::Read;
 use super::requests::Origin;
 use crate::directory::Directory;
 use crate::effects::Shared;
@@ -46,7 +45,7 @@ impl<E: Engine> Slots<E> {
             match placing::next_change(&self.config, replica.raft(), &self.root_members, wanted) {
                 Next::Change(change) => change,
                 Next::Wait => return true,
-                Next::Done => return shard.is_moving() && self.confirm(group, shared, out),
+                Next::Done => return false,
             };
         let is_changing = !Arc::ptr_eq(members, replica.raft().committed_membership());
         if is_changing || replica.own.change.is_some() {
@@ -55,30 +54,13 @@ impl<E: Engine> Slots<E> {
         if change == (Change::Remove { node: me }) && self.hand_over_to_leave(group, shared, out) {
             return true;
         }
+        let Some(replica) = self.replicas.get(&group) else { return false };
+        let request = placing::noting(replica.raft(), change, self.directory.version);
         let id = self.serve_for(group, Origin::Members);
         if let Some(replica) = self.replicas.get_mut(&group) {
             replica.own.change = Some(id);
         }
-        let request = raft::Request::ChangeMembership(change);
         self.step(group, Input::Ask { id, request }, shared, out);
-        true
-    }
-
-    /// Has a leader here find out whether it still leads. Returns whether that is under way.
-    fn confirm(&mut self, group: GroupId, shared: &mut Shared, out: &mut Out<'_, Node<E>>) -> bool {
-        let version = self.directory.version;
-        let Some(replica) = self.replicas.get_mut(&group) else { return false };
-        if replica.own.led_at == version || replica.own.is_confirming {
-            return replica.own.is_confirming;
-        }
-        replica.own.is_confirming = true;
-        // Any read does: it is answered only if a majority still follows this leader.
-        let command = Command::Count { from: Slot::FIRST, upto: Slot::FIRST };
-        let id = self.serve_for(group, Origin::Confirm { version });
-        if let Some(replica) = self.replicas.get_mut(&group) {
-            replica.queries.insert(id, Read::new(self.now, command));
-        }
-        self.step(group, Input::Ask { id, request: raft::Request::Read }, shared, out);
         true
     }
 
@@ -86,8 +68,8 @@ impl<E: Engine> Slots<E> {
     pub(super) fn completed_move(&self) -> Option<Directory> {
         self.directory.left_by().find_map(|group| {
             let replica = self.replicas.get(&group)?;
-            let is_done = replica.own.led_at == self.directory.version
-                && placing::has_moved(replica.raft(), self.directory.shard(group)?);
+            let wanted = (self.directory.shard(group)?, self.directory.version);
+            let is_done = placing::has_moved(&self.config, replica.raft(), wanted);
             is_done.then(|| self.directory.complete_move(group))
         })
     }

@@ -80,8 +80,6 @@ pub(super) enum Origin {
     Split,
     /// This node proposes that members come or go, or hands over.
     Members,
-    /// This node finds out whether it still leads, having this version of the directory.
-    Confirm { version: u64 },
     /// This node proposes to remove expired keys, or to evict.
     Removal,
     /// This node proposes what a round of scripts has written.
@@ -358,15 +356,6 @@ impl<E: Engine> Slots<E> {
             self.route_waiting(shared, out);
             return;
         }
-        if let Origin::Confirm { version } = origin {
-            if let Some(replica) = self.replicas.get_mut(&group) {
-                replica.own.is_confirming = false;
-                if let NodeResponse::Slot(Ok(_)) = response {
-                    replica.own.led_at = version;
-                }
-            }
-            return;
-        }
         if let (Origin::Here(number), NodeResponse::Slot(Ok(_))) = (origin, &response)
             && !machine::is_moved(&response)
         {
@@ -398,11 +387,7 @@ impl<E: Engine> Slots<E> {
     ) {
         match origin {
             Origin::Here(number) => self.take_outcome(number, outcome, shared, out),
-            Origin::Split
-            | Origin::Members
-            | Origin::Confirm { .. }
-            | Origin::Removal
-            | Origin::Scripts => {}
+            Origin::Split | Origin::Members | Origin::Removal | Origin::Scripts => {}
             Origin::Peer { node, id, run } => {
                 // Early: a reply is about committed entries, and all else says that nothing was done or nothing is known.
                 shared.outbox.push_relay(node, true, Relay::Answer { id, run, outcome });

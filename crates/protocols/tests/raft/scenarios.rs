@@ -147,6 +147,7 @@ scenarios! {
     an_idle_group_sleeps_until_it_is_asked,
     a_learner_that_never_answered_is_not_promoted,
     a_member_on_its_way_out_is_elected_if_nobody_else_can_be,
+    a_member_on_its_way_out_campaigns_though_it_forgot_what_is_committed,
 }
 
 /// Bugs that storms seldom meet, each with the scenario that was made for it.

@@ -2,13 +2,14 @@
 //! replicas there and back.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use quorate_core::{GroupId, NodeId};
-use quorate_node::directory::{Directory, PlacementChange};
+use quorate_node::directory::{Directory, PlacementChange, ShardEntry};
 use quorate_node::ranges::RangesRequest;
 use quorate_node::service::{NodeResponse, RequestBody};
 use quorate_node::{DEFAULT_GROUP, Node};
-use quorate_sim::{Clients, Cluster};
+use quorate_sim::{Clients, Cluster, Fault};
 
 use super::{ask, requests};
 
@@ -24,6 +25,8 @@ pub(super) struct Operator {
     /// Where the replicas of each shard were last.
     places: BTreeMap<GroupId, Vec<NodeId>>,
     moves: u64,
+    /// The shard whose move is to be disturbed once it has begun.
+    hold_back: Option<GroupId>,
     /// Whether the keys went into shards while faults struck.
     began_under_faults: bool,
     is_at_rest: bool,
@@ -73,6 +76,7 @@ impl Operator {
             changes_left: CHANGES,
             places: BTreeMap::new(),
             moves: 0,
+            hold_back: None,
             began_under_faults: false,
             is_at_rest: false,
         }
@@ -110,6 +114,11 @@ impl Operator {
                 ask(clients, node, RequestBody::MoveReplica { group: shard.group(), from, to });
             }
         }
+        let moving = self.hold_back.and_then(|group| directory.range(group));
+        if let Some(shard) = moving.filter(|shard| shard.is_moving() && !clients.is_healed()) {
+            self.hold_back = None;
+            hold_back_directory(shard, clients);
+        }
         for node in clients.cluster().nodes() {
             ask(clients, node, RequestBody::Tick);
             if directory.ranges().is_empty() {
@@ -122,6 +131,9 @@ impl Operator {
         } else if self.changes_left > 0 && !clients.is_healed() && clients.rng().below(10) == 0 {
             self.changes_left -= 1;
             let change = draw_change(&directory, clients);
+            if let RequestBody::MoveReplica { group, .. } = change {
+                self.hold_back = Some(group);
+            }
             ask(clients, node, change);
         }
     }
@@ -132,6 +144,18 @@ impl Operator {
             && let (Some(change), Some(leader)) = (&status.announcement, status.leader)
         {
             ask(clients, leader, RequestBody::ChangeMembers((**change).clone()));
+        }
+    }
+}
+
+/// Some nodes of a shard hear root's leader late for a while, and each other in time. So they go by an outdated directory.
+fn hold_back_directory(shard: &ShardEntry, clients: &mut Clients<'_, Node>) {
+    let leads = |node: &Node| node.shard(DEFAULT_GROUP).is_some_and(|root| root.raft().is_leader());
+    let Some((leader, _)) = clients.cluster().live().find(|(_, node)| leads(node)) else { return };
+    let lasts = Duration::from_millis(clients.rng().within(500..5_000));
+    for node in shard.nodes().chain(shard.leaving()).filter(|node| *node != leader) {
+        if clients.rng().below(2) == 0 {
+            clients.inflict(Fault::SlowLink { ends: (leader, node), by: lasts, lasts });
         }
     }
 }

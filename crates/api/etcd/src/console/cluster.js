@@ -35,7 +35,9 @@ export function verdict(members, shards) {
   }
   if (voters.length === 1) return { isWell: true, text: `${leader.name} is the only member.` };
   const answers = (id) => members.some((member) => member.id === id && member.now);
-  const spares = shards.map((shard) => shard.members.filter(answers).length - Math.floor(shard.members.length / 2) - 1);
+  const spareOf = (ids) => ids.filter(answers).length - Math.floor(ids.length / 2) - 1;
+  // Those that leave a shard may still have their votes.
+  const spares = shards.map((shard) => Math.min(spareOf(shard.members), spareOf([...shard.members, ...shard.leaving])));
   const spare = Math.min(answering - majority, ...spares);
   if (silent.length === 0) {
     const text = `All ${voters.length} members answer, and ${leader.name} leads. ${mayFail(Math.max(spare, 0), "of them")}`;
@@ -44,7 +46,7 @@ export function verdict(members, shards) {
   const names = silent.map((member) => member.name).join(", ");
   const verb = silent.length === 1 ? "does" : "do";
   const lost = spares.filter((spare) => spare < 0).length;
-  const rest = lost ? `${lost} of ${shards.length} shards have no majority here.` : mayFail(Math.max(spare, 0), "of the others");
+  const rest = lost ? `${lost} of ${shards.length} shards ${lost === 1 ? "has" : "have"} no majority here.` : mayFail(Math.max(spare, 0), "of the others");
   return { isWell: false, text: `${names} ${verb} not answer here. ${leader.name} leads. ${rest}` };
 }
 

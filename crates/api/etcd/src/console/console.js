@@ -77,6 +77,7 @@ function plain(shard) {
   return {
     id: String(shard.id), firstSlot: number("first_slot"), lastSlot: number("last_slot"), leader: shard.leader ?? "0", members: shard.members ?? [],
     keys: number("keys"), bytes: number("bytes"), commands: number("commands"), isBeingSplit: shard.is_being_split, isMoving: shard.is_moving,
+    leaving: shard.leaving ?? [],
   };
 }
 

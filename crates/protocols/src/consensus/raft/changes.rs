@@ -188,6 +188,14 @@ fn without_vote(member: &Member) -> Member {
     Member { standing, ..member.clone() }
 }
 
+/// The commit index after a restart. The one on the disk may be older than two changes in the log. But a change is appended
+/// only after the one before it is committed, and a member that the last one lets go must know that it had a vote: it may be the
+/// only one that can win an election.
+pub(super) fn implied_commit(log: &Log, commit: Index) -> Index {
+    let is_change = |at: &Index| log.get(*at).is_some_and(|entry| entry.membership.is_some());
+    (commit.0 + 1..=log.last_index().0).rev().map(Index).filter(is_change).nth(1).unwrap_or(commit)
+}
+
 /// The memberships of a log, and whether this member was ever in one that was committed.
 pub(super) fn memberships_of(me: NodeId, log: &Log, commit: Index) -> (Memberships, bool) {
     let base = log.base();

@@ -534,6 +534,7 @@ impl Protocol for Raft {
         let Durable { term, vote, commit, mut log, needed, applied, .. } = durable;
         assert!(commit <= log.last_index(), "the durable commit index is beyond the durable log");
         log.begin_with(&config.bootstrap);
+        let commit = changes::implied_commit(&log, commit);
         let memberships = changes::memberships_of(config.me, &log, commit);
         let mut raft = Raft {
             boot,
