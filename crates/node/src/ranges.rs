@@ -77,8 +77,6 @@ pub const MUTANTS: &[&str] = &[
     "drops_a_parent_early",
     "idle_shard_never_settles",
     "promotes_a_former_replica",
-    "follows_an_outdated_directory",
-    "completes_a_move_without_a_note",
 ];
 
 /// The part of a node that has to do with the shards of etcd's keyspace.

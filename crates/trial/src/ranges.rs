@@ -5,6 +5,7 @@
 //! Everything that they were told must be what one store without shards would have said (`judge.rs`).
 
 pub mod costs;
+pub mod detours;
 mod judge;
 mod operator;
 mod requests;

@@ -16,6 +16,7 @@ use std::time::Duration;
 use quorate_core::Mutants;
 use quorate_sim::{Bounds, Outcome, Plan, Replay, Until, run_seeds};
 use quorate_trial::ranges::costs::{Request, Setup, measure};
+use quorate_trial::ranges::detours::{self, Detour};
 use quorate_trial::ranges::{self, RangeTrial};
 use quorate_trial::slots::{self, Cache, Queues, SlotTrial, Timed};
 
@@ -249,6 +250,23 @@ fn every_mutant_of_ranges_is_caught() {
     RANGES.catch(quorate_node::ranges::MUTANTS, SEEDS_MAX);
     // Root's leader gives out the revisions, so these bugs of Raft are those of a sequencer.
     RANGES.catch(&["serves_stale_reads", "reads_before_its_term_opens"], SEEDS_MAX);
+}
+
+#[test]
+fn nodes_with_an_outdated_directory_lose_no_shard() {
+    for (detour, mutant) in [
+        (Detour::ThereAndBack, "follows_an_outdated_directory"),
+        (Detour::Cancelled, "follows_an_outdated_directory"),
+        (Detour::Cancelled, "completes_a_move_without_a_note"),
+    ] {
+        for seed in 0..8 {
+            detours::run(detour, Mutants::NONE, seed)
+                .unwrap_or_else(|it| panic!("{detour:?}: {it}"));
+        }
+        let caught =
+            (0..8).find_map(|seed| detours::run(detour, Mutants::only(mutant), seed).err());
+        println!("{}", caught.unwrap_or_else(|| panic!("{detour:?} did not catch {mutant}")).what);
+    }
 }
 
 /// One client, and a network that is much slower than the disks.

@@ -51,6 +51,10 @@ pub(super) fn unsettled(cluster: &Cluster<'_, Node>) -> Option<String> {
         {
             return Some(format!("a shard is not in its place: {shard:?}"));
         }
+        let mut replicas = cluster.live().flat_map(|(_, node)| node.range_shards());
+        if !replicas.any(|(group, it)| group == shard.group() && it.raft().is_leader()) {
+            return Some(format!("a shard has no leader: {shard:?}"));
+        }
     }
     cluster.live().find_map(|(id, node)| {
         let root = node.shard(DEFAULT_GROUP)?.store();

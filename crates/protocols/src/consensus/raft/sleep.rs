@@ -5,7 +5,7 @@
 //! members all hold and know the last commit, asks them with each heartbeat to sleep ([`Message::Sleep`]). A follower with
 //! nothing under way does, and says so. Once all do, the leader sleeps as well. A member that does not know this message
 //! never says so, and so keeps getting heartbeats. Members that have been silent for as long are not waited for: they say
-//! hello when they start.
+//! hello when they start. A learner is, since a new one knows no member to say hello to.
 //!
 //! *Waking up.* Any request, message or lost connection wakes a member. It acts on it as if it had not slept, so nothing
 //! takes longer. A leader that wakes sends heartbeats, which wake all others. A follower that is woken by any other member says
@@ -150,6 +150,12 @@ impl Raft {
         let last = self.log.last_index();
         let is_quiet = config.sleeps_after.is_some_and(|looks| leader.rest.quiet_looks >= looks)
             && config.lease.is_none();
+        let is_learner = |node: NodeId| {
+            self.memberships.newest().get(node).is_some_and(|it| it.standing == Standing::Learner)
+        };
+        let lets_sleep = |(node, it): (&NodeId, &Progress)| {
+            it.is_level(last) || (is_gone(config, it) && !is_learner(*node))
+        };
         is_quiet
             && self.commit == last
             && self.has_synced_all()
@@ -159,7 +165,7 @@ impl Raft {
             && leader.batch.is_empty()
             && leader.reads.are_answered()
             && self.proposals.len() + self.reads.len() == 0
-            && leader.progress.values().all(|it| it.is_level(last) || is_gone(config, it))
+            && leader.progress.iter().all(lets_sleep)
     }
 
     fn has_synced_all(&self) -> bool {
