@@ -111,7 +111,7 @@ impl<E: Engine> Node<E> {
                         replica.own.left_in = raft.term();
                         raft::Request::Transfer(heir)
                     }
-                    _ => placing::noting(raft, change, directory.version),
+                    _ => placing::noting(&config, raft, change, directory.version),
                 }
             }
             Next::Done => {

@@ -71,9 +71,10 @@ fn is_noted(config: &Config, members: &Membership, version: u64) -> bool {
 }
 
 /// The request for a change that follows this version of the directory.
-pub(crate) fn noting(raft: &Raft, change: Change, version: u64) -> raft::Request {
+pub(crate) fn noting(config: &Config, raft: &Raft, change: Change, version: u64) -> raft::Request {
     let update = |node: &NodeId| Change::Update { node: *node, context: note(version) };
-    let updates = raft.membership().members.keys().map(update);
+    let is_left_out = config.mutants().has("completes_a_move_without_a_note");
+    let updates = raft.membership().members.keys().filter(|_| !is_left_out).map(update);
     raft::Request::ChangeMembership(Change::All(updates.chain([change]).collect()))
 }
 

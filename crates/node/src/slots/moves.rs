@@ -55,7 +55,7 @@ impl<E: Engine> Slots<E> {
             return true;
         }
         let Some(replica) = self.replicas.get(&group) else { return false };
-        let request = placing::noting(replica.raft(), change, self.directory.version);
+        let request = placing::noting(&self.config, replica.raft(), change, self.directory.version);
         let id = self.serve_for(group, Origin::Members);
         if let Some(replica) = self.replicas.get_mut(&group) {
             replica.own.change = Some(id);
