@@ -242,7 +242,9 @@ fn can_lose_one(directory: &Directory, cluster: &Cluster<'_, Node>, machines: Ma
             let replica = replica(cluster, machines, node, shard.group());
             replica.is_some_and(|it| settled().all(|at| it.membership().is_voter(at)))
         };
-        settled().count() + usize::from(shard.leaving().len() == 1) >= 3 && settled().all(knows_all)
+        // A node that leaves keeps its vote only until another has one. Without another, it may have lost it already.
+        let is_replaced = shard.leaving().len() == 1 && shard.joining().is_some();
+        settled().count() + usize::from(is_replaced) >= 3 && settled().all(knows_all)
     };
     directory.shards().iter().all(has_three)
 }
