@@ -15,7 +15,7 @@ from pathlib import Path
 
 sys.dont_write_bytecode = True
 
-from nodes import Node, ask, await_leaders, cluster, wait_until
+from nodes import Node, PatientConnection, ask, await_leaders, cluster, wait_until
 from wire import Connection, Error, Reply
 
 # It loses a token unless nothing comes between its read and its write.
@@ -90,15 +90,17 @@ def functions_are_the_same_everywhere(nodes: list[Node]) -> None:
 
 
 def a_script_stays_in_its_sandbox(node: Node) -> None:
-    for script in BEYOND_LIMITS:
-        reply = ask(node, "EVAL", f"redis.call('set', KEYS[1], 1) {script}", 1, "untouched")
-        assert isinstance(reply, Error) and reply.text.endswith("it had no effect"), (script, reply)
-    expect(ask(node, "EXISTS", "untouched"), 0)
-    for script in REFUSED:
-        reply = ask(node, "EVAL", script, 1, "a")
-        assert isinstance(reply, Error) and "may have happened" not in reply.text, (script, reply)
-    expect(ask(node, "EVAL", "table.insert(math, 'left') return math[1]", 0), b"left")
-    expect(ask(node, "EVAL", "return math[1]", 0), None)
+    # On a busy machine, one copy of a long string can hold the leader up until the request times out.
+    with closing(PatientConnection(node.redis_port)) as connection:
+        for script in BEYOND_LIMITS:
+            reply = connection.ask("EVAL", f"redis.call('set', KEYS[1], 1) {script}", 1, "untouched")
+            assert isinstance(reply, Error) and reply.text.endswith("it had no effect"), (script, reply)
+        expect(connection.ask("EXISTS", "untouched"), 0)
+        for script in REFUSED:
+            reply = connection.ask("EVAL", script, 1, "a")
+            assert isinstance(reply, Error) and "may have happened" not in reply.text, (script, reply)
+        expect(connection.ask("EVAL", "table.insert(math, 'left') return math[1]", 0), b"left")
+        expect(connection.ask("EVAL", "return math[1]", 0), None)
 
 
 def effects_are_what_the_script_saw(node: Node) -> None:
