@@ -181,10 +181,14 @@ class QuorateCluster(Cluster):
         super().__init__(directory, nodes)
         self.binary, self.flags = Path(binary).resolve(), list(flags)
         self.shards, self.resharding = os.environ.get("RESHARD"), None
+        # Replicas can move only where a member has none.
+        self.replicas = max(1, min(3, nodes - 1))
 
     def another(self, directory):
-        """A cluster of the same binary and size."""
-        return QuorateCluster(self.binary, directory, self.nodes)
+        """A cluster of the same binary and size. Each node has all shards, so that one that is cut off can read every key."""
+        cluster = QuorateCluster(self.binary, directory, self.nodes)
+        cluster.replicas = self.nodes
+        return cluster
 
     def start(self):
         where = ["--dir", str(self.directory / "cluster"), "--base-port", str(self.base_port)]
@@ -203,7 +207,7 @@ class QuorateCluster(Cluster):
     def wait_until_healthy(self):
         super().wait_until_healthy()
         if self.shards and not self.resharding:
-            self.resharding = Resharding(self.endpoints(), replicas=max(1, min(3, self.nodes - 1)))
+            self.resharding = Resharding(self.endpoints(), self.replicas)
             self.resharding.start()
 
     def stop(self):

@@ -70,7 +70,6 @@ class Resharding(threading.Thread):
         self.is_over = threading.Event()
         self.members = [member["ID"] for member in ask(endpoints[0], "cluster/member/list")["members"]]
         wait_for_rest(endpoints[0])
-        # Replicas can move only where a member has none.
         ask(endpoints[0], "shards/configure", replicas=replicas)
         wait_for_rest(endpoints[0], replicas=replicas)
 
