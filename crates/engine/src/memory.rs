@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::RangeBounds;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use bytes::Bytes;
 
@@ -24,8 +24,6 @@ struct Kept {
     map: Arc<Map>,
     /// Why nothing can be read from it, if so.
     damage: Option<EngineError>,
-    /// The damage that a read has found since an engine was last opened on it.
-    found: Option<EngineError>,
     is_full: bool,
     is_failing: bool,
     /// How often it is still used until that fails, if it is to.
@@ -105,23 +103,22 @@ impl MemoryDisk {
         self.kept().is_failing
     }
 
-    /// A read meets this. Damage is remembered for [`Engine::poll`].
-    fn meet(&self, trouble: Option<EngineError>) -> Option<EngineError> {
-        let damage = trouble.as_ref().filter(|trouble| trouble.is_damage());
-        if damage.is_some() {
-            self.kept().found = damage.cloned();
-        }
-        trouble
-    }
-
-    /// Reads once. Returns why that fails, if it does.
-    fn read(&self) -> Option<EngineError> {
-        let trouble = self.kept().use_once();
-        self.meet(trouble)
-    }
-
     fn kept(&self) -> MutexGuard<'_, Kept> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The damage that readers have found in one map. An engine shares it with its views until it adopts another map.
+#[derive(Clone, Debug, Default)]
+struct Found(Arc<OnceLock<EngineError>>);
+
+impl Found {
+    /// A read meets this. Damage is remembered for [`Engine::poll`].
+    fn meet(&self, trouble: Option<EngineError>) -> Option<EngineError> {
+        if let Some(damage) = trouble.as_ref().filter(|trouble| trouble.is_damage()) {
+            self.0.get_or_init(|| damage.clone());
+        }
+        trouble
     }
 }
 
@@ -130,6 +127,7 @@ impl MemoryDisk {
 pub struct MemoryEngine {
     disk: MemoryDisk,
     map: Arc<Map>,
+    found: Found,
     written: BatchNumber,
     durable: BatchNumber,
     unflushed_bytes: u64,
@@ -140,18 +138,21 @@ pub struct MemoryEngine {
 impl MemoryEngine {
     /// Opens the engine on a disk.
     pub fn open(disk: MemoryDisk) -> Self {
-        let mut kept = disk.kept();
-        kept.found = None;
-        let map = kept.map.clone();
-        drop(kept);
+        let map = disk.kept().map.clone();
         MemoryEngine {
             disk,
             map,
+            found: Found::default(),
             written: BatchNumber(0),
             durable: BatchNumber(0),
             unflushed_bytes: 0,
             flushing: None,
         }
+    }
+
+    /// Reads once. Returns why that fails, if it does.
+    fn read(&self) -> Option<EngineError> {
+        self.found.meet(self.disk.kept().use_once())
     }
 
     /// Damaged data is found when it is read, and can be overwritten.
@@ -169,7 +170,7 @@ impl Default for MemoryEngine {
 
 impl View for MemoryEngine {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
-        match self.disk.read() {
+        match self.read() {
             Some(trouble) => Err(trouble),
             None => Ok(self.map.get(key).cloned()),
         }
@@ -179,7 +180,7 @@ impl View for MemoryEngine {
         &self,
         range: impl RangeBounds<Bytes>,
     ) -> impl DoubleEndedIterator<Item = Result<(Bytes, Bytes)>> {
-        let trouble = self.disk.read();
+        let trouble = self.read();
         let is_whole = trouble.is_none();
         trouble.map(Err).into_iter().chain(pairs(&self.map, range).filter(move |_| is_whole))
     }
@@ -204,7 +205,7 @@ impl Engine for MemoryEngine {
 
     fn view(&self) -> MemoryView {
         MemoryView {
-            disk: self.disk.clone(),
+            found: self.found.clone(),
             map: self.map.clone(),
             trouble: self.disk.kept().trouble(),
         }
@@ -216,9 +217,8 @@ impl Engine for MemoryEngine {
     }
 
     fn poll(&mut self) -> Result<BatchNumber> {
-        let damage = self.disk.kept().found.clone();
-        if let Some(damage) = damage {
-            return Err(damage);
+        if let Some(damage) = self.found.0.get() {
+            return Err(damage.clone());
         }
         if self.flushing.is_some() && self.disk.kept().is_full {
             return Err(EngineError::Full { what: "the simulated engine".into() });
@@ -252,13 +252,14 @@ impl Engine for MemoryEngine {
     fn adopt(&mut self, import: MemoryImport) -> Result<()> {
         self.check_writable()?;
         self.map = Arc::new(import.map);
+        self.found = Found::default();
         self.flushing = None;
         self.unflushed_bytes = 0;
         self.written.0 += 1;
         self.durable = self.written;
         let mut kept = self.disk.kept();
         kept.map = self.map.clone();
-        (kept.damage, kept.found) = (None, None);
+        kept.damage = None;
         Ok(())
     }
 }
@@ -266,14 +267,14 @@ impl Engine for MemoryEngine {
 /// A [`MemoryEngine`] as it was.
 #[derive(Clone, Debug)]
 pub struct MemoryView {
-    disk: MemoryDisk,
+    found: Found,
     map: Arc<Map>,
     trouble: Option<EngineError>,
 }
 
 impl View for MemoryView {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
-        match self.disk.meet(self.trouble.clone()) {
+        match self.found.meet(self.trouble.clone()) {
             Some(trouble) => Err(trouble),
             None => Ok(self.map.get(key).cloned()),
         }
@@ -284,7 +285,7 @@ impl View for MemoryView {
         range: impl RangeBounds<Bytes>,
     ) -> impl DoubleEndedIterator<Item = Result<(Bytes, Bytes)>> {
         let is_whole = self.trouble.is_none();
-        let trouble = self.disk.meet(self.trouble.clone()).map(Err);
+        let trouble = self.found.meet(self.trouble.clone()).map(Err);
         trouble.into_iter().chain(pairs(&self.map, range).filter(move |_| is_whole))
     }
 }
@@ -382,6 +383,17 @@ mod tests {
         assert_eq!(engine.poll(), Ok(BatchNumber(0)), "nobody has read it");
         let found = view.get(b"a").expect_err("it is damaged");
         assert_eq!(engine.poll(), Err(found));
+    }
+
+    #[test]
+    fn damage_in_a_view_of_the_former_map_is_not_held_against_the_adopted_one() {
+        let disk = MemoryDisk::new();
+        let mut engine = MemoryEngine::open(disk.clone());
+        disk.rot();
+        let view = engine.view();
+        engine.adopt(MemoryImport::default()).expect("the import is adopted");
+        view.get(b"a").expect_err("the former map is damaged");
+        assert_eq!(engine.poll(), Ok(BatchNumber(1)));
     }
 
     #[test]

@@ -192,6 +192,8 @@ fn damage_that_a_reader_of_a_view_has_found_is_reported_until_another_map_is_ado
     assert_corrupt(&engine.poll().expect_err("it is still there"), "a second poll");
     let mut import = engine.import().expect("there is room");
     import.add("key".into(), "value".into()).expect("there is room");
+    let former = engine.view();
     engine.adopt(import).expect("there is room");
-    engine.poll().expect("the damage has gone");
+    assert!(former.get(b"key").is_err_and(|error| error.is_damage()));
+    engine.poll().expect("the damage has gone, whatever a view of the former map finds");
 }
