@@ -1,6 +1,7 @@
 //! Replicas whose store can't be read: what they refuse, and what they keep.
 
 use quorate_engine::{Batch, Engine as _, View as _};
+use quorate_kv::store::Portion;
 use quorate_kv::watch::Known;
 use quorate_node::membership_in;
 
@@ -92,9 +93,15 @@ fn damage_that_a_reader_of_a_view_has_found_costs_the_replica_its_state() {
     disk.rot();
     let fails =
         |node: &Driven| node.host.state().shard(GROUP).is_some_and(|s| s.failure().is_some());
+    node.ask(1, NodeRequest::new(GROUP, RequestBody::History { beyond: None }));
+    node.settle();
+    let Some(NodeResponse::History(Ok(history))) = node.deeds.answers.remove(&RequestId(1)) else {
+        panic!("a history is a view, and reads nothing yet");
+    };
     node.fire(Timer::Upkeep);
     assert!(!fails(&node), "nobody has read it");
-    MemoryEngine::open(disk).view().get(b"k").expect_err("it is damaged");
+    let portion = Portion { changes: 1, bytes: 1 };
+    history.read(Revision(1), history.now, portion, false).expect_err("it is damaged");
     node.fire(Timer::Upkeep);
     assert!(fails(&node), "it is had from another replica");
 }
