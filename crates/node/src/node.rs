@@ -511,7 +511,14 @@ impl<E: Engine> Node<E> {
 
     fn keep_up(&mut self, config: &Config, out: &mut Out<'_, Self>) {
         for group in config.groups.iter().copied() {
-            self.with_shard(group, |shard, effects| shard.keep_up(config, effects, out));
+            let has_garbage = self.with_shard(group, |shard, effects| {
+                shard.keep_up(config, effects, out);
+                shard.store().has_garbage()
+            });
+            // The removal stops while the store can't be read, and a group that sleeps takes no step that would start it again.
+            if has_garbage == Some(true) {
+                self.arm_collect(out);
+            }
             self.follow_root(group, out);
         }
         self.slots.keep_up(&mut self.shared, out);

@@ -150,6 +150,34 @@ fn nobody_waits_for_ever_for_a_command_that_can_not_be_applied() {
 }
 
 #[test]
+fn a_compaction_goes_on_when_its_store_can_be_read_again_though_nothing_else_happens() {
+    let disk = stored();
+    let mut durable = Durable::in_memory(&GROUPS);
+    durable.engines.insert(GROUP, MemoryEngine::open(disk.clone()));
+    let mut node = Driven::boot_on(1, durable);
+    node.config.collected_at_once = 1;
+    node.fire(Timer::Group(GROUP, raft::Timer::Election));
+    node.settle();
+    for id in 1..=3 {
+        node.ask(id, put(GROUP, "k", "w"));
+    }
+    let command = Command::Compact(CompactRequest { revision: Revision(5), physical: true });
+    node.ask(4, NodeRequest::new(GROUP, RequestBody::Command(command)));
+    node.settle();
+    disk.set_failing(true);
+    while node.deeds.timers.contains(&Timer::Collect) {
+        node.fire(Timer::Collect);
+    }
+    assert!(!node.deeds.answers.contains_key(&RequestId(4)), "its garbage is still there");
+    disk.set_failing(false);
+    node.fire(Timer::Upkeep);
+    while node.deeds.timers.contains(&Timer::Collect) {
+        node.fire(Timer::Collect);
+    }
+    assert!(matches!(outcome(&node, 4), Ok(Response::Compact(_))));
+}
+
+#[test]
 fn a_store_of_a_newer_format_is_no_damage_and_keeps_its_node_from_running() {
     let disk = stored();
     let mut engine = MemoryEngine::open(disk.clone());
