@@ -143,6 +143,7 @@ scenarios! {
     what_was_heard_of_others_is_remembered_over_a_compaction,
     a_member_that_lost_its_disk_gets_a_snapshot,
     a_newcomer_finds_out_at_once_what_a_follower_remembers_of_it,
+    a_newcomer_greets_again_until_it_is_answered,
     a_term_that_waits_for_a_snapshot_is_opened_by_it,
     an_idle_group_sleeps_until_it_is_asked,
     a_learner_that_never_answered_is_not_promoted,

@@ -111,11 +111,11 @@ pub(super) fn start(
     let known = durable.known.clone();
     if durable.memory_lost && !config.mutants.has("votes_after_memory_loss") {
         let (incarnation, boot) = draw_incarnation(durable.boot, out);
-        let memory = Memory { incarnation, born: boot, known, unsynced: None };
+        let memory = Memory { incarnation, born: boot, known, ..Memory::default() };
         return (memory, boot, Record::Reborn { incarnation, boot });
     }
     let (incarnation, born, boot) = (durable.incarnation, durable.born, durable.boot + 1);
-    (Memory { incarnation, born, known, unsynced: None }, boot, Record::Booted { boot, born })
+    (Memory { incarnation, born, known, ..Memory::default() }, boot, Record::Booted { boot, born })
 }
 
 /// An incarnation that no member ever had, and a run that is not one of those forgotten: more than `boot`, by a leap at
@@ -135,13 +135,15 @@ pub(super) struct Memory {
     pub(super) known: BTreeMap<NodeId, KnownIncarnation>,
     /// The newest record that somebody has told us, until it is durable.
     unsynced: Option<u64>,
+    /// Whether this member has learnt of its peers from a snapshot, and some have yet to tell it what they know of it.
+    is_newcomer: bool,
 }
 
 impl Hash for Memory {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        let Memory { incarnation, born, known, unsynced } = self;
+        let Memory { incarnation, born, known, unsynced, is_newcomer } = self;
         NodeId::hash_each(known, state);
-        (incarnation, born, unsynced).hash(state);
+        (incarnation, born, unsynced, is_newcomer).hash(state);
     }
 }
 
@@ -225,6 +227,27 @@ impl Raft {
     pub(super) fn say_hello(&self, config: &Config, out: &mut Out<'_, Self>) {
         for peer in self.memberships.newest().nodes() {
             if peer != config.me {
+                out.send(peer, Message::Hello { handshake: self.handshake_for(peer) });
+            }
+        }
+    }
+
+    /// Greets the peers that a snapshot has named: this member had none to greet at its start. A follower may remember a run
+    /// that this member has forgotten. If that came out only in an election, this member would lose its vote when the group
+    /// needs it.
+    pub(super) fn greet_as_newcomer(&mut self, config: &Config, out: &mut Out<'_, Self>) {
+        self.memory.is_newcomer = true;
+        self.say_hello(config, out);
+    }
+
+    /// A newcomer asks again, at each heartbeat of its leader, the peers that have not answered.
+    pub(super) fn greet_again(&mut self, config: &Config, out: &mut Out<'_, Self>) {
+        if !std::mem::take(&mut self.memory.is_newcomer) {
+            return;
+        }
+        for peer in self.memberships.newest().nodes() {
+            if peer != config.me && !self.memory.was_told_by(peer) {
+                self.memory.is_newcomer = true;
                 out.send(peer, Message::Hello { handshake: self.handshake_for(peer) });
             }
         }

@@ -236,9 +236,7 @@ impl Raft {
             let knew_no_member = self.memberships.newest().members.is_empty();
             self.begin_at(config, snapshot, keeps_tail, out);
             if knew_no_member {
-                // This member had no peer to greet at its start. A follower may remember a run that this member has forgotten
-                // (`memory`). If that came out only in an election, this member would lose its vote when the group needs it.
-                self.say_hello(config, out);
+                self.greet_as_newcomer(config, out);
             }
         }
         if let Some(leader) = leader {
