@@ -121,7 +121,7 @@ fn simulation(suspect: Suspect, plan: &Plan) -> Simulation<Node, NodeDisk, Trial
     let versions = Versions::new(seed);
     let engines: BTreeMap<NodeId, EngineDisks> =
         nodes.map(|node| (node, EngineDisks::new(groups))).collect();
-    let losses = Losses::new(seed, groups.clone(), word.clone(), hazards.memory_loss);
+    let losses = Losses::new(seed, &setting, word.clone());
     let is_apart = |group: &GroupId| [WATCHED, GUARDED].contains(group);
     let judged: Vec<GroupId> = groups.iter().copied().filter(|group| !is_apart(group)).collect();
     let trial = Trial::new(&judged, plan.bounds.operations, losses)
@@ -150,7 +150,7 @@ fn config(setting: &Setting, me: NodeId, lease: Option<Lease>, suspect: Suspect)
     let voters = if me.0 <= founders { (1..=founders).map(NodeId).collect() } else { Vec::new() };
     let mut raft = raft::Config::new(me, voters);
     raft.election_timeout = *election_timeout;
-    raft.heartbeat_interval = *election_timeout / 10;
+    raft.heartbeat_interval = setting.heartbeat_interval();
     raft.append_bytes_max = *append_bytes_max;
     raft.lease = lease;
     raft.sleeps_after = *sleeps_after;

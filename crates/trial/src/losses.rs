@@ -15,12 +15,13 @@ use std::time::Duration;
 
 use quorate_core::{GroupId, NodeId};
 use quorate_node::Node;
-use quorate_protocols::consensus::raft::{Raft, Standing};
+use quorate_protocols::consensus::raft::{ASKED_MAX, Index, Raft, Standing};
 use quorate_sim::{Clients, Cluster, Fault, Rng, Ruin};
 
 use self::ends::{End, Ends};
 use crate::disk::Word;
 use crate::members;
+use crate::setting::Setting;
 
 /// A follower loses the end of its log at one of so many steps.
 const STEPS_PER_END: u64 = 4_000;
@@ -47,9 +48,12 @@ pub(crate) struct Losses {
     ends: Option<Ends>,
     /// Nodes that lost the ends of their logs, and learned it from a leader.
     pub(crate) ends_found_out: u64,
-    /// The nodes that have ever lost their memory.
+    /// The nodes that have ever lost their memory, or have waited so long for a founding member that a leader may treat them
+    /// as if they had.
     ever_lost: BTreeSet<NodeId>,
-    /// Who began another incarnation and never had.
+    /// No leader gives up on a node that has waited for less.
+    patience: Duration,
+    /// Who began another incarnation without such a reason.
     reborn_for_nothing: Option<NodeId>,
     /// How many runs of the node that lost its memory are yet to be cut short.
     to_cut_short: u64,
@@ -59,9 +63,9 @@ pub(crate) struct Losses {
 }
 
 impl Losses {
-    pub(crate) fn new(seed: u64, groups: Vec<GroupId>, word: Word, are_ends_at_risk: bool) -> Self {
+    pub(crate) fn new(seed: u64, setting: &Setting, word: Word) -> Self {
         Losses {
-            groups,
+            groups: setting.groups.clone(),
             word,
             lost: None,
             found_out: 0,
@@ -72,9 +76,11 @@ impl Losses {
             ends: None,
             ends_found_out: 0,
             ever_lost: BTreeSet::new(),
+            // A node that waits asks once in a heartbeat interval at most. The network may deliver each question twice.
+            patience: setting.heartbeat_interval() * ASKED_MAX / 2,
             reborn_for_nothing: None,
             to_cut_short: 0,
-            are_ends_at_risk,
+            are_ends_at_risk: setting.hazards.memory_loss,
             rng: Rng::for_purpose(seed, PURPOSE),
         }
     }
@@ -193,11 +199,15 @@ impl Losses {
             self.ever_lost.insert(node);
         }
         let cluster = clients.cluster();
-        let has_new_incarnation = |group: &GroupId| {
-            members::raft(*group, node, &cluster).is_some_and(|r| r.incarnation() != 0)
-        };
-        if !self.ever_lost.contains(&node) && self.groups.iter().any(has_new_incarnation) {
-            self.reborn_for_nothing = Some(node);
+        for raft in self.groups.iter().filter_map(|group| members::raft(*group, node, &cluster)) {
+            let is_new_founder =
+                raft.log().last_index() == Index(0) && raft.membership().is_voter(node);
+            if is_new_founder && clients.now().since_start() >= self.patience {
+                self.ever_lost.insert(node);
+            }
+            if raft.incarnation() != 0 && !self.ever_lost.contains(&node) {
+                self.reborn_for_nothing = Some(node);
+            }
         }
     }
 

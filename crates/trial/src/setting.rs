@@ -132,6 +132,10 @@ fn sleeps_after(seed: u64) -> Option<u32> {
 }
 
 impl Setting {
+    pub(crate) fn heartbeat_interval(&self) -> Duration {
+        self.election_timeout / 10
+    }
+
     pub(crate) fn of(seed: u64) -> Self {
         let hunted = match seed % 16 {
             4 => Some(Hunted::Leaders),

@@ -139,6 +139,7 @@ scenarios! {
     two_members_that_were_emptied_found_no_group_without_the_third,
     members_that_were_emptied_while_they_waited_found_the_group,
     a_member_that_waits_for_one_that_was_let_go_is_taken_in,
+    a_member_that_stops_waiting_before_it_is_told_keeps_its_vote,
     a_new_life_is_remembered_over_a_compaction,
     what_was_heard_of_others_is_remembered_over_a_compaction,
     a_member_that_lost_its_disk_gets_a_snapshot,

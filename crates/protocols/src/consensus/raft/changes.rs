@@ -313,12 +313,16 @@ impl Raft {
         }
     }
 
-    /// Leader: tells the next member that has forgotten the end of its log, if all others count, and can take it in again.
+    /// Leader: tells the next member that has forgotten the end of its log, or waits in vain for a founding member, if all
+    /// others count, and can take it in again.
     fn tell_forgetful(&mut self, config: &Config, out: &mut Out<'_, Self>) {
         let Role::Leader(leader) = &mut self.role else { return };
         let members = &self.memberships.newest().members;
         leader.changes.forgetful.retain(|node| members.contains_key(node));
-        let Some(node) = leader.changes.forgetful.first().copied() else { return };
+        let waiting = members
+            .keys()
+            .filter(|node| leader.progress.get(node).is_some_and(Progress::waits_in_vain));
+        let Some(&node) = leader.changes.forgetful.iter().chain(waiting).next() else { return };
         let told = leader.changes.told;
         let counts = |(node, member): (&NodeId, &Member)| {
             let is_known = *node == config.me

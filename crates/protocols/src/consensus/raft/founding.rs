@@ -16,7 +16,8 @@
 //!
 //! A group that has begun does not need all its members, and may let one go that another still waits for. So a leader that
 //! is asked again and again by a member that it sends the log has it begin another incarnation, and takes it in again as one
-//! that has forgotten everything (`memory`). Whether it has is of no matter then.
+//! that has forgotten everything (`memory`). Whether it has is of no matter then. A member that answers before it is told has
+//! stopped waiting, and keeps its vote.
 
 use std::time::Duration;
 
@@ -29,7 +30,7 @@ use super::{Config, Raft, Role, Timer};
 
 /// How often a member asks a leader what it knows of it, without an answer to what it is sent, before it is taken in as one
 /// that has forgotten everything: for about half a minute.
-const ASKED_MAX: u32 = 400;
+pub const ASKED_MAX: u32 = 400;
 
 impl Raft {
     /// The members that this one has yet to hear before it takes part; none if it is not new.
@@ -79,9 +80,9 @@ impl Raft {
     pub(super) fn on_asked(&mut self, config: &Config, from: NodeId) {
         let Role::Leader(leader) = &mut self.role else { return };
         if config.awaits_founders
-            && leader.progress.get_mut(&from).is_some_and(|asker| asker.was_asked() == ASKED_MAX)
+            && let Some(asker) = leader.progress.get_mut(&from)
         {
-            leader.changes.has_forgotten(from);
+            asker.was_asked();
         }
     }
 }

@@ -56,6 +56,7 @@ use crate::Mutants;
 
 pub use changes::Change;
 pub use durable::{Durable, Record};
+pub use founding::ASKED_MAX;
 pub use lease::Lease;
 pub use log::{Entry, Index, Log, Origin, Term};
 pub use membership::{Member, Membership, Standing};

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use quorate_core::{NodeId, Out};
 
 use super::changes::Count;
+use super::founding::ASKED_MAX;
 use super::log::{Entry, Index, Term};
 use super::message::{Append, Message, Outcome};
 use super::transfer::Transfer;
@@ -144,10 +145,14 @@ impl Progress {
         has_answered
     }
 
-    /// It asks what we know of it. Returns how often it has since it last answered.
-    pub(super) fn was_asked(&mut self) -> u32 {
+    /// It asks what we know of it.
+    pub(super) fn was_asked(&mut self) {
         self.asked = self.asked.saturating_add(1);
-        self.asked
+    }
+
+    /// Whether it has waited too long for a founding member (`founding`).
+    pub(super) fn waits_in_vain(&self) -> bool {
+        self.asked >= ASKED_MAX
     }
 
     /// How many looks of [`Raft::check_quorum`] in a row found that it had not answered.

@@ -154,7 +154,7 @@ impl Raft {
             self.memberships.newest().get(node).is_some_and(|it| it.standing == Standing::Learner)
         };
         let lets_sleep = |(node, it): (&NodeId, &Progress)| {
-            it.is_level(last) || (is_gone(config, it) && !is_learner(*node))
+            it.is_level(last) || (is_gone(config, it) && !is_learner(*node) && !it.waits_in_vain())
         };
         is_quiet
             && self.commit == last
