@@ -169,9 +169,11 @@ impl Durable {
 
     /// What is lost may be the very record that stood for the beginning of the log, when those before it had been
     /// released: a disk that answers a sync and writes nothing loses the newest record. What follows an unknown beginning
-    /// is then of no use, and the votes that the record repeated are lost with it.
+    /// is then of no use, and the votes that the record repeated are lost with it. The same holds if the lost record had the
+    /// entries of released ones, so that the log ends before what an older record calls committed.
     pub(super) fn drop_groundless_log(&mut self) {
-        if self.log.base().index > Index(0) && self.log.base().term == Term(0) {
+        let lacks_beginning = self.log.base().index > Index(0) && self.log.base().term == Term(0);
+        if lacks_beginning || self.commit > self.log.last_index() {
             self.memory_lost = true;
             self.log = Log::default();
             self.commit = Index(0);
@@ -193,6 +195,26 @@ mod tests {
         durable.fold(9, record);
         durable.drop_groundless_log();
         let nothing = Durable { boot: 3, memory_lost: true, ..Durable::default() };
+        assert_eq!(durable, nothing);
+    }
+
+    #[test]
+    fn a_log_that_ends_before_its_commit_is_dropped_and_memory_is_lost_with_it() {
+        let compacted = Record::Compacted {
+            snapshot: Snapshot { index: Index(57), term: Term(3), ..Snapshot::default() },
+            keeps_tail: true,
+            incarnation: 0,
+            born: 0,
+            boot: 3,
+            known: BTreeMap::new(),
+            term: Term(3),
+            vote: None,
+            commit: Index(67),
+        };
+        let mut durable = Durable::default();
+        durable.fold(9, compacted);
+        durable.drop_groundless_log();
+        let nothing = Durable { boot: 3, term: Term(3), memory_lost: true, ..Durable::default() };
         assert_eq!(durable, nothing);
     }
 

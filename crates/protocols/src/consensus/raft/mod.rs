@@ -533,7 +533,6 @@ impl Protocol for Raft {
         durable.drop_groundless_log();
         let (memory, boot, record) = memory::start(config, &durable, out);
         let Durable { term, vote, commit, mut log, needed, applied, .. } = durable;
-        assert!(commit <= log.last_index(), "the durable commit index is beyond the durable log");
         log.begin_with(&config.bootstrap);
         let commit = changes::implied_commit(&log, commit);
         let memberships = changes::memberships_of(config.me, &log, commit);
