@@ -15,8 +15,8 @@ use std::time::Duration;
 
 use quorate_core::{GroupId, NodeId};
 use quorate_node::Node;
-use quorate_protocols::consensus::raft::{ASKED_MAX, Index, Raft, Standing};
-use quorate_sim::{Clients, Cluster, Fault, Rng, Ruin};
+use quorate_protocols::consensus::raft::{ASKED_MAX, Config, Index, Raft, Standing};
+use quorate_sim::{Clients, Cluster, Fault, Rng, Ruin, Time};
 
 use self::ends::{End, Ends};
 use crate::disk::Word;
@@ -48,10 +48,11 @@ pub(crate) struct Losses {
     ends: Option<Ends>,
     /// Nodes that lost the ends of their logs, and learned it from a leader.
     pub(crate) ends_found_out: u64,
-    /// The nodes that have ever lost their memory, or have waited so long for a founding member that a leader may treat them
-    /// as if they had.
+    /// The nodes that have ever lost their memory.
     ever_lost: BTreeSet<NodeId>,
-    /// No leader gives up on a node that has waited for less.
+    /// When each replica was first and last seen to wait for a founding member.
+    waits: BTreeMap<(NodeId, GroupId), (Time, Time)>,
+    /// A leader may treat a replica that has waited for so long as one that has lost its memory.
     patience: Duration,
     /// Who began another incarnation without such a reason.
     reborn_for_nothing: Option<NodeId>,
@@ -76,6 +77,7 @@ impl Losses {
             ends: None,
             ends_found_out: 0,
             ever_lost: BTreeSet::new(),
+            waits: BTreeMap::new(),
             // A node that waits asks once in a heartbeat interval at most. The network may deliver each question twice.
             patience: setting.heartbeat_interval() * ASKED_MAX / 2,
             reborn_for_nothing: None,
@@ -199,13 +201,17 @@ impl Losses {
             self.ever_lost.insert(node);
         }
         let cluster = clients.cluster();
-        for raft in self.groups.iter().filter_map(|group| members::raft(*group, node, &cluster)) {
-            let is_new_founder =
-                raft.log().last_index() == Index(0) && raft.membership().is_voter(node);
-            if is_new_founder && clients.now().since_start() >= self.patience {
-                self.ever_lost.insert(node);
+        for &group in &self.groups {
+            let Some(raft) = members::raft(group, node, &cluster) else { continue };
+            if awaits_founders(node, raft) {
+                let now = clients.now();
+                self.waits.entry((node, group)).or_insert((now, now)).1 = now;
             }
-            if raft.incarnation() != 0 && !self.ever_lost.contains(&node) {
+            let has_waited_long = || {
+                let wait = self.waits.get(&(node, group));
+                wait.is_some_and(|(first, last)| *first + self.patience <= *last)
+            };
+            if raft.incarnation() != 0 && !self.ever_lost.contains(&node) && !has_waited_long() {
                 self.reborn_for_nothing = Some(node);
             }
         }
@@ -274,6 +280,12 @@ impl Losses {
             _ => is_whole(node, over, group, cluster),
         }
     }
+}
+
+/// Whether a replica has yet to hear from a founding member.
+fn awaits_founders(node: NodeId, raft: &Raft) -> bool {
+    let config = || Config { awaits_founders: true, ..Config::new(node, Vec::new()) };
+    raft.log().last_index() == Index(0) && !raft.awaited(&config()).is_empty()
 }
 
 /// Whether all members are up, count on the node as it is or don't count on it, and the node has caught up. `over` is

@@ -31,9 +31,6 @@ impl Raft {
             return;
         }
         self.hear_leader(config, from, append.term, out);
-        if append.entries.is_empty() {
-            self.greet_again(config, out);
-        }
         let Some(append) = self.skip_compacted(append) else {
             self.nonsense += 1;
             return;

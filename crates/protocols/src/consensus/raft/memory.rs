@@ -80,6 +80,10 @@ use super::{Config, Durable, Raft, Record, Role};
 /// than the follower can begin before it is told, or one of them would pass for the run that the leader speaks of.
 const RUNS_FORGOTTEN: u64 = 1 << 16;
 
+/// How often a newcomer repeats its greeting: for sixty election timeouts. Each greeting wakes its group, so they must end. A peer
+/// that is down for longer says hello when it starts.
+const GREETINGS_MAX: u32 = 120;
+
 /// What one member tells another about memories: its own, and what it remembers of the other.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Handshake {
@@ -135,15 +139,15 @@ pub(super) struct Memory {
     pub(super) known: BTreeMap<NodeId, KnownIncarnation>,
     /// The newest record that somebody has told us, until it is durable.
     unsynced: Option<u64>,
-    /// Whether this member has learnt of its peers from a snapshot, and some have yet to tell it what they know of it.
-    is_newcomer: bool,
+    /// How often this member will still greet the peers that a snapshot has named, and that have not answered.
+    greetings_left: u32,
 }
 
 impl Hash for Memory {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        let Memory { incarnation, born, known, unsynced, is_newcomer } = self;
+        let Memory { incarnation, born, known, unsynced, greetings_left } = self;
         NodeId::hash_each(known, state);
-        (incarnation, born, unsynced, is_newcomer).hash(state);
+        (incarnation, born, unsynced, greetings_left).hash(state);
     }
 }
 
@@ -236,19 +240,21 @@ impl Raft {
     /// that this member has forgotten. If that came out only in an election, this member would lose its vote when the group
     /// needs it.
     pub(super) fn greet_as_newcomer(&mut self, config: &Config, out: &mut Out<'_, Self>) {
-        self.memory.is_newcomer = true;
         self.say_hello(config, out);
+        self.memory.greetings_left = GREETINGS_MAX;
+        self.arm_retry(config, out);
     }
 
-    /// A newcomer asks again, at each heartbeat of its leader, the peers that have not answered.
+    /// A newcomer asks again the peers that have not answered, also in its sleep.
     pub(super) fn greet_again(&mut self, config: &Config, out: &mut Out<'_, Self>) {
-        if !std::mem::take(&mut self.memory.is_newcomer) {
+        let Some(left) = std::mem::take(&mut self.memory.greetings_left).checked_sub(1) else {
             return;
-        }
+        };
         for peer in self.memberships.newest().nodes() {
             if peer != config.me && !self.memory.was_told_by(peer) {
-                self.memory.is_newcomer = true;
                 out.send(peer, Message::Hello { handshake: self.handshake_for(peer) });
+                self.memory.greetings_left = left;
+                self.arm_retry(config, out);
             }
         }
     }

@@ -503,9 +503,10 @@ impl Raft {
         }
     }
 
-    /// Sends lost requests again, and gives up those that have waited too long.
+    /// Sends lost requests and greetings again, and gives up the requests that have waited too long.
     fn retry(&mut self, config: &Config, out: &mut Out<'_, Self>) {
         self.is_retry_armed = false;
+        self.greet_again(config, out);
         let retries_max = config.retries_max();
         self.proposals.retry(retries_max, |id, response| out.reply(id, response));
         self.reads.retry(retries_max, |id, response| out.reply(id, response));

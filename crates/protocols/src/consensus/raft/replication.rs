@@ -15,6 +15,9 @@ use super::{Config, Raft, Record, Role, Timer};
 /// connection, the follower would take its leader for dead.
 const PART_WAITED_FOR: usize = 16;
 
+/// A member that waits for founding members asks several times between two looks. After so many without a question it is down.
+const LOOKS_UNASKED_MAX: u32 = 2;
+
 /// What an answer of a follower tells of its memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Recall {
@@ -62,6 +65,8 @@ pub(super) struct Progress {
     silence: u32,
     /// How often it has asked what we know of it since it last answered (`founding`).
     asked: u32,
+    /// Looks of [`Raft::check_quorum`] since it last asked that, up to the number after which it counts as gone.
+    looks_unasked: u32,
     /// Whether its application needs a snapshot, though its log does not.
     needs_snapshot: bool,
     /// The snapshot that is being sent to it.
@@ -84,6 +89,7 @@ impl Progress {
             owes_message: true,
             silence: 0,
             asked: 0,
+            looks_unasked: LOOKS_UNASKED_MAX,
             needs_snapshot: false,
             transfer: None,
         }
@@ -142,17 +148,19 @@ impl Progress {
     pub(super) fn take_answered(&mut self) -> bool {
         let has_answered = std::mem::take(&mut self.has_answered);
         self.silence = if has_answered { 0 } else { self.silence + 1 };
+        self.looks_unasked = (self.looks_unasked + 1).min(LOOKS_UNASKED_MAX);
         has_answered
     }
 
     /// It asks what we know of it.
     pub(super) fn was_asked(&mut self) {
         self.asked = self.asked.saturating_add(1);
+        self.looks_unasked = 0;
     }
 
-    /// Whether it has waited too long for a founding member (`founding`).
+    /// Whether it has waited too long for a founding member, and still does (`founding`).
     pub(super) fn waits_in_vain(&self) -> bool {
-        self.asked >= ASKED_MAX
+        self.asked >= ASKED_MAX && self.looks_unasked < LOOKS_UNASKED_MAX
     }
 
     /// How many looks of [`Raft::check_quorum`] in a row found that it had not answered.
@@ -409,6 +417,7 @@ impl Raft {
         progress.has_answered = true;
         progress.silence = 0;
         progress.asked = 0;
+        progress.looks_unasked = LOOKS_UNASKED_MAX;
         progress.round = progress.round.max(round);
         match outcome {
             Outcome::Matched(matched) | Outcome::NeedsSnapshot(matched) if matched <= last => {
