@@ -207,6 +207,7 @@ impl Engine for MemoryEngine {
         MemoryView {
             found: self.found.clone(),
             map: self.map.clone(),
+            disk: self.disk.clone(),
             trouble: self.disk.kept().trouble(),
         }
     }
@@ -269,12 +270,22 @@ impl Engine for MemoryEngine {
 pub struct MemoryView {
     found: Found,
     map: Arc<Map>,
+    disk: MemoryDisk,
+    /// Why the disk could not be read when the view was made.
     trouble: Option<EngineError>,
+}
+
+impl MemoryView {
+    /// Reads once. Returns why that fails, if it does. Damage stays, and any other trouble passes when the disk's does.
+    fn read(&self) -> Option<EngineError> {
+        let lasts = |trouble: &EngineError| trouble.is_damage() || self.disk.is_failing();
+        self.found.meet(self.trouble.clone().filter(lasts))
+    }
 }
 
 impl View for MemoryView {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
-        match self.found.meet(self.trouble.clone()) {
+        match self.read() {
             Some(trouble) => Err(trouble),
             None => Ok(self.map.get(key).cloned()),
         }
@@ -284,9 +295,9 @@ impl View for MemoryView {
         &self,
         range: impl RangeBounds<Bytes>,
     ) -> impl DoubleEndedIterator<Item = Result<(Bytes, Bytes)>> {
-        let is_whole = self.trouble.is_none();
-        let trouble = self.found.meet(self.trouble.clone()).map(Err);
-        trouble.into_iter().chain(pairs(&self.map, range).filter(move |_| is_whole))
+        let trouble = self.read();
+        let is_whole = trouble.is_none();
+        trouble.map(Err).into_iter().chain(pairs(&self.map, range).filter(move |_| is_whole))
     }
 }
 
@@ -322,6 +333,18 @@ fn pairs(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_view_that_was_made_while_the_disk_failed_can_be_read_afterwards() {
+        let disk = MemoryDisk::new();
+        let mut engine = MemoryEngine::open(disk.clone());
+        put(&mut engine, "k", "v");
+        disk.set_failing(true);
+        let view = engine.view();
+        assert!(view.get(b"k").is_err());
+        disk.set_failing(false);
+        assert_eq!(view.get(b"k"), Ok(Some(Bytes::from("v"))));
+    }
 
     fn put(engine: &mut MemoryEngine, key: &'static str, value: &'static str) -> BatchNumber {
         let mut batch = Batch::default();
