@@ -33,6 +33,7 @@ use crate::etcd::{Admitted, PlacementConfig, Shard};
 use crate::event_loops::{self, EventLoop, RootState};
 use crate::ranges::{self, RangeShard, Ranges};
 use crate::releases::LogLength;
+use crate::replica::birth::Opened;
 use crate::service::{NodeRequest, NodeResponse, RequestBody, Status};
 use crate::sleepers::Sleepers;
 use crate::slots::relay::Relay;
@@ -512,6 +513,7 @@ impl<E: Engine> Node<E> {
     fn keep_up(&mut self, config: &Config, out: &mut Out<'_, Self>) {
         for group in config.groups.iter().copied() {
             let has_garbage = self.with_shard(group, |shard, effects| {
+                shard.try_again(config, effects, out);
                 shard.keep_up(config, effects, out);
                 shard.store().has_garbage()
             });
@@ -586,7 +588,13 @@ impl<E: Engine> Protocol for Node<E> {
         };
         for (group, engine, durable) in configured {
             let mut effects = EffectAdapter { group, shared: &mut node.shared };
-            let shard = Shard::recover(config, durable, engine, &mut effects, out);
+            let shard = Shard::recover(
+                config,
+                durable,
+                Opened::at_start(engine, config),
+                &mut effects,
+                out,
+            );
             let has_garbage = shard.store().has_garbage();
             node.shards.insert(group, shard);
             if has_garbage {

@@ -25,6 +25,7 @@ use crate::error::Error;
 use crate::node::{Config, Node};
 use crate::service::NodeResponse;
 use crate::wire::decode_snapshot;
+use birth::Opened;
 use state_machine::StateMachine;
 use transfers::Transfers;
 use upkeep::Upkeep;
@@ -147,11 +148,10 @@ impl<S: StateMachine> Replica<S> {
     pub(crate) fn recover(
         config: &Config,
         mut durable: raft::Durable,
-        engine: S::Engine,
+        Opened { store, mut failed }: Opened<S>,
         effects: &mut EffectAdapter<'_>,
         out: &mut Out<'_, Node<S::Engine>>,
     ) -> Self {
-        let (store, mut failed) = S::open(engine, config);
         let applied = match Bytes::copy_from_slice(store.applied()) {
             none if none.is_empty() => Snapshot::default(),
             bytes => decode_snapshot(bytes).unwrap_or_else(|error| {

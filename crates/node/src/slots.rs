@@ -41,7 +41,7 @@ use crate::effects::{EffectAdapter, Shared};
 use crate::event_loops::{Memory, RootState};
 use crate::node::{Config, Node};
 use crate::replica::Replica;
-use crate::replica::birth::{FIRST, first_marker, remember};
+use crate::replica::birth::{FIRST, Opened, first_marker, remember};
 use crate::service::ShardStatus;
 use crate::trees::{Fill, Trees};
 pub use machine::SlotShard;
@@ -56,6 +56,8 @@ pub const MUTANTS: &[&str] = &[
     "denies_what_it_has_forgotten",
     "begins_a_child_again",
     "keeps_slots_after_split",
+    "rests_while_stalled",
+    "overlooks_a_split_that_was_retried",
     "applies_stale_scripts",
 ];
 
@@ -250,7 +252,8 @@ impl<E: Engine> Slots<E> {
             // promised nothing that it needs, and is born again.
             let durable = logs.remove(&group).filter(|_| has_state || !self.trees.has_mark(group));
             if has_state || durable.is_some() {
-                self.begin(group, engine, durable.unwrap_or_default(), shared, out);
+                let opened = Opened::at_start(engine, &self.config);
+                self.begin(group, opened, durable.unwrap_or_default(), shared, out);
             } else {
                 shared.groups.retain(|other| *other != group);
             }
@@ -354,11 +357,11 @@ impl<E: Engine> Slots<E> {
             let group = shard.group();
             let is_being_copied = self.children.iter().any(|(_, child)| child.group == group);
             if !self.replicas.contains_key(&group) && !is_being_copied {
-                match self.bear(shard) {
-                    Poll::Ready(Ok(engine)) => {
+                match self.bear(shard).map(|engine| Opened::at_birth(engine?, &self.config)) {
+                    Poll::Ready(Ok(opened)) => {
                         let memory_lost = self.trees.has_mark(group);
                         let durable = raft::Durable { memory_lost, ..raft::Durable::default() };
-                        self.begin(group, engine, durable, shared, out);
+                        self.begin(group, opened, durable, shared, out);
                         self.call_leader(shard, shared);
                     }
                     // Nothing is lost but time.
@@ -384,19 +387,18 @@ impl<E: Engine> Slots<E> {
     fn begin(
         &mut self,
         group: GroupId,
-        engine: E,
+        opened: Opened<quorate_redis::Store<E>>,
         mut durable: raft::Durable,
         shared: &mut Shared,
         out: &mut Out<'_, Node<E>>,
     ) {
-        let marker = quorate_redis::store::applied_in(&engine).ok().flatten();
-        remember(marker, self.config.raft.me, self.memory.incarnation, &mut durable);
+        remember(opened.marker(), self.config.raft.me, self.memory.incarnation, &mut durable);
         if !shared.groups.contains(&group) {
             shared.groups.push(group);
         }
         let mut effects = EffectAdapter { group, shared };
         let config = self.config.clone();
-        let mut replica = SlotShard::<E>::recover(&config, durable, engine, &mut effects, out);
+        let mut replica = SlotShard::<E>::recover(&config, durable, opened, &mut effects, out);
         self.children.extend(replica.own.children.drain(..).map(|child| (group, child)));
         self.halted = replica.halted().map(|_| group).or(self.halted);
         self.replicas.insert(group, replica);
@@ -412,14 +414,40 @@ impl<E: Engine> Slots<E> {
         out: &mut Out<'_, Node<E>>,
     ) -> bool {
         let Some(replica) = self.replicas.get_mut(&group) else { return false };
-        let config = self.config.clone();
         let before = replica.applied();
         if let Input::Ask { id, request: raft::Request::Propose(_) } = &input {
             replica.own.scripts.last_write = Some(*id);
         }
-        replica.step(&config, input, &mut EffectAdapter { group, shared }, out);
+        replica.step(&self.config, input, &mut EffectAdapter { group, shared }, out);
+        self.follow_up(group, before, shared, out);
+        true
+    }
+
+    /// Has a replica try again what its engine could not be read for.
+    fn try_again(&mut self, group: GroupId, shared: &mut Shared, out: &mut Out<'_, Node<E>>) {
+        let Some(replica) = self.replicas.get_mut(&group).filter(|it| it.is_stalled()) else {
+            return;
+        };
+        let before = replica.applied();
+        replica.try_again(&self.config, &mut EffectAdapter { group, shared }, out);
+        if !self.config.mutants().has("overlooks_a_split_that_was_retried") {
+            self.follow_up(group, before, shared, out);
+        }
+    }
+
+    /// Does what follows from the entries that a replica has just applied behind `before`, and from its answers.
+    fn follow_up(
+        &mut self,
+        group: GroupId,
+        before: raft::Index,
+        shared: &mut Shared,
+        out: &mut Out<'_, Node<E>>,
+    ) {
+        let Some(replica) = self.replicas.get_mut(&group) else { return };
         self.halted = replica.halted().map(|_| group).or(self.halted);
-        if replica.applied() != before {
+        // Only a busy replica tries again what has failed.
+        let is_stalled = replica.is_stalled() && !self.config.mutants().has("rests_while_stalled");
+        if replica.applied() != before || is_stalled {
             self.busy.insert(group);
         }
         let was_split = !replica.own.children.is_empty();
@@ -432,7 +460,6 @@ impl<E: Engine> Slots<E> {
         self.note_waiting(group, out);
         self.take_answers(group, shared, out);
         self.begin_round(group, shared, out);
-        true
     }
 
     /// Takes note of the term in which a shard is led from here.
@@ -489,6 +516,8 @@ impl<E: Engine> Slots<E> {
         }
         let config = self.config.clone();
         for group in std::mem::take(&mut self.busy) {
+            // Before the look for children: what is applied now may be a split.
+            self.try_again(group, shared, out);
             if self.children.iter().any(|(parent, _)| *parent == group) {
                 // Its store must not be durable without the slots that it gave up before they are durable elsewhere.
                 self.busy.insert(group);
@@ -498,6 +527,10 @@ impl<E: Engine> Slots<E> {
                 continue;
             }
             let Some(replica) = self.replicas.get_mut(&group) else { continue };
+            assert!(
+                replica.own.children.is_empty(),
+                "a store may be made durable without its upper slots"
+            );
             replica.keep_up(&config, &mut EffectAdapter { group, shared }, out);
             self.halted = replica.halted().map(|_| group).or(self.halted);
             let is_at_rest = replica.is_at_rest();

@@ -13,11 +13,12 @@ use quorate_kv::store::applied_in;
 use quorate_protocols::consensus::raft::{self, Raft};
 
 use super::RangeShard;
+use super::machine::RangeStore;
 use crate::directory::{Directory, ShardEntry};
 use crate::effects::EffectAdapter;
 use crate::node::{DEFAULT_GROUP, Node, Timer};
 use crate::replica::Replica;
-use crate::replica::birth::{FIRST, first_marker, remember};
+use crate::replica::birth::{FIRST, Opened, first_marker, remember};
 use crate::replica::placing;
 use crate::slots::Found;
 use crate::trees::Fill;
@@ -36,7 +37,8 @@ impl<E: Engine> Node<E> {
             let durable = logs.remove(&group);
             let durable = durable.filter(|_| has_state || !self.slots.trees().has_mark(group));
             if has_state || durable.is_some() {
-                self.begin_range(group, engine, durable.unwrap_or_default(), out);
+                let opened = Opened::at_start(engine, &self.ranges.config);
+                self.begin_range(group, opened, durable.unwrap_or_default(), out);
             } else {
                 self.shared.groups.retain(|other| *other != group);
             }
@@ -59,10 +61,11 @@ impl<E: Engine> Node<E> {
                 && let Some(fill) = self.first_state(&directory, shard)
                 // If it fails, nothing is lost but time.
                 && let Poll::Ready(Ok(engine)) = self.slots.trees().create(group, fill)
+                && let Ok(opened) = Opened::at_birth(engine, &self.ranges.config)
             {
                 let memory_lost = self.slots.trees().has_mark(group);
                 let durable = raft::Durable { memory_lost, ..raft::Durable::default() };
-                self.begin_range(group, engine, durable, out);
+                self.begin_range(group, opened, durable, out);
             }
         }
         let is_former = |group: &GroupId| {
@@ -107,18 +110,17 @@ impl<E: Engine> Node<E> {
     fn begin_range(
         &mut self,
         group: GroupId,
-        engine: E,
+        opened: Opened<RangeStore<E>>,
         mut durable: raft::Durable,
         out: &mut Out<'_, Self>,
     ) {
         let config = self.ranges.config.clone();
-        let applied = applied_in(&engine).ok().flatten();
-        remember(applied, config.raft.me, self.slots.memory().incarnation, &mut durable);
+        remember(opened.marker(), config.raft.me, self.slots.memory().incarnation, &mut durable);
         if !self.shared.groups.contains(&group) {
             self.shared.groups.push(group);
         }
         let mut effects = EffectAdapter { group, shared: &mut self.shared };
-        let replica = RangeShard::recover(&config, durable, engine, &mut effects, out);
+        let replica = RangeShard::recover(&config, durable, opened, &mut effects, out);
         self.ranges.replicas.insert(group, replica);
         self.after_range_step(group, out);
     }
@@ -177,7 +179,9 @@ impl<E: Engine> Node<E> {
         let config = self.ranges.config.clone();
         let is_overdue = self.ranges.is_due(config.raft.request_timeout);
         let Some(replica) = self.ranges.replicas.get_mut(&group) else { return };
-        replica.keep_up(&config, &mut EffectAdapter { group, shared: &mut self.shared }, out);
+        let effects = &mut EffectAdapter { group, shared: &mut self.shared };
+        replica.try_again(&config, effects, out);
+        replica.keep_up(&config, effects, out);
         // This has the store of a quiet replica made durable.
         replica.is_at_rest();
         if is_overdue {

@@ -1,15 +1,48 @@
-//! What the first state of a new shard stands for, and what a new replica remembers.
+//! How a replica begins: its store is opened, the first state of a new shard stands for an entry, and the replica remembers what
+//! its node does.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_core::NodeId;
+use quorate_engine::EngineError;
 use quorate_protocols::consensus::raft::{self, Index, Log, Membership, Snapshot, Term};
 
+use super::state_machine::StateMachine;
+use crate::node::Config;
 use crate::wire::{decode_snapshot, encode_snapshot};
 
 /// The index that the first state of a shard stands for.
 pub(crate) const FIRST: Index = Index(1);
+
+/// The store that a replica begins with.
+pub(crate) struct Opened<S> {
+    pub(super) store: S,
+    /// Why it could not be read, if so. Then the replica waits for another's state.
+    pub(super) failed: Option<EngineError>,
+}
+
+impl<S: StateMachine> Opened<S> {
+    /// That of a replica that its node starts with. The node does not run if an error is no damage.
+    pub(crate) fn at_start(engine: S::Engine, config: &Config) -> Self {
+        let (store, failed) = S::open(engine, config);
+        Opened { store, failed }
+    }
+
+    /// That of a replica that is born while its node runs. After an error that is no damage, the birth is to be tried again: if
+    /// all founders of a shard gave up their states, none would have one to send.
+    pub(crate) fn at_birth(engine: S::Engine, config: &Config) -> Result<Self, EngineError> {
+        match Opened::at_start(engine, config) {
+            Opened { failed: Some(error), .. } if !error.is_damage() => Err(error),
+            opened => Ok(opened),
+        }
+    }
+
+    /// What the store keeps of the last entry that it has applied; none if it has no state.
+    pub(crate) fn marker(&self) -> Option<Bytes> {
+        Some(Bytes::copy_from_slice(self.store.applied())).filter(|marker| !marker.is_empty())
+    }
+}
 
 /// What a store keeps of the first entry of a shard's log.
 pub(crate) fn first_marker(membership: Arc<Membership>) -> Vec<u8> {

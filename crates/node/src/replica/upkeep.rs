@@ -82,7 +82,7 @@ impl Upkeep {
 }
 
 impl<S: StateMachine> Replica<S> {
-    /// Does what is due.
+    /// Does what is due. It applies no entry: [`Replica::try_again`] comes first, and its caller sees to what follows from that.
     pub(crate) fn keep_up(
         &mut self,
         config: &Config,
@@ -93,7 +93,6 @@ impl<S: StateMachine> Replica<S> {
         if self.has_failed() {
             return;
         }
-        self.try_again(config, effects, out);
         self.yield_if_stalled(config, effects, out);
         let applied = self.applied();
         let batch = self.store.commit();

@@ -30,6 +30,7 @@ use super::{CHUNK_BYTES, FIRST, Slots, fill, first_marker, not_begun};
 use crate::directory::{Directory, Founder, membership_of};
 use crate::effects::{EffectAdapter, Shared};
 use crate::node::Node;
+use crate::replica::birth::Opened;
 use crate::replica::state_machine::Stop;
 use crate::wire::{decode_snapshot, encode_snapshot};
 
@@ -219,7 +220,8 @@ impl<E: Engine> Slots<E> {
         // It is empty if the directory had asked for it first. Then it is asked for again.
         let is_filled = applied_in(&engine)?.is_some();
         if is_filled {
-            self.begin(child.group, engine, Default::default(), shared, out);
+            let opened = Opened::at_birth(engine, &self.config)?;
+            self.begin(child.group, opened, Default::default(), shared, out);
         }
         Ok(is_filled)
     }
