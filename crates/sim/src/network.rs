@@ -91,6 +91,8 @@ pub(crate) struct Network {
     clogs: Vec<(u32, Duration)>,
     /// Links that are slow, both ways: the fault, the ends, and by how much.
     slow_links: Vec<(u32, (usize, usize), Duration)>,
+    /// When the last message arrives that was sent before the network healed.
+    pub(crate) clear_at: Time,
 }
 
 impl Network {
@@ -103,6 +105,7 @@ impl Network {
             loss_spells: Vec::new(),
             clogs: Vec::new(),
             slow_links: Vec::new(),
+            clear_at: Time::ZERO,
         }
     }
 
@@ -213,6 +216,7 @@ impl Network {
     pub(crate) fn heal(&mut self) {
         for link in &mut self.links {
             link.cuts = 0;
+            self.clear_at = self.clear_at.max(link.latest_arrival);
         }
         self.loss_spells.clear();
         self.clogs.clear();

@@ -142,6 +142,12 @@ impl<P: Protocol> Clients<'_, P> {
         self.shared.is_healed
     }
 
+    /// Whether everything has healed, and all messages from before have arrived. On a link that keeps order, a late one holds
+    /// up those behind it.
+    pub fn is_calm(&self) -> bool {
+        self.shared.is_healed && self.shared.now >= self.shared.network.clear_at
+    }
+
     /// Puts a request to a node. None if the node is down: then the request *did not* happen.
     pub fn ask(&mut self, node: NodeId, request: P::Request) -> Option<RequestId> {
         self.cluster().host(node)?;

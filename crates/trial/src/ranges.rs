@@ -26,6 +26,7 @@ use quorate_sim::{Bounds, Clients, Cluster, LogDisk, Outcome, Plan, Simulation, 
 use quorate_storage::log::{LogId, LogOptions};
 
 use crate::slots::disks::Disks;
+use crate::slots::outages::{self, Outages};
 use crate::versions::{Versions, Writer};
 use judge::Judge;
 use operator::Operator;
@@ -63,7 +64,7 @@ pub fn judge(mutants: Mutants, plan: &Plan) -> Outcome<RangeTrial> {
         properties: BTreeMap::new(),
         is_over: false,
     };
-    simulate(plan, Level(0), trial, |config| {
+    simulate(plan, Level(0), outages::are_drawn(seed), trial, |config| {
         let raft = &mut config.raft;
         raft.election_timeout = Duration::from_millis([500, 150, 60][choose(2, 3)]);
         raft.heartbeat_interval = raft.election_timeout / 10;
@@ -92,6 +93,7 @@ pub fn judge(mutants: Mutants, plan: &Plan) -> Outcome<RangeTrial> {
 fn simulate<W: Workload<Node>>(
     plan: &Plan,
     level: Level,
+    has_outages: bool,
     workload: W,
     configure: impl Fn(&mut node::Config),
 ) -> Outcome<W> {
@@ -105,14 +107,19 @@ fn simulate<W: Workload<Node>>(
         config
     };
     let seed = plan.replay.seed;
-    let disk = |_| {
-        let disks = Disks::at_level(level);
+    let disks: BTreeMap<NodeId, Disks> =
+        nodes.iter().map(|id| (*id, Disks::at_level(level))).collect();
+    let disk = |id| {
+        let disks = disks[&id].clone();
         let mut options = LogOptions::new(LogId(1));
         options.segment_bytes = 64 << 10;
         let records = Writer::default().records(Versions::new(seed));
         LogDisk::with_options(records, options, move || disks.base())
     };
-    Simulation::new(plan.clone(), nodes.iter().map(config).collect(), disk, workload).run()
+    let workload = Outages::new(workload, seed, &disks, has_outages);
+    let Outcome { result, trace, workload } =
+        Simulation::new(plan.clone(), nodes.iter().map(config).collect(), disk, workload).run();
+    Outcome { result, trace, workload: workload.workload }
 }
 
 fn ask(clients: &mut Clients<'_, Node>, node: NodeId, body: RequestBody) -> Option<RequestId> {
@@ -180,6 +187,9 @@ impl RangeTrial {
         };
         self.operations_left = self.operations_left.saturating_sub(1);
         let number = self.judge.invoke(body);
+        if !clients.is_calm() {
+            self.judge.note_faults();
+        }
         self.open.insert((node, id), Purpose::Operation { client, number, is_final });
     }
 
@@ -276,7 +286,6 @@ impl Workload<Node> for RangeTrial {
 
     fn healed(&mut self, _: &mut Clients<'_, Node>) {
         self.operations_left = self.operations_left.min(30);
-        self.judge.healed();
     }
 
     fn invariant(&mut self, stepped: NodeId, cluster: &Cluster<'_, Node>) -> Result<(), String> {

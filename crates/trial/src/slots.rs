@@ -9,6 +9,7 @@ mod cache;
 pub(crate) mod disks;
 mod growth;
 mod loops;
+pub(crate) mod outages;
 mod queues;
 mod scripts;
 mod texts;
@@ -44,6 +45,7 @@ use disks::Disks;
 use growth::Growth;
 pub use growth::GrowthTally;
 use loops::InLoops;
+use outages::Outages;
 pub use queues::{Queues, judge_queues};
 use texts::{Text, TextInput, TextOutput};
 pub use timed::{Timed, judge_timed};
@@ -140,9 +142,12 @@ fn run_beside<W: Workload<Node>>(
         config
     };
     let configs = (1..=plan.bounds.nodes as u64).map(NodeId).map(config).collect();
+    let new_disks =
+        |id| if event_loop(id) == EventLoop::FIRST { Disks::new() } else { Disks::default() };
+    let disks: BTreeMap<NodeId, Disks> =
+        (1..=plan.bounds.nodes as u64).map(NodeId).map(|id| (id, new_disks(id))).collect();
     let disk = |id| {
-        let disks =
-            if event_loop(id) == EventLoop::FIRST { Disks::new() } else { Disks::default() };
+        let disks = disks[&id].clone();
         let mut options = LogOptions::new(LogId(1));
         options.segment_bytes = 16 << 10;
         let records = Writer::default().records(Versions::new(seed));
@@ -151,11 +156,11 @@ fn run_beside<W: Workload<Node>>(
     // In some runs each shard is on three of five nodes, so that the others have to ask.
     let replicas = if nodes.len() > 3 && seed.is_multiple_of(2) { 3 } else { 0 };
     let trial = SlotTrial::new(plan.bounds.operations, replicas, growth, machines);
+    let workload = InLoops::new(wrap(trial), machines);
+    let workload = Outages::new(workload, seed, &disks, outages::are_drawn(seed));
     let Outcome { result, trace, workload } =
-        Simulation::new(plan.clone(), configs, disk, InLoops::new(wrap(trial), machines))
-            .on(machines)
-            .run();
-    Outcome { result, trace, workload: workload.workload }
+        Simulation::new(plan.clone(), configs, disk, workload).on(machines).run();
+    Outcome { result, trace, workload: workload.workload.workload }
 }
 
 type Texts = History<(&'static str, TextInput), TextOutput>;

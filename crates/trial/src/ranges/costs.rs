@@ -95,7 +95,7 @@ pub fn measure(setup: Setup) -> Cost {
         cost: None,
         only: None,
     };
-    let outcome = simulate(&plan, RANGES, meter, |config| {
+    let outcome = simulate(&plan, RANGES, false, meter, |config| {
         config.raft.append_bytes_max = 4 << 10;
         config.slot_shards_sleep_after = Some(10);
         config.placement.split_writes_per_second = setup.split_writes_per_second;

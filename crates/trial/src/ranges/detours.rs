@@ -37,7 +37,7 @@ pub fn run(detour: Detour, mutants: Mutants, seed: u64) -> Result<(), Failure> {
     let mut plan = Plan::calm(seed, &Bounds { nodes: 5, safety, liveness, ..Bounds::default() });
     plan.mix.network.in_order = true;
     let script = Script { detour, step: 0, looks: 0, cast: None, read: None, is_read: false };
-    let outcome = simulate(&plan, RANGES, script, |config| {
+    let outcome = simulate(&plan, RANGES, false, script, |config| {
         config.raft.mutants = mutants;
         if detour == Detour::Cancelled {
             config.placement.down_after = Duration::from_secs(1);

@@ -40,7 +40,7 @@ pub(super) struct Judge {
     events: [BTreeMap<Revision, Vec<Event>>; 2],
     newest: Revision,
     broken: Option<String>,
-    /// How many requests had been sent when the faults ended.
+    /// How many requests had been sent when the last effect of a fault ended.
     sent_under_faults: usize,
     tally: BTreeMap<&'static str, u64>,
 }
@@ -156,7 +156,8 @@ impl Judge {
         (self.calls[number].outcome, self.calls[number].sent_by_then) = (outcome, self.calls.len());
     }
 
-    pub(super) fn healed(&mut self) {
+    /// All requests so far may meet faults.
+    pub(super) fn note_faults(&mut self) {
         self.sent_under_faults = self.calls.len();
     }
 
@@ -373,6 +374,9 @@ impl Judge {
             }
             // Only a request that takes seconds keeps meeting conflicts.
             (_, StoreError::Conflict) => number < self.sent_under_faults,
+            (_, StoreError::Storage(error)) => {
+                !error.is_damage() && number < self.sent_under_faults
+            }
             _ => operations(&call.body).iter().any(is_reason),
         };
         if is_true {

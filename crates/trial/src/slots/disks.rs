@@ -58,6 +58,11 @@ impl Disks {
         disks
     }
 
+    /// Those that there are now.
+    pub(super) fn all(&self) -> Vec<MemoryDisk> {
+        self.0.borrow().by_group.values().filter_map(|place| place.disk.clone()).collect()
+    }
+
     /// What the node knows whose log is empty.
     pub(crate) fn base(&self) -> Durable {
         let mut disks = self.0.borrow_mut();

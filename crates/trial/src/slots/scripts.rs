@@ -29,10 +29,11 @@ pub(super) fn sometimes(number: u32, key: &'static str, input: &TextInput) -> Op
 
 impl Evaluator for Interpreter {
     fn evaluate(&self, call: &Call, data: &mut dyn Data, time_max: Duration) -> Evaluation {
-        let reply =
-            run(call, data).expect("the script is within the limits, and memory can be read");
+        // The script is within the limits, so there is no reply only while the engine fails.
+        let reply = run(call, data);
+        let is_aborted = reply.is_none();
         // Long enough for rounds to end early, and for event loops to pause.
-        Evaluation { reply, is_aborted: false, spent: time_max / 20 }
+        Evaluation { reply: reply.unwrap_or(Reply::Missing), is_aborted, spent: time_max / 20 }
     }
 }
 

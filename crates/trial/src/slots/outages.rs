@@ -1,0 +1,140 @@
+//! Engines that fail for a while and lose nothing, as when a process has no file left to open.
+//!
+//! An outage begins after a few more uses of an engine, so that it also strikes in the middle of a step. It ends with the run of
+//! the node, since a node does not start while it can't read an engine.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::time::Duration;
+
+use quorate_core::{NodeId, RequestId};
+use quorate_engine::MemoryDisk;
+use quorate_node::Node;
+use quorate_node::service::NodeResponse;
+use quorate_sim::{Clients, Cluster, Loss, Rng, Time, Workload};
+
+use super::disks::Disks;
+
+/// Sets what is drawn here apart from all else that the seed decides.
+const PURPOSE: u64 = 0x6f75_7461_6765;
+/// An outage begins at one of so many steps.
+const STEPS_PER_OUTAGE: u64 = 300;
+const LASTS: Range<Duration> = Duration::from_micros(500)..Duration::from_millis(500);
+
+/// Whether the run of a seed has outages.
+pub(crate) fn are_drawn(seed: u64) -> bool {
+    Rng::for_purpose(seed, PURPOSE + 1).below(4) == 0
+}
+
+/// A workload, and outages beside it.
+pub(crate) struct Outages<W> {
+    pub(crate) workload: W,
+    /// The nodes whose engines may fail.
+    disks: BTreeMap<NodeId, Disks>,
+    /// Those that fail now, and until when.
+    failing: BTreeMap<NodeId, (Vec<MemoryDisk>, Time)>,
+    rng: Rng,
+}
+
+impl<W> Outages<W> {
+    /// Outages of these disks if `are_wanted`, and none otherwise.
+    pub(crate) fn new(
+        workload: W,
+        seed: u64,
+        disks: &BTreeMap<NodeId, Disks>,
+        are_wanted: bool,
+    ) -> Self {
+        let disks = if are_wanted { disks.clone() } else { BTreeMap::new() };
+        Outages { workload, disks, failing: BTreeMap::new(), rng: Rng::for_purpose(seed, PURPOSE) }
+    }
+
+    /// One engine of the node fails, or all do.
+    fn begin(&mut self, node: NodeId, now: Time) {
+        let mut disks = self.disks.get(&node).map(Disks::all).unwrap_or_default();
+        if !disks.is_empty() && self.rng.below(2) == 0 {
+            disks = vec![self.rng.pick(&disks).clone()];
+        }
+        for disk in &disks {
+            disk.fail_after(self.rng.below(8));
+        }
+        self.failing.insert(node, (disks, now + self.rng.duration_by_magnitude(&LASTS)));
+    }
+
+    fn end(&mut self, node: NodeId) {
+        for disk in self.failing.remove(&node).into_iter().flat_map(|(disks, _)| disks) {
+            disk.set_failing(false);
+        }
+    }
+}
+
+impl<W: Workload<Node>> Workload<Node> for Outages<W> {
+    fn start(&mut self, clients: &mut Clients<'_, Node>) {
+        self.workload.start(clients);
+    }
+
+    fn wake(&mut self, token: u64, clients: &mut Clients<'_, Node>) {
+        self.workload.wake(token, clients);
+    }
+
+    fn reply(
+        &mut self,
+        node: NodeId,
+        id: RequestId,
+        response: NodeResponse,
+        clients: &mut Clients<'_, Node>,
+    ) {
+        self.workload.reply(node, id, response, clients);
+    }
+
+    fn crashed(
+        &mut self,
+        node: NodeId,
+        orphans: &BTreeSet<RequestId>,
+        clients: &mut Clients<'_, Node>,
+    ) {
+        self.end(node);
+        self.workload.crashed(node, orphans, clients);
+    }
+
+    fn booted(&mut self, node: NodeId, clients: &mut Clients<'_, Node>) {
+        self.workload.booted(node, clients);
+    }
+
+    fn lost_memory(&mut self, node: NodeId, loss: Loss, clients: &mut Clients<'_, Node>) {
+        self.workload.lost_memory(node, loss, clients);
+    }
+
+    fn stepped(&mut self, node: NodeId, clients: &mut Clients<'_, Node>) {
+        // A further event loop reads its engines when it first hears from root. That is a part of the node's start.
+        let has_started =
+            clients.cluster().state(node).is_some_and(|it| it.directory().version > 0);
+        let may_fail = has_started && self.disks.contains_key(&node);
+        match self.failing.get(&node) {
+            Some((_, until)) if *until <= clients.now() => self.end(node),
+            None if may_fail && self.rng.below(STEPS_PER_OUTAGE) == 0 => {
+                self.begin(node, clients.now());
+            }
+            _ => {}
+        }
+        self.workload.stepped(node, clients);
+    }
+
+    fn healed(&mut self, clients: &mut Clients<'_, Node>) {
+        for node in std::mem::take(&mut self.disks).into_keys() {
+            self.end(node);
+        }
+        self.workload.healed(clients);
+    }
+
+    fn invariant(&mut self, stepped: NodeId, cluster: &Cluster<'_, Node>) -> Result<(), String> {
+        self.workload.invariant(stepped, cluster)
+    }
+
+    fn is_done(&self) -> bool {
+        self.workload.is_done()
+    }
+
+    fn verdict(&mut self, cluster: &Cluster<'_, Node>) -> Result<(), String> {
+        self.workload.verdict(cluster)
+    }
+}
