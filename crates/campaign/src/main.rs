@@ -35,13 +35,10 @@ fn main() -> ExitCode {
         let part = run_seeds(batch, threads, Until::AllSeeds, |seed| {
             let outcome = judge(Suspect::default(), &plan(seed, REPLAY_COMMAND));
             audited.fetch_add(outcome.workload.undecided().into(), Ordering::Relaxed);
-            outcome.result
+            outcome.result.inspect_err(|failure| println!("{failure}"))
         });
         held += part.held;
         failed += part.failures.len();
-        for failure in &part.failures {
-            println!("{failure}");
-        }
         println!(
             "seeds {}..{next}: {held} held, {failed} failed, in {:.0} s; {} histories were too hard to search, and only audited",
             seeds.start,
