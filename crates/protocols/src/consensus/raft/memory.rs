@@ -80,8 +80,8 @@ use super::{Config, Durable, Raft, Record, Role};
 /// than the follower can begin before it is told, or one of them would pass for the run that the leader speaks of.
 const RUNS_FORGOTTEN: u64 = 1 << 16;
 
-/// How often a newcomer repeats its greeting: for sixty election timeouts. Each greeting wakes its group, so they must end. A peer
-/// that is down for longer says hello when it starts.
+/// How often a newcomer repeats its greeting: for sixty election timeouts. Each greeting wakes its group, so they must end.
+/// A peer that is down for longer says hello when it starts.
 const GREETINGS_MAX: u32 = 120;
 
 /// What one member tells another about memories: its own, and what it remembers of the other.
