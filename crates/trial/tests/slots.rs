@@ -247,7 +247,8 @@ fn shards_of_the_etcd_keyspace_answer_as_one_store_would() {
 
 #[test]
 fn every_mutant_of_ranges_is_caught() {
-    RANGES.catch(quorate_node::ranges::MUTANTS, SEEDS_MAX);
+    // `promotes_a_former_replica` needs a rare order of moves, which a thousand seeds may miss.
+    RANGES.catch(quorate_node::ranges::MUTANTS, 5 * SEEDS_MAX);
     // Root's leader gives out the revisions, so these bugs of Raft are those of a sequencer.
     RANGES.catch(&["serves_stale_reads", "reads_before_its_term_opens"], SEEDS_MAX);
 }
