@@ -1,7 +1,7 @@
 //! Runs a range of seeds as `quorate simulate` does, and goes on after a failure.
 //!
-//! This program holds the database and its judges, and nothing else. So `tools/campaign` can compile it twice in a few
-//! minutes, the second time guided by a profile of the first.
+//! This program holds the database and its judges, and nothing else. `tools/campaign` compiles it with
+//! profile-guided optimisation.
 
 use std::ops::Range;
 use std::process::ExitCode;

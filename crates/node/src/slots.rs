@@ -423,7 +423,7 @@ impl<E: Engine> Slots<E> {
         true
     }
 
-    /// Has a replica try again what its engine could not be read for.
+    /// Retries the work of a replica that a transient engine error has stalled.
     fn try_again(&mut self, group: GroupId, shared: &mut Shared, out: &mut Out<'_, Node<E>>) {
         let Some(replica) = self.replicas.get_mut(&group).filter(|it| it.is_stalled()) else {
             return;
@@ -435,7 +435,7 @@ impl<E: Engine> Slots<E> {
         }
     }
 
-    /// Does what follows from the entries that a replica has just applied behind `before`, and from its answers.
+    /// Handles the splits and answers of a replica after a step or a retry. `before` is its applied index before that.
     fn follow_up(
         &mut self,
         group: GroupId,

@@ -1,5 +1,4 @@
-//! How a replica begins: its store is opened, the first state of a new shard stands for an entry, and the replica remembers what
-//! its node does.
+//! How a replica begins: opening its store, the first state of a new shard, and the incarnation of a new replica.
 
 use std::sync::Arc;
 
@@ -23,14 +22,14 @@ pub(crate) struct Opened<S> {
 }
 
 impl<S: StateMachine> Opened<S> {
-    /// That of a replica that its node starts with. The node does not run if an error is no damage.
+    /// Opens a store while the node starts. Any error other than damage keeps the node from running.
     pub(crate) fn at_start(engine: S::Engine, config: &Config) -> Self {
         let (store, failed) = S::open(engine, config);
         Opened { store, failed }
     }
 
-    /// That of a replica that is born while its node runs. After an error that is no damage, the birth is to be tried again: if
-    /// all founders of a shard gave up their states, none would have one to send.
+    /// Opens the store of a new replica while the node runs. After a transient error the caller tries again later. If all
+    /// founders of a shard gave up their states instead, none would have a snapshot to send.
     pub(crate) fn at_birth(engine: S::Engine, config: &Config) -> Result<Self, EngineError> {
         match Opened::at_start(engine, config) {
             Opened { failed: Some(error), .. } if !error.is_damage() => Err(error),
