@@ -1,10 +1,15 @@
-//! Passwords: hashed by bcrypt, on threads for blocking work, a few at a time.
+//! Passwords: hashed by bcrypt, on threads of their own, a few at a time.
 //!
 //! Hashing takes long on purpose, so that stolen hashes are of little use for guessing passwords. Neither the event loop nor
 //! other calls wait for it.
+//!
+//! The runtime's threads for blocking work are not used, because they have a low priority. On a busy machine a login would
+//! take seconds there, and etcdctl gives up after two.
+
+use std::sync::Arc;
 
 use quorate_kv::auth::PasswordHash;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, oneshot};
 
 /// bcrypt's cost unless the node is told otherwise: as in etcd.
 pub const BCRYPT_COST: u32 = 10;
@@ -19,7 +24,7 @@ pub enum PasswordError {
     /// It is longer than [`PASSWORD_BYTES_MAX`]. bcrypt would ignore the rest.
     #[error("a password has at most {PASSWORD_BYTES_MAX} bytes")]
     TooLong,
-    /// bcrypt failed.
+    /// bcrypt failed, or the system gave no thread for it.
     #[error("cannot hash: {0}")]
     Hash(String),
     /// The process is ending.
@@ -31,13 +36,13 @@ pub enum PasswordError {
 #[derive(Debug)]
 pub struct Passwords {
     cost: u32,
-    turns: Semaphore,
+    turns: Arc<Semaphore>,
 }
 
 impl Passwords {
     /// Hashes with this cost. Each step doubles the work.
     pub fn new(cost: u32) -> Self {
-        Passwords { cost, turns: Semaphore::new(UNDER_WAY_MAX) }
+        Passwords { cost, turns: Arc::new(Semaphore::new(UNDER_WAY_MAX)) }
     }
 
     /// The hash of a password, as the store keeps it.
@@ -57,7 +62,7 @@ impl Passwords {
     /// a client could measure which users have a password.
     ///
     /// # Errors
-    /// [`PasswordError::Stopped`] only.
+    /// See [`PasswordError`]. A password that is too long is no error here.
     pub async fn check(
         &self,
         password: String,
@@ -76,8 +81,16 @@ impl Passwords {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, PasswordError> {
-        let _turn = self.turns.acquire().await.map_err(|_| PasswordError::Stopped)?;
-        tokio::task::spawn_blocking(work).await.map_err(|_| PasswordError::Stopped)
+        let turn = self.turns.clone().acquire_owned().await.map_err(|_| PasswordError::Stopped)?;
+        let (answer, answered) = oneshot::channel();
+        // The thread holds the turn, because it goes on when the client hangs up.
+        let work = move || {
+            let _turn = turn;
+            let _ = answer.send(work());
+        };
+        let thread = std::thread::Builder::new().name("password".into());
+        thread.spawn(work).map_err(|error| PasswordError::Hash(error.to_string()))?;
+        answered.await.map_err(|_| PasswordError::Stopped)
     }
 }
 
@@ -97,6 +110,28 @@ mod tests {
         assert!(!passwords.check("right".into(), None).await.unwrap());
         let again = passwords.hash("right".into()).await.unwrap();
         assert_ne!(hash, again, "two users with one password have one hash");
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn hashing_has_the_priority_of_the_event_loop() {
+        let niceness = || rustix::process::getpriority_process(None).unwrap();
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        runtime.on_thread_start(|| _ = rustix::process::nice(10));
+        let passwords = Passwords::new(CHEAP);
+        let found = runtime.build().unwrap().block_on(passwords.on_thread(niceness));
+        assert_eq!(found, Ok(niceness()));
+    }
+
+    #[tokio::test]
+    async fn a_client_that_hangs_up_holds_its_turn_until_the_hash_is_done() {
+        let passwords = Passwords::new(CHEAP);
+        let (finish, finished) = std::sync::mpsc::channel::<()>();
+        let call = passwords.on_thread(move || finished.recv());
+        assert!(tokio::time::timeout(std::time::Duration::ZERO, call).await.is_err());
+        assert_eq!(passwords.turns.available_permits(), UNDER_WAY_MAX - 1);
+        drop(finish);
+        assert!(passwords.turns.acquire_many(UNDER_WAY_MAX as u32).await.is_ok());
     }
 
     #[tokio::test]

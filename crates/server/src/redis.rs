@@ -200,8 +200,8 @@ impl NodeUsers {
             AuthAnswer::Password(hash) => hash,
             _ => None,
         };
-        // A password that is too long for bcrypt is nobody's.
-        if !self.passwords.check(password, hash).await.unwrap_or(false) {
+        // A password that could not be checked is not a wrong one: the client may try again.
+        if !self.passwords.check(password, hash).await.map_err(|_| Error::TooManyRequests)? {
             return Ok(false);
         }
         let principal = Principal { user: name.clone(), checked_at: Some(asked.auth_revision) };
