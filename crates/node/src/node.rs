@@ -154,6 +154,14 @@ pub struct Envelope {
 }
 
 impl Envelope {
+    /// Notes the time of its arrival, if the node needs it: for requests that were passed on, and for the empty heartbeats of
+    /// sleeping shards, so that their expired keys are removed.
+    pub fn stamp(&mut self, unix_ms: impl FnOnce() -> u64) {
+        if !self.relays.is_empty() || self.messages.is_empty() {
+            self.arrived_at_ms = unix_ms();
+        }
+    }
+
     /// Whether it may take long on its way: see [`raft::Message::is_bulk`].
     pub fn is_bulk(&self) -> bool {
         self.messages.iter().any(|(_, message)| message.is_bulk())

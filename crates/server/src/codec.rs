@@ -21,10 +21,7 @@ impl Codec<Node<LsmEngine>> for NodeCodec {
 
     fn decode_message(bytes: Bytes) -> Result<Envelope, Undecodable> {
         let mut envelope = wire::decode_envelope(bytes).map_err(undecodable)?;
-        // The empty heartbeats for sleeping shards bring the time too, so that their expired keys are removed.
-        if !envelope.relays.is_empty() || envelope.messages.is_empty() {
-            envelope.arrived_at_ms = unix_ms();
-        }
+        envelope.stamp(unix_ms);
         Ok(envelope)
     }
 

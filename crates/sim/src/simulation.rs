@@ -39,8 +39,12 @@ pub struct Simulation<P: Protocol, D, W> {
     pub(crate) disks: Vec<D>,
     pub(crate) shared: Shared<P>,
     pub(crate) workload: W,
+    stamp: Option<Stamp<P::Message>>,
     steps: u64,
 }
+
+/// Writes the time of its arrival into a message.
+type Stamp<M> = fn(&mut M, Time);
 
 /// The configuration of a node that runs this version.
 fn config_of<'a, C>(
@@ -118,6 +122,7 @@ where
             processes,
             shared,
             workload,
+            stamp: None,
             steps: 0,
         }
     }
@@ -155,6 +160,12 @@ where
         if self.plan.mix.wire {
             self.shared.wire = Some(Box::new(wire));
         }
+        self
+    }
+
+    /// Has each message stamped with the time at which it arrives, for a protocol whose runtime does so. All nodes read one clock.
+    pub fn stamping(mut self, stamp: Stamp<P::Message>) -> Self {
+        self.stamp = Some(stamp);
         self
     }
 
@@ -299,13 +310,16 @@ where
             self.shared.log(|log| log.lose(id, if is_cut { Why::Cut } else { Why::Reset }));
             return Ok(());
         }
-        let message = match letter.parcel.take() {
+        let mut message = match letter.parcel.take() {
             None => letter.message,
             Some(parcel) => match self.read(letter, *parcel)? {
                 Some(message) => message,
                 None => return Ok(()),
             },
         };
+        if let Some(stamp) = self.stamp {
+            stamp(&mut message, self.shared.now);
+        }
         self.put(to, Waiting::Message { from, id, message })
     }
 

@@ -159,7 +159,10 @@ fn run_beside<W: Workload<Node>>(
     let workload = InLoops::new(wrap(trial), machines);
     let workload = Outages::new(workload, seed, &disks, outages::are_drawn(seed));
     let Outcome { result, trace, workload } =
-        Simulation::new(plan.clone(), configs, disk, workload).on(machines).run();
+        Simulation::new(plan.clone(), configs, disk, workload)
+            .on(machines)
+            .stamping(|envelope, now| envelope.stamp(|| now.0 / 1_000_000))
+            .run();
     Outcome { result, trace, workload: workload.workload.workload }
 }
 

@@ -1,8 +1,7 @@
 //! More clients beside those of the trial, for all that depends on time: locks, keys and fields that expire, and rate limits.
 //!
-//! A real node reads its clock when a message arrives. A simulated one has no clock, so each is told the time before each
-//! operation and after each start. A shard's time for an operation then lies between its call and its answer, and `rules.rs`
-//! judges by that.
+//! A node reads its clock when a request arrives, from a client or from another node. All simulated nodes have one clock. So a
+//! shard's time for an operation lies between its call and its answer, and `rules.rs` judges by that.
 
 mod rules;
 
@@ -12,7 +11,6 @@ use std::num::NonZeroU32;
 use bytes::Bytes;
 use quorate_core::{Mutants, NodeId, RequestId};
 use quorate_node::error::Error;
-use quorate_node::event_loops::EventLoop;
 use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
 use quorate_node::{DEFAULT_GROUP, Node};
 use quorate_redis::collection::{Collection, Named, Part};
@@ -22,9 +20,9 @@ use quorate_redis::field_expiry::FieldExpiry;
 use quorate_redis::lock::Lock;
 use quorate_redis::rate_limit::{Algorithm, RateLimit};
 use quorate_redis::{Command, Reply, Slot};
-use quorate_sim::{Clients, Cluster, Machines, Outcome, Plan, Workload};
+use quorate_sim::{Clients, Cluster, Outcome, Plan, Workload};
 
-use super::{SlotTrial, has_moved, machines, run_beside};
+use super::{SlotTrial, has_moved, run_beside};
 use rules::{Action, LIMIT, Operation, PERIOD_MS};
 
 /// The tokens of these clients' wake-ups. The trial's own are lower.
@@ -40,7 +38,6 @@ const WINDOW: &str = "{c}window";
 pub fn judge_timed(mutants: Mutants, plan: &Plan) -> Outcome<Timed> {
     run_beside(mutants, plan, None, |trial| Timed {
         trial,
-        machines: machines(plan),
         history: Vec::new(),
         open: BTreeMap::new(),
         tokens: BTreeMap::new(),
@@ -52,7 +49,6 @@ pub fn judge_timed(mutants: Mutants, plan: &Plan) -> Outcome<Timed> {
 /// The workload of one run.
 pub struct Timed {
     trial: SlotTrial,
-    machines: Machines,
     history: Vec<Operation>,
     /// The place of each unanswered operation in the history.
     open: BTreeMap<(NodeId, RequestId), usize>,
@@ -87,14 +83,6 @@ impl Timed {
         }
     }
 
-    /// Tells a node the time, by a read whose answer does not matter.
-    fn set_clock(&self, node: NodeId, slot: Slot, clients: &mut Clients<'_, Node>) {
-        let EventLoop(number) = EventLoop::of(slot, self.machines.loops as u32);
-        if self.machines.loop_of(node) == number as usize {
-            ask(node, slot, Command::Count { from: slot, upto: slot }, clients);
-        }
-    }
-
     fn act(&mut self, client: u64, clients: &mut Clients<'_, Node>) {
         if self.operations_left == 0 {
             return;
@@ -105,7 +93,6 @@ impl Timed {
         let action = self.draw(client, clients);
         let command = command(client, action);
         let slot = command.slot().expect("each of the commands has a key");
-        clients.cluster().nodes().for_each(|node| self.set_clock(node, slot, clients));
         let node = clients.any_node();
         let Some(id) = ask(node, slot, command, clients) else {
             return SlotTrial::think(client, clients);
@@ -227,12 +214,6 @@ impl Workload<Node> for Timed {
             SlotTrial::think(self.history[place].client, clients);
         }
         self.trial.crashed(node, orphans, clients);
-    }
-
-    fn booted(&mut self, node: NodeId, clients: &mut Clients<'_, Node>) {
-        for key in [LOCK, HASH, BUCKET] {
-            self.set_clock(node, Slot::of(key.as_bytes()), clients);
-        }
     }
 
     fn healed(&mut self, clients: &mut Clients<'_, Node>) {
