@@ -72,7 +72,10 @@ impl Passwords {
         self.on_thread(move || match hash {
             // No password matches a hash that can't be read.
             Some(PasswordHash(hash)) => bcrypt::verify(password, &hash).unwrap_or(false),
-            None => bcrypt::hash(password, cost).is_err(),
+            None => {
+                let _ = std::hint::black_box(bcrypt::hash(password, cost));
+                false
+            }
         })
         .await
     }
@@ -110,6 +113,13 @@ mod tests {
         assert!(!passwords.check("right".into(), None).await.unwrap());
         let again = passwords.hash("right".into()).await.unwrap();
         assert_ne!(hash, again, "two users with one password have one hash");
+    }
+
+    #[tokio::test]
+    async fn no_password_opens_a_user_without_one_even_if_bcrypt_fails() {
+        let failing = Passwords::new(CHEAP - 1);
+        assert!(matches!(failing.hash("any".into()).await, Err(PasswordError::Hash(_))));
+        assert_eq!(failing.check("any".into(), None).await, Ok(false));
     }
 
     #[cfg(target_os = "linux")]
