@@ -4,6 +4,9 @@
 //! a peer is silent for an election timeout, the node fires the timers that the sleeping groups have stopped: that for an
 //! election where the peer leads, and that for a leader's look at its members where this node does. Anything that a peer
 //! sends shows that it is there.
+//!
+//! A leader may fall asleep while a member is silent. It is woken when that member's node is heard again. Otherwise it would
+//! take the member for absent until its next nap, and would not hand over to it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -35,6 +38,8 @@ struct Peer {
     groups: usize,
     /// The heartbeats that this node has sent since it heard of the peer.
     unanswered: u32,
+    /// The groups that are led from here, and that fell asleep while the peer did not answer.
+    absent_from: BTreeSet<GroupId>,
 }
 
 impl Sleepers {
@@ -48,13 +53,18 @@ impl Sleepers {
             for node in members.nodes() {
                 if let Some(peer) = self.peers.get_mut(&node) {
                     peer.groups -= 1;
+                    peer.absent_from.remove(&group);
                 }
             }
         }
         if let (Some(raft), Some(leader)) = (raft, leader) {
             let members = raft.membership().clone();
             for node in members.nodes().into_iter().filter(|node| *node != config.me) {
-                self.peers.entry(node).or_default().groups += 1;
+                let peer = self.peers.entry(node).or_default();
+                peer.groups += 1;
+                if leader == config.me && !raft.is_active(config, node) {
+                    peer.absent_from.insert(group);
+                }
             }
             self.groups.insert(group, Sleeper { leader, members });
         }
@@ -67,12 +77,15 @@ impl Sleepers {
         }
     }
 
-    /// Another heartbeat is sent. Returns the timers that are to fire, since those who would reset them are silent.
+    /// Another heartbeat is sent. Returns the timers that are to fire, because peers have gone silent or have come back.
     fn missed(&mut self, config: &raft::Config) -> BTreeSet<(GroupId, raft::Timer)> {
         let interval = config.heartbeat_interval.as_nanos().max(1);
         let heartbeats_max = config.election_timeout.as_nanos().div_ceil(interval) as u32;
         let mut missed = BTreeSet::new();
         for (node, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.groups > 0) {
+            if peer.unanswered == 0 {
+                missed.extend(peer.absent_from.iter().map(|group| (*group, raft::Timer::Quorum)));
+            }
             peer.unanswered = peer.unanswered.saturating_add(1);
             if peer.unanswered < heartbeats_max {
                 continue;

@@ -86,6 +86,8 @@ struct Cluster {
     nodes: BTreeMap<NodeId, Running>,
     letters: BTreeMap<(Duration, u64), (NodeId, NodeId, Envelope)>,
     sent: Sent,
+    /// What the first of these nodes sends to the second is lost.
+    cut: Option<(NodeId, NodeId)>,
 }
 
 impl Cluster {
@@ -96,6 +98,7 @@ impl Cluster {
             nodes: BTreeMap::new(),
             letters: BTreeMap::new(),
             sent: Sent::default(),
+            cut: None,
         };
         for me in (1..=NODES).map(NodeId) {
             let mut raft = raft::Config::new(me, (1..=NODES).map(NodeId).collect());
@@ -129,7 +132,8 @@ impl Cluster {
             }
             host.synced(config, host.persisted(), process);
         }
-        for (to, envelope) in process.sent.drain(..) {
+        for (to, envelope) in process.sent.drain(..).filter(|(to, _)| self.cut != Some((node, *to)))
+        {
             self.sent.envelopes += 1;
             self.sent.messages += envelope.messages.len() as u64;
             let key = (self.now + MESSAGE_TAKES, self.sent.envelopes);
@@ -204,6 +208,24 @@ fn a_node_that_stops_is_replaced_in_all_groups_that_it_led_though_nothing_is_ask
     assert_eq!(cluster.leaders().len(), GROUPS as usize, "groups sleep on without a leader");
     cluster.run(AWAKE);
     assert_eq!(cluster.sent_in(SECOND).messages, 0, "groups that lost a member do not sleep");
+}
+
+#[test]
+fn a_leader_that_fell_asleep_without_a_member_learns_that_it_is_back() {
+    for tenths in 1..80 {
+        let mut cluster = Cluster::start(1, Mutants::NONE);
+        cluster.run(2 * SECOND);
+        let leader = cluster.leaders()[&GroupId(1)];
+        let member = NodeId(leader.0 % NODES + 1);
+        cluster.cut = Some((member, leader));
+        cluster.run(SECOND / 10 * tenths);
+        cluster.cut = None;
+        cluster.run(AWAKE);
+        let Running { config, host, .. } = &cluster.nodes[&leader];
+        let (_, shard) = host.state().shards().next().expect("there is a group");
+        assert!(shard.raft().is_active(&config.raft, member), "after {tenths} tenths of a second");
+        assert_eq!(cluster.sent_in(SECOND).messages, 0, "the group does not sleep again");
+    }
 }
 
 #[cfg(feature = "mutants")]
