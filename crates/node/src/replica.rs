@@ -201,7 +201,11 @@ impl<S: StateMachine> Replica<S> {
                 let reply = effects.effect(config, effect, out);
                 assert!(reply.is_none(), "an answer before any question");
             },
-            |out| Raft::recover(&config.raft, durable, out),
+            |out| {
+                let mut raft = Raft::recover(&config.raft, durable, out);
+                raft.resume_greetings(&config.raft, out);
+                raft
+            },
         )
     }
 

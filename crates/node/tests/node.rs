@@ -612,3 +612,21 @@ fn a_change_of_members_that_is_asked_for_twice_is_acknowledged_once_it_is_agreed
         assert_eq!(agreed.members[0].info.peer_urls, ["http://new"]);
     }
 }
+
+#[test]
+fn a_restarted_replica_goes_on_greeting_the_peers_that_never_answered() {
+    let mut durable = Durable::in_memory(&GROUPS);
+    for (number, record) in (1..).zip(Driven::boot(3).deeds.records) {
+        <Node as Protocol>::fold(&mut durable, number, record);
+    }
+    let mut node = Driven::boot_on(3, durable);
+    node.settle();
+    node.hear(NodeId(2), GROUPS[0], Message::Hello { handshake: Default::default() });
+    node.settle();
+    node.deeds.sent.clear();
+    node.fire(Timer::Group(GROUPS[0], raft::Timer::Retry));
+    node.settle();
+    let greets = |it: &Envelope| matches!(it.messages[..], [(_, Message::Hello { .. })]);
+    let greeted = node.deeds.sent.iter().filter(|(_, it)| greets(it)).map(|(to, _)| *to);
+    assert_eq!(greeted.collect::<Vec<_>>(), [NodeId(3)]);
+}

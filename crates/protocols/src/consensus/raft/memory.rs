@@ -245,6 +245,16 @@ impl Raft {
         self.arm_retry(config, out);
     }
 
+    /// Has a member that has just restarted go on greeting the peers that have never answered it, as a newcomer does. For groups
+    /// to which a member may return under its old name.
+    pub fn resume_greetings(&mut self, config: &Config, out: &mut Out<'_, Self>) {
+        let mut peers = self.memberships.newest().nodes().into_iter();
+        if self.boot > 1 && peers.any(|peer| peer != config.me && !self.memory.was_told_by(peer)) {
+            self.memory.greetings_left = GREETINGS_MAX;
+            self.arm_retry(config, out);
+        }
+    }
+
     /// A newcomer asks again the peers that have not answered, also in its sleep.
     pub(super) fn greet_again(&mut self, config: &Config, out: &mut Out<'_, Self>) {
         let Some(left) = std::mem::take(&mut self.memory.greetings_left).checked_sub(1) else {
