@@ -238,8 +238,8 @@ impl<E: Engine> StateMachine for Store<E> {
         self.import().ok()
     }
 
-    fn adopt(&mut self, incoming: SnapshotWriter<E>) -> bool {
-        Store::adopt(self, incoming).is_ok()
+    fn adopt(&mut self, incoming: SnapshotWriter<E>) -> Result<bool, EngineError> {
+        Ok(Store::adopt(self, incoming).is_ok())
     }
 
     fn apply(

@@ -59,6 +59,7 @@ pub const MUTANTS: &[&str] = &[
     "rests_while_stalled",
     "overlooks_a_split_that_was_retried",
     "applies_stale_scripts",
+    "uses_a_store_that_it_could_not_read",
 ];
 
 /// The names of the deliberate bugs that show in locks, rate limits and expiry.
@@ -521,6 +522,9 @@ impl<E: Engine> Slots<E> {
             if self.children.iter().any(|(parent, _)| *parent == group) {
                 // Its store must not be durable without the slots that it gave up before they are durable elsewhere.
                 self.busy.insert(group);
+                if let Some(replica) = self.replicas.get_mut(&group) {
+                    replica.yield_if_stalled(&config, &mut EffectAdapter { group, shared }, out);
+                }
                 // Its listeners learn of the split from the answers to their polls.
                 self.age_feeds(group);
                 self.take_answers(group, shared, out);

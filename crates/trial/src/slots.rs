@@ -611,6 +611,9 @@ impl Workload<Node> for SlotTrial {
             let begin = || Properties::beginning_with(Term(1));
             let properties = self.properties.entry(group).or_insert_with(begin);
             properties.observe_member(self.machines.machine_of(stepped), shard.raft())?;
+            if shard.store().is_unread() && shard.failure().is_none() {
+                return Err(format!("{stepped} uses a store of {group} that it could not read"));
+            }
         }
         Ok(())
     }

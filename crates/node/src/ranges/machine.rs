@@ -130,8 +130,8 @@ impl<E: Engine> StateMachine for RangeStore<E> {
         self.0.incoming()
     }
 
-    fn adopt(&mut self, incoming: Self::Incoming) -> bool {
-        self.0.adopt(incoming).is_ok()
+    fn adopt(&mut self, incoming: Self::Incoming) -> Result<bool, EngineError> {
+        Ok(self.0.adopt(incoming).is_ok())
     }
 
     fn apply(

@@ -74,8 +74,11 @@ pub trait StateMachine: Sized {
     fn outgoing(&mut self, chunk_bytes: usize) -> Result<Self::Outgoing, EngineError>;
     /// Begins to take another replica's state in. None if that is not possible now.
     fn incoming(&mut self) -> Option<Self::Incoming>;
-    /// Becomes the state that was taken in, durably. Returns whether it did.
-    fn adopt(&mut self, incoming: Self::Incoming) -> bool;
+    /// Becomes the state that was taken in, durably. Returns whether it did; if not, the state is as it was.
+    ///
+    /// # Errors
+    /// If the old state is gone, and the new one could not be read.
+    fn adopt(&mut self, incoming: Self::Incoming) -> Result<bool, EngineError>;
 
     /// Applies a committed entry, and answers the request `id` that it was proposed for, if that is to be answered here.
     ///

@@ -171,6 +171,12 @@ impl<S: StateMachine> Replica<S> {
             Some(Taken::All(snapshot)) => {
                 self.installed(config, snapshot, effects, out);
             }
+            Some(Taken::Unread(error)) => {
+                self.with_raft(config, effects, out, |raft, out| raft.chunk_refused(out));
+                if !config.mutants().has("uses_a_store_that_it_could_not_read") {
+                    self.give_up_state(config, error, effects, out);
+                }
+            }
             None => {
                 self.transfers.incoming = None;
                 self.with_raft(config, effects, out, |raft, out| raft.chunk_refused(out));
@@ -217,7 +223,10 @@ impl<S: StateMachine> Replica<S> {
         if decode_snapshot(writer.applied()?).ok()? != snapshot {
             return None;
         }
-        self.store.adopt(writer).then_some(Taken::All(snapshot))
+        match self.store.adopt(writer) {
+            Ok(is_adopted) => is_adopted.then_some(Taken::All(snapshot)),
+            Err(error) => Some(Taken::Unread(error)),
+        }
     }
 }
 
@@ -227,4 +236,6 @@ enum Taken {
     Piece,
     /// That map is complete, and is the store now.
     All(Snapshot),
+    /// That map has taken the place of the store's, and could not be read then.
+    Unread(EngineError),
 }

@@ -170,7 +170,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// A leader that can't read its store applies nothing, and so answers no client: another one may be able to.
-    fn yield_if_stalled(
+    pub(crate) fn yield_if_stalled(
         &mut self,
         config: &Config,
         effects: &mut EffectAdapter<'_>,

@@ -8,7 +8,7 @@ use quorate_kv::wire::WireError;
 use quorate_protocols::consensus::raft::{self, Index, Raft};
 use quorate_redis::command::UnixMillis;
 use quorate_redis::store::eviction::Evictor;
-use quorate_redis::store::snapshot::{SnapshotMark, SnapshotReader, SnapshotWriter};
+use quorate_redis::store::snapshot::{SnapshotError, SnapshotMark, SnapshotReader, SnapshotWriter};
 use quorate_redis::{Command, Reply, Store, wire};
 
 use super::feeds::Feeds;
@@ -173,8 +173,11 @@ impl<E: Engine> StateMachine for Store<E> {
         self.import().ok()
     }
 
-    fn adopt(&mut self, incoming: SnapshotWriter<E>) -> bool {
-        Store::adopt(self, incoming).is_ok()
+    fn adopt(&mut self, incoming: SnapshotWriter<E>) -> Result<bool, EngineError> {
+        match Store::adopt(self, incoming) {
+            Err(SnapshotError::Engine(error)) if self.is_unread() => Err(error),
+            adopted => Ok(adopted.is_ok()),
+        }
     }
 
     fn apply(

@@ -529,11 +529,16 @@ impl<E: Engine> Store<E> {
         SnapshotWriter::begin(&mut self.engine)
     }
 
+    /// Whether the engine failed while this store read what it holds. Such a store must not be used until it has adopted another.
+    pub fn is_unread(&self) -> bool {
+        self.is_unread
+    }
+
     /// Becomes the store that was taken in, durably.
     ///
     /// # Errors
     /// If the snapshot is not whole, or the engine could not adopt it; then this store is as it was. If the engine fails right
-    /// after that, the store must not be used until another one was taken in.
+    /// after that, the store [is unread](Store::is_unread).
     pub fn adopt(&mut self, writer: SnapshotWriter<E>) -> Result<SnapshotInfo, SnapshotError> {
         let info = writer.adopt(&mut self.engine)?;
         self.pending = Pending::default();
