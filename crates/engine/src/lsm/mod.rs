@@ -284,12 +284,7 @@ impl Engine for LsmEngine {
         let tree_dir = tree.tree_dir.clone();
         let adopted = BatchNumber(self.written.0 + 1);
         let (background, tables) = Background::start(tree, adopted);
-        tree_dir.give_up(false);
-        if let Err(error) = tree_dir::point_to(&self.dir, &tree_dir) {
-            // Where it is not known which of the two a crash would leave, both stay.
-            tree_dir.give_up(!tree_dir::is_pointed_to(&self.dir, &tree_dir));
-            return Err(error);
-        }
+        tree_dir::point_to(&self.dir, &tree_dir)?;
         let old = std::mem::replace(&mut self.background, background);
         let new = Snapshot { memtables: vec![Arc::default()], tables };
         let now = std::mem::replace(&mut self.now, new);

@@ -131,15 +131,12 @@ pub(super) fn point_to(dir: &Path, tree_dir: &TreeDir) -> Result<()> {
         file.write_all(text.as_bytes())?;
         file.sync_all()?;
         sync_directory(&tree_dir.path)?;
+        // After an error from here on, it is not known which of the two trees a crash would leave. So both stay.
+        tree_dir.give_up(false);
         fs::rename(&new, dir.join(POINTER))?;
         sync_directory(dir)
     };
     write().map_err(|error| fault::of_system(&error, "write", &new))
-}
-
-/// Whether the pointer, as it can be read, is to this tree.
-pub(super) fn is_pointed_to(dir: &Path, tree_dir: &TreeDir) -> bool {
-    fs::read(dir.join(POINTER)).ok().and_then(|bytes| number_in(&bytes)) == Some(tree_dir.number)
 }
 
 /// Removes the tables that the tree does not know: what an attempt that failed has left.
@@ -269,4 +266,23 @@ fn has_sound_length(table: &Path) -> io::Result<bool> {
 
 fn sync_directory(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tree_stays_if_the_pointer_may_name_it_after_an_error() {
+        for (obstacle, stays) in [(NEW_POINTER, false), (POINTER, true)] {
+            let dir = tempfile::tempdir().unwrap();
+            let next = beside(dir.path(), &TreeDir::new(dir.path(), 1)).unwrap();
+            let path = next.path.clone();
+            fs::create_dir(&path).unwrap();
+            fs::create_dir(dir.path().join(obstacle)).unwrap();
+            assert!(point_to(dir.path(), &next).is_err());
+            drop(next);
+            assert_eq!(path.exists(), stays, "{obstacle} could not be written");
+        }
+    }
 }
