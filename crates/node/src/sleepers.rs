@@ -6,7 +6,8 @@
 //! sends shows that it is there.
 //!
 //! A leader may fall asleep while a member is silent. It is woken when that member's node is heard again. Otherwise it would
-//! take the member for absent until its next nap, and would not hand over to it.
+//! take the member for absent until its next nap, and would not hand over to it. That is done once, since the node may have no
+//! replica that could answer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -40,6 +41,10 @@ struct Peer {
     unanswered: u32,
     /// The groups that are led from here, and that fell asleep while the peer did not answer.
     absent_from: BTreeSet<GroupId>,
+    /// Whether it was heard since the last of those fell asleep.
+    is_back: bool,
+    /// The groups that were woken for it, and in which it has not answered since.
+    woken: BTreeSet<GroupId>,
 }
 
 impl Sleepers {
@@ -62,8 +67,11 @@ impl Sleepers {
             for node in members.nodes().into_iter().filter(|node| *node != config.me) {
                 let peer = self.peers.entry(node).or_default();
                 peer.groups += 1;
-                if leader == config.me && !raft.is_active(config, node) {
+                if leader != config.me || raft.is_active(config, node) {
+                    peer.woken.remove(&group);
+                } else if !peer.woken.contains(&group) {
                     peer.absent_from.insert(group);
+                    peer.is_back = false;
                 }
             }
             self.groups.insert(group, Sleeper { leader, members });
@@ -73,7 +81,7 @@ impl Sleepers {
     /// A peer has sent something.
     pub(crate) fn heard(&mut self, from: NodeId) {
         if let Some(peer) = self.peers.get_mut(&from) {
-            peer.unanswered = 0;
+            (peer.unanswered, peer.is_back) = (0, true);
         }
     }
 
@@ -83,14 +91,16 @@ impl Sleepers {
         let heartbeats_max = config.election_timeout.as_nanos().div_ceil(interval) as u32;
         let mut missed = BTreeSet::new();
         for (node, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.groups > 0) {
-            if peer.unanswered == 0 {
+            if peer.is_back {
                 missed.extend(peer.absent_from.iter().map(|group| (*group, raft::Timer::Quorum)));
+                peer.woken.append(&mut peer.absent_from);
             }
             peer.unanswered = peer.unanswered.saturating_add(1);
             if peer.unanswered < heartbeats_max {
                 continue;
             }
             let is_new = peer.unanswered == heartbeats_max;
+            peer.woken.clear();
             missed.extend(self.groups.iter().filter_map(|(group, sleeper)| {
                 if sleeper.leader == *node {
                     return Some((*group, raft::Timer::Election));

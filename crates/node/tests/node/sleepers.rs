@@ -88,6 +88,8 @@ struct Cluster {
     sent: Sent,
     /// What the first of these nodes sends to the second is lost.
     cut: Option<(NodeId, NodeId)>,
+    /// A node that sends heartbeats, and nothing for its groups, as if it had no replicas.
+    hollow: Option<NodeId>,
 }
 
 impl Cluster {
@@ -99,6 +101,7 @@ impl Cluster {
             letters: BTreeMap::new(),
             sent: Sent::default(),
             cut: None,
+            hollow: None,
         };
         for me in (1..=NODES).map(NodeId) {
             let mut raft = raft::Config::new(me, (1..=NODES).map(NodeId).collect());
@@ -134,6 +137,7 @@ impl Cluster {
         }
         for (to, envelope) in process.sent.drain(..).filter(|(to, _)| self.cut != Some((node, *to)))
         {
+            let envelope = if self.hollow == Some(node) { Envelope::default() } else { envelope };
             self.sent.envelopes += 1;
             self.sent.messages += envelope.messages.len() as u64;
             let key = (self.now + MESSAGE_TAKES, self.sent.envelopes);
@@ -226,6 +230,14 @@ fn a_leader_that_fell_asleep_without_a_member_learns_that_it_is_back() {
         assert!(shard.raft().is_active(&config.raft, member), "after {tenths} tenths of a second");
         assert_eq!(cluster.sent_in(SECOND).messages, 0, "the group does not sleep again");
     }
+}
+
+#[test]
+fn groups_sleep_although_a_node_is_heard_whose_replicas_never_answer() {
+    let mut cluster = Cluster::start(GROUPS, Mutants::NONE);
+    cluster.hollow = Some(NodeId(NODES));
+    cluster.run(2 * AWAKE);
+    assert_eq!(cluster.sent_in(SECOND).messages, 0, "the groups are woken again and again");
 }
 
 #[cfg(feature = "mutants")]
