@@ -429,15 +429,26 @@ impl SlotTrial {
     /// Every slot has one shard, and the replicas of a shard that have applied the same hold the same.
     fn check_shards(&self, cluster: &Cluster<'_, Node>) -> Result<(), String> {
         let mut owners: BTreeMap<u16, GroupId> = BTreeMap::new();
-        let mut states = BTreeMap::new();
+        let (mut states, mut counts) = (BTreeMap::new(), BTreeMap::new());
         for (id, node) in cluster.live() {
             for (group, shard) in node.slot_shards() {
                 let store = shard.store();
-                let state = (store.slots().to_vec(), store.keys(), contents(store)?);
+                let state = (store.slots().to_vec(), contents(store)?);
                 let (first, known) =
                     states.entry((group, shard.applied())).or_insert_with(|| (id, state.clone()));
                 if *known != state {
-                    return Err(format!("{first} and {id} hold different states of {group}"));
+                    return Err(format!(
+                        "{first} and {id} differ in {group}: {known:?}, {state:?}"
+                    ));
+                }
+                // A replica whose engine has failed removes expired keys later than the others, and counts them until then.
+                let keys = store.keys();
+                if store.next_removal().is_none_or(|due| due > store.now())
+                    && *counts.entry((group, shard.applied())).or_insert(keys) != keys
+                {
+                    return Err(format!(
+                        "{id} counts {keys} keys in {group}, and another replica does not"
+                    ));
                 }
                 if !shard.raft().is_leader() {
                     continue;
@@ -611,7 +622,9 @@ impl Workload<Node> for SlotTrial {
             let begin = || Properties::beginning_with(Term(1));
             let properties = self.properties.entry(group).or_insert_with(begin);
             properties.observe_member(self.machines.machine_of(stepped), shard.raft())?;
-            if shard.store().is_unread() && shard.failure().is_none() {
+            // A replica that has applied nothing waits for a state anyway.
+            let is_in_use = shard.failure().is_none() && shard.applied().0 > 0;
+            if is_in_use && shard.store().is_unread() {
                 return Err(format!("{stepped} uses a store of {group} that it could not read"));
             }
         }
