@@ -57,6 +57,7 @@ pub fn judge_cache(mutants: Mutants, plan: &Plan) -> Outcome<Cache> {
         unread: (0..KEYS).collect(),
         is_ending: false,
         is_settled: false,
+        is_done: false,
         tally: BTreeMap::new(),
     })
 }
@@ -76,6 +77,8 @@ pub struct Cache {
     /// Whether the last settings are made, and all writes are over.
     is_ending: bool,
     is_settled: bool,
+    /// Whether the run is over. That is decided at a look, since a shard may get a leader without the settings between two.
+    is_done: bool,
     /// How often each thing has happened.
     pub tally: BTreeMap<&'static str, u64>,
 }
@@ -158,6 +161,7 @@ impl Cache {
             ask(clients.any_node(), slot, command, clients);
         }
         self.is_settled = self.is_ending && self.check_shards(&clients.cluster()).is_ok();
+        self.is_done = self.trial.is_done() && self.is_settled && self.unread.is_empty();
         clients.wake_after(Duration::from_millis(100), OPERATOR);
     }
 
@@ -360,7 +364,7 @@ impl Workload<Node> for Cache {
     }
 
     fn is_done(&self) -> bool {
-        self.trial.is_done() && self.is_settled && self.unread.is_empty()
+        self.is_done
     }
 
     fn verdict(&mut self, cluster: &Cluster<'_, Node>) -> Result<(), String> {
