@@ -163,7 +163,7 @@ where
         self
     }
 
-    /// Has each message stamped with the time at which it arrives, for a protocol whose runtime does so. All nodes read one clock.
+    /// Stamps each message with the time of its arrival, for a protocol whose runtime does so. All nodes read one clock.
     pub fn stamping(mut self, stamp: Stamp<P::Message>) -> Self {
         self.stamp = Some(stamp);
         self
