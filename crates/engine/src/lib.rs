@@ -123,6 +123,15 @@ pub trait View {
         &self,
         range: impl RangeBounds<Bytes>,
     ) -> impl DoubleEndedIterator<Item = Result<(Bytes, Bytes)>>;
+
+    /// As [`View::scan`], but also gives keys without a value: keys that were deleted, as long as the engine has to pass over
+    /// them. After large deletions these may be millions, and a caller that must not take long can break off.
+    fn pass(
+        &self,
+        range: impl RangeBounds<Bytes>,
+    ) -> impl Iterator<Item = Result<(Bytes, Option<Bytes>)>> {
+        self.scan(range).map(|pair| pair.map(|(key, value)| (key, Some(value))))
+    }
 }
 
 /// How much an engine holds, as far as it knows without looking.

@@ -105,6 +105,10 @@ fn pairs(map: &Map) -> Vec<(Bytes, Bytes)> {
 fn check(view: &impl View, map: &Map) {
     let all = pairs(map);
     assert_eq!(everything(view), all);
+    let passed: Vec<_> = view.pass(..).map(|passed| passed.expect("sound")).collect();
+    assert!(passed.is_sorted_by(|(one, _), (next, _)| one < next), "{passed:?}");
+    let kept = passed.into_iter().filter_map(|(key, value)| Some((key, value?)));
+    assert_eq!(kept.collect::<Vec<_>>(), all);
     let mut falling: Vec<_> = view.scan(..).rev().map(|pair| pair.expect("sound")).collect();
     falling.reverse();
     assert_eq!(falling, all);

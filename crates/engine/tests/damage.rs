@@ -168,6 +168,46 @@ fn a_missing_file_is_damage() {
     }
 }
 
+#[test]
+fn other_trees_stay_while_the_one_in_use_is_damaged() {
+    let dir = tempfile::tempdir().expect("a directory");
+    make(dir.path());
+    let (used, other) = (dir.path().join("1"), dir.path().join("2"));
+    fs::rename(&used, &other).expect("it is there");
+    assert!(LsmEngine::open(dir.path(), options()).is_err());
+    copy(&other, &used);
+    LsmEngine::open(dir.path(), options()).expect("it was put back");
+    assert!(!other.exists());
+}
+
+#[test]
+fn nothing_is_durable_while_the_pointer_may_name_a_tree_that_was_not_adopted() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let map = make(dir.path());
+    let mut engine = LsmEngine::open(dir.path(), options()).expect("the engine opens");
+    let import = engine.import().expect("there is room");
+    let new_pointer = dir.path().join("CURRENT.new");
+    fs::create_dir(&new_pointer).expect("there is room");
+    engine.adopt(import).expect_err("the new pointer can't be made");
+    engine.poll().expect("the old one is not in doubt");
+    fs::remove_dir(new_pointer).expect("it is there");
+
+    let mut import = engine.import().expect("there is room");
+    import.add("key".into(), "value".into()).expect("there is room");
+    // No file can be renamed to the name of a directory.
+    let pointer = dir.path().join("CURRENT");
+    fs::remove_file(&pointer).expect("it is there");
+    fs::create_dir(&pointer).expect("there is room");
+    engine.adopt(import).expect_err("the pointer can't be written");
+    engine.poll().expect_err("it is not known what the pointer names");
+    assert!(engine.import().is_err(), "each attempt would leave a tree");
+    fs::remove_dir(&pointer).expect("it is there");
+    engine.poll().expect("the pointer is mended");
+    engine.close().expect("the disk is well");
+    let engine = LsmEngine::open(dir.path(), options()).expect("the engine opens");
+    assert_eq!(engine.scan(..).count(), map.len());
+}
+
 /// Reads an engine whose only table is damaged through a view, as a thread does that answers long reads.
 #[test]
 fn damage_that_a_reader_of_a_view_has_found_is_reported_until_another_map_is_adopted() {

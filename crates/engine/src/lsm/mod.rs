@@ -135,6 +135,8 @@ pub struct LsmEngine {
     background: Background,
     /// Of trees whose place was taken, until their jobs have ended.
     leaving: Vec<Background>,
+    /// Trees that were not adopted after all, and that the pointer may name.
+    doubtful: Vec<Arc<TreeDir>>,
 }
 
 impl LsmEngine {
@@ -146,6 +148,7 @@ impl LsmEngine {
         if is_new {
             tree_dir::point_to(&dir, &tree.tree_dir)?;
         }
+        tree_dir::remove_others(&dir, &tree.tree_dir)?;
         let (background, tables) = Background::start(tree, BatchNumber(0));
         let now = Snapshot { memtables: vec![Arc::default()], tables };
         Ok(LsmEngine {
@@ -160,6 +163,7 @@ impl LsmEngine {
             is_merging: false,
             background,
             leaving: Vec::new(),
+            doubtful: Vec::new(),
         })
     }
 
@@ -190,6 +194,15 @@ impl LsmEngine {
         progress.error.map_or(Ok(()), Err)
     }
 
+    /// Makes sure that the pointer names the tree in use. Until it does, a restart may find another, so nothing is durable.
+    fn mend_pointer(&mut self) -> Result<()> {
+        if !self.doubtful.is_empty() {
+            tree_dir::point_to(&self.dir, self.background.tree_dir())?;
+            self.doubtful.drain(..).for_each(|tree_dir| tree_dir.give_up(true));
+        }
+        Ok(())
+    }
+
     /// Tells the budget what the memtables take.
     fn report(&mut self) {
         let sealed = self.now.memtables[1..].iter().map(|memtable| memtable.footprint()).sum();
@@ -211,6 +224,13 @@ impl View for LsmEngine {
         range: impl RangeBounds<Bytes>,
     ) -> impl DoubleEndedIterator<Item = Result<(Bytes, Bytes)>> {
         self.now.scan((range.start_bound().cloned(), range.end_bound().cloned()))
+    }
+
+    fn pass(
+        &self,
+        range: impl RangeBounds<Bytes>,
+    ) -> impl Iterator<Item = Result<(Bytes, Option<Bytes>)>> {
+        self.now.pass((range.start_bound().cloned(), range.end_bound().cloned()))
     }
 }
 
@@ -262,6 +282,7 @@ impl Engine for LsmEngine {
             self.flush();
         }
         picked_up?;
+        self.mend_pointer()?;
         Ok(self.durable)
     }
 
@@ -275,6 +296,7 @@ impl Engine for LsmEngine {
     }
 
     fn import(&mut self) -> Result<LsmImport> {
+        self.mend_pointer()?;
         let tree_dir = tree_dir::beside(&self.dir, self.background.tree_dir())?;
         Ok(LsmImport::new(open_tree(tree_dir, &self.options)?))
     }
@@ -284,7 +306,12 @@ impl Engine for LsmEngine {
         let tree_dir = tree.tree_dir.clone();
         let adopted = BatchNumber(self.written.0 + 1);
         let (background, tables) = Background::start(tree, adopted);
-        tree_dir::point_to(&self.dir, &tree_dir)?;
+        if let Err(error) = tree_dir::point_to(&self.dir, &tree_dir) {
+            if !tree_dir.is_given_up() {
+                self.doubtful.push(tree_dir);
+            }
+            return Err(error);
+        }
         let old = std::mem::replace(&mut self.background, background);
         let new = Snapshot { memtables: vec![Arc::default()], tables };
         let now = std::mem::replace(&mut self.now, new);
@@ -316,6 +343,13 @@ impl View for LsmView {
         range: impl RangeBounds<Bytes>,
     ) -> impl DoubleEndedIterator<Item = Result<(Bytes, Bytes)>> {
         self.snapshot.scan((range.start_bound().cloned(), range.end_bound().cloned()))
+    }
+
+    fn pass(
+        &self,
+        range: impl RangeBounds<Bytes>,
+    ) -> impl Iterator<Item = Result<(Bytes, Option<Bytes>)>> {
+        self.snapshot.pass((range.start_bound().cloned(), range.end_bound().cloned()))
     }
 }
 

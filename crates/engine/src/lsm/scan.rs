@@ -40,6 +40,15 @@ impl Snapshot {
         }
     }
 
+    /// The newest change to each key of a range, keys rising.
+    pub(super) fn pass(
+        &self,
+        range: (Bound<Bytes>, Bound<Bytes>),
+    ) -> impl Iterator<Item = Result<Change>> + '_ {
+        let merge = crate::may_hold_a_key(&range).then(|| self.merge(&range, true));
+        merge.into_iter().flatten()
+    }
+
     fn merge(&self, range: &(Bound<Bytes>, Bound<Bytes>), is_rising: bool) -> Merge<'_> {
         let in_memory = self.memtables.iter().map(|memtable| -> Source<'_> {
             if is_rising {

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! The pointer is replaced by renaming, so a crash leaves the old tree in use or the new one. What it does not point to
-//! is removed when the engine is opened.
+//! is removed once the engine has been opened.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -67,6 +67,10 @@ impl TreeDir {
         self.damage.get()
     }
 
+    pub(super) fn is_given_up(&self) -> bool {
+        self.is_given_up.load(Ordering::Acquire)
+    }
+
     /// Sets whether the directory is removed when its last handle is dropped.
     pub(super) fn give_up(&self, is_given_up: bool) {
         self.is_given_up.store(is_given_up, Ordering::Release);
@@ -75,14 +79,14 @@ impl TreeDir {
 
 impl Drop for TreeDir {
     fn drop(&mut self) {
-        if self.is_given_up.load(Ordering::Acquire) {
+        if self.is_given_up() {
             // What cannot be removed now is removed when the engine is next opened.
             let _ = fs::remove_dir_all(&self.path);
         }
     }
 }
 
-/// Finds the tree in use, and removes what is left of others. The flag says that the tree is to be made.
+/// Finds the tree in use. The flag says that the tree is to be made.
 pub(super) fn open(dir: &Path) -> Result<(Arc<TreeDir>, bool)> {
     fs::create_dir_all(dir).map_err(|error| fault::of_system(&error, "make", dir))?;
     let trees = trees(dir)?;
@@ -97,7 +101,6 @@ pub(super) fn open(dir: &Path) -> Result<(Arc<TreeDir>, bool)> {
     };
     let _ = fs::remove_file(dir.join(NEW_POINTER));
     if let Some(number) = number {
-        remove(dir, trees.into_iter().filter(|tree| *tree != number))?;
         let tree_dir = TreeDir::new(dir, number);
         verify(&tree_dir.path)?;
         return Ok((tree_dir, false));
@@ -111,6 +114,16 @@ pub(super) fn open(dir: &Path) -> Result<(Arc<TreeDir>, bool)> {
     }
     remove(dir, trees.into_iter())?;
     Ok((TreeDir::new(dir, 1), true))
+}
+
+/// Removes what is left of other trees than the one in use, which has been opened. What cannot be removed stays until next time.
+pub(super) fn remove_others(dir: &Path, tree_dir: &TreeDir) -> Result<()> {
+    for other in trees(dir)?.into_iter().filter(|tree| *tree != tree_dir.number) {
+        // The last run may have ended before the pointer was durable.
+        sync_directory(dir).map_err(|error| fault::of_system(&error, "sync", dir))?;
+        let _ = fs::remove_dir_all(dir.join(other.to_string()));
+    }
+    Ok(())
 }
 
 /// A place for another tree, which is given up until it is pointed to.
@@ -131,6 +144,8 @@ pub(super) fn point_to(dir: &Path, tree_dir: &TreeDir) -> Result<()> {
         file.write_all(text.as_bytes())?;
         file.sync_all()?;
         sync_directory(&tree_dir.path)?;
+        // A crash must not leave the pointer without its tree.
+        sync_directory(dir)?;
         // After an error from here on, it is not known which of the two trees a crash would leave. So both stay.
         tree_dir.give_up(false);
         fs::rename(&new, dir.join(POINTER))?;
