@@ -35,7 +35,7 @@ def main() -> None:
         tempfile.TemporaryDirectory() as name,
         quorate(options.program, options.port, Path(name)) as (port, _),
     ):
-        for check in (malformed, long_string, long_pipeline, silent_clients, unfinished_requests):
+        for check in (malformed, long_string, long_pipeline, long_transaction, many_watched, silent_clients, unfinished_requests):
             check(port)
             memory = used_memory(port)
             print(f"{check.__name__}: {memory >> 20} MiB")
@@ -75,6 +75,34 @@ def long_pipeline(port: int) -> None:
         connection.socket.sendall(encode("INCR", "pipeline") * PIECE)
     for number in range(1, COMMANDS + 1):
         assert connection.read() == number
+
+
+def long_transaction(port: int) -> None:
+    """A transaction is one entry of the log. One that no entry holds is refused, and the longest one is carried out."""
+    connection = Connection(port)
+    for count in (70, 59):
+        assert connection.ask("MULTI") == Status("OK")
+        replies = [connection.ask("SET", "transaction", b"x" * (1 << 20)) for _ in range(count)]
+        errors = [reply.text for reply in replies if isinstance(reply, Error)]
+        done = connection.ask("EXEC")
+        if count > 60:
+            assert len(errors) == 1 and "at most 60 MiB" in errors[0], errors
+            assert isinstance(done, Error) and connection.ask("EXISTS", "transaction") == 0, done
+        else:
+            assert not errors and done == [Status("OK")] * count, done
+
+
+def many_watched(port: int) -> None:
+    """With a time that grows with the square of their number, this would take minutes, and the connection would time out."""
+    connection, keys = Connection(port), [f"{{watched}}{number}" for number in range(200_000)]
+    assert connection.ask("WATCH", *keys) == Status("OK")
+    for key in keys[:PIECE]:
+        assert connection.ask("WATCH", key) == Status("OK")
+    assert Connection(port).ask("SET", keys[-1], "v") == Status("OK")
+    assert connection.ask("MULTI") == Status("OK")
+    assert connection.ask("SET", keys[0], "v") == Status("QUEUED")
+    connection.ask("EXEC")
+    assert connection.ask("EXISTS", keys[0]) == 0
 
 
 def silent_clients(port: int) -> None:

@@ -53,10 +53,16 @@ impl Reservation {
         Ok(())
     }
 
+    /// Gives back what is reserved beyond so many bytes.
+    pub fn shrink_to(&mut self, bytes: usize) {
+        let less = self.bytes.saturating_sub(bytes);
+        self.budget.taken.fetch_sub(less, Ordering::Relaxed);
+        self.bytes -= less;
+    }
+
     /// Gives all bytes back: the request is whole.
     pub fn clear(&mut self) {
-        self.budget.taken.fetch_sub(self.bytes, Ordering::Relaxed);
-        self.bytes = 0;
+        self.shrink_to(0);
     }
 }
 

@@ -181,11 +181,7 @@ impl Connection {
 
     /// Tells the client why nothing more is read from it.
     async fn refuse(&mut self, why: String) -> io::Result<()> {
-        tracing::info!(
-            client = self.session.client.id,
-            why,
-            "closes a connection of the Redis API"
-        );
+        self.session.service.say_closed(&self.session.client, &why);
         self.session.is_over = true;
         self.output.put(&Value::error(why), self.session.resp).await
     }

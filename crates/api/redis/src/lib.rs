@@ -54,6 +54,7 @@ mod serve;
 mod service;
 mod session;
 mod table;
+mod transaction_size;
 mod walk;
 
 pub use export::CHANGED_KEY_NOTE;

@@ -18,10 +18,10 @@ use futures_util::future::join_all;
 use quorate_redis::{Command, Reply, Slot};
 use tokio::time::{Instant, sleep};
 
-use crate::answer;
 use crate::keyspace::{Keyspace, Topology, Unavailable};
 use crate::parse::{Form, Keyed};
 use crate::resp::value::Value;
+use crate::{answer, transaction_size};
 
 /// For how long a command follows a slot that moves.
 const MOVED_FOR: Duration = Duration::from_secs(5);
@@ -113,6 +113,9 @@ pub(crate) async fn run_whole(
         (true, false) => Command::Transaction(commands),
         (false, _) => Command::Guarded { versions, commands },
     };
+    if let Err(too_long) = transaction_size::check(&command) {
+        return Value::Error(too_long);
+    }
     let mut pipeline = Pipeline::new(vec![Keyed::plain(command)]);
     match pipeline.next_outcome(keyspace).await.1 {
         Some(Outcome::Reply(Reply::Missing)) => Value::NullArray,

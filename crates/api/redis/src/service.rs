@@ -7,10 +7,11 @@ use std::time::{Duration, Instant};
 use quorate_frontend::event_loops::EventLoops;
 use quorate_frontend::listener::KeepAlive;
 use quorate_frontend::memory_budget::MemoryBudget;
+use quorate_tls::LogThrottle;
 use tokio::sync::Semaphore;
 
 use crate::batcher::Batchers;
-use crate::clients::Clients;
+use crate::clients::{Client, Clients};
 use crate::keyspace::{Keyspace, Users};
 use crate::loads::Loads;
 use crate::messages::Hub;
@@ -68,6 +69,7 @@ pub struct Service {
     pub(crate) request_memory: Arc<MemoryBudget>,
     pub(crate) reply_memory: Arc<MemoryBudget>,
     pub(crate) commands: AtomicU64,
+    log_throttle: LogThrottle,
     pub(crate) started: Instant,
 }
 
@@ -94,7 +96,15 @@ impl Service {
             reply_memory,
             config,
             commands: AtomicU64::new(0),
+            log_throttle: LogThrottle::default(),
             started: Instant::now(),
+        }
+    }
+
+    /// Logs why a connection is closed, unless that was said lately.
+    pub(crate) fn say_closed(&self, client: &Client, why: &str) {
+        if self.log_throttle.is_news(why) {
+            tracing::info!(client = client.id, why, "closes a connection of the Redis API");
         }
     }
 

@@ -1,5 +1,6 @@
 //! One connection's state, and what becomes of each request on it.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -21,6 +22,7 @@ use crate::resp::value::{Resp, Value};
 use crate::router::{Pipeline, Watched};
 use crate::service::Service;
 use crate::table::{self, Spec};
+use crate::transaction_size::TransactionSize;
 use crate::{about_node, answer, cluster, describe, login, router, scripting, walk};
 
 /// What a port is for.
@@ -53,6 +55,39 @@ struct Queue {
     is_broken: bool,
 }
 
+impl Queue {
+    /// Keeps a request for `EXEC`, unless it is refused.
+    fn push(
+        &mut self,
+        name: &'static str,
+        request: &[Bytes],
+        keyed: Option<Result<Keyed, ErrorText>>,
+        size: &mut TransactionSize,
+    ) -> Result<(), ErrorText> {
+        if keyed.is_none() && !matches!(name, "ping" | "echo" | "time") {
+            let name = name.to_uppercase();
+            return Err(format!("ERR {name} is refused in a transaction: it has no key").into());
+        }
+        if self.is_broken {
+            return Ok(());
+        }
+        let mut bytes = request[1..].iter().map(Bytes::len).sum();
+        if let Some(Ok(keyed)) = &keyed {
+            // The call of a script has its text.
+            bytes = keyed.command.bytes().max(bytes);
+        }
+        size.add(bytes, size_of::<Keyed>() + size_of_val(request))?;
+        match keyed {
+            Some(keyed) => self.commands.push(keyed),
+            None => {
+                let place = self.commands.len() + self.local.len();
+                self.local.push((place, name, request.to_vec()));
+            }
+        }
+        Ok(())
+    }
+}
+
 /// The state of a connection.
 pub(crate) struct Session {
     pub(crate) service: Arc<Service>,
@@ -68,7 +103,8 @@ pub(crate) struct Session {
     batcher: Arc<Batcher>,
     queue: Option<Queue>,
     /// What must not have changed for the next transaction to happen.
-    watched: Vec<Watched>,
+    watched: BTreeMap<Bytes, Option<Bytes>>,
+    size: TransactionSize,
     /// What the client waits for.
     pub(crate) blocked: Option<Blocked>,
 }
@@ -95,6 +131,7 @@ impl Session {
         Session {
             subscriber: Subscriber::new(service.hub.clone(), client.clone()),
             batcher: service.batchers.of_this_thread(&service.keyspace),
+            size: TransactionSize::new(service.request_memory.reservation()),
             service,
             port,
             client,
@@ -104,7 +141,7 @@ impl Session {
             replies: Replies::All,
             is_over: false,
             queue: None,
-            watched: Vec::new(),
+            watched: BTreeMap::new(),
             blocked: None,
         }
     }
@@ -127,6 +164,11 @@ impl Session {
         let mut requests = requests.into_iter();
         let mut has_catalog = false;
         while let Some(request) = requests.next() {
+            if is_http(&request[0]) {
+                self.service.say_closed(&self.client, "a web page or a client of HTTP has sent it");
+                self.is_over = true;
+                break;
+            }
             let is_skipped = self.replies == Replies::NotNext;
             if is_skipped {
                 self.replies = Replies::All;
@@ -276,22 +318,14 @@ impl Session {
         if let Some(queue) = &mut self.queue
             && !matches!(spec.name, "exec" | "discard" | "multi" | "watch" | "quit" | "reset")
         {
-            if matches!(spec.name, "ping" | "echo" | "time") {
-                let place = queue.commands.len() + queue.local.len();
-                queue.local.push((place, spec.name, request.to_vec()));
-                return Step::Told(Value::Simple("QUEUED"));
+            let queued = match misplaced {
+                Some(misplaced) => Err(misplaced),
+                None => queue.push(spec.name, request, keyed, &mut self.size),
+            };
+            if queued.is_err() {
+                *queue = Queue { is_broken: true, ..Queue::default() };
             }
-            let refused = misplaced.or_else(|| {
-                let name = spec.name.to_uppercase();
-                let text = format!("ERR {name} is refused in a transaction: it has no key");
-                keyed.is_none().then(|| text.into())
-            });
-            if let Some(refused) = refused {
-                queue.is_broken = true;
-                return Step::Told(Value::Error(refused));
-            }
-            queue.commands.extend(keyed);
-            return Step::Told(Value::Simple("QUEUED"));
+            return Step::Told(queued.map_or_else(Value::Error, |()| Value::Simple("QUEUED")));
         }
         if let Some(misplaced) = misplaced {
             return Step::Told(Value::Error(misplaced));
@@ -342,17 +376,11 @@ impl Session {
                 }
                 "exec" => self.execute().await,
                 "discard" => match self.queue.take() {
-                    Some(_) => {
-                        self.watched.clear();
-                        Value::OK
-                    }
+                    Some(_) => self.unwatch(),
                     None => Value::error("ERR DISCARD without MULTI"),
                 },
                 "watch" => self.watch(&request[1..]).await,
-                "unwatch" => {
-                    self.watched.clear();
-                    Value::OK
-                }
+                "unwatch" => self.unwatch(),
                 "auth" => login::authenticate(self, request).await,
                 "hello" => login::hello(self, request).await,
                 "cluster" => match cluster::respond(self, request) {
@@ -410,7 +438,7 @@ impl Session {
             return Value::error("ERR WATCH inside MULTI is not allowed");
         }
         let version = |key: &Bytes| Keyed::plain(Command::Version { key: key.clone() });
-        let all = keys.iter().chain(self.watched.iter().map(|(key, _)| key));
+        let all = keys.iter().chain(self.watched.keys().take(1));
         let all: Vec<Keyed> = all.map(version).collect();
         if !is_in_one_slot(all.iter().map(|keyed| &keyed.command)) {
             return Value::Error(CROSS_SLOT);
@@ -418,16 +446,19 @@ impl Session {
         if let Some(Err(elsewhere)) = all.first().map(|keyed| self.check_slots(keyed)) {
             return Value::Error(elsewhere);
         }
-        let asked = all.into_iter().take(keys.len()).collect();
+        // What was watched first counts.
+        let new: Vec<&Bytes> = keys.iter().filter(|key| !self.watched.contains_key(*key)).collect();
+        let bytes = new.iter().map(|key| key.len()).sum();
+        if let Err(no_room) = self.size.add(bytes, new.len() * 2 * size_of::<Watched>()) {
+            return Value::Error(no_room);
+        }
+        let asked = new.iter().copied().map(version).collect();
         match router::run_whole(&*self.service.keyspace, Vec::new(), asked).await {
             Value::Array(versions) => {
-                for (key, version) in keys.iter().zip(versions) {
+                for (key, version) in new.into_iter().zip(versions) {
                     let version =
                         if let Value::Bulk(version) = version { Some(version) } else { None };
-                    // What was watched first counts.
-                    if !self.watched.iter().any(|(known, _)| known == key) {
-                        self.watched.push((key.clone(), version));
-                    }
+                    self.watched.insert(key.clone(), version);
                 }
                 Value::OK
             }
@@ -435,11 +466,19 @@ impl Session {
         }
     }
 
+    /// Forgets the watched keys. No command is queued.
+    fn unwatch(&mut self) -> Value {
+        self.watched.clear();
+        self.size.clear();
+        Value::OK
+    }
+
     async fn execute(&mut self) -> Value {
         let Some(queue) = self.queue.take() else {
             return Value::error("ERR EXEC without MULTI");
         };
-        let watched = std::mem::take(&mut self.watched);
+        let watched: Vec<Watched> = std::mem::take(&mut self.watched).into_iter().collect();
+        self.size.clear();
         if queue.is_broken {
             let text = "EXECABORT Transaction discarded because of previous errors.";
             return Value::error(text);
@@ -469,6 +508,12 @@ impl Session {
         all.extend(told);
         Value::Array(all)
     }
+}
+
+/// Whether a word begins a line of a request in HTTP. Any web page can have a browser send one to this port, and the lines of
+/// its body would be taken for commands. Every such request has a line `Host:` before its body.
+fn is_http(word: &[u8]) -> bool {
+    word.eq_ignore_ascii_case(b"post") || word.eq_ignore_ascii_case(b"host:")
 }
 
 /// Whether all keys of some commands are in one slot.

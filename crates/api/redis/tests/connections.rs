@@ -99,6 +99,41 @@ async fn wrong_input_ends_its_connection_with_an_error_after_what_came_before() 
 }
 
 #[tokio::test]
+async fn the_body_of_a_request_in_http_is_not_carried_out() {
+    let server = Server::start(Port::Any, None, Config::default());
+    server.expect("POST / HTTP/1.1\r\nHost: here\r\n\r\nSET k v\r\n", "").await;
+    server.expect("PING\r\nhost: here\r\n\r\nSET k v\r\n", "+PONG\r\n").await;
+    server.expect("EXISTS k\n", ":0\r\n").await;
+}
+
+#[tokio::test]
+async fn a_transaction_takes_no_more_memory_than_unfinished_requests_have_and_gives_it_back() {
+    let config = Config { request_memory_bytes: 100_000, ..Config::default() };
+    let server = Server::start(Port::Any, None, config);
+    let set = format!("SET k {}\n", "v".repeat(50_000));
+    let (queued, full) =
+        ("+QUEUED\r\n", "-ERR the node has no memory for more unfinished requests");
+    let aborted = "-EXECABORT Transaction discarded because of previous errors.\r\n";
+    let mut stream = server.connect().await;
+    let mut ask = async |request: &str, reply: &str| {
+        stream.write_all(request.as_bytes()).await.expect("it reads");
+        let mut heard = vec![0; reply.len()];
+        let read = stream.read_exact(&mut heard);
+        timeout(WITHIN, read).await.expect("it answers").expect("it answers");
+        assert_eq!(String::from_utf8_lossy(&heard), reply);
+    };
+    for _ in 0..2 {
+        ask("MULTI\n", "+OK\r\n").await;
+        for _ in 0..4 {
+            ask(&set, queued).await;
+        }
+        ask(&set, &format!("{full}; try again later\r\n")).await;
+        ask(&set, queued).await;
+        ask("EXEC\nEXISTS k\n", &format!("{aborted}:0\r\n")).await;
+    }
+}
+
+#[tokio::test]
 async fn a_client_that_never_reads_is_closed_and_takes_little_memory() {
     let unread_timeout = Duration::from_millis(200);
     let config = Config { unread_bytes_max: 1 << 20, unread_timeout, ..Config::default() };

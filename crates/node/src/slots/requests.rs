@@ -28,6 +28,8 @@ const LOOKS_PER_TIMEOUT: u32 = 4;
 const PATIENCE: u32 = 3;
 /// How many nodes a request is sent to between two looks.
 const HOPS_MAX: u32 = 4;
+/// The longest reply that is sent to another node. A longer message would break the connection, for all shards.
+const REPLY_BYTES_MAX: usize = 60 << 20;
 
 /// The requests that this node has under way.
 #[derive(Default)]
@@ -365,7 +367,10 @@ impl<E: Engine> Slots<E> {
             return;
         }
         let outcome = match response {
-            NodeResponse::Slot(Ok(reply)) => Outcome::Reply(wire::encode_reply(&reply)),
+            NodeResponse::Slot(Ok(reply)) => match wire::encode_reply(&reply) {
+                reply if reply.len() <= REPLY_BYTES_MAX => Outcome::Reply(reply),
+                _ => Outcome::Unknown,
+            },
             NodeResponse::Done { outcome: Err(error), .. } => match error {
                 Error::TimedOut => Outcome::Unknown,
                 Error::TooManyRequests => Outcome::Overloaded,

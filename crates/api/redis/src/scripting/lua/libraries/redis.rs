@@ -1,6 +1,9 @@
 //! The functions and constants of `redis` that need no shard.
 
+use std::sync::LazyLock;
+
 use mlua::{Lua, LuaString, MultiValue, Value, Variadic};
+use quorate_tls::LogThrottle;
 
 use super::super::errors::coded;
 use super::super::values::tagged;
@@ -9,6 +12,9 @@ use crate::scripting::source::sha1_hex;
 
 /// The most bytes of a line in the node's log.
 const LOGGED_BYTES_MAX: usize = 1024;
+
+/// Scripts are written by clients, and must not fill the disk through the log.
+static LOG_THROTTLE: LazyLock<LogThrottle> = LazyLock::new(LogThrottle::default);
 
 const NUMBERS: [(&str, i64); 10] = [
     ("LOG_DEBUG", 0),
@@ -77,6 +83,7 @@ fn log(lua: &Lua, level: Option<f64>, words: MultiValue) -> mlua::Result<()> {
     let text = String::from_utf8_lossy(line.trim_ascii_end());
     match level {
         Some(0.0 | 1.0) => tracing::debug!(?text, "a script logs"),
+        Some(2.0 | 3.0) if !LOG_THROTTLE.is_news(&text) => {}
         Some(2.0) => tracing::info!(?text, "a script logs"),
         Some(3.0) => tracing::warn!(?text, "a script logs"),
         _ => return Err(coded("ERR Invalid log level.")),

@@ -1,0 +1,88 @@
+//! How much a connection keeps for its next transaction: queued commands and watched keys.
+//!
+//! A transaction is one entry of the log, so it has a limit. Until `EXEC` it is an unfinished request, and shares their memory.
+
+use quorate_frontend::memory_budget::Reservation;
+use quorate_redis::{Command, wire};
+
+use crate::parse::ErrorText;
+
+/// The most bytes of a transaction. With its headers it fits into a record of the log and into a message between members.
+const TRANSACTION_BYTES_MAX: usize = 60 << 20;
+
+/// So much memory needs no reservation.
+const FREE_BYTES: usize = 128 << 10;
+
+const TOO_LONG: &str = "ERR a transaction has at most 60 MiB with its watched keys; split it";
+const NO_MEMORY: &str = "ERR the node has no memory for more unfinished requests; try again later";
+
+pub(crate) struct TransactionSize {
+    /// The bytes of keys and values.
+    bytes: usize,
+    /// The same with all that keeps them.
+    memory: usize,
+    reservation: Reservation,
+}
+
+impl TransactionSize {
+    pub(crate) fn new(reservation: Reservation) -> Self {
+        TransactionSize { bytes: 0, memory: 0, reservation }
+    }
+
+    /// Counts more bytes, and the memory that it takes besides to keep them. If there is no room, it counts nothing.
+    pub(crate) fn add(&mut self, bytes: usize, overhead: usize) -> Result<(), ErrorText> {
+        let (bytes, memory) = (self.bytes + bytes, self.memory + bytes + overhead);
+        if bytes > TRANSACTION_BYTES_MAX {
+            return Err(TOO_LONG.into());
+        }
+        if self.reservation.grow_to(memory.saturating_sub(FREE_BYTES)).is_err() {
+            self.reservation.shrink_to(self.memory.saturating_sub(FREE_BYTES));
+            return Err(NO_MEMORY.into());
+        }
+        (self.bytes, self.memory) = (bytes, memory);
+        Ok(())
+    }
+
+    /// Nothing is kept any more.
+    pub(crate) fn clear(&mut self) {
+        (self.bytes, self.memory) = (0, 0);
+        self.reservation.clear();
+    }
+}
+
+/// Refuses a whole transaction that no entry holds.
+pub(crate) fn check(transaction: &Command) -> Result<(), ErrorText> {
+    let fits = transaction.bytes() <= TRANSACTION_BYTES_MAX
+        && wire::encode_command(transaction).len() <= TRANSACTION_BYTES_MAX;
+    if fits { Ok(()) } else { Err(TOO_LONG.into()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use bytes::Bytes;
+    use quorate_frontend::memory_budget::MemoryBudget;
+
+    use super::*;
+
+    #[test]
+    fn what_is_refused_takes_nothing_from_others() {
+        let budget = Arc::new(MemoryBudget::new(100 << 20));
+        let [mut one, mut other] = [(); 2].map(|()| TransactionSize::new(budget.reservation()));
+        assert_eq!(one.add(TRANSACTION_BYTES_MAX, 0), Ok(()));
+        assert_eq!(one.add(1, 0), Err(TOO_LONG.into()));
+        assert_eq!(other.add(1, 50 << 20), Err(NO_MEMORY.into()));
+        assert_eq!(other.add(1, 40 << 20), Ok(()));
+        one.clear();
+        assert_eq!(other.add(1, 50 << 20), Ok(()));
+    }
+
+    #[test]
+    fn a_transaction_is_measured_as_it_is_encoded() {
+        let version = Command::Version { key: Bytes::from(vec![0; 1 << 10]) };
+        let of = |count| check(&Command::Transaction(vec![version.clone(); count]));
+        assert_eq!(of(59 << 10), Ok(()));
+        assert_eq!(of(60 << 10), Err(TOO_LONG.into()));
+    }
+}
