@@ -15,6 +15,8 @@ use crate::error::Error;
 use crate::face::Face;
 use crate::method::Method;
 use crate::proto::etcdserverpb::{self as wire, request_op::Request};
+use crate::proto::shards::{self, configure_request::Change};
+use crate::proto::{v3electionpb, v3lockpb};
 
 /// What a request is about; none if it changes nothing.
 pub(crate) fn subject(method: Method, message: &Bytes) -> Option<String> {
@@ -81,7 +83,49 @@ fn described(method: Method, message: Bytes) -> Option<String> {
         Method::MemberUpdate => member(wire::MemberUpdateRequest::decode(message).ok()?.id),
         Method::MemberPromote => member(wire::MemberPromoteRequest::decode(message).ok()?.id),
         Method::MoveLeader => member(wire::MoveLeaderRequest::decode(message).ok()?.target_id),
-        _ => String::new(),
+        _ => return of_lock(method, message.clone()).or_else(|| of_shards(method, message)),
+    })
+}
+
+/// The lock or the election that a request is about, or the key that holds it.
+fn of_lock(method: Method, message: Bytes) -> Option<String> {
+    Some(part(match method {
+        Method::Lock => v3lockpb::LockRequest::decode(message).ok()?.name,
+        Method::Unlock => v3lockpb::UnlockRequest::decode(message).ok()?.key,
+        Method::Campaign => v3electionpb::CampaignRequest::decode(message).ok()?.name,
+        Method::Proclaim => v3electionpb::ProclaimRequest::decode(message).ok()?.leader?.key,
+        Method::Resign => v3electionpb::ResignRequest::decode(message).ok()?.leader?.key,
+        _ => return None,
+    }))
+}
+
+fn of_shards(method: Method, message: Bytes) -> Option<String> {
+    Some(match method {
+        Method::KeyspaceCreate => {
+            let create = shards::CreateRequest::decode(message).ok()?;
+            format!("{} shards, {} replicas", create.shards, create.replicas)
+        }
+        Method::ShardSplit => {
+            let split = shards::SplitRequest::decode(message).ok()?;
+            format!("shard {} at {}", split.id, split.at)
+        }
+        Method::RangeSplit => {
+            let split = shards::SplitRangeRequest::decode(message).ok()?;
+            format!("shard {} before {}", split.id, part(&split.key))
+        }
+        Method::ReplicaMove => {
+            let moved = shards::MoveRequest::decode(message).ok()?;
+            format!("shard {} from {} to {}", moved.id, member(moved.from), member(moved.to))
+        }
+        Method::PlacementChange => match shards::ConfigureRequest::decode(message).ok()?.change? {
+            Change::Replicas(count) => format!("replicas {count}"),
+            Change::IsBalancing(is_on) => format!("balancing {is_on}"),
+            Change::SplitBytes(bytes) => format!("split bytes {bytes}"),
+            Change::Drain(id) => format!("drain {}", member(id)),
+            Change::Undrain(id) => format!("undrain {}", member(id)),
+            Change::Unpin(shard) => format!("unpin shard {shard}"),
+        },
+        _ => return None,
     })
 }
 
@@ -167,6 +211,17 @@ mod tests {
         };
         assert_eq!(subject_of(Method::UserAdd, &user).as_deref(), Some("u"));
         assert_eq!(subject_of(Method::Range, &wire::RangeRequest::default()), None);
+    }
+
+    #[test]
+    fn locks_and_changes_of_shards_have_a_subject() {
+        let lock = v3lockpb::LockRequest { name: "a, b".into(), lease: 1 };
+        assert_eq!(subject_of(Method::Lock, &lock).as_deref(), Some(r#""a, b""#));
+        let split = shards::SplitRangeRequest { id: 7, key: "k\n".into() };
+        let said = subject_of(Method::RangeSplit, &split);
+        assert_eq!(said.as_deref(), Some(r#"shard 7 before "k\n""#));
+        let drain = shards::ConfigureRequest { change: Some(Change::Drain(0xab)) };
+        assert_eq!(subject_of(Method::PlacementChange, &drain).as_deref(), Some("drain ab"));
     }
 
     #[test]

@@ -227,6 +227,7 @@ impl Method {
                 | Method::Status
                 | Method::ShardList
                 | Method::RangeList
+                | Method::Placement
                 | Method::Hash
                 | Method::HashKv
                 | Method::Leader
