@@ -13,6 +13,8 @@ import argparse
 import base64
 import http.client
 import json
+import os
+import signal
 import socket
 import sys
 import threading
@@ -24,6 +26,7 @@ from typing import Any, Self
 sys.dont_write_bytecode = True
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tools"))
 from local_cluster import TARGET, Cluster, EtcdCluster, QuorateCluster, stop_when_terminated
+from resharding import wait_for_rest
 
 NODES = 3
 # As many operations as a transaction may have.
@@ -35,6 +38,8 @@ UNREAD_RANGES = 32
 PUTS = 20_000
 ANSWERED_WITHIN_S = 300
 LEASE = 77
+MISSED = 20
+MISSED_BYTES = 10_000_000
 
 
 def text(words: str) -> str:
@@ -117,6 +122,8 @@ class Cases:
         self.endpoints: list[str] = cluster.endpoints()
         self.client = Client(self.endpoints[0])
         self.has_keys = False
+        # The nodes at which the others ask.
+        self.serving = self.endpoints
 
     def ask(self, path: str, request: dict[str, Any]) -> dict[str, Any]:
         return self.client.ask(path, request)
@@ -286,6 +293,29 @@ class Cases:
         for unread in sockets:
             unread.close()
 
+    def missed_values(self) -> Iterator[None]:
+        """a follower that has missed 20 values of 10 MB catches up; the others ask at the other nodes"""
+        statuses = [Client(endpoint).ask("maintenance/status", {}) for endpoint in self.endpoints]
+        behind = max(node for node, status in enumerate(statuses) if status["leader"] != status["header"]["member_id"])
+        self.serving = [endpoint for node, endpoint in enumerate(self.endpoints) if node != behind]
+        pid, client = self.cluster.pids()[behind], Client(self.serving[0])
+        os.kill(pid, signal.SIGSTOP)
+        try:
+            for number in range(MISSED):
+                value = base64.b64encode(os.urandom(MISSED_BYTES)).decode()
+                client.ask("kv/put", {"key": text(f"missed{number}"), "value": value})
+            # Its connections break, and with them what was on its way.
+            time.sleep(10)
+            yield
+        finally:
+            os.kill(pid, signal.SIGCONT)
+        missed = {"key": text("missed"), "range_end": text("missee"), "count_only": True, "serializable": True}
+        deadline = time.monotonic() + 60
+        while int(Client(self.endpoints[behind]).ask("kv/range", missed).get("count", 0)) < MISSED:
+            if time.monotonic() > deadline:
+                raise RuntimeError("it has not caught up after a minute")
+            time.sleep(0.1)
+
     def grants(self) -> Iterator[None]:
         """a role of 1,000 permissions for 5,000 users, and one permission more"""
         self.ask("auth/role/add", {"name": "role"})
@@ -301,7 +331,7 @@ class Cases:
 
     def terms(self) -> int:
         """The newest term, which every election raises."""
-        statuses = (Client(endpoint).ask("maintenance/status", {}) for endpoint in self.endpoints)
+        statuses = (Client(endpoint).ask("maintenance/status", {}) for endpoint in self.serving)
         return max(int(status["raftTerm"]) for status in statuses)
 
 
@@ -321,6 +351,7 @@ CASES = (
     "lease",
     "work_around_what_was_deleted",
     "unread_ranges",
+    "missed_values",
     "grants",
 )
 
@@ -333,6 +364,7 @@ def memory_mb(pid: int, field: str) -> int:
 def run(cases: Cases, pids: list[int], case: Callable[[], Iterator[None]]) -> str:
     # A node closes connections that have been idle for long.
     cases.client = Client(cases.endpoints[0])
+    cases.serving = cases.endpoints
     steps = case()
     next(steps)
     cases.client = Client(cases.endpoints[0])
@@ -340,7 +372,7 @@ def run(cases: Cases, pids: list[int], case: Callable[[], Iterator[None]]) -> st
         # The peak of memory starts from here.
         Path(f"/proc/{pid}/clear_refs").write_text("5")
     before = cases.terms()
-    with Others(cases.endpoints, cases.client.token) as others:
+    with Others(cases.serving, cases.client.token) as others:
         began = time.monotonic()
         outcome = ""
         try:
@@ -365,12 +397,18 @@ def main() -> None:
     parser.add_argument("--case", nargs="+", default=CASES, choices=CASES, metavar="NAME", help=", ".join(CASES))
     parser.add_argument("--keys", type=int, default=1_000_000)
     parser.add_argument("--etcd", action="store_true", help="measure etcd instead")
+    parser.add_argument("--shards", metavar="N", help="put the keys into so many shards")
     arguments = parser.parse_args()
     stop_when_terminated()
+    # Both read this variable.
+    os.environ["ETCD_MAX_REQUEST_BYTES"] = str(2 * MISSED_BYTES)
     directory = TARGET / "long_work"
-    cluster = EtcdCluster(directory, NODES) if arguments.etcd else QuorateCluster(arguments.binary, directory, NODES)
+    flags = ["--shards", arguments.shards] if arguments.shards else []
+    cluster = EtcdCluster(directory, NODES) if arguments.etcd else QuorateCluster(arguments.binary, directory, NODES, flags)
     lines = []
     with cluster:
+        if arguments.shards:
+            wait_for_rest(cluster.endpoints()[0])
         cases = Cases(cluster, arguments.keys)
         for name in arguments.case:
             case = getattr(cases, name)

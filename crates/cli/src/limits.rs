@@ -6,8 +6,9 @@ use quorate_api_etcd::{
     FaceConfig, MESSAGE_OVERHEAD_BYTES, METRICS_CONNECTIONS_MAX, PASSWORD_BYTES_MAX,
 };
 use quorate_core::NodeId;
+use quorate_frontend::node_client::LONG_WRITE_TRIES;
 use quorate_kv::request::{KEY_BYTES_MAX, LEASE_TTL_SECONDS_MAX, NAME_BYTES_MAX, TXN_DEPTH_MAX};
-use quorate_kv::store::Allowance;
+use quorate_kv::store::{Allowance, GUARD_BYTES_MAX, UNGUARDED_KEYS_MAX};
 use quorate_kv::watch::WATCHES_PER_STREAM_MAX;
 use quorate_node::LEASES_ENDED_PER_TICK;
 use quorate_node::members::{AWAITING_MAX, MEMBER_BYTES_MAX};
@@ -57,6 +58,12 @@ fn requests() -> Vec<Row> {
         "transactions in each other", format!("{TXN_DEPTH_MAX} levels"), "", "as above";
         "what a transaction reads", format!("{} keys, {}", number(txn.keys), bytes(txn.bytes)), "",
             "`etcdserver: the transaction reads too much to be answered`; its writes are done";
+        "long conditions of a transaction",
+            format!("{} keys to pass, {} of their own keys, {} levels", number(txn.keys), bytes(GUARD_BYTES_MAX), TXN_DEPTH_MAX - 1),
+            "", "`not supported`, with what to change; nothing has happened";
+        "the same while others keep writing to their ranges",
+            format!("{} keys to pass, or else {LONG_WRITE_TRIES} tries", number(UNGUARDED_KEYS_MAX)), "",
+            "`etcdserver: too many requests`; nothing has happened";
         "the time to live of a lease", format!("{} s", grouped(LEASE_TTL_SECONDS_MAX as u64)), "",
             "`etcdserver: too large lease TTL`";
         "leases that end in a second", number(LEASES_ENDED_PER_TICK * 1000 / TICK_EVERY.as_millis() as usize), "",
@@ -116,17 +123,37 @@ fn lab() -> Vec<Row> {
     }
 }
 
+const ELSEWHERE: &str = "
+## Shards and the Redis API
+
+The requests above are those of the etcd API. These pages have the other limits:
+
+| what | page |
+|---|---|
+| reads and writes of the etcd API with `--shards` | [ETCD-SHARDS.md](ETCD-SHARDS.md#what-differs) |
+| placement, splits and backups of shards | [SHARDS.md](SHARDS.md#limits) |
+| Redis: keys, values, requests, transactions, replies | [REDIS.md](REDIS.md#limits) |
+| scripts and functions | [REDIS-SCRIPTS.md](REDIS-SCRIPTS.md#limits) |
+| streams | [REDIS-STREAMS.md](REDIS-STREAMS.md#limits) |
+| bitmaps, HyperLogLog and geo | [REDIS-TYPES.md](REDIS-TYPES.md#limits) |
+| messages | [REDIS-MESSAGES.md](REDIS-MESSAGES.md#limits) |
+| locks and rate limits | [REDIS-LOCKS.md](REDIS-LOCKS.md#limits) |
+| imports and exports | [REDIS-MIGRATION.md](REDIS-MIGRATION.md#limits) |
+";
+
 fn page() -> String {
     let short = format!(
         "more than {} keys or {}",
         number(Allowance::SHORT.keys),
         bytes(Allowance::SHORT.bytes)
     );
+    let conditions = number(Allowance::IN_LOG.keys);
     let mut page = format!(
         "# Limits\n\n\
          Made from the limits themselves; `QUORATE_RECORD=1 cargo test -p quorate limits` writes this page. Limits without \
          a flag are fixed. [FLAGS.md](FLAGS.md) has the flags.\n\n\
-         A read is long if it answers with {short}.\n"
+         A read is long if it answers with {short}. The conditions of a transaction that writes are long if they pass \
+         over more than {conditions} keys. All of them count, reached or not, and so do keys that were deleted lately.\n"
     );
     for (title, rows) in [("Requests", requests()), ("A node", node()), ("The lab", lab())] {
         page +=
@@ -135,7 +162,7 @@ fn page() -> String {
             page += &format!("| {what} | {limit} | {flag} | {beyond} |\n");
         }
     }
-    page
+    page + ELSEWHERE
 }
 
 #[test]

@@ -11,12 +11,15 @@ use bytes::Bytes;
 use quorate_core::{GroupId, NodeId};
 use quorate_kv::auth::Principal;
 use quorate_kv::error::Error as StoreError;
-use quorate_kv::request::{Command, Query, RangeRequest, RangeResponse, Response, Revision};
+use quorate_kv::request::{
+    Command, Query, RangeRequest, RangeResponse, Response, Revision, TxnRequest, TxnResponse,
+};
+use quorate_kv::store::{Findings, answer_of_guarded, answer_of_narrowed};
 use quorate_kv::watch::{History, Known};
 use quorate_node::backup::Backup;
 use quorate_node::directory::{Placement, PlacementChange};
 use quorate_node::error::Error;
-use quorate_node::long_read::{LongDigest, LongRead};
+use quorate_node::long_read::{LongDigest, LongRead, LongWork};
 use quorate_node::ranges::remote::{self, Fetch};
 use quorate_node::ranges::{RangeStatus, RangesReply, RangesRequest};
 use quorate_node::service::{
@@ -35,6 +38,11 @@ const LOOP_STARTS_WITHIN: Duration = Duration::from_secs(5);
 /// How often a change of the directory is tried that others keep overtaking, and the pause in between.
 const DIRECTORY_TRIES: u32 = 10;
 const DIRECTORY_PAUSE: Duration = Duration::from_millis(20);
+
+/// How often a command with long conditions is put to the node, if others keep writing to the keys that they are about.
+pub const LONG_WRITE_TRIES: usize = 100;
+/// After so many of these, conditions that are not very long are judged in the log.
+const GUARDED_TRIES: usize = 3;
 
 /// Asks one shard of a node. Cheap to clone.
 ///
@@ -102,12 +110,67 @@ impl NodeClient {
     ///
     /// # Errors
     /// Also [`Error::NoSpace`] if the command takes room and the disk is full.
-    pub async fn command(&self, command: Command) -> Result<(u64, Response), Error> {
+    pub async fn command(&self, mut command: Command) -> Result<(u64, Response), Error> {
         if quorate_node::takes_room(&command) && self.runtime.is_disk_full() {
             // The rest of the log's disk is for requests under way, and for commands that make room.
             return Err(Error::NoSpace);
         }
-        self.done(self.send(RequestBody::Command(command)).await?).await
+        for _ in 0..LONG_WRITE_TRIES {
+            // Boxed, so that the future of every other command stays small.
+            match self.send(RequestBody::Command(command)).await? {
+                NodeResponse::LongConditions(txn, work) => {
+                    let (term, answer) = Box::pin(self.judge_and_carry_out(txn, work)).await?;
+                    return Ok((term, Response::Txn(answer)));
+                }
+                NodeResponse::LongDeletion(deletion, work) => {
+                    match Box::pin(self.narrow_and_delete(work)).await {
+                        // The user may have lost only the permission to read. The node knows that now.
+                        Err(Error::Store(StoreError::PermissionDenied)) => {}
+                        outcome => return outcome,
+                    }
+                    command = Command::DeleteRange(deletion);
+                }
+                answer => return self.done(answer).await,
+            }
+        }
+        Err(Error::TooManyRequests)
+    }
+
+    /// Carries out a transaction whose conditions pass over many keys.
+    async fn judge_and_carry_out(
+        &self,
+        txn: TxnRequest,
+        work: LongWork<Findings>,
+    ) -> Result<(u64, TxnResponse), Error> {
+        let mut findings = self.compute(work).await?;
+        for tried in 0..LONG_WRITE_TRIES {
+            if tried >= GUARDED_TRIES {
+                findings.give_up_guards();
+            }
+            match self.send(RequestBody::Judged(txn.clone(), findings.clone())).await? {
+                NodeResponse::LongConditions(_, work) => findings = self.compute(work).await?,
+                answer => {
+                    let (term, answer) = self.done_txn(answer).await?;
+                    if let Some(answer) = answer_of_guarded(answer) {
+                        return Ok((term, answer));
+                    }
+                }
+            }
+        }
+        Err(Error::TooManyRequests)
+    }
+
+    /// Carries out a deletion that passes over many deleted keys.
+    async fn narrow_and_delete(
+        &self,
+        work: LongWork<TxnRequest>,
+    ) -> Result<(u64, Response), Error> {
+        let txn = Command::Txn(self.compute(work).await?);
+        let (term, answer) = match self.send(RequestBody::Command(txn)).await? {
+            NodeResponse::LongConditions(txn, work) => self.judge_and_carry_out(txn, work).await?,
+            answer => self.done_txn(answer).await?,
+        };
+        Ok((term, answer_of_narrowed(answer)))
     }
 
     /// Has the node carry out a command now. The answer may be awaited later: the replica's term, and the outcome.
@@ -419,6 +482,19 @@ impl NodeClient {
     ) -> Result<NodeResponse, Error> {
         let node = place.map_or(&self.node, |place| &self.loops.running()[place].node);
         node.ask(self.request(body)).await.map_err(|_| Error::Stopped)
+    }
+
+    /// Does long work on a thread that reads the store.
+    async fn compute<T: Send + 'static>(&self, work: LongWork<T>) -> Result<T, Error> {
+        let permit = self.readers.await_permit().await;
+        self.readers.run(permit, move || work.compute()).await?
+    }
+
+    async fn done_txn(&self, answer: NodeResponse) -> Result<(u64, TxnResponse), Error> {
+        match self.done(answer).await? {
+            (term, Response::Txn(answer)) => Ok((term, answer)),
+            (_, other) => unreachable!("the node answered a transaction with {other:?}"),
+        }
     }
 
     /// The answer to a command or a query, which is put together first if that takes long.

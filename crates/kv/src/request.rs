@@ -60,7 +60,7 @@ impl LeaseId {
 pub struct Level(pub u32);
 
 /// A set of keys that lie next to each other in the order of bytes.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KeyRange {
     /// The first key.
     pub start: Bytes,
@@ -69,7 +69,7 @@ pub struct KeyRange {
 }
 
 /// The end of a [`KeyRange`].
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RangeEnd {
     /// The range is its first key alone.
     Single,
@@ -275,7 +275,7 @@ pub struct DeleteRangeRequest {
 }
 
 /// How a [`Compare`] relates what is there to what is expected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Relation {
     /// `=`
     Equal,
@@ -288,7 +288,7 @@ pub enum Relation {
 }
 
 /// The field that a [`Compare`] looks at, with the expected content.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum CompareTarget {
     /// The version; 0 for a key that is not there.
     Version(i64),
@@ -303,7 +303,7 @@ pub enum CompareTarget {
 }
 
 /// One condition of a transaction. Over a range it must hold for every key there.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Compare {
     /// The keys.
     pub range: KeyRange,

@@ -4,6 +4,7 @@ mod apply;
 mod balancing;
 mod leases;
 mod long_polls;
+mod long_writes;
 mod names;
 mod requests;
 

@@ -181,6 +181,39 @@ impl PartialEq for LongAnswer {
 
 impl Eq for LongAnswer {}
 
+/// Work that is to be done before a command can be proposed.
+#[derive(Clone)]
+pub struct LongWork<T>(Arc<dyn Fn() -> Result<T, Error> + Send + Sync>);
+
+impl<T> LongWork<T> {
+    pub(crate) fn new(work: impl Fn() -> Result<T, Error> + Send + Sync + 'static) -> Self {
+        LongWork(Arc::new(work))
+    }
+
+    /// Does it. It reads from the disk, so this is not for an event loop.
+    ///
+    /// # Errors
+    /// What the engine could not read, or that there is too much to read. The command has not happened.
+    pub fn compute(&self) -> Result<T, Error> {
+        (self.0)()
+    }
+}
+
+impl<T> fmt::Debug for LongWork<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LongWork").finish_non_exhaustive()
+    }
+}
+
+/// Two are the same if they are of one request.
+impl<T> PartialEq for LongWork<T> {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl<T> Eq for LongWork<T> {}
+
 /// One number for all that can be read at some revisions (see [`quorate_kv::store::Store::digest`]).
 #[derive(Clone)]
 pub struct LongDigest {

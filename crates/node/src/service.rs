@@ -2,7 +2,10 @@
 
 use quorate_core::{GroupId, NodeId};
 use quorate_kv::auth::Principal;
-use quorate_kv::request::{Command, Level, Query, Response, Revision};
+use quorate_kv::request::{
+    Command, DeleteRangeRequest, Level, Query, Response, Revision, TxnRequest,
+};
+use quorate_kv::store::Findings;
 use quorate_kv::watch::{History, Known};
 use quorate_protocols::consensus::raft::Raft;
 use quorate_redis::command::UnixMillis;
@@ -12,7 +15,7 @@ use crate::backup::Backup;
 use crate::directory::{Directory, Placement, PlacementChange};
 use crate::error::Error;
 use crate::event_loops::{LoopRequest, RootState};
-use crate::long_read::{LongAnswer, LongDigest, LongRead};
+use crate::long_read::{LongAnswer, LongDigest, LongRead, LongWork};
 use crate::members::MemberInfo;
 use crate::ranges::{RangesReply, RangesRequest};
 use crate::stats::Stats;
@@ -41,6 +44,9 @@ impl NodeRequest {
 pub enum RequestBody {
     /// Carry out a command. The answer comes once the effect is durable on a quorum and visible on this node.
     Command(Command),
+    /// Go on with a transaction that was answered with [`NodeResponse::LongConditions`]. The answer is that again, or one for
+    /// [`answer_of_guarded`](quorate_kv::store::answer_of_guarded).
+    Judged(TxnRequest, Findings),
     /// Answer a query.
     Query {
         /// What to read.
@@ -261,6 +267,12 @@ pub enum NodeResponse {
     LongRead(LongRead),
     /// To a command or a query whose answer takes long to put together. The caller does that, on another thread.
     LongAnswer(LongAnswer),
+    /// To a transaction whose conditions pass over many keys. It has not happened: the caller judges them, and asks for
+    /// [`RequestBody::Judged`].
+    LongConditions(TxnRequest, LongWork<Findings>),
+    /// To a deletion that passes over many deleted keys. It has not happened: the caller computes a transaction that does the
+    /// same, and asks for that.
+    LongDeletion(DeleteRangeRequest, LongWork<TxnRequest>),
     /// To a request for a digest: the caller computes it.
     Digest(Result<LongDigest, Error>),
     /// To a request for what was changed.

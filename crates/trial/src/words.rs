@@ -86,7 +86,9 @@ fn body(group: GroupId, body: &RequestBody) -> Label {
         RequestBody::Query { query: Query::Range(range), .. } => {
             format!("get {}", keys(&range.range)).into()
         }
-        RequestBody::Query { query: Query::Txn(txn), .. } => self::txn(txn).into(),
+        RequestBody::Query { query: Query::Txn(txn), .. } | RequestBody::Judged(txn, _) => {
+            self::txn(txn).into()
+        }
         RequestBody::Query { query: Query::LeaseStatus { id, .. }, .. } => {
             format!("lease {}", id.0).into()
         }
@@ -142,6 +144,7 @@ fn response(response: &NodeResponse) -> Label {
         NodeResponse::Root(_) | NodeResponse::DueDirectory(_) => "event loops".into(),
         NodeResponse::Placement(placement) => format!("{placement:?}").into(),
         NodeResponse::LongRead(_) => "a long read".into(),
+        NodeResponse::LongConditions(..) | NodeResponse::LongDeletion(..) => "a long write".into(),
         NodeResponse::LongAnswer(_) => "a long answer".into(),
         NodeResponse::Digest(Ok(digest)) => format!("digest up to {}", digest.upto.0).into(),
         NodeResponse::Transfer(Ok(())) => "begun".into(),

@@ -23,6 +23,8 @@ use crate::proto::etcdserverpb as wire;
 const QUEUED_MAX: usize = 1;
 /// The longest piece. Clients accept messages of a few megabytes.
 const PIECE_BYTES_MAX: usize = 256 << 10;
+/// How long a thread reads the store for one backup before it turns to the next. Each turn costs the event loop some time.
+const READ_FOR: Duration = Duration::from_millis(10);
 /// After this long without a message, an empty one is sent. The whole store is read before the first piece is ready, and clients
 /// give up on a silent node.
 const SILENT_MAX: Duration = Duration::from_secs(2);
@@ -49,7 +51,7 @@ impl Face {
             // The next piece is made once the queue has room. The reservation fails if the client has left.
             while let Ok(room) = messages.reserve().await {
                 let place = readers.await_permit().await;
-                let read = move || (sending.next(), sending);
+                let read = move || (sending.next_within(READ_FOR), sending);
                 let next = match readers.run(place, read).await {
                     Ok((next, unsent)) => {
                         sending = unsent;
@@ -112,6 +114,17 @@ enum Next {
 }
 
 impl Sending {
+    /// Goes on until there is a message, but no longer than this.
+    fn next_within(&mut self, time: Duration) -> Result<Next, Error> {
+        let began = Instant::now();
+        loop {
+            match self.next()? {
+                Next::Nothing if began.elapsed() < time => {}
+                next => return Ok(next),
+            }
+        }
+    }
+
     fn next(&mut self) -> Result<Next, Error> {
         if self.ready.is_empty() {
             match self.file.step().map_err(StoreError::from)? {

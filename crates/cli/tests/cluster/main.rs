@@ -13,6 +13,7 @@ mod gateway;
 mod lock;
 mod log_ends;
 mod long_reads;
+mod long_writes;
 mod members;
 mod mirror;
 mod multitudes;

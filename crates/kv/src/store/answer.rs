@@ -128,14 +128,27 @@ pub enum Answered<V> {
     Later(PreparedAnswer<V>),
 }
 
-/// An answer that is ready to be put together, on any thread, from the store as it was when it was prepared.
+/// A state of the store that stays as it is, and can be read on any thread.
 #[derive(Debug)]
-pub struct PreparedAnswer<V> {
+pub(super) struct FrozenState<V> {
     view: V,
     range_tombstones: Vec<RangeTombstone>,
     now: Revision,
     compacted: Revision,
     live_keys: Option<usize>,
+}
+
+impl<V: View> FrozenState<V> {
+    pub(super) fn state(&self) -> State<'_, V> {
+        let map = Map::new(&self.view).hidden_by(&self.range_tombstones);
+        State { map, now: self.now, compacted: self.compacted, live_keys: self.live_keys }
+    }
+}
+
+/// An answer that is ready to be put together, on any thread, from the store as it was when it was prepared.
+#[derive(Debug)]
+pub struct PreparedAnswer<V> {
+    frozen: FrozenState<V>,
     question: Question,
 }
 
@@ -156,13 +169,11 @@ impl<V: View> PreparedAnswer<V> {
     /// `AnswerTooLarge` if it takes more than [`Allowance::TXN`]. For a command, which has taken effect in any
     /// case, `AnswerUnreadable` if the engine could not be read; else as [`Store::query`].
     pub fn answer(&self) -> Result<Response, Error> {
-        let map = Map::new(&self.view).hidden_by(&self.range_tombstones);
-        let PreparedAnswer { now, compacted, live_keys, .. } = *self;
-        let state = State { map, now, compacted, live_keys };
+        let state = self.frozen.state();
         match &self.question {
             Question::Txn(txn) => state.read_txn(txn, &mut { Allowance::TXN }).map(Response::Txn),
             Question::LeaseKeys(id, status) => {
-                let keys = map.bound_keys(*id, &[]).collect::<Result<_, EngineError>>()?;
+                let keys = state.map.bound_keys(*id, &[]).collect::<Result<_, EngineError>>()?;
                 Ok(Response::LeaseStatus(LeaseStatus { keys, ..status.clone() }))
             }
             Question::Command(applied) => state.complete(applied.clone()),
@@ -201,7 +212,7 @@ impl<E: Engine> Store<E> {
                 outcome => return outcome.map(Response::Txn).map(Answered::Now),
             },
             Query::LeaseStatus { id, keys: true } => {
-                let bound = self.map().bindings(*id, &[]).take(allowance.keys + 1);
+                let bound = self.map().pass_bindings(*id, &[]).take(allowance.keys + 1);
                 if bound.count() <= allowance.keys {
                     return self.query(query).map(Answered::Now);
                 }
@@ -219,14 +230,18 @@ impl<E: Engine> Store<E> {
     }
 
     fn prepare_answer(&mut self, question: Question) -> PreparedAnswer<E::View> {
+        PreparedAnswer { frozen: self.freeze(), question }
+    }
+
+    /// The state as it is. What was applied and not committed is committed.
+    pub(super) fn freeze(&mut self) -> FrozenState<E::View> {
         self.commit();
-        PreparedAnswer {
+        FrozenState {
             view: self.engine.view(),
             range_tombstones: self.range_tombstones.clone(),
             now: self.meta.revision,
             compacted: self.meta.compacted,
             live_keys: self.known_live_keys(),
-            question,
         }
     }
 

@@ -99,7 +99,7 @@ fn digest<V: View>(
     let mut key = KeyDigest::new(compacted, upto);
     let mut prefix = Vec::new();
     for found in map.newest_in(&all_keys()) {
-        let (name, record) = found?;
+        let (name, Some(record)) = found? else { continue };
         history_prefix(&name, &mut prefix);
         // Keys that are there no more come before this one; its own older versions come after its newest.
         while let Some((raw, record)) =

@@ -5,7 +5,7 @@
 //!
 //! It is not part of the store's state: all answers are the same without it.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque, btree_set};
 use std::ops::Bound;
 
 use bytes::Bytes;
@@ -21,11 +21,16 @@ const WRITTEN_BYTES_MAX: usize = 1 << 20;
 /// What each entry counts beside its key.
 const ENTRY_BYTES: usize = 64;
 
+/// To pass over more deleted keys takes long. A deletion that did so is remembered, so that the next one can leap.
+pub(super) const LONG_PASS: usize = 1024;
+
 /// Ranges that held no key after their deletion.
 #[derive(Debug, Default)]
 pub(super) struct Emptied {
     /// Oldest first.
     ranges: VecDeque<Written>,
+    /// How many deletions were ever noted.
+    noted: u64,
 }
 
 /// The keys that were written to a range since it was deleted, whether they are there or not.
@@ -39,6 +44,7 @@ struct Written {
 impl Emptied {
     /// All keys of a range were deleted.
     pub(super) fn note_deletion(&mut self, range: &KeyRange) {
+        self.noted += 1;
         self.ranges.retain(|other| !is_within(&other.range, range));
         if self.ranges.len() == RANGES_MAX {
             self.ranges.pop_front();
@@ -58,26 +64,36 @@ impl Emptied {
         });
     }
 
+    /// How many deletions were ever noted.
+    pub(super) fn noted(&self) -> u64 {
+        self.noted
+    }
+
     /// Forgets all ranges: a deletion was taken back.
     pub(super) fn forget(&mut self) {
         self.ranges.clear();
     }
 
-    /// The only keys of a range that can be there, in order, if that is known.
-    pub(super) fn written_in<'a>(
-        &'a self,
-        range: &KeyRange,
-    ) -> Option<impl Iterator<Item = &'a Bytes> + use<'a>> {
-        let written = self.ranges.iter().find(|written| is_within(range, &written.range))?;
+    /// A way past deleted keys from this one on, if it is in one of the ranges.
+    pub(super) fn leap(&self, key: &[u8]) -> Option<Leap<'_>> {
+        let Written { range, keys, .. } =
+            self.ranges.iter().find(|written| written.range.holds(key))?;
+        let keys = keys.range::<[u8], _>((Bound::Included(key), Bound::Unbounded));
         let end = match &range.end {
-            RangeEnd::Single => Bound::Included(&range.start[..]),
-            // Bounds in the wrong order are no range of a map.
-            RangeEnd::Before(end) if *end <= range.start => return None,
-            RangeEnd::Before(end) => Bound::Excluded(&end[..]),
-            RangeEnd::Unbounded => Bound::Unbounded,
+            RangeEnd::Single => Some([&range.start[..], &[0]].concat().into()),
+            RangeEnd::Before(end) => Some(end.clone()),
+            RangeEnd::Unbounded => None,
         };
-        Some(written.keys.range::<[u8], _>((Bound::Included(&range.start[..]), end)))
+        Some(Leap { keys, end })
     }
+}
+
+/// The rest of a range that was deleted.
+pub(super) struct Leap<'a> {
+    /// The only keys that can be there, in order.
+    pub(super) keys: btree_set::Range<'a, Bytes>,
+    /// The first key behind the range; none if it has no end.
+    pub(super) end: Option<Bytes>,
 }
 
 /// Whether all keys of a range are in another one.
@@ -99,8 +115,10 @@ mod tests {
         KeyRange { start: start.into(), end: RangeEnd::Before(end.into()) }
     }
 
-    fn found(emptied: &Emptied, range: &KeyRange) -> Option<Vec<Bytes>> {
-        emptied.written_in(range).map(|keys| keys.cloned().collect())
+    /// The keys that can be there from a key on, and the end of the range.
+    fn leap(emptied: &Emptied, key: &str) -> Option<(Vec<Bytes>, Option<Bytes>)> {
+        let Leap { keys, end } = emptied.leap(key.as_bytes())?;
+        Some((keys.cloned().collect(), end))
     }
 
     #[test]
@@ -110,19 +128,18 @@ mod tests {
         for key in ["a", "b", "c", "d", "c", "f"] {
             emptied.note_write(key.as_bytes());
         }
-        let from = |start: &'static str| KeyRange { start: start.into(), end: RangeEnd::Unbounded };
+        let end = Some("f".into());
         assert_eq!(
-            found(&emptied, &range("b", "f")),
-            Some(vec!["b".into(), "c".into(), "d".into()])
+            leap(&emptied, "b"),
+            Some((vec!["b".into(), "c".into(), "d".into()], end.clone()))
         );
-        assert_eq!(found(&emptied, &range("c", "d")), Some(vec!["c".into()]));
-        for unknown in [range("a", "f"), range("b", "g"), from("b"), range("d", "c")] {
-            assert_eq!(found(&emptied, &unknown), None, "{unknown:?}");
-        }
-        emptied.note_deletion(&from("a"));
-        assert_eq!(found(&emptied, &from("b")), Some(vec![]));
+        assert_eq!(leap(&emptied, "ca"), Some((vec!["d".into()], end)));
+        assert_eq!(leap(&emptied, "a"), None);
+        assert_eq!(leap(&emptied, "f"), None);
+        emptied.note_deletion(&KeyRange { start: "a".into(), end: RangeEnd::Unbounded });
+        assert_eq!(leap(&emptied, "b"), Some((vec![], None)));
         emptied.forget();
-        assert_eq!(found(&emptied, &range("b", "f")), None);
+        assert_eq!(leap(&emptied, "b"), None);
     }
 
     #[test]
@@ -131,7 +148,7 @@ mod tests {
         emptied.note_deletion(&range("b", "c"));
         let long = "b".repeat(WRITTEN_BYTES_MAX);
         emptied.note_write(long.as_bytes());
-        assert_eq!(found(&emptied, &range("b", "c")), None);
+        assert_eq!(leap(&emptied, "b"), None);
         let ranges: Vec<_> = ('a'..='i')
             .map(|letter| KeyRange {
                 start: letter.to_string().into(),
@@ -139,8 +156,8 @@ mod tests {
             })
             .collect();
         ranges.iter().for_each(|range| emptied.note_deletion(range));
-        let known = ranges.iter().filter(|range| found(&emptied, range).is_some());
+        let known = ranges.iter().filter(|range| emptied.leap(&range.start).is_some());
         assert_eq!(known.count(), RANGES_MAX);
-        assert_eq!(found(&emptied, &ranges[0]), None);
+        assert!(emptied.leap(&ranges[0].start).is_none());
     }
 }

@@ -30,7 +30,7 @@ use bytes::{Buf, BufMut, Bytes};
 use quorate_engine::{Engine, EngineError, View};
 
 use super::Store;
-use super::layout::{damaged, live_key};
+use super::layout::{Bounds, damaged};
 use super::map::Map;
 use super::range_tombstones::Scope;
 use super::version::Version;
@@ -239,14 +239,11 @@ impl<E: Engine> Store<E> {
         if self.mutants.has("revocation_leaves_keys") {
             return Ok(Ending { id, doomed: Some(doomed) });
         }
-        for key in self.map().bound_keys(id, &[]) {
-            let key = key?;
+        for passed in self.map().pass_bound(id) {
+            let Some((key, record)) = passed? else { continue };
             if doomed.len() == at_once {
                 return Ok(Ending { id, doomed: None });
             }
-            let record = self.map().get(&live_key(&key))?.ok_or_else(|| {
-                damaged(format!("the key {key:?}"), "it is bound to a lease and not there")
-            })?;
             doomed.push((key, Version::decode(record.clone())?, record));
         }
         Ok(Ending { id, doomed: Some(doomed) })
@@ -351,10 +348,21 @@ impl<'a, V: View> Map<'a, V> {
         id: LeaseId,
         from: &[u8],
     ) -> impl Iterator<Item = Result<Bytes, EngineError>> + use<'a, V> {
-        let end = id.next().map_or_else(|| after(BINDING), |next| binding_key(next, &[]));
-        let bounds = (Bound::Included(binding_key(id, from)), Bound::Excluded(end));
         let prefix_bytes = binding_key(id, &[]).len();
-        self.scan(bounds).map(move |found| Ok(found?.0.slice(prefix_bytes..)))
+        self.scan(bindings_from(id, from)).map(move |found| Ok(found?.0.slice(prefix_bytes..)))
+    }
+
+    /// The same, and some of those that are bound no more. Says which are.
+    pub(super) fn pass_bindings(
+        self,
+        id: LeaseId,
+        from: &[u8],
+    ) -> impl Iterator<Item = Result<(Bytes, bool), EngineError>> + use<'a, V> {
+        let prefix_bytes = binding_key(id, &[]).len();
+        self.pass(bindings_from(id, from)).map(move |passed| {
+            let (raw, binding) = passed?;
+            Ok((raw.slice(prefix_bytes..), binding.is_some()))
+        })
     }
 
     /// The next key that is bound to a lease, in the order of leases and keys, beginning with `from` of the lease `id`. A range
@@ -381,6 +389,11 @@ fn lease_prefix() -> Bytes {
 
 fn after(family: u8) -> Bytes {
     Bytes::copy_from_slice(&[family + 1])
+}
+
+fn bindings_from(id: LeaseId, from: &[u8]) -> Bounds {
+    let end = id.next().map_or_else(|| after(BINDING), |next| binding_key(next, &[]));
+    (Bound::Included(binding_key(id, from)), Bound::Excluded(end))
 }
 
 fn lease_key(id: LeaseId) -> Bytes {

@@ -8,15 +8,17 @@ use std::ops::Bound;
 use bytes::Bytes;
 use quorate_engine::{EngineError, View};
 
-use super::emptied::Emptied;
+use super::emptied::{Emptied, Leap};
 use super::layout::{Bounds, Place, at_or_before, history_prefix, live_key, past};
 use super::pending::Pending;
 use super::range_tombstones::RangeTombstone;
 use super::version::Version;
-use crate::request::KeyRange;
 
 /// A pair of the map, unless it could not be read.
 pub(super) type Pair = Result<(Bytes, Bytes), EngineError>;
+
+/// The same, with no value if the key was deleted.
+pub(super) type PassedPair = Result<(Bytes, Option<Bytes>), EngineError>;
 
 /// The map as the store sees it.
 pub(super) struct Map<'a, V> {
@@ -52,12 +54,9 @@ impl<'a, V: View> Map<'a, V> {
         Map { emptied: Some(emptied), ..self }
     }
 
-    /// The only keys of a range that can be there now, in order, if that is known.
-    pub(super) fn written_in(
-        self,
-        range: &KeyRange,
-    ) -> Option<impl Iterator<Item = &'a Bytes> + use<'a, V>> {
-        self.emptied.and_then(|emptied| emptied.written_in(range))
+    /// A way past deleted keys from this one on, if one is known.
+    pub(super) fn leap(self, key: &[u8]) -> Option<Leap<'a>> {
+        self.emptied.and_then(|emptied| emptied.leap(key))
     }
 
     /// Whether there are range tombstones.
@@ -73,19 +72,36 @@ impl<'a, V: View> Map<'a, V> {
         }
     }
 
-    /// Finds out whether the engine can be read.
-    pub(super) fn look_at(self, raw: &[u8]) -> Result<(), EngineError> {
-        self.view.get(raw).map(|_| ())
-    }
-
     /// The pairs of a range of the map, in order.
     pub(super) fn scan(self, bounds: Bounds) -> impl Iterator<Item = Pair> + 'a {
         let pending = self.pending.map(|pending| pending.range(&bounds).peekable());
         let held = self.view.scan(bounds);
         match pending {
             None => Scan::Plain(held),
+            Some(pending) => {
+                let held = held.map(|pair| pair.map(|(key, value)| (key, Some(value)))).peekable();
+                let pairs = Layered { pending, held };
+                Scan::Layered(pairs.filter_map(|passed| match passed {
+                    Ok((key, value)) => value.map(|value| Ok((key, value))),
+                    Err(error) => Some(Err(error)),
+                }))
+            }
+        }
+    }
+
+    /// The same, with keys that were deleted lately (see [`View::pass`]).
+    pub(super) fn pass(self, bounds: Bounds) -> impl Iterator<Item = PassedPair> + 'a {
+        let pending = self.pending.map(|pending| pending.range(&bounds).peekable());
+        let held = self.view.pass(bounds);
+        match pending {
+            None => Scan::Plain(held),
             Some(pending) => Scan::Layered(Layered { pending, held: held.peekable() }),
         }
+    }
+
+    /// The pending records of the index, which a scan does not find.
+    pub(super) fn noted(self) -> impl Iterator<Item = (Bytes, Bytes)> + 'a {
+        self.pending.into_iter().flat_map(Pending::noted).cloned()
     }
 
     /// The range tombstone that has ended the newest version of a key, given by its record.
@@ -139,10 +155,10 @@ enum Scan<P, L> {
     Layered(L),
 }
 
-impl<P: Iterator<Item = Pair>, L: Iterator<Item = Pair>> Iterator for Scan<P, L> {
-    type Item = Pair;
+impl<P: Iterator, L: Iterator<Item = P::Item>> Iterator for Scan<P, L> {
+    type Item = P::Item;
 
-    fn next(&mut self) -> Option<Pair> {
+    fn next(&mut self) -> Option<P::Item> {
         match self {
             Scan::Plain(pairs) => pairs.next(),
             Scan::Layered(pairs) => pairs.next(),
@@ -159,26 +175,22 @@ struct Layered<C: Iterator, H: Iterator> {
 impl<'a, C, H> Iterator for Layered<C, H>
 where
     C: Iterator<Item = (&'a Bytes, &'a Option<Bytes>)>,
-    H: Iterator<Item = Pair>,
+    H: Iterator<Item = PassedPair>,
 {
-    type Item = Pair;
+    type Item = PassedPair;
 
-    fn next(&mut self) -> Option<Pair> {
-        loop {
-            let order = match (self.pending.peek(), self.held.peek()) {
-                (_, Some(Err(_))) | (None, _) => return self.held.next(),
-                (Some((changed, _)), Some(Ok((held, _)))) => (*changed).cmp(held),
-                (Some(_), None) => Ordering::Less,
-            };
-            if order == Ordering::Greater {
-                return self.held.next();
-            }
-            if order == Ordering::Equal {
-                self.held.next();
-            }
-            if let Some((key, Some(value))) = self.pending.next() {
-                return Some(Ok((key.clone(), value.clone())));
-            }
+    fn next(&mut self) -> Option<PassedPair> {
+        let order = match (self.pending.peek(), self.held.peek()) {
+            (_, Some(Err(_))) | (None, _) => return self.held.next(),
+            (Some((changed, _)), Some(Ok((held, _)))) => (*changed).cmp(held),
+            (Some(_), None) => Ordering::Less,
+        };
+        if order == Ordering::Greater {
+            return self.held.next();
         }
+        if order == Ordering::Equal {
+            self.held.next();
+        }
+        self.pending.next().map(|(key, value)| Ok((key.clone(), value.clone())))
     }
 }

@@ -70,12 +70,13 @@
 //!
 //! # Long work
 //! One thread owns a store, and all clients wait for it. So whatever takes long is handed over
-//! ([`Store::read`], [`Store::answer`], [`Store::prepare_rest`]) or done in steps ([`Store::collect_garbage`]).
+//! ([`Store::read`], [`Store::answer`], [`Store::prepare_rest`]), done in steps ([`Store::collect_garbage`]), or done before it
+//! goes through the log ([`Store::judge`], [`Store::prepare_deletion`]).
 //!
 //! # Omitted
 //! - A count that does not walk the range, except of all keys: even a read with a limit walks all of it, since etcd's
 //!   answer counts it.
-//! - Conditions over long ranges in a transaction that writes: every replica judges them in their place of the log.
+//! - A deletion inside a transaction is not prepared: it passes over keys that were deleted lately, until it finds one.
 //!
 //! Read next: `layout.rs`, `write.rs`, `txn.rs`, `read.rs`, `compaction.rs`.
 
@@ -84,10 +85,12 @@ mod arena;
 mod auth;
 mod changes;
 mod compaction;
+mod conditions;
 mod digest;
 mod directory;
 pub mod dump;
 mod emptied;
+mod judgement;
 mod layout;
 mod leases;
 mod ledger;
@@ -125,6 +128,10 @@ pub use changes::{Changes, PageOfChanges, Portion, PreparedChanges};
 pub use digest::{PreparedDigest, hash_of_event, hash_of_revisions};
 use directory::Directory;
 use emptied::Emptied;
+pub use judgement::{
+    Findings, GUARD_BYTES_MAX, Judgement, PreparedDeletion, PreparedFindings, UNGUARDED_KEYS_MAX,
+    answer_of_guarded, answer_of_narrowed,
+};
 use layout::{META_KEY, all_keys, damaged};
 use leases::Leases;
 pub use leases::{Ending, SLACK_MS, TICK_MS_MAX};
@@ -415,6 +422,7 @@ impl<E: Engine> Store<E> {
     ) -> Result<Applied, Error> {
         let before = self.meta;
         let range_tombstones = self.range_tombstones.clone();
+        let emptied = self.emptied.noted();
         assert!(
             next > before.revision || before.revision == Revision::LAST,
             "a write was given a revision that is already taken"
@@ -432,7 +440,7 @@ impl<E: Engine> Store<E> {
             }
             Err(_) => {
                 self.meta = before;
-                if self.range_tombstones.len() > range_tombstones.len() {
+                if self.emptied.noted() > emptied {
                     self.emptied.forget();
                 }
                 self.range_tombstones = range_tombstones;
@@ -650,8 +658,9 @@ impl<E: Engine> Store<E> {
     /// The revision of the newest version that is left: what a store that kept no record would take for its own.
     fn newest_live_revision(&self) -> Result<Revision, EngineError> {
         let mut newest = Meta::EMPTY.revision;
-        for found in self.map().visible_now(&all_keys()) {
-            newest = newest.max(Version::place_in(&found?.1)?.revision);
+        for passed in self.map().pass_now(&all_keys()) {
+            let Some((_, record)) = passed? else { continue };
+            newest = newest.max(Version::place_in(&record)?.revision);
         }
         Ok(newest)
     }

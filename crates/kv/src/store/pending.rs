@@ -17,7 +17,7 @@ use crate::error::Error;
 #[derive(Debug, Default)]
 pub(super) struct Pending {
     changes: BTreeMap<Bytes, Pended>,
-    /// New records of the index. No command reads them, so that they need no order of their own.
+    /// New records of the index, in no order: they are read as a whole or not at all.
     index: Vec<(Bytes, Bytes)>,
     /// What the command that is being carried out has overwritten of those before it.
     overwritten: Vec<(Bytes, Pended)>,
@@ -82,6 +82,11 @@ impl Pending {
     /// Adds a record to the index.
     pub(super) fn note(&mut self, key: Bytes, record: Bytes) {
         self.index.push((key, record));
+    }
+
+    /// The new records of the index.
+    pub(super) fn noted(&self) -> &[(Bytes, Bytes)] {
+        &self.index
     }
 
     /// The pending change of a key, if there is one.

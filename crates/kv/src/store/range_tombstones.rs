@@ -28,7 +28,7 @@ use quorate_engine::{Engine, EngineError, View};
 
 use super::Store;
 use super::layout::{Place, damaged, live_key, place_of_index};
-use super::map::Map;
+use super::map::{Map, PassedPair};
 use super::version::Version;
 use crate::request::{KeyRange, LeaseId, RangeEnd};
 
@@ -130,31 +130,12 @@ impl RangeTombstone {
         Ok(RangeTombstone { place, scope, next: Place { sub: next, ..place }, from })
     }
 
-    /// The keys that are yet to be looked at, each with the record of its newest version, if it has one. None of them is
-    /// hidden by an older range tombstone once this one is the oldest.
+    /// The keys that are yet to be looked at. None of them is hidden by an older range tombstone once this one is the oldest.
     fn candidates<'a, V: View>(
-        &'a self,
+        &self,
         map: Map<'a, V>,
-    ) -> impl Iterator<Item = Result<(Bytes, Option<Bytes>), EngineError>> + 'a {
-        let (mut in_range, mut bound) = (None, None);
-        match &self.scope {
-            Scope::Range(KeyRange { start, end }) => {
-                let start = start.max(&self.from).clone();
-                let left = KeyRange { start, end: end.clone() };
-                in_range = Some(map.newest_in(&left).map(|pair| {
-                    let (key, record) = pair?;
-                    Ok((key, Some(record)))
-                }));
-            }
-            Scope::Lease(id) => {
-                bound = Some(map.bindings(*id, &self.from).map(move |key| {
-                    let key = key?;
-                    let record = map.get(&live_key(&key))?;
-                    Ok((key, record))
-                }));
-            }
-        }
-        in_range.into_iter().flatten().chain(bound.into_iter().flatten())
+    ) -> Box<dyn Iterator<Item = PassedPair> + 'a> {
+        map.candidates(&self.scope, &self.from)
     }
 
     /// The keys that it still hides, each with its version and that one's record.
@@ -173,6 +154,35 @@ impl RangeTombstone {
             });
             hidden.transpose()
         })
+    }
+}
+
+impl<'a, V: View> Map<'a, V> {
+    /// The keys of a scope from one on, in order, each with the record of its newest version, hidden or not. Some of those that
+    /// were deleted are among them, without a record.
+    pub(super) fn candidates(
+        self,
+        scope: &Scope,
+        from: &Bytes,
+    ) -> Box<dyn Iterator<Item = PassedPair> + 'a> {
+        match scope {
+            Scope::Range(KeyRange { start, end: RangeEnd::Single }) if from > start => {
+                Box::new(std::iter::empty())
+            }
+            Scope::Range(KeyRange { start, end }) => {
+                let start = start.max(from).clone();
+                Box::new(self.newest_in(&KeyRange { start, end: end.clone() }))
+            }
+            Scope::Lease(id) => Box::new(self.pass_bindings(*id, from).map(move |passed| {
+                let (key, is_bound) = passed?;
+                let record = if is_bound { self.get(&live_key(&key))? } else { None };
+                if is_bound && record.is_none() {
+                    let why = "it is bound to a lease and not there";
+                    return Err(damaged(format!("the key {key:?}"), why));
+                }
+                Ok((key, record))
+            })),
+        }
     }
 }
 

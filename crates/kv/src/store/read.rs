@@ -38,6 +38,9 @@ impl Allowance {
     /// What one answer may take in an event loop. Longer reads are carried out on another thread, from a view.
     pub const SHORT: Allowance = Allowance { keys: 4096, bytes: 256 << 10 };
 
+    /// What the conditions of one entry may pass over. Longer ones are judged before it is proposed.
+    pub const IN_LOG: Allowance = Allowance { keys: 32_768, bytes: 16 << 20 };
+
     /// Takes what a step costs, and says whether there was so much left.
     pub(super) fn spend(&mut self, keys: usize, bytes: usize) -> bool {
         let left = (self.keys.checked_sub(keys), self.bytes.checked_sub(bytes));

@@ -5,18 +5,15 @@
 //! of a chosen block could not be carried out. Only an engine that cannot be read makes the execution of a plan fail. Reads
 //! in it see the writes before them; conditions do not.
 
-use bytes::Bytes;
 use quorate_engine::{Engine, EngineError, View};
 
 use super::Store;
 use super::answer::State;
 use super::read::Allowance;
-use super::version::Version;
 use super::write::Step;
 use crate::error::Error;
 use crate::request::{
-    Compare, Operation, PutRequest, RangeEnd, RangeRequest, Response, Revision, TxnRequest,
-    TxnResponse,
+    Operation, PutRequest, RangeRequest, Response, Revision, TxnRequest, TxnResponse,
 };
 
 /// What a nested transaction answers as its revision: etcd fills in that of the outermost one alone.
@@ -142,29 +139,4 @@ impl<V: View> State<'_, V> {
             .collect::<Result<_, _>>()?;
         Ok(TxnResponse { revision: NESTED_REVISION, succeeded: plan.succeeded, responses })
     }
-
-    /// Whether a condition holds for every key of its range. A range without keys is compared as one key that is not
-    /// there, all of whose numbers are 0 and whose value compares with nothing.
-    fn holds(self, compare: &Compare, allowance: &mut Allowance) -> Result<bool, Error> {
-        if compare.range.end == RangeEnd::Single {
-            let version = self.map.live(&compare.range.start)?;
-            return Ok(is_related(compare, version));
-        }
-        let mut is_empty = true;
-        for passed in self.map.pass_now(&compare.range) {
-            if !allowance.spend(1, 0) {
-                return Err(Error::AnswerTooLarge);
-            }
-            let Some((_, record)) = passed? else { continue };
-            is_empty = false;
-            if !is_related(compare, Some(Version::decode(record)?)) {
-                return Ok(false);
-            }
-        }
-        Ok(!is_empty || is_related(compare, None))
-    }
-}
-
-fn is_related(compare: &Compare, version: Option<Version>) -> bool {
-    compare.holds_for(version.map(|version| version.into_key_value(Bytes::new(), false)).as_ref())
 }

@@ -6,13 +6,15 @@ use std::ops::Bound;
 use bytes::Bytes;
 use quorate_engine::{EngineError, View};
 
+use super::emptied::{LONG_PASS, Leap};
 use super::layout::{
     Bounds, Place, at_or_before, history_bounds, history_prefix, key_of_history, key_of_live,
-    live_bounds, live_key, past, split_history,
+    live_bounds, past, split_history,
 };
-use super::map::{Map, Pair};
+use super::map::{Map, PassedPair};
+use super::range_tombstones::Scope;
 use super::version::Version;
-use crate::request::KeyRange;
+use crate::request::{KeyRange, LeaseId};
 
 /// A key that a pass over a range comes by, with its version's record; none if nothing is there. Who passes over many of
 /// those has worked too.
@@ -22,32 +24,24 @@ pub(super) type Passed = Result<Option<(Bytes, Bytes)>, EngineError>;
 const STEPS_MAX: usize = 8;
 
 impl<'a, V: View> Map<'a, V> {
-    /// The keys of a range that have a newest version, hidden or not, in order, each with that one's record.
-    pub(super) fn newest_in(self, range: &KeyRange) -> impl Iterator<Item = Pair> + use<'a, V> {
-        let pairs = live_bounds(range).map(|bounds| self.scan(bounds));
+    /// The keys of a range that have a newest version, hidden or not, in order, each with that one's record. Some of those that
+    /// were deleted are among them, without a record.
+    pub(super) fn newest_in(
+        self,
+        range: &KeyRange,
+    ) -> impl Iterator<Item = PassedPair> + use<'a, V> {
+        let pairs = live_bounds(range).map(|bounds| self.pass(bounds));
         pairs.into_iter().flatten().map(|pair| pair.map(|(raw, record)| (key_of_live(raw), record)))
     }
 
     /// The keys of a range, in order, as they are now.
-    pub(super) fn pass_now(self, range: &KeyRange) -> impl Iterator<Item = Passed> + use<'a, V> {
-        let written = self.written_in(range);
-        let all = written.is_none().then(|| self.newest_in(range));
-        // A store that is damaged must not answer, though nothing has to be read from it.
-        let look = written.is_some().then(|| live_key(&range.start));
-        let look = look.into_iter().map(move |raw| self.look_at(&raw).map(|()| None));
-        let few = written.into_iter().flatten().map(move |key| -> Passed {
-            let record = self.newest(key)?;
-            Ok(record.map(|record| (key.clone(), record)))
-        });
-        look.chain(few).chain(all.into_iter().flatten().map(move |pair| -> Passed {
-            let (key, record) = pair?;
-            Ok(self.ended_by(&key, &record)?.is_none().then_some((key, record)))
-        }))
+    pub(super) fn pass_now(self, range: &KeyRange) -> PassedNow<'a, V> {
+        PassedNow::new(self, Scope::Range(range.clone()))
     }
 
-    /// The keys of a range that hold a value now, in order, each with its version's record.
-    pub(super) fn visible_now(self, range: &KeyRange) -> impl Iterator<Item = Pair> + use<'a, V> {
-        self.pass_now(range).filter_map(Result::transpose)
+    /// The keys that are bound to a lease, in order, as they are now.
+    pub(super) fn pass_bound(self, lease: LeaseId) -> PassedNow<'a, V> {
+        PassedNow::new(self, Scope::Lease(lease))
     }
 
     /// The keys of a range, in order, as a read finds them that sees all changes up to a place.
@@ -69,11 +63,70 @@ impl<'a, V: View> Map<'a, V> {
     }
 }
 
+/// What is there now. From a deleted key, a pass leaps to the end of the range that was deleted with it, if that is known.
+pub(super) struct PassedNow<'a, V> {
+    map: Map<'a, V>,
+    scope: Scope,
+    candidates: Box<dyn Iterator<Item = PassedPair> + 'a>,
+    leap: Option<Leap<'a>>,
+    /// How many more deleted keys it passes before it leaps.
+    patience: usize,
+}
+
+impl<'a, V: View> PassedNow<'a, V> {
+    fn new(map: Map<'a, V>, scope: Scope) -> Self {
+        let candidates = map.candidates(&scope, &Bytes::new());
+        // A leap looks at all keys that were written to the range since, and few of those are bound to one lease.
+        let patience = if matches!(scope, Scope::Lease(_)) { LONG_PASS } else { 0 };
+        PassedNow { map, scope, candidates, leap: None, patience }
+    }
+
+    /// Passes the next key, if there is one.
+    fn pass_next(&mut self) -> Result<Option<Passed>, EngineError> {
+        if let Some(leap) = &mut self.leap {
+            if let Some(key) = leap.keys.next() {
+                let record = self.map.newest(key)?;
+                let is_in_scope = match (&self.scope, &record) {
+                    (Scope::Range(range), _) if !range.holds(key) => return Ok(None),
+                    (Scope::Range(_), _) | (Scope::Lease(_), None) => true,
+                    (Scope::Lease(id), Some(record)) => {
+                        Version::decode(record.clone())?.lease == *id
+                    }
+                };
+                let found = record.filter(|_| is_in_scope).map(|record| (key.clone(), record));
+                return Ok(Some(Ok(found)));
+            }
+            let Some(end) = &leap.end else { return Ok(None) };
+            self.candidates = self.map.candidates(&self.scope, end);
+            self.leap = None;
+        }
+        let Some((key, record)) = self.candidates.next().transpose()? else { return Ok(None) };
+        if let Some(record) = record
+            && self.map.ended_by(&key, &record)?.is_none()
+        {
+            return Ok(Some(Ok(Some((key, record)))));
+        }
+        match self.patience.checked_sub(1) {
+            Some(left) => self.patience = left,
+            None => self.leap = self.map.leap(&key),
+        }
+        Ok(Some(Ok(None)))
+    }
+}
+
+impl<V: View> Iterator for PassedNow<'_, V> {
+    type Item = Passed;
+
+    fn next(&mut self) -> Option<Passed> {
+        self.pass_next().unwrap_or_else(|error| Some(Err(error)))
+    }
+}
+
 /// What is visible at an old place: for each key its newest version, or else one that was superseded.
 pub(super) struct PassedAt<'a, V> {
     map: Map<'a, V>,
     upto: Place,
-    live: Ahead<'a>,
+    live: Ahead<'a, Option<Bytes>>,
     older: Option<Older<'a, V>>,
     /// The prefix of the key that is being looked at.
     prefix: Vec<u8>,
@@ -101,7 +154,7 @@ impl<V: View> PassedAt<'_, V> {
         }
         let live = if order == Ordering::Greater { None } else { self.live.take()? };
         let visible = match live {
-            Some((key, record)) if Version::place_in(&record)? <= self.upto => {
+            Some((key, Some(record))) if Version::place_in(&record)? <= self.upto => {
                 let ended = self.map.ended_by(&key, &record)?;
                 let is_ended = ended.is_some_and(|ended| ended.place <= self.upto);
                 (!is_ended).then_some((key, record))
@@ -130,7 +183,7 @@ impl<V: View> Iterator for PassedAt<'_, V> {
 struct Older<'a, V> {
     map: Map<'a, V>,
     end: Bound<Bytes>,
-    ahead: Ahead<'a>,
+    ahead: Ahead<'a, Bytes>,
 }
 
 impl<'a, V: View> Older<'a, V> {
@@ -171,18 +224,20 @@ impl<'a, V: View> Older<'a, V> {
 }
 
 /// A scan, with the pair that it has come to.
-struct Ahead<'a> {
-    pair: Option<(Bytes, Bytes)>,
-    rest: Box<dyn Iterator<Item = Pair> + 'a>,
+struct Ahead<'a, T> {
+    pair: Option<(Bytes, T)>,
+    rest: Pairs<'a, T>,
 }
 
-impl<'a> Ahead<'a> {
-    fn new(mut rest: Box<dyn Iterator<Item = Pair> + 'a>) -> Result<Self, EngineError> {
+type Pairs<'a, T> = Box<dyn Iterator<Item = Result<(Bytes, T), EngineError>> + 'a>;
+
+impl<'a, T> Ahead<'a, T> {
+    fn new(mut rest: Pairs<'a, T>) -> Result<Self, EngineError> {
         Ok(Ahead { pair: rest.next().transpose()?, rest })
     }
 
     /// Takes the pair, and goes on to the next.
-    fn take(&mut self) -> Result<Option<(Bytes, Bytes)>, EngineError> {
+    fn take(&mut self) -> Result<Option<(Bytes, T)>, EngineError> {
         let next = self.rest.next().transpose()?;
         Ok(std::mem::replace(&mut self.pair, next))
     }

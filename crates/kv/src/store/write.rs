@@ -5,6 +5,7 @@ use quorate_engine::{Engine, EngineError};
 
 use super::Store;
 use super::answer::{Applied, Blank};
+use super::emptied::LONG_PASS;
 use super::layout::{Place, history_key, index_key_in, live_key_in};
 use super::range_tombstones::Scope;
 use super::read::{Allowance, Reading};
@@ -237,10 +238,22 @@ impl<E: Engine> Store<E> {
                 true => self.at_once(self.deletions_left),
                 false => usize::MAX,
             };
-            let visible = self.map().visible_now(range).take(at_once.saturating_add(1));
-            let visible = visible.collect::<Result<Vec<_>, _>>()?;
-            if visible.len() > at_once {
+            let (mut visible, mut passed, mut is_long) = (Vec::new(), 0, false);
+            for found in self.map().pass_now(range) {
+                passed += 1;
+                visible.extend(found?);
+                // Whether it makes a revision is known once a key was found.
+                let may_wait = at_once < usize::MAX && !visible.is_empty();
+                is_long = visible.len() > at_once || (may_wait && passed > Allowance::IN_LOG.keys);
+                if is_long {
+                    break;
+                }
+            }
+            if is_long {
                 return Ok(self.delete_later(request, operation, step));
+            }
+            if passed - visible.len() > LONG_PASS {
+                self.emptied.note_deletion(range);
             }
             self.deletions_left = self.deletions_left.saturating_sub(visible.len());
             visible

@@ -83,7 +83,7 @@ fn any_delete() -> impl Strategy<Value = DeleteRangeRequest> {
     (any_range(), any::<bool>()).prop_map(|(range, prev_kv)| DeleteRangeRequest { range, prev_kv })
 }
 
-fn any_compare() -> impl Strategy<Value = Compare> {
+pub(crate) fn any_compare() -> impl Strategy<Value = Compare> {
     use Relation::{Equal, Greater, Less, NotEqual};
     let target = prop_oneof![
         (0..4_i64).prop_map(CompareTarget::Version),
@@ -96,7 +96,7 @@ fn any_compare() -> impl Strategy<Value = Compare> {
         .prop_map(|(range, relation, target)| Compare { range, relation, target })
 }
 
-fn any_txn() -> impl Strategy<Value = TxnRequest> {
+pub(crate) fn any_txn() -> impl Strategy<Value = TxnRequest> {
     let operation = prop_oneof![
         any_get().prop_map(Operation::Range),
         any_put().prop_map(Operation::Put),

@@ -6,6 +6,7 @@ mod auth;
 mod compaction;
 mod crashes;
 mod dumps;
+mod judged;
 mod model;
 mod model_check;
 mod prepared;

@@ -302,7 +302,7 @@ fn nothing_is_read_for_an_answer_that_nobody_awaits() {
 #[test]
 fn a_transaction_that_only_reads_and_takes_more_than_is_allowed_is_answered_elsewhere() {
     let mut store = store_with(&["a=1", "b=2", "c=3"]);
-    let all = compare(from("a"), Relation::Greater, CompareTarget::Version(0));
+    let all = compare(from("a"), Relation::Equal, CompareTarget::Version(1));
     let nested = Operation::Txn(always(vec![op_get(from("b"))]));
     let txn =
         Query::Txn(TxnRequest { compare: vec![all], ..always(vec![op_get(from("a")), nested]) });

@@ -82,7 +82,7 @@ impl<E: Engine> Shard<E> {
                 Admitted::Answer(NodeResponse::Placement(self.directory().placement().cloned()))
             }
             RequestBody::ChangePlacement(change) => self.change_placement(change),
-            RequestBody::Command(_) | RequestBody::Query { .. }
+            RequestBody::Command(_) | RequestBody::Judged(..) | RequestBody::Query { .. }
                 if self.raft.is_removed(&config.raft) =>
             {
                 // The other members would refuse it. With this error, clients try another endpoint.
@@ -108,21 +108,25 @@ impl<E: Engine> Shard<E> {
                 Admitted::Answer(self.done(Err(refusal)))
             }
             RequestBody::Command(mut command) => {
-                let alarms = self.own.membership_requests.alarms();
-                if let Some(refusal) = alarms.objection(&command, self.upkeep.is_full()) {
-                    return Admitted::Answer(self.done(Err(refusal)));
-                }
                 if let Command::LeaseGrant(grant) = &mut command {
                     grant.ttl_seconds = grant.ttl_seconds.max(config.lease_ttl_seconds_min);
                 }
-                match validate::validate(&command, config.operations_max) {
+                match self.check_command(config, &command) {
                     Ok(()) if is_sharded && concerns_keys(&command) => {
                         coordinate(principal, RequestBody::Command(command))
                     }
-                    Ok(()) => {
-                        let entry = wire::encode_for(principal.as_ref(), &command);
-                        Admitted::Ask(raft::Request::Propose(entry))
-                    }
+                    Ok(()) => self.propose_command(config, principal.as_ref(), command, None),
+                    Err(error) => Admitted::Answer(self.done(Err(error))),
+                }
+            }
+            // The keys went into shards meanwhile. The client may ask again.
+            RequestBody::Judged(..) if is_sharded => {
+                Admitted::Answer(self.done(Err(Error::TooManyRequests)))
+            }
+            RequestBody::Judged(txn, findings) => {
+                let (principal, command) = (principal.as_ref(), Command::Txn(txn));
+                match self.check_command(config, &command) {
+                    Ok(()) => self.propose_command(config, principal, command, Some(&findings)),
                     Err(error) => Admitted::Answer(self.done(Err(error))),
                 }
             }
@@ -135,6 +139,15 @@ impl<E: Engine> Shard<E> {
                     Err(error) => Admitted::Answer(self.done(Err(error))),
                 }
             }
+        }
+    }
+
+    /// Refuses a command that is invalid, or that an alarm forbids.
+    fn check_command(&self, config: &Config, command: &Command) -> Result<(), Error> {
+        let alarms = self.own.membership_requests.alarms();
+        match alarms.objection(command, self.upkeep.is_full()) {
+            Some(refusal) => Err(refusal),
+            None => Ok(validate::validate(command, config.operations_max)?),
         }
     }
 

@@ -125,6 +125,7 @@ impl FakeNode {
             }
             (
                 RequestBody::Slot { .. }
+                | RequestBody::Judged(..)
                 | RequestBody::Shards
                 | RequestBody::Ranges(_)
                 | RequestBody::Loops(_)

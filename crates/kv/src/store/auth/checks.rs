@@ -213,8 +213,9 @@ impl<E: Engine> Store<E> {
     /// the keys is enough.
     fn authorize_look(&self, rights: Rights<'_>, id: LeaseId) -> Result<(), Error> {
         let mut is_bare = true;
-        for key in self.map().bound_keys(id, &[]).take(Allowance::SHORT.keys) {
-            let key = key?;
+        let bound = self.map().pass_bound(id).filter_map(Result::transpose);
+        for found in bound.take(Allowance::SHORT.keys) {
+            let (key, _) = found?;
             let may = |access| rights.reach(access, &key) != Reach::Nowhere;
             if may(Access::Read) || may(Access::Write) {
                 return Ok(());
