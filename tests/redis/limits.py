@@ -31,16 +31,21 @@ def main() -> None:
     parser.add_argument("program", help="the server")
     parser.add_argument("--port", type=int, default=23_120, help="the first of ten ports")
     options = parser.parse_args()
-    with (
-        tempfile.TemporaryDirectory() as name,
-        quorate(options.program, options.port, Path(name)) as (port, _),
+    # What the transactions write stays in memory, so they have a server of their own.
+    for checks in (
+        (malformed, long_string, long_pipeline, silent_clients, unfinished_requests),
+        (long_transaction, many_watched),
     ):
-        for check in (malformed, long_string, long_pipeline, long_transaction, many_watched, silent_clients, unfinished_requests):
-            check(port)
-            memory = used_memory(port)
-            print(f"{check.__name__}: {memory >> 20} MiB")
-            if memory > MEMORY_MAX:
-                sys.exit(f"{check.__name__} took more than {MEMORY_MAX >> 20} MiB")
+        with (
+            tempfile.TemporaryDirectory() as name,
+            quorate(options.program, options.port, Path(name)) as (port, _),
+        ):
+            for check in checks:
+                check(port)
+                memory = used_memory(port)
+                print(f"{check.__name__}: {memory >> 20} MiB")
+                if memory > MEMORY_MAX:
+                    sys.exit(f"{check.__name__} took more than {MEMORY_MAX >> 20} MiB")
 
 
 def used_memory(port: int) -> int:

@@ -87,8 +87,5 @@ class Connection:
 
 def encode(*words: str | bytes | int) -> bytes:
     """A request as bytes."""
-    request = b"*%d\r\n" % len(words)
-    for word in words:
-        text = word if isinstance(word, bytes) else str(word).encode()
-        request += b"$%d\r\n%s\r\n" % (len(text), text)
-    return request
+    texts = (word if isinstance(word, bytes) else str(word).encode() for word in words)
+    return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(text), text) for text in texts)
