@@ -25,7 +25,7 @@ from typing import Any, Self
 
 sys.dont_write_bytecode = True
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tools"))
-from local_cluster import TARGET, Cluster, EtcdCluster, QuorateCluster, stop_when_terminated
+from local_cluster import TARGET, EtcdCluster, QuorateCluster, stop_when_terminated
 from resharding import wait_for_rest
 
 NODES = 3
@@ -116,7 +116,7 @@ class Others:
 class Cases:
     """What is asked for. Each case leaves the cluster fit for the next."""
 
-    def __init__(self, cluster: Cluster, keys: int) -> None:
+    def __init__(self, cluster: EtcdCluster | QuorateCluster, keys: int) -> None:
         self.cluster = cluster
         self.keys = keys
         self.endpoints: list[str] = cluster.endpoints()
