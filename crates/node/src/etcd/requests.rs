@@ -5,7 +5,7 @@ use quorate_engine::Engine;
 use quorate_kv::auth::{AuthQuery, Principal};
 use quorate_kv::ledger::LedgerCommand;
 use quorate_kv::request::{Command, KeyValue, Query, Response, Revision, SetDirectoryRequest};
-use quorate_kv::store::{Allowance, Answered, Read};
+use quorate_kv::store::{Allowance, Answered, Findings, Read};
 use quorate_kv::validate;
 use quorate_kv::wire;
 use quorate_protocols::consensus::raft;
@@ -119,16 +119,8 @@ impl<E: Engine> Shard<E> {
                     Err(error) => Admitted::Answer(self.done(Err(error))),
                 }
             }
-            // The keys went into shards meanwhile. The client may ask again.
-            RequestBody::Judged(..) if is_sharded => {
-                Admitted::Answer(self.done(Err(Error::TooManyRequests)))
-            }
             RequestBody::Judged(txn, findings) => {
-                let (principal, command) = (principal.as_ref(), Command::Txn(txn));
-                match self.check_command(config, &command) {
-                    Ok(()) => self.propose_command(config, principal, command, Some(&findings)),
-                    Err(error) => Admitted::Answer(self.done(Err(error))),
-                }
+                self.admit_judged(config, principal.as_ref(), Command::Txn(txn), &findings)
             }
             RequestBody::Query { query, serializable } => {
                 match validate::validate(&query, config.operations_max) {
@@ -139,6 +131,24 @@ impl<E: Engine> Shard<E> {
                     Err(error) => Admitted::Answer(self.done(Err(error))),
                 }
             }
+        }
+    }
+
+    /// Goes on with a transaction whose long conditions were judged.
+    fn admit_judged(
+        &mut self,
+        config: &Config,
+        principal: Option<&Principal>,
+        command: Command,
+        findings: &Findings,
+    ) -> Admitted {
+        if self.store.ledger().is_some() {
+            // The keys went into shards meanwhile. The client may ask again.
+            return Admitted::Answer(self.done(Err(Error::TooManyRequests)));
+        }
+        match self.check_command(config, &command) {
+            Ok(()) => self.propose_command(config, principal, command, Some(findings)),
+            Err(error) => Admitted::Answer(self.done(Err(error))),
         }
     }
 
