@@ -446,7 +446,7 @@ impl Session {
         if let Some(Err(elsewhere)) = all.first().map(|keyed| self.check_slots(keyed)) {
             return Value::Error(elsewhere);
         }
-        // What was watched first counts.
+        // A key that is watched again keeps its first version.
         let new: Vec<&Bytes> = keys.iter().filter(|key| !self.watched.contains_key(*key)).collect();
         let bytes = new.iter().map(|key| key.len()).sum();
         if let Err(no_room) = self.size.add(bytes, new.len() * 2 * size_of::<Watched>()) {

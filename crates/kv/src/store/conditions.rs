@@ -1,9 +1,10 @@
 //! Whether the condition of a transaction holds. A condition over a range must hold for every key there.
 //!
-//! Most conditions need a pass over their range. Two kinds do not, and [`super::judgement`] is built on them:
+//! Most conditions need a pass over their range. Three kinds do not. [`super::judgement`] is built on the first two:
 //!
 //! - `mod_revision < r` can only fail for a key that was written at `r` or later. If `r` is recent, those are few.
 //! - A version is never negative, so a comparison with a negative one comes out the same for all keys.
+//! - `version > 0` holds for every key that is there, so the first key decides it.
 
 use std::collections::BTreeSet;
 

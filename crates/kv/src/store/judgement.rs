@@ -1,8 +1,8 @@
 //! Long conditions are judged before their transaction goes through the log.
 //!
-//! Every later entry waits until the conditions of a transaction are judged, on every replica. For a million keys that takes
-//! half a second, and a transaction may have 128 conditions. So the node that is asked judges them first, from a view of its
-//! store, on another thread. Then it proposes
+//! Every later entry waits until the conditions of a transaction are judged, on every replica. A condition may pass over
+//! millions of keys, and a transaction may have many conditions. So the node that is asked judges them first, from a view of
+//! its store, on another thread. Then it proposes
 //!
 //! ```text
 //! if <guards> { <the transaction, with the outcome in place of each long condition> }
@@ -38,10 +38,10 @@ use crate::request::{
 /// The most bytes of keys in the guards of one transaction. With them, the longest request still fits into an entry.
 pub const GUARD_BYTES_MAX: usize = 1 << 20;
 
-/// The most keys that conditions pass in the log if their guards keep failing. Others wait about a tenth of a second for that.
+/// The most keys that conditions pass in the log if their guards keep failing. Other clients wait meanwhile.
 pub const UNGUARDED_KEYS_MAX: usize = 1 << 17;
 
-/// A condition that passes no more than this share of what an entry may pass stays in the entry. Its keys may change freely.
+/// A condition is small if it passes at most 1/128 of the keys that an entry may. It stays in the entry, and needs no guard.
 const SMALL_SHARE: usize = 128;
 
 const TOO_MANY_KEYS: Error =
