@@ -100,6 +100,7 @@ scenarios! {
     a_straggler_of_a_higher_term_is_heard_once,
     a_member_is_added_as_learner_and_promoted,
     a_learner_does_not_vote,
+    a_learner_stands_in_if_no_voter_can_be_elected,
     a_leader_removes_itself,
     two_changes_in_flight_are_refused,
     a_joint_change_replaces_two_members,

@@ -19,6 +19,12 @@
 //! A leader that is no voter any more leads until the entry that says so is committed, without counting itself, and then
 //! hands over (thesis §4.2.2). Those that leave are sent the log for one or two election timeouts more, so that they
 //! learn that they have left; one that doesn't learn it is refused by the pre-vote, and disturbs no member.
+//!
+//! A learner may be the only member that can win. A deposed leader appends its promotion, and from then on needs its vote. The
+//! learner has an entry of a later leader instead, and refuses. If that leader is gone and the other voters lag, a majority is up
+//! and no voter can be elected. So a learner that has refused a candidate for its log *stands in*: if it hears no leader, it
+//! campaigns without counting itself, commits an entry, and hands over like a leader that has lost its vote. That is safe,
+//! because no argument of §5.4 needs the candidate's own vote, only a majority of the membership in its log.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -237,16 +243,32 @@ impl Raft {
 
     /// Whether this member's vote counts in the membership in force, or in the committed one. Until the entry is
     /// committed that takes its vote away, it may be the only one with a log that wins (thesis §4.2.2); it doesn't count
-    /// itself then.
+    /// itself then. Nor does a learner that stands in.
     pub(super) fn may_campaign(&self, config: &Config) -> bool {
         let counts = |membership: &Membership| {
             let votes = membership.is_voter(config.me) || config.mutants.has("learner_campaigns");
-            votes
-                && membership
-                    .get(config.me)
-                    .is_some_and(|member| member.incarnation == self.memory.incarnation)
+            votes && self.is_named_in(config, membership)
         };
-        counts(self.memberships.newest()) || counts(self.committed_membership())
+        self.stands_in || counts(self.memberships.newest()) || counts(self.committed_membership())
+    }
+
+    /// Whether a membership names this member, in its present incarnation.
+    fn is_named_in(&self, config: &Config, membership: &Membership) -> bool {
+        membership.get(config.me).is_some_and(|it| it.incarnation == self.memory.incarnation)
+    }
+
+    /// A candidate counts on our vote, and its log is older than ours. If we cannot campaign as a voter, we stand in.
+    pub(super) fn stand_in(&mut self, config: &Config, out: &mut Out<'_, Self>) {
+        // An earlier incarnation may have led a term. Only a later leader can commit the entry that names this one, so a
+        // member that knows of the commit is past that term, and cannot win it again.
+        let is_named = self.is_named_in(config, self.committed_membership())
+            || (self.memory.incarnation == 0
+                && self.is_named_in(config, self.memberships.newest()));
+        if is_named && !self.may_campaign(config) {
+            self.stands_in = true;
+            // The voters have the first try.
+            self.await_leader(config, out);
+        }
     }
 
     /// Whether an acknowledgement is to be looked at. A leader that hears of another incarnation than the membership names

@@ -131,6 +131,9 @@ impl Raft {
             }
             self.await_leader(config, out);
         }
+        if !is_up_to_date && !keeps_leader {
+            self.stand_in(config, out);
+        }
         let term = if is_granted { term } else { self.term };
         let handshake = self.handshake_for(from);
         let message = Message::Vote { term, is_pre, is_granted, handshake };
@@ -232,6 +235,9 @@ impl Raft {
     ) {
         if term > self.term {
             self.enter_term(config, term, None, out);
+        }
+        if self.is_leader() || leader.is_some() {
+            self.stands_in = false;
         }
         if self.is_leader() {
             out.disarm(Timer::Heartbeat);

@@ -334,6 +334,7 @@ impl Raft {
         let (incarnation, boot) = draw_incarnation(known.max(self.boot), out);
         self.memory.incarnation = incarnation;
         self.memory.born = boot;
+        self.stands_in = false;
         self.boot = boot;
         self.unsynced_run = Some(out.persist(Record::Reborn { incarnation, boot }));
         // Our proposals bear the number of a run that is over; submitted again, they would pass for others.

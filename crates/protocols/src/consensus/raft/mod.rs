@@ -267,6 +267,8 @@ pub struct Raft {
     has_heard_leader: bool,
     /// Whether a leader may count on this member to vote for nobody (`lease`).
     has_promised: bool,
+    /// Whether this learner has refused a candidate for its log since it last heard a leader (`changes`).
+    stands_in: bool,
     proposals: Proposals,
     reads: Reads,
     is_flush_armed: bool,
@@ -557,6 +559,7 @@ impl Protocol for Raft {
             is_asleep: false,
             has_heard_leader: false,
             has_promised: false,
+            stands_in: false,
             proposals: Proposals::default(),
             reads: Reads::default(),
             is_flush_armed: false,

@@ -271,7 +271,8 @@ impl Properties {
         Ok(())
     }
 
-    /// Election safety: one leader a term, a voter. Leader completeness: it holds all that was committed in earlier terms.
+    /// Election safety: one leader a term, a voter or a learner that stands in. Leader completeness: it holds all that was
+    /// committed in earlier terms.
     fn election_safety(&mut self, id: NodeId, raft: &Raft) -> Result<(), String> {
         if !raft.is_leader() {
             return Ok(());
@@ -285,7 +286,8 @@ impl Properties {
             None => self.leaders.insert(term, id),
         };
         // Just elected, it has had no time yet to vote itself out.
-        if !raft.membership().is_voter(id) && !raft.committed_membership().is_voter(id) {
+        let is_voter = raft.membership().is_voter(id) || raft.committed_membership().is_voter(id);
+        if !is_voter && !raft.stands_in {
             return Err(format!("{id} leads term {term}, and is no voter"));
         }
         let earlier = self.committed.partition_point(|committed| committed.known_in < term);
