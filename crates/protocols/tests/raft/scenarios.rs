@@ -101,6 +101,7 @@ scenarios! {
     a_member_is_added_as_learner_and_promoted,
     a_learner_does_not_vote,
     a_learner_stands_in_if_no_voter_can_be_elected,
+    a_recovering_member_stands_in_though_it_has_heard_of_no_commit,
     a_leader_removes_itself,
     two_changes_in_flight_are_refused,
     a_joint_change_replaces_two_members,

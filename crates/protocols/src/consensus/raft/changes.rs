@@ -24,7 +24,8 @@
 //! learner has an entry of a later leader instead, and refuses. If that leader is gone and the other voters lag, a majority is up
 //! and no voter can be elected. So a learner that has refused a candidate for its log *stands in*: if it hears no leader, it
 //! campaigns without counting itself, commits an entry, and hands over like a leader that has lost its vote. That is safe,
-//! because no argument of §5.4 needs the candidate's own vote, only a majority of the membership in its log.
+//! because no argument of §5.4 needs the candidate's own vote, only a majority of the membership in its log. If those that
+//! are up are a majority only of the membership that was never committed, the group waits for one more.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -259,11 +260,13 @@ impl Raft {
 
     /// A candidate counts on our vote, and its log is older than ours. If we cannot campaign as a voter, we stand in.
     pub(super) fn stand_in(&mut self, config: &Config, out: &mut Out<'_, Self>) {
-        // An earlier incarnation may have led a term. Only a later leader can commit the entry that names this one, so a
-        // member that knows of the commit is past that term, and cannot win it again.
+        // An earlier incarnation may have led a term, which this one must not win again. We are past that term if the entry that
+        // names this incarnation is committed, or if a leader was elected with it.
+        let has_later_leader =
+            self.log.term_at(self.memberships.newest_index()) < Some(self.log.last_term());
+        let is_past = self.memory.incarnation == 0 || has_later_leader;
         let is_named = self.is_named_in(config, self.committed_membership())
-            || (self.memory.incarnation == 0
-                && self.is_named_in(config, self.memberships.newest()));
+            || (is_past && self.is_named_in(config, self.memberships.newest()));
         if is_named && !self.may_campaign(config) {
             self.stands_in = true;
             // The voters have the first try.

@@ -131,7 +131,7 @@ impl Raft {
             }
             self.await_leader(config, out);
         }
-        if !is_up_to_date && !keeps_leader {
+        if !is_up_to_date && self.leader(config).is_none() {
             self.stand_in(config, out);
         }
         let term = if is_granted { term } else { self.term };
