@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_core::{GroupId, Mutants, NodeId};
 use quorate_node::{self as node, Node};
 use quorate_protocols::consensus::raft::{self, Lease};
-use quorate_sim::{Bounds, Failure, Fault, Outcome, Plan, Report, Simulation};
+use quorate_sim::{Bounds, Failure, Fault, FaultMix, Outcome, Plan, Report, Simulation};
 use quorate_storage::log::{LogId, LogOptions};
 
 use crate::churn::Churn;
@@ -107,6 +107,7 @@ fn simulation(suspect: Suspect, plan: &Plan) -> Simulation<Node, NodeDisk, Trial
         // clock beside the one that shows the time of day. In the simulation there is but one, which timers show.
         plan.faults.retain(|scheduled| !matches!(scheduled.fault, Fault::ClockJump { .. }));
     }
+    plan.mix.batch_max = plan.mix.batch_max.max(inputs_per_turn_min(&setting, &plan.mix));
     let lease = hazards.leases.then_some(Lease { drift_ppm: plan.mix.drift.0 });
     let configs: Vec<node::Config> =
         nodes.clone().map(|me| config(&setting, me, lease, suspect)).collect();
@@ -139,6 +140,14 @@ fn simulation(suspect: Suspect, plan: &Plan) -> Simulation<Node, NodeDisk, Trial
         NodeDisk::new(node, log_options(suspect), engines, word, versions.clone())
     };
     Simulation::new(plan, configs, disk, trial).upgraded_with(next_configs).over(versions.clone())
+}
+
+/// How many inputs a node must take in a turn, so that the answers to heartbeats take at most a third of its time if it leads
+/// every shard. Nodes linger before their turns also when all is well, and one that cannot keep up then makes no progress.
+fn inputs_per_turn_min(setting: &Setting, mix: &FaultMix) -> usize {
+    let answers = (setting.groups.len() * (setting.nodes - 1)) as u32;
+    let mean_turn = mix.linger_max / 2 * mix.linger.0 / 1_000_000;
+    (mean_turn * answers * 3).as_nanos().div_ceil(setting.heartbeat_interval().as_nanos()) as usize
 }
 
 /// What a node knows before it starts. Nodes that join later know no others, as in production.

@@ -45,6 +45,16 @@ fn a_thousand_seeds_break_no_rule() {
 }
 
 #[test]
+fn seeds_that_stalled_in_a_campaign_hold() {
+    // Only a learner could be elected; a node was too slow for the answers to its heartbeats.
+    for seed in [851_080_648_862, 851_080_555_615] {
+        if let Err(failure) = run(Suspect::default(), &plan(seed, COMMAND)) {
+            panic!("{failure}");
+        }
+    }
+}
+
+#[test]
 fn the_same_seed_gives_the_same_trace_byte_for_byte() {
     for seed in [1, 3] {
         let plan = plan(seed, COMMAND);
