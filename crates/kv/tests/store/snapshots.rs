@@ -66,6 +66,20 @@ fn an_empty_store_has_a_snapshot() {
 }
 
 #[test]
+fn a_value_of_many_chunks_is_read_once() {
+    let disk = MemoryDisk::new();
+    let mut store = Store::open(MemoryEngine::open(disk.clone()), Mutants::NONE).unwrap();
+    store.put(put("long", &"v".repeat(100_000))).unwrap();
+    store.commit_with(b"entry 1");
+    let mut reader = store.snapshot(1000).unwrap();
+    let mut read = |chunks| (0..chunks).try_for_each(|_| reader.read().map(drop));
+    assert_eq!(read(10), Ok(()));
+    disk.rot();
+    assert_eq!(read(80), Ok(()), "the engine is not asked within the value");
+    assert!(read(30).is_err(), "it is asked for what follows");
+}
+
+#[test]
 fn the_first_chunk_says_what_the_snapshot_is_of() {
     let mut store = rich_store();
     let reader = store.snapshot(100).unwrap();

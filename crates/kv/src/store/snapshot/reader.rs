@@ -30,6 +30,8 @@ pub struct SnapshotMark {
     /// The pair to go on with is the first at or after this key, without so many bytes of it.
     key: Bytes,
     offset: usize,
+    /// The value of that pair, if it was read. A long one fills many chunks, and is not read again for each.
+    value: Option<Bytes>,
     /// How many pairs are behind, and the checksum of all chunks that are.
     pairs: u64,
     checksum: u32,
@@ -69,6 +71,7 @@ impl<V: View> SnapshotReader<V> {
                 stage: Stage::First,
                 key: Bytes::new(),
                 offset: 0,
+                value: None,
                 pairs: 0,
                 checksum: 0,
             },
@@ -126,7 +129,11 @@ impl<V: View> SnapshotReader<V> {
     /// As much of the pairs as a chunk holds.
     fn cut(&self, at: &mut SnapshotMark) -> Result<Vec<u8>, EngineError> {
         let mut body = Vec::with_capacity(self.body_bytes_max.min(1 << 20));
-        for pair in self.view.scan((Bound::Included(at.key.clone()), Bound::Unbounded)) {
+        let begun = at.value.take().map(|value| Ok((at.key.clone(), value)));
+        let from = if begun.is_some() { Bound::Excluded } else { Bound::Included };
+        let rest = (from(at.key.clone()), Bound::Unbounded);
+        for pair in begun.into_iter().chain(std::iter::once(rest).flat_map(|it| self.view.scan(it)))
+        {
             let (key, value) = pair?;
             let mut lengths = [0; 20];
             let mut rest = &mut lengths[..];
@@ -146,7 +153,7 @@ impl<V: View> SnapshotReader<V> {
                 body.extend_from_slice(&piece[..fits]);
             }
             if pair_bytes > room {
-                (at.key, at.offset) = (key, offset);
+                (at.key, at.offset, at.value) = (key, offset, Some(value));
                 return Ok(body);
             }
             at.pairs += 1;
