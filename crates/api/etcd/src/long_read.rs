@@ -71,7 +71,12 @@ impl Face {
                     Written::All(piece) => (piece, true),
                 };
                 // The send fails if the client has left.
-                if writing.pieces.send(piece).await.is_err() || is_last {
+                if writing.pieces.send(piece).await.is_err() {
+                    // A sorted answer may hold many keys, which take too long to free in the event loop.
+                    let _ = readers.run((), move || drop(writing)).await;
+                    return;
+                }
+                if is_last {
                     return;
                 }
             }

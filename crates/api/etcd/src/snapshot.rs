@@ -2,16 +2,18 @@
 //!
 //! A thread for blocking work makes each piece, but only while fewer than [`QUEUED_MAX`] pieces wait for the connection. So a
 //! slow client holds no thread, and memory has only a few pieces and the versions that a dump remembers
-//! ([`quorate_kv::store::dump`]). The more backups run at the same time, the less memory each new one gets.
+//! ([`quorate_kv::store::dump`]). Backups that run at the same time take turns, and each new one gets less memory.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use quorate_frontend::store_readers::StoreReaders;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::store::dump::MEMORY_BYTES;
 use sha2::{Digest, Sha256};
-use tokio::sync::mpsc::{Receiver, channel};
+use tokio::sync::Semaphore;
+use tokio::sync::mpsc::{Receiver, Sender, channel};
 
 use crate::backend::{BackendWriter, Written};
 use crate::error::Error;
@@ -29,6 +31,9 @@ const READ_FOR: Duration = Duration::from_millis(10);
 /// give up on a silent node.
 const SILENT_MAX: Duration = Duration::from_secs(2);
 
+/// The turns of all backups of this process. Each keeps a core busy, and many threads would leave the event loop too little time.
+static TURNS: Semaphore = Semaphore::const_new(2);
+
 impl Face {
     pub(crate) async fn snapshot(&self) -> Result<Receiver<Result<Bytes, Error>>, Error> {
         let readers = self.node.readers().clone();
@@ -37,7 +42,7 @@ impl Face {
         let header = self.header(backup.revision(), backup.term());
         let (messages, taken) = channel(QUEUED_MAX);
         let share = Share::take();
-        let mut sending = Sending {
+        let sending = Sending {
             file: BackendWriter::new(backup.contents(share.memory_bytes), self.config.member_id),
             header,
             ready: Bytes::new(),
@@ -48,27 +53,43 @@ impl Face {
         };
         tokio::spawn(async move {
             let _held = (under_way, share);
-            // The next piece is made once the queue has room. The reservation fails if the client has left.
-            while let Ok(room) = messages.reserve().await {
-                let place = readers.await_permit().await;
-                let read = move || (sending.next_within(READ_FOR), sending);
-                let next = match readers.run(place, read).await {
-                    Ok((next, unsent)) => {
-                        sending = unsent;
-                        next
-                    }
-                    Err(error) => return room.send(Err(error.into())),
-                };
-                match next {
-                    Ok(Next::Message(message)) => room.send(Ok(message)),
-                    Ok(Next::Nothing) => {}
-                    Ok(Next::All) => return,
-                    Err(error) => return room.send(Err(error)),
-                }
-            }
+            let rest = send(sending, &readers, messages).await;
+            // It is made of many small allocations, which take too long to free in the event loop. If this fails, the process ends.
+            let _ = readers.run(TURNS.acquire().await, move || drop(rest)).await;
         });
         Ok(taken)
     }
+}
+
+/// Sends pieces until the backup is over or its client has left. Returns what is left of the backup.
+async fn send(
+    mut sending: Sending,
+    readers: &StoreReaders,
+    messages: Sender<Result<Bytes, Error>>,
+) -> Option<Sending> {
+    // The next piece is made once the queue has room. The reservation fails if the client has left.
+    while let Ok(room) = messages.reserve().await {
+        let permits = (TURNS.acquire().await, readers.await_permit().await);
+        let read = move || (sending.next_within(READ_FOR), sending);
+        let next;
+        (next, sending) = match readers.run(permits, read).await {
+            Ok(done) => done,
+            Err(error) => {
+                room.send(Err(error.into()));
+                return None;
+            }
+        };
+        match next {
+            Ok(Next::Message(message)) => room.send(Ok(message)),
+            Ok(Next::Nothing) => {}
+            Ok(Next::All) => break,
+            Err(error) => {
+                room.send(Err(error));
+                break;
+            }
+        }
+    }
+    Some(sending)
 }
 
 /// The memory that one backup may use: all of [`MEMORY_BYTES`], or half of it if it is the second that runs, and so on.
