@@ -34,7 +34,7 @@ def main() -> None:
     # What the transactions write stays in memory, so they have a server of their own.
     for checks in (
         (malformed, long_string, long_pipeline, silent_clients, unfinished_requests),
-        (long_transaction, many_watched),
+        (long_transaction, refused_watch, many_watched),
     ):
         with (
             tempfile.TemporaryDirectory() as name,
@@ -95,6 +95,18 @@ def long_transaction(port: int) -> None:
             assert isinstance(done, Error) and connection.ask("EXISTS", "transaction") == 0, done
         else:
             assert not errors and done == [Status("OK")] * count, done
+
+
+def refused_watch(port: int) -> None:
+    """A client that sends all in one go has not seen the refusal when it says `EXEC`."""
+    connection = Connection(port)
+    replies = [connection.ask("WATCH", f"{{long}}{number}" + "k" * 30_000) for number in range(2200)]
+    assert isinstance(replies[-1], Error) and "at most 60 MiB" in replies[-1].text, replies[-1]
+    for happens in (0, 1):
+        assert connection.ask("MULTI") == Status("OK")
+        connection.ask("SET", "{long}", "v")
+        connection.ask("EXEC")
+        assert connection.ask("EXISTS", "{long}") == happens
 
 
 def many_watched(port: int) -> None:

@@ -104,6 +104,8 @@ pub(crate) struct Session {
     queue: Option<Queue>,
     /// What must not have changed for the next transaction to happen.
     watched: BTreeMap<Bytes, Option<Bytes>>,
+    /// Whether a `WATCH` found no room, or no answer. The next transaction must not happen without its keys.
+    was_watch_refused: bool,
     size: TransactionSize,
     /// What the client waits for.
     pub(crate) blocked: Option<Blocked>,
@@ -142,6 +144,7 @@ impl Session {
             is_over: false,
             queue: None,
             watched: BTreeMap::new(),
+            was_watch_refused: false,
             blocked: None,
         }
     }
@@ -449,7 +452,9 @@ impl Session {
         // A key that is watched again keeps its first version.
         let new: Vec<&Bytes> = keys.iter().filter(|key| !self.watched.contains_key(*key)).collect();
         let bytes = new.iter().map(|key| key.len()).sum();
-        if let Err(no_room) = self.size.add(bytes, new.len() * 2 * size_of::<Watched>()) {
+        let overhead = new.len() * 2 * size_of::<Watched>();
+        if let Err(no_room) = self.size.add(bytes, overhead) {
+            self.was_watch_refused = true;
             return Value::Error(no_room);
         }
         let asked = new.iter().copied().map(version).collect();
@@ -462,13 +467,18 @@ impl Session {
                 }
                 Value::OK
             }
-            error => error,
+            error => {
+                self.size.take_back(bytes, overhead);
+                self.was_watch_refused = true;
+                error
+            }
         }
     }
 
     /// Forgets the watched keys. No command is queued.
     fn unwatch(&mut self) -> Value {
         self.watched.clear();
+        self.was_watch_refused = false;
         self.size.clear();
         Value::OK
     }
@@ -479,7 +489,7 @@ impl Session {
         };
         let watched: Vec<Watched> = std::mem::take(&mut self.watched).into_iter().collect();
         self.size.clear();
-        if queue.is_broken {
+        if std::mem::take(&mut self.was_watch_refused) || queue.is_broken {
             let text = "EXECABORT Transaction discarded because of previous errors.";
             return Value::error(text);
         }

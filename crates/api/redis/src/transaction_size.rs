@@ -43,6 +43,12 @@ impl TransactionSize {
         Ok(())
     }
 
+    /// Takes back what was added last.
+    pub(crate) fn take_back(&mut self, bytes: usize, overhead: usize) {
+        (self.bytes, self.memory) = (self.bytes - bytes, self.memory - bytes - overhead);
+        self.reservation.shrink_to(self.memory.saturating_sub(FREE_BYTES));
+    }
+
     /// Nothing is kept any more.
     pub(crate) fn clear(&mut self) {
         (self.bytes, self.memory) = (0, 0);
@@ -76,6 +82,8 @@ mod tests {
         assert_eq!(other.add(1, 40 << 20), Ok(()));
         one.clear();
         assert_eq!(other.add(1, 50 << 20), Ok(()));
+        other.take_back(1, 50 << 20);
+        assert_eq!(one.add(50 << 20, 0), Ok(()));
     }
 
     #[test]
