@@ -86,6 +86,20 @@ async fn a_long_condition_is_judged_while_others_keep_writing_to_its_range() {
 }
 
 #[tokio::test]
+async fn a_deletion_behind_many_deleted_keys_is_denied_to_a_user_who_may_only_read() {
+    let cluster = Cluster::start(BINARY, 1).await.expect("a cluster starts");
+    let mut client = cluster.client(NodeIndex(0)).await.expect("a client");
+    add_user(&mut client, vec![Permission::read("k").with_prefix()]).await;
+    let mut root = log_in(&cluster, "root").await;
+    let lease = fill(&mut root).await;
+    root.lease_revoke(lease).await.expect("it is served");
+    let all = Some(DeleteOptions::new().with_prefix());
+    let refusal = log_in(&cluster, "user").await.delete("k", all).await.expect_err("it may not");
+    assert!(refusal.to_string().contains("permission denied"), "{refusal}");
+    cluster.finish().await.expect("every node stops cleanly");
+}
+
+#[tokio::test]
 async fn a_deletion_finds_the_key_behind_many_deleted_ones_also_for_a_user_who_may_not_read() {
     let cluster = Cluster::start(BINARY, 3).await.expect("a cluster starts");
     let mut client = cluster.client(NodeIndex(0)).await.expect("a client");

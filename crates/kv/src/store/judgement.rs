@@ -191,11 +191,12 @@ impl<V: View> State<'_, V> {
         in_log: Allowance,
         mut allowance: Allowance,
     ) -> Result<Findings, Error> {
-        let allowed = allowance.keys;
         let written = match !earlier.found.is_empty() && earlier.at <= self.now {
             true => self.written_after(earlier.at, &mut allowance)?,
             false => None,
         };
+        // What was written elsewhere says nothing of how long the conditions are.
+        let allowed = allowance.keys;
         let mut for_small = in_log.keys / 2;
         let mut found = Vec::new();
         for (number, compare) in ranges_of(txn).into_iter().enumerate() {

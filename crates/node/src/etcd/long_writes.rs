@@ -41,9 +41,14 @@ impl<E: Engine> Shard<E> {
             }
             Command::DeleteRange(delete) => {
                 let read = Query::Range(RangeRequest::of(delete.range.clone()));
-                return match self.store.prepare_deletion(delete, Allowance::IN_LOG) {
-                    // The narrowed deletion has a condition, and a user may be allowed to delete keys but not to read them.
-                    Some(long) if self.store.authorize_query(principal, &read).is_ok() => {
+                let long = self.store.prepare_deletion(delete, Allowance::IN_LOG);
+                // The narrowed deletion has a condition, and a user may be allowed to delete keys but not to read them.
+                let is_allowed = || {
+                    self.store.authorize(principal, &command).is_ok()
+                        && self.store.authorize_query(principal, &read).is_ok()
+                };
+                return match long {
+                    Some(long) if is_allowed() => {
                         let work = LongWork::new(move || Ok(long.narrow()?));
                         Admitted::Answer(NodeResponse::LongDeletion(delete.clone(), work))
                     }
