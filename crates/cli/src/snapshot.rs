@@ -6,7 +6,8 @@ mod file;
 mod restore;
 
 use std::fs::File;
-use std::io::{IsTerminal, Write};
+use std::io::{self, IsTerminal, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -94,7 +95,7 @@ async fn save(client: &Client, args: &SaveArgs) -> Result<(), CliError> {
 async fn receive(client: &Client, args: &SaveArgs, part: &Path) -> Result<(), CliError> {
     let mut snapshot = client.snapshot().await?;
     let failed = |action| move |error| CliError::File { action, path: part.into(), error };
-    let mut file = File::create(part).map_err(failed("create"))?;
+    let mut file = create_private(part).map_err(failed("create"))?;
     let mut progress = Progress::new();
     while let Some(piece) = snapshot.next().await? {
         file.write_all(&piece.blob).map_err(failed("write"))?;
@@ -113,6 +114,13 @@ async fn receive(client: &Client, args: &SaveArgs, part: &Path) -> Result<(), Cl
         error,
     })?;
     print(&found.shown(&args.file, args.json))
+}
+
+/// A new file that other users cannot read: a backup holds all values, and the hashes of passwords.
+fn create_private(path: &Path) -> io::Result<File> {
+    // An interrupted run may have left one with other permissions. If it stays, the creation fails.
+    let _ = std::fs::remove_file(path);
+    File::options().write(true).create_new(true).mode(0o600).open(path)
 }
 
 /// How far a backup is, for a terminal.

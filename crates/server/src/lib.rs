@@ -36,6 +36,7 @@ mod maintenance;
 mod membership;
 mod peer_rpc;
 mod ports;
+mod private_dir;
 mod ranges;
 mod recovery;
 mod redis;

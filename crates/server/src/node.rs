@@ -36,6 +36,7 @@ use crate::maintenance::Maintenance;
 use crate::membership::MembershipService;
 use crate::node_identity::{self, FindError, JoinError, NodeIdentity};
 use crate::ports::Ports;
+use crate::private_dir;
 use crate::ranges;
 use crate::recovery::{self, draw_log_id};
 use crate::redis;
@@ -185,7 +186,7 @@ async fn run(
     let ports = Ports::open(&config)?;
     let dialer = ports.dialer.clone();
 
-    let vfs = DiskVfs;
+    let (vfs, was_there) = (DiskVfs, config.data_dir.exists());
     let node_identity = tokio::select! {
         // If the node need not ask others, a shutdown must not prevent the report of a wrong directory.
         biased;
@@ -195,6 +196,9 @@ async fn run(
     };
     let mut data_dir =
         DataDir::open(&vfs, &config.data_dir, &node_identity.identity, draw_log_id())?;
+    if !was_there {
+        private_dir::restrict(&config.data_dir);
+    }
 
     let is_founder = node_identity.identity.origin == Origin::Founded;
     if is_founder {

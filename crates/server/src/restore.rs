@@ -25,7 +25,7 @@ use thiserror::Error;
 
 use crate::config::{Beginning, Config, ConfigError};
 use crate::recovery::draw_log_id;
-use crate::{engines, node_identity};
+use crate::{engines, node_identity, private_dir};
 
 /// The most bytes that may wait in memory to be written to the disk.
 const UNFLUSHED_BYTES_MAX: u64 = 256 << 20;
@@ -133,6 +133,9 @@ fn fill(
     let vfs = DiskVfs;
     let was_there = config.data_dir.exists();
     let restoring = Restoring::begin(&vfs, &config.data_dir, identity, draw_log_id())?;
+    if !was_there {
+        private_dir::restrict(&config.data_dir);
+    }
     let fill = || {
         let dir = restoring.path().join(engines::DIRECTORY);
         clear(&dir)?;

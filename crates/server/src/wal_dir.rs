@@ -13,6 +13,8 @@ use quorate_storage::vfs::Vfs;
 use thiserror::Error;
 use tracing::warn;
 
+use crate::private_dir;
+
 /// Why the log can't be used at its place.
 #[derive(Debug, Error)]
 pub enum WalDirError {
@@ -56,6 +58,7 @@ fn link_at(log_dir: &Path, home: &Path) -> io::Result<()> {
     }
     let home = std::path::absolute(home)?;
     fs::create_dir_all(&home)?;
+    private_dir::restrict(&home);
     symlink(&home, log_dir)?;
     log_dir.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
 }

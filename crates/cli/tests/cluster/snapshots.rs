@@ -1,6 +1,8 @@
 //! A backup of a running cluster: it is saved completely, checked, and refused if a byte of it
 //! changes.
 
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 use std::process::Command;
 
 use quorate_torture::command::{Finished, run_to_end};
@@ -37,6 +39,8 @@ async fn a_backup_holds_what_the_cluster_held_and_a_damaged_one_is_refused() {
     let saved = quorate(&["snapshot", "save", path, "--json", "--endpoints", &endpoint]).await;
     let saved = json(&saved);
     assert_eq!((&saved["revision"], &saved["totalKey"]), (&revision.into(), &KEYS.into()));
+    let mode = |path: &Path| path.metadata().expect("it is there").permissions().mode() & 0o777;
+    assert_eq!((mode(&file), mode(&cluster.data_dir(NodeIndex(1)))), (0o600, 0o700));
     let bytes = std::fs::read(&file).expect("it was written");
     assert!(bytes.len() > KEYS * value.len(), "it is more than one piece");
     assert_eq!(bytes.len() % 512, 32, "stock clients look for a digest by the length");
