@@ -1,10 +1,12 @@
 //! The audit log: one line for each request that changes data, if it is enabled.
 //!
 //! A line has the target `audit` and the fields `method`, `user`, `subject` (the keys, or another object), `code` and, if it
-//! was refused, `refusal`. Values and passwords are never in it. Renewals of leases are not logged: there are thousands of
+//! was refused, `refusal`. A transaction also has `succeeded`, and the grant of a lease `lease`, its id.
+//! Values and passwords are never in it. Renewals of leases are not logged: there are thousands of
 //! them, and they only change a deadline.
 //!
-//! A subject has several parts, such as `put a, delete b..c`. A key or name that could be read as more than one is in quotes.
+//! A subject has several parts, such as `put a, delete b..c`. What a transaction writes if its conditions fail follows `else`,
+//! and a nested one with conditions is in parentheses. A key or name that could be read as more than one is in quotes.
 
 use std::fmt::Write;
 
@@ -13,6 +15,7 @@ use prost::Message;
 
 use crate::error::Error;
 use crate::face::Face;
+use crate::grpc::{PREFIX_BYTES, Payload};
 use crate::method::Method;
 use crate::proto::etcdserverpb::{self as wire, request_op::Request};
 use crate::proto::shards::{self, configure_request::Change};
@@ -24,16 +27,39 @@ pub(crate) fn subject(method: Method, message: &Bytes) -> Option<String> {
 }
 
 /// Tells of a request that was carried out, or refused.
-pub(crate) fn tell(face: &Face, method: Method, subject: &str, refusal: Option<&Error>) {
+pub(crate) fn tell(face: &Face, method: Method, subject: &str, answer: Result<&Payload, &Error>) {
     let user = face.node.user().map_or("", |principal| &principal.user);
+    let (succeeded, lease) = answer.map_or((None, None), |answer| outcome(method, answer));
     let method = method.name();
-    match refusal {
-        None => tracing::info!(target: "audit", method, user, subject, code = "Ok"),
-        Some(refusal) => {
+    match answer {
+        Ok(_) => {
+            tracing::info!(target: "audit", method, user, subject, code = "Ok", succeeded, lease);
+        }
+        Err(refusal) => {
             let code = format!("{:?}", refusal.code());
             tracing::info!(target: "audit", method, user, subject, code, %refusal);
         }
     }
+}
+
+/// What only the answer tells: whether the conditions of a transaction held, and the id of a new lease.
+fn outcome(method: Method, answer: &Payload) -> (Option<bool>, Option<i64>) {
+    let Payload::Whole { data, .. } = answer else { return (None, None) };
+    let message = data.slice(PREFIX_BYTES.min(data.len())..);
+    match method {
+        Method::Txn => (TxnOutcome::decode(message).ok().map(|txn| txn.succeeded), None),
+        Method::LeaseGrant => {
+            (None, wire::LeaseGrantResponse::decode(message).ok().map(|it| it.id))
+        }
+        _ => (None, None),
+    }
+}
+
+/// A [`wire::TxnResponse`] without the answers of its operations, which may be many.
+#[derive(Message)]
+struct TxnOutcome {
+    #[prost(bool, tag = "2")]
+    succeeded: bool,
 }
 
 /// A message that doesn't parse has no subject: it is refused anyway.
@@ -135,13 +161,24 @@ fn member(id: u64) -> String {
 
 /// What a transaction may write, in either block.
 fn txn(txn: &wire::TxnRequest) -> String {
-    let operations = txn.success.iter().chain(&txn.failure);
-    let written = operations.filter_map(|operation| match operation.request.as_ref()? {
+    match (block(&txn.success), block(&txn.failure)) {
+        (success, failure) if failure.is_empty() => success,
+        (success, failure) if success.is_empty() => format!("else {failure}"),
+        (success, failure) => format!("{success}, else {failure}"),
+    }
+}
+
+fn block(operations: &[wire::RequestOp]) -> String {
+    let written = operations.iter().filter_map(|operation| match operation.request.as_ref()? {
         Request::RequestPut(put) => Some(format!("put {}", keys(&put.key, &[]))),
         Request::RequestDeleteRange(delete) => {
             Some(format!("delete {}", keys(&delete.key, &delete.range_end)))
         }
-        Request::RequestTxn(nested) => Some(self::txn(nested)),
+        Request::RequestTxn(nested) => {
+            let written = Some(txn(nested)).filter(|written| !written.is_empty())?;
+            let is_plain = nested.compare.is_empty() && nested.failure.is_empty();
+            Some(if is_plain { written } else { format!("({written})") })
+        }
         Request::RequestRange(_) => None,
     });
     written.collect::<Vec<_>>().join(", ")
@@ -203,7 +240,10 @@ mod tests {
             failure: vec![wire::RequestOp { request: Some(Request::RequestTxn(inner)) }],
             ..Default::default()
         };
-        assert_eq!(subject_of(Method::Txn, &outer).as_deref(), Some("put k"));
+        assert_eq!(subject_of(Method::Txn, &outer).as_deref(), Some("else put k"));
+        let nested = wire::RequestOp { request: Some(Request::RequestTxn(outer.clone())) };
+        let both = wire::TxnRequest { success: vec![nested], ..outer };
+        assert_eq!(subject_of(Method::Txn, &both).as_deref(), Some("(else put k), else put k"));
         let user = wire::AuthUserAddRequest {
             name: "u".into(),
             password: "secret".into(),

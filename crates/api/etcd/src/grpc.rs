@@ -244,7 +244,7 @@ where
         answer = carry_out(&caller, method, message).await;
     }
     if let Some(subject) = subject.flatten() {
-        audit::tell(&caller, method, &subject, answer.as_ref().err());
+        audit::tell(&caller, method, &subject, answer.as_ref().map(Response::body));
     }
     answer
 }

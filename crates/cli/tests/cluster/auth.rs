@@ -324,6 +324,12 @@ async fn jwts_are_signed_with_the_operators_key_and_the_audit_says_who_did_what(
     let mut alice = world.alice(1).await;
     alice.put("a/1", "of no concern to the audit", None).await.expect("alice may");
     assert_denied(alice.put("secret", "x", None).await);
+    let lease = alice.lease_grant(100, None).await.expect("alice may").id();
+    let txn = Txn::new()
+        .when([Compare::version("a/1", CompareOp::Equal, 0)])
+        .and_then([TxnOp::put("a/2", "v", None)])
+        .or_else([TxnOp::delete("a/3", None)]);
+    alice.txn(txn).await.expect("alice may");
 
     let asked = world.cluster.all().nth(1).expect("there are three nodes");
     let log = world.cluster.log(asked);
@@ -332,6 +338,8 @@ async fn jwts_are_signed_with_the_operators_key_and_the_audit_says_who_did_what(
         |words: &[&str]| told.iter().any(|line| words.iter().all(|word| line.contains(word)));
     assert!(tells(&["Put", "a/1", "Ok"]), "{told:#?}");
     assert!(tells(&["Put", "secret", "PermissionDenied"]), "{told:#?}");
+    assert!(tells(&["LeaseGrant", &format!("lease={lease}")]), "{told:#?}");
+    assert!(tells(&["put a/2, else delete a/3", "succeeded=false"]), "{told:#?}");
     assert!(!log.contains("alicepw") && !log.contains("of no concern"), "{told:#?}");
     world.finish().await;
 }
