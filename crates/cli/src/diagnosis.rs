@@ -61,8 +61,8 @@ fn about_refusal(error: &ClientError) -> Option<&'static str> {
                 "The user's roles do not permit it: `quorate user get NAME --detail` lists what they permit.",
             ),
             "etcdserver: mvcc: database space exceeded" => Some(
-                "A node has no room, and `quorate alarm list` names it: give it a larger disk or quota, or delete keys and run \
-                 `quorate compact`.",
+                "A node has no room, and `quorate status` names it: give it a larger disk or quota, or delete keys and run \
+                 `quorate compact`. If only its disk is full, the other nodes take writes.",
             ),
             _ => None,
         },

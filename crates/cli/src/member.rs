@@ -233,7 +233,14 @@ pub(crate) async fn find(client: &Client, named: &str) -> Result<Member, CliErro
     found.cloned().ok_or_else(|| {
         let known: Vec<String> = members.iter().map(shown).collect();
         let named = printable(named);
-        CliError::NotDone(format!("there is no member {named}; there are {}", known.join(", ")))
+        let hint = match members.iter().any(|member| member.name.is_empty()) {
+            true => ". A member that has not started yet has no name: give its id",
+            false => "",
+        };
+        CliError::NotDone(format!(
+            "there is no member {named}; there are {}{hint}",
+            known.join(", ")
+        ))
     })
 }
 

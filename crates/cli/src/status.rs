@@ -151,14 +151,19 @@ fn complaints(seen: &[Seen]) -> String {
     let answered = seen.iter().filter_map(|seen| seen.status.as_ref().ok());
     let said: BTreeSet<&str> =
         answered.flat_map(|status| status.errors.iter().map(|said| said.trim())).collect();
-    said.iter().map(|said| printable(&in_words(said)) + "\n").collect()
+    said.iter().map(|said| printable(&in_words(said, seen)) + "\n").collect()
 }
 
-/// An alarm names its member in decimal, as etcd does; the table has ids in hexadecimal.
-fn in_words(said: &str) -> String {
+/// An alarm names its member in decimal, as etcd does; the table has names, and ids in hexadecimal.
+fn in_words(said: &str, seen: &[Seen]) -> String {
+    let name = |id| {
+        let mut members = seen.iter().filter_map(|seen| seen.member.as_ref());
+        let named = members.find(|member| member.id == id && !member.name.is_empty());
+        named.map_or(String::new(), |member| format!(" ({})", member.name))
+    };
     let alarm = said.strip_prefix("memberID:").and_then(|rest| rest.split_once(" alarm:"));
     match alarm.and_then(|(member, kind)| Some((member.parse::<u64>().ok()?, kind))) {
-        Some((member, kind)) => format!("alarm {kind} of member {member:x}"),
+        Some((member, kind)) => format!("alarm {kind} of member {member:x}{}", name(member)),
         None => said.into(),
     }
 }
@@ -273,6 +278,11 @@ mod tests {
         let lost = seen("c:3", &vec!["etcdserver: no leader".to_string()]);
         let text = complaints(&[said("a:1"), said("b:2"), lost]);
         assert_eq!(text, "etcdserver: no leader\nalarm NOSPACE of member ff\n");
+        let member = Some(Member { id: 255, name: "n2".into(), ..Member::default() });
+        assert_eq!(
+            complaints(&[Seen { member, ..said("a:1") }]),
+            "alarm NOSPACE of member ff (n2)\n"
+        );
     }
 
     #[test]

@@ -71,6 +71,7 @@ impl Node {
                 occupied_bytes: 0,
                 is_full: false,
                 is_over_quota: false,
+                is_receiving_snapshot: false,
                 store_trouble: None,
                 quota_bytes: None,
                 stats: Stats::default(),

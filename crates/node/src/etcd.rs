@@ -110,6 +110,7 @@ impl<E: Engine> Shard<E> {
             occupied_bytes: self.occupied_bytes(),
             is_full: self.upkeep.is_full(),
             is_over_quota: self.upkeep.is_over_quota(),
+            is_receiving_snapshot: self.is_receiving_snapshot(),
             store_trouble: self.store_trouble().map(ToString::to_string),
             quota_bytes: config.quota_bytes,
             stats: self.own.stats,

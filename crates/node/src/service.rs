@@ -404,6 +404,8 @@ pub struct Status {
     pub is_full: bool,
     /// Whether that is because it is larger than it may be.
     pub is_over_quota: bool,
+    /// Whether it is behind the leader's log, and has begun to receive a snapshot.
+    pub is_receiving_snapshot: bool,
     /// Why its store can't be read or written, if so.
     pub store_trouble: Option<String>,
     /// How much its store may occupy, if that is limited.

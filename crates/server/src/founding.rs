@@ -93,6 +93,10 @@ pub(crate) fn names(nodes: &[NodeId], members: &[Member]) -> String {
 /// One node, in the same form.
 pub(crate) fn name(node: NodeId, members: &[Member]) -> String {
     match members.iter().find(|member| member.node == node) {
+        // It has not started yet.
+        Some(Member { info, .. }) if info.name.is_empty() => {
+            format!("{node} at {}", info.peer_urls.join(","))
+        }
         Some(Member { info, .. }) => format!("{} at {}", info.name, info.peer_urls.join(",")),
         None => node.to_string(),
     }

@@ -150,7 +150,7 @@ impl Maintenance {
 
     async fn see_to_members(&self) {
         let (mut is_waiting, mut is_introduced) = (false, false);
-        let mut was_over_quota = false;
+        let (mut was_over_quota, mut was_receiving) = (false, false);
         let mut founding = Waiting::new(Instant::now());
         let mut leader_log = LeaderLog::new(self.me, self.election_timeout, Instant::now());
         let mut member_log = MemberLog::default();
@@ -169,6 +169,16 @@ impl Maintenance {
                 _ => {}
             }
             is_waiting = is_reborn;
+            match (was_receiving, status.is_receiving_snapshot) {
+                (false, true) => warn!(
+                    "this node is too far behind for the log, and receives a snapshot; requests to it wait until it has caught up"
+                ),
+                (true, false) => {
+                    info!(revision = status.revision.0, "this node receives no snapshot any more")
+                }
+                _ => {}
+            }
+            was_receiving = status.is_receiving_snapshot;
             trouble.look(status.store_trouble.as_deref());
             let members = self.membership.members(false).await.map(|members| members.members);
             let members = members.unwrap_or_default();
@@ -238,7 +248,7 @@ impl Maintenance {
         let Status { revision, compact_revision, .. } = *status;
         let Some(target) = compactor.look(now, revision, compact_revision, leads) else { return };
         match self.membership.compact(target).await {
-            Ok(()) => info!(revision = target.0, "compacted the history, as it was asked to"),
+            Ok(()) => info!(revision = target.0, "compacted the history automatically"),
             Err(Error::Store(StoreError::Compacted)) => {}
             Err(error) => {
                 if self.log_throttle.is_news(&format!("compact {error}")) {

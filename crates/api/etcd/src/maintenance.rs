@@ -99,6 +99,12 @@ impl Face {
         if status.leader.is_none() {
             errors.push(Error::from(NodeError::NoLeader).to_string());
         }
+        if status.is_receiving_snapshot {
+            errors.push(format!(
+                "member {:x} is behind, and receives a snapshot",
+                self.config.member_id.0
+            ));
+        }
         errors.extend(status.store_trouble);
         errors.extend(alarms(&members).into_iter().map(|alarm| {
             let kind = wire::AlarmType::try_from(alarm.alarm).unwrap_or_default();

@@ -87,7 +87,7 @@ async fn a_long_condition_is_judged_while_others_keep_writing_to_its_range() {
 
 #[tokio::test]
 async fn a_deletion_behind_many_deleted_keys_is_denied_to_a_user_who_may_only_read() {
-    let cluster = Cluster::start(BINARY, 1).await.expect("a cluster starts");
+    let cluster = Cluster::start(BINARY, 3).await.expect("a cluster starts");
     let mut client = cluster.client(NodeIndex(0)).await.expect("a client");
     add_user(&mut client, vec![Permission::read("k").with_prefix()]).await;
     let mut root = log_in(&cluster, "root").await;

@@ -97,6 +97,11 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
+    /// Whether a state is coming in that is newer than ours. The replica may have caught up by the log meanwhile.
+    pub(crate) fn is_receiving_snapshot(&self) -> bool {
+        self.transfers.incoming.as_ref().is_some_and(|it| it.snapshot.index > self.applied())
+    }
+
     /// Gives one piece that was wanted. Returns whether it could.
     fn provide(
         &mut self,

@@ -12,7 +12,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::sync::mpsc::Sender;
 use tokio::time::{Duration, timeout};
-use tracing::{info, warn};
+use tracing::{debug, info, warn};
 
 use super::PeerEvent;
 use super::frame::{self, Kind};
@@ -308,7 +308,8 @@ impl<M: Send + 'static> Acceptor<M> {
             Err(error) => Err(error),
         };
         if let Err(error) = written {
-            warn!(%address, %error, "the answer to an enquiry could not be sent");
+            // The caller has given up, and asks again.
+            debug!(%address, %error, "the answer to an enquiry could not be sent");
         }
     }
 

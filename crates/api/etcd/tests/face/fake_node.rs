@@ -162,6 +162,7 @@ impl FakeNode {
             occupied_bytes: 8192,
             is_full: false,
             is_over_quota: false,
+            is_receiving_snapshot: false,
             store_trouble: None,
             quota_bytes: Some(16 << 20),
             stats: Stats {
