@@ -54,7 +54,7 @@ impl Face {
         tokio::spawn(async move {
             let _held = (under_way, share);
             let rest = send(sending, &readers, messages).await;
-            // It is made of many small allocations, which take too long to free in the event loop. If this fails, the process ends.
+            // Its many small allocations take too long to free in the event loop. This fails only if the process is ending.
             let _ = readers.run(TURNS.acquire().await, move || drop(rest)).await;
         });
         Ok(taken)

@@ -1,9 +1,13 @@
 //! Snapshots: there and back, and everything that may be wrong with one on the way.
 
+use std::ops::RangeBounds;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use bytes::Bytes;
 use quorate_core::Mutants;
-use quorate_engine::MemoryEngine;
-use quorate_engine::memory::MemoryDisk;
+use quorate_engine::memory::{MemoryDisk, MemoryImport, MemoryView};
+use quorate_engine::{Batch, BatchNumber, Engine, EngineError, MemoryEngine, Size, View};
 use quorate_kv::error::Error;
 use quorate_kv::request::*;
 use quorate_kv::store::Store;
@@ -65,18 +69,60 @@ fn an_empty_store_has_a_snapshot() {
     assert_eq!(copy.content(), "a=1");
 }
 
+/// An engine, or a view of it, that counts its scans.
+#[derive(Clone, Debug)]
+struct Counted<T>(T, Arc<AtomicUsize>);
+
+impl<T: View> View for Counted<T> {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        self.0.get(key)
+    }
+    fn scan(
+        &self,
+        range: impl RangeBounds<Bytes>,
+    ) -> impl DoubleEndedIterator<Item = Result<(Bytes, Bytes), EngineError>> {
+        self.1.fetch_add(1, Ordering::Relaxed);
+        self.0.scan(range)
+    }
+}
+
+impl Engine for Counted<MemoryEngine> {
+    type View = Counted<MemoryView>;
+    type Import = MemoryImport;
+    fn write(&mut self, batch: &mut Batch) -> BatchNumber {
+        self.0.write(batch)
+    }
+    fn view(&self) -> Self::View {
+        Counted(self.0.view(), self.1.clone())
+    }
+    fn flush(&mut self) {
+        self.0.flush();
+    }
+    fn poll(&mut self) -> Result<BatchNumber, EngineError> {
+        self.0.poll()
+    }
+    fn size(&self) -> Size {
+        self.0.size()
+    }
+    fn import(&mut self) -> Result<MemoryImport, EngineError> {
+        self.0.import()
+    }
+    fn adopt(&mut self, import: MemoryImport) -> Result<(), EngineError> {
+        self.0.adopt(import)
+    }
+}
+
 #[test]
 fn a_value_of_many_chunks_is_read_once() {
-    let disk = MemoryDisk::new();
-    let mut store = Store::open(MemoryEngine::open(disk.clone()), Mutants::NONE).unwrap();
-    store.put(put("long", &"v".repeat(100_000))).unwrap();
+    let scans = Arc::new(AtomicUsize::new(0));
+    let engine = Counted(MemoryEngine::default(), scans.clone());
+    let mut store = Store::open(engine, Mutants::NONE).unwrap();
+    store.apply_at(&Command::Put(put("long", &"v".repeat(100_000))), Revision(2)).unwrap();
     store.commit_with(b"entry 1");
     let mut reader = store.snapshot(1000).unwrap();
-    let mut read = |chunks| (0..chunks).try_for_each(|_| reader.read().map(drop));
-    assert_eq!(read(10), Ok(()));
-    disk.rot();
-    assert_eq!(read(80), Ok(()), "the engine is not asked within the value");
-    assert!(read(30).is_err(), "it is asked for what follows");
+    scans.store(0, Ordering::Relaxed);
+    assert!(std::iter::from_fn(|| reader.read().unwrap()).count() > 100);
+    assert_eq!(scans.load(Ordering::Relaxed), 2, "one up to the value, and one behind it");
 }
 
 #[test]
