@@ -1,12 +1,11 @@
 //! The audit log: one line for each request that changes data, if it is enabled.
 //!
 //! A line has the target `audit` and the fields `method`, `user`, `subject` (the keys, or another object), `code` and, if it
-//! was refused, `refusal`. A transaction also has `succeeded`, and the grant of a lease `lease`, its id.
-//! Values and passwords are never in it. Renewals of leases are not logged: there are thousands of
-//! them, and they only change a deadline.
+//! was refused, `refusal`. A transaction also has `succeeded`. A lease grant has the new id in `lease`. Values and passwords
+//! are never logged. Nor are renewals of leases: there are thousands of them, and they only change a deadline.
 //!
-//! A subject has several parts, such as `put a, delete b..c`. What a transaction writes if its conditions fail follows `else`,
-//! and a nested one with conditions is in parentheses. A key or name that could be read as more than one is in quotes.
+//! A subject has several parts, such as `put a, delete b..c`. A transaction's failure block follows `else`. A nested
+//! transaction with conditions is in parentheses. A key or name that could be read as several parts is in quotes.
 
 use std::fmt::Write;
 

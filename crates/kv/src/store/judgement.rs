@@ -195,7 +195,7 @@ impl<V: View> State<'_, V> {
             true => self.written_after(earlier.at, &mut allowance)?,
             false => None,
         };
-        // What was written elsewhere says nothing of how long the conditions are.
+        // Writes outside the ranges do not count as keys of the conditions.
         let allowed = allowance.keys;
         let mut for_small = in_log.keys / 2;
         let mut found = Vec::new();

@@ -24,8 +24,8 @@
 //! learner has an entry of a later leader instead, and refuses. If that leader is gone and the other voters lag, a majority is up
 //! and no voter can be elected. So a learner that has refused a candidate for its log *stands in*: if it hears no leader, it
 //! campaigns without counting itself, commits an entry, and hands over like a leader that has lost its vote. That is safe,
-//! because no argument of §5.4 needs the candidate's own vote, only a majority of the membership in its log. If those that
-//! are up are a majority only of the membership that was never committed, the group waits for one more.
+//! because no argument of §5.4 needs the candidate's own vote, only a majority of the membership in its log. Standing in
+//! does not help if the live members are a majority only of the uncommitted membership. The group then waits for another voter.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
