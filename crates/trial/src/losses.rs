@@ -185,7 +185,10 @@ impl Losses {
                 return;
             }
         }
-        if self.is_whole(node, &clients.cluster()) {
+        // Once the faults are over, no other loss can follow.
+        let is_untold =
+            !clients.is_healed() && self.ends.as_ref().is_some_and(Ends::is_any_noticed);
+        if !is_untold && self.is_whole(node, &clients.cluster()) {
             self.found_out += u64::from(std::mem::take(&mut self.is_in_the_dark));
             let ends = self.ends.take();
             self.ends_found_out += u64::from(ends.is_some_and(|ends| ends.is_any_known()));
