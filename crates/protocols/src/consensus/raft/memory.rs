@@ -39,7 +39,8 @@
 //! counts on the old acknowledgement, sends the entries again, and lets the follower know that a run was forgotten: it
 //! claims to have heard of a run that the follower has never had (`tell_forgotten`). One member is told at a time, and only
 //! if the others can take it in again. The rest keep their votes meanwhile: they have again what the leader has, and
-//! without them no member could lead.
+//! without them no member could lead. So a member may lose its vote after it has caught up. If another loses its memory
+//! before the first is taken in again, no majority may be left.
 //!
 //! A member that speaks for its first incarnation, 0, after a later one was named, was wiped since then, even if no
 //! reachable member has heard of a run that it forgot. If 0 were named again, votes and acknowledgements of the first
