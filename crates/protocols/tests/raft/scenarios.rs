@@ -137,6 +137,7 @@ scenarios! {
     a_follower_that_lost_the_end_of_its_log_is_taken_in_again,
     an_acknowledgement_that_was_forgotten_commits_nothing,
     two_followers_that_lost_the_ends_of_their_logs_are_taken_in_one_after_the_other,
+    a_follower_that_is_reborn_before_it_is_told_loses_its_vote_once,
     a_member_that_was_wiped_unknowingly_learns_it_from_who_asks_for_its_vote,
     two_members_that_were_emptied_found_no_group_without_the_third,
     members_that_were_emptied_while_they_waited_found_the_group,

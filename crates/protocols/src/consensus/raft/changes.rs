@@ -161,6 +161,11 @@ impl Changes {
         self.forgetful.insert(follower);
     }
 
+    /// Whether a follower has forgotten something, and was not told yet.
+    pub(super) fn is_forgetful(&self, follower: NodeId) -> bool {
+        self.forgetful.contains(&follower)
+    }
+
     /// Whether every follower that has forgotten something was told.
     pub(super) fn are_known(&self) -> bool {
         self.forgetful.is_empty()
@@ -393,6 +398,8 @@ impl Raft {
                 // A leader that was just elected has heard a majority. Who comes in later has yet to be heard.
                 let is_heard = previous.members.is_empty();
                 leader.progress.insert(node, Progress::new(next, is_heard));
+                // What an earlier incarnation forgot is no reason to take the vote of this one.
+                leader.changes.forgetful.remove(&node);
             }
         }
     }

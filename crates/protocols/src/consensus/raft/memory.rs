@@ -195,7 +195,12 @@ impl Memory {
         if config.mutants.has("counts_past_forgotten_runs") {
             return known > boot || (known == boot && told_in != boot);
         }
-        known > told_in.max(self.born)
+        known > self.newest_run_known_to(peer)
+    }
+
+    /// The newest of our runs that `peer` can have heard of, unless we have forgotten something.
+    fn newest_run_known_to(&self, peer: NodeId) -> u64 {
+        self.of(peer).told_in.max(self.born)
     }
 }
 
@@ -215,6 +220,19 @@ impl Raft {
     pub fn acknowledged(&self, peer: NodeId) -> Option<Index> {
         let Role::Leader(leader) = &self.role else { return None };
         leader.progress.get(&peer).map(Progress::matched)
+    }
+
+    /// Leader: whether it may still tell a follower, which is in its run `run`, that it has lost the end of its log. The
+    /// follower would lose its vote then, even if it has caught up.
+    pub fn may_yet_tell(&self, peer: NodeId, run: u64) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        leader.changes.is_forgetful(peer)
+            || leader.progress.get(&peer).is_some_and(|progress| progress.is_from_before(run))
+    }
+
+    /// Whether this member would be reborn if `peer` said that it has heard of its run `known`.
+    pub fn would_be_reborn(&self, peer: NodeId, known: u64) -> bool {
+        known > self.memory.newest_run_known_to(peer)
     }
 
     /// Whether this member has a vote, as far as it knows, and speaks under the incarnation that the members know.

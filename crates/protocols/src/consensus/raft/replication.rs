@@ -126,6 +126,11 @@ impl Progress {
         }
     }
 
+    /// Whether it has acknowledged entries in a run before `run`, and has not confirmed them since.
+    pub(super) fn is_from_before(&self, run: u64) -> bool {
+        self.run < run && self.matched > Index(0)
+    }
+
     /// The follower has forgotten what it acknowledged before `run`. What it holds is to be found out again.
     pub(super) fn forget(&mut self, run: u64) {
         self.matched = Index(0);
