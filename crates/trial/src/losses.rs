@@ -186,9 +186,11 @@ impl Losses {
             }
         }
         // Once the faults are over, no other loss can follow.
-        let is_untold =
-            !clients.is_healed() && self.ends.as_ref().is_some_and(Ends::is_any_noticed);
-        if !is_untold && self.is_whole(node, &clients.cluster()) {
+        let is_untold = || {
+            !clients.is_healed()
+                && self.groups.iter().any(|group| may_be_told(node, *group, &clients.cluster()))
+        };
+        if self.is_whole(node, &clients.cluster()) && !is_untold() {
             self.found_out += u64::from(std::mem::take(&mut self.is_in_the_dark));
             let ends = self.ends.take();
             self.ends_found_out += u64::from(ends.is_some_and(|ends| ends.is_any_known()));
@@ -283,6 +285,23 @@ impl Losses {
             _ => is_whole(node, over, group, cluster),
         }
     }
+}
+
+/// Whether a member may still hear that it has forgotten something, and lose its vote. Another loss would then be one too
+/// many. What a member knows that is down can't be seen.
+fn may_be_told(node: NodeId, group: GroupId, cluster: &Cluster<'_, Node>) -> bool {
+    let (Some(raft), Some(membership)) =
+        (members::raft(group, node, cluster), members::committed(group, cluster))
+    else {
+        return true;
+    };
+    let is_down = |other: NodeId| members::raft(group, other, cluster).is_none();
+    let may_tell = |(peer, other): (NodeId, &Raft)| {
+        other.may_yet_tell(node, raft.boot()) || raft.would_be_reborn(peer, other.known_boot(node))
+    };
+    members::is_member(node, group, cluster)
+        && (membership.nodes().into_iter().any(is_down)
+            || members::rafts(group, cluster).into_iter().any(may_tell))
 }
 
 /// Whether a replica has yet to hear from a founding member.

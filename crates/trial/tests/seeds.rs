@@ -47,8 +47,9 @@ fn a_thousand_seeds_break_no_rule() {
 #[test]
 fn seeds_that_stalled_in_a_campaign_hold() {
     // Only a learner could be elected; a node was too slow for the answers to its heartbeats; a second disk was
-    // lost while a leader had yet to tell a follower of the first loss.
-    for seed in [851_080_648_862, 851_080_555_615, 851_081_175_253] {
+    // lost while a leader had yet to tell a follower of the first loss; a leader told a follower of an earlier
+    // incarnation's loss.
+    for seed in [851_080_648_862, 851_080_555_615, 851_081_175_253, 851_082_081_329] {
         if let Err(failure) = run(Suspect::default(), &plan(seed, COMMAND)) {
             panic!("{failure}");
         }

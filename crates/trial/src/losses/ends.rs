@@ -30,8 +30,6 @@ struct Seen {
     /// The term in which the shard's leader was last seen.
     term: Term,
     end: End,
-    /// The leader has noticed the loss, and the node has not been told yet. It may have caught up in the meantime.
-    is_noticed: bool,
 }
 
 /// The shards of a node that may have lost the ends of their logs, and is left to its leaders.
@@ -50,7 +48,7 @@ impl Ends {
         let seen = over.iter().map(|(group, over)| {
             let term = leader(*group, cluster)?.term();
             let is_up_to_date = members::raft(*group, node, cluster)?.term() == term;
-            let seen = Seen { over: *over, term, end: End::Missed, is_noticed: false };
+            let seen = Seen { over: *over, term, end: End::Missed };
             is_up_to_date.then_some((*group, seen))
         });
         let mut ends = Ends(seen.collect::<Option<_>>()?);
@@ -63,11 +61,6 @@ impl Ends {
 
     pub(super) fn is_any_known(&self) -> bool {
         self.0.values().any(|seen| seen.end == End::Known)
-    }
-
-    /// Whether a leader is still going to take the node's vote away. Another loss would then be one too many.
-    pub(super) fn is_any_noticed(&self) -> bool {
-        self.0.values().any(|seen| seen.is_noticed)
     }
 
     /// The leaders no longer have to tell the node of losses that it was not told of.
@@ -84,10 +77,10 @@ impl Ends {
     /// Looks at all leaders again after each step of a node. Returns whether each leader that knows of a loss still leads,
     /// or has told the node.
     pub(super) fn are_watched(&mut self, node: NodeId, cluster: &Cluster<'_, Node>) -> bool {
-        self.0.iter_mut().all(|(group, Seen { over, term, end, is_noticed })| {
+        self.0.iter_mut().all(|(group, Seen { over, term, end })| {
             let raft = members::raft(*group, node, cluster);
             if raft.is_some_and(|raft| raft.incarnation() != *over) {
-                (*end, *is_noticed) = (End::Known, false);
+                *end = End::Known;
                 return true;
             }
             // What was committed before it was let go is held by a majority without it. If it comes back, it has to catch up
@@ -105,9 +98,6 @@ impl Ends {
                     *end = End::Known;
                 }
             }
-            // A leader that notices the loss drops the acknowledgement that it had.
-            *is_noticed |= *end == End::Known
-                && leader.is_some_and(|leader| leader.acknowledged(node) == Some(Index(0)));
             if let (Some(leader), Some(raft)) = (leader, raft)
                 && *end == End::Known
                 && leader.known_boot(node) == raft.boot()
