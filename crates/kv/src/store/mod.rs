@@ -78,9 +78,10 @@
 //!   answer counts it.
 //! - A deletion inside a transaction is not prepared: it passes over keys that were deleted lately, until it finds one.
 //!
-//! Read next: `layout.rs`, `write.rs`, `txn.rs`, `read.rs`, `compaction.rs`.
+//! Read next: `layout.rs`, `apply.rs`, `write.rs`, `txn.rs`, `read.rs`, `compaction.rs`.
 
 mod answer;
+mod apply;
 mod arena;
 mod auth;
 mod changes;
@@ -97,10 +98,12 @@ mod ledger;
 pub mod load;
 mod map;
 mod meta;
+mod open;
 mod pages;
 mod part;
 mod pending;
 mod prepared;
+mod query;
 mod range_tombstones;
 mod read;
 pub mod snapshot;
@@ -114,12 +117,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_core::Mutants;
-use quorate_engine::{Batch, BatchNumber, Engine, EngineError, MemoryEngine, Size, View};
+use quorate_engine::{Batch, BatchNumber, Engine, EngineError, MemoryEngine, Size};
 
-use crate::error::Error;
-use crate::ledger::LedgerCommand;
-use crate::request::{Command, Level, Query, RangeRequest, Response, Revision, TXN_OPERATIONS_MAX};
-use crate::validate::{is_read_only, validate};
+use crate::request::{Level, Revision};
 pub use answer::{Answered, Applied, PreparedAnswer};
 use arena::Arena;
 pub use auth::{AuthDump, AuthTable, UserDump};
@@ -132,12 +132,13 @@ pub use judgement::{
     Findings, GUARD_BYTES_MAX, Judgement, PreparedDeletion, PreparedFindings, UNGUARDED_KEYS_MAX,
     answer_of_guarded, answer_of_narrowed,
 };
-use layout::{META_KEY, all_keys, damaged};
+use layout::META_KEY;
 use leases::Leases;
 pub use leases::{Ending, SLACK_MS, TICK_MS_MAX};
 pub use ledger::Ledger;
 use map::Map;
 use meta::Meta;
+pub use open::applied_in;
 pub use pages::{Binding, Page, PageRequest};
 pub use part::PreparedPart;
 use pending::Pending;
@@ -145,10 +146,6 @@ pub use prepared::{Measure, PreparedRange, Read};
 pub use range_tombstones::DELETED_AT_ONCE;
 use range_tombstones::RangeTombstone;
 pub use read::Allowance;
-use read::check_read_point;
-use snapshot::{SnapshotError, SnapshotInfo, SnapshotReader, SnapshotWriter};
-use version::Version;
-use write::Step;
 
 /// The names of all deliberate bugs that a store can be opened with.
 pub const MUTANTS: &[&str] = &[
@@ -212,108 +209,7 @@ pub struct Store<E: Engine = MemoryEngine> {
     mutants: Mutants,
 }
 
-/// What an engine holds and memory too.
-#[derive(Default)]
-struct Tables {
-    leases: Leases,
-    auth: Arc<AuthTable>,
-    directory: Directory,
-    ledger: Option<Ledger>,
-    range_tombstones: Vec<RangeTombstone>,
-}
-
-impl Tables {
-    /// Whether a key of the map is of one of them.
-    fn hold(raw: &[u8]) -> bool {
-        Leases::hold(raw)
-            || auth::holds(raw)
-            || directory::holds(raw)
-            || Ledger::hold(raw)
-            || range_tombstones::holds(raw)
-    }
-
-    fn read(map: Map<'_, impl View>) -> Result<Self, EngineError> {
-        Ok(Tables {
-            leases: Leases::read(map)?,
-            auth: auth::read(map)?,
-            directory: directory::read(map)?,
-            ledger: Ledger::read(map)?,
-            range_tombstones: range_tombstones::read(map)?,
-        })
-    }
-}
-
-impl Store {
-    /// The empty store, at revision 1, in memory.
-    pub fn in_memory() -> Self {
-        Store::of(MemoryEngine::default(), Meta::EMPTY, Tables::default(), &[], Mutants::NONE)
-    }
-}
-
 impl<E: Engine> Store<E> {
-    /// The store in an engine; the empty one, at revision 1, in an engine that holds nothing.
-    ///
-    /// # Errors
-    /// What the engine could not read, or what is no store that this version knows.
-    pub fn open(engine: E, mutants: Mutants) -> Result<Self, Error> {
-        match Store::open_anyway(engine, mutants) {
-            (store, None) => Ok(store),
-            (_, Some(error)) => Err(error.into()),
-        }
-    }
-
-    /// As [`Store::open`]; but if the engine could not be read, says why, and gives a store that must not be used until
-    /// another one was taken in.
-    pub fn open_anyway(engine: E, mutants: Mutants) -> (Self, Option<EngineError>) {
-        let read = read_meta(&engine).and_then(|meta| Ok((meta, Tables::read(Map::new(&engine))?)));
-        match read {
-            Ok(((meta, applied), tables)) => {
-                let mut store = Store::of(engine, meta, tables, &applied, mutants);
-                let failed = store.mutate().err();
-                (store, failed)
-            }
-            Err(error) => {
-                let mut store = Store::of(engine, Meta::EMPTY, Tables::default(), &[], mutants);
-                store.is_unread = !mutants.has("writes_over_what_it_could_not_read");
-                (store, Some(error))
-            }
-        }
-    }
-
-    /// The deliberate bugs that show when a store is opened.
-    fn mutate(&mut self) -> Result<(), EngineError> {
-        if self.mutants.has("revision_goes_back_after_compaction_crash") {
-            self.meta.revision = self.newest_live_revision()?;
-        }
-        Ok(())
-    }
-
-    fn of(engine: E, meta: Meta, tables: Tables, applied: &[u8], mutants: Mutants) -> Self {
-        let Tables { leases, auth, directory, ledger, range_tombstones } = tables;
-        Store {
-            engine,
-            pending: Pending::default(),
-            arena: Arena::default(),
-            batch: Batch::default(),
-            written: BatchNumber(0),
-            meta,
-            leases,
-            auth,
-            directory,
-            ledger,
-            followers: Followers::default(),
-            range_tombstones,
-            emptied: Emptied::default(),
-            deleted_at_once: usize::MAX,
-            deletions_left: usize::MAX,
-            lease_keys_deleted: 0,
-            applied: applied.to_vec(),
-            is_meta_stale: false,
-            is_unread: false,
-            mutants,
-        }
-    }
-
     /// The engine it lies in.
     pub fn into_engine(self) -> E {
         self.engine
@@ -348,136 +244,6 @@ impl<E: Engine> Store<E> {
     /// What the caller last gave to keep; empty before the first.
     pub fn applied(&self) -> &[u8] {
         &self.applied
-    }
-
-    /// Carries out a command, and counts its revision: one above the last, if it changes anything.
-    ///
-    /// # Errors
-    /// As [`Store::apply_at`].
-    pub fn apply(&mut self, command: &Command) -> Result<Response, Error> {
-        self.apply_at(command, self.meta.revision.next())
-    }
-
-    /// Carries out a command at the revision `next`, which stays unused if the command changes nothing.
-    ///
-    /// The command is expected to have passed [`crate::validate::validate`]. One that has not is still carried out
-    /// in the same way on every replica.
-    ///
-    /// # Errors
-    /// `KeyNotFound`, `LeaseNotFound`, `Compacted` and `FutureRevision`, as etcd, and `Storage` if the engine could not be
-    /// read: then nothing has changed. After `Storage`, nothing may be applied before this command was. What cannot be
-    /// carried out at all is refused as well, with `KeyTooLong` or `NoRevisionLeft`: an entry that is in the log must
-    /// never stop a replica.
-    ///
-    /// # Panics
-    /// If `next` is not above the store's revision, unless that is the last: the owner that hands out revisions must never go
-    /// back.
-    pub fn apply_at(&mut self, command: &Command, next: Revision) -> Result<Response, Error> {
-        let applied = self.apply_within(command, next, Some(Allowance::UNBOUNDED))?;
-        self.complete(applied)
-    }
-
-    /// As [`Store::apply_at`]; but no more than is allowed is read for the answer. What it lacks then can be read elsewhere
-    /// ([`Store::prepare_rest`]). With `None`, no client awaits the answer, and nothing is read for it. The effect on the
-    /// store is the same.
-    ///
-    /// # Errors
-    /// As [`Store::apply_at`].
-    ///
-    /// # Panics
-    /// As [`Store::apply_at`].
-    pub fn apply_within(
-        &mut self,
-        command: &Command,
-        next: Revision,
-        reads: Option<Allowance>,
-    ) -> Result<Applied, Error> {
-        if self.mutants.has("limits_count_when_applied") {
-            validate(command, TXN_OPERATIONS_MAX)?;
-        }
-        if self.meta.revision == Revision::LAST && may_write(command) {
-            return Err(Error::NoRevisionLeft);
-        }
-        self.step(next, reads, |store, step| store.carry_out(command, step))
-    }
-
-    /// Ends a lease as a command would, at the revision `next`. Nothing may have been applied since its ending was prepared
-    /// but other endings of the same time.
-    ///
-    /// # Errors
-    /// `KeyTooLong` and `NoRevisionLeft`, as [`Store::apply_at`], and never `Storage`.
-    pub fn end_lease(&mut self, ending: Ending, next: Revision) -> Result<Applied, Error> {
-        if self.meta.revision == Revision::LAST {
-            return Err(Error::NoRevisionLeft);
-        }
-        self.step(next, None, |store, step| store.end(ending, step).map(Response::LeaseRevoke))
-    }
-
-    /// Makes a change to its end, or not at all.
-    fn step(
-        &mut self,
-        next: Revision,
-        reads: Option<Allowance>,
-        change: impl FnOnce(&mut Self, &mut Step) -> Result<Response, Error>,
-    ) -> Result<Applied, Error> {
-        let before = self.meta;
-        let range_tombstones = self.range_tombstones.clone();
-        let emptied = self.emptied.noted();
-        assert!(
-            next > before.revision || before.revision == Revision::LAST,
-            "a write was given a revision that is already taken"
-        );
-        let mut step = Step::new(before.revision, next, reads);
-        self.pending.begin();
-        let outcome = change(self, &mut step).and_then(|done| {
-            self.pending.check()?;
-            Ok(done)
-        });
-        match &outcome {
-            Ok(_) => {
-                self.meta.revision = step.now();
-                self.is_meta_stale = true;
-            }
-            Err(_) => {
-                self.meta = before;
-                if self.emptied.noted() > emptied {
-                    self.emptied.forget();
-                }
-                self.range_tombstones = range_tombstones;
-                self.pending.roll_back();
-            }
-        }
-        outcome.map(|response| step.applied(response))
-    }
-
-    fn carry_out(&mut self, command: &Command, step: &mut Step) -> Result<Response, Error> {
-        Ok(match command {
-            Command::Put(put) => {
-                self.check_lease(put)?;
-                self.check_kept(put)?;
-                Response::Put(self.put(put, step)?)
-            }
-            Command::DeleteRange(delete) => Response::DeleteRange(self.delete_range(delete, step)?),
-            Command::Txn(txn) => Response::Txn(self.carry_out_txn(txn, step)?),
-            Command::Compact(compact) => Response::Compact(self.compact(compact)?),
-            Command::LeaseGrant(grant) => Response::LeaseGrant(self.grant_lease(grant)?),
-            Command::LeaseRevoke(id) => Response::LeaseRevoke(self.revoke_lease(*id, step)?),
-            Command::LeaseRenew(id) => Response::LeaseRenew(self.renew_lease(*id)?),
-            Command::Tick(tick) => {
-                self.tick(tick);
-                Response::Ticked
-            }
-            Command::Auth(command) => Response::Auth(self.change_auth(command)?),
-            Command::RaiseLevel(raise) => {
-                self.meta.level = self.meta.level.max(raise.level);
-                Response::Ticked
-            }
-            Command::SetDirectory(request) => {
-                self.set_directory(request)?;
-                Response::Ticked
-            }
-            Command::Ledger(command) => self.change_ledger(command, step)?,
-        })
     }
 
     /// As [`Store::commit`], and keeps `applied` in the same batch: the caller's note of how far it has come.
@@ -537,105 +303,6 @@ impl<E: Engine> Store<E> {
         self.engine.size()
     }
 
-    /// Answers a query from the store as it is, what is not committed included.
-    ///
-    /// # Errors
-    /// `Compacted` and `FutureRevision`, as etcd; `Unsupported` for a transaction that would write, which is a
-    /// command and no query (see [`crate::validate::is_read_only`]); `AnswerTooLarge` for one that reads more than
-    /// [`Allowance::TXN`]; `Storage` if the engine could not be read.
-    pub fn query(&self, query: &Query) -> Result<Response, Error> {
-        match query {
-            Query::Range(range) => {
-                check_read_point(range, self.meta.revision, self.meta.compacted)?;
-                let answer = self.state().reading(range).answer(&mut { Allowance::UNBOUNDED })?;
-                Ok(Response::Range(answer.expect("a read without bounds was given up")))
-            }
-            Query::Txn(txn) => {
-                self.state().read_txn(txn, &mut { Allowance::TXN }).map(Response::Txn)
-            }
-            Query::LeaseStatus { id, keys } => {
-                self.lease_status(*id, *keys).map(Response::LeaseStatus)
-            }
-            Query::Leases => Ok(Response::Leases(self.all_leases())),
-            Query::Auth(query) => self.query_auth(query).map(Response::Auth),
-        }
-    }
-
-    /// Answers a read if it takes no more than is allowed, and else prepares it to be carried out elsewhere. What was
-    /// applied and not committed is committed.
-    ///
-    /// # Errors
-    /// As [`Store::query`].
-    pub fn read(
-        &mut self,
-        request: &RangeRequest,
-        mut allowance: Allowance,
-    ) -> Result<Read<E::View>, Error> {
-        check_read_point(request, self.meta.revision, self.meta.compacted)?;
-        match self.state().reading(request).answer(&mut allowance)? {
-            Some(answer) => Ok(Read::Answer(answer)),
-            None => self.prepare(request).map(Read::Prepared),
-        }
-    }
-
-    /// Prepares a read to be carried out elsewhere. What was applied and not committed is committed.
-    ///
-    /// # Errors
-    /// `Compacted` and `FutureRevision`, as etcd.
-    pub fn prepare(&mut self, request: &RangeRequest) -> Result<PreparedRange<E::View>, Error> {
-        check_read_point(request, self.meta.revision, self.meta.compacted)?;
-        self.commit();
-        Ok(PreparedRange {
-            view: self.engine.view(),
-            request: request.clone(),
-            range_tombstones: self.range_tombstones.clone(),
-            now: self.meta.revision,
-            live_keys: self.known_live_keys(),
-            chosen: None,
-            given: 0,
-        })
-    }
-
-    /// The store as a stream of chunks of at most so many bytes. What was applied and not committed is committed.
-    ///
-    /// # Errors
-    /// `Storage` if the engine could not be read.
-    pub fn snapshot(&mut self, chunk_bytes_max: usize) -> Result<SnapshotReader<E::View>, Error> {
-        // The empty store has no record about itself yet.
-        self.is_meta_stale = true;
-        self.commit();
-        Ok(SnapshotReader::new(self.engine.view(), chunk_bytes_max)?)
-    }
-
-    /// Begins to take another store in. The one that is here stays in use.
-    ///
-    /// # Errors
-    /// As [`Engine::import`].
-    pub fn import(&mut self) -> Result<SnapshotWriter<E>, SnapshotError> {
-        SnapshotWriter::begin(&mut self.engine)
-    }
-
-    /// Becomes the store that was taken in, durably.
-    ///
-    /// # Errors
-    /// As [`SnapshotWriter::adopt`]; then this store is as it was.
-    pub fn adopt(&mut self, writer: SnapshotWriter<E>) -> Result<SnapshotInfo, SnapshotError> {
-        let (mut meta, info, tables) = writer.adopt_into(&mut self.engine)?;
-        if self.mutants.has("snapshots_leave_the_level_behind") {
-            meta.level = self.meta.level;
-        }
-        self.pending = Pending::default();
-        (self.leases, self.auth) = (tables.leases, tables.auth);
-        (self.directory, self.ledger) = (tables.directory, tables.ledger);
-        self.range_tombstones = tables.range_tombstones;
-        self.emptied.forget();
-        self.meta = meta;
-        self.keep(&info.applied);
-        self.is_meta_stale = false;
-        self.is_unread = false;
-        Ok(info)
-    }
-
     /// Raises the revision by `by` without a change. No change ever gets one of the revisions between. Returns `false`, and
     /// does nothing, if the new revision were above [`REVISION_RAISED_MAX`].
     pub fn skip_revisions(&mut self, by: u64) -> bool {
@@ -653,55 +320,5 @@ impl<E: Engine> Store<E> {
     fn map(&self) -> Map<'_, E> {
         let map = Map::new(&self.engine).under(&self.pending);
         map.hidden_by(&self.range_tombstones).knowing(&self.emptied)
-    }
-
-    /// The revision of the newest version that is left: what a store that kept no record would take for its own.
-    fn newest_live_revision(&self) -> Result<Revision, EngineError> {
-        let mut newest = Meta::EMPTY.revision;
-        for passed in self.map().pass_now(&all_keys()) {
-            let Some((_, record)) = passed? else { continue };
-            newest = newest.max(Version::place_in(&record)?.revision);
-        }
-        Ok(newest)
-    }
-}
-
-/// Whether a command may need a revision of its own.
-fn may_write(command: &Command) -> bool {
-    match command {
-        Command::Put(_) | Command::DeleteRange(_) | Command::LeaseRevoke(_) => true,
-        Command::Txn(txn) => !is_read_only(txn),
-        Command::Ledger(command) => matches!(command, LedgerCommand::Commit(_)),
-        Command::Compact(_)
-        | Command::LeaseGrant(_)
-        | Command::LeaseRenew(_)
-        | Command::Tick(_)
-        | Command::Auth(_)
-        | Command::RaiseLevel(_)
-        | Command::SetDirectory(_) => false,
-    }
-}
-
-/// What the state in an engine stands for, as [`Store::applied`] says it, if there is one that is not damaged.
-///
-/// # Errors
-/// If the engine could not be read, which says nothing against the state.
-pub fn applied_in<E: Engine>(engine: &E) -> Result<Option<Bytes>, EngineError> {
-    match read_meta(engine) {
-        Ok((_, applied)) => Ok(Some(applied).filter(|applied| !applied.is_empty())),
-        Err(error) if error.is_damage() => Ok(None),
-        Err(error) => Err(error),
-    }
-}
-
-/// The store's record about itself, and what its caller gave it to keep.
-fn read_meta<E: Engine>(engine: &E) -> Result<(Meta, Bytes), EngineError> {
-    match engine.get(META_KEY)? {
-        Some(record) => Meta::decode(&record),
-        None if engine.scan(..).next().transpose()?.is_none() => Ok((Meta::EMPTY, Bytes::new())),
-        None => {
-            let why = "it is not there, though other records are";
-            Err(damaged("the store's record about itself", why))
-        }
     }
 }

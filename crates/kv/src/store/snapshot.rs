@@ -18,7 +18,7 @@
 //! before it, without their own checksums: any bytes followed by their CRC leave a CRC in the same state, so a CRC over them
 //! would not depend on the bytes.
 //!
-//! *Life of a snapshot.* [`Store::snapshot`](super::Store::snapshot) takes a view, which costs nothing; the reader cuts
+//! *Life of a snapshot.* [`Store::snapshot`] takes a view, which costs nothing; the reader cuts
 //! its chunks from it on any thread, and goes back to any chunk that it has passed ([`SnapshotReader::rewind`]). The
 //! writer fills a map beside the one in use, and takes each chunk once and in its turn; a chunk that is damaged or out of
 //! turn leaves it as it was. Only a map that is whole is adopted.
@@ -27,10 +27,13 @@ mod reader;
 mod writer;
 
 use bytes::Bytes;
-use quorate_engine::EngineError;
+use quorate_engine::{Engine, EngineError};
 use thiserror::Error;
 
+use super::Store;
 use super::meta::Meta;
+use super::pending::Pending;
+use crate::error::Error as StoreError;
 use crate::request::{Level, Revision};
 pub use reader::{SnapshotMark, SnapshotReader};
 pub use writer::SnapshotWriter;
@@ -148,4 +151,49 @@ pub fn chunk_bytes(chunk: u64, head: &[u8; CHUNK_HEAD_BYTES]) -> Result<u64, Sna
         return Err(SnapshotError::NewerFormat { chunk, format });
     }
     Ok((CHUNK_HEAD_BYTES + CHECKSUM_BYTES) as u64 + u64::from(u32::from_le_bytes(length)))
+}
+
+impl<E: Engine> Store<E> {
+    /// The store as a stream of chunks of at most so many bytes. What was applied and not committed is committed.
+    ///
+    /// # Errors
+    /// `Storage` if the engine could not be read.
+    pub fn snapshot(
+        &mut self,
+        chunk_bytes_max: usize,
+    ) -> Result<SnapshotReader<E::View>, StoreError> {
+        // The empty store has no record about itself yet.
+        self.is_meta_stale = true;
+        self.commit();
+        Ok(SnapshotReader::new(self.engine.view(), chunk_bytes_max)?)
+    }
+
+    /// Begins to take another store in. The one that is here stays in use.
+    ///
+    /// # Errors
+    /// As [`Engine::import`].
+    pub fn import(&mut self) -> Result<SnapshotWriter<E>, SnapshotError> {
+        SnapshotWriter::begin(&mut self.engine)
+    }
+
+    /// Becomes the store that was taken in, durably.
+    ///
+    /// # Errors
+    /// As [`SnapshotWriter::adopt`]; then this store is as it was.
+    pub fn adopt(&mut self, writer: SnapshotWriter<E>) -> Result<SnapshotInfo, SnapshotError> {
+        let (mut meta, info, tables) = writer.adopt_into(&mut self.engine)?;
+        if self.mutants.has("snapshots_leave_the_level_behind") {
+            meta.level = self.meta.level;
+        }
+        self.pending = Pending::default();
+        (self.leases, self.auth) = (tables.leases, tables.auth);
+        (self.directory, self.ledger) = (tables.directory, tables.ledger);
+        self.range_tombstones = tables.range_tombstones;
+        self.emptied.forget();
+        self.meta = meta;
+        self.keep(&info.applied);
+        self.is_meta_stale = false;
+        self.is_unread = false;
+        Ok(info)
+    }
 }

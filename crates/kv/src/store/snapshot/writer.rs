@@ -7,10 +7,10 @@ use quorate_engine::{Batch, Engine, Import, KEY_BYTES_MAX, MemoryEngine};
 use super::{
     CHECKSUM_BYTES, CHUNK_HEAD_BYTES, FIRST, LAST, PAIRS, SnapshotError, SnapshotInfo, chunk_bytes,
 };
-use crate::store::Tables;
 use crate::store::layout::{META_KEY, is_live};
 use crate::store::map::Map;
 use crate::store::meta::Meta;
+use crate::store::open::Tables;
 
 /// Fills a map from the chunks of a snapshot.
 pub struct SnapshotWriter<E: Engine> {
