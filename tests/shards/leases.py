@@ -115,6 +115,45 @@ def permissions(endpoint: str) -> None:
     print("a user with limited permissions is refused a lease that has another's key, in whichever shard")
 
 
+def changing_users(endpoints: list[str]) -> None:
+    """Users change without a pause. Writes go on, and one whose permission is revoked meanwhile is refused."""
+    root, rita = (ask(endpoints[0], "auth/authenticate", name=name, password=name)["token"] for name in ("root", "rita"))
+    is_over = threading.Event()
+
+    def change(endpoint: str) -> None:
+        while not is_over.is_set():
+            ask(endpoint, "auth/role/add", root, name=endpoint)
+            ask(endpoint, "auth/role/delete", root, role=endpoint)
+
+    def write_until_denied() -> None:
+        while not is_denied(endpoints[1], "kv/put", rita, {"key": b64("x")}) and not is_over.is_set():
+            pass
+
+    def version() -> int:
+        return sum(int(found["version"]) for found in ask(endpoints[0], "kv/range", root, key=b64("x")).get("kvs", []))
+
+    with ThreadPoolExecutor(7) as pool:
+        others = [pool.submit(change, endpoint) for endpoint in endpoints]
+        try:
+            for lease in range(10, 40):
+                ask(endpoints[1], "lease/grant", root, ID=lease, TTL=600)
+                token = (root, rita)[lease % 2]
+                bind(endpoints[1], lease, ["b", "x1"], token)
+                ask(endpoints[2], "lease/revoke", token, ID=lease)
+            writers = [pool.submit(write_until_denied) for _ in range(4)]
+            until("the user writes", lambda: version() > 100)
+            ask(endpoints[0], "auth/role/revoke", root, role="rita", key=b64("x"), range_end=b64("y"))
+            last = version()
+            for writer in writers:
+                writer.result(timeout=30)
+            assert version() == last, "a put was committed after its permission was revoked"
+        finally:
+            is_over.set()
+        for other in others:
+            other.result()
+    print("writes and ends of leases go on while users change, until their permission is revoked")
+
+
 def one_large_key(endpoint: str) -> None:
     """Its old versions make a shard large, and a split would not help."""
     before = [shard["id"] for shard in wait_for_rest(endpoint)]
@@ -158,6 +197,7 @@ def main() -> None:
         large_lease(cluster.endpoints()[1])
         one_large_key(cluster.endpoints()[0])
         permissions(cluster.endpoints()[2])
+        changing_users(cluster.endpoints())
         lost_majority(cluster, ask(cluster.endpoints()[0], "auth/authenticate", name="root", password="root")["token"])
 
 

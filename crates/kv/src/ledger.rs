@@ -72,6 +72,20 @@ pub struct Commit {
     /// Leases whose keys the user must be permitted to write, also those that were bound since.
     #[prost(int64, repeated, tag = "9")]
     pub judged_leases: Vec<i64>,
+    /// With these it also holds by a later version of the users and roles, if that permits them. Since level 6.
+    #[prost(message, optional, tag = "10")]
+    pub needs: Option<Needs>,
+}
+
+/// The permissions that a write needs.
+#[derive(Clone, PartialEq, Eq, Hash, Message)]
+pub struct Needs {
+    /// What its user must be permitted to read.
+    #[prost(message, repeated, tag = "1")]
+    pub readable: Vec<Span>,
+    /// What its user must be permitted to write.
+    #[prost(message, repeated, tag = "2")]
+    pub writable: Vec<Span>,
 }
 
 /// What one operation may change.

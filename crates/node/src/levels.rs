@@ -43,7 +43,8 @@ use crate::service::MemberChange;
 /// | 3 | in the directory: the balancer with its settings, preferred leaders, replicas that are added or removed; event loops |
 /// | 4 | in the hash keyspace: streams, scripts, messages, eviction and the other [extended](quorate_redis::extended) commands |
 /// | 5 | etcd's keyspace in [shards](crate::ranges): root's ledger, and those shards in the directory |
-pub const LEVEL: Level = Level(5);
+/// | 6 | commits that say which permissions they [need](quorate_kv::ledger::Needs) |
+pub const LEVEL: Level = Level(6);
 
 /// The level from which on there may be a hash keyspace.
 pub(crate) const HASH_KEYSPACE: Level = Level(1);
@@ -60,10 +61,19 @@ pub const EXTENDED: Level = Level(4);
 /// The level from which on etcd's keyspace may have shards.
 pub const RANGES: Level = Level(5);
 
+/// The level from which on a commit may say which permissions it needs.
+pub const NEEDS: Level = Level(6);
+
 impl<E: Engine> Shard<E> {
+    /// The highest level that this node knows and needs. Shards need theirs, whatever the node was told.
+    fn level_wanted(&self, config: &Config) -> Level {
+        let of_shards = if self.store().ledger().is_some() { NEEDS } else { Level(0) };
+        config.level.min(config.level_needed.max(of_shards))
+    }
+
     /// What the leader is yet to note about this node, so that the cluster's level can be raised.
     pub(crate) fn announcement(&self, config: &Config) -> Option<MemberChange> {
-        let level = config.level.min(config.level_needed);
+        let level = self.level_wanted(config);
         let (node, run) = (config.raft.me, self.raft().boot());
         let member = self.raft().committed_membership().get(node)?;
         // An announcement must not hold for a later run of an earlier version.
@@ -78,7 +88,7 @@ impl<E: Engine> Shard<E> {
         let raft = self.raft();
         let members = raft.committed_membership();
         let is_changing = !Arc::ptr_eq(raft.membership(), members) || members.is_joint();
-        let highest = config.level.min(config.level_needed);
+        let highest = self.level_wanted(config);
         if highest <= self.store().level() || !raft.is_leader() || is_changing {
             return None;
         }

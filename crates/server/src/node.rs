@@ -438,7 +438,7 @@ fn node_config(config: &Config, node_identity: &NodeIdentity) -> node::Config {
     node.learners_max = config.learners_max;
     node.event_loops = config.event_loops;
     node.level_needed = match (config.shards, config.listen_redis.is_empty()) {
-        (1.., _) => levels::RANGES,
+        (1.., _) => levels::NEEDS,
         (0, false) => levels::EXTENDED,
         (0, true) => Level(0),
     };

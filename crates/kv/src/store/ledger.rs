@@ -249,7 +249,8 @@ impl<E: Engine> Store<E> {
         }
         if !commit.writes.is_empty() {
             let revision = step.take_place().revision;
-            let kept = Commit { unchanged: Vec::new(), present: Vec::new(), ..commit.clone() };
+            let (unchanged, present) = (Vec::new(), Vec::new());
+            let kept = Commit { unchanged, present, needs: None, ..commit.clone() };
             let record = Bytes::from(kept.encode_to_vec());
             // It is kept for seconds, and must not keep the message that it came in.
             let kept = Commit::decode(record.clone()).expect("it was encoded just now");
@@ -280,7 +281,8 @@ impl<E: Engine> Store<E> {
                 || !writes.any(|(earlier, write)| conflicts(commit, earlier, write))
                 || self.mutants.has("commits_despite_conflicts")
         };
-        let is_permitted = commit.auth_version == self.auth.version();
+        // Needs were judged before, by `Store::authorize`.
+        let is_permitted = commit.auth_version == self.auth.version() || commit.needs.is_some();
         is_recent && is_routed && has_leases && may_end && is_permitted && is_unopposed()
     }
 

@@ -11,15 +11,15 @@ use quorate_kv::store::Store;
 
 use crate::ask::{between, from, get, key as one};
 
-fn auth(store: &mut Store, command: AuthCommand) -> Result<(), Error> {
+pub(crate) fn auth(store: &mut Store, command: AuthCommand) -> Result<(), Error> {
     store.apply(&Command::Auth(command)).map(|_| ())
 }
 
-fn key_of_tokens() -> TokenKey {
+pub(crate) fn key_of_tokens() -> TokenKey {
     TokenKey(Bytes::from_static(b"a key"))
 }
 
-fn add_user(store: &mut Store, name: &str) -> Result<(), Error> {
+pub(crate) fn add_user(store: &mut Store, name: &str) -> Result<(), Error> {
     let password = Some(PasswordHash(format!("{name}'s")));
     auth(store, AuthCommand::AddUser { name: name.into(), password })
 }
@@ -28,7 +28,12 @@ fn grant_role(store: &mut Store, user: &str, role: &str) -> Result<(), Error> {
     auth(store, AuthCommand::GrantRole { user: user.into(), role: role.into() })
 }
 
-fn grant(store: &mut Store, role: &str, range: KeyRange, access: Access) -> Result<(), Error> {
+pub(crate) fn grant(
+    store: &mut Store,
+    role: &str,
+    range: KeyRange,
+    access: Access,
+) -> Result<(), Error> {
     let permission = Some(Permission { range, access });
     auth(store, AuthCommand::GrantPermission { role: role.into(), permission })
 }
@@ -41,7 +46,7 @@ fn revision(store: &Store) -> u64 {
 }
 
 /// A store in which authentication is enabled, and in which alice may read `[r, s)` and `[s, t)`, and write `[w, x)`.
-fn guarded(mutants: Mutants) -> Store {
+pub(crate) fn guarded(mutants: Mutants) -> Store {
     let mut store = Store::open(MemoryEngine::default(), mutants).unwrap();
     let steps = |store: &mut Store| -> Result<(), Error> {
         add_user(store, "root")?;
@@ -58,7 +63,7 @@ fn guarded(mutants: Mutants) -> Store {
     store
 }
 
-fn principal(store: &Store, user: &str) -> Principal {
+pub(crate) fn principal(store: &Store, user: &str) -> Principal {
     Principal { user: user.into(), checked_at: Some(revision(store)) }
 }
 
@@ -70,16 +75,16 @@ fn may(store: &Store, user: &str, command: &Command) -> bool {
     }
 }
 
-fn put(key: &'static str, prev_kv: bool, lease: i64) -> PutRequest {
+pub(crate) fn put(key: &'static str, prev_kv: bool, lease: i64) -> PutRequest {
     let (key, value, lease) = (key.into(), "v".into(), LeaseId(lease));
     PutRequest { key, value, lease, prev_kv, ignore_value: false, ignore_lease: false }
 }
 
-fn delete(range: KeyRange, prev_kv: bool) -> DeleteRangeRequest {
+pub(crate) fn delete(range: KeyRange, prev_kv: bool) -> DeleteRangeRequest {
     DeleteRangeRequest { range, prev_kv }
 }
 
-fn txn(success: Vec<Operation>, failure: Vec<Operation>) -> TxnRequest {
+pub(crate) fn txn(success: Vec<Operation>, failure: Vec<Operation>) -> TxnRequest {
     TxnRequest { compare: Vec::new(), success, failure }
 }
 

@@ -9,6 +9,7 @@ mod dumps;
 mod judged;
 mod model;
 mod model_check;
+mod needs;
 mod prepared;
 mod reads;
 mod snapshots;

@@ -147,6 +147,7 @@ impl<E: Engine> Node<E> {
         Ok(View {
             revision: store.revision(),
             compacted: store.compact_revision(),
+            level: store.level(),
             auth: store.auth().clone(),
             directory: self.slots.directory().clone(),
             members: root.raft().committed_membership().clone(),

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_kv::auth::{Access, Principal};
 use quorate_kv::error::Error as StoreError;
-use quorate_kv::ledger::{LeaseEnd, Span, Write};
+use quorate_kv::ledger::{LeaseEnd, Needs, Span, Write};
 use quorate_kv::request::{
     Command, KeyRange, LeaseId, LeaseRevokeResponse, LeaseStatus, Operation, Query, RangeEnd,
     Response, TxnRequest, after,
@@ -12,7 +12,7 @@ use quorate_kv::store::{Binding, Store};
 
 use super::messages::{BindingsWanted, Cursor, Kind};
 use super::tasks::{Context, View};
-use super::write::{commit_at_root, new_commit};
+use super::write::{authorize, commit_at_root, new_commit};
 use crate::error::Error;
 
 /// After so many conflicts the end of a lease names all keys. Then a holder that keeps binding new ones does not hold it up.
@@ -144,18 +144,16 @@ pub(super) async fn end(cx: &Context, ender: Ender<'_>, id: LeaseId) -> Result<R
     };
     cx.attempts(async |before| {
         let view = cx.view(true, Some(vec![id])).await?;
-        if !is_expiry
-            && let Some(judge) = judge(cx, &view, user, Some(&[id]), Access::Write).await?
-        {
-            judge.authorize(user, &Command::LeaseRevoke(id))?;
-        }
+        let mut commit = match is_expiry {
+            true => new_commit(&view, before, || Ok(Needs::default()))?,
+            false => authorize(cx, &view, user, &Command::LeaseRevoke(id), &[id], before).await?,
+        };
         // One that was renewed just in time has more than nothing left.
         let left = view.leases.get(&id).and_then(|lease| lease.left_seconds);
         if left.is_none_or(|left| is_expiry && left > 0) {
             return Err(StoreError::LeaseNotFound.into());
         }
         let (bound, are_all) = bindings(cx, &view, Some(id), Walk::Beginning).await?;
-        let mut commit = new_commit(&view, user, &[id]);
         let witness = bound.first().map(|(_, key)| key.clone());
         if let (Some((_, first)), Some((_, last))) = (bound.first(), bound.last()) {
             let range = match before {

@@ -14,7 +14,7 @@ use std::time::Duration;
 use quorate_core::{GroupId, Mutants, RequestId};
 use quorate_kv::auth::Principal;
 use quorate_kv::error::Error as StoreError;
-use quorate_kv::request::{Command, LeaseId, LeaseStatus, Response, Revision};
+use quorate_kv::request::{Command, LeaseId, LeaseStatus, Level, Response, Revision};
 use quorate_kv::store::{Allowance, AuthTable};
 use quorate_kv::wire;
 use quorate_protocols::consensus::raft::{self, Membership};
@@ -59,6 +59,7 @@ pub(super) enum Answer {
 pub(super) struct View {
     pub(super) revision: Revision,
     pub(super) compacted: Revision,
+    pub(super) level: Level,
     pub(super) auth: Arc<AuthTable>,
     pub(super) directory: Arc<Directory>,
     pub(super) members: Arc<Membership>,

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use bytes::{BufMut, Bytes};
+use prost::Message;
 use quorate_core::GroupId;
 use quorate_kv::auth::{Access, Principal};
 use quorate_kv::error::Error as StoreError;
-use quorate_kv::ledger::{Commit, LedgerCommand, Span, Stage, Write};
+use quorate_kv::ledger::{Commit, LedgerCommand, Needs, Span, Stage, Write};
 use quorate_kv::request::{
     Command, DeleteRangeRequest, KeyRange, LeaseId, Operation, PutRequest, Response, Revision,
     TxnRequest, TxnResponse,
@@ -17,6 +18,10 @@ use super::messages::Kind;
 use super::tasks::{Context, View};
 use super::{answer, leases, read};
 use crate::error::Error;
+use crate::levels::NEEDS;
+
+/// The most that needs add to an entry of root's log. A commit with more goes without them.
+const NEEDS_BYTES_MAX: usize = 1 << 20;
 
 /// The blocks that a transaction's conditions have chosen.
 pub(super) struct Plan<'a> {
@@ -116,7 +121,7 @@ pub(super) async fn write(
         .attempts(async |before| {
             let is_fresh = before > 0 || !is_blind;
             let view = cx.view(is_fresh, Some(leases::named_in(txn))).await?;
-            let (plan, commit) = match evaluate(cx, &view, user, command, txn).await {
+            let (plan, commit) = match evaluate(cx, &view, user, command, txn, before).await {
                 Err(Error::Store(_)) if !is_fresh => return Err(StoreError::Conflict.into()),
                 outcome => outcome?,
             };
@@ -136,16 +141,14 @@ async fn evaluate<'a>(
     user: Option<&Principal>,
     command: &Command,
     txn: &'a TxnRequest,
+    attempts_before: u32,
 ) -> Result<(Plan<'a>, Commit), Error> {
     let named = leases::named_in(txn);
-    if let Some(judge) = leases::judge(cx, view, user, Some(&named), Access::Write).await? {
-        judge.authorize(user, command)?;
-    }
+    let mut commit = authorize(cx, view, user, command, &named, attempts_before).await?;
     if matches!(command, Command::Put(put) if !view.has_lease(put.lease)) {
         // For a put alone, etcd says this before it looks for the key.
         return Err(StoreError::LeaseNotFound.into());
     }
-    let mut commit = new_commit(view, user, &named);
     let plan = Plan::make(cx, view, txn, &mut commit).await?;
     let operations = plan.operations();
     let mut changes = operations.iter().any(|operation| matches!(operation, Operation::Put(_)));
@@ -164,15 +167,42 @@ async fn evaluate<'a>(
     Ok((plan, commit))
 }
 
-/// A commit that assumes only that the user's permissions stay, also for these leases.
-pub(super) fn new_commit(view: &View, user: Option<&Principal>, leases: &[LeaseId]) -> Commit {
-    let judged = leases.iter().filter(|_| view.auth.restricts(user));
-    Commit {
+/// Refuses a command that the user may not make. Returns a commit that assumes only that the user's permissions stay, also for
+/// the leases that the command names.
+pub(super) async fn authorize(
+    cx: &Context,
+    view: &View,
+    user: Option<&Principal>,
+    command: &Command,
+    leases: &[LeaseId],
+    attempts_before: u32,
+) -> Result<Commit, Error> {
+    let judge = leases::judge(cx, view, user, Some(leases), Access::Write).await?;
+    if let Some(judge) = &judge {
+        judge.authorize(user, command)?;
+    }
+    let needs = || judge.map_or_else(|| Ok(Needs::everything()), |it| it.needs(user, command));
+    let mut commit = new_commit(view, attempts_before, needs)?;
+    if view.auth.restricts(user) {
+        commit.judged_leases = leases.iter().map(|lease| lease.0).collect();
+    }
+    Ok(commit)
+}
+
+/// A commit that was evaluated at a view. Users and roles seldom change, so a first attempt keeps root's entry short and counts
+/// on them as they are. A later one says what it needs: otherwise a stream of such changes would hold up every write.
+pub(super) fn new_commit(
+    view: &View,
+    attempts_before: u32,
+    needs: impl FnOnce() -> Result<Needs, StoreError>,
+) -> Result<Commit, Error> {
+    let needs = (attempts_before > 0 && view.level >= NEEDS).then(needs).transpose()?;
+    Ok(Commit {
         seen: view.revision.0,
         auth_version: view.auth.version(),
-        judged_leases: judged.map(|lease| lease.0).collect(),
+        needs: needs.filter(|needs| needs.encoded_len() <= NEEDS_BYTES_MAX),
         ..Commit::default()
-    }
+    })
 }
 
 /// What an operation may change.
@@ -223,7 +253,7 @@ pub(super) async fn commit_at_root(
     user: Option<&Principal>,
     commit: Commit,
 ) -> Result<Revision, Error> {
-    let user = user.filter(|_| !commit.judged_leases.is_empty());
+    let user = user.filter(|_| commit.needs.is_some() || !commit.judged_leases.is_empty());
     match cx.command(user, &Command::Ledger(LedgerCommand::Commit(Box::new(commit)))).await? {
         Response::Committed(revision) => Ok(revision),
         other => unreachable!("root has answered a commit with {other:?}"),

@@ -8,7 +8,7 @@ use quorate_core::{NodeId, RequestId};
 use quorate_kv::request::{
     Command, Compare, CompareTarget, KeyRange, Operation, Query, RangeRequest, Relation, TxnRequest,
 };
-use quorate_node::levels::RANGES;
+use quorate_node::levels::LEVEL;
 use quorate_node::ranges::RangesRequest;
 use quorate_node::service::{NodeResponse, RequestBody};
 use quorate_node::{DEFAULT_GROUP, Node};
@@ -95,7 +95,7 @@ pub fn measure(setup: Setup) -> Cost {
         cost: None,
         only: None,
     };
-    let outcome = simulate(&plan, RANGES, false, meter, |config| {
+    let outcome = simulate(&plan, LEVEL, false, meter, |config| {
         config.raft.append_bytes_max = 4 << 10;
         config.slot_shards_sleep_after = Some(10);
         config.placement.split_writes_per_second = setup.split_writes_per_second;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use quorate_core::{GroupId, Mutants, NodeId, RequestId};
 use quorate_kv::request::{Command, Response};
-use quorate_node::levels::RANGES;
+use quorate_node::levels::LEVEL;
 use quorate_node::ranges::RangesRequest;
 use quorate_node::service::{NodeResponse, RequestBody};
 use quorate_node::{DEFAULT_GROUP, Node};
@@ -37,7 +37,7 @@ pub fn run(detour: Detour, mutants: Mutants, seed: u64) -> Result<(), Failure> {
     let mut plan = Plan::calm(seed, &Bounds { nodes: 5, safety, liveness, ..Bounds::default() });
     plan.mix.network.in_order = true;
     let script = Script { detour, step: 0, looks: 0, cast: None, read: None, is_read: false };
-    let outcome = simulate(&plan, RANGES, false, script, |config| {
+    let outcome = simulate(&plan, LEVEL, false, script, |config| {
         config.raft.mutants = mutants;
         if detour == Detour::Cancelled {
             config.placement.down_after = Duration::from_secs(1);

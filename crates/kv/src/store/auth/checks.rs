@@ -1,88 +1,42 @@
 //! Checks whether a user may make a request.
-//!
-//! For a transaction, both blocks are checked, whichever is carried out. Otherwise a refusal would tell how the conditions came
-//! out.
-
-use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_engine::Engine;
 
+use super::demands::{self, Demand};
 use super::spans::Reach;
-use super::table::{Rights, only};
+use super::table::Rights;
 use crate::auth::{Access, AuthQuery, Denial, Principal};
 use crate::error::Error;
 use crate::ledger::LedgerCommand;
-use crate::request::{
-    Command, DeleteRangeRequest, LeaseId, Operation, PutRequest, Query, TxnRequest,
-};
-use crate::store::layout::live_key;
-use crate::store::{Allowance, AuthTable, Binding, Store};
-
-impl Store {
-    /// A store that has only these users and bound keys. It judges the requests of a sharded keyspace, whose users are in root
-    /// and whose keys are in the shards.
-    pub fn for_permissions(auth: Arc<AuthTable>, bindings: &[Binding]) -> Self {
-        let mut store = Store { auth, ..Store::in_memory() };
-        for (lease, key) in bindings {
-            store.rebind(key, LeaseId(0), *lease);
-            store.pending.set(live_key(key), Some(Bytes::new()));
-        }
-        store
-    }
-}
+use crate::request::{Command, LeaseId, Query};
+use crate::store::{Allowance, Store};
 
 impl<E: Engine> Store<E> {
     /// Refuses a command that the user may not make; every command without a user, while authentication is enabled.
     ///
     /// # Errors
-    /// `UserEmpty`, `AuthOldRevision` and `PermissionDenied`; `Storage` if the engine could not be read.
+    /// `UserEmpty`, `AuthOldRevision` and `PermissionDenied`; `Storage` if the engine could not be read. A commit gets
+    /// `Conflict` instead: its write is to be evaluated again.
     pub fn authorize(&self, principal: Option<&Principal>, command: &Command) -> Result<(), Error> {
-        if let Command::Ledger(command) = command {
-            return self.authorize_ledger(principal, command);
+        if let Command::Ledger(LedgerCommand::Commit(commit)) = command {
+            return self.authorize_commit(principal, commit).map_err(|_| Error::Conflict);
         }
-        let is_of_node =
-            matches!(command, Command::Tick(_) | Command::RaiseLevel(_) | Command::SetDirectory(_));
+        let is_of_node = matches!(
+            command,
+            Command::Tick(_)
+                | Command::RaiseLevel(_)
+                | Command::SetDirectory(_)
+                | Command::Ledger(_)
+        );
         if !self.auth.is_enabled() || is_of_node {
             return Ok(());
         }
         let rights = self.auth.rights(principal, self.mutants)?;
-        match command {
-            Command::Put(put) => self.authorize_put(rights, put),
-            Command::DeleteRange(delete) => self.authorize_delete(rights, delete),
-            Command::Txn(txn) => self.authorize_txn(rights, txn),
-            Command::LeaseRevoke(id) => self.authorize_unbinding(rights, *id),
-            Command::LeaseGrant(_)
-            | Command::LeaseRenew(_)
-            | Command::Tick(_)
-            | Command::RaiseLevel(_)
-            | Command::SetDirectory(_)
-            | Command::Ledger(_) => Ok(()),
-            Command::Compact(_) | Command::Auth(_) => Ok(rights.require_root()?),
+        if matches!(command, Command::Compact(_) | Command::Auth(_)) {
+            rights.require_root()?;
         }
-    }
-
-    /// A write of a sharded keyspace was judged when it was evaluated. That did not cover the keys which were bound since.
-    fn authorize_ledger(
-        &self,
-        principal: Option<&Principal>,
-        command: &LedgerCommand,
-    ) -> Result<(), Error> {
-        let (LedgerCommand::Commit(commit), Some(ledger)) = (command, &self.ledger) else {
-            return Ok(());
-        };
-        if commit.judged_leases.is_empty() {
-            return Ok(());
-        }
-        let rights = self.auth.rights(principal, self.mutants).map_err(|_| Error::Conflict)?;
-        for (_, write) in ledger.writes_after(commit.seen) {
-            if write.lease.is_some_and(|lease| commit.judged_leases.contains(&lease)) {
-                rights
-                    .require_write(&write.span.range(), self.mutants)
-                    .map_err(|_| Error::Conflict)?;
-            }
-        }
-        Ok(())
+        demands::of_command(command, self.mutants, &mut |demand| self.meet(rights, demand))
     }
 
     /// Refuses a query that the user may not make.
@@ -101,7 +55,9 @@ impl<E: Engine> Store<E> {
         let rights = self.auth.rights(principal, self.mutants)?;
         match query {
             Query::Range(range) => Ok(rights.require_read(&range.range, self.mutants)?),
-            Query::Txn(txn) => self.authorize_txn(rights, txn),
+            Query::Txn(txn) => {
+                demands::of_txn(txn, self.mutants, &mut |demand| self.meet(rights, demand))
+            }
             Query::LeaseStatus { id, keys: true } => {
                 self.authorize_bound(rights, Access::Read, *id)
             }
@@ -132,50 +88,12 @@ impl<E: Engine> Store<E> {
         }
     }
 
-    fn authorize_put(&self, rights: Rights<'_>, put: &PutRequest) -> Result<(), Error> {
-        let key = only(&put.key);
-        rights.require_write(&key, self.mutants)?;
-        if put.prev_kv && !self.mutants.has("auth_ignores_prev_kv") {
-            rights.require_read(&key, self.mutants)?;
+    fn meet(&self, rights: Rights<'_>, demand: Demand<'_>) -> Result<(), Error> {
+        match demand {
+            Demand::Read(range) => Ok(rights.require_read(range, self.mutants)?),
+            Demand::Write(range) => Ok(rights.require_write(range, self.mutants)?),
+            Demand::Unbind(id) => self.authorize_unbinding(rights, id),
         }
-        if put.lease != LeaseId(0) {
-            // Its end would delete what this one may not write, and could not be brought about.
-            self.authorize_unbinding(rights, put.lease)?;
-        }
-        Ok(())
-    }
-
-    fn authorize_delete(
-        &self,
-        rights: Rights<'_>,
-        delete: &DeleteRangeRequest,
-    ) -> Result<(), Error> {
-        rights.require_write(&delete.range, self.mutants)?;
-        if delete.prev_kv && !self.mutants.has("auth_ignores_prev_kv") {
-            rights.require_read(&delete.range, self.mutants)?;
-        }
-        Ok(())
-    }
-
-    fn authorize_txn(&self, rights: Rights<'_>, txn: &TxnRequest) -> Result<(), Error> {
-        if !self.mutants.has("auth_ignores_conditions") {
-            for compare in &txn.compare {
-                rights.require_read(&compare.range, self.mutants)?;
-            }
-        }
-        for operation in txn.success.iter().chain(&txn.failure) {
-            match operation {
-                Operation::Range(range) => rights.require_read(&range.range, self.mutants)?,
-                Operation::Put(put) => self.authorize_put(rights, put)?,
-                Operation::DeleteRange(delete) => self.authorize_delete(rights, delete)?,
-                Operation::Txn(nested) => {
-                    if !self.mutants.has("auth_ignores_nested_operations") {
-                        self.authorize_txn(rights, nested)?;
-                    }
-                }
-            }
-        }
-        Ok(())
     }
 
     /// Refuses a user that may not write all keys that are bound to a lease.

@@ -16,14 +16,16 @@
 //!
 //! All of it is in memory too, for checks, and as an immutable table for watches.
 //!
-//! `checks.rs` finds the permissions that a request needs; the rules are etcd's. Departures, where etcd 3.5 checks too
+//! `demands.rs` finds the permissions that a request needs; the rules are etcd's. Departures, where etcd 3.5 checks too
 //! little: nested transactions, `prev_kv` of puts in transactions, and leases that are attached there are checked;
 //! a compaction needs the role `root`; only a user may grant a lease; to renew one, the user must be allowed to write its keys,
 //! and to list all leases, to read the keys of all.
 
 mod checks;
+mod demands;
 mod dump;
 mod records;
+mod sharded;
 mod spans;
 mod table;
 
