@@ -104,6 +104,7 @@ scenarios! {
     a_recovering_member_stands_in_though_it_has_heard_of_no_commit,
     a_leader_removes_itself,
     two_changes_in_flight_are_refused,
+    a_new_leader_does_not_count_on_a_member_that_has_not_answered,
     a_joint_change_replaces_two_members,
     a_joint_vote_needs_both_majorities,
     a_change_that_is_truncated_rolls_back,

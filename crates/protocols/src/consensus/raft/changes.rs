@@ -477,6 +477,9 @@ impl Raft {
         if before != after && !changed.has_majority(|node| self.is_active(config, node)) {
             return Err(Refusal::NoQuorum);
         }
+        if before != after && !changed.has_majority(|node| self.is_following(config, node)) {
+            return Err(Refusal::TermNotOpen);
+        }
         if before.symmetric_difference(&after).count() > 1 {
             let outgoing = &self.memberships.newest().members;
             let voters = outgoing.iter().filter(|(node, _)| before.contains(node));
@@ -490,12 +493,19 @@ impl Raft {
         self.commit < self.memberships.newest_index() || self.memberships.newest().is_joint()
     }
 
-    /// Leader: whether a node was heard lately.
+    /// Leader: whether a node was heard lately. A new leader assumes that of all, until it has looked twice for its majority.
     pub fn is_active(&self, config: &Config, node: NodeId) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         node == config.me
             || leader.changes.active.contains(&node)
             || leader.progress.get(&node).is_some_and(Progress::has_answered)
+    }
+
+    /// Leader: whether a node was heard lately, and has acknowledged entries in this term. Nothing is assumed here, so this is
+    /// what to ask before a step that can't be undone.
+    pub fn is_following(&self, config: &Config, node: NodeId) -> bool {
+        self.is_active(config, node)
+            && (node == config.me || self.acknowledged(node).is_some_and(|index| index > Index(0)))
     }
 
     /// Leader: whether a node holds nearly everything, and did at the last look.
