@@ -132,7 +132,7 @@ impl<E: Engine> Shard<E> {
         if node == config.raft.me {
             return info.announced_in(self.raft().boot());
         }
-        match self.raft().is_active(&config.raft, node) {
+        match self.raft().is_following(&config.raft, node) {
             true => info.announced_in(self.raft().known_boot(node)),
             false => Level(0),
         }

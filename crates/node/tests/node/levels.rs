@@ -12,7 +12,9 @@ use quorate_node::error::Error;
 use quorate_node::members::MemberInfo;
 use quorate_node::service::{MemberChange, NodeRequest, NodeResponse, RequestBody};
 use quorate_node::{Config, Durable, Timer};
-use quorate_protocols::consensus::raft::{self, Handshake, Membership, Message, Outcome, Record};
+use quorate_protocols::consensus::raft::{
+    self, Handshake, Membership, Message, Outcome, Record, Term,
+};
 
 use super::{Deeds, Driven, GROUPS, put_of};
 
@@ -115,6 +117,27 @@ fn a_node_that_went_back_to_an_earlier_version_keeps_the_level_from_being_raised
     assert!(raises(&mut node, 6), "it was upgraded again");
     let mut bug = went_back(Mutants::only("announcements_outlive_their_run"));
     assert!(raises(&mut bug, 4), "the mutant is not noticed");
+}
+
+#[test]
+fn a_new_leader_raises_no_level_while_a_member_is_down() {
+    let mut node = leader(Mutants::NONE);
+    for member in 1..=3 {
+        announce(&mut node, member, NodeId(member), 1);
+    }
+    let handshake = Handshake { incarnation: 0, boot: 1, known: 0 };
+    let deposed = Message::Appended { term: Term(2), round: 0, outcome: Outcome::Stale, handshake };
+    node.hear(NodeId(2), GROUPS[0], deposed);
+    node.fire(Timer::Group(GROUPS[0], raft::Timer::Election));
+    for is_pre in [true, false] {
+        node.settle();
+        let vote = Message::Vote { term: Term(3), is_pre, is_granted: true, handshake };
+        node.hear(NodeId(2), GROUPS[0], vote);
+    }
+    acknowledge(&mut node, NodeId(2), 1);
+    assert!(!raises(&mut node, 4), "the third member may have gone back");
+    acknowledge(&mut node, NodeId(3), 1);
+    assert!(raises(&mut node, 5));
 }
 
 #[test]
