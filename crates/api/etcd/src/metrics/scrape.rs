@@ -11,6 +11,7 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use quorate_core::NodeId;
 use quorate_frontend::process_stats::ProcessStats;
+use quorate_node::levels::LEVEL;
 use quorate_node::service::Role;
 use quorate_runtime::metrics::{Durations, PeerBytes};
 
@@ -283,6 +284,8 @@ fn levels(shown: &Shown<'_>) -> Vec<(&'static str, &'static str, i64)> {
             "Health checks that failed",
             level(counters.health_checks_failed.load(Relaxed)),
         ),
+        ("quorate_feature_level", "The cluster's feature level", status.level.0.into()),
+        ("quorate_feature_level_known", "The highest that this version knows", LEVEL.0.into()),
         ("quorate_raft_term", "The term of the node's replica", level(status.term)),
         (
             "quorate_client_connections",
