@@ -41,7 +41,7 @@ pub(crate) fn next_change(
     // Silent ones go first, since the others may be needed for a majority. The leader goes last.
     let former = members.members.keys().copied().filter(|node| shard.nodes().all(|n| n != *node));
     let former =
-        former.min_by_key(|node| (raft.is_active(&config.raft, *node), *node == config.raft.me));
+        former.min_by_key(|node| (raft.is_following(&config.raft, *node), *node == config.raft.me));
     match (missing, learner, former) {
         (Some(node), ..) => Next::Change(Change::AddLearner { node, context: note(version) }),
         (_, Some(node), _) if root.get(node).is_none() => Next::Wait,

@@ -14,7 +14,8 @@
 //!   it lacked no more than [`Config::caught_up_within`] entries at the leader's last look for its majority, and has
 //!   answered and lacks no more now. One that never answered under the incarnation that is named may be gone, or live
 //!   another: its vote would have to be waited for, and it could be for ever;
-//! - what would leave no majority of those that the leader has heard lately.
+//! - what would leave no majority of those that the leader has heard lately, and that hold the first entry of its term.
+//!   A member that died a moment ago still counts.
 //!
 //! A leader that is no voter any more leads until the entry that says so is committed, without counting itself, and then
 //! hands over (thesis §4.2.2). Those that leave are sent the log for one or two election timeouts more, so that they
@@ -477,7 +478,9 @@ impl Raft {
         if before != after && !changed.has_majority(|node| self.is_active(config, node)) {
             return Err(Refusal::NoQuorum);
         }
-        if before != after && !changed.has_majority(|node| self.is_following(config, node)) {
+        let is_open = changed.has_majority(|node| self.is_following(config, node))
+            || config.mutants.has("changes_before_first_commit");
+        if before != after && !is_open {
             return Err(Refusal::TermNotOpen);
         }
         if before.symmetric_difference(&after).count() > 1 {
@@ -501,11 +504,13 @@ impl Raft {
             || leader.progress.get(&node).is_some_and(Progress::has_answered)
     }
 
-    /// Leader: whether a node was heard lately, and has acknowledged entries in this term. Nothing is assumed here, so this is
-    /// what to ask before a step that can't be undone.
+    /// Leader: whether a node was heard lately, and holds the first entry of this term. A new leader does not assume that, so
+    /// this is what to ask before a step that can't be undone.
     pub fn is_following(&self, config: &Config, node: NodeId) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        let is_in_term = |progress: &Progress| progress.matched() >= leader.opened_at;
         self.is_active(config, node)
-            && (node == config.me || self.acknowledged(node).is_some_and(|index| index > Index(0)))
+            && (node == config.me || leader.progress.get(&node).is_some_and(is_in_term))
     }
 
     /// Leader: whether a node holds nearly everything, and did at the last look.

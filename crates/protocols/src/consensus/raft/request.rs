@@ -55,7 +55,7 @@ pub enum Refusal {
     AlreadyThere,
     /// Another change, or a transfer of leadership, is under way.
     ChangeUnderWay,
-    /// The leader has not committed an entry of its own term yet, or too few of those who would vote have answered in it.
+    /// The leader has not committed an entry of its own term yet, or too few of those who would vote hold one.
     TermNotOpen,
     /// No voter would be left.
     LastVoter,
