@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 
 use quorate_core::NodeId;
 use quorate_kv::error::Error as StoreError;
-use quorate_kv::request::Level;
 use quorate_node::error::Error;
 use quorate_node::service::{Alarm, Member, MemberChange, Status};
 use quorate_runtime::Metrics;
@@ -156,7 +155,7 @@ impl Maintenance {
         let mut leader_log = LeaderLog::new(self.me, self.election_timeout, Instant::now());
         let mut member_log = MemberLog::default();
         let mut trouble = Trouble::default();
-        let (mut announced_at, mut level) = (None, Level(0));
+        let (mut announced_at, mut level) = (None, None);
         let began = Instant::now();
         let mut compactor = self.auto_compaction.map(|how| Compactor::new(how, Duration::ZERO));
         loop {
@@ -180,9 +179,9 @@ impl Maintenance {
                 _ => {}
             }
             was_receiving = status.is_receiving_snapshot;
-            if std::mem::replace(&mut level, status.level) < status.level {
+            if level.replace(status.level).is_some_and(|before| before < status.level) {
                 info!(
-                    level = level.0,
+                    level = status.level.0,
                     "the cluster has come to this feature level; no member can go back to a version that does not know it"
                 );
             }
