@@ -39,6 +39,7 @@ class Nodes:
     """Three nodes, and a stock client."""
 
     def __init__(self, binary, etcdctl, directories):
+        self.binary = binary
         self.etcdctl = etcdctl
         self.base = free_base_port()
         self.processes = []
@@ -137,6 +138,9 @@ def one_is_full(nodes, disk, acknowledged):
     until("every node lists its alarm", lambda: all("NOSPACE" in nodes.ask(k, "alarm", "list")[1] for k in range(NODES)))
     demand("it answers linearizable reads", nodes.ask(0, "get", acknowledged[0], "--keys-only")[0])
     until("the others take writes", lambda: nodes.put(1, "by another")[0] and nodes.put(2, "by another")[0])
+    endpoints = ",".join(f"127.0.0.1:{nodes.port(k)}" for k in range(NODES))
+    done = subprocess.run([nodes.binary, "put", "passed on", "v", "--endpoints", endpoints], capture_output=True, text=True)
+    demand("`quorate put` goes on from the full node to the next", done.returncode == 0, done.stderr)
     filler.unlink()
     until("it takes writes again by itself", lambda: nodes.put(0, "again")[0])
     until("the alarm is gone", lambda: not any("NOSPACE" in nodes.ask(k, "alarm", "list")[1] for k in range(NODES)))

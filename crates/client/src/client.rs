@@ -43,20 +43,24 @@ impl Default for Options {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Repeat {
     Harmless,
+    /// It may, but a full node refuses it.
+    HarmlessButTakesSpace,
     OnlyIfItDidNotHappen,
 }
 
 struct Node {
     endpoint: Endpoint,
     channel: Channel,
-    /// Whether it answered when it was last asked.
-    has_answered: AtomicBool,
+    /// Whether its status was [`Standing::Able`], and it has neither failed nor lacked space since.
+    is_able: AtomicBool,
 }
 
 /// What a node says before it is asked to change anything.
 enum Standing {
     /// It can be asked.
     Able,
+    /// It may refuse: a node that has raised `NOSPACE` changes only what takes no space, and a learner of etcd changes nothing.
+    Limited,
     /// It waits for a leader, and changes nothing until there is one.
     Leaderless,
     /// It has not said anything in time: it hangs, or is slow.
@@ -110,7 +114,7 @@ impl Client {
             .map(|endpoint| Node {
                 endpoint: endpoint.clone(),
                 channel: endpoint.channel(options.connect_timeout),
-                has_answered: AtomicBool::new(false),
+                is_able: AtomicBool::new(false),
             })
             .collect();
         let Options { connect_timeout, timeout } = options;
@@ -284,24 +288,35 @@ impl Client {
         let nodes = self.0.nodes.len();
         let first = self.preferred();
         // A write that was sent to a hanging node can't be taken back. So a node that may hang is asked for its status first.
-        let is_checked = nodes > 1 && repeat == Repeat::OnlyIfItDidNotHappen;
+        // A full node must be found out beforehand too: etcd applies the write that it refuses for exceeding its quota.
+        let is_checked = nodes > 1 && repeat != Repeat::Harmless;
         // Each has a part of its time for that at first, and the rest only if no other can answer.
         let at_first = self.0.connect_timeout.min(self.0.timeout);
         let patience = is_checked.then(|| (at_first, self.0.timeout - at_first));
         let mut candidates: VecDeque<(usize, Option<(Duration, Duration)>)> =
             (0..nodes).map(|step| ((first + step) % nodes, patience)).collect();
-        let mut silent = VecDeque::new();
+        let (mut limited, mut leaderless, mut silent) =
+            (VecDeque::new(), VecDeque::new(), VecDeque::new());
         let mut failures = Vec::new();
-        while let Some((index, patience)) = candidates.pop_front().or_else(|| silent.pop_front()) {
+        while let Some((index, patience)) = candidates
+            .pop_front()
+            .or_else(|| limited.pop_front())
+            .or_else(|| leaderless.pop_front())
+            .or_else(|| silent.pop_front())
+        {
             let node = &self.0.nodes[index];
             if let Some((patience, rest)) = patience
-                && !node.has_answered.load(Ordering::Relaxed)
+                && !node.is_able.load(Ordering::Relaxed)
             {
                 match self.standing(index, patience).await {
-                    Standing::Able => {}
+                    Standing::Able => node.is_able.store(true, Ordering::Relaxed),
+                    Standing::Limited => {
+                        limited.push_back((index, None));
+                        continue;
+                    }
                     Standing::Leaderless => {
                         // If all are, there may be a leader soon.
-                        candidates.push_back((index, None));
+                        leaderless.push_back((index, None));
                         continue;
                     }
                     Standing::Silent(_) if !rest.is_zero() => {
@@ -316,14 +331,16 @@ impl Client {
             }
             let error = match self.attempt_within(timeout, index, &operation).await {
                 Ok(answer) => {
-                    node.has_answered.store(true, Ordering::Relaxed);
                     self.0.preferred.store(index, Ordering::Relaxed);
                     return Ok(answer);
                 }
                 Err(error) => error,
             };
-            node.has_answered.store(!error.is_about_the_endpoint(), Ordering::Relaxed);
-            let may_repeat = repeat == Repeat::Harmless || error.outcome() == Outcome::DidNotHappen;
+            if error.is_about_the_endpoint() || error.is_lack_of_space() {
+                node.is_able.store(false, Ordering::Relaxed);
+            }
+            let may_repeat =
+                repeat != Repeat::OnlyIfItDidNotHappen || error.outcome() == Outcome::DidNotHappen;
             if nodes == 1 || !may_repeat || !error.is_about_the_endpoint() {
                 return Err(error);
             }
@@ -332,10 +349,11 @@ impl Client {
         Err(ClientError::AllFailed(failures))
     }
 
-    /// Finds out whether a node answers in time and has a leader. Nothing is changed.
+    /// Finds out whether a node answers in time, and has a leader and space. Nothing is changed.
     async fn standing(&self, index: usize, within: Duration) -> Standing {
         match self.attempt_within(Some(within), index, status).await {
             Ok(status) if status.leader == 0 => Standing::Leaderless,
+            Ok(status) if status.is_learner || is_full(&status) => Standing::Limited,
             Err(ClientError::Uncertain { endpoint, message }) => {
                 Standing::Silent(ClientError::Unreachable { endpoint, reason: message })
             }
@@ -445,6 +463,13 @@ impl Client {
 
 async fn status(connection: Connection) -> Result<Response<StatusResponse>, Status> {
     MaintenanceClient::new(connection).status(StatusRequest::default()).await
+}
+
+/// Whether the node itself has raised the alarm `NOSPACE`. Its status lists the alarms of all members.
+fn is_full(status: &StatusResponse) -> bool {
+    let Some(header) = &status.header else { return false };
+    let own_alarm = format!("memberID:{} alarm:NOSPACE", header.member_id);
+    status.errors.iter().any(|error| error.trim() == own_alarm)
 }
 
 /// A backup that is being received.

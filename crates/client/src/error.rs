@@ -97,6 +97,11 @@ impl ClientError {
         )
     }
 
+    /// Whether a full disk or the quota was the reason.
+    pub(crate) fn is_lack_of_space(&self) -> bool {
+        matches!(self, ClientError::Refused { message, .. } if message == "etcdserver: mvcc: database space exceeded")
+    }
+
     /// The same of an operation that changes nothing: it does not matter whether it happened.
     pub(crate) fn of_a_question(self) -> Self {
         match self {

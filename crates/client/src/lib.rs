@@ -2,11 +2,12 @@
 //!
 //! A [`Client`] has one connection to each endpoint. It is opened when it is first needed, and again when it has broken. If
 //! an endpoint cannot serve an operation, the client tries the next one, **but only if the operation cannot happen twice**:
-//! always for a read, and for a write only if it certainly *did not* happen. So before the client sends a write to an
-//! endpoint that has not answered yet, or did not answer the last time, it asks for the endpoint's status. An endpoint that
-//! hangs never gets the write, and one without a leader gets it only if no other endpoint has a leader. All other failures
-//! end in a [`ClientError`] whose [`outcome`](ClientError::outcome) says whether the caller may repeat the operation
-//! blindly.
+//! always for a read, and for a write only if it certainly *did not* happen. All other failures end in a
+//! [`ClientError`] whose [`outcome`](ClientError::outcome) says whether the caller may repeat the operation blindly.
+//!
+//! With several endpoints, the client asks one for its status before the first write there, and again after a failure or a
+//! refusal for lack of space. An endpoint that hangs does not get the write. Voters with a leader and with space come first,
+//! then full nodes and learners, then nodes without a leader.
 //!
 //! What must never live here: a retry that hides an unknown outcome, or any output.
 //!

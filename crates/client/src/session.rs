@@ -34,7 +34,7 @@ impl Client {
         Box::pin(async move {
             let ttl = i64::try_from(ttl.as_secs().max(1)).unwrap_or(i64::MAX);
             let request = LeaseGrantRequest { ttl, id: 0 };
-            let grant = self.call(Repeat::Harmless, |channel| async move {
+            let grant = self.call(Repeat::HarmlessButTakesSpace, |channel| async move {
                 LeaseClient::new(channel).lease_grant(request).await
             });
             grant.await

@@ -1,7 +1,7 @@
 //! What the client does when an endpoint fails, against servers that fail on purpose.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use quorate_api_etcd::{Face, FaceConfig};
@@ -11,14 +11,21 @@ use quorate_core::NodeId;
 use quorate_kv::auth::{AuthAnswer, AuthResponse};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{
-    Command, DeleteRangeResponse, PutResponse, Query, RangeResponse, Response, Revision,
+    Command, DeleteRangeResponse, LeaseGrantResponse, LeaseId, PutResponse, Query, RangeResponse,
+    Response, Revision,
 };
 use quorate_node::error::Error;
-use quorate_node::service::{Members, NodeRequest, NodeResponse, RequestBody, Role, Status};
+use quorate_node::members::MemberInfo;
+use quorate_node::service::{
+    Alarm, Member, Members, NodeRequest, NodeResponse, RequestBody, Role, Status,
+};
 use quorate_node::stats::Stats;
 use quorate_runtime::Handle;
 use tokio::io::{AsyncReadExt, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream, UnixListener};
+
+/// The member id of every node here.
+const OWN: NodeId = NodeId(1 << 20);
 
 /// A node behind a real face that answers everything alike, and counts what it was asked.
 #[derive(Clone)]
@@ -26,19 +33,42 @@ struct Node {
     asked: Arc<AtomicUsize>,
     refusal: Option<Error>,
     leader: Option<NodeId>,
+    is_learner: bool,
     takes: Duration,
+    /// The member that the alarm for a full disk names, while it is raised.
+    full_member: NodeId,
+    is_alarm_raised: Arc<AtomicBool>,
 }
 
 impl Node {
     /// Finds, writes or removes nothing, with success.
     fn serving() -> Self {
         let leader = Some(NodeId(1));
-        Node { asked: Arc::default(), refusal: None, leader, takes: Duration::ZERO }
+        Node {
+            asked: Arc::default(),
+            refusal: None,
+            leader,
+            is_learner: false,
+            takes: Duration::ZERO,
+            full_member: OWN,
+            is_alarm_raised: Arc::default(),
+        }
     }
 
     /// As [`Node::serving`], but its status says that it has no leader.
     fn leaderless() -> Self {
         Node { leader: None, ..Node::serving() }
+    }
+
+    /// Refuses puts, and says why in its status.
+    fn full() -> Self {
+        let node = Node::serving();
+        node.raise_alarm();
+        node
+    }
+
+    fn raise_alarm(&self) {
+        self.is_alarm_raised.store(true, Ordering::SeqCst);
     }
 
     fn refusing(refusal: Error) -> Self {
@@ -53,7 +83,7 @@ impl Node {
         if matches!(request.body, RequestBody::Status) {
             return NodeResponse::Status(Status {
                 role: Role::Follower,
-                is_learner: false,
+                is_learner: self.is_learner,
                 log_base: 0,
                 is_counted: true,
                 incarnation: 0,
@@ -81,8 +111,12 @@ impl Node {
                 announcement: None,
             });
         }
+        let is_alarm_raised = self.is_alarm_raised.load(Ordering::SeqCst);
         if matches!(request.body, RequestBody::Members { .. }) {
-            return NodeResponse::Members(Ok(Members { term: 3, members: Vec::new() }));
+            let alarm_numbers = Vec::from_iter(is_alarm_raised.then_some(Alarm::DiskFull.number()));
+            let info = MemberInfo { alarm_numbers, ..MemberInfo::default() };
+            let members = vec![Member { node: self.full_member, is_learner: false, info }];
+            return NodeResponse::Members(Ok(Members { term: 3, members }));
         }
         let revision = Revision(7);
         if matches!(request.body, RequestBody::Query { query: Query::Auth(_), .. }) {
@@ -92,8 +126,20 @@ impl Node {
         }
         self.asked.fetch_add(1, Ordering::SeqCst);
         let done = match &request.body {
+            RequestBody::Command(Command::Put(_) | Command::LeaseGrant(_))
+                if is_alarm_raised && self.full_member == OWN =>
+            {
+                return NodeResponse::Done { term: 1, outcome: Err(Error::NoSpace) };
+            }
             RequestBody::Command(Command::Put(_)) => {
                 Response::Put(PutResponse { revision, prev_kv: None })
+            }
+            RequestBody::Command(Command::LeaseGrant(_)) => {
+                Response::LeaseGrant(LeaseGrantResponse {
+                    revision,
+                    id: LeaseId(1),
+                    ttl_seconds: 60,
+                })
             }
             RequestBody::Command(_) => {
                 let prev_kvs = Vec::new();
@@ -112,8 +158,7 @@ impl Node {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoint = listener.local_addr().unwrap().to_string().parse().unwrap();
         let (handle, mut questions) = Handle::channel();
-        let face =
-            Face::new(FaceConfig::new(1, NodeId(1 << 20)), handle.clone(), handle, Arc::default());
+        let face = Face::new(FaceConfig::new(1, OWN), handle.clone(), handle, Arc::default());
         tokio::spawn(quorate_api_etcd::serve(listener, Arc::new(face), std::future::pending()));
         let node = self.clone();
         tokio::spawn(async move {
@@ -242,6 +287,64 @@ async fn a_write_goes_to_a_node_without_a_leader_only_if_no_other_has_one() {
     assert_eq!((first.asked(), second.asked()), (0, 1));
     client(&[endpoints[0].clone(), nobody().await]).put(PutRequest::default()).await.unwrap();
     assert_eq!(first.asked(), 1, "it may find a leader while the write waits");
+}
+
+#[tokio::test]
+async fn a_write_goes_to_a_full_node_only_if_no_other_has_space() {
+    // Every node lists the alarm of the full one.
+    let (first, second) = (Node::full(), Node { full_member: NodeId(5), ..Node::full() });
+    let endpoints = [first.listen().await, second.listen().await];
+    client(&endpoints).put(PutRequest::default()).await.unwrap();
+    assert_eq!((first.asked(), second.asked()), (0, 1));
+
+    let client = client(&[endpoints[0].clone(), Node::full().listen().await]);
+    let error = client.put(PutRequest::default()).await.unwrap_err();
+    assert!(matches!(error, ClientError::Refused { .. }), "{error}");
+    assert!(error.to_string().ends_with("database space exceeded"), "{error}");
+}
+
+#[tokio::test]
+async fn a_read_does_not_hide_that_a_node_is_full() {
+    let (first, second) = (Node::full(), Node::serving());
+    let client = client(&[first.listen().await, second.listen().await]);
+    client.range(RangeRequest::default()).await.unwrap();
+    client.put(PutRequest::default()).await.unwrap();
+    assert_eq!((first.asked(), second.asked()), (1, 1));
+}
+
+#[tokio::test]
+async fn a_lease_is_granted_by_a_node_that_has_space() {
+    let (first, second) = (Node::full(), Node::serving());
+    let client = client(&[first.listen().await, second.listen().await]);
+    client.grant_lease(Duration::from_secs(60)).await.unwrap();
+    assert_eq!((first.asked(), second.asked()), (0, 1));
+}
+
+#[tokio::test]
+async fn a_deletion_does_not_leave_a_full_node_for_a_learner() {
+    let (first, second) = (Node::full(), Node { is_learner: true, ..Node::serving() });
+    let client = client(&[first.listen().await, second.listen().await]);
+    client.delete_range(DeleteRangeRequest::default()).await.unwrap();
+    assert_eq!((first.asked(), second.asked()), (1, 0));
+}
+
+#[tokio::test]
+async fn a_deletion_goes_to_a_full_node_before_one_without_a_leader() {
+    let (first, second) = (Node::leaderless(), Node::full());
+    let client = client(&[first.listen().await, second.listen().await]);
+    client.delete_range(DeleteRangeRequest::default()).await.unwrap();
+    assert_eq!((first.asked(), second.asked()), (0, 1));
+}
+
+#[tokio::test]
+async fn a_client_leaves_a_node_that_has_become_full() {
+    let (first, second) = (Node::serving(), Node::serving());
+    let client = client(&[first.listen().await, second.listen().await]);
+    client.put(PutRequest::default()).await.unwrap();
+    first.raise_alarm();
+    client.put(PutRequest::default()).await.unwrap_err();
+    client.put(PutRequest::default()).await.unwrap();
+    assert_eq!((first.asked(), second.asked()), (2, 1));
 }
 
 #[tokio::test]
