@@ -26,7 +26,7 @@ use crate::endpoints::EndpointArgs;
 use crate::error::CliError;
 
 /// What a shell adds to the number of the signal that ended a command.
-const SIGNALED: i32 = 128;
+pub(crate) const SIGNALED: i32 = 128;
 
 /// A wait that fails sooner than this counts as having failed immediately.
 const AT_ONCE: Duration = Duration::from_secs(1);

@@ -3,11 +3,11 @@
 //! A file is written under a temporary name, checked against its digest, made durable, and only then renamed.
 
 mod file;
+mod part;
 mod restore;
 
 use std::fs::File;
-use std::io::{self, IsTerminal, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -81,13 +81,10 @@ pub(crate) fn run(args: SnapshotArgs) -> Result<(), CliError> {
 }
 
 async fn save(client: &Client, args: &SaveArgs) -> Result<(), CliError> {
-    let mut part = args.file.clone().into_os_string();
-    part.push(".part");
-    let part = PathBuf::from(part);
+    let part = part::path_for(&args.file);
     let outcome = receive(client, args, &part).await;
     if outcome.is_err() {
-        // What is there of it is of no use; if it cannot be removed, it says by its name what it is.
-        let _ = std::fs::remove_file(&part);
+        part::remove(&part);
     }
     outcome
 }
@@ -95,7 +92,7 @@ async fn save(client: &Client, args: &SaveArgs) -> Result<(), CliError> {
 async fn receive(client: &Client, args: &SaveArgs, part: &Path) -> Result<(), CliError> {
     let mut snapshot = client.snapshot().await?;
     let failed = |action| move |error| CliError::File { action, path: part.into(), error };
-    let mut file = create_private(part).map_err(failed("create"))?;
+    let mut file = part::create(part).map_err(failed("create"))?;
     let mut progress = Progress::new();
     while let Some(piece) = snapshot.next().await? {
         file.write_all(&piece.blob).map_err(failed("write"))?;
@@ -114,13 +111,6 @@ async fn receive(client: &Client, args: &SaveArgs, part: &Path) -> Result<(), Cl
         error,
     })?;
     print(&found.shown(&args.file, args.json))
-}
-
-/// A new file that other users cannot read: a backup holds all values, and the hashes of passwords.
-fn create_private(path: &Path) -> io::Result<File> {
-    // An interrupted run may have left one with other permissions. If it stays, the creation fails.
-    let _ = std::fs::remove_file(path);
-    File::options().write(true).create_new(true).mode(0o600).open(path)
 }
 
 /// How far a backup is, for a terminal.

@@ -10,6 +10,8 @@ mod corruption;
 mod founding;
 mod frames;
 mod gateway;
+#[cfg(target_os = "linux")]
+mod interrupted_backup;
 mod lock;
 mod log_ends;
 mod long_reads;
