@@ -47,7 +47,7 @@ struct Receiving<S: StateMachine> {
 }
 
 impl<S: StateMachine> Sending<S> {
-    /// The chunk with this number, which must be the next one or one of the last.
+    /// The chunk with this number, if it is the next one or one of the last.
     fn chunk(&mut self, number: u64) -> Result<Option<Chunk>, EngineError> {
         if S::Outgoing::chunk_at(&self.reader.mark()) != number {
             let Some(mark) = self.marks.iter().find(|mark| S::Outgoing::chunk_at(mark) == number)
@@ -57,11 +57,12 @@ impl<S: StateMachine> Sending<S> {
             self.reader.rewind(mark.clone());
             self.marks.retain(|mark| S::Outgoing::chunk_at(mark) < number);
         }
-        self.marks.push_back(self.reader.mark());
+        let mark = self.reader.mark();
+        let Some(bytes) = self.reader.read()? else { return Ok(None) };
+        self.marks.push_back(mark);
         if self.marks.len() > MARKS_MAX {
             self.marks.pop_front();
         }
-        let Some(bytes) = self.reader.read()? else { return Ok(None) };
         Ok(Some(Chunk { number, bytes, is_last: self.reader.is_over() }))
     }
 }
@@ -114,13 +115,16 @@ impl<S: StateMachine> Replica<S> {
         if snapshot.is_none() {
             return self.offer(config, peer, effects, out);
         }
-        let Some(going) = self.transfers.outgoing.get_mut(&peer) else { return false };
-        match going.chunk(number) {
+        match self.transfers.outgoing.get_mut(&peer).map_or(Ok(None), |going| going.chunk(number)) {
             Ok(Some(chunk)) => {
                 self.with_raft(config, effects, out, |raft, out| raft.send_chunk(peer, chunk, out));
                 true
             }
-            Ok(None) => false,
+            Ok(None) => {
+                // A late acknowledgement can lead past the chunks that were read again.
+                self.with_raft(config, effects, out, |raft, _| raft.restart_transfer(peer));
+                false
+            }
             Err(error) => {
                 self.fail(config, error, effects, out);
                 false

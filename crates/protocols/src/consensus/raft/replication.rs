@@ -183,7 +183,12 @@ impl Progress {
 
     /// Whether it needs what is before `first`.
     pub(super) fn lacks_before(&self, first: Index) -> bool {
-        self.next < first || self.needs_snapshot
+        self.lacks_entries_before(first) || self.needs_snapshot
+    }
+
+    /// Whether its log needs what is before `first`.
+    pub(super) fn lacks_entries_before(&self, first: Index) -> bool {
+        self.next < first
     }
 
     /// Whether its application needs a snapshot, though its log does not.

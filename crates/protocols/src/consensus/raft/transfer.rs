@@ -10,9 +10,12 @@
 //! A few chunks are under way at a time. If no acknowledgement comes for two heartbeats, the leader asks which chunks have
 //! arrived. The question travels behind them, so those that the answer lacks are lost, and are sent again. Time alone is no
 //! reason: on a slow connection, copies would keep each other from arriving. When the connection is lost, so is what was
-//! under way. A follower that has crashed knows nothing of the transfer, and says so; then the transfer restarts, with a
-//! state of that time. It ends with the leader's term, with a follower that is silent for long, and as soon as the follower
-//! turns out to have what the log lacks. The application keeps a view for as long as [`Raft::transfers`] names it.
+//! under way.
+//!
+//! A follower may say that it has no chunk, or fewer than before: it has crashed, the first chunk was lost, or its log has
+//! come to begin behind the state that is sent. Then the transfer restarts under a new number, with a state of that time.
+//! It ends with the leader's term, with a follower that is silent for long, and as soon as the follower turns out to have
+//! what the log lacks. The application keeps a view for as long as [`Raft::transfers`] names it.
 //!
 //! Meanwhile the follower gets messages without entries, so that it keeps to its leader.
 
@@ -129,6 +132,16 @@ impl Transfer {
         is_time && !self.in_flight.is_empty()
     }
 
+    /// Whether a follower that waits for chunk `next`, and has made no progress, cannot go on with this transfer.
+    fn must_restart(&self, next: u64) -> bool {
+        if self.waited >= HEARTBEATS_PATIENT {
+            next == 0 || next < self.acknowledged
+        } else {
+            // Other answers may only have been overtaken.
+            next == 0 && self.acknowledged > 0
+        }
+    }
+
     fn is_ready(&self, config: &Config) -> bool {
         self.last.is_none_or(|last| self.next <= last)
             && self.bytes_in_flight() < config.chunk_bytes_in_flight_max
@@ -164,10 +177,11 @@ impl Raft {
         // it, so it must not have to wait for our term.
         let is_open = leader.is_some_and(|leader| self.commit >= leader.opened_at);
         let waits_for_all = config.mutants.has("offers_no_snapshot_before_its_term_opens");
+        let first = self.log.first_index();
         let progress = leader.into_iter().flat_map(|leader| &leader.progress);
         progress.filter_map(move |(peer, progress)| {
             let transfer = progress.transfer()?;
-            let may_begin = is_open || !(progress.needs_snapshot() || waits_for_all);
+            let may_begin = is_open || (progress.lacks_entries_before(first) && !waits_for_all);
             (may_begin && transfer.is_ready(config)).then(|| ChunkWanted {
                 peer: *peer,
                 snapshot: transfer.snapshot.clone(),
@@ -291,12 +305,22 @@ impl Raft {
             transfer.in_flight.drain(..(next - transfer.acknowledged) as usize);
             transfer.acknowledged = next;
             transfer.waited = 0;
-        } else if next == 0 && transfer.acknowledged > 0 {
-            leader.transfers += 1;
-            *transfer = Transfer::new(leader.transfers);
+        } else if transfer.must_restart(next) {
+            self.restart_transfer(from);
         } else if next == transfer.acknowledged && transfer.asked.is_some_and(|asked| next < asked)
         {
             transfer.send_again();
+        }
+    }
+
+    /// Leader: begins the transfer to `peer` again, with a new state. The application calls this if it cannot give a chunk
+    /// that is wanted.
+    pub fn restart_transfer(&mut self, peer: NodeId) {
+        let Role::Leader(leader) = &mut self.role else { return };
+        if let Some(transfer) = leader.progress.get_mut(&peer).and_then(|p| p.transfer_mut()) {
+            // With the old number, the follower would join chunks of two states.
+            leader.transfers += 1;
+            *transfer = Transfer::new(leader.transfers);
         }
     }
 
@@ -340,11 +364,14 @@ impl Raft {
                 self.acknowledge(from, self.commit, out);
                 return;
             }
-        } else if snapshot.index < self.log.base().index
-            || (snapshot.index <= self.commit
-                && self.log.term_at(snapshot.index) != Some(snapshot.term))
+        } else if snapshot.index < self.log.base().index {
+            // The entries behind that state are gone here. We may have installed it before, and the leader missed our answer.
+            self.tell_chunks_taken(from, transfer, 0, out);
+            return;
+        } else if snapshot.index <= self.commit
+            && self.log.term_at(snapshot.index) != Some(snapshot.term)
         {
-            // Nothing here could follow that state.
+            // That state contradicts what is committed.
             self.nonsense += 1;
             return;
         }
