@@ -12,6 +12,8 @@ mod removed;
 mod shared_log;
 #[path = "node/sleepers.rs"]
 mod sleepers;
+#[path = "node/transfers.rs"]
+mod transfers;
 #[path = "node/watched.rs"]
 mod watched;
 
