@@ -288,7 +288,7 @@ impl Client {
         let nodes = self.0.nodes.len();
         let first = self.preferred();
         // A write that was sent to a hanging node can't be taken back. So a node that may hang is asked for its status first.
-        // A full node must be found out beforehand too: etcd applies the write that it refuses for exceeding its quota.
+        // The status also shows a full node. Its refusal is not safe to retry: etcd applies the write that exceeds its quota.
         let is_checked = nodes > 1 && repeat != Repeat::Harmless;
         // Each has a part of its time for that at first, and the rest only if no other can answer.
         let at_first = self.0.connect_timeout.min(self.0.timeout);

@@ -12,8 +12,8 @@
 //! reason: on a slow connection, copies would keep each other from arriving. When the connection is lost, so is what was
 //! under way.
 //!
-//! A follower may say that it has no chunk, or fewer than before: it has crashed, the first chunk was lost, or its log has
-//! come to begin behind the state that is sent. Then the transfer restarts under a new number, with a state of that time.
+//! A follower may say that it has no chunk, or fewer than before: it has crashed, the first chunk was lost, or it has
+//! compacted its log past the snapshot. Then the transfer restarts under a new number, with a state of that time.
 //! It ends with the leader's term, with a follower that is silent for long, and as soon as the follower turns out to have
 //! what the log lacks. The application keeps a view for as long as [`Raft::transfers`] names it.
 //!
@@ -137,7 +137,7 @@ impl Transfer {
         if self.waited >= HEARTBEATS_PATIENT {
             next == 0 || next < self.acknowledged
         } else {
-            // Other answers may only have been overtaken.
+            // A lower `next` above 0 may be an old answer that arrives late.
             next == 0 && self.acknowledged > 0
         }
     }
