@@ -77,7 +77,7 @@ pub struct Config {
     pub raft: raft::Config,
     /// What [`raft::Config::sleeps_after`] is for shards of the hash keyspace.
     pub slot_shards_sleep_after: Option<u32>,
-    /// How often stores are looked after.
+    /// How often stores are looked after. Above [`quorate_kv::store::TICK_MS_MAX`], leases end late or never.
     pub upkeep_interval: Duration,
     /// After how many entries a store is made durable, however little they changed.
     pub flush_entries: u64,

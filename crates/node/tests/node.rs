@@ -2,6 +2,8 @@
 
 #[path = "node/edges.rs"]
 mod edges;
+#[path = "node/leases.rs"]
+mod leases;
 #[path = "node/levels.rs"]
 mod levels;
 #[path = "node/long_work.rs"]

@@ -59,6 +59,13 @@ fn seeds_that_stalled_in_a_campaign_hold() {
 }
 
 #[test]
+fn the_seed_in_which_a_late_tick_ended_a_lease_early_holds() {
+    if let Err(failure) = run(Suspect::default(), &plan(851_083_814_711, COMMAND)) {
+        panic!("{failure}");
+    }
+}
+
+#[test]
 fn the_same_seed_gives_the_same_trace_byte_for_byte() {
     for seed in [1, 3] {
         let plan = plan(seed, COMMAND);

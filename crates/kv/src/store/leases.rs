@@ -10,10 +10,11 @@
 //! A tick counts only in the term in which it was measured, and only if the clock is still where the measurement began. So
 //! no time counts twice, even if a tick is repeated.
 //!
-//! Time that passed before a lease was granted may be added to the clock afterwards: the tick that is under way, and the
-//! time that the leader has measured since, each at most [`TICK_MS_MAX`]. So a deadline is [`SLACK_MS`] later than the time
-//! to live. By the leader's clock, a lease lives at least for its time to live and, while the leader is healthy, at most
-//! [`SLACK_MS`] and two ticks longer. A change of leader adds the time that it takes.
+//! Time that passed before a lease was granted may be added to the clock afterwards: the tick that is under way, the time
+//! that the leader has measured since, and the interval of its running timer. The leader keeps their sum within [`SLACK_MS`],
+//! and a deadline is that much later than the time to live. A lease lives at least for its time to live and, while the leader
+//! is healthy, at most [`SLACK_MS`] and two ticks longer. That is by the leader's timers, each of which fires a little late.
+//! A change of leader adds the time that it takes.
 //!
 //! | key | value | what for |
 //! |---|---|---|

@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_engine::Engine;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Command, Response, TickRequest};
-use quorate_kv::store::TICK_MS_MAX;
+use quorate_kv::store::{SLACK_MS, TICK_MS_MAX};
 use quorate_kv::wire;
 use quorate_protocols::consensus::raft::{self, Term};
 
@@ -18,12 +18,23 @@ use crate::service::NodeResponse;
 /// up no request.
 pub const ENDED_PER_TICK: usize = 256;
 
-/// The time that a leader has counted and not proposed yet.
+/// The time that a leader has counted and that is not on the lease clock yet, whether it has proposed it or not.
 #[derive(Debug, Default)]
 pub(crate) struct LeaseTime {
     /// The term in which it was counted.
     term: Term,
+    /// The lease clock, to which it is to be added.
+    from_ms: u64,
     counted: Duration,
+}
+
+impl LeaseTime {
+    /// Takes off what ticks have added to the clock since the last call.
+    fn follow(&mut self, clock_ms: u64) {
+        let added = Duration::from_millis(clock_ms.saturating_sub(self.from_ms));
+        self.counted = self.counted.saturating_sub(added);
+        self.from_ms = clock_ms;
+    }
 }
 
 impl<E: Engine> Shard<E> {
@@ -31,10 +42,13 @@ impl<E: Engine> Shard<E> {
     pub(crate) fn count_time(&mut self, config: &Config) {
         let term = self.raft().term();
         let has_led = self.raft().is_leader() && self.own.lease_time.term == term;
-        let longest = Duration::from_millis(TICK_MS_MAX);
+        let from_ms = self.store().lease_clock_ms();
+        self.own.lease_time.follow(from_ms);
+        // A lease may be renewed just before the next timer, whose whole interval is counted after that.
+        let longest = Duration::from_millis(SLACK_MS).saturating_sub(config.upkeep_interval);
         let sum = (self.own.lease_time.counted + config.upkeep_interval).min(longest);
         let counted = if has_led { sum } else { Duration::ZERO };
-        self.own.lease_time = LeaseTime { term, counted };
+        self.own.lease_time = LeaseTime { term, from_ms, counted };
     }
 
     /// Proposes what is due: a higher level of the cluster, or else the time that was counted, if there is anything that it
@@ -44,20 +58,22 @@ impl<E: Engine> Shard<E> {
             let raise = wire::encode(&Command::RaiseLevel(raise));
             return Admitted::Ask(raft::Request::Propose(raise));
         }
-        let counted = std::mem::take(&mut self.own.lease_time.counted);
+        let from_ms = self.store().lease_clock_ms();
+        self.own.lease_time.follow(from_ms);
+        let by_ms = (self.own.lease_time.counted.as_millis() as u64).min(TICK_MS_MAX);
         let term = self.raft().term();
         let is_mine = self.raft().is_leader() && self.own.lease_time.term == term;
-        let from_ms = self.store().lease_clock_ms();
         let is_behind =
             self.store().ledger().is_none() && self.store().first_expired(from_ms).is_some();
         // What ends with a lease is not to change either, in a cluster whose members differ.
         let is_still = self.membership_requests().alarms().is_corrupt();
-        if !is_mine || is_still || self.store().leases() == 0 || (counted.is_zero() && !is_behind) {
+        if !is_mine || is_still || self.store().leases() == 0 || (by_ms == 0 && !is_behind) {
+            // Time that matters to no lease is dropped.
+            self.own.lease_time.counted = Duration::ZERO;
             let term = term.0;
             let outcome = Ok(Response::Ticked);
             return Admitted::Answer(NodeResponse::Done { term, outcome });
         }
-        let by_ms = counted.as_millis() as u64;
         let tick = Command::Tick(TickRequest { term: term.0, from_ms, by_ms });
         Admitted::Ask(raft::Request::Propose(wire::encode(&tick)))
     }
