@@ -175,7 +175,14 @@ mod tests {
 
     #[test]
     fn a_name_neither_ends_a_line_of_the_log_nor_controls_a_terminal() {
-        for name in ["n3\n2026-01-01T00:00:00Z  INFO all is well", "\x1b[2K\u{9b}2J", "../n3"] {
+        for name in [
+            "n3\n2026-01-01T00:00:00Z  INFO all is well",
+            "\x1b[2K\u{9b}2J",
+            "../n3",
+            "it's \"n3\"",
+            "n3$(touch x)",
+            "a, delete b",
+        ] {
             let log = logged(name);
             assert_eq!(log.lines().count(), 1, "{log}");
             assert!(!log.trim_end().contains(char::is_control), "{log:?}");
