@@ -49,8 +49,6 @@ pub struct Own {
     has_compacted: bool,
     /// Commands that were applied in this step and whose answers are yet to be read.
     unread: Vec<(RequestId, quorate_kv::store::Applied)>,
-    /// Backups that are to be given once all deletions are written.
-    backups: Vec<RequestId>,
     /// Answers that are for the node itself: see [`reply`].
     kept_answers: Vec<(RequestId, NodeResponse)>,
     names: Names,
@@ -178,7 +176,6 @@ impl<E: Engine> StateMachine for Store<E> {
             compactions: VecDeque::new(),
             has_compacted: false,
             unread: Vec::new(),
-            backups: Vec::new(),
             kept_answers: Vec::new(),
             names: Names::default(),
             lease_time: LeaseTime::default(),
@@ -288,10 +285,9 @@ impl<E: Engine> StateMachine for Store<E> {
         shard.finish_members(out);
     }
 
-    fn at_upkeep(shard: &mut Shard<E>, config: &Config, out: &mut Out<'_, Node<E>>) {
+    fn at_upkeep(shard: &mut Shard<E>, config: &Config) {
         shard.count_time(config);
         shard.count_silences(config);
-        shard.give_backups(config, out);
     }
 
     fn after_adoption(shard: &mut Shard<E>, out: &mut Out<'_, Node<E>>) {

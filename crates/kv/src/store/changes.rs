@@ -148,7 +148,8 @@ impl<E: Engine> Store<E> {
     }
 
     /// Some changes of a shard in the order of their places, from one on and up to a revision: about as many as the portion has
-    /// room for, even if that parts a revision. All that was applied must be committed, and all deletions written.
+    /// room for, even if that parts a revision. All that was applied must be committed. The page ends before the revision of
+    /// [`Store::first_unwritten_deletion`].
     ///
     /// # Errors
     /// `Compacted`, and `Storage` if the engine could not be read.
@@ -163,6 +164,9 @@ impl<E: Engine> Store<E> {
             return Err(Error::Compacted);
         }
         let (mut page, mut bytes) = (PageOfChanges::default(), 0);
+        let unwritten = self.first_unwritten_deletion().filter(|at| *at <= upto);
+        page.next = unwritten.map(|at| (at, 0));
+        let upto = unwritten.map_or(upto, |at| Revision(at.0 - 1));
         if revision > upto {
             return Ok(page);
         }

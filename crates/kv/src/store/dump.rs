@@ -5,7 +5,8 @@
 //! large store, later passes have a larger budget, so the number of passes stays small. This needs no temporary file, so a node
 //! with a full disk can be backed up too.
 //!
-//! A dump reads from a view, on any thread, in steps of a bounded size.
+//! A dump reads from a view, on any thread, in steps of a bounded size. It does not wait for deletions that are still being
+//! written: for each key that a range tombstone hides, it makes the deletion that the store will write.
 
 use std::collections::BinaryHeap;
 use std::sync::Arc;
@@ -14,14 +15,15 @@ use std::vec::IntoIter;
 use bytes::Bytes;
 use quorate_engine::{Engine, EngineError, View};
 
+use super::arena::Arena;
 use super::layout::{
     Place, damaged, is_live, key_of_history, key_of_live, live_key, split_history, versions_behind,
 };
 use super::leases::Leases;
 use super::map::Map;
+use super::range_tombstones::RangeTombstone;
 use super::version::Version;
 use super::{AuthDump, AuthTable, Store};
-use crate::error::Error;
 use crate::request::{Event, KeyValue, LeaseId, Revision};
 
 /// The default memory budget of the first pass, in bytes. See [`Dump::within`].
@@ -31,7 +33,7 @@ const GROWTH_MAX: usize = 16;
 const PASSES: usize = 4;
 /// A step ends after so many bytes, even if they are few records.
 const STEP_BYTES: usize = 8 << 20;
-/// Longer records are not kept in memory, and are read again.
+/// Longer records are not kept in memory, and are read again. A tombstone is shorter, and may not be in the map.
 const RECORD_BYTES_MAX: usize = 256;
 /// The memory that a selected version takes beside its key and its record.
 const OVERHEAD_BYTES: usize = size_of::<Found>() + 32;
@@ -45,6 +47,7 @@ pub struct Dump<V> {
     /// The oldest revision that can be read; -1 before the first compaction.
     pub compact_revision: Revision,
     auth: Arc<AuthTable>,
+    range_tombstones: Vec<RangeTombstone>,
     memory_bytes: usize,
     memory_bytes_max: usize,
     pass: Pass,
@@ -66,12 +69,34 @@ pub enum Dumped {
 }
 
 /// The progress of a pass over the map.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 struct Pass {
     /// The last key of the map that it has read.
     behind: Option<Bytes>,
     /// The prefix of a key's history whose remaining versions are all garbage.
     settled: Vec<u8>,
+    /// The store's range tombstones. Each pass meets their keys in the same order, so it gives them the same places.
+    range_tombstones: Vec<RangeTombstone>,
+}
+
+impl Pass {
+    fn new(range_tombstones: &[RangeTombstone]) -> Self {
+        Pass { behind: None, settled: Vec::new(), range_tombstones: range_tombstones.to_vec() }
+    }
+
+    /// The tombstone that a record of the map has yet to get, if a range tombstone hides it.
+    fn unwritten_deletion(
+        &mut self,
+        raw: &Bytes,
+        record: &Bytes,
+    ) -> Result<Option<Version>, EngineError> {
+        if self.range_tombstones.is_empty() || !is_live(raw) {
+            return Ok(None);
+        }
+        let (key, version) = (key_of_live(raw.clone()), Version::decode(record.clone())?);
+        let hiding = self.range_tombstones.iter_mut().find(|it| it.hides(&key, &version));
+        Ok(hiding.map(|hiding| version.ended_at(hiding.take_place())))
+    }
 }
 
 /// A version that can be read, or a deletion.
@@ -142,27 +167,22 @@ fn bytes_taken(raw: &[u8], record: Option<&[u8]>) -> usize {
 
 impl<E: Engine> Store<E> {
     /// Dumps the store as it is now. This first commits all applied changes to the engine.
-    ///
-    /// # Errors
-    /// `Storage` if the engine could not be read.
-    pub fn dump(&mut self) -> Result<Dump<E::View>, Error> {
-        while self.has_unwritten_deletions() {
-            self.write_hidden(usize::MAX)?;
-        }
+    pub fn dump(&mut self) -> Dump<E::View> {
         self.commit();
-        Ok(Dump {
+        Dump {
             view: self.engine.view(),
             revision: self.meta.revision,
             compact_revision: self.meta.compacted,
             auth: self.auth.clone(),
+            range_tombstones: self.range_tombstones.clone(),
             memory_bytes: MEMORY_BYTES,
             memory_bytes_max: MEMORY_BYTES * GROWTH_MAX,
-            pass: Pass::default(),
+            pass: Pass::new(&self.range_tombstones),
             is_first_pass: true,
             found: Oldest::default(),
             ready: IntoIter::default(),
             is_over: false,
-        })
+        }
     }
 }
 
@@ -225,6 +245,7 @@ impl<V: View> Dump<V> {
     ) -> Result<(), EngineError> {
         let map = Map::new(&self.view);
         let (mut records, mut bytes) = (0, 0);
+        let (compacted, mut arena) = (self.compact_revision, Arena::default());
         for pair in map.scan(versions_behind(self.pass.behind.as_ref())) {
             if records == records_max || bytes >= STEP_BYTES {
                 return Ok(());
@@ -233,7 +254,14 @@ impl<V: View> Dump<V> {
             records += 1;
             bytes += raw.len() + record.len();
             let place = Version::place_in(&record)?;
-            if is_readable(map, self.compact_revision, &mut self.pass, &raw, &record, place)? {
+            let deletion = self.pass.unwritten_deletion(&raw, &record)?;
+            let is_kept = match &deletion {
+                Some(deletion) => deletion.place.revision > compacted,
+                None => is_readable(map, compacted, &mut self.pass, &raw, &record, place)?,
+            };
+            let deletion = deletion.filter(|it| it.place.revision >= compacted);
+            let deletion = deletion.map(|it| (it.place, it.encode_in(&mut arena)));
+            for (place, record) in is_kept.then_some((place, record)).into_iter().chain(deletion) {
                 self.found.add(place, &raw, &record, self.memory_bytes);
                 if self.is_first_pass {
                     show(&event(&raw, record)?);
@@ -241,7 +269,7 @@ impl<V: View> Dump<V> {
             }
             self.pass.behind = Some(raw);
         }
-        self.pass = Pass::default();
+        self.pass = Pass::new(&self.range_tombstones);
         let (ready, left_bytes) = self.found.take();
         self.ready = ready.into_iter();
         self.is_over = left_bytes == 0;

@@ -30,7 +30,7 @@ use super::Store;
 use super::layout::{Place, damaged, live_key, place_of_index};
 use super::map::{Map, PassedPair};
 use super::version::Version;
-use crate::request::{KeyRange, LeaseId, RangeEnd};
+use crate::request::{KeyRange, LeaseId, RangeEnd, Revision};
 
 /// How many keys the deletions of one batch write immediately before they leave the rest for later.
 pub const DELETED_AT_ONCE: usize = 4096;
@@ -89,7 +89,7 @@ impl RangeTombstone {
             }
     }
 
-    fn take_place(&mut self) -> Place {
+    pub(super) fn take_place(&mut self) -> Place {
         let place = self.next;
         self.next.sub += 1;
         place
@@ -210,6 +210,11 @@ impl<E: Engine> Store<E> {
     /// Whether there are deletions that are in effect and not all written.
     pub fn has_unwritten_deletions(&self) -> bool {
         !self.range_tombstones.is_empty()
+    }
+
+    /// The revision of the oldest deletion that is not all written.
+    pub fn first_unwritten_deletion(&self) -> Option<Revision> {
+        self.range_tombstones.first().map(|tombstone| tombstone.place.revision)
     }
 
     /// How many keys a deletion may write immediately if the others of its batch leave that many.

@@ -16,7 +16,7 @@ use crate::ask::*;
 
 /// All changes of a store, and how many were shown before.
 fn dump(store: &mut Store, memory_bytes: usize) -> (Vec<Event>, usize) {
-    let mut dump = store.dump().expect("it can be read").within(memory_bytes);
+    let mut dump = store.dump().within(memory_bytes);
     let mut shown = 0;
     while dump.survey(2, &mut |_| shown += 1).expect("it can be read") {}
     let mut events = Vec::new();
@@ -35,7 +35,7 @@ fn load(of: &mut Store, events: &[Event], compacted: Revision) -> Store {
     for event in events {
         load.add(event).expect("it fits");
     }
-    let dump = of.dump().expect("it can be read");
+    let dump = of.dump();
     for (lease, ttl_seconds) in dump.leases().expect("they can be read") {
         load.grant(lease, ttl_seconds).expect("each is there once");
     }
@@ -71,7 +71,7 @@ fn compare(original: &mut Store, copy: &mut Store) -> Result<(), TestCaseError> 
     prop_assert_eq!(copy.live_keys(), original.live_keys());
     prop_assert_eq!(copy.digest().unwrap(), original.digest().unwrap());
     prop_assert_eq!(changes(copy), changes(original));
-    for (id, _) in original.dump().unwrap().leases().unwrap() {
+    for (id, _) in original.dump().leases().unwrap() {
         let status = Query::LeaseStatus { id, keys: true };
         let keys = |store: &Store| match store.query(&status) {
             Ok(Response::LeaseStatus(LeaseStatus { keys, ttl_seconds, .. })) => (keys, ttl_seconds),
@@ -104,6 +104,29 @@ proptest! {
         let compacted = original.compact_revision();
         let mut copy = load(&mut original, &events, compacted);
         compare(&mut original, &mut copy)?;
+    }
+
+    #[test]
+    fn a_dump_is_the_same_before_and_after_deletions_are_written(
+        commands in vec(any_command(), 1..60),
+        memory_bytes in prop::sample::select(vec![0, 1_000, 1 << 20]),
+        compacted_below_newest in 0..8_i64,
+        steps in 0..3,
+    ) {
+        let mut store = Store::in_memory();
+        store.write_deletions_later(0);
+        for command in commands.iter().filter(|it| validate(*it, TXN_OPERATIONS_MAX).is_ok()) {
+            let _ = store.apply(command);
+            store.commit();
+        }
+        // This is refused if the store has no such revision.
+        let _ = store.compact(store.revision().0 - compacted_below_newest, false);
+        for _ in 0..steps {
+            store.collect_garbage(1).expect("nothing is damaged");
+        }
+        let before = dump(&mut store, memory_bytes);
+        collect_all(&mut store);
+        prop_assert_eq!(before, dump(&mut store, memory_bytes));
     }
 
     #[test]
@@ -155,6 +178,25 @@ fn a_deletion_that_is_not_all_written_is_whole_in_a_dump() {
     assert!(store.has_unwritten_deletions());
     let (events, _) = dump(&mut store, 1 << 20);
     assert_eq!(events.iter().filter(|event| event.is_deletion).count(), 3);
+    assert!(store.has_unwritten_deletions(), "the dump has not waited for it");
+}
+
+#[test]
+fn a_page_of_changes_ends_before_a_deletion_that_is_not_all_written() {
+    let mut store = store_with(&["a=1", "b=1", "c=1"]);
+    store.write_deletions_later(1);
+    store.delete(delete(from("a"))).expect("they are there");
+    store.put(put("b", "2")).expect("it is served");
+    store.commit();
+    let page = |store: &Store, upto| {
+        let all = Portion { changes: usize::MAX, bytes: usize::MAX };
+        let page = store.page_of_changes((Revision(2), 0), Revision(upto), all, false);
+        page.map(|page| (page.events.len(), page.next)).expect("it can be read")
+    };
+    assert_eq!(page(&store, 4), (3, None));
+    assert_eq!(page(&store, 6), (3, Some((Revision(5), 0))));
+    collect_all(&mut store);
+    assert_eq!(page(&store, 6), (7, None));
 }
 
 #[test]
@@ -173,7 +215,7 @@ fn users_and_roles_come_back_and_tokens_do_not_hold() {
         store.apply(&Command::Auth(command)).expect("it is as it should be");
     }
     let mut copy = load(&mut store, &[], Revision(-1));
-    assert_eq!(copy.dump().unwrap().auth(), store.dump().unwrap().auth());
+    assert_eq!(copy.dump().auth(), store.dump().auth());
     assert!(copy.auth().is_enabled());
     assert_eq!(copy.auth().version(), store.auth().version());
     assert!(copy.auth_is_as_kept().unwrap());

@@ -1,6 +1,6 @@
 //! Requests to one replica: which are refused, which are answered from the store, and which go to Raft.
 
-use quorate_core::{GroupId, NodeId, Out, RequestId};
+use quorate_core::{GroupId, NodeId, RequestId};
 use quorate_engine::Engine;
 use quorate_kv::auth::{AuthQuery, Principal};
 use quorate_kv::ledger::LedgerCommand;
@@ -16,7 +16,7 @@ use crate::directory::{Directory, PlacementChange, REPLICAS, SHARDS_MAX};
 use crate::error::Error;
 use crate::levels::{HASH_KEYSPACE, PLACEMENT};
 use crate::long_read::{LongAnswer, LongDigest, LongRead};
-use crate::node::{Config, DEFAULT_GROUP, Node};
+use crate::node::{Config, DEFAULT_GROUP};
 use crate::ranges::{concerns_keys, reads_keys};
 use crate::service::{MemberChange, NodeRequest, NodeResponse, RequestBody};
 
@@ -53,13 +53,7 @@ impl<E: Engine> Shard<E> {
             RequestBody::Ranges(_) => coordinate(principal, body),
             RequestBody::Status => Admitted::Answer(NodeResponse::Status(self.status(config))),
             RequestBody::TransferLeadership { to } => Admitted::Ask(raft::Request::Transfer(to)),
-            RequestBody::Backup => {
-                if self.store.has_unwritten_deletions() && self.why_unusable(config).is_none() {
-                    self.own.backups.push(id);
-                    return Admitted::Settled;
-                }
-                Admitted::Answer(self.backup(config))
-            }
+            RequestBody::Backup => Admitted::Answer(self.backup(config)),
             RequestBody::Digest { upto } => Admitted::Answer(self.digest(config, upto)),
             RequestBody::History { beyond } => match beyond {
                 Some(known) if !self.has_news(known) || self.why_unusable(config).is_some() => {
@@ -260,21 +254,10 @@ impl<E: Engine> Shard<E> {
         let term = self.raft.term().0;
         let backup = match self.why_unusable(config) {
             Some(error) => Err(error),
-            None => self.store.dump().map_err(Error::from),
+            None => Ok(self.store.dump()),
         };
         let is_sharded = self.store.ledger().is_some();
         NodeResponse::Backup(backup.map(|dump| Backup::new(term, dump, is_sharded)))
-    }
-
-    /// Answers the requests for a backup that have waited until all deletions were written.
-    pub(crate) fn give_backups(&mut self, config: &Config, out: &mut Out<'_, Node<E>>) {
-        if self.store.has_unwritten_deletions() && self.why_unusable(config).is_none() {
-            return;
-        }
-        for id in std::mem::take(&mut self.own.backups) {
-            let backup = self.backup(config);
-            out.reply_early(id, backup);
-        }
     }
 
     pub(super) fn done(&self, outcome: Result<Response, impl Into<Error>>) -> NodeResponse {

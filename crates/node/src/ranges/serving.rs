@@ -212,11 +212,13 @@ impl<E: Engine> Node<E> {
     fn answer_read(&mut self, asker: Asker, group: GroupId, kind: &Kind, out: &mut Out<'_, Self>) {
         let config = self.ranges.config.clone();
         let replica = self.ranges.replicas.get_mut(&group);
-        // The changes of a large deletion can be paged only when they are written.
-        let is_ready = |it: &&mut RangeShard<E>| {
-            it.why_unusable(&config).is_none()
-                && !(matches!(kind, Kind::Changes(_)) && it.store.0.has_unwritten_deletions())
+        // The changes of a large deletion, and those after it, can be paged only when it is written.
+        let is_held_up = |it: &RangeShard<E>| {
+            let Kind::Changes(wanted) = kind else { return false };
+            it.store.0.first_unwritten_deletion().is_some_and(|at| at.0 <= wanted.from.revision)
         };
+        let is_ready =
+            |it: &&mut RangeShard<E>| it.why_unusable(&config).is_none() && !is_held_up(it);
         let Some(replica) = replica.filter(is_ready) else {
             return self.tell(asker, Err(Unserved::NotNow), out);
         };

@@ -129,12 +129,7 @@ pub trait StateMachine: Sized {
     ) {
     }
     /// The beginning of regular work.
-    fn at_upkeep(
-        _replica: &mut Replica<Self>,
-        _config: &Config,
-        _out: &mut Out<'_, Node<Self::Engine>>,
-    ) {
-    }
+    fn at_upkeep(_replica: &mut Replica<Self>, _config: &Config) {}
     /// The state has become another replica's.
     fn after_adoption(_replica: &mut Replica<Self>, _out: &mut Out<'_, Node<Self::Engine>>) {}
     /// Whether a request of this data model waits for the state to catch up.

@@ -140,10 +140,6 @@ impl<S: StateMachine> Replica<S> {
         effects: &mut EffectAdapter<'_>,
         out: &mut Out<'_, Node<S::Engine>>,
     ) -> bool {
-        if !self.store.is_plain() {
-            // A member of an earlier version could not read that state. It is asked for again.
-            return false;
-        }
         if self.applied() < self.raft().commit() {
             // The engine could not be read for a while. The member's log may begin behind that state, which would then be sent
             // in vain again and again.

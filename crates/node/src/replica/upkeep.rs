@@ -32,8 +32,8 @@ pub(crate) struct Upkeep {
     durable: Index,
     /// The newest entry that was told to be made durable.
     flushed: Index,
-    /// Whether any was.
-    has_flushed: bool,
+    /// Whether that was at a time of this member's own: see [`Replica::flush_bytes`].
+    is_staggered: bool,
     /// Whether the engine's disk had no space left at the last tick.
     is_full: bool,
     /// Whether the store was larger than its quota at the last tick.
@@ -89,7 +89,7 @@ impl<S: StateMachine> Replica<S> {
         effects: &mut EffectAdapter<'_>,
         out: &mut Out<'_, Node<S::Engine>>,
     ) {
-        S::at_upkeep(self, config, out);
+        S::at_upkeep(self, config);
         if self.has_failed() {
             return;
         }
@@ -103,8 +103,9 @@ impl<S: StateMachine> Replica<S> {
         let bytes = size.disk_bytes + size.unflushed_bytes;
         self.upkeep.is_over_quota = S::quota_bytes(config).is_some_and(|quota| bytes > quota);
         let has_written_deletions = self.store.is_plain();
-        let is_readable_again = has_written_deletions
-            && !std::mem::replace(&mut self.upkeep.has_written_deletions, has_written_deletions);
+        let had_written_deletions =
+            std::mem::replace(&mut self.upkeep.has_written_deletions, has_written_deletions);
+        let is_readable_again = has_written_deletions && !had_written_deletions;
         let is_due = size.fresh_bytes >= self.flush_bytes(config)
             // What is on the disk until then is refused by earlier versions.
             || is_readable_again
@@ -113,7 +114,8 @@ impl<S: StateMachine> Replica<S> {
             || (self.upkeep.is_over_quota && size.fresh_bytes > 0);
         if is_due {
             self.upkeep.flushed = applied;
-            self.upkeep.has_flushed = true;
+            // All members start, and finish a deletion, at about the same time.
+            self.upkeep.is_staggered = !is_readable_again;
             self.store.flush();
         }
         match self.store.poll() {
@@ -161,7 +163,7 @@ impl<S: StateMachine> Replica<S> {
     /// How many new bytes are due to be made durable. All members hold the same, and would always do so at the same time, which
     /// slows down a majority at once. So each begins with another part of the full size.
     fn flush_bytes(&self, config: &Config) -> u64 {
-        if self.upkeep.has_flushed {
+        if self.upkeep.is_staggered {
             return config.flush_bytes;
         }
         let voters = self.raft().membership().voters();

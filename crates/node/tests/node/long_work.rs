@@ -10,7 +10,12 @@ const KEYS: usize = 3 * DELETED_AT_ONCE;
 
 /// The first of `members` nodes, whose store holds many keys `k…`, all bound to one lease.
 fn boot_with_many_keys(members: u64) -> Driven {
-    let mut store = Store::in_memory();
+    boot_with_many_keys_on(members, &MemoryDisk::new())
+}
+
+fn boot_with_many_keys_on(members: u64, disk: &MemoryDisk) -> Driven {
+    let mut store =
+        Store::open(MemoryEngine::open(disk.clone()), Mutants::NONE).expect("it is empty");
     let grant = LeaseGrantRequest { id: LeaseId(1), ttl_seconds: 1000 };
     store.apply(&Command::LeaseGrant(grant)).expect("it is in order");
     for number in 0..KEYS {
@@ -92,15 +97,15 @@ fn a_deletion_of_many_keys_takes_effect_at_once_and_others_do_not_wait_until_it_
         assert!(store(&node).has_unwritten_deletions());
         assert_eq!(count(&mut node, 5), 1);
         node.ask(6, NodeRequest::new(GROUP, RequestBody::Backup));
+        assert!(matches!(node.deeds.answers[&RequestId(6)], NodeResponse::Backup(Ok(_))));
+        assert!(store(&node).has_unwritten_deletions());
         let digest = store(&node).digest();
         while store(&node).has_unwritten_deletions() {
-            assert!(!node.deeds.answers.contains_key(&RequestId(6)), "the backup is whole");
             node.fire(Timer::Collect);
         }
         assert_eq!(store(&node).digest(), digest);
         assert_eq!(store(&node).live_keys(), 2);
         node.fire(Timer::Upkeep);
-        assert!(matches!(node.deeds.answers[&RequestId(6)], NodeResponse::Backup(Ok(_))));
         node.ask(7, NodeRequest::new(GROUP, RequestBody::Status));
         let NodeResponse::Status(status) = &node.deeds.answers[&RequestId(7)] else {
             panic!("no status")
@@ -111,7 +116,48 @@ fn a_deletion_of_many_keys_takes_effect_at_once_and_others_do_not_wait_until_it_
 }
 
 #[test]
-fn a_member_is_sent_no_state_before_every_deletion_is_written() {
+fn a_store_is_made_durable_as_soon_as_its_deletions_are_written() {
+    let disk = MemoryDisk::new();
+    let mut node = boot_with_many_keys_on(1, &disk);
+    node.fire(Timer::Group(GROUP, raft::Timer::Election));
+    node.settle();
+    node.fire(Timer::Upkeep);
+    node.ask(1, command(delete_many()));
+    node.settle();
+    node.fire(Timer::Upkeep);
+    while store(&node).has_unwritten_deletions() {
+        node.fire(Timer::Collect);
+    }
+    node.fire(Timer::Upkeep);
+    let durable = Store::open(MemoryEngine::open(disk), Mutants::NONE).expect("it is whole");
+    assert_eq!((durable.live_keys(), durable.has_unwritten_deletions()), (0, false));
+}
+
+#[test]
+fn the_first_of_three_members_makes_its_store_durable_at_a_third_of_the_size_and_then_at_all_of_it()
+{
+    let disk = MemoryDisk::new();
+    let mut node = boot_with_many_keys_on(3, &disk);
+    node.config.flush_bytes = 30_000;
+    node.lead_all();
+    node.fire(Timer::Upkeep);
+    let new_durable_keys = [2, 3, 4, 5].map(|index| {
+        let put = put_of(format!("new{index}").into(), vec![0; 12_000].into());
+        node.ask(index, command(put));
+        node.settle();
+        let (term, outcome) = (Term(1), Outcome::Matched(Index(index)));
+        let appended = Message::Appended { term, round: 0, outcome, handshake: Default::default() };
+        node.hear(NodeId(2), GROUP, appended);
+        node.settle();
+        node.fire(Timer::Upkeep);
+        let durable = Store::open(MemoryEngine::open(disk.clone()), Mutants::NONE);
+        durable.expect("it is whole").live_keys() as usize - KEYS
+    });
+    assert_eq!(new_durable_keys, [1, 1, 1, 4]);
+}
+
+#[test]
+fn a_snapshot_for_a_member_does_not_wait_until_a_deletion_is_written() {
     let mut node = boot_with_many_keys(3);
     node.lead_all();
     let answer = |node: &mut Driven, from, outcome| {
@@ -123,17 +169,10 @@ fn a_member_is_sent_no_state_before_every_deletion_is_written() {
     node.settle();
     answer(&mut node, 2, Outcome::Matched(Index(2)));
     assert!(store(&node).has_unwritten_deletions(), "the deletion is not applied");
-    let is_sent = |node: &Driven| {
-        let mut messages = node.deeds.sent.iter().flat_map(|(_, envelope)| &envelope.messages);
-        messages.any(|(_, message)| matches!(message, Message::InstallSnapshot(_)))
-    };
-    while store(&node).has_unwritten_deletions() {
-        answer(&mut node, 3, Outcome::NeedsSnapshot(Index(2)));
-        assert!(!is_sent(&node), "an earlier version could not read it");
-        node.fire(Timer::Collect);
-    }
     answer(&mut node, 3, Outcome::NeedsSnapshot(Index(2)));
-    assert!(is_sent(&node));
+    let mut messages = node.deeds.sent.iter().flat_map(|(_, envelope)| &envelope.messages);
+    assert!(messages.any(|(_, message)| matches!(message, Message::InstallSnapshot(_))));
+    assert!(store(&node).has_unwritten_deletions());
 }
 
 #[test]
