@@ -114,6 +114,11 @@ impl Backup {
         self.revision
     }
 
+    /// Whether its keys are in shards. Their pages are read in the event loop.
+    pub fn is_sharded(&self) -> bool {
+        self.is_sharded
+    }
+
     /// Begins to read it. `memory_bytes` is as in [`Dump::within`].
     pub fn contents(&self, memory_bytes: usize) -> Box<dyn Contents> {
         let root = self.store.contents(memory_bytes);

@@ -32,7 +32,8 @@ const READ_FOR: Duration = Duration::from_millis(10);
 const SILENT_MAX: Duration = Duration::from_secs(2);
 
 /// The turns of all backups of this process. Each keeps a core busy, and many threads would leave the event loop too little time.
-static TURNS: Semaphore = Semaphore::const_new(2);
+static TURNS: Semaphore = Semaphore::const_new(TURNS_MAX as usize);
+const TURNS_MAX: u32 = 2;
 
 impl Face {
     pub(crate) async fn snapshot(&self) -> Result<Receiver<Result<Bytes, Error>>, Error> {
@@ -44,6 +45,8 @@ impl Face {
         let share = Share::take();
         let sending = Sending {
             file: BackendWriter::new(backup.contents(share.memory_bytes), self.config.member_id),
+            // The pages of shards are read in the event loop, so only one such backup goes on at a time.
+            turns: if backup.is_sharded() { TURNS_MAX } else { 1 },
             header,
             ready: Bytes::new(),
             file_bytes: 1,
@@ -69,7 +72,7 @@ async fn send(
 ) -> Option<Sending> {
     // The next piece is made once the queue has room. The reservation fails if the client has left.
     while let Ok(room) = messages.reserve().await {
-        let permits = (TURNS.acquire().await, readers.await_permit().await);
+        let permits = (TURNS.acquire_many(sending.turns).await, readers.await_permit().await);
         let read = move || (sending.next_within(READ_FOR), sending);
         let next;
         (next, sending) = match readers.run(permits, read).await {
@@ -115,6 +118,8 @@ impl Drop for Share {
 
 struct Sending {
     file: BackendWriter,
+    /// How many of [`TURNS`] it takes for a piece.
+    turns: u32,
     header: Option<wire::ResponseHeader>,
     /// Bytes that are ready and not sent yet.
     ready: Bytes,
