@@ -151,7 +151,7 @@ fn the_first_of_three_members_makes_its_store_durable_at_a_third_of_the_size_and
         node.settle();
         node.fire(Timer::Upkeep);
         let durable = Store::open(MemoryEngine::open(disk.clone()), Mutants::NONE);
-        durable.expect("it is whole").live_keys() as usize - KEYS
+        durable.expect("it is whole").live_keys() - KEYS
     });
     assert_eq!(new_durable_keys, [1, 1, 1, 4]);
 }
