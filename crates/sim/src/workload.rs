@@ -48,6 +48,10 @@ pub trait Workload<P: Protocol> {
     /// out, and also says when the node is [whole again](Clients::mark_whole).
     fn lost_memory(&mut self, _node: NodeId, _loss: Loss, _clients: &mut Clients<'_, P>) {}
 
+    /// The [damaged](Clients::damaged) node is about to take a message.
+    fn reaches_damaged(&mut self, _from: NodeId, _message: &P::Message, _cluster: &Cluster<'_, P>) {
+    }
+
     /// A node has taken a step, and all its answers were handed out. The moment for a workload that strikes where it
     /// hurts; see [`Clients::inflict`].
     fn stepped(&mut self, _node: NodeId, _clients: &mut Clients<'_, P>) {}

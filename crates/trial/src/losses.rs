@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_core::{GroupId, NodeId};
-use quorate_node::Node;
+use quorate_node::{Envelope, Node};
 use quorate_protocols::consensus::raft::{ASKED_MAX, Config, Index, Raft, Standing};
 use quorate_sim::{Clients, Cluster, Fault, Rng, Ruin, Time};
 
@@ -42,6 +42,8 @@ pub(crate) struct Losses {
     /// Runs of such nodes that were cut short before.
     pub(crate) cut_short: u64,
     is_in_the_dark: bool,
+    /// Whether it takes, in this step, a message that hides its loss.
+    is_misled: bool,
     /// Whether the node came back when faults were over. Then it can't be restarted to be told of its loss.
     is_excused: bool,
     /// What is left to the leaders of a node that has lost the end of its log.
@@ -73,6 +75,7 @@ impl Losses {
             told: 0,
             cut_short: 0,
             is_in_the_dark: false,
+            is_misled: false,
             is_excused: false,
             ends: None,
             ends_found_out: 0,
@@ -126,6 +129,25 @@ impl Losses {
         self.to_cut_short = if is_spared { 0 } else { self.rng.within(1..16) };
     }
 
+    /// A message reaches the node that has lost its memory. One from before its sender heard of the forgotten run passes for
+    /// what the sender knows now, and Raft does not promise to detect the loss then.
+    pub(crate) fn look_at_message(
+        &mut self,
+        from: NodeId,
+        envelope: &Envelope,
+        cluster: &Cluster<'_, Node>,
+    ) {
+        let Some((node, _)) = self.lost.as_ref().filter(|_| self.is_in_the_dark) else { return };
+        self.is_misled = envelope.messages.iter().any(|(group, message)| {
+            let raft = members::raft(*group, *node, cluster).filter(|raft| raft.incarnation() == 0);
+            let (Some(raft), Some(handshake)) = (raft, message.handshake()) else { return false };
+            // What a member knows that is down can't be seen.
+            let known =
+                members::raft(*group, from, cluster).map_or(u64::MAX, |it| it.known_boot(*node));
+            raft.would_be_reborn(from, known) && !raft.would_be_reborn(from, handshake.known)
+        });
+    }
+
     /// The disk of a follower answers its next sync and writes nothing, and the node stops soon.
     fn perhaps_take_end(&mut self, node: NodeId, clients: &mut Clients<'_, Node>) {
         if !self.are_ends_at_risk || self.rng.below(STEPS_PER_END) > 0 || clients.is_healed() {
@@ -170,6 +192,11 @@ impl Losses {
             self.perhaps_take_end(stepped, clients);
             return;
         };
+        if std::mem::take(&mut self.is_misled) && !self.knows(node, &clients.cluster()) {
+            (self.is_in_the_dark, self.to_cut_short) = (false, 0);
+            self.tell(node, clients);
+            return;
+        }
         if node == stepped && self.to_cut_short > 0 {
             self.cut_short(node, clients);
         }

@@ -8,9 +8,9 @@ use quorate_check::kv_model::{self, Contents, KeyValue, KvHistory, KvInput, Span
 use quorate_check::{Verdict, revisions};
 use quorate_core::{GroupId, NodeId, RequestId};
 use quorate_kv::request::{Command, CompactRequest, Response, Revision};
-use quorate_node::Node;
 use quorate_node::error::Error;
 use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
+use quorate_node::{Envelope, Node};
 use quorate_protocols::consensus::raft::properties::Properties;
 use quorate_sim::{Clients, Cluster, Loss, Workload};
 
@@ -540,6 +540,10 @@ impl Workload<Node> for Trial {
 
     fn lost_memory(&mut self, node: NodeId, _: Loss, clients: &mut Clients<'_, Node>) {
         self.losses.note(node, clients);
+    }
+
+    fn reaches_damaged(&mut self, from: NodeId, message: &Envelope, cluster: &Cluster<'_, Node>) {
+        self.losses.look_at_message(from, message, cluster);
     }
 
     fn stepped(&mut self, node: NodeId, clients: &mut Clients<'_, Node>) {
