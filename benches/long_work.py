@@ -6,6 +6,9 @@ other, all the time. Meanwhile another client asks for one large thing after the
 longest time that any of the others was without an answer, the changes of leader, and the memory of the largest node: the
 most since the case began, and what it holds afterwards. The table is also written to target/long_work.txt.
 
+A put waits for the disk, and some disks stall a while after much was written to them. So `disk` is the longest sync of a small
+file beside the nodes' data, and `--rest` leaves time between the writes that prepare a case and the case itself.
+
 Everything speaks JSON over HTTP, so that `--etcd` shows the same of etcd.
 """
 
@@ -17,6 +20,7 @@ import os
 import signal
 import socket
 import sys
+import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -28,6 +32,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tools"))
 from local_cluster import TARGET, EtcdCluster, QuorateCluster, stop_when_terminated
 from resharding import wait_for_rest
 
+DIRECTORY = TARGET / "long_work"
 NODES = 3
 # As many operations as a transaction may have.
 OPERATIONS = 128
@@ -100,6 +105,8 @@ class Others:
             self.longest[kind] = max(self.longest[kind], now - answered)
             answered = now
             time.sleep(0.002)
+        # A client that fails up to the end has waited too.
+        self.longest[kind] = max(self.longest[kind], time.monotonic() - answered)
 
     def __enter__(self) -> Self:
         for thread in self.threads:
@@ -111,6 +118,33 @@ class Others:
         self.is_over = True
         for thread in self.threads:
             thread.join()
+
+
+class DiskProbe:
+    """Syncs a small file again and again, and notes how long the slowest sync took."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.is_over = False
+        self.longest = 0.0
+        self.thread = threading.Thread(target=self.work)
+
+    def work(self) -> None:
+        with tempfile.TemporaryFile(dir=self.directory) as file:
+            while not self.is_over:
+                began = time.monotonic()
+                os.pwrite(file.fileno(), b"x", 0)
+                os.fdatasync(file.fileno())
+                self.longest = max(self.longest, time.monotonic() - began)
+                time.sleep(0.01)
+
+    def __enter__(self) -> Self:
+        self.thread.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.is_over = True
+        self.thread.join()
 
 
 class Cases:
@@ -361,18 +395,19 @@ def memory_mb(pid: int, field: str) -> int:
     return next(int(line.split()[1]) // 1024 for line in lines if line.startswith(field))
 
 
-def run(cases: Cases, pids: list[int], case: Callable[[], Iterator[None]]) -> str:
+def run(cases: Cases, pids: list[int], case: Callable[[], Iterator[None]], rest_s: int) -> str:
     # A node closes connections that have been idle for long.
     cases.client = Client(cases.endpoints[0])
     cases.serving = cases.endpoints
     steps = case()
     next(steps)
+    time.sleep(rest_s)
     cases.client = Client(cases.endpoints[0])
     for pid in pids:
         # The peak of memory starts from here.
         Path(f"/proc/{pid}/clear_refs").write_text("5")
     before = cases.terms()
-    with Others(cases.serving, cases.client.token) as others:
+    with Others(cases.serving, cases.client.token) as others, DiskProbe(DIRECTORY) as disk:
         began = time.monotonic()
         outcome = ""
         try:
@@ -386,7 +421,8 @@ def run(cases: Cases, pids: list[int], case: Callable[[], Iterator[None]]) -> st
     elections = cases.terms() - before
     most = max(memory_mb(pid, "VmHWM") for pid in pids)
     held = max(memory_mb(pid, "VmRSS") for pid in pids)
-    waits = ", ".join(f"{kind} {longest * 1000:5.0f} ms" for kind, longest in others.longest.items())
+    longest = {**others.longest, "disk": disk.longest}
+    waits = ", ".join(f"{kind} {seconds * 1000:5.0f} ms" for kind, seconds in longest.items())
     failed = f"; {len(others.failed)} others failed: {others.failed[0]}" if others.failed else ""
     return f"{took:7.2f} s; {waits}; {elections} elections; {most:5} MB, then {held:5} MB{outcome}{failed}"
 
@@ -396,15 +432,15 @@ def main() -> None:
     parser.add_argument("binary", nargs="?", type=Path, default=TARGET / "release" / "quorate")
     parser.add_argument("--case", nargs="+", default=CASES, choices=CASES, metavar="NAME", help=", ".join(CASES))
     parser.add_argument("--keys", type=int, default=1_000_000)
+    parser.add_argument("--rest", type=int, default=0, metavar="SECONDS", help="wait so long after a case is prepared")
     parser.add_argument("--etcd", action="store_true", help="measure etcd instead")
     parser.add_argument("--shards", metavar="N", help="put the keys into so many shards")
     arguments = parser.parse_args()
     stop_when_terminated()
     # Both read this variable.
     os.environ["ETCD_MAX_REQUEST_BYTES"] = str(2 * MISSED_BYTES)
-    directory = TARGET / "long_work"
     flags = ["--shards", arguments.shards] if arguments.shards else []
-    cluster = EtcdCluster(directory, NODES) if arguments.etcd else QuorateCluster(arguments.binary, directory, NODES, flags)
+    cluster = EtcdCluster(DIRECTORY, NODES) if arguments.etcd else QuorateCluster(arguments.binary, DIRECTORY, NODES, flags)
     lines = []
     with cluster:
         if arguments.shards:
@@ -412,7 +448,7 @@ def main() -> None:
         cases = Cases(cluster, arguments.keys)
         for name in arguments.case:
             case = getattr(cases, name)
-            line = f"{name:24} {run(cases, cluster.pids(), case)}"
+            line = f"{name:24} {run(cases, cluster.pids(), case, arguments.rest)}"
             print(line, flush=True)
             lines.append(line)
     (TARGET / "long_work.txt").write_text("\n".join(lines) + "\n")
