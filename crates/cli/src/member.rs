@@ -12,7 +12,7 @@ use crate::error::CliError;
 use crate::fields::Fields;
 use crate::output::{CallArgs, OutputArgs, WriteOut, print_json, with_header};
 use crate::print;
-use crate::quoting::{printable, shell_word};
+use crate::quoting::{printable, shell_value, shell_word};
 use crate::table::{self, Align};
 
 /// List, add, remove, move and promote the members of a cluster
@@ -189,8 +189,11 @@ async fn add(client: &Client, args: &AddArgs) -> Result<(), CliError> {
     let cluster = header.map_or(0, |header| header.cluster_id);
     let lines = format!(
         "Member {id:16x} added to cluster {cluster:16x}\n\n\
-         ETCD_NAME={name:?}\nETCD_INITIAL_CLUSTER={listed:?}\n\
-         ETCD_INITIAL_ADVERTISE_PEER_URLS={urls:?}\nETCD_INITIAL_CLUSTER_STATE=\"existing\"\n"
+         ETCD_NAME={}\nETCD_INITIAL_CLUSTER={}\n\
+         ETCD_INITIAL_ADVERTISE_PEER_URLS={}\nETCD_INITIAL_CLUSTER_STATE=\"existing\"\n",
+        shell_value(name),
+        shell_value(&listed),
+        shell_value(&urls),
     );
     show(&flags.output, &answer, &said, &lines)
 }

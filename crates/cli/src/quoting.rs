@@ -3,10 +3,10 @@
 //!
 //! | destination | function |
 //! |---|---|
-//! | a line to be pasted into a shell | [`shell_word`] |
+//! | a line to be pasted into a shell | [`shell_word`]; [`shell_value`] behind `NAME=` |
 //! | a terminal | [`lines`], which all output passes; [`printable`], [`path`] and [`bytes()`] for what must stay in its line |
 //! | fields between double quotes, as etcdctl has them | `quote` in `go_string.rs` |
-//! | the log | `serve/logging.rs`, each field with [`printable`] |
+//! | the log | `serve/logging.rs`, each field of text with [`printable`], JSON with [`lines`] |
 //! | a line of the audit | `part` in `quorate-api-etcd` |
 //! | HTML, SVG | `escape` in `quorate-trace` |
 //! | JSON | `serde_json` |
@@ -14,6 +14,12 @@
 use std::path::Path;
 
 pub(crate) use quorate_trace::{printable, shell_word};
+
+/// The value of a shell's variable: between double quotes as etcdctl has it, unless a shell would read it otherwise there.
+pub(crate) fn shell_value(text: &str) -> String {
+    let is_literal = printable(text) == text && !text.contains(['$', '`', '"', '\\', '!']);
+    if is_literal { format!("\"{text}\"") } else { shell_word(text) }
+}
 
 /// A path in a line of text.
 pub(crate) fn path(path: impl AsRef<Path>) -> String {
@@ -58,8 +64,8 @@ mod tests {
     #[test]
     fn a_shell_reads_each_name_as_one_word_and_runs_nothing() {
         let dir = tempfile::tempdir().expect("a directory");
-        for name in NAMES {
-            let word = shell_word(name);
+        let forms = |name| [(name, shell_word(name)), (name, shell_value(name))];
+        for (name, word) in NAMES.into_iter().flat_map(forms) {
             assert_eq!(printable(&word), word, "it can be pasted");
             let mut bash = Command::new("bash");
             bash.args(["-c", &format!("printf '<%s>' {word}")]).current_dir(&dir);
@@ -72,6 +78,7 @@ mod tests {
         }
         assert_eq!(std::fs::read_dir(&dir).expect("it is there").count(), 0, "a name was run");
         assert_eq!(shell_word("n1=http://a:1,n2=http://b:1"), "n1=http://a:1,n2=http://b:1");
+        assert_eq!(shell_value("n1=http://[::1]:1"), "\"n1=http://[::1]:1\"");
     }
 
     #[test]

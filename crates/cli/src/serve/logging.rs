@@ -15,7 +15,7 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
 use crate::error::CliError;
-use crate::quoting::printable;
+use crate::quoting::{self, printable};
 
 /// Flags of the log.
 #[derive(Debug, Args)]
@@ -58,11 +58,16 @@ impl LogArgs {
         let outputs = Outputs(Arc::new(Mutex::new(outputs.collect::<Result<_, _>>()?)));
         let log = tracing_subscriber::fmt()
             .with_max_level(LevelFilter::TRACE)
-            .with_ansi(to_stderr && io::stderr().is_terminal())
-            .with_writer(move || outputs.clone());
+            .with_ansi(to_stderr && io::stderr().is_terminal());
         match self.log_format.as_str() {
-            "json" => log.json().finish().with(filter).init(),
-            _ => log.fmt_fields(debug_fn(write_field).delimited(" ")).finish().with(filter).init(),
+            "json" => {
+                let log = log.with_writer(move || JsonLines(outputs.clone()));
+                log.json().finish().with(filter).init();
+            }
+            _ => {
+                let log = log.with_writer(move || outputs.clone());
+                log.fmt_fields(debug_fn(write_field).delimited(" ")).finish().with(filter).init();
+            }
         }
         // A filter by module may keep this program's own errors out.
         let is_heard = tracing::enabled!(tracing::Level::ERROR);
@@ -128,6 +133,20 @@ impl Write for Outputs {
     fn flush(&mut self) -> io::Result<()> {
         let mut outputs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         outputs.iter_mut().try_for_each(|output| output.flush())
+    }
+}
+
+/// Takes whole lines of JSON, and escapes what JSON allows but a terminal obeys. A program reads the same from them.
+struct JsonLines(Outputs);
+
+impl Write for JsonLines {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write_all(quoting::lines(&String::from_utf8_lossy(bytes)).as_bytes())?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
     }
 }
 

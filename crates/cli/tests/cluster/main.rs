@@ -22,6 +22,7 @@ mod multitudes;
 mod operators;
 mod overload;
 mod peer_port;
+mod quoting;
 mod restore;
 mod slow_peer;
 mod snapshots;
