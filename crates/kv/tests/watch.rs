@@ -13,7 +13,9 @@ use quorate_core::Mutants;
 use quorate_kv::auth::{Access, AuthCommand, Denial, Permission, Principal, TokenKey};
 use quorate_kv::request::*;
 use quorate_kv::store::{Portion, Store};
-use quorate_kv::watch::{History, Hub, Limits, MUTANTS, Notice, Refusal, StreamId, Watch};
+use quorate_kv::watch::{
+    History, Hub, Limits, MUTANTS, Notice, Refusal, StreamId, WATCHES_PER_STREAM_MAX, Watch,
+};
 
 const STREAMS: u64 = 3;
 /// So little that streams run out of room all the time.
@@ -573,4 +575,22 @@ fn nothing_is_kept_for_a_watch_that_was_refused() {
     store.apply(&Command::Compact(compact)).expect("it is the newest revision");
     while store.collect_garbage(100).expect("nothing is damaged") {}
     assert!(!store.has_garbage(), "there is no watch");
+}
+
+#[test]
+fn a_stream_with_the_most_watches_is_refused_another_until_one_ends() {
+    let mut world = World::new(Mutants::NONE);
+    let create = |world: &mut World, stream| {
+        let history = world.history();
+        let watch = Watch::of(KeyRange { start: name(0), end: RangeEnd::Single });
+        world.hub.create(StreamId(stream), 0, watch, history);
+        world.hub.take_notices().pop().expect("it is answered").1
+    };
+    for _ in 0..WATCHES_PER_STREAM_MAX {
+        assert!(matches!(create(&mut world, 0), Notice::Created { .. }));
+    }
+    assert!(matches!(create(&mut world, 0), Notice::Refused { why: Refusal::TooMany, .. }));
+    assert!(matches!(create(&mut world, 1), Notice::Created { .. }));
+    world.hub.cancel(StreamId(0), 0);
+    assert!(matches!(create(&mut world, 0), Notice::Created { .. }));
 }
