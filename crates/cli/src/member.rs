@@ -11,9 +11,9 @@ use serde_json::{Value, json};
 use crate::error::CliError;
 use crate::fields::Fields;
 use crate::output::{CallArgs, OutputArgs, WriteOut, print_json, with_header};
-use crate::print;
 use crate::quoting::{printable, shell_value, shell_word};
 use crate::table::{self, Align};
+use crate::{complain, print};
 
 /// List, add, remove, move and promote the members of a cluster
 #[derive(Debug, Args)]
@@ -167,6 +167,14 @@ async fn add(client: &Client, args: &AddArgs) -> Result<(), CliError> {
     let request = MemberAddRequest { peer_ur_ls: peer_urls.clone(), is_learner: *learner };
     let MemberAddResponse { header, member, members } = client.member_add(request).await?;
     let id = member.as_ref().map_or(0, |member| member.id);
+    // The cluster does not know the new member's name yet, so it cannot refuse one that is taken.
+    if let Some(other) = members.iter().find(|other| other.id != id && other.name == *name) {
+        complain(&format!(
+            "{} has this name already. Start the new member under another one, also in --initial-cluster, \
+             or undo this with `quorate member remove {id:x}`",
+            shown(other)
+        ));
+    }
     // A member that has not started yet has no name, and cannot be reached.
     let started = members.iter().filter(|member| member.id == id || !member.name.is_empty());
     let listed = started.flat_map(|member| {
@@ -200,6 +208,10 @@ async fn add(client: &Client, args: &AddArgs) -> Result<(), CliError> {
 
 /// A new name goes into lists of members, command lines and file names, so it has to be one word in all of them.
 fn check_name(name: &str) -> Result<(), CliError> {
+    if name.starts_with('/') || name.split('/').any(|part| part == "..") {
+        let why = "the default data directory is named after the member, and would lie elsewhere";
+        return Err(CliError::Misuse(format!("{name:?}: {why}; choose another name")));
+    }
     let is_plain = shell_word(name) == name && !name.starts_with('-') && !name.contains(['=', ',']);
     if is_plain {
         return Ok(());
@@ -365,9 +377,8 @@ mod tests {
         for name in ["n3", "rack-1/n3.example:2380", "nœud_3"] {
             check_name(name).expect("it is plain");
         }
-        for name in
-            ["", "n3$(touch x)", "n 3", "n3\n", "n3\x1b[2J", "a,b", "a=b", "it's", "-n3", "~", "n*"]
-        {
+        let words = ["", "n3$(touch x)", "n 3", "n3\n", "n3\x1b[2J", "a,b", "a=b", "it's", "-n3"];
+        for name in words.into_iter().chain(["~", "n*", "../n3", "a/../../n3", "/n3"]) {
             let refused = check_name(name).expect_err(name);
             assert_eq!(refused.exit_code(), 2);
             assert!(refused.to_string().contains("choose another name"), "{refused}");

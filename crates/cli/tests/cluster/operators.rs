@@ -191,3 +191,20 @@ async fn a_command_that_fails_says_how_many_members_are_missing_or_which_port_it
     assert_eq!((status.code, status.stdout.matches(" unreachable ").count()), (Some(0), 2));
     cluster.finish().await.expect("every node stops cleanly");
 }
+
+#[tokio::test]
+async fn member_add_says_that_a_name_is_taken_and_how_to_undo_it() {
+    let cluster = Cluster::start(BINARY, 1).await.expect("a cluster starts");
+    let run = async |line: &str| {
+        let line = format!("{line} --endpoints {}", cluster.client_url(FIRST));
+        let done = quorate(&line.split(' ').collect::<Vec<_>>()).await;
+        assert_eq!(done.code, Some(0), "{line}: {}", done.stderr);
+        done.stderr
+    };
+    let warning = run("member add n1 --learner --peer-urls http://127.0.0.1:1").await;
+    assert!(warning.contains("has this name already"), "{warning}");
+    let undo = warning.split('`').nth(1).and_then(|line| line.strip_prefix("quorate "));
+    run(undo.expect(&warning)).await;
+    assert_eq!(run("member add n2 --learner --peer-urls http://127.0.0.1:1").await, "");
+    cluster.finish().await.expect("it stops cleanly");
+}
