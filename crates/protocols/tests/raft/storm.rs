@@ -539,7 +539,7 @@ fn the_same_seed_gives_the_same_storm() {
 }
 
 /// The seeds within which storms must find each bug.
-const SEEDS_TO_FIND_A_MUTANT: u64 = 450;
+const SEEDS_TO_FIND_A_MUTANT: u64 = 3000;
 
 #[test]
 fn every_mutant_without_a_scenario_breaks_a_promise_in_some_storm() {

@@ -259,8 +259,13 @@ impl Raft {
         self.stands_in || counts(self.memberships.newest()) || counts(self.committed_membership())
     }
 
+    /// Whether the membership in force names this member, in its present incarnation.
+    pub(super) fn is_named(&self, config: &Config) -> bool {
+        self.is_named_in(config, self.memberships.newest())
+    }
+
     /// Whether a membership names this member, in its present incarnation.
-    fn is_named_in(&self, config: &Config, membership: &Membership) -> bool {
+    pub(super) fn is_named_in(&self, config: &Config, membership: &Membership) -> bool {
         membership.get(config.me).is_some_and(|it| it.incarnation == self.memory.incarnation)
     }
 
@@ -272,7 +277,7 @@ impl Raft {
             self.log.term_at(self.memberships.newest_index()) < Some(self.log.last_term());
         let is_past = self.memory.incarnation == 0 || has_later_leader;
         let is_named = self.is_named_in(config, self.committed_membership())
-            || (is_past && self.is_named_in(config, self.memberships.newest()));
+            || (is_past && self.is_named(config));
         if is_named && !self.may_campaign(config) {
             self.stands_in = true;
             // The voters have the first try.

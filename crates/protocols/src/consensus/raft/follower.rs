@@ -143,8 +143,14 @@ impl Raft {
                 self.nonsense += 1;
                 return None;
             }
+            // The entries may let this member go, and take it in again.
+            let mut changes = new.iter().filter_map(|entry| entry.membership.as_ref());
+            let was_named = self.is_named(config) && changes.all(|it| self.is_named_in(config, it));
             self.truncate_after(after);
             self.append(config, new, out);
+            if !was_named && self.is_named(config) {
+                self.greet_as_newcomer(config, out);
+            }
         }
         // §5.3: what the leader has committed beyond this message may still differ from what we hold there.
         let bound = if config.mutants.has("commits_beyond_match") {

@@ -22,8 +22,8 @@
 //! that it knows of the receiver. A member tells a peer its boot only once the peer, in this run, has told what it knew,
 //! and the disk knows that it has ([`KnownIncarnation::told_in`]). So the disk of a member that has forgotten nothing
 //! knows, of each peer, the newest run that the peer can have heard of. If the peer has heard of a newer one, that one was
-//! forgotten. A member that starts asks all others what they know of it ([`Message::Hello`]). It gives a peer no vote and
-//! no acknowledgement before that peer has told it.
+//! forgotten. A member that starts, or is taken in, asks all others what they know of it ([`Message::Hello`]). It gives a
+//! peer no vote and no acknowledgement before that peer has told it.
 //!
 //! It is not enough to compare with the number of the member's own run. A member that was wiped, or given an older copy of
 //! its disk, counts its runs again from a lower number. If enough runs are cut short, it comes to count more than it has
@@ -140,7 +140,7 @@ pub(super) struct Memory {
     pub(super) known: BTreeMap<NodeId, KnownIncarnation>,
     /// The newest record that somebody has told us, until it is durable.
     unsynced: Option<u64>,
-    /// How often this member will still greet the peers that a snapshot has named, and that have not answered.
+    /// How often this member will still greet, as a newcomer, the peers that have not answered.
     greetings_left: u32,
 }
 
@@ -160,6 +160,11 @@ impl Memory {
     /// Whether `peer` has ever told us what it knew of us.
     pub(super) fn was_told_by(&self, peer: NodeId) -> bool {
         self.of(peer).told_in > 0
+    }
+
+    /// Whether `peer` has told us what it knew of us since this incarnation began.
+    fn has_answered(&self, peer: NodeId) -> bool {
+        self.was_told_by(peer) && self.of(peer).told_in >= self.born
     }
 
     /// What is told to `peer`, in the run `boot`, with all that is about votes and copies, and waits for the disk.
@@ -255,20 +260,20 @@ impl Raft {
         }
     }
 
-    /// Greets the peers that a snapshot has named: this member had none to greet at its start. A follower may remember a run
-    /// that this member has forgotten. If that came out only in an election, this member would lose its vote when the group
-    /// needs it.
+    /// Greets the peers of a member that is taken in, for the first time or again, or that has its first snapshot: it may have
+    /// known none of them at its start. A follower may remember a run that this member has forgotten. If that came out only in
+    /// an election, this member would lose its vote when the group needs it.
     pub(super) fn greet_as_newcomer(&mut self, config: &Config, out: &mut Out<'_, Self>) {
         self.say_hello(config, out);
         self.memory.greetings_left = GREETINGS_MAX;
         self.arm_retry(config, out);
     }
 
-    /// Has a member that has just restarted go on greeting the peers that have never answered it, as a newcomer does. For groups
-    /// to which a member may return under its old name.
+    /// Has a member that has just restarted go on greeting the peers that have not answered its incarnation, as a newcomer does.
+    /// For groups to which a member may return under its old name.
     pub fn resume_greetings(&mut self, config: &Config, out: &mut Out<'_, Self>) {
         let mut peers = self.memberships.newest().nodes().into_iter();
-        if self.boot > 1 && peers.any(|peer| peer != config.me && !self.memory.was_told_by(peer)) {
+        if self.boot > 1 && peers.any(|peer| peer != config.me && !self.memory.has_answered(peer)) {
             self.memory.greetings_left = GREETINGS_MAX;
             self.arm_retry(config, out);
         }
@@ -280,7 +285,7 @@ impl Raft {
             return;
         };
         for peer in self.memberships.newest().nodes() {
-            if peer != config.me && !self.memory.was_told_by(peer) {
+            if peer != config.me && !self.memory.has_answered(peer) {
                 out.send(peer, Message::Hello { handshake: self.handshake_for(peer) });
                 self.memory.greetings_left = left;
                 self.arm_retry(config, out);

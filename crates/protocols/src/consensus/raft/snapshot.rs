@@ -234,8 +234,9 @@ impl Raft {
                 || (config.mutants.has("installs_without_resetting_log")
                     && snapshot.index <= self.log.last_index());
             let knew_no_member = self.memberships.newest().members.is_empty();
+            let was_named = self.is_named(config);
             self.begin_at(config, snapshot, keeps_tail, out);
-            if knew_no_member {
+            if knew_no_member || (!was_named && self.is_named(config)) {
                 self.greet_as_newcomer(config, out);
             }
         }
