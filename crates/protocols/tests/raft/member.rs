@@ -244,6 +244,11 @@ impl Member {
         self.input(Input::Ask { id: NOBODY, request: Request::Damage })
     }
 
+    /// Has its snapshots begin with so many chunks of padding.
+    pub(crate) fn pad(&mut self, chunks: u64) -> Deeds {
+        self.input(Input::Ask { id: NOBODY, request: Request::Pad(chunks) })
+    }
+
     pub(crate) fn input(&mut self, input: Input<Replica>) -> Deeds {
         let mut hands =
             Hands { deeds: Deeds::default(), timers: &mut self.timers, choices: &mut self.choices };

@@ -15,6 +15,8 @@ use quorate_protocols::consensus::raft::{
 
 /// The chunks of a state.
 const CHUNKS: u64 = 3;
+/// A chunk that only makes a state longer on its way.
+pub(crate) const PADDING: &[u8] = b"....";
 
 /// All that was applied, in one number; and what it stands for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -42,6 +44,8 @@ pub(crate) enum Request {
     Install,
     /// That the state be lost.
     Damage,
+    /// That so many chunks of [`PADDING`] be sent before each state.
+    Pad(u64),
 }
 
 /// What the world gives back at the start.
@@ -58,6 +62,7 @@ pub(crate) struct Replica {
     /// What is being sent, by receiver.
     views: BTreeMap<NodeId, State>,
     arriving: Option<Arriving>,
+    padding: u64,
 }
 
 impl Replica {
@@ -121,9 +126,11 @@ impl Replica {
             };
             let view = &self.views[&peer];
             assert_eq!(view.snapshot, snapshot, "a chunk is wanted of a view that was given up");
-            let at: Range<usize> = [0..3, 3..6, 6..8][number as usize].clone();
-            let bytes = Bytes::copy_from_slice(&view.digest.to_be_bytes()[at]);
-            let chunk = Chunk { number, bytes, is_last: number == CHUNKS - 1 };
+            let bytes = number.checked_sub(self.padding).map_or(PADDING.into(), |piece| {
+                let at: Range<usize> = [0..3, 3..6, 6..8][piece as usize].clone();
+                Bytes::copy_from_slice(&view.digest.to_be_bytes()[at])
+            });
+            let chunk = Chunk { number, bytes, is_last: number == self.padding + CHUNKS - 1 };
             self.nest(out, |raft, out| raft.send_chunk(peer, chunk, out));
         }
     }
@@ -134,7 +141,7 @@ impl Replica {
                 self.arriving = Some(Arriving { snapshot, bytes: Vec::new(), is_complete: false });
             }
             let arriving = self.arriving.as_mut().expect("chunks come from the first one on");
-            arriving.bytes.extend(&chunk.bytes);
+            arriving.bytes.extend(chunk.bytes.strip_prefix(PADDING).unwrap_or(&chunk.bytes));
             arriving.is_complete = chunk.is_last;
             if arriving.is_complete && arriving.bytes.len() != 8 {
                 self.arriving = None;
@@ -193,7 +200,8 @@ impl Protocol for Replica {
         let Durable { mut raft, state } = durable;
         raft.applied = Some(state.snapshot.clone());
         let raft = out.nest(pass_on, |out| Raft::recover(config, raft, out));
-        let mut replica = Replica { raft, state, views: BTreeMap::new(), arriving: None };
+        let mut replica =
+            Replica { raft, state, views: BTreeMap::new(), arriving: None, padding: 0 };
         replica.apply();
         replica
     }
@@ -207,6 +215,10 @@ impl Protocol for Replica {
             Input::Ask { id: _, request: Request::WriteAgain(upto) } => {
                 let bytes_max = config.append_bytes_max;
                 self.nest(out, |raft, out| raft.write_again(config, upto, bytes_max, out));
+                return;
+            }
+            Input::Ask { id: _, request: Request::Pad(chunks) } => {
+                self.padding = chunks;
                 return;
             }
             Input::Ask { id: _, request: Request::Install } => {

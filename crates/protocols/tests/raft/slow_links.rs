@@ -10,6 +10,7 @@ use quorate_core::{Input, Mutants, NodeId, Visible};
 use quorate_protocols::consensus::raft::{Config, Index, Message, Raft, Request, Timer};
 
 use crate::member::{Deeds, Member};
+use crate::replica::PADDING;
 
 /// The bug that is looked for here.
 pub(crate) const MUTANT_REPEATS: &str = "repeats_what_is_unanswered";
@@ -275,4 +276,58 @@ fn a_slow_snapshot_is_sent_once() {
     };
     assert_eq!(snapshot_of(Mutants::NONE), 8);
     assert!(snapshot_of(Mutants::only(MUTANT_REPEATS)) > 8, "{MUTANT_REPEATS} goes unnoticed");
+}
+
+/// The chunks of a long snapshot: many more than are under way at a time.
+const LONG: u64 = 200;
+
+/// Sends a long snapshot, each chunk of which takes so long. `mishap` befalls the leader and the follower after some chunks.
+/// Returns how many chunks were sent.
+fn long_snapshot(chunk_takes: Millis, mishap: impl Fn(&mut Cluster, NodeId, NodeId)) -> u64 {
+    let mut cluster = Cluster::start(PADDING.len() as u64 * 1000 / chunk_takes, |config| {
+        config.append_bytes_max = 1;
+        config.entries_kept = 0;
+    });
+    let leader = cluster.leader().expect("there is one");
+    let follower = (1..=MEMBERS).map(NodeId).find(|id| *id != leader).expect("others");
+    cluster.crash(follower);
+    cluster.propose(leader, 0);
+    cluster.run(100);
+    cluster.member(leader).save();
+    cluster.act(leader, Member::compact);
+    cluster.act(leader, |member| member.pad(LONG));
+    let (base, sent) = (cluster.raft(leader).log().base().index, cluster.bytes_sent);
+    cluster.act(follower, Member::boot);
+    cluster.run(FINDS_LEADER_WITHIN + 5 * chunk_takes);
+    mishap(&mut cluster, leader, follower);
+    let within = 20 * LONG * chunk_takes;
+    cluster.run_until("it has the state", within, |c| c.raft(follower).commit() >= base);
+    ((cluster.bytes_sent - sent) / PADDING.len()) as u64
+}
+
+/// The leader asks what has arrived, and the answer comes when it has asked again.
+#[test]
+fn a_long_snapshot_is_sent_once_though_its_connection_stalls() {
+    for (chunk_takes, between) in [(10, 50), (10, 120), (40, 200), (400, 2_000)] {
+        let sent = long_snapshot(chunk_takes, |cluster, leader, follower| {
+            for _ in 0..2 {
+                let bulk = cluster.connections.entry((leader, follower, true)).or_default();
+                bulk.free_at += 300;
+                bulk.messages.iter_mut().for_each(|(at, _)| *at += 300);
+                cluster.run(300 + between);
+            }
+        });
+        assert_eq!(sent, LONG + 2, "a chunk takes {chunk_takes} ms");
+    }
+}
+
+/// The leader takes the connection for lost, and sends again what arrives all the same. Each copy is answered.
+#[test]
+fn copies_of_chunks_do_not_keep_a_snapshot_from_arriving() {
+    for (chunk_takes, sent_max) in [(10, LONG + 20), (40, LONG + 20), (400, LONG + 80)] {
+        let sent = long_snapshot(chunk_takes, |cluster, leader, follower| {
+            cluster.act(leader, |member| member.input(Input::Lost { peer: follower }));
+        });
+        assert!(sent <= sent_max, "{sent} chunks of {chunk_takes} ms were sent for {LONG}");
+    }
 }

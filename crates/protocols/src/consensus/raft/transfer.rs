@@ -7,10 +7,15 @@
 //! ([`Raft::take_chunk`]); each that the application has taken ([`Raft::chunk_taken`]) is acknowledged. With the last,
 //! the application puts the state in place durably, and says so ([`Raft::installed`]).
 //!
-//! A few chunks are under way at a time. If no acknowledgement comes for two heartbeats, the leader asks which chunks have
+//! A few chunks are under way at a time. If no answer comes for two heartbeats, the leader asks which chunks have
 //! arrived. The question travels behind them, so those that the answer lacks are lost, and are sent again. Time alone is no
 //! reason: on a slow connection, copies would keep each other from arriving. When the connection is lost, so is what was
 //! under way.
+//!
+//! An answer does not say what it answers: earlier questions and copies of chunks are answered too. So only the first answer
+//! after a silence counts as the answer to the question. That can mislead the leader where answers come in bursts, as when
+//! groups share a connection, so it waits twice as long after each time that it has sent again. Where answers are further
+//! apart than the longest wait, copies can still cause more copies.
 //!
 //! A follower may say that it has no chunk, or fewer than before: it has crashed, the first chunk was lost, or it has
 //! compacted its log past the snapshot. Then the transfer restarts under a new number, with a state of that time.
@@ -29,9 +34,11 @@ use super::message::{InstallSnapshot, Message, Outcome};
 use super::snapshot::Snapshot;
 use super::{Config, Raft, Role};
 
-/// After how many heartbeats without an acknowledgement the follower is asked what has arrived; and again after twice as
+/// After how many heartbeats without an answer the follower is asked what has arrived; and again after twice as
 /// many, and so on.
 const HEARTBEATS_PATIENT: u32 = 2;
+/// How often that patience doubles in one transfer.
+const DOUBLINGS_MAX: u32 = 4;
 /// How many chunks are under way to one follower, at most, however small they are.
 const CHUNKS_IN_FLIGHT_MAX: usize = 16;
 /// After how many election timeouts without a word from its follower a transfer is given up.
@@ -87,10 +94,12 @@ pub(super) struct Transfer {
     acknowledged: u64,
     /// The sizes of the chunks from there to `next`.
     in_flight: VecDeque<usize>,
-    /// Heartbeats since the last acknowledgement.
+    /// Heartbeats since the last answer.
     waited: u32,
-    /// The follower was asked whether it has the chunks before this one.
-    asked: Option<u64>,
+    /// How often an answer had chunks sent again, up to [`DOUBLINGS_MAX`].
+    doublings: u32,
+    /// Since its last answer, the follower was asked whether it has the chunks that are under way.
+    is_asked: bool,
 }
 
 impl Transfer {
@@ -104,7 +113,8 @@ impl Transfer {
             acknowledged: 0,
             in_flight: VecDeque::new(),
             waited: 0,
-            asked: None,
+            doublings: 0,
+            is_asked: false,
         }
     }
 
@@ -113,7 +123,7 @@ impl Transfer {
         self.next = self.acknowledged;
         self.in_flight.clear();
         self.waited = 0;
-        self.asked = None;
+        self.is_asked = false;
     }
 
     /// Whether what is sent is older than what `matched` says of the follower.
@@ -128,7 +138,8 @@ impl Transfer {
     /// Whether it is time to ask what has arrived.
     fn is_overdue(&mut self) -> bool {
         self.waited += 1;
-        let is_time = self.waited >= HEARTBEATS_PATIENT && self.waited.is_power_of_two();
+        let patience = HEARTBEATS_PATIENT << self.doublings;
+        let is_time = self.waited >= patience && self.waited.is_power_of_two();
         is_time && !self.in_flight.is_empty()
     }
 
@@ -228,7 +239,7 @@ impl Raft {
         out.send_early(peer, Message::InstallSnapshot(install));
     }
 
-    /// Leader, at each heartbeat: asks the followers that have acknowledged nothing for a while which chunks they have.
+    /// Leader, at each heartbeat: asks the followers that have not answered for a while which chunks they have.
     pub(super) fn ask_for_chunks_taken(&mut self, config: &Config, out: &mut Out<'_, Self>) {
         let Role::Leader(leader) = &mut self.role else { return };
         for (peer, progress) in &mut leader.progress {
@@ -240,7 +251,7 @@ impl Raft {
                 transfer.send_again();
                 continue;
             }
-            transfer.asked = Some(transfer.next);
+            transfer.is_asked = true;
             let question = InstallSnapshot {
                 term: self.term,
                 transfer: transfer.number,
@@ -300,17 +311,17 @@ impl Raft {
             transfer.next = next;
             transfer.acknowledged = next;
             transfer.in_flight.clear();
-            transfer.waited = 0;
         } else if next > transfer.acknowledged {
             transfer.in_flight.drain(..(next - transfer.acknowledged) as usize);
             transfer.acknowledged = next;
-            transfer.waited = 0;
         } else if transfer.must_restart(next) {
             self.restart_transfer(from);
-        } else if next == transfer.acknowledged && transfer.asked.is_some_and(|asked| next < asked)
-        {
+            return;
+        } else if next == transfer.acknowledged && transfer.is_asked {
             transfer.send_again();
+            transfer.doublings = DOUBLINGS_MAX.min(transfer.doublings + 1);
         }
+        (transfer.waited, transfer.is_asked) = (0, false);
     }
 
     /// Leader: begins the transfer to `peer` again, with a new state. The application calls this if it cannot give a chunk
