@@ -251,24 +251,30 @@ fn a_large_proposal_is_submitted_once() {
     assert!(sent_for_one(Mutants::only(MUTANT_REPEATS)) > 3 * bytes, "the bug goes unnoticed");
 }
 
+/// A cluster, its leader, and a follower that is down and lacks entries that the leader has compacted.
+fn needing_a_snapshot(bytes_per_second: u64, mutants: Mutants) -> (Cluster, NodeId, NodeId) {
+    let mut cluster = Cluster::start(bytes_per_second, |config| {
+        config.mutants = mutants;
+        config.append_bytes_max = 1;
+        config.entries_kept = 0;
+    });
+    let leader = cluster.leader().expect("there is one");
+    let follower = (1..=MEMBERS).map(NodeId).find(|id| *id != leader).expect("others");
+    cluster.crash(follower);
+    cluster.propose(leader, 0);
+    cluster.run(100);
+    cluster.member(leader).save();
+    cluster.act(leader, Member::compact);
+    assert!(cluster.raft(leader).log().base().index > Index(1), "nothing was compacted");
+    (cluster, leader, follower)
+}
+
 /// A state leaves in pieces of 3 bytes, which take 300 ms each.
 #[test]
 fn a_slow_snapshot_is_sent_once() {
     let snapshot_of = |mutants| {
-        let mut cluster = Cluster::start(10, |config| {
-            config.mutants = mutants;
-            config.append_bytes_max = 1;
-            config.entries_kept = 0;
-        });
-        let leader = cluster.leader().expect("there is one");
-        let follower = (1..=MEMBERS).map(NodeId).find(|id| *id != leader).expect("others");
-        cluster.crash(follower);
-        cluster.propose(leader, 0);
-        cluster.run(100);
-        cluster.member(leader).save();
-        cluster.act(leader, Member::compact);
+        let (mut cluster, leader, follower) = needing_a_snapshot(10, mutants);
         let base = cluster.raft(leader).log().base().index;
-        assert!(base > Index(1), "nothing was compacted");
         let sent = cluster.bytes_sent;
         cluster.act(follower, Member::boot);
         cluster.run_until("it has the state", 5_000, |c| c.raft(follower).commit() >= base);
@@ -281,25 +287,16 @@ fn a_slow_snapshot_is_sent_once() {
 /// The chunks of a long snapshot: many more than are under way at a time.
 const LONG: u64 = 200;
 
-/// Sends a long snapshot, each chunk of which takes so long. `mishap` befalls the leader and the follower after some chunks.
+/// Sends a long snapshot, each chunk of which takes so long. `fault` is injected after some chunks.
 /// Returns how many chunks were sent.
-fn long_snapshot(chunk_takes: Millis, mishap: impl Fn(&mut Cluster, NodeId, NodeId)) -> u64 {
-    let mut cluster = Cluster::start(PADDING.len() as u64 * 1000 / chunk_takes, |config| {
-        config.append_bytes_max = 1;
-        config.entries_kept = 0;
-    });
-    let leader = cluster.leader().expect("there is one");
-    let follower = (1..=MEMBERS).map(NodeId).find(|id| *id != leader).expect("others");
-    cluster.crash(follower);
-    cluster.propose(leader, 0);
-    cluster.run(100);
-    cluster.member(leader).save();
-    cluster.act(leader, Member::compact);
+fn long_snapshot(chunk_takes: Millis, fault: impl Fn(&mut Cluster, NodeId, NodeId)) -> u64 {
+    let bytes_per_second = PADDING.len() as u64 * 1000 / chunk_takes;
+    let (mut cluster, leader, follower) = needing_a_snapshot(bytes_per_second, Mutants::NONE);
     cluster.act(leader, |member| member.pad(LONG));
     let (base, sent) = (cluster.raft(leader).log().base().index, cluster.bytes_sent);
     cluster.act(follower, Member::boot);
     cluster.run(FINDS_LEADER_WITHIN + 5 * chunk_takes);
-    mishap(&mut cluster, leader, follower);
+    fault(&mut cluster, leader, follower);
     let within = 20 * LONG * chunk_takes;
     cluster.run_until("it has the state", within, |c| c.raft(follower).commit() >= base);
     ((cluster.bytes_sent - sent) / PADDING.len()) as u64
