@@ -136,7 +136,7 @@ impl Write for Outputs {
     }
 }
 
-/// Takes whole lines of JSON, and escapes what JSON allows but a terminal obeys. A program reads the same from them.
+/// Escapes the control characters that JSON allows. Each write must be a whole line. The parsed values stay the same.
 struct JsonLines(Outputs);
 
 impl Write for JsonLines {

@@ -260,9 +260,9 @@ impl Raft {
         }
     }
 
-    /// Greets the peers of a member that is taken in, for the first time or again, or that has its first snapshot: it may have
-    /// known none of them at its start. A follower may remember a run that this member has forgotten. If that came out only in
-    /// an election, this member would lose its vote when the group needs it.
+    /// Greets all peers when this member is taken in, or gets its first snapshot. It may have known none of them at its start.
+    /// A follower may remember a run that this member has forgotten. If that came out only in an election, this member would
+    /// lose its vote when the group needs it.
     pub(super) fn greet_as_newcomer(&mut self, config: &Config, out: &mut Out<'_, Self>) {
         self.say_hello(config, out);
         self.memory.greetings_left = GREETINGS_MAX;

@@ -12,10 +12,10 @@
 //! reason: on a slow connection, copies would keep each other from arriving. When the connection is lost, so is what was
 //! under way.
 //!
-//! An answer does not say what it answers: earlier questions and copies of chunks are answered too. So only the first answer
-//! after a silence counts as the answer to the question. That can mislead the leader where answers come in bursts, as when
-//! groups share a connection, so it waits twice as long after each time that it has sent again. Where answers are further
-//! apart than the longest wait, copies can still cause more copies.
+//! The follower also answers earlier questions and duplicate chunks, and these answers look the same. So only the first answer
+//! after a silence counts as the answer to the question. Bursts of answers can still mislead the leader, as when groups share
+//! a connection. So its wait doubles after each retransmission. If answers are further apart than the longest wait,
+//! duplicates can cause more duplicates.
 //!
 //! A follower may say that it has no chunk, or fewer than before: it has crashed, the first chunk was lost, or it has
 //! compacted its log past the snapshot. Then the transfer restarts under a new number, with a state of that time.
@@ -96,7 +96,7 @@ pub(super) struct Transfer {
     in_flight: VecDeque<usize>,
     /// Heartbeats since the last answer.
     waited: u32,
-    /// How often an answer had chunks sent again, up to [`DOUBLINGS_MAX`].
+    /// Retransmissions that answers have caused, up to [`DOUBLINGS_MAX`].
     doublings: u32,
     /// Since its last answer, the follower was asked whether it has the chunks that are under way.
     is_asked: bool,
