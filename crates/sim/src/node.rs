@@ -99,13 +99,17 @@ pub(crate) struct Ruined {
     pub(crate) ever: BTreeSet<NodeId>,
     /// Whether the workload has said that it is whole again.
     pub(crate) is_to_mend: bool,
+    /// Whether the workload has said that the cluster can bear no loss at present.
+    pub(crate) are_all_spared: bool,
 }
 
 impl Ruined {
     /// Whether another disk may be ruined.
     pub(crate) fn may_strike(&self, node: NodeId, nodes: usize) -> bool {
         let minority = (nodes - 1) / 2;
-        self.now.is_none() && (self.ever.contains(&node) || self.ever.len() < minority)
+        !self.are_all_spared
+            && self.now.is_none()
+            && (self.ever.contains(&node) || self.ever.len() < minority)
     }
 }
 

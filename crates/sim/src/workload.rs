@@ -184,6 +184,12 @@ impl<P: Protocol> Clients<'_, P> {
         }
     }
 
+    /// Says whether all disks are spared from ruin. A protocol may treat a node as [damaged](Clients::damaged) although its
+    /// disk is whole. A loss of memory would then be one too many.
+    pub fn spare_disks(&mut self, are_spared: bool) {
+        self.shared.ruined.are_all_spared = are_spared;
+    }
+
     /// Stops a node for good: it does not boot again, not even once everything has healed. This is allowed at any time.
     pub fn retire(&mut self, node: NodeId) {
         if self.shared.retired.insert(node) {

@@ -9,16 +9,18 @@
 //! recorded on the disk, and before another node can have told it anything.
 
 mod ends;
+mod waits;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_core::{GroupId, NodeId};
 use quorate_node::{Envelope, Node};
-use quorate_protocols::consensus::raft::{ASKED_MAX, Config, Index, Raft, Standing};
-use quorate_sim::{Clients, Cluster, Fault, Rng, Ruin, Time};
+use quorate_protocols::consensus::raft::{Raft, Standing};
+use quorate_sim::{Clients, Cluster, Fault, Rng, Ruin};
 
 use self::ends::{End, Ends};
+use self::waits::Waits;
 use crate::disk::Word;
 use crate::members;
 use crate::setting::Setting;
@@ -52,10 +54,8 @@ pub(crate) struct Losses {
     pub(crate) ends_found_out: u64,
     /// The nodes that have ever lost their memory.
     ever_lost: BTreeSet<NodeId>,
-    /// When each replica was first and last seen to wait for a founding member.
-    waits: BTreeMap<(NodeId, GroupId), (Time, Time)>,
-    /// A leader may treat a replica that has waited for so long as one that has lost its memory.
-    patience: Duration,
+    /// The replicas that have waited for a founding member.
+    waits: Waits,
     /// Who began another incarnation without such a reason.
     reborn_for_nothing: Option<NodeId>,
     /// How many runs of the node that lost its memory are yet to be cut short.
@@ -80,9 +80,7 @@ impl Losses {
             ends: None,
             ends_found_out: 0,
             ever_lost: BTreeSet::new(),
-            waits: BTreeMap::new(),
-            // A node that waits asks once in a heartbeat interval at most. The network may deliver each question twice.
-            patience: setting.heartbeat_interval() * ASKED_MAX / 2,
+            waits: Waits::new(setting),
             reborn_for_nothing: None,
             to_cut_short: 0,
             are_ends_at_risk: setting.hazards.memory_loss,
@@ -188,6 +186,7 @@ impl Losses {
     /// Looks whether the node that is damaged is whole again, or its run is to be cut short.
     pub(crate) fn stepped(&mut self, stepped: NodeId, clients: &mut Clients<'_, Node>) {
         self.look_at_incarnation(stepped, clients);
+        self.waits.spare_disks(clients);
         let Some(node) = clients.damaged() else {
             self.perhaps_take_end(stepped, clients);
             return;
@@ -235,15 +234,11 @@ impl Losses {
         let cluster = clients.cluster();
         for &group in &self.groups {
             let Some(raft) = members::raft(group, node, &cluster) else { continue };
-            if awaits_founders(node, raft) {
-                let now = clients.now();
-                self.waits.entry((node, group)).or_insert((now, now)).1 = now;
-            }
-            let has_waited_long = || {
-                let wait = self.waits.get(&(node, group));
-                wait.is_some_and(|(first, last)| *first + self.patience <= *last)
-            };
-            if raft.incarnation() != 0 && !self.ever_lost.contains(&node) && !has_waited_long() {
+            self.waits.look_at(node, group, raft, clients);
+            if raft.incarnation() != 0
+                && !self.ever_lost.contains(&node)
+                && !self.waits.was_long(node, group)
+            {
                 self.reborn_for_nothing = Some(node);
             }
         }
@@ -329,12 +324,6 @@ fn may_be_told(node: NodeId, group: GroupId, cluster: &Cluster<'_, Node>) -> boo
     members::is_member(node, group, cluster)
         && (membership.nodes().into_iter().any(is_down)
             || members::rafts(group, cluster).into_iter().any(may_tell))
-}
-
-/// Whether a replica has yet to hear from a founding member.
-fn awaits_founders(node: NodeId, raft: &Raft) -> bool {
-    let config = || Config { awaits_founders: true, ..Config::new(node, Vec::new()) };
-    raft.log().last_index() == Index(0) && !raft.awaited(&config()).is_empty()
 }
 
 /// Whether all members are up, count on the node as it is or don't count on it, and the node has caught up. `over` is

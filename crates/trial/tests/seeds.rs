@@ -49,7 +49,8 @@ fn seeds_that_stalled_in_a_campaign_hold() {
     // Only a learner could be elected; a node was too slow for the answers to its heartbeats; a second disk was
     // lost while a leader had yet to tell a follower of the first loss; a leader told a follower of an earlier
     // incarnation's loss; a leader kept sending a snapshot that its follower had compacted past; a greeting from before a
-    // disk was wiped hid that loss; a member that had joined by the log heard of a forgotten run only in an election.
+    // disk was wiped hid that loss; a member that had joined by the log heard of a forgotten run only in an election;
+    // a disk was lost while a member that had waited long for the founders had no vote.
     for seed in [
         851_080_648_862,
         851_080_555_615,
@@ -58,6 +59,7 @@ fn seeds_that_stalled_in_a_campaign_hold() {
         851_082_602_666,
         851_086_638_395,
         851_087_724_656,
+        851_089_386_695,
     ] {
         if let Err(failure) = run(Suspect::default(), &plan(seed, COMMAND)) {
             panic!("{failure}");

@@ -1,0 +1,84 @@
+//! Replicas that wait for a founding member.
+//!
+//! A leader treats a replica that has waited for long as one that has lost its memory (`raft::founding`). The replica then
+//! has no vote until it is taken in again. Raft promises no majority if another member loses its memory meanwhile, so no disk
+//! is ruined in that time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use quorate_core::{GroupId, NodeId};
+use quorate_node::Node;
+use quorate_protocols::consensus::raft::{ASKED_MAX, Config, Index, Raft};
+use quorate_sim::{Clients, Cluster, Time};
+
+use super::{is_whole, may_be_told};
+use crate::members;
+use crate::setting::Setting;
+
+/// What the judges know of waits.
+pub(super) struct Waits {
+    /// When each replica was first and last seen to wait.
+    spans: BTreeMap<(NodeId, GroupId), (Time, Time)>,
+    /// A leader may treat a replica that has waited for so long as one that has lost its memory.
+    patience: Duration,
+    /// The replicas that have waited for so long, and have no vote or may yet lose it.
+    in_doubt: BTreeSet<(NodeId, GroupId)>,
+}
+
+impl Waits {
+    pub(super) fn new(setting: &Setting) -> Self {
+        Waits {
+            spans: BTreeMap::new(),
+            // A node that waits asks once in a heartbeat interval at most. The network may deliver each question twice.
+            patience: setting.heartbeat_interval() * ASKED_MAX / 2,
+            in_doubt: BTreeSet::new(),
+        }
+    }
+
+    /// Notes whether a replica waits, after a step of its node.
+    pub(super) fn look_at(
+        &mut self,
+        node: NodeId,
+        group: GroupId,
+        raft: &Raft,
+        clients: &Clients<'_, Node>,
+    ) {
+        if !awaits_founders(node, raft) {
+            return;
+        }
+        let now = clients.now();
+        self.spans.entry((node, group)).or_insert((now, now)).1 = now;
+        // The simulator itself spares the other disks while a node is damaged.
+        if self.was_long(node, group) && clients.damaged() != Some(node) {
+            self.in_doubt.insert((node, group));
+        }
+    }
+
+    /// Whether a leader may have treated the replica as one that has lost its memory.
+    pub(super) fn was_long(&self, node: NodeId, group: GroupId) -> bool {
+        self.spans.get(&(node, group)).is_some_and(|(first, last)| *first + self.patience <= *last)
+    }
+
+    /// Spares all disks for as long as the vote of a replica is in doubt.
+    pub(super) fn spare_disks(&mut self, clients: &mut Clients<'_, Node>) {
+        self.in_doubt.retain(|(node, group)| is_in_doubt(*node, *group, &clients.cluster()));
+        clients.spare_disks(!self.in_doubt.is_empty());
+    }
+}
+
+/// Whether a member that has waited for long has no vote, or may yet lose it. What a member knows that is down can't be seen.
+fn is_in_doubt(node: NodeId, group: GroupId, cluster: &Cluster<'_, Node>) -> bool {
+    if members::committed(group, cluster).is_some() && !members::is_member(node, group, cluster) {
+        return false;
+    }
+    let Some(raft) = members::raft(group, node, cluster) else { return true };
+    let is_recovering = raft.incarnation() != 0 && !is_whole(node, 0, group, cluster);
+    awaits_founders(node, raft) || is_recovering || may_be_told(node, group, cluster)
+}
+
+/// Whether a replica has yet to hear from a founding member.
+fn awaits_founders(node: NodeId, raft: &Raft) -> bool {
+    let config = || Config { awaits_founders: true, ..Config::new(node, Vec::new()) };
+    raft.log().last_index() == Index(0) && !raft.awaited(&config()).is_empty()
+}
