@@ -2,7 +2,7 @@
 //!
 //! A leader treats a replica that has waited for long as one that has lost its memory (`raft::founding`). The replica then
 //! has no vote until it is taken in again. Raft promises no majority if another member loses its memory meanwhile, so no disk
-//! is ruined in that time.
+//! is ruined in that time. A ruin that began before the wait was long still takes effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use quorate_node::Node;
 use quorate_protocols::consensus::raft::{ASKED_MAX, Config, Index, Raft};
 use quorate_sim::{Clients, Cluster, Time};
 
-use super::{is_whole, may_be_told};
+use super::{ends, is_whole, may_be_told};
 use crate::members;
 use crate::setting::Setting;
 
@@ -44,13 +44,15 @@ impl Waits {
         raft: &Raft,
         clients: &Clients<'_, Node>,
     ) {
-        if !awaits_founders(node, raft) {
-            return;
+        let waits = awaits_founders(node, raft);
+        if waits {
+            let now = clients.now();
+            self.spans.entry((node, group)).or_insert((now, now)).1 = now;
         }
-        let now = clients.now();
-        self.spans.entry((node, group)).or_insert((now, now)).1 = now;
+        let is_reborn =
+            || raft.membership().get(node).is_some_and(|it| it.incarnation != raft.incarnation());
         // The simulator itself spares the other disks while a node is damaged.
-        if self.was_long(node, group) && clients.damaged() != Some(node) {
+        if self.was_long(node, group) && (waits || is_reborn()) && clients.damaged() != Some(node) {
             self.in_doubt.insert((node, group));
         }
     }
@@ -73,8 +75,14 @@ fn is_in_doubt(node: NodeId, group: GroupId, cluster: &Cluster<'_, Node>) -> boo
         return false;
     }
     let Some(raft) = members::raft(group, node, cluster) else { return true };
-    let is_recovering = raft.incarnation() != 0 && !is_whole(node, 0, group, cluster);
-    awaits_founders(node, raft) || is_recovering || may_be_told(node, group, cluster)
+    let has_vote = if raft.incarnation() == 0 {
+        // A leader counts the questions of a member until that member answers what it is sent.
+        let has_answered = |leader: &Raft| leader.acknowledged(node) > Some(Index(0));
+        raft.is_leader() || ends::leader(group, cluster).is_some_and(has_answered)
+    } else {
+        is_whole(node, 0, group, cluster)
+    };
+    !has_vote || may_be_told(node, group, cluster)
 }
 
 /// Whether a replica has yet to hear from a founding member.
