@@ -39,6 +39,14 @@ pub(crate) struct Disk {
     released: u64,
 }
 
+impl Disk {
+    /// Keeps only the records of the last run, as a disk may that loses the record for which older ones were released.
+    pub(crate) fn last_run_only(mut self) -> Disk {
+        let start = self.records.iter().rposition(|it| matches!(it, Record::Booted { .. }));
+        Disk { records: self.records.split_off(start.unwrap_or(0)), released: 0 }
+    }
+}
+
 /// What a member did in one step.
 #[derive(Default)]
 pub(crate) struct Deeds {

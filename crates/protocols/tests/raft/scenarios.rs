@@ -137,6 +137,7 @@ scenarios! {
     a_run_is_told_only_once_it_is_durable_to_whom,
     a_wiped_member_does_not_vote,
     a_first_incarnation_that_ended_is_not_named_again,
+    a_leader_that_took_a_member_in_before_does_not_name_its_first_incarnation,
     a_new_life_gets_no_vote_within_the_entry_that_takes_it_in,
     a_follower_that_lost_the_end_of_its_log_is_taken_in_again,
     an_acknowledgement_that_was_forgotten_commits_nothing,

@@ -237,6 +237,12 @@ impl Script {
                 self.member(member(node)).replace_saved(None);
                 Ok(())
             }
+            ["wipe", node, "earlier", "runs"] => {
+                let disk = self.member(member(node)).copy_disk().last_run_only();
+                self.member(member(node)).replace_disk(Some(disk), false);
+                self.member(member(node)).replace_saved(None);
+                Ok(())
+            }
             // The disk of its log is lost, and that of its application is not.
             ["wipe", node, "log"] => {
                 self.member(member(node)).replace_disk(None, true);

@@ -148,8 +148,9 @@ pub(super) struct Changes {
     caught_up: BTreeSet<NodeId>,
     /// Who took no part any more at the last look, and was still sent the log.
     leaving: BTreeSet<NodeId>,
-    /// Who spoke in this term for another incarnation than the membership named.
-    reborn: BTreeSet<NodeId>,
+    /// Who answered in this term for another incarnation than the membership named, and for which. Only that one may be
+    /// named: one that was heard of in any other way may be over (`is_counted`).
+    reborn: BTreeMap<NodeId, u64>,
     /// Who has forgotten the end of its log in this term, and was not told yet.
     forgetful: BTreeSet<NodeId>,
     /// Who was told last, and the incarnation that is over for it.
@@ -177,7 +178,8 @@ impl Hash for Changes {
     fn hash<H: Hasher>(&self, state: &mut H) {
         let Changes { asked, active, caught_up, leaving, reborn, forgetful, told } = self;
         (asked, told).hash(state);
-        for nodes in [active, caught_up, leaving, reborn, forgetful] {
+        NodeId::hash_each(reborn, state);
+        for nodes in [active, caught_up, leaving, forgetful] {
             NodeId::hash_each(nodes, state);
         }
     }
@@ -310,7 +312,7 @@ impl Raft {
         if is_newest
             && (handshake.incarnation != 0 || config.mutants.has("names_a_first_life_again"))
         {
-            leader.changes.reborn.insert(from);
+            leader.changes.reborn.insert(from, handshake.incarnation);
             self.readmit(config, out);
         } else if is_newest {
             self.find_out_first_incarnation(from, handshake.boot, out);
@@ -329,8 +331,9 @@ impl Raft {
             return;
         }
         let members = &self.memberships.newest().members;
-        let reborn = leader.changes.reborn.iter().filter_map(|node| {
-            let incarnation = self.memory.known.get(node)?.incarnation;
+        let reborn = leader.changes.reborn.iter().filter_map(|(node, &incarnation)| {
+            // The member may have begun yet another incarnation since it answered.
+            self.memory.known.get(node).filter(|known| known.incarnation == incarnation)?;
             let member = members.get(node).filter(|member| member.incarnation != incarnation)?;
             Some((*node, Member { incarnation, ..without_vote(member) }))
         });
@@ -448,7 +451,7 @@ impl Raft {
         change.apply_to(&mut members, &|node| {
             let known = self.memory.known.get(&node).map_or(0, |known| known.incarnation);
             let named = membership.get(node).map_or(0, |member| member.incarnation);
-            // The first incarnation never comes back.
+            // A later incarnation that is named never gives way to the first.
             if known == 0 { named } else { known }
         })?;
         if members == membership.members {
