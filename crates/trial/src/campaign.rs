@@ -127,7 +127,7 @@ fn simulation(suspect: Suspect, plan: &Plan) -> Simulation<Node, NodeDisk, Trial
     let judged: Vec<GroupId> = groups.iter().copied().filter(|group| !is_apart(group)).collect();
     let trial = Trial::new(&judged, plan.bounds.operations, losses)
         .hunting(hunt)
-        .churning(hazards.churn.then(|| Churn::new(OPERATOR, groups.clone())))
+        .churning(hazards.churn.then(|| Churn::new(OPERATOR, groups.clone(), hazards.may_wipe())))
         .spoiling(hazards.engines.then(|| Engines::new(ENGINES, groups.clone(), engines.clone())))
         .mixing(versions.clone())
         .watched(hazards.watches.then(|| WatchWorkload::new(WATCHES, suspect.mutants)))

@@ -53,6 +53,8 @@ pub(crate) struct Churn {
     /// The token of its wake-ups.
     token: u64,
     groups: Vec<GroupId>,
+    /// Whether it wipes the disks of nodes that seem to have left.
+    wipes: bool,
     /// The change that was asked for and is not answered, of which there is one at most.
     asked: Option<Asked>,
     /// Whether each node takes part that a change was acknowledged for, unless another was asked for since.
@@ -72,10 +74,11 @@ struct Asked {
 }
 
 impl Churn {
-    pub(crate) fn new(token: u64, groups: Vec<GroupId>) -> Self {
+    pub(crate) fn new(token: u64, groups: Vec<GroupId>, wipes: bool) -> Self {
         Churn {
             token,
             groups,
+            wipes,
             asked: None,
             agreed: BTreeMap::new(),
             left: BTreeSet::new(),
@@ -173,9 +176,10 @@ impl Churn {
     }
 
     /// A removed node comes back with an empty disk, or with the one that it had. No disk is wiped while another node has
-    /// not recovered from its loss.
+    /// not recovered from its loss. A node that is down may still count on the wiped one, so this can be a member's loss.
     fn perhaps_wipe(&mut self, node: NodeId, clients: &mut Clients<'_, Node>) {
-        if clients.damaged().is_none()
+        if self.wipes
+            && clients.damaged().is_none()
             && self.has_left_everywhere(node, &clients.cluster())
             && clients.rng().happens(Ppm::percent(60))
         {

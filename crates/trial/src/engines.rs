@@ -68,12 +68,13 @@ impl Engines {
         clients.wake_after(after, self.token);
     }
 
-    pub(crate) fn act(&mut self, clients: &mut Clients<'_, Node>) {
+    /// Begins or ends a fault. Without `may_rot`, it is one that passes.
+    pub(crate) fn act(&mut self, may_rot: bool, clients: &mut Clients<'_, Node>) {
         if clients.is_healed() {
             return;
         }
         match self.ill {
-            None => self.strike(clients),
+            None => self.strike(may_rot, clients),
             Some((node, group, Illness::Rotten)) => {
                 if self.is_restored(node, group, &clients.cluster()) {
                     self.tally.restored += 1;
@@ -90,11 +91,12 @@ impl Engines {
         }
     }
 
-    fn strike(&mut self, clients: &mut Clients<'_, Node>) {
+    fn strike(&mut self, may_rot: bool, clients: &mut Clients<'_, Node>) {
         let (node, groups) = (clients.any_node(), self.groups.clone());
         let group = *clients.rng().pick(&groups);
         let Some(disk) = self.disks.get(&node).and_then(|disks| disks.of(group)) else { return };
-        let illness = *clients.rng().pick(&[Illness::Rotten, Illness::Full, Illness::Failing]);
+        let all = [Illness::Rotten, Illness::Full, Illness::Failing];
+        let illness = *clients.rng().pick(if may_rot { &all } else { &all[1..] });
         self.ill = Some((node, group, illness));
         let after = match illness {
             Illness::Rotten => {

@@ -244,6 +244,11 @@ impl Losses {
         }
     }
 
+    /// Whether a replica that has waited for a founding member has no vote, or may yet lose it.
+    pub(crate) fn is_any_vote_in_doubt(&self) -> bool {
+        self.waits.is_any_in_doubt()
+    }
+
     /// A node that has forgotten nothing keeps its first incarnation. A node that begins another has no vote for a while.
     pub(crate) fn invariant(&self) -> Result<(), String> {
         match self.reborn_for_nothing {

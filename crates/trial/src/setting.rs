@@ -75,6 +75,12 @@ impl Hazards {
         };
         Hazards { watches: watches && !drawn.churn, users: users && !drawn.churn, ..drawn }
     }
+
+    /// Whether the operator may wipe a disk. Not where engines rot: a replica with a rotten engine cannot lead, and it may be
+    /// the only one left that has the newest entries.
+    pub(crate) fn may_wipe(&self) -> bool {
+        !self.engines
+    }
 }
 
 /// Whom faults are aimed at in a run, beside those that strike at random.

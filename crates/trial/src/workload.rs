@@ -459,10 +459,11 @@ impl Workload<Node> for Trial {
         if let (LEVELS, Some(levels)) = (token, &mut self.levels) {
             return levels.act(clients);
         }
+        let may_rot = !self.losses.is_any_vote_in_doubt();
         let Trial { churn, engines, watches, users, .. } = self;
         match (token, churn, engines, watches, users) {
             (OPERATOR, Some(churn), ..) => churn.act(clients),
-            (ENGINES, _, Some(engines), ..) => engines.act(clients),
+            (ENGINES, _, Some(engines), ..) => engines.act(may_rot, clients),
             (WATCHES, _, _, Some(watches), _) => watches.act(clients),
             (USERS, .., Some(users)) => users.act(clients),
             (client, ..) => self.act(client, clients),

@@ -50,7 +50,8 @@ fn seeds_that_stalled_in_a_campaign_hold() {
     // lost while a leader had yet to tell a follower of the first loss; a leader told a follower of an earlier
     // incarnation's loss; a leader kept sending a snapshot that its follower had compacted past; a greeting from before a
     // disk was wiped hid that loss; a member that had joined by the log heard of a forgotten run only in an election;
-    // a disk was lost while a member that had waited long for the founders had no vote.
+    // a disk was lost while a member that had waited long for the founders had no vote; a member's disk was wiped in a
+    // run in which engines rot.
     for seed in [
         851_080_648_862,
         851_080_555_615,
@@ -60,10 +61,18 @@ fn seeds_that_stalled_in_a_campaign_hold() {
         851_086_638_395,
         851_087_724_656,
         851_089_386_695,
+        851_092_119_191,
     ] {
         if let Err(failure) = run(Suspect::default(), &plan(seed, COMMAND)) {
             panic!("{failure}");
         }
+    }
+}
+
+#[test]
+fn the_seed_in_which_a_leader_named_a_first_incarnation_again_holds() {
+    if let Err(failure) = run(Suspect::default(), &plan(851_091_087_719, COMMAND)) {
+        panic!("{failure}");
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A leader treats a replica that has waited for long as one that has lost its memory (`raft::founding`). The replica then
 //! has no vote until it is taken in again. Raft promises no majority if another member loses its memory meanwhile, so no disk
-//! is ruined in that time. A ruin that began before the wait was long still takes effect.
+//! is ruined in that time, and no engine rots. A ruin or a rot that began before the wait was long still takes effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -62,10 +62,14 @@ impl Waits {
         self.spans.get(&(node, group)).is_some_and(|(first, last)| *first + self.patience <= *last)
     }
 
+    pub(super) fn is_any_in_doubt(&self) -> bool {
+        !self.in_doubt.is_empty()
+    }
+
     /// Spares all disks for as long as the vote of a replica is in doubt.
     pub(super) fn spare_disks(&mut self, clients: &mut Clients<'_, Node>) {
         self.in_doubt.retain(|(node, group)| is_in_doubt(*node, *group, &clients.cluster()));
-        clients.spare_disks(!self.in_doubt.is_empty());
+        clients.spare_disks(self.is_any_in_doubt());
     }
 }
 
