@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use quorate_core::{LabMutants, NodeId, Protocol, RequestId};
 use quorate_explore::{Bounds, Explored, Snapshot, Syncs};
-use quorate_sim::{Describe, Rng};
+use quorate_sim::Rng;
 use quorate_trace::StepLog;
 
 use crate::about::About;
@@ -21,7 +21,6 @@ use crate::erased::AnyProtocol;
 use crate::explored::Explorable;
 use crate::portrayal::Portrayal;
 use crate::setup::Setup;
-use crate::simulation::printed;
 
 /// A claim that did not hold.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -213,6 +212,9 @@ pub trait Harness: Sized + Send + Sync + 'static {
     /// What the row says of itself.
     const ABOUT: About;
 
+    /// How its steps are told and its nodes drawn, from the protocol's own knowledge. By default, as those of any protocol.
+    const PORTRAYAL: Option<Portrayal<Self::Protocol>> = None;
+
     /// The setup in which its claims are tried, unless another is given.
     fn setup() -> Setup;
 
@@ -292,17 +294,6 @@ pub trait Harness: Sized + Send + Sync + 'static {
         _facts: &Self::Facts,
     ) -> Result<(), Broken> {
         Ok(())
-    }
-
-    /// How its messages, timers, records, requests and answers are put into words: as they print, unless the protocol has
-    /// better words.
-    fn describe() -> Describe<Self::Protocol> {
-        printed()
-    }
-
-    /// How its steps are told and its nodes drawn, from the protocol's own knowledge. By default, as those of any protocol.
-    fn portrayal() -> Option<Portrayal<Self::Protocol>> {
-        None
     }
 
     /// Within which bounds it is explored. None only if its states have no end, and then its header says so.

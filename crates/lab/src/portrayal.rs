@@ -6,7 +6,12 @@
 use std::fmt::Debug;
 
 use quorate_core::{Input, NodeId, Protocol};
+use quorate_explore::Explored;
+use quorate_sim::Describe;
 use quorate_trace::{Fact, named};
+
+use crate::harness::Harness;
+use crate::simulation::printed;
 
 /// What a row knows of its own steps and states.
 pub struct Portrayal<P: Protocol> {
@@ -15,6 +20,20 @@ pub struct Portrayal<P: Protocol> {
     pub tell: fn(&Moved<'_, P>) -> Option<String>,
     /// The few facts that a node's state is drawn as.
     pub draw: fn(&P) -> Vec<Fact>,
+    /// How its messages, timers, records, requests and answers are put into words.
+    pub describe: fn() -> Describe<P>,
+}
+
+impl<P: Explored> Portrayal<P> {
+    /// One that shows messages, timers, records, requests and answers as they print.
+    pub const fn new(tell: fn(&Moved<'_, P>) -> Option<String>, draw: fn(&P) -> Vec<Fact>) -> Self {
+        Portrayal { tell, draw, describe: printed }
+    }
+}
+
+/// How a row puts messages, timers, records, requests and answers into words.
+pub(crate) fn describe<E: Harness>() -> Describe<E::Protocol> {
+    E::PORTRAYAL.map_or_else(printed, |portrayal| (portrayal.describe)())
 }
 
 /// A node that has taken an input.

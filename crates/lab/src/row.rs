@@ -13,6 +13,7 @@ use crate::drawn::Allowed;
 use crate::erased::AnyScope;
 use crate::explored::{self, Found};
 use crate::harness::{Broken, Harness};
+use crate::portrayal::describe;
 use crate::refusal::{Refusal, nearest};
 use crate::scenario::Scenario;
 use crate::setup::Setup;
@@ -205,7 +206,7 @@ impl<E: Harness> Row for Adapter<E> {
     fn requests(&self, setup: &Setup, node: NodeId) -> Result<Vec<String>, Refusal> {
         let harness = Self::harness(setup)?;
         let requests = harness.requests(setup.asks.len() as u32, node);
-        Ok(requests.iter().map(|request| (E::describe().request)(request).text).collect())
+        Ok(requests.iter().map(|request| (describe::<E>().request)(request).text).collect())
     }
 
     fn scopes(&self) -> Vec<&'static str> {

@@ -12,7 +12,7 @@ use super::{AnyConfig, AnyDurable, AnyProtocol, AnyRecord, AnyTimer, AnyValue};
 use crate::about::About;
 use crate::explored::Explorable;
 use crate::harness::{Asking, Broken, Harness, Members, Moment, Predicate, Scope};
-use crate::portrayal::Moved;
+use crate::portrayal::{Moved, describe};
 
 /// A [`Harness`] as simulations and explorations use it. The methods are the same.
 pub(crate) trait AnyHarness: Send + Sync {
@@ -81,7 +81,7 @@ fn explain<E: Harness>(
     });
     Box::new(move |after, sent_to| {
         let after = after.get::<E::Protocol>();
-        let portrayal = E::portrayal().expect("it is asked only if there is one");
+        let portrayal = E::PORTRAYAL.expect("it is asked only if there is one");
         let moved =
             taken.as_ref().map(|(before, input)| Moved { node, before, input, after, sent_to });
         Explained {
@@ -98,16 +98,16 @@ impl<E: Harness> AnyHarness for E {
 
     fn describe(&self) -> Describe<AnyProtocol> {
         Describe {
-            message: |message| (E::describe().message)(message.get()),
-            timer: |timer| (E::describe().timer)(timer.get()),
-            record: |record: &AnyRecord| (E::describe().record)(record.get()),
-            request: |request| (E::describe().request)(request.get()),
-            response: |response| -> Label { (E::describe().response)(response.get()) },
+            message: |message| (describe::<E>().message)(message.get()),
+            timer: |timer| (describe::<E>().timer)(timer.get()),
+            record: |record: &AnyRecord| (describe::<E>().record)(record.get()),
+            request: |request| (describe::<E>().request)(request.get()),
+            response: |response| -> Label { (describe::<E>().response)(response.get()) },
         }
     }
 
     fn explain(&self) -> Option<Explain<AnyProtocol>> {
-        E::portrayal().map(|_| explain::<E> as Explain<AnyProtocol>)
+        E::PORTRAYAL.map(|_| explain::<E> as Explain<AnyProtocol>)
     }
 
     fn blank(&self) -> AnyDurable {

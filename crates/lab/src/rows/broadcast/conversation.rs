@@ -45,9 +45,8 @@ macro_rules! clients {
             Ok(())
         }
 
-        fn portrayal() -> Option<$crate::portrayal::Portrayal<Self::Protocol>> {
-            Some($crate::rows::broadcast::portrayal::portrayal())
-        }
+        const PORTRAYAL: Option<$crate::portrayal::Portrayal<Self::Protocol>> =
+            Some($crate::rows::broadcast::portrayal::portrayal());
 
         fn settled(
             &self,

@@ -1,6 +1,7 @@
 //! The steps of the broadcasts that carry a conversation in plain sentences, and their nodes as they are drawn.
 
 use quorate_core::{Input, Protocol};
+use quorate_explore::Explored;
 use quorate_protocols::broadcast::reliable_broadcast::Message;
 use quorate_protocols::broadcast::{Line, Parcel};
 use quorate_trace::{Entry, Fact};
@@ -9,11 +10,11 @@ use super::conversation::Hears;
 use crate::portrayal::{Moved, Portrayal};
 
 /// How such a broadcast is told and drawn.
-pub(crate) fn portrayal<T, P>() -> Portrayal<P>
+pub(crate) const fn portrayal<T, P>() -> Portrayal<P>
 where
-    P: Hears + Protocol<Message = Message<T>, Request = Line>,
+    P: Hears + Explored<Message = Message<T>, Request = Line>,
 {
-    Portrayal { tell, draw }
+    Portrayal::new(tell, draw)
 }
 
 fn draw<P: Hears>(node: &P) -> Vec<Fact> {

@@ -275,9 +275,7 @@ impl<T: Kind> Harness for Replicated<T> {
         know_the_same(members)
     }
 
-    fn portrayal() -> Option<Portrayal<Replica<T>>> {
-        Some(Portrayal { tell, draw })
-    }
+    const PORTRAYAL: Option<Portrayal<Replica<T>>> = Some(Portrayal::new(tell, draw));
 
     fn scopes() -> Vec<Scope<Self>> {
         let scope =

@@ -1,14 +1,15 @@
 //! Detectors that listen for heartbeats in plain sentences, and as they are drawn.
 
 use quorate_core::{Input, NodeId};
+use quorate_explore::Explored;
 use quorate_trace::{Fact, named};
 
 use super::watch::Detector;
 use crate::portrayal::{Moved, Portrayal};
 
 /// How such a detector is told and drawn.
-pub(super) fn portrayal<P: Detector>() -> Portrayal<P> {
-    Portrayal { tell, draw }
+pub(super) const fn portrayal<P: Detector + Explored>() -> Portrayal<P> {
+    Portrayal::new(tell, draw)
 }
 
 fn draw<P: Detector>(detector: &P) -> Vec<Fact> {

@@ -8,9 +8,9 @@ use quorate_trace::{Entry, Fact, named};
 use crate::portrayal::{Moved, Portrayal};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<Slots> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<Slots> = Portrayal { tell, draw, describe };
 
-pub(super) fn describe() -> Describe<Slots> {
+fn describe() -> Describe<Slots> {
     Describe {
         request: |request| match request {
             Request::Write(slot) => format!("write into slot {}", slot.0).into(),

@@ -9,7 +9,6 @@ use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::placement::slots::{
     Config, Request, Response, Retry, Scheme, Slot, Slots, View,
 };
-use quorate_sim::Describe;
 
 use super::portrayal;
 use crate::about::{About, Claim, Parameter};
@@ -311,13 +310,7 @@ impl<H: Hashing> Harness for Hashed<H> {
         is_at_rest(self, members)
     }
 
-    fn describe() -> Describe<Slots> {
-        portrayal::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<Slots>> {
-        Some(portrayal::PORTRAYAL)
-    }
+    const PORTRAYAL: Option<Portrayal<Slots>> = Some(portrayal::PORTRAYAL);
 
     fn scopes() -> Vec<Scope<Self>> {
         let setup = "nodes=2&slots=3";

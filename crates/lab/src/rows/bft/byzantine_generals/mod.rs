@@ -146,6 +146,8 @@ impl Harness for Generals {
         ..about!(Bft, "byzantine_generals", "bft/byzantine_generals.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<General>> = Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         Setup {
             nodes: 4,
@@ -245,10 +247,6 @@ impl Harness for Generals {
             Some((node, _)) => Err(Broken::new("termination", format!("{node} has not decided"))),
             None => Ok(()),
         }
-    }
-
-    fn portrayal() -> Option<Portrayal<General>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

@@ -6,7 +6,7 @@ use quorate_trace::Fact;
 
 use crate::portrayal::{Moved, Portrayal, listed};
 
-pub(super) const PORTRAYAL: Portrayal<General> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<General> = Portrayal::new(tell, draw);
 
 fn draw(general: &General) -> Vec<Fact> {
     if general.is_traitor() {

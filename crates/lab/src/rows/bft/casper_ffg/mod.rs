@@ -10,7 +10,6 @@ use quorate_explore::Bounds;
 use quorate_protocols::bft::casper_ffg::{
     Casper, Checkpoint, Config, Message, Tactic, Tally, Timer, Validator,
 };
-use quorate_sim::Describe;
 
 use super::coalition::{Coalition, FIRST_LIAR, FORKS};
 use crate::about::{About, Claim, Parameter, about, mutants};
@@ -134,6 +133,8 @@ impl Harness for Gadget {
         ..about!(Bft, "casper_ffg", "bft/casper_ffg/mod.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<Casper>> = Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         Setup {
             nodes: 4,
@@ -252,14 +253,6 @@ impl Harness for Gadget {
             true => Err(Broken::new("progress", "a client waits for a new final checkpoint")),
             false => Ok(()),
         }
-    }
-
-    fn describe() -> Describe<Casper> {
-        portrayal::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<Casper>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

@@ -8,9 +8,9 @@ use quorate_trace::{Fact, Label};
 use crate::portrayal::{Moved, Portrayal};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<Casper> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<Casper> = Portrayal { tell, draw, describe };
 
-pub(super) fn describe() -> Describe<Casper> {
+fn describe() -> Describe<Casper> {
     Describe {
         message: |message| match message {
             Message::Propose(checkpoint) => format!("Propose({checkpoint:?})").into(),

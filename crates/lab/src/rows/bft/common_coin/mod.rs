@@ -199,6 +199,8 @@ impl Harness for Agreement {
         ..about!(Bft, "common_coin", "bft/common_coin/mod.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<CommonCoin>> = Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         let faults = Setup { loss: 10, duplicates: 10, crashes: 2, ..Setup::default() };
         Setup { nodes: 4, requests: 0, lasts_ms: 300, ..faults }
@@ -302,10 +304,6 @@ impl Harness for Agreement {
 
     fn judges_durable_states(&self) -> bool {
         true
-    }
-
-    fn portrayal() -> Option<Portrayal<CommonCoin>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

@@ -6,7 +6,7 @@ use quorate_trace::Fact;
 
 use crate::portrayal::{Moved, Portrayal, listed};
 
-pub(super) const PORTRAYAL: Portrayal<CommonCoin> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<CommonCoin> = Portrayal::new(tell, draw);
 
 fn draw(node: &CommonCoin) -> Vec<Fact> {
     let Some(voter) = node.correct() else { return vec![Fact::role("liar")] };

@@ -10,7 +10,6 @@ use quorate_explore::Bounds;
 use quorate_protocols::bft::hotstuff::{
     Branch, Certificate, Command, Config, HotStuff, Message, Replica, Timer, View,
 };
-use quorate_sim::Describe;
 
 use super::coalition::{Coalition, FIRST_LIAR};
 use crate::about::{About, Claim, Parameter, about, mutants};
@@ -215,6 +214,8 @@ impl Harness for Chained {
         ..about!(Bft, "hotstuff", "bft/hotstuff/mod.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<HotStuff>> = Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         Setup {
             nodes: 4,
@@ -334,14 +335,6 @@ impl Harness for Chained {
             Some((node, _)) => Err(Broken::new("progress", format!("{node} has not executed all"))),
             None => Ok(()),
         }
-    }
-
-    fn describe() -> Describe<HotStuff> {
-        portrayal::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<HotStuff>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

@@ -8,9 +8,9 @@ use quorate_trace::{Entry, Fact, Label};
 use crate::portrayal::{Moved, Portrayal, listed};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<HotStuff> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<HotStuff> = Portrayal { tell, draw, describe };
 
-pub(super) fn describe() -> Describe<HotStuff> {
+fn describe() -> Describe<HotStuff> {
     Describe {
         message: label,
         timer: |timer| match timer {

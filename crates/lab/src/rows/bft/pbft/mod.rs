@@ -11,7 +11,6 @@ use quorate_explore::Bounds;
 use quorate_protocols::bft::pbft::{
     Config, Message, Operation, Pbft, REPLICAS_MAX, Replica, Response, Tactic, Timer, View, Vote,
 };
-use quorate_sim::Describe;
 
 use self::facts::Facts;
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
@@ -144,6 +143,8 @@ impl Harness for Practical {
         scenarios: SCENARIOS,
         ..about!(Bft, "pbft", "bft/pbft/mod.rs")
     };
+
+    const PORTRAYAL: Option<Portrayal<Pbft>> = Some(portrayal::PORTRAYAL);
 
     fn setup() -> Setup {
         let faults =
@@ -282,14 +283,6 @@ impl Harness for Practical {
         correct.find(|(_, it)| !facts.is_all(it.executed())).map_or(Ok(()), |(node, _)| {
             Err(Broken::new("termination", format!("{node} has not executed all that others have")))
         })
-    }
-
-    fn describe() -> Describe<Pbft> {
-        portrayal::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<Pbft>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

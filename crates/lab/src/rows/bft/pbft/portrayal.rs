@@ -9,9 +9,9 @@ use super::facts::name;
 use crate::portrayal::{Moved, Portrayal, listed};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<Pbft> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<Pbft> = Portrayal { tell, draw, describe };
 
-pub(super) fn describe() -> Describe<Pbft> {
+fn describe() -> Describe<Pbft> {
     Describe {
         message: |message| {
             let label = Label::new(&format!("{message:?}"));

@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use quorate_core::{LabMutants, NodeId};
 use quorate_explore::Bounds;
 use quorate_protocols::bft::proof_of_work::{Attack, Chain, Config, ProofOfWork, Timer};
-use quorate_sim::Describe;
 
 use crate::about::{About, Claim, Parameter, about, mutants};
 use crate::drawn::Allowed;
@@ -151,6 +150,8 @@ impl Harness for Nakamoto {
         curves: curves::CURVES,
         ..about!(Bft, "proof_of_work", "bft/proof_of_work/mod.rs")
     };
+
+    const PORTRAYAL: Option<Portrayal<ProofOfWork>> = Some(portrayal::PORTRAYAL);
 
     fn setup() -> Setup {
         Setup {
@@ -295,14 +296,6 @@ impl Harness for Nakamoto {
             _ => (curves::exact(q, z), curves::selfish_revenue(q)),
         };
         vec![("reversed", reversed), ("revenue", revenue)]
-    }
-
-    fn describe() -> Describe<ProofOfWork> {
-        portrayal::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<ProofOfWork>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     /// Without crashes: an exploration also judges a state that is not durable yet, and a crash may undo that.

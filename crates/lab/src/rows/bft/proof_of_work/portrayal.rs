@@ -8,9 +8,9 @@ use quorate_trace::{Entry, Fact};
 use crate::portrayal::{Moved, Portrayal};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<ProofOfWork> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<ProofOfWork> = Portrayal { tell, draw, describe };
 
-pub(super) fn describe() -> Describe<ProofOfWork> {
+fn describe() -> Describe<ProofOfWork> {
     Describe { record: |chain| format!("chain up to {chain:?}").into(), ..printed() }
 }
 

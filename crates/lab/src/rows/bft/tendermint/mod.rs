@@ -10,7 +10,6 @@ use quorate_explore::Bounds;
 use quorate_protocols::bft::tendermint::{
     Config, Log, Offence, Tactic, Tendermint, Timer, Validator, Value,
 };
-use quorate_sim::Describe;
 
 use super::coalition::{Coalition, FIRST_LIAR, FORKS};
 use crate::about::{About, Claim, Parameter, about, mutants};
@@ -177,6 +176,8 @@ impl Harness for OneHeight {
         ..about!(Bft, "tendermint", "bft/tendermint/mod.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<Tendermint>> = Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         Setup {
             nodes: 4,
@@ -279,14 +280,6 @@ impl Harness for OneHeight {
         }
         validators(members)
             .try_for_each(|(id, node)| self.judge(&id, node.log(), facts.is_forked()))
-    }
-
-    fn describe() -> Describe<Tendermint> {
-        portrayal::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<Tendermint>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

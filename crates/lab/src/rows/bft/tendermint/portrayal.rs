@@ -8,9 +8,9 @@ use quorate_trace::{Fact, Label};
 use crate::portrayal::{Moved, Portrayal, listed};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<Tendermint> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<Tendermint> = Portrayal { tell, draw, describe };
 
-pub(super) fn describe() -> Describe<Tendermint> {
+fn describe() -> Describe<Tendermint> {
     Describe {
         message: |message| match message {
             Message::Fresh(signed) => distinct(signed).join(" ").into(),

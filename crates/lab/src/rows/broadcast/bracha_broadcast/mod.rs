@@ -7,7 +7,6 @@ use std::time::Duration;
 use quorate_core::{LabMutants, NodeId};
 use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::broadcast::bracha_broadcast::{self, Config, Repeat, Value};
-use quorate_sim::Describe;
 
 use crate::about::{About, Claim, Parameter, about, mutants};
 use crate::curve::{Curve, Line};
@@ -159,6 +158,8 @@ impl Harness for Bracha {
         ..about!(Broadcast, "bracha_broadcast", "broadcast/bracha_broadcast.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         let asks = vec![(Duration::ZERO, SENDER, 0)];
         Setup {
@@ -252,14 +253,6 @@ impl Harness for Bracha {
             return Err(Broken::new("validity", what));
         }
         Ok(())
-    }
-
-    fn describe() -> Describe<Self::Protocol> {
-        portrayal::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<Self::Protocol>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

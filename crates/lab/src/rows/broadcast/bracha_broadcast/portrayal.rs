@@ -8,9 +8,9 @@ use quorate_trace::Fact;
 use crate::portrayal::{Moved, Portrayal};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<Bracha> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<Bracha> = Portrayal { tell, draw, describe };
 
-pub(super) fn describe() -> Describe<Bracha> {
+fn describe() -> Describe<Bracha> {
     Describe {
         request: |value| format!("broadcast {value:?}").into(),
         response: |value| format!("{value:?} is delivered").into(),

@@ -8,7 +8,6 @@ use std::time::Duration;
 use quorate_core::{LabMutants, NodeId};
 use quorate_explore::Bounds;
 use quorate_protocols::broadcast::gossip::{self, Config, Round, Rumour, Way};
-use quorate_sim::Describe;
 
 use crate::about::{About, Claim, Parameter, about, mutants};
 use crate::curve::{Curve, Line, Points};
@@ -154,6 +153,8 @@ impl Harness for Gossip {
         ..about!(Broadcast, "gossip", "broadcast/gossip.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         Setup {
             nodes: 24,
@@ -229,14 +230,6 @@ impl Harness for Gossip {
             return Ok(());
         }
         Err(Broken::new("everyone", format!("{ignorant} of {} don't know", self.nodes)))
-    }
-
-    fn describe() -> Describe<Self::Protocol> {
-        portrayal::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<Self::Protocol>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

@@ -8,9 +8,9 @@ use quorate_trace::Fact;
 use crate::portrayal::{Moved, Portrayal};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<Gossip> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<Gossip> = Portrayal { tell, draw, describe };
 
-pub(super) fn describe() -> Describe<Gossip> {
+fn describe() -> Describe<Gossip> {
     Describe { request: |_| "start a rumour".into(), response: |()| "started".into(), ..printed() }
 }
 

@@ -8,7 +8,6 @@ use std::time::Duration;
 use quorate_core::{LabMutants, NodeId, RequestId};
 use quorate_explore::Bounds;
 use quorate_protocols::broadcast::merkle_anti_entropy::{Config, Key, MerkleReplica, Round, Stamp};
-use quorate_sim::Describe;
 
 use crate::about::{About, Claim, Parameter, about, mutants};
 use crate::curve::{Curve, Line};
@@ -158,6 +157,8 @@ impl Harness for Merkle {
         ..about!(Broadcast, "merkle_anti_entropy", "broadcast/merkle_anti_entropy.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         Setup { requests: 6, loss: 10, crashes: 2, partitions: 1, ..Setup::default() }
     }
@@ -244,14 +245,6 @@ impl Harness for Merkle {
             }
         }
         Ok(())
-    }
-
-    fn describe() -> Describe<Self::Protocol> {
-        portrayal::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<Self::Protocol>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

@@ -10,12 +10,12 @@ use quorate_trace::Fact;
 use crate::portrayal::{Moved, Portrayal, detail, listed};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<MerkleReplica> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<MerkleReplica> = Portrayal { tell, draw, describe };
 
 /// Keys are named up to so many, and then counted.
 const NAMED_MAX: usize = 4;
 
-pub(super) fn describe() -> Describe<MerkleReplica> {
+fn describe() -> Describe<MerkleReplica> {
     Describe {
         request: |(keys, value)| format!("write {value} to {}", named(keys)).into(),
         response: |written| {

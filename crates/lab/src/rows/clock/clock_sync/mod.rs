@@ -8,7 +8,7 @@ use std::time::Duration;
 use quorate_core::{LabMutants, NodeId};
 use quorate_explore::Bounds;
 use quorate_protocols::clock::clock_sync::{Clock, Config, Micros, Sync, Timer, Way};
-use quorate_sim::{Describe, Rng};
+use quorate_sim::Rng;
 
 use crate::about::{About, Claim, Parameter, about, mutants};
 use crate::curve::{Curve, Line, Points};
@@ -191,6 +191,8 @@ impl Harness for Synchronisation {
         ..about!(Clock, "clock_sync", "clock/clock_sync.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         Setup {
             requests: 6,
@@ -306,14 +308,6 @@ impl Harness for Synchronisation {
             }
             None => Ok(()),
         }
-    }
-
-    fn describe() -> Describe<Self::Protocol> {
-        portrayal::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<Self::Protocol>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

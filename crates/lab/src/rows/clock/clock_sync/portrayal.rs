@@ -8,9 +8,9 @@ use quorate_trace::Fact;
 use crate::portrayal::{Moved, Portrayal};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<Clock> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<Clock> = Portrayal { tell, draw, describe };
 
-pub(super) fn describe() -> Describe<Clock> {
+fn describe() -> Describe<Clock> {
     Describe { request: |_| "set the clocks".into(), response: |()| "asked".into(), ..printed() }
 }
 

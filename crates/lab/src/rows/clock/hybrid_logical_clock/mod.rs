@@ -9,7 +9,6 @@ use quorate_explore::Bounds;
 use quorate_protocols::clock::hybrid_logical_clock::{
     Config, Event, Hybrid, Physical, Request, Stamp, Tick,
 };
-use quorate_sim::Describe;
 
 use super::{JUDGED, others};
 use crate::about::{About, Claim, Parameter, about, mutants};
@@ -191,6 +190,8 @@ impl Harness for HybridClock {
         ..about!(Clock, "hybrid_logical_clock", "clock/hybrid_logical_clock.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         Setup {
             requests: 12,
@@ -260,14 +261,6 @@ impl Harness for HybridClock {
         let what =
             format!("{moved} is at {stamp:?}, its clock at {own}, and no clock was past {all}");
         Err(Broken::new("close", what))
-    }
-
-    fn describe() -> Describe<Self::Protocol> {
-        portrayal::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<Self::Protocol>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

@@ -8,9 +8,9 @@ use quorate_trace::{Entry, Fact, Label};
 use crate::portrayal::{Moved, Portrayal};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<Hybrid> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<Hybrid> = Portrayal { tell, draw, describe };
 
-pub(super) fn describe() -> Describe<Hybrid> {
+fn describe() -> Describe<Hybrid> {
     Describe {
         message: |message| Label::of_kind("event", &format!("{message:?}")),
         request: |request| match request {

@@ -5,7 +5,6 @@ mod portrayal;
 use quorate_core::{LabMutants, NodeId};
 use quorate_explore::Bounds;
 use quorate_protocols::clock::lamport_clock::{self, Config, Request};
-use quorate_sim::Describe;
 
 use super::others;
 use crate::about::{About, Claim, about, mutants};
@@ -46,6 +45,8 @@ impl Harness for Lamport {
         ..about!(Clock, "lamport_clock", "clock/lamport_clock.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         Setup { requests: 12, loss: 20, duplicates: 20, crashes: 2, ..Setup::default() }
     }
@@ -70,14 +71,6 @@ impl Harness for Lamport {
     ) -> Result<(), Broken> {
         let nodes: Vec<_> = members.live().collect();
         lamport_clock::judge(nodes.into_iter()).map_err(|(claim, what)| Broken::new(claim, what))
-    }
-
-    fn describe() -> Describe<Self::Protocol> {
-        portrayal::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<Self::Protocol>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

@@ -8,9 +8,9 @@ use quorate_trace::{Entry, Fact, Label};
 use crate::portrayal::{Moved, Portrayal};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<Lamport> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<Lamport> = Portrayal { tell, draw, describe };
 
-pub(super) fn describe() -> Describe<Lamport> {
+fn describe() -> Describe<Lamport> {
     Describe {
         message: |message| Label::of_kind("event", &format!("event at {}", message.stamp.0)),
         request: |request| match request {

@@ -8,7 +8,6 @@ use std::time::Duration;
 use quorate_core::{LabMutants, NodeId};
 use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::clock::truetime::{self, Begin, Config, Moment, Timer};
-use quorate_sim::Describe;
 
 use super::others;
 use super::uncertainty::{self, EPSILON, FAST, MORNING_MS, WITHIN, WORST, are_too_far_apart};
@@ -145,6 +144,8 @@ impl Harness for TrueTime {
         ..about!(Clock, "truetime", "clock/truetime.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         Setup {
             requests: 12,
@@ -237,14 +238,6 @@ impl Harness for TrueTime {
             }
         }
         Ok(())
-    }
-
-    fn describe() -> Describe<Self::Protocol> {
-        portrayal::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<Self::Protocol>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

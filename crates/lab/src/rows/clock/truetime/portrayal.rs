@@ -8,9 +8,9 @@ use quorate_trace::{Entry, Fact};
 use crate::portrayal::{Moved, Portrayal};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<TrueTime> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<TrueTime> = Portrayal { tell, draw, describe };
 
-pub(super) fn describe() -> Describe<TrueTime> {
+fn describe() -> Describe<TrueTime> {
     Describe {
         request: |_| "begin a transaction".into(),
         response: |committed| format!("committed at {:?}", committed.0).into(),

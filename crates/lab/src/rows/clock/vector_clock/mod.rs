@@ -5,7 +5,6 @@ mod portrayal;
 use quorate_core::{LabMutants, NodeId};
 use quorate_explore::Bounds;
 use quorate_protocols::clock::vector_clock::{self, Config, Event, Say};
-use quorate_sim::Describe;
 
 use super::{JUDGED, others};
 use crate::about::{About, Claim, Parameter, about, mutants};
@@ -114,6 +113,8 @@ impl Harness for VectorClock {
         ..about!(Clock, "vector_clock", "clock/vector_clock.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         Setup { requests: 8, loss: 20, duplicates: 20, crashes: 2, ..Setup::default() }
     }
@@ -152,14 +153,6 @@ impl Harness for VectorClock {
             }
         }
         Ok(())
-    }
-
-    fn describe() -> Describe<Self::Protocol> {
-        portrayal::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<Self::Protocol>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

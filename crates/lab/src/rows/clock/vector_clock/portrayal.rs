@@ -8,9 +8,9 @@ use quorate_trace::{Entry, Fact, Label};
 use crate::portrayal::{Moved, Portrayal, listed};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<VectorClock> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<VectorClock> = Portrayal { tell, draw, describe };
 
-pub(super) fn describe() -> Describe<VectorClock> {
+fn describe() -> Describe<VectorClock> {
     Describe {
         message: |message| Label::of_kind("line", &format!("{message:?}")),
         request: |_| "say something".into(),

@@ -7,7 +7,6 @@ use std::time::Duration;
 use quorate_core::{LabMutants, NodeId};
 use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::clock::version_vector::{Config, Node, Replica, Request, Tags, Timer};
-use quorate_sim::Describe;
 
 use super::JUDGED;
 use crate::about::{About, Claim, Parameter, about, mutants};
@@ -190,6 +189,8 @@ impl Harness for VersionVector {
         ..about!(Clock, "version_vector", "clock/version_vector.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         Setup {
             nodes: 5,
@@ -276,14 +277,6 @@ impl Harness for VersionVector {
             }
             None => Ok(()),
         }
-    }
-
-    fn describe() -> Describe<Self::Protocol> {
-        portrayal::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<Self::Protocol>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

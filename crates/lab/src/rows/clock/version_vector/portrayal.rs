@@ -10,9 +10,9 @@ use quorate_trace::{Entry, Fact};
 use crate::portrayal::{Moved, Portrayal, listed};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<Node> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<Node> = Portrayal { tell, draw, describe };
 
-pub(super) fn describe() -> Describe<Node> {
+fn describe() -> Describe<Node> {
     Describe {
         request: |request| match request {
             Request::Write(at) => format!("write at {at}").into(),

@@ -8,7 +8,6 @@ use quorate_core::{LabMutants, NodeId, RequestId};
 use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::consensus::ben_or::{self, Bit, Phase, Remind, Tie};
 use quorate_protocols::consensus::flp::{Config, Scheduled, Timer};
-use quorate_sim::Describe;
 
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
 use crate::curve::{Curve, Line, Points};
@@ -249,6 +248,8 @@ impl Harness for BenOr {
         ..about!(Consensus, "ben_or", "consensus/ben_or.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         Setup { loss: 10, duplicates: 10, crashes: 2, lasts_ms: 300, ..Setup::default() }
     }
@@ -315,14 +316,6 @@ impl Harness for BenOr {
 
     fn settled(&self, members: &Members<'_, Scheduled>, _: &Decided) -> Result<(), Broken> {
         Vote::settled(members)
-    }
-
-    fn describe() -> Describe<Self::Protocol> {
-        portrayal::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<Self::Protocol>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

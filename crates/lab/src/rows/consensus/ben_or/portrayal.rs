@@ -9,9 +9,9 @@ use quorate_trace::{Fact, Label};
 use crate::portrayal::{Moved, Portrayal};
 use crate::simulation::printed;
 
-pub(crate) const PORTRAYAL: Portrayal<Scheduled> = Portrayal { tell, draw };
+pub(crate) const PORTRAYAL: Portrayal<Scheduled> = Portrayal { tell, draw, describe };
 
-pub(crate) fn describe() -> Describe<Scheduled> {
+fn describe() -> Describe<Scheduled> {
     Describe {
         message: |message| {
             let kind = match message {

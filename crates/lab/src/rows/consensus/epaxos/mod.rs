@@ -9,7 +9,6 @@ use std::time::Duration;
 use quorate_core::{LabMutants, NodeId, RequestId};
 use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::consensus::epaxos::{Attributes, Command, Config, EPaxos, Instance, Timer};
-use quorate_sim::Describe;
 
 use crate::about::{About, Claim, Parameter, about, mutants};
 use crate::drawn::Allowed;
@@ -174,6 +173,8 @@ impl Harness for Egalitarian {
         ..about!(Consensus, "epaxos", "consensus/epaxos/mod.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         Setup {
             nodes: 5,
@@ -291,14 +292,6 @@ impl Harness for Egalitarian {
             Some((node, _)) => lacks(format!("{node} has not executed all that others have")),
             None => Ok(()),
         }
-    }
-
-    fn describe() -> Describe<Self::Protocol> {
-        portrayal::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<Self::Protocol>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

@@ -8,7 +8,7 @@ use quorate_trace::{Entry, Fact};
 use crate::portrayal::{Moved, Portrayal, listed};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<EPaxos> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<EPaxos> = Portrayal { tell, draw, describe };
 
 pub(super) fn describe() -> Describe<EPaxos> {
     Describe {

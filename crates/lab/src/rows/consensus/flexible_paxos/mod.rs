@@ -7,7 +7,6 @@ use quorate_core::{LabMutants, NodeId};
 use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::consensus::flexible_paxos::{Quorum, Quorums};
 use quorate_protocols::consensus::paxos::{Config, Paxos, Timer, Value};
-use quorate_sim::Describe;
 
 use super::paxos::{self, Facts};
 use crate::about::{About, Claim, Parameter, about, mutants};
@@ -146,6 +145,8 @@ impl Harness for Flexible {
         ..about!(Consensus, "flexible_paxos", "consensus/flexible_paxos.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         Setup { nodes: 5, ..paxos::SingleDecree::setup() }
     }
@@ -192,14 +193,6 @@ impl Harness for Flexible {
 
     fn settled(&self, members: &Members<'_, Paxos>, _: &Facts) -> Result<(), Broken> {
         paxos::has_terminated(members)
-    }
-
-    fn describe() -> Describe<Self::Protocol> {
-        paxos::portrayal::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<Self::Protocol>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

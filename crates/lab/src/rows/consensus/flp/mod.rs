@@ -4,7 +4,6 @@ use quorate_core::{LabMutants, NodeId};
 use quorate_explore::Bounds;
 use quorate_protocols::consensus::ben_or::{Bit, Phase, Tie};
 use quorate_protocols::consensus::flp::{Config, Scheduled};
-use quorate_sim::Describe;
 
 use super::ben_or::{Decided, HOSTILE, INPUTS, LAST, Vote};
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
@@ -124,6 +123,8 @@ impl Harness for Flp {
         ..about!(Consensus, "flp", "consensus/flp.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         Setup { loss: 10, duplicates: 10, lasts_ms: 300, ..Setup::default() }
     }
@@ -183,14 +184,6 @@ impl Harness for Flp {
 
     fn settled(&self, members: &Members<'_, Scheduled>, _: &Decided) -> Result<(), Broken> {
         Vote::settled(members)
-    }
-
-    fn describe() -> Describe<Self::Protocol> {
-        portrayal::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<Self::Protocol>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

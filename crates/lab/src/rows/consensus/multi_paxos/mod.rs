@@ -10,7 +10,6 @@ use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::consensus::multi_paxos::{
     Command, Config, Message, MultiPaxos, Replica, Slot, Timer,
 };
-use quorate_sim::Describe;
 
 use crate::about::{About, Claim, Parameter, about, mutants};
 use crate::curve::{Curve, Line, Points};
@@ -185,6 +184,8 @@ impl Harness for Commands {
         ..about!(Consensus, "multi_paxos", "consensus/multi_paxos/mod.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         Setup {
             requests: 6,
@@ -281,14 +282,6 @@ impl Harness for Commands {
             }
         }
         Ok(())
-    }
-
-    fn describe() -> Describe<Self::Protocol> {
-        portrayal::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<Self::Protocol>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

@@ -10,7 +10,7 @@ use quorate_trace::{Entry, Fact, Label};
 use crate::portrayal::{Moved, Portrayal, listed};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<MultiPaxos> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<MultiPaxos> = Portrayal { tell, draw, describe };
 
 pub(super) fn describe() -> Describe<MultiPaxos> {
     Describe {

@@ -9,7 +9,6 @@ use quorate_core::{LabMutants, NodeId};
 use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::consensus::flexible_paxos::Quorums;
 use quorate_protocols::consensus::paxos::{Config, Paxos, Timer, Value};
-use quorate_sim::Describe;
 
 use crate::about::{About, Claim, Parameter, about, mutants};
 use crate::drawn::Allowed;
@@ -182,6 +181,8 @@ impl Harness for SingleDecree {
         ..about!(Consensus, "paxos", "consensus/paxos.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<Paxos>> = Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         Setup {
             requests: 3,
@@ -241,14 +242,6 @@ impl Harness for SingleDecree {
 
     fn settled(&self, members: &Members<'_, Paxos>, _: &Facts) -> Result<(), Broken> {
         has_terminated(members)
-    }
-
-    fn describe() -> Describe<Paxos> {
-        portrayal::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<Paxos>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

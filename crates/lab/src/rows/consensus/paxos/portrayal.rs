@@ -8,9 +8,9 @@ use quorate_trace::Fact;
 use crate::portrayal::{Moved, Portrayal};
 use crate::simulation::printed;
 
-pub(crate) const PORTRAYAL: Portrayal<Paxos> = Portrayal { tell, draw };
+pub(crate) const PORTRAYAL: Portrayal<Paxos> = Portrayal { tell, draw, describe };
 
-pub(crate) fn describe() -> Describe<Paxos> {
+fn describe() -> Describe<Paxos> {
     Describe {
         request: |value| format!("propose {value:?}").into(),
         response: |value| format!("{value:?} is decided").into(),

@@ -12,7 +12,6 @@ use std::collections::BTreeSet;
 
 use quorate_core::{LabMutants, NodeId, RequestId};
 use quorate_flawed::raft::{self, Config, Lease, Membership, Message, Request, Response, Timer};
-use quorate_sim::Describe;
 
 use crate::about::{About, Claim, Parameter, about};
 use crate::drawn::Allowed;
@@ -52,6 +51,9 @@ impl Harness for Raft {
         is_in_production: true,
         ..about!(Consensus, "raft", "consensus/raft/mod.rs")
     };
+
+    const PORTRAYAL: Option<Portrayal<raft::Raft>> =
+        Some(Portrayal { describe: clients::describe, ..portrayal::PORTRAYAL });
 
     fn setup() -> Setup {
         Setup {
@@ -164,14 +166,6 @@ impl Harness for Raft {
             0 => facts::all_know(members),
             open => Err(Broken::new("progress", format!("{open} requests were not answered"))),
         }
-    }
-
-    fn describe() -> Describe<raft::Raft> {
-        clients::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<raft::Raft>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn hears_clients(&self) -> bool {

@@ -8,7 +8,7 @@ use quorate_trace::{Entry, Fact};
 
 use crate::portrayal::{Moved, Portrayal};
 
-pub(super) const PORTRAYAL: Portrayal<Raft> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<Raft> = Portrayal::new(tell, draw);
 
 /// The most letters of a payload that are drawn.
 const LETTERS_MAX: usize = 4;

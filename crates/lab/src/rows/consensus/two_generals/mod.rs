@@ -7,7 +7,6 @@ use std::time::Duration;
 use quorate_core::{LabMutants, NodeId};
 use quorate_explore::Bounds;
 use quorate_protocols::consensus::two_generals::{Config, Dawn, Deed, General};
-use quorate_sim::Describe;
 
 use crate::about::{About, Claim, Parameter, about};
 use crate::drawn::{Allowed, Crashes};
@@ -46,6 +45,8 @@ impl Harness for TwoGenerals {
         },
         ..about!(Consensus, "two_generals", "consensus/two_generals.rs")
     };
+
+    const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal::PORTRAYAL);
 
     fn setup() -> Setup {
         let asks = vec![(Duration::ZERO, NodeId(1), 0)];
@@ -105,14 +106,6 @@ impl Harness for TwoGenerals {
             Some((node, _)) => Err(Broken::new("attack", format!("{node} does not attack"))),
             None => Ok(()),
         }
-    }
-
-    fn describe() -> Describe<Self::Protocol> {
-        portrayal::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<Self::Protocol>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

@@ -8,9 +8,9 @@ use quorate_trace::Fact;
 use crate::portrayal::{Moved, Portrayal, detail};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<General> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<General> = Portrayal { tell, draw, describe };
 
-pub(super) fn describe() -> Describe<General> {
+fn describe() -> Describe<General> {
     Describe {
         request: |()| "propose to attack at dawn".into(),
         response: |()| "done".into(),

@@ -10,7 +10,6 @@ use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::consensus::viewstamped_replication::{
     Config, Operation, Replica, Response, Status, Timer, View,
 };
-use quorate_sim::Describe;
 
 use crate::about::{About, Claim, Parameter, about, mutants};
 use crate::drawn::{Allowed, Crashes};
@@ -132,6 +131,8 @@ impl Harness for ViewstampedReplication {
         },
         ..about!(Consensus, "viewstamped_replication", "consensus/viewstamped_replication/mod.rs")
     };
+
+    const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal::PORTRAYAL);
 
     fn setup() -> Setup {
         Setup {
@@ -276,14 +277,6 @@ impl Harness for ViewstampedReplication {
 
     fn judges_durable_states(&self) -> bool {
         true
-    }
-
-    fn describe() -> Describe<Self::Protocol> {
-        portrayal::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<Self::Protocol>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

@@ -10,9 +10,9 @@ use quorate_trace::{Entry, Fact};
 use crate::portrayal::{Moved, Portrayal, listed};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<Replica> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<Replica> = Portrayal { tell, draw, describe };
 
-pub(super) fn describe() -> Describe<Replica> {
+fn describe() -> Describe<Replica> {
     Describe {
         request: |operation| format!("do {operation:?}").into(),
         response: |response| match response {

@@ -9,7 +9,6 @@ use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::consensus::zab::{
     Change, Config, Epoch, Message, Timer, Transaction, Zab, Zxid,
 };
-use quorate_sim::Describe;
 
 use crate::about::{About, Claim, Parameter, about, mutants};
 use crate::drawn::Allowed;
@@ -132,6 +131,8 @@ impl Harness for Broadcast {
         ..about!(Consensus, "zab", "consensus/zab/mod.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         Setup {
             requests: 6,
@@ -226,14 +227,6 @@ impl Harness for Broadcast {
             }
         }
         Ok(())
-    }
-
-    fn describe() -> Describe<Self::Protocol> {
-        portrayal::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<Self::Protocol>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

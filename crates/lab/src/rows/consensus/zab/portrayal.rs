@@ -8,9 +8,9 @@ use quorate_trace::{Entry, Fact};
 use crate::portrayal::{Moved, Portrayal, listed};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<Zab> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<Zab> = Portrayal { tell, draw, describe };
 
-pub(super) fn describe() -> Describe<Zab> {
+fn describe() -> Describe<Zab> {
     Describe {
         request: |change| format!("make change {change:?}").into(),
         response: |zxid| format!("made, as {zxid:?}").into(),

@@ -8,7 +8,6 @@ use std::time::Duration;
 use quorate_core::{LabMutants, NodeId};
 use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::coordination::barrier::{self, Config, Door, Place, Timer, Verdict};
-use quorate_sim::Describe;
 
 use crate::about::{About, Claim, Parameter, about, mutants};
 use crate::harness::{
@@ -99,6 +98,8 @@ impl Harness for Barrier {
         ..about!(Coordination, "barrier", "coordination/barrier.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         Setup {
             nodes: 4,
@@ -178,14 +179,6 @@ impl Harness for Barrier {
             }
             None => Ok(()),
         }
-    }
-
-    fn describe() -> Describe<Self::Protocol> {
-        portrayal::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<Self::Protocol>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

@@ -8,9 +8,9 @@ use quorate_trace::Fact;
 use crate::portrayal::{Moved, Portrayal};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<Barrier> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<Barrier> = Portrayal { tell, draw, describe };
 
-pub(super) fn describe() -> Describe<Barrier> {
+fn describe() -> Describe<Barrier> {
     Describe {
         request: |()| "meet the others".into(),
         response: |verdict| match verdict {

@@ -8,7 +8,6 @@ use std::time::Duration;
 use quorate_core::{LabMutants, NodeId, RequestId};
 use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::coordination::bully_election::{self, Config, Role, Timer};
-use quorate_sim::Describe;
 
 use crate::about::{About, Claim, Parameter, about, mutants};
 use crate::curve::{Curve, Line, Points};
@@ -130,6 +129,9 @@ impl Harness for Bully {
         ..about!(Coordination, "bully_election", "coordination/bully_election.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<Self::Protocol>> =
+        Some(Portrayal { describe: election::describe, ..portrayal::PORTRAYAL });
+
     fn setup() -> Setup {
         Setup { requests: 4, duplicates: 10, crashes: 3, ..Setup::default() }
     }
@@ -214,14 +216,6 @@ impl Harness for Bully {
             }
         }
         Ok(())
-    }
-
-    fn describe() -> Describe<Self::Protocol> {
-        election::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<Self::Protocol>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

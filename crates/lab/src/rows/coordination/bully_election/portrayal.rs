@@ -6,7 +6,7 @@ use quorate_trace::Fact;
 
 use crate::portrayal::{Moved, Portrayal};
 
-pub(super) const PORTRAYAL: Portrayal<Bully> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<Bully> = Portrayal::new(tell, draw);
 
 fn draw(node: &Bully) -> Vec<Fact> {
     let role = match node.role() {

@@ -8,7 +8,6 @@ use std::time::Duration;
 use quorate_core::{LabMutants, NodeId};
 use quorate_explore::Bounds;
 use quorate_protocols::coordination::central_mutex::{Central, Config, Leave};
-use quorate_sim::Describe;
 
 use super::exclusion::{self, STAYS};
 use crate::about::{About, Claim, about, mutants};
@@ -81,6 +80,9 @@ impl Harness for CentralMutex {
         ..about!(Coordination, "central_mutex", "coordination/central_mutex.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<Self::Protocol>> =
+        Some(Portrayal { describe: exclusion::describe, ..portrayal::PORTRAYAL });
+
     fn setup() -> Setup {
         Setup { nodes: 5, requests: 12, lasts_ms: 100, ..Setup::default() }
     }
@@ -140,14 +142,6 @@ impl Harness for CentralMutex {
             Some(holder) => Err(exclusion::is_due(holder, "has not left")),
             None => Ok(()),
         }
-    }
-
-    fn describe() -> Describe<Self::Protocol> {
-        exclusion::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<Self::Protocol>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

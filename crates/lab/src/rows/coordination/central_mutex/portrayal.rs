@@ -6,7 +6,7 @@ use quorate_trace::Fact;
 
 use crate::portrayal::{Moved, Portrayal};
 
-pub(super) const PORTRAYAL: Portrayal<Central> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<Central> = Portrayal::new(tell, draw);
 
 fn draw(node: &Central) -> Vec<Fact> {
     let role = match (node.is_inside(), node.wants()) {

@@ -8,7 +8,6 @@ use std::time::Duration;
 use quorate_core::{LabMutants, NodeId};
 use quorate_explore::Bounds;
 use quorate_protocols::coordination::lease_lock::{self, Config, Stored, Timer, Token, Value};
-use quorate_sim::Describe;
 
 use crate::about::{About, Claim, Parameter, about, mutants};
 use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope};
@@ -84,6 +83,8 @@ impl Harness for LeaseLock {
         },
         ..about!(Coordination, "lease_lock", "coordination/lease_lock.rs")
     };
+
+    const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal::PORTRAYAL);
 
     fn setup() -> Setup {
         Setup {
@@ -190,14 +191,6 @@ impl Harness for LeaseLock {
             Some((node, _)) => Err(Broken::new("progress", format!("{node} has not written"))),
             None => Ok(()),
         }
-    }
-
-    fn describe() -> Describe<Self::Protocol> {
-        portrayal::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<Self::Protocol>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

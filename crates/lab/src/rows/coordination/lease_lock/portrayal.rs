@@ -8,9 +8,9 @@ use quorate_trace::Fact;
 use crate::portrayal::{Moved, Portrayal};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<LeaseLock> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<LeaseLock> = Portrayal { tell, draw, describe };
 
-pub(super) fn describe() -> Describe<LeaseLock> {
+fn describe() -> Describe<LeaseLock> {
     Describe {
         request: |value| format!("write {value:?}").into(),
         response: |token| format!("written under lease {}", token.0).into(),

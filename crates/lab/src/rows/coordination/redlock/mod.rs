@@ -7,7 +7,6 @@ use std::time::Duration;
 use quorate_core::{LabMutants, NodeId};
 use quorate_explore::Bounds;
 use quorate_protocols::coordination::redlock::{self, Config, Timer};
-use quorate_sim::Describe;
 
 use super::exclusion::{self, STAYS};
 use crate::about::{About, Parameter, about, mutants};
@@ -67,6 +66,9 @@ impl Harness for Redlock {
         },
         ..about!(Coordination, "redlock", "coordination/redlock.rs")
     };
+
+    const PORTRAYAL: Option<Portrayal<Self::Protocol>> =
+        Some(Portrayal { describe: exclusion::describe, ..portrayal::PORTRAYAL });
 
     fn setup() -> Setup {
         Setup { nodes: 5, requests: 8, lasts_ms: 500, loss: 10, duplicates: 10, ..Setup::default() }
@@ -130,14 +132,6 @@ impl Harness for Redlock {
 
     fn settled(&self, members: &Members<'_, redlock::Redlock>, (): &()) -> Result<(), Broken> {
         exclusion::nobody_waits(members.live().filter(|(_, state)| state.wants()))
-    }
-
-    fn describe() -> Describe<Self::Protocol> {
-        exclusion::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<Self::Protocol>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

@@ -6,7 +6,7 @@ use quorate_trace::Fact;
 
 use crate::portrayal::{Moved, Portrayal};
 
-pub(super) const PORTRAYAL: Portrayal<Redlock> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<Redlock> = Portrayal::new(tell, draw);
 
 fn draw(node: &Redlock) -> Vec<Fact> {
     let view = node.view();

@@ -7,7 +7,6 @@ use std::time::Duration;
 use quorate_core::{LabMutants, NodeId};
 use quorate_explore::Bounds;
 use quorate_protocols::coordination::ricart_agrawala::{self, Config, Leave, Stamp};
-use quorate_sim::Describe;
 
 use super::exclusion::{self, STAYS};
 use crate::about::{About, Claim, about, mutants};
@@ -71,6 +70,9 @@ impl Harness for RicartAgrawala {
         ..about!(Coordination, "ricart_agrawala", "coordination/ricart_agrawala.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<Self::Protocol>> =
+        Some(Portrayal { describe: exclusion::describe, ..portrayal::PORTRAYAL });
+
     fn setup() -> Setup {
         Setup { nodes: 4, requests: 12, lasts_ms: 100, duplicates: 20, ..Setup::default() }
     }
@@ -123,14 +125,6 @@ impl Harness for RicartAgrawala {
         (): &(),
     ) -> Result<(), Broken> {
         exclusion::nobody_waits(members.live().filter(|(_, state)| state.asked_at().is_some()))
-    }
-
-    fn describe() -> Describe<Self::Protocol> {
-        exclusion::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<Self::Protocol>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

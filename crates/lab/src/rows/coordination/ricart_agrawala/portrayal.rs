@@ -6,7 +6,7 @@ use quorate_trace::Fact;
 
 use crate::portrayal::{Moved, Portrayal};
 
-pub(super) const PORTRAYAL: Portrayal<RicartAgrawala> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<RicartAgrawala> = Portrayal::new(tell, draw);
 
 fn draw(node: &RicartAgrawala) -> Vec<Fact> {
     let view = node.view();

@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorate_core::{LabMutants, NodeId};
 use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::coordination::ring_election::{self, Begin, Config};
-use quorate_sim::{Describe, Rng};
+use quorate_sim::Rng;
 
 use crate::about::{About, Claim, Parameter, about, mutants};
 use crate::curve::{Curve, Line, Points};
@@ -125,6 +125,9 @@ impl Harness for Ring {
         ..about!(Coordination, "ring_election", "coordination/ring_election.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<Self::Protocol>> =
+        Some(Portrayal { describe: election::describe, ..portrayal::PORTRAYAL });
+
     fn setup() -> Setup {
         Setup {
             nodes: 4,
@@ -208,14 +211,6 @@ impl Harness for Ring {
             }
             None => Ok(()),
         }
-    }
-
-    fn describe() -> Describe<Self::Protocol> {
-        election::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<Self::Protocol>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

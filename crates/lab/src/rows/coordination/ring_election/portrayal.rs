@@ -6,7 +6,7 @@ use quorate_trace::Fact;
 
 use crate::portrayal::{Moved, Portrayal};
 
-pub(super) const PORTRAYAL: Portrayal<Ring> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<Ring> = Portrayal::new(tell, draw);
 
 /// Whether a name has gone on from here in an election that is not over.
 fn takes_part(node: &Ring) -> bool {

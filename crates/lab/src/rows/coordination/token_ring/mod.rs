@@ -7,7 +7,6 @@ use std::time::Duration;
 use quorate_core::{LabMutants, NodeId};
 use quorate_explore::Bounds;
 use quorate_protocols::coordination::token_ring::{self, Config, Timer};
-use quorate_sim::Describe;
 
 use super::exclusion::{self, STAYS};
 use crate::about::{About, Parameter, about, mutants};
@@ -97,6 +96,9 @@ impl Harness for TokenRing {
         ..about!(Coordination, "token_ring", "coordination/token_ring.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<Self::Protocol>> =
+        Some(Portrayal { describe: exclusion::describe, ..portrayal::PORTRAYAL });
+
     fn setup() -> Setup {
         Setup { requests: 8, lasts_ms: 1_000, loss: 1, crashes: 2, ..Setup::default() }
     }
@@ -148,14 +150,6 @@ impl Harness for TokenRing {
 
     fn settled(&self, members: &Members<'_, token_ring::TokenRing>, (): &()) -> Result<(), Broken> {
         exclusion::nobody_waits(members.live().filter(|(_, state)| state.wants()))
-    }
-
-    fn describe() -> Describe<Self::Protocol> {
-        exclusion::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<Self::Protocol>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

@@ -6,7 +6,7 @@ use quorate_trace::Fact;
 
 use crate::portrayal::{Moved, Portrayal};
 
-pub(super) const PORTRAYAL: Portrayal<TokenRing> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<TokenRing> = Portrayal::new(tell, draw);
 
 fn draw(node: &TokenRing) -> Vec<Fact> {
     vec![Fact::role(match (node.is_inside(), node.wants()) {

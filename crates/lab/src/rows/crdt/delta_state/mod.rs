@@ -85,6 +85,8 @@ impl Harness for DeltaState {
         ..about!(Crdt, "delta_state", "crdt/delta_state.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<DeltaReplica>> = Some(Portrayal::new(tell, draw));
+
     fn setup() -> Setup {
         usual_setup()
     }
@@ -135,10 +137,6 @@ impl Harness for DeltaState {
         _: &History<Change>,
     ) -> Result<(), Broken> {
         know_the_same(members)
-    }
-
-    fn portrayal() -> Option<Portrayal<DeltaReplica>> {
-        Some(Portrayal { tell, draw })
     }
 
     fn scopes() -> Vec<Scope<Self>> {

@@ -76,6 +76,8 @@ impl Harness for OperationBased {
         ..about!(Crdt, "operation_based", "crdt/operation_based.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<OperationReplica>> = Some(Portrayal::new(tell, draw));
+
     fn setup() -> Setup {
         usual_setup()
     }
@@ -122,10 +124,6 @@ impl Harness for OperationBased {
             }
             None => Ok(()),
         }
-    }
-
-    fn portrayal() -> Option<Portrayal<OperationReplica>> {
-        Some(Portrayal { tell, draw })
     }
 
     fn scopes() -> Vec<Scope<Self>> {

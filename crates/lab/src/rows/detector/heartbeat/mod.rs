@@ -214,6 +214,8 @@ impl Harness for Heartbeats {
         ..about!(Detector, "heartbeat", "detector/heartbeat.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal());
+
     fn setup() -> Setup {
         Setup { requests: 0, crashes: 2, lasts_ms: 3_000, ..Setup::default() }
     }
@@ -266,10 +268,6 @@ impl Harness for Heartbeats {
 
     fn settled(&self, members: &Members<'_, Heartbeat>, watch: &Watch) -> Result<(), Broken> {
         watch.is_accurate_in_the_end(members, QUIET)
-    }
-
-    fn portrayal() -> Option<Portrayal<Self::Protocol>> {
-        Some(portrayal())
     }
 
     fn scopes() -> Vec<Scope<Self>> {

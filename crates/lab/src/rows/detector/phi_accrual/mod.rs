@@ -195,6 +195,8 @@ impl Harness for Phi {
         ..about!(Detector, "phi_accrual", "detector/phi_accrual.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal());
+
     fn setup() -> Setup {
         Setup { requests: 0, crashes: 1, lasts_ms: 5_000, delay_ms: (1, 90), ..Setup::default() }
     }
@@ -245,10 +247,6 @@ impl Harness for Phi {
 
     fn settled(&self, members: &Members<'_, PhiAccrual>, watch: &Watch) -> Result<(), Broken> {
         watch.is_accurate_in_the_end(members, QUIET)
-    }
-
-    fn portrayal() -> Option<Portrayal<Self::Protocol>> {
-        Some(portrayal())
     }
 
     fn scopes() -> Vec<Scope<Self>> {

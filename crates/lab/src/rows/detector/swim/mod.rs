@@ -270,6 +270,8 @@ impl Harness for Swim {
         ..about!(Detector, "swim", "detector/swim.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         let down = Duration::from_secs(4);
         let crash = Fault::Crash { node: NodeId(2), down, mid_write: false };
@@ -357,10 +359,6 @@ impl Harness for Swim {
     fn settled(&self, members: &Members<'_, swim::Swim>, facts: &Facts) -> Result<(), Broken> {
         let settled = facts.watch.settled(members, QUIET);
         settled.map_err(|what| Broken::new("refutation", what))
-    }
-
-    fn portrayal() -> Option<Portrayal<Self::Protocol>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

@@ -8,7 +8,7 @@ use quorate_trace::Fact;
 
 use crate::portrayal::{Moved, Portrayal};
 
-pub(super) const PORTRAYAL: Portrayal<Swim> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<Swim> = Portrayal::new(tell, draw);
 
 fn of(swim: &Swim, wanted: Opinion) -> Vec<NodeId> {
     let known = swim.known().filter(|(_, opinion, _)| *opinion == wanted);

@@ -17,7 +17,6 @@ use quorate_explore::Bounds;
 use quorate_protocols::placement::chord::{self, Config, Query, Request, Response, Step, Timer};
 use quorate_protocols::placement::hash;
 use quorate_protocols::placement::ticket::Ticket;
-use quorate_sim::Describe;
 
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
 use crate::curve::{Curve, Line, Points};
@@ -267,6 +266,8 @@ impl Harness for Chord {
         ..about!(Placement, "chord", "placement/chord.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<Node>> = Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         Setup {
             nodes: 9,
@@ -423,14 +424,6 @@ impl Harness for Chord {
             }
         }
         Ok(())
-    }
-
-    fn describe() -> Describe<Node> {
-        portrayal::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<Node>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     /// The explorer has no time, so a timeout there is a false suspicion. A node that has failed says so instead.

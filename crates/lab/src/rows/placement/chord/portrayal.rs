@@ -11,9 +11,9 @@ use quorate_trace::{Fact, Label, named};
 
 use crate::portrayal::{Moved, Portrayal};
 
-pub(super) const PORTRAYAL: Portrayal<Chord> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<Chord> = Portrayal { tell, draw, describe };
 
-pub(super) fn describe() -> Describe<Chord> {
+fn describe() -> Describe<Chord> {
     Describe {
         message: |message| match message {
             Message::Query(_) => Label::new("Query").routine(),

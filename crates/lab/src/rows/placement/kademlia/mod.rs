@@ -12,7 +12,6 @@ use quorate_protocols::placement::kademlia::{
     self, Config, Request, Response, Timeout, identifier,
 };
 use quorate_protocols::placement::ticket::Ticket;
-use quorate_sim::Describe;
 use quorate_trace::named;
 
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
@@ -187,6 +186,8 @@ impl Harness for Kademlia {
         ..about!(Placement, "kademlia", "placement/kademlia.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<Node>> = Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         Setup {
             nodes: 20,
@@ -333,14 +334,6 @@ impl Harness for Kademlia {
             return Err(Broken::new("joins", what));
         }
         Ok(())
-    }
-
-    fn describe() -> Describe<Node> {
-        portrayal::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<Node>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     /// The explorer has no time, so a timeout there is a false suspicion.

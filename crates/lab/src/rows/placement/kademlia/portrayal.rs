@@ -8,9 +8,9 @@ use quorate_trace::{Fact, named};
 use crate::portrayal::{Moved, Portrayal};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<Kademlia> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<Kademlia> = Portrayal { tell, draw, describe };
 
-pub(super) fn describe() -> Describe<Kademlia> {
+fn describe() -> Describe<Kademlia> {
     Describe {
         message: |message| match message {
             Message::FindNode(_, key) => format!("FindNode {:04x}", key >> 48).into(),

@@ -10,7 +10,6 @@ use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::placement::range_partitioning::{
     Config, Key, Ranges, Request, Response, Retry,
 };
-use quorate_sim::Describe;
 
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
 use crate::drawn::Allowed;
@@ -99,6 +98,8 @@ impl Harness for RangePartitioning {
         scenarios: SCENARIOS,
         ..about!(Placement, "range_partitioning", "placement/range_partitioning.rs")
     };
+
+    const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal::PORTRAYAL);
 
     fn setup() -> Setup {
         Setup {
@@ -235,14 +236,6 @@ impl Harness for RangePartitioning {
             Some((node, _)) => Err(Broken::new("arrival", format!("{node} waits for an answer"))),
             None => Ok(()),
         }
-    }
-
-    fn describe() -> Describe<Self::Protocol> {
-        portrayal::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<Self::Protocol>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

@@ -10,9 +10,9 @@ use quorate_trace::Fact;
 use crate::portrayal::{Moved, Portrayal};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<Ranges> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<Ranges> = Portrayal { tell, draw, describe };
 
-pub(super) fn describe() -> Describe<Ranges> {
+fn describe() -> Describe<Ranges> {
     Describe {
         request: |request| wish(*request).into(),
         response: |response| match response {

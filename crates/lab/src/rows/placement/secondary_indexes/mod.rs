@@ -11,7 +11,6 @@ use quorate_explore::Bounds;
 use quorate_protocols::placement::secondary_indexes::{
     self, Colour, Config, Key, Kind, Mark, Request, Response, Retry,
 };
-use quorate_sim::Describe;
 
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
 use crate::drawn::Allowed;
@@ -154,6 +153,8 @@ impl Harness for SecondaryIndexes {
         scenarios: SCENARIOS,
         ..about!(Placement, "secondary_indexes", "placement/secondary_indexes.rs")
     };
+
+    const PORTRAYAL: Option<Portrayal<Node>> = Some(portrayal::PORTRAYAL);
 
     fn setup() -> Setup {
         Setup {
@@ -314,14 +315,6 @@ impl Harness for SecondaryIndexes {
             }
             None => Ok(()),
         }
-    }
-
-    fn describe() -> Describe<Node> {
-        portrayal::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<Node>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

@@ -10,9 +10,9 @@ use quorate_trace::{self as trace, Fact};
 use crate::portrayal::{Moved, Portrayal, listed};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<SecondaryIndexes> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<SecondaryIndexes> = Portrayal { tell, draw, describe };
 
-pub(super) fn describe() -> Describe<SecondaryIndexes> {
+fn describe() -> Describe<SecondaryIndexes> {
     Describe {
         request: |request| match request {
             Request::Write(key, colour) => format!("make {key:?} {colour:?}").into(),

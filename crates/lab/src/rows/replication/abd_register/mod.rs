@@ -112,6 +112,8 @@ impl Harness for AbdRegister {
         ..about!(Replication, "abd_register", "replication/abd_register.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<abd_register::AbdRegister>> = Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         Setup {
             nodes: 3,
@@ -195,10 +197,6 @@ impl Harness for AbdRegister {
         facts: &Clients,
     ) -> Result<(), Broken> {
         facts.are_answered()
-    }
-
-    fn portrayal() -> Option<Portrayal<abd_register::AbdRegister>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

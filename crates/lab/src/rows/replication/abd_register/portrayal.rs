@@ -7,7 +7,7 @@ use quorate_trace::Fact;
 
 use crate::portrayal::{Moved, Portrayal};
 
-pub(super) const PORTRAYAL: Portrayal<AbdRegister> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<AbdRegister> = Portrayal::new(tell, draw);
 
 fn draw(node: &AbdRegister) -> Vec<Fact> {
     let role = match node.operation() {

@@ -156,6 +156,8 @@ impl Harness for CapPacelc {
         ..about!(Replication, "cap_pacelc", "replication/cap_pacelc.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<cap_pacelc::CapPacelc>> = Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         let usual = Setup { nodes: 2, requests: 12, lasts_ms: 1_000, ..Setup::default() };
         Setup { loss: 10, duplicates: 10, crashes: 1, partitions: 2, ..usual }
@@ -233,10 +235,6 @@ impl Harness for CapPacelc {
             (Some(first), Some(second)) if first == second => Ok(()),
             _ => Err(Broken::new("convergence", "n1 and n2 do not hold the same value")),
         }
-    }
-
-    fn portrayal() -> Option<Portrayal<cap_pacelc::CapPacelc>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

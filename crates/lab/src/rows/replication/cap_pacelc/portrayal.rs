@@ -7,7 +7,7 @@ use quorate_trace::Fact;
 
 use crate::portrayal::{Moved, Portrayal};
 
-pub(super) const PORTRAYAL: Portrayal<CapPacelc> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<CapPacelc> = Portrayal::new(tell, draw);
 
 fn draw(node: &CapPacelc) -> Vec<Fact> {
     let role = if node.is_confirmed() { "confirmed" } else { "not confirmed" };

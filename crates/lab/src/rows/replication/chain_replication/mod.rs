@@ -101,6 +101,8 @@ impl Harness for ChainReplication {
         ..about!(Replication, "chain_replication", "replication/chain_replication/mod.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<Node>> = Some(Portrayal { describe, ..portrayal::PORTRAYAL });
+
     fn setup() -> Setup {
         Setup { nodes: 4, requests: 12, duplicates: 10, ..Setup::default() }
     }
@@ -175,15 +177,6 @@ impl Harness for ChainReplication {
         }
     }
 
-    fn describe() -> Describe<Node> {
-        let message = |it: &Message| label::<Node>(it, matches!(it, Message::Alive(..)));
-        Describe { message, ..printed() }
-    }
-
-    fn portrayal() -> Option<Portrayal<Node>> {
-        Some(portrayal::PORTRAYAL)
-    }
-
     fn scopes() -> Vec<Scope<Self>> {
         let bounds = |crashes, repeats, requests| Bounds { crashes, repeats, requests, hints: 0 };
         vec![
@@ -229,4 +222,9 @@ impl Harness for ChainReplication {
         // The run also counts the message with which each server starts.
         Some((2.0 * (servers - 1) as f64, 2 * servers - 1 + servers))
     }
+}
+
+fn describe() -> Describe<Node> {
+    let message = |it: &Message| label::<Node>(it, matches!(it, Message::Alive(..)));
+    Describe { message, ..printed() }
 }

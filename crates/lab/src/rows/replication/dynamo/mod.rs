@@ -172,6 +172,9 @@ impl Harness for Dynamo {
         ..about!(Replication, "dynamo", "replication/dynamo/mod.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<dynamo::Dynamo>> =
+        Some(Portrayal { describe, ..portrayal::PORTRAYAL });
+
     fn setup() -> Setup {
         Setup {
             nodes: 5,
@@ -309,15 +312,6 @@ impl Harness for Dynamo {
         self.keys().try_for_each(|key| self.are_equal(members, facts, key))
     }
 
-    fn describe() -> Describe<dynamo::Dynamo> {
-        let message = |it: &Message| label::<dynamo::Dynamo>(it, matches!(it, Message::Compare(_)));
-        Describe { message, ..printed() }
-    }
-
-    fn portrayal() -> Option<Portrayal<dynamo::Dynamo>> {
-        Some(portrayal::PORTRAYAL)
-    }
-
     fn scopes() -> Vec<Scope<Self>> {
         let bounds = |crashes, repeats, requests| Bounds { crashes, repeats, requests, hints: 0 };
         vec![
@@ -357,4 +351,9 @@ impl Harness for Dynamo {
     fn cost(_: u64) -> Option<(f64, u64)> {
         Some((2.0, 4))
     }
+}
+
+fn describe() -> Describe<dynamo::Dynamo> {
+    let message = |it: &Message| label::<dynamo::Dynamo>(it, matches!(it, Message::Compare(_)));
+    Describe { message, ..printed() }
 }

@@ -6,7 +6,7 @@ use quorate_trace::Fact;
 
 use crate::portrayal::{Moved, Portrayal};
 
-pub(super) const PORTRAYAL: Portrayal<Dynamo> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<Dynamo> = Portrayal::new(tell, draw);
 
 fn draw(node: &Dynamo) -> Vec<Fact> {
     let role = if node.waiting() > 0 { "asking" } else { "idle" };

@@ -134,6 +134,9 @@ impl Harness for MultiPrimary {
         ..about!(Replication, "multi_primary", "replication/multi_primary.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<multi_primary::MultiPrimary>> =
+        Some(Portrayal { describe, ..portrayal::PORTRAYAL });
+
     fn setup() -> Setup {
         let usual =
             Setup { requests: 12, lasts_ms: 1_000, patience_ms: 20_000, ..Setup::default() };
@@ -250,23 +253,6 @@ impl Harness for MultiPrimary {
         }
     }
 
-    fn describe() -> Describe<multi_primary::MultiPrimary> {
-        Describe {
-            message: |message| {
-                super::label::<multi_primary::MultiPrimary>(
-                    message,
-                    matches!(message, Message::Has(_)),
-                )
-            },
-            timer: |_| quorate_trace::Label::new("Poll").routine(),
-            ..printed()
-        }
-    }
-
-    fn portrayal() -> Option<Portrayal<multi_primary::MultiPrimary>> {
-        Some(portrayal::PORTRAYAL)
-    }
-
     fn scopes() -> Vec<Scope<Self>> {
         let scope = |what, setup, crashes, requests, polls| Scope {
             timers: vec![(Poll, polls)],
@@ -300,5 +286,15 @@ impl Harness for MultiPrimary {
 
     fn cost(nodes: u64) -> Option<(f64, u64)> {
         Some((1.0, nodes - 1))
+    }
+}
+
+fn describe() -> Describe<multi_primary::MultiPrimary> {
+    Describe {
+        message: |message| {
+            super::label::<multi_primary::MultiPrimary>(message, matches!(message, Message::Has(_)))
+        },
+        timer: |_| quorate_trace::Label::new("Poll").routine(),
+        ..printed()
     }
 }

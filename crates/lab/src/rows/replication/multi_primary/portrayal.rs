@@ -6,7 +6,7 @@ use quorate_trace::Fact;
 
 use crate::portrayal::{Moved, Portrayal, listed};
 
-pub(super) const PORTRAYAL: Portrayal<MultiPrimary> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<MultiPrimary> = Portrayal::new(tell, draw);
 
 fn draw(node: &MultiPrimary) -> Vec<Fact> {
     vec![

@@ -79,6 +79,8 @@ impl Harness for PrimaryBackup {
         ..about!(Replication, "primary_backup", "replication/primary_backup/mod.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<Node>> = Some(Portrayal { describe, ..portrayal::PORTRAYAL });
+
     fn setup() -> Setup {
         Setup {
             nodes: 4,
@@ -145,15 +147,6 @@ impl Harness for PrimaryBackup {
         facts.are_answered()
     }
 
-    fn describe() -> Describe<Node> {
-        let message = |it: &Message| label::<Node>(it, matches!(it, Message::Ping(..)));
-        Describe { message, ..printed() }
-    }
-
-    fn portrayal() -> Option<Portrayal<Node>> {
-        Some(portrayal::PORTRAYAL)
-    }
-
     /// The view service has heard of the backup alone since its last look: at the next one it replaces the primary.
     fn prelude(&self) -> Vec<(usize, Timer)> {
         let heartbeat = |node| (node, Timer::Heartbeat);
@@ -183,4 +176,9 @@ impl Harness for PrimaryBackup {
     fn cost(_: u64) -> Option<(f64, u64)> {
         Some((2.0, 2))
     }
+}
+
+fn describe() -> Describe<Node> {
+    let message = |it: &Message| label::<Node>(it, matches!(it, Message::Ping(..)));
+    Describe { message, ..printed() }
 }

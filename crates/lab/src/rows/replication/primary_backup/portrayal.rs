@@ -7,7 +7,7 @@ use quorate_trace::{self as trace, Fact};
 
 use crate::portrayal::{Moved, Portrayal};
 
-pub(super) const PORTRAYAL: Portrayal<Node> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<Node> = Portrayal::new(tell, draw);
 
 fn draw(node: &Node) -> Vec<Fact> {
     match node {

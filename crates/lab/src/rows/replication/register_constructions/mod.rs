@@ -151,6 +151,8 @@ impl Harness for RegisterConstructions {
         ..about!(Replication, "register_constructions", "replication/register_constructions/mod.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<Node>> = Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         Setup {
             nodes: 4,
@@ -262,10 +264,6 @@ impl Harness for RegisterConstructions {
 
     fn settled(&self, _: &Members<'_, Node>, history: &History) -> Result<(), Broken> {
         history.are_answered()
-    }
-
-    fn portrayal() -> Option<Portrayal<Node>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

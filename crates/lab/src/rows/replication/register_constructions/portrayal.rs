@@ -8,7 +8,7 @@ use quorate_trace::Fact;
 use super::Node;
 use crate::portrayal::{Moved, Portrayal};
 
-pub(super) const PORTRAYAL: Portrayal<Node> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<Node> = Portrayal::new(tell, draw);
 
 fn draw(node: &Node) -> Vec<Fact> {
     let (role, name, value) = match node {

@@ -160,6 +160,8 @@ impl Harness for SessionGuarantees {
         ..about!(Replication, "session_guarantees", "replication/session_guarantees.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<Node>> = Some(Portrayal { describe, ..portrayal::PORTRAYAL });
+
     fn setup() -> Setup {
         Setup {
             nodes: 4,
@@ -290,15 +292,6 @@ impl Harness for SessionGuarantees {
         }
     }
 
-    fn describe() -> Describe<Node> {
-        let message = |it: &Message| label::<Node>(it, matches!(it, Message::Share(_)));
-        Describe { message, ..printed() }
-    }
-
-    fn portrayal() -> Option<Portrayal<Node>> {
-        Some(portrayal::PORTRAYAL)
-    }
-
     fn scopes() -> Vec<Scope<Self>> {
         let scope = |what, setup, bounds| Scope {
             timers: vec![(Timer::Retry, 1), (Timer::Share, 1)],
@@ -331,4 +324,9 @@ impl Harness for SessionGuarantees {
     fn cost(_: u64) -> Option<(f64, u64)> {
         Some((2.0, 2))
     }
+}
+
+fn describe() -> Describe<Node> {
+    let message = |it: &Message| label::<Node>(it, matches!(it, Message::Share(_)));
+    Describe { message, ..printed() }
 }

@@ -9,7 +9,7 @@ use quorate_trace::{Entry, Fact};
 
 use crate::portrayal::{Moved, Portrayal};
 
-pub(super) const PORTRAYAL: Portrayal<Node> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<Node> = Portrayal::new(tell, draw);
 
 fn draw(node: &Node) -> Vec<Fact> {
     if let Some(replica) = node.replica() {

@@ -8,7 +8,6 @@ use quorate_core::{LabMutants, NodeId};
 use quorate_explore::Bounds;
 use quorate_protocols::snapshot::bank::{OPENING_BALANCE, Payment};
 use quorate_protocols::snapshot::chandy_lamport::{self, Config, Part, Request};
-use quorate_sim::Describe;
 
 use super::payments;
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
@@ -139,6 +138,8 @@ impl Harness for ChandyLamport {
         ..about!(Snapshot, "chandy_lamport", "snapshot/chandy_lamport.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<Node>> = Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         let delay_ms = (1, 50);
         Setup { requests: 20, lasts_ms: 200, delay_ms, duplicates: 10, ..Setup::default() }
@@ -215,14 +216,6 @@ impl Harness for ChandyLamport {
             Some(number) => Err(Broken::new("termination", format!("snapshot {number} is open"))),
             None => Ok(()),
         }
-    }
-
-    fn describe() -> Describe<Node> {
-        portrayal::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<Node>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

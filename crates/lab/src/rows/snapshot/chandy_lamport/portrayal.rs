@@ -10,9 +10,9 @@ use crate::portrayal::{Moved, Portrayal};
 use crate::rows::snapshot::payments;
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<ChandyLamport> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<ChandyLamport> = Portrayal { tell, draw, describe };
 
-pub(super) fn describe() -> Describe<ChandyLamport> {
+fn describe() -> Describe<ChandyLamport> {
     Describe {
         request: |request| match request {
             Request::Pay(payment) => payments::told(payment).into(),

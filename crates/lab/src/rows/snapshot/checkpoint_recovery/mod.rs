@@ -10,7 +10,6 @@ use quorate_explore::Bounds;
 use quorate_protocols::snapshot::bank::{Account, OPENING_BALANCE, Payment};
 use quorate_protocols::snapshot::chandy_lamport;
 use quorate_protocols::snapshot::checkpoint_recovery::{self, Config, Interval, Request, Response};
-use quorate_sim::Describe;
 
 use super::payments;
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
@@ -147,6 +146,8 @@ impl Harness for CheckpointRecovery {
         ..about!(Snapshot, "checkpoint_recovery", "snapshot/checkpoint_recovery.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<Node>> = Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         Setup {
             requests: 16,
@@ -253,14 +254,6 @@ impl Harness for CheckpointRecovery {
         }
         let money = OPENING_BALANCE * self.nodes.len() as i64;
         if sum == money { Ok(()) } else { broken(format!("the accounts have ${sum} of ${money}")) }
-    }
-
-    fn describe() -> Describe<Node> {
-        portrayal::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<Node>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

@@ -12,9 +12,9 @@ use crate::portrayal::{Moved, Portrayal};
 use crate::rows::snapshot::payments;
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<CheckpointRecovery> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<CheckpointRecovery> = Portrayal { tell, draw, describe };
 
-pub(super) fn describe() -> Describe<CheckpointRecovery> {
+fn describe() -> Describe<CheckpointRecovery> {
     Describe {
         request: |request| match request {
             Request::Pay(payment) => payments::told(payment).into(),

@@ -10,7 +10,7 @@ use quorate_explore::Bounds;
 use quorate_protocols::system::bigtable::{
     Bigtable as Node, Config, Epoch, Request, Row, Stamp, TABLET_ROWS, Table, Tablet, Timer,
 };
-use quorate_sim::{Describe, Fault};
+use quorate_sim::Fault;
 
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
 use crate::drawn::Allowed;
@@ -175,6 +175,8 @@ impl Harness for Bigtable {
         ..about!(System, "bigtable", "system/bigtable/mod.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<Node>> = Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         let usual = Setup { nodes: 5, requests: 12, lasts_ms: 1_500, ..Setup::default() };
         Setup { loss: 10, duplicates: 10, crashes: 2, partitions: 2, ..usual }
@@ -301,14 +303,6 @@ impl Harness for Bigtable {
     fn settled(&self, _: &Members<'_, Node>, facts: &Facts) -> Result<(), Broken> {
         let Some((request, _)) = facts.waiting.values().next() else { return Ok(()) };
         Err(Broken::new("progress", format!("{request:?} has no answer")))
-    }
-
-    fn describe() -> Describe<Node> {
-        portrayal::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<Node>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     /// An exploration has no time. So where a lock may expire, the claims that depend on clocks are not judged, or break.

@@ -10,9 +10,9 @@ use quorate_trace::Fact;
 use crate::portrayal::{Moved, Portrayal, listed};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<Bigtable> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<Bigtable> = Portrayal { tell, draw, describe };
 
-pub(super) fn describe() -> Describe<Bigtable> {
+fn describe() -> Describe<Bigtable> {
     Describe {
         message: |message| {
             let label = (printed::<Bigtable>().message)(message);

@@ -10,7 +10,7 @@ use quorate_explore::Bounds;
 use quorate_protocols::system::distributed_cache::{
     Config, DistributedCache as Node, Op, Policy, Request, Slot, Timer, Value,
 };
-use quorate_sim::{Describe, Ppm};
+use quorate_sim::Ppm;
 
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
 use crate::curve::{Curve, Line, Points};
@@ -149,6 +149,8 @@ impl Harness for DistributedCache {
         curves: CURVES,
         ..about!(System, "distributed_cache", "system/distributed_cache.rs")
     };
+
+    const PORTRAYAL: Option<Portrayal<Node>> = Some(portrayal::PORTRAYAL);
 
     fn setup() -> Setup {
         Setup {
@@ -291,14 +293,6 @@ impl Harness for DistributedCache {
             return Err(Broken::new("convergence", what));
         }
         Ok(())
-    }
-
-    fn describe() -> Describe<Node> {
-        portrayal::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<Node>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

@@ -10,9 +10,9 @@ use quorate_trace::Fact;
 use crate::portrayal::{Moved, Portrayal};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<DistributedCache> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<DistributedCache> = Portrayal { tell, draw, describe };
 
-pub(super) fn describe() -> Describe<DistributedCache> {
+fn describe() -> Describe<DistributedCache> {
     Describe {
         request: |request| match request {
             Request::Read(_) => "read".into(),

@@ -122,6 +122,8 @@ impl Harness for Gfs {
         ..about!(System, "gfs", "system/gfs/mod.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<Node>> = Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         let usual = Setup { nodes: 6, requests: 6, lasts_ms: 1_500, ..Setup::default() };
         Setup { loss: 5, duplicates: 5, crashes: 3, partitions: 1, ..usual }
@@ -237,10 +239,6 @@ impl Harness for Gfs {
             )),
             _ => Ok(()),
         }
-    }
-
-    fn portrayal() -> Option<Portrayal<Node>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

@@ -6,7 +6,7 @@ use quorate_trace::{Entry, Fact, named};
 
 use crate::portrayal::{Moved, Portrayal, listed};
 
-pub(super) const PORTRAYAL: Portrayal<Gfs> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<Gfs> = Portrayal::new(tell, draw);
 
 fn draw(node: &Gfs) -> Vec<Fact> {
     match node {

@@ -10,7 +10,6 @@ use quorate_explore::Bounds;
 use quorate_protocols::system::mapreduce::{
     Config, Counts, Files, MapReduce as Node, Message, Task, Timer, partition,
 };
-use quorate_sim::Describe;
 
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
 use crate::curve::{Curve, Line, Points};
@@ -177,6 +176,8 @@ impl Harness for MapReduce {
         ..about!(System, "mapreduce", "system/mapreduce/mod.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<Node>> = Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         let usual = Setup { nodes: 5, requests: 2, lasts_ms: 500, ..Setup::default() };
         Setup { loss: 10, duplicates: 10, crashes: 3, pauses: 1, ..usual }
@@ -273,14 +274,6 @@ impl Harness for MapReduce {
             return Err(Broken::new("termination", "a client has no answer"));
         }
         Ok(())
-    }
-
-    fn describe() -> Describe<Node> {
-        portrayal::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<Node>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

@@ -10,9 +10,9 @@ use quorate_trace::{Entry, Fact, named};
 use crate::portrayal::{Moved, Portrayal, listed};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<MapReduce> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<MapReduce> = Portrayal { tell, draw, describe };
 
-pub(super) fn describe() -> Describe<MapReduce> {
+fn describe() -> Describe<MapReduce> {
     Describe {
         message: |message| {
             let label = (printed::<MapReduce>().message)(message);

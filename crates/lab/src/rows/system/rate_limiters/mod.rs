@@ -7,7 +7,6 @@ use std::time::Duration;
 use quorate_core::{LabMutants, NodeId, RequestId};
 use quorate_explore::Bounds;
 use quorate_protocols::system::rate_limiters::{Algorithm, Config, RateLimiter, Timer, Verdict};
-use quorate_sim::Describe;
 
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
 use crate::curve::{Curve, Line, Points};
@@ -184,6 +183,8 @@ impl Harness for RateLimiters {
         ..about!(System, "rate_limiters", "system/rate_limiters.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<RateLimiter>> = Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         Setup {
             requests: 40,
@@ -299,14 +300,6 @@ impl Harness for RateLimiters {
             Some((node, _)) => Err(Broken::new("progress", format!("a request waits at {node}"))),
             None => Ok(()),
         }
-    }
-
-    fn describe() -> Describe<RateLimiter> {
-        portrayal::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<RateLimiter>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

@@ -8,9 +8,9 @@ use quorate_trace::{Fact, Label};
 use crate::portrayal::{Moved, Portrayal};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<RateLimiter> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<RateLimiter> = Portrayal { tell, draw, describe };
 
-pub(super) fn describe() -> Describe<RateLimiter> {
+fn describe() -> Describe<RateLimiter> {
     Describe {
         timer: |timer| match timer {
             Timer::Tick => Label::new("Tick").routine(),

@@ -10,7 +10,7 @@ use quorate_explore::Bounds;
 use quorate_protocols::system::replicated_log::{
     Config, Entry, Epoch, Group, ReplicatedLog as Node, Request, Response, Timer, Value,
 };
-use quorate_sim::{Describe, Ppm};
+use quorate_sim::Ppm;
 
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
 use crate::drawn::Allowed;
@@ -163,6 +163,8 @@ impl Harness for ReplicatedLog {
         ..about!(System, "replicated_log", "system/replicated_log/mod.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<Node>> = Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         Setup {
             nodes: 6,
@@ -277,14 +279,6 @@ impl Harness for ReplicatedLog {
             }
         }
         Ok(())
-    }
-
-    fn describe() -> Describe<Node> {
-        portrayal::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<Node>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

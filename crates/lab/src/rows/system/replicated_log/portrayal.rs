@@ -12,11 +12,11 @@ use quorate_trace::{Entry, Fact, named};
 use crate::portrayal::{Moved, Portrayal, listed};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<ReplicatedLog> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<ReplicatedLog> = Portrayal { tell, draw, describe };
 
 type Step<'a> = Moved<'a, ReplicatedLog>;
 
-pub(super) fn describe() -> Describe<ReplicatedLog> {
+fn describe() -> Describe<ReplicatedLog> {
     Describe {
         message: |message| match message {
             Message::Heartbeat(_) => (printed::<ReplicatedLog>().message)(message).routine(),

@@ -10,7 +10,6 @@ use std::time::Duration;
 use quorate_core::{LabMutants, NodeId, RequestId};
 use quorate_explore::Bounds;
 use quorate_protocols::system::resilience::{Balancer, Breaker, Config, Outcome, Request, Timer};
-use quorate_sim::Describe;
 
 use self::judge::JITTER_MAX;
 use self::watched::Watched as Node;
@@ -196,6 +195,8 @@ impl Harness for Resilience {
         ..about!(System, "resilience", "system/resilience.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<Node>> = Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         Setup {
             nodes: 4,
@@ -303,14 +304,6 @@ impl Harness for Resilience {
             }
         }
         Ok(())
-    }
-
-    fn describe() -> Describe<Node> {
-        portrayal::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<Node>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     /// No node crashes here: a caller keeps nothing, and to a caller a crashed server is a lost message.

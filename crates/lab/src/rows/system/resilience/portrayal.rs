@@ -9,9 +9,9 @@ use super::watched::Watched;
 use crate::portrayal::{Moved, Portrayal};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<Watched> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<Watched> = Portrayal { tell, draw, describe };
 
-pub(super) fn describe() -> Describe<Watched> {
+fn describe() -> Describe<Watched> {
     Describe {
         request: |request| format!("call {}", request.call).into(),
         response: |outcome| match outcome {

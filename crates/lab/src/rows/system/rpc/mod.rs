@@ -129,6 +129,8 @@ impl Harness for Rpc {
         ..about!(System, "rpc", "system/rpc.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<rpc::Rpc>> = Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         let usual = Setup { requests: 8, lasts_ms: 1_000, ..Setup::default() };
         Setup { loss: 10, duplicates: 10, crashes: 2, ..usual }
@@ -226,10 +228,6 @@ impl Harness for Rpc {
         }
         let Some(argument) = facts.waiting.values().next() else { return Ok(()) };
         Err(Broken::new("termination", format!("the call with {argument:?} has not ended")))
-    }
-
-    fn portrayal() -> Option<Portrayal<rpc::Rpc>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

@@ -6,7 +6,7 @@ use quorate_trace::{Entry, Fact};
 
 use crate::portrayal::{Moved, Portrayal};
 
-pub(super) const PORTRAYAL: Portrayal<Rpc> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<Rpc> = Portrayal::new(tell, draw);
 
 fn draw(node: &Rpc) -> Vec<Fact> {
     match node {

@@ -122,6 +122,8 @@ impl Harness for TaskScheduler {
         ..about!(System, "task_scheduler", "system/task_scheduler.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<Node>> = Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         let usual = Setup { nodes: 4, requests: 6, lasts_ms: 1_000, ..Setup::default() };
         Setup { loss: 10, duplicates: 10, crashes: 2, pauses: 2, ..usual }
@@ -220,10 +222,6 @@ impl Harness for TaskScheduler {
         open.map_or(Ok(()), |task| {
             Err(Broken::new("at_least_once", format!("{task:?} is not done")))
         })
-    }
-
-    fn portrayal() -> Option<Portrayal<Node>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

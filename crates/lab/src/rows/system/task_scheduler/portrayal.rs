@@ -6,7 +6,7 @@ use quorate_trace::{Entry, Fact};
 
 use crate::portrayal::{Moved, Portrayal};
 
-pub(super) const PORTRAYAL: Portrayal<TaskScheduler> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<TaskScheduler> = Portrayal::new(tell, draw);
 
 fn draw(node: &TaskScheduler) -> Vec<Fact> {
     match node {

@@ -123,6 +123,8 @@ impl Harness for Calvin {
         ..about!(Transaction, "calvin", "transaction/calvin.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<calvin::Calvin>> = Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         Setup {
             requests: 10,
@@ -255,10 +257,6 @@ impl Harness for Calvin {
             }
             None => Ok(()),
         }
-    }
-
-    fn portrayal() -> Option<Portrayal<calvin::Calvin>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

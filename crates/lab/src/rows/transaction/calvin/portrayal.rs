@@ -6,7 +6,7 @@ use quorate_trace::{Entry, Fact};
 
 use crate::portrayal::{Moved, Portrayal};
 
-pub(super) const PORTRAYAL: Portrayal<Calvin> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<Calvin> = Portrayal::new(tell, draw);
 
 fn draw(node: &Calvin) -> Vec<Fact> {
     let role = match (node.collected(), node.results().is_empty()) {

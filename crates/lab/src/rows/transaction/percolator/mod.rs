@@ -127,6 +127,8 @@ impl Harness for Percolator {
         ..about!(Transaction, "percolator", "transaction/percolator/mod.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<percolator::Percolator>> = Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         let usual = Setup { requests: 10, lasts_ms: 1_000, ..Setup::default() };
         Setup { loss: 10, duplicates: 10, crashes: 2, partitions: 1, ..usual }
@@ -230,10 +232,6 @@ impl Harness for Percolator {
     ) -> Result<(), Broken> {
         history.are_answered()?;
         history.are_reads_known()
-    }
-
-    fn portrayal() -> Option<Portrayal<percolator::Percolator>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

@@ -8,7 +8,7 @@ use quorate_trace::Fact;
 
 use crate::portrayal::{Moved, Portrayal, listed};
 
-pub(super) const PORTRAYAL: Portrayal<Percolator> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<Percolator> = Portrayal::new(tell, draw);
 
 fn draw(node: &Percolator) -> Vec<Fact> {
     let newest = node.transactions().last();

@@ -187,6 +187,8 @@ impl Harness for Saga {
         ..about!(Transaction, "saga", "transaction/saga.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<saga::Saga>> = Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         Setup {
             nodes: 4,
@@ -319,10 +321,6 @@ impl Harness for Saga {
             }
         }
         Ok(())
-    }
-
-    fn portrayal() -> Option<Portrayal<saga::Saga>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

@@ -6,7 +6,7 @@ use quorate_trace::{Entry, Fact};
 
 use crate::portrayal::{Moved, Portrayal};
 
-pub(super) const PORTRAYAL: Portrayal<Saga> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<Saga> = Portrayal::new(tell, draw);
 
 fn draw(node: &Saga) -> Vec<Fact> {
     let newest = node.sagas().values().next_back();

@@ -191,6 +191,8 @@ impl Harness for Sequencer {
         ..about!(Transaction, "sequencer", "transaction/sequencer/mod.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<Node>> = Some(portrayal::PORTRAYAL);
+
     /// Late messages are left to the drawn settings: a link leaves out `late=0`, so it could not turn them off.
     fn setup() -> Setup {
         let faulty = Setup { crashes: 1, partitions: 2, pauses: 1, loss: 10, ..Setup::default() };
@@ -304,10 +306,6 @@ impl Harness for Sequencer {
     fn measures(&self, members: &Members<'_, Node>, clients: &Clients) -> Vec<(&'static str, f64)> {
         let rounds: u64 = members.live().map(|(_, node)| node.rounds()).sum();
         vec![("rounds", rounds as f64 / clients.seen().len().max(1) as f64)]
-    }
-
-    fn portrayal() -> Option<Portrayal<Node>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

@@ -8,7 +8,7 @@ use quorate_trace::Fact;
 
 use crate::portrayal::{Moved, Portrayal, listed};
 
-pub(super) const PORTRAYAL: Portrayal<Node> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<Node> = Portrayal::new(tell, draw);
 
 fn draw(node: &Node) -> Vec<Fact> {
     let (mut roles, mut facts) = (Vec::new(), Vec::new());

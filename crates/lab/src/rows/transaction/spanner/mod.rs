@@ -142,6 +142,8 @@ impl Harness for Spanner {
         ..about!(Transaction, "spanner", "transaction/spanner.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<spanner::Spanner>> = Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         Setup {
             requests: 16,
@@ -282,10 +284,6 @@ impl Harness for Spanner {
             }
             None => Ok(()),
         }
-    }
-
-    fn portrayal() -> Option<Portrayal<spanner::Spanner>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

@@ -6,7 +6,7 @@ use quorate_trace::Fact;
 
 use crate::portrayal::{Moved, Portrayal};
 
-pub(super) const PORTRAYAL: Portrayal<Spanner> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<Spanner> = Portrayal::new(tell, draw);
 
 fn draw(node: &Spanner) -> Vec<Fact> {
     let newest = node.courses().values().next_back();

@@ -116,6 +116,9 @@ impl Harness for ThreePhaseCommit {
         ..about!(Transaction, "three_phase_commit", "transaction/three_phase_commit.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<three_phase_commit::ThreePhaseCommit>> =
+        Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         Setup { nodes: 4, requests: 8, duplicates: 10, crashes: 2, ..Setup::default() }
     }
@@ -223,10 +226,6 @@ impl Harness for ThreePhaseCommit {
             }
             None => Ok(()),
         }
-    }
-
-    fn portrayal() -> Option<Portrayal<three_phase_commit::ThreePhaseCommit>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

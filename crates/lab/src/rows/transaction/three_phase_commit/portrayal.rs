@@ -8,7 +8,7 @@ use quorate_trace::Fact;
 
 use crate::portrayal::{Moved, Portrayal};
 
-pub(super) const PORTRAYAL: Portrayal<ThreePhaseCommit> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<ThreePhaseCommit> = Portrayal::new(tell, draw);
 
 fn word(state: State) -> &'static str {
     match state {

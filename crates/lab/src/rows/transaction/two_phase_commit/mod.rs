@@ -10,7 +10,6 @@ use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::transaction::two_phase_commit::{
     self, Config, Key, Outcome, Revision, Status, Timer, TransactionId,
 };
-use quorate_sim::Describe;
 
 use super::asked::{COORDINATORS, last_coordinator};
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
@@ -190,6 +189,8 @@ impl Harness for TwoPhaseCommit {
         ..about!(Transaction, "two_phase_commit", "transaction/two_phase_commit/mod.rs")
     };
 
+    const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal::PORTRAYAL);
+
     fn setup() -> Setup {
         Setup {
             nodes: 3,
@@ -321,14 +322,6 @@ impl Harness for TwoPhaseCommit {
             }
             None => Ok(()),
         }
-    }
-
-    fn describe() -> Describe<Self::Protocol> {
-        portrayal::describe()
-    }
-
-    fn portrayal() -> Option<Portrayal<Self::Protocol>> {
-        Some(portrayal::PORTRAYAL)
     }
 
     fn scopes() -> Vec<Scope<Self>> {

@@ -12,9 +12,9 @@ use quorate_trace::{Entry, Fact};
 use crate::portrayal::{Moved, Portrayal, listed};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<TwoPhaseCommit> = Portrayal { tell, draw };
+pub(super) const PORTRAYAL: Portrayal<TwoPhaseCommit> = Portrayal { tell, draw, describe };
 
-pub(super) fn describe() -> Describe<TwoPhaseCommit> {
+fn describe() -> Describe<TwoPhaseCommit> {
     Describe {
         request: |writes| format!("write {}", written(writes)).into(),
         response: |(_, outcome)| outcome_of(outcome).into(),
