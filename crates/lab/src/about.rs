@@ -229,6 +229,17 @@ impl Header {
 }
 
 impl About {
+    /// The same with the lists that nearly every row has.
+    pub const fn with(
+        self,
+        claims: &'static [Claim],
+        mutants: &'static [Mutant],
+        parameters: &'static [Parameter],
+        scenarios: &'static [Scenario],
+    ) -> Self {
+        About { claims, mutants, parameters, scenarios, ..self }
+    }
+
     /// The header of its source.
     pub fn header(&self) -> Header {
         Header::read(self.source)

@@ -110,6 +110,11 @@ pub const NUMBERS: [(&str, &str); 15] = [
 ];
 
 impl Setup {
+    /// The usual faults: a tenth of the messages is lost and a tenth arrives twice, two nodes crash, and the network splits once.
+    pub fn faulty() -> Setup {
+        Setup { loss: 10, duplicates: 10, crashes: 2, partitions: 1, ..Setup::default() }
+    }
+
     /// This setup with nothing that goes wrong by chance.
     pub fn calm(self) -> Setup {
         Setup {

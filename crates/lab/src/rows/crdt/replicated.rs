@@ -205,7 +205,7 @@ pub(super) fn do_replicas_differ<E: Harness<Protocol: Carries>>(cluster: &Moment
 
 /// Faults that strike replicas by chance.
 pub(super) fn usual_setup() -> Setup {
-    Setup { requests: 12, loss: 10, duplicates: 10, crashes: 2, partitions: 1, ..Setup::default() }
+    Setup { requests: 12, ..Setup::faulty() }
 }
 
 /// What every fair run comes to.

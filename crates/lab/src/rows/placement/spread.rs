@@ -193,15 +193,7 @@ impl<H: Hashing> Harness for Hashed<H> {
     const ABOUT: About = H::ABOUT;
 
     fn setup() -> Setup {
-        Setup {
-            nodes: 5,
-            requests: 12,
-            loss: 10,
-            duplicates: 10,
-            crashes: 2,
-            partitions: 1,
-            ..Setup::default()
-        }
+        Setup { nodes: 5, requests: 12, ..Setup::faulty() }
     }
 
     fn allowed() -> Allowed {

@@ -136,17 +136,7 @@ impl Harness for Gadget {
     const PORTRAYAL: Option<Portrayal<Casper>> = Some(portrayal::PORTRAYAL);
 
     fn setup() -> Setup {
-        Setup {
-            nodes: 4,
-            requests: 2,
-            lasts_ms: 400,
-            patience_ms: 20_000,
-            loss: 10,
-            duplicates: 10,
-            crashes: 2,
-            partitions: 1,
-            ..Setup::default()
-        }
+        Setup { nodes: 4, requests: 2, lasts_ms: 400, patience_ms: 20_000, ..Setup::faulty() }
     }
 
     fn allowed() -> Allowed {

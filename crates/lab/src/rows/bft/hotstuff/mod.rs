@@ -217,16 +217,7 @@ impl Harness for Chained {
     const PORTRAYAL: Option<Portrayal<HotStuff>> = Some(portrayal::PORTRAYAL);
 
     fn setup() -> Setup {
-        Setup {
-            nodes: 4,
-            requests: 6,
-            lasts_ms: 1_000,
-            loss: 10,
-            duplicates: 10,
-            crashes: 2,
-            partitions: 1,
-            ..Setup::default()
-        }
+        Setup { nodes: 4, requests: 6, lasts_ms: 1_000, ..Setup::faulty() }
     }
 
     fn allowed() -> Allowed {

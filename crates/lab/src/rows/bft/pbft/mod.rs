@@ -136,13 +136,8 @@ impl Harness for Practical {
     type Protocol = Pbft;
     type Facts = Facts;
 
-    const ABOUT: About = About {
-        claims: CLAIMS,
-        mutants: MUTANTS,
-        parameters: PARAMETERS,
-        scenarios: SCENARIOS,
-        ..about!(Bft, "pbft", "bft/pbft/mod.rs")
-    };
+    const ABOUT: About =
+        about!(Bft, "pbft", "bft/pbft/mod.rs").with(CLAIMS, MUTANTS, PARAMETERS, SCENARIOS);
 
     const PORTRAYAL: Option<Portrayal<Pbft>> = Some(portrayal::PORTRAYAL);
 

@@ -154,16 +154,7 @@ impl Harness for Nakamoto {
     const PORTRAYAL: Option<Portrayal<ProofOfWork>> = Some(portrayal::PORTRAYAL);
 
     fn setup() -> Setup {
-        Setup {
-            nodes: 4,
-            requests: 0,
-            lasts_ms: 1_500,
-            loss: 10,
-            duplicates: 10,
-            crashes: 2,
-            partitions: 1,
-            ..Setup::default()
-        }
+        Setup { nodes: 4, requests: 0, lasts_ms: 1_500, ..Setup::faulty() }
     }
 
     fn allowed() -> Allowed {

@@ -179,17 +179,7 @@ impl Harness for OneHeight {
     const PORTRAYAL: Option<Portrayal<Tendermint>> = Some(portrayal::PORTRAYAL);
 
     fn setup() -> Setup {
-        Setup {
-            nodes: 4,
-            requests: 0,
-            lasts_ms: 300,
-            patience_ms: 30_000,
-            loss: 10,
-            duplicates: 10,
-            crashes: 2,
-            partitions: 1,
-            ..Setup::default()
-        }
+        Setup { nodes: 4, requests: 0, lasts_ms: 300, patience_ms: 30_000, ..Setup::faulty() }
     }
 
     fn allowed() -> Allowed {

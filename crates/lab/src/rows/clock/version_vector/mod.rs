@@ -192,15 +192,7 @@ impl Harness for VersionVector {
     const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal::PORTRAYAL);
 
     fn setup() -> Setup {
-        Setup {
-            nodes: 5,
-            requests: 12,
-            loss: 10,
-            duplicates: 10,
-            crashes: 2,
-            partitions: 1,
-            ..Setup::default()
-        }
+        Setup { nodes: 5, requests: 12, ..Setup::faulty() }
     }
 
     fn allowed() -> Allowed {

@@ -187,15 +187,7 @@ impl Harness for Commands {
     const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal::PORTRAYAL);
 
     fn setup() -> Setup {
-        Setup {
-            requests: 6,
-            lasts_ms: 1_000,
-            loss: 10,
-            duplicates: 10,
-            crashes: 2,
-            partitions: 1,
-            ..Setup::default()
-        }
+        Setup { requests: 6, lasts_ms: 1_000, ..Setup::faulty() }
     }
 
     fn allowed() -> Allowed {

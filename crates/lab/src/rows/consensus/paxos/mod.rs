@@ -184,14 +184,7 @@ impl Harness for SingleDecree {
     const PORTRAYAL: Option<Portrayal<Paxos>> = Some(portrayal::PORTRAYAL);
 
     fn setup() -> Setup {
-        Setup {
-            requests: 3,
-            loss: 10,
-            duplicates: 10,
-            crashes: 2,
-            partitions: 1,
-            ..Setup::default()
-        }
+        Setup::faulty()
     }
 
     fn allowed() -> Allowed {

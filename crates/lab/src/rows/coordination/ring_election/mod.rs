@@ -129,15 +129,7 @@ impl Harness for Ring {
         Some(Portrayal { describe: election::describe, ..portrayal::PORTRAYAL });
 
     fn setup() -> Setup {
-        Setup {
-            nodes: 4,
-            requests: 3,
-            loss: 10,
-            duplicates: 10,
-            crashes: 2,
-            partitions: 1,
-            ..Setup::default()
-        }
+        Setup { nodes: 4, ..Setup::faulty() }
     }
 
     fn allowed() -> Allowed {

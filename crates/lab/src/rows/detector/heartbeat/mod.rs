@@ -206,12 +206,9 @@ impl Harness for Heartbeats {
     type Facts = Watch;
 
     const ABOUT: About = About {
-        claims: CLAIMS,
-        mutants: MUTANTS,
-        parameters: PARAMETERS,
-        scenarios: SCENARIOS,
         curves: CURVES,
         ..about!(Detector, "heartbeat", "detector/heartbeat.rs")
+            .with(CLAIMS, MUTANTS, PARAMETERS, SCENARIOS)
     };
 
     const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal());

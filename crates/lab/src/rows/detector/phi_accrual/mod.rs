@@ -187,12 +187,9 @@ impl Harness for Phi {
     type Facts = Watch;
 
     const ABOUT: About = About {
-        claims: CLAIMS,
-        mutants: MUTANTS,
-        parameters: PARAMETERS,
-        scenarios: SCENARIOS,
         curves: CURVES,
         ..about!(Detector, "phi_accrual", "detector/phi_accrual.rs")
+            .with(CLAIMS, MUTANTS, PARAMETERS, SCENARIOS)
     };
 
     const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal());

@@ -262,12 +262,8 @@ impl Harness for Swim {
     type Facts = Facts;
 
     const ABOUT: About = About {
-        claims: CLAIMS,
-        mutants: MUTANTS,
-        parameters: PARAMETERS,
-        scenarios: SCENARIOS,
         curves: CURVES,
-        ..about!(Detector, "swim", "detector/swim.rs")
+        ..about!(Detector, "swim", "detector/swim.rs").with(CLAIMS, MUTANTS, PARAMETERS, SCENARIOS)
     };
 
     const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal::PORTRAYAL);

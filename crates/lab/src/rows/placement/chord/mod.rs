@@ -258,12 +258,9 @@ impl Harness for Chord {
     type Facts = Facts;
 
     const ABOUT: About = About {
-        claims: CLAIMS,
-        mutants: MUTANTS,
-        parameters: PARAMETERS,
-        scenarios: SCENARIOS,
         curves: &[HOPS, ASSUMPTION],
         ..about!(Placement, "chord", "placement/chord.rs")
+            .with(CLAIMS, MUTANTS, PARAMETERS, SCENARIOS)
     };
 
     const PORTRAYAL: Option<Portrayal<Node>> = Some(portrayal::PORTRAYAL);

@@ -178,12 +178,9 @@ impl Harness for Kademlia {
     type Facts = Facts;
 
     const ABOUT: About = About {
-        claims: CLAIMS,
-        mutants: MUTANTS,
-        parameters: PARAMETERS,
-        scenarios: SCENARIOS,
         curves: CURVES,
         ..about!(Placement, "kademlia", "placement/kademlia.rs")
+            .with(CLAIMS, MUTANTS, PARAMETERS, SCENARIOS)
     };
 
     const PORTRAYAL: Option<Portrayal<Node>> = Some(portrayal::PORTRAYAL);

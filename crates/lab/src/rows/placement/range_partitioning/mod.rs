@@ -91,25 +91,13 @@ impl Harness for RangePartitioning {
     type Protocol = Ranges;
     type Facts = Answered;
 
-    const ABOUT: About = About {
-        claims: CLAIMS,
-        mutants: MUTANTS,
-        parameters: PARAMETERS,
-        scenarios: SCENARIOS,
-        ..about!(Placement, "range_partitioning", "placement/range_partitioning.rs")
-    };
+    const ABOUT: About = about!(Placement, "range_partitioning", "placement/range_partitioning.rs")
+        .with(CLAIMS, MUTANTS, PARAMETERS, SCENARIOS);
 
     const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal::PORTRAYAL);
 
     fn setup() -> Setup {
-        Setup {
-            requests: 20,
-            loss: 10,
-            duplicates: 10,
-            crashes: 2,
-            partitions: 1,
-            ..Setup::default()
-        }
+        Setup { requests: 20, ..Setup::faulty() }
     }
 
     fn allowed() -> Allowed {

@@ -146,13 +146,8 @@ impl Harness for SecondaryIndexes {
     type Protocol = Node;
     type Facts = Facts;
 
-    const ABOUT: About = About {
-        claims: CLAIMS,
-        mutants: MUTANTS,
-        parameters: PARAMETERS,
-        scenarios: SCENARIOS,
-        ..about!(Placement, "secondary_indexes", "placement/secondary_indexes.rs")
-    };
+    const ABOUT: About = about!(Placement, "secondary_indexes", "placement/secondary_indexes.rs")
+        .with(CLAIMS, MUTANTS, PARAMETERS, SCENARIOS);
 
     const PORTRAYAL: Option<Portrayal<Node>> = Some(portrayal::PORTRAYAL);
 

@@ -115,15 +115,7 @@ impl Harness for AbdRegister {
     const PORTRAYAL: Option<Portrayal<abd_register::AbdRegister>> = Some(portrayal::PORTRAYAL);
 
     fn setup() -> Setup {
-        Setup {
-            nodes: 3,
-            requests: 12,
-            loss: 10,
-            duplicates: 10,
-            crashes: 2,
-            partitions: 1,
-            ..Setup::default()
-        }
+        Setup { nodes: 3, requests: 12, ..Setup::faulty() }
     }
 
     fn allowed() -> Allowed {

@@ -148,12 +148,9 @@ impl Harness for CapPacelc {
     type Facts = Clients;
 
     const ABOUT: About = About {
-        claims: CLAIMS,
-        mutants: MUTANTS,
-        parameters: PARAMETERS,
-        scenarios: SCENARIOS,
         curves: CURVES,
         ..about!(Replication, "cap_pacelc", "replication/cap_pacelc.rs")
+            .with(CLAIMS, MUTANTS, PARAMETERS, SCENARIOS)
     };
 
     const PORTRAYAL: Option<Portrayal<cap_pacelc::CapPacelc>> = Some(portrayal::PORTRAYAL);

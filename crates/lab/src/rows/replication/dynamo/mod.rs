@@ -176,15 +176,7 @@ impl Harness for Dynamo {
         Some(Portrayal { describe, ..portrayal::PORTRAYAL });
 
     fn setup() -> Setup {
-        Setup {
-            nodes: 5,
-            requests: 12,
-            loss: 10,
-            duplicates: 10,
-            crashes: 2,
-            partitions: 1,
-            ..Setup::default()
-        }
+        Setup { nodes: 5, requests: 12, ..Setup::faulty() }
     }
 
     fn allowed() -> Allowed {

@@ -126,13 +126,8 @@ impl Harness for MultiPrimary {
     type Protocol = multi_primary::MultiPrimary;
     type Facts = Facts;
 
-    const ABOUT: About = About {
-        claims: CLAIMS,
-        mutants: MUTANTS,
-        parameters: PARAMETERS,
-        scenarios: SCENARIOS,
-        ..about!(Replication, "multi_primary", "replication/multi_primary.rs")
-    };
+    const ABOUT: About = about!(Replication, "multi_primary", "replication/multi_primary.rs")
+        .with(CLAIMS, MUTANTS, PARAMETERS, SCENARIOS);
 
     const PORTRAYAL: Option<Portrayal<multi_primary::MultiPrimary>> =
         Some(Portrayal { describe, ..portrayal::PORTRAYAL });

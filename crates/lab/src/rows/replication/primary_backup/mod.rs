@@ -82,15 +82,7 @@ impl Harness for PrimaryBackup {
     const PORTRAYAL: Option<Portrayal<Node>> = Some(Portrayal { describe, ..portrayal::PORTRAYAL });
 
     fn setup() -> Setup {
-        Setup {
-            nodes: 4,
-            requests: 12,
-            loss: 10,
-            duplicates: 10,
-            crashes: 2,
-            partitions: 1,
-            ..Setup::default()
-        }
+        Setup { nodes: 4, requests: 12, ..Setup::faulty() }
     }
 
     fn new(setup: &Setup, mutants: LabMutants) -> Result<Self, String> {

@@ -143,13 +143,9 @@ impl Harness for RegisterConstructions {
     type Protocol = Node;
     type Facts = History;
 
-    const ABOUT: About = About {
-        claims: CLAIMS,
-        mutants: MUTANTS,
-        parameters: PARAMETERS,
-        scenarios: SCENARIOS,
-        ..about!(Replication, "register_constructions", "replication/register_constructions/mod.rs")
-    };
+    const ABOUT: About =
+        about!(Replication, "register_constructions", "replication/register_constructions/mod.rs")
+            .with(CLAIMS, MUTANTS, PARAMETERS, SCENARIOS);
 
     const PORTRAYAL: Option<Portrayal<Node>> = Some(portrayal::PORTRAYAL);
 

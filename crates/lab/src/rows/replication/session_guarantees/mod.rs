@@ -163,15 +163,7 @@ impl Harness for SessionGuarantees {
     const PORTRAYAL: Option<Portrayal<Node>> = Some(Portrayal { describe, ..portrayal::PORTRAYAL });
 
     fn setup() -> Setup {
-        Setup {
-            nodes: 4,
-            requests: 16,
-            loss: 10,
-            duplicates: 10,
-            crashes: 2,
-            partitions: 1,
-            ..Setup::default()
-        }
+        Setup { nodes: 4, requests: 16, ..Setup::faulty() }
     }
 
     fn allowed() -> Allowed {

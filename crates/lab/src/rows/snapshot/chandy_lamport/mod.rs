@@ -130,13 +130,8 @@ impl Harness for ChandyLamport {
     type Protocol = Node;
     type Facts = Facts;
 
-    const ABOUT: About = About {
-        claims: CLAIMS,
-        mutants: MUTANTS,
-        parameters: PARAMETERS,
-        scenarios: SCENARIOS,
-        ..about!(Snapshot, "chandy_lamport", "snapshot/chandy_lamport.rs")
-    };
+    const ABOUT: About = about!(Snapshot, "chandy_lamport", "snapshot/chandy_lamport.rs")
+        .with(CLAIMS, MUTANTS, PARAMETERS, SCENARIOS);
 
     const PORTRAYAL: Option<Portrayal<Node>> = Some(portrayal::PORTRAYAL);
 

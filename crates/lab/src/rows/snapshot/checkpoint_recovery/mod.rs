@@ -138,13 +138,8 @@ impl Harness for CheckpointRecovery {
     type Protocol = Node;
     type Facts = Facts;
 
-    const ABOUT: About = About {
-        claims: CLAIMS,
-        mutants: MUTANTS,
-        parameters: PARAMETERS,
-        scenarios: SCENARIOS,
-        ..about!(Snapshot, "checkpoint_recovery", "snapshot/checkpoint_recovery.rs")
-    };
+    const ABOUT: About = about!(Snapshot, "checkpoint_recovery", "snapshot/checkpoint_recovery.rs")
+        .with(CLAIMS, MUTANTS, PARAMETERS, SCENARIOS);
 
     const PORTRAYAL: Option<Portrayal<Node>> = Some(portrayal::PORTRAYAL);
 

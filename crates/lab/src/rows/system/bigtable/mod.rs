@@ -167,13 +167,8 @@ impl Harness for Bigtable {
     type Protocol = Node;
     type Facts = Facts;
 
-    const ABOUT: About = About {
-        claims: CLAIMS,
-        mutants: MUTANTS,
-        parameters: PARAMETERS,
-        scenarios: SCENARIOS,
-        ..about!(System, "bigtable", "system/bigtable/mod.rs")
-    };
+    const ABOUT: About = about!(System, "bigtable", "system/bigtable/mod.rs")
+        .with(CLAIMS, MUTANTS, PARAMETERS, SCENARIOS);
 
     const PORTRAYAL: Option<Portrayal<Node>> = Some(portrayal::PORTRAYAL);
 

@@ -114,13 +114,8 @@ impl Harness for Gfs {
     type Protocol = Node;
     type Facts = Facts;
 
-    const ABOUT: About = About {
-        claims: CLAIMS,
-        mutants: MUTANTS,
-        parameters: PARAMETERS,
-        scenarios: SCENARIOS,
-        ..about!(System, "gfs", "system/gfs/mod.rs")
-    };
+    const ABOUT: About =
+        about!(System, "gfs", "system/gfs/mod.rs").with(CLAIMS, MUTANTS, PARAMETERS, SCENARIOS);
 
     const PORTRAYAL: Option<Portrayal<Node>> = Some(portrayal::PORTRAYAL);
 

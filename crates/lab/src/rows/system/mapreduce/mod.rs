@@ -168,12 +168,9 @@ impl Harness for MapReduce {
     type Facts = Facts;
 
     const ABOUT: About = About {
-        claims: CLAIMS,
-        mutants: MUTANTS,
-        parameters: PARAMETERS,
-        scenarios: SCENARIOS,
         curves: CURVES,
         ..about!(System, "mapreduce", "system/mapreduce/mod.rs")
+            .with(CLAIMS, MUTANTS, PARAMETERS, SCENARIOS)
     };
 
     const PORTRAYAL: Option<Portrayal<Node>> = Some(portrayal::PORTRAYAL);

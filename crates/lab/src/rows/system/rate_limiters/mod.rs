@@ -175,12 +175,9 @@ impl Harness for RateLimiters {
     type Facts = Facts;
 
     const ABOUT: About = About {
-        claims: CLAIMS,
-        mutants: MUTANTS,
-        parameters: PARAMETERS,
-        scenarios: SCENARIOS,
         curves: CURVES,
         ..about!(System, "rate_limiters", "system/rate_limiters.rs")
+            .with(CLAIMS, MUTANTS, PARAMETERS, SCENARIOS)
     };
 
     const PORTRAYAL: Option<Portrayal<RateLimiter>> = Some(portrayal::PORTRAYAL);

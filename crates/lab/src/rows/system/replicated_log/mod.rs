@@ -155,13 +155,8 @@ impl Harness for ReplicatedLog {
     type Protocol = Node;
     type Facts = Facts;
 
-    const ABOUT: About = About {
-        claims: CLAIMS,
-        mutants: MUTANTS,
-        parameters: PARAMETERS,
-        scenarios: SCENARIOS,
-        ..about!(System, "replicated_log", "system/replicated_log/mod.rs")
-    };
+    const ABOUT: About = about!(System, "replicated_log", "system/replicated_log/mod.rs")
+        .with(CLAIMS, MUTANTS, PARAMETERS, SCENARIOS);
 
     const PORTRAYAL: Option<Portrayal<Node>> = Some(portrayal::PORTRAYAL);
 

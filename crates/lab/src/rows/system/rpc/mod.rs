@@ -121,13 +121,8 @@ impl Harness for Rpc {
     type Protocol = rpc::Rpc;
     type Facts = Facts;
 
-    const ABOUT: About = About {
-        claims: CLAIMS,
-        mutants: MUTANTS,
-        parameters: PARAMETERS,
-        scenarios: SCENARIOS,
-        ..about!(System, "rpc", "system/rpc.rs")
-    };
+    const ABOUT: About =
+        about!(System, "rpc", "system/rpc.rs").with(CLAIMS, MUTANTS, PARAMETERS, SCENARIOS);
 
     const PORTRAYAL: Option<Portrayal<rpc::Rpc>> = Some(portrayal::PORTRAYAL);
 

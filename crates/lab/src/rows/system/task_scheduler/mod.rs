@@ -114,13 +114,8 @@ impl Harness for TaskScheduler {
     type Protocol = Node;
     type Facts = Facts;
 
-    const ABOUT: About = About {
-        claims: CLAIMS,
-        mutants: MUTANTS,
-        parameters: PARAMETERS,
-        scenarios: SCENARIOS,
-        ..about!(System, "task_scheduler", "system/task_scheduler.rs")
-    };
+    const ABOUT: About = about!(System, "task_scheduler", "system/task_scheduler.rs")
+        .with(CLAIMS, MUTANTS, PARAMETERS, SCENARIOS);
 
     const PORTRAYAL: Option<Portrayal<Node>> = Some(portrayal::PORTRAYAL);
 

@@ -115,25 +115,13 @@ impl Harness for Calvin {
     type Protocol = calvin::Calvin;
     type Facts = Facts;
 
-    const ABOUT: About = About {
-        claims: CLAIMS,
-        mutants: MUTANTS,
-        parameters: PARAMETERS,
-        scenarios: SCENARIOS,
-        ..about!(Transaction, "calvin", "transaction/calvin.rs")
-    };
+    const ABOUT: About = about!(Transaction, "calvin", "transaction/calvin.rs")
+        .with(CLAIMS, MUTANTS, PARAMETERS, SCENARIOS);
 
     const PORTRAYAL: Option<Portrayal<calvin::Calvin>> = Some(portrayal::PORTRAYAL);
 
     fn setup() -> Setup {
-        Setup {
-            requests: 10,
-            loss: 10,
-            duplicates: 10,
-            crashes: 2,
-            partitions: 1,
-            ..Setup::default()
-        }
+        Setup { requests: 10, ..Setup::faulty() }
     }
 
     fn allowed() -> Allowed {

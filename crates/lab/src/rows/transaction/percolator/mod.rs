@@ -119,13 +119,8 @@ impl Harness for Percolator {
     type Protocol = percolator::Percolator;
     type Facts = History;
 
-    const ABOUT: About = About {
-        claims: CLAIMS,
-        mutants: MUTANTS,
-        parameters: PARAMETERS,
-        scenarios: SCENARIOS,
-        ..about!(Transaction, "percolator", "transaction/percolator/mod.rs")
-    };
+    const ABOUT: About = about!(Transaction, "percolator", "transaction/percolator/mod.rs")
+        .with(CLAIMS, MUTANTS, PARAMETERS, SCENARIOS);
 
     const PORTRAYAL: Option<Portrayal<percolator::Percolator>> = Some(portrayal::PORTRAYAL);
 

@@ -179,26 +179,13 @@ impl Harness for Saga {
     type Protocol = saga::Saga;
     type Facts = Facts;
 
-    const ABOUT: About = About {
-        claims: CLAIMS,
-        mutants: MUTANTS,
-        parameters: PARAMETERS,
-        scenarios: SCENARIOS,
-        ..about!(Transaction, "saga", "transaction/saga.rs")
-    };
+    const ABOUT: About = about!(Transaction, "saga", "transaction/saga.rs")
+        .with(CLAIMS, MUTANTS, PARAMETERS, SCENARIOS);
 
     const PORTRAYAL: Option<Portrayal<saga::Saga>> = Some(portrayal::PORTRAYAL);
 
     fn setup() -> Setup {
-        Setup {
-            nodes: 4,
-            requests: 8,
-            loss: 10,
-            duplicates: 10,
-            crashes: 2,
-            partitions: 1,
-            ..Setup::default()
-        }
+        Setup { nodes: 4, requests: 8, ..Setup::faulty() }
     }
 
     fn allowed() -> Allowed {

@@ -183,12 +183,9 @@ impl Harness for Sequencer {
     type Facts = Clients;
 
     const ABOUT: About = About {
-        claims: CLAIMS,
-        mutants: MUTANTS,
-        parameters: PARAMETERS,
-        scenarios: SCENARIOS,
         curves: CURVES,
         ..about!(Transaction, "sequencer", "transaction/sequencer/mod.rs")
+            .with(CLAIMS, MUTANTS, PARAMETERS, SCENARIOS)
     };
 
     const PORTRAYAL: Option<Portrayal<Node>> = Some(portrayal::PORTRAYAL);

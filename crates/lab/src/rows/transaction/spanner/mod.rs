@@ -134,13 +134,8 @@ impl Harness for Spanner {
     type Protocol = spanner::Spanner;
     type Facts = Facts;
 
-    const ABOUT: About = About {
-        claims: CLAIMS,
-        mutants: MUTANTS,
-        parameters: PARAMETERS,
-        scenarios: SCENARIOS,
-        ..about!(Transaction, "spanner", "transaction/spanner.rs")
-    };
+    const ABOUT: About = about!(Transaction, "spanner", "transaction/spanner.rs")
+        .with(CLAIMS, MUTANTS, PARAMETERS, SCENARIOS);
 
     const PORTRAYAL: Option<Portrayal<spanner::Spanner>> = Some(portrayal::PORTRAYAL);
 

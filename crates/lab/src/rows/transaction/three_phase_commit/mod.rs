@@ -108,13 +108,9 @@ impl Harness for ThreePhaseCommit {
     type Protocol = three_phase_commit::ThreePhaseCommit;
     type Facts = Facts;
 
-    const ABOUT: About = About {
-        claims: CLAIMS,
-        mutants: MUTANTS,
-        parameters: PARAMETERS,
-        scenarios: SCENARIOS,
-        ..about!(Transaction, "three_phase_commit", "transaction/three_phase_commit.rs")
-    };
+    const ABOUT: About =
+        about!(Transaction, "three_phase_commit", "transaction/three_phase_commit.rs")
+            .with(CLAIMS, MUTANTS, PARAMETERS, SCENARIOS);
 
     const PORTRAYAL: Option<Portrayal<three_phase_commit::ThreePhaseCommit>> =
         Some(portrayal::PORTRAYAL);

@@ -181,26 +181,14 @@ impl Harness for TwoPhaseCommit {
     type Protocol = two_phase_commit::TwoPhaseCommit;
     type Facts = Facts;
 
-    const ABOUT: About = About {
-        claims: CLAIMS,
-        mutants: MUTANTS,
-        parameters: PARAMETERS,
-        scenarios: SCENARIOS,
-        ..about!(Transaction, "two_phase_commit", "transaction/two_phase_commit/mod.rs")
-    };
+    const ABOUT: About =
+        about!(Transaction, "two_phase_commit", "transaction/two_phase_commit/mod.rs")
+            .with(CLAIMS, MUTANTS, PARAMETERS, SCENARIOS);
 
     const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal::PORTRAYAL);
 
     fn setup() -> Setup {
-        Setup {
-            nodes: 3,
-            requests: 8,
-            loss: 10,
-            duplicates: 10,
-            crashes: 2,
-            partitions: 1,
-            ..Setup::default()
-        }
+        Setup { nodes: 3, requests: 8, ..Setup::faulty() }
     }
 
     fn allowed() -> Allowed {
