@@ -215,6 +215,10 @@ pub trait Harness: Sized + Send + Sync + 'static {
     /// How its steps are told and its nodes drawn, from the protocol's own knowledge. By default, as those of any protocol.
     const PORTRAYAL: Option<Portrayal<Self::Protocol>> = None;
 
+    /// Whether the protocol keeps the numbers of records. If not, states that differ in nothing but how many were written are
+    /// one, so that a run which writes again and again may come back to where it was.
+    const COUNTS_RECORDS: bool = true;
+
     /// The setup in which its claims are tried, unless another is given.
     fn setup() -> Setup;
 
@@ -298,12 +302,6 @@ pub trait Harness: Sized + Send + Sync + 'static {
 
     /// Within which bounds it is explored. None only if its states have no end, and then its header says so.
     fn scopes() -> Vec<Scope<Self>>;
-
-    /// Whether the protocol keeps the numbers of records. If not, states that differ in nothing but how many were written are
-    /// one, so that a run which writes again and again may come back to where it was.
-    fn counts_records() -> bool {
-        true
-    }
 
     /// Whether explorations tell what clients ask and are answered. What is noted of it is part of each state.
     fn hears_clients(&self) -> bool {

@@ -90,6 +90,11 @@ impl Default for Setup {
     }
 }
 
+/// So many milliseconds, the unit of all times in the lab.
+pub(crate) const fn ms(milliseconds: u64) -> Duration {
+    Duration::from_millis(milliseconds)
+}
+
 /// The numbers that every setup has, each with what it is.
 pub const NUMBERS: [(&str, &str); 15] = [
     ("seed", "what chance is drawn from"),

@@ -187,7 +187,7 @@ impl<E: Harness> AnyHarness for E {
     }
 
     fn counts_records(&self) -> bool {
-        E::counts_records()
+        E::COUNTS_RECORDS
     }
 
     fn prelude(&self) -> Vec<(usize, AnyTimer)> {

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::marker::PhantomData;
-use std::time::Duration;
 
 use quorate_core::{LabMutants, NodeId};
 use quorate_explore::{Bounds, UNBOUNDED};
@@ -14,7 +13,7 @@ use quorate_protocols::broadcast::{Line, Parcel, ParcelId};
 
 use crate::about::Claim;
 use crate::harness::{Broken, Eventually, Goal, Harness, Members, Moment, Scope, each_node};
-use crate::setup::Setup;
+use crate::setup::{Setup, ms};
 
 /// The part of a [`Harness`](crate::harness::Harness) that all kinds of broadcast share. `$conversation` is the harness's field
 /// of type [`Conversation`].
@@ -153,7 +152,6 @@ impl Conversation {
     }
 
     pub(crate) fn config(&self, me: NodeId) -> Config {
-        let ms = Duration::from_millis;
         Config {
             me,
             nodes: self.nodes.clone(),

@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::marker::PhantomData;
-use std::time::Duration;
 
 use quorate_core::{Input, LabMutants, NodeId, RequestId};
 use quorate_explore::{Bounds, UNBOUNDED};
@@ -20,7 +19,7 @@ use crate::about::{About, Claim, Mutant, Parameter};
 use crate::drawn::Allowed;
 use crate::harness::{Broken, Eventually, Goal, Harness, Members, Moment, Scope};
 use crate::portrayal::{Moved, Portrayal};
-use crate::setup::Setup;
+use crate::setup::{Setup, ms};
 
 pub(super) const STRONG_CONVERGENCE: Claim =
     Claim::new("strong_convergence", "Replicas that know the same updates are in the same state.");
@@ -240,7 +239,6 @@ impl<T: Kind> Harness for Replicated<T> {
     }
 
     fn config(&self, me: NodeId) -> Config {
-        let ms = Duration::from_millis;
         let nodes = self.nodes.clone();
         Config { me, nodes, share_interval: ms(200)..ms(300), mutants: self.mutants }
     }
@@ -301,9 +299,7 @@ impl<T: Kind> Harness for Replicated<T> {
         ]
     }
 
-    fn counts_records() -> bool {
-        false
-    }
+    const COUNTS_RECORDS: bool = false;
 
     fn cost(nodes: u64) -> Option<(f64, u64)> {
         Some((1.0, nodes - 1))

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::marker::PhantomData;
-use std::time::Duration;
 
 use quorate_core::{LabMutants, NodeId, RequestId};
 use quorate_explore::{Bounds, UNBOUNDED};
@@ -15,7 +14,7 @@ use crate::about::{About, Claim, Parameter};
 use crate::drawn::Allowed;
 use crate::harness::{Asking, Broken, Eventually, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
-use crate::setup::Setup;
+use crate::setup::{Setup, ms};
 
 /// Who decides on the members.
 const ROOT: NodeId = NodeId(1);
@@ -225,7 +224,6 @@ impl<H: Hashing> Harness for Hashed<H> {
     }
 
     fn config(&self, me: NodeId) -> Config {
-        let ms = Duration::from_millis;
         Config {
             me,
             nodes: self.nodes.clone(),
@@ -334,9 +332,7 @@ impl<H: Hashing> Harness for Hashed<H> {
         ]
     }
 
-    fn counts_records() -> bool {
-        false
-    }
+    const COUNTS_RECORDS: bool = false;
 
     fn hears_clients(&self) -> bool {
         true

@@ -3,7 +3,6 @@
 mod portrayal;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use quorate_core::{LabMutants, NodeId};
 use quorate_explore::Bounds;
@@ -17,7 +16,7 @@ use crate::drawn::Allowed;
 use crate::harness::{Broken, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
 use crate::scenario::scenarios;
-use crate::setup::Setup;
+use crate::setup::{Setup, ms};
 
 pub(crate) struct Gadget {
     coalition: Coalition,
@@ -135,6 +134,8 @@ impl Harness for Gadget {
 
     const PORTRAYAL: Option<Portrayal<Casper>> = Some(portrayal::PORTRAYAL);
 
+    const COUNTS_RECORDS: bool = false;
+
     fn setup() -> Setup {
         Setup { nodes: 4, requests: 2, lasts_ms: 400, patience_ms: 20_000, ..Setup::faulty() }
     }
@@ -175,7 +176,6 @@ impl Harness for Gadget {
     }
 
     fn config(&self, me: NodeId) -> Config {
-        let ms = Duration::from_millis;
         Config {
             me,
             stakes: self.stakes.clone(),
@@ -288,9 +288,5 @@ impl Harness for Gadget {
     /// The proposer's vote brings the checkpoint too.
     fn may_arrive(&self, message: &Message) -> bool {
         !matches!(message, Message::Propose(_))
-    }
-
-    fn counts_records() -> bool {
-        false
     }
 }

@@ -201,6 +201,8 @@ impl Harness for Agreement {
 
     const PORTRAYAL: Option<Portrayal<CommonCoin>> = Some(portrayal::PORTRAYAL);
 
+    const COUNTS_RECORDS: bool = false;
+
     fn setup() -> Setup {
         let faults = Setup { loss: 10, duplicates: 10, crashes: 2, ..Setup::default() };
         Setup { nodes: 4, requests: 0, lasts_ms: 300, ..faults }
@@ -328,10 +330,6 @@ impl Harness for Agreement {
                 ..scope("two Byzantine nodes of four", "liars=2&inputs=1&tactic=2&last=1")
             },
         ]
-    }
-
-    fn counts_records() -> bool {
-        false
     }
 
     fn begins_settled(&self) -> bool {

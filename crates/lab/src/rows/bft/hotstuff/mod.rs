@@ -216,6 +216,8 @@ impl Harness for Chained {
 
     const PORTRAYAL: Option<Portrayal<HotStuff>> = Some(portrayal::PORTRAYAL);
 
+    const COUNTS_RECORDS: bool = false;
+
     fn setup() -> Setup {
         Setup { nodes: 4, requests: 6, lasts_ms: 1_000, ..Setup::faulty() }
     }
@@ -381,10 +383,6 @@ impl Harness for Chained {
             HotStuff::Correct(replica) => replica.current_view() <= self.views_max,
             HotStuff::Byzantine(liar) => liar.certificates().all(|it| it.view() <= self.views_max),
         })
-    }
-
-    fn counts_records() -> bool {
-        false
     }
 
     fn cost(nodes: u64) -> Option<(f64, u64)> {

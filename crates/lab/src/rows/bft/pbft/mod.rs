@@ -4,7 +4,6 @@ mod facts;
 mod portrayal;
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use quorate_core::{LabMutants, NodeId, RequestId};
 use quorate_explore::Bounds;
@@ -18,7 +17,7 @@ use crate::drawn::Allowed;
 use crate::harness::{Asking, Broken, Eventually, Goal, Harness, Members, Moment, Scope};
 use crate::portrayal::Portrayal;
 use crate::scenario::{Scenario, scenarios};
-use crate::setup::Setup;
+use crate::setup::{Setup, ms};
 
 pub(crate) struct Practical {
     nodes: Vec<NodeId>,
@@ -141,6 +140,8 @@ impl Harness for Practical {
 
     const PORTRAYAL: Option<Portrayal<Pbft>> = Some(portrayal::PORTRAYAL);
 
+    const COUNTS_RECORDS: bool = false;
+
     fn setup() -> Setup {
         let faults =
             Setup { loss: 5, duplicates: 5, crashes: 2, partitions: 2, ..Setup::default() };
@@ -188,7 +189,6 @@ impl Harness for Practical {
     }
 
     fn config(&self, me: NodeId) -> Config {
-        let ms = Duration::from_millis;
         Config {
             me,
             nodes: self.nodes.clone(),
@@ -308,10 +308,6 @@ impl Harness for Practical {
                 ..scope("two Byzantine replicas of four", "liars=2&tactic=1&asked=1")
             },
         ]
-    }
-
-    fn counts_records() -> bool {
-        false
     }
 
     fn may_arrive(&self, message: &Message) -> bool {

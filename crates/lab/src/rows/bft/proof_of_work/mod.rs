@@ -153,6 +153,8 @@ impl Harness for Nakamoto {
 
     const PORTRAYAL: Option<Portrayal<ProofOfWork>> = Some(portrayal::PORTRAYAL);
 
+    const COUNTS_RECORDS: bool = false;
+
     fn setup() -> Setup {
         Setup { nodes: 4, requests: 0, lasts_ms: 1_500, ..Setup::faulty() }
     }
@@ -312,9 +314,5 @@ impl Harness for Nakamoto {
                 )
             },
         ]
-    }
-
-    fn counts_records() -> bool {
-        false
     }
 }

@@ -178,6 +178,8 @@ impl Harness for OneHeight {
 
     const PORTRAYAL: Option<Portrayal<Tendermint>> = Some(portrayal::PORTRAYAL);
 
+    const COUNTS_RECORDS: bool = false;
+
     fn setup() -> Setup {
         Setup { nodes: 4, requests: 0, lasts_ms: 300, patience_ms: 30_000, ..Setup::faulty() }
     }
@@ -313,10 +315,6 @@ impl Harness for OneHeight {
     }
 
     fn begins_settled(&self) -> bool {
-        false
-    }
-
-    fn counts_records() -> bool {
         false
     }
 }

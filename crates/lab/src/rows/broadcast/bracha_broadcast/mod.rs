@@ -14,7 +14,7 @@ use crate::drawn::Allowed;
 use crate::harness::{Broken, Eventually, Goal, Harness, Members, Moment, Scope};
 use crate::portrayal::Portrayal;
 use crate::scenario::scenarios;
-use crate::setup::Setup;
+use crate::setup::{Setup, ms};
 
 pub(crate) struct Bracha {
     nodes: Vec<NodeId>,
@@ -198,7 +198,6 @@ impl Harness for Bracha {
     }
 
     fn config(&self, me: NodeId) -> Config {
-        let ms = Duration::from_millis;
         Config {
             me,
             nodes: self.nodes.clone(),

@@ -3,7 +3,6 @@
 mod portrayal;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use quorate_core::{LabMutants, NodeId, RequestId};
 use quorate_explore::Bounds;
@@ -15,7 +14,7 @@ use crate::drawn::Allowed;
 use crate::harness::{Broken, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
 use crate::scenario::scenarios;
-use crate::setup::Setup;
+use crate::setup::{Setup, ms};
 
 pub(crate) struct Merkle {
     nodes: Vec<NodeId>,
@@ -175,7 +174,6 @@ impl Harness for Merkle {
     }
 
     fn config(&self, me: NodeId) -> Config {
-        let ms = Duration::from_millis;
         let nodes = self.nodes.clone();
         Config {
             me,

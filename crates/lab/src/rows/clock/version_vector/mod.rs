@@ -2,8 +2,6 @@
 
 mod portrayal;
 
-use std::time::Duration;
-
 use quorate_core::{LabMutants, NodeId};
 use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::clock::version_vector::{Config, Node, Replica, Request, Tags, Timer};
@@ -15,7 +13,7 @@ use crate::drawn::Allowed;
 use crate::harness::{Asking, Broken, Eventually, Goal, Harness, Members, Moment, Scope};
 use crate::portrayal::Portrayal;
 use crate::scenario::scenarios;
-use crate::setup::Setup;
+use crate::setup::{Setup, ms};
 
 pub(crate) struct VersionVector {
     nodes: u64,
@@ -216,7 +214,6 @@ impl Harness for VersionVector {
     }
 
     fn config(&self, me: NodeId) -> Config {
-        let ms = Duration::from_millis;
         Config {
             me,
             replicas: (1..=self.replicas).map(NodeId).collect(),

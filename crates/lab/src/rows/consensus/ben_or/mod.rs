@@ -2,8 +2,6 @@
 
 pub(crate) mod portrayal;
 
-use std::time::Duration;
-
 use quorate_core::{LabMutants, NodeId, RequestId};
 use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::consensus::ben_or::{self, Bit, Phase, Remind, Tie};
@@ -15,7 +13,7 @@ use crate::drawn::Allowed;
 use crate::harness::{Asking, Broken, Eventually, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
 use crate::scenario::{Scenario, scenarios};
-use crate::setup::Setup;
+use crate::setup::{Setup, ms};
 
 /// A vote on bits, under a scheduler.
 pub(super) struct Vote {
@@ -76,7 +74,6 @@ impl Vote {
     }
 
     pub(super) fn config(&self, me: NodeId, tie: Tie) -> Config {
-        let ms = Duration::from_millis;
         Config {
             process: ben_or::Config {
                 me,
@@ -250,6 +247,8 @@ impl Harness for BenOr {
 
     const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal::PORTRAYAL);
 
+    const COUNTS_RECORDS: bool = false;
+
     fn setup() -> Setup {
         Setup { loss: 10, duplicates: 10, crashes: 2, lasts_ms: 300, ..Setup::default() }
     }
@@ -365,10 +364,6 @@ impl Harness for BenOr {
                 ALONE,
             ),
         ]
-    }
-
-    fn counts_records() -> bool {
-        false
     }
 
     fn measures(&self, members: &Members<'_, Scheduled>, _: &Decided) -> Vec<(&'static str, f64)> {

@@ -147,6 +147,8 @@ impl Harness for Flexible {
 
     const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal::PORTRAYAL);
 
+    const COUNTS_RECORDS: bool = false;
+
     fn setup() -> Setup {
         Setup { nodes: 5, ..paxos::SingleDecree::setup() }
     }
@@ -230,10 +232,6 @@ impl Harness for Flexible {
             ),
         ]);
         scopes
-    }
-
-    fn counts_records() -> bool {
-        false
     }
 
     fn cost(nodes: u64) -> Option<(f64, u64)> {

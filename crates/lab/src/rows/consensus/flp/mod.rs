@@ -125,6 +125,8 @@ impl Harness for Flp {
 
     const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal::PORTRAYAL);
 
+    const COUNTS_RECORDS: bool = false;
+
     fn setup() -> Setup {
         Setup { loss: 10, duplicates: 10, lasts_ms: 300, ..Setup::default() }
     }
@@ -223,10 +225,6 @@ impl Harness for Flp {
                 AWAITED,
             ),
         ]
-    }
-
-    fn counts_records() -> bool {
-        false
     }
 
     fn measures(&self, members: &Members<'_, Scheduled>, _: &Decided) -> Vec<(&'static str, f64)> {

@@ -3,7 +3,6 @@
 mod portrayal;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use quorate_core::{LabMutants, NodeId};
 use quorate_explore::{Bounds, UNBOUNDED};
@@ -17,7 +16,7 @@ use crate::drawn::Allowed;
 use crate::harness::{Asking, Broken, Eventually, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
 use crate::scenario::scenarios;
-use crate::setup::Setup;
+use crate::setup::{Setup, ms};
 
 pub(crate) struct Commands {
     nodes: Vec<NodeId>,
@@ -186,6 +185,8 @@ impl Harness for Commands {
 
     const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal::PORTRAYAL);
 
+    const COUNTS_RECORDS: bool = false;
+
     fn setup() -> Setup {
         Setup { requests: 6, lasts_ms: 1_000, ..Setup::faulty() }
     }
@@ -202,7 +203,6 @@ impl Harness for Commands {
     }
 
     fn config(&self, me: NodeId) -> Config {
-        let ms = Duration::from_millis;
         Config {
             me,
             nodes: self.nodes.clone(),
@@ -330,10 +330,6 @@ impl Harness for Commands {
 
     fn is_within(&self, members: &Members<'_, MultiPaxos>) -> bool {
         members.live().all(|(_, node)| node.ballot().round <= self.ballots_max)
-    }
-
-    fn counts_records() -> bool {
-        false
     }
 
     fn cost(nodes: u64) -> Option<(f64, u64)> {

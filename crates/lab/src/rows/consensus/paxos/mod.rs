@@ -3,7 +3,6 @@
 pub(crate) mod portrayal;
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use quorate_core::{LabMutants, NodeId};
 use quorate_explore::{Bounds, UNBOUNDED};
@@ -15,7 +14,7 @@ use crate::drawn::Allowed;
 use crate::harness::{Broken, Eventually, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
 use crate::scenario::scenarios;
-use crate::setup::Setup;
+use crate::setup::{Setup, ms};
 
 pub(crate) struct SingleDecree {
     nodes: Vec<NodeId>,
@@ -85,7 +84,6 @@ pub(super) fn config(
     has_backoff: bool,
     mutants: LabMutants,
 ) -> Config {
-    let ms = Duration::from_millis;
     Config {
         me,
         nodes: nodes.to_vec(),
@@ -183,6 +181,8 @@ impl Harness for SingleDecree {
 
     const PORTRAYAL: Option<Portrayal<Paxos>> = Some(portrayal::PORTRAYAL);
 
+    const COUNTS_RECORDS: bool = false;
+
     fn setup() -> Setup {
         Setup::faulty()
     }
@@ -276,10 +276,6 @@ impl Harness for SingleDecree {
             ..proposals()
         };
         vec![proposals(), alone, duel, again]
-    }
-
-    fn counts_records() -> bool {
-        false
     }
 
     fn cost(nodes: u64) -> Option<(f64, u64)> {

@@ -3,7 +3,6 @@
 mod portrayal;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use quorate_core::{LabMutants, NodeId, RequestId};
 use quorate_explore::{Bounds, UNBOUNDED};
@@ -16,7 +15,7 @@ use crate::drawn::{Allowed, Crashes};
 use crate::harness::{Asking, Broken, Eventually, Goal, Harness, Members, Moment, Scope};
 use crate::portrayal::Portrayal;
 use crate::scenario::scenarios;
-use crate::setup::Setup;
+use crate::setup::{Setup, ms};
 
 pub(crate) struct ViewstampedReplication {
     nodes: Vec<NodeId>,
@@ -134,6 +133,8 @@ impl Harness for ViewstampedReplication {
 
     const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal::PORTRAYAL);
 
+    const COUNTS_RECORDS: bool = false;
+
     fn setup() -> Setup {
         Setup {
             nodes: 5,
@@ -162,7 +163,6 @@ impl Harness for ViewstampedReplication {
     }
 
     fn config(&self, me: NodeId) -> Config {
-        let ms = Duration::from_millis;
         Config {
             me,
             nodes: self.nodes.clone(),
@@ -326,10 +326,6 @@ impl Harness for ViewstampedReplication {
                 )
             },
         ]
-    }
-
-    fn counts_records() -> bool {
-        false
     }
 
     fn cost(nodes: u64) -> Option<(f64, u64)> {

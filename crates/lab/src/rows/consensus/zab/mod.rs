@@ -2,8 +2,6 @@
 
 mod portrayal;
 
-use std::time::Duration;
-
 use quorate_core::{LabMutants, NodeId};
 use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::consensus::zab::{
@@ -15,7 +13,7 @@ use crate::drawn::Allowed;
 use crate::harness::{Asking, Broken, Eventually, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
 use crate::scenario::scenarios;
-use crate::setup::Setup;
+use crate::setup::{Setup, ms};
 
 pub(crate) struct Broadcast {
     nodes: Vec<NodeId>,
@@ -133,6 +131,8 @@ impl Harness for Broadcast {
 
     const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal::PORTRAYAL);
 
+    const COUNTS_RECORDS: bool = false;
+
     fn setup() -> Setup {
         Setup {
             requests: 6,
@@ -155,7 +155,6 @@ impl Harness for Broadcast {
     }
 
     fn config(&self, me: NodeId) -> Config {
-        let ms = Duration::from_millis;
         Config {
             me,
             nodes: self.nodes.clone(),
@@ -276,10 +275,6 @@ impl Harness for Broadcast {
 
     fn is_within(&self, members: &Members<'_, Zab>) -> bool {
         members.live().all(|(_, zab)| zab.promised().0 <= self.epochs_max)
-    }
-
-    fn counts_records() -> bool {
-        false
     }
 
     fn cost(nodes: u64) -> Option<(f64, u64)> {

@@ -15,7 +15,7 @@ use crate::harness::{
 };
 use crate::portrayal::Portrayal;
 use crate::scenario::scenarios;
-use crate::setup::Setup;
+use crate::setup::{Setup, ms};
 
 /// Who counts.
 const COUNTER: NodeId = NodeId(1);
@@ -124,7 +124,6 @@ impl Harness for Barrier {
     }
 
     fn config(&self, me: NodeId) -> Config {
-        let ms = Duration::from_millis;
         Config {
             me,
             counter: COUNTER,

@@ -3,7 +3,6 @@
 mod portrayal;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use quorate_core::{LabMutants, NodeId, RequestId};
 use quorate_explore::{Bounds, UNBOUNDED};
@@ -16,7 +15,7 @@ use crate::harness::{Asking, Broken, Eventually, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
 use crate::rows::coordination::election;
 use crate::scenario::scenarios;
-use crate::setup::Setup;
+use crate::setup::{Setup, ms};
 
 pub(crate) struct Bully {
     nodes: Vec<NodeId>,
@@ -150,7 +149,6 @@ impl Harness for Bully {
     }
 
     fn config(&self, me: NodeId) -> Config {
-        let ms = Duration::from_millis;
         Config {
             me,
             nodes: self.nodes.clone(),

@@ -13,7 +13,7 @@ use crate::about::{About, Claim, Parameter, about, mutants};
 use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
 use crate::scenario::scenarios;
-use crate::setup::Setup;
+use crate::setup::{Setup, ms};
 
 const SERVICE: NodeId = NodeId(1);
 const STORE: NodeId = NodeId(2);
@@ -111,7 +111,6 @@ impl Harness for LeaseLock {
     }
 
     fn config(&self, me: NodeId) -> Config {
-        let ms = Duration::from_millis;
         Config {
             me,
             service: SERVICE,

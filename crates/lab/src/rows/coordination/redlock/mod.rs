@@ -14,7 +14,7 @@ use crate::drawn::{Allowed, Crashes};
 use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
 use crate::scenario::scenarios;
-use crate::setup::Setup;
+use crate::setup::{Setup, ms};
 
 pub(crate) struct Redlock {
     /// All nodes except the last two, which are clients.
@@ -100,7 +100,6 @@ impl Harness for Redlock {
     }
 
     fn config(&self, me: NodeId) -> Config {
-        let ms = Duration::from_millis;
         Config {
             me,
             servers: self.servers.clone(),

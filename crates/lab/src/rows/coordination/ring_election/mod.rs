@@ -2,8 +2,6 @@
 
 mod portrayal;
 
-use std::time::Duration;
-
 use quorate_core::{LabMutants, NodeId};
 use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::coordination::ring_election::{self, Begin, Config};
@@ -18,7 +16,7 @@ use crate::harness::{
 use crate::portrayal::Portrayal;
 use crate::rows::coordination::election;
 use crate::scenario::scenarios;
-use crate::setup::Setup;
+use crate::setup::{Setup, ms};
 
 /// The stream of chance from which the order of names is drawn.
 const ORDER: u64 = 0x7269_6e67;
@@ -155,7 +153,6 @@ impl Harness for Ring {
     }
 
     fn config(&self, me: NodeId) -> Config {
-        let ms = Duration::from_millis;
         let count = self.order.len();
         let place = self.order.iter().position(|node| *node == me).expect("it is on the ring");
         let round = 20 * count as u64;

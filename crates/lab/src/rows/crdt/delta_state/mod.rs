@@ -1,7 +1,5 @@
 //! Delta-state replication on show.
 
-use std::time::Duration;
-
 use quorate_core::{Input, LabMutants, NodeId, RequestId};
 use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::clock::vector_clock::Vector;
@@ -21,7 +19,7 @@ use crate::drawn::Allowed;
 use crate::harness::{Broken, Goal, Harness, Members, Scope};
 use crate::portrayal::{Moved, Portrayal};
 use crate::scenario::scenarios;
-use crate::setup::Setup;
+use crate::setup::{Setup, ms};
 
 pub(crate) struct DeltaState {
     nodes: Vec<NodeId>,
@@ -87,6 +85,8 @@ impl Harness for DeltaState {
 
     const PORTRAYAL: Option<Portrayal<DeltaReplica>> = Some(Portrayal::new(tell, draw));
 
+    const COUNTS_RECORDS: bool = false;
+
     fn setup() -> Setup {
         usual_setup()
     }
@@ -100,7 +100,6 @@ impl Harness for DeltaState {
     }
 
     fn config(&self, me: NodeId) -> Config {
-        let ms = Duration::from_millis;
         let nodes = self.nodes.clone();
         Config { me, nodes, share_interval: ms(200)..ms(300), mutants: self.mutants }
     }
@@ -165,10 +164,6 @@ impl Harness for DeltaState {
                 )
             },
         ]
-    }
-
-    fn counts_records() -> bool {
-        false
     }
 
     fn measures(

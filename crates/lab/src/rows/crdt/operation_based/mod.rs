@@ -1,7 +1,6 @@
 //! Operation-based replication on show.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use quorate_core::{Input, LabMutants, NodeId};
 use quorate_explore::{Bounds, UNBOUNDED};
@@ -24,7 +23,7 @@ use crate::drawn::Allowed;
 use crate::harness::{Broken, Goal, Harness, Members, Scope};
 use crate::portrayal::{Moved, Portrayal};
 use crate::scenario::scenarios;
-use crate::setup::Setup;
+use crate::setup::{Setup, ms};
 
 pub(crate) struct OperationBased {
     nodes: Vec<NodeId>,
@@ -78,6 +77,8 @@ impl Harness for OperationBased {
 
     const PORTRAYAL: Option<Portrayal<OperationReplica>> = Some(Portrayal::new(tell, draw));
 
+    const COUNTS_RECORDS: bool = false;
+
     fn setup() -> Setup {
         usual_setup()
     }
@@ -91,7 +92,6 @@ impl Harness for OperationBased {
     }
 
     fn config(&self, me: NodeId) -> Config {
-        let ms = Duration::from_millis;
         let nodes = self.nodes.clone();
         Config { me, nodes, resend_interval: ms(40)..ms(60), mutants: self.mutants }
     }
@@ -147,10 +147,6 @@ impl Harness for OperationBased {
                 )
             },
         ]
-    }
-
-    fn counts_records() -> bool {
-        false
     }
 
     fn cost(nodes: u64) -> Option<(f64, u64)> {

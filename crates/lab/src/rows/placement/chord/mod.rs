@@ -265,6 +265,8 @@ impl Harness for Chord {
 
     const PORTRAYAL: Option<Portrayal<Node>> = Some(portrayal::PORTRAYAL);
 
+    const COUNTS_RECORDS: bool = false;
+
     fn setup() -> Setup {
         Setup {
             nodes: 9,
@@ -457,10 +459,6 @@ impl Harness for Chord {
                 )
             },
         ]
-    }
-
-    fn counts_records() -> bool {
-        false
     }
 
     fn measures(&self, _: &Members<'_, Node>, facts: &Facts) -> Vec<(&'static str, f64)> {

@@ -3,7 +3,6 @@
 mod portrayal;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use quorate_core::{LabMutants, NodeId, RequestId};
 use quorate_explore::{Bounds, UNBOUNDED};
@@ -16,7 +15,7 @@ use crate::drawn::Allowed;
 use crate::harness::{Asking, Broken, Eventually, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
 use crate::scenario::{Scenario, scenarios};
-use crate::setup::Setup;
+use crate::setup::{Setup, ms};
 
 /// The node that has all keys at the start.
 const FIRST: NodeId = NodeId(1);
@@ -96,6 +95,8 @@ impl Harness for RangePartitioning {
 
     const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal::PORTRAYAL);
 
+    const COUNTS_RECORDS: bool = false;
+
     fn setup() -> Setup {
         Setup { requests: 20, ..Setup::faulty() }
     }
@@ -111,7 +112,6 @@ impl Harness for RangePartitioning {
     }
 
     fn config(&self, me: NodeId) -> Config {
-        let ms = Duration::from_millis;
         Config {
             me,
             nodes: self.nodes.clone(),
@@ -256,10 +256,6 @@ impl Harness for RangePartitioning {
                 )
             },
         ]
-    }
-
-    fn counts_records() -> bool {
-        false
     }
 
     fn hears_clients(&self) -> bool {

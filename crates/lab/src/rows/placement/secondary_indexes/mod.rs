@@ -151,6 +151,8 @@ impl Harness for SecondaryIndexes {
 
     const PORTRAYAL: Option<Portrayal<Node>> = Some(portrayal::PORTRAYAL);
 
+    const COUNTS_RECORDS: bool = false;
+
     fn setup() -> Setup {
         Setup {
             requests: 20,
@@ -340,10 +342,6 @@ impl Harness for SecondaryIndexes {
                 Some("fresh"),
             ),
         ]
-    }
-
-    fn counts_records() -> bool {
-        false
     }
 
     fn hears_clients(&self) -> bool {

@@ -3,7 +3,6 @@
 mod portrayal;
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use quorate_core::quorum::majority;
 use quorate_core::{LabMutants, NodeId, RequestId};
@@ -17,7 +16,7 @@ use crate::drawn::Allowed;
 use crate::harness::{Broken, Eventually, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
 use crate::scenario::{Scenario, scenarios};
-use crate::setup::Setup;
+use crate::setup::{Setup, ms};
 
 pub(crate) struct AbdRegister {
     nodes: Vec<NodeId>,
@@ -114,6 +113,8 @@ impl Harness for AbdRegister {
 
     const PORTRAYAL: Option<Portrayal<abd_register::AbdRegister>> = Some(portrayal::PORTRAYAL);
 
+    const COUNTS_RECORDS: bool = false;
+
     fn setup() -> Setup {
         Setup { nodes: 3, requests: 12, ..Setup::faulty() }
     }
@@ -142,7 +143,6 @@ impl Harness for AbdRegister {
     }
 
     fn config(&self, me: NodeId) -> Config {
-        let ms = Duration::from_millis;
         Config {
             me,
             nodes: self.nodes.clone(),
@@ -228,10 +228,6 @@ impl Harness for AbdRegister {
                 ..Scope::new("quorums that do not meet", "nodes=3&read_quorum=1", bounds(0, 0, 2))
             },
         ]
-    }
-
-    fn counts_records() -> bool {
-        false
     }
 
     fn cost(nodes: u64) -> Option<(f64, u64)> {

@@ -155,6 +155,8 @@ impl Harness for CapPacelc {
 
     const PORTRAYAL: Option<Portrayal<cap_pacelc::CapPacelc>> = Some(portrayal::PORTRAYAL);
 
+    const COUNTS_RECORDS: bool = false;
+
     fn setup() -> Setup {
         let usual = Setup { nodes: 2, requests: 12, lasts_ms: 1_000, ..Setup::default() };
         Setup { loss: 10, duplicates: 10, crashes: 1, partitions: 2, ..usual }
@@ -261,10 +263,6 @@ impl Harness for CapPacelc {
                 Some("linearizability"),
             ),
         ]
-    }
-
-    fn counts_records() -> bool {
-        false
     }
 
     fn hears_clients(&self) -> bool {

@@ -3,7 +3,6 @@
 mod portrayal;
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use quorate_core::{LabMutants, NodeId, RequestId};
 use quorate_explore::{Bounds, UNBOUNDED};
@@ -20,7 +19,7 @@ use crate::drawn::{Allowed, Crashes};
 use crate::harness::{Asking, Broken, Eventually, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
 use crate::scenario::{Scenario, scenarios};
-use crate::setup::Setup;
+use crate::setup::{Setup, ms};
 use crate::simulation::printed;
 
 pub(crate) struct ChainReplication {
@@ -103,6 +102,8 @@ impl Harness for ChainReplication {
 
     const PORTRAYAL: Option<Portrayal<Node>> = Some(Portrayal { describe, ..portrayal::PORTRAYAL });
 
+    const COUNTS_RECORDS: bool = false;
+
     fn setup() -> Setup {
         Setup { nodes: 4, requests: 12, duplicates: 10, ..Setup::default() }
     }
@@ -120,7 +121,6 @@ impl Harness for ChainReplication {
     }
 
     fn config(&self, me: NodeId) -> Config {
-        let ms = Duration::from_millis;
         Config {
             me,
             master: MASTER,
@@ -211,10 +211,6 @@ impl Harness for ChainReplication {
                 )
             },
         ]
-    }
-
-    fn counts_records() -> bool {
-        false
     }
 
     fn cost(nodes: u64) -> Option<(f64, u64)> {

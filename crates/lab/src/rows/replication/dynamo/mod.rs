@@ -3,7 +3,6 @@
 mod portrayal;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use quorate_core::quorum::majority;
 use quorate_core::{LabMutants, NodeId, RequestId};
@@ -21,7 +20,7 @@ use crate::drawn::Allowed;
 use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
 use crate::scenario::{Scenario, scenarios};
-use crate::setup::Setup;
+use crate::setup::{Setup, ms};
 use crate::simulation::printed;
 
 pub(crate) struct Dynamo {
@@ -175,6 +174,8 @@ impl Harness for Dynamo {
     const PORTRAYAL: Option<Portrayal<dynamo::Dynamo>> =
         Some(Portrayal { describe, ..portrayal::PORTRAYAL });
 
+    const COUNTS_RECORDS: bool = false;
+
     fn setup() -> Setup {
         Setup { nodes: 5, requests: 12, ..Setup::faulty() }
     }
@@ -208,7 +209,6 @@ impl Harness for Dynamo {
     }
 
     fn config(&self, me: NodeId) -> Config {
-        let ms = Duration::from_millis;
         Config {
             me,
             orders: self.orders.clone(),
@@ -330,10 +330,6 @@ impl Harness for Dynamo {
                 bounds(0, 0, 2),
             ),
         ]
-    }
-
-    fn counts_records() -> bool {
-        false
     }
 
     fn hears_clients(&self) -> bool {

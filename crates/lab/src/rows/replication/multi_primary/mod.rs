@@ -132,6 +132,8 @@ impl Harness for MultiPrimary {
     const PORTRAYAL: Option<Portrayal<multi_primary::MultiPrimary>> =
         Some(Portrayal { describe, ..portrayal::PORTRAYAL });
 
+    const COUNTS_RECORDS: bool = false;
+
     fn setup() -> Setup {
         let usual =
             Setup { requests: 12, lasts_ms: 1_000, patience_ms: 20_000, ..Setup::default() };
@@ -269,10 +271,6 @@ impl Harness for MultiPrimary {
                 ..scope("carts are united", "nodes=2&resolution=2&beyond=1", 0, 3, 0)
             },
         ]
-    }
-
-    fn counts_records() -> bool {
-        false
     }
 
     fn hears_clients(&self) -> bool {

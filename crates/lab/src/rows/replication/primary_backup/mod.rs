@@ -3,7 +3,6 @@
 mod portrayal;
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use quorate_core::{LabMutants, NodeId, RequestId};
 use quorate_explore::Bounds;
@@ -17,7 +16,7 @@ use crate::about::{About, Claim, about, mutants};
 use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
 use crate::scenario::{Scenario, scenarios};
-use crate::setup::Setup;
+use crate::setup::{Setup, ms};
 use crate::simulation::printed;
 
 pub(crate) struct PrimaryBackup {
@@ -81,6 +80,8 @@ impl Harness for PrimaryBackup {
 
     const PORTRAYAL: Option<Portrayal<Node>> = Some(Portrayal { describe, ..portrayal::PORTRAYAL });
 
+    const COUNTS_RECORDS: bool = false;
+
     fn setup() -> Setup {
         Setup { nodes: 4, requests: 12, ..Setup::faulty() }
     }
@@ -93,7 +94,6 @@ impl Harness for PrimaryBackup {
     }
 
     fn config(&self, me: NodeId) -> Config {
-        let ms = Duration::from_millis;
         Config {
             me,
             view_service: VIEW_SERVICE,
@@ -159,10 +159,6 @@ impl Harness for PrimaryBackup {
             scope("the primary is replaced, one node crashes", 0, (1, 0)),
             scope("the primary is replaced, and learns of it", 1, (0, 0)),
         ]
-    }
-
-    fn counts_records() -> bool {
-        false
     }
 
     fn cost(_: u64) -> Option<(f64, u64)> {

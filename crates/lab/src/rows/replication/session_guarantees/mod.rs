@@ -3,7 +3,6 @@
 mod portrayal;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use quorate_core::{LabMutants, NodeId, RequestId};
 use quorate_explore::Bounds;
@@ -19,7 +18,7 @@ use crate::drawn::Allowed;
 use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
 use crate::scenario::{Scenario, scenarios};
-use crate::setup::Setup;
+use crate::setup::{Setup, ms};
 use crate::simulation::printed;
 
 pub(crate) struct SessionGuarantees {
@@ -162,6 +161,8 @@ impl Harness for SessionGuarantees {
 
     const PORTRAYAL: Option<Portrayal<Node>> = Some(Portrayal { describe, ..portrayal::PORTRAYAL });
 
+    const COUNTS_RECORDS: bool = false;
+
     fn setup() -> Setup {
         Setup { nodes: 4, requests: 16, ..Setup::faulty() }
     }
@@ -192,7 +193,6 @@ impl Harness for SessionGuarantees {
     }
 
     fn config(&self, me: NodeId) -> Config {
-        let ms = Duration::from_millis;
         Config {
             me,
             replicas: (1..=self.replicas as u64).map(NodeId).collect(),
@@ -303,10 +303,6 @@ impl Harness for SessionGuarantees {
                 bounds(0, 1, 2),
             ),
         ]
-    }
-
-    fn counts_records() -> bool {
-        false
     }
 
     fn hears_clients(&self) -> bool {

@@ -143,6 +143,8 @@ impl Harness for CheckpointRecovery {
 
     const PORTRAYAL: Option<Portrayal<Node>> = Some(portrayal::PORTRAYAL);
 
+    const COUNTS_RECORDS: bool = false;
+
     fn setup() -> Setup {
         Setup {
             requests: 16,
@@ -264,10 +266,6 @@ impl Harness for CheckpointRecovery {
                 ..scope("answers that do not wait", "nodes=2&pays_only=1&held=0", 1, 0)
             },
         ]
-    }
-
-    fn counts_records() -> bool {
-        false
     }
 
     fn hears_clients(&self) -> bool {

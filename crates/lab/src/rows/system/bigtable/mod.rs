@@ -3,7 +3,6 @@
 mod portrayal;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use quorate_core::{LabMutants, NodeId, RequestId};
 use quorate_explore::Bounds;
@@ -17,7 +16,7 @@ use crate::drawn::Allowed;
 use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
 use crate::scenario::{Scenario, scenarios};
-use crate::setup::Setup;
+use crate::setup::{Setup, ms};
 
 const LOCK_SERVICE: NodeId = NodeId(1);
 const FILE_SYSTEM: NodeId = NodeId(2);
@@ -172,6 +171,8 @@ impl Harness for Bigtable {
 
     const PORTRAYAL: Option<Portrayal<Node>> = Some(portrayal::PORTRAYAL);
 
+    const COUNTS_RECORDS: bool = false;
+
     fn setup() -> Setup {
         let usual = Setup { nodes: 5, requests: 12, lasts_ms: 1_500, ..Setup::default() };
         Setup { loss: 10, duplicates: 10, crashes: 2, partitions: 2, ..usual }
@@ -199,7 +200,6 @@ impl Harness for Bigtable {
                 "nodes={nodes}: the lock service, the file system and the clients leave no tablet server"
             ));
         }
-        let ms = Duration::from_millis;
         let config = Config {
             me: LOCK_SERVICE,
             lock_service: LOCK_SERVICE,
@@ -344,10 +344,6 @@ impl Harness for Bigtable {
                 )
             },
         ]
-    }
-
-    fn counts_records() -> bool {
-        false
     }
 
     fn hears_clients(&self) -> bool {

@@ -149,6 +149,8 @@ impl Harness for DistributedCache {
 
     const PORTRAYAL: Option<Portrayal<Node>> = Some(portrayal::PORTRAYAL);
 
+    const COUNTS_RECORDS: bool = false;
+
     fn setup() -> Setup {
         Setup {
             nodes: 5,
@@ -320,10 +322,6 @@ impl Harness for DistributedCache {
                 )
             },
         ]
-    }
-
-    fn counts_records() -> bool {
-        false
     }
 
     fn hears_clients(&self) -> bool {

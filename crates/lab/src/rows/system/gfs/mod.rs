@@ -3,7 +3,6 @@
 mod portrayal;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use quorate_core::{LabMutants, NodeId, RequestId};
 use quorate_explore::Bounds;
@@ -16,7 +15,7 @@ use crate::drawn::Allowed;
 use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
 use crate::scenario::{Scenario, scenarios};
-use crate::setup::Setup;
+use crate::setup::{Setup, ms};
 
 const MASTER: NodeId = NodeId(1);
 
@@ -119,6 +118,8 @@ impl Harness for Gfs {
 
     const PORTRAYAL: Option<Portrayal<Node>> = Some(portrayal::PORTRAYAL);
 
+    const COUNTS_RECORDS: bool = false;
+
     fn setup() -> Setup {
         let usual = Setup { nodes: 6, requests: 6, lasts_ms: 1_500, ..Setup::default() };
         Setup { loss: 5, duplicates: 5, crashes: 3, partitions: 1, ..usual }
@@ -141,7 +142,6 @@ impl Harness for Gfs {
         }
         let (chunkservers, clients): (Vec<NodeId>, _) =
             setup.ids().skip(1).partition(|node| node.0 <= last_server);
-        let ms = Duration::from_millis;
         let config = Config {
             me: MASTER,
             master: MASTER,
@@ -285,10 +285,6 @@ impl Harness for Gfs {
                 )
             },
         ]
-    }
-
-    fn counts_records() -> bool {
-        false
     }
 
     fn hears_clients(&self) -> bool {

@@ -175,6 +175,8 @@ impl Harness for MapReduce {
 
     const PORTRAYAL: Option<Portrayal<Node>> = Some(portrayal::PORTRAYAL);
 
+    const COUNTS_RECORDS: bool = false;
+
     fn setup() -> Setup {
         let usual = Setup { nodes: 5, requests: 2, lasts_ms: 500, ..Setup::default() };
         Setup { loss: 10, duplicates: 10, crashes: 3, pauses: 1, ..usual }
@@ -313,10 +315,6 @@ impl Harness for MapReduce {
     /// Without pings, the master takes each worker for dead that has nothing else to say.
     fn may_arrive(&self, message: &Message) -> bool {
         *message != Message::Ping
-    }
-
-    fn counts_records() -> bool {
-        false
     }
 
     fn hears_clients(&self) -> bool {

@@ -160,6 +160,8 @@ impl Harness for ReplicatedLog {
 
     const PORTRAYAL: Option<Portrayal<Node>> = Some(portrayal::PORTRAYAL);
 
+    const COUNTS_RECORDS: bool = false;
+
     fn setup() -> Setup {
         Setup {
             nodes: 6,
@@ -325,10 +327,6 @@ impl Harness for ReplicatedLog {
                 )
             },
         ]
-    }
-
-    fn counts_records() -> bool {
-        false
     }
 
     fn hears_clients(&self) -> bool {

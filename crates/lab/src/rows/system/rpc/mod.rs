@@ -126,6 +126,8 @@ impl Harness for Rpc {
 
     const PORTRAYAL: Option<Portrayal<rpc::Rpc>> = Some(portrayal::PORTRAYAL);
 
+    const COUNTS_RECORDS: bool = false;
+
     fn setup() -> Setup {
         let usual = Setup { requests: 8, lasts_ms: 1_000, ..Setup::default() };
         Setup { loss: 10, duplicates: 10, crashes: 2, ..usual }
@@ -251,10 +253,6 @@ impl Harness for Rpc {
                 ..scope("exactly once, and executions are counted", "nodes=2&beyond=1", 1, &[])
             },
         ]
-    }
-
-    fn counts_records() -> bool {
-        false
     }
 
     fn hears_clients(&self) -> bool {

@@ -119,6 +119,8 @@ impl Harness for TaskScheduler {
 
     const PORTRAYAL: Option<Portrayal<Node>> = Some(portrayal::PORTRAYAL);
 
+    const COUNTS_RECORDS: bool = false;
+
     fn setup() -> Setup {
         let usual = Setup { nodes: 4, requests: 6, lasts_ms: 1_000, ..Setup::default() };
         Setup { loss: 10, duplicates: 10, crashes: 2, pauses: 2, ..usual }
@@ -234,10 +236,6 @@ impl Harness for TaskScheduler {
                 ..scope("two attempts, and executions are counted", "nodes=4&beyond=1", (0, 0), 1)
             },
         ]
-    }
-
-    fn counts_records() -> bool {
-        false
     }
 
     fn hears_clients(&self) -> bool {

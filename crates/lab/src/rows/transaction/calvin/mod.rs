@@ -3,7 +3,6 @@
 mod portrayal;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use quorate_core::{LabMutants, NodeId, RequestId};
 use quorate_explore::Bounds;
@@ -16,7 +15,7 @@ use crate::drawn::Allowed;
 use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
 use crate::scenario::{Scenario, scenarios};
-use crate::setup::Setup;
+use crate::setup::{Setup, ms};
 
 pub(crate) struct Calvin {
     nodes: Vec<NodeId>,
@@ -120,6 +119,8 @@ impl Harness for Calvin {
 
     const PORTRAYAL: Option<Portrayal<calvin::Calvin>> = Some(portrayal::PORTRAYAL);
 
+    const COUNTS_RECORDS: bool = false;
+
     fn setup() -> Setup {
         Setup { requests: 10, ..Setup::faulty() }
     }
@@ -149,7 +150,6 @@ impl Harness for Calvin {
     }
 
     fn config(&self, me: NodeId) -> Config {
-        let ms = Duration::from_millis;
         Config {
             me,
             nodes: self.nodes.clone(),
@@ -258,10 +258,6 @@ impl Harness for Calvin {
             scope("two transactions, one repeated message", (0, 1, 2)),
             scope("two transactions, one crash", (1, 0, 2)),
         ]
-    }
-
-    fn counts_records() -> bool {
-        false
     }
 
     fn hears_clients(&self) -> bool {

@@ -124,6 +124,8 @@ impl Harness for Percolator {
 
     const PORTRAYAL: Option<Portrayal<percolator::Percolator>> = Some(portrayal::PORTRAYAL);
 
+    const COUNTS_RECORDS: bool = false;
+
     fn setup() -> Setup {
         let usual = Setup { requests: 10, lasts_ms: 1_000, ..Setup::default() };
         Setup { loss: 10, duplicates: 10, crashes: 2, partitions: 1, ..usual }
@@ -265,10 +267,6 @@ impl Harness for Percolator {
                 )
             },
         ]
-    }
-
-    fn counts_records() -> bool {
-        false
     }
 
     fn hears_clients(&self) -> bool {

@@ -184,6 +184,8 @@ impl Harness for Saga {
 
     const PORTRAYAL: Option<Portrayal<saga::Saga>> = Some(portrayal::PORTRAYAL);
 
+    const COUNTS_RECORDS: bool = false;
+
     fn setup() -> Setup {
         Setup { nodes: 4, requests: 8, ..Setup::faulty() }
     }
@@ -352,10 +354,6 @@ impl Harness for Saga {
                 )
             },
         ]
-    }
-
-    fn counts_records() -> bool {
-        false
     }
 
     fn hears_clients(&self) -> bool {

@@ -190,6 +190,8 @@ impl Harness for Sequencer {
 
     const PORTRAYAL: Option<Portrayal<Node>> = Some(portrayal::PORTRAYAL);
 
+    const COUNTS_RECORDS: bool = false;
+
     /// Late messages are left to the drawn settings: a link leaves out `late=0`, so it could not turn them off.
     fn setup() -> Setup {
         let faulty = Setup { crashes: 1, partitions: 2, pauses: 1, loss: 10, ..Setup::default() };
@@ -307,10 +309,6 @@ impl Harness for Sequencer {
 
     fn scopes() -> Vec<Scope<Self>> {
         scopes::all()
-    }
-
-    fn counts_records() -> bool {
-        false
     }
 
     fn cost(_: u64) -> Option<(f64, u64)> {

@@ -3,7 +3,6 @@
 mod portrayal;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use quorate_core::{LabMutants, NodeId, Protocol, RequestId};
 use quorate_explore::Bounds;
@@ -17,7 +16,7 @@ use crate::drawn::{Allowed, Crashes};
 use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
 use crate::scenario::{Scenario, scenarios};
-use crate::setup::Setup;
+use crate::setup::{Setup, ms};
 
 pub(crate) struct ThreePhaseCommit {
     nodes: Vec<NodeId>,
@@ -115,6 +114,8 @@ impl Harness for ThreePhaseCommit {
     const PORTRAYAL: Option<Portrayal<three_phase_commit::ThreePhaseCommit>> =
         Some(portrayal::PORTRAYAL);
 
+    const COUNTS_RECORDS: bool = false;
+
     fn setup() -> Setup {
         Setup { nodes: 4, requests: 8, duplicates: 10, crashes: 2, ..Setup::default() }
     }
@@ -141,7 +142,6 @@ impl Harness for ThreePhaseCommit {
     }
 
     fn config(&self, me: NodeId) -> Config {
-        let ms = Duration::from_millis;
         Config {
             me,
             nodes: self.nodes.clone(),
@@ -265,10 +265,6 @@ impl Harness for ThreePhaseCommit {
         let mut parts = members.live().flat_map(|(_, state)| state.parts());
         !self.is_synchronous
             || !parts.any(|(id, part)| part.dead.iter().any(|node| is_live(members, *node, *id)))
-    }
-
-    fn counts_records() -> bool {
-        false
     }
 
     fn cost(nodes: u64) -> Option<(f64, u64)> {

@@ -3,7 +3,6 @@
 mod portrayal;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use quorate_core::{LabMutants, NodeId, RequestId};
 use quorate_explore::{Bounds, UNBOUNDED};
@@ -17,7 +16,7 @@ use crate::drawn::Allowed;
 use crate::harness::{Asking, Broken, Eventually, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
 use crate::scenario::{Scenario, scenarios};
-use crate::setup::Setup;
+use crate::setup::{Setup, ms};
 
 pub(crate) struct TwoPhaseCommit {
     nodes: Vec<NodeId>,
@@ -187,6 +186,8 @@ impl Harness for TwoPhaseCommit {
 
     const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal::PORTRAYAL);
 
+    const COUNTS_RECORDS: bool = false;
+
     fn setup() -> Setup {
         Setup { nodes: 3, requests: 8, ..Setup::faulty() }
     }
@@ -209,7 +210,6 @@ impl Harness for TwoPhaseCommit {
     }
 
     fn config(&self, me: NodeId) -> Config {
-        let ms = Duration::from_millis;
         Config {
             me,
             nodes: self.nodes.clone(),
@@ -358,10 +358,6 @@ impl Harness for TwoPhaseCommit {
                 )
             },
         ]
-    }
-
-    fn counts_records() -> bool {
-        false
     }
 
     fn hears_clients(&self) -> bool {
