@@ -6,10 +6,15 @@
 //! | [`long_comments`] | Comments are read beside code, in narrow windows. |
 //! | [`missing_paths`] | A document that names a file which was moved misleads its reader. |
 //! | [`replaced_names`] | A name that was replaced must not come back (`replaced.txt`). |
+//! | [`repeated_passages`] | New rows of the lab are copied from old ones, with all that those repeat. |
 //!
-//! Each check takes a file's name and text, and returns one line for each violation.
+//! Each check takes the names and texts of files, and returns one line for each violation.
+
+mod passages;
 
 use std::path::Path;
+
+pub use passages::repeated_passages;
 
 /// The longest function, in lines.
 const FUNCTION_LINES_MAX: usize = 100;

@@ -3,7 +3,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use quorate_style::{long_comments, long_functions, missing_paths, replaced_names};
+use quorate_style::{
+    long_comments, long_functions, missing_paths, repeated_passages, replaced_names,
+};
 
 const REPLACED: &str = include_str!("../replaced.txt");
 
@@ -62,6 +64,16 @@ fn replaced_names_do_not_come_back() {
     assert_none(&violations(".rs", |file, text| replaced_names(REPLACED, file, text)));
 }
 
+#[test]
+fn no_passage_stands_in_three_rows_of_the_lab() {
+    let mut names = Vec::new();
+    files(&root().join("crates/lab/src/rows"), &[".rs"], &mut names);
+    assert!(names.len() > 79, "the rows are found: {names:?}");
+    let text = |name: &str| fs::read_to_string(root().join(name)).expect("the file can be read");
+    let rows: Vec<_> = names.iter().map(|name| (name.clone(), text(name))).collect();
+    assert_none(&repeated_passages(&rows));
+}
+
 /// `Cargo.toml` turns debug assertions on for `protocols` alone. Elsewhere, no test would evaluate one.
 #[test]
 fn only_protocols_assert_in_debug_builds_alone() {
@@ -98,6 +110,15 @@ fn each_check_finds_what_it_is_for() {
     let text =
         "[here](README.md) [gone](gone.md#part) `crates/gone/src/lib.rs` `crates/…` <https://a.b>";
     assert_eq!(missing_paths(&root(), "a.md", text).len(), 2);
+
+    let copies = |count: usize, text: &str| {
+        let files: Vec<_> = (0..count).map(|at| (format!("{at}.rs"), text.to_owned())).collect();
+        repeated_passages(&files).len()
+    };
+    let five = "fn run(\n    &self,\n    id: u64,\n) {\n    a();\n    // Why.\n    b();\n    c();\n    d();\n}\n";
+    assert_eq!(copies(3, &format!("use a::{{\n    B,\n}};\n{five}")), 0, "five lines");
+    assert_eq!(copies(3, &format!("const A: u8 = 1;\n{five}")), 1, "six lines");
+    assert_eq!(copies(2, &format!("const A: u8 = 1;\n{five}")), 0, "two files");
 
     let replaced = "crates/lab Exhibit Harness\n";
     assert_eq!(replaced_names(replaced, "crates/lab/a.rs", "struct Exhibit;").len(), 1);
