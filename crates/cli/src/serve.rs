@@ -164,6 +164,10 @@ pub(crate) struct ServeArgs {
     #[arg(default_value_t = Settings::default().event_loops)]
     event_loops: usize,
 
+    /// How much memory caches keys of the Redis API; 0 for none [default: a sixteenth of the memory, up to 512 MiB]
+    #[arg(long, value_name = "BYTES", env = "QUORATE_REDIS_CACHE_BYTES")]
+    redis_cache_bytes: Option<u64>,
+
     /// How many operations a block of a transaction may have
     #[arg(long, value_name = "N", env = "QUORATE_MAX_TXN_OPS")]
     #[arg(default_value_t = Settings::default().max_txn_ops)]
@@ -306,6 +310,7 @@ impl ServeArgs {
             redis: self.redis,
             redis_port_offset: self.redis_port_offset,
             redis_shards: self.redis_shards,
+            redis_cache_bytes: self.redis_cache_bytes,
             shards: self.shards,
             event_loops: self.event_loops,
             max_txn_ops: self.max_txn_ops,

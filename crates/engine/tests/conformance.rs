@@ -28,7 +28,8 @@ impl Disk for MemoryDisk {
     }
 }
 
-struct RealDisk(tempfile::TempDir);
+/// With the size of its cache of rows.
+struct RealDisk(tempfile::TempDir, u64);
 
 impl Disk for RealDisk {
     type Engine = LsmEngine;
@@ -37,7 +38,8 @@ impl Disk for RealDisk {
         // Small, so that memtables fill by themselves and there is much to merge.
         let options = EngineOptions {
             memtable_bytes: 4 << 10,
-            resources: Resources::new(Limits { cache_bytes: 64 << 10, ..Limits::default() }),
+            resources: Resources::new(Limits { cache_bytes: 64 << 10, ..Limits::default() })
+                .with_rows(self.1),
             ..EngineOptions::default()
         };
         LsmEngine::open(self.0.path(), options).expect("the engine opens")
@@ -235,6 +237,15 @@ proptest! {
 
     #[test]
     fn the_engine_on_a_disk_lives_as_the_model_does(steps in prop::collection::vec(step(), 1..60)) {
-        live(&RealDisk(tempfile::tempdir().expect("a directory")), steps);
+        live(&RealDisk(tempfile::tempdir().expect("a directory"), 0), steps);
+    }
+
+    /// Some caches hold all keys, and others few.
+    #[test]
+    fn it_does_so_with_a_cache_of_rows(
+        steps in prop::collection::vec(step(), 1..60),
+        rows_bytes in prop::sample::select(vec![150, 2_000, 1 << 20]),
+    ) {
+        live(&RealDisk(tempfile::tempdir().expect("a directory"), rows_bytes), steps);
     }
 }

@@ -25,6 +25,25 @@ fn make_durable(engine: &mut LsmEngine) {
 }
 
 #[test]
+fn engines_share_a_cache_of_rows_and_each_finds_its_own() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let resources = Resources::default().with_rows(1 << 20);
+    let (mut first, mut second) =
+        (open(dir.path(), 1, &resources), open(dir.path(), 2, &resources));
+    put(&mut first, "one");
+    let of_one = resources.rows_bytes();
+    assert_eq!(second.get(b"key"), Ok(None));
+    put(&mut second, "two");
+    assert!(of_one > 0 && resources.rows_bytes() == 2 * of_one);
+    assert_eq!(first.get(b"key"), Ok(Some("one".into())));
+
+    make_durable(&mut first);
+    put(&mut first, "lost in a crash");
+    drop(first);
+    assert_eq!(open(dir.path(), 1, &resources).get(b"key"), Ok(Some("one".into())));
+}
+
+#[test]
 fn engines_on_several_threads_read_their_own_tables_and_leave_no_thread_behind() {
     let dir = tempfile::tempdir().expect("a directory");
     let resources = Resources::default();

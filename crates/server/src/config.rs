@@ -120,6 +120,8 @@ pub struct Settings {
     pub redis_port_offset: u16,
     /// `--redis-shards`
     pub redis_shards: usize,
+    /// `--redis-cache-bytes`
+    pub redis_cache_bytes: Option<u64>,
     /// `--shards`
     pub shards: usize,
     /// `--event-loops`
@@ -188,6 +190,7 @@ impl Default for Settings {
             redis: false,
             redis_port_offset: 4000,
             redis_shards: 4,
+            redis_cache_bytes: None,
             shards: 0,
             event_loops: 1,
             max_txn_ops: 128,
@@ -278,6 +281,8 @@ pub struct Config {
     pub shards: u32,
     /// With how many shards the hash keyspace begins, if this node creates it.
     pub redis_shards: u32,
+    /// How much memory caches keys of the hash keyspace; none for a size that follows the machine's memory.
+    pub redis_cache_bytes: Option<u64>,
     /// How many event loops it gets then.
     pub event_loops: u32,
     /// What clients are told to connect to.
@@ -427,6 +432,7 @@ impl Config {
             redis_port_offset: settings.redis_port_offset,
             shards: limits::count_or_none("shards", settings.shards, RANGES_MAX)?,
             redis_shards: limits::count("redis-shards", settings.redis_shards, SHARDS_MAX)?,
+            redis_cache_bytes: settings.redis_cache_bytes,
             event_loops: limits::count("event-loops", settings.event_loops, EVENT_LOOPS_MAX)?,
             advertise_client_urls,
             heartbeat_interval: Duration::from_millis(settings.heartbeat_interval_ms),

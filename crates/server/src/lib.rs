@@ -34,6 +34,7 @@ mod founding;
 mod leader_log;
 mod maintenance;
 mod membership;
+mod memory_size;
 mod peer_rpc;
 mod ports;
 mod private_dir;

@@ -13,8 +13,8 @@
 //!
 //! *In short steps.* Both threads write at a bounded rate, so that a node's log and its clients hardly notice them (`steps`).
 //!
-//! *Many engines* share threads, the block cache, open files and a memory budget ([`Resources`]). An idle engine has no
-//! thread.
+//! *Many engines* share threads, the block cache, open files and a memory budget ([`Resources`]). They may also share a cache of
+//! single keys (`rows`). An idle engine has no thread.
 //!
 //! *Space.* Tables are levelled, so overwritten values cost about a tenth of a large tree, and no more than the whole of a
 //! small one. Deletions take space until they reach the last level. If they are a quarter of all entries and there is no
@@ -31,6 +31,7 @@ mod fault;
 mod import;
 mod memtable;
 mod resources;
+mod rows;
 mod scan;
 mod steps;
 mod tables;
@@ -53,6 +54,7 @@ use background::{Background, OpenTree, Retired, Sealed};
 use budget::Account;
 use memtable::Memtable;
 use memtable::prefetch::GROUP;
+use rows::Rows;
 use scan::Snapshot;
 use steps::{MergeInSteps, Orders};
 use tree_dir::TreeDir;
@@ -125,6 +127,8 @@ pub struct LsmEngine {
     account: Account,
     /// The map as it is now. The first memtable is the one written to.
     now: Snapshot,
+    /// Some of its keys once more, to be found faster.
+    rows: Option<Rows>,
     /// The last batch of each sealed memtable, in the order of the snapshot.
     sealed_upto: Vec<BatchNumber>,
     /// Since when the first memtable is written to.
@@ -154,6 +158,7 @@ impl LsmEngine {
         Ok(LsmEngine {
             dir,
             account: options.resources.budget.account(),
+            rows: options.resources.open_rows(),
             options,
             now,
             sealed_upto: Vec::new(),
@@ -216,7 +221,11 @@ impl LsmEngine {
 
 impl View for LsmEngine {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
-        self.now.get(key)
+        let Some(rows) = &self.rows else { return self.now.get(key) };
+        if let Some(value) = rows.get(key) {
+            return Ok(Some(value));
+        }
+        Ok(self.now.get(key)?.inspect(|value| rows.set(key, Some(value))))
     }
 
     fn scan(
@@ -251,6 +260,9 @@ impl Engine for LsmEngine {
     fn write(&mut self, batch: &mut Batch) -> BatchNumber {
         let active = Arc::make_mut(&mut self.now.memtables[0]);
         for (key, value) in batch.drain() {
+            if let Some(rows) = &self.rows {
+                rows.set(&key, value.as_deref());
+            }
             active.insert(key, value);
         }
         self.written.0 += 1;
@@ -315,6 +327,7 @@ impl Engine for LsmEngine {
         let old = std::mem::replace(&mut self.background, background);
         let new = Snapshot { memtables: vec![Arc::default()], tables };
         let now = std::mem::replace(&mut self.now, new);
+        self.rows = self.options.resources.open_rows();
         old.tree_dir().give_up(true);
         old.retire(Retired { memtables: now.memtables, tables: vec![now.tables] });
         old.stop();

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use lsm_tree::{Cache, DescriptorTable};
 
 use super::budget::Budget;
+use super::rows::{RowCache, Rows};
 use super::workers::Workers;
 
 /// How many tables are kept open to be read.
@@ -34,13 +35,14 @@ impl Default for Limits {
     }
 }
 
-/// Threads, a block cache, open files and a memory budget, for any number of engines on any threads. A clone is a handle on
+/// Threads, caches, open files and a memory budget, for any number of engines on any threads. A clone is a handle on
 /// the same ones.
 #[derive(Clone)]
 pub struct Resources {
     // The keys of both caches have the id of the tree, which the library gives out once in a process.
     pub(super) blocks: Arc<Cache>,
     pub(super) files: Arc<DescriptorTable>,
+    rows: Option<Arc<RowCache>>,
     pub(super) budget: Arc<Budget>,
     pub(super) flushers: Arc<Workers>,
     pub(super) mergers: Arc<Workers>,
@@ -57,10 +59,17 @@ impl Resources {
         Resources::with_files(limits, self.files.clone())
     }
 
+    /// The same, with a cache of so many bytes for single keys and their values, as they were last written or read. By default,
+    /// and with 0, there is none.
+    pub fn with_rows(self, bytes: u64) -> Self {
+        Resources { rows: RowCache::new(bytes), ..self }
+    }
+
     fn with_files(limits: Limits, files: Arc<DescriptorTable>) -> Self {
         Resources {
             blocks: Arc::new(Cache::with_capacity_bytes(limits.cache_bytes)),
             files,
+            rows: None,
             budget: Budget::new(limits.memtables_bytes),
             flushers: Workers::new("engine-flush", limits.threads.get()),
             mergers: Workers::new("engine-merge", limits.threads.get()),
@@ -75,6 +84,16 @@ impl Resources {
     /// What the memtables took of memory when their engines were last polled, in bytes.
     pub fn memtables_bytes(&self) -> u64 {
         self.budget.used_bytes()
+    }
+
+    /// About what the cached rows take of memory, in bytes.
+    pub fn rows_bytes(&self) -> u64 {
+        self.rows.as_ref().map_or(0, |rows| rows.used_bytes())
+    }
+
+    /// Room for the rows of another map, if rows are cached.
+    pub(super) fn open_rows(&self) -> Option<Rows> {
+        self.rows.as_ref().map(RowCache::open)
     }
 }
 

@@ -279,14 +279,13 @@ impl<E: Engine> Store<E> {
     pub fn read(&self, at: UnixMillis, command: &Command) -> Result<Reply, EngineError> {
         let now = at.max(self.meta.now);
         self.passed.set(0);
-        self.prefetch(command);
         match self.guard(now, command)? {
             None => each(command, |command| Ok((self.answer(now, command)?, self.passed.get()))),
             Some(reply) => Ok(reply),
         }
     }
 
-    /// Tells the engine which records the commands of a batch will read first.
+    /// Tells the engine which records the commands of a batch will change first.
     fn prefetch(&self, command: &Command) {
         let Command::Batch(commands) = command else { return };
         let first_record = |command: &Command| {

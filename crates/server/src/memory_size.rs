@@ -1,0 +1,62 @@
+//! How much memory this process may use: that of the machine, or less in a container or a unit of systemd.
+
+use std::fs;
+use std::path::Path;
+
+/// In bytes; none where the system does not tell it as Linux does.
+pub(crate) fn bytes() -> Option<u64> {
+    bytes_by(|path| fs::read_to_string(path).ok())
+}
+
+fn bytes_by(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+    let machine = read(Path::new("/proc/meminfo")).and_then(|text| {
+        let total = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+        total.trim().strip_suffix(" kB")?.parse::<u64>().ok()?.checked_mul(1024)
+    });
+    let mut limits = Vec::from_iter(machine);
+    for line in read(Path::new("/proc/self/cgroup")).unwrap_or_default().lines() {
+        let (root, file, group) = match line.splitn(3, ':').collect::<Vec<_>>()[..] {
+            [_, "", group] => ("/sys/fs/cgroup", "memory.max", group),
+            [_, "memory", group] => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes", group),
+            _ => continue,
+        };
+        // The limit of each group above counts too. One without a limit says "max".
+        let groups = Path::new(group.trim_start_matches('/')).ancestors();
+        let texts = groups.filter_map(|group| read(&Path::new(root).join(group).join(file)));
+        limits.extend(texts.filter_map(|text| text.trim().parse::<u64>().ok()));
+    }
+    limits.into_iter().min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MACHINE: (&str, &str) = ("/proc/meminfo", "MemTotal:        8 kB\nMemFree: 1 kB\n");
+
+    fn with(files: &[(&str, &str)]) -> Option<u64> {
+        bytes_by(|path| {
+            let found = files.iter().find(|(name, _)| Path::new(name) == path);
+            found.map(|(_, text)| (*text).to_owned())
+        })
+    }
+
+    #[test]
+    fn the_lowest_limit_of_the_machine_and_the_control_groups_counts() {
+        assert_eq!(with(&[]), None);
+        assert_eq!(with(&[MACHINE]), Some(8192));
+        let unit = [
+            MACHINE,
+            ("/proc/self/cgroup", "0::/system.slice/quorate.service\n"),
+            ("/sys/fs/cgroup/system.slice/quorate.service/memory.max", "max\n"),
+            ("/sys/fs/cgroup/system.slice/memory.max", "4096\n"),
+        ];
+        assert_eq!(with(&unit), Some(4096));
+        let container = [
+            MACHINE,
+            ("/proc/self/cgroup", "5:cpu:/docker/a\n4:memory:/docker/a\n"),
+            ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "2048\n"),
+        ];
+        assert_eq!(with(&container), Some(2048));
+    }
+}
