@@ -89,11 +89,11 @@ pub struct Bolt<R> {
 
 /// A bucket, by the root of its tree.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Bucket(Place);
+pub struct Bucket(PageLocation);
 
 /// Where a page of a tree is.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Place {
+enum PageLocation {
     /// The page of this id.
     Page(u64),
     /// A page that is stored in a value, as bbolt does with small buckets.
@@ -145,7 +145,7 @@ impl<R: ReadAt> Bolt<R> {
 
     /// The top-level buckets, in the order of their names.
     pub fn buckets(&self) -> Entries<'_, R> {
-        self.entries(&Bucket(Place::Page(self.root)))
+        self.entries(&Bucket(PageLocation::Page(self.root)))
     }
 
     /// The top-level bucket of this name, if there is one.
@@ -366,7 +366,7 @@ impl Page {
         }
         let root = value.get_u64_le();
         let _sequence = value.get_u64_le();
-        let place = if root == 0 { Place::Inline(value) } else { Place::Page(root) };
+        let place = if root == 0 { PageLocation::Inline(value) } else { PageLocation::Page(root) };
         Ok(Entry { key, value: Bytes::new(), bucket: Some(Bucket(place)) })
     }
 }
@@ -380,7 +380,7 @@ pub struct Entries<'a, R> {
     visited: Visited,
     last_key: Bytes,
     /// The page to read next.
-    next: Option<Place>,
+    next: Option<PageLocation>,
 }
 
 impl<R: ReadAt> Entries<'_, R> {
@@ -388,11 +388,13 @@ impl<R: ReadAt> Entries<'_, R> {
         loop {
             match self.next.take() {
                 None => {}
-                Some(Place::Page(page)) if self.path.len() == DEPTH_MAX => {
+                Some(PageLocation::Page(page)) if self.path.len() == DEPTH_MAX => {
                     return Err(BoltError::Damaged { page, why: "the tree is too deep" });
                 }
-                Some(Place::Page(id)) => self.path.push(self.bolt.page(id, &mut self.visited)?),
-                Some(Place::Inline(content)) => {
+                Some(PageLocation::Page(id)) => {
+                    self.path.push(self.bolt.page(id, &mut self.visited)?)
+                }
+                Some(PageLocation::Inline(content)) => {
                     let page = Page::inline(content);
                     self.path.push(page.map_err(|why| BoltError::Damaged { page: 0, why })?);
                 }
@@ -403,7 +405,7 @@ impl<R: ReadAt> Entries<'_, R> {
                 continue;
             };
             if page.head.kind == BRANCH {
-                self.next = Some(Place::Page(element.child));
+                self.next = Some(PageLocation::Page(element.child));
                 continue;
             }
             let damaged = |why| BoltError::Damaged { page: page.id, why };

@@ -20,7 +20,7 @@ impl dyn Row + '_ {
         go_on: GoOn<'_>,
     ) -> Result<Option<(Setup, Broken)>, Refusal> {
         let known = self.where_found(mutant);
-        let others = (0..SEEDS_MAX).flat_map(|seed| [Place::Seed(seed), Place::Drawn(seed)]);
+        let others = (0..SEEDS_MAX).flat_map(|seed| [Source::Seed(seed), Source::Drawn(seed)]);
         for place in known.into_iter().chain(others) {
             let setup = self.setup_at(mutant, place)?;
             let ran = match quietly(|| self.run(&setup, false, go_on)) {
@@ -35,29 +35,29 @@ impl dyn Row + '_ {
     }
 
     /// The runs in which the tests have found a mutant, as they were recorded.
-    fn where_found(&self, mutant: &Mutant) -> Vec<Place> {
+    fn where_found(&self, mutant: &Mutant) -> Vec<Source> {
         let head = format!("mutant {} breaks {}: ", mutant.name, mutant.breaks);
         let found = self.about().status.lines().find_map(|line| line.strip_prefix(&head));
         let place = |way: &str| {
-            let seed = way.strip_prefix("seed ").map(|seed| Some(Place::Seed(seed.parse().ok()?)));
-            let drawn = || Some(Place::Drawn(way.strip_prefix("drawn setting ")?.parse().ok()?));
+            let seed = way.strip_prefix("seed ").map(|seed| Some(Source::Seed(seed.parse().ok()?)));
+            let drawn = || Some(Source::Drawn(way.strip_prefix("drawn setting ")?.parse().ok()?));
             seed.unwrap_or_else(drawn)
         };
         found.unwrap_or_default().split(", ").filter_map(place).collect()
     }
 
-    fn setup_at(&self, mutant: &Mutant, place: Place) -> Result<Setup, Refusal> {
+    fn setup_at(&self, mutant: &Mutant, place: Source) -> Result<Setup, Refusal> {
         let name = Some(mutant.name.to_owned());
         Ok(match place {
-            Place::Seed(seed) => Setup { seed, mutant: name, ..self.setup_with(mutant.setup)? },
-            Place::Drawn(seed) => Setup { mutant: name, ..self.drawn_setup(seed) },
+            Source::Seed(seed) => Setup { seed, mutant: name, ..self.setup_with(mutant.setup)? },
+            Source::Drawn(seed) => Setup { mutant: name, ..self.drawn_setup(seed) },
         })
     }
 }
 
 /// Where a run is found.
 #[derive(Clone, Copy, Debug)]
-enum Place {
+enum Source {
     /// With the mutant's own setup, and that seed.
     Seed(u64),
     /// With the setup that the seed draws.

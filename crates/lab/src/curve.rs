@@ -5,7 +5,7 @@ pub type Points = Vec<(f64, f64)>;
 
 /// One line of a plot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Line {
+pub struct Series {
     /// What the legend says.
     pub label: &'static str,
     /// What is set for this line, as [`crate::Setup::read`] takes it, on top of the row's usual setup
@@ -31,7 +31,7 @@ pub struct Curve {
     /// What it is called on the axis, with its unit.
     pub y: &'static str,
     /// The lines; at least one.
-    pub lines: &'static [Line],
+    pub lines: &'static [Series],
     /// Runs for each point.
     pub seeds: u64,
     /// Whether the points of the lines bear the claim out. An error says what is amiss.

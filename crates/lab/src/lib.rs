@@ -60,7 +60,7 @@ pub mod tours;
 pub mod typing;
 
 pub use about::{About, Claim, Family, Header, Mutant, Parameter};
-pub use curve::{Curve, Line, Points};
+pub use curve::{Curve, Points, Series};
 pub use drawn::{Allowed, Crashes};
 pub use explored::{Found, Shortest};
 pub use harness::{Asking, Broken, Eventually, Goal, Harness, Members, Moment, Scope};

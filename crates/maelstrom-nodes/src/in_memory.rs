@@ -36,12 +36,12 @@ pub struct InMemory {
     program: NodeProgram,
     disk: Disk,
     now: Duration,
-    places: Vec<Place>,
+    places: Vec<Machine>,
     said: VecDeque<(NodeIndex, Said)>,
 }
 
 /// One node, and what stays of it when it is killed.
-struct Place {
+struct Machine {
     index: NodeIndex,
     node: Option<Box<dyn Node>>,
     seed: u64,
@@ -59,7 +59,7 @@ struct Place {
 impl InMemory {
     /// A cluster of `nodes` nodes that run this program, with disks of this kind.
     pub fn new(program: NodeProgram, nodes: u16, seed: u64, disk: Disk) -> Self {
-        let place = |index: NodeIndex| Place {
+        let place = |index: NodeIndex| Machine {
             index,
             node: None,
             seed: Rng::for_purpose(seed, PURPOSE_NODES | u64::from(index.0)).bits(),
@@ -79,12 +79,12 @@ impl InMemory {
         nodes
     }
 
-    fn place(&mut self, node: NodeIndex) -> &mut Place {
+    fn place(&mut self, node: NodeIndex) -> &mut Machine {
         &mut self.places[usize::from(node.0)]
     }
 }
 
-impl Place {
+impl Machine {
     fn start(&mut self, program: &NodeProgram) {
         self.durable_at_start = self.durable.len();
         self.node = Some(program.node(self.durable.clone(), self.seed));

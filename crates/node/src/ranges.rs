@@ -27,7 +27,7 @@
 mod answer;
 mod calls;
 mod changes;
-mod keeper;
+mod chores;
 mod leading;
 mod leases;
 mod machine;
@@ -55,7 +55,7 @@ use crate::replica::Replica;
 use crate::service::Status;
 use calls::Calls;
 pub(crate) use calls::{is_call, is_own_request};
-use keeper::Keeper;
+use chores::Chores;
 pub use machine::{RangeShard, RangeStore};
 pub use requests::{RangeStatus, RangesReply, RangesRequest};
 pub(crate) use requests::{concerns_keys, reads_keys};
@@ -97,7 +97,7 @@ pub(crate) struct Ranges<E: Engine> {
     tasks: Tasks,
     calls: Calls,
     serving: Serving,
-    keeper: Keeper,
+    chores: Chores,
 }
 
 impl<E: Engine> Ranges<E> {
@@ -113,7 +113,7 @@ impl<E: Engine> Ranges<E> {
             tasks: Tasks::default(),
             calls: Calls::default(),
             serving: Serving::default(),
-            keeper: Keeper::default(),
+            chores: Chores::default(),
         }
     }
 

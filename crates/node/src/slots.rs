@@ -358,7 +358,10 @@ impl<E: Engine> Slots<E> {
             let group = shard.group();
             let is_being_copied = self.children.iter().any(|(_, child)| child.group == group);
             if !self.replicas.contains_key(&group) && !is_being_copied {
-                match self.bear(shard).map(|engine| Opened::at_birth(engine?, &self.config)) {
+                match self
+                    .create_engine(shard)
+                    .map(|engine| Opened::at_birth(engine?, &self.config))
+                {
                     Poll::Ready(Ok(opened)) => {
                         let memory_lost = self.trees.has_mark(group);
                         let durable = raft::Durable { memory_lost, ..raft::Durable::default() };
@@ -373,7 +376,7 @@ impl<E: Engine> Slots<E> {
     }
 
     /// An engine with the first state of a shard.
-    fn bear(&mut self, shard: &ShardEntry) -> Poll<Result<E, EngineError>> {
+    fn create_engine(&mut self, shard: &ShardEntry) -> Poll<Result<E, EngineError>> {
         let me = self.config.raft.me;
         let founding = shard.founding().filter(|founding| founding.membership().is_voter(me));
         let fill: Fill<E> = match founding.cloned() {

@@ -37,7 +37,7 @@ struct Look<'a> {
 
 /// A line of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Line {
+enum Notice {
     /// Another leader than before, or the same in another term.
     Found {
         leader: NodeId,
@@ -115,7 +115,7 @@ impl LeaderLog {
         };
         for line in self.look(look) {
             match line {
-                Line::Found { leader, term, previous } => {
+                Notice::Found { leader, term, previous } => {
                     let previous = previous.map(name);
                     if leader == self.me {
                         info!(term, previous, "this node leads");
@@ -123,18 +123,18 @@ impl LeaderLog {
                         info!(leader = name(leader), term, previous, "this node follows a leader");
                     }
                 }
-                Line::Lost { leader } if leader == self.me => {
+                Notice::Lost { leader } if leader == self.me => {
                     warn!("this node leads no more; writes wait for a leader");
                 }
-                Line::Lost { leader } => {
+                Notice::Lost { leader } => {
                     warn!(leader = name(leader), "lost the leader; writes wait for another one");
                 }
-                Line::Missing { lasts, silent } if silent.is_empty() => warn!(
+                Notice::Missing { lasts, silent } if silent.is_empty() => warn!(
                     seconds = lasts.as_secs(),
                     "no leader, though the other members answer: this node answers only serializable reads. If more than half of \
                      the members have lost their data, no member may lead; restore a backup of a member that has it"
                 ),
-                Line::Missing { lasts, silent } => {
+                Notice::Missing { lasts, silent } => {
                     warn!(
                         seconds = lasts.as_secs(),
                         no_answer_from = founding::names(&silent, members),
@@ -142,19 +142,23 @@ impl LeaderLog {
                          and reach each other"
                     );
                 }
-                Line::Silent { member } => warn!(member = name(member), "a member does not answer"),
-                Line::Answers { member } => info!(member = name(member), "a member answers again"),
+                Notice::Silent { member } => {
+                    warn!(member = name(member), "a member does not answer")
+                }
+                Notice::Answers { member } => {
+                    info!(member = name(member), "a member answers again")
+                }
             }
         }
     }
 
-    fn look(&mut self, look: Look<'_>) -> Vec<Line> {
+    fn look(&mut self, look: Look<'_>) -> Vec<Notice> {
         let leader = look.leader.map(|(leader, _)| leader);
         // A node that takes no part yet misses no leader.
         if self.leader != leader || look.is_waiting {
             (self.leader, self.since, self.missing_said_at) = (leader, look.now, None);
         }
-        let mut lines: Vec<Line> = self.leader_line(&look).into_iter().collect();
+        let mut lines: Vec<Notice> = self.leader_line(&look).into_iter().collect();
         lines.extend(self.hear(&look));
         let lasts = look.now - self.since;
         if lasts < self.silent_after {
@@ -167,7 +171,7 @@ impl LeaderLog {
             for (member, heard) in &mut self.heard {
                 if look.now - heard.at >= silent_after && !heard.is_said_silent {
                     heard.is_said_silent = true;
-                    lines.push(Line::Silent { member: *member });
+                    lines.push(Notice::Silent { member: *member });
                 }
             }
         }
@@ -175,7 +179,7 @@ impl LeaderLog {
     }
 
     /// Says who leads, if another one was said last.
-    fn leader_line(&mut self, look: &Look<'_>) -> Option<Line> {
+    fn leader_line(&mut self, look: &Look<'_>) -> Option<Notice> {
         if look.leader == self.said {
             return None;
         }
@@ -190,13 +194,13 @@ impl LeaderLog {
         match look.leader {
             Some((leader, term)) => {
                 let previous = self.previous.replace(leader);
-                Some(Line::Found { leader, term, previous })
+                Some(Notice::Found { leader, term, previous })
             }
-            None => self.previous.map(|leader| Line::Lost { leader }),
+            None => self.previous.map(|leader| Notice::Lost { leader }),
         }
     }
 
-    fn missing_line(&mut self, look: &Look<'_>, lasts: Duration) -> Option<Line> {
+    fn missing_line(&mut self, look: &Look<'_>, lasts: Duration) -> Option<Notice> {
         let is_repeated =
             self.missing_said_at.is_some_and(|at| look.now - at < MISSING_AGAIN_AFTER);
         if is_repeated {
@@ -209,11 +213,11 @@ impl LeaderLog {
                 && heard.is_some_and(|heard| look.now - heard.at >= self.silent_after)
         };
         let silent = look.members.iter().filter(is_silent).map(|member| member.node).collect();
-        Some(Line::Missing { lasts, silent })
+        Some(Notice::Missing { lasts, silent })
     }
 
     /// Notes who was heard since the last look. Returns what is to be said of those that had been silent.
-    fn hear(&mut self, look: &Look<'_>) -> Vec<Line> {
+    fn hear(&mut self, look: &Look<'_>) -> Vec<Notice> {
         let peers: Vec<NodeId> = look.members.iter().map(|member| member.node).collect();
         self.heard.retain(|node, _| peers.contains(node));
         // Who takes part is known from the start, unless a leader has just taken a member in.
@@ -226,7 +230,7 @@ impl LeaderLog {
             if let Some(heard) = self.heard.get_mut(member).filter(|heard| heard.bytes != *bytes) {
                 (heard.bytes, heard.at) = (*bytes, look.now);
                 if std::mem::take(&mut heard.is_said_silent) {
-                    lines.push(Line::Answers { member: *member });
+                    lines.push(Notice::Answers { member: *member });
                 }
             }
         }
@@ -272,7 +276,7 @@ mod tests {
             seconds: u32,
             leader: Option<u64>,
             heard: &[NodeId],
-        ) -> Vec<(u32, Line)> {
+        ) -> Vec<(u32, Notice)> {
             let mut said = Vec::new();
             for second in 1..=seconds {
                 self.now += Duration::from_secs(1);
@@ -296,9 +300,9 @@ mod tests {
     #[test]
     fn a_leader_that_is_found_lost_and_replaced_is_said_once_each() {
         let mut node = Node::new();
-        let found = |leader, previous| [(1, Line::Found { leader, term: 7, previous })];
+        let found = |leader, previous| [(1, Notice::Found { leader, term: 7, previous })];
         assert_eq!(node.look(100, Some(2), &[OTHER]), found(OTHER, None));
-        assert_eq!(node.look(2, None, &[THIRD]), [(1, Line::Lost { leader: OTHER })]);
+        assert_eq!(node.look(2, None, &[THIRD]), [(1, Notice::Lost { leader: OTHER })]);
         assert_eq!(node.look(100, Some(3), &[THIRD]), found(THIRD, Some(OTHER)));
         assert_eq!(node.look(2, Some(1), &[THIRD]), found(ME, Some(THIRD)));
     }
@@ -306,7 +310,7 @@ mod tests {
     #[test]
     fn a_node_without_a_leader_says_who_does_not_answer_and_repeats_it_every_minute() {
         let mut node = Node::new();
-        let missing = |seconds, silent: &[NodeId]| Line::Missing {
+        let missing = |seconds, silent: &[NodeId]| Notice::Missing {
             lasts: Duration::from_secs(seconds),
             silent: silent.into(),
         };
@@ -322,7 +326,7 @@ mod tests {
         node.is_waiting = true;
         assert_eq!(node.look(100, None, &[]), []);
         node.is_waiting = false;
-        let found = Line::Found { leader: OTHER, term: 7, previous: None };
+        let found = Notice::Found { leader: OTHER, term: 7, previous: None };
         assert_eq!(node.look(2, None, &[OTHER, THIRD]), []);
         assert_eq!(node.look(2, Some(2), &[OTHER, THIRD]), [(1, found)]);
     }
@@ -331,9 +335,9 @@ mod tests {
     fn a_leader_says_which_member_does_not_answer_and_when_it_does_again() {
         let mut node = Node::new();
         node.look(10, Some(1), &[OTHER, THIRD]);
-        assert_eq!(node.look(100, Some(1), &[OTHER]), [(3, Line::Silent { member: THIRD })]);
+        assert_eq!(node.look(100, Some(1), &[OTHER]), [(3, Notice::Silent { member: THIRD })]);
         let said = node.look(100, Some(1), &[OTHER, THIRD]);
-        assert_eq!(said, [(1, Line::Answers { member: THIRD })]);
+        assert_eq!(said, [(1, Notice::Answers { member: THIRD })]);
     }
 
     #[test]
@@ -346,7 +350,7 @@ mod tests {
         }
         assert!(said.len() <= 2 * CHANGES_PER_MINUTE as usize, "{} lines", said.len());
         let last = node.look(60, Some(3), &[OTHER, THIRD]);
-        let found = Line::Found { leader: THIRD, term: 7, previous: Some(OTHER) };
+        let found = Notice::Found { leader: THIRD, term: 7, previous: Some(OTHER) };
         assert_eq!(last.last().map(|(_, line)| line), Some(&found));
     }
 }

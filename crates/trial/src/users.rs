@@ -57,7 +57,7 @@ pub(crate) struct Users {
     /// At which revision each has shown its password.
     sessions: BTreeMap<&'static str, u64>,
     open: BTreeMap<(NodeId, RequestId), Asked>,
-    hubs: BTreeMap<NodeId, Seat>,
+    hubs: BTreeMap<NodeId, NodeHub>,
     watches: BTreeMap<StreamId, Watch>,
     asked: u64,
     judge: Judge,
@@ -65,7 +65,7 @@ pub(crate) struct Users {
 }
 
 /// A node's hub.
-struct Seat {
+struct NodeHub {
     hub: Hub,
     is_awaiting: bool,
 }
@@ -280,7 +280,7 @@ impl Users {
         let mutants = self.mutants;
         let seat = self.hubs.entry(node).or_insert_with(|| {
             let hub = Hub::new(history.clone(), Limits::default(), mutants);
-            Seat { hub, is_awaiting: false }
+            NodeHub { hub, is_awaiting: false }
         });
         self.asked += 1;
         let stream = StreamId(self.asked);

@@ -64,7 +64,7 @@ pub struct WatchTally {
 pub(crate) struct WatchWorkload {
     token: u64,
     mutants: Mutants,
-    hubs: BTreeMap<NodeId, Seat>,
+    hubs: BTreeMap<NodeId, NodeHub>,
     watchers: Vec<Watcher>,
     over: Vec<Watcher>,
     open: BTreeMap<(NodeId, RequestId), Purpose>,
@@ -80,7 +80,7 @@ pub(crate) struct WatchWorkload {
 }
 
 /// A node's hub, and what is under way to each watcher there.
-struct Seat {
+struct NodeHub {
     hub: Hub,
     queued: BTreeMap<StreamId, usize>,
     is_awaiting: bool,
@@ -396,7 +396,7 @@ impl WatchWorkload {
         let mutants = self.mutants;
         let seat = self.hubs.entry(node).or_insert_with(|| {
             let hub = Hub::new(history.clone(), LIMITS, mutants);
-            Seat { hub, queued: BTreeMap::new(), is_awaiting: false }
+            NodeHub { hub, queued: BTreeMap::new(), is_awaiting: false }
         });
         seat.hub.open(watcher.stream);
         seat.queued.insert(watcher.stream, 0);

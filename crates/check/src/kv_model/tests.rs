@@ -40,10 +40,10 @@ pub(crate) fn did_delete(revision: u64, deleted: u64) -> KvOutput {
 
 /// What was asked and from when on, and the answer and its time; `None` if the client never learnt
 /// it.
-pub(crate) type Line = (KvInput, u64, Option<(KvOutput, u64)>);
+pub(crate) type Call = (KvInput, u64, Option<(KvOutput, u64)>);
 
 /// The history of these operations, each by a client of its own.
-pub(crate) fn history(lines: Vec<Line>) -> KvHistory {
+pub(crate) fn history(lines: Vec<Call>) -> KvHistory {
     let mut history = History::new();
     for (index, (input, from_ns, answer)) in lines.into_iter().enumerate() {
         let op = history.invoke(ClientId(index as u64), input, from_ns);

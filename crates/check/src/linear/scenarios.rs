@@ -9,9 +9,9 @@ use crate::register::{Register, RegisterInput, RegisterOutput};
 
 pub(super) type RegisterHistory = History<RegisterInput, RegisterOutput>;
 /// `None` where an answer would be: the outcome is unknown.
-type Line = (u64, RegisterInput, u64, Option<(RegisterOutput, u64)>);
+type Call = (u64, RegisterInput, u64, Option<(RegisterOutput, u64)>);
 
-fn history(lines: &[Line]) -> RegisterHistory {
+fn history(lines: &[Call]) -> RegisterHistory {
     let mut history = History::new();
     for (client, input, invoked_ns, answer) in lines.iter().copied() {
         let op = history.invoke(ClientId(client), input, invoked_ns);
@@ -32,7 +32,7 @@ pub(super) fn all() -> Vec<(&'static str, RegisterHistory, bool)> {
     let w = |client, value, from, to| (client, Write(value), from, Some((Written, to)));
     let r = |client, value, from, to| (client, Read, from, Some((Value(value), to)));
     let lost = |client, value, from| (client, Write(value), from, None);
-    let scenarios: Vec<(&str, Vec<Line>, bool)> = vec![
+    let scenarios: Vec<(&str, Vec<Call>, bool)> = vec![
         ("nothing happened", vec![], true),
         ("a read sees the write before it", vec![w(1, 1, 0, 1), r(2, Some(1), 2, 3)], true),
         ("a stale read", vec![w(1, 1, 0, 1), w(1, 2, 2, 3), r(2, Some(1), 4, 5)], false),

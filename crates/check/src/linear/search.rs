@@ -173,7 +173,7 @@ fn uses_no_more(one: &Used, other: &Used) -> bool {
 
 /// Which completed operations are placed, and in which state.
 #[derive(PartialEq, Eq, Hash)]
-struct Place<S> {
+struct Configuration<S> {
     /// One more than the highest call that is placed.
     frontier: usize,
     /// The calls below the frontier that are not placed.
@@ -205,7 +205,7 @@ struct Frame<S> {
 }
 
 enum Move<S> {
-    Place(usize, Rc<S>),
+    Configuration(usize, Rc<S>),
     DeadEnd,
     OutOfSteps,
 }
@@ -223,7 +223,7 @@ pub(super) struct Search<'h, M: Model> {
     kinds: Vec<Kind<'h, M>>,
     waiting: Waiting,
     used: Used,
-    memory: HashMap<Place<M::State>, Vec<Used>>,
+    memory: HashMap<Configuration<M::State>, Vec<Used>>,
     /// How many positions are in the memory.
     positions: u64,
     has_begun: bool,
@@ -296,7 +296,7 @@ impl<'h, M: Model> Search<'h, M> {
                 return Found::Order(self.order());
             }
             match self.next_move() {
-                Move::Place(call, state) => self.enter(Some(call), state),
+                Move::Configuration(call, state) => self.enter(Some(call), state),
                 Move::DeadEnd => self.leave(),
                 Move::OutOfSteps => return Found::OutOfSteps,
             }
@@ -401,7 +401,7 @@ impl<'h, M: Model> Search<'h, M> {
                 return Move::OutOfSteps;
             }
             if let Some((call, state)) = self.next_call() {
-                return Move::Place(call, state);
+                return Move::Configuration(call, state);
             }
             self.lengthen_run();
             let frame = self.frames.last_mut().expect("moves are made from a frame");
@@ -492,7 +492,7 @@ impl<'h, M: Model> Search<'h, M> {
     /// Notes the present position with `state`; `false` if one that dominates it was noted before.
     /// Nothing invoked by `deadline_ns` has to wait any more, neither here nor later.
     fn remember(&mut self, frontier: usize, deadline_ns: u64, state: &Rc<M::State>) -> bool {
-        let place = Place {
+        let place = Configuration {
             frontier: if self.rules.memory_knows_the_placed { frontier } else { 0 },
             waiting: self.waiting.iter().take_while(|&call| call < frontier).collect(),
             state: self.rules.memory_knows_the_state.then(|| self.model.essence(state)),

@@ -15,7 +15,7 @@ use crate::input_line;
 /// A line of the standard input.
 #[derive(Debug, Parser)]
 #[command(no_binary_name = true, disable_help_flag = true, disable_help_subcommand = true)]
-enum Line {
+enum Typed {
     Watch(Watched),
     /// Ask each watch for its progress
     Progress,
@@ -54,7 +54,7 @@ pub(super) async fn run(client: &Client, form: Form) -> Result<(), CliError> {
             continue;
         }
         match input_line::read(&line) {
-            Ok(Line::Watch(what)) => {
+            Ok(Typed::Watch(what)) => {
                 let client = client.clone();
                 match Follower::new(what, form) {
                     Ok(watch) => {
@@ -64,7 +64,7 @@ pub(super) async fn run(client: &Client, form: Form) -> Result<(), CliError> {
                     Err(error) => complain(&error.to_string()),
                 }
             }
-            Ok(Line::Progress) => asked.iter().for_each(|progress| progress.notify_one()),
+            Ok(Typed::Progress) => asked.iter().for_each(|progress| progress.notify_one()),
             Err(error) => complain(&error.to_string()),
         }
     }

@@ -12,7 +12,7 @@ use quorate_kv::request::{LeaseId, Response, Revision};
 use quorate_protocols::consensus::raft;
 
 use super::messages::{Kind, Question, Reply};
-use super::serving::{self, Asker, Unserved};
+use super::serving::{self, QuestionId, Unserved};
 use super::tasks::{Answer, Call, Caller, Owner, Polled, Surroundings, View};
 use crate::error::Error;
 use crate::node::{Config, DEFAULT_GROUP, Node, Timer};
@@ -80,7 +80,7 @@ impl<E: Engine> Node<E> {
                 // Early: it is about committed entries, or says that nothing was done.
                 out.reply_early(id, root.pass_on(response));
             }
-            Some(Polled::Over(Owner::Node(chore), _)) => self.ranges.keeper.end(chore),
+            Some(Polled::Over(Owner::Node(chore), _)) => self.ranges.chores.end(chore),
             Some(Polled::Calls(calls)) => {
                 calls.into_iter().for_each(|(caller, call)| self.call(config, caller, call, out));
             }
@@ -217,7 +217,7 @@ impl<E: Engine> Node<E> {
         let (group, run) = (open.group, memory.run);
         if to == me {
             let question = open.question.clone();
-            self.serve_range(Asker { node: me, run, id }, group, question, out);
+            self.serve_range(QuestionId { node: me, run, id }, group, question, out);
         } else {
             let command = open.question.encode_to_vec().into();
             let forward = Forward { id, run, settled_below: 0, group, term: 0, command };

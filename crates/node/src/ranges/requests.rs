@@ -15,7 +15,7 @@ use super::leases::{self, Ender};
 use super::read::{self, Scan};
 use super::tasks::{Context, Owner, View};
 use super::write::{self, Plan};
-use super::{answer, changes, keeper, splits};
+use super::{answer, changes, chores, splits};
 use crate::error::Error;
 use crate::levels::RANGES;
 use crate::node::{Config, DEFAULT_GROUP, Node};
@@ -232,7 +232,7 @@ fn readable(view: &View, at: Revision) -> Result<Revision, StoreError> {
 
 async fn answer_request(cx: &Context, request: RangesRequest) -> Result<RangesReply, Error> {
     let outcome = match request {
-        RangesRequest::List => return keeper::list(cx).await.map(RangesReply::List),
+        RangesRequest::List => return chores::list(cx).await.map(RangesReply::List),
         RangesRequest::Begin { shards, replicas } => {
             return splits::begin(cx, shards, replicas).await.map(|()| RangesReply::Done);
         }
@@ -240,7 +240,7 @@ async fn answer_request(cx: &Context, request: RangesRequest) -> Result<RangesRe
             return splits::split(cx, group, at).await.map(|()| RangesReply::Done);
         }
         RangesRequest::Confirm { member } => {
-            return keeper::confirm(cx, member).await.map(|()| RangesReply::Done);
+            return chores::confirm(cx, member).await.map(|()| RangesReply::Done);
         }
         RangesRequest::Changes { from, upto, portion, prev_kv } => {
             let attempt =

@@ -26,7 +26,7 @@ const CHANGES: Portion = Portion { changes: 1024, bytes: Allowance::SHORT.bytes 
 
 /// The node that asks, its run, and its number for the question.
 #[derive(Clone, Copy)]
-pub(super) struct Asker {
+pub(super) struct QuestionId {
     pub(super) node: NodeId,
     pub(super) run: u64,
     pub(super) id: u64,
@@ -36,7 +36,7 @@ pub(super) struct Asker {
 #[derive(Clone, Copy)]
 pub(super) enum Purpose {
     /// For a coordinator.
-    Question(Asker),
+    Question(QuestionId),
     Advance,
     /// Members come or go, or the leader hands over.
     Members,
@@ -57,7 +57,7 @@ pub(super) struct Serving {
     last: u64,
     asked: BTreeMap<RequestId, (GroupId, Purpose)>,
     /// Reads by the revision that their replica must be settled to, each with the time at which it came.
-    waiting: BTreeMap<(GroupId, i64, u64), (Asker, Kind, Duration)>,
+    waiting: BTreeMap<(GroupId, i64, u64), (QuestionId, Kind, Duration)>,
 }
 
 impl Serving {
@@ -148,7 +148,7 @@ impl<E: Engine> Node<E> {
         forward: Forward,
         out: &mut Out<'_, Self>,
     ) {
-        let asker = Asker { node: from, run: forward.run, id: forward.id };
+        let asker = QuestionId { node: from, run: forward.run, id: forward.id };
         match Question::decode(forward.command) {
             Ok(question) => self.serve_range(asker, forward.group, question, out),
             Err(_) => self.tell(asker, Err(Unserved::NotNow), out),
@@ -158,7 +158,7 @@ impl<E: Engine> Node<E> {
     /// Has the replica here answer a question.
     pub(super) fn serve_range(
         &mut self,
-        asker: Asker,
+        asker: QuestionId,
         group: GroupId,
         question: Question,
         out: &mut Out<'_, Self>,
@@ -209,7 +209,13 @@ impl<E: Engine> Node<E> {
         }
     }
 
-    fn answer_read(&mut self, asker: Asker, group: GroupId, kind: &Kind, out: &mut Out<'_, Self>) {
+    fn answer_read(
+        &mut self,
+        asker: QuestionId,
+        group: GroupId,
+        kind: &Kind,
+        out: &mut Out<'_, Self>,
+    ) {
         let config = self.ranges.config.clone();
         let replica = self.ranges.replicas.get_mut(&group);
         // The changes of a large deletion, and those after it, can be paged only when it is written.
@@ -274,7 +280,7 @@ impl<E: Engine> Node<E> {
     pub(super) fn give_up_served(&mut self, group: GroupId, out: &mut Out<'_, Self>) {
         let Serving { asked, waiting, .. } = &mut self.ranges.serving;
         let asked = asked.extract_if(.., |_, (of, _)| *of == group);
-        let mut askers: Vec<Asker> = asked
+        let mut askers: Vec<QuestionId> = asked
             .filter_map(
                 |(_, (_, it))| if let Purpose::Question(asker) = it { Some(asker) } else { None },
             )
@@ -283,8 +289,13 @@ impl<E: Engine> Node<E> {
         askers.into_iter().for_each(|asker| self.tell(asker, Err(Unserved::NotNow), out));
     }
 
-    fn tell(&mut self, asker: Asker, outcome: Result<Reply, Unserved>, out: &mut Out<'_, Self>) {
-        let Asker { node, run, id } = asker;
+    fn tell(
+        &mut self,
+        asker: QuestionId,
+        outcome: Result<Reply, Unserved>,
+        out: &mut Out<'_, Self>,
+    ) {
+        let QuestionId { node, run, id } = asker;
         if node == self.ranges.config.raft.me {
             return self.take_reply(node, id, outcome, out);
         }

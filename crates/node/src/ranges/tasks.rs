@@ -19,7 +19,7 @@ use quorate_kv::store::{Allowance, AuthTable};
 use quorate_kv::wire;
 use quorate_protocols::consensus::raft::{self, Membership};
 
-use super::keeper::Chore;
+use super::chores::Chore;
 use super::messages::{Kind, Reply};
 use crate::directory::Directory;
 use crate::error::Error;

@@ -179,7 +179,7 @@ impl<E: Engine> Slots<E> {
             let outcome = match self.replicas.get(&child.group).map(SlotShard::applied) {
                 // The entry is applied again, and the new shard's replica has left since.
                 None if self.trees.has_mark(child.group) => Ok(true),
-                None => self.bear_child(&child, shared, out),
+                None => self.create_child(&child, shared, out),
                 // The entry was applied before, or the leader of the new shard was faster.
                 Some(applied)
                     if applied >= FIRST && !self.config.mutants().has("begins_a_child_again") =>
@@ -203,7 +203,7 @@ impl<E: Engine> Slots<E> {
     }
 
     /// Has the first state of a new shard copied. Returns whether its replica has begun.
-    fn bear_child(
+    fn create_child(
         &mut self,
         child: &Child<E>,
         shared: &mut Shared,

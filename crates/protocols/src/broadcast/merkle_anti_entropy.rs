@@ -51,7 +51,7 @@ const STORED: Entry = Entry { stamp: Stamp { count: 1, of: NodeId(0) }, value: 0
 
 /// A place in the tree: the root is 1, and what is below a place is at twice its number and the one after that.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Place(pub u32);
+pub struct TreeIndex(pub u32);
 
 /// What stands for all that is below a place.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
@@ -78,7 +78,7 @@ impl fmt::Debug for Stamp {
     }
 }
 
-impl fmt::Debug for Place {
+impl fmt::Debug for TreeIndex {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // The way down from the root: 0 is left, 1 is right.
         let way = format!("{:b}", self.0);
@@ -119,7 +119,7 @@ impl Config {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Message {
     /// My tree has these digests.
-    Compare(Vec<(Place, Digest)>),
+    Compare(Vec<(TreeIndex, Digest)>),
     /// We differ in these keys, of which I have this. Have you anything newer?
     Offer(Vec<(Key, Entry)>),
     /// I have, this.
@@ -224,7 +224,7 @@ impl MerkleReplica {
         }
     }
 
-    fn digest(&self, place: Place) -> Option<(Place, Digest)> {
+    fn digest(&self, place: TreeIndex) -> Option<(TreeIndex, Digest)> {
         Some((place, *self.tree.get(place.0 as usize)?))
     }
 
@@ -232,7 +232,7 @@ impl MerkleReplica {
         out.arm(Round, config.period.clone());
         let others: Vec<NodeId> =
             config.nodes.iter().copied().filter(|node| *node != config.me).collect();
-        if let (false, Some(root)) = (others.is_empty(), self.digest(Place(1))) {
+        if let (false, Some(root)) = (others.is_empty(), self.digest(TreeIndex(1))) {
             let to = others[out.choose(others.len() as u32) as usize];
             if config.mutants.has("offers_all_it_has") {
                 let all = (0..).map(Key).zip(self.entries.iter().copied());
@@ -249,7 +249,7 @@ impl MerkleReplica {
         &mut self,
         config: &Config,
         from: NodeId,
-        theirs: Vec<(Place, Digest)>,
+        theirs: Vec<(TreeIndex, Digest)>,
         out: &mut Out<'_, Self>,
     ) {
         let (mut below, mut offered) = (Vec::new(), Vec::new());
@@ -260,7 +260,7 @@ impl MerkleReplica {
             }
             match place.0.checked_sub(config.keys()) {
                 None => {
-                    let children = [Place(2 * place.0), Place(2 * place.0 + 1)];
+                    let children = [TreeIndex(2 * place.0), TreeIndex(2 * place.0 + 1)];
                     below.extend(children.into_iter().filter_map(|child| self.digest(child)));
                 }
                 Some(key) => offered.push((Key(key), self.entries[key as usize])),

@@ -100,14 +100,14 @@ pub struct Config {
 
 /// A line of the chat: whose, and the how manieth.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Line {
+pub struct ChatLine {
     /// Who said it.
     pub by: NodeId,
     /// Their first is 1.
     pub number: u64,
 }
 
-impl fmt::Debug for Line {
+impl fmt::Debug for ChatLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}#{}", self.by, self.number)
     }
@@ -117,7 +117,7 @@ impl fmt::Debug for Line {
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Message {
     /// What is said.
-    pub line: Line,
+    pub line: ChatLine,
     /// When it was said.
     pub vector: Vector,
     /// For the judges: all that happened before its arrival, its saying included. They count events of their own, for the
@@ -139,7 +139,7 @@ pub struct Say;
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Event {
     /// The line.
-    pub line: Line,
+    pub line: ChatLine,
     /// When that line was said.
     pub said: Vector,
     /// When this happened: the same, if the line is this node's own.
@@ -169,7 +169,7 @@ impl VectorClock {
     }
 
     /// The lines that are known here, each with when it was said.
-    pub fn lines(&self) -> BTreeMap<Line, &Vector> {
+    pub fn lines(&self) -> BTreeMap<ChatLine, &Vector> {
         self.events.iter().map(|event| (event.line, &event.said)).collect()
     }
 
@@ -181,7 +181,7 @@ impl VectorClock {
         self.past.count_up(config.me);
     }
 
-    fn note(&mut self, line: Line, said: Vector, out: &mut Out<'_, Self>) {
+    fn note(&mut self, line: ChatLine, said: Vector, out: &mut Out<'_, Self>) {
         let (vector, past) = (self.clock.clone(), self.past.clone());
         let event = Event { line, said, vector, past };
         self.events.push(event.clone());
@@ -191,7 +191,7 @@ impl VectorClock {
     fn say(&mut self, config: &Config, out: &mut Out<'_, Self>) -> Vector {
         self.tick(config);
         let own = self.events.iter().filter(|event| event.line.by == config.me).count() as u64;
-        let line = Line { by: config.me, number: own + 1 };
+        let line = ChatLine { by: config.me, number: own + 1 };
         self.note(line, self.clock.clone(), out);
         for to in &config.others {
             let (vector, past) = (self.clock.clone(), self.past.clone());

@@ -103,7 +103,7 @@ pub struct Durable {
 
 /// Where a member is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Place {
+pub enum Phase {
     /// Outside.
     Outside,
     /// At a door.
@@ -118,7 +118,7 @@ pub struct Barrier {
     durable: Durable,
     /// At the counter: the members that have arrived at each undecided door. Who comes twice is there once.
     arrived: BTreeMap<Door, Vec<NodeId>>,
-    place: Place,
+    place: Phase,
     /// Of a member: the last that it was told.
     told: Option<(Door, Verdict)>,
     wanted: VecDeque<RequestId>,
@@ -126,7 +126,7 @@ pub struct Barrier {
 
 impl Barrier {
     /// Where it is.
-    pub fn place(&self) -> Place {
+    pub fn place(&self) -> Phase {
         self.place
     }
 
@@ -196,7 +196,7 @@ impl Barrier {
     }
 
     fn wait_at(&mut self, config: &Config, door: Door, out: &mut Out<'_, Self>) {
-        self.place = Place::At(door);
+        self.place = Phase::At(door);
         out.send(config.counter, Message::Arrive(door));
         out.arm(Timer::Retry, config.retry.clone());
     }
@@ -208,17 +208,17 @@ impl Barrier {
         verdict: Verdict,
         out: &mut Out<'_, Self>,
     ) {
-        if self.place != Place::At(door) {
+        if self.place != Phase::At(door) {
             return;
         }
         self.told = Some((door, verdict));
         out.disarm(Timer::Retry);
         if verdict == Verdict::Open && !door.is_exit {
-            self.place = Place::Inside(door.round);
+            self.place = Phase::Inside(door.round);
             out.arm(Timer::Done, config.works.clone());
             return;
         }
-        self.place = Place::Outside;
+        self.place = Phase::Outside;
         if let Some(id) = self.wanted.pop_front() {
             out.reply(id, verdict);
         }
@@ -228,8 +228,8 @@ impl Barrier {
     fn on_timer(&mut self, config: &Config, timer: Timer, out: &mut Out<'_, Self>) {
         match (timer, self.place) {
             (Timer::GiveUp, _) => self.give_up(config, out),
-            (Timer::Retry, Place::At(door)) => self.wait_at(config, door, out),
-            (Timer::Done, Place::Inside(round)) => {
+            (Timer::Retry, Phase::At(door)) => self.wait_at(config, door, out),
+            (Timer::Done, Phase::Inside(round)) => {
                 self.wait_at(config, Door { round, is_exit: true }, out);
             }
             _ => {}
@@ -260,7 +260,7 @@ impl Protocol for Barrier {
         Barrier {
             durable,
             arrived: BTreeMap::new(),
-            place: Place::Outside,
+            place: Phase::Outside,
             told: None,
             wanted: VecDeque::new(),
         }
@@ -270,7 +270,7 @@ impl Protocol for Barrier {
         match input {
             Input::Ask { id, request: () } => {
                 self.wanted.push_back(id);
-                if self.place == Place::Outside {
+                if self.place == Phase::Outside {
                     self.come(config, out);
                 }
             }
@@ -292,9 +292,9 @@ impl Protocol for Barrier {
         match (self.place, self.durable.decided.last_key_value()) {
             _ if !arrived.is_empty() => arrived.join(", "),
             (_, Some((door, verdict))) => format!("decided, {door:?} {verdict:?}"),
-            (Place::Outside, None) => "outside".to_owned(),
-            (Place::At(door), None) => format!("at {door:?}"),
-            (Place::Inside(round), None) => format!("inside, round {round}"),
+            (Phase::Outside, None) => "outside".to_owned(),
+            (Phase::At(door), None) => format!("at {door:?}"),
+            (Phase::Inside(round), None) => format!("inside, round {round}"),
         }
     }
 }

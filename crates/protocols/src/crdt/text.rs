@@ -32,7 +32,7 @@ use crate::broadcast::merkle_anti_entropy::Stamp;
 
 /// Where a letter is in the tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-enum Place {
+enum Anchor {
     /// Below another letter, and before it.
     LeftOf(Stamp),
     /// Below another letter, and after it; or at the root.
@@ -43,7 +43,7 @@ enum Place {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Letter {
     id: Stamp,
-    place: Place,
+    place: Anchor,
     /// None if it was deleted.
     char: Option<char>,
 }
@@ -54,7 +54,7 @@ pub struct Text {
     /// All letters in their order, the deleted ones among them.
     letters: Vec<Letter>,
     /// The letters at each place of the tree, in their order.
-    branches: BTreeMap<Place, Vec<Stamp>>,
+    branches: BTreeMap<Anchor, Vec<Stamp>>,
     /// The greatest count of a stamp.
     clock: u64,
 }
@@ -122,13 +122,13 @@ impl Text {
         let after = left.map(|place| self.letters[place].id);
         let next = left.map_or(0, |place| place + 1);
         let before = self.letters.get(next).map(|letter| letter.id);
-        let on_the_right = Place::RightOf(after);
+        let on_the_right = Anchor::RightOf(after);
         let goes_right = !self.branches.contains_key(&on_the_right)
             || mutants.has("always_goes_right")
             || mutants.has("goes_right_newest_first");
         let place = match before {
             // There are letters below the left neighbour, and the first of them is the right neighbour.
-            Some(before) if !goes_right => Place::LeftOf(before),
+            Some(before) if !goes_right => Anchor::LeftOf(before),
             _ => on_the_right,
         };
         let id = Stamp { count: self.clock + 1, of: at };
@@ -148,8 +148,8 @@ impl Text {
         };
         let index = match (beside.get(at), letter.place) {
             (Some(next), _) => self.index_of(self.first_below(*next)),
-            (None, Place::LeftOf(parent)) => self.index_of(parent),
-            (None, Place::RightOf(parent)) => match beside.last().copied().or(parent) {
+            (None, Anchor::LeftOf(parent)) => self.index_of(parent),
+            (None, Anchor::RightOf(parent)) => match beside.last().copied().or(parent) {
                 None => Some(0),
                 Some(last) if beside.is_empty() => self.index_of(last).map(|index| index + 1),
                 Some(last) => self.index_of(self.last_below(last)).map(|index| index + 1),
@@ -168,7 +168,7 @@ impl Text {
 
     /// The first letter of the branch that begins with this one.
     fn first_below(&self, mut id: Stamp) -> Stamp {
-        while let Some(first) = self.branches.get(&Place::LeftOf(id)).and_then(|it| it.first()) {
+        while let Some(first) = self.branches.get(&Anchor::LeftOf(id)).and_then(|it| it.first()) {
             id = *first;
         }
         id
@@ -176,7 +176,8 @@ impl Text {
 
     /// The last letter of the branch that begins with this one.
     fn last_below(&self, mut id: Stamp) -> Stamp {
-        while let Some(last) = self.branches.get(&Place::RightOf(Some(id))).and_then(|it| it.last())
+        while let Some(last) =
+            self.branches.get(&Anchor::RightOf(Some(id))).and_then(|it| it.last())
         {
             id = *last;
         }

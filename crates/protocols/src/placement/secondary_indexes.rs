@@ -111,7 +111,7 @@ pub struct Entry {
 }
 
 impl Entry {
-    fn place(&self) -> Place {
+    fn place(&self) -> IndexKey {
         (self.colour, self.key)
     }
 
@@ -127,7 +127,7 @@ impl fmt::Debug for Entry {
     }
 }
 
-type Place = (Colour, Key);
+type IndexKey = (Colour, Key);
 
 /// What nodes send each other.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -187,8 +187,8 @@ pub struct Durable {
     rows: BTreeMap<Key, (Colour, u64)>,
     intents: BTreeMap<Key, Colour>,
     /// What the index is to say of this node's rows.
-    outbox: BTreeMap<Place, Entry>,
-    index: BTreeMap<Place, Entry>,
+    outbox: BTreeMap<IndexKey, Entry>,
+    index: BTreeMap<IndexKey, Entry>,
 }
 
 impl Durable {
@@ -237,7 +237,7 @@ pub struct SecondaryIndexes {
     durable: Durable,
     tickets: Ticket,
     /// The entries of the outbox that are not known to be stored. After a crash, all.
-    unconfirmed: BTreeSet<Place>,
+    unconfirmed: BTreeSet<IndexKey>,
     /// The clients of transactions.
     writers: BTreeMap<Key, RequestId>,
     queries: BTreeMap<Ticket, Query>,
@@ -322,12 +322,12 @@ impl SecondaryIndexes {
             Mark::Present => false,
         };
         let entries = of_row().filter(|it| Some(it.version) == latest && !is_left_out(it));
-        let places: Vec<Place> = entries.map(Entry::place).collect();
+        let places: Vec<IndexKey> = entries.map(Entry::place).collect();
         self.unconfirmed.extend(&places);
         self.send_entries(config, places, out);
     }
 
-    fn send_entries(&mut self, config: &Config, places: Vec<Place>, out: &mut Out<'_, Self>) {
+    fn send_entries(&mut self, config: &Config, places: Vec<IndexKey>, out: &mut Out<'_, Self>) {
         for place in places {
             if let Some(&entry) = self.durable.outbox.get(&place) {
                 self.send(config, config.indexer(entry.colour), Message::Store(entry), out);

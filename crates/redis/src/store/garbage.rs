@@ -15,7 +15,7 @@ use quorate_engine::{Engine, EngineError};
 
 use super::Store;
 use super::elements::Elements;
-use super::layout::{self, Place};
+use super::layout::{self, RecordKind};
 use super::value::Value;
 use crate::command::Kind;
 use crate::slot::Slot;
@@ -129,7 +129,7 @@ impl<E: Engine> Store<E> {
     /// Reads the notes of a slot.
     pub(super) fn load_garbage(&mut self, slot: Slot) -> Result<(), EngineError> {
         for record in self.engine_records(layout::dropped(slot))? {
-            if let Place::Dropped(slot, id) = layout::place(&record)? {
+            if let RecordKind::Dropped(slot, id) = layout::place(&record)? {
                 self.garbage.values.insert((slot, id), None);
             }
         }

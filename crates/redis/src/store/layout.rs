@@ -124,7 +124,7 @@ pub(super) fn dropped(slot: Slot) -> Bounds {
 
 /// What a key of the map stands for.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum RecordKind {
     Meta,
     Count(Slot),
     Import(Slot),
@@ -139,34 +139,34 @@ pub(super) enum Place {
 }
 
 /// Reads a key of the map.
-pub(super) fn place(raw: &Bytes) -> Result<Place, EngineError> {
+pub(super) fn place(raw: &Bytes) -> Result<RecordKind, EngineError> {
     let unknown = || damaged(format!("the record {:?}", raw), "no record has such a key");
     if raw[..] == *META_KEY {
-        return Ok(Place::Meta);
+        return Ok(RecordKind::Meta);
     }
     let (head, rest) = raw.split_first_chunk::<PREFIX_BYTES>().ok_or_else(unknown)?;
     let [SLOT, high, low, family] = *head else { return Err(unknown()) };
     let slot = Slot::new(u16::from_be_bytes([high, low])).ok_or_else(unknown)?;
     match family {
-        COUNT if rest.is_empty() => Ok(Place::Count(slot)),
-        IMPORT if rest.is_empty() => Ok(Place::Import(slot)),
+        COUNT if rest.is_empty() => Ok(RecordKind::Count(slot)),
+        IMPORT if rest.is_empty() => Ok(RecordKind::Import(slot)),
         DEADLINE => {
             let (deadline, _) = rest.split_first_chunk::<DEADLINE_BYTES>().ok_or_else(unknown)?;
             let deadline = UnixMillis(u64::from_be_bytes(*deadline));
-            Ok(Place::Deadline(deadline, raw.slice(PREFIX_BYTES + DEADLINE_BYTES..)))
+            Ok(RecordKind::Deadline(deadline, raw.slice(PREFIX_BYTES + DEADLINE_BYTES..)))
         }
         KEY => {
             let (hash, _) = rest.split_first_chunk::<HASH_BYTES>().ok_or_else(unknown)?;
             let position = Position::new(slot, u32::from_be_bytes(*hash));
-            Ok(Place::Value(position, raw.slice(PREFIX_BYTES + HASH_BYTES..)))
+            Ok(RecordKind::Value(position, raw.slice(PREFIX_BYTES + HASH_BYTES..)))
         }
         DROPPED | SIZE | ELEMENT => {
             let (id, rest) = rest.split_first_chunk::<ID_BYTES>().ok_or_else(unknown)?;
             let id = u64::from_be_bytes(*id);
             match (family, rest) {
-                (DROPPED, []) => Ok(Place::Dropped(slot, id)),
-                (SIZE, []) => Ok(Place::Size(slot, id)),
-                (ELEMENT, [_, ..]) => Ok(Place::Element(slot, id)),
+                (DROPPED, []) => Ok(RecordKind::Dropped(slot, id)),
+                (SIZE, []) => Ok(RecordKind::Size(slot, id)),
+                (ELEMENT, [_, ..]) => Ok(RecordKind::Element(slot, id)),
                 _ => Err(unknown()),
             }
         }
@@ -218,12 +218,12 @@ mod tests {
         let slot = Slot::of(&key);
         let deadline = UnixMillis(1 << 40);
         let records = [
-            (count_key(slot), Place::Count(slot)),
-            (deadline_key(deadline, &key), Place::Deadline(deadline, key.clone())),
-            (value_key(&key), Place::Value(Position::before_key(&key), key.clone())),
-            (dropped_key(slot, 7), Place::Dropped(slot, 7)),
-            (size_key(slot, 7), Place::Size(slot, 7)),
-            (element_key(slot, 7, b'n', &[b"a", b"b"]), Place::Element(slot, 7)),
+            (count_key(slot), RecordKind::Count(slot)),
+            (deadline_key(deadline, &key), RecordKind::Deadline(deadline, key.clone())),
+            (value_key(&key), RecordKind::Value(Position::before_key(&key), key.clone())),
+            (dropped_key(slot, 7), RecordKind::Dropped(slot, 7)),
+            (size_key(slot, 7), RecordKind::Size(slot, 7)),
+            (element_key(slot, 7, b'n', &[b"a", b"b"]), RecordKind::Element(slot, 7)),
         ];
         for (raw, expected) in records {
             assert_eq!(place(&raw), Ok(expected));

@@ -94,7 +94,7 @@ use counts::Counts;
 use elements::{Elements, told};
 use eviction::Limit;
 use garbage::Garbage;
-use layout::{META_KEY, Place, damaged};
+use layout::{META_KEY, RecordKind, damaged};
 use message::Changes;
 use meta::Meta;
 use pending::Pending;
@@ -195,7 +195,7 @@ impl<E: Engine> Store<E> {
             // Nothing but counts is read: each is the first record of its slot.
             let bounds = layout::slots(SlotRange { first, last: Slot::LAST });
             let Some((key, record)) = self.engine.scan(bounds).next().transpose()? else { break };
-            let Place::Count(slot) = layout::place(&key)? else {
+            let RecordKind::Count(slot) = layout::place(&key)? else {
                 return Err(damaged("a slot", "it has records, and none says how many keys"));
             };
             if self.counts.load(slot, &record)? {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_engine::{Engine, EngineError};
 
-use super::layout::{self, Place};
+use super::layout::{self, RecordKind};
 use super::value::Value;
 use super::{Store, map};
 use crate::command::{Command, KEY_BYTES_MAX, UnixMillis};
@@ -144,7 +144,7 @@ impl<E: Engine> Store<E> {
         let mut removed = 0;
         let mut next: Option<UnixMillis> = None;
         for (raw, _) in records {
-            let Place::Deadline(deadline, key) = layout::place(&raw)? else { continue };
+            let RecordKind::Deadline(deadline, key) = layout::place(&raw)? else { continue };
             if deadline > self.meta.now || removed >= limit {
                 next = Some(next.map_or(deadline, |next| deadline.min(next)));
                 break;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_engine::{Engine, EngineError};
 
-use super::layout::{self, Place, damaged};
+use super::layout::{self, RecordKind, damaged};
 use super::value::Value;
 use super::{Store, map};
 use crate::command::{ONLY_LIVE, Scan, UnixMillis};
@@ -67,7 +67,7 @@ impl<E: Engine> Store<E> {
             let start = from.max(Position::before_slot(slot));
             for record in map::scan(&self.engine, &self.pending, layout::values_from(start)) {
                 let (raw, record) = record?;
-                let Place::Value(position, key) = layout::place(&raw)? else {
+                let RecordKind::Value(position, key) = layout::place(&raw)? else {
                     return Err(damaged("a slot", "a record is in the wrong place"));
                 };
                 // A cursor can't tell keys of one hash apart, so they come together.

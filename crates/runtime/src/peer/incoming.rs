@@ -98,7 +98,7 @@ impl From<TcpListener> for PeerListener {
 }
 
 /// What a connection begins with.
-enum Greeting {
+enum FirstFrame {
     Hello(Hello),
     Enquiry(Bytes),
 }
@@ -109,7 +109,7 @@ enum Admitted {
     Enquirer(Bytes),
 }
 
-async fn greet(stream: &mut Stream, buffer: &mut BytesMut) -> Result<Greeting, String> {
+async fn greet(stream: &mut Stream, buffer: &mut BytesMut) -> Result<FirstFrame, String> {
     let (kind, body) = loop {
         // No greeting of ours begins so: it would be longer than any is.
         if looks_like_tls(buffer) {
@@ -126,8 +126,8 @@ async fn greet(stream: &mut Stream, buffer: &mut BytesMut) -> Result<Greeting, S
         }
     };
     let greeting = match kind {
-        Kind::Hello => Hello::decode(body).map(Greeting::Hello),
-        Kind::Enquiry => Some(Greeting::Enquiry(body)),
+        Kind::Hello => Hello::decode(body).map(FirstFrame::Hello),
+        Kind::Enquiry => Some(FirstFrame::Enquiry(body)),
         Kind::Reject | Kind::Message | Kind::Answer => None,
     };
     greeting.ok_or_else(|| "what it says is not a peer's greeting".into())
@@ -220,11 +220,11 @@ impl<M: Send + 'static> Acceptor<M> {
         let greeted = timeout(HELLO_TIMEOUT, greet(&mut stream, &mut buffer)).await;
         let greeting = greeted.unwrap_or_else(|_| Err("it did not say who it is in time".into()));
         let admitted = match greeting {
-            Ok(Greeting::Hello(hello)) => match self.admit(&hello, certificate).await {
+            Ok(FirstFrame::Hello(hello)) => match self.admit(&hello, certificate).await {
                 Ok(permit) => Ok(Admitted::Peer(permit, hello)),
                 Err(objection) => Err(objection),
             },
-            Ok(Greeting::Enquiry(question)) => Ok(Admitted::Enquirer(question)),
+            Ok(FirstFrame::Enquiry(question)) => Ok(Admitted::Enquirer(question)),
             Err(objection) => Err(objection),
         };
         match admitted {

@@ -33,7 +33,7 @@ use super::high_water_mark::HighWaterMark;
 use super::options::LogOptions;
 use super::pool::{Pool, write_zeros};
 use super::record::{self, ALIGNMENT, Found, Kind, Sequence};
-use super::segment::{HEADER_BYTES, HIGH_WATER_MARK_NAME, Header, Index, Name, Place};
+use super::segment::{HEADER_BYTES, HIGH_WATER_MARK_NAME, Header, Index, Intact, Name};
 use crate::mutant::Mutant;
 use crate::vfs::{Vfs, VfsFile};
 
@@ -110,7 +110,7 @@ pub(super) fn recover<V: Vfs>(
         // The segment in use is never released: where there are free files there was a log.
         let gone = high_water_mark.noted().or(listing.free.first().map(|index| index.next()));
         if let Some(index) = gone {
-            let place = Place { readable_from: None, sequence: Sequence(1) };
+            let place = Intact { readable_from: None, sequence: Sequence(1) };
             return Err(missing(dir, index, place));
         }
         // The very first segment was being made.
@@ -213,7 +213,7 @@ impl<F: VfsFile> Segment<F> {
         options: &LogOptions,
         previous: Option<&Self>,
     ) -> Result<Self> {
-        let nothing = Place { readable_from: None, sequence: Sequence(1) };
+        let nothing = Intact { readable_from: None, sequence: Sequence(1) };
         let place = previous.map_or(nothing, Self::place);
         if let Some(previous) = previous
             && previous.header.index.next() != index
@@ -296,8 +296,8 @@ impl<F: VfsFile> Segment<F> {
     }
 
     /// Where the log is whole up to, as far as this segment goes.
-    fn place(&self) -> Place {
-        Place { readable_from: Some(self.log_first), sequence: self.next }
+    fn place(&self) -> Intact {
+        Intact { readable_from: Some(self.log_first), sequence: self.next }
     }
 
     fn hand_over(&self, on_record: &mut dyn FnMut(Sequence, Bytes)) {
@@ -348,8 +348,8 @@ impl<F: VfsFile> Segment<F> {
     }
 }
 
-fn missing(dir: &Path, index: Index, place: Place) -> LogError {
-    let Place { readable_from, sequence } = place;
+fn missing(dir: &Path, index: Index, place: Intact) -> LogError {
+    let Intact { readable_from, sequence } = place;
     LogError::Missing { file: index.path(dir), sequence, readable_from }
 }
 

@@ -103,7 +103,7 @@ fn is_preparing(name: &str) -> bool {
 
 /// How much of the log is known to be whole.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct Intact {
     /// The first record of all; none if that is not known.
     pub(super) readable_from: Option<Sequence>,
     /// The first record that is not known to be whole.
@@ -141,7 +141,7 @@ impl Header {
     pub(super) fn decode(
         file: &Path,
         bytes: &[u8],
-        (log_id, index, place): (LogId, Index, Place),
+        (log_id, index, place): (LogId, Index, Intact),
     ) -> Result<Self> {
         let corrupt = |offset: u64, what: &str| LogError::Corrupt {
             file: file.to_owned(),
@@ -220,8 +220,8 @@ mod tests {
         epoch: Epoch(6),
         capacity: HEADER_BYTES,
     };
-    const PLACE: Place = Place { readable_from: None, sequence: Sequence(40) };
-    const EXPECTED: (LogId, Index, Place) = (LogId(5), Index(2), PLACE);
+    const PLACE: Intact = Intact { readable_from: None, sequence: Sequence(40) };
+    const EXPECTED: (LogId, Index, Intact) = (LogId(5), Index(2), PLACE);
 
     #[test]
     fn a_header_is_read_as_it_was_written() {

@@ -48,7 +48,7 @@ pub fn run(detour: Detour, mutants: Mutants, seed: u64) -> Result<(), Failure> {
 
 /// Who plays which part.
 #[derive(Clone, Copy)]
-struct Cast {
+struct Roles {
     shard: GroupId,
     /// It leads root, and has no replica of the shard.
     root: NodeId,
@@ -64,7 +64,7 @@ struct Script {
     step: u32,
     /// How often this step has been tried.
     looks: u32,
-    cast: Option<Cast>,
+    cast: Option<Roles>,
     read: Option<RequestId>,
     is_read: bool,
 }
@@ -74,7 +74,7 @@ fn slow(clients: &mut Clients<'_, Node>, one: NodeId, other: NodeId, by: Duratio
 }
 
 /// The parts, once the shard has a leader and root's leader has no replica of it.
-fn cast(clients: &mut Clients<'_, Node>) -> Option<Cast> {
+fn cast(clients: &mut Clients<'_, Node>) -> Option<Roles> {
     let cluster = clients.cluster();
     let shard = operator::directory(&cluster).ranges().first()?.clone();
     let (with, without): (Vec<NodeId>, Vec<NodeId>) =
@@ -91,7 +91,7 @@ fn cast(clients: &mut Clients<'_, Node>) -> Option<Cast> {
         return None;
     }
     let other = with.into_iter().find(|node| *node != from);
-    is_settled.then_some(Cast { shard: shard.group(), root, from, to, other })
+    is_settled.then_some(Roles { shard: shard.group(), root, from, to, other })
 }
 
 impl Script {
@@ -108,7 +108,7 @@ impl Script {
                 .map(|()| RequestBody::Ranges(RangesRequest::Begin { shards: 1, replicas }))?,
             2 => {
                 after(3)?;
-                let Cast { shard, from, to, .. } = *self.cast.insert(cast(clients)?);
+                let Roles { shard, from, to, .. } = *self.cast.insert(cast(clients)?);
                 RequestBody::MoveReplica { group: shard, from, to }
             }
             _ => return self.disturb(self.cast?, waited, clients),
@@ -118,11 +118,11 @@ impl Script {
 
     fn disturb(
         &mut self,
-        cast: Cast,
+        cast: Roles,
         waited: Duration,
         clients: &mut Clients<'_, Node>,
     ) -> Option<()> {
-        let Cast { shard, root, from, to, other } = cast;
+        let Roles { shard, root, from, to, other } = cast;
         let cluster = clients.cluster();
         let knows_of_a_move =
             |node| cluster.state(node).is_some_and(|it| it.directory().ranges()[0].is_moving());

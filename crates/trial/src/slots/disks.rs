@@ -19,7 +19,7 @@ pub(crate) struct Disks(Rc<RefCell<Places>>);
 /// What is on them.
 #[derive(Default)]
 struct Places {
-    by_group: BTreeMap<GroupId, Place>,
+    by_group: BTreeMap<GroupId, ReplicaDisk>,
     /// The version of the directory that was followed last.
     followed: u64,
     /// Whether the node has since said that it follows an older one.
@@ -28,7 +28,7 @@ struct Places {
 
 /// Where a replica of a group lies, if there is one.
 #[derive(Clone, Default)]
-struct Place {
+struct ReplicaDisk {
     disk: Option<MemoryDisk>,
     has_mark: bool,
     /// Whether its engine was made in this run of the node, and has not been asked for since.
@@ -53,7 +53,7 @@ impl Disks {
         engine.flush();
         engine.poll().expect("memory can be written");
         let disks = Disks::default();
-        let place = Place { disk: Some(root), ..Place::default() };
+        let place = ReplicaDisk { disk: Some(root), ..ReplicaDisk::default() };
         disks.0.borrow_mut().by_group.insert(DEFAULT_GROUP, place);
         disks
     }
@@ -67,7 +67,7 @@ impl Disks {
     pub(crate) fn base(&self) -> Durable {
         let mut disks = self.0.borrow_mut();
         disks.by_group.values_mut().for_each(|place| place.is_made = false);
-        let open = |(group, place): (&GroupId, &Place)| {
+        let open = |(group, place): (&GroupId, &ReplicaDisk)| {
             Some((*group, MemoryEngine::open(place.disk.clone()?)))
         };
         Durable::new(disks.by_group.iter().filter_map(open).collect()).with_trees(self.clone())
@@ -96,7 +96,10 @@ impl Trees<MemoryEngine> for Disks {
 
     fn remove(&mut self, group: GroupId, _: MemoryEngine) {
         assert!(!self.0.borrow().is_behind, "an old directory takes a replica away");
-        self.0.borrow_mut().by_group.insert(group, Place { has_mark: true, ..Place::default() });
+        self.0
+            .borrow_mut()
+            .by_group
+            .insert(group, ReplicaDisk { has_mark: true, ..ReplicaDisk::default() });
     }
 
     fn has_mark(&self, group: GroupId) -> bool {

@@ -87,20 +87,20 @@ impl<'a, D> Known<'a, D> {
 
 /// What has happened.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct History<D> {
+pub(crate) struct Observed<D> {
     /// Every update, by its replica and its number there.
     updates: BTreeMap<Dot, Update<D>>,
     /// How many updates of each replica its clients were told are done.
     answered: BTreeMap<NodeId, u64>,
 }
 
-impl<D> Default for History<D> {
+impl<D> Default for Observed<D> {
     fn default() -> Self {
-        History { updates: BTreeMap::new(), answered: BTreeMap::new() }
+        Observed { updates: BTreeMap::new(), answered: BTreeMap::new() }
     }
 }
 
-impl<D> History<D> {
+impl<D> Observed<D> {
     /// A client was told that an update of this replica is done.
     pub(super) fn answer(&mut self, node: NodeId) {
         *self.answered.entry(node).or_default() += 1;
@@ -145,7 +145,7 @@ impl<T: Object> Carries for Replica<T> {
 pub(super) fn judge_replicas<P: Carries>(
     members: &Members<'_, P>,
     moved: NodeId,
-    history: &mut History<P::Done>,
+    history: &mut Observed<P::Done>,
     judge: impl FnOnce(&P::Object, &Known<'_, P::Done>) -> Result<(), Broken>,
 ) -> Result<(), Broken> {
     let Some(replica) = members.state(moved) else { return Ok(()) };
@@ -220,7 +220,7 @@ impl<E: Harness<Protocol: Carries>> Due<E> {
 
 impl<T: Kind> Harness for Replicated<T> {
     type Protocol = Replica<T>;
-    type Facts = History<T::Done>;
+    type Facts = Observed<T::Done>;
 
     const ABOUT: About = T::ABOUT;
 

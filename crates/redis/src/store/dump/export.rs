@@ -18,7 +18,7 @@ use crate::store::named::{name_in, score_in};
 
 /// After how many elements or bytes a page ends.
 #[derive(Clone, Copy)]
-pub(in crate::store) struct Room {
+pub(in crate::store) struct PageLimit {
     elements: usize,
     bytes: usize,
 }
@@ -31,7 +31,7 @@ pub(in crate::store) struct Page {
     pub(in crate::store) next: Option<Bytes>,
 }
 
-impl Room {
+impl PageLimit {
     pub(in crate::store) fn is_filled_by(self, elements: usize, bytes: usize) -> bool {
         elements >= self.elements || bytes >= self.bytes
     }
@@ -54,7 +54,7 @@ impl<E: Engine> Store<E> {
         if elements.as_ref().is_some_and(|elements| elements.length > ELEMENTS_MAX) {
             return Err(Refusal::TooManyElements.into());
         }
-        let room = Room { elements: usize::MAX, bytes: ANSWER_BYTES_MAX };
+        let room = PageLimit { elements: usize::MAX, bytes: ANSWER_BYTES_MAX };
         match self.export_page(now, key, elements.as_ref(), &[], room)? {
             Page { next: Some(_), .. } => Err(Refusal::AnswerTooLong.into()),
             page => page.payload(),
@@ -64,7 +64,7 @@ impl<E: Engine> Store<E> {
     pub(super) fn export_part(&self, now: UnixMillis, key: &Bytes, from: &[u8]) -> Outcome {
         let Some(value) = self.live(now, key)? else { return Ok(Reply::Missing) };
         let elements = Elements::of(key, &value)?.map(|it| self.seen_at(now, it)).transpose()?;
-        let room = Room { elements: PART_ELEMENTS, bytes: PART_BYTES };
+        let room = PageLimit { elements: PART_ELEMENTS, bytes: PART_BYTES };
         let page = self.export_page(now, key, elements.as_ref(), from, room)?;
         let (id, version) = elements.map_or((0, 0), |elements| (elements.id, elements.version));
         Ok(Reply::List(vec![
@@ -82,7 +82,7 @@ impl<E: Engine> Store<E> {
         key: &Bytes,
         value: Option<&Elements>,
         from: &[u8],
-        room: Room,
+        room: PageLimit,
     ) -> Outcome<Page> {
         let Some(value) = value.filter(|value| value.kind != Kind::String) else {
             let Reply::Value(text) = self.read_string(now, &Command::Get { key: key.clone() })?

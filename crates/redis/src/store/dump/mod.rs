@@ -11,7 +11,7 @@ use super::elements::{Elements, Outcome};
 use crate::command::UnixMillis;
 use crate::dump::Dump;
 use crate::reply::{Refusal, Reply};
-pub(super) use export::{Page, Room};
+pub(super) use export::{Page, PageLimit};
 
 impl<E: Engine> Store<E> {
     pub(super) fn read_dump(&self, now: UnixMillis, command: &Dump) -> Outcome {

@@ -17,7 +17,7 @@ use quorate_engine::{Engine, EngineError};
 
 use crate::slot::Slot;
 use crate::store::elements::Elements;
-use crate::store::layout::{self, Place, damaged};
+use crate::store::layout::{self, RecordKind, damaged};
 use crate::store::value::Value;
 use crate::store::{Store, map};
 
@@ -54,15 +54,15 @@ impl<E: Engine> Store<E> {
                 Ok::<_, EngineError>(weight(key, after) - weight(key, before()?.as_ref()))
             };
             match layout::place(key)? {
-                Place::Value(position, _) => {
+                RecordKind::Value(position, _) => {
                     *growth.slots.entry(position.slot()).or_default() += difference()?;
                 }
-                Place::Size(slot, id) => {
+                RecordKind::Size(slot, id) => {
                     dropped.insert((slot, id));
                     let bytes = growth.slots.entry(slot).or_default();
                     *bytes = bytes.saturating_sub_unsigned(size_in(before()?)?);
                 }
-                Place::Element(slot, id) if !dropped.contains(&(slot, id)) => {
+                RecordKind::Element(slot, id) if !dropped.contains(&(slot, id)) => {
                     *growth.values.entry((slot, id)).or_default() += difference()?;
                 }
                 _ => {}
@@ -101,11 +101,11 @@ impl<E: Engine> Store<E> {
             let bytes = weight(&key, Some(&record));
             passed_bytes += bytes;
             match layout::place(&key)? {
-                Place::Value(position, _) => {
+                RecordKind::Value(position, _) => {
                     *growth.slots.entry(position.slot()).or_default() += bytes;
                 }
-                Place::Size(..) => old_sizes.push(key),
-                Place::Element(slot, id) if !self.garbage.has(slot, id) => {
+                RecordKind::Size(..) => old_sizes.push(key),
+                RecordKind::Element(slot, id) if !self.garbage.has(slot, id) => {
                     *growth.values.entry((slot, id)).or_default() += bytes;
                 }
                 _ => {}

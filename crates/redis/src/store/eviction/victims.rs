@@ -16,7 +16,7 @@ use super::accesses::Accesses;
 use crate::command::UnixMillis;
 use crate::eviction::Policy;
 use crate::slot::{Position, Slot, SlotRange};
-use crate::store::layout::{self, Place};
+use crate::store::layout::{self, RecordKind};
 use crate::store::random::Random;
 use crate::store::value::Value;
 use crate::store::{Store, map};
@@ -282,7 +282,8 @@ impl<'a, E: Engine> Search<'a, E> {
         for record in records {
             let (raw, _) = record?;
             is_empty = false;
-            let (Place::Value(_, key) | Place::Deadline(_, key)) = layout::place(&raw)? else {
+            let (RecordKind::Value(_, key) | RecordKind::Deadline(_, key)) = layout::place(&raw)?
+            else {
                 continue;
             };
             if let Some(value) = self.candidate(&key)? {

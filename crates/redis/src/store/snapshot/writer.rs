@@ -5,7 +5,7 @@ use quorate_engine::{Engine, Import, KEY_BYTES_MAX};
 
 use super::{CHECKSUM_BYTES, HEAD_BYTES, SNAPSHOT_FORMAT, SnapshotError, SnapshotInfo};
 use crate::command::VALUE_BYTES_MAX;
-use crate::store::layout::{META_KEY, Place, place};
+use crate::store::layout::{META_KEY, RecordKind, place};
 use crate::store::meta::Meta;
 use crate::store::value::Value;
 
@@ -160,12 +160,12 @@ impl<E: Engine> SnapshotWriter<E> {
             return Err(self.inconsistent("its records are not in order"));
         }
         let slot = match place(key)? {
-            Place::Count(slot) if matches!(value.len(), 8 | 9 | 17) => slot,
-            Place::Size(slot, _) if value.len() == 8 => slot,
-            Place::Dropped(slot, _) | Place::Element(slot, _) => slot,
-            Place::Import(slot) => slot,
-            Place::Deadline(_, key) => crate::Slot::of(&key),
-            Place::Value(position, _) => {
+            RecordKind::Count(slot) if matches!(value.len(), 8 | 9 | 17) => slot,
+            RecordKind::Size(slot, _) if value.len() == 8 => slot,
+            RecordKind::Dropped(slot, _) | RecordKind::Element(slot, _) => slot,
+            RecordKind::Import(slot) => slot,
+            RecordKind::Deadline(_, key) => crate::Slot::of(&key),
+            RecordKind::Value(position, _) => {
                 Value::decode(value.clone())?;
                 position.slot()
             }

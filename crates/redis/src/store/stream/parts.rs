@@ -10,7 +10,7 @@ use super::records::{Head, PendingRecord, State, decode_entry, encode_entry};
 use crate::command::UnixMillis;
 use crate::reply::{Refusal, Reply};
 use crate::store::Store;
-use crate::store::dump::{Page, Room};
+use crate::store::dump::{Page, PageLimit};
 use crate::store::elements::{Elements, Outcome};
 use crate::stream::{GroupPosition, Id};
 
@@ -20,7 +20,7 @@ impl<E: Engine> Store<E> {
         &self,
         elements: &Elements,
         from: &[u8],
-        room: Room,
+        room: PageLimit,
     ) -> Outcome<Page> {
         let stream = self.load_stream(elements.clone())?;
         let from = from.try_into().map_or(Id::ZERO, Id::from_be_bytes);

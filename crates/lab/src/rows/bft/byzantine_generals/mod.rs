@@ -12,7 +12,7 @@ use quorate_protocols::bft::byzantine_generals::{
 };
 
 use crate::about::{About, Claim, Parameter, about, mutants};
-use crate::curve::{Curve, Line, Points};
+use crate::curve::{Curve, Points, Series};
 use crate::drawn::{Allowed, Crashes};
 use crate::harness::{Broken, Eventually, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
@@ -46,8 +46,8 @@ const CURVES: &[Curve] = &[
         measure: "reports",
         y: "reports",
         lines: &[
-            Line { label: "oral messages", setup: "nodes=7&traitors=0" },
-            Line { label: "signed messages", setup: "nodes=7&traitors=0&signed=1" },
+            Series { label: "oral messages", setup: "nodes=7&traitors=0" },
+            Series { label: "signed messages", setup: "nodes=7&traitors=0&signed=1" },
         ],
         seeds: 2,
         holds: as_in_the_header,
@@ -60,7 +60,7 @@ const CURVES: &[Curve] = &[
         values: &[4, 7, 10],
         measure: "messages",
         y: "messages",
-        lines: &[Line { label: "m = 2", setup: "m=2&traitors=0&delay=10-10" }],
+        lines: &[Series { label: "m = 2", setup: "m=2&traitors=0&delay=10-10" }],
         seeds: 2,
         holds: |lines| match lines.iter().flatten().all(|(n, y)| *y == (n - 1.0) * (2.0 * n - 3.0))
         {

@@ -10,7 +10,7 @@ use quorate_protocols::bft::common_coin::{Bit, CommonCoin, Config, Message, Tact
 use quorate_sim::Rng;
 
 use crate::about::{About, Claim, Parameter, about, mutants};
-use crate::curve::{Curve, Line, Points};
+use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
 use crate::harness::{Broken, Eventually, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
@@ -87,7 +87,7 @@ const CURVES: &[Curve] = &[
         values: &[4, 7, 10],
         measure: "rounds",
         y: "rounds until all have decided",
-        lines: &[Line { label: "one Byzantine node", setup: "lasts=10" }],
+        lines: &[Series { label: "one Byzantine node", setup: "lasts=10" }],
         seeds: 30,
         holds: rounds_are_few,
     },
@@ -99,7 +99,7 @@ const CURVES: &[Curve] = &[
         values: &[4, 7, 10],
         measure: "messages",
         y: "messages",
-        lines: &[Line {
+        lines: &[Series {
             label: "all nodes are correct",
             setup: "liars=0&inputs=0&coins=0&last=1&delay=10-10&lasts=10",
         }],

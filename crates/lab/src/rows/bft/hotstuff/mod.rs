@@ -13,7 +13,7 @@ use quorate_protocols::bft::hotstuff::{
 
 use super::coalition::{Coalition, FIRST_LIAR};
 use crate::about::{About, Claim, Parameter, about, mutants};
-use crate::curve::{Curve, Line, Points};
+use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
 use crate::harness::{Asking, Broken, Eventually, Goal, Harness, Members, Moment, Scope};
 use crate::portrayal::Portrayal;
@@ -68,8 +68,8 @@ const CURVES: &[Curve] = &[
         measure: "messages",
         y: "messages",
         lines: &[
-            Line { label: "correct leader", setup: "asks=n2@0&lasts=100" },
-            Line { label: "dead leader", setup: "asks=n2@0&lasts=700&faults=crash:n1@0+700" },
+            Series { label: "correct leader", setup: "asks=n2@0&lasts=100" },
+            Series { label: "dead leader", setup: "asks=n2@0&lasts=700&faults=crash:n1@0+700" },
         ],
         seeds: 3,
         holds: is_linear,
@@ -83,8 +83,8 @@ const CURVES: &[Curve] = &[
         measure: "settled_ms",
         y: "until all have executed, ms",
         lines: &[
-            Line { label: "timeout 250 ms", setup: "requests=1&lasts=400" },
-            Line { label: "timeout 10 s", setup: "requests=1&lasts=400&timeout=10000" },
+            Series { label: "timeout 250 ms", setup: "requests=1&lasts=400" },
+            Series { label: "timeout 10 s", setup: "requests=1&lasts=400&timeout=10000" },
         ],
         seeds: 3,
         holds: |lines| match lines.iter().flatten().find(|(x, y)| (y / x).round() != 7.0) {

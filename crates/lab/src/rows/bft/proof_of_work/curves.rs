@@ -1,6 +1,6 @@
 //! What attacks achieve, measured beside the formulas. Throughout, q is the attacker's share of the hash power, and z the depth.
 
-use crate::curve::{Curve, Line};
+use crate::curve::{Curve, Series};
 
 /// The races for each point.
 const RACES: u64 = 2_000;
@@ -29,11 +29,11 @@ pub(super) const CURVES: &[Curve] = &[
         measure: "reversed",
         y: "probability of reversal",
         lines: &[
-            Line { label: "30 %, measured", setup: race!("share=30") },
-            Line { label: "30 %, exact", setup: formula!("share=30&formula=2") },
-            Line { label: "30 %, Nakamoto", setup: formula!("share=30&formula=1") },
-            Line { label: "10 %, measured", setup: race!("share=10") },
-            Line { label: "10 %, Nakamoto", setup: formula!("share=10&formula=1") },
+            Series { label: "30 %, measured", setup: race!("share=30") },
+            Series { label: "30 %, exact", setup: formula!("share=30&formula=2") },
+            Series { label: "30 %, Nakamoto", setup: formula!("share=30&formula=1") },
+            Series { label: "10 %, measured", setup: race!("share=10") },
+            Series { label: "10 %, Nakamoto", setup: formula!("share=10&formula=1") },
         ],
         seeds: RACES,
         holds: |lines| {
@@ -56,9 +56,9 @@ pub(super) const CURVES: &[Curve] = &[
         measure: "reversed",
         y: "probability of reversal",
         lines: &[
-            Line { label: "measured", setup: race!("confirmations=6") },
-            Line { label: "exact", setup: formula!("confirmations=6&formula=2") },
-            Line { label: "Nakamoto", setup: formula!("confirmations=6&formula=1") },
+            Series { label: "measured", setup: race!("confirmations=6") },
+            Series { label: "exact", setup: formula!("confirmations=6&formula=2") },
+            Series { label: "Nakamoto", setup: formula!("confirmations=6&formula=1") },
         ],
         seeds: RACES,
         holds: |lines| is_near(&lines[0], &lines[1], sampling_error),
@@ -72,12 +72,12 @@ pub(super) const CURVES: &[Curve] = &[
         measure: "revenue",
         y: "share of the blocks",
         lines: &[
-            Line {
+            Series {
                 label: "measured",
                 setup: "nodes=2&attack=2&difficulty=10&lasts=0&patience=3600000&blocks=1000",
             },
-            Line { label: "Eyal and Sirer", setup: formula!("formula=2") },
-            Line { label: "honest mining", setup: formula!("formula=1") },
+            Series { label: "Eyal and Sirer", setup: formula!("formula=2") },
+            Series { label: "honest mining", setup: formula!("formula=1") },
         ],
         seeds: 20,
         holds: |lines| is_near(&lines[0], &lines[1], |_| 0.04),
@@ -90,7 +90,7 @@ pub(super) const CURVES: &[Curve] = &[
         values: &[100, 300, 1_000],
         measure: "revenue",
         y: "share of the blocks",
-        lines: &[Line {
+        lines: &[Series {
             label: "measured",
             setup: "nodes=2&attack=2&share=45&difficulty=10&lasts=0&patience=3600000",
         }],

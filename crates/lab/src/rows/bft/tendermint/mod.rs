@@ -13,7 +13,7 @@ use quorate_protocols::bft::tendermint::{
 
 use super::coalition::{Coalition, FIRST_LIAR, FORKS};
 use crate::about::{About, Claim, Parameter, about, mutants};
-use crate::curve::{Curve, Line};
+use crate::curve::{Curve, Series};
 use crate::drawn::Allowed;
 use crate::harness::{Broken, Eventually, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
@@ -163,7 +163,7 @@ impl Harness for OneHeight {
             values: &[4, 7, 10, 16],
             measure: "messages",
             y: "messages",
-            lines: &[Line { label: "correct proposer", setup: "liars=0&delay=10-10&lasts=40" }],
+            lines: &[Series { label: "correct proposer", setup: "liars=0&delay=10-10&lasts=40" }],
             seeds: 2,
             holds: |lines| match lines[0]
                 .iter()

@@ -9,7 +9,7 @@ use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::broadcast::bracha_broadcast::{self, Config, Repeat, Value};
 
 use crate::about::{About, Claim, Parameter, about, mutants};
-use crate::curve::{Curve, Line};
+use crate::curve::{Curve, Series};
 use crate::drawn::Allowed;
 use crate::harness::{Broken, Eventually, Goal, Harness, Members, Moment, Scope};
 use crate::portrayal::Portrayal;
@@ -145,7 +145,7 @@ impl Harness for Bracha {
             values: &[4, 7, 10, 13],
             measure: "messages",
             y: "messages",
-            lines: &[Line { label: "all nodes are correct", setup: "liars=0" }],
+            lines: &[Series { label: "all nodes are correct", setup: "liars=0" }],
             seeds: 5,
             holds: |lines| {
                 let mut points = lines.iter().flatten();

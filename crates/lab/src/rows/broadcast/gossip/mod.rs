@@ -10,7 +10,7 @@ use quorate_explore::Bounds;
 use quorate_protocols::broadcast::gossip::{self, Config, Round, Rumour, Way};
 
 use crate::about::{About, Claim, Parameter, about, mutants};
-use crate::curve::{Curve, Line, Points};
+use crate::curve::{Curve, Points, Series};
 use crate::drawn::{Allowed, Crashes};
 use crate::harness::{Broken, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
@@ -49,11 +49,11 @@ const GOALS: &[Goal<Gossip>] = &[("every node knows the rumour", |cluster| {
 /// From ten nodes to a thousand.
 const SIZES: &[i64] = &[10, 32, 100, 320, 1000];
 
-const WAYS: &[Line] = &[
-    Line { label: "push", setup: "way=0&lasts=0" },
-    Line { label: "pull", setup: "way=1&lasts=0" },
-    Line { label: "push and pull", setup: "way=2&lasts=0" },
-    Line { label: "push, a fifth is lost", setup: "way=0&loss=20&lasts=1500" },
+const WAYS: &[Series] = &[
+    Series { label: "push", setup: "way=0&lasts=0" },
+    Series { label: "pull", setup: "way=1&lasts=0" },
+    Series { label: "push and pull", setup: "way=2&lasts=0" },
+    Series { label: "push, a fifth is lost", setup: "way=0&loss=20&lasts=1500" },
 ];
 
 /// From ten nodes to a thousand, which is a hundred times as many, and not quite seven doublings, the rounds grow by some for

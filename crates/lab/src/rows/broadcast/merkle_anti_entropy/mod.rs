@@ -9,7 +9,7 @@ use quorate_explore::Bounds;
 use quorate_protocols::broadcast::merkle_anti_entropy::{Config, Key, MerkleReplica, Round, Stamp};
 
 use crate::about::{About, Claim, Parameter, about, mutants};
-use crate::curve::{Curve, Line};
+use crate::curve::{Curve, Series};
 use crate::drawn::Allowed;
 use crate::harness::{Broken, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
@@ -109,8 +109,8 @@ impl Harness for Merkle {
                 measure: "bytes",
                 y: "bytes",
                 lines: &[
-                    Line { label: "1 key differs", setup: TWO },
-                    Line { label: "8 keys differ", setup: TWO_8 },
+                    Series { label: "1 key differs", setup: TWO },
+                    Series { label: "8 keys differ", setup: TWO_8 },
                 ],
                 seeds: 3,
                 holds: |lines| {
@@ -137,8 +137,8 @@ impl Harness for Merkle {
                 measure: "bytes",
                 y: "bytes",
                 lines: &[
-                    Line { label: "65,536 keys", setup: TWO },
-                    Line { label: "half of them stored", setup: TWO_STORED },
+                    Series { label: "65,536 keys", setup: TWO },
+                    Series { label: "half of them stored", setup: TWO_STORED },
                 ],
                 seeds: 1,
                 holds: |lines| {

@@ -2,7 +2,7 @@
 
 use quorate_core::{Input, NodeId, Protocol};
 use quorate_protocols::broadcast::merkle_anti_entropy::{
-    Digest, Entry, Key, MerkleReplica, Message, Place, Round,
+    Digest, Entry, Key, MerkleReplica, Message, Round, TreeIndex,
 };
 use quorate_sim::Describe;
 use quorate_trace::Fact;
@@ -65,7 +65,11 @@ fn tell(moved: &Moved<'_, MerkleReplica>) -> Option<String> {
     })
 }
 
-fn compared(moved: &Moved<'_, MerkleReplica>, from: NodeId, theirs: &[(Place, Digest)]) -> String {
+fn compared(
+    moved: &Moved<'_, MerkleReplica>,
+    from: NodeId,
+    theirs: &[(TreeIndex, Digest)],
+) -> String {
     let me = moved.node;
     if moved.after.bytes() == moved.before.bytes() {
         return format!("{me} has the same digests as {from}, so all below them is the same, too.");

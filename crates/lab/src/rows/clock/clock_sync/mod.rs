@@ -11,7 +11,7 @@ use quorate_protocols::clock::clock_sync::{Clock, Config, Micros, Sync, Timer, W
 use quorate_sim::Rng;
 
 use crate::about::{About, Claim, Parameter, about, mutants};
-use crate::curve::{Curve, Line, Points};
+use crate::curve::{Curve, Points, Series};
 use crate::drawn::{Allowed, Crashes};
 use crate::harness::{Broken, Eventually, Goal, Harness, Members, Moment, Scope};
 use crate::portrayal::Portrayal;
@@ -181,9 +181,9 @@ impl Harness for Synchronisation {
             measure: "spread_ms",
             y: "furthest apart, ms",
             lines: &[
-                Line { label: "Cristian", setup: "way=0&requests=20&lasts=1500&delay=1-40" },
-                Line { label: "Berkeley", setup: "way=1&requests=20&lasts=1500&delay=1-40" },
-                Line { label: "filter", setup: "way=2&requests=20&lasts=1500&delay=1-40" },
+                Series { label: "Cristian", setup: "way=0&requests=20&lasts=1500&delay=1-40" },
+                Series { label: "Berkeley", setup: "way=1&requests=20&lasts=1500&delay=1-40" },
+                Series { label: "filter", setup: "way=2&requests=20&lasts=1500&delay=1-40" },
             ],
             seeds: 20,
             holds: stays_close,

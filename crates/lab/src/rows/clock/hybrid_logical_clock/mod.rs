@@ -12,7 +12,7 @@ use quorate_protocols::clock::hybrid_logical_clock::{
 
 use super::{JUDGED, others};
 use crate::about::{About, Claim, Parameter, about, mutants};
-use crate::curve::{Curve, Line, Points};
+use crate::curve::{Curve, Points, Series};
 use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
 use crate::scenario::scenarios;
@@ -161,7 +161,7 @@ impl Harness for HybridClock {
                 values: &[0, 5, 10, 20, 40],
                 measure: "lead_ms",
                 y: "lead, ms",
-                lines: &[Line {
+                lines: &[Series {
                     label: "hybrid",
                     setup: "requests=60&lasts=200&delay=1-3&sets_back=0",
                 }],
@@ -177,8 +177,8 @@ impl Harness for HybridClock {
                 measure: "lead_ms",
                 y: "lead, ms",
                 lines: &[
-                    Line { label: "hybrid", setup: "lasts=200&delay=1-3&sets_back=0&judged=0" },
-                    Line {
+                    Series { label: "hybrid", setup: "lasts=200&delay=1-3&sets_back=0&judged=0" },
+                    Series {
                         label: "counts in the physical part",
                         setup: "lasts=200&delay=1-3&sets_back=0&judged=0&mutant=counts_in_the_physical_part",
                     },

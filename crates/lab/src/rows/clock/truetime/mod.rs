@@ -12,7 +12,7 @@ use quorate_protocols::clock::truetime::{self, Begin, Config, Moment, Timer};
 use super::others;
 use super::uncertainty::{self, EPSILON, FAST, MORNING_MS, WITHIN, WORST, are_too_far_apart};
 use crate::about::{About, Claim, Parameter, about, mutants};
-use crate::curve::{Curve, Line, Points};
+use crate::curve::{Curve, Points, Series};
 use crate::drawn::{Allowed, Crashes};
 use crate::harness::{Broken, Eventually, Goal, Harness, Members, Scope, each_node};
 use crate::portrayal::Portrayal;
@@ -135,8 +135,8 @@ impl Harness for TrueTime {
             measure: "latency_ms",
             y: "latency, ms",
             lines: &[
-                Line { label: "5 ms to a copy", setup: "requests=5&lasts=300&delay=5-5" },
-                Line { label: "20 ms to a copy", setup: "requests=5&lasts=300&delay=20-20" },
+                Series { label: "5 ms to a copy", setup: "requests=5&lasts=300&delay=5-5" },
+                Series { label: "20 ms to a copy", setup: "requests=5&lasts=300&delay=20-20" },
             ],
             seeds: 5,
             holds: is_the_longer_of_both,

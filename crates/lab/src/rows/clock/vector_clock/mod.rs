@@ -8,7 +8,7 @@ use quorate_protocols::clock::vector_clock::{self, Config, Event, Say};
 
 use super::{JUDGED, others};
 use crate::about::{About, Claim, Parameter, about, mutants};
-use crate::curve::{Curve, Line, Points};
+use crate::curve::{Curve, Points, Series};
 use crate::harness::{Broken, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
 use crate::scenario::scenarios;
@@ -106,7 +106,10 @@ impl Harness for VectorClock {
             values: &[1, 2, 3, 4, 5],
             measure: "told_apart",
             y: "concurrent pairs known as such, %",
-            lines: &[Line { label: "five nodes", setup: "nodes=5&requests=10&lasts=100&judged=0" }],
+            lines: &[Series {
+                label: "five nodes",
+                setup: "nodes=5&requests=10&lasts=100&judged=0",
+            }],
             seeds: 20,
             holds: grows_to_all,
         }],

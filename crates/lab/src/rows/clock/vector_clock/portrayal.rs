@@ -1,7 +1,7 @@
 //! A chat with vector clocks in plain sentences, and its members as they are drawn.
 
 use quorate_core::Input;
-use quorate_protocols::clock::vector_clock::{Line, Message, Vector, VectorClock};
+use quorate_protocols::clock::vector_clock::{ChatLine, Message, Vector, VectorClock};
 use quorate_sim::Describe;
 use quorate_trace::{Entry, Fact, Label};
 
@@ -41,7 +41,7 @@ fn draw(node: &VectorClock) -> Vec<Fact> {
 }
 
 /// The lines that were said neither before nor after another.
-fn concurrent(node: &VectorClock, line: Line, said: &Vector) -> Vec<Line> {
+fn concurrent(node: &VectorClock, line: ChatLine, said: &Vector) -> Vec<ChatLine> {
     let others = node.lines().into_iter().filter(|(other, _)| *other != line);
     others.filter(|(_, other)| other.is_concurrent_with(said)).map(|(other, _)| other).collect()
 }

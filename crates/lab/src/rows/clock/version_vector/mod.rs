@@ -8,7 +8,7 @@ use quorate_protocols::clock::version_vector::{Config, Node, Replica, Request, T
 
 use super::JUDGED;
 use crate::about::{About, Claim, Parameter, about, mutants};
-use crate::curve::{Curve, Line, Points};
+use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
 use crate::harness::{Asking, Broken, Eventually, Goal, Harness, Members, Moment, Scope};
 use crate::portrayal::Portrayal;
@@ -159,8 +159,8 @@ impl Harness for VersionVector {
                 measure: "siblings",
                 y: "values side by side",
                 lines: &[
-                    Line { label: "dotted", setup: "nodes=3&replicas=1&reads=0&lasts=8000" },
-                    Line {
+                    Series { label: "dotted", setup: "nodes=3&replicas=1&reads=0&lasts=8000" },
+                    Series {
                         label: "one vector for all",
                         setup: "nodes=3&replicas=1&reads=0&lasts=8000&judged=0&mutant=keeps_what_the_writer_knew",
                     },
@@ -177,8 +177,11 @@ impl Harness for VersionVector {
                 measure: "entries",
                 y: "entries",
                 lines: &[
-                    Line { label: "dotted", setup: "replicas=2&requests=80&lasts=4000" },
-                    Line { label: "of clients", setup: "replicas=2&requests=80&lasts=4000&tags=2" },
+                    Series { label: "dotted", setup: "replicas=2&requests=80&lasts=4000" },
+                    Series {
+                        label: "of clients",
+                        setup: "replicas=2&requests=80&lasts=4000&tags=2",
+                    },
                 ],
                 seeds: 3,
                 holds: dots_are_of_replicas,

@@ -8,7 +8,7 @@ use quorate_protocols::consensus::ben_or::{self, Bit, Phase, Remind, Tie};
 use quorate_protocols::consensus::flp::{Config, Scheduled, Timer};
 
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
-use crate::curve::{Curve, Line, Points};
+use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
 use crate::harness::{Asking, Broken, Eventually, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
@@ -213,8 +213,11 @@ const CURVES: &[Curve] = &[Curve {
     measure: "rounds",
     y: "rounds until decided",
     lines: &[
-        Line { label: "messages as they come", setup: "requests=7&lasts=10" },
-        Line { label: "hostile scheduler", setup: "requests=7&lasts=10&hostile=1&patience=600000" },
+        Series { label: "messages as they come", setup: "requests=7&lasts=10" },
+        Series {
+            label: "hostile scheduler",
+            setup: "requests=7&lasts=10&hostile=1&patience=600000",
+        },
     ],
     seeds: 30,
     holds: rounds_double,

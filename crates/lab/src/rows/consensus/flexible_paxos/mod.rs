@@ -10,7 +10,7 @@ use quorate_protocols::consensus::paxos::{Config, Paxos, Timer, Value};
 
 use super::paxos::{self, Facts};
 use crate::about::{About, Claim, Parameter, about, mutants};
-use crate::curve::{Curve, Line, Points};
+use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
 use crate::harness::{Broken, Eventually, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
@@ -130,11 +130,11 @@ impl Harness for Flexible {
             measure: "settled_ms",
             y: "ms until all know",
             lines: &[
-                Line {
+                Series {
                     label: "phase 1 of all nine",
                     setup: "nodes=9&phase_1=9&requests=1&delay=1-40",
                 },
-                Line {
+                Series {
                     label: "the smallest phase 1 that is safe",
                     setup: "nodes=9&phase_1=0&requests=1&delay=1-40",
                 },

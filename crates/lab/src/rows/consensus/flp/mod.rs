@@ -7,7 +7,7 @@ use quorate_protocols::consensus::flp::{Config, Scheduled};
 
 use super::ben_or::{Decided, HOSTILE, INPUTS, LAST, Vote};
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
-use crate::curve::{Curve, Line, Points};
+use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
 use crate::harness::{Asking, Broken, Eventually, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
@@ -73,11 +73,14 @@ const CURVES: &[Curve] = &[Curve {
     measure: "rounds",
     y: "rounds",
     lines: &[
-        Line {
+        Series {
             label: "hostile",
             setup: "hostile=1&inputs=4&delay=10-10&asks=n1@0,n2@0,n3@0&patience=0",
         },
-        Line { label: "as they come", setup: "inputs=4&delay=1-10&asks=n1@0,n2@0,n3@0&patience=0" },
+        Series {
+            label: "as they come",
+            setup: "inputs=4&delay=1-10&asks=n1@0,n2@0,n3@0&patience=0",
+        },
     ],
     seeds: 8,
     holds: never_ends,

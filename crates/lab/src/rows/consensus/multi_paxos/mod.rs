@@ -11,7 +11,7 @@ use quorate_protocols::consensus::multi_paxos::{
 };
 
 use crate::about::{About, Claim, Parameter, about, mutants};
-use crate::curve::{Curve, Line, Points};
+use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
 use crate::harness::{Asking, Broken, Eventually, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
@@ -173,7 +173,7 @@ impl Harness for Commands {
             values: &[1, 2, 4, 8, 16, 32],
             measure: "messages",
             y: "messages",
-            lines: &[Line {
+            lines: &[Series {
                 label: "one leader, three nodes",
                 setup: "leaders=1&retries=0&lasts=200",
             }],

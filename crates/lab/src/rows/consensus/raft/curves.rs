@@ -1,6 +1,6 @@
 //! How long Raft's elections take.
 
-use crate::curve::{Curve, Line, Points};
+use crate::curve::{Curve, Points, Series};
 
 pub(crate) const CURVES: &[Curve] = &[Curve {
     name: "election_under_loss",
@@ -11,8 +11,8 @@ pub(crate) const CURVES: &[Curve] = &[Curve {
     measure: "settled_ms",
     y: "first leader, ms",
     lines: &[
-        Line { label: "three members", setup: "nodes=3&requests=0&lasts=20000" },
-        Line { label: "five members", setup: "nodes=5&requests=0&lasts=20000" },
+        Series { label: "three members", setup: "nodes=3&requests=0&lasts=20000" },
+        Series { label: "five members", setup: "nodes=5&requests=0&lasts=20000" },
     ],
     seeds: 60,
     holds: loss_costs_attempts,

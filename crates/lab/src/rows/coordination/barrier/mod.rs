@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use quorate_core::{LabMutants, NodeId};
 use quorate_explore::{Bounds, UNBOUNDED};
-use quorate_protocols::coordination::barrier::{self, Config, Door, Place, Timer, Verdict};
+use quorate_protocols::coordination::barrier::{self, Config, Door, Phase, Timer, Verdict};
 
 use crate::about::{About, Claim, Parameter, about, mutants};
 use crate::harness::{
@@ -47,7 +47,7 @@ const GOALS: &[Goal<Barrier>] = &[
 
 /// Whether a node is at a door or inside.
 fn is_waiting(cluster: &Moment<'_, Barrier>, node: usize) -> bool {
-    cluster.state(node).place() != Place::Outside
+    cluster.state(node).place() != Phase::Outside
 }
 
 const AWAITED: &[Eventually<Barrier>] = each_node!(is_waiting, "everyone_is_told: ", [1 "n2", 2 "n3"], " is outside again once it has come");
@@ -55,8 +55,8 @@ const AWAITED: &[Eventually<Barrier>] = each_node!(is_waiting, "everyone_is_told
 /// Another member that has died inside.
 const AT_THE_EXIT: &[Eventually<Barrier>] = &[Eventually {
     name: "everyone_is_told: n2 goes out once it has come to the exit",
-    after: Some(|cluster| matches!(cluster.state(1).place(), Place::At(door) if door.is_exit)),
-    comes: |cluster| cluster.state(1).place() == Place::Outside,
+    after: Some(|cluster| matches!(cluster.state(1).place(), Phase::At(door) if door.is_exit)),
+    comes: |cluster| cluster.state(1).place() == Phase::Outside,
 }];
 
 impl Harness for Barrier {
@@ -152,7 +152,7 @@ impl Harness for Barrier {
         facts: &mut Facts,
     ) -> Result<(), Broken> {
         let Some(member) = members.state(moved) else { return Ok(()) };
-        if let Place::At(door) = member.place() {
+        if let Phase::At(door) = member.place() {
             facts.came.entry(door).or_default().insert(moved);
         }
         let Some((door, verdict)) = member.told() else { return Ok(()) };
@@ -171,7 +171,7 @@ impl Harness for Barrier {
     }
 
     fn settled(&self, members: &Members<'_, barrier::Barrier>, _: &Facts) -> Result<(), Broken> {
-        match members.live().find(|(_, member)| member.place() != Place::Outside) {
+        match members.live().find(|(_, member)| member.place() != Phase::Outside) {
             Some((node, member)) => {
                 let what = format!("{node} is {}", quorate_core::Protocol::view(member));
                 Err(Broken::new("everyone_is_told", what))

@@ -1,7 +1,7 @@
 //! A double barrier in plain sentences, and its nodes as they are drawn.
 
 use quorate_core::{Input, NodeId, Protocol};
-use quorate_protocols::coordination::barrier::{Barrier, Door, Message, Place, Timer, Verdict};
+use quorate_protocols::coordination::barrier::{Barrier, Door, Message, Phase, Timer, Verdict};
 use quorate_sim::Describe;
 use quorate_trace::Fact;
 
@@ -36,14 +36,14 @@ fn counted(node: &Barrier) -> Option<String> {
 fn draw(node: &Barrier) -> Vec<Fact> {
     let role = match node.place() {
         _ if counted(node).is_some() => "counter",
-        Place::Outside => "outside",
-        Place::At(Door { is_exit: false, .. }) => "waits to enter",
-        Place::At(_) => "waits to leave",
-        Place::Inside(_) => "inside",
+        Phase::Outside => "outside",
+        Phase::At(Door { is_exit: false, .. }) => "waits to enter",
+        Phase::At(_) => "waits to leave",
+        Phase::Inside(_) => "inside",
     };
     let mut facts = vec![Fact::role(role)];
     facts.extend(counted(node).map(|count| Fact::value("there are", count)));
-    if let Place::At(Door { round, .. }) | Place::Inside(round) = node.place() {
+    if let Phase::At(Door { round, .. }) | Phase::Inside(round) = node.place() {
         facts.push(Fact::value("round", round));
     }
     facts
@@ -53,7 +53,7 @@ fn tell(moved: &Moved<'_, Barrier>) -> Option<String> {
     let me = moved.node;
     Some(match moved.input {
         Input::Ask { .. } => match moved.after.place() {
-            Place::At(at) if moved.before.place() == Place::Outside => {
+            Phase::At(at) if moved.before.place() == Phase::Outside => {
                 format!("{me} comes to the {}, and waits there for the others.", door(at))
             }
             _ => format!("A client wants {me} to meet the others once more, later."),
@@ -69,7 +69,7 @@ fn tell(moved: &Moved<'_, Barrier>) -> Option<String> {
         }
         Input::Deliver { from, message: Message::Arrive(at) } => arrived(moved, *from, *at),
         Input::Deliver { message: Message::Decided(at, verdict), .. } => {
-            if moved.before.place() != Place::At(*at) {
+            if moved.before.place() != Phase::At(*at) {
                 return Some(format!("{me} knows that already."));
             }
             match (verdict, at.is_exit) {

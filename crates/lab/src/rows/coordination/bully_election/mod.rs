@@ -9,7 +9,7 @@ use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::coordination::bully_election::{self, Config, Role, Timer};
 
 use crate::about::{About, Claim, Parameter, about, mutants};
-use crate::curve::{Curve, Line, Points};
+use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
 use crate::harness::{Asking, Broken, Eventually, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
@@ -119,8 +119,14 @@ impl Harness for Bully {
             measure: "messages",
             y: "messages",
             lines: &[
-                Line { label: "the lowest begins", setup: "first=1&requests=1&delay=10&lasts=60" },
-                Line { label: "the highest begins", setup: "first=2&requests=1&delay=10&lasts=60" },
+                Series {
+                    label: "the lowest begins",
+                    setup: "first=1&requests=1&delay=10&lasts=60",
+                },
+                Series {
+                    label: "the highest begins",
+                    setup: "first=2&requests=1&delay=10&lasts=60",
+                },
             ],
             seeds: 1,
             holds: messages_are_as_in_the_header,

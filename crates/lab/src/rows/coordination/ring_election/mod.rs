@@ -8,7 +8,7 @@ use quorate_protocols::coordination::ring_election::{self, Begin, Config};
 use quorate_sim::Rng;
 
 use crate::about::{About, Claim, Parameter, about, mutants};
-use crate::curve::{Curve, Line, Points};
+use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
 use crate::harness::{
     Asking, Broken, Eventually, Goal, Harness, Members, Moment, Scope, each_node,
@@ -113,9 +113,9 @@ impl Harness for Ring {
             measure: "messages",
             y: "messages",
             lines: &[
-                Line { label: "rising", setup: "order=0&all=1&requests=0&delay=10&lasts=700" },
-                Line { label: "falling", setup: "order=1&all=1&requests=0&delay=10&lasts=700" },
-                Line { label: "by chance", setup: "order=2&all=1&requests=0&delay=10&lasts=700" },
+                Series { label: "rising", setup: "order=0&all=1&requests=0&delay=10&lasts=700" },
+                Series { label: "falling", setup: "order=1&all=1&requests=0&delay=10&lasts=700" },
+                Series { label: "by chance", setup: "order=2&all=1&requests=0&delay=10&lasts=700" },
             ],
             seeds: 200,
             holds: messages_are_as_in_the_header,

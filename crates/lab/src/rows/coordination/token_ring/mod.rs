@@ -10,7 +10,7 @@ use quorate_protocols::coordination::token_ring::{self, Config, Timer};
 
 use super::exclusion::{self, STAYS};
 use crate::about::{About, Parameter, about, mutants};
-use crate::curve::{Curve, Line, Points};
+use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
 use crate::harness::{Broken, Eventually, Goal, Harness, Members, Moment, Scope, each_node};
 use crate::portrayal::Portrayal;
@@ -89,7 +89,7 @@ impl Harness for TokenRing {
             values: &[1, 4, 16, 64, 256],
             measure: "messages",
             y: "messages",
-            lines: &[Line { label: "eight nodes", setup: "watched=0&nodes=8&lasts=1&stays=1" }],
+            lines: &[Series { label: "eight nodes", setup: "watched=0&nodes=8&lasts=1&stays=1" }],
             seeds: 50,
             holds: messages_fall_to_one_an_entry,
         }],

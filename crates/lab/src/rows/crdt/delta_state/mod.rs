@@ -9,12 +9,12 @@ use quorate_protocols::crdt::sets::{Change, OrSet};
 use quorate_trace::Fact;
 
 use super::replicated::{
-    ANSWERS_EARLY, Carries, DURABILITY, Due, EVENTUAL_DELIVERY, History, SENDS_ONCE,
+    ANSWERS_EARLY, Carries, DURABILITY, Due, EVENTUAL_DELIVERY, Observed, SENDS_ONCE,
     STRONG_CONVERGENCE, judge_replicas, know_the_same, usual_setup,
 };
 use super::sets::{ADD_WINS, add_wins, has_addition_won, has_removal_come};
 use crate::about::{About, about, mutants};
-use crate::curve::{Curve, Line, Points};
+use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
 use crate::harness::{Broken, Goal, Harness, Members, Scope};
 use crate::portrayal::{Moved, Portrayal};
@@ -50,7 +50,7 @@ const ADDED: &[Goal<DeltaState>] =
 
 impl Harness for DeltaState {
     type Protocol = DeltaReplica;
-    type Facts = History<Change>;
+    type Facts = Observed<Change>;
 
     const ABOUT: About = About {
         claims: &[STRONG_CONVERGENCE, ADD_WINS, DURABILITY, EVENTUAL_DELIVERY],
@@ -76,7 +76,7 @@ impl Harness for DeltaState {
             values: &[20, 40, 80],
             measure: "longest",
             y: "elements",
-            lines: &[Line { label: "two replicas", setup: "nodes=2&lasts=20000" }],
+            lines: &[Series { label: "two replicas", setup: "nodes=2&lasts=20000" }],
             seeds: 5,
             holds: messages_stay_short,
         }],
@@ -112,7 +112,7 @@ impl Harness for DeltaState {
         &self,
         members: &Members<'_, DeltaReplica>,
         moved: NodeId,
-        history: &mut History<Change>,
+        history: &mut Observed<Change>,
     ) -> Result<(), Broken> {
         judge_replicas(members, moved, history, |set, known| {
             add_wins(known, &set.iter().copied().collect())
@@ -124,7 +124,7 @@ impl Harness for DeltaState {
         node: NodeId,
         _: RequestId,
         (): &(),
-        history: &mut History<Change>,
+        history: &mut Observed<Change>,
     ) -> Result<(), Broken> {
         history.answer(node);
         Ok(())
@@ -133,7 +133,7 @@ impl Harness for DeltaState {
     fn settled(
         &self,
         members: &Members<'_, DeltaReplica>,
-        _: &History<Change>,
+        _: &Observed<Change>,
     ) -> Result<(), Broken> {
         know_the_same(members)
     }
@@ -169,7 +169,7 @@ impl Harness for DeltaState {
     fn measures(
         &self,
         members: &Members<'_, DeltaReplica>,
-        _: &History<Change>,
+        _: &Observed<Change>,
     ) -> Vec<(&'static str, f64)> {
         let longest = members.live().map(|(_, replica)| replica.longest()).max();
         vec![("longest", longest.unwrap_or(0) as f64)]

@@ -14,7 +14,7 @@ use quorate_trace::Fact;
 
 use super::delta_state::changes;
 use super::replicated::{
-    Carries, Due, EVENTUAL_DELIVERY, History, STRONG_CONVERGENCE, judge_replicas, know_the_same,
+    Carries, Due, EVENTUAL_DELIVERY, Observed, STRONG_CONVERGENCE, judge_replicas, know_the_same,
     usual_setup,
 };
 use super::sets::{ADD_WINS, add_wins, has_addition_won};
@@ -56,7 +56,7 @@ const ADDED: &[Goal<OperationBased>] =
 
 impl Harness for OperationBased {
     type Protocol = OperationReplica;
-    type Facts = History<Change>;
+    type Facts = Observed<Change>;
 
     const ABOUT: About = About {
         claims: &[STRONG_CONVERGENCE, ADD_WINS, EVENTUAL_DELIVERY],
@@ -104,7 +104,7 @@ impl Harness for OperationBased {
         &self,
         members: &Members<'_, OperationReplica>,
         moved: NodeId,
-        history: &mut History<Change>,
+        history: &mut Observed<Change>,
     ) -> Result<(), Broken> {
         judge_replicas(members, moved, history, |elements, known| {
             add_wins(known, &elements.iter().map(|(element, _)| *element).collect())
@@ -114,7 +114,7 @@ impl Harness for OperationBased {
     fn settled(
         &self,
         members: &Members<'_, OperationReplica>,
-        _: &History<Change>,
+        _: &Observed<Change>,
     ) -> Result<(), Broken> {
         know_the_same(members)?;
         match members.live().find(|(_, replica)| !replica.is_quiet()) {

@@ -11,7 +11,7 @@ use super::watch::{
     self, DELAY, Demands, Detector, FLAWLESS, INTERVAL, NEVER_FORGIVES, TICK_MS, Watch,
 };
 use crate::about::{About, Claim, Mutant, Parameter, about};
-use crate::curve::{Curve, Line, Points};
+use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
 use crate::harness::{Broken, Eventually, Goal, Harness, Members, Moment, Scope};
 use crate::portrayal::Portrayal;
@@ -153,8 +153,8 @@ const CURVES: &[Curve] = &[
         measure: "mistakes",
         y: "mistakes in 10 s",
         lines: &[
-            Line { label: "fixed", setup: "delay=1-90&flawless=0&lasts=10000&patience=0" },
-            Line {
+            Series { label: "fixed", setup: "delay=1-90&flawless=0&lasts=10000&patience=0" },
+            Series {
                 label: "adaptive",
                 setup: "delay=1-90&adaptive=1&flawless=0&lasts=10000&patience=0",
             },
@@ -170,7 +170,7 @@ const CURVES: &[Curve] = &[
         values: &[100, 120, 140, 160, 180, 200, 220],
         measure: "detection_ms",
         y: "time to notice (ms)",
-        lines: &[Line {
+        lines: &[Series {
             label: "fixed",
             setup: "flawless=0&lasts=2000&patience=0&faults=crash:n3@1040+1000",
         }],

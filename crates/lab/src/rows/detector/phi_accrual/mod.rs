@@ -11,7 +11,7 @@ use super::watch::{
     self, DELAY, Demands, Detector, FLAWLESS, INTERVAL, NEVER_FORGIVES, TICK_MS, Watch,
 };
 use crate::about::{About, Claim, Mutant, Parameter, about};
-use crate::curve::{Curve, Line, Points};
+use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
 use crate::harness::{Broken, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
@@ -121,9 +121,9 @@ const CURVES: &[Curve] = &[
         measure: "mistakes",
         y: "mistakes in 10 s",
         lines: &[
-            Line { label: "1 to 90 ms", setup: "delay=1-90&flawless=0&lasts=10000&patience=0" },
-            Line { label: "1 to 45 ms", setup: "delay=1-45&flawless=0&lasts=10000&patience=0" },
-            Line {
+            Series { label: "1 to 90 ms", setup: "delay=1-90&flawless=0&lasts=10000&patience=0" },
+            Series { label: "1 to 45 ms", setup: "delay=1-45&flawless=0&lasts=10000&patience=0" },
+            Series {
                 label: "1 to 90, assumed",
                 setup: "delay=1-90&flawless=0&lasts=10000&patience=0&mutant=assumes_fixed_variance",
             },
@@ -140,11 +140,11 @@ const CURVES: &[Curve] = &[
         measure: "detection_ms",
         y: "time to notice (ms)",
         lines: &[
-            Line {
+            Series {
                 label: "1 to 90 ms",
                 setup: "delay=1-90&flawless=0&lasts=6000&patience=0&faults=crash:n3@5000+1000",
             },
-            Line {
+            Series {
                 label: "1 to 10 ms",
                 setup: "delay=1-10&flawless=0&lasts=6000&patience=0&faults=crash:n3@5000+1000",
             },

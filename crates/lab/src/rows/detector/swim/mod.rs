@@ -12,7 +12,7 @@ use quorate_sim::Fault;
 
 use super::watch::{Demands, Detector, Watch};
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
-use crate::curve::{Curve, Line, Points};
+use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
 use crate::harness::{Broken, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
@@ -181,8 +181,8 @@ const CURVES: &[Curve] = &[
         measure: "load",
         y: "messages a node a period",
         lines: &[
-            Line { label: "no loss", setup: "strict=0&faults=&lasts=600&patience=0" },
-            Line { label: "10 % lost", setup: "strict=0&faults=&lasts=600&patience=0&loss=10" },
+            Series { label: "no loss", setup: "strict=0&faults=&lasts=600&patience=0" },
+            Series { label: "10 % lost", setup: "strict=0&faults=&lasts=600&patience=0&loss=10" },
         ],
         seeds: 1,
         holds: load_is_flat,
@@ -195,7 +195,7 @@ const CURVES: &[Curve] = &[
         values: SIZES,
         measure: "detection",
         y: "periods until confirmed, on average",
-        lines: &[Line {
+        lines: &[Series {
             label: "no loss",
             setup: "strict=0&lasts=6000&patience=0&faults=crash:n1@1000+5000",
         }],
@@ -211,15 +211,15 @@ const CURVES: &[Curve] = &[
         measure: "suspicions",
         y: "suspicions in 5 s",
         lines: &[
-            Line {
+            Series {
                 label: "no helpers",
                 setup: "nodes=8&strict=0&faults=&helpers=0&lifeguard=0&lasts=5000&patience=0",
             },
-            Line {
+            Series {
                 label: "SWIM",
                 setup: "nodes=8&strict=0&faults=&lifeguard=0&lasts=5000&patience=0",
             },
-            Line {
+            Series {
                 label: "with Lifeguard",
                 setup: "nodes=8&strict=0&faults=&lasts=5000&patience=0",
             },

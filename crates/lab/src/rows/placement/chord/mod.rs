@@ -19,7 +19,7 @@ use quorate_protocols::placement::hash;
 use quorate_protocols::placement::ticket::Ticket;
 
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
-use crate::curve::{Curve, Line, Points};
+use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
 use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
@@ -132,8 +132,8 @@ const HOPS: Curve = Curve {
     measure: "hops",
     y: "hops",
     lines: &[
-        Line { label: "fingers", setup: "joining=0&leaves=0&period=0&requests=200" },
-        Line {
+        Series { label: "fingers", setup: "joining=0&leaves=0&period=0&requests=200" },
+        Series {
             label: "three successors alone",
             setup: "joining=0&leaves=0&period=0&requests=200&fingers=0",
         },
@@ -160,8 +160,8 @@ const ASSUMPTION: Curve = Curve {
     measure: "outside_the_model",
     y: "share of runs",
     lines: &[
-        Line { label: "r = 2", setup: "nodes=24&joining=0&requests=64&lasts=160&successors=2" },
-        Line { label: "r = 4", setup: "nodes=24&joining=0&requests=64&lasts=160&successors=4" },
+        Series { label: "r = 2", setup: "nodes=24&joining=0&requests=64&lasts=160&successors=2" },
+        Series { label: "r = 4", setup: "nodes=24&joining=0&requests=64&lasts=160&successors=4" },
     ],
     seeds: 30,
     holds: longer_lists_are_safer,

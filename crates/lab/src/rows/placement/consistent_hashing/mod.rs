@@ -7,7 +7,7 @@ use super::spread::{
     ARRIVAL, Hashed, Hashing, JOINING, NO_LOST_WRITE, ONE_OWNER, SLOTS, Spread, WRITES,
 };
 use crate::about::{About, Claim, Parameter, about, mutants};
-use crate::curve::{Curve, Line, Points};
+use crate::curve::{Curve, Points, Series};
 use crate::harness::Broken;
 use crate::scenario::scenarios;
 use crate::setup::Setup;
@@ -27,8 +27,11 @@ const CURVES: &[Curve] = &[
         measure: "fullest",
         y: "slots of the fullest of 20 members, by the average",
         lines: &[
-            Line { label: "no bound", setup: "nodes=20&joining=0&slots=16384&requests=0&bound=0" },
-            Line { label: "ε = 25 %", setup: "nodes=20&joining=0&slots=16384&requests=0" },
+            Series {
+                label: "no bound",
+                setup: "nodes=20&joining=0&slots=16384&requests=0&bound=0",
+            },
+            Series { label: "ε = 25 %", setup: "nodes=20&joining=0&slots=16384&requests=0" },
         ],
         seeds: 1,
         holds: the_bound_holds,
@@ -42,8 +45,11 @@ const CURVES: &[Curve] = &[
         measure: "moved",
         y: "slots that move with one of 20 members (%)",
         lines: &[
-            Line { label: "with the bound", setup: "nodes=20&joining=0&slots=16384&requests=0" },
-            Line { label: "no bound", setup: "nodes=20&joining=0&slots=16384&requests=0&bound=0" },
+            Series { label: "with the bound", setup: "nodes=20&joining=0&slots=16384&requests=0" },
+            Series {
+                label: "no bound",
+                setup: "nodes=20&joining=0&slots=16384&requests=0&bound=0",
+            },
         ],
         seeds: 1,
         holds: few_move,

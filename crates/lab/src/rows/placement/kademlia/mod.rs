@@ -15,7 +15,7 @@ use quorate_protocols::placement::ticket::Ticket;
 use quorate_trace::named;
 
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
-use crate::curve::{Curve, Line, Points};
+use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
 use crate::harness::{Asking, Broken, Eventually, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
@@ -107,8 +107,8 @@ const CURVES: &[Curve] = &[
         measure: "hops",
         y: "hops",
         lines: &[
-            Line { label: "k = 1", setup: "k=1&leaving=0&requests=200" },
-            Line { label: "k = 4", setup: "k=4&leaving=0&requests=200" },
+            Series { label: "k = 1", setup: "k=1&leaving=0&requests=200" },
+            Series { label: "k = 4", setup: "k=4&leaving=0&requests=200" },
         ],
         seeds: 1,
         holds: grows_like_the_logarithm,
@@ -122,9 +122,9 @@ const CURVES: &[Curve] = &[
         measure: "found",
         y: "lookups that find the closest (%)",
         lines: &[
-            Line { label: "k = 1", setup: "nodes=100&k=1&requests=250" },
-            Line { label: "k = 3", setup: "nodes=100&k=3&requests=250" },
-            Line { label: "k = 8", setup: "nodes=100&k=8&requests=250" },
+            Series { label: "k = 1", setup: "nodes=100&k=1&requests=250" },
+            Series { label: "k = 3", setup: "nodes=100&k=3&requests=250" },
+            Series { label: "k = 8", setup: "nodes=100&k=8&requests=250" },
         ],
         seeds: 1,
         holds: large_buckets_resist_churn,

@@ -8,7 +8,7 @@ use super::spread::{
     ARRIVAL, Hashed, Hashing, JOINING, NO_LOST_WRITE, ONE_OWNER, SLOTS, Spread, WRITES,
 };
 use crate::about::{About, Claim, Parameter, about, mutants};
-use crate::curve::{Curve, Line, Points};
+use crate::curve::{Curve, Points, Series};
 use crate::harness::Broken;
 use crate::scenario::scenarios;
 use crate::setup::Setup;
@@ -19,12 +19,12 @@ pub(crate) type RendezvousHash = Hashed<Rendezvous>;
 pub(crate) struct Rendezvous;
 
 /// The ways to find a node for a slot that are compared.
-const LINES: &[Line] = &[
-    Line { label: "rendezvous", setup: "joining=0&slots=16384&requests=0&scheme=0" },
-    Line { label: "jump", setup: "joining=0&slots=16384&requests=0&scheme=1" },
-    Line { label: "ring", setup: "joining=0&slots=16384&requests=0&scheme=2" },
-    Line { label: "ring with a bound", setup: "joining=0&slots=16384&requests=0&scheme=3" },
-    Line { label: "remainder", setup: "joining=0&slots=16384&requests=0&scheme=4" },
+const LINES: &[Series] = &[
+    Series { label: "rendezvous", setup: "joining=0&slots=16384&requests=0&scheme=0" },
+    Series { label: "jump", setup: "joining=0&slots=16384&requests=0&scheme=1" },
+    Series { label: "ring", setup: "joining=0&slots=16384&requests=0&scheme=2" },
+    Series { label: "ring with a bound", setup: "joining=0&slots=16384&requests=0&scheme=3" },
+    Series { label: "remainder", setup: "joining=0&slots=16384&requests=0&scheme=4" },
 ];
 
 const CURVES: &[Curve] = &[

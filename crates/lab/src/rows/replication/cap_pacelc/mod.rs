@@ -12,7 +12,7 @@ use quorate_protocols::replication::{Request, Response, Value};
 
 use super::clients::{self, Clients};
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
-use crate::curve::{Curve, Line, Points};
+use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
 use crate::harness::{Broken, Eventually, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
@@ -95,8 +95,8 @@ const CURVES: &[Curve] = &[
         measure: "stale_percent",
         y: "stale reads (%)",
         lines: &[
-            Line { label: "10 ms apart", setup: "delay=10-10&requests=40&lasts=1000" },
-            Line { label: "40 ms apart", setup: "delay=40-40&requests=40&lasts=1000" },
+            Series { label: "10 ms apart", setup: "delay=10-10&requests=40&lasts=1000" },
+            Series { label: "40 ms apart", setup: "delay=40-40&requests=40&lasts=1000" },
         ],
         seeds: 20,
         holds: |lines| {
@@ -117,9 +117,9 @@ const CURVES: &[Curve] = &[
         measure: "settled_ms",
         y: "latency of a write (ms)",
         lines: &[
-            Line { label: "10 ms apart", setup: "delay=10-10&heals=0&asks=n1.1@0&lasts=200" },
-            Line { label: "40 ms apart", setup: "delay=40-40&heals=0&asks=n1.1@0&lasts=200" },
-            Line { label: "cut off", setup: "heals=0&asks=n1.1@0&lasts=200&faults=cut:n2@0+200" },
+            Series { label: "10 ms apart", setup: "delay=10-10&heals=0&asks=n1.1@0&lasts=200" },
+            Series { label: "40 ms apart", setup: "delay=40-40&heals=0&asks=n1.1@0&lasts=200" },
+            Series { label: "cut off", setup: "heals=0&asks=n1.1@0&lasts=200&faults=cut:n2@0+200" },
         ],
         seeds: 1,
         holds: |lines| {

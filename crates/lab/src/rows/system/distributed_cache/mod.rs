@@ -13,7 +13,7 @@ use quorate_protocols::system::distributed_cache::{
 use quorate_sim::Ppm;
 
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
-use crate::curve::{Curve, Line, Points};
+use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
 use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
@@ -115,11 +115,11 @@ const CURVES: &[Curve] = &[Curve {
     measure: "loaders",
     y: "reads of the database",
     lines: &[
-        Line {
+        Series {
             label: "no leases",
             setup: "reads=100&lasts=10&delay=10-10&loaders=0&mutant=no_lease",
         },
-        Line { label: "leases", setup: "reads=100&lasts=10&delay=10-10" },
+        Series { label: "leases", setup: "reads=100&lasts=10&delay=10-10" },
     ],
     seeds: 1,
     holds: one_of_all,

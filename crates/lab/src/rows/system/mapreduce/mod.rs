@@ -12,7 +12,7 @@ use quorate_protocols::system::mapreduce::{
 };
 
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
-use crate::curve::{Curve, Line, Points};
+use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
 use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
@@ -109,11 +109,11 @@ const CURVES: &[Curve] = &[Curve {
     measure: "settled_ms",
     y: "time of the job (ms)",
     lines: &[
-        Line {
+        Series {
             label: "without backups",
             setup: "nodes=6&maps=6&work=50&interval=60&requests=1&backups=0",
         },
-        Line { label: "with backups", setup: "nodes=6&maps=6&work=50&interval=60&requests=1" },
+        Series { label: "with backups", setup: "nodes=6&maps=6&work=50&interval=60&requests=1" },
     ],
     seeds: 5,
     holds: backups_bound_the_time,

@@ -9,7 +9,7 @@ use quorate_explore::Bounds;
 use quorate_protocols::system::rate_limiters::{Algorithm, Config, RateLimiter, Timer, Verdict};
 
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
-use crate::curve::{Curve, Line, Points};
+use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
 use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
@@ -110,10 +110,10 @@ const CURVES: &[Curve] = &[Curve {
     measure: "peak",
     y: "most admitted in 400 ms",
     lines: &[
-        Line { label: "token bucket", setup: "nodes=1&limit=10&lasts=2000" },
-        Line { label: "fixed window", setup: "nodes=1&limit=10&lasts=2000&algorithm=2" },
-        Line { label: "sliding counter", setup: "nodes=1&limit=10&lasts=2000&algorithm=4" },
-        Line { label: "sliding log", setup: "nodes=1&limit=10&lasts=2000&algorithm=3" },
+        Series { label: "token bucket", setup: "nodes=1&limit=10&lasts=2000" },
+        Series { label: "fixed window", setup: "nodes=1&limit=10&lasts=2000&algorithm=2" },
+        Series { label: "sliding counter", setup: "nodes=1&limit=10&lasts=2000&algorithm=4" },
+        Series { label: "sliding log", setup: "nodes=1&limit=10&lasts=2000&algorithm=3" },
     ],
     seeds: 10,
     holds: only_the_log_is_exact,

@@ -14,7 +14,7 @@ use quorate_protocols::system::resilience::{Balancer, Breaker, Config, Outcome, 
 use self::judge::JITTER_MAX;
 use self::watched::Watched as Node;
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
-use crate::curve::{Curve, Line, Points};
+use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
 use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
@@ -153,13 +153,13 @@ const CURVES: &[Curve] = &[Curve {
     measure: "goodput",
     y: "calls that succeed, per second",
     lines: &[
-        Line { label: "bulkhead", setup: "nodes=2&work=10&lasts=2000&breaker=0&bulkhead=6" },
-        Line { label: "breaker", setup: "nodes=2&work=10&lasts=2000&bulkhead=0" },
-        Line {
+        Series { label: "bulkhead", setup: "nodes=2&work=10&lasts=2000&breaker=0&bulkhead=6" },
+        Series { label: "breaker", setup: "nodes=2&work=10&lasts=2000&bulkhead=0" },
+        Series {
             label: "no retries",
             setup: "nodes=2&work=10&lasts=2000&breaker=0&bulkhead=0&attempts=1",
         },
-        Line { label: "retries alone", setup: "nodes=2&work=10&lasts=2000&breaker=0&bulkhead=0" },
+        Series { label: "retries alone", setup: "nodes=2&work=10&lasts=2000&breaker=0&bulkhead=0" },
     ],
     seeds: 3,
     holds: overload_collapses,

@@ -13,7 +13,7 @@ use quorate_protocols::transaction::sequencer::{
 };
 
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
-use crate::curve::{Curve, Line, Points};
+use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
 use crate::harness::{Asking, Broken, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
@@ -160,8 +160,11 @@ const CURVES: &[Curve] = &[Curve {
     measure: "rounds",
     y: "rounds of root for each write",
     lines: &[
-        Line { label: "one shard", setup: "shards=1&reads=0&lasts=100&reserve=1000&timeout=1000" },
-        Line {
+        Series {
+            label: "one shard",
+            setup: "shards=1&reads=0&lasts=100&reserve=1000&timeout=1000",
+        },
+        Series {
             label: "eight shards",
             setup: "shards=8&reads=0&lasts=100&reserve=1000&timeout=1000",
         },

@@ -37,7 +37,7 @@ pub(super) enum Chore {
 
 /// What a node keeps for its chores.
 #[derive(Default)]
-pub(super) struct Keeper {
+pub(super) struct Chores {
     running: BTreeSet<Chore>,
     /// Root's revision at some times, oldest first. The first is the next floor, once it is old enough.
     revisions: VecDeque<(Duration, Revision)>,
@@ -49,7 +49,7 @@ pub(super) struct Keeper {
 /// The large shards that were not worth a split, each with its size then.
 type Declined = Rc<RefCell<BTreeMap<GroupId, u64>>>;
 
-impl Keeper {
+impl Chores {
     pub(super) fn end(&mut self, chore: Chore) {
         self.running.remove(&chore);
     }
@@ -105,7 +105,7 @@ impl<E: Engine> Node<E> {
         let Some(root) = self.shards.get(&DEFAULT_GROUP) else { return };
         let (store, placement, now) = (root.store(), config.placement, self.ranges.now());
         let floor =
-            self.ranges.keeper.revision_before(placement.commit_within, now, store.revision());
+            self.ranges.chores.revision_before(placement.commit_within, now, store.revision());
         let Some(ledger) = store.ledger().filter(|_| root.raft().is_leader()) else { return };
         // What ends with a lease is not to change in a cluster whose members differ.
         let is_still = root.membership_requests().alarms().is_corrupt();
@@ -114,9 +114,9 @@ impl<E: Engine> Node<E> {
         let expired: Vec<LeaseId> = expired.collect();
         if self.ranges.is_due(placement.commit_within / ROUNDS) {
             let state = (&**self.slots.directory(), ledger);
-            let busiest = self.ranges.keeper.busiest_key(&placement, state, (floor, now));
+            let busiest = self.ranges.chores.busiest_key(&placement, state, (floor, now));
             let floor = (floor > ledger.floor() || !ledger.is_empty()).then_some(floor);
-            let declined = self.ranges.keeper.declined.clone();
+            let declined = self.ranges.chores.declined.clone();
             self.start_chore(config, Chore::Round, async move |cx| {
                 round(&cx, placement, floor, busiest, declined).await
             });
@@ -135,7 +135,7 @@ impl<E: Engine> Node<E> {
         chore: Chore,
         work: impl AsyncFnOnce(Context) -> Result<(), Error> + 'static,
     ) {
-        if self.ranges.keeper.running.insert(chore) {
+        if self.ranges.chores.running.insert(chore) {
             let node = (&config.raft, self.slots.memory().run);
             self.ranges.tasks.start(Owner::Node(chore), node, |cx| {
                 Box::pin(async move {
