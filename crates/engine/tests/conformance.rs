@@ -244,7 +244,7 @@ proptest! {
     #[test]
     fn it_does_so_with_a_cache_of_rows(
         steps in prop::collection::vec(step(), 1..60),
-        rows_bytes in prop::sample::select(vec![150, 2_000, 1 << 20]),
+        rows_bytes in prop::sample::select(vec![300, 2_000, 1 << 20]),
     ) {
         live(&RealDisk(tempfile::tempdir().expect("a directory"), rows_bytes), steps);
     }

@@ -17,8 +17,10 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The most bytes of a key and its value that are cached. A longer row would displace many short ones.
 const ROW_BYTES_MAX: usize = 4 << 10;
-/// What a row takes beside its bytes, about: its entry in the hash table, and the head and the rounding of its allocation.
+/// What a row takes beside its bytes, about: its entry in the hash table, and the head of its allocation.
 const ROW_OVERHEAD_BYTES: u64 = 100;
+/// The least that a row counts. The hash table never shrinks, so it must not grow large on many tiny rows.
+const ROW_WEIGHT_MIN: u64 = 256;
 /// The usual size of a row, by which the cache knows how many evicted keys to remember.
 const USUAL_ROW_BYTES: u64 = 512;
 /// Into how many parts the cache is divided. A part stops its reader while it grows, so each is small.
@@ -94,7 +96,7 @@ impl Rows {
         match value.filter(|value| key.len() + value.len() <= ROW_BYTES_MAX) {
             Some(value) => {
                 // A copy, since a slice would keep the whole block or request that it lies in.
-                let key_and_value = [key, value].concat().into();
+                let key_and_value = key.iter().chain(value).copied().collect();
                 let row = Row { owner: self.owner, key_bytes: key.len(), key_and_value };
                 self.cache.rows.insert(hash, row);
             }
@@ -109,7 +111,9 @@ impl Rows {
 
 impl Weighter<u64, Row> for BySize {
     fn weight(&self, _: &u64, row: &Row) -> u64 {
-        row.key_and_value.len() as u64 + ROW_OVERHEAD_BYTES
+        let bytes = row.key_and_value.len() as u64;
+        // The allocator rounds sizes up, by an eighth on average.
+        (bytes + bytes / 8 + ROW_OVERHEAD_BYTES).max(ROW_WEIGHT_MIN)
     }
 }
 
@@ -148,8 +152,11 @@ mod tests {
 
     #[test]
     fn the_cache_keeps_to_its_size() {
-        let rows = rows(1 << 20);
-        (0..50_000_u32).for_each(|key| rows.set(&key.to_be_bytes(), Some(&[0; 200])));
-        assert!((900 << 10..=1 << 20).contains(&rows.cache.used_bytes()));
+        for value in [&[0; 200][..], &[]] {
+            let rows = rows(1 << 20);
+            (0..50_000_u32).for_each(|key| rows.set(&key.to_be_bytes(), Some(value)));
+            assert!((900 << 10..=1 << 20).contains(&rows.cache.used_bytes()));
+            assert!(rows.cache.rows.len() <= 4096, "tiny rows count too");
+        }
     }
 }

@@ -285,7 +285,8 @@ impl<E: Engine> Store<E> {
         }
     }
 
-    /// Tells the engine which records the commands of a batch will change first.
+    /// Tells the engine which records the commands of a batch will change first. Reads need no such hint: most of them
+    /// end in the engine's cache of rows.
     fn prefetch(&self, command: &Command) {
         let Command::Batch(commands) = command else { return };
         let first_record = |command: &Command| {
