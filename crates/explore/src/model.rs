@@ -73,6 +73,13 @@ pub struct Bounds {
     pub hints: u8,
 }
 
+impl Bounds {
+    /// So many crashes, repeated messages and requests, and no hint.
+    pub const fn new(crashes: u8, repeats: u8, requests: u8) -> Self {
+        Bounds { crashes, repeats, requests, hints: 0 }
+    }
+}
+
 /// What is explored.
 pub trait Model: Sync {
     /// The protocol.

@@ -212,7 +212,8 @@ pub trait Harness: Sized + Send + Sync + 'static {
     /// What the row says of itself.
     const ABOUT: About;
 
-    /// How its steps are told and its nodes drawn, from the protocol's own knowledge. By default, as those of any protocol.
+    /// How its steps are told, its nodes drawn and its messages labelled. The default serves while a row is written: the
+    /// tests demand one of its own.
     const PORTRAYAL: Option<Portrayal<Self::Protocol>> = None;
 
     /// Whether the protocol keeps the numbers of records. If not, states that differ in nothing but how many were written are

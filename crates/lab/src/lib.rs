@@ -16,19 +16,22 @@
 //! `tests/lab/shown.rs` tries every row in the same way. The claims hold over seeds with faults, under everything that the
 //! model allows ([`drawn`]), and in every state within the scopes. Each mutant is caught by the claim that it is said to break.
 //! Scenarios end as they say, also those that break a claim. Costs are those of the header. The test writes its results to
-//! `status.txt`, which is all that `quorate lab list` shows of a row.
+//! `status.txt`. `quorate lab list` shows them from there, and runs nothing.
 //!
 //! # A new row
 //!
 //! 1. The state machine: `crates/protocols/src/FAMILY/NAME.rs`, with the usual header. Its mutants ask
 //!    [`quorate_core::LabMutants`]. Once production runs it, its source is compiled twice, as that of Raft is in `crates/flawed`.
-//! 2. The harness: `rows/FAMILY/NAME/mod.rs`, with an empty `status.txt`, and its line in the family's `ROWS`.
+//! 2. The harness: `rows/FAMILY/NAME/mod.rs`, with an empty `status.txt`, and its line in the family's `ROWS`. Its [`About`]
+//!    begins with `about!`, and its setup usually with [`Setup::faulty`].
 //! 3. Its name in `tests/lab/shown.rs`. Then run `QUORATE_RECORD=1 cargo test -p quorate-lab NAME`, and read what was recorded.
-//! 4. Its [`Portrayal`], by which the page tells its steps and draws its nodes. `tests/lab/told.rs` says what people must
-//!    not read.
-//! 5. A section of the book, in the chapter of the family.
+//! 4. Its [`Portrayal`], in `portrayal.rs` beside it, named by [`Harness::PORTRAYAL`]. The page uses it to tell steps, draw nodes
+//!    and label messages. `tests/lab/told.rs` says what people must not read.
+//! 5. A tour, which is a scenario with captions ([`tours`]), and a readable name for each of its numbers ([`settings`]).
+//! 6. A section of the book, in the chapter of the family.
+//! 7. `QUORATE_RECORD=1 cargo test -p quorate-lab`, which tests the steps above and writes `docs/CATALOGUE.md`.
 //!
-//! [`tours`] has the captions of scenarios, and [`settings`] the readable names of a row's numbers.
+//! `cargo test -p quorate-style` refuses six lines that stand in three rows. Move what you would copy into a shared module.
 //!
 //! A new family has a variant in [`Family`], a line in [`catalogue::FAMILIES`], and a chapter of its name, which `CHAPTERS` in
 //! `crates/cli/src/lab/serve/book.rs` lists.

@@ -1,7 +1,7 @@
 //! How a row tells its steps and draws its nodes, from its protocol's own knowledge.
 //!
-//! A row without a [`Portrayal`] is told and drawn all the same: its steps by sentences that go for any protocol
-//! ([`quorate_trace::sentence`]), its nodes by their views.
+//! Until a new row has its [`Portrayal`], its steps are told by sentences that fit any protocol ([`quorate_trace::sentence`]),
+//! and its nodes are drawn by their views.
 
 use std::fmt::Debug;
 

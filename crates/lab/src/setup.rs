@@ -115,7 +115,7 @@ pub const NUMBERS: [(&str, &str); 15] = [
 ];
 
 impl Setup {
-    /// The usual faults: a tenth of the messages is lost and a tenth arrives twice, two nodes crash, and the network splits once.
+    /// The usual faults: a tenth of the messages is lost, a tenth arrives twice, and there are two crashes and one partition.
     pub fn faulty() -> Setup {
         Setup { loss: 10, duplicates: 10, crashes: 2, partitions: 1, ..Setup::default() }
     }
@@ -215,6 +215,11 @@ impl Setup {
         let parameter =
             parameter.unwrap_or_else(|| panic!("{} has no parameter {name}", about.name));
         self.parameters.get(name).copied().unwrap_or(parameter.usual)
+    }
+
+    /// Looks up those of the row's own numbers that are never negative.
+    pub fn counts(&self, about: &About) -> impl Fn(&str) -> u64 {
+        move |name| self.parameter(about, name).unsigned_abs()
     }
 
     /// The names of the nodes.

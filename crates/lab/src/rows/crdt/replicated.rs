@@ -278,13 +278,12 @@ impl<T: Kind> Harness for Replicated<T> {
     fn scopes() -> Vec<Scope<Self>> {
         let scope =
             |what, setup, bounds| Scope { goals: T::GOALS, ..Scope::new(what, setup, bounds) };
-        let bounds = |crashes, repeats, requests| Bounds { crashes, repeats, requests, hints: 0 };
         vec![
-            scope("three updates, one repeated message", "nodes=2", bounds(0, 1, 3)),
-            scope("three updates, one crash", "nodes=2", bounds(1, 0, 3)),
+            scope("three updates, one repeated message", "nodes=2", Bounds::new(0, 1, 3)),
+            scope("three updates, one crash", "nodes=2", Bounds::new(1, 0, 3)),
             Scope {
                 goals: &[],
-                ..scope("three updates of three replicas", "nodes=3", bounds(0, 0, 3))
+                ..scope("three updates of three replicas", "nodes=3", Bounds::new(0, 0, 3))
             },
             Scope {
                 timers: vec![(Share, UNBOUNDED)],
@@ -293,7 +292,7 @@ impl<T: Kind> Harness for Replicated<T> {
                 ..scope(
                     "two updates, one crash, and states are sent again without end",
                     "nodes=2",
-                    bounds(1, 0, 2),
+                    Bounds::new(1, 0, 2),
                 )
             },
         ]

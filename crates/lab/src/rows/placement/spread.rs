@@ -304,7 +304,6 @@ impl<H: Hashing> Harness for Hashed<H> {
 
     fn scopes() -> Vec<Scope<Self>> {
         let setup = "nodes=2&slots=3";
-        let bounds = |crashes, repeats, requests| Bounds { crashes, repeats, requests, hints: 0 };
         vec![
             Scope {
                 timers: vec![(Retry, 1)],
@@ -312,12 +311,12 @@ impl<H: Hashing> Harness for Hashed<H> {
                 ..Scope::new(
                     "two requests, one crash, one repeated message",
                     setup,
-                    bounds(1, 1, 2),
+                    Bounds::new(1, 1, 2),
                 )
             },
             Scope {
                 goals: goals::<H>(),
-                ..Scope::new("three requests, one repeated message", setup, bounds(0, 1, 3))
+                ..Scope::new("three requests, one repeated message", setup, Bounds::new(0, 1, 3))
             },
             Scope {
                 timers: vec![(Retry, UNBOUNDED)],
@@ -326,7 +325,7 @@ impl<H: Hashing> Harness for Hashed<H> {
                 ..Scope::new(
                     "another member, one crash, and all is said again without end",
                     "nodes=2&slots=3&writes=0",
-                    bounds(1, 0, 1),
+                    Bounds::new(1, 0, 1),
                 )
             },
         ]

@@ -144,14 +144,16 @@ impl Harness for DeltaState {
             timers: vec![(Share, 1)],
             ..Scope::new(what, nodes, bounds)
         };
-        let bounds = |crashes, repeats, requests| Bounds { crashes, repeats, requests, hints: 0 };
         vec![
-            scope("three updates, one repeated message", "nodes=2", bounds(0, 1, 3)),
-            Scope { goals: REMOVED, ..scope("two updates, one crash", "nodes=2", bounds(1, 0, 2)) },
+            scope("three updates, one repeated message", "nodes=2", Bounds::new(0, 1, 3)),
+            Scope {
+                goals: REMOVED,
+                ..scope("two updates, one crash", "nodes=2", Bounds::new(1, 0, 2))
+            },
             Scope {
                 goals: &[],
                 timers: Vec::new(),
-                ..scope("two updates of three replicas", "nodes=3", bounds(0, 0, 2))
+                ..scope("two updates of three replicas", "nodes=3", Bounds::new(0, 0, 2))
             },
             Scope {
                 goals: &[],
@@ -160,7 +162,7 @@ impl Harness for DeltaState {
                 ..scope(
                     "two updates, one crash, and news are sent again without end",
                     "nodes=2",
-                    bounds(1, 0, 2),
+                    Bounds::new(1, 0, 2),
                 )
             },
         ]

@@ -129,12 +129,11 @@ impl Harness for OperationBased {
     fn scopes() -> Vec<Scope<Self>> {
         let scope =
             |what, nodes, bounds| Scope { goals: HELD_BACK, ..Scope::new(what, nodes, bounds) };
-        let bounds = |crashes, repeats, requests| Bounds { crashes, repeats, requests, hints: 0 };
         vec![
-            scope("two operations of three replicas", "nodes=3", bounds(0, 0, 2)),
+            scope("two operations of three replicas", "nodes=3", Bounds::new(0, 0, 2)),
             Scope {
                 goals: ADDED,
-                ..scope("three operations, one repeated message", "nodes=2", bounds(0, 1, 3))
+                ..scope("three operations, one repeated message", "nodes=2", Bounds::new(0, 1, 3))
             },
             Scope {
                 goals: &[],
@@ -143,7 +142,7 @@ impl Harness for OperationBased {
                 ..scope(
                     "two operations, one crash, and they are sent again without end",
                     "nodes=2",
-                    bounds(1, 0, 2),
+                    Bounds::new(1, 0, 2),
                 )
             },
         ]

@@ -290,7 +290,7 @@ impl Harness for Chord {
     }
 
     fn new(setup: &Setup, mutants: LabMutants) -> Result<Self, String> {
-        let parameter = |name| setup.parameter(&Self::ABOUT, name).unsigned_abs();
+        let parameter = setup.counts(&Self::ABOUT);
         let (r, founders) =
             (parameter("successors"), setup.nodes.saturating_sub(parameter("joining")));
         if founders <= r {

@@ -209,7 +209,7 @@ impl Harness for Kademlia {
     }
 
     fn new(setup: &Setup, mutants: LabMutants) -> Result<Self, String> {
-        let parameter = |name| setup.parameter(&Self::ABOUT, name).unsigned_abs();
+        let parameter = setup.counts(&Self::ABOUT);
         let (nodes, joining) = (setup.nodes, parameter("joining"));
         if nodes < 2 || joining >= nodes {
             return Err(format!(

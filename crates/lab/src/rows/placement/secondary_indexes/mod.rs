@@ -178,7 +178,7 @@ impl Harness for SecondaryIndexes {
     }
 
     fn new(setup: &Setup, mutants: LabMutants) -> Result<Self, String> {
-        let parameter = |name| setup.parameter(&Self::ABOUT, name).unsigned_abs();
+        let parameter = setup.counts(&Self::ABOUT);
         let (kind, level) = match (parameter("index"), parameter("beyond")) {
             (0, 0) => (Kind::Local, Level::Fresh),
             (0, _) => (Kind::Local, Level::Atomic),

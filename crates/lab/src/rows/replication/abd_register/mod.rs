@@ -126,7 +126,7 @@ impl Harness for AbdRegister {
 
     fn new(setup: &Setup, mutants: LabMutants) -> Result<Self, String> {
         let nodes: Vec<NodeId> = setup.ids().collect();
-        let parameter = |name| setup.parameter(&Self::ABOUT, name).unsigned_abs();
+        let parameter = setup.counts(&Self::ABOUT);
         let quorum = |name| match parameter(name) as usize {
             0 => Ok(majority(nodes.len())),
             some if some <= nodes.len() => Ok(some),
@@ -192,40 +192,43 @@ impl Harness for AbdRegister {
     }
 
     fn scopes() -> Vec<Scope<Self>> {
-        let bounds = |crashes, repeats, requests| Bounds { crashes, repeats, requests, hints: 0 };
         vec![
             Scope {
                 goals: GOALS,
                 ..Scope::new(
                     "a write and two reads, and two nodes do not reach each other",
                     "nodes=3&in_turn=1&faults=link:n1.n3@0+0",
-                    bounds(0, 0, 3),
+                    Bounds::new(0, 0, 3),
                 )
             },
-            Scope::new("a write and a read", "nodes=3&in_turn=1", bounds(0, 0, 2)),
+            Scope::new("a write and a read", "nodes=3&in_turn=1", Bounds::new(0, 0, 2)),
             Scope::new(
                 "two writes and a read between them, one crash",
                 "nodes=2&in_turn=1",
-                bounds(1, 0, 3),
+                Bounds::new(1, 0, 3),
             ),
             Scope::new(
                 "two writes and a read between them, one repeated message",
                 "nodes=2&in_turn=1",
-                bounds(0, 1, 3),
+                Bounds::new(0, 1, 3),
             ),
-            Scope::new("any two requests, one crash", "nodes=2", bounds(1, 0, 2)),
+            Scope::new("any two requests, one crash", "nodes=2", Bounds::new(1, 0, 2)),
             Scope {
                 timers: vec![(Retry, UNBOUNDED)],
                 awaited: ANSWERS,
                 ..Scope::new(
                     "a write and a read, and questions are repeated without end",
                     "nodes=2&in_turn=1",
-                    bounds(0, 0, 2),
+                    Bounds::new(0, 0, 2),
                 )
             },
             Scope {
                 breaks: Some("linearizability"),
-                ..Scope::new("quorums that do not meet", "nodes=3&read_quorum=1", bounds(0, 0, 2))
+                ..Scope::new(
+                    "quorums that do not meet",
+                    "nodes=3&read_quorum=1",
+                    Bounds::new(0, 0, 2),
+                )
             },
         ]
     }

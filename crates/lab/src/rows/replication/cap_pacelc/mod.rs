@@ -237,7 +237,6 @@ impl Harness for CapPacelc {
     }
 
     fn scopes() -> Vec<Scope<Self>> {
-        let bounds = |crashes, repeats, requests| Bounds { crashes, repeats, requests, hints: 0 };
         let cut_off = |what, setup, breaks| Scope {
             timers: vec![
                 (Timer::Retry, UNBOUNDED),
@@ -246,15 +245,15 @@ impl Harness for CapPacelc {
             ],
             awaited: ANSWERS,
             breaks,
-            ..Scope::new(what, setup, bounds(0, 0, 2))
+            ..Scope::new(what, setup, Bounds::new(0, 0, 2))
         };
         vec![
             cut_off("AP in a partition: any two requests", "wait=50&faults=cut:n2@0+0", None),
-            Scope { goals: READ, ..Scope::new("CP: any three requests", "", bounds(0, 0, 3)) },
+            Scope { goals: READ, ..Scope::new("CP: any three requests", "", Bounds::new(0, 0, 3)) },
             Scope::new(
                 "CP: any two requests, one crash, one repeated message",
                 "",
-                bounds(1, 1, 2),
+                Bounds::new(1, 1, 2),
             ),
             cut_off("CP in a partition", "faults=cut:n2@0+0", Some("availability")),
             cut_off(

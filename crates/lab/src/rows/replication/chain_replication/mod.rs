@@ -178,14 +178,13 @@ impl Harness for ChainReplication {
     }
 
     fn scopes() -> Vec<Scope<Self>> {
-        let bounds = |crashes, repeats, requests| Bounds { crashes, repeats, requests, hints: 0 };
         vec![
             Scope {
                 goals: GOALS,
                 ..Scope::new(
                     "two servers, two requests, the head crashes",
                     "nodes=3&faults=crash:n3@0+0",
-                    bounds(1, 0, 2),
+                    Bounds::new(1, 0, 2),
                 )
             },
             Scope {
@@ -193,13 +192,13 @@ impl Harness for ChainReplication {
                 ..Scope::new(
                     "three servers, two requests, the middle crashes",
                     "nodes=4&faults=crash:n3@0+0",
-                    bounds(1, 0, 2),
+                    Bounds::new(1, 0, 2),
                 )
             },
             Scope::new(
                 "two servers, three requests, one repeated message",
                 "nodes=3",
-                bounds(0, 1, 3),
+                Bounds::new(0, 1, 3),
             ),
             Scope {
                 timers: vec![(Timer::Heartbeat, UNBOUNDED)],
@@ -207,7 +206,7 @@ impl Harness for ChainReplication {
                 ..Scope::new(
                     "two servers, one request, the head crashes, and heartbeats have no end",
                     "nodes=3&faults=crash:n3@0+0",
-                    bounds(1, 0, 1),
+                    Bounds::new(1, 0, 1),
                 )
             },
         ]

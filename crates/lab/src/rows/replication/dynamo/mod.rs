@@ -186,7 +186,7 @@ impl Harness for Dynamo {
     }
 
     fn new(setup: &Setup, mutants: LabMutants) -> Result<Self, String> {
-        let parameter = |name| setup.parameter(&Self::ABOUT, name).unsigned_abs();
+        let parameter = setup.counts(&Self::ABOUT);
         let nodes = setup.nodes as usize;
         let replicas = (parameter("replicas") as usize).min(nodes);
         let quorum = |name| match parameter(name) as usize {
@@ -305,7 +305,6 @@ impl Harness for Dynamo {
     }
 
     fn scopes() -> Vec<Scope<Self>> {
-        let bounds = |crashes, repeats, requests| Bounds { crashes, repeats, requests, hints: 0 };
         vec![
             Scope {
                 timers: vec![(Timer::Retry, 1)],
@@ -313,7 +312,7 @@ impl Harness for Dynamo {
                 ..Scope::new(
                     "one home node, two requests, one crash",
                     "nodes=3&replicas=1&keys=1",
-                    bounds(1, 0, 2),
+                    Bounds::new(1, 0, 2),
                 )
             },
             Scope {
@@ -321,13 +320,13 @@ impl Harness for Dynamo {
                 ..Scope::new(
                     "one home node, two requests, one handoff",
                     "nodes=2&replicas=1&keys=1",
-                    bounds(0, 1, 2),
+                    Bounds::new(0, 1, 2),
                 )
             },
             Scope::new(
                 "three home nodes and strict quorums, two requests",
                 "nodes=3&keys=1&sloppy=0&fresh=1",
-                bounds(0, 0, 2),
+                Bounds::new(0, 0, 2),
             ),
         ]
     }

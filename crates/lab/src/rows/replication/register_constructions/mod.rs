@@ -185,7 +185,7 @@ impl Harness for RegisterConstructions {
                 setup.nodes
             ));
         }
-        let parameter = |name| setup.parameter(&Self::ABOUT, name).unsigned_abs();
+        let parameter = setup.counts(&Self::ABOUT);
         Ok(RegisterConstructions {
             processes: setup.ids().skip(1).collect(),
             construction: CONSTRUCTIONS[parameter("construction") as usize],

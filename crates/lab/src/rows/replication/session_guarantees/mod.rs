@@ -289,18 +289,21 @@ impl Harness for SessionGuarantees {
             timers: vec![(Timer::Retry, 1), (Timer::Share, 1)],
             ..Scope::new(what, setup, bounds)
         };
-        let bounds = |crashes, repeats, requests| Bounds { crashes, repeats, requests, hints: 0 };
         vec![
             Scope {
                 goals: GOALS,
-                ..scope("one client, two replicas, three requests", "nodes=3", bounds(0, 0, 3))
+                ..scope("one client, two replicas, three requests", "nodes=3", Bounds::new(0, 0, 3))
             },
-            scope("two clients, two replicas, two requests", "nodes=4", bounds(0, 0, 2)),
-            scope("one client, two replicas, two requests, one crash", "nodes=3", bounds(1, 0, 2)),
+            scope("two clients, two replicas, two requests", "nodes=4", Bounds::new(0, 0, 2)),
+            scope(
+                "one client, two replicas, two requests, one crash",
+                "nodes=3",
+                Bounds::new(1, 0, 2),
+            ),
             scope(
                 "one client, two replicas, two requests, one repeated message",
                 "nodes=3",
-                bounds(0, 1, 2),
+                Bounds::new(0, 1, 2),
             ),
         ]
     }

@@ -163,7 +163,7 @@ impl Harness for CheckpointRecovery {
     }
 
     fn new(setup: &Setup, mutants: LabMutants) -> Result<Self, String> {
-        let parameter = |name| setup.parameter(&Self::ABOUT, name).unsigned_abs();
+        let parameter = setup.counts(&Self::ABOUT);
         Ok(CheckpointRecovery {
             nodes: payments::nodes(setup)?,
             interval: Duration::from_millis(parameter("interval")),

@@ -190,7 +190,7 @@ impl Harness for Bigtable {
     }
 
     fn new(setup: &Setup, mutants: LabMutants) -> Result<Self, String> {
-        let parameter = |name| setup.parameter(&Self::ABOUT, name).unsigned_abs();
+        let parameter = setup.counts(&Self::ABOUT);
         let last_server = setup.nodes.saturating_sub(parameter("clients"));
         let (servers, clients): (Vec<NodeId>, _) =
             setup.ids().filter(|it| *it > FILE_SYSTEM).partition(|it| it.0 <= last_server);

@@ -176,7 +176,7 @@ impl Harness for DistributedCache {
                 setup.nodes
             ));
         }
-        let parameter = |name| setup.parameter(&Self::ABOUT, name).unsigned_abs();
+        let parameter = setup.counts(&Self::ABOUT);
         let policy = [Policy::Aside, Policy::Through, Policy::Behind][parameter("policy") as usize];
         Ok(DistributedCache {
             policy,

@@ -132,7 +132,7 @@ impl Harness for Gfs {
     }
 
     fn new(setup: &Setup, mutants: LabMutants) -> Result<Self, String> {
-        let parameter = |name| setup.parameter(&Self::ABOUT, name).unsigned_abs();
+        let parameter = setup.counts(&Self::ABOUT);
         let last_server = setup.nodes.saturating_sub(parameter("clients"));
         if last_server <= MASTER.0 {
             return Err(format!(

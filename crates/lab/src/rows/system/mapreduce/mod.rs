@@ -198,7 +198,7 @@ impl Harness for MapReduce {
             let nodes = setup.nodes;
             return Err(format!("nodes={nodes}: a master, a file system and a worker are three"));
         }
-        let parameter = |name| setup.parameter(&Self::ABOUT, name).unsigned_abs();
+        let parameter = setup.counts(&Self::ABOUT);
         let config = Config {
             me: MASTER,
             master: MASTER,

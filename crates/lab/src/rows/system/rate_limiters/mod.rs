@@ -214,7 +214,7 @@ impl Harness for RateLimiters {
     }
 
     fn new(setup: &Setup, mutants: LabMutants) -> Result<Self, String> {
-        let parameter = |name| setup.parameter(&Self::ABOUT, name).unsigned_abs();
+        let parameter = setup.counts(&Self::ABOUT);
         let config = Config {
             me: LIMITER,
             limiter: LIMITER,

@@ -188,7 +188,7 @@ impl Harness for ReplicatedLog {
                 setup.nodes
             ));
         }
-        let parameter = |name| setup.parameter(&Self::ABOUT, name).unsigned_abs();
+        let parameter = setup.counts(&Self::ABOUT);
         let mut brokers: Vec<NodeId> = setup.ids().skip(1).collect();
         let clients = brokers.split_off(parameter("brokers").min(setup.nodes - 2) as usize);
         let (is_unclean, has_group) = (parameter("unclean") == 1, parameter("group") == 1);

@@ -223,7 +223,7 @@ impl Harness for Resilience {
         if setup.nodes < 2 {
             return Err("nodes=1: a server and a caller are two".to_owned());
         }
-        let parameter = |name| setup.parameter(&Self::ABOUT, name).unsigned_abs();
+        let parameter = setup.counts(&Self::ABOUT);
         let servers = parameter("servers").min(setup.nodes - 1);
         let config = |me| Config {
             me,

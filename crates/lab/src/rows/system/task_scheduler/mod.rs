@@ -139,7 +139,7 @@ impl Harness for TaskScheduler {
                 setup.nodes
             ));
         }
-        let parameter = |name| setup.parameter(&Self::ABOUT, name).unsigned_abs();
+        let parameter = setup.counts(&Self::ABOUT);
         Ok(TaskScheduler {
             workers,
             lease: Duration::from_millis(parameter("lease")),

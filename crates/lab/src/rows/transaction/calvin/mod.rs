@@ -132,7 +132,7 @@ impl Harness for Calvin {
     }
 
     fn new(setup: &Setup, mutants: LabMutants) -> Result<Self, String> {
-        let parameter = |name| setup.parameter(&Self::ABOUT, name).unsigned_abs();
+        let parameter = setup.counts(&Self::ABOUT);
         let replicas = parameter("replicas");
         if !setup.nodes.is_multiple_of(replicas) || setup.nodes == replicas {
             let nodes = setup.nodes;

@@ -138,7 +138,7 @@ impl Harness for Percolator {
     }
 
     fn new(setup: &Setup, mutants: LabMutants) -> Result<Self, String> {
-        let parameter = |name| setup.parameter(&Self::ABOUT, name).unsigned_abs();
+        let parameter = setup.counts(&Self::ABOUT);
         Ok(Percolator {
             nodes: setup.nodes,
             keys: parameter("keys"),

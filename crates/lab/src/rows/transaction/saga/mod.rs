@@ -199,7 +199,7 @@ impl Harness for Saga {
         if setup.nodes < 2 {
             return Err("nodes=1: an orchestrator and a participant are two".to_owned());
         }
-        let parameter = |name| setup.parameter(&Self::ABOUT, name).unsigned_abs();
+        let parameter = setup.counts(&Self::ABOUT);
         Ok(Saga {
             nodes: setup.ids().collect(),
             units: parameter("units"),

@@ -163,7 +163,7 @@ impl Harness for Spanner {
     }
 
     fn new(setup: &Setup, mutants: LabMutants) -> Result<Self, String> {
-        let parameter = |name| setup.parameter(&Self::ABOUT, name).unsigned_abs();
+        let parameter = setup.counts(&Self::ABOUT);
         Ok(Spanner {
             starts: uncertainty::starts(setup, &Self::ABOUT),
             epsilon_ms: parameter("epsilon"),

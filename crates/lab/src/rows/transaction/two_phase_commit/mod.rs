@@ -200,7 +200,7 @@ impl Harness for TwoPhaseCommit {
         if setup.nodes < 2 {
             return Err("nodes=1: a coordinator and a participant are two".to_owned());
         }
-        let parameter = |name| setup.parameter(&Self::ABOUT, name).unsigned_abs();
+        let parameter = setup.counts(&Self::ABOUT);
         Ok(TwoPhaseCommit {
             nodes: setup.ids().collect(),
             last_coordinator: last_coordinator(setup, &Self::ABOUT),
@@ -318,24 +318,23 @@ impl Harness for TwoPhaseCommit {
             goals,
             ..Scope::new(what, setup, bounds)
         };
-        let bounds = |crashes, repeats, requests| Bounds { crashes, repeats, requests, hints: 0 };
         vec![
             scope(
                 "one transaction, one crash, one question in doubt",
                 "nodes=3&coordinators=1",
-                bounds(1, 0, 1),
+                Bounds::new(1, 0, 1),
                 ONE,
             ),
             scope(
                 "two transactions of one coordinator, one repeated message",
                 "nodes=2&coordinators=1",
-                bounds(0, 1, 2),
+                Bounds::new(0, 1, 2),
                 TWO,
             ),
             scope(
                 "two transactions of one coordinator, one crash",
                 "nodes=2&coordinators=1",
-                bounds(1, 0, 2),
+                Bounds::new(1, 0, 2),
                 TWO,
             ),
             Scope {
@@ -343,7 +342,7 @@ impl Harness for TwoPhaseCommit {
                 ..scope(
                     "two coordinators that write the same key",
                     "nodes=3&coordinators=2",
-                    bounds(0, 0, 2),
+                    Bounds::new(0, 0, 2),
                     TWO,
                 )
             },
@@ -353,7 +352,7 @@ impl Harness for TwoPhaseCommit {
                 ..scope(
                     "one participant, one crash, and all is said again without end",
                     "nodes=2&coordinators=1",
-                    bounds(1, 0, 1),
+                    Bounds::new(1, 0, 1),
                     ONE,
                 )
             },
