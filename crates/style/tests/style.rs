@@ -112,13 +112,14 @@ fn each_check_finds_what_it_is_for() {
     assert_eq!(missing_paths(&root(), "a.md", text).len(), 2);
 
     let copies = |count: usize, text: &str| {
-        let files: Vec<_> = (0..count).map(|at| (format!("{at}.rs"), text.to_owned())).collect();
+        let files: Vec<_> =
+            (0..count).map(|at| (format!("{at}/mod.rs"), text.to_owned())).collect();
         repeated_passages(&files).len()
     };
     let five = "fn run(\n    &self,\n    id: u64,\n) {\n    a();\n    // Why.\n    b();\n    c();\n    d();\n}\n";
-    assert_eq!(copies(3, &format!("use a::{{\n    B,\n}};\n{five}")), 0, "five lines");
+    assert_eq!(copies(3, &format!("pub(crate) use a::{{\n    B,\n}};\n{five}")), 0, "five lines");
     assert_eq!(copies(3, &format!("const A: u8 = 1;\n{five}")), 1, "six lines");
-    assert_eq!(copies(2, &format!("const A: u8 = 1;\n{five}")), 0, "two files");
+    assert_eq!(copies(2, &format!("const A: u8 = 1;\n{five}")), 0, "two rows");
 
     let replaced = "crates/lab Exhibit Harness\n";
     assert_eq!(replaced_names(replaced, "crates/lab/a.rs", "struct Exhibit;").len(), 1);
