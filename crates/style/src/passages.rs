@@ -8,8 +8,8 @@ const PASSAGE_LINES: usize = 6;
 /// In so many rows a passage may stand.
 const ROWS_MAX: usize = 2;
 
-/// Passages that stand word for word in too many rows. Each file is a path and a text formatted by rustfmt. The files of one folder
-/// are one row.
+/// Passages that stand word for word in too many rows. Each file is a path and a text formatted by rustfmt. The files
+/// of one folder are one row.
 ///
 /// Imports, comments and lone brackets do not count. A signature is one line, since the trait dictates it.
 pub fn repeated_passages(files: &[(String, String)]) -> Vec<String> {
