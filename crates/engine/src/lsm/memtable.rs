@@ -31,6 +31,9 @@ const INNER_KEYS_MAX: usize = 128;
 /// What an entry costs beside its key and value, about: two handles and a number, in nodes that are two thirds full.
 const ENTRY_BYTES: u64 = 120;
 
+/// The longest value that is copied over the one that it replaces.
+const IN_PLACE_BYTES_MAX: usize = 1 << 10;
+
 /// Changes in memory, ordered by key. A clone is as the original was, and shares what neither of them changes.
 #[derive(Clone)]
 pub(super) struct Memtable {
@@ -176,8 +179,10 @@ impl Leaf {
     fn insert(&mut self, key: Bytes, value: Option<Bytes>, fences: Fences<'_>) -> Inserted {
         let at = match self.keys.search(&key) {
             Ok(at) => {
-                let before = std::mem::replace(&mut self.values[at], value);
-                return Inserted::Replaced(before.map_or(0, |before| before.len()));
+                let before = self.values[at].take();
+                let bytes_before = before.as_ref().map_or(0, Bytes::len);
+                self.values[at] = value.map(|value| in_place_of(before, value));
+                return Inserted::Replaced(bytes_before);
             }
             Err(at) => at,
         };
@@ -243,6 +248,19 @@ impl Inner {
         half.keys.insert(at, first);
         half.children.insert(at + 1, child);
         Inserted::Split(between, Node::Inner(Arc::new(right)))
+    }
+}
+
+/// A value in the memory of the one that it replaces, if that is as long, short, and has no other reader. Freeing the old memory
+/// would leave holes all over the heap, which slow down every allocation of that size.
+fn in_place_of(before: Option<Bytes>, value: Bytes) -> Bytes {
+    let fits = |before: &Bytes| before.len() == value.len() && value.len() <= IN_PLACE_BYTES_MAX;
+    match before.filter(fits).map(Bytes::try_into_mut) {
+        Some(Ok(mut memory)) => {
+            memory.copy_from_slice(&value);
+            memory.freeze()
+        }
+        _ => value,
     }
 }
 

@@ -7,11 +7,11 @@
 //! show an earlier moment, so they do not.
 
 use std::hash::{BuildHasher, RandomState};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use quick_cache::sync::{Cache, DefaultLifecycle};
+use quick_cache::unsync::{Cache, DefaultLifecycle};
 use quick_cache::{OptionsBuilder, Weighter};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -23,17 +23,20 @@ const ROW_OVERHEAD_BYTES: u64 = 100;
 const ROW_WEIGHT_MIN: u64 = 256;
 /// The usual size of a row, by which the cache knows how many evicted keys to remember.
 const USUAL_ROW_BYTES: u64 = 512;
-/// Into how many parts the cache is divided. A part stops its reader while it grows, so each is small.
-const PARTS: usize = 256;
+/// The cache is divided into parts, each with its own lock. A part stops its reader while it grows, so each is small.
+const PART_BYTES: u64 = 4 << 20;
+const PARTS_MAX: u64 = 4096;
 
 /// The rows of all engines that share some [`Resources`](super::Resources).
 pub(super) struct RowCache {
-    /// By the hash of owner and key. Keys with the same hash displace each other.
-    rows: Cache<u64, Row, BySize, RandomState>,
+    parts: Vec<Mutex<Part>>,
     /// Random, so that clients can't choose keys that displace each other.
     seed: u64,
     next_owner: AtomicU64,
 }
+
+/// Rows by the hash of owner and key. Keys with the same hash displace each other.
+type Part = Cache<u64, Row, BySize, RandomState>;
 
 /// One map's access to the cache.
 pub(super) struct Rows {
@@ -42,11 +45,10 @@ pub(super) struct Rows {
     owner: u64,
 }
 
-#[derive(Clone)]
 struct Row {
     owner: u64,
     key_bytes: usize,
-    key_and_value: Arc<[u8]>,
+    key_and_value: Box<[u8]>,
 }
 
 #[derive(Clone)]
@@ -55,20 +57,24 @@ struct BySize;
 impl RowCache {
     /// A cache of about so many bytes; none for 0.
     pub(super) fn new(bytes: u64) -> Option<Arc<Self>> {
-        let options = OptionsBuilder::new()
-            .weight_capacity(bytes)
-            .estimated_items_capacity((bytes / USUAL_ROW_BYTES).min(u32::MAX.into()) as usize)
-            .shards(PARTS)
-            .build()
-            .expect("both capacities are given");
-        (bytes > 0).then(|| {
+        let parts = bytes.div_ceil(PART_BYTES).min(PARTS_MAX);
+        let part_bytes = bytes.checked_div(parts)?;
+        let part = |_| {
+            let options = OptionsBuilder::new()
+                .weight_capacity(part_bytes)
+                .estimated_items_capacity(
+                    (part_bytes / USUAL_ROW_BYTES).min(u32::MAX.into()) as usize
+                )
+                .build()
+                .expect("both capacities are given");
             let lifecycle = DefaultLifecycle::default();
-            Arc::new(RowCache {
-                rows: Cache::with_options(options, BySize, RandomState::new(), lifecycle),
-                seed: RandomState::new().hash_one(0),
-                next_owner: AtomicU64::new(0),
-            })
-        })
+            Mutex::new(Cache::with_options(options, BySize, RandomState::new(), lifecycle))
+        };
+        Some(Arc::new(RowCache {
+            parts: (0..parts).map(part).collect(),
+            seed: RandomState::new().hash_one(0),
+            next_owner: AtomicU64::new(0),
+        }))
     }
 
     /// Access for a map that has no row yet.
@@ -78,34 +84,45 @@ impl RowCache {
 
     /// About what the rows take of memory.
     pub(super) fn used_bytes(&self) -> u64 {
-        self.rows.weight()
+        self.parts.iter().map(|part| lock(part).weight()).sum()
     }
 }
 
 impl Rows {
     /// The value of a key, if it is cached.
     pub(super) fn get(&self, key: &[u8]) -> Option<Bytes> {
-        let row = self.cache.rows.get(&self.hash(key))?;
+        let (part, hash) = self.part_of(key);
+        let row = part.get(&hash)?;
         let (cached_key, value) = row.key_and_value.split_at(row.key_bytes);
         (row.owner == self.owner && cached_key == key).then(|| Bytes::copy_from_slice(value))
     }
 
     /// Notes the value that a key has now, or that it has none.
     pub(super) fn set(&self, key: &[u8], value: Option<&[u8]>) {
-        let hash = self.hash(key);
-        match value.filter(|value| key.len() + value.len() <= ROW_BYTES_MAX) {
-            Some(value) => {
-                // A copy, since a slice would keep the whole block or request that it lies in.
-                let key_and_value = key.iter().chain(value).copied().collect();
-                let row = Row { owner: self.owner, key_bytes: key.len(), key_and_value };
-                self.cache.rows.insert(hash, row);
-            }
-            None => drop(self.cache.rows.remove(&hash)),
+        let (mut part, hash) = self.part_of(key);
+        let Some(value) = value.filter(|value| key.len() + value.len() <= ROW_BYTES_MAX) else {
+            part.remove(&hash);
+            return;
+        };
+        // In place if it fits: holes all over the heap would slow down every allocation of that size.
+        if let Some(mut row) = part.get_mut(&hash)
+            && row.key_and_value.len() == key.len() + value.len()
+        {
+            (row.owner, row.key_bytes) = (self.owner, key.len());
+            row.key_and_value[..key.len()].copy_from_slice(key);
+            row.key_and_value[key.len()..].copy_from_slice(value);
+            return;
         }
+        // A copy, since a slice would keep the whole block or request that it lies in.
+        let key_and_value = [key, value].concat().into();
+        part.insert(hash, Row { owner: self.owner, key_bytes: key.len(), key_and_value });
     }
 
-    fn hash(&self, key: &[u8]) -> u64 {
-        xxh3_64_with_seed(key, self.cache.seed.wrapping_add(self.owner))
+    /// Where the row of a key belongs, and under which hash.
+    fn part_of(&self, key: &[u8]) -> (MutexGuard<'_, Part>, u64) {
+        let RowCache { parts, seed, .. } = &*self.cache;
+        let hash = xxh3_64_with_seed(key, seed.wrapping_add(self.owner));
+        (lock(&parts[(hash % parts.len() as u64) as usize]), hash)
     }
 }
 
@@ -115,6 +132,11 @@ impl Weighter<u64, Row> for BySize {
         // The allocator rounds sizes up, by an eighth on average.
         (bytes + bytes / 8 + ROW_OVERHEAD_BYTES).max(ROW_WEIGHT_MIN)
     }
+}
+
+fn lock(part: &Mutex<Part>) -> MutexGuard<'_, Part> {
+    // Nothing panics under these locks.
+    part.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
@@ -144,9 +166,14 @@ mod tests {
         let theirs = ours.cache.open();
         for (other, key) in [(&ours, b"other"), (&theirs, b"key 1")] {
             other.set(key, Some(b"value"));
-            let row = ours.cache.rows.get(&other.hash(key)).expect("it is cached");
-            ours.cache.rows.insert(ours.hash(b"key 1"), row);
+            let hash = other.part_of(key).1;
+            let (mut part, same) = ours.part_of(b"key 1");
+            let (_, row) = part.remove(&hash).expect("there is only one part");
+            part.insert(same, row);
+            drop(part);
             assert_eq!(ours.get(b"key 1"), None);
+            ours.set(b"key 1", Some(b"other"));
+            assert_eq!(ours.get(b"key 1"), Some("other".into()), "it takes the row over");
         }
     }
 
@@ -156,7 +183,7 @@ mod tests {
             let rows = rows(1 << 20);
             (0..50_000_u32).for_each(|key| rows.set(&key.to_be_bytes(), Some(value)));
             assert!((900 << 10..=1 << 20).contains(&rows.cache.used_bytes()));
-            assert!(rows.cache.rows.len() <= 4096, "tiny rows count too");
+            assert!(rows.part_of(b"").0.len() <= 4096, "tiny rows count too");
         }
     }
 }

@@ -54,7 +54,7 @@ impl Value {
         let place = KINDS.iter().position(|kind| *kind == self.kind);
         let kind = place.map_or(0, |place| place as u8 + 1);
         let kind = if self.is_paged { kind | PAGED } else { kind };
-        let mut record = BytesMut::with_capacity(9 + self.data.len());
+        let mut record = BytesMut::with_capacity(self.encoded_bytes());
         match self.deadline {
             Some(deadline) => {
                 record.put_u8(kind | EXPIRES);

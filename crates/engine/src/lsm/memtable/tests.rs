@@ -112,3 +112,20 @@ fn a_value_that_is_deleted_still_counts_as_memory_since_it_may_be_part_of_a_larg
     memtable.insert(Bytes::from("key"), Some(Bytes::from("new")));
     assert_eq!(memtable.footprint(), footprint + 3);
 }
+
+#[test]
+fn a_value_is_overwritten_in_place_unless_a_view_or_a_reader_has_it() {
+    let mut memtable = Memtable::default();
+    let put = |memtable: &mut Memtable, byte: u8| {
+        memtable.insert("key".into(), Some(vec![byte; 8].into()));
+        memtable.get(b"key").and_then(Option::as_ref).expect("it was put").as_ptr()
+    };
+    assert_eq!(put(&mut memtable, 1), put(&mut memtable, 2));
+    let view = memtable.clone();
+    put(&mut memtable, 3);
+    let read = memtable.get(b"key").cloned();
+    put(&mut memtable, 4);
+    assert_eq!(view.get(b"key"), Some(&Some(vec![2; 8].into())));
+    assert_eq!(read, Some(Some(vec![3; 8].into())));
+    assert_eq!(memtable.get(b"key"), Some(&Some(vec![4; 8].into())));
+}
