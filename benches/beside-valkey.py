@@ -61,7 +61,6 @@ PIPELINES = [1, 16]
 SMALL = 10
 CLIENTS = 50
 VALUE_BYTES = 256
-ROUNDS = 3
 # A round with pipelines has so many times the requests, so that it is not over in a moment.
 PIPELINED_TIMES = 4
 # Quorate's Redis ports are so far above its client ports: between those of two nodes.
@@ -182,7 +181,7 @@ def beside(nodes: int, loops: int, args: argparse.Namespace) -> Iterator[str]:
         fill(ours, args.keys)
         fill(theirs, args.keys)
         for pipeline, name in itertools.product(PIPELINES, args.commands):
-            pairs = [(measure(ours, name, pipeline, args), measure(theirs, name, pipeline, args)) for _ in range(ROUNDS)]
+            pairs = [(measure(ours, name, pipeline, args), measure(theirs, name, pipeline, args)) for _ in range(args.rounds)]
             case = f"{name}, {'no pipeline' if pipeline == 1 else f'pipelines of {pipeline}'}"
             ratio = cell([our.ops_per_s / their.ops_per_s for our, their in pairs])
             yield row(f"{case}: {label}", [our for our, _ in pairs], ratio)
@@ -231,7 +230,7 @@ def setting(args: argparse.Namespace) -> str:
     valkey = version(args.valkey).partition("v=")[2].partition(" ")[0]
     return (f"{version(args.binary)} beside Valkey {valkey}, {time.strftime('%Y-%m-%d')}, {platform.system()} "
             f"{platform.release()}, {os.cpu_count()} cores, which the generator shares; load before the start "
-            f"{os.getloadavg()[0]:.2f}. {args.keys:,} keys. Medians of {ROUNDS} rounds (lowest–highest) of {args.requests:,} "
+            f"{os.getloadavg()[0]:.2f}. {args.keys:,} keys. Medians of {args.rounds} rounds (lowest–highest) of {args.requests:,} "
             f"requests, with pipelines {PIPELINED_TIMES * args.requests:,}. CPU is per operation; that of the servers is of "
             f"all of them together.\n")
 
@@ -245,12 +244,13 @@ def main() -> None:
     parser.add_argument("--event-loops", type=int, nargs="+", default=[1], help="those of each node [default: 1]")
     parser.add_argument("--keys", type=int, default=1_000_000, help="how many keys there are [default: 1000000]")
     parser.add_argument("--requests", type=int, default=300_000, help="those of a round without pipelines [default: 300000]")
+    parser.add_argument("--rounds", type=int, default=3, help="how often each case is measured [default: 3]")
     parser.add_argument("--commands", nargs="+", default=["SET", "GET"], choices=[*COMMANDS, "all"], help="[default: SET GET]")
     parser.add_argument("--memory", action="store_true", help="measures the memory of small values instead")
     args = parser.parse_args()
     args.commands = [name for name in COMMANDS if name in args.commands or "all" in args.commands]
-    if min(args.keys, args.requests, *args.nodes, *args.event_loops) < 1:
-        parser.error("--nodes, --event-loops, --keys and --requests must be at least 1")
+    if min(args.keys, args.requests, args.rounds, *args.nodes, *args.event_loops) < 1:
+        parser.error("--nodes, --event-loops, --keys, --requests and --rounds must be at least 1")
     for program, advice in [
         (args.binary, "`cargo build --release` makes it"),
         (args.valkey, "install Valkey, or name its server with --valkey"),
