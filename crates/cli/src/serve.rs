@@ -164,7 +164,7 @@ pub(crate) struct ServeArgs {
     #[arg(default_value_t = Settings::default().event_loops)]
     event_loops: usize,
 
-    /// About how much memory caches keys of the Redis API; 0 for none [default: a sixteenth of the memory, up to 512 MiB]
+    /// With --redis, about how many bytes of memory cache keys; 0 for none [default: a sixteenth of the memory, up to 512 MiB]
     #[arg(long, value_name = "BYTES", env = "QUORATE_REDIS_CACHE_BYTES")]
     redis_cache_bytes: Option<u64>,
 

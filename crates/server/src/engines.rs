@@ -21,15 +21,9 @@ use quorate_runtime::Metrics;
 use quorate_tls::LogThrottle;
 use tracing::{error, warn};
 
-use crate::memory_size;
-
 pub(crate) const DIRECTORY: &str = "engine";
 /// At what size the memtable of a shard of the hash keyspace is flushed, even if the budget of all has room.
 const SHARD_MEMTABLE_BYTES: u64 = 32 << 20;
-/// The cache of rows usually takes this part of the memory, up to the most. The last size is for a memory of unknown size.
-const ROWS_PART_OF_MEMORY: u64 = 16;
-const ROWS_BYTES_MAX: u64 = 512 << 20;
-const ROWS_BYTES_UNKNOWN: u64 = 128 << 20;
 /// How many engines an event loop has made at a time. Each has a thread meanwhile, and their syncs compete with the log's.
 const BIRTHS_MAX: usize = 8;
 const SET_ASIDE: &str = "corrupt-engine";
@@ -63,15 +57,15 @@ pub enum EnginesError {
 pub(crate) struct EngineResources {
     /// Etcd's keyspace has threads, a cache and a budget of its own, so that busy shards do not slow it down.
     root: EngineOptions,
-    /// Of etcd's keyspace.
+    /// For the shards of etcd's keyspace.
     ranges: EngineOptions,
-    /// Of the hash keyspace: as `ranges`, and they cache rows.
+    /// For those of the hash keyspace: as `ranges`, and they cache rows.
     slots: EngineOptions,
 }
 
 impl EngineResources {
-    /// `rows_bytes` is `--redis-cache-bytes`.
-    pub(crate) fn new(metrics: &Arc<Metrics>, rows_bytes: Option<u64>) -> Self {
+    /// `rows_bytes` is the size of the cache for keys of the hash keyspace.
+    pub(crate) fn new(metrics: &Arc<Metrics>, rows_bytes: u64) -> Self {
         let metrics = metrics.clone();
         let observer = FlushObserver::new(move |took| metrics.flushes.add(took));
         let root = EngineOptions { observer, ..EngineOptions::default() };
@@ -80,7 +74,6 @@ impl EngineResources {
         let resources = root.resources.beside(Limits { threads, ..Limits::default() });
         let ranges =
             EngineOptions { memtable_bytes: SHARD_MEMTABLE_BYTES, resources, ..root.clone() };
-        let rows_bytes = rows_bytes.unwrap_or_else(|| usual_rows_bytes(memory_size::bytes()));
         let resources = ranges.resources.clone().with_rows(rows_bytes);
         let slots = EngineOptions { resources, ..ranges.clone() };
         EngineResources { root, ranges, slots }
@@ -93,12 +86,6 @@ impl EngineResources {
             _ => self.slots.clone(),
         }
     }
-}
-
-/// The size of the cache of rows for a process that may use so much memory, unless a flag says otherwise.
-fn usual_rows_bytes(memory_bytes: Option<u64>) -> u64 {
-    memory_bytes
-        .map_or(ROWS_BYTES_UNKNOWN, |bytes| (bytes / ROWS_PART_OF_MEMORY).min(ROWS_BYTES_MAX))
 }
 
 /// Opens the engines of these groups, and all others that are there; an empty one where there is none, or none that can be used.

@@ -21,6 +21,7 @@ pub mod node_identity;
 pub mod restore;
 
 mod address_check;
+mod cache_size;
 mod callers;
 mod change_tickets;
 mod codec;

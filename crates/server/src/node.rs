@@ -208,7 +208,7 @@ async fn run(
 
     let metrics = Arc::new(Metrics::default());
     let mut node_config = node_config(&config, &node_identity);
-    let resources = EngineResources::new(&metrics, config.redis_cache_bytes);
+    let resources = EngineResources::new(&metrics, crate::cache_size::choose(&config));
     let is_alone = |data_dir: &_| recovery::is_alone(data_dir, &node_config, &resources);
     let recovered =
         recovery::recover(&mut data_dir, &vfs, &node_config, &metrics, &resources, is_alone)?;

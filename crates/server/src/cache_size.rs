@@ -1,0 +1,64 @@
+//! How much memory caches the keys of the Redis API.
+
+use tracing::{info, warn};
+
+use crate::config::Config;
+use crate::memory_size;
+
+/// By default the cache takes this part of the memory, up to the most. The last size is for a memory of unknown size.
+const PART_OF_MEMORY: u64 = 16;
+const USUAL_BYTES_MAX: u64 = 512 << 20;
+const USUAL_BYTES_UNKNOWN: u64 = 128 << 20;
+/// A smaller size was probably meant in other units.
+const PLAUSIBLE_BYTES_MIN: u64 = 1 << 20;
+
+/// The size in bytes. The log says it, and what is doubtful about it.
+pub(crate) fn choose(config: &Config) -> u64 {
+    let memory = memory_size::bytes();
+    let bytes = config.redis_cache_bytes.unwrap_or_else(|| usual(memory));
+    let has_redis = !config.listen_redis.is_empty();
+    if has_redis {
+        info!(bytes, "the cache for keys of the Redis API has this size");
+    }
+    if let Some(doubt) = config.redis_cache_bytes.and_then(|bytes| doubt(bytes, memory, has_redis))
+    {
+        warn!("--redis-cache-bytes {bytes} {doubt}");
+    }
+    bytes
+}
+
+fn usual(memory: Option<u64>) -> u64 {
+    memory.map_or(USUAL_BYTES_UNKNOWN, |bytes| (bytes / PART_OF_MEMORY).min(USUAL_BYTES_MAX))
+}
+
+fn doubt(bytes: u64, memory: Option<u64>, has_redis: bool) -> Option<&'static str> {
+    if !has_redis {
+        Some("is for the Redis API, which this node does not serve; add --redis")
+    } else if (1..PLAUSIBLE_BYTES_MIN).contains(&bytes) {
+        Some("holds few keys; the unit is bytes, so 512 MiB is 536870912")
+    } else if memory.is_some_and(|memory| bytes >= memory) {
+        Some("is all the memory that this process may use, or more; choose less")
+    } else {
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_follows_the_memory_up_to_its_limit() {
+        let sizes = [None, Some(1 << 30), Some(64 << 30)].map(usual);
+        assert_eq!(sizes, [128 << 20, 64 << 20, 512 << 20]);
+    }
+
+    #[test]
+    fn a_size_that_was_hardly_meant_is_doubted() {
+        let said = |bytes, has_redis| doubt(bytes, Some(1 << 30), has_redis).unwrap_or_default();
+        assert_eq!([said(0, true), said(100 << 20, true)], ["", ""]);
+        assert!(said(512, true).contains("the unit is bytes"));
+        assert!(said(u64::MAX, true).contains("choose less"));
+        assert!(said(100 << 20, false).contains("add --redis"));
+    }
+}
