@@ -205,7 +205,7 @@ struct Frame<S> {
 }
 
 enum Move<S> {
-    Configuration(usize, Rc<S>),
+    Place(usize, Rc<S>),
     DeadEnd,
     OutOfSteps,
 }
@@ -296,7 +296,7 @@ impl<'h, M: Model> Search<'h, M> {
                 return Found::Order(self.order());
             }
             match self.next_move() {
-                Move::Configuration(call, state) => self.enter(Some(call), state),
+                Move::Place(call, state) => self.enter(Some(call), state),
                 Move::DeadEnd => self.leave(),
                 Move::OutOfSteps => return Found::OutOfSteps,
             }
@@ -401,7 +401,7 @@ impl<'h, M: Model> Search<'h, M> {
                 return Move::OutOfSteps;
             }
             if let Some((call, state)) = self.next_call() {
-                return Move::Configuration(call, state);
+                return Move::Place(call, state);
             }
             self.lengthen_run();
             let frame = self.frames.last_mut().expect("moves are made from a frame");
