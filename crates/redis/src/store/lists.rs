@@ -90,7 +90,7 @@ impl<E: Engine> Store<E> {
                 if value.len() > VALUE_BYTES_MAX {
                     return Err(Refusal::ValueTooLong.into());
                 }
-                self.pending.set(open.elements.item_key(index), Some(value.clone()));
+                self.pending.set_given(open.elements.item_key(index), value);
                 self.close(open)?;
                 Ok(Reply::Done)
             }
@@ -179,7 +179,7 @@ impl<E: Engine> Store<E> {
             }
             End::Last => list.length - 1,
         };
-        self.pending.set(list.item_key(index), Some(item));
+        self.pending.set_given(list.item_key(index), &item);
     }
 
     /// Takes elements off an end.
@@ -252,7 +252,7 @@ impl<E: Engine> Store<E> {
             self.push_item(list, End::Last, value.clone());
             self.write_items(list, index + 1, moved);
         }
-        self.pending.set(list.item_key(index), Some(value.clone()));
+        self.pending.set_given(list.item_key(index), value);
         let length = list.length;
         self.close(open)?;
         Ok(Reply::Integer(length as i64))

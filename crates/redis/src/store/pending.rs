@@ -81,6 +81,13 @@ impl Pending {
         }
     }
 
+    /// Sets a record to bytes of a command. Short ones are copied: a slice would keep its whole entry of the log in memory,
+    /// and the engine would count only the slice.
+    pub(super) fn set_given(&mut self, key: Bytes, value: &Bytes) {
+        let is_short = value.len() < LONG_BYTES;
+        self.set(key, Some(if is_short { Bytes::copy_from_slice(value) } else { value.clone() }));
+    }
+
     /// What becomes of a record, if anything does.
     pub(super) fn get(&self, key: &[u8]) -> Option<&Change> {
         self.changes.get(key)
@@ -109,6 +116,15 @@ impl Pending {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_short_value_does_not_keep_the_entry_that_it_came_in() {
+        let entry = Bytes::from(vec![7; 1 << 20]);
+        let mut pending = Pending::default();
+        pending.set_given("key".into(), &entry.slice(..1));
+        assert_eq!(pending.get(b"key"), Some(&Some(vec![7].into())));
+        assert!(entry.is_unique());
+    }
 
     #[test]
     fn a_long_value_that_is_written_over_again_and_again_is_kept_once_for_each_mark() {
