@@ -78,6 +78,7 @@ def long_pipeline(port: int) -> None:
     connection = Connection(port)
     for _ in range(COMMANDS // PIECE):
         connection.socket.sendall(encode("INCR", "pipeline") * PIECE)
+    assert used_memory(port) < MEMORY_MAX, "while the replies are unread"
     for number in range(1, COMMANDS + 1):
         assert connection.read() == number
 

@@ -38,7 +38,7 @@ class Client(threading.Thread):
     def __init__(self, number: int, ports: list[int], stop: threading.Event) -> None:
         super().__init__()
         self.key, self.ports, self.stop = f"counter:{number}", ports, stop
-        self.sent = self.acknowledged = 0
+        self.sent = self.acknowledged = self.acknowledged_before = 0
         self.longest_gap = 0.0
 
     def run(self) -> None:
@@ -59,6 +59,7 @@ class Client(threading.Thread):
                 last = now
             else:
                 time.sleep(0.01)
+        self.longest_gap = max(self.longest_gap, time.monotonic() - last)
 
 
 def main() -> None:
@@ -79,7 +80,11 @@ def main() -> None:
         killed = leaders_first(Connection(port + 1), port + 1)[:KILLED]
         for node in killed:
             kill(Path(name) / "quorate" / f"n{node + 1}")
-        time.sleep(AFTER_S)
+        # By then the answers to what was under way have come, or have timed out.
+        time.sleep(ANSWER_WITHIN_S)
+        for client in clients:
+            client.acknowledged_before = client.acknowledged
+        time.sleep(AFTER_S - ANSWER_WITHIN_S)
         stop.set()
         for client in clients:
             client.join()
@@ -101,8 +106,9 @@ def judge(clients: list[Client], connection: Connection, killed: list[int]) -> i
     for client in clients:
         value = connection.ask("GET", client.key)
         count = int(value) if isinstance(value, bytes) else -1
-        if not client.acknowledged <= count <= client.sent or client.acknowledged == 0:
-            print(f"{client.key} is {value!r}; sent {client.sent}, acknowledged {client.acknowledged}")
+        if not client.acknowledged <= count <= client.sent or client.acknowledged == client.acknowledged_before:
+            print(f"{client.key} is {value!r}; sent {client.sent}, acknowledged {client.acknowledged}, "
+                  f"{client.acknowledged - client.acknowledged_before} of them after the kills")
             wrong += 1
     acknowledged = sum(client.acknowledged for client in clients)
     gap = max(client.longest_gap for client in clients)
