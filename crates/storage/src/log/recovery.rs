@@ -31,14 +31,14 @@ use super::Retained;
 use super::error::{Attempt, LogError, Result};
 use super::high_water_mark::HighWaterMark;
 use super::options::LogOptions;
-use super::pool::{Pool, write_zeros};
+use super::pool::{Pool, ZEROS, write_zeros};
 use super::record::{self, ALIGNMENT, Found, Kind, Sequence};
 use super::segment::{HEADER_BYTES, HIGH_WATER_MARK_NAME, Header, Index, Intact, Name};
 use crate::mutant::Mutant;
 use crate::vfs::{Vfs, VfsFile};
 
 /// How much of the remains is looked at, and zeroed if need be, at a time.
-const REMAINS_BYTES: usize = 1 << 16;
+const REMAINS_BYTES: usize = ZEROS.len();
 
 /// What opening a log has found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -312,7 +312,7 @@ impl<F: VfsFile> Segment<F> {
         let mut start = self.end;
         while start < self.bytes.len() {
             let end = (start + REMAINS_BYTES).min(self.bytes.len());
-            if self.bytes[start..end].iter().any(|&byte| byte != 0) {
+            if self.bytes[start..end] != ZEROS[..end - start] {
                 remains.push(start..end);
             }
             start = end;
