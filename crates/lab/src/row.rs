@@ -1,6 +1,5 @@
 //! A row of the catalogue, independent of its protocol: the interface for the command line, the page and the tests.
 
-use std::marker::PhantomData;
 use std::ops::Range;
 
 use quorate_core::{LabMutants, NodeId};
@@ -10,10 +9,9 @@ use quorate_sim::seeds::quietly;
 
 use crate::about::About;
 use crate::drawn::Allowed;
-use crate::erased::AnyScope;
+use crate::erased::{AnyHarness, AnyScope};
 use crate::explored::{self, Found};
 use crate::harness::{Broken, Harness};
-use crate::portrayal::describe;
 use crate::refusal::{Refusal, nearest};
 use crate::scenario::Scenario;
 use crate::setup::Setup;
@@ -128,16 +126,33 @@ pub struct Limits {
     pub states_max: Option<u64>,
 }
 
-/// A harness as a row.
-pub struct Adapter<E>(PhantomData<fn() -> E>);
+/// A harness as a row. It holds the harness's functions, so that its own are compiled once for all rows.
+pub struct Adapter {
+    about: &'static About,
+    setup: fn() -> Setup,
+    allowed: fn() -> Allowed,
+    new: NewHarness,
+    scopes: fn() -> Vec<AnyScope>,
+    cost: fn(u64) -> Option<(f64, u64)>,
+}
 
-impl<E: Harness> Adapter<E> {
-    const ABOUT: &'static About = &E::ABOUT;
+/// [`Harness::new`], for any harness.
+type NewHarness = fn(&Setup, LabMutants) -> Result<Box<dyn AnyHarness>, String>;
 
+impl Adapter {
     /// The row of this harness.
-    pub const NEW: Adapter<E> = Adapter(PhantomData);
+    pub const fn of<E: Harness>() -> Self {
+        Adapter {
+            about: const { &E::ABOUT },
+            setup: E::setup,
+            allowed: E::allowed,
+            new: |setup, mutants| Ok(Box::new(E::new(setup, mutants)?)),
+            scopes: || E::scopes().into_iter().map(AnyScope::new).collect(),
+            cost: E::cost,
+        }
+    }
 
-    fn harness(setup: &Setup) -> Result<E, Refusal> {
+    fn harness(&self, setup: &Setup) -> Result<Box<dyn AnyHarness>, Refusal> {
         let struck = setup.faults.iter().flat_map(|(_, fault)| strikes(fault));
         let asked = setup.asks.iter().chain(&setup.also).map(|(_, node, _)| node.0);
         if let Some(node) = struck.chain(asked).find(|node| *node > setup.nodes) {
@@ -145,15 +160,15 @@ impl<E: Harness> Adapter<E> {
         }
         let mutants = match &setup.mutant {
             None => LabMutants::NONE,
-            Some(name) => match E::ABOUT.mutant(name) {
+            Some(name) => match self.about.mutant(name) {
                 Some(mutant) => LabMutants::only(mutant.name),
                 None => {
-                    let names = E::ABOUT.mutants.iter().map(|mutant| mutant.name);
+                    let names = self.about.mutants.iter().map(|mutant| mutant.name);
                     return Err(Refusal::Mutant { name: name.clone(), hint: nearest(name, names) });
                 }
             },
         };
-        E::new(setup, mutants).map_err(Refusal::Bound)
+        (self.new)(setup, mutants).map_err(Refusal::Bound)
     }
 }
 
@@ -172,49 +187,50 @@ fn strikes(fault: &quorate_sim::Fault) -> Vec<u64> {
     }
 }
 
-impl<E: Harness> Row for Adapter<E> {
+impl Row for Adapter {
     fn about(&self) -> &'static About {
-        Self::ABOUT
+        self.about
     }
 
     fn setup(&self) -> Setup {
-        E::setup()
+        (self.setup)()
     }
 
     fn allowed(&self) -> Allowed {
-        E::allowed()
+        (self.allowed)()
     }
 
     fn drawn_setup(&self, seed: u64) -> Setup {
-        let allowed = E::allowed();
+        let allowed = (self.allowed)();
         if let Some(harsh) = allowed.draw_harsh(seed) {
-            let setup = E::setup().read(harsh, Self::ABOUT);
+            let setup = (self.setup)().read(harsh, self.about);
             return Setup { seed, ..setup.expect("the settings of a row are its own") };
         }
-        let usual = E::setup().read(allowed.draw_settings(seed), Self::ABOUT);
+        let usual = (self.setup)().read(allowed.draw_settings(seed), self.about);
         allowed.draw(usual.expect("the settings of a row are its own"), seed)
     }
 
     fn check(&self, setup: &Setup) -> Result<(), Refusal> {
-        Self::harness(setup).map(|_| ())
+        self.harness(setup).map(|_| ())
     }
 
     fn run(&self, setup: &Setup, is_traced: bool, go_on: GoOn<'_>) -> Result<Ran, Refusal> {
-        simulation::run(Box::new(Self::harness(setup)?), setup, is_traced, go_on)
+        simulation::run(self.harness(setup)?, setup, is_traced, go_on)
     }
 
     fn requests(&self, setup: &Setup, node: NodeId) -> Result<Vec<String>, Refusal> {
-        let harness = Self::harness(setup)?;
+        let harness = self.harness(setup)?;
         let requests = harness.requests(setup.asks.len() as u32, node);
-        Ok(requests.iter().map(|request| (describe::<E>().request)(request).text).collect())
+        let describe = harness.describe().request;
+        Ok(requests.iter().map(|request| describe(request).text).collect())
     }
 
     fn scopes(&self) -> Vec<&'static str> {
-        E::scopes().iter().map(|scope| scope.what).collect()
+        (self.scopes)().iter().map(|scope| scope.what).collect()
     }
 
     fn boundaries(&self) -> Vec<Option<&'static str>> {
-        E::scopes().iter().map(|scope| scope.breaks).collect()
+        (self.scopes)().iter().map(|scope| scope.breaks).collect()
     }
 
     fn explore(
@@ -224,20 +240,19 @@ impl<E: Harness> Row for Adapter<E> {
         limits: Limits,
         go_on: &mut dyn FnMut(&Progress) -> bool,
     ) -> Result<Found, Refusal> {
-        let mut scopes = E::scopes();
-        let refused = Refusal::Scope { row: E::ABOUT.name, count: scopes.len(), wanted: scope };
+        let mut scopes = (self.scopes)();
+        let refused = Refusal::Scope { row: self.about.name, count: scopes.len(), wanted: scope };
         let place = scope.checked_sub(1).filter(|place| *place < scopes.len()).ok_or(refused)?;
         let scope = scopes.swap_remove(place);
-        let mut setup = self.setup().read(scope.setup, Self::ABOUT)?;
+        let mut setup = self.setup().read(scope.setup, self.about)?;
         if let Some(mutant) = mutant {
-            setup = setup.read(&format!("mutant={mutant}"), Self::ABOUT)?;
+            setup = setup.read(&format!("mutant={mutant}"), self.about)?;
         }
-        let harness = Box::new(Self::harness(&setup)?);
-        let scope = AnyScope::new(scope);
+        let harness = self.harness(&setup)?;
         Ok(explored::run(harness, &setup, scope, limits.threads, limits.states_max, go_on))
     }
 
     fn cost(&self, nodes: u64) -> Option<(f64, u64)> {
-        E::cost(nodes)
+        (self.cost)(nodes)
     }
 }

@@ -216,9 +216,10 @@ impl<E: Harness> AnyHarness for E {
     }
 }
 
-/// A [`Scope`], without its setup.
+/// A [`Scope`] of any harness.
 pub(crate) struct AnyScope {
     pub(crate) what: &'static str,
+    pub(crate) setup: &'static str,
     pub(crate) bounds: Bounds,
     pub(crate) timers: Vec<(AnyTimer, u8)>,
     pub(crate) syncs: Syncs,
@@ -236,6 +237,7 @@ impl AnyScope {
         let timers = scope.timers.into_iter();
         AnyScope {
             what: scope.what,
+            setup: scope.setup,
             bounds: scope.bounds,
             timers: timers.map(|(timer, fires_max)| (AnyTimer::new(timer), fires_max)).collect(),
             syncs: scope.syncs,

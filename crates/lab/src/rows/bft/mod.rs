@@ -12,11 +12,11 @@ mod tendermint;
 use crate::row::{Adapter, Row};
 
 pub(crate) const ROWS: &[&dyn Row] = &[
-    &Adapter::<byzantine_generals::Generals>::NEW,
-    &Adapter::<common_coin::Agreement>::NEW,
-    &Adapter::<pbft::Practical>::NEW,
-    &Adapter::<hotstuff::Chained>::NEW,
-    &Adapter::<tendermint::OneHeight>::NEW,
-    &Adapter::<proof_of_work::Nakamoto>::NEW,
-    &Adapter::<casper_ffg::Gadget>::NEW,
+    &Adapter::of::<byzantine_generals::Generals>(),
+    &Adapter::of::<common_coin::Agreement>(),
+    &Adapter::of::<pbft::Practical>(),
+    &Adapter::of::<hotstuff::Chained>(),
+    &Adapter::of::<tendermint::OneHeight>(),
+    &Adapter::of::<proof_of_work::Nakamoto>(),
+    &Adapter::of::<casper_ffg::Gadget>(),
 ];

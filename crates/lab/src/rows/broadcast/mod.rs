@@ -13,11 +13,11 @@ mod total_order_broadcast;
 use crate::row::{Adapter, Row};
 
 pub(crate) const ROWS: &[&dyn Row] = &[
-    &Adapter::<reliable_broadcast::Reliable>::NEW,
-    &Adapter::<fifo_broadcast::Fifo>::NEW,
-    &Adapter::<causal_broadcast::Causal>::NEW,
-    &Adapter::<total_order_broadcast::Total>::NEW,
-    &Adapter::<bracha_broadcast::Bracha>::NEW,
-    &Adapter::<gossip::Gossip>::NEW,
-    &Adapter::<merkle_anti_entropy::Merkle>::NEW,
+    &Adapter::of::<reliable_broadcast::Reliable>(),
+    &Adapter::of::<fifo_broadcast::Fifo>(),
+    &Adapter::of::<causal_broadcast::Causal>(),
+    &Adapter::of::<total_order_broadcast::Total>(),
+    &Adapter::of::<bracha_broadcast::Bracha>(),
+    &Adapter::of::<gossip::Gossip>(),
+    &Adapter::of::<merkle_anti_entropy::Merkle>(),
 ];

@@ -14,12 +14,12 @@ use crate::about::Parameter;
 use crate::row::{Adapter, Row};
 
 pub(crate) const ROWS: &[&dyn Row] = &[
-    &Adapter::<lamport_clock::Lamport>::NEW,
-    &Adapter::<vector_clock::VectorClock>::NEW,
-    &Adapter::<version_vector::VersionVector>::NEW,
-    &Adapter::<hybrid_logical_clock::HybridClock>::NEW,
-    &Adapter::<truetime::TrueTime>::NEW,
-    &Adapter::<clock_sync::Synchronisation>::NEW,
+    &Adapter::of::<lamport_clock::Lamport>(),
+    &Adapter::of::<vector_clock::VectorClock>(),
+    &Adapter::of::<version_vector::VersionVector>(),
+    &Adapter::of::<hybrid_logical_clock::HybridClock>(),
+    &Adapter::of::<truetime::TrueTime>(),
+    &Adapter::of::<clock_sync::Synchronisation>(),
 ];
 
 /// All nodes except this one.

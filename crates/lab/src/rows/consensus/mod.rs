@@ -14,14 +14,14 @@ mod zab;
 use crate::row::{Adapter, Row};
 
 pub(crate) const ROWS: &[&dyn Row] = &[
-    &Adapter::<two_generals::TwoGenerals>::NEW,
-    &Adapter::<flp::Flp>::NEW,
-    &Adapter::<paxos::SingleDecree>::NEW,
-    &Adapter::<multi_paxos::Commands>::NEW,
-    &Adapter::<flexible_paxos::Flexible>::NEW,
-    &Adapter::<epaxos::Egalitarian>::NEW,
-    &Adapter::<viewstamped_replication::ViewstampedReplication>::NEW,
-    &Adapter::<raft::Raft>::NEW,
-    &Adapter::<zab::Broadcast>::NEW,
-    &Adapter::<ben_or::BenOr>::NEW,
+    &Adapter::of::<two_generals::TwoGenerals>(),
+    &Adapter::of::<flp::Flp>(),
+    &Adapter::of::<paxos::SingleDecree>(),
+    &Adapter::of::<multi_paxos::Commands>(),
+    &Adapter::of::<flexible_paxos::Flexible>(),
+    &Adapter::of::<epaxos::Egalitarian>(),
+    &Adapter::of::<viewstamped_replication::ViewstampedReplication>(),
+    &Adapter::of::<raft::Raft>(),
+    &Adapter::of::<zab::Broadcast>(),
+    &Adapter::of::<ben_or::BenOr>(),
 ];

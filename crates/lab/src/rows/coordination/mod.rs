@@ -14,12 +14,12 @@ mod token_ring;
 use crate::row::{Adapter, Row};
 
 pub(crate) const ROWS: &[&dyn Row] = &[
-    &Adapter::<bully_election::Bully>::NEW,
-    &Adapter::<ring_election::Ring>::NEW,
-    &Adapter::<central_mutex::CentralMutex>::NEW,
-    &Adapter::<ricart_agrawala::RicartAgrawala>::NEW,
-    &Adapter::<token_ring::TokenRing>::NEW,
-    &Adapter::<lease_lock::LeaseLock>::NEW,
-    &Adapter::<redlock::Redlock>::NEW,
-    &Adapter::<barrier::Barrier>::NEW,
+    &Adapter::of::<bully_election::Bully>(),
+    &Adapter::of::<ring_election::Ring>(),
+    &Adapter::of::<central_mutex::CentralMutex>(),
+    &Adapter::of::<ricart_agrawala::RicartAgrawala>(),
+    &Adapter::of::<token_ring::TokenRing>(),
+    &Adapter::of::<lease_lock::LeaseLock>(),
+    &Adapter::of::<redlock::Redlock>(),
+    &Adapter::of::<barrier::Barrier>(),
 ];

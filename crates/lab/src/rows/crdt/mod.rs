@@ -19,11 +19,11 @@ use crate::row::{Adapter, Row};
 use replicated::Replicated;
 
 pub(crate) const ROWS: &[&dyn Row] = &[
-    &Adapter::<Replicated<PnCounter>>::NEW,
-    &Adapter::<Replicated<Registers>>::NEW,
-    &Adapter::<Replicated<Sets>>::NEW,
-    &Adapter::<Replicated<Lists>>::NEW,
-    &Adapter::<Replicated<Text>>::NEW,
-    &Adapter::<delta_state::DeltaState>::NEW,
-    &Adapter::<operation_based::OperationBased>::NEW,
+    &Adapter::of::<Replicated<PnCounter>>(),
+    &Adapter::of::<Replicated<Registers>>(),
+    &Adapter::of::<Replicated<Sets>>(),
+    &Adapter::of::<Replicated<Lists>>(),
+    &Adapter::of::<Replicated<Text>>(),
+    &Adapter::of::<delta_state::DeltaState>(),
+    &Adapter::of::<operation_based::OperationBased>(),
 ];

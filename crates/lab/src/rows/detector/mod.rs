@@ -9,7 +9,7 @@ mod watch;
 use crate::row::{Adapter, Row};
 
 pub(crate) const ROWS: &[&dyn Row] = &[
-    &Adapter::<heartbeat::Heartbeats>::NEW,
-    &Adapter::<phi_accrual::Phi>::NEW,
-    &Adapter::<swim::Swim>::NEW,
+    &Adapter::of::<heartbeat::Heartbeats>(),
+    &Adapter::of::<phi_accrual::Phi>(),
+    &Adapter::of::<swim::Swim>(),
 ];

@@ -12,10 +12,10 @@ mod spread;
 use crate::row::{Adapter, Row};
 
 pub(crate) const ROWS: &[&dyn Row] = &[
-    &Adapter::<consistent_hashing::ConsistentHashing>::NEW,
-    &Adapter::<rendezvous_hash::RendezvousHash>::NEW,
-    &Adapter::<range_partitioning::RangePartitioning>::NEW,
-    &Adapter::<chord::Chord>::NEW,
-    &Adapter::<kademlia::Kademlia>::NEW,
-    &Adapter::<secondary_indexes::SecondaryIndexes>::NEW,
+    &Adapter::of::<consistent_hashing::ConsistentHashing>(),
+    &Adapter::of::<rendezvous_hash::RendezvousHash>(),
+    &Adapter::of::<range_partitioning::RangePartitioning>(),
+    &Adapter::of::<chord::Chord>(),
+    &Adapter::of::<kademlia::Kademlia>(),
+    &Adapter::of::<secondary_indexes::SecondaryIndexes>(),
 ];

@@ -17,14 +17,14 @@ use crate::row::{Adapter, Row};
 use crate::simulation::printed;
 
 pub(crate) const ROWS: &[&dyn Row] = &[
-    &Adapter::<abd_register::AbdRegister>::NEW,
-    &Adapter::<register_constructions::RegisterConstructions>::NEW,
-    &Adapter::<chain_replication::ChainReplication>::NEW,
-    &Adapter::<primary_backup::PrimaryBackup>::NEW,
-    &Adapter::<cap_pacelc::CapPacelc>::NEW,
-    &Adapter::<multi_primary::MultiPrimary>::NEW,
-    &Adapter::<dynamo::Dynamo>::NEW,
-    &Adapter::<session_guarantees::SessionGuarantees>::NEW,
+    &Adapter::of::<abd_register::AbdRegister>(),
+    &Adapter::of::<register_constructions::RegisterConstructions>(),
+    &Adapter::of::<chain_replication::ChainReplication>(),
+    &Adapter::of::<primary_backup::PrimaryBackup>(),
+    &Adapter::of::<cap_pacelc::CapPacelc>(),
+    &Adapter::of::<multi_primary::MultiPrimary>(),
+    &Adapter::of::<dynamo::Dynamo>(),
+    &Adapter::of::<session_guarantees::SessionGuarantees>(),
 ];
 
 /// A message as it prints, without Rust's braces; and whether it comes again and again, so that readers may pass over it.

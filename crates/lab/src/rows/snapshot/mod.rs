@@ -7,6 +7,6 @@ mod payments;
 use crate::row::{Adapter, Row};
 
 pub(crate) const ROWS: &[&dyn Row] = &[
-    &Adapter::<chandy_lamport::ChandyLamport>::NEW,
-    &Adapter::<checkpoint_recovery::CheckpointRecovery>::NEW,
+    &Adapter::of::<chandy_lamport::ChandyLamport>(),
+    &Adapter::of::<checkpoint_recovery::CheckpointRecovery>(),
 ];

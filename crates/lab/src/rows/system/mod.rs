@@ -13,13 +13,13 @@ mod task_scheduler;
 use crate::row::{Adapter, Row};
 
 pub(crate) const ROWS: &[&dyn Row] = &[
-    &Adapter::<rpc::Rpc>::NEW,
-    &Adapter::<gfs::Gfs>::NEW,
-    &Adapter::<bigtable::Bigtable>::NEW,
-    &Adapter::<mapreduce::MapReduce>::NEW,
-    &Adapter::<task_scheduler::TaskScheduler>::NEW,
-    &Adapter::<replicated_log::ReplicatedLog>::NEW,
-    &Adapter::<distributed_cache::DistributedCache>::NEW,
-    &Adapter::<resilience::Resilience>::NEW,
-    &Adapter::<rate_limiters::RateLimiters>::NEW,
+    &Adapter::of::<rpc::Rpc>(),
+    &Adapter::of::<gfs::Gfs>(),
+    &Adapter::of::<bigtable::Bigtable>(),
+    &Adapter::of::<mapreduce::MapReduce>(),
+    &Adapter::of::<task_scheduler::TaskScheduler>(),
+    &Adapter::of::<replicated_log::ReplicatedLog>(),
+    &Adapter::of::<distributed_cache::DistributedCache>(),
+    &Adapter::of::<resilience::Resilience>(),
+    &Adapter::of::<rate_limiters::RateLimiters>(),
 ];

@@ -12,11 +12,11 @@ mod two_phase_commit;
 use crate::row::{Adapter, Row};
 
 pub(crate) const ROWS: &[&dyn Row] = &[
-    &Adapter::<two_phase_commit::TwoPhaseCommit>::NEW,
-    &Adapter::<three_phase_commit::ThreePhaseCommit>::NEW,
-    &Adapter::<saga::Saga>::NEW,
-    &Adapter::<percolator::Percolator>::NEW,
-    &Adapter::<spanner::Spanner>::NEW,
-    &Adapter::<calvin::Calvin>::NEW,
-    &Adapter::<sequencer::Sequencer>::NEW,
+    &Adapter::of::<two_phase_commit::TwoPhaseCommit>(),
+    &Adapter::of::<three_phase_commit::ThreePhaseCommit>(),
+    &Adapter::of::<saga::Saga>(),
+    &Adapter::of::<percolator::Percolator>(),
+    &Adapter::of::<spanner::Spanner>(),
+    &Adapter::of::<calvin::Calvin>(),
+    &Adapter::of::<sequencer::Sequencer>(),
 ];
