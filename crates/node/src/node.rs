@@ -558,6 +558,7 @@ impl<E: Engine> Node<E> {
     }
 }
 
+// `compiled_once.rs` says why two of these are never inlined.
 impl<E: Engine> Protocol for Node<E> {
     type Config = Config;
     type Message = Envelope;
@@ -572,6 +573,7 @@ impl<E: Engine> Protocol for Node<E> {
         Raft::fold(durable.groups.entry(record.group).or_default(), number, record.record);
     }
 
+    #[inline(never)]
     fn recover(config: &Config, mut durable: Durable<E>, out: &mut Out<'_, Self>) -> Self {
         // All of them, before any of them says which records it does not need: those of the others must stay.
         let groups = durable.engines.keys().copied().collect();
@@ -616,6 +618,7 @@ impl<E: Engine> Protocol for Node<E> {
         node
     }
 
+    #[inline(never)]
     fn step(&mut self, config: &Config, input: Input<Self>, out: &mut Out<'_, Self>) {
         match input {
             Input::Deliver { from, message } => {
