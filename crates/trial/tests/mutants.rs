@@ -10,6 +10,10 @@ use quorate_sim::{Until, run_seeds};
 use quorate_storage::log::Mutant as LogMutant;
 use quorate_trial::{Suspect, plan, run};
 
+/// As in the binary: simulations are slower with the C library's allocator.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// A bug that this many seeds don't show is not caught. The shyest needs 1,405; half as many again leave
 /// room for changes that shuffle the seeds.
 const SEEDS_MAX: u64 = 2100;

@@ -8,6 +8,10 @@ use quorate_sim::{Until, run_seeds};
 use quorate_trace::text;
 use quorate_trial::{Suspect, bounds, judge, plan, run, run_traced};
 
+/// As in the binary: simulations are slower with the C library's allocator.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// How a failure is seen again.
 const COMMAND: &str = "cargo run --release -- simulate --replay {replay}";
 

@@ -20,6 +20,10 @@ use quorate_trial::ranges::detours::{self, Detour};
 use quorate_trial::ranges::{self, RangeTrial};
 use quorate_trial::slots::{self, Cache, Queues, SlotTrial, Timed};
 
+/// As in the binary: simulations are slower with the C library's allocator.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// A bug that this many seeds don't show is not caught.
 const SEEDS_MAX: u64 = 1_000;
 

@@ -9,3 +9,7 @@ mod told;
 mod tours;
 mod typing;
 mod words;
+
+/// As in the binary: simulations are slower with the C library's allocator.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
