@@ -11,8 +11,6 @@
 
 mod alarms;
 pub mod backup;
-#[cfg(not(test))]
-mod compiled_once;
 pub mod directory;
 mod effects;
 pub mod error;

@@ -558,7 +558,8 @@ impl<E: Engine> Node<E> {
     }
 }
 
-// `compiled_once.rs` says why two of these are never inlined.
+// A crate does not compile an `inline(never)` function again if one of its dependencies has. So the tests of `quorate-trial` use
+// that crate's copy of the node.
 impl<E: Engine> Protocol for Node<E> {
     type Config = Config;
     type Message = Envelope;
