@@ -17,6 +17,8 @@ use quorate_sim::{
     Bounds, Clients, Cluster, Fault, LogDisk, Plan, RecordCodec, Simulation, Workload,
 };
 use quorate_storage::log::{LogId, LogOptions};
+// It has compiled the node already.
+use quorate_trial as _;
 
 const GROUP: GroupId = GroupId(1);
 const NODES: u64 = 3;
