@@ -59,3 +59,15 @@ impl LabMutants {
         self.active == Some(name)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::Mutants;
+
+    /// CI also runs this without the feature.
+    #[test]
+    fn no_bug_is_on_unless_it_is_asked_for() {
+        assert!(!Mutants::NONE.has("counts_older_term"));
+        assert!(!Mutants::default().has("counts_older_term"));
+    }
+}
