@@ -558,8 +558,8 @@ impl<E: Engine> Node<E> {
     }
 }
 
-// A crate does not compile an `inline(never)` function again if one of its dependencies has. So the tests of `quorate-trial` use
-// that crate's copy of the node.
+// `inline(never)` shortens builds: a crate reuses a dependency's copy of such a generic function. The tests of `quorate-trial`
+// reuse the node of their library.
 impl<E: Engine> Protocol for Node<E> {
     type Config = Config;
     type Message = Envelope;

@@ -17,7 +17,7 @@ use quorate_sim::{
     Bounds, Clients, Cluster, Fault, LogDisk, Plan, RecordCodec, Simulation, Workload,
 };
 use quorate_storage::log::{LogId, LogOptions};
-// It has compiled the node already.
+// Naming the library lets the compiler reuse its copy of the node.
 use quorate_trial as _;
 
 const GROUP: GroupId = GroupId(1);
