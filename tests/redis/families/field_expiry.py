@@ -7,12 +7,13 @@ from random import Random
 from grammar import ONE_SLOT
 from wire import Reply
 
+# Valkey counts an expired field until its background task has removed it. The pauses leave time for that.
 CASES = """
 HSET h a 1 b 2 c 3 d 4
-HPEXPIRE h 30 FIELDS 3 a b none
 HEXPIRE h 10000 FIELDS 1 c
 OBJECT ENCODING h
-PAUSE 300
+HPEXPIRE h 30 FIELDS 3 a b none
+PAUSE 1000
 HLEN h
 HGETALL h
 HMGET h a c
@@ -25,9 +26,11 @@ HSETNX h a 5
 HINCRBY h b 1
 HTTL h FIELDS 2 a b
 
+MULTI
 HSETEX h PX 30 FIELDS 2 a 1 b 2
 EXPIRE h 1000
-PAUSE 300
+EXEC
+PAUSE 1000
 EXISTS h
 TYPE h
 KEYS *
