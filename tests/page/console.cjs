@@ -45,10 +45,11 @@ async function showsLoad(page) {
   holds("writes are counted", true);
 }
 
-/** The name of the member that the page shows as the leader. */
-function leaderOn(page) {
-  return page.evaluate(() => [...document.querySelectorAll("#members li")].find((card) => card.innerText.includes("leader"))
-    .querySelector("h3 span").innerText);
+/** The name of the member that the page shows as the leader, as soon as it shows one. */
+async function leaderOn(page) {
+  const name = await page.waitForFunction(() => [...document.querySelectorAll("#members li")]
+    .find((card) => card.innerText.includes("leader"))?.querySelector("h3 span").innerText);
+  return name.jsonValue();
 }
 
 /** The harder case: the page comes from the node that is killed, and has to go on with the others. */

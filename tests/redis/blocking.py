@@ -10,12 +10,13 @@ import argparse
 import sys
 import tempfile
 import time
+from contextlib import closing
 from pathlib import Path
 
 sys.dont_write_bytecode = True
 
 from servers import quorate
-from wire import Connection, Error
+from wire import Connection, Error, Status
 
 CLIENTS = 30
 # Between the ports of one node and those of the next: see `quorate up --help`.
@@ -82,20 +83,30 @@ def is_first_served_first(ports: list[int]) -> bool:
 
 def a_client_that_has_gone_gets_nothing(ports: list[int]) -> None:
     gone, stays, producer = (Connection(port) for port in ports)
+    await_blocked(ports[0], 0)
     gone.send("BLPOP", "left", 0)
-    time.sleep(0.3)
+    await_blocked(ports[0], 1)
     gone.close()
-    time.sleep(0.3)
+    await_blocked(ports[0], 0)
     stays.send("BRPOP", "left", 0)
     producer.ask("RPUSH", "left", "x")
     assert stays.read() == [b"left", b"x"]
 
 
+def await_blocked(port: int, count: int) -> None:
+    """Waits until a node has so many blocked clients."""
+    deadline = time.monotonic() + TOLD_WITHIN_S
+    with closing(Connection(port)) as connection:
+        while f"blocked_clients:{count}\r\n".encode() not in connection.ask("INFO", "clients"):  # type: ignore[operator]
+            assert time.monotonic() < deadline, f"the node does not come to {count} blocked clients"
+            time.sleep(0.01)
+
+
 def commands_behind_wait_too(ports: list[int]) -> None:
     client, producer = Connection(ports[1]), Connection(ports[2])
-    client.send("BZPOPMIN", "board", 0)
-    client.send("PING")
-    time.sleep(0.2)
+    # The first reply is sent only once the command behind it has made its first attempt.
+    client.socket.sendall(b"PING\r\nBZPOPMIN board 0\r\nPING\r\n")
+    assert client.read() == Status("PONG")
     producer.ask("SET", "board", "a string does not end the wait")
     producer.ask("DEL", "board")
     producer.ask("ZADD", "board", 2, "b", 1, "a")

@@ -9,6 +9,7 @@ The program is started as by `compare.py`. redis-py is in an environment of its 
 from __future__ import annotations
 
 import argparse
+import os
 import shutil
 import subprocess
 import sys
@@ -39,8 +40,9 @@ def main() -> None:
         sys.exit(subprocess.run([python, __file__, *sys.argv[1:], "--inside"], check=False).returncode)
 
     import redis  # type: ignore[import-not-found]
-    from servers import quorate
+    from servers import ELECTION_TIMEOUT, quorate
 
+    os.environ.update(ELECTION_TIMEOUT)
     with (
         tempfile.TemporaryDirectory() as name,
         quorate(options.program, options.port, Path(name)) as (port, cluster_port),

@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import argparse
 import importlib
+import os
 import shlex
 import sys
 import tempfile
@@ -29,7 +30,7 @@ sys.dont_write_bytecode = True
 
 from differences import reason
 from grammar import KEYS, PRICES, Grammar
-from servers import quorate, running, valkey
+from servers import ELECTION_TIMEOUT, quorate, running, valkey
 from wire import Connection, Error, Reply, Unordered
 
 # Replies that are times: they may differ by as much as passes between the two servers.
@@ -54,6 +55,7 @@ def main() -> None:
     parser.add_argument("--family", choices=names, help="sends mostly the commands of this module of families/")
     options = parser.parse_args()
     families = [importlib.import_module(f"families.{name}") for name in names if options.family in (None, name)]
+    os.environ.update(ELECTION_TIMEOUT)
     with tempfile.TemporaryDirectory() as name:
         directory, port = Path(name), options.port
         with (

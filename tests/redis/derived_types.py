@@ -14,7 +14,7 @@ from pathlib import Path
 
 sys.dont_write_bytecode = True
 
-from nodes import Node, ask, cluster, wait_until
+from nodes import Node, ask, cluster, leader_of, wait_until
 from wire import Connection, Error, Reply
 
 BITS = range(0, 1 << 23, 99_991)
@@ -48,8 +48,7 @@ def main() -> None:
         send(nodes[0], WRITES)
         assert ask(nodes[0], "BITCOUNT", "{t}bits", 0, -5) == len(BITS)
         before = send(nodes[0], READS)
-        leader_id = nodes[0].shards()[0]["leader"]
-        leader = next(node for node in nodes if node.member_id() == leader_id)
+        leader = leader_of(nodes)
         leader.kill()
         others = [node for node in nodes if node is not leader]
         wait_until(others, "there is a new leader", lambda: all(ask(node, "EXISTS", "ready") == 1 for node in others))

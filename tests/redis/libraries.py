@@ -21,7 +21,8 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools"))
 
 from local_cluster import TARGET, python_with
 from nodes import WITHIN_S, cluster, wait_until
-from other_clients import ELECTION_TIMEOUT, HERE, NODES, SHARDS, install_from_npm, is_settled
+from other_clients import HERE, NODES, SHARDS, install_from_npm, is_settled
+from servers import ELECTION_TIMEOUT
 
 FROM_PYPI = ["redis==8.2.1", "celery==5.7.0", "kombu==5.7.0", "packaging==26.3"]
 FROM_NPM = ["bullmq@6.9.0", "ioredis@6.2.0"]

@@ -27,7 +27,8 @@ sys.path.insert(0, str(ROOT / "tools"))
 
 from clients import PACKAGE
 from local_cluster import python_with
-from nodes import WITHIN_S, Node, ask, cluster, wait_until
+from nodes import WITHIN_S, Node, ask, cluster, leader_of, wait_until
+from servers import ELECTION_TIMEOUT
 from wire import Connection, Error, Reply, Status, encode
 
 PAGES = ["REDIS-CACHE.md", "REDIS-LOCKS.md"]
@@ -47,6 +48,7 @@ def main() -> None:
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     python = python_with("redis-py", PACKAGE)
+    os.environ.update(ELECTION_TIMEOUT)
     with tempfile.TemporaryDirectory() as name, cluster(options.program, options.port, Path(name), 3, 1) as nodes:
         wait_until(nodes, "all nodes know locks", lambda: all(ask(it, "LOCK.RELEASE", "none", 1) == 0 for it in nodes))
         wrong_commands_are_refused(nodes[0])
@@ -174,7 +176,7 @@ def the_examples_run(python: Path, node: Node) -> None:
 
 
 def all_survives_the_leader(nodes: list[Node]) -> None:
-    leader = next(node for node in nodes if node.metric("quorate_shard_is_leader"))
+    leader = leader_of(nodes)
     others = [node for node in nodes if node is not leader]
     with connect(leader) as client, connect(others[0]) as waiter:
         held = token_of(client.ask("LOCK.ACQUIRE", "{job}lock", "first", LONG_MS))

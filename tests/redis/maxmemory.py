@@ -18,7 +18,7 @@ from random import Random
 
 sys.dont_write_bytecode = True
 
-from nodes import Node, PatientConnection, ask, await_leaders, cluster, has_timed_out, wait_until
+from nodes import Node, PatientConnection, ask, await_leaders, cluster, has_timed_out, leader_of, wait_until
 from servers import running, valkey
 from wire import Error, Reply, Status
 
@@ -180,7 +180,7 @@ def the_limit_outlives_leaders_splits_and_restarts(nodes: Sequence[Node]) -> Non
     before = await_limit(nodes, LIMIT)
     gone = [key for key, found in zip(cached, client.ask_all([("EXISTS", key) for key in cached]), strict=True) if not found]
     shard = nodes[0].shards()[0]
-    leader = next(node for node in nodes if str(node.member_id()) == str(shard["leader"]))
+    leader = leader_of(nodes)
     leader.kill()
     others = [node for node in nodes if node is not leader]
     wait_until(others, "the others answer", lambda: all(setting(node) == b"400000" for node in others))

@@ -22,7 +22,7 @@ sys.dont_write_bytecode = True
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools"))
 
 from clients import PACKAGE
-from nodes import Node, ask, await_leaders, cluster, wait_until
+from nodes import Node, ask, await_leaders, cluster, leader_of, wait_until
 from servers import running, valkey
 from wire import Connection, Push, Reply, Status, encode
 
@@ -43,7 +43,7 @@ def main() -> None:
         python = python_with("redis-py", PACKAGE)
         sys.exit(subprocess.run([python, __file__, *sys.argv[1:], "--inside"], check=False).returncode)
     # An election flushes caches, so a busy machine must not cause one. A killed leader is still replaced quickly.
-    os.environ["QUORATE_ELECTION_TIMEOUT"] = "2000"
+    os.environ["QUORATE_ELECTION_TIMEOUT"] = "3000"
     with tempfile.TemporaryDirectory() as name, ExitStack() as stack:
         directory, port = Path(name), options.port + 30
         stack.enter_context(running(valkey(port, directory), port, directory / "valkey.log"))
@@ -256,8 +256,7 @@ def a_split_leaves_no_hidden_gap(nodes: list[Node]) -> None:
 
 
 def a_dead_leader_leaves_no_hidden_gap(nodes: list[Node]) -> None:
-    leader = nodes[0].shards()[0]["leader"]
-    dead = next(node for node in nodes if node.member_id() == leader)
+    dead = leader_of(nodes)
     one, other = (node for node in nodes if node is not dead)
     subscriber, client = subscribe(one, "SUBSCRIBE", "last"), track(one, "cached")
     notified = subscribe(one, "PSUBSCRIBE", "__keyspace*")

@@ -10,6 +10,7 @@ its connection is cut and the leader of a shard is killed.
 from __future__ import annotations
 
 import argparse
+import os
 import signal
 import subprocess
 import sys
@@ -25,7 +26,7 @@ from typing import Any
 sys.dont_write_bytecode = True
 
 from nodes import WITHIN_S, Node, PatientConnection, ask, await_leaders, cluster, wait_until
-from servers import running, valkey_program
+from servers import ELECTION_TIMEOUT, running, valkey_program
 from wire import Connection, Error, Status, encode
 
 SHARDS = 2
@@ -74,6 +75,7 @@ def main() -> None:
     parser.add_argument("program", help="the binary of Quorate")
     parser.add_argument("--port", type=int, default=23_900, help="the first of forty ports")
     options = parser.parse_args()
+    os.environ.update(ELECTION_TIMEOUT)
     with tempfile.TemporaryDirectory() as name, cluster(options.program, options.port + 10, Path(name), 3, SHARDS) as nodes:
         setup = Setup(options.program, valkey_program(), options.port, Path(name), nodes)
         for check in (

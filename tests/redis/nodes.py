@@ -102,6 +102,19 @@ def await_leaders(nodes: Sequence[Node], shards: int) -> None:
     wait_until(nodes, f"{shards} shards have leaders", lambda: all(map(is_led, nodes)))
 
 
+def leader_of(nodes: Sequence[Node]) -> Node:
+    """The node that leads the first shard. It waits for the end of an election, which a busy machine may cause at any time."""
+    by_id = {node.member_id(): node for node in nodes}
+    leaders: list[Node] = []
+
+    def is_known() -> bool:
+        leaders.extend(by_id[shard["leader"]] for shard in nodes[0].shards()[:1] if shard["leader"])
+        return bool(leaders)
+
+    wait_until(nodes, "the first shard has a leader", is_known)
+    return leaders[0]
+
+
 def wait_until(nodes: Sequence[Node], what: str, is_so: Callable[[], bool]) -> None:
     """Waits for something, while these nodes run."""
     deadline = time.monotonic() + WITHIN_S

@@ -21,13 +21,12 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools"))
 
 from local_cluster import TARGET
 from nodes import WITHIN_S, Node, ask, cluster, wait_until
+from servers import ELECTION_TIMEOUT
 from wire import Status
 
 NODES = 3
 SHARDS = 6
 PACKAGES = ["ioredis@6.2.0", "redis@6.4.0"]
-# A script may take a part of the election timeout. With this one, a busy machine stops none.
-ELECTION_TIMEOUT = {"QUORATE_ELECTION_TIMEOUT": "5000"}
 HERE = Path(__file__).resolve().parent
 
 

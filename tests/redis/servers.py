@@ -21,6 +21,8 @@ TARGET = Path(os.environ.get("CARGO_TARGET_DIR") or Path(__file__).resolve().par
 READY_WITHIN_S = 60
 # As long as in Quorate, so that both refuse the same strings.
 STRING_BYTES_MAX = 16 << 20
+# A script may take a part of the election timeout. With this one, a busy machine stops no script and causes no election.
+ELECTION_TIMEOUT = {"QUORATE_ELECTION_TIMEOUT": "5000"}
 
 
 class ServerError(Exception):
@@ -127,5 +129,7 @@ def redis(port: int, directory: Path) -> list[str]:
         "databases": 1,
         "appendonly": "yes",
         "proto-max-bulk-len": STRING_BYTES_MAX,
+        # On a busy machine, any command may be slow.
+        "slowlog-log-slower-than": -1,
     }
     return [REDIS, *(word for name, value in options.items() for word in (f"--{name}", str(value)))]

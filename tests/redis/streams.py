@@ -14,7 +14,7 @@ from typing import Any
 
 sys.dont_write_bytecode = True
 
-from nodes import Node, ask, cluster, wait_until
+from nodes import Node, ask, cluster, leader_of, wait_until
 from wire import Connection, Error, Status
 
 CLIENTS = 8
@@ -78,8 +78,7 @@ def consumers_learn_that_their_stream_is_gone(nodes: list[Node]) -> None:
 
 
 def nothing_is_missed_when_the_leader_dies(nodes: list[Node]) -> None:
-    by_id = {node.member_id(): node for node in nodes}
-    leader = by_id[nodes[0].shards()[0]["leader"]]
+    leader = leader_of(nodes)
     others = [node for node in nodes if node is not leader]
     ask(leader, "XGROUP", "CREATE", "log", "group", 0, "MKSTREAM")
     assert ask(leader, "XADD", "log", 1, "a", "b") == b"1-0"

@@ -268,8 +268,8 @@ def writes_and_deletions_of_one_transaction(s):
 
 @case
 def expired(s):
-    granted = s.quietly("Lease.LeaseGrant", TTL=2, ID=537)
     began = time.monotonic()
+    granted = s.quietly("Lease.LeaseGrant", TTL=2, ID=537)
     s.put(b"a", lease=537)
     watch = s.watch()
     watch.create(b"a", start_revision=s.base + 2)
