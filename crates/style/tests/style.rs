@@ -74,13 +74,13 @@ fn no_passage_stands_in_three_rows_of_the_lab() {
     assert_none(&repeated_passages(&rows));
 }
 
-/// `Cargo.toml` turns debug assertions on for `protocols` alone. Elsewhere, no test would evaluate one.
+/// `Cargo.toml` turns debug assertions off for our crates, so no test would evaluate one.
 #[test]
-fn only_protocols_assert_in_debug_builds_alone() {
+fn no_crate_asserts_in_debug_builds_alone() {
     let forms =
         ["assert!", "assert_eq!", "assert_ne!", "assertions"].map(|it| format!("debug_{it}"));
     assert_none(&violations(".rs", |file, text| {
-        let is_off = file.starts_with("crates/") && !file.starts_with("crates/protocols/");
+        let is_off = file.starts_with("crates/");
         let found = forms.iter().filter(|form| is_off && text.contains(form.as_str()));
         found.map(|form| format!("{file}: {form} is off in tests; use assert!")).collect()
     }));

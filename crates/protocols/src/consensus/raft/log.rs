@@ -172,9 +172,8 @@ impl Log {
         Some(Snapshot { index, term, membership })
     }
 
-    /// Adds an entry at the end.
+    /// Adds an entry at the end. Its term is not below that of the last one; `Properties` checks that in simulation.
     pub fn push(&mut self, entry: Entry) {
-        debug_assert!(entry.term >= self.last_term(), "terms fall along the log");
         self.entries.push(entry);
     }
 
