@@ -15,6 +15,7 @@ Not asked: --sort-by with --limit but without --order. etcd then cuts the range 
 
 import argparse
 import itertools
+import os
 import json
 import sys
 import tempfile
@@ -296,6 +297,8 @@ def main():
     args = parse(parser)
     stop_when_terminated()
     sys.stdout.reconfigure(line_buffering=True)
+    # Each command with --user logs in again. What a password costs to check changes no answer.
+    os.environ["ETCD_BCRYPT_COST" if args.against_etcd else "QUORATE_BCRYPT_COST"] = "4"
     tally = Tally()
     with tempfile.TemporaryDirectory(prefix="quorate-interop-") as temporary:
         directory = Path(temporary) / "run"
