@@ -12,6 +12,9 @@ pub struct Mutants {
 }
 
 impl Mutants {
+    /// Whether this is a build for tests, where a mutant can be switched on.
+    pub const ARE_COMPILED_IN: bool = cfg!(feature = "mutants");
+
     /// No bug but those we don't know of.
     pub const NONE: Mutants = Mutants {
         #[cfg(feature = "mutants")]

@@ -172,8 +172,12 @@ impl Log {
         Some(Snapshot { index, term, membership })
     }
 
-    /// Adds an entry at the end. Its term is not below that of the last one; `Properties` checks that in simulation.
+    /// Adds an entry at the end.
     pub fn push(&mut self, entry: Entry) {
+        // Only in tests: what a peer or a disk has sent must not make a node panic.
+        if quorate_core::Mutants::ARE_COMPILED_IN {
+            assert!(entry.term >= self.last_term(), "terms fall along the log");
+        }
         self.entries.push(entry);
     }
 
