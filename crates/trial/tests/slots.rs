@@ -27,6 +27,20 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// A bug that this many seeds don't show is not caught.
 const SEEDS_MAX: u64 = 1_000;
 
+/// For bugs that few seeds show, the seed that is tried first. If it shows the bug no longer, all seeds are searched, and the test
+/// prints the new one.
+const CAUGHT_BY: &[(&str, u64)] = &[
+    ("denies_what_it_has_forgotten", 44),
+    ("drops_a_parent_early", 35),
+    ("forgets_unapplied_commits", 66),
+    ("overlooks_a_split_that_was_retried", 23),
+    ("promotes_a_former_replica", 122),
+    ("removes_a_member_that_a_shard_needs", 33),
+    ("rests_while_stalled", 405),
+    ("serves_stale_reads", 108),
+    ("uses_a_store_that_it_could_not_read", 33),
+];
+
 /// A workload, and how it is run.
 struct Trial<W> {
     /// How the names of its environment variables begin.
@@ -117,9 +131,13 @@ impl<W> Trial<W> {
     /// Asserts that each of these mutants breaks a rule within so many seeds.
     fn catch(&self, mutants: &[&'static str], seeds: u64) {
         for name in mutants {
-            let run = |seed| self.run(Mutants::only(name), seed).result;
-            let campaign = run_seeds(0..seeds, threads(), Until::FirstFailure, run);
-            let failure = campaign.failures.first();
+            let search = |seeds| {
+                let run = |seed| self.run(Mutants::only(name), seed).result;
+                run_seeds(seeds, threads(), Until::FirstFailure, run).failures.into_iter().next()
+            };
+            let known = CAUGHT_BY.iter().find(|(mutant, _)| mutant == name);
+            let failure = known.and_then(|&(_, seed)| search(seed..seed + 1));
+            let failure = failure.or_else(|| search(0..seeds));
             let failure = failure.unwrap_or_else(|| panic!("{seeds} seeds did not catch {name}"));
             let what = failure.what.lines().next().unwrap_or_default();
             println!(
