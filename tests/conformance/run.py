@@ -160,12 +160,14 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("binary", nargs="?", help="the binary `quorate` whose `up` is asked")
     parser.add_argument("--case", default="", help="only cases whose names begin so; the page is not looked at then")
+    parser.add_argument("--without", nargs="+", default=[], metavar="FILE", help="leave out these files of cases, and the page")
     parser.add_argument("--list", action="store_true", help="print the names of the cases")
     parser.add_argument("--show", action="store_true", help="print what was asked and what etcd answered")
     parser.add_argument("--write-docs", action="store_true", help=f"write {PAGE.relative_to(ROOT)}")
     args = parser.parse_args()
     in_environment()
     chosen = {name: case for name, case in cases().items() if name.startswith(args.case)}
+    chosen = {name: case for name, case in chosen.items() if name.partition(".")[0] not in args.without}
     if args.list:
         print("\n".join(chosen))
         return 0
@@ -182,7 +184,7 @@ def main():
             with EtcdCluster(Path(temporary) / "etcd", NODES) as theirs:
                 servers = [Server("quorate", ours, methods), Server("etcd", theirs, methods)]
                 failed, *rows = ask(servers, chosen, methods, DIFFERENCES, args.show)
-                is_whole = not args.case and not failed
+                is_whole = not args.case and not args.without and not failed
                 is_true = not is_whole or check_page(methods, *rows, DIFFERENCES, servers[1], args.write_docs)
     print(f"{len(chosen) - len(failed)} as expected, {len(failed)} failed")
     return 1 if failed or not is_true else 0
