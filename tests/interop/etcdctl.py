@@ -15,8 +15,8 @@ Not asked: --sort-by with --limit but without --order. etcd then cuts the range 
 
 import argparse
 import itertools
-import os
 import json
+import os
 import sys
 import tempfile
 import time

@@ -179,8 +179,8 @@ def the_limit_outlives_leaders_splits_and_restarts(nodes: Sequence[Node]) -> Non
     assert client.ask_all([("SET", key, VALUE, "EX", 3600) for key in cached]) == [OK] * len(cached)
     before = await_limit(nodes, LIMIT)
     gone = [key for key, found in zip(cached, client.ask_all([("EXISTS", key) for key in cached]), strict=True) if not found]
-    shard = nodes[0].shards()[0]
     leader = leader_of(nodes)
+    shard = nodes[0].shards()[0]
     leader.kill()
     others = [node for node in nodes if node is not leader]
     wait_until(others, "the others answer", lambda: all(setting(node) == b"400000" for node in others))

@@ -75,8 +75,11 @@ def main() -> None:
 def ask(node: Node, *words: str | int) -> Reply:
     """Repeats a script once if it has used up its time, as any may on a busy machine. It has had no effect then."""
     reply = ask_once(node, *words)
-    is_stopped = isinstance(reply, Error) and "ran for longer than its limit" in reply.text
-    return ask_once(node, *words) if is_stopped else reply
+    return ask_once(node, *words) if is_out_of_time(reply) else reply
+
+
+def is_out_of_time(reply: Reply) -> bool:
+    return isinstance(reply, Error) and "ran for longer than its limit" in reply.text
 
 
 def await_scripts(node: Node) -> None:
@@ -107,8 +110,9 @@ def a_script_stays_in_its_sandbox(node: Node) -> None:
         for script in REFUSED:
             reply = connection.ask("EVAL", script, 1, "a")
             assert isinstance(reply, Error) and "may have happened" not in reply.text, (script, reply)
-        expect(connection.ask("EVAL", "table.insert(math, 'left') return math[1]", 0), b"left")
-        expect(connection.ask("EVAL", "return math[1]", 0), None)
+        for script, expected in (("table.insert(math, 'left') return math[1]", b"left"), ("return math[1]", None)):
+            reply = connection.ask("EVAL", script, 0)
+            expect(connection.ask("EVAL", script, 0) if is_out_of_time(reply) else reply, expected)
 
 
 def effects_are_what_the_script_saw(node: Node) -> None:
