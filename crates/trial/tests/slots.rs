@@ -27,8 +27,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// A bug that this many seeds don't show is not caught.
 const SEEDS_MAX: u64 = 1_000;
 
-/// For bugs that few seeds show, the seed that is tried first. If it shows the bug no longer, all seeds are searched, and the test
-/// prints the new one.
+/// For bugs that few seeds show, the seed that is tried first. If it shows the bug no longer, all seeds are searched, and
+/// the test prints the new one.
 const CAUGHT_BY: &[(&str, u64)] = &[
     ("denies_what_it_has_forgotten", 44),
     ("drops_a_parent_early", 35),
