@@ -7,7 +7,7 @@ import os
 import subprocess
 import time
 import urllib.request
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
@@ -23,11 +23,23 @@ WITHIN_S = 180
 class Node:
     """One member. Its ports are, from `port` on: for clients of etcd, for peers, and two for clients of Redis."""
 
-    def __init__(self, program: str, number: int, ports: Sequence[int], directory: Path, shards: int) -> None:
+    def __init__(
+        self,
+        program: str,
+        number: int,
+        ports: Sequence[int],
+        directory: Path,
+        shards: int | None,
+        arguments: Sequence[str] = ("--redis",),
+        environment: Mapping[str, str] | None = None,
+    ) -> None:
         self.program, self.name, self.port = program, f"n{number + 1}", ports[number]
         self.redis_port = self.port + 2
         self.log = directory / f"{self.name}.log"
-        self.environment = {"QUORATE_REDIS_SHARDS": str(shards)}
+        self.arguments = list(arguments)
+        self.environment = dict(environment or {})
+        if shards is not None:
+            self.environment["QUORATE_REDIS_SHARDS"] = str(shards)
         client, peer = f"http://127.0.0.1:{self.port}", f"http://127.0.0.1:{self.port + 1}"
         members = (f"n{place + 1}=http://127.0.0.1:{port + 1}" for place, port in enumerate(ports))
         self.flags = {
@@ -46,7 +58,7 @@ class Node:
         words = [word for flag in self.flags.items() for word in flag]
         with self.log.open("ab") as output:
             self.process = subprocess.Popen(
-                [self.program, "serve", "--redis", *words],
+                [self.program, "serve", *self.arguments, *words],
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=output,
@@ -56,6 +68,11 @@ class Node:
     def kill(self) -> None:
         self.process.kill()
         self.process.wait()
+
+    def stop(self) -> int:
+        """Sends SIGTERM and returns the exit code."""
+        self.process.terminate()
+        return self.process.wait(WITHIN_S)
 
     def command(self, *words: str) -> str | None:
         """What a command of the binary prints that asks this node; None if it fails."""

@@ -1,0 +1,79 @@
+"""The cluster behind the `cluster` fixture. It owns the ports, processes, connections and logs of one test."""
+
+from __future__ import annotations
+
+import urllib.error
+import urllib.request
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack, closing
+from pathlib import Path
+
+from local_cluster import free_base_port
+from nodes import PORTS_PER_NODE, WITHIN_S, Node, ask, wait_until
+from servers import running, valkey
+from wire import Connection
+
+LOG_TAIL_CHARACTERS = 4000
+
+
+class Cluster:
+    """Nodes of `quorate serve` on 127.0.0.1, with default settings unless a test names others."""
+
+    def __init__(self, binary: str, directory: Path) -> None:
+        self.binary, self.directory = binary, directory
+        self.nodes: list[Node] = []
+        self.cleanup = ExitStack()
+
+    def start(
+        self,
+        count: int = 1,
+        arguments: Sequence[str] = ("--redis",),
+        environment: Callable[[int], Mapping[str, str]] = lambda _: {},
+    ) -> list[Node]:
+        """Bootstraps `count` nodes and waits until they serve. `environment` gives a node's variables by its index."""
+        base = free_base_port(count)
+        ports = [base + PORTS_PER_NODE * index for index in range(count)]
+        for index in range(count):
+            node = Node(self.binary, index, ports, self.directory, None, arguments, environment(index))
+            self.cleanup.callback(node.kill)
+            self.nodes.append(node)
+        for node in self.nodes:
+            self.await_ready(node)
+        if "--redis" in arguments:
+            self.until("all shards answer", lambda: all(isinstance(ask(node, "DBSIZE"), int) for node in self.nodes))
+        return self.nodes
+
+    def await_ready(self, node: Node) -> None:
+        """Waits until the node's `/readyz` answers 200."""
+        wait_until([node], f"{node.name} is ready", lambda: http(node, "/readyz")[0] == 200)
+
+    def until(self, what: str, condition: Callable[[], bool]) -> None:
+        """Waits for a condition. Fails early if a running node exits."""
+        wait_until([node for node in self.nodes if node.process.returncode is None], what, condition)
+
+    def connect(self, node: Node | None = None) -> Connection:
+        """A Redis connection to a node, by default the first."""
+        port = (node or self.nodes[0]).redis_port
+        return self.cleanup.enter_context(closing(Connection(port, WITHIN_S)))
+
+    def start_valkey(self) -> int:
+        """Starts a real Valkey to compare with, and returns its port."""
+        port = free_base_port(1)
+        return self.cleanup.enter_context(running(valkey(port, self.directory), port, self.directory / "valkey.log"))
+
+    def close(self) -> None:
+        """Ends all processes and prints the end of each log, which pytest shows if the test has failed."""
+        self.cleanup.close()
+        for log in sorted(self.directory.glob("*.log")):
+            print(f"--- {log}\n{log.read_text(errors='replace')[-LOG_TAIL_CHARACTERS:]}")
+
+
+def http(node: Node, path: str, body: bytes | None = None) -> tuple[int, str]:
+    """The status and body of a request to a node's client port. The status is 0 if the node does not answer."""
+    try:
+        with urllib.request.urlopen(f"http://127.0.0.1:{node.port}{path}", body, WITHIN_S) as response:
+            return response.status, response.read().decode()
+    except urllib.error.HTTPError as error:
+        return error.code, error.read().decode()
+    except OSError as error:
+        return 0, str(error)
