@@ -112,7 +112,7 @@ fn every_protocol_has_a_section_with_a_command_that_runs_it_and_its_source() {
         texts.iter().flat_map(|text| sections(text)).any(|section| {
             let is_shown =
                 section.lines().any(|line| commands.iter().any(|it| line.starts_with(it)));
-            is_shown && section.contains("Cost: ") && section.contains("`crates/protocols/src/")
+            is_shown && section.contains("Cost: ") && section.contains("`crates/lab/protocols/src/")
         })
     };
     let rows: Vec<&str> = quorate_lab::catalogue::rows().map(|row| row.about().name).collect();

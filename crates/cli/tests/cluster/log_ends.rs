@@ -29,7 +29,7 @@ enum Damage {
 
 const WAYS: [Damage; 4] = [Damage::BatchGone, Damage::Zeroed, Damage::Flipped, Damage::Cut];
 
-/// The last batch of a log, as `crates/storage/src/log/record.rs` lays records out.
+/// The last batch of a log, as `crates/base/storage/src/log/record.rs` lays records out.
 struct LastBatch {
     path: PathBuf,
     bytes: Vec<u8>,

@@ -1,6 +1,6 @@
 // The page on which two people type into one text over a bad link.
 //
-// It keeps the list of all edits and merges, in the words of `crates/lab/src/typing.rs`. The server applies the list to two copies
+// It keeps the list of all edits and merges, in the words of `crates/lab/lab/src/typing.rs`. The server applies the list to two copies
 // and answers both. A message is a place in the list: it stands for the state that its sender had there. Nothing is merged here.
 
 import { $ } from './page/dom.js';

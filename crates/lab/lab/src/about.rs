@@ -153,14 +153,14 @@ pub struct About {
     pub status: &'static str,
 }
 
-/// An [`About`] with the name of a row, its source (a path below `crates/protocols/src`) and its test results. The row adds its
+/// An [`About`] with the name of a row, its source (a path below `crates/lab/protocols/src`) and its test results. The row adds its
 /// claims, mutants and the rest.
 macro_rules! about {
     ($family:ident, $name:literal, $path:literal) => {
         crate::about::About {
             name: $name,
             family: crate::about::Family::$family,
-            path: concat!("crates/protocols/src/", $path),
+            path: concat!("crates/lab/protocols/src/", $path),
             source: include_str!(concat!("../../../../../protocols/src/", $path)),
             claims: &[],
             mutants: &[],

@@ -77,7 +77,7 @@ fn suspects() -> Vec<(String, Suspect)> {
 }
 
 /// The seed that caught each mutant last: it is tried first, so that most are caught immediately.
-const CAUGHT: &str = "crates/trial/tests/caught.txt";
+const CAUGHT: &str = "crates/testing/trial/tests/caught.txt";
 
 #[test]
 fn every_mutant_is_caught() {
@@ -130,7 +130,7 @@ fn row(line: &str) -> Option<Row<'_>> {
 }
 
 fn path(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..").join(name)
 }
 
 fn read(name: &str) -> String {
@@ -143,14 +143,14 @@ fn read(name: &str) -> String {
 fn all_mutants() -> Vec<String> {
     let of_kv = quorate_node::MUTANTS.iter().chain(store::MUTANTS).chain(watch::MUTANTS);
     let listed = raft::MUTANTS.iter().chain(of_kv).chain(quorate_trial::MUTANTS);
-    let source = read("crates/storage/src/mutant.rs");
+    let source = read("crates/base/storage/src/mutant.rs");
     let of_log = source.lines().filter_map(|line| line.trim().strip_suffix(','));
     listed.map(|name| (*name).to_owned()).chain(of_log.map(str::to_owned)).collect()
 }
 
 #[test]
 fn the_table_names_every_mutant_and_the_check_that_catches_it() {
-    let table = read("crates/trial/MUTANTS.md");
+    let table = read("crates/testing/trial/MUTANTS.md");
     let rows: Vec<Row<'_>> = table.lines().filter_map(row).collect();
     let mut named: Vec<String> = rows.iter().map(|row| row.mutant.to_owned()).collect();
     let mut all = all_mutants();
@@ -159,7 +159,7 @@ fn the_table_names_every_mutant_and_the_check_that_catches_it() {
     assert_eq!(named, all, "the table and the lists of mutants differ");
     let suspects: Vec<String> = suspects().into_iter().map(|(name, _)| name).collect();
     let scenarios: String =
-        read("crates/protocols/tests/raft/scenarios.rs").split_whitespace().collect();
+        read("crates/lab/protocols/tests/raft/scenarios.rs").split_whitespace().collect();
     for Row { mutant, is_tried, elsewhere } in rows {
         let is_suspect = suspects.iter().any(|name| name.trim_start_matches("log: ") == mutant);
         assert_eq!(is_suspect, is_tried, "whether the trial tries {mutant}");

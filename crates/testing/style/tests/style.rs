@@ -10,7 +10,7 @@ use quorate_style::{
 const REPLACED: &str = include_str!("../replaced.txt");
 
 fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..")
 }
 
 /// The files below a folder with one of those endings, by their paths from the root; none that a build has made.
@@ -67,7 +67,7 @@ fn replaced_names_do_not_come_back() {
 #[test]
 fn no_passage_stands_in_three_rows_of_the_lab() {
     let mut names = Vec::new();
-    files(&root().join("crates/lab/src/rows"), &[".rs"], &mut names);
+    files(&root().join("crates/lab/lab/src/rows"), &[".rs"], &mut names);
     assert!(names.len() > 79, "the rows are found: {names:?}");
     let text = |name: &str| fs::read_to_string(root().join(name)).expect("the file can be read");
     let rows: Vec<_> = names.iter().map(|name| (name.clone(), text(name))).collect();
@@ -121,8 +121,8 @@ fn each_check_finds_what_it_is_for() {
     assert_eq!(copies(3, &format!("const A: u8 = 1;\n{five}")), 1, "six lines");
     assert_eq!(copies(2, &format!("const A: u8 = 1;\n{five}")), 0, "two rows");
 
-    let replaced = "crates/lab Exhibit Harness\n";
-    assert_eq!(replaced_names(replaced, "crates/lab/a.rs", "struct Exhibit;").len(), 1);
-    assert_eq!(replaced_names(replaced, "crates/lab/a.rs", "struct Exhibition;").len(), 0);
-    assert_eq!(replaced_names(replaced, "crates/kv/a.rs", "struct Exhibit;").len(), 0);
+    let replaced = "crates/lab/lab Exhibit Harness\n";
+    assert_eq!(replaced_names(replaced, "crates/lab/lab/a.rs", "struct Exhibit;").len(), 1);
+    assert_eq!(replaced_names(replaced, "crates/lab/lab/a.rs", "struct Exhibition;").len(), 0);
+    assert_eq!(replaced_names(replaced, "crates/etcd/store/a.rs", "struct Exhibit;").len(), 0);
 }

@@ -71,7 +71,7 @@ impl Entry {
 impl Chapter {
     fn compare(&self) {
         let entries: Vec<Entry> = self.entries.trim().lines().map(Entry::read).collect();
-        let file = home().join("../../book/src").join(self.file);
+        let file = home().join("../../../book/src").join(self.file);
         let mut text = std::fs::read_to_string(&file).expect("the book has the chapter");
         fill(&mut text, "protocols", &protocols(&entries));
         fill(&mut text, "load", &measured::load_in_words());

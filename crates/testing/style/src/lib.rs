@@ -20,10 +20,10 @@ pub use passages::repeated_passages;
 const FUNCTION_LINES_MAX: usize = 100;
 /// Functions that may be longer: a list, one short branch for each of many cases, or steps that have one order.
 const MAY_BE_LONG: &[&str] = &[
-    "crates/protocols/tests/raft/script.rs: command",
-    "crates/check/src/linear/scenarios.rs: all",
-    "crates/api/etcd/src/metrics/scrape.rs: levels",
-    "crates/server/src/node.rs: run",
+    "crates/lab/protocols/tests/raft/script.rs: command",
+    "crates/testing/check/src/linear/scenarios.rs: all",
+    "crates/etcd/api/src/metrics/scrape.rs: levels",
+    "crates/cluster/server/src/node.rs: run",
 ];
 
 /// The longest line of a comment, in characters. Rows of tables may be longer.

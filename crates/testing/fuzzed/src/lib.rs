@@ -79,7 +79,7 @@ mod tests {
 
     #[test]
     fn each_target_has_a_program_for_the_fuzzer() {
-        let fuzz = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz");
+        let fuzz = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../fuzz");
         let manifest = std::fs::read_to_string(fuzz.join("Cargo.toml")).expect("it is there");
         let programs: BTreeSet<&str> =
             manifest.split("[[bin]]").skip(1).filter_map(|bin| bin.split('"').nth(1)).collect();
