@@ -12,7 +12,7 @@ use quorate_kv::store::{Allowance, GUARD_BYTES_MAX, UNGUARDED_KEYS_MAX};
 use quorate_kv::watch::WATCHES_PER_STREAM_MAX;
 use quorate_node::LEASES_ENDED_PER_TICK;
 use quorate_node::members::{AWAITING_MAX, MEMBER_BYTES_MAX};
-use quorate_protocols::consensus::raft;
+use quorate_raft as raft;
 use quorate_runtime::open_files;
 use quorate_server::{Settings, TICK_EVERY};
 

@@ -9,7 +9,7 @@
 //! before is carried out.
 
 use quorate_kv::request::{Command, Operation, TxnRequest};
-use quorate_protocols::consensus::raft::Membership;
+use quorate_raft::Membership;
 
 use crate::error::Error;
 use crate::members::MemberInfo;

@@ -17,8 +17,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_core::{GroupId, NodeId};
-use quorate_protocols::consensus::raft::{Member, Membership, Standing};
-use quorate_protocols::placement::balancer::Step;
+use quorate_placement::balancer::Step;
+use quorate_raft::{Member, Membership, Standing};
 use quorate_redis::slot::SLOTS;
 use quorate_redis::{Slot, SlotRange};
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{Effect, GroupId, Out, RequestId};
 use quorate_engine::Engine;
-use quorate_protocols::consensus::raft::{self, Raft};
+use quorate_raft::{self as raft, Raft};
 
 use crate::node::{Config, Node, Record, Timer};
 use crate::outbox::Outbox;

@@ -18,7 +18,7 @@ use quorate_kv::request::{Level, Revision};
 use quorate_kv::store::Store;
 use quorate_kv::store::snapshot::{SnapshotMark, SnapshotReader, SnapshotWriter};
 use quorate_kv::watch::{History, Known};
-use quorate_protocols::consensus::raft::{self, Index, Raft, Standing};
+use quorate_raft::{self as raft, Index, Raft, Standing};
 
 use crate::effects::EffectAdapter;
 use crate::error::Error;

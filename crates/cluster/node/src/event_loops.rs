@@ -21,7 +21,7 @@ use bytes::Bytes;
 use quorate_core::{Input, NodeId, Out, RequestId};
 use quorate_engine::Engine;
 use quorate_kv::request::Level;
-use quorate_protocols::consensus::raft::Membership;
+use quorate_raft::Membership;
 use quorate_redis::Slot;
 use quorate_redis::slot::SLOTS;
 

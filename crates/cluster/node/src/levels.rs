@@ -26,7 +26,7 @@ use std::sync::Arc;
 use quorate_core::NodeId;
 use quorate_engine::Engine;
 use quorate_kv::request::{Level, RaiseLevelRequest};
-use quorate_protocols::consensus::raft::{self, Index, Term};
+use quorate_raft::{self as raft, Index, Term};
 
 use crate::etcd::Shard;
 use crate::members::MemberInfo;

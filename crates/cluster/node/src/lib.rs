@@ -4,7 +4,7 @@
 //! [`directory`] of shards, the requests that a node takes and its answers ([`service`]), the members and their alarms, the
 //! bytes of messages and records ([`wire`]), and the first state of a cluster that begins with a backup ([`restore`]).
 //!
-//! What must never live here: what a key, a lease or a user is (`quorate-kv`), how a group agrees (`quorate-protocols`),
+//! What must never live here: what a key, a lease or a user is (`quorate-kv`), how a group agrees (`quorate-raft`),
 //! anything that only one client protocol needs, and a clock, a socket, a file, a thread or randomness.
 //!
 //! Open first: `service.rs`, `node.rs`, `replica.rs`, `etcd/requests.rs`, `slots.rs`, `ranges.rs`.

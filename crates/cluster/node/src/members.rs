@@ -16,9 +16,7 @@ use prost::Message as _;
 use quorate_core::{NodeId, Out, RequestId};
 use quorate_engine::Engine;
 use quorate_kv::request::Level;
-use quorate_protocols::consensus::raft::{
-    self, Change, Index, Membership, Raft, Refusal, Standing,
-};
+use quorate_raft::{self as raft, Change, Index, Membership, Raft, Refusal, Standing};
 
 use crate::alarms::Alarms;
 use crate::error::Error;

@@ -22,7 +22,7 @@ use quorate_core::{GroupId, Input, Mutants, NodeId, Out, Protocol, RequestId};
 use quorate_engine::{Engine, EngineError, MemoryEngine};
 use quorate_kv::request::{Level, TXN_OPERATIONS_MAX};
 use quorate_kv::store::{DELETED_AT_ONCE, applied_in};
-use quorate_protocols::consensus::raft::{self, Raft};
+use quorate_raft::{self as raft, Raft};
 use quorate_redis::command::UnixMillis;
 use quorate_redis::script::Evaluator;
 

@@ -3,7 +3,7 @@
 
 use quorate_core::{Gate, GroupId, NodeId, Out};
 use quorate_engine::Engine;
-use quorate_protocols::consensus::raft;
+use quorate_raft as raft;
 
 use crate::node::{Envelope, Node};
 use crate::slots::relay::Relay;

@@ -8,13 +8,13 @@
 //! Each look asks a few replicas, and what they write is no more than one message may carry. So the event loop is not held up.
 //! All replicas together write a small part of the log's length again, which is far less than what can go.
 //!
-//! [`Raft::write_again`]: quorate_protocols::consensus::raft::Raft::write_again
+//! [`Raft::write_again`]: quorate_raft::Raft::write_again
 
 use std::collections::{BTreeMap, VecDeque};
 
 use quorate_core::{GroupId, Out};
 use quorate_engine::Engine;
-use quorate_protocols::consensus::raft;
+use quorate_raft as raft;
 
 use crate::directory::is_range;
 use crate::effects::Shared;

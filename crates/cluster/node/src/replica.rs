@@ -18,7 +18,7 @@ use quorate_core::{Input, NodeId, Out, Protocol, RequestId};
 use quorate_engine::EngineError;
 use quorate_kv::request::Level;
 use quorate_kv::wire::WireError;
-use quorate_protocols::consensus::raft::{self, Index, Raft, Refusal, Snapshot};
+use quorate_raft::{self as raft, Index, Raft, Refusal, Snapshot};
 
 use crate::effects::EffectAdapter;
 use crate::error::Error;

@@ -12,7 +12,7 @@ use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Command, CompactRequest};
 use quorate_kv::store::snapshot::{SnapshotError, SnapshotInfo, SnapshotWriter};
 use quorate_kv::store::{REVISION_RAISED_MAX, Store};
-use quorate_protocols::consensus::raft::{Index, Membership, Snapshot, Term};
+use quorate_raft::{Index, Membership, Snapshot, Term};
 use thiserror::Error;
 
 use crate::wire::encode_snapshot;

@@ -7,7 +7,7 @@ use quorate_kv::request::{
 };
 use quorate_kv::store::Findings;
 use quorate_kv::watch::{History, Known};
-use quorate_protocols::consensus::raft::Raft;
+use quorate_raft::Raft;
 use quorate_redis::command::UnixMillis;
 use quorate_redis::{Slot, SlotRange};
 

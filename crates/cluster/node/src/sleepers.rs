@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use quorate_core::{GroupId, Input, NodeId, Out};
 use quorate_engine::Engine;
-use quorate_protocols::consensus::raft::{self, Membership, Raft};
+use quorate_raft::{self as raft, Membership, Raft};
 
 use crate::node::{Config, Envelope, Node, Timer};
 

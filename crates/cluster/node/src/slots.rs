@@ -31,7 +31,7 @@ use quorate_core::{GroupId, Input, Out};
 use quorate_engine::{Engine, EngineError, MemoryEngine, View};
 use quorate_kv::request::Level;
 use quorate_kv::wire::WireError;
-use quorate_protocols::consensus::raft::{self, Index, Membership, Raft};
+use quorate_raft::{self as raft, Index, Membership, Raft};
 use quorate_redis::command::UnixMillis;
 use quorate_redis::store::snapshot::{SnapshotError, SnapshotReader};
 use quorate_redis::{Slot, Store};

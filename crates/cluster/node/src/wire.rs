@@ -25,7 +25,7 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes};
 use prost::{Message as _, Oneof};
 use quorate_core::{GroupId, NodeId, RequestId};
-use quorate_protocols::consensus::raft::{self, Entry, Index, Origin, Outcome, Term, Ticket};
+use quorate_raft::{self as raft, Entry, Index, Origin, Outcome, Term, Ticket};
 use thiserror::Error;
 
 use crate::node::{Envelope, Record};

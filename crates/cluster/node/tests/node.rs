@@ -39,7 +39,7 @@ use quorate_node::error::Error;
 use quorate_node::members::{AWAITING_MAX, MEMBER_BYTES_MAX};
 use quorate_node::service::{Alarm, MemberChange, NodeRequest, NodeResponse, RequestBody, Role};
 use quorate_node::{Config, Durable, Envelope, Node, Record, Timer};
-use quorate_protocols::consensus::raft::{self, Entry, Index, Message, Origin, Outcome, Term};
+use quorate_raft::{self as raft, Entry, Index, Message, Origin, Outcome, Term};
 
 #[path = "node/without_state.rs"]
 mod without_state;

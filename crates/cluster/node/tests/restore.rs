@@ -11,7 +11,7 @@ use quorate_kv::request::{
 use quorate_kv::store::Store;
 use quorate_kv::store::snapshot::SnapshotInfo;
 use quorate_node::restore::{Restore, RestoreError, found_cluster};
-use quorate_protocols::consensus::raft::Membership;
+use quorate_raft::Membership;
 
 fn put(store: &mut Store, key: &str, value: &str) -> Revision {
     let put = PutRequest {

@@ -75,7 +75,7 @@ fn undecodable(error: wire::WireError) -> Undecodable {
 #[cfg(test)]
 mod tests {
     use quorate_core::{GroupId, RequestId};
-    use quorate_protocols::consensus::raft::{self, Config, Entry, Index, Origin, Term};
+    use quorate_raft::{self as raft, Config, Entry, Index, Origin, Term};
     use quorate_storage::log::RECORD_BYTES_MAX;
 
     use super::*;

@@ -24,7 +24,7 @@ use std::sync::Arc;
 
 use quorate_engine::{Engine, EngineError};
 use quorate_node::{DEFAULT_GROUP, Durable, membership_in};
-use quorate_protocols::consensus::raft::{Entry, Membership};
+use quorate_raft::{Entry, Membership};
 use quorate_storage::data_dir::{DataDirError, Identity};
 
 use crate::config::{Config, Member, cluster_id, member_id};

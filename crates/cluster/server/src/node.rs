@@ -14,7 +14,7 @@ use quorate_frontend::store_readers::StoreReaders;
 use quorate_kv::request::Level;
 use quorate_node::members::MemberInfo;
 use quorate_node::{self as node, DEFAULT_GROUP, Durable, Node, levels};
-use quorate_protocols::consensus::raft;
+use quorate_raft as raft;
 use quorate_runtime::{Driver, DriverError, Handle, Identity, Metrics, Options, open_files};
 use quorate_storage::data_dir::{DataDir, DataDirError, Origin};
 use quorate_storage::vfs::DiskVfs;

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use quorate_core::NodeId;
 use quorate_node::members::MemberInfo;
 use quorate_node::service::Members;
-use quorate_protocols::consensus::raft;
+use quorate_raft as raft;
 use quorate_storage::data_dir::{self, DataDirError, Origin};
 use quorate_storage::vfs::Vfs;
 use quorate_tls::Dialer;

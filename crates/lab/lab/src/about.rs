@@ -153,15 +153,18 @@ pub struct About {
     pub status: &'static str,
 }
 
-/// An [`About`] with the name of a row, its source (a path below `crates/lab/protocols/src`) and its test results. The row adds its
-/// claims, mutants and the rest.
+/// An [`About`] with the name of a row, its source and its test results. The row adds its claims, mutants and the rest. The
+/// source is a path below `src` of a package, by default `lab/protocols`.
 macro_rules! about {
     ($family:ident, $name:literal, $path:literal) => {
+        about!($family, $name, "lab/protocols", $path)
+    };
+    ($family:ident, $name:literal, $package:literal, $path:literal) => {
         crate::about::About {
             name: $name,
             family: crate::about::Family::$family,
-            path: concat!("crates/lab/protocols/src/", $path),
-            source: include_str!(concat!("../../../../../protocols/src/", $path)),
+            path: concat!("crates/", $package, "/src/", $path),
+            source: include_str!(concat!("../../../../../../", $package, "/src/", $path)),
             claims: &[],
             mutants: &[],
             parameters: &[],

@@ -4,7 +4,7 @@
 //!
 //! What must never live here: I/O, a clock, randomness of its own, or anything that only the database needs.
 //!
-//! Open first: [`consensus::paxos`], then [`consensus::raft`].
+//! Open first: [`consensus::paxos`]. Protocols that the server runs are in `quorate-raft` and `quorate-placement`.
 
 pub mod bft;
 pub mod broadcast;
@@ -18,6 +18,3 @@ pub mod replication;
 pub mod snapshot;
 pub mod system;
 pub mod transaction;
-
-/// Which switch the protocols that production runs ask for their deliberate bugs.
-use quorate_core::Mutants;

@@ -12,9 +12,9 @@ use quorate_kv::request::{
 use quorate_kv::wire;
 use quorate_node::wire::{decode_envelope, decode_record, encode_envelope, encode_record};
 use quorate_node::{Envelope, Record};
-use quorate_protocols::consensus::raft::{
-    self, Append, Entry, Handshake, Index, InstallSnapshot, Membership, Message, Origin, Outcome,
-    Snapshot, Term,
+use quorate_raft::{
+    self as raft, Append, Entry, Handshake, Index, InstallSnapshot, Membership, Message, Origin,
+    Outcome, Snapshot, Term,
 };
 
 fn entry(payload: Bytes) -> Entry {

@@ -13,7 +13,7 @@ use quorate_kv::store::Store;
 use quorate_kv::store::load::Load;
 use quorate_kv::store::snapshot::{CHUNK_HEAD_BYTES, chunk_bytes};
 use quorate_node::restore::{Restore, found_cluster};
-use quorate_protocols::consensus::raft::Membership;
+use quorate_raft::Membership;
 use quorate_storage::{Log, LogId, LogOptions, MemoryVfs, Vfs, VfsFile};
 
 const DIR: &str = "log";

@@ -20,7 +20,7 @@ pub use passages::repeated_passages;
 const FUNCTION_LINES_MAX: usize = 100;
 /// Functions that may be longer: a list, one short branch for each of many cases, or steps that have one order.
 const MAY_BE_LONG: &[&str] = &[
-    "crates/lab/protocols/tests/raft/script.rs: command",
+    "crates/base/raft/tests/raft/script.rs: command",
     "crates/testing/check/src/linear/scenarios.rs: all",
     "crates/etcd/api/src/metrics/scrape.rs: levels",
     "crates/cluster/server/src/node.rs: run",

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_core::{GroupId, Mutants, NodeId};
 use quorate_node::{self as node, Node};
-use quorate_protocols::consensus::raft::{self, Lease};
+use quorate_raft::{self as raft, Lease};
 use quorate_sim::{Bounds, Failure, Fault, FaultMix, Outcome, Plan, Report, Simulation};
 use quorate_storage::log::{LogId, LogOptions};
 

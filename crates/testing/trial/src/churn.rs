@@ -13,7 +13,7 @@ use quorate_core::{GroupId, NodeId, RequestId};
 use quorate_node::Node;
 use quorate_node::error::Error;
 use quorate_node::service::{MemberChange, Members, NodeRequest, RequestBody};
-use quorate_protocols::consensus::raft::{Membership, Raft};
+use quorate_raft::{Membership, Raft};
 use quorate_sim::{Clients, Cluster, Fault, Ppm, Ruin};
 
 use crate::members;

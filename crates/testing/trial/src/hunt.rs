@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use quorate_core::{GroupId, NodeId};
 use quorate_node::Node;
-use quorate_protocols::consensus::raft::Raft;
+use quorate_raft::Raft;
 use quorate_sim::{Clients, Cluster, Rng};
 
 pub(crate) use leaders::Leaders;

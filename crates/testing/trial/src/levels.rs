@@ -16,7 +16,7 @@ use quorate_kv::wire;
 use quorate_node::Node;
 use quorate_node::levels::LEVEL;
 use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
-use quorate_protocols::consensus::raft::{Index, Raft};
+use quorate_raft::{Index, Raft};
 use quorate_sim::{Clients, Cluster, Fault, Version};
 
 use crate::members;

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use quorate_core::{GroupId, NodeId};
 use quorate_node::{Envelope, Node};
-use quorate_protocols::consensus::raft::{Raft, Standing};
+use quorate_raft::{Raft, Standing};
 use quorate_sim::{Clients, Cluster, Fault, Rng, Ruin};
 
 use self::ends::{End, Ends};

@@ -2,7 +2,7 @@
 
 use quorate_core::{GroupId, NodeId};
 use quorate_node::Node;
-use quorate_protocols::consensus::raft::{Membership, Raft};
+use quorate_raft::{Membership, Raft};
 use quorate_sim::Cluster;
 
 /// The replica of a group on a node, unless the node is down.

@@ -20,8 +20,8 @@ use quorate_node::error::Error;
 use quorate_node::ranges::{RangesReply, RangesRequest};
 use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
 use quorate_node::{self as node, DEFAULT_GROUP, Node, PlacementConfig};
-use quorate_protocols::consensus::raft::properties::Properties;
-use quorate_protocols::consensus::raft::{self, Term};
+use quorate_raft::properties::Properties;
+use quorate_raft::{self as raft, Term};
 use quorate_sim::{Bounds, Clients, Cluster, LogDisk, Outcome, Plan, Simulation, Workload};
 use quorate_storage::log::{LogId, LogOptions};
 

@@ -20,7 +20,7 @@ use quorate_kv::wire;
 use quorate_node::Node;
 use quorate_node::error::Error;
 use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
-use quorate_protocols::consensus::raft::Index;
+use quorate_raft::Index;
 use quorate_sim::{Clients, Cluster};
 
 use crate::administrator::Administrator;

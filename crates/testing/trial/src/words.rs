@@ -11,7 +11,7 @@ use quorate_node::service::{
     Member, MemberChange, Members, NodeRequest, NodeResponse, RequestBody,
 };
 use quorate_node::{Envelope, Node, Record, Relay, Timer};
-use quorate_protocols::consensus::raft;
+use quorate_raft as raft;
 use quorate_sim::Describe;
 use quorate_trace::Label;
 

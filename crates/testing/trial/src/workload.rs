@@ -11,7 +11,7 @@ use quorate_kv::request::{Command, CompactRequest, Response, Revision};
 use quorate_node::error::Error;
 use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
 use quorate_node::{Envelope, Node};
-use quorate_protocols::consensus::raft::properties::Properties;
+use quorate_raft::properties::Properties;
 use quorate_sim::{Clients, Cluster, Loss, Workload};
 
 use crate::churn::{Churn, ChurnTally};

@@ -12,7 +12,7 @@ use quorate_kv::request::{
 use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
 use quorate_node::wire::{WireError, decode_record, encode_record};
 use quorate_node::{self as node, Durable, Node, Record};
-use quorate_protocols::consensus::raft;
+use quorate_raft as raft;
 use quorate_sim::{
     Bounds, Clients, Cluster, Fault, LogDisk, Plan, RecordCodec, Simulation, Workload,
 };

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_core::Mutants;
 use quorate_kv::{store, watch};
-use quorate_protocols::consensus::raft;
+use quorate_raft as raft;
 use quorate_sim::{Until, run_seeds};
 use quorate_storage::log::Mutant as LogMutant;
 use quorate_trial::{Suspect, plan, run};
@@ -159,7 +159,7 @@ fn the_table_names_every_mutant_and_the_check_that_catches_it() {
     assert_eq!(named, all, "the table and the lists of mutants differ");
     let suspects: Vec<String> = suspects().into_iter().map(|(name, _)| name).collect();
     let scenarios: String =
-        read("crates/lab/protocols/tests/raft/scenarios.rs").split_whitespace().collect();
+        read("crates/base/raft/tests/raft/scenarios.rs").split_whitespace().collect();
     for Row { mutant, is_tried, elsewhere } in rows {
         let is_suspect = suspects.iter().any(|name| name.trim_start_matches("log: ") == mutant);
         assert_eq!(is_suspect, is_tried, "whether the trial tries {mutant}");

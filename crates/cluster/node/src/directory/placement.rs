@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 
 use quorate_core::{GroupId, NodeId};
-use quorate_protocols::consensus::raft::Membership;
-use quorate_protocols::placement::balancer::{self, Step};
+use quorate_placement::balancer::{self, Step};
+use quorate_raft::Membership;
 
 use super::{Directory, ShardEntry};
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use quorate_core::{GroupId, NodeId};
 use quorate_kv::ledger::Route;
 use quorate_kv::request::{KEY_BYTES_MAX, KeyRange, RangeEnd};
-use quorate_protocols::consensus::raft::{Membership, Standing};
+use quorate_raft::{Membership, Standing};
 
 use super::{Directory, Founder, Founding, REPLICAS, ShardEntry};
 use crate::node::DEFAULT_GROUP;

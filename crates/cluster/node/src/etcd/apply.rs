@@ -7,7 +7,7 @@ use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Command, Response, Revision};
 use quorate_kv::store::{Allowance, Applied, Store};
 use quorate_kv::wire::{self, WireError};
-use quorate_protocols::consensus::raft::Index;
+use quorate_raft::Index;
 
 use super::Shard;
 use crate::effects::EffectAdapter;

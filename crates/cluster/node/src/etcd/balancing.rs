@@ -1,4 +1,4 @@
-//! Root's leader runs the [balancer](quorate_protocols::placement::balancer), and decides whether a member with replicas may be
+//! Root's leader runs the [balancer](quorate_placement::balancer), and decides whether a member with replicas may be
 //! removed.
 //!
 //! It works from the directory and from root's members alone. A member is up if it answers root's leader. The steps go into the
@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use quorate_core::NodeId;
 use quorate_engine::Engine;
-use quorate_protocols::consensus::raft::{self, Standing, Term};
-use quorate_protocols::placement::balancer::{self, Health, Member, Rules};
+use quorate_placement::balancer::{self, Health, Member, Rules};
+use quorate_raft::{self as raft, Standing, Term};
 
 use super::Shard;
 use crate::directory::{Directory, ShardEntry};

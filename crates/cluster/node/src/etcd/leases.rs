@@ -8,7 +8,7 @@ use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Command, Response, TickRequest};
 use quorate_kv::store::{SLACK_MS, TICK_MS_MAX};
 use quorate_kv::wire;
-use quorate_protocols::consensus::raft::{self, Term};
+use quorate_raft::{self as raft, Term};
 
 use super::{Admitted, Shard};
 use crate::node::Config;

@@ -6,7 +6,7 @@ use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Command, Query, RangeRequest};
 use quorate_kv::store::{Allowance, Findings, Judgement};
 use quorate_kv::wire;
-use quorate_protocols::consensus::raft;
+use quorate_raft as raft;
 
 use super::Shard;
 use super::requests::Admitted;

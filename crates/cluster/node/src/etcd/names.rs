@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use quorate_core::{Input, RequestId};
-use quorate_protocols::consensus::raft::{self, Raft};
+use quorate_raft::{self as raft, Raft};
 
 use crate::ranges::is_own_request;
 

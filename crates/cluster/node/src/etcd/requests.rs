@@ -8,7 +8,7 @@ use quorate_kv::request::{Command, KeyValue, Query, Response, Revision, SetDirec
 use quorate_kv::store::{Allowance, Answered, Findings, Read};
 use quorate_kv::validate;
 use quorate_kv::wire;
-use quorate_protocols::consensus::raft;
+use quorate_raft as raft;
 
 use super::Shard;
 use crate::backup::Backup;

@@ -9,7 +9,7 @@ use prost::Message as _;
 use quorate_core::{GroupId, Input, NodeId, Out, RequestId};
 use quorate_engine::Engine;
 use quorate_kv::request::{LeaseId, Response, Revision};
-use quorate_protocols::consensus::raft;
+use quorate_raft as raft;
 
 use super::messages::{Kind, Question, Reply};
 use super::serving::{self, QuestionId, Unserved};

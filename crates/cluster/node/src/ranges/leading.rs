@@ -6,7 +6,7 @@ use std::sync::Arc;
 use quorate_core::{GroupId, Input, Out};
 use quorate_engine::Engine;
 use quorate_kv::ledger::{Advance, Due};
-use quorate_protocols::consensus::raft::{self, Change};
+use quorate_raft::{self as raft, Change};
 
 use super::machine::Entry;
 use super::serving::Purpose;

@@ -9,7 +9,7 @@ use quorate_kv::request::{Response, Revision};
 use quorate_kv::store::Store;
 use quorate_kv::store::snapshot::{SnapshotReader, SnapshotWriter};
 use quorate_kv::wire::WireError;
-use quorate_protocols::consensus::raft::{self, Index, Raft, Term};
+use quorate_raft::{self as raft, Index, Raft, Term};
 
 use crate::node::{Config, Node};
 use crate::replica::Replica;

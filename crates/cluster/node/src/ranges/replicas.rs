@@ -10,7 +10,7 @@ use std::task::Poll;
 use quorate_core::{GroupId, Input, Out};
 use quorate_engine::Engine;
 use quorate_kv::store::applied_in;
-use quorate_protocols::consensus::raft::{self, Raft};
+use quorate_raft::{self as raft, Raft};
 
 use super::RangeShard;
 use super::machine::RangeStore;

@@ -9,7 +9,7 @@ use quorate_engine::Engine;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{KeyValue, LeaseId, Revision};
 use quorate_kv::store::{Allowance, PageRequest, Portion, Store};
-use quorate_protocols::consensus::raft;
+use quorate_raft as raft;
 
 use super::RangeShard;
 use super::machine::Entry;

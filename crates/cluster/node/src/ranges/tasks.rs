@@ -17,7 +17,7 @@ use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Command, LeaseId, LeaseStatus, Level, Response, Revision};
 use quorate_kv::store::{Allowance, AuthTable};
 use quorate_kv::wire;
-use quorate_protocols::consensus::raft::{self, Membership};
+use quorate_raft::{self as raft, Membership};
 
 use super::chores::Chore;
 use super::messages::{Kind, Reply};

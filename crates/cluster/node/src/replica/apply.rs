@@ -3,7 +3,7 @@
 
 use quorate_core::Out;
 use quorate_kv::error::Error as StoreError;
-use quorate_protocols::consensus::raft::Index;
+use quorate_raft::Index;
 
 use super::Replica;
 use super::state_machine::{StateMachine, Stop};

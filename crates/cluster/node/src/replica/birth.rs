@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_core::NodeId;
 use quorate_engine::EngineError;
-use quorate_protocols::consensus::raft::{self, Index, Log, Membership, Snapshot, Term};
+use quorate_raft::{self as raft, Index, Log, Membership, Snapshot, Term};
 
 use super::state_machine::StateMachine;
 use crate::node::Config;

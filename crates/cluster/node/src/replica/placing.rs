@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_core::NodeId;
-use quorate_protocols::consensus::raft::{self, Change, Index, Membership, Raft, Standing};
+use quorate_raft::{self as raft, Change, Index, Membership, Raft, Standing};
 
 use crate::directory::ShardEntry;
 use crate::members::MemberInfo;

@@ -5,7 +5,7 @@ use quorate_core::{Out, RequestId};
 use quorate_engine::{BatchNumber, Engine, EngineError, Size};
 use quorate_kv::request::Level;
 use quorate_kv::wire::WireError;
-use quorate_protocols::consensus::raft::{self, Index, Raft};
+use quorate_raft::{self as raft, Index, Raft};
 
 use super::Replica;
 use crate::effects::EffectAdapter;

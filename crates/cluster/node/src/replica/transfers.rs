@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use quorate_core::{NodeId, Out};
 use quorate_engine::EngineError;
-use quorate_protocols::consensus::raft::{Chunk, ChunkWanted, Incoming, Raft, Snapshot};
+use quorate_raft::{Chunk, ChunkWanted, Incoming, Raft, Snapshot};
 
 use super::Replica;
 use super::state_machine::{self, Incoming as _, Outgoing as _, StateMachine};

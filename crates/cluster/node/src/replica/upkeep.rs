@@ -4,13 +4,13 @@
 //! log before it can go ([`raft::Raft::compact`]). An engine that has much to make durable is told to; so the log that a
 //! restart has to apply again stays short, and so does the part of it in memory.
 //!
-//! [`raft::Raft::compact`]: quorate_protocols::consensus::raft::Raft::compact
+//! [`raft::Raft::compact`]: quorate_raft::Raft::compact
 
 use std::collections::VecDeque;
 
 use quorate_core::Out;
 use quorate_engine::{BatchNumber, EngineError};
-use quorate_protocols::consensus::raft::Index;
+use quorate_raft::Index;
 
 use super::Replica;
 use super::state_machine::StateMachine;

@@ -5,7 +5,7 @@
 
 use quorate_core::{GroupId, Input, Out, RequestId};
 use quorate_engine::Engine;
-use quorate_protocols::consensus::raft;
+use quorate_raft as raft;
 use quorate_redis::Command;
 use quorate_redis::store::eviction::{Admission, Evictor, Step};
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use quorate_core::{GroupId, Input, NodeId, Out};
 use quorate_engine::Engine;
-use quorate_protocols::consensus::raft::{self, Raft, Term};
+use quorate_raft::{self as raft, Raft, Term};
 use quorate_redis::{Slot, SlotRange};
 
 use super::requests::Origin;

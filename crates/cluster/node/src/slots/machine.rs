@@ -5,7 +5,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quorate_core::{Out, RequestId};
 use quorate_engine::{BatchNumber, Engine, EngineError, Size, View};
 use quorate_kv::wire::WireError;
-use quorate_protocols::consensus::raft::{self, Index, Raft};
+use quorate_raft::{self as raft, Index, Raft};
 use quorate_redis::command::UnixMillis;
 use quorate_redis::store::eviction::Evictor;
 use quorate_redis::store::snapshot::{SnapshotError, SnapshotMark, SnapshotReader, SnapshotWriter};

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use quorate_core::{GroupId, Input, Out};
 use quorate_engine::Engine;
-use quorate_protocols::consensus::raft::{self, Change};
+use quorate_raft::{self as raft, Change};
 
 use super::Slots;
 use super::requests::Origin;

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use quorate_core::{GroupId, Input, NodeId, Out, RequestId};
 use quorate_engine::Engine;
-use quorate_protocols::consensus::raft;
+use quorate_raft as raft;
 use quorate_redis::command::{ONLY_LIVE, UnixMillis};
 use quorate_redis::{Command, Reply, Slot, wire};
 

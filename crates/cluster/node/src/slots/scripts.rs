@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use quorate_core::{GroupId, Input, Out, RequestId};
 use quorate_engine::Engine;
-use quorate_protocols::consensus::raft;
+use quorate_raft as raft;
 use quorate_redis::{Command, Reply};
 
 use super::requests::Origin;

@@ -19,7 +19,7 @@ use prost::Message as _;
 use quorate_core::{GroupId, Input, Mutants, NodeId, Out};
 use quorate_engine::{Engine, EngineError};
 use quorate_kv::wire::WireError;
-use quorate_protocols::consensus::raft::{self, Index, Membership, Standing};
+use quorate_raft::{self as raft, Index, Membership, Standing};
 use quorate_redis::store::applied_in;
 use quorate_redis::store::snapshot::{SnapshotReader, SnapshotWriter};
 use quorate_redis::{Slot, SlotRange};

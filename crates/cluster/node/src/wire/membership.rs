@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_core::NodeId;
-use quorate_protocols::consensus::raft::{Member, Membership, Standing};
+use quorate_raft::{Member, Membership, Standing};
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct WireMembership {

@@ -1,7 +1,7 @@
 //! How incarnations and runs look on the wire and on the disk.
 
 use quorate_core::NodeId;
-use quorate_protocols::consensus::raft::{Handshake, KnownIncarnation};
+use quorate_raft::{Handshake, KnownIncarnation};
 
 /// What is not there is zero, as it is in messages of versions that knew of no incarnations.
 #[derive(Clone, PartialEq, prost::Message)]

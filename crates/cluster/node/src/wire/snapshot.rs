@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_core::NodeId;
-use quorate_protocols::consensus::raft::{self, Index, InstallSnapshot, Snapshot, Term};
+use quorate_raft::{self as raft, Index, InstallSnapshot, Snapshot, Term};
 
 use super::WireError;
 use super::membership::WireMembership;

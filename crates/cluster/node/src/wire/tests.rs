@@ -1,7 +1,7 @@
 //! What is written is read back, and what was never written never panics.
 
 use proptest::prelude::*;
-use quorate_protocols::consensus::raft::{
+use quorate_raft::{
     Append, Handshake, InstallSnapshot, KnownIncarnation, Member, Membership, Message, Snapshot,
     Standing, Submission, VoteKind,
 };

@@ -19,7 +19,7 @@ use quorate_kv::wire;
 use quorate_node::error::Error;
 use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
 use quorate_node::{Config, Durable, Node, Record, Timer};
-use quorate_protocols::consensus::raft::{self, Entry, Index, Message, Origin, Term};
+use quorate_raft::{self as raft, Entry, Index, Message, Origin, Term};
 
 use super::{Deeds, Driven, GROUPS, get, outcome, put, put_of};
 

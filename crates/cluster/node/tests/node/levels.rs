@@ -12,9 +12,7 @@ use quorate_node::error::Error;
 use quorate_node::members::MemberInfo;
 use quorate_node::service::{MemberChange, NodeRequest, NodeResponse, RequestBody};
 use quorate_node::{Config, Durable, Timer};
-use quorate_protocols::consensus::raft::{
-    self, Handshake, Membership, Message, Outcome, Record, Term,
-};
+use quorate_raft::{self as raft, Handshake, Membership, Message, Outcome, Record, Term};
 
 use super::{Deeds, Driven, GROUPS, put_of};
 

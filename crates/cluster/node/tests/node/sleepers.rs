@@ -10,7 +10,7 @@ use std::time::Duration;
 use quorate_core::{GroupId, Host, Input, Mutants, NodeId, RequestId, Visible, World};
 use quorate_node::service::NodeResponse;
 use quorate_node::{Config, Durable, Envelope, Node, Record, Timer};
-use quorate_protocols::consensus::raft;
+use quorate_raft as raft;
 
 const NODES: u64 = 5;
 const MESSAGE_TAKES: Duration = Duration::from_millis(1);

@@ -12,7 +12,7 @@ use quorate_core::{GroupId, Mutants, RequestId};
 use quorate_maelstrom::message::{Body, ErrorCode, error_body};
 use quorate_node::wire::{decode_envelope, decode_record, encode_envelope, encode_record};
 use quorate_node::{self as node, Envelope};
-use quorate_protocols::consensus::raft::{Config, Index, Message, Raft, Record, Request, Response};
+use quorate_raft::{Config, Index, Message, Raft, Record, Request, Response};
 use serde_json::{Value, json};
 
 use crate::adapter::{Adapter, Asked, NodeInit};

@@ -6,7 +6,6 @@ pub mod flexible_paxos;
 pub mod flp;
 pub mod multi_paxos;
 pub mod paxos;
-pub mod raft;
 pub mod two_generals;
 pub mod viewstamped_replication;
 pub mod zab;

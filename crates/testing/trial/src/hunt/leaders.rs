@@ -6,7 +6,7 @@
 
 use quorate_core::{NodeId, quorum};
 use quorate_node::Node;
-use quorate_protocols::consensus::raft::{Index, Raft, Term};
+use quorate_raft::{Index, Raft, Term};
 use quorate_sim::{Cluster, Fault};
 
 use super::Means;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use quorate_core::{Host, NodeId};
 use quorate_node::Node;
-use quorate_protocols::consensus::raft::Term;
+use quorate_raft::Term;
 use quorate_sim::{Cluster, Fault, Ppm};
 
 use super::Means;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use quorate_core::{GroupId, NodeId};
 use quorate_node::Node;
-use quorate_protocols::consensus::raft::{Index, Raft, Term};
+use quorate_raft::{Index, Raft, Term};
 use quorate_sim::Cluster;
 
 use crate::members;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use quorate_core::{GroupId, NodeId};
 use quorate_node::Node;
-use quorate_protocols::consensus::raft::{ASKED_MAX, Config, Index, Raft};
+use quorate_raft::{ASKED_MAX, Config, Index, Raft};
 use quorate_sim::{Clients, Cluster, Time};
 
 use super::{ends, is_whole, may_be_told};

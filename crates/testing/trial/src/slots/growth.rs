@@ -11,7 +11,7 @@ use quorate_core::{GroupId, NodeId};
 use quorate_node::directory::{Directory, PlacementChange, REPLICAS, ShardEntry};
 use quorate_node::service::{MemberChange, RequestBody};
 use quorate_node::{DEFAULT_GROUP, Node, PlacementConfig};
-use quorate_protocols::consensus::raft::{Index, Membership, Raft};
+use quorate_raft::{Index, Membership, Raft};
 use quorate_sim::{Clients, Cluster, Machines};
 
 use crate::members;

@@ -49,7 +49,7 @@ impl Harness for Raft {
         scenarios: scenarios::SCENARIOS,
         curves: curves::CURVES,
         is_in_production: true,
-        ..about!(Consensus, "raft", "consensus/raft/mod.rs")
+        ..about!(Consensus, "raft", "base/raft", "lib.rs")
     };
 
     const PORTRAYAL: Option<Portrayal<raft::Raft>> =

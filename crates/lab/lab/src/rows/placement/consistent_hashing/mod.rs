@@ -119,7 +119,7 @@ impl Hashing for Ring {
                 "n2 leaves, and 14 of 64 slots move instead of about 3. Few moves are only an average: with so few slots for each member, many members are full, and one slot displaces the next.";
         },
         curves: CURVES,
-        ..about!(Placement, "consistent_hashing", "placement/consistent_hashing.rs")
+        ..about!(Placement, "consistent_hashing", "base/placement", "consistent_hashing.rs")
     };
 
     const SETTINGS: &'static [&'static str] = &["", "joining=4", "epsilon=10&points=16", "nodes=3"];

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use quorate_core::{Input, NodeId, RequestId, Visible};
-use quorate_protocols::consensus::raft;
-use quorate_protocols::consensus::raft::properties::Properties;
-use quorate_protocols::consensus::raft::{
+use quorate_raft as raft;
+use quorate_raft::properties::Properties;
+use quorate_raft::{
     Append, Config, Entry, Handshake, Index, InstallSnapshot, Membership, Message, Origin, Outcome,
     Raft, Request, Snapshot, Standing, Submission, Term, Ticket, Timer, VoteKind,
 };

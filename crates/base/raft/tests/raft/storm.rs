@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{Input, Mutants, NodeId, RequestId, Visible};
-use quorate_protocols::consensus::raft::properties::Properties;
-use quorate_protocols::consensus::raft::{
+use quorate_raft::properties::Properties;
+use quorate_raft::{
     Config, Index, Lease, MUTANTS, Message, Origin, Raft, Refusal, Request, Response, Timer,
 };
 

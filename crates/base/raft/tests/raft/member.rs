@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use quorate_core::{Host, Input, NodeId, Protocol, RequestId, Visible, World};
-use quorate_protocols::consensus::raft::{self, Config, Raft, Record, Timer};
+use quorate_raft::{self as raft, Config, Raft, Record, Timer};
 
 use crate::replica::{Durable, NOBODY, Replica, Request, State};
 

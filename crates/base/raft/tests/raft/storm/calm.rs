@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_core::NodeId;
-use quorate_protocols::consensus::raft::{Raft, Timer};
+use quorate_raft::{Raft, Timer};
 
 use super::Storm;
 use crate::member::Member;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use quorate_core::{Mutants, NodeId};
-use quorate_protocols::consensus::raft::Raft;
+use quorate_raft::Raft;
 
 use super::Storm;
 use crate::member::Member;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_core::{Mutants, NodeId};
-use quorate_protocols::consensus::raft::{Config, Lease, Timer};
+use quorate_raft::{Config, Lease, Timer};
 
 use crate::member::{Deeds, Member};
 

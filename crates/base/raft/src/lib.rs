@@ -52,7 +52,7 @@ use std::time::Duration;
 
 use quorate_core::{Input, NodeId, Out, Protocol, RequestId};
 
-use crate::Mutants;
+use crate::MutantSwitch as Mutants;
 
 pub use changes::Change;
 pub use durable::{Durable, Record};
@@ -75,6 +75,9 @@ use reads::{LeaderReads, Reads};
 use replication::Progress;
 use sleep::Rest;
 use transfer::Receipt;
+
+/// The switch for deliberate bugs in `quorate-raft`. `quorate-flawed` compiles this source again, and has another at its root.
+pub type MutantSwitch = quorate_core::Mutants;
 
 /// The names of all deliberate bugs that [`Config::mutants`] can switch on in this protocol.
 pub const MUTANTS: &[&str] = &[

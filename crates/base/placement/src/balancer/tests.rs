@@ -1,5 +1,5 @@
 use super::*;
-use crate::placement::hash;
+use crate::hash;
 
 struct Cluster {
     members: Vec<Member>,

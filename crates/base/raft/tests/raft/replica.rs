@@ -8,9 +8,9 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use quorate_core::{Effect, Gate, Input, NodeId, Out, Protocol, RequestId};
-use quorate_protocols::consensus::raft::{
-    self, Chunk, ChunkWanted, Config, Entry, Incoming, Index, Message, Raft, Record, Response,
-    Snapshot, Timer,
+use quorate_raft::{
+    self as raft, Chunk, ChunkWanted, Config, Entry, Incoming, Index, Message, Raft, Record,
+    Response, Snapshot, Timer,
 };
 
 /// The chunks of a state.

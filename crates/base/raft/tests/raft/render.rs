@@ -1,7 +1,7 @@
 //! How a scenario names timers, and how messages, records and logs look in its trace.
 
 use quorate_core::Protocol;
-use quorate_protocols::consensus::raft::{Index, Message, Raft, Record, Response, Timer, words};
+use quorate_raft::{Index, Message, Raft, Record, Response, Timer, words};
 use quorate_trace::Label;
 
 /// The timer of that name.

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use quorate_core::{Input, Mutants, NodeId, Visible};
-use quorate_protocols::consensus::raft::{Config, Index, Message, Raft, Request, Timer};
+use quorate_raft::{Config, Index, Message, Raft, Request, Timer};
 
 use crate::member::{Deeds, Member};
 use crate::replica::PADDING;

@@ -1,14 +1,14 @@
 //! The balancer alone, on 1,000 nodes with 100,000 shards: balance, moves after a join and a split, and the time to heal.
 //!
-//! `cargo run --release -p quorate-protocols --example balancer`
+//! `cargo run --release -p quorate-placement --example balancer`
 //!
 //! The cost model: each shard has five replicas of 512 MiB. A node receives 100 MiB a second, and shares that equally among the
 //! two copies that it may be receiving, whether or not there is a second one. Senders are no limit. Changing a shard's members
 //! takes another 2 seconds. The balancer runs every half second. The time until a node counts as lost is not included.
 
 use quorate_core::NodeId;
-use quorate_protocols::placement::balancer::{Health, Member, Rules, Shard, Step, next_steps};
-use quorate_protocols::placement::consistent_hashing::{self, place};
+use quorate_placement::balancer::{Health, Member, Rules, Shard, Step, next_steps};
+use quorate_placement::consistent_hashing::{self, place};
 
 const NODES: u64 = 1_000;
 const SHARDS: u32 = 100_000;

@@ -12,10 +12,8 @@ use std::fmt::Write as _;
 
 use bytes::Bytes;
 use quorate_core::{Input, Mutants, NodeId, Protocol, RequestId, Visible};
-use quorate_protocols::consensus::raft::properties::Properties;
-use quorate_protocols::consensus::raft::{
-    Change, Config, Index, Lease, Message, Raft, Request, Response, Timer, words,
-};
+use quorate_raft::properties::Properties;
+use quorate_raft::{Change, Config, Index, Lease, Message, Raft, Request, Response, Timer, words};
 use quorate_trace::{MessageId, StepLog, Story, Why};
 
 use crate::member::{Deeds, Disk, Member};

@@ -2,9 +2,7 @@
 
 use bytes::Bytes;
 use quorate_core::NodeId;
-use quorate_protocols::consensus::raft::{
-    Change, Member as Named, Membership, Raft, Request, Standing,
-};
+use quorate_raft::{Change, Member as Named, Membership, Raft, Request, Standing};
 
 use crate::dice::Dice;
 use crate::member::Member;

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use quorate_core::NodeId;
 
 use super::{Health, Member, Rules, Shard, Step};
-use crate::placement::consistent_hashing::{self, place_of};
+use crate::consistent_hashing::{self, place_of};
 
 /// The cluster as it will be once the steps so far have begun. Members and shards are named by their positions.
 pub(super) struct Round<'a> {
