@@ -20,20 +20,23 @@ mod check;
 mod completion;
 mod config_file;
 mod diagnosis;
+#[cfg(feature = "lab")]
 mod drawing;
 mod elect;
 mod endpoint;
 mod endpoints;
 mod error;
+#[cfg(feature = "lab")]
 mod explore;
 mod fields;
 mod go_string;
 mod hold;
 mod input_line;
 mod kv_commands;
+#[cfg(feature = "lab")]
 mod lab;
 mod lease;
-#[cfg(test)]
+#[cfg(all(test, feature = "lab"))]
 mod limits;
 mod lock;
 mod member;
@@ -45,6 +48,7 @@ mod redis;
 mod role;
 mod serve;
 mod shards;
+#[cfg(feature = "lab")]
 mod simulate;
 mod snapshot;
 mod status;
@@ -117,8 +121,11 @@ enum Command {
     User(Box<user::UserArgs>),
     Role(Box<role::RoleArgs>),
     Bench(bench::BenchArgs),
+    #[cfg(feature = "lab")]
     Simulate(simulate::SimulateArgs),
+    #[cfg(feature = "lab")]
     Explore(explore::ExploreArgs),
+    #[cfg(feature = "lab")]
     Lab(lab::LabArgs),
     Completion(completion::CompletionArgs),
     /// Print the versions of this program and of etcd's API
@@ -169,8 +176,11 @@ fn carry_out(cli: Cli) -> Result<ExitCode, CliError> {
         Command::User(args) => user::run(*args),
         Command::Role(args) => role::run(*args),
         Command::Bench(args) => bench::run(args),
+        #[cfg(feature = "lab")]
         Command::Simulate(args) => simulate::run(args),
+        #[cfg(feature = "lab")]
         Command::Explore(args) => explore::run(args),
+        #[cfg(feature = "lab")]
         Command::Lab(args) => lab::run(args),
         Command::Completion(args) => completion::run(&args, Cli::command()),
         Command::Version => print(&versions()),
