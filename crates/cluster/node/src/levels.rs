@@ -44,7 +44,8 @@ use crate::service::MemberChange;
 /// | 4 | in the hash keyspace: streams, scripts, messages, eviction and the other [extended](quorate_redis::extended) commands |
 /// | 5 | etcd's keyspace in [shards](crate::ranges): root's ledger, and those shards in the directory |
 /// | 6 | commits that say which permissions they [need](quorate_kv::ledger::Needs) |
-pub const LEVEL: Level = Level(6);
+/// | 7 | in the Redis keyspace: bounded entries, transactions that abort whole, exact `WATCH`, and rewinding a shard's time |
+pub const LEVEL: Level = Level(7);
 
 /// The level from which on there may be a hash keyspace.
 pub(crate) const HASH_KEYSPACE: Level = Level(1);
@@ -63,6 +64,9 @@ pub const RANGES: Level = Level(5);
 
 /// The level from which on a commit may say which permissions it needs.
 pub const NEEDS: Level = Level(6);
+
+/// The level from which on Redis entries are bounded, and a shard's time may be rewound.
+pub const BOUNDED_ENTRIES: Level = Level(7);
 
 impl<E: Engine> Shard<E> {
     /// The highest level that this node knows and needs. Shards need theirs, whatever the node was told.

@@ -438,8 +438,8 @@ fn node_config(config: &Config, node_identity: &NodeIdentity) -> node::Config {
     node.learners_max = config.learners_max;
     node.event_loops = config.event_loops;
     node.level_needed = match (config.shards, config.listen_redis.is_empty()) {
-        (1.., _) => levels::NEEDS,
-        (0, false) => levels::EXTENDED,
+        (_, false) => levels::BOUNDED_ENTRIES,
+        (1.., true) => levels::NEEDS,
         (0, true) => Level(0),
     };
     node
