@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Asks Quorate and etcd the same by raw requests, and compares what they answer, field by field.
 
-    tests/conformance/run.py target/release/quorate                      every case, and the page docs/ETCD.md
+    tests/conformance/run.py target/release/quorate                      every case, and the page docs/etcd/conformance.md
     tests/conformance/run.py target/release/quorate --case watch --show  those whose names begin so, and what was said
     tests/conformance/run.py --list                                      the names of the cases
 
@@ -32,7 +32,7 @@ HERE = Path(__file__).resolve().parent
 sys.path[:0] = [str(HERE), str(HERE.parents[1] / "tools")]
 from local_cluster import ROOT, ClusterError, EtcdCluster, QuorateCluster, python_with, stop_when_terminated
 
-PAGE = ROOT / "docs" / "ETCD.md"
+PAGE = ROOT / "docs" / "etcd" / "conformance.md"
 PACKAGES = ("grpcio==1.85.1", "grpcio-tools==1.85.1")
 NODES = 3
 
@@ -150,9 +150,9 @@ def check_page(methods, ours, theirs, known, server, write):
     if write:
         PAGE.write_text(page)
     found = PAGE.read_text() if PAGE.exists() else ""
-    drift = list(difflib.unified_diff(found.splitlines(), page.splitlines(), "docs/ETCD.md", "this run", lineterm="", n=0))
+    drift = list(difflib.unified_diff(found.splitlines(), page.splitlines(), "docs/etcd/conformance.md", "this run", lineterm="", n=0))
     if drift:
-        print("docs/ETCD.md is out of date; write it again with --write-docs:\n" + "\n".join(drift[:40]))
+        print("docs/etcd/conformance.md is out of date; write it again with --write-docs:\n" + "\n".join(drift[:40]))
     return not drift
 
 

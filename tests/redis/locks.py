@@ -31,7 +31,7 @@ from nodes import WITHIN_S, Node, ask, cluster, leader_of, wait_until
 from servers import ELECTION_TIMEOUT
 from wire import Connection, Error, Reply, Status, encode
 
-PAGES = ["REDIS-CACHE.md", "REDIS-LOCKS.md"]
+PAGES = ["redis/caching.md", "redis/locks.md"]
 # No lock, lease or wait that is so long ends during the test.
 LONG_MS = 3_600_000
 # So many clients connect before the first of them is heard. It is less than the backlog of a listener.

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Follows docs/SHARDS.md as an operator would: one node with two event loops grows to four, and shrinks again.
+"""Follows docs/operate/shards.md as an operator would: one node with two event loops grows to four, and shrinks again.
 
     tests/redis/operators.py target/release/quorate
 

@@ -1,4 +1,4 @@
-//! docs/LIMITS.md: what a node and the lab take, and what happens beyond it. It is made from the limits themselves.
+//! docs/reference/limits.md: what a node and the lab take, and what happens beyond it. It is made from the limits themselves.
 
 use std::path::Path;
 
@@ -131,15 +131,15 @@ The requests above are those of the etcd API. These pages have the other limits:
 
 | what | page |
 |---|---|
-| reads and writes of the etcd API with `--shards` | [ETCD-SHARDS.md](ETCD-SHARDS.md#what-differs) |
-| placement, splits and backups of shards | [SHARDS.md](SHARDS.md#limits) |
-| Redis: keys, values, requests, transactions, replies | [REDIS.md](REDIS.md#limits) |
-| scripts and functions | [REDIS-SCRIPTS.md](REDIS-SCRIPTS.md#limits) |
-| streams | [REDIS-STREAMS.md](REDIS-STREAMS.md#limits) |
-| bitmaps, HyperLogLog and geo | [REDIS-TYPES.md](REDIS-TYPES.md#limits) |
-| messages | [REDIS-MESSAGES.md](REDIS-MESSAGES.md#limits) |
-| locks and rate limits | [REDIS-LOCKS.md](REDIS-LOCKS.md#limits) |
-| imports and exports | [REDIS-MIGRATION.md](REDIS-MIGRATION.md#limits) |
+| reads and writes of the etcd API with `--shards` | [etcd/shards.md](../etcd/shards.md#what-differs) |
+| placement, splits and backups of shards | [operate/shards.md](../operate/shards.md#limits) |
+| Redis: keys, values, requests, transactions, replies | [redis/start.md](../redis/start.md#limits) |
+| scripts and functions | [redis/scripts.md](../redis/scripts.md#limits) |
+| streams | [redis/streams.md](../redis/streams.md#limits) |
+| bitmaps, HyperLogLog and geo | [redis/types.md](../redis/types.md#limits) |
+| messages | [redis/pubsub.md](../redis/pubsub.md#limits) |
+| locks and rate limits | [redis/locks.md](../redis/locks.md#limits) |
+| imports and exports | [redis/migration.md](../redis/migration.md#limits) |
 ";
 
 fn page() -> String {
@@ -152,7 +152,7 @@ fn page() -> String {
     let mut page = format!(
         "# Limits\n\n\
          Made from the limits themselves; `QUORATE_RECORD=1 cargo test -p quorate limits` writes this page. Limits without \
-         a flag are fixed. [FLAGS.md](FLAGS.md) has the flags.\n\n\
+         a flag are fixed. [reference/flags.md](flags.md) has the flags.\n\n\
          A read is long if it answers with {short}. The conditions of a transaction that writes are long if they pass \
          over more than {conditions} keys. All of them count, reached or not, and so do keys that were deleted lately.\n"
     );
@@ -168,11 +168,14 @@ fn page() -> String {
 
 #[test]
 fn the_page_of_limits_says_what_the_limits_are() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/LIMITS.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/limits.md");
     let page = page();
     if std::env::var_os("QUORATE_RECORD").is_some() {
         std::fs::write(&path, &page).unwrap();
     }
     let written = std::fs::read_to_string(&path).unwrap_or_default();
-    assert!(written == page, "docs/LIMITS.md is out of date; QUORATE_RECORD=1 updates it");
+    assert!(
+        written == page,
+        "docs/reference/limits.md is out of date; QUORATE_RECORD=1 updates it"
+    );
 }

@@ -27,7 +27,7 @@ use traces::TraceArgs;
 
 /// Run one node of a cluster
 ///
-/// Flags are named and written as etcd's are; docs/FLAGS.md tells where they differ. Each can also be set by an environment
+/// Flags are named and written as etcd's are; docs/reference/flags.md tells where they differ. Each can also be set by an environment
 /// variable (QUORATE_ or ETCD_ and its name) or in a file; a flag wins over a variable, and a variable over the file.
 #[derive(Debug, Args)]
 #[command(after_help = "Example, the first of three nodes:\n  \

@@ -1,4 +1,4 @@
-//! docs/FLAGS.md: what the flags of `serve` are, beside etcd's. It is made from the flags themselves.
+//! docs/reference/flags.md: what the flags of `serve` are, beside etcd's. It is made from the flags themselves.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -53,11 +53,14 @@ fn default_of(arg: &Arg) -> String {
 
 #[test]
 fn the_page_of_flags_says_what_the_flags_say() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/FLAGS.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/flags.md");
     let page = page();
     if std::env::var_os("QUORATE_RECORD").is_some() {
         std::fs::write(&path, &page).unwrap();
     }
     let written = std::fs::read_to_string(&path).unwrap_or_default();
-    assert!(written == page, "docs/FLAGS.md is out of date; QUORATE_RECORD=1 writes it again");
+    assert!(
+        written == page,
+        "docs/reference/flags.md is out of date; QUORATE_RECORD=1 writes it again"
+    );
 }

@@ -20,7 +20,7 @@
 //! holds a few pages in memory. The first page contains the length of the file, so the writer needs the [`Extent`] of each
 //! bucket first.
 //!
-//! What must never live here: what the keys and values mean. `api/etcd` knows that.
+//! What must never live here: what the keys and values mean. `etcd/api` knows that.
 //!
 //! Open first: [`reader`], then [`writer`].
 

@@ -29,7 +29,7 @@
 //!    and label messages. `tests/lab/told.rs` says what people must not read.
 //! 5. A tour, which is a scenario with captions ([`tours`]), and a readable name for each of its numbers ([`settings`]).
 //! 6. A section of the book, in the chapter of the family.
-//! 7. `QUORATE_RECORD=1 cargo test -p quorate-lab`, which tests the steps above and writes `docs/CATALOGUE.md`.
+//! 7. `QUORATE_RECORD=1 cargo test -p quorate-lab`, which tests the steps above and writes `docs/lab/catalogue.md`.
 //!
 //! `cargo test -p quorate-style` refuses six lines that stand in three rows. Move what you would copy into a shared module.
 //!

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use crate::catalogue::FAMILIES;
 use crate::row::Row;
 
-/// `docs/CATALOGUE.md`.
+/// `docs/lab/catalogue.md`.
 pub fn page() -> String {
     let mut text = String::from(
         "# The catalogue\n\nMade from the headers of the protocols and from what their tests found; `QUORATE_RECORD=1 cargo test -p \
@@ -28,7 +28,10 @@ fn section(text: &mut String, row: &dyn Row) {
     let mut line = |words: String| writeln!(text, "{words}").expect("a string takes all");
     line(format!("\n### {}\n", header.title));
     let production = if about.is_in_production { " The database runs this very code." } else { "" };
-    line(format!("`{}`: {}{production} [Source](../{}).\n", about.name, header.what, about.path));
+    line(format!(
+        "`{}`: {}{production} [Source](../../{}).\n",
+        about.name, header.what, about.path
+    ));
     line("| claim | what | broken by |\n|---|---|---|".to_owned());
     for claim in about.claims {
         let mutants = about.mutants.iter().filter(|mutant| mutant.breaks == claim.name);

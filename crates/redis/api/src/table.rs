@@ -133,7 +133,7 @@ mod tests {
         let mut page = format!(
             "# Commands of the Redis API\n\n\
              Made from the table that a node answers `COMMAND` from; `QUORATE_RECORD=1 cargo test -p quorate-api-redis` writes this page. \
-             [REDIS.md](REDIS.md) has the rest of the API.\n\nOf these {} commands of Redis, Valkey and Quorate, {covered} are covered. The others are refused by name.\n\n\
+             [redis/start.md](start.md) has the rest of the API.\n\nOf these {} commands of Redis, Valkey and Quorate, {covered} are covered. The others are refused by name.\n\n\
              *Keys in several slots* says what becomes of a command whose keys are in more than one of the 16,384 slots:\n\n\
              - *split*: each shard does its part. The parts do not take effect at one moment. Clients of the cluster port get `CROSSSLOT`, \
              as from Redis Cluster.\n\
@@ -178,7 +178,7 @@ mod tests {
 
     #[test]
     fn the_docs_are_those_of_the_table() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/REDIS-COMMANDS.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/redis/commands.md");
         if std::env::var_os("QUORATE_RECORD").is_some() {
             std::fs::write(path, reference()).expect("the page can be written");
         }

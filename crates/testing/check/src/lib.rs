@@ -59,7 +59,7 @@
 //! println!("{counterexample}");
 //! ```
 
-#[doc = include_str!("../../../../docs/LINEARIZABILITY.md")]
+#[doc = include_str!("../../../../docs/lab/linearizability.md")]
 pub mod guide {}
 pub mod history;
 pub mod kv_model;

@@ -322,7 +322,7 @@ fn a_shard_splits_if_it_has_too_many_writes() {
     assert_eq!(shards_at(500), 1);
 }
 
-/// With `--nocapture`, this prints two tables of `docs/PERFORMANCE.md`.
+/// With `--nocapture`, this prints two tables of `docs/reference/performance.md`.
 #[test]
 fn more_shards_cost_a_request_no_more_round_trips_and_more_nodes_cost_a_node_no_more() {
     let (long, short, alone) = (ALONE.delay, ALONE.sync, ALONE);

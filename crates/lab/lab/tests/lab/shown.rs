@@ -133,7 +133,7 @@ fn every_row_is_shown() {
 
 #[test]
 fn the_page_of_the_catalogue_is_current() {
-    compare(&home().join("../../../docs/CATALOGUE.md"), &quorate_lab::page::page());
+    compare(&home().join("../../../docs/lab/catalogue.md"), &quorate_lab::page::page());
 }
 
 /// Tries everything that a row claims.
