@@ -27,8 +27,8 @@ use traces::TraceArgs;
 
 /// Run one node of a cluster
 ///
-/// Flags are named and written as etcd's are; docs/reference/flags.md tells where they differ. Each can also be set by an environment
-/// variable (QUORATE_ or ETCD_ and its name) or in a file; a flag wins over a variable, and a variable over the file.
+/// Flags are named and written as etcd's are; docs/reference/flags.md tells where they differ. Each can also be set by an
+/// environment variable (QUORATE_ or ETCD_ and its name) or in a file; a flag wins over a variable, and a variable over the file.
 #[derive(Debug, Args)]
 #[command(after_help = "Example, the first of three nodes:\n  \
 quorate serve --name n1 --data-dir n1 --listen-client-urls http://10.0.0.1:2379 \\\n    \

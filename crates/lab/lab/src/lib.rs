@@ -21,7 +21,8 @@
 //! # A new row
 //!
 //! 1. The state machine: `crates/lab/protocols/src/FAMILY/NAME.rs`, with the usual header. Its mutants ask
-//!    [`quorate_core::LabMutants`]. Once production runs it, its source is compiled twice, as that of Raft is in `crates/lab/flawed`.
+//!    [`quorate_core::LabMutants`]. Once production runs it, its source is compiled twice, as that of Raft is in
+//!    `crates/lab/flawed`.
 //! 2. The harness: `rows/FAMILY/NAME/mod.rs`, with an empty `status.txt`, and its line in the family's `ROWS`. Its [`About`]
 //!    begins with `about!`, and its setup usually with [`Setup::faulty`].
 //! 3. Its name in `tests/lab/shown.rs`. Then run `QUORATE_RECORD=1 cargo test -p quorate-lab NAME`, and read what was recorded.
