@@ -69,11 +69,13 @@ enum Workload {
 
 /// Measure a cluster, by itself or beside a peer
 #[derive(Debug, Args)]
-#[command(after_help = "It writes keys such as _0000042 into the cluster and leaves them there; \
-`quorate del _ --prefix` removes them.\n\n\
+#[command(
+    after_help = "It writes keys such as _0000042, ~0000042, ^0000042 and ~meanwhile, replaces keys of these names, \
+and leaves most of them behind. Run it on a cluster whose data you do not need.\n\n\
 Examples:\n  quorate bench put\n  quorate bench put --rate 10000 --seconds 30\n  \
 quorate bench get --clients 1000 --target-leader\n  quorate bench fill --keys 1000000\n  \
-quorate bench put --against 127.0.0.1:12379,127.0.0.1:22379 --against-pids 4711,4712")]
+quorate bench put --against 127.0.0.1:12379,127.0.0.1:22379 --against-pids 4711,4712"
+)]
 pub(crate) struct BenchArgs {
     /// What to measure
     workload: Workload,

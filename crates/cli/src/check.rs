@@ -21,7 +21,6 @@ use crate::endpoints::{EndpointArgs, Nodes, TlsChoice};
 use crate::error::CliError;
 use crate::kv_commands::request::{Span, bounds};
 use crate::print;
-use crate::quoting::shell_word;
 use load::{Load, Outcome};
 
 /// How long each request may take. Removing the keys of the largest load takes a while.
@@ -248,8 +247,7 @@ async fn look_for_keys(client: &Client, prefix: &str) -> Result<(), CliError> {
     if client.range(request).await?.kvs.is_empty() {
         return Ok(());
     }
-    let command = format!("quorate del --prefix {}", shell_word(prefix));
-    Err(CliError::NotDone(format!("prefix {prefix:?} has keys. Delete with {command} first")))
+    Err(CliError::NotDone(format!("prefix {prefix:?} has keys. Name an unused one with --prefix")))
 }
 
 /// Waits for the load, and shows at a terminal how long that still takes.

@@ -24,7 +24,7 @@ use restore::RestoreArgs;
 /// How often a terminal is told how far it is.
 const SAY_EVERY: Duration = Duration::from_millis(200);
 
-/// Save a backup of all data, look at one, or begin a new cluster with one
+/// Save a backup of the etcd API's data, look at one, or begin a new cluster with one
 #[derive(Debug, Args)]
 pub(crate) struct SnapshotArgs {
     #[command(subcommand)]
@@ -33,7 +33,9 @@ pub(crate) struct SnapshotArgs {
 
 #[derive(Debug, Subcommand)]
 enum SnapshotCommand {
-    /// Write all data of the cluster, as one node has it now, to a file
+    /// Write the etcd API's keys, leases and users to a file; Redis keys are not included
+    ///
+    /// The file has the data as one node has it now. Save Redis keys with `redis-cli --rdb FILE`.
     Save(SaveArgs),
     /// Check a file, and say what it holds
     Status(StatusArgs),
@@ -85,6 +87,8 @@ async fn save(client: &Client, args: &SaveArgs) -> Result<(), CliError> {
     let outcome = receive(client, args, &part).await;
     if outcome.is_err() {
         part::remove(&part);
+    } else if client.shards().await.is_ok_and(|shards| !shards.is_empty()) {
+        eprintln!("warning: this backup has no Redis keys; save them with `redis-cli --rdb FILE`");
     }
     outcome
 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-/// What every key begins with, so that a benchmark's keys can be told from others, and removed.
+/// What every key begins with. Keys of users may begin with it too.
 pub(crate) const PREFIX: u8 = b'_';
 
 /// A key space: the prefix, and an index in decimal, padded with zeros to one length.

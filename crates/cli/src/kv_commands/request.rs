@@ -92,7 +92,7 @@ pub(crate) struct WriteArgs {
     /// The key
     key: OsString,
 
-    /// The value; without one, or with -, it is read from the standard input
+    /// The value; without one, or with -, it is read from the standard input. An empty value needs '' or -
     #[arg(conflicts_with = "ignore_value")]
     value: Option<OsString>,
 
@@ -174,7 +174,7 @@ impl WriteArgs {
         if is_missing || self.value.as_ref().is_some_and(is_input) {
             let mut value = Vec::new();
             input.read_to_end(&mut value).map_err(CliError::Input)?;
-            if value.is_empty() && is_etcdctl() {
+            if value.is_empty() && is_missing {
                 // What was to write the value may have failed.
                 let what = "there is no value, neither behind the key nor in the standard input";
                 return Err(CliError::Misuse(what.into()));
