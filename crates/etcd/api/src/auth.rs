@@ -290,7 +290,12 @@ impl Face {
         &self,
         command: AuthCommand,
     ) -> Result<Option<wire::ResponseHeader>, Error> {
-        match self.command(Command::Auth(command)).await? {
+        let barrier = self.auth_barrier.as_ref().filter(|_| affects_connections(&command));
+        let answer = self.command(Command::Auth(command)).await?;
+        if let Some(barrier) = barrier {
+            barrier.ask(()).await.map_err(|_| NodeError::Stopped)?;
+        }
+        match answer {
             (term, Response::Auth(done)) => Ok(self.header(done.revision, term)),
             (_, other) => unreachable!("the node answered a change of users with {other:?}"),
         }
@@ -312,6 +317,23 @@ impl Face {
             AuthAnswer::Names(names) => Ok((self.header(answer.revision, term), names)),
             other => unreachable!("the node answered after names with {other:?}"),
         }
+    }
+}
+
+/// Whether a change can end a login, or decides whether connections need one.
+fn affects_connections(command: &AuthCommand) -> bool {
+    match command {
+        AuthCommand::Enable(_)
+        | AuthCommand::Disable
+        | AuthCommand::DeleteUser(_)
+        | AuthCommand::ChangePassword { .. }
+        | AuthCommand::RevokeRole { .. }
+        | AuthCommand::DeleteRole(_) => true,
+        AuthCommand::AddUser { .. }
+        | AuthCommand::GrantRole { .. }
+        | AuthCommand::AddRole(_)
+        | AuthCommand::GrantPermission { .. }
+        | AuthCommand::RevokePermission { .. } => false,
     }
 }
 

@@ -121,6 +121,9 @@ impl FaceConfig {
 /// Reads the clocks of other nodes. The answer is `None` if the node can't be reached, or its version has no such clock.
 pub type Clocks = Handle<NodeId, Option<ClockReading>>;
 
+/// Answers once the changes of users that are committed now are in force for the other client APIs of all nodes.
+pub type AuthBarrier = Handle<(), ()>;
+
 /// One node's face to clients of etcd: all its connections share one, and each call of a client that has said who it is
 /// has a clone that knows.
 #[derive(Clone, Debug)]
@@ -140,6 +143,7 @@ pub struct Face {
     /// Asks the node that leads.
     pub(crate) leading_node: NodeClient,
     clocks: Option<Clocks>,
+    pub(crate) auth_barrier: Option<AuthBarrier>,
     pub(crate) runtime: Arc<Metrics>,
     /// What was said of failed health checks.
     pub(crate) log_throttle: Arc<LogThrottle>,
@@ -176,6 +180,7 @@ impl Face {
             node,
             leading_node,
             clocks: None,
+            auth_barrier: None,
             runtime,
             log_throttle: Arc::default(),
             is_stopping: watch::Sender::new(false),
@@ -185,6 +190,11 @@ impl Face {
     /// The same, but tokens expire by the clock of the node that issued them: `own`, or one of the `others`.
     pub fn with_clocks(self, own: RunClock, others: Clocks) -> Self {
         Face { tokens: tokens(&self.config, own), clocks: Some(others), ..self }
+    }
+
+    /// The same, but a change of users that affects open connections is answered only after the barrier.
+    pub fn with_auth_barrier(self, barrier: AuthBarrier) -> Self {
+        Face { auth_barrier: Some(barrier), ..self }
     }
 
     /// The same, for a node that may have several event loops.

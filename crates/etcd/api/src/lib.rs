@@ -59,7 +59,9 @@ mod watch;
 mod websocket;
 
 pub use error::Error;
-pub use face::{Clocks, ETCD_VERSION, Face, FaceConfig, MESSAGE_OVERHEAD_BYTES, REQUEST_BYTES_MAX};
+pub use face::{
+    AuthBarrier, Clocks, ETCD_VERSION, Face, FaceConfig, MESSAGE_OVERHEAD_BYTES, REQUEST_BYTES_MAX,
+};
 pub use pages::is_cross_origin;
 pub use quorate_frontend::listener::ClientListener;
 pub use quorate_frontend::password::PASSWORD_BYTES_MAX;

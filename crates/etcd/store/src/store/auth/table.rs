@@ -121,6 +121,11 @@ impl AuthTable {
         2 * self.settings.revision + u64::from(self.is_enabled())
     }
 
+    /// Whether a principal's login is still valid, and its user has a role.
+    pub fn has_role(&self, principal: &Principal, role: &str) -> bool {
+        self.rights(Some(principal), Mutants::NONE).is_ok_and(|it| it.user.roles.contains(role))
+    }
+
     /// Whether a user is known, and may not do everything. Only then the keys that are bound to a lease matter.
     pub fn restricts(&self, principal: Option<&Principal>) -> bool {
         self.is_enabled() && self.rights(principal, Mutants::NONE).is_ok_and(|it| !it.is_root())
