@@ -1,9 +1,8 @@
 //! Requests that libraries and monitoring tools send about parts of Redis that are different here. Each gets the answer of a
-//! primary that saves every write, has no modules, and has its slow log and its latency monitor turned off.
+//! primary that logs every write, has no modules, and has its slow log and its latency monitor turned off.
 
 use bytes::Bytes;
 
-use crate::memory::now;
 use crate::parse::integer;
 use crate::resp::value::Value;
 use crate::session::Session;
@@ -15,8 +14,8 @@ pub(crate) fn respond(session: &Session, name: &str, request: &[Bytes]) -> Value
     match (name, subcommand.as_slice(), request.get(2..).unwrap_or_default()) {
         // Every node takes writes. The replicas of the shards are no replicas that a client could use.
         ("role", ..) => Value::Array(vec![Value::bulk("master"), Value::Integer(0), none]),
-        // All writes that were acknowledged until now are on disk.
-        ("lastsave", ..) => Value::Integer((now().0 / 1000) as i64),
+        // A node saves no RDB file. Backup scripts take a rising time for a finished save.
+        ("lastsave", ..) => Value::Integer(0),
         ("acl", b"whoami", []) => Value::bulk(session.client.about().user.clone()),
         ("acl", ..) => {
             Value::error("ERR only ACL WHOAMI is covered; the etcd API manages the users")
