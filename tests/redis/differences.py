@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from wire import Error, Reply
 
-NESTED = "MULTI and WATCH are refused in a transaction with the texts of Redis, and do not abort it"
+NESTED = "MULTI and WATCH are refused in a transaction with the texts of Redis"
 
 
 def reason(words: list[str], redis: Reply, quorate: Reply) -> str | None:

@@ -21,6 +21,8 @@ pub mod node_identity;
 pub mod restore;
 
 mod address_check;
+mod auth_barrier;
+mod auth_cache;
 mod cache_size;
 mod callers;
 mod change_tickets;
@@ -42,6 +44,7 @@ mod private_dir;
 mod ranges;
 mod recovery;
 mod redis;
+mod redis_users;
 mod removal_check;
 mod service_manager;
 mod shard_log;

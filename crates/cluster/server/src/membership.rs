@@ -21,6 +21,7 @@ use quorate_runtime::{Handle, RpcError};
 use quorate_tls::Dialer;
 use tokio::sync::mpsc::UnboundedReceiver;
 
+use crate::auth_cache::AuthCache;
 use crate::change_tickets::{ChangeTickets, Inquirer};
 use crate::config::HttpUrl;
 use crate::fingerprint::{Fingerprint, Fingerprints};
@@ -43,10 +44,17 @@ pub(crate) struct MembershipService {
     tickets: ChangeTickets,
     /// The tokens that this node issues expire by this clock.
     pub(crate) clock: RunClock,
+    pub(crate) auth: Arc<AuthCache>,
 }
 
 impl MembershipService {
-    pub(crate) fn new(node: NodeClient, me: NodeId, cluster: u64, dialer: Option<Dialer>) -> Self {
+    pub(crate) fn new(
+        node: NodeClient,
+        me: NodeId,
+        cluster: u64,
+        dialer: Option<Dialer>,
+        auth: Arc<AuthCache>,
+    ) -> Self {
         MembershipService {
             node,
             me,
@@ -55,6 +63,7 @@ impl MembershipService {
             fingerprints: Fingerprints::default(),
             tickets: ChangeTickets::default(),
             clock: RunClock::start(),
+            auth,
         }
     }
 
@@ -91,6 +100,21 @@ impl MembershipService {
             }
         }
         None
+    }
+
+    /// Has a member refresh its copy of the users. Returns whether it has confirmed that.
+    pub(crate) async fn refresh_auth_of(&self, member: &Member) -> bool {
+        if member.node == self.me {
+            return self.auth.refresh().await.is_ok();
+        }
+        for url in member.info.peer_urls.iter().filter_map(|url| url.parse::<HttpUrl>().ok()) {
+            let dialer = self.dialer.as_ref();
+            let answer = peer_rpc::refresh_auth(&url.address(), dialer, self.cluster).await;
+            if answer.is_ok_and(|node| node == Some(member.node)) {
+                return true;
+            }
+        }
+        false
     }
 
     /// Whether this very node answers at one of these peer URLs.
@@ -164,6 +188,10 @@ impl MembershipService {
             PeerRequest::Change { change, ticket } => {
                 self.check_ticket(ticket).await?;
                 Reply::Members(self.change_here(change).await?)
+            }
+            PeerRequest::RefreshAuth => {
+                self.auth.refresh().await?;
+                Reply::AuthRefreshed(self.me)
             }
             PeerRequest::Confirm(number) => Reply::Confirmed(self.tickets.has(number)),
             PeerRequest::Fingerprint(upto) => Reply::Fingerprint(self.fingerprint(upto).await?),

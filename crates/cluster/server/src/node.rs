@@ -26,6 +26,8 @@ use tokio::task::{JoinError as TaskError, JoinSet};
 use tracing::{info, warn};
 
 use crate::address_check::Whereabouts;
+use crate::auth_barrier;
+use crate::auth_cache::AuthCache;
 use crate::callers::Callers;
 use crate::codec::NodeCodec;
 use crate::config::{Config, Listener, TlsConfig};
@@ -261,7 +263,10 @@ async fn run(
     let client =
         NodeClient::new(handle.clone(), DEFAULT_GROUP, StoreReaders::default(), metrics.clone())
             .with_event_loops(loops.clone());
-    let membership = MembershipService::new(client.clone(), node_identity.node(), cluster, dialer);
+    let (me, auth) =
+        (node_identity.node(), AuthCache::new(client.clone(), config.election_timeout));
+    let membership = MembershipService::new(client.clone(), me, cluster, dialer, auth.clone());
+    let barrier = auth_barrier::start(membership.clone(), client.clone(), !ports.redis.is_empty());
     membership.clone().serve(enquired, changes);
     tokio::spawn(self::callers(&config, &node_identity, membership.clone()).serve(called));
     let manager = ServiceManager::start(&membership);
@@ -273,11 +278,10 @@ async fn run(
     let (stop, stopped) = watch::channel(());
     let face_config = face_config(&config, &node_identity, auth_token, connections_max);
     let face = Face::new(face_config, handle, leader, metrics).with_clocks(clock, clocks);
-    let face = face.with_event_loops(loops);
+    let face = face.with_event_loops(loops).with_auth_barrier(barrier);
     let mut faces = serve_clients(ports.clients, ports.metrics, face, &stopped);
     tokio::spawn(ranges::keep(client.clone(), config.shards));
-    let redis_client = (client, node_identity.node());
-    redis::serve(ports.redis, &config, connections_max, redis_client, &stopped, &mut faces);
+    redis::serve(ports.redis, &config, connections_max, (client, me, auth), &stopped, &mut faces);
     let mut end = End::Asked;
     let run = driver.run(async {
         tokio::select! {

@@ -44,6 +44,8 @@ pub(crate) enum PeerRequest {
     Fingerprint(Revision),
     /// The clock by which the tokens of the other node expire.
     Clock,
+    /// That the other node refreshes its copy of the users.
+    RefreshAuth,
 }
 
 /// Which member asks for a change, and the number under which it does.
@@ -65,6 +67,8 @@ pub(crate) enum Reply {
     Confirmed(bool),
     /// To a request for the clock.
     Clock(ClockReading),
+    /// This node has refreshed its copy of the users.
+    AuthRefreshed(NodeId),
 }
 
 /// Why a request failed.
@@ -147,6 +151,16 @@ pub(crate) async fn ask_clock(
     Ok((answer.clock.map(|WireClock { run, ms }| ClockReading { run, ms }), took))
 }
 
+/// Has the node whose peer port is at `address` refresh its copy of the users, and returns its id. Earlier versions return none.
+pub(crate) async fn refresh_auth(
+    address: &str,
+    dialer: Option<&Dialer>,
+    cluster: u64,
+) -> Result<Option<NodeId>, Failure> {
+    let answer = converse(address, dialer, Some(cluster), &PeerRequest::RefreshAuth).await?;
+    Ok(answer.auth_refreshed_by.map(NodeId))
+}
+
 async fn converse(
     address: &str,
     dialer: Option<&Dialer>,
@@ -173,6 +187,7 @@ async fn converse_timed(
         PeerRequest::Fingerprint(upto) => question.fingerprint_upto = Some(upto.0),
         PeerRequest::Confirm(number) => question.confirm = Some(*number),
         PeerRequest::Clock => question.clock = true,
+        PeerRequest::RefreshAuth => question.refresh_auth = true,
     }
     let asked = enquire_timed(address, dialer, &question.encode_to_vec(), ANSWER_WITHIN).await;
     let (answer, took) = asked.map_err(Failure::Transport)?;
@@ -189,11 +204,20 @@ async fn converse_timed(
 /// Reads what a node of `cluster` is asked; none if it is meant for another cluster, or makes no sense.
 pub(crate) fn read(cluster: u64, question: Bytes) -> Option<PeerRequest> {
     let question = WireQuestion::decode(question).ok()?;
-    let WireQuestion { cluster: theirs, change, fingerprint_upto, from, number, confirm, clock } =
-        question;
+    let WireQuestion {
+        cluster: theirs,
+        change,
+        fingerprint_upto,
+        from,
+        number,
+        confirm,
+        clock,
+        refresh_auth,
+    } = question;
     match (change, fingerprint_upto, confirm) {
         _ if theirs != 0 && theirs != cluster => None,
         (None, None, None) if clock && theirs != 0 => Some(PeerRequest::Clock),
+        (None, None, None) if refresh_auth && theirs != 0 => Some(PeerRequest::RefreshAuth),
         (None, None, None) => Some(PeerRequest::Roll),
         // A request that changes the membership, or costs a node work, must name the right cluster.
         _ if theirs == 0 => None,
@@ -220,6 +244,7 @@ pub(crate) fn answer(cluster: u64, outcome: Result<Reply, Error>) -> Bytes {
         }
         Ok(Reply::Confirmed(is_confirmed)) => answer.is_confirmed = Some(is_confirmed),
         Ok(Reply::Clock(ClockReading { run, ms })) => answer.clock = Some(WireClock { run, ms }),
+        Ok(Reply::AuthRefreshed(node)) => answer.auth_refreshed_by = Some(node.0),
         Ok(Reply::Members(Members { term, members })) => {
             answer.term = term;
             answer.members = members
@@ -290,6 +315,9 @@ struct WireQuestion {
     /// Whether it asks for the receiver's clock.
     #[prost(bool, tag = "7")]
     clock: bool,
+    /// Whether it asks the receiver to refresh its copy of the users.
+    #[prost(bool, tag = "8")]
+    refresh_auth: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -309,6 +337,8 @@ struct WireAnswer {
     is_confirmed: Option<bool>,
     #[prost(message, optional, tag = "7")]
     clock: Option<WireClock>,
+    #[prost(uint64, optional, tag = "8")]
+    auth_refreshed_by: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

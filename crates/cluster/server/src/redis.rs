@@ -1,42 +1,38 @@
 //! The Redis API of a node: its shards, members and users, as `quorate-api-redis` asks for them.
 //!
-//! The directory of shards, the members and whether users are needed are read again every second, and when a command has met a
-//! shard that has moved. They are only hints: a shard itself knows which slots it owns. If there is no hash keyspace yet, it is
-//! created then.
+//! The directory of shards and the members are read again every second, and when a command has met a shard that has moved. They
+//! are only hints: a shard itself knows which slots it owns. If there is no hash keyspace yet, it is created then.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use quorate_api_redis::keyspace::{
-    Asking, Keyspace, Member, MemberId, Shard, Topology, Unavailable, Users,
+    Asking, Keyspace, Member, MemberId, Shard, Topology, Unavailable,
 };
 use quorate_api_redis::{Config as ApiConfig, Port, Service};
 use quorate_core::NodeId;
 use quorate_frontend::listener::{ClientListener, KeepAlive};
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::password::Passwords;
-use quorate_kv::auth::{AuthAnswer, AuthQuery, AuthResponse, PasswordHash, Principal};
-use quorate_kv::request::{Query, Response};
 use quorate_node::error::Error;
 use quorate_redis::{Command, Reply, Slot};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
+use crate::auth_cache::AuthCache;
 use crate::config::{Config, HttpUrl, redis_ports};
+use crate::redis_users::NodeUsers;
 use crate::shard_log::ShardLog;
 
 /// How often the directory and the members are read.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// The roles whose users may use the Redis API.
-const ROLES: [&str; 2] = ["root", "redis"];
 
 /// Serves the Redis API at its listeners until `stopped` changes or its sender is gone.
 pub(crate) fn serve(
     listeners: Vec<(Port, ClientListener)>,
     config: &Config,
     connections_max: usize,
-    (client, me): (NodeClient, NodeId),
+    (client, me, auth): (NodeClient, NodeId, Arc<AuthCache>),
     stopped: &watch::Receiver<()>,
     serving: &mut JoinSet<Result<(), quorate_api_etcd::Error>>,
 ) {
@@ -55,14 +51,11 @@ pub(crate) fn serve(
         first_shards: config.redis_shards,
     });
     let loops = client.event_loops().clone();
-    // Until the store was asked, clients may do nothing.
-    let users = Arc::new(NodeUsers {
-        client,
-        passwords: Passwords::new(config.bcrypt_cost),
-        is_required: AtomicBool::new(true),
-    });
+    let passwords = Passwords::new(config.bcrypt_cost);
+    let users = Arc::new(NodeUsers { cache: auth.clone(), passwords });
+    tokio::spawn(auth.clone().keep_fresh());
     let (looks, looked) = watch::channel(());
-    tokio::spawn(keep_up(keyspace.clone(), users.clone(), me, looks));
+    tokio::spawn(keep_up(keyspace.clone(), auth, me, looks));
     let service = Arc::new(Service::new(keyspace, Some(users), limits).with_event_loops(loops));
     for (port, listener) in listeners {
         let (mut stopped, mut looked, service) = (stopped.clone(), looked.clone(), service.clone());
@@ -83,7 +76,7 @@ pub(crate) fn serve(
 
 async fn keep_up(
     keyspace: Arc<NodeKeyspace>,
-    users: Arc<NodeUsers>,
+    auth: Arc<AuthCache>,
     me: NodeId,
     looks: watch::Sender<()>,
 ) {
@@ -92,7 +85,8 @@ async fn keep_up(
         if let Err(Error::Stopped) = keyspace.look(me, &mut log).await {
             return;
         }
-        users.look().await;
+        // The ports open once the users are known too.
+        auth.changed(0).await;
         looks.send_replace(());
         // Either ends the wait.
         let _ = tokio::time::timeout(LOOK_EVERY, keyspace.is_old.notified()).await;
@@ -168,64 +162,5 @@ fn unavailable(error: Error) -> Unavailable {
     match error {
         Error::TimedOut | Error::Stopped => Unavailable::Unknown(error.to_string()),
         _ => Unavailable::NotDone(error.to_string()),
-    }
-}
-
-/// The users of the database.
-struct NodeUsers {
-    client: NodeClient,
-    passwords: Passwords,
-    is_required: AtomicBool,
-}
-
-impl NodeUsers {
-    /// Asks whether users are needed. Without a leader, this node's own store says so.
-    async fn look(&self) {
-        for is_own in [false, true] {
-            // The one question about this that needs no user: there is a key if users are needed.
-            if let Ok(AuthAnswer::TokenKey(key)) = self.ask(AuthQuery::TokenKey, is_own).await {
-                self.is_required.store(key.is_some(), Ordering::Relaxed);
-                return;
-            }
-        }
-    }
-
-    async fn ask(&self, query: AuthQuery, is_own: bool) -> Result<AuthAnswer, Error> {
-        ask(&self.client, query, is_own).await.map(|response| response.answer)
-    }
-
-    async fn check(&self, name: String, password: String) -> Result<bool, Error> {
-        let asked = ask(&self.client, AuthQuery::Password(name.clone()), false).await?;
-        let hash: Option<PasswordHash> = match asked.answer {
-            AuthAnswer::Password(hash) => hash,
-            _ => None,
-        };
-        // A password that could not be checked is not a wrong one: the client may try again.
-        if !self.passwords.check(password, hash).await.map_err(|_| Error::TooManyRequests)? {
-            return Ok(false);
-        }
-        let principal = Principal { user: name.clone(), checked_at: Some(asked.auth_revision) };
-        let roles = ask(&self.client.on_behalf_of(principal), AuthQuery::User(name), false).await?;
-        Ok(match roles.answer {
-            AuthAnswer::Names(roles) => roles.iter().any(|role| ROLES.contains(&role.as_str())),
-            _ => false,
-        })
-    }
-}
-
-async fn ask(client: &NodeClient, query: AuthQuery, is_own: bool) -> Result<AuthResponse, Error> {
-    match client.query(Query::Auth(query), is_own).await?.1 {
-        Response::Auth(response) => Ok(response),
-        other => unreachable!("the node answered a question about users with {other:?}"),
-    }
-}
-
-impl Users for NodeUsers {
-    fn is_required(&self) -> bool {
-        self.is_required.load(Ordering::Relaxed)
-    }
-
-    fn log_in(&self, name: String, password: String) -> Asking<'_, bool> {
-        Box::pin(async move { self.check(name, password).await.map_err(unavailable) })
     }
 }

@@ -10,7 +10,7 @@ use quorate_redis::pattern;
 use crate::memory::now;
 use crate::memory_limit;
 use crate::monitoring;
-use crate::parse::{ErrorText, NOT_AN_INTEGER, Walk, integer, wrong_arity};
+use crate::parse::{ErrorText, Walk, integer, wrong_arity};
 use crate::resp::value::Value;
 use crate::session::{Port, Replies, Session};
 
@@ -22,11 +22,7 @@ pub(crate) fn respond(session: &mut Session, name: &str, request: &[Bytes]) -> V
     match (name, request) {
         ("ping", [_]) => Value::Simple("PONG"),
         ("ping" | "echo", [_, text]) => Value::Bulk(text.clone()),
-        ("select", [_, database]) => match integer(database) {
-            Ok(0) => Value::OK,
-            Ok(_) => Value::error("ERR DB index is out of range"),
-            Err(_) => Value::Error(NOT_AN_INTEGER),
-        },
+        ("select", [_, database]) => session.selection.select(database),
         ("time", _) => {
             let ms = now().0;
             let parts = [ms / 1000, ms % 1000 * 1000];

@@ -10,6 +10,8 @@ use std::time::Duration;
 use quorate_redis::{Reply, Slot};
 use tokio::time::{Instant, sleep, timeout_at};
 
+use crate::answer;
+use crate::keyspace::Keyspace;
 use crate::loads::{self, Waiter};
 use crate::memory::now;
 use crate::output::Output;
@@ -56,9 +58,13 @@ impl Session {
     /// waiting, unless its time is over.
     pub(crate) async fn try_again(&mut self, output: &mut Output) -> io::Result<()> {
         let Some(blocked) = &mut self.blocked else { return Ok(()) };
-        let (attempt, keyspace) = (blocked.blocking.attempt.clone(), &*self.service.keyspace);
+        let (attempt, keyspace) = (blocked.blocking.attempt.clone(), &*self.access);
         let value = match &blocked.waiter {
-            Some(waiter) => waiter.attempt(attempt, keyspace).await,
+            // A waiter may take its value from another client's read.
+            Some(waiter) => match keyspace.confirm().await {
+                Ok(()) => waiter.attempt(attempt, keyspace).await,
+                Err(error) => answer::unavailable(&error),
+            },
             None => Pipeline::new(vec![attempt]).next(keyspace).await,
         };
         let is_in_vain = blocked.blocking.is_in_vain(&value);
@@ -74,7 +80,7 @@ impl Session {
 
     /// Waits until it is worth while to try again. The future can be dropped.
     pub(crate) fn chance(&self) -> impl Future<Output = ()> + Send + use<> {
-        let (keyspace, blocked) = (self.service.keyspace.clone(), self.blocked.clone());
+        let (keyspace, blocked) = (self.access.clone(), self.blocked.clone());
         async move {
             let Some(Blocked { blocking, since, until, waiter, .. }) = blocked else { return };
             if let Some(waiter) = waiter {

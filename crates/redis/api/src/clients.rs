@@ -120,10 +120,20 @@ impl Client {
             about.last_seen.elapsed().as_secs(),
             if about.resp == Resp::V2 { 2 } else { 3 },
             about.last_command,
-            about.user,
+            escaped(&about.user),
             about.library,
             about.library_version,
         );
         line
     }
+}
+
+/// A user's name as one field of a line. The other fields need no escapes: they are checked when they are set.
+fn escaped(name: &str) -> String {
+    let escape = |character: char| match character {
+        ' ' => r"\x20".to_owned(),
+        '"' | '\'' => character.to_string(),
+        _ => character.escape_debug().to_string(),
+    };
+    name.chars().map(escape).collect()
 }

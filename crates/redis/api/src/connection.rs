@@ -57,6 +57,8 @@ pub(crate) struct Connection {
     is_read: bool,
     /// Ends when the node stops. It is kept, because each new wait would join and leave a list that all connections share.
     stopped: Fuse<BoxFuture<'static, ()>>,
+    /// Ends when the users change. It is kept for the same reason.
+    users_changed: BoxFuture<'static, ()>,
 }
 
 impl Connection {
@@ -71,6 +73,7 @@ impl Connection {
         let (reader, writer) = tokio::io::split(stream);
         let config = &service.config;
         Connection {
+            users_changed: session.access.next_change().boxed(),
             session,
             reader,
             input: BytesMut::new(),
@@ -93,6 +96,9 @@ impl Connection {
     /// Serves the client until it goes, or has done what ends the connection.
     pub(crate) async fn serve(mut self) -> io::Result<()> {
         loop {
+            if !self.session.is_over && !self.session.may_ask() {
+                Box::pin(self.session.end_access(&mut self.output)).await?;
+            }
             if !self.session.is_over && self.session.client.inbox.has_news() {
                 Box::pin(self.session.push(&mut self.output)).await?;
             }
@@ -126,7 +132,7 @@ impl Connection {
     async fn wait(&mut self) -> io::Result<()> {
         // It outlasts the pushes. If each began another question to the shard, frequent pushes would let none be answered.
         let mut chance = Box::pin(self.session.chance());
-        let client = self.session.client.clone();
+        let (client, access) = (self.session.client.clone(), self.session.access.clone());
         while !self.is_read && !self.session.is_over {
             let may_read = self.input.len() < READ_BYTES_BUSY;
             let is_due = tokio::select! {
@@ -136,9 +142,13 @@ impl Connection {
                     read?;
                     false
                 }
+                () = access.revoked(), if !may_read => false,
                 () = &mut chance => true,
                 () = client.inbox.news() => false,
             };
+            if !self.session.may_ask() {
+                return Ok(());
+            }
             if is_due {
                 drop(chance);
                 self.session.track_again();
@@ -200,6 +210,10 @@ impl Connection {
             written = self.output.write(), if is_writing => return written,
             read = self.reader.read_buf(&mut self.input) => read?,
             () = &mut self.stopped => 0,
+            () = &mut self.users_changed => {
+                self.users_changed = self.session.access.next_change().boxed();
+                return Ok(());
+            }
             () = self.session.client.inbox.news() => return Ok(()),
         };
         self.is_read = read == 0;

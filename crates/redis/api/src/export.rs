@@ -21,6 +21,7 @@ use quorate_redis::{SlotRange, command};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
+use crate::access::REVOKED;
 use crate::keyspace::Keyspace;
 use crate::memory::now;
 use crate::output::Output;
@@ -84,8 +85,13 @@ pub(crate) async fn sync(session: &mut Session, output: &mut Output) -> io::Resu
         "ERR this node is sending two RDB files already; try again later"
     } else {
         session.is_over = true;
-        let export = Export { keyspace: &*service.keyspace, output, file: Writer::new(false) };
-        return export.run(&service).await.inspect_err(|error| {
+        let export = Export { keyspace: &*session.access, output, file: Writer::new(false) };
+        let exported = tokio::select! {
+            biased;
+            () = session.access.revoked() => Err(io::Error::other(REVOKED)),
+            exported = export.run(&service) => exported,
+        };
+        return exported.inspect_err(|error| {
             tracing::warn!(client = session.client.id, %error, "gives up sending an RDB file");
         });
     };

@@ -11,6 +11,9 @@ use thiserror::Error;
 /// A future that may be sent to another thread.
 pub type Asking<'a, T> = Pin<Box<dyn Future<Output = Result<T, Unavailable>> + Send + 'a>>;
 
+/// A wait that may be sent to another thread.
+pub type Waiting<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
+
 /// The shards of the Redis API.
 pub trait Keyspace: Send + Sync + 'static {
     /// Has the shard that holds `slot` carry out a command, wherever it leads. The command may have keys in other slots that were
@@ -24,13 +27,34 @@ pub trait Keyspace: Send + Sync + 'static {
     fn topology(&self) -> Arc<Topology>;
 }
 
-/// Who may log in.
+/// This node's copy of the users. `version` and `has_lease` are called for each command, and must be cheap.
 pub trait Users: Send + Sync + 'static {
-    /// Whether a client must log in before it sends anything else.
-    fn is_required(&self) -> bool;
+    /// A login, if this is the password of that user, and the user may use the keyspace. `AUTH` without a name means `default`.
+    fn log_in(&self, name: String, password: String) -> Asking<'_, Option<Login>>;
 
-    /// Whether this is the password of that user, and the user may use the keyspace. `AUTH` without a name means `default`.
-    fn log_in(&self, name: String, password: String) -> Asking<'_, bool>;
+    /// Whether a client with this login, or without one, may use the keyspace.
+    fn permits(&self, login: Option<&Login>) -> bool;
+
+    /// Rises whenever an answer of [`Users::permits`] may have changed.
+    fn version(&self) -> u64;
+
+    /// Waits for a version above this one.
+    fn changed(&self, version: u64) -> Waiting<'_>;
+
+    /// Whether the copy is known to have every acknowledged revocation. No data is served without this lease.
+    fn has_lease(&self) -> bool;
+
+    /// Waits until the copy has its lease.
+    fn leased(&self) -> Waiting<'_>;
+}
+
+/// A successful check of a password.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Login {
+    /// The user's name.
+    pub user: String,
+    /// The revision of the users at the check. It tells the user from a later one with the same name.
+    pub revision: u64,
 }
 
 /// Why a shard gave no reply.

@@ -9,6 +9,7 @@
 //! | `serve.rs`, `connection.rs`, `output.rs` | accept clients, and read and write without taking much memory |
 //! | `resp/` | reads requests and writes replies |
 //! | `session.rs` | finds out what becomes of a request |
+//! | `access.rs`, `selection.rs` | refuse data to a connection without permission, or after a refused `SELECT` |
 //! | `parse/` | turns a request into commands for shards |
 //! | `router.rs`, `walk.rs` | ask the shards: for some keys, and for all |
 //! | `batcher.rs` | lets single commands of many clients share a request to their shard |
@@ -30,6 +31,7 @@
 //! Open first: `session.rs`, `router.rs`, `keyspace.rs`.
 
 mod about_node;
+mod access;
 mod answer;
 mod batcher;
 mod blocked;
@@ -50,6 +52,7 @@ mod parse;
 mod resp;
 mod router;
 mod scripting;
+mod selection;
 mod serve;
 mod service;
 mod session;

@@ -28,20 +28,25 @@ async fn log_in(session: &mut Session, user: &[u8], password: &[u8]) -> Option<V
     let (Ok(user), Ok(password)) = (str::from_utf8(user), str::from_utf8(password)) else {
         return Some(Value::error(WRONG));
     };
-    let is_right = match session.service.users.clone() {
-        Some(users) if users.is_required() => {
+    let checked = match session.service.users.clone() {
+        Some(users) if session.service.needs_login() => {
             users.log_in(user.to_owned(), password.to_owned()).await
         }
-        // As with a Redis that has no password: only `default` is there, and needs none.
-        _ => Ok(user == "default"),
+        // As with a Redis that has no password, `default` needs none. That is no login: it must not outlast `auth enable`.
+        _ if user == "default" => {
+            session.access.set_login(None);
+            session.client.about().user = user.to_owned();
+            return None;
+        }
+        _ => Ok(None),
     };
-    match is_right {
-        Ok(true) => {
-            session.is_logged_in = true;
+    match checked {
+        Ok(Some(login)) => {
+            session.access.set_login(Some(login));
             session.client.about().user = user.to_owned();
             None
         }
-        Ok(false) => {
+        Ok(None) => {
             tracing::warn!(
                 client = session.client.id,
                 "a client of the Redis API showed a wrong password"

@@ -41,7 +41,7 @@ pub(crate) struct Info {
 
 /// `CONFIG`. What concerns other settings is passed on.
 pub(crate) async fn config(session: &mut Session, request: &[Bytes]) -> Value {
-    let keyspace = session.service.keyspace.clone();
+    let keyspace = session.access.clone();
     let is = |word: &Bytes, name: &str| word.eq_ignore_ascii_case(name.as_bytes());
     let is_ours = |name: &Bytes| is(name, LIMIT) || is(name, POLICY);
     let outcome = match request {
@@ -61,7 +61,7 @@ pub(crate) async fn config(session: &mut Session, request: &[Bytes]) -> Value {
 
 /// What the shards of a port tell together. If one does not answer, the lines that need it are left out.
 pub(crate) async fn info(session: &Session, resident_bytes: i64) -> Info {
-    let keyspace = &*session.service.keyspace;
+    let keyspace = &*session.access;
     let topology = keyspace.topology();
     let slots = match session.port {
         Port::Any => vec![SlotRange::ALL],

@@ -125,6 +125,6 @@ impl Service {
 
     /// Whether clients must log in.
     pub(crate) fn needs_login(&self) -> bool {
-        self.users.as_ref().is_some_and(|users| users.is_required())
+        self.users.as_ref().is_some_and(|users| !users.permits(None))
     }
 }

@@ -9,17 +9,19 @@ use std::time::Instant;
 use bytes::Bytes;
 use quorate_redis::{Command, Slot, SlotRange};
 
+use crate::access::{Access, NO_AUTH};
 use crate::batcher::Batcher;
 use crate::blocked::Blocked;
 use crate::clients::Client;
 use crate::export;
-use crate::keyspace::Topology;
+use crate::keyspace::{Keyspace, Topology};
 use crate::messages::{Subscriber, Subscription, notifications, pubsub};
 use crate::output::Output;
 use crate::parse::blocking::{self, Blocking};
 use crate::parse::{CROSS_SLOT, ErrorText, Keyed, Walk, parse_keyed, parse_walk, wrong_arity};
 use crate::resp::value::{Resp, Value};
 use crate::router::{Pipeline, Watched};
+use crate::selection::Selection;
 use crate::service::Service;
 use crate::table::{self, Spec};
 use crate::transaction_size::TransactionSize;
@@ -94,7 +96,8 @@ pub(crate) struct Session {
     pub(crate) port: Port,
     pub(crate) client: Arc<Client>,
     pub(crate) resp: Resp,
-    pub(crate) is_logged_in: bool,
+    pub(crate) access: Arc<Access>,
+    pub(crate) selection: Selection,
     pub(crate) wishes: export::Wishes,
     pub(crate) replies: Replies,
     pub(crate) subscriber: Subscriber,
@@ -104,7 +107,7 @@ pub(crate) struct Session {
     queue: Option<Queue>,
     /// What must not have changed for the next transaction to happen.
     watched: BTreeMap<Bytes, Option<Bytes>>,
-    /// Whether a `WATCH` found no room, or no answer. The next transaction must not happen without its keys.
+    /// Whether a `WATCH` was refused, for any reason. The next transaction must not happen without its keys.
     was_watch_refused: bool,
     size: TransactionSize,
     /// What the client waits for.
@@ -132,13 +135,14 @@ impl Session {
     pub(crate) fn new(service: Arc<Service>, port: Port, client: Arc<Client>) -> Self {
         Session {
             subscriber: Subscriber::new(service.hub.clone(), client.clone()),
+            access: Arc::new(Access::new(&service)),
             batcher: service.batchers.of_this_thread(&service.keyspace),
             size: TransactionSize::new(service.request_memory.reservation()),
             service,
             port,
             client,
             resp: Resp::V2,
-            is_logged_in: false,
+            selection: Selection::default(),
             wishes: export::Wishes::default(),
             replies: Replies::All,
             is_over: false,
@@ -151,7 +155,11 @@ impl Session {
 
     /// Whether the client may send commands.
     pub(crate) fn may_ask(&self) -> bool {
-        self.is_logged_in || !self.service.needs_login()
+        self.access.is_permitted()
+    }
+
+    pub(crate) fn is_in_transaction(&self) -> bool {
+        self.queue.is_some()
     }
 
     /// Carries out requests that have arrived together, and adds the replies to the output in their order. Returns those that
@@ -238,7 +246,7 @@ impl Session {
 
     /// Has a command share a batch with those of other clients. None if it did not happen, and is to be sent by itself.
     async fn ask_with_others(&self, keyed: &Keyed) -> Option<Value> {
-        if !Batcher::takes(&keyed.command) || self.signs() {
+        if !Batcher::takes(&keyed.command) || self.signs() || !self.access.is_confirmed() {
             return None;
         }
         Some(match self.batcher.ask(keyed.command.clone()).await? {
@@ -270,16 +278,19 @@ impl Session {
 
     /// Finds out what a request asks for. `found` says whether its script could be looked up, if it has one.
     fn step(&mut self, request: &[Bytes], found: Result<(), ErrorText>) -> Step {
-        match self.check(request).and_then(|spec| found.map(|()| spec)) {
+        self.selection.observe(request);
+        let step = match self.check(request).and_then(|spec| found.map(|()| spec)) {
             Ok(spec) => {
                 let mut about = self.client.about();
                 (about.last_command, about.last_seen) = (spec.name, Instant::now());
                 drop(about);
-                if let Some(value) = self.answer_subscriber(spec, request) {
-                    return Step::Told(value);
+                match self.answer_subscriber(spec, request) {
+                    Some(value) => Step::Told(value),
+                    None => {
+                        self.track(spec, request, self.queue.is_some());
+                        self.step_of(spec, request)
+                    }
                 }
-                self.track(spec, request, self.queue.is_some());
-                self.step_of(spec, request)
             }
             Err(error) => {
                 if let Some(queue) = &mut self.queue {
@@ -287,7 +298,10 @@ impl Session {
                 }
                 Step::Told(Value::Error(error))
             }
-        }
+        };
+        self.was_watch_refused |= matches!(step, Step::Told(Value::Error(_)))
+            && request[0].eq_ignore_ascii_case(b"watch");
+        step
     }
 
     /// Refuses a request that is none that this client can make.
@@ -297,10 +311,10 @@ impl Session {
             return Err(wrong_arity(spec.name));
         }
         if !self.may_ask() && !spec.is("no_auth") {
-            return Err("NOAUTH Authentication required.".into());
+            return Err(NO_AUTH.into());
         }
         match spec.coverage {
-            Ok(_) => Ok(spec),
+            Ok(_) => self.selection.check(spec).map(|()| spec),
             Err(why) => Err(format!("ERR {} is refused: {why}", spec.name.to_uppercase()).into()),
         }
     }
@@ -382,7 +396,11 @@ impl Session {
                     Some(_) => self.unwatch(),
                     None => Value::error("ERR DISCARD without MULTI"),
                 },
-                "watch" => self.watch(&request[1..]).await,
+                "watch" => {
+                    let reply = self.watch(&request[1..]).await;
+                    self.was_watch_refused |= reply != Value::OK;
+                    reply
+                }
                 "unwatch" => self.unwatch(),
                 "auth" => login::authenticate(self, request).await,
                 "hello" => login::hello(self, request).await,
@@ -391,13 +409,16 @@ impl Session {
                     Err(walk) => self.walk(walk).await,
                 },
                 _ if matches!(name, "script" | "function") || scripting::is_call(&request[0]) => {
-                    scripting::respond(&self.service, name, request).await
+                    match self.access.confirm().await {
+                        Ok(()) => scripting::respond(&self.service, name, request).await,
+                        Err(error) => answer::unavailable(&error),
+                    }
                 }
                 "command" => describe::respond(request),
                 "xgroup" | "xinfo" => crate::parse::stream::help(name),
                 "config" => notifications::config(self, request).await,
                 "info" => about_node::info(self, request).await,
-                "pubsub" => pubsub::respond(&*self.service.keyspace, request).await,
+                "pubsub" => pubsub::respond(&*self.access, request).await,
                 "client" => match self.respond_on_tracking(request).await {
                     Some(value) => value,
                     None => about_node::respond(self, name, request),
@@ -417,14 +438,14 @@ impl Session {
             Step::Told(value) => value,
             Step::Subscribe(_) => unreachable!("`serve` carries it out"),
             Step::Ask(keyed) | Step::Block(Blocking { attempt: keyed, .. }) => {
-                Pipeline::new(vec![keyed]).next(&*self.service.keyspace).await
+                Pipeline::new(vec![keyed]).next(&*self.access).await
             }
         }
     }
 
     /// Carries out a command on the keys that this port has: all, or those of the shards that this node leads.
     pub(crate) async fn walk(&self, walk: Walk) -> Value {
-        let keyspace = &*self.service.keyspace;
+        let keyspace = &*self.access;
         let slots = match self.port {
             Port::Any => vec![SlotRange::ALL],
             Port::Cluster => {
@@ -454,22 +475,23 @@ impl Session {
         let bytes = new.iter().map(|key| key.len()).sum();
         let overhead = new.len() * 2 * size_of::<Watched>();
         if let Err(no_room) = self.size.add(bytes, overhead) {
-            self.was_watch_refused = true;
             return Value::Error(no_room);
         }
         let asked = new.iter().copied().map(version).collect();
-        match router::run_whole(&*self.service.keyspace, Vec::new(), asked).await {
+        match router::run_whole(&*self.access, Vec::new(), asked).await {
             Value::Array(versions) => {
                 for (key, version) in new.into_iter().zip(versions) {
-                    let version =
-                        if let Value::Bulk(version) = version { Some(version) } else { None };
+                    let version = match version {
+                        Value::Bulk(version) => Some(version),
+                        error @ Value::Error(_) => return error,
+                        _ => None,
+                    };
                     self.watched.insert(key.clone(), version);
                 }
                 Value::OK
             }
             error => {
                 self.size.take_back(bytes, overhead);
-                self.was_watch_refused = true;
                 error
             }
         }

@@ -3,7 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_api_redis::keyspace::{Asking, Member, MemberId, Shard, Topology, Users};
+use futures_util::future::join_all;
+use quorate_api_redis::keyspace::{
+    Asking, Login, Member, MemberId, Shard, Topology, Users, Waiting,
+};
 use quorate_api_redis::memory::MemoryKeyspace;
 use quorate_api_redis::{Config, Keyspace, Port, Service, serve};
 use quorate_frontend::listener::ClientListener;
@@ -154,21 +157,54 @@ async fn a_client_may_send_a_long_pipeline_before_it_reads() {
 }
 
 /// Knows one user.
-struct OneUser;
+struct OneUser {
+    has_lease: bool,
+}
 
 impl Users for OneUser {
-    fn is_required(&self) -> bool {
-        true
+    fn log_in(&self, user: String, password: String) -> Asking<'_, Option<Login>> {
+        let is_right = user == "ann" && password == "secret";
+        Box::pin(async move { Ok(is_right.then_some(Login { user, revision: 1 })) })
     }
 
-    fn log_in(&self, name: String, password: String) -> Asking<'_, bool> {
-        Box::pin(async move { Ok(name == "ann" && password == "secret") })
+    fn permits(&self, login: Option<&Login>) -> bool {
+        login.is_some()
+    }
+
+    fn version(&self) -> u64 {
+        1
+    }
+
+    fn changed(&self, _: u64) -> Waiting<'_> {
+        Box::pin(std::future::pending())
+    }
+
+    fn has_lease(&self) -> bool {
+        self.has_lease
+    }
+
+    fn leased(&self) -> Waiting<'_> {
+        Box::pin(std::future::pending())
     }
 }
 
 #[tokio::test]
+async fn a_node_without_a_lease_on_the_users_serves_no_data() {
+    let server =
+        Server::start(Port::Any, Some(Arc::new(OneUser { has_lease: false })), Config::default());
+    let replies = "+OK\r\n-CLUSTERDOWN this node cannot confirm access with a majority of the members; \
+                   the command did not happen\r\n";
+    let commands =
+        ["GET a", "SET a 1", "KEYS *", "BLPOP a 0", "WATCH a", "EVAL return 0", "PUBLISH a b"];
+    let requests = commands.map(|command| format!("AUTH ann secret\n{command}\n"));
+    join_all(requests.iter().map(|requests| server.expect(requests, replies))).await;
+    server.expect("AUTH ann secret\nPING\n", "+OK\r\n+PONG\r\n").await;
+}
+
+#[tokio::test]
 async fn a_stranger_may_only_log_in() {
-    let server = Server::start(Port::Any, Some(Arc::new(OneUser)), Config::default());
+    let server =
+        Server::start(Port::Any, Some(Arc::new(OneUser { has_lease: true })), Config::default());
     let noauth = "-NOAUTH Authentication required.\r\n";
     let wrong = "-WRONGPASS invalid username-password pair or user is disabled.\r\n";
     server.expect("GET a\nAUTH ann secret\nGET a\n", &format!("{noauth}+OK\r\n$-1\r\n")).await;

@@ -18,7 +18,7 @@ const NAME: &str = "notify-keyspace-events";
 
 /// `CONFIG`. What concerns other settings is passed on.
 pub(crate) async fn config(session: &mut Session, request: &[Bytes]) -> Value {
-    let keyspace = session.service.keyspace.clone();
+    let keyspace = session.access.clone();
     let is = |word: &Bytes, name: &str| word.eq_ignore_ascii_case(name.as_bytes());
     let names = |word: &Bytes| pattern::matches(&word.to_ascii_lowercase(), NAME.as_bytes());
     let outcome = match request {

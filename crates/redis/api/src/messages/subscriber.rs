@@ -13,6 +13,7 @@ use super::hub::Hub;
 use super::inbox::{End, Push};
 use super::lock;
 use super::tracking::Tracking;
+use crate::access::Access;
 use crate::answer;
 use crate::clients::Client;
 use crate::output::Output;
@@ -74,6 +75,11 @@ impl Subscriber {
         }
     }
 
+    /// Whether the connection has a subscription or tracks keys.
+    pub(crate) fn is_active(&self) -> bool {
+        !self.topics.is_empty() || !self.sharded.is_empty() || self.tracking.is_some()
+    }
+
     fn of_kind(&mut self, kind: TopicKind) -> &mut BTreeSet<Topic> {
         if kind == TopicKind::ShardChannel { &mut self.sharded } else { &mut self.topics }
     }
@@ -86,7 +92,7 @@ impl Subscriber {
     }
 
     /// Ends all subscriptions. Returns the version of the hub that is without them.
-    fn leave(&mut self) -> u64 {
+    pub(crate) fn leave(&mut self) -> u64 {
         self.stop_tracking();
         self.topics.append(&mut self.sharded);
         self.hub.unsubscribe(&self.client, &std::mem::take(&mut self.topics))
@@ -233,7 +239,13 @@ impl Session {
             Err(io::Error::other("the client does not read its messages"))
         };
         for _ in 0..=client.inbox.len() {
-            let value = match client.inbox.take() {
+            let next = match client.inbox.take() {
+                Ok(Some(push)) if !self.access.is_confirmed() => {
+                    restrict(push, &self.access).await.map(Some)
+                }
+                next => next,
+            };
+            let value = match next {
                 Ok(Some(push)) => self.value_of(push),
                 Ok(None) => break,
                 Err(End::Overflow) => return overflow(),
@@ -273,5 +285,15 @@ impl Session {
         let words =
             [Some(kind), pattern, Some(message.channel.clone()), Some(message.payload.clone())];
         Some(Value::Push(words.into_iter().flatten().map(Value::Bulk).collect()))
+    }
+}
+
+/// What a connection gets of a push while its access is not confirmed. A message waits for the confirmation. An invalidation
+/// must not wait, so it names no key and flushes the whole cache.
+async fn restrict(push: Push, access: &Access) -> Result<Push, End> {
+    match push {
+        Push::Message(..) => access.confirm().await.map(|()| push).map_err(|_| End::Gap),
+        Push::Invalidation(_) => Ok(Push::Invalidation(None)),
+        Push::Redirected(_) => Ok(Push::Redirected(None)),
     }
 }

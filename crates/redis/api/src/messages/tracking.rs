@@ -52,7 +52,7 @@ impl Session {
     pub(crate) fn keyspace(&self) -> &dyn Keyspace {
         match self.subscriber.tracking.as_ref().and_then(|tracking| tracking.signed.as_ref()) {
             Some(signed) => &**signed,
-            None => &*self.service.keyspace,
+            None => &*self.access,
         }
     }
 
@@ -103,7 +103,7 @@ impl Session {
         let author = options.no_loop.then(|| getrandom::u64().unwrap_or_default() | 1);
         lock(&hub.readers).add(&self.client, author, &options.prefixes);
         let signed =
-            author.map(|author| Arc::new(Signed { keyspace: hub.keyspace.clone(), author }));
+            author.map(|author| Arc::new(Signed { keyspace: self.access.clone(), author }));
         self.subscriber.tracking =
             Some(Box::new(Tracking { options, signed, ..Tracking::default() }));
         Ok(())

@@ -11,6 +11,7 @@ use super::meter::{Abort, Meter};
 use super::values;
 use crate::parse::{ErrorText, Keyed, parse_keyed};
 use crate::resp::value::{Resp, Value};
+use crate::selection::Selection;
 use crate::{answer, table};
 
 /// The most bytes of one command: its words may all be one long string of Lua.
@@ -23,11 +24,12 @@ pub(super) struct Commands<'a> {
     meter: &'a Meter,
     /// The version in which it gets replies.
     resp: Resp,
+    selection: Selection,
 }
 
 impl<'a> Commands<'a> {
     pub(super) fn new(call: &'a Call, data: &'a mut dyn Data, meter: &'a Meter) -> Self {
-        Commands { call, data, meter, resp: Resp::V2 }
+        Commands { call, data, meter, resp: Resp::V2, selection: Selection::default() }
     }
 
     pub(super) fn resp(&self) -> Resp {
@@ -85,6 +87,7 @@ impl<'a> Commands<'a> {
     }
 
     fn carry_out(&mut self, request: &[Bytes]) -> mlua::Result<Value> {
+        self.selection.observe(request);
         let name = match self.check(request) {
             Ok(name) => name,
             Err(error) => return Ok(Value::Error(error)),
@@ -117,15 +120,15 @@ impl<'a> Commands<'a> {
         match spec.coverage {
             Err(_) => Err(NOT_ALLOWED),
             Ok(_) if self.call.is_read_only && spec.is("write") => Err(READ_ONLY),
-            Ok(_) => Ok(spec.name),
+            Ok(_) => self.selection.check(spec).map(|()| spec.name),
         }
     }
 
-    fn without_keys(&self, name: &str, request: &[Bytes]) -> Value {
+    fn without_keys(&mut self, name: &str, request: &[Bytes]) -> Value {
         match (name, &request[1..]) {
             ("ping", []) => Value::Simple("PONG"),
             ("ping" | "echo", [text]) => Value::Bulk(text.clone()),
-            ("select", [database]) if database == "0" => Value::OK,
+            ("select", [database]) if database == "0" => self.selection.select(database),
             ("time", []) => {
                 let now = self.data.now().0;
                 let parts = [now / 1000, now % 1000 * 1000];

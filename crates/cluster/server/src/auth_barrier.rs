@@ -1,0 +1,56 @@
+//! Delays the answer to a change of users until no node can serve Redis data by an older [`AuthCache`].
+//!
+//! [`AuthCache`]: crate::auth_cache::AuthCache
+
+use std::future::pending;
+
+use quorate_api_etcd::AuthBarrier;
+use quorate_frontend::node_client::NodeClient;
+use quorate_runtime::Handle;
+use quorate_runtime::handle::Question;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use crate::membership::MembershipService;
+
+/// Allows for another member's clock to run slower than this one.
+const CLOCK_RATE_MARGIN: f64 = 1.05;
+
+/// Begins to answer the barrier's requests. It ends when all handles are dropped.
+pub(crate) fn start(
+    membership: MembershipService,
+    node: NodeClient,
+    serves_redis: bool,
+) -> AuthBarrier {
+    let (barrier, mut requests) = Handle::channel();
+    tokio::spawn(async move {
+        while let Some(Question { request: (), answer }) = requests.recv().await {
+            let (membership, node) = (membership.clone(), node.clone());
+            tokio::spawn(async move {
+                if serves_redis || !node.shards().await.is_ok_and(|shards| shards.is_empty()) {
+                    let lease = membership.auth.lease.mul_f64(CLOCK_RATE_MARGIN);
+                    // After the timeout, the members that did not confirm have lost their old leases.
+                    let _ = timeout(lease, all_refreshed(&membership)).await;
+                }
+                // The send fails if the caller has left.
+                let _ = answer.send(());
+            });
+        }
+    });
+    barrier
+}
+
+/// Ends only if every member confirms a refresh. A refused connection proves nothing: a firewall may hide a running node.
+async fn all_refreshed(membership: &MembershipService) {
+    let Ok(members) = membership.members(false).await else { return pending().await };
+    let mut refreshes = JoinSet::new();
+    for member in members.members {
+        let membership = membership.clone();
+        refreshes.spawn(async move { membership.refresh_auth_of(&member).await });
+    }
+    while let Some(is_confirmed) = refreshes.join_next().await {
+        if !is_confirmed.unwrap_or(false) {
+            return pending().await;
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! The database's users, as the Redis API asks for them.
+
+use std::sync::Arc;
+
+use quorate_api_redis::keyspace::{Asking, Login, Unavailable, Users, Waiting};
+use quorate_frontend::password::Passwords;
+use quorate_kv::auth::{AuthAnswer, AuthQuery, Principal};
+use quorate_node::error::Error;
+
+use crate::auth_cache::AuthCache;
+
+/// The roles whose users may use the Redis API.
+const ROLES: [&str; 2] = ["root", "redis"];
+
+pub(crate) struct NodeUsers {
+    pub(crate) cache: Arc<AuthCache>,
+    pub(crate) passwords: Passwords,
+}
+
+impl NodeUsers {
+    async fn check(&self, user: String, password: String) -> Result<Option<Login>, Error> {
+        let read = self.cache.query(AuthQuery::Password(user.clone())).await?;
+        let hash = match read.answer {
+            AuthAnswer::Password(hash) => hash,
+            _ => None,
+        };
+        // A password that could not be checked is not a wrong one: the client may try again.
+        if !self.passwords.check(password, hash).await.map_err(|_| Error::TooManyRequests)? {
+            return Ok(None);
+        }
+        // The user or its role may be newer than the cache.
+        self.cache.refresh().await?;
+        let login = Login { user, revision: read.auth_revision };
+        Ok(self.permits(Some(&login)).then_some(login))
+    }
+}
+
+impl Users for NodeUsers {
+    fn log_in(&self, name: String, password: String) -> Asking<'_, Option<Login>> {
+        let not_done = |error: Error| Unavailable::NotDone(error.to_string());
+        Box::pin(async move { self.check(name, password).await.map_err(not_done) })
+    }
+
+    fn permits(&self, login: Option<&Login>) -> bool {
+        let Some(table) = self.cache.table() else { return false };
+        let has_role = |Login { user, revision }: &Login| {
+            let principal = Principal { user: user.clone(), checked_at: Some(*revision) };
+            ROLES.iter().any(|role| table.has_role(&principal, role))
+        };
+        !table.is_enabled() || login.is_some_and(has_role)
+    }
+
+    fn version(&self) -> u64 {
+        self.cache.version()
+    }
+
+    fn changed(&self, version: u64) -> Waiting<'_> {
+        Box::pin(self.cache.changed(version))
+    }
+
+    fn has_lease(&self) -> bool {
+        self.cache.has_lease()
+    }
+
+    fn leased(&self) -> Waiting<'_> {
+        Box::pin(self.cache.leased())
+    }
+}

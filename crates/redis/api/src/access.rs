@@ -1,0 +1,138 @@
+//! A connection's right to use the keyspace, and what happens when it ends.
+//!
+//! The right is checked when a command arrives, and again for each request to a shard and each push. A pipeline, a blocked
+//! command or an export may run for long after it has arrived. While the users do not change, a check takes no lock.
+
+use std::future::pending;
+use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use quorate_redis::{Command, Reply, Slot};
+use tokio::time::timeout;
+
+use crate::keyspace::{Asking, Keyspace, Login, Topology, Unavailable, Users};
+use crate::output::Output;
+use crate::resp::value::Value;
+use crate::service::Service;
+use crate::session::Session;
+
+pub(crate) const NO_AUTH: &str = "NOAUTH Authentication required.";
+pub(crate) const REVOKED: &str = "the connection's access was revoked";
+const NO_LEASE: &str = "this node cannot confirm access with a majority of the members";
+/// How long a request waits for the node's lease on the users.
+const LEASE_WITHIN: Duration = Duration::from_secs(5);
+/// Differs from every version of the users.
+const UNCHECKED: u64 = u64::MAX;
+
+/// The keyspace as one connection may use it.
+pub(crate) struct Access {
+    keyspace: Arc<dyn Keyspace>,
+    users: Option<Arc<dyn Users>>,
+    login: Mutex<Option<Login>>,
+    /// The version of the users that last permitted the login.
+    permitted_at: AtomicU64,
+}
+
+impl Access {
+    pub(crate) fn new(service: &Service) -> Self {
+        Access {
+            keyspace: service.keyspace.clone(),
+            users: service.users.clone(),
+            login: Mutex::new(None),
+            permitted_at: AtomicU64::new(UNCHECKED),
+        }
+    }
+
+    pub(crate) fn set_login(&self, login: Option<Login>) {
+        *self.login() = login;
+        self.permitted_at.store(UNCHECKED, Ordering::Relaxed);
+    }
+
+    /// Whether the users that this node knows permit the connection. They may be out of date.
+    pub(crate) fn is_permitted(&self) -> bool {
+        let Some(users) = &self.users else { return true };
+        let version = users.version();
+        if self.permitted_at.load(Ordering::Relaxed) == version {
+            return true;
+        }
+        let is_permitted = users.permits(self.login().as_ref());
+        if is_permitted {
+            self.permitted_at.store(version, Ordering::Relaxed);
+        }
+        is_permitted
+    }
+
+    /// Whether the connection may read and write data now.
+    pub(crate) fn is_confirmed(&self) -> bool {
+        // The lease comes first: a renewal between the two checks may bring other users.
+        self.users.as_ref().is_none_or(|users| users.has_lease()) && self.is_permitted()
+    }
+
+    /// Fails unless the connection may read and write data. Waits for the node's lease if that has expired.
+    pub(crate) async fn confirm(&self) -> Result<(), Unavailable> {
+        if let Some(users) = self.users.as_ref().filter(|users| !users.has_lease()) {
+            let leased = timeout(LEASE_WITHIN, users.leased()).await;
+            leased.map_err(|_| Unavailable::NotDone(NO_LEASE.into()))?;
+        }
+        if self.is_permitted() { Ok(()) } else { Err(Unavailable::NotDone(REVOKED.into())) }
+    }
+
+    /// Ends when the users have changed since this call.
+    pub(crate) fn next_change(&self) -> impl Future<Output = ()> + Send + use<> {
+        let known = self.users.clone().map(|users| (users.version(), users));
+        async move {
+            match known {
+                Some((version, users)) => users.changed(version).await,
+                None => pending().await,
+            }
+        }
+    }
+
+    /// Ends when the connection is not permitted.
+    pub(crate) async fn revoked(&self) {
+        loop {
+            let change = self.next_change();
+            if !self.is_permitted() {
+                return;
+            }
+            change.await;
+        }
+    }
+
+    fn login(&self) -> MutexGuard<'_, Option<Login>> {
+        self.login.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Keyspace for Access {
+    fn ask(&self, slot: Slot, command: Command) -> Asking<'_, Reply> {
+        if self.is_confirmed() {
+            return self.keyspace.ask(slot, command);
+        }
+        Box::pin(async move {
+            self.confirm().await?;
+            self.keyspace.ask(slot, command).await
+        })
+    }
+
+    fn topology(&self) -> Arc<Topology> {
+        self.keyspace.topology()
+    }
+}
+
+impl Session {
+    /// Ends a session that is not permitted, as Redis does for a deleted user. A session that has not logged in, and has begun
+    /// nothing, stays open so that it can log in.
+    pub(crate) async fn end_access(&mut self, output: &mut Output) -> io::Result<()> {
+        let was_blocked = self.blocked.take().is_some();
+        let has_begun = was_blocked || self.is_in_transaction() || self.subscriber.is_active();
+        if has_begun || self.access.login().is_some() {
+            self.service.say_closed(&self.client, REVOKED);
+            self.subscriber.leave();
+            self.is_over = true;
+        }
+        if was_blocked { output.put(&Value::error(NO_AUTH), self.resp).await } else { Ok(()) }
+    }
+}
