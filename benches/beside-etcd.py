@@ -54,7 +54,7 @@ def bench(binary, case, seconds, cluster, *more):
     command += ["--dir", str(cluster.directory / "cluster")]
     command += ["--endpoints", commas(cluster.endpoints()), "--pids", commas(cluster.pids()), *more]
     done = subprocess.run(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True,
-                          timeout=2 * ROUNDS * (seconds + 20) + SLACK_S)
+                          timeout=2 * ROUNDS * (seconds + 20) + SLACK_S, check=False)
     if done.returncode != 0:
         raise ClusterError(f"`quorate bench {' '.join(case)}` ended with status {done.returncode}")
     return json.loads(done.stdout)

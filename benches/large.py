@@ -71,7 +71,7 @@ class Large:
         """How many keys a node has, by its own account."""
         endpoint = self.cluster.endpoints()[node]
         words = [str(self.binary), "get", "", "--prefix", "--count-only", "--serializable", "--endpoints", endpoint]
-        done = subprocess.run(words, capture_output=True, text=True)
+        done = subprocess.run(words, capture_output=True, text=True, check=False)
         return int(done.stdout.split()[-1]) if done.returncode == 0 else None
 
     def await_keys(self, node, keys):

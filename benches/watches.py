@@ -10,7 +10,6 @@ What to read: bytes a watch, and the longest gap. The client shares the machine 
 """
 
 import argparse
-import shutil
 import subprocess
 import sys
 from pathlib import Path

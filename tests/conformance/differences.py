@@ -281,8 +281,8 @@ DIFFERENCES = {
         ],
         quorate=[
             '< RangeStreamResponse',
-            '    range_response {header={cluster_id=<this cluster> member_id=n1 revision=r+1 raft_term=<measured>} '
-            "kvs=[{key='a' create_revision=r+1 mod_revision=r+1 version=1 value='1'}] count=1}",
+            ('    range_response {header={cluster_id=<this cluster> member_id=n1 revision=r+1 raft_term=<measured>} '
+            "kvs=[{key='a' create_revision=r+1 mod_revision=r+1 version=1 value='1'}] count=1}"),
         ],
     ),
     "kv.in_an_unknown_order": Difference(

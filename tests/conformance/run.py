@@ -65,7 +65,7 @@ class Outcome:
         session = Session(server, self.transcript, base)
         try:
             case(session)
-        except Exception:
+        except Exception:  # noqa: BLE001 - the transcript reports it, and the case fails
             self.transcript.note("the case itself failed:")
             self.transcript.lines += traceback.format_exc().splitlines()
         finally:
@@ -179,13 +179,15 @@ def main():
     from session import Server
     from wire import methods as all_methods
     methods = all_methods()
-    with tempfile.TemporaryDirectory(prefix="quorate-conformance-") as temporary:
-        with QuorateCluster(args.binary, Path(temporary) / "quorate", NODES) as ours:
-            with EtcdCluster(Path(temporary) / "etcd", NODES) as theirs:
-                servers = [Server("quorate", ours, methods), Server("etcd", theirs, methods)]
-                failed, *rows = ask(servers, chosen, methods, DIFFERENCES, args.show)
-                is_whole = not args.case and not args.without and not failed
-                is_true = not is_whole or check_page(methods, *rows, DIFFERENCES, servers[1], args.write_docs)
+    with (
+        tempfile.TemporaryDirectory(prefix="quorate-conformance-") as temporary,
+        QuorateCluster(args.binary, Path(temporary) / "quorate", NODES) as ours,
+        EtcdCluster(Path(temporary) / "etcd", NODES) as theirs,
+    ):
+        servers = [Server("quorate", ours, methods), Server("etcd", theirs, methods)]
+        failed, *rows = ask(servers, chosen, methods, DIFFERENCES, args.show)
+        is_whole = not args.case and not args.without and not failed
+        is_true = not is_whole or check_page(methods, *rows, DIFFERENCES, servers[1], args.write_docs)
     print(f"{len(chosen) - len(failed)} as expected, {len(failed)} failed")
     return 1 if failed or not is_true else 0
 

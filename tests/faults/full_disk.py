@@ -48,8 +48,8 @@ class Nodes:
             client, peer = f"http://127.0.0.1:{self.port(k)}", f"http://127.0.0.1:{self.port(k) + 1}"
             words = [binary, "serve", "--name", f"n{k + 1}", "--data-dir", str(directory / f"n{k + 1}")]
             words += ["--listen-client-urls", client, "--listen-peer-urls", peer, "--initial-cluster", members]
-            log = open(Path(os.environ["LOGS"]) / f"n{k + 1}.log", "wb")
-            self.processes.append(subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=log, stderr=log))
+            with open(Path(os.environ["LOGS"]) / f"n{k + 1}.log", "wb") as log:
+                self.processes.append(subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=log, stderr=log))
         for k in range(NODES):
             until("a node serves", lambda k=k: is_healthy(f"127.0.0.1:{self.port(k)}"))
 
@@ -60,7 +60,7 @@ class Nodes:
         """Whether etcdctl succeeded through a node, and what it said."""
         environment = {**os.environ, "ETCDCTL_API": "3"}
         words = [str(self.etcdctl), "--endpoints", f"127.0.0.1:{self.port(node)}", *words]
-        done = subprocess.run(words, input=stdin, env=environment, capture_output=True, text=True)
+        done = subprocess.run(words, input=stdin, env=environment, capture_output=True, text=True, check=False)
         return done.returncode == 0, done.stdout + done.stderr
 
     def put(self, node, key, size=10):
@@ -139,7 +139,7 @@ def one_is_full(nodes, disk, acknowledged):
     demand("it answers linearizable reads", nodes.ask(0, "get", acknowledged[0], "--keys-only")[0])
     until("the others take writes", lambda: nodes.put(1, "by another")[0] and nodes.put(2, "by another")[0])
     endpoints = ",".join(f"127.0.0.1:{nodes.port(k)}" for k in range(NODES))
-    done = subprocess.run([nodes.binary, "put", "passed on", "v", "--endpoints", endpoints], capture_output=True, text=True)
+    done = subprocess.run([nodes.binary, "put", "passed on", "v", "--endpoints", endpoints], capture_output=True, text=True, check=False)
     demand("`quorate put` goes on from the full node to the next", done.returncode == 0, done.stderr)
     filler.unlink()
     until("it takes writes again by itself", lambda: nodes.put(0, "again")[0])
@@ -205,7 +205,7 @@ def main():
         # A mount of our own, which goes with us however we end.
         who = [] if os.geteuid() == 0 else ["--user", "--map-root-user"]
         words = ["unshare", *who, "--mount", sys.executable, *sys.argv]
-        sys.exit(subprocess.run(words, env={**os.environ, IN_NAMESPACE: "1"}).returncode)
+        sys.exit(subprocess.run(words, env={**os.environ, IN_NAMESPACE: "1"}, check=False).returncode)
     stop_when_terminated()
     etcdctl = etcd_binaries() / "etcdctl"
     for scenario, who_is_full in ((one_is_full, {0}), (the_leader_is_full, {0}), (all_are_full, {0, 1, 2})):

@@ -54,7 +54,7 @@ class Authority:
     def signed(self, subject, key, *extensions):
         from cryptography import x509
         from cryptography.hazmat.primitives import hashes
-        now = datetime.datetime.now(datetime.timezone.utc)
+        now = datetime.datetime.now(datetime.UTC)
         builder = x509.CertificateBuilder(self.name, subject, key.public_key(), x509.random_serial_number(),
                                           now - datetime.timedelta(hours=1), now + datetime.timedelta(hours=1))
         for extension in extensions:
@@ -74,6 +74,7 @@ class Authority:
 
 def certificates(directory):
     import ipaddress
+
     from cryptography import x509
     authority = Authority(directory)
     authority.issue("server", x509.SubjectAlternativeName([x509.IPAddress(ipaddress.ip_address("127.0.0.1"))]))

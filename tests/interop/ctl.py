@@ -43,7 +43,7 @@ class Node:
 
     def run(self, command, stdin="", within_s=COMMAND_WITHIN_S):
         return subprocess.run(self.words(command), input=stdin, env=environment(), capture_output=True, text=True,
-                              timeout=within_s)
+                              timeout=within_s, check=False)
 
     def using(self, *flags):
         """The same, with flags before every command."""

@@ -15,7 +15,6 @@ Not asked: --sort-by with --limit but without --order. etcd then cuts the range 
 
 import argparse
 import itertools
-import json
 import os
 import sys
 import tempfile

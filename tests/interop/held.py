@@ -2,6 +2,7 @@
 
 from ctl import UNUSABLE
 
+
 def ask(node):
     watches(node)
     leases(node)

@@ -51,7 +51,7 @@ def main():
             script = Path(__file__).with_suffix(".cjs")
             environment = os.environ | {"NODE_PATH": str(modules)}
             words = ["node", str(script), *cluster.endpoints()]
-            return subprocess.run(words, env=environment, timeout=CLIENT_WITHIN_S).returncode
+            return subprocess.run(words, env=environment, timeout=CLIENT_WITHIN_S, check=False).returncode
 
 
 if __name__ == "__main__":

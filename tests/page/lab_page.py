@@ -34,10 +34,10 @@ def chromium():
         if found := shutil.which(name):
             return found
     if os.geteuid() == 0 and shutil.which("apt-get"):
-        quiet = {"check": True, "stdin": subprocess.DEVNULL, "stdout": subprocess.DEVNULL}
+        quiet = {"stdin": subprocess.DEVNULL, "stdout": subprocess.DEVNULL}
         environment = os.environ | {"DEBIAN_FRONTEND": "noninteractive"}
-        subprocess.run(["apt-get", "update", "-qq"], env=environment, **quiet)
-        subprocess.run(["apt-get", "install", "-y", "-qq", "--no-install-recommends", "chromium"], env=environment, **quiet)
+        subprocess.run(["apt-get", "update", "-qq"], env=environment, check=True, **quiet)
+        subprocess.run(["apt-get", "install", "-y", "-qq", "--no-install-recommends", "chromium"], env=environment, check=True, **quiet)
         if found := shutil.which("chromium"):
             return found
     sys.exit("lab_page.py: there is no Chromium; install the package chromium")
@@ -68,7 +68,7 @@ def main():
 def read(address, environment, *kind):
     """Has the browser do what a reader would. Returns the exit code."""
     script = Path(__file__).with_suffix(".cjs")
-    return subprocess.run(["node", str(script), address, *kind], env=environment, timeout=PAGE_WITHIN_S).returncode
+    return subprocess.run(["node", str(script), address, *kind], env=environment, timeout=PAGE_WITHIN_S, check=False).returncode
 
 
 def served(binary, environment):

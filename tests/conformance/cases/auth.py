@@ -1,7 +1,6 @@
 """Users, roles and permissions: logins, and what each user may do."""
 
 import grpc
-
 from catalogue import case
 from session import PASSWORD
 

@@ -3,7 +3,6 @@
 import time
 
 import grpc
-
 from catalogue import case
 
 NOBODY = 0x1234

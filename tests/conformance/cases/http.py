@@ -20,7 +20,7 @@ etcd_network_client_grpc_sent_bytes_total etcd_network_peer_sent_bytes_total etc
 etcd_server_quota_backend_bytes etcd_server_heartbeat_send_failures_total
 grpc_server_started_total grpc_server_handled_total grpc_server_msg_received_total grpc_server_msg_sent_total
 process_resident_memory_bytes process_open_fds process_max_fds process_cpu_seconds_total process_start_time_seconds
-""".split()
+""".split()  # noqa: SIM905 - the names are easier to read without quotes
 
 
 @case

@@ -1,7 +1,6 @@
 """Reads, writes, transactions and compaction."""
 
 import grpc
-
 from catalogue import case
 
 ALL = {"key": b"\0", "range_end": b"\0"}

@@ -3,7 +3,6 @@
 import hashlib
 
 import grpc
-
 from catalogue import case
 
 NOBODY = 0x1234

@@ -7,7 +7,6 @@ import socket
 import urllib.request
 
 import grpc
-
 from catalogue import case
 
 WITHIN_S = 10
