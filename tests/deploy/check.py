@@ -3,7 +3,7 @@
 
     tests/deploy/check.py target/release/quorate
 
-The checkers come from PyPI, into an environment of their own under target/, and promtool from Debian's package `prometheus`.
+The checkers come from PyPI, into an environment of their own in the cache, and promtool from Debian's package `prometheus`.
 If a tool is missing, its check is skipped with a message. Nodes listen only on 127.0.0.1, whatever the files say.
 """
 
@@ -22,8 +22,8 @@ sys.dont_write_bytecode = True
 ROOT = Path(__file__).resolve().parents[2]
 sys.path.insert(0, str(ROOT / "tools"))
 from local_cluster import (
+    CACHE,
     PORTS_PER_NODE,
-    TARGET,
     ClusterError,
     free_base_port,
     is_healthy,
@@ -63,9 +63,9 @@ class Checks:
 
 
 def promtool():
-    """The path of promtool. If it is missing, Debian's package is unpacked under target/; None without apt-get."""
+    """The path of promtool. If it is missing, Debian's package is unpacked in the cache; None without apt-get."""
     found = shutil.which("promtool")
-    home = TARGET / "promtool"
+    home = CACHE / "promtool"
     unpacked = home / "usr" / "bin" / "promtool"
     if found or unpacked.exists():
         return found or unpacked

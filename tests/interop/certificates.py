@@ -5,8 +5,8 @@
     tests/interop/certificates.py --against-etcd              an etcd: are the expectations etcd's own answers?
     tests/interop/certificates.py BINARY --own-commands       the same, with this binary under the name etcdctl
 
-Both take the same flags. The certificates are made here, by the package `cryptography` in an environment of its own under
-target/.
+Both take the same flags. The certificates are made here, by the package `cryptography` in an environment of its own in
+the cache.
 """
 
 import argparse

@@ -4,12 +4,11 @@
     tests/interop/node_client.py target/release/quorate      a `quorate up` of this binary
     tests/interop/node_client.py --against-etcd              three etcds: are the expectations etcd's own answers?
 
-Needs `node` and `npm`; the package is installed under target/.
+Needs `node` and `npm`; the package is installed in the cache.
 """
 
 import argparse
 import os
-import shutil
 import subprocess
 import sys
 import tempfile
@@ -17,7 +16,7 @@ from pathlib import Path
 
 sys.dont_write_bytecode = True
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools"))
-from local_cluster import TARGET, ClusterError, EtcdCluster, QuorateCluster, stop_when_terminated
+from local_cluster import ClusterError, EtcdCluster, QuorateCluster, node_modules_with, stop_when_terminated
 
 NODES = 3
 CLIENT_WITHIN_S = 120
@@ -26,14 +25,7 @@ PACKAGE = "etcd3@1.1.2"
 
 def installed():
     """The directory of the package."""
-    home = TARGET / "node-client"
-    if not (home / "node_modules" / "etcd3").exists():
-        if not shutil.which("npm"):
-            raise ClusterError("npm is missing; install Node.js 18 or later with its npm")
-        home.mkdir(parents=True, exist_ok=True)
-        npm = ["npm", "install", "--no-audit", "--no-fund", "--loglevel=error", "--prefix", str(home), PACKAGE]
-        subprocess.run(npm, check=True, stdin=subprocess.DEVNULL)
-    return home / "node_modules"
+    return node_modules_with("node-client", PACKAGE)
 
 
 def main():

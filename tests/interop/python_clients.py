@@ -4,7 +4,7 @@
     tests/interop/python_clients.py target/release/quorate      a `quorate up` of this binary
     tests/interop/python_clients.py --against-etcd              three etcds: are the expectations etcd's own answers?
 
-The clients are python-etcd3 (threads) and aetcd (asyncio), each in an environment of its own under target/, since the
+The clients are python-etcd3 (threads) and aetcd (asyncio), each in an environment of its own in the cache, since the
 one's generated code wants an old protobuf and the other's a new one. Both lock by leases and transactions.
 """
 

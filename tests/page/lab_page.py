@@ -4,7 +4,7 @@
     tests/page/lab_page.py target/release/quorate
 
 Needs Node.js with npm, and Chromium: Debian's package is installed if there is none and this is root. The driver,
-playwright-core, is installed under target/.
+playwright-core, is installed in the cache.
 """
 
 import argparse
@@ -21,7 +21,7 @@ from pathlib import Path
 
 sys.dont_write_bytecode = True
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools"))
-from local_cluster import TARGET, stop_when_terminated
+from local_cluster import node_modules_with, stop_when_terminated
 
 DRIVER = "playwright-core@1.65.1"
 PAGE_WITHIN_S = 900
@@ -45,14 +45,7 @@ def chromium():
 
 def driver():
     """The directory of the package that drives it."""
-    home = TARGET / "page-driver"
-    if not (home / "node_modules" / "playwright-core").exists():
-        if not shutil.which("npm"):
-            sys.exit("lab_page.py: npm is missing; install Node.js 18 or later with its npm")
-        home.mkdir(parents=True, exist_ok=True)
-        npm = ["npm", "install", "--no-audit", "--no-fund", "--loglevel=error", "--prefix", str(home), DRIVER]
-        subprocess.run(npm, check=True, stdin=subprocess.DEVNULL)
-    return home / "node_modules"
+    return node_modules_with("page-driver", DRIVER)
 
 
 def main():

@@ -3,7 +3,7 @@
 
     tests/redis/clients.py target/release/quorate
 
-The program is started as by `compare.py`. redis-py is in an environment of its own under target/.
+The program is started as by `compare.py`. redis-py is in an environment of its own in the cache.
 """
 
 from __future__ import annotations

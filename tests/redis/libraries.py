@@ -3,7 +3,7 @@
 
     tests/redis/libraries.py target/release/quorate
 
-Needs `node` and `npm`. The libraries are installed under target/.
+Needs `node` and `npm`. The libraries are installed in the cache.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from pathlib import Path
 sys.dont_write_bytecode = True
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools"))
 
-from local_cluster import TARGET, python_with
+from local_cluster import python_with
 from nodes import WITHIN_S, cluster, wait_until
 from other_clients import HERE, NODES, SHARDS, install_from_npm, is_settled
 from servers import ELECTION_TIMEOUT
@@ -84,7 +84,7 @@ def main() -> None:
         python = python_with("redis-libraries", *FROM_PYPI)
         sys.exit(subprocess.run([python, __file__, *sys.argv[1:], "--inside"], check=False).returncode)
 
-    environment = install_from_npm((TARGET / "redis-libraries-npm").resolve(), FROM_NPM)
+    environment = install_from_npm("redis-libraries-npm", FROM_NPM)
     os.environ.update(ELECTION_TIMEOUT)
     with (
         tempfile.TemporaryDirectory() as name,

@@ -3,7 +3,7 @@
 
     tests/redis/messages.py target/release/quorate
 
-The dialogues of `messages.txt` are compared with Valkey. redis-py is in an environment of its own under target/.
+The dialogues of `messages.txt` are compared with Valkey. redis-py is in an environment of its own in the cache.
 """
 
 from __future__ import annotations

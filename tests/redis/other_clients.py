@@ -3,7 +3,7 @@
 
     tests/redis/other_clients.py target/release/quorate
 
-Needs `node`, `npm` and `cargo`. Their clients are installed under target/. Root gets PHP and phpredis from Debian.
+Needs `node`, `npm` and `cargo`. It installs their clients. Root gets PHP and phpredis from Debian.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from pathlib import Path
 sys.dont_write_bytecode = True
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools"))
 
-from local_cluster import TARGET
+from local_cluster import TARGET, node_modules_with
 from nodes import WITHIN_S, Node, ask, cluster, wait_until
 from servers import ELECTION_TIMEOUT
 from wire import Status
@@ -30,12 +30,9 @@ PACKAGES = ["ioredis@6.2.0", "redis@6.4.0"]
 HERE = Path(__file__).resolve().parent
 
 
-def install_from_npm(home: Path, packages: list[str]) -> dict[str, str]:
+def install_from_npm(home: str, packages: list[str]) -> dict[str, str]:
     """Installs these packages, and returns the environment in which `node` finds them."""
-    home.mkdir(parents=True, exist_ok=True)
-    npm = ["npm", "install", "--no-audit", "--no-fund", "--loglevel=error", "--prefix", str(home), *packages]
-    subprocess.run(npm, stdin=subprocess.DEVNULL, check=True)
-    return os.environ | {"NODE_PATH": str(home / "node_modules")}
+    return os.environ | {"NODE_PATH": str(node_modules_with(home, *packages))}
 
 
 def build_rust_client(home: Path) -> str:
@@ -73,7 +70,7 @@ def main() -> None:
     parser.add_argument("--port", type=int, default=23_800, help="the first of thirty ports")
     options = parser.parse_args()
     home = (TARGET / "redis-clients").resolve()
-    environment = install_from_npm(home, PACKAGES)
+    environment = install_from_npm("redis-clients-npm", PACKAGES)
     install_phpredis()
     commands = [["node", str(HERE / "node_clients.cjs")], [build_rust_client(home)], ["php", str(HERE / "php_client.php")]]
     os.environ.update(ELECTION_TIMEOUT)

@@ -5,11 +5,15 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
+import sys
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
+sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools"))
+
+from local_cluster import CACHE
 from wire import Connection, Status
 
 REDIS = "redis-server"
@@ -17,7 +21,6 @@ REDIS = "redis-server"
 REDIS_AS_TOOL = "redis-check-rdb"
 VALKEY = "valkey-server"
 VALKEY_VERSION = "9.1.0"
-TARGET = Path(os.environ.get("CARGO_TARGET_DIR") or Path(__file__).resolve().parents[2] / "target")
 READY_WITHIN_S = 60
 # As long as in Quorate, so that both refuse the same strings.
 STRING_BYTES_MAX = 16 << 20
@@ -103,13 +106,15 @@ def redis_program() -> str:
 
 
 def valkey_program() -> str:
-    """The program of a real Valkey: the one on PATH, or else that of conda-forge, which is installed under target/ once."""
-    home = TARGET / "valkey"
+    """The program of a real Valkey: the one on PATH, or else that of conda-forge, which is installed in the cache once."""
+    home = CACHE / f"valkey-{VALKEY_VERSION}"
     program = shutil.which(VALKEY) or shutil.which(VALKEY, path=home / "bin")
     if program is not None:
         return program
     if not shutil.which("micromamba"):
         raise ServerError(f"there is no {VALKEY}; put Valkey {VALKEY_VERSION} on PATH, or micromamba, which installs it")
+    for outdated in CACHE.glob("valkey-*"):
+        shutil.rmtree(outdated)
     command = ["micromamba", "create", "-y", "-q", "-p", str(home.resolve()), "-c", "conda-forge", f"{VALKEY}={VALKEY_VERSION}"]
     subprocess.run(command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, check=True)
     return str(home / "bin" / VALKEY)
