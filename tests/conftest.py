@@ -3,18 +3,31 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
+import signal
+from collections.abc import Callable, Iterator
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 
 import pytest
 from clusters import Cluster
-from local_cluster import TARGET
+from local_cluster import TARGET, release_ports
+from standalone import run_script
+
+
+def pytest_configure() -> None:
+    # SIGTERM unwinds a test as Ctrl-C does, so that its servers are stopped.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+
+
+def pytest_runtest_logfinish() -> None:
+    release_ports()
 
 
 @pytest.fixture(scope="session")
 def binary() -> str:
-    path = Path(os.environ.get("QUORATE_BINARY") or TARGET / "debug" / "quorate").absolute()
+    # Nodes must not inherit the variable: they read QUORATE_* as their flags.
+    path = Path(os.environ.pop("QUORATE_BINARY", "") or TARGET / "debug" / "quorate").absolute()
     if not os.access(path, os.X_OK):
         pytest.exit(f"{path} is not a program: run `cargo build`, or set QUORATE_BINARY")
     return str(path)
@@ -24,3 +37,9 @@ def binary() -> str:
 def cluster(binary: str, tmp_path: Path) -> Iterator[Cluster]:
     with closing(Cluster(binary, tmp_path)) as made:
         yield made
+
+
+@pytest.fixture
+def script(binary: str, request: pytest.FixtureRequest) -> Callable[..., None]:
+    """Runs a standalone script of the test's folder: `script(name, *arguments, **variables)`."""
+    return partial(run_script, request.path.parent, binary)

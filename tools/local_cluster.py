@@ -31,7 +31,8 @@ NODES = 5
 PORTS_PER_NODE = 10
 # Below the ports that Linux hands out by itself, so that no connection takes one between the look and the start.
 # Also below the fixed ports of other scripts, which may start later.
-BASE_PORTS = range(13_000, 22_000, PORTS_PER_NODE)
+# Fewer than 4,000, so that the Redis ports of `quorate up` lie above this range too.
+BASE_PORTS = range(13_000, 16_800, PORTS_PER_NODE)
 READY_WITHIN_S = 60
 STOP_WITHIN_S = 10
 # The sockets by which this process holds ports: see `free_base_port`.
@@ -116,6 +117,12 @@ def claim(ports):
         return False
     CLAIMS.extend(held)
     return True
+
+
+def release_ports():
+    """Gives up all ports that `free_base_port` has claimed for this process."""
+    while CLAIMS:
+        CLAIMS.pop().close()
 
 
 def is_free(port):

@@ -1,0 +1,46 @@
+"""etcd's own clients and tools work with Quorate."""
+
+import pytest
+
+
+def test_etcdctl(script):
+    script("etcdctl.py")
+
+
+def test_binary_as_etcdctl(script):
+    script("etcdctl.py", "--own-commands")
+
+
+def test_etcdctl_over_tls(script):
+    script("certificates.py")
+
+
+def test_binary_as_etcdctl_over_tls(script):
+    script("certificates.py", "--own-commands")
+
+
+def test_backups_restore_both_ways(script):
+    script("backups.py")
+
+
+def test_python_clients(script):
+    script("python_clients.py")
+
+
+def test_node_client(script):
+    script("node_client.py")
+
+
+@pytest.mark.full
+def test_etcdctl_on_one_shard(script):
+    script("etcdctl.py", RESHARD="1")
+
+
+@pytest.mark.full
+def test_python_clients_on_32_shards(script):
+    script("python_clients.py", RESHARD="32")
+
+
+@pytest.mark.full
+def test_patroni_keeps_postgresql_available(script):
+    script("patroni.py")
