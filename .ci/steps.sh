@@ -1,7 +1,9 @@
-# How .ci/run runs its steps: each with a log of its own, in lanes that run side by side. The first failure stops all lanes.
+# How .ci/run runs its steps: each with a log of its own, in lanes that run side by side.
 
 logs=$target/ci
 mkdir -p "$logs"
+failures=$logs/failures.txt
+: >"$failures"
 # The process group of each lane that has begun and is not finished, by its name.
 declare -A lanes=()
 
@@ -12,24 +14,51 @@ stop_lanes() {
 trap stop_lanes EXIT
 trap 'exit 1' INT TERM HUP
 
-# run HEADING COMMAND...: a step. What it prints goes to a file; shown are the last lines, many when it failed. They are shown in
-# one piece when the step ends, so that those of two lanes do not mix.
-run() {
-  local heading=$1 log TIMEFORMAT='%0R %0U %0S' wall user system shown
+# step HEADING COMMAND...: runs a command with its output in a log, and returns whether it passed. The end of the log is shown
+# in one piece, so that the lines of two lanes do not mix. `set -e` does not apply within the command: chain its parts with &&.
+step() {
+  local heading=$1 log TIMEFORMAT='%0R %0U %0S' wall user system shown status=0
   shift
   log=$logs/${heading//[^a-zA-Z0-9]/-}.log
-  if ! { time "$@" >"$log" 2>&1; } 2>"$log.time"; then
+  { time "$@" >"$log" 2>&1; } 2>"$log.time" || status=$?
+  if ((status == 0)); then
+    shown=$(tail -n "${lines_shown:-4}" "$log")
+  else
     shown=$(
-      grep -n -A 2 -E '^(error|FAILED|FAIL)|panicked at|\.\.\. FAILED' "$log" | head -n 40 || true
+      grep -a -n -A 2 -E '^(error|FAIL)|panicked at|\.\.\. FAILED' "$log" | head -n 40 || true
       printf '... the end of %s:\n' "$log"
-      tail -n 60 "$log"
+      tail -n 100 "$log"
     )
-    show "=== $heading" "$shown" "" "FAILED in $heading after $SECONDS s"
-    kill $$
-    exit 1
+    { echo "$heading: see $log" && grep -a -E '^(FAILED|ERROR) tests/|\.\.\. FAILED' "$log"; } >>"$failures" || true
   fi
   read -r wall user system < <(tail -n 1 "$log.time")
-  show "=== $heading" "$(tail -n 4 "$log")" "--- $heading: $wall s, $((user + system)) CPU s, done at $SECONDS s"
+  show "=== $heading" "$shown" "--- $heading: $wall s, $((user + system)) CPU s, done at $SECONDS s"
+  return "$status"
+}
+
+# run HEADING COMMAND...: a step whose failure stops all lanes.
+run() {
+  step "$@" && return
+  show "FAILED in $1 after $SECONDS s"
+  kill $$
+  exit 1
+}
+
+# check HEADING COMMAND...: a step after whose failure the others go on. `conclude` then fails.
+check() {
+  step "$@" || true
+}
+
+# Prints the verdict with the CPU time of all finished lanes, and exits with 1 if a step has failed.
+conclude() {
+  local cpu
+  times >"$logs/times.txt"
+  cpu=$(awk -F '[ms]' '{ sum += 60 * ($1 + $3) + $2 + $4 } END { printf "%d", sum }' "$logs/times.txt")
+  if [ -s "$failures" ]; then
+    show "$(cat "$failures")" "FAILED: $SECONDS s, $cpu CPU s"
+    exit 1
+  fi
+  show "OK: every step passed, $SECONDS s, $cpu CPU s"
 }
 
 # show LINE...: prints a paragraph. Bash would write each line by itself.
@@ -37,8 +66,8 @@ show() {
   cat <<<"$(printf '%s\n' "" "$@")"
 }
 
-# begin FUNCTION...: runs the steps of each function in a lane, which is a process group of its own.
-begin() {
+# together FUNCTION...: runs the steps of each function in a lane, which is a process group of its own, and waits for all.
+together() {
   local name
   for name in "$@"; do
     set -m
@@ -46,18 +75,8 @@ begin() {
     set +m
     lanes[$name]=$!
   done
-}
-
-# finish FUNCTION...: waits for the end of these lanes.
-finish() {
-  local name
   for name in "$@"; do
     wait "${lanes[$name]}" || { show "FAILED in the lane $name after $SECONDS s" && exit 1; }
     unset "lanes[$name]"
   done
-}
-
-# From here on, this lane gets the processor time that the others leave.
-take_what_is_left() {
-  renice -n 19 -p "$BASHPID" >/dev/null
 }

@@ -19,7 +19,7 @@ fn threads() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
-/// `.ci/run` goes on from the next seed.
+/// `.ci/run full` goes on from the next seed.
 #[test]
 fn a_thousand_seeds_break_no_rule() {
     let undecided = AtomicU32::new(0);

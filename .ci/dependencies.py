@@ -1,0 +1,74 @@
+"""Keeps Cargo's compiled dependencies in the cache: dependencies.py restore|save WORKSPACE TARGET
+
+Only packages from a registry are saved. Cargo judges our own crates by the times of their files, which mean nothing in another
+clone. A cache that cannot be read or written only costs time, so it is never an error.
+"""
+
+import hashlib
+import os
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+from local_cluster import CACHE
+
+ARCHIVES_MAX = 2
+REGISTRY_PACKAGE = re.compile(r'name = "(.+)"\nversion = "(.+)"\nsource = "registry')
+# Cargo puts this hash into the names of all files of one compilation unit.
+UNIT_HASH = re.compile(r"-([0-9a-f]{16})\b")
+
+
+def restore(archive: Path, build: Path) -> None:
+    """Unpacks the archive, unless something has been built already."""
+    if build.exists() or not archive.exists():
+        print(f"nothing to restore into {build}")
+        return
+    partial = build.with_suffix(".partial")
+    shutil.rmtree(partial, ignore_errors=True)
+    partial.mkdir(parents=True)
+    subprocess.run(["tar", "-xf", archive, "-C", partial], check=True)
+    partial.rename(build)
+    archive.touch()
+    print(f"restored {build}")
+
+
+def save(archive: Path, build: Path, packages: set[str]) -> None:
+    """Writes the archive if it is missing, and deletes those that were used least recently."""
+    if archive.exists():
+        return
+    units = (path.name.rpartition("-") for path in (build / ".fingerprint").iterdir())
+    hashes = {unit_hash for package, _, unit_hash in units if package in packages}
+    # Fingerprints come last, so a truncated archive marks no incomplete unit as built.
+    paths = (path for folder in ("build", "deps", ".fingerprint") for path in (build / folder).iterdir())
+    names = "\n".join(str(path.relative_to(build)) for path in paths if hashes.intersection(UNIT_HASH.findall(path.name)))
+    archive.parent.mkdir(parents=True, exist_ok=True)
+    for old in sorted(archive.parent.iterdir(), key=os.path.getmtime, reverse=True)[ARCHIVES_MAX - 1 :]:
+        old.unlink()
+    partial = archive.with_suffix(f".{os.getpid()}")
+    # The POSIX format keeps fractions of seconds, which Cargo compares.
+    subprocess.run(["tar", "--format=posix", "-cf", partial, "-C", build, "-T", "-"], input=names, text=True, check=True)
+    partial.rename(archive)
+    print(f"saved {len(hashes)} units of {build}, {archive.stat().st_size >> 20} MiB")
+
+
+def main(action: str, workspace: str, target: str) -> None:
+    packages = REGISTRY_PACKAGE.findall(Path(workspace, "Cargo.lock").read_text())
+    compiler = subprocess.check_output(["rustc", "-vV"])
+    inputs = (compiler, os.environ.get("RUSTFLAGS"), packages, Path(workspace, "Cargo.toml").read_text())
+    key = hashlib.sha256(repr(inputs).encode()).hexdigest()[:16]
+    archive = CACHE / "dependencies" / (Path(workspace).name or "workspace") / f"{key}.tar"
+    try:
+        if action == "restore":
+            restore(archive, Path(target, "debug"))
+        else:
+            save(archive, Path(target, "debug"), {name for name, _ in packages})
+    except (OSError, subprocess.CalledProcessError) as error:
+        print(f"going on without the cache: {error}")
+        if os.access(archive, os.W_OK):
+            archive.unlink()
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
