@@ -30,7 +30,7 @@ pub use client::{BoxFuture, Client, Options, Snapshot};
 pub use endpoint::Endpoint;
 pub use error::{ClientError, Outcome};
 pub use login::Credentials;
-pub use quorate_api_etcd::proto;
+pub use quorate_etcd_proto as proto;
 pub use quorate_tls::Dialer;
 pub use session::Leaders;
 pub use watch::Watch;

@@ -6,8 +6,7 @@
 //! answer goes back the same way. Keys and values are never copied, and the only task is the one that the HTTP/2 library
 //! starts for each call.
 //!
-//! What lives here: the wire format ([`proto`], server messages and clients both), the translation, the services,
-//! and the endpoints for probes and scrapers.
+//! What lives here: the translation of the wire format ([`proto`]), the services, and the endpoints for probes and scrapers.
 //!
 //! What must never live here: a rule about the meaning of a request. The node decides whether a key may be empty, a revision
 //! is too old, or a transaction writes one key twice, because other APIs need the same rules. The only exceptions are
@@ -22,7 +21,6 @@
 
 pub mod backend;
 pub mod convert;
-pub mod proto;
 
 mod audit;
 mod auth;
@@ -63,6 +61,7 @@ pub use face::{
     AuthBarrier, Clocks, ETCD_VERSION, Face, FaceConfig, MESSAGE_OVERHEAD_BYTES, REQUEST_BYTES_MAX,
 };
 pub use pages::is_cross_origin;
+pub use quorate_etcd_proto as proto;
 pub use quorate_frontend::listener::ClientListener;
 pub use quorate_frontend::password::PASSWORD_BYTES_MAX;
 pub use serve::{METRICS_CONNECTIONS_MAX, Serving, serve, serve_metrics};

@@ -18,8 +18,7 @@ use crate::grpc;
 use crate::method::Method;
 
 static DESCRIPTORS: LazyLock<DescriptorPool> = LazyLock::new(|| {
-    let encoded = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
-    DescriptorPool::decode(encoded.as_slice()).expect("the build has written it")
+    DescriptorPool::decode(crate::proto::FILE_DESCRIPTOR_SET).expect("the build has written it")
 });
 
 /// What a method takes and gives.

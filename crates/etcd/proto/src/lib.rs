@@ -1,6 +1,13 @@
-//! The wire format: messages and clients, generated from `proto/`.
+//! The wire format of the etcd v3 API: messages and clients, generated from `proto/`.
 //!
 //! Field numbers and names are etcd's; that is what makes a stock client understand them.
+//!
+//! What must never live here: a dependency on the server. `quorate-client` exports this crate as `proto`.
+//!
+//! Open first: `proto/etcdserverpb.proto`, `build.rs`.
+
+/// The encoded descriptors of all messages and services, for reflection.
+pub const FILE_DESCRIPTOR_SET: &[u8] = tonic::include_file_descriptor_set!("descriptors");
 
 /// What keys hold.
 #[allow(

@@ -1,4 +1,4 @@
-//! Generates the messages and the clients of the face from `proto/`, without a protoc to install.
+//! Generates the messages and the clients from `proto/`, without a protoc to install.
 
 use std::error::Error;
 use std::path::PathBuf;
@@ -15,7 +15,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     // The JSON gateway reads there what each message is like.
     std::fs::write(out.join("descriptors.bin"), descriptors.encode_to_vec())?;
     tonic_prost_build::configure()
-        // The face dispatches on the method's path itself: see `src/grpc.rs`.
+        // `quorate-api-etcd` dispatches on the method's path itself.
         .build_server(false)
         // Keys and values stay slices of the buffer that they arrived in.
         .bytes(".")
