@@ -43,7 +43,6 @@ mod member;
 mod mirror;
 mod output;
 mod password;
-mod quoting;
 mod redis;
 mod role;
 mod serve;
@@ -68,6 +67,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use quorate_api_etcd::ETCD_VERSION;
+use quorate_quoting as quoting;
 
 use crate::error::CliError;
 

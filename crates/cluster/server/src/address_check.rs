@@ -6,9 +6,9 @@
 
 use quorate_core::NodeId;
 use quorate_node::service::Member;
+use quorate_quoting::shell_word;
 use quorate_runtime::Metrics;
 use quorate_tls::LogThrottle;
-use quorate_trace::shell_word;
 use tracing::warn;
 
 use crate::config::{HttpUrl, Listener};

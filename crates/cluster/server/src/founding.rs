@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use quorate_core::NodeId;
 use quorate_node::service::{Member, Members};
-use quorate_trace::shell_word;
+use quorate_quoting::shell_word;
 use tracing::{info, warn};
 
 use crate::config::HttpUrl;

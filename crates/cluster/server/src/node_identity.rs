@@ -15,11 +15,11 @@ use std::time::{Duration, Instant};
 use quorate_core::NodeId;
 use quorate_node::members::MemberInfo;
 use quorate_node::service::Members;
+use quorate_quoting::shell_word;
 use quorate_raft as raft;
 use quorate_storage::data_dir::{self, DataDirError, Origin};
 use quorate_storage::vfs::Vfs;
 use quorate_tls::Dialer;
-use quorate_trace::shell_word;
 use thiserror::Error;
 use tracing::{info, warn};
 

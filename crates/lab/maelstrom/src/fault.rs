@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use quorate_trace::printable;
+use quorate_quoting::printable;
 use thiserror::Error;
 
 use crate::address::NodeIndex;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use quorate_trace::printable;
+use quorate_quoting::printable;
 use serde_json::{Value, json};
 
 use crate::fault::NodeFault;

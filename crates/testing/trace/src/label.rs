@@ -1,5 +1,7 @@
 //! Labels: the text of a protocol's messages, timers, records and requests, which the caller provides.
 
+use quorate_quoting::printable;
+
 /// Something of a protocol's, in words.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Label {
@@ -39,27 +41,6 @@ impl From<String> for Label {
     fn from(text: String) -> Self {
         Label::new(&text)
     }
-}
-
-/// The text in one line that any medium can show. What controls a terminal, turns the direction of the words around it, or
-/// has no place in XML is written as JSON escapes it; so a line of JSON still says the same.
-pub fn printable(text: &str) -> String {
-    let mut printable = String::with_capacity(text.len());
-    for char in text.chars() {
-        match char {
-            '\n' => printable.push_str("\\n"),
-            '\r' => printable.push_str("\\r"),
-            '\t' => printable.push_str("\\t"),
-            '\0'..='\x1f'
-            | '\x7f'..='\u{9f}'
-            | '\u{2028}'..='\u{202e}'
-            | '\u{2066}'..='\u{2069}'
-            | '\u{fffe}'
-            | '\u{ffff}' => printable.push_str(&format!("\\u{:04x}", u32::from(char))),
-            char => printable.push(char),
-        }
-    }
-    printable
 }
 
 /// A label for people who know no Rust: `Some(3)` is 3, and `None` is nothing.

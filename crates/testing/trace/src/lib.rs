@@ -32,13 +32,11 @@ mod html;
 mod json;
 mod layout;
 mod model;
-mod shell;
 mod svg;
 
 pub use diagram::{Diagram, Window};
-pub use label::{Label, printable};
+pub use label::Label;
 pub use log::{Clock, MessageId, Reach, StepLog, Why};
 pub use portrait::{Entry, Explained, Fact};
 pub use sentence::{Teller, named};
-pub use shell::shell_word;
 pub use story::Story;

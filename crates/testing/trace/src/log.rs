@@ -5,8 +5,9 @@ use std::fmt;
 use std::time::Duration;
 
 use quorate_core::{NodeId, RequestId};
+use quorate_quoting::printable;
 
-use crate::label::{Label, printable};
+use crate::label::Label;
 use crate::portrait::Explained;
 use crate::steps::Steps;
 

@@ -1,6 +1,6 @@
 //! Quotes text for command lines that users paste into a shell.
 
-use crate::label::printable;
+use crate::printable;
 
 /// Beside letters and digits, what no shell gives a meaning within a word.
 const PLAIN_IN_SHELLS: &str = "-_./:@%+=,";

@@ -5,35 +5,60 @@
 //! |---|---|
 //! | a line to be pasted into a shell | [`shell_word`]; [`shell_value`] behind `NAME=` |
 //! | a terminal | [`lines`], which all output passes; [`printable`], [`path`] and [`bytes()`] for what must stay in its line |
-//! | fields between double quotes, as etcdctl has them | `quote` in `go_string.rs` |
-//! | the log | `serve/logging.rs`, each field of text with [`printable`], JSON with [`lines`] |
+//! | fields between double quotes, as etcdctl has them | `quote` in `cli/src/go_string.rs` |
+//! | the log | `cli/src/serve/logging.rs`, each field of text with [`printable`], JSON with [`lines`] |
 //! | a line of the audit | `part` in `quorate-api-etcd` |
 //! | HTML, SVG | `escape` in `quorate-trace` |
 //! | JSON | `serde_json` |
+//!
+//! What must never live here: I/O, or a dependency. The server, the commands and the simulator all use this crate.
+
+mod shell;
 
 use std::path::Path;
 
-pub(crate) use quorate_trace::{printable, shell_word};
+pub use shell::shell_word;
+
+/// The text in one line that any medium can show. What controls a terminal, turns the direction of the words around it, or
+/// has no place in XML is written as JSON escapes it; so a line of JSON still says the same.
+pub fn printable(text: &str) -> String {
+    let mut printable = String::with_capacity(text.len());
+    for char in text.chars() {
+        match char {
+            '\n' => printable.push_str("\\n"),
+            '\r' => printable.push_str("\\r"),
+            '\t' => printable.push_str("\\t"),
+            '\0'..='\x1f'
+            | '\x7f'..='\u{9f}'
+            | '\u{2028}'..='\u{202e}'
+            | '\u{2066}'..='\u{2069}'
+            | '\u{fffe}'
+            | '\u{ffff}' => printable.push_str(&format!("\\u{:04x}", u32::from(char))),
+            char => printable.push(char),
+        }
+    }
+    printable
+}
 
 /// The value of a shell's variable: between double quotes as etcdctl has it, unless a shell would read it otherwise there.
-pub(crate) fn shell_value(text: &str) -> String {
+pub fn shell_value(text: &str) -> String {
     let is_literal = printable(text) == text && !text.contains(['$', '`', '"', '\\', '!']);
     if is_literal { format!("\"{text}\"") } else { shell_word(text) }
 }
 
 /// A path in a line of text.
-pub(crate) fn path(path: impl AsRef<Path>) -> String {
+pub fn path(path: impl AsRef<Path>) -> String {
     printable(&path.as_ref().to_string_lossy())
 }
 
 /// Bytes in a line of text, such as a key. Those that are not UTF-8 are written as `\xff`.
-pub(crate) fn bytes(bytes: &[u8]) -> String {
+pub fn bytes(bytes: &[u8]) -> String {
     let chunks = bytes.utf8_chunks();
     chunks.map(|it| printable(it.valid()) + &it.invalid().escape_ascii().to_string()).collect()
 }
 
 /// Text of several lines, none of which controls the terminal.
-pub(crate) fn lines(text: &str) -> String {
+pub fn lines(text: &str) -> String {
     let is_layout = ['\n', '\t'];
     let piece = |piece: &str| match piece.strip_suffix(is_layout) {
         Some(line) => printable(line) + &piece[line.len()..],
