@@ -8,9 +8,10 @@ use std::time::Duration;
 use clap::Args;
 use quorate_client::proto::v3electionpb::{CampaignRequest, LeaderResponse};
 use quorate_client::{Client, ClientError};
+use quorate_terminal::Stop;
 
 use crate::error::CliError;
-use crate::hold::{self, HoldArgs, Stop, Token};
+use crate::hold::{self, HoldArgs, Token};
 use crate::print_bytes;
 
 /// How long to wait before asking another node, since the one before may have gone because there is no leader yet.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::{ArgAction, Args};
 use quorate_client::{Client, ClientError, Credentials, Endpoint, Options};
 use quorate_server::config::read_duration;
+pub(crate) use quorate_terminal::positive_seconds;
 use quorate_tls::{Allowed, Authorities, Caller, Dialer, PairFiles, Versions};
 
 use crate::arguments::is_etcdctl;
@@ -422,16 +423,6 @@ fn time(text: &str) -> Result<Duration, String> {
     time.ok_or_else(|| "write a time with its unit, such as 5s or 500ms".into())
 }
 
-/// More than nothing, and less than a day.
-pub(crate) fn positive_seconds(text: &str) -> Result<f64, String> {
-    let seconds: f64 = text.parse().map_err(|_| "write a number of seconds".to_string())?;
-    if seconds > 0.0 && seconds <= 86_400.0 {
-        Ok(seconds)
-    } else {
-        Err("write more than 0 and at most 86400 seconds".into())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -443,13 +434,5 @@ mod tests {
         let expected: Vec<String> =
             (0..5).map(|k| format!("127.0.0.1:{}", 2379 + 10 * k)).collect();
         assert_eq!(ports, expected);
-    }
-
-    #[test]
-    fn a_time_is_more_than_nothing() {
-        assert_eq!(positive_seconds("0.5"), Ok(0.5));
-        for text in ["0", "-1", "NaN", "inf", "soon"] {
-            assert!(positive_seconds(text).is_err(), "{text}");
-        }
     }
 }

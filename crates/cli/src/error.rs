@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use quorate_client::ClientError;
 use quorate_server::restore::RestoreError;
 use quorate_server::{ConfigError, ServerError};
+use quorate_terminal::CommandError;
 use thiserror::Error;
 
 use crate::quoting;
@@ -93,6 +94,17 @@ fn hint(error: &ClientError) -> &'static str {
     }
     "\nIs the cluster running, and are these its client ports? `quorate up` starts one here; \
      --endpoints names another."
+}
+
+impl From<CommandError> for CliError {
+    fn from(error: CommandError) -> Self {
+        match error {
+            CommandError::Misuse(why) => CliError::Misuse(why),
+            CommandError::NotDone(why) => CliError::NotDone(why),
+            CommandError::Runtime(error) => CliError::Runtime(error),
+            CommandError::Output(error) => CliError::Output(error),
+        }
+    }
 }
 
 impl CliError {

@@ -16,9 +16,9 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate_client::{Client, ClientError, Outcome};
+use quorate_terminal::Stop;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
-use tokio::signal::unix::{Signal as Signals, SignalKind, signal};
 use tokio::time::Instant;
 
 use crate::complain;
@@ -72,29 +72,6 @@ impl HoldArgs {
 pub(crate) struct Token {
     pub(crate) key: Vec<u8>,
     pub(crate) revision: i64,
-}
-
-/// The signals by which this process is told to stop.
-pub(crate) struct Stop {
-    interrupt: Signals,
-    terminate: Signals,
-}
-
-impl Stop {
-    pub(crate) fn listen() -> Result<Self, CliError> {
-        let listen = |kind| signal(kind).map_err(CliError::Runtime);
-        let (interrupt, terminate) =
-            (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
-        Ok(Stop { interrupt, terminate })
-    }
-
-    /// Waits for one of them, and returns which.
-    pub(crate) async fn asked(&mut self) -> Signal {
-        tokio::select! {
-            _ = self.interrupt.recv() => Signal::INT,
-            _ = self.terminate.recv() => Signal::TERM,
-        }
-    }
 }
 
 /// A lease, as far as this process knows.

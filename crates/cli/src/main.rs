@@ -52,7 +52,6 @@ mod simulate;
 mod snapshot;
 mod status;
 mod survey;
-mod table;
 mod txn;
 mod up;
 mod upkeep;
@@ -61,13 +60,14 @@ mod watch;
 mod yaml;
 
 use std::ffi::OsString;
-use std::io::{IsTerminal, Write};
+use std::io::IsTerminal;
 use std::pin::Pin;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use quorate_api_etcd::ETCD_VERSION;
 use quorate_quoting as quoting;
+use quorate_terminal::{complain, table};
 
 use crate::error::CliError;
 
@@ -215,9 +215,8 @@ fn parse(args: Vec<OsString>) -> Result<Cli, CliError> {
     Ok(read.unwrap_or_else(|error| bad_value::in_plain_words(error, &command).exit()))
 }
 
-/// A runtime of one thread, for commands that mostly wait.
 fn waiting_runtime() -> Result<tokio::runtime::Runtime, CliError> {
-    tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(CliError::Runtime)
+    Ok(quorate_terminal::waiting_runtime()?)
 }
 
 /// Runs a command that mostly waits. It is behind a box, so that the runtime is not compiled once for each command.
@@ -226,9 +225,8 @@ fn wait_for<T>(command: impl Future<Output = Result<T, CliError>>) -> Result<T, 
     waiting_runtime()?.block_on(command)
 }
 
-/// Writes text to the standard output and flushes it. A reader that went away is an error like any other.
 fn print(text: &str) -> Result<(), CliError> {
-    write(quoting::lines(text).as_bytes())
+    Ok(quorate_terminal::print(text)?)
 }
 
 /// Writes keys and values as they are, unless a terminal would take them for more than text.
@@ -240,13 +238,7 @@ fn print_bytes(bytes: &[u8]) -> Result<(), CliError> {
 }
 
 fn write(bytes: &[u8]) -> Result<(), CliError> {
-    let mut stdout = std::io::stdout().lock();
-    stdout.write_all(bytes).and_then(|()| stdout.flush()).map_err(CliError::Output)
-}
-
-/// Tells the person who asked what is amiss.
-fn complain(what: &str) {
-    eprintln!("quorate: {}", quoting::lines(what));
+    Ok(quorate_terminal::write(bytes)?)
 }
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use quorate_server::Settings;
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use quorate_terminal::Stop;
 use tokio::sync::mpsc;
 
 use crate::error::CliError;
@@ -116,28 +116,6 @@ fn redis_command(client_port: u16) -> String {
     format!("  redis-cli -p {port} set greeting hello\n")
 }
 
-/// What tells the cluster to stop: Ctrl-C, or SIGTERM.
-struct Stop {
-    interrupt: Signal,
-    terminate: Signal,
-}
-
-impl Stop {
-    fn listen() -> Result<Self, CliError> {
-        let listen = |kind| signal(kind).map_err(CliError::Runtime);
-        let (interrupt, terminate) =
-            (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
-        Ok(Stop { interrupt, terminate })
-    }
-
-    async fn asked(&mut self) {
-        tokio::select! {
-            _ = self.interrupt.recv() => {}
-            _ = self.terminate.recv() => {}
-        }
-    }
-}
-
 struct Cluster {
     dir: PathBuf,
     layout: Layout,
@@ -151,13 +129,13 @@ impl Cluster {
         let started = Instant::now();
         tokio::select! {
             ready = self.wait_until_ready() => ready?,
-            () = stop.asked() => return Ok(()),
+            _ = stop.asked() => return Ok(()),
         }
         let (mut roles, mut seen) = Roles::watch(&self.layout)?;
         // The first look fills the table; what follows are changes.
         let first = tokio::select! {
             first = seen.recv() => first,
-            () = stop.asked() => return Ok(()),
+            _ = stop.asked() => return Ok(()),
         };
         if let Some(first) = first {
             roles.update(first);
@@ -177,7 +155,7 @@ impl Cluster {
         let mut look = tokio::time::interval(LOOK_EVERY);
         loop {
             let report = tokio::select! {
-                () = stop.asked() => return Ok(()),
+                _ = stop.asked() => return Ok(()),
                 _ = look.tick() => self.look_after_nodes()?,
                 Some(seen) = seen.recv() => roles.update(seen),
             };

@@ -5,6 +5,7 @@ use std::io::{self, BufRead, BufReader, Read};
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
 
+use quorate_terminal::Stop;
 use tokio::runtime::Runtime;
 
 use super::backlog::Backlog;
@@ -14,7 +15,6 @@ use super::snapshot::{self, Choice, Loader};
 use super::source::{Progress, Replica, offset_at};
 use super::target::Target;
 use crate::error::CliError;
-use crate::hold::Stop;
 use crate::{complain, print, waiting_runtime};
 
 /// How often the lag is measured.

@@ -1,16 +1,18 @@
 //! A table in plain text.
 
-use crate::quoting::printable;
+use quorate_quoting::printable;
 
 /// Whether a column's cells stand at its left or its right edge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Align {
+pub enum Align {
+    /// For text.
     Left,
+    /// For numbers.
     Right,
 }
 
 /// Rows under a header, in columns as wide as their widest cell. Ends with a line break. No cell can pass for a row.
-pub(crate) fn render(header: &[(&str, Align)], rows: &[Vec<String>]) -> String {
+pub fn render(header: &[(&str, Align)], rows: &[Vec<String>]) -> String {
     let titles: Vec<String> = header.iter().map(|(title, _)| title.to_string()).collect();
     let shown = |line: &Vec<String>| line.iter().map(|cell| printable(cell)).collect();
     let lines: Vec<Vec<String>> = std::iter::once(&titles).chain(rows).map(shown).collect();
@@ -34,7 +36,7 @@ pub(crate) fn render(header: &[(&str, Align)], rows: &[Vec<String>]) -> String {
 }
 
 /// A table with borders, as etcdctl draws it: titles in the middle of their columns, cells at the right edge.
-pub(crate) fn with_borders(titles: &[&str], rows: &[Vec<String>]) -> String {
+pub fn with_borders(titles: &[&str], rows: &[Vec<String>]) -> String {
     let rows: Vec<Vec<String>> =
         rows.iter().map(|row| row.iter().map(|cell| printable(cell)).collect()).collect();
     let width = |(column, title): (usize, &&str)| {
@@ -54,7 +56,7 @@ pub(crate) fn with_borders(titles: &[&str], rows: &[Vec<String>]) -> String {
 }
 
 /// A line for each row, as etcdctl prints it without a table.
-pub(crate) fn with_commas(rows: &[Vec<String>]) -> String {
+pub fn with_commas(rows: &[Vec<String>]) -> String {
     rows.iter().map(|row| row.join(", ") + "\n").collect()
 }
 
