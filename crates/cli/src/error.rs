@@ -63,18 +63,6 @@ pub(crate) enum CliError {
     /// A benchmark that could not be measured.
     #[error("bench: {0}")]
     Bench(String),
-    /// The trial found a rule that was broken. What there is to say of it was printed.
-    #[cfg(feature = "lab")]
-    #[error("simulate: {0}")]
-    Simulate(String),
-    /// The explorer found a promise that was broken. What there is to say of it was printed.
-    #[cfg(feature = "lab")]
-    #[error("explore: {0}")]
-    Explore(String),
-    /// A claim of a protocol was broken. What there is to say of it was printed.
-    #[cfg(feature = "lab")]
-    #[error("lab: {0}")]
-    Lab(String),
     /// The system gave no threads or no event queue.
     #[error("cannot start the runtime: {0}")]
     Runtime(std::io::Error),

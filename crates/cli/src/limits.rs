@@ -10,14 +10,13 @@ use quorate_frontend::node_client::LONG_WRITE_TRIES;
 use quorate_kv::request::{KEY_BYTES_MAX, LEASE_TTL_SECONDS_MAX, NAME_BYTES_MAX, TXN_DEPTH_MAX};
 use quorate_kv::store::{Allowance, GUARD_BYTES_MAX, UNGUARDED_KEYS_MAX};
 use quorate_kv::watch::WATCHES_PER_STREAM_MAX;
+use quorate_lab_commands::{grouped, limits};
 use quorate_node::LEASES_ENDED_PER_TICK;
 use quorate_node::members::{AWAITING_MAX, MEMBER_BYTES_MAX};
 use quorate_raft as raft;
 use quorate_runtime::open_files;
 use quorate_server::{Settings, TICK_EVERY};
 
-use crate::lab::{run, serve};
-use crate::simulate::report::grouped;
 use crate::yaml::{DEPTH_MAX, FILE_BYTES_MAX};
 
 /// What is limited, to how much, the flag that changes it, and what happens beyond it.
@@ -104,22 +103,22 @@ fn node() -> Vec<Row> {
 }
 
 fn lab() -> Vec<Row> {
-    let under_way = grouped(quorate_lab::UNDER_WAY_MAX);
-    let traced = grouped(quorate_lab::TRACED_MAX);
+    let under_way = grouped(limits::UNDER_WAY_MAX);
+    let traced = grouped(limits::TRACED_MAX);
     let seconds = |time: std::time::Duration| format!("{} s", time.as_secs());
     rows! {
-        "a run of `lab run`", format!("{} s", run::SECONDS_MAX), "`--seconds`", "it is given up";
+        "a run of `lab run`", format!("{} s", limits::SECONDS_MAX), "`--seconds`", "it is given up";
         "messages under way in a run", under_way, "", "it is given up";
         "steps and messages of a run that is traced or drawn", traced, "", "it is given up";
-        "an answer of `lab serve`", seconds(serve::PATIENCE), "",
+        "an answer of `lab serve`", seconds(limits::PATIENCE), "",
             "a run is given up; of seeds and states, those seen until then are the answer";
-        "a plot of `lab serve`", seconds(serve::PLOT_PATIENCE), "", "it is given up";
+        "a plot of `lab serve`", seconds(limits::PLOT_PATIENCE), "", "it is given up";
         "nodes, requests of a run of `lab serve`",
-            format!("{}, {}", grouped(serve::NODES_MAX), grouped(serve::REQUESTS_MAX.into())), "",
+            format!("{}, {}", grouped(limits::NODES_MAX), grouped(limits::REQUESTS_MAX.into())), "",
             "it is refused; `lab run` takes more";
         "seeds, states of a search of `lab serve`",
-            format!("{}, {}", grouped(serve::SEEDS_MAX), grouped(serve::STATES_MAX)), "", "what was seen is the answer";
-        "letters typed or deleted on the page “Two people type”", number(quorate_lab::typing::EDITS_MAX), "",
+            format!("{}, {}", grouped(limits::SEEDS_MAX), grouped(limits::STATES_MAX)), "", "what was seen is the answer";
+        "letters typed or deleted on the page “Two people type”", number(limits::EDITS_MAX), "",
             "the edit is not made";
     }
 }

@@ -20,21 +20,15 @@ mod check;
 mod completion;
 mod config_file;
 mod diagnosis;
-#[cfg(feature = "lab")]
-mod drawing;
 mod elect;
 mod endpoint;
 mod endpoints;
 mod error;
-#[cfg(feature = "lab")]
-mod explore;
 mod fields;
 mod go_string;
 mod hold;
 mod input_line;
 mod kv_commands;
-#[cfg(feature = "lab")]
-mod lab;
 mod lease;
 #[cfg(all(test, feature = "lab"))]
 mod limits;
@@ -47,8 +41,6 @@ mod redis;
 mod role;
 mod serve;
 mod shards;
-#[cfg(feature = "lab")]
-mod simulate;
 mod snapshot;
 mod status;
 mod survey;
@@ -66,6 +58,8 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use quorate_api_etcd::ETCD_VERSION;
+#[cfg(feature = "lab")]
+use quorate_lab_commands as lab_commands;
 use quorate_quoting as quoting;
 use quorate_terminal::{complain, table};
 
@@ -122,11 +116,11 @@ enum Command {
     Role(Box<role::RoleArgs>),
     Bench(bench::BenchArgs),
     #[cfg(feature = "lab")]
-    Simulate(simulate::SimulateArgs),
+    Simulate(lab_commands::SimulateArgs),
     #[cfg(feature = "lab")]
-    Explore(explore::ExploreArgs),
+    Explore(lab_commands::ExploreArgs),
     #[cfg(feature = "lab")]
-    Lab(lab::LabArgs),
+    Lab(lab_commands::LabArgs),
     Completion(completion::CompletionArgs),
     /// Print the versions of this program and of etcd's API
     Version,
@@ -177,11 +171,11 @@ fn carry_out(cli: Cli) -> Result<ExitCode, CliError> {
         Command::Role(args) => role::run(*args),
         Command::Bench(args) => bench::run(args),
         #[cfg(feature = "lab")]
-        Command::Simulate(args) => simulate::run(args),
+        Command::Simulate(args) => Ok(lab_commands::simulate(args)?),
         #[cfg(feature = "lab")]
-        Command::Explore(args) => explore::run(args),
+        Command::Explore(args) => Ok(lab_commands::explore(args)?),
         #[cfg(feature = "lab")]
-        Command::Lab(args) => lab::run(args),
+        Command::Lab(args) => Ok(lab_commands::lab(args)?),
         Command::Completion(args) => completion::run(&args, Cli::command()),
         Command::Version => print(&versions()),
     };

@@ -35,7 +35,7 @@
 //! `cargo test -p quorate-style` refuses six lines that stand in three rows. Move what you would copy into a shared module.
 //!
 //! A new family has a variant in [`Family`], a line in [`catalogue::FAMILIES`], and a chapter of its name, which `CHAPTERS` in
-//! `crates/cli/src/lab/serve/book.rs` lists.
+//! `crates/lab/commands/src/lab/serve/book.rs` lists.
 //!
 //! What must never live here: a protocol, a socket, a claim without something that breaks it.
 //!

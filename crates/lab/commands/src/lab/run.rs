@@ -7,13 +7,11 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use quorate_lab::{Broken, Expected, Ran, Row, Setup};
 use quorate_sim::Counters;
+use quorate_terminal::{CommandError, positive_seconds, print};
 use quorate_trace::{sentence, text};
 use serde_json::json;
 
 use crate::drawing::Drawing;
-use crate::endpoints::positive_seconds;
-use crate::error::CliError;
-use crate::print;
 use crate::simulate::{say, seed_range};
 
 /// Run a protocol in simulation, and judge its claims
@@ -67,13 +65,13 @@ pub(crate) struct RunArgs {
 }
 
 /// The default of `--seconds`: how long a run may take.
-pub(crate) const SECONDS_MAX: f64 = 600.0;
+pub const SECONDS_MAX: f64 = 600.0;
 
 /// Progress is printed after so many seeds.
 const SAY_EVERY: u64 = 64;
 
 /// `quorate lab run`
-pub(crate) fn run(args: &RunArgs) -> Result<(), CliError> {
+pub(crate) fn run(args: &RunArgs) -> Result<(), CommandError> {
     let row = super::row(&args.protocol)?;
     let setup = match &args.scenario {
         None => row.setup(),
@@ -123,7 +121,7 @@ pub(crate) fn run(args: &RunArgs) -> Result<(), CliError> {
     }
     match ran.result {
         Err(broken) if !must_break(row, args, &broken) => {
-            Err(CliError::Lab(format!("{} was broken", broken.claim)))
+            Err(crate::violation("lab", format!("{} was broken", broken.claim)))
         }
         _ => Ok(()),
     }
@@ -143,7 +141,7 @@ fn first_broken(
     setup: &Setup,
     seeds: Range<u64>,
     seconds: f64,
-) -> Result<Option<u64>, CliError> {
+) -> Result<Option<u64>, CommandError> {
     for seed in seeds.clone() {
         let began = Instant::now();
         let go_on = |_: &Counters| began.elapsed().as_secs_f64() < seconds;

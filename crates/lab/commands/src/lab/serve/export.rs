@@ -6,15 +6,14 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use quorate_lab::{Row, Scenario, TO_THE_END, catalogue};
+use quorate_terminal::{CommandError, print};
 use quorate_trace::Diagram;
 use serde_json::json;
 
 use super::book::{self, Links};
 use super::files;
 use super::recording::Recording;
-use crate::error::CliError;
 use crate::lab::{list, refused, run as runs};
-use crate::print;
 
 /// Write the book and all scenarios, with their recorded runs, as a site of plain files
 #[derive(Debug, Args)]
@@ -31,7 +30,7 @@ pub(crate) struct ExportArgs {
 const MARK: &str = "catalogue.json";
 
 /// `quorate lab export`
-pub(crate) fn run(args: &ExportArgs) -> Result<(), CliError> {
+pub(crate) fn run(args: &ExportArgs) -> Result<(), CommandError> {
     let site = Site { root: &args.directory };
     site.refuse_to_overwrite()?;
     site.write_page()?;
@@ -54,14 +53,14 @@ struct Site<'a> {
 }
 
 impl Site<'_> {
-    fn refuse_to_overwrite(&self) -> Result<(), CliError> {
+    fn refuse_to_overwrite(&self) -> Result<(), CommandError> {
         let is_free = match fs::read_dir(self.root) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => true,
             Err(error) => return Err(failed("read", self.root, &error)),
             Ok(mut entries) => entries.next().is_none() || self.root.join(MARK).exists(),
         };
         let why = || {
-            CliError::Misuse(format!(
+            CommandError::Misuse(format!(
                 "{} has other files; name a new directory, or one that an earlier export has made",
                 self.root.display()
             ))
@@ -69,14 +68,14 @@ impl Site<'_> {
         is_free.then_some(()).ok_or_else(why)
     }
 
-    fn write(&self, name: &str, text: &str) -> Result<(), CliError> {
+    fn write(&self, name: &str, text: &str) -> Result<(), CommandError> {
         let path = self.root.join(name);
         let folder = path.parent().unwrap_or(self.root);
         fs::create_dir_all(folder).map_err(|error| failed("make", folder, &error))?;
         fs::write(&path, text).map_err(|error| failed("write", &path, &error))
     }
 
-    fn write_page(&self) -> Result<(), CliError> {
+    fn write_page(&self) -> Result<(), CommandError> {
         // Styles and scripts have no such tag, and stay as they are.
         let marked = |text: &str| text.replacen("<html", "<html data-site=\"recorded\"", 1);
         let page = marked(files::PAGE);
@@ -87,7 +86,7 @@ impl Site<'_> {
         files::all().try_for_each(|(name, _, text)| self.write(name, &marked(text)))
     }
 
-    fn write_book(&self) -> Result<(), CliError> {
+    fn write_book(&self) -> Result<(), CommandError> {
         let (chapters, figures) = book::contents();
         for name in chapters {
             let page = book::chapter(name, Links::IN_A_FILE).expect("it is one of the chapters");
@@ -104,7 +103,7 @@ impl Site<'_> {
     }
 
     /// Writes a run twice: as the page plays it, and as a diagram.
-    fn write_run(&self, row: &dyn Row, scenario: &Scenario) -> Result<(), CliError> {
+    fn write_run(&self, row: &dyn Row, scenario: &Scenario) -> Result<(), CommandError> {
         let name = format!("runs/{}/{}", row.about().name, scenario.name);
         let setup = row.calm_setup_with(scenario.setup).map_err(refused)?;
         let recorded = Recording::of(row, &setup, TO_THE_END).map_err(refused)?;
@@ -116,6 +115,6 @@ impl Site<'_> {
     }
 }
 
-fn failed(what: &str, path: &Path, error: &std::io::Error) -> CliError {
-    CliError::NotDone(format!("cannot {what} {}: {error}", path.display()))
+fn failed(what: &str, path: &Path, error: &std::io::Error) -> CommandError {
+    CommandError::NotDone(format!("cannot {what} {}: {error}", path.display()))
 }

@@ -14,8 +14,7 @@ pub(crate) mod serve;
 
 use clap::{Args, Subcommand};
 use quorate_lab::{Curve, Refusal, Row, catalogue};
-
-use crate::error::CliError;
+use quorate_terminal::CommandError;
 
 /// See protocols run, break and being checked: in a terminal, or on a page
 #[derive(Debug, Args)]
@@ -25,7 +24,7 @@ quorate lab run paxos --scenario duelling_proposers --html duel.html\n  quorate 
 quorate lab mutants paxos\n  quorate lab hunt paxos zab --minutes 10\n  quorate lab plot gossip rounds\n  \
 quorate lab serve\n  quorate lab export site\n  quorate lab maelstrom --protocol raft --workload lin-kv --partitions --kill"
 )]
-pub(crate) struct LabArgs {
+pub struct LabArgs {
     #[command(subcommand)]
     command: LabCommand,
 }
@@ -45,7 +44,7 @@ enum LabCommand {
 }
 
 /// `quorate lab`
-pub(crate) fn run(args: LabArgs) -> Result<(), CliError> {
+pub fn lab(args: LabArgs) -> Result<(), CommandError> {
     match args.command {
         LabCommand::List(args) => list::run(&args),
         LabCommand::Run(args) => run::run(&args),
@@ -61,7 +60,7 @@ pub(crate) fn run(args: LabArgs) -> Result<(), CliError> {
 }
 
 /// The row of that name.
-fn row(name: &str) -> Result<&'static dyn Row, CliError> {
+fn row(name: &str) -> Result<&'static dyn Row, CommandError> {
     catalogue::row(name).map_err(refused)
 }
 
@@ -71,10 +70,12 @@ fn curve(row: &dyn Row, name: &str) -> Result<&'static Curve, Refusal> {
     known.ok_or_else(|| Refusal::Bound(format!("{} has no curve {name}", row.about().name)))
 }
 
-fn refused(refusal: Refusal) -> CliError {
+fn refused(refusal: Refusal) -> CommandError {
     match refusal {
-        Refusal::TooLong { .. } | Refusal::TooLarge(_) => CliError::NotDone(refusal.to_string()),
-        _ => CliError::Misuse(refusal.to_string()),
+        Refusal::TooLong { .. } | Refusal::TooLarge(_) => {
+            CommandError::NotDone(refusal.to_string())
+        }
+        _ => CommandError::Misuse(refusal.to_string()),
     }
 }
 

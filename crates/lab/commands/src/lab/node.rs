@@ -8,9 +8,8 @@ use std::path::PathBuf;
 use clap::Args;
 use quorate_maelstrom::Workload;
 use quorate_maelstrom_nodes::{NodeProgram, node_kind, program};
-
-use crate::error::CliError;
-use crate::quoting::printable;
+use quorate_quoting::printable;
+use quorate_terminal::CommandError;
 
 /// Be one node of a cluster that plays a protocol of the catalogue, for a harness that speaks Maelstrom's protocol
 #[derive(Debug, Args)]
@@ -40,18 +39,18 @@ pub(crate) struct NodeArgs {
 }
 
 /// `quorate lab node`
-pub(crate) fn run(args: &NodeArgs) -> Result<(), CliError> {
+pub(crate) fn run(args: &NodeArgs) -> Result<(), CommandError> {
     let node = serving(&args.protocol, args.workload)?;
     // The chances of a real node: nobody plays them again.
     let seed = RandomState::new().build_hasher().finish();
     let (input, mut output) = (BufReader::new(io::stdin()), io::stdout().lock());
     let complain = |what: &str| eprintln!("{}", printable(what));
     program::play(&node, seed, args.data_dir.as_deref(), input, &mut output, complain)
-        .map_err(|error| CliError::NotDone(error.to_string()))
+        .map_err(|error| CommandError::NotDone(error.to_string()))
 }
 
 /// The protocol of that name under that workload.
-pub(super) fn serving(name: &str, workload: Workload) -> Result<NodeProgram, CliError> {
+pub(super) fn serving(name: &str, workload: Workload) -> Result<NodeProgram, CommandError> {
     let node = node_kind(name).and_then(|kind| kind.serving(workload));
-    node.map_err(|error| CliError::Misuse(error.to_string()))
+    node.map_err(|error| CommandError::Misuse(error.to_string()))
 }

@@ -4,10 +4,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use quorate_quoting as quoting;
+use quorate_terminal::CommandError;
 use quorate_trace::{Diagram, StepLog, Window};
-
-use crate::error::CliError;
-use crate::quoting;
 
 /// Where to draw what.
 #[derive(Debug, Args)]
@@ -63,7 +62,7 @@ impl Drawing {
         title: &str,
         caption: &str,
         command: &str,
-    ) -> Result<String, CliError> {
+    ) -> Result<String, CommandError> {
         let diagram = |steps| {
             let window = self.window.clone().unwrap_or(Window::Steps(steps));
             Diagram::new(log, title).caption(caption).command(command).window(window)
@@ -79,9 +78,9 @@ impl Drawing {
     }
 }
 
-fn write(path: &Path, content: &str) -> Result<String, CliError> {
+fn write(path: &Path, content: &str) -> Result<String, CommandError> {
     std::fs::write(path, content).map_err(|error| {
-        CliError::NotDone(format!(
+        CommandError::NotDone(format!(
             "cannot write {}: {error}; name a file in a directory that is there and may be written",
             quoting::path(path)
         ))

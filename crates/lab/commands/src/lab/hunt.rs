@@ -9,10 +9,9 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use quorate_lab::{Broken, Refusal, Row, Setup, Shrunk, catalogue};
 use quorate_sim::Counters;
+use quorate_terminal::{CommandError, print};
 use serde_json::json;
 
-use crate::error::CliError;
-use crate::print;
 use crate::simulate::{drawn_seed, say, stop_at_interrupt};
 
 /// Look for runs that break a claim, under everything that the protocol's model allows
@@ -87,14 +86,16 @@ struct Hunt<'a> {
 }
 
 /// `quorate lab hunt`
-pub(crate) fn run(args: &HuntArgs) -> Result<(), CliError> {
+pub(crate) fn run(args: &HuntArgs) -> Result<(), CommandError> {
     let rows: Vec<&'static dyn Row> = match &args.protocols[..] {
         [] => catalogue::rows().collect(),
         names => names.iter().map(|name| super::row(name)).collect::<Result<_, _>>()?,
     };
     if let Some(mutant) = &args.mutant {
         let [row] = rows[..] else {
-            return Err(CliError::Misuse("--mutant needs one protocol, which has that bug".into()));
+            return Err(CommandError::Misuse(
+                "--mutant needs one protocol, which has that bug".into(),
+            ));
         };
         row.setup_with(&format!("mutant={mutant}")).map_err(super::refused)?;
     }
@@ -114,7 +115,7 @@ pub(crate) fn run(args: &HuntArgs) -> Result<(), CliError> {
         known: Mutex::default(),
     };
     let threads = args.threads.map_or_else(super::threads, usize::from);
-    let results: Vec<Result<Vec<Found>, CliError>> = std::thread::scope(|scope| {
+    let results: Vec<Result<Vec<Found>, CommandError>> = std::thread::scope(|scope| {
         let hunters: Vec<_> = (0..threads).map(|_| scope.spawn(|| hunt.go())).collect();
         hunters
             .into_iter()
@@ -128,13 +129,13 @@ pub(crate) fn run(args: &HuntArgs) -> Result<(), CliError> {
     print(&hunt.told(&found))?;
     match found.len() {
         0 => Ok(()),
-        count => Err(CliError::Lab(format!("{count} claims were broken"))),
+        count => Err(crate::violation("lab", format!("{count} claims were broken"))),
     }
 }
 
 impl Hunt<'_> {
     /// Runs one after the other until time is up, and returns what was found.
-    fn go(&self) -> Result<Vec<Found>, CliError> {
+    fn go(&self) -> Result<Vec<Found>, CommandError> {
         let mut found = Vec::new();
         let limit = Duration::from_secs_f64(self.args.minutes * 60.0);
         while self.began.elapsed() < limit && !self.is_stopped.load(Ordering::Relaxed) {
@@ -150,7 +151,7 @@ impl Hunt<'_> {
         Ok(found)
     }
 
-    fn try_seed(&self, row: &'static dyn Row, seed: u64) -> Result<Option<Found>, CliError> {
+    fn try_seed(&self, row: &'static dyn Row, seed: u64) -> Result<Option<Found>, CommandError> {
         let name = row.about().name;
         let drawn = Setup { mutant: self.args.mutant.clone(), ..row.drawn_setup(seed) };
         let broken = match self.broken(row, &drawn) {

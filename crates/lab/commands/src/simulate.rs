@@ -18,14 +18,12 @@ use clap::Args;
 use quorate_sim::{
     Campaign, Failure, Plan, Replay, Report, Shrunk, Until, run_seeds, seeds, shrink,
 };
+use quorate_terminal::{CommandError, positive_seconds, print, waiting_runtime};
 use quorate_trace::{StepLog, text};
 use quorate_trial::{Suspect, bounds, judge, plan, run as run_plan, run_traced};
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::drawing::Drawing;
-use crate::endpoints::positive_seconds;
-use crate::error::CliError;
-use crate::{print, waiting_runtime};
 
 /// How a failure is seen again.
 const REPLAY_COMMAND: &str = "quorate simulate --replay {replay}";
@@ -50,7 +48,7 @@ quorate simulate --seeds 5000.. --seconds 60\n  \
 quorate simulate --replay 17:keep=0,5:operations=3 --trace\n  \
 quorate simulate --seed 17 --html run.html"
 )]
-pub(crate) struct SimulateArgs {
+pub struct SimulateArgs {
     /// Run these seeds, the last not included [default: 0..1000; with --seconds, from a random one]
     #[arg(long, value_name = "FROM..[TO]", value_parser = seed_range)]
     seeds: Option<Range<u64>>,
@@ -112,7 +110,7 @@ pub(crate) struct Trials {
 }
 
 /// `quorate simulate`
-pub(crate) fn run(args: SimulateArgs) -> Result<(), CliError> {
+pub fn run(args: SimulateArgs) -> Result<(), CommandError> {
     if let Some(replay) = &args.replay {
         return run_again(replay, &args);
     }
@@ -122,15 +120,15 @@ pub(crate) fn run(args: SimulateArgs) -> Result<(), CliError> {
     print(&if args.json { report::as_json(&trials) } else { report::as_text(&trials) + &drawn })?;
     match trials.campaign.failures.first() {
         None => Ok(()),
-        Some(failure) => Err(CliError::Simulate(format!(
-            "seed {} broke the {} rule",
-            failure.replay.seed, failure.rule
-        ))),
+        Some(failure) => Err(crate::violation(
+            "simulate",
+            format!("seed {} broke the {} rule", failure.replay.seed, failure.rule),
+        )),
     }
 }
 
 /// Runs one plan, and says how it went.
-fn run_again(replay: &Replay, args: &SimulateArgs) -> Result<(), CliError> {
+fn run_again(replay: &Replay, args: &SimulateArgs) -> Result<(), CommandError> {
     let plan = Plan::of(replay, &bounds(replay.seed, REPLAY_COMMAND));
     let outcome = seeds::quietly(|| {
         if args.trace || args.drawing.is_wanted() {
@@ -151,14 +149,13 @@ fn run_again(replay: &Replay, args: &SimulateArgs) -> Result<(), CliError> {
     } else {
         report::run_as_text(&plan, &outcome.result) + &drawn
     })?;
-    outcome
-        .result
-        .map(|_| ())
-        .map_err(|failure| CliError::Simulate(format!("the run broke the {} rule", failure.rule)))
+    outcome.result.map(|_| ()).map_err(|failure| {
+        crate::violation("simulate", format!("the run broke the {} rule", failure.rule))
+    })
 }
 
 /// Draws the run that a campaign failed with, after it was made small. Returns what there is to say of it.
-fn draw_failure(trials: &Trials, drawing: &Drawing) -> Result<String, CliError> {
+fn draw_failure(trials: &Trials, drawing: &Drawing) -> Result<String, CommandError> {
     let Some(shrunk) = trials.shrunk.as_ref().filter(|_| drawing.is_wanted()) else {
         return Ok(String::new());
     };
@@ -177,7 +174,7 @@ fn draw(
     log: &StepLog,
     plan: &Plan,
     result: &Result<Report, Failure>,
-) -> Result<String, CliError> {
+) -> Result<String, CommandError> {
     let seed = plan.replay.seed;
     let title = match result {
         Ok(_) => format!("Seed {seed}: every rule held"),
@@ -266,7 +263,7 @@ fn processor_time() -> Duration {
 }
 
 /// Has the first interrupt end the campaign with its summary, and the second end the process.
-pub(crate) fn stop_at_interrupt() -> Result<&'static AtomicBool, CliError> {
+pub(crate) fn stop_at_interrupt() -> Result<&'static AtomicBool, CommandError> {
     static IS_STOPPED: AtomicBool = AtomicBool::new(false);
     /// What a shell expects of a process that an interrupt has ended.
     const INTERRUPTED: i32 = 130;

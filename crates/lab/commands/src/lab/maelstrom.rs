@@ -15,10 +15,8 @@ use quorate_maelstrom::{
 };
 use quorate_maelstrom_nodes::{Disk, InMemory};
 use quorate_sim::Ppm;
+use quorate_terminal::{CommandError, positive_seconds, print};
 
-use crate::endpoints::positive_seconds;
-use crate::error::CliError;
-use crate::print;
 use crate::simulate::say;
 
 /// Run your own node program, in any language, or a protocol of the catalogue, under a network with faults, and judge it
@@ -119,9 +117,9 @@ pub(crate) struct MaelstromArgs {
 }
 
 impl MaelstromArgs {
-    fn options(&self) -> Result<Options, CliError> {
+    fn options(&self) -> Result<Options, CommandError> {
         if self.consistency.is_some() && self.workload.default_consistency().is_none() {
-            return Err(CliError::Misuse(format!(
+            return Err(CommandError::Misuse(format!(
                 "--consistency is for transactions, and {} has none; use it with txn-list-append or txn-rw-register",
                 self.workload
             )));
@@ -148,7 +146,7 @@ impl MaelstromArgs {
 }
 
 /// `quorate lab maelstrom`
-pub(crate) fn run(args: MaelstromArgs) -> Result<(), CliError> {
+pub(crate) fn run(args: MaelstromArgs) -> Result<(), CommandError> {
     let options = args.options()?;
     let report = match (&args.protocol, &args.bin) {
         (Some(name), _) => {
@@ -158,13 +156,13 @@ pub(crate) fn run(args: MaelstromArgs) -> Result<(), CliError> {
         }
         (None, Some(program)) => run_program(&args, &options, program)?,
         (None, None) => {
-            return Err(CliError::Misuse("--bin or --protocol says what to run".into()));
+            return Err(CommandError::Misuse("--bin or --protocol says what to run".into()));
         }
     };
     print(&if args.json { format!("{:#}\n", report.to_json()) } else { report.to_string() })?;
     match report.held() {
         true => Ok(()),
-        false => Err(CliError::NotDone(report.summary())),
+        false => Err(CommandError::NotDone(report.summary())),
     }
 }
 
@@ -172,15 +170,15 @@ fn run_program(
     args: &MaelstromArgs,
     options: &Options,
     program: &Path,
-) -> Result<Report, CliError> {
+) -> Result<Report, CommandError> {
     let program = Program {
         path: here_if_here(program),
         arguments: args.arguments.clone(),
         logs: args.logs.clone(),
     };
     let mut nodes = Processes::start(&program, options.nodes).map_err(|error| match error {
-        StartError::Program { .. } => CliError::Misuse(error.to_string()),
-        StartError::Logs { .. } | StartError::Thread(_) => CliError::NotDone(error.to_string()),
+        StartError::Program { .. } => CommandError::Misuse(error.to_string()),
+        StartError::Logs { .. } | StartError::Thread(_) => CommandError::NotDone(error.to_string()),
     })?;
     let (workload, count, seconds) = (options.workload, options.nodes, args.seconds);
     say(&format!("{workload} on {count} nodes, for {seconds} s and a while"));

@@ -14,11 +14,9 @@ use clap::{Args, ValueEnum, value_parser};
 use quorate_core::{LabMutants, Protocol};
 use quorate_explore::raft::{MUTANTS, RaftBounds, RaftModel, mutant};
 use quorate_explore::{Explored, Options, Progress, Report, Stop, Syncs, Verdict};
+use quorate_terminal::{CommandError, positive_seconds, print};
 use serde_json::json;
 
-use crate::endpoints::positive_seconds;
-use crate::error::CliError;
-use crate::print;
 use crate::simulate::report::{counted, grouped};
 use crate::simulate::{say, stop_at_interrupt};
 
@@ -41,7 +39,7 @@ Exit codes: 0 every promise held in what was explored, 1 one was broken, 2 misus
 Examples:\n  quorate explore raft\n  quorate explore raft --led --proposals 1 --crashes 1\n  \
 quorate explore raft --terms 3 --elections 3 --crashes 1 --seconds 600"
 )]
-pub(crate) struct ExploreArgs {
+pub struct ExploreArgs {
     /// What to explore
     subject: Subject,
 
@@ -142,16 +140,19 @@ impl ExploreArgs {
         }
     }
 
-    fn mutants(&self) -> Result<LabMutants, CliError> {
+    fn mutants(&self) -> Result<LabMutants, CommandError> {
         let Some(name) = &self.mutant else { return Ok(LabMutants::NONE) };
         mutant(name).ok_or_else(|| {
-            CliError::Misuse(format!("there is no mutant {name}; there are {}", MUTANTS.join(", ")))
+            CommandError::Misuse(format!(
+                "there is no mutant {name}; there are {}",
+                MUTANTS.join(", ")
+            ))
         })
     }
 }
 
 /// `quorate explore`
-pub(crate) fn run(args: ExploreArgs) -> Result<(), CliError> {
+pub fn run(args: ExploreArgs) -> Result<(), CommandError> {
     let Subject::Raft = args.subject;
     let model = RaftModel::new(args.bounds(), args.mutants()?);
     let threads = args
@@ -179,7 +180,7 @@ pub(crate) fn run(args: ExploreArgs) -> Result<(), CliError> {
     print(&if args.json { as_json(&args, &report, took) } else { as_text(&report, took) })?;
     match report.counterexample() {
         None => Ok(()),
-        Some(counterexample) => Err(CliError::Explore(counterexample.broken.clone())),
+        Some(counterexample) => Err(crate::violation("explore", counterexample.broken.clone())),
     }
 }
 

@@ -5,10 +5,10 @@ use std::ops::Range;
 use std::time::Duration;
 
 use quorate_sim::{Campaign, Counters, Failure, Plan, Report};
+use quorate_terminal::table::{self, Align};
 use serde_json::{Map, Value, json};
 
 use super::Trials;
-use crate::table::{self, Align};
 
 /// The counters, in words. Those of the first kind show that there was something to judge, those of the second that it
 /// was hard.
@@ -284,7 +284,7 @@ pub(crate) fn counted(count: u64, what: &str) -> String {
 }
 
 /// A number with its thousands apart.
-pub(crate) fn grouped(number: u64) -> String {
+pub fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::new();
     for (place, digit) in digits.chars().enumerate() {

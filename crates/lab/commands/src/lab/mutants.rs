@@ -2,12 +2,11 @@
 
 use clap::Args;
 use quorate_lab::{Limits, Mutant, Row, TO_THE_END, catalogue};
+use quorate_terminal::table::{self, Align};
+use quorate_terminal::{CommandError, print};
 use serde_json::json;
 
-use crate::error::CliError;
-use crate::print;
 use crate::simulate::say;
-use crate::table::{self, Align};
 
 /// Look for every deliberate bug, and tell how it was caught
 #[derive(Debug, Args)]
@@ -42,7 +41,7 @@ struct Hunt {
 }
 
 /// `quorate lab mutants`
-pub(crate) fn run(args: &MutantsArgs) -> Result<(), CliError> {
+pub(crate) fn run(args: &MutantsArgs) -> Result<(), CommandError> {
     let rows = match &args.protocol {
         Some(name) => vec![super::row(name)?],
         None => catalogue::rows().collect(),
@@ -58,7 +57,10 @@ pub(crate) fn run(args: &MutantsArgs) -> Result<(), CliError> {
     let missed = hunts.iter().filter(|hunt| hunt.seed.is_none() && hunt.steps.is_none()).count();
     print(&if args.json { as_json(&hunts) } else { as_text(&hunts) })?;
     if missed > 0 {
-        return Err(CliError::Lab(format!("{missed} of {} mutants were not caught", hunts.len())));
+        return Err(crate::violation(
+            "lab",
+            format!("{missed} of {} mutants were not caught", hunts.len()),
+        ));
     }
     Ok(())
 }
@@ -67,7 +69,7 @@ fn hunt(
     row: &'static dyn Row,
     mutant: &'static Mutant,
     args: &MutantsArgs,
-) -> Result<Hunt, CliError> {
+) -> Result<Hunt, CommandError> {
     let words = format!("{}&mutant={}", mutant.setup, mutant.name);
     let setup = row.setup_with(&words).map_err(super::refused)?;
     let found = row.first_broken(&setup, 0..args.seeds, Some(mutant.breaks), TO_THE_END);

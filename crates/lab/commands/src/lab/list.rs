@@ -3,11 +3,9 @@
 use clap::Args;
 use quorate_lab::tours::{self, CHALLENGES};
 use quorate_lab::{Parameter, Row, Scenario, Setup, catalogue, settings};
+use quorate_terminal::table::{self, Align};
+use quorate_terminal::{CommandError, print};
 use serde_json::json;
-
-use crate::error::CliError;
-use crate::print;
-use crate::table::{self, Align};
 
 /// List the protocols, each with what its tests found when they last ran
 #[derive(Debug, Args)]
@@ -21,7 +19,7 @@ pub(crate) struct ListArgs {
 }
 
 /// `quorate lab list`
-pub(crate) fn run(args: &ListArgs) -> Result<(), CliError> {
+pub(crate) fn run(args: &ListArgs) -> Result<(), CommandError> {
     let rows = match &args.protocol {
         Some(name) => vec![super::row(name)?],
         None => catalogue::rows().collect(),

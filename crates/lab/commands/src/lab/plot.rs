@@ -6,10 +6,8 @@ use std::path::PathBuf;
 use clap::Args;
 use quorate_lab::plot::{points, svg};
 use quorate_lab::{Curve, Points, TO_THE_END};
-
-use crate::error::CliError;
-use crate::print;
-use crate::quoting;
+use quorate_quoting as quoting;
+use quorate_terminal::{CommandError, print};
 
 /// Measure how one number depends on another, over many runs, and draw it
 #[derive(Debug, Args)]
@@ -28,13 +26,13 @@ pub(crate) struct PlotArgs {
 }
 
 /// `quorate lab plot`
-pub(crate) fn run(args: &PlotArgs) -> Result<(), CliError> {
+pub(crate) fn run(args: &PlotArgs) -> Result<(), CommandError> {
     let row = super::row(&args.protocol)?;
     let curve = super::curve(row, &args.curve).map_err(super::refused)?;
     let lines = points(row, curve, super::threads(), TO_THE_END).map_err(super::refused)?;
     if let Some(file) = &args.svg {
         let refused = |error| {
-            CliError::NotDone(format!(
+            CommandError::NotDone(format!(
                 "cannot write {}: {error}; is its directory there?",
                 quoting::path(file)
             ))

@@ -5,12 +5,10 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, value_parser};
 use quorate_lab::{Found, Limits, Row};
+use quorate_terminal::{CommandError, positive_seconds, print};
 use serde_json::json;
 
 use crate::drawing::Drawing;
-use crate::endpoints::positive_seconds;
-use crate::error::CliError;
-use crate::print;
 use crate::simulate::report::grouped;
 use crate::simulate::{say, stop_at_interrupt};
 
@@ -57,7 +55,7 @@ pub(crate) struct ExploreArgs {
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
 /// `quorate lab explore`
-pub(crate) fn run(args: &ExploreArgs) -> Result<(), CliError> {
+pub(crate) fn run(args: &ExploreArgs) -> Result<(), CommandError> {
     let row = super::row(&args.protocol)?;
     let threads = args.threads.map_or_else(super::threads, usize::from);
     let limits = Limits { threads, states_max: Some(args.states) };
@@ -67,7 +65,7 @@ pub(crate) fn run(args: &ExploreArgs) -> Result<(), CliError> {
     let scopes = args.scope.map_or_else(|| 1..row.scopes().len() + 1, |scope| scope..scope + 1);
     if scopes.is_empty() {
         let why = format!("{} has no states to explore; its header says why", row.about().name);
-        return Err(CliError::NotDone(why));
+        return Err(CommandError::NotDone(why));
     }
     let mut all = Vec::new();
     let mut broken = None;
@@ -102,7 +100,7 @@ pub(crate) fn run(args: &ExploreArgs) -> Result<(), CliError> {
     if args.json {
         print(&format!("{:#}\n", json!(all)))?;
     }
-    broken.map_or(Ok(()), |claim| Err(CliError::Lab(format!("{claim} was broken"))))
+    broken.map_or(Ok(()), |claim| Err(crate::violation("lab", format!("{claim} was broken"))))
 }
 
 pub(super) fn command(row: &dyn Row, scope: usize, mutant: Option<&str>) -> String {

@@ -7,32 +7,32 @@ use quorate_lab::{Family, Row, catalogue};
 
 /// A chapter: its file without the ending, which is the name of a family if it has one, and its text.
 const CHAPTERS: [(&str, &str); 16] = [
-    ("clock", include_str!("../../../../../book/src/clock.md")),
-    ("broadcast", include_str!("../../../../../book/src/broadcast.md")),
-    ("coordination", include_str!("../../../../../book/src/coordination.md")),
-    ("detector", include_str!("../../../../../book/src/detector.md")),
-    ("consensus", include_str!("../../../../../book/src/consensus.md")),
-    ("bft", include_str!("../../../../../book/src/bft.md")),
-    ("replication", include_str!("../../../../../book/src/replication.md")),
-    ("transaction", include_str!("../../../../../book/src/transaction.md")),
-    ("crdt", include_str!("../../../../../book/src/crdt.md")),
-    ("placement", include_str!("../../../../../book/src/placement.md")),
-    ("snapshot", include_str!("../../../../../book/src/snapshot.md")),
-    ("system", include_str!("../../../../../book/src/system.md")),
-    ("database", include_str!("../../../../../book/src/database.md")),
-    ("compare-consensus", include_str!("../../../../../book/src/compare-consensus.md")),
-    ("compare-transactions", include_str!("../../../../../book/src/compare-transactions.md")),
-    ("compare-consistency", include_str!("../../../../../book/src/compare-consistency.md")),
+    ("clock", include_str!("../../../../../../book/src/clock.md")),
+    ("broadcast", include_str!("../../../../../../book/src/broadcast.md")),
+    ("coordination", include_str!("../../../../../../book/src/coordination.md")),
+    ("detector", include_str!("../../../../../../book/src/detector.md")),
+    ("consensus", include_str!("../../../../../../book/src/consensus.md")),
+    ("bft", include_str!("../../../../../../book/src/bft.md")),
+    ("replication", include_str!("../../../../../../book/src/replication.md")),
+    ("transaction", include_str!("../../../../../../book/src/transaction.md")),
+    ("crdt", include_str!("../../../../../../book/src/crdt.md")),
+    ("placement", include_str!("../../../../../../book/src/placement.md")),
+    ("snapshot", include_str!("../../../../../../book/src/snapshot.md")),
+    ("system", include_str!("../../../../../../book/src/system.md")),
+    ("database", include_str!("../../../../../../book/src/database.md")),
+    ("compare-consensus", include_str!("../../../../../../book/src/compare-consensus.md")),
+    ("compare-transactions", include_str!("../../../../../../book/src/compare-transactions.md")),
+    ("compare-consistency", include_str!("../../../../../../book/src/compare-consistency.md")),
 ];
 
 /// From a chapter to the sources of the lab's pages. A link to one of them leads to the page itself.
-const PAGES: &str = "../../crates/cli/src/lab/serve/";
+const PAGES: &str = "../../crates/lab/commands/src/lab/serve/";
 
 macro_rules! figures {
     ($($name:literal)*) => {
         /// The figures by their names. A new one may be an empty file until the test of the book has made it.
         const FIGURES: &[(&str, &str)] =
-            &[$(($name, include_str!(concat!("../../../../../book/src/figures/", $name)))),*];
+            &[$(($name, include_str!(concat!("../../../../../../book/src/figures/", $name)))),*];
     };
 }
 figures! {
@@ -279,7 +279,7 @@ mod tests {
 
     #[test]
     fn every_figure_of_the_book_is_in_the_binary() {
-        let figures = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../book/src/figures");
+        let figures = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../book/src/figures");
         let entries = std::fs::read_dir(figures).expect("the book has figures");
         let mut names: Vec<String> = entries
             .map(|entry| entry.expect("it can be read").file_name().into_string())

@@ -33,6 +33,7 @@ use quorate_lab::plot::{points, svg};
 use quorate_lab::{Limits, Refusal, Row, Setup, catalogue};
 use quorate_sim::Counters;
 use quorate_sim::seeds::quietly;
+use quorate_terminal::{CommandError, print};
 use quorate_trace::{Diagram, StepLog};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
@@ -40,24 +41,23 @@ use tokio::net::TcpListener;
 use self::book::Links;
 use self::recording::Recording;
 use super::{explore, list, run as runs};
-use crate::error::CliError;
-use crate::print;
 
 /// Everything comes from here, and nothing else is asked.
 const POLICY: &str = "default-src 'none'; style-src 'self' 'unsafe-inline'; script-src 'self' 'unsafe-inline'; \
                       connect-src 'self'; frame-src 'self'; img-src 'self' data:; base-uri 'none'; form-action 'none'";
 
 /// How long one question of the page may take. If many runs or states belong to it, what was found until then is the answer.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
+pub const PATIENCE: Duration = Duration::from_secs(10);
 /// How long the many runs of a plot may take.
-pub(crate) const PLOT_PATIENCE: Duration = Duration::from_secs(120);
+pub const PLOT_PATIENCE: Duration = Duration::from_secs(120);
 /// The most seeds that one question tries.
-pub(crate) const SEEDS_MAX: u64 = 1_000;
+pub const SEEDS_MAX: u64 = 1_000;
 /// The most states that one question visits.
-pub(crate) const STATES_MAX: u64 = 2_000_000;
+pub const STATES_MAX: u64 = 2_000_000;
 /// The longest that a run lasts: as many requests, spread over as many nodes, as a person can look at.
-pub(crate) const NODES_MAX: u64 = 2_000;
-pub(crate) const REQUESTS_MAX: u32 = 10_000;
+pub const NODES_MAX: u64 = 2_000;
+/// The most requests of a run.
+pub const REQUESTS_MAX: u32 = 10_000;
 
 /// All rows, for the page.
 static CATALOGUE: LazyLock<String> =
@@ -80,15 +80,15 @@ fn address(text: &str) -> Result<SocketAddr, String> {
 }
 
 /// `quorate lab serve`
-pub(crate) fn run(args: &ServeArgs) -> Result<(), CliError> {
+pub(crate) fn run(args: &ServeArgs) -> Result<(), CommandError> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
         .build()
-        .map_err(CliError::Runtime)?;
+        .map_err(CommandError::Runtime)?;
     runtime.block_on(async {
         let refused = |error| {
-            CliError::NotDone(format!(
+            CommandError::NotDone(format!(
                 "cannot listen on {}: {error}; --listen names another address, and --listen 127.0.0.1:0 takes any free port",
                 args.listen
             ))
@@ -98,7 +98,7 @@ pub(crate) fn run(args: &ServeArgs) -> Result<(), CliError> {
         print(&format!("The lab is open at http://{at}/ — Ctrl-C closes it.\n"))?;
         tokio::select! {
             () = accept(listener, answer) => Ok(()),
-            interrupted = tokio::signal::ctrl_c() => interrupted.map_err(CliError::Runtime),
+            interrupted = tokio::signal::ctrl_c() => interrupted.map_err(CommandError::Runtime),
         }
     })
 }

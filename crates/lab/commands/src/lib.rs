@@ -1,0 +1,33 @@
+//! The commands `quorate lab`, `quorate simulate` and `quorate explore`. The binary has them with its feature `lab`.
+//!
+//! What must never live here: a protocol, a check, or code that the database needs. A command parses flags and prints results.
+//!
+//! Open first: `lab/mod.rs`, `simulate.rs`, `explore.rs`.
+
+mod drawing;
+mod explore;
+mod lab;
+mod simulate;
+
+use quorate_terminal::CommandError;
+
+pub use explore::{ExploreArgs, run as explore};
+pub use lab::{LabArgs, lab};
+pub use simulate::report::grouped;
+pub use simulate::{SimulateArgs, run as simulate};
+
+/// The limits of `lab run` and `lab serve`, for the generated page of limits.
+pub mod limits {
+    pub use quorate_lab::typing::EDITS_MAX;
+    pub use quorate_lab::{TRACED_MAX, UNDER_WAY_MAX};
+
+    pub use crate::lab::run::SECONDS_MAX;
+    pub use crate::lab::serve::{
+        NODES_MAX, PATIENCE, PLOT_PATIENCE, REQUESTS_MAX, SEEDS_MAX, STATES_MAX,
+    };
+}
+
+/// The error of a command that has found a violated property, and has printed the details.
+fn violation(command: &str, summary: String) -> CommandError {
+    CommandError::NotDone(format!("{command}: {summary}"))
+}
