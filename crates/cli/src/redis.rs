@@ -1,34 +1,14 @@
 //! `quorate redis`: moves the data of a Redis or a Valkey into a cluster, through the Redis port of any node.
-//!
-//! | module | what it does |
-//! |---|---|
-//! | [`snapshot`] | checks an RDB file, and turns its keys into commands |
-//! | [`target`] | has the cluster carry out each command exactly once |
-//! | [`follow`](mod@follow), [`changes`] | import a running server's snapshot, and then apply its commands |
-//! | [`source`], [`backlog`] | receive both as a replica does, and keep them on disk until they are applied |
-//! | [`deadlines`] | keeps keys from expiring here while the source decides on that |
-//! | [`link`] | a connection in RESP2 |
-
-mod backlog;
-mod changes;
-mod deadlines;
-mod follow;
-mod link;
-mod snapshot;
-mod source;
-mod target;
 
 use std::fs::File;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use quorate_redis_migrate::{self as migrate, Choice, MigrateError, Server, Target};
 
 use crate::endpoints::{TlsChoice, credentials};
 use crate::error::CliError;
 use crate::{print, quoting};
-use link::Server;
-use snapshot::{Choice, Loader};
-use target::Target;
 
 /// Move the data of a Redis or a Valkey into the cluster
 #[derive(Debug, Args)]
@@ -143,13 +123,16 @@ impl TargetArgs {
             TlsChoice { cacert, cert, key, trusts_anyone: false, is_plain: true, flags: "--" };
         let dialer = files.dialer(tls, &[])?;
         let server = |address| Server::new(address, user.clone(), dialer.clone());
-        let mut target = Target::connect(to.into_iter().map(server).collect::<Result<_, _>>()?)?;
-        match target.ask(link::words(&["DBSIZE"]))?.integer() {
-            Some(keys) if keys > 0 && !choice.replace => Err(CliError::NotDone(format!(
-                "the cluster has {keys} keys already, and nothing was written. With --replace, \
-                 keys of the same name are replaced and the others stay"
-            ))),
-            _ => Ok(target),
+        Ok(migrate::connect(to.into_iter().map(server).collect::<Result<_, _>>()?, choice)?)
+    }
+}
+
+impl From<MigrateError> for CliError {
+    fn from(error: MigrateError) -> Self {
+        match error {
+            MigrateError::BadAddress => CliError::Misuse(error.to_string()),
+            MigrateError::NotDone(_) | MigrateError::Rdb(_) => CliError::NotDone(error.to_string()),
+            MigrateError::Command(error) => error.into(),
         }
     }
 }
@@ -166,17 +149,12 @@ fn import(ImportArgs { file: path, check, choice, target }: ImportArgs) -> Resul
     let opened = File::open(&path);
     let file =
         opened.map_err(|error| CliError::File { action: "read", path: path.clone(), error })?;
-    let contents = snapshot::check(&file, &quoting::path(&path), &choice)?;
+    let contents = migrate::check(&file, &quoting::path(&path), &choice)?;
     print(&contents.to_string())?;
     if check {
         return Ok(());
     }
-    let mut target = target.connect(&choice)?;
-    let loaded = Loader::new(&mut target, None).file(&file, &choice).map_err(|error| {
-        let advice = "Some keys may have been written. Import the file again with --replace.";
-        CliError::NotDone(format!("{error}\n{advice}"))
-    })?;
-    print(&format!("{loaded}\n"))
+    Ok(migrate::import(&file, target.connect(&choice)?, &choice)?)
 }
 
 fn follow(args: FollowArgs) -> Result<(), CliError> {
@@ -193,17 +171,5 @@ fn follow(args: FollowArgs) -> Result<(), CliError> {
         flags: "--source-",
     };
     let source = Server::new(args.source, user, files.dialer(args.source_tls, &[])?)?;
-    follow::run(&source, args.target.connect(&args.choice)?, &args.choice)
-}
-
-/// A key or a word of a command in a message.
-fn shown(bytes: &[u8]) -> String {
-    const SHOWN_BYTES: usize = 100;
-    let more = if bytes.len() > SHOWN_BYTES { "…" } else { "" };
-    format!("{}{more}", quoting::bytes(&bytes[..bytes.len().min(SHOWN_BYTES)]))
-}
-
-/// The name and the first argument of a command in a message. Values are left out, since they may be secret.
-fn shown_command(words: &[bytes::Bytes]) -> String {
-    words.iter().take(2).map(|word| shown(word)).collect::<Vec<_>>().join(" ")
+    Ok(migrate::follow(&source, args.target.connect(&args.choice)?, &args.choice)?)
 }

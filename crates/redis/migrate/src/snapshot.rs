@@ -13,14 +13,14 @@ use quorate_rdb::{Element, Kind, write};
 use quorate_redis::command::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use quorate_redis::number::parse_integer;
 
-use super::deadlines::Held;
-use super::link::number;
-use super::shown;
-use super::target::Target;
-use crate::error::CliError;
+use crate::deadlines::Held;
+use crate::error::MigrateError;
+use crate::link::number;
+use crate::shown;
+use crate::target::Target;
 
 /// The longest string that is read. It may be a node of a list or a stream, with several elements.
-pub(super) const STRING_BYTES_MAX: usize = 4 * VALUE_BYTES_MAX;
+pub(crate) const STRING_BYTES_MAX: usize = 4 * VALUE_BYTES_MAX;
 /// The longest element: its payload must be a string that a node takes, with the names of a group and a consumer.
 const ELEMENT_BYTES_MAX: usize = VALUE_BYTES_MAX - 4 * KEY_BYTES_MAX;
 /// The most elements and bytes of a part of a value, unless it has only one. Other clients of a shard wait for it.
@@ -32,23 +32,23 @@ const NOTES_MAX: usize = 20;
 /// What is taken from the source.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "What is written")]
-pub(super) struct Choice {
+pub struct Choice {
     /// Write into a cluster that has keys: those of the same name are replaced, and the others stay
     #[arg(long)]
-    pub(super) replace: bool,
+    pub(crate) replace: bool,
 
     /// Take the keys of this database, and skip all others [default: 0, and there must be no other]
     #[arg(long, value_name = "NUMBER")]
-    pub(super) db: Option<u64>,
+    pub(crate) db: Option<u64>,
 
     /// Skip libraries of functions
     #[arg(long)]
-    pub(super) skip_functions: bool,
+    pub(crate) skip_functions: bool,
 }
 
 /// What a file holds.
 #[derive(Default)]
-pub(super) struct Contents {
+pub struct Contents {
     /// How many keys of each type the chosen database has.
     keys: BTreeMap<Kind, u64>,
     /// How many the others have.
@@ -56,12 +56,12 @@ pub(super) struct Contents {
     libraries: u64,
     notes: Vec<String>,
     /// The database of the commands that follow the file, until one is selected.
-    pub(super) selected: u64,
+    pub(crate) selected: u64,
 }
 
 /// What was written.
 #[derive(Default)]
-pub(super) struct Loaded {
+pub(crate) struct Loaded {
     keys: u64,
     expired: u64,
     libraries: u64,
@@ -69,7 +69,7 @@ pub(super) struct Loaded {
 }
 
 /// Writes values to the cluster.
-pub(super) struct Loader<'a> {
+pub(crate) struct Loader<'a> {
     target: &'a mut Target,
     /// Changes the times of keys, while a source is followed.
     held: Option<&'a mut Held>,
@@ -87,20 +87,15 @@ struct Part {
 }
 
 impl Choice {
-    pub(super) fn database(&self) -> u64 {
+    pub(crate) fn database(&self) -> u64 {
         self.db.unwrap_or(0)
     }
 }
 
-impl From<quorate_rdb::Error> for CliError {
-    fn from(error: quorate_rdb::Error) -> Self {
-        CliError::NotDone(error.to_string())
-    }
-}
-
 /// Reads a whole file, and refuses it if it is damaged or has something that can't be imported. `name` is for the message.
-pub(super) fn check(file: &File, name: &str, choice: &Choice) -> Result<Contents, CliError> {
-    let refuse = |why: String| CliError::NotDone(format!("{name}: {why}\nNothing was written."));
+pub fn check(file: &File, name: &str, choice: &Choice) -> Result<Contents, MigrateError> {
+    let refuse =
+        |why: String| MigrateError::NotDone(format!("{name}: {why}\nNothing was written."));
     let mut reader = open(file).map_err(|error| refuse(error.to_string()))?;
     let mut contents = Contents::default();
     loop {
@@ -124,12 +119,13 @@ impl Contents {
         record: Record,
         reader: &mut Reader,
         choice: &Choice,
-    ) -> Result<(), CliError> {
+    ) -> Result<(), MigrateError> {
         match record {
             Record::Key(key) if key.database == choice.database() => {
                 let checked = check_name(&key.name).and_then(|()| reader.elements(&mut check_size));
                 let name = || shown(&key.name);
-                checked.map_err(|error| CliError::NotDone(format!("key `{}`: {error}", name())))?;
+                checked
+                    .map_err(|error| MigrateError::NotDone(format!("key `{}`: {error}", name())))?;
                 *self.keys.entry(key.kind).or_default() += 1;
             }
             Record::Key(_) if choice.db.is_some() => self.other_keys += 1,
@@ -156,18 +152,18 @@ impl Contents {
     }
 }
 
-pub(super) fn other_database(number: u64) -> CliError {
-    CliError::NotDone(format!(
+pub(crate) fn other_database(number: u64) -> MigrateError {
+    MigrateError::NotDone(format!(
         "database {number} is in use, and Quorate has one database. \
          With --db NUMBER that one is taken, and the others are skipped"
     ))
 }
 
-fn check_name(name: &Bytes) -> Result<(), CliError> {
+fn check_name(name: &Bytes) -> Result<(), MigrateError> {
     check_length("a key or name", name.len(), KEY_BYTES_MAX)
 }
 
-fn check_size(element: Element) -> Result<(), CliError> {
+fn check_size(element: Element) -> Result<(), MigrateError> {
     element.name().map_or(Ok(()), check_name)?;
     match &element {
         Element::String(text) => check_length("a string", text.len(), VALUE_BYTES_MAX),
@@ -179,20 +175,20 @@ fn check_size(element: Element) -> Result<(), CliError> {
     }
 }
 
-fn check_length(what: &str, bytes: usize, bytes_max: usize) -> Result<(), CliError> {
+fn check_length(what: &str, bytes: usize, bytes_max: usize) -> Result<(), MigrateError> {
     if bytes > bytes_max {
-        return Err(CliError::NotDone(format!("{what} has more than {bytes_max} bytes")));
+        return Err(MigrateError::NotDone(format!("{what} has more than {bytes_max} bytes")));
     }
     Ok(())
 }
 
 impl<'a> Loader<'a> {
-    pub(super) fn new(target: &'a mut Target, held: Option<&'a mut Held>) -> Self {
+    pub(crate) fn new(target: &'a mut Target, held: Option<&'a mut Held>) -> Self {
         Loader { target, held }
     }
 
     /// Writes what is in a file that was checked.
-    pub(super) fn file(&mut self, file: &File, choice: &Choice) -> Result<Loaded, CliError> {
+    pub(crate) fn file(&mut self, file: &File, choice: &Choice) -> Result<Loaded, MigrateError> {
         let mut reader = open(file)?;
         let mut loaded = Loaded::default();
         // The source that is followed may still give a key more time.
@@ -219,11 +215,11 @@ impl<'a> Loader<'a> {
     }
 
     /// Replaces the value of a key by the elements that `read` visits.
-    pub(super) fn value(
+    pub(crate) fn value(
         &mut self,
         key: &Key,
-        read: &mut dyn FnMut(Visit<CliError>) -> Result<(), CliError>,
-    ) -> Result<(), CliError> {
+        read: &mut dyn FnMut(Visit<MigrateError>) -> Result<(), MigrateError>,
+    ) -> Result<(), MigrateError> {
         let deadline = key.deadline.map(|deadline| match &mut self.held {
             Some(held) => held.key(deadline),
             None => deadline,
@@ -245,7 +241,12 @@ impl<'a> Loader<'a> {
     }
 
     /// Sends a part. Only the last one has the deadline, so that a value does not expire between its parts.
-    fn send(&mut self, key: &Key, part: &mut Part, deadline: Option<u64>) -> Result<(), CliError> {
+    fn send(
+        &mut self,
+        key: &Key,
+        part: &mut Part,
+        deadline: Option<u64>,
+    ) -> Result<(), MigrateError> {
         let (name, is_later) = (key.name.clone(), part.is_later);
         let elements = part.take();
         let payload = || Bytes::from(write::payload(key.kind, &elements));
@@ -272,10 +273,10 @@ impl<'a> Loader<'a> {
 }
 
 /// Loads a library of functions. That may be repeated, since it replaces the one of its name.
-pub(super) fn load_library(target: &mut Target, code: Bytes) -> Result<(), CliError> {
+pub(crate) fn load_library(target: &mut Target, code: Bytes) -> Result<(), MigrateError> {
     let loaded = target.ask(vec!["FUNCTION".into(), "LOAD".into(), "REPLACE".into(), code]);
     let advice = "--skip-functions leaves the libraries out.";
-    loaded.map(drop).map_err(|error| CliError::NotDone(format!("{error}\n{advice}")))
+    loaded.map(drop).map_err(|error| MigrateError::NotDone(format!("{error}\n{advice}")))
 }
 
 impl Part {

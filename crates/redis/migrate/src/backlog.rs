@@ -14,7 +14,7 @@ const FILE_BYTES: u64 = 64 << 20;
 
 /// A queue of bytes between two threads.
 #[derive(Default)]
-pub(super) struct Backlog {
+pub(crate) struct Backlog {
     state: Mutex<State>,
     changed: Condvar,
 }
@@ -32,7 +32,7 @@ struct Segment {
 }
 
 impl Backlog {
-    pub(super) fn append(&self, bytes: &[u8]) -> io::Result<()> {
+    pub(crate) fn append(&self, bytes: &[u8]) -> io::Result<()> {
         let mut state = self.state();
         if state.files.back().is_none_or(|last| last.written >= FILE_BYTES) {
             state.files.push_back(Segment { file: tempfile::tempfile()?, written: 0, read: 0 });
@@ -46,13 +46,13 @@ impl Backlog {
     }
 
     /// Nothing more will be appended.
-    pub(super) fn close(&self) {
+    pub(crate) fn close(&self) {
         self.state().is_closed = true;
         self.changed.notify_one();
     }
 
     /// Whether all was read that is there now.
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.state().is_empty()
     }
 

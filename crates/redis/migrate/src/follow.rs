@@ -5,17 +5,16 @@ use std::io::{self, BufRead, BufReader, Read};
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
 
-use quorate_terminal::Stop;
+use quorate_terminal::{Stop, complain, print, waiting_runtime};
 use tokio::runtime::Runtime;
 
-use super::backlog::Backlog;
-use super::changes::Changes;
-use super::link::{Frame, Link, Server, no_resp, read_frame};
-use super::snapshot::{self, Choice, Loader};
-use super::source::{Progress, Replica, offset_at};
-use super::target::Target;
-use crate::error::CliError;
-use crate::{complain, print, waiting_runtime};
+use crate::backlog::Backlog;
+use crate::changes::Changes;
+use crate::error::MigrateError;
+use crate::link::{Frame, Link, Server, no_resp, read_frame};
+use crate::snapshot::{self, Choice, Loader};
+use crate::source::{Progress, Replica, offset_at};
+use crate::target::Target;
 
 /// How often the lag is measured.
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
@@ -23,9 +22,10 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 const INCOMPLETE: &str = "The cluster is no complete copy of the source. Don't switch to it. \
                           Delete its keys with FLUSHALL, and begin again.";
 
-pub(super) fn run(source: &Server, target: Target, choice: &Choice) -> Result<(), CliError> {
+/// Copies the snapshot of a running server, and then its changes until Ctrl-C. After an error, the copy is incomplete.
+pub fn run(source: &Server, target: Target, choice: &Choice) -> Result<(), MigrateError> {
     let began = Instant::now();
-    let lost = |error: io::Error| CliError::NotDone(format!("{}: {error}", source.address));
+    let lost = |error: io::Error| MigrateError::NotDone(format!("{}: {error}", source.address));
     source.connect().and_then(|mut link| offset_at(&mut link)).map_err(lost)?;
     print(&format!("receiving the snapshot of {}\n", source.address))?;
     let (mut replica, file) = Replica::begin(source).map_err(lost)?;
@@ -51,12 +51,12 @@ pub(super) fn run(source: &Server, target: Target, choice: &Choice) -> Result<()
         let received = receiver.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         let (applied, counts) = copied?;
         let ended = applied.and_then(|()| received.map_err(lost));
-        ended.map_err(|error| CliError::NotDone(format!("{error}\n{INCOMPLETE}")))?;
-        print(&format!("finished at offset {}: {counts}\n", progress.applied.load(SeqCst)))
+        ended.map_err(|error| MigrateError::NotDone(format!("{error}\n{INCOMPLETE}")))?;
+        Ok(print(&format!("finished at offset {}: {counts}\n", progress.applied.load(SeqCst)))?)
     })
 }
 
-fn import(file: File, changes: &mut Changes, choice: &Choice) -> Result<(), CliError> {
+fn import(file: File, changes: &mut Changes, choice: &Choice) -> Result<(), MigrateError> {
     let loaded = Loader::new(&mut changes.target, Some(&mut changes.held)).file(&file, choice)?;
     // A reader of the output that has gone is no reason to give the copy up.
     let _ = print(&format!("{loaded}\n"));
@@ -69,7 +69,7 @@ fn apply(
     start: u64,
     changes: &mut Changes,
     progress: &Progress,
-) -> Result<(), CliError> {
+) -> Result<(), MigrateError> {
     // The limit is never reached. It counts the bytes.
     let mut input = BufReader::with_capacity(256 << 10, backlog).take(u64::MAX);
     let mut offset = start;
@@ -88,7 +88,7 @@ fn apply(
         match next_command(&mut input) {
             Ok(command) => changes.take(command)?,
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => is_ended = true,
-            Err(error) => return Err(CliError::NotDone(format!("the source: {error}"))),
+            Err(error) => return Err(MigrateError::NotDone(format!("the source: {error}"))),
         }
         if !is_ended && !changes.is_in_transaction() {
             offset = start.saturating_add(u64::MAX - input.limit());
@@ -96,12 +96,12 @@ fn apply(
     }
 }
 
-fn next_command(input: &mut dyn BufRead) -> io::Result<super::link::Words> {
+fn next_command(input: &mut dyn BufRead) -> io::Result<crate::link::Words> {
     read_frame(input).map(Frame::texts)?.filter(|words| !words.is_empty()).ok_or_else(no_resp)
 }
 
 /// Gives the keys their deadlines, also after a failure: else they would never expire.
-fn release(changes: &mut Changes, applied: Result<(), CliError>) -> Result<(), CliError> {
+fn release(changes: &mut Changes, applied: Result<(), MigrateError>) -> Result<(), MigrateError> {
     if applied.is_err() {
         changes.target.abandon();
     }

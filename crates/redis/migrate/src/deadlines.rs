@@ -7,35 +7,35 @@
 use bytes::Bytes;
 use quorate_redis::number::parse_integer;
 
-use super::link::{Frame, Words, number, words};
-use super::target::{Target, page, refused, unexpected};
-use crate::error::CliError;
+use crate::error::MigrateError;
+use crate::link::{Frame, Words, number, words};
+use crate::target::{Target, page, refused, unexpected};
 
 /// What is added to a deadline, in milliseconds. The deadlines from this to twice this are held ones.
 const SHIFT_MS: u64 = 1 << 46;
 
 /// Which kinds of deadlines were held.
 #[derive(Default)]
-pub(super) struct Held {
+pub(crate) struct Held {
     has_keys: bool,
     has_fields: bool,
 }
 
 impl Held {
     /// The deadline that is written for that of a key.
-    pub(super) fn key(&mut self, deadline: u64) -> u64 {
+    pub(crate) fn key(&mut self, deadline: u64) -> u64 {
         self.has_keys = true;
         hold(deadline)
     }
 
     /// The deadline that is written for that of a field.
-    pub(super) fn field(&mut self, deadline: u64) -> u64 {
+    pub(crate) fn field(&mut self, deadline: u64) -> u64 {
         self.has_fields = true;
         hold(deadline)
     }
 
     /// Holds the deadline in a command, if it has one. `name` is in lower case. Redis 6 sends times that count from now.
-    pub(super) fn command(&mut self, name: &str, command: &mut Words, now_ms: u64) {
+    pub(crate) fn command(&mut self, name: &str, command: &mut Words, now_ms: u64) {
         let (unit, is_field) = match name {
             "set" => return self.options(command, 3, false, now_ms),
             "getex" => return self.options(command, 2, false, now_ms),
@@ -76,7 +76,7 @@ impl Held {
     }
 
     /// Gives all keys and fields their true deadlines. Those that are past are deleted by it.
-    pub(super) fn release(&self, target: &mut Target) -> Result<(), CliError> {
+    pub(crate) fn release(&self, target: &mut Target) -> Result<(), MigrateError> {
         if self.has_fields {
             target.walk(&["TYPE", "hash"], &mut release_fields)?;
         }
@@ -93,7 +93,7 @@ fn hold(deadline: u64) -> u64 {
 }
 
 /// The true deadline, if a reply is a held one.
-fn released(reply: &Frame) -> Result<Option<Bytes>, CliError> {
+fn released(reply: &Frame) -> Result<Option<Bytes>, MigrateError> {
     let time = u64::try_from(reply.integer().ok_or_else(unexpected)?).unwrap_or(0);
     Ok((SHIFT_MS..2 * SHIFT_MS).contains(&time).then(|| number(time - SHIFT_MS)))
 }
@@ -111,7 +111,7 @@ fn deadline(option: &[u8], text: &[u8], now_ms: u64) -> Option<u64> {
     Some(time.max(0) as u64)
 }
 
-fn release_keys(target: &mut Target, keys: Words) -> Result<(), CliError> {
+fn release_keys(target: &mut Target, keys: Words) -> Result<(), MigrateError> {
     let requests = keys.iter().map(|key| vec!["PEXPIRETIME".into(), key.clone()]).collect();
     for (key, reply) in keys.into_iter().zip(target.ask_all(requests)?) {
         if let Some(time) = released(&reply)? {
@@ -122,7 +122,7 @@ fn release_keys(target: &mut Target, keys: Words) -> Result<(), CliError> {
 }
 
 /// Walks the fields of some hashes, a page of each at a time.
-fn release_fields(target: &mut Target, keys: Words) -> Result<(), CliError> {
+fn release_fields(target: &mut Target, keys: Words) -> Result<(), MigrateError> {
     let mut open: Vec<(Bytes, Bytes)> = keys.into_iter().map(|key| (key, number(0))).collect();
     while !open.is_empty() {
         let scan = |(key, cursor): &(Bytes, Bytes)| {

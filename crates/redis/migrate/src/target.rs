@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorate_api_redis::slot_of_imported;
+use quorate_quoting as quoting;
 use quorate_redis::Slot;
 use quorate_redis::command::VALUE_BYTES_MAX;
 
-use super::link::{Frame, Link, Server, Words, number, words};
-use super::shown_command;
-use crate::error::CliError;
-use crate::quoting;
+use crate::error::MigrateError;
+use crate::link::{Frame, Link, Server, Words, number, words};
+use crate::shown_command;
 
 /// For how long requests are repeated while none of them succeeds, and how long the pause is.
 const RETRY_FOR: Duration = Duration::from_secs(120);
@@ -29,7 +29,7 @@ const COMMAND_BYTES_MAX: usize = (32 << 20) - 1024;
 const COMMAND_WORDS_MAX: usize = (1 << 20) - 8;
 
 /// The cluster that is written to.
-pub(super) struct Target {
+pub struct Target {
     /// The first one is used.
     servers: VecDeque<Server>,
     link: Option<Link>,
@@ -42,12 +42,12 @@ pub(super) struct Target {
     queued_bytes: usize,
     queued_commands: usize,
     /// How many requests were sent again.
-    pub(super) repeated: u64,
+    pub(crate) repeated: u64,
 }
 
 impl Target {
     /// Connects to the first server that answers.
-    pub(super) fn connect(servers: VecDeque<Server>) -> Result<Target, CliError> {
+    pub(crate) fn connect(servers: VecDeque<Server>) -> Result<Target, MigrateError> {
         let mut faults = Vec::new();
         for (place, server) in servers.iter().enumerate() {
             match begin(server) {
@@ -69,16 +69,16 @@ impl Target {
             }
         }
         let advice = "Nothing was written. --to names the Redis port of a node of Quorate.";
-        Err(CliError::NotDone(format!("{}\n{advice}", faults.join("\n"))))
+        Err(MigrateError::NotDone(format!("{}\n{advice}", faults.join("\n"))))
     }
 
     /// When the import began by the clock of a node, in milliseconds.
-    pub(super) fn began_ms(&self) -> u64 {
+    pub(crate) fn began_ms(&self) -> u64 {
         self.run / 1000
     }
 
     /// Adds a command to those that wait.
-    pub(super) fn push(&mut self, command: Words) -> Result<(), CliError> {
+    pub(crate) fn push(&mut self, command: Words) -> Result<(), MigrateError> {
         let bytes = size(&command);
         if bytes > COMMAND_BYTES_MAX
             || command.len() > COMMAND_WORDS_MAX
@@ -94,18 +94,18 @@ impl Target {
     }
 
     /// Whether enough commands wait.
-    pub(super) fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.queued_bytes >= WINDOW_BYTES || self.queued_commands >= WINDOW_COMMANDS
     }
 
     /// Adds a command, and sends all if they are enough.
-    pub(super) fn write(&mut self, command: Words) -> Result<(), CliError> {
+    pub(crate) fn write(&mut self, command: Words) -> Result<(), MigrateError> {
         self.push(command)?;
         if self.is_full() { self.flush() } else { Ok(()) }
     }
 
     /// Returns when all commands were carried out.
-    pub(super) fn flush(&mut self) -> Result<(), CliError> {
+    pub(crate) fn flush(&mut self) -> Result<(), MigrateError> {
         while !self.queues.is_empty() {
             let slots: Vec<Slot> = self.queues.keys().copied().collect();
             let requests = slots.iter().map(|slot| self.request(*slot)).collect();
@@ -118,7 +118,7 @@ impl Target {
     }
 
     /// Gives up the commands that wait. Their numbers may be used up, so what follows is another import.
-    pub(super) fn abandon(&mut self) {
+    pub(crate) fn abandon(&mut self) {
         self.forget_queued();
         self.run += 1;
         self.counts.values_mut().for_each(|count| *count = 0);
@@ -130,7 +130,7 @@ impl Target {
     }
 
     /// The reply to a request that may be repeated, unless it is an error.
-    pub(super) fn ask(&mut self, request: Words) -> Result<Frame, CliError> {
+    pub(crate) fn ask(&mut self, request: Words) -> Result<Frame, MigrateError> {
         match self.ask_all(vec![request.clone()])?.remove(0) {
             Frame::Error(why) => Err(refused(&request, &why)),
             frame => Ok(frame),
@@ -138,7 +138,7 @@ impl Target {
     }
 
     /// The replies to requests that may be repeated in any order. Each is repeated until it has an answer.
-    pub(super) fn ask_all(&mut self, mut requests: Vec<Words>) -> Result<Vec<Frame>, CliError> {
+    pub(crate) fn ask_all(&mut self, mut requests: Vec<Words>) -> Result<Vec<Frame>, MigrateError> {
         let mut replies = vec![Frame::Null; requests.len()];
         let mut places: Vec<usize> = (0..requests.len()).collect();
         let mut last_success = Instant::now();
@@ -168,11 +168,11 @@ impl Target {
     }
 
     /// Calls `visit` with pages of the keys in the slots that this import has written to. `options` are those of `SCAN`.
-    pub(super) fn walk(
+    pub(crate) fn walk(
         &mut self,
         options: &[&str],
-        visit: &mut dyn FnMut(&mut Target, Words) -> Result<(), CliError>,
-    ) -> Result<(), CliError> {
+        visit: &mut dyn FnMut(&mut Target, Words) -> Result<(), MigrateError>,
+    ) -> Result<(), MigrateError> {
         self.flush()?;
         let mut cursor = Some(number(0));
         while let Some(from) = cursor {
@@ -194,11 +194,11 @@ impl Target {
     }
 
     /// Turns to the next server, or gives up.
-    fn prepare_retry(&mut self, last_success: Instant, why: &str) -> Result<(), CliError> {
+    fn prepare_retry(&mut self, last_success: Instant, why: &str) -> Result<(), MigrateError> {
         self.link = None;
         if last_success.elapsed() > RETRY_FOR {
             let seconds = RETRY_FOR.as_secs();
-            return Err(CliError::NotDone(format!(
+            return Err(MigrateError::NotDone(format!(
                 "the cluster has failed for {seconds} s: {why}"
             )));
         }
@@ -224,7 +224,7 @@ impl Target {
     }
 
     /// Takes the commands off a slot's queue that its reply counts.
-    fn take_count(&mut self, slot: Slot, reply: &Frame) -> Result<(), CliError> {
+    fn take_count(&mut self, slot: Slot, reply: &Frame) -> Result<(), MigrateError> {
         let (count, refusal) = match reply {
             Frame::Integer(count) => (*count, None),
             Frame::Array(told) => match &told[..] {
@@ -240,7 +240,7 @@ impl Target {
         let done =
             done.filter(|done| *done <= queue.len() as u64 && (*done > 0 || refusal.is_some()));
         let done = done.ok_or_else(|| {
-            CliError::NotDone(format!(
+            MigrateError::NotDone(format!(
                 "slot {slot} counts {count} commands, and had {known} before"
             ))
         })?;
@@ -262,14 +262,14 @@ fn begin(server: &Server) -> std::io::Result<(Link, u64)> {
     if known == Frame::Array(vec![Frame::Null]) {
         return Err(std::io::Error::other("it is no node of Quorate, or one of an older version"));
     }
-    let Frame::Array(time) = link.ask(&["TIME"])? else { return Err(super::link::no_resp()) };
+    let Frame::Array(time) = link.ask(&["TIME"])? else { return Err(crate::link::no_resp()) };
     let part = |place: usize| u64::try_from(time.get(place)?.integer()?).ok();
     let run = part(0).and_then(|seconds| seconds.checked_mul(1_000_000)?.checked_add(part(1)?));
-    Ok((link, run.ok_or_else(super::link::no_resp)?))
+    Ok((link, run.ok_or_else(crate::link::no_resp)?))
 }
 
 /// The reply to `SCAN` or `HSCAN`: where to go on, and what was found.
-pub(super) fn page(reply: Frame) -> Result<(Option<Bytes>, Words), CliError> {
+pub(crate) fn page(reply: Frame) -> Result<(Option<Bytes>, Words), MigrateError> {
     let Frame::Array(mut parts) = reply else { return Err(unexpected()) };
     match (parts.pop().and_then(Frame::texts), parts.pop()) {
         (Some(found), Some(Frame::Text(cursor))) => Ok(((cursor != "0").then_some(cursor), found)),
@@ -290,7 +290,7 @@ fn is_passing(error: &str) -> bool {
         || error.ends_with("try again later")
 }
 
-pub(super) fn refused(command: &[Bytes], why: &str) -> CliError {
+pub(crate) fn refused(command: &[Bytes], why: &str) -> MigrateError {
     let advice = match why.split(' ').next() {
         Some("MOVED") => "\nThis is the port for cluster clients. --to needs the one before it.",
         Some("CROSSSLOT") => "\nGive these keys one {tag}; the program needs that here as well.",
@@ -298,9 +298,9 @@ pub(super) fn refused(command: &[Bytes], why: &str) -> CliError {
     };
     // The reason may repeat a word of the command.
     let why = quoting::printable(why);
-    CliError::NotDone(format!("`{}` is refused: {why}{advice}", shown_command(command)))
+    MigrateError::NotDone(format!("`{}` is refused: {why}{advice}", shown_command(command)))
 }
 
-pub(super) fn unexpected() -> CliError {
-    CliError::NotDone("the cluster sent a reply of an unexpected form".into())
+pub(crate) fn unexpected() -> MigrateError {
+    MigrateError::NotDone("the cluster sent a reply of an unexpected form".into())
 }

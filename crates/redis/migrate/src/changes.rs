@@ -9,47 +9,47 @@ use bytes::Bytes;
 use quorate_rdb::read::{Key, Payload};
 use quorate_redis::number::parse_integer;
 
-use super::deadlines::Held;
-use super::link::Words;
-use super::snapshot::{Choice, Loader, STRING_BYTES_MAX, load_library, other_database};
-use super::target::{Target, refused};
-use crate::error::CliError;
+use crate::deadlines::Held;
+use crate::error::MigrateError;
+use crate::link::Words;
+use crate::snapshot::{Choice, Loader, STRING_BYTES_MAX, load_library, other_database};
+use crate::target::{Target, refused};
 
 /// Applies the commands of a source.
-pub(super) struct Changes<'a> {
-    pub(super) target: Target,
-    pub(super) held: Held,
+pub(crate) struct Changes<'a> {
+    pub(crate) target: Target,
+    pub(crate) held: Held,
     choice: &'a Choice,
     began: Instant,
     /// The database that the source has selected.
     selected: u64,
     /// The commands after a `MULTI`, until its `EXEC` has arrived.
     transaction: Option<Vec<Words>>,
-    pub(super) counts: Counts,
+    pub(crate) counts: Counts,
 }
 
 /// What became of the commands that change something.
 #[derive(Default)]
-pub(super) struct Counts {
-    pub(super) applied: u64,
+pub(crate) struct Counts {
+    pub(crate) applied: u64,
     other_databases: u64,
     messages: u64,
     scripts: u64,
 }
 
 impl<'a> Changes<'a> {
-    pub(super) fn new(target: Target, choice: &'a Choice, began: Instant, selected: u64) -> Self {
+    pub(crate) fn new(target: Target, choice: &'a Choice, began: Instant, selected: u64) -> Self {
         let (held, counts) = (Held::default(), Counts::default());
         Changes { target, held, choice, began, selected, transaction: None, counts }
     }
 
     /// Whether a transaction has arrived only in part.
-    pub(super) fn is_in_transaction(&self) -> bool {
+    pub(crate) fn is_in_transaction(&self) -> bool {
         self.transaction.is_some()
     }
 
     /// Takes the next command, which has a name. What it writes may wait in the target.
-    pub(super) fn take(&mut self, command: Words) -> Result<(), CliError> {
+    pub(crate) fn take(&mut self, command: Words) -> Result<(), MigrateError> {
         match (&command[0].to_ascii_lowercase()[..], &mut self.transaction) {
             (b"multi", None) => self.transaction = Some(Vec::new()),
             (b"exec", Some(_)) => {
@@ -62,7 +62,7 @@ impl<'a> Changes<'a> {
         Ok(())
     }
 
-    fn apply(&mut self, command: Words) -> Result<(), CliError> {
+    fn apply(&mut self, command: Words) -> Result<(), MigrateError> {
         let name = String::from_utf8_lossy(&command[0]).to_ascii_lowercase();
         let names_database = |word: &Bytes| word.eq_ignore_ascii_case(b"db");
         match name.as_str() {
@@ -88,7 +88,7 @@ impl<'a> Changes<'a> {
     }
 
     /// Applies a command. One that treats each of its keys alone is split, since they may be in several slots.
-    fn change(&mut self, name: &str, command: Words) -> Result<(), CliError> {
+    fn change(&mut self, name: &str, command: Words) -> Result<(), MigrateError> {
         match name {
             "del" | "unlink" => command[1..]
                 .iter()
@@ -115,19 +115,19 @@ impl<'a> Changes<'a> {
         }
     }
 
-    fn push(&mut self, name: &str, mut command: Words) -> Result<(), CliError> {
+    fn push(&mut self, name: &str, mut command: Words) -> Result<(), MigrateError> {
         let now_ms = self.now_ms();
         self.held.command(name, &mut command, now_ms);
         self.target.push(command)
     }
 
-    fn set_each(&mut self, pairs: &[Bytes], options: &[Bytes]) -> Result<(), CliError> {
+    fn set_each(&mut self, pairs: &[Bytes], options: &[Bytes]) -> Result<(), MigrateError> {
         let set = |pair: &[Bytes]| [&["SET".into()], pair, options].concat();
         pairs.chunks(2).try_for_each(|pair| self.push("set", set(pair)))
     }
 
     /// A payload may be large and have deadlines, so it is treated as a value of the snapshot.
-    fn restore(&mut self, command: &Words) -> Result<(), CliError> {
+    fn restore(&mut self, command: &Words) -> Result<(), MigrateError> {
         let [_, name, _, payload, options @ ..] = &command[..] else {
             return Err(malformed(command));
         };
@@ -142,7 +142,7 @@ impl<'a> Changes<'a> {
     }
 
     /// Libraries belong to no slot, so only commands are applied whose repetition changes nothing.
-    fn function(&mut self, command: Words) -> Result<(), CliError> {
+    fn function(&mut self, command: Words) -> Result<(), MigrateError> {
         match (command.get(1).map(|word| word.to_ascii_lowercase()).as_deref(), command.last()) {
             (Some(b"load"), Some(code)) => load_library(&mut self.target, code.clone()),
             _ => Err(refused(&command, "only LOAD is followed; --skip-functions skips all")),
@@ -155,12 +155,12 @@ impl<'a> Changes<'a> {
     }
 }
 
-fn number_at(command: &Words, place: usize) -> Result<u64, CliError> {
+fn number_at(command: &Words, place: usize) -> Result<u64, MigrateError> {
     let number = command.get(place).and_then(|word| u64::try_from(parse_integer(word)?).ok());
     number.ok_or_else(|| malformed(command))
 }
 
-fn malformed(command: &Words) -> CliError {
+fn malformed(command: &Words) -> MigrateError {
     refused(command, "it is not well formed")
 }
 

@@ -10,10 +10,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
 use quorate_redis::number::parse_integer;
+use quorate_terminal::complain;
 
-use super::backlog::Backlog;
-use super::link::{Frame, Link, SILENCE_MAX, Server, closed, no_resp, read_line, words};
-use crate::complain;
+use crate::backlog::Backlog;
+use crate::link::{Frame, Link, SILENCE_MAX, Server, closed, no_resp, read_line, words};
 
 /// How long a read waits before the thread looks whether there is something to acknowledge.
 const POLL: Duration = Duration::from_millis(20);
@@ -25,26 +25,26 @@ const MARK_BYTES: usize = 40;
 
 /// What the threads know of each other.
 #[derive(Default)]
-pub(super) struct Progress {
+pub(crate) struct Progress {
     /// Whether the snapshot is imported.
-    pub(super) is_imported: AtomicBool,
+    pub(crate) is_imported: AtomicBool,
     /// The offset up to which all commands are durable in the cluster; 0 before the snapshot is.
-    pub(super) applied: AtomicU64,
+    pub(crate) applied: AtomicU64,
     /// How many commands that are.
-    pub(super) commands: AtomicU64,
+    pub(crate) commands: AtomicU64,
     /// Whether the operator has asked to finish.
-    pub(super) is_finishing: AtomicBool,
+    pub(crate) is_finishing: AtomicBool,
     /// Whether nothing more is applied.
-    pub(super) is_over: AtomicBool,
+    pub(crate) is_over: AtomicBool,
 }
 
 /// A connection on which the source sends its commands.
-pub(super) struct Replica<'a> {
+pub(crate) struct Replica<'a> {
     source: &'a Server,
     link: Link,
     history: String,
     /// The offset up to which all was received.
-    pub(super) offset: u64,
+    pub(crate) offset: u64,
 }
 
 /// Why receiving was interrupted.
@@ -56,7 +56,7 @@ enum Fault {
 
 impl<'a> Replica<'a> {
     /// Becomes a replica, and receives the snapshot into a temporary file.
-    pub(super) fn begin(source: &'a Server) -> io::Result<(Self, File)> {
+    pub(crate) fn begin(source: &'a Server) -> io::Result<(Self, File)> {
         let (mut link, answer) = ask_to_follow(source, "?", "-1")?;
         let ["FULLRESYNC", history, offset] = answer.split(' ').collect::<Vec<_>>()[..] else {
             return Err(no_resp());
@@ -68,7 +68,7 @@ impl<'a> Replica<'a> {
     }
 
     /// Receives commands until all are there that the source had when the operator asked to finish.
-    pub(super) fn receive(&mut self, backlog: &Backlog, progress: &Progress) -> io::Result<()> {
+    pub(crate) fn receive(&mut self, backlog: &Backlog, progress: &Progress) -> io::Result<()> {
         let mut end = None;
         loop {
             match self.receive_on_link(backlog, progress, &mut end) {
@@ -155,7 +155,7 @@ impl<'a> Replica<'a> {
 }
 
 /// The offset of the last command that a source has carried out.
-pub(super) fn offset_at(link: &mut Link) -> io::Result<u64> {
+pub(crate) fn offset_at(link: &mut Link) -> io::Result<u64> {
     let Frame::Text(info) = link.ask(&["INFO", "replication"])? else { return Err(no_resp()) };
     let info = String::from_utf8_lossy(&info);
     let offset = info.lines().find_map(|line| line.strip_prefix("master_repl_offset:"));

@@ -5,18 +5,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_client::Credentials;
+use quorate_quoting as quoting;
 use quorate_redis::number::parse_integer;
 use quorate_tls::{Dialer, Stream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::runtime::Runtime;
 
-use crate::error::CliError;
-use crate::quoting;
+use crate::error::MigrateError;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// For how long the other side may neither send nor take a byte.
-pub(super) const SILENCE_MAX: Duration = Duration::from_secs(60);
+pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(60);
 const BUFFER_BYTES: usize = 64 << 10;
 const LINE_BYTES_MAX: u64 = 64 << 10;
 /// The longest string that Redis takes by default.
@@ -25,19 +25,19 @@ const STRING_BYTES_MAX: i64 = 512 << 20;
 const DEPTH_MAX: usize = 4;
 
 /// The words of a command.
-pub(super) type Words = Vec<Bytes>;
+pub(crate) type Words = Vec<Bytes>;
 
 /// Where a server is, and how to log in.
 #[derive(Clone)]
-pub(super) struct Server {
-    pub(super) address: String,
+pub struct Server {
+    pub(crate) address: String,
     user: Option<Credentials>,
     dialer: Option<Dialer>,
 }
 
 /// What a server sends.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Frame {
+pub(crate) enum Frame {
     Text(Bytes),
     Error(String),
     Integer(i64),
@@ -46,33 +46,34 @@ pub(super) enum Frame {
 }
 
 /// A connection that is logged in.
-pub(super) struct Link {
-    pub(super) input: BufReader<Socket>,
+pub(crate) struct Link {
+    pub(crate) input: BufReader<Socket>,
 }
 
 /// A stream whose reads and writes block, up to a timeout.
-pub(super) struct Socket {
+pub(crate) struct Socket {
     stream: Stream,
     runtime: Runtime,
-    pub(super) read_timeout: Duration,
+    pub(crate) read_timeout: Duration,
 }
 
 impl Server {
-    pub(super) fn new(
+    /// Fails if the address is not `HOST:PORT`.
+    pub fn new(
         address: String,
         user: Option<Credentials>,
         dialer: Option<Dialer>,
-    ) -> Result<Server, CliError> {
+    ) -> Result<Server, MigrateError> {
         match address.rsplit_once(':') {
             Some((host, port)) if !host.contains('/') && port.parse::<u16>().is_ok() => {
                 Ok(Server { address, user, dialer })
             }
-            _ => Err(CliError::Misuse("write the address of a server as HOST:PORT".into())),
+            _ => Err(MigrateError::BadAddress),
         }
     }
 
     /// Connects and logs in.
-    pub(super) fn connect(&self) -> io::Result<Link> {
+    pub(crate) fn connect(&self) -> io::Result<Link> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let stream = within(&runtime, CONNECT_TIMEOUT, async {
             let tcp = TcpStream::connect(&self.address).await?;
@@ -96,7 +97,7 @@ impl Server {
 }
 
 impl Link {
-    pub(super) fn send(&mut self, requests: &[Words]) -> io::Result<()> {
+    pub(crate) fn send(&mut self, requests: &[Words]) -> io::Result<()> {
         let mut bytes = Vec::new();
         for request in requests {
             write!(bytes, "*{}\r\n", request.len())?;
@@ -114,13 +115,13 @@ impl Link {
     }
 
     /// The replies to requests that are sent together.
-    pub(super) fn ask_all(&mut self, requests: &[Words]) -> io::Result<Vec<Frame>> {
+    pub(crate) fn ask_all(&mut self, requests: &[Words]) -> io::Result<Vec<Frame>> {
         self.send(requests)?;
         requests.iter().map(|_| read_frame(&mut self.input)).collect()
     }
 
     /// The reply to a request, unless it is an error.
-    pub(super) fn ask(&mut self, request: &[&str]) -> io::Result<Frame> {
+    pub(crate) fn ask(&mut self, request: &[&str]) -> io::Result<Frame> {
         self.send(&[words(request)])?;
         match read_frame(&mut self.input)? {
             Frame::Error(text) => Err(io::Error::other(format!("it answers: {text}"))),
@@ -137,7 +138,7 @@ impl Read for Socket {
 
 impl Frame {
     /// An integer, or a text that is one.
-    pub(super) fn integer(&self) -> Option<i64> {
+    pub(crate) fn integer(&self) -> Option<i64> {
         match self {
             Frame::Integer(number) => Some(*number),
             Frame::Text(text) => parse_integer(text),
@@ -146,23 +147,23 @@ impl Frame {
     }
 
     /// The texts of an array that has nothing else.
-    pub(super) fn texts(self) -> Option<Words> {
+    pub(crate) fn texts(self) -> Option<Words> {
         let Frame::Array(frames) = self else { return None };
         let text = |frame| if let Frame::Text(text) = frame { Some(text) } else { None };
         frames.into_iter().map(text).collect()
     }
 }
 
-pub(super) fn words(texts: &[&str]) -> Words {
+pub(crate) fn words(texts: &[&str]) -> Words {
     texts.iter().map(|text| Bytes::copy_from_slice(text.as_bytes())).collect()
 }
 
-pub(super) fn number(number: impl ToString) -> Bytes {
+pub(crate) fn number(number: impl ToString) -> Bytes {
     number.to_string().into()
 }
 
 /// The next line that is not empty, without its end. A server sends empty ones while it prepares a snapshot.
-pub(super) fn read_line(input: &mut dyn BufRead) -> io::Result<Vec<u8>> {
+pub(crate) fn read_line(input: &mut dyn BufRead) -> io::Result<Vec<u8>> {
     loop {
         let mut line = Vec::new();
         input.take(LINE_BYTES_MAX).read_until(b'\n', &mut line)?;
@@ -177,7 +178,7 @@ pub(super) fn read_line(input: &mut dyn BufRead) -> io::Result<Vec<u8>> {
     }
 }
 
-pub(super) fn read_frame(input: &mut dyn BufRead) -> io::Result<Frame> {
+pub(crate) fn read_frame(input: &mut dyn BufRead) -> io::Result<Frame> {
     read_nested(input, DEPTH_MAX)
 }
 
@@ -205,11 +206,11 @@ fn read_nested(input: &mut dyn BufRead, depth_left: usize) -> io::Result<Frame> 
     })
 }
 
-pub(super) fn no_resp() -> io::Error {
+pub(crate) fn no_resp() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "it does not answer as Redis does")
 }
 
-pub(super) fn closed() -> io::Error {
+pub(crate) fn closed() -> io::Error {
     io::Error::new(io::ErrorKind::UnexpectedEof, "it has closed the connection")
 }
 

@@ -1,0 +1,21 @@
+//! Why a migration failed.
+
+use quorate_terminal::CommandError;
+use thiserror::Error;
+
+/// Why a migration failed.
+#[derive(Debug, Error)]
+pub enum MigrateError {
+    /// An address is malformed. Nothing was written.
+    #[error("write the address of a server as HOST:PORT")]
+    BadAddress,
+    /// The source or the cluster failed, or the data cannot be imported.
+    #[error("{0}")]
+    NotDone(String),
+    /// A file or a payload is not valid RDB.
+    #[error(transparent)]
+    Rdb(#[from] quorate_rdb::Error),
+    /// The output or the runtime failed.
+    #[error(transparent)]
+    Command(#[from] CommandError),
+}

@@ -1,0 +1,69 @@
+//! Imports an RDB file into a cluster, or follows a running Redis or Valkey: the work behind `quorate redis`.
+//!
+//! | module | what it does |
+//! |---|---|
+//! | `snapshot` | checks an RDB file, and turns its keys into commands |
+//! | `target` | has the cluster carry out each command exactly once |
+//! | `follow`, `changes` | import a running server's snapshot, and then apply its commands |
+//! | `source`, `backlog` | receive both as a replica does, and keep them on disk until they are applied |
+//! | `deadlines` | keeps keys from expiring here while the source decides on that |
+//! | `link` | a connection in RESP2 |
+//!
+//! What must never live here: access to a store. The cluster is written to as any client does.
+//!
+//! Open first: `snapshot.rs`, `target.rs`, `follow.rs`.
+
+mod backlog;
+mod changes;
+mod deadlines;
+mod error;
+mod follow;
+mod link;
+mod snapshot;
+mod source;
+mod target;
+
+use std::fs::File;
+
+use quorate_quoting as quoting;
+use quorate_terminal::print;
+
+pub use error::MigrateError;
+pub use follow::run as follow;
+pub use link::Server;
+use snapshot::Loader;
+pub use snapshot::{Choice, Contents, check};
+pub use target::Target;
+
+/// Connects to a cluster. Refuses one that has keys, unless they may be replaced.
+pub fn connect(servers: Vec<Server>, choice: &Choice) -> Result<Target, MigrateError> {
+    let mut target = Target::connect(servers.into())?;
+    match target.ask(link::words(&["DBSIZE"]))?.integer() {
+        Some(keys) if keys > 0 && !choice.replace => Err(MigrateError::NotDone(format!(
+            "the cluster has {keys} keys already, and nothing was written. With --replace, \
+                 keys of the same name are replaced and the others stay"
+        ))),
+        _ => Ok(target),
+    }
+}
+
+/// Writes the keys of a file that has passed [`check`], and prints a summary. After an error, some keys may have been written.
+pub fn import(file: &File, mut target: Target, choice: &Choice) -> Result<(), MigrateError> {
+    let loaded = Loader::new(&mut target, None).file(file, choice).map_err(|error| {
+        let advice = "Some keys may have been written. Import the file again with --replace.";
+        MigrateError::NotDone(format!("{error}\n{advice}"))
+    })?;
+    Ok(print(&format!("{loaded}\n"))?)
+}
+
+/// A key or a word of a command in a message.
+fn shown(bytes: &[u8]) -> String {
+    const SHOWN_BYTES: usize = 100;
+    let more = if bytes.len() > SHOWN_BYTES { "…" } else { "" };
+    format!("{}{more}", quoting::bytes(&bytes[..bytes.len().min(SHOWN_BYTES)]))
+}
+
+/// The name and the first argument of a command in a message. Values are left out, since they may be secret.
+fn shown_command(words: &[bytes::Bytes]) -> String {
+    words.iter().take(2).map(|word| shown(word)).collect::<Vec<_>>().join(" ")
+}
