@@ -1,15 +1,17 @@
 //! Nodes as processes, and what their clients and operators see: `cargo test -p quorate --test cluster NAME`.
 //!
-//! New tests with real nodes belong here. Each program in `tests/` compiles the clients again, and cargo runs one program
+//! These are modules of one program, because each program compiles the clients again, and cargo runs one program
 //! after another. `open_files.rs` stands apart, because it changes a limit of its own process.
 
 mod auth;
 mod bad_input;
 mod compaction;
 mod corruption;
+mod crash;
 mod founding;
 mod frames;
 mod gateway;
+mod half_done;
 #[cfg(target_os = "linux")]
 mod interrupted_backup;
 mod lock;
@@ -23,6 +25,7 @@ mod operators;
 mod overload;
 mod peer_port;
 mod quoting;
+mod recovery;
 mod restore;
 mod slow_peer;
 mod snapshots;
