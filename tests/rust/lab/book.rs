@@ -108,11 +108,13 @@ fn every_protocol_has_a_section_with_a_command_that_runs_it_and_its_source() {
         .map(|chapter| fs::read_to_string(chapters().join(chapter)).expect("it can be read"))
         .collect();
     let shown = |name: &str| {
+        let row = quorate_lab::catalogue::row(name).expect("it is in the catalogue");
+        let (package, _) = row.about().path.split_once("/src/").expect("a source is in a package");
         let commands = ["run", "explore", "plot"].map(|how| format!("quorate lab {how} {name} "));
         texts.iter().flat_map(|text| sections(text)).any(|section| {
             let is_shown =
                 section.lines().any(|line| commands.iter().any(|it| line.starts_with(it)));
-            is_shown && section.contains("Cost: ") && section.contains("`crates/lab/protocols/src/")
+            is_shown && section.contains("Cost: ") && section.contains(&format!("`{package}/src/"))
         })
     };
     let rows: Vec<&str> = quorate_lab::catalogue::rows().map(|row| row.about().name).collect();
