@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use clap::{Args, Subcommand};
 use quorate_client::proto::etcdserverpb::{
     LeaseGrantRequest, LeaseLeasesRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest,
@@ -14,7 +15,7 @@ use crate::error::CliError;
 use crate::fields::Fields;
 use crate::output::{CallArgs, OutputArgs, WriteOut, header_fields, joined, print_json};
 use crate::quoting::printable;
-use crate::{base64, complain, print};
+use crate::{complain, print};
 
 /// Grant, renew and end leases, which remove their keys when they end
 #[derive(Debug, Args)]
@@ -107,7 +108,7 @@ fn time_to_live(keys: bool, lease: &OneLease) -> Result<(), CliError> {
     let request = LeaseTimeToLiveRequest { id: lease.id, keys };
     let endpoints = &lease.flags.endpoints;
     let answer = endpoints.call(async |client| client.lease_time_to_live(request).await)?;
-    let bound: Vec<String> = answer.keys.iter().map(|key| base64::encode(key)).collect();
+    let bound: Vec<String> = answer.keys.iter().map(|key| BASE64_STANDARD.encode(key)).collect();
     let fields = json!({
         "id": lease.id, "ttl": answer.ttl, "granted-ttl": answer.granted_ttl, "keys": bound,
     });

@@ -14,7 +14,6 @@
 mod arguments;
 mod auth;
 mod bad_value;
-mod base64;
 mod bench;
 mod check;
 mod completion;

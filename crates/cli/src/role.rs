@@ -1,5 +1,6 @@
 //! `quorate role`: what users may do.
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use clap::{Args, Subcommand, ValueEnum};
 use quorate_client::proto::authpb::{Permission, permission::Type};
 use quorate_client::proto::etcdserverpb::{
@@ -8,7 +9,6 @@ use quorate_client::proto::etcdserverpb::{
 };
 use serde_json::{Value, json};
 
-use crate::base64;
 use crate::error::CliError;
 use crate::fields::Fields;
 use crate::kv_commands::request::{BEYOND_EVERY_KEY, KeyRange, after_prefix};
@@ -184,8 +184,8 @@ fn range(key: &[u8], range_end: &[u8]) -> String {
 fn as_json(permission: &Permission) -> Value {
     json!({
         "permType": permission.perm_type,
-        "key": base64::encode(&permission.key),
-        "range_end": base64::encode(&permission.range_end),
+        "key": BASE64_STANDARD.encode(&permission.key),
+        "range_end": BASE64_STANDARD.encode(&permission.range_end),
     })
 }
 

@@ -1,9 +1,8 @@
 //! Keys and values as text and as JSON.
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use quorate_client::proto::mvccpb::KeyValue;
 use serde_json::{Value, json};
-
-use crate::base64;
 
 /// What is printed of each pair. The key and the value have a line each.
 #[derive(Clone, Copy, Debug)]
@@ -44,11 +43,11 @@ impl Lines {
 
 pub(crate) fn as_json(kv: &KeyValue) -> Value {
     json!({
-        "key": base64::encode(&kv.key),
+        "key": BASE64_STANDARD.encode(&kv.key),
         "create_revision": kv.create_revision,
         "mod_revision": kv.mod_revision,
         "version": kv.version,
-        "value": base64::encode(&kv.value),
+        "value": BASE64_STANDARD.encode(&kv.value),
         "lease": kv.lease,
     })
 }

@@ -1,12 +1,13 @@
 //! The shards of etcd's keyspace, as `quorate shards list` shows them.
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use quorate_client::proto::shards::Range;
 use serde_json::{Value, json};
 
 use super::{leader_cell, members_cell, state_cell};
+use crate::quoting;
 use crate::status::bytes;
 use crate::table::{self, Align};
-use crate::{base64, quoting};
 
 /// The first id that a shard of etcd's keyspace can have.
 pub(super) const FIRST_ID: u32 = 1_000_000;
@@ -18,8 +19,8 @@ const SHOWN_BYTES: usize = 48;
 pub(super) fn as_json(shard: &Range) -> Value {
     json!({
         "id": shard.id,
-        "start": base64::encode(&shard.start),
-        "end": base64::encode(&shard.end),
+        "start": BASE64_STANDARD.encode(&shard.start),
+        "end": BASE64_STANDARD.encode(&shard.end),
         "are_keys_hidden": shard.are_keys_hidden,
         "leader": shard.leader,
         "members": shard.members,
