@@ -2,10 +2,12 @@
 //!
 //! As in Go, the label does not decide the format: after `BEGIN PRIVATE KEY` may come PKCS#1, PKCS#8 or SEC1.
 
+use der::asn1::{AnyRef, BitStringRef, OctetStringRef};
+use der::{Encode, Tag};
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 
-use crate::x509::{self, BIT_STRING, INTEGER, OCTET_STRING, PUBLIC_HALF, SEQUENCE};
+use crate::x509::{self, PUBLIC_HALF};
 
 /// Why no key could be read.
 #[derive(Debug, PartialEq, Eq)]
@@ -42,26 +44,22 @@ pub(crate) fn with_public_half(
     key: PrivateKeyDer<'static>,
     certificate: &[u8],
 ) -> PrivateKeyDer<'static> {
-    let public = x509::parts(certificate).and_then(|parts| {
-        x509::algorithm_and_bits(parts.public_key).map(|(_, bits)| bits.to_vec())
+    let complete = x509::secret_alone(key.secret_der()).and_then(|secret| {
+        let (_, public) = x509::algorithm_and_bits(x509::parts(certificate)?.public_key)?;
+        sec1(secret, public).ok()
     });
-    let secret =
-        x509::secret_alone(key.secret_der()).map(|secret| element(OCTET_STRING, &[secret]));
-    match (secret, public) {
-        (Some(secret), Some(public)) => {
-            let public = element(PUBLIC_HALF, &[&element(BIT_STRING, &[&[0], &public])]);
-            PrivateKeyDer::Sec1(element(SEQUENCE, &[&[INTEGER, 1, 1], &secret, &public]).into())
-        }
-        _ => key,
-    }
+    complete.map_or(key, |complete| PrivateKeyDer::Sec1(complete.into()))
 }
 
-/// Encodes an element of DER with up to 255 bytes.
-fn element(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
-    let value = parts.concat();
-    let length = value.len() as u8;
-    let head: &[u8] = if length < 0x80 { &[tag, length] } else { &[tag, 0x81, length] };
-    [head, &value].concat()
+/// Encodes an `ECPrivateKey` of version 1 (RFC 5915).
+fn sec1(secret: &[u8], public: &[u8]) -> der::Result<Vec<u8>> {
+    let public = BitStringRef::from_bytes(public)?.to_der()?;
+    let fields = [
+        1u8.to_der()?,
+        OctetStringRef::new(secret)?.to_der()?,
+        AnyRef::new(PUBLIC_HALF, &public)?.to_der()?,
+    ];
+    AnyRef::new(Tag::Sequence, &fields.concat())?.to_der()
 }
 
 #[cfg(test)]

@@ -2,23 +2,15 @@
 //!
 //! Anything that RFC 5280 does not allow is read as `None`.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
-const BOOLEAN: u8 = 0x01;
-pub(crate) const INTEGER: u8 = 0x02;
-pub(crate) const BIT_STRING: u8 = 0x03;
-pub(crate) const OCTET_STRING: u8 = 0x04;
-pub(crate) const SEQUENCE: u8 = 0x30;
-const SET: u8 = 0x31;
-const VERSION: u8 = 0xa0;
-pub(crate) const PUBLIC_HALF: u8 = 0xa1;
-const EXTENSIONS: u8 = 0xa3;
-const OBJECT_ID: u8 = 0x06;
-const UTF8_STRING: u8 = 0x0c;
-const PRINTABLE_STRING: u8 = 0x13;
-const IA5_STRING: u8 = 0x16;
-const UTC_TIME: u8 = 0x17;
-const GENERALIZED_TIME: u8 = 0x18;
+use der::asn1::{AnyRef, BitStringRef, GeneralizedTime, UtcTime};
+use der::{Decode, Reader, SliceReader, Tag, TagNumber, Tagged};
+
+const VERSION: Tag = Tag::ContextSpecific { constructed: true, number: TagNumber::N0 };
+pub(crate) const PUBLIC_HALF: Tag =
+    Tag::ContextSpecific { constructed: true, number: TagNumber::N1 };
+const EXTENSIONS: Tag = Tag::ContextSpecific { constructed: true, number: TagNumber::N3 };
 
 /// 2.5.4.3, encoded.
 const COMMON_NAME: &[u8] = &[0x55, 0x04, 0x03];
@@ -56,29 +48,26 @@ pub(crate) struct Parts<'a> {
 
 /// Reads a certificate. Returns `None` if it has an unknown critical extension.
 pub(crate) fn parts(certificate: &[u8]) -> Option<Parts<'_>> {
-    let mut outer = Reader(certificate);
-    let mut whole = Reader(outer.take(SEQUENCE)?);
-    let (signed, content) = whole.take_whole(SEQUENCE)?;
-    let algorithm = whole.take(SEQUENCE)?;
-    let signature = whole.take_bits()?;
-    let mut fields = Reader(content);
-    let version = match fields.0.first()? {
-        &VERSION => match Reader(fields.take(VERSION)?).take(INTEGER)? {
-            [2] => 3,
-            _ => return None,
-        },
+    let mut whole = sequence(certificate)?;
+    let signed = whole.tlv_bytes().ok()?;
+    let algorithm = take(&mut whole, Tag::Sequence)?;
+    let signature = take_bits(&mut whole)?;
+    let mut fields = sequence(signed)?;
+    let version = match fields.peek_tag().ok()? {
+        VERSION => (u8::from_der(take(&mut fields, VERSION)?) == Ok(2)).then_some(3)?,
         _ => 1,
     };
-    let _serial = fields.take(INTEGER)?;
+    let _serial = take(&mut fields, Tag::Integer)?;
     // RFC 5280, section 4.1.1.2.
-    if fields.take(SEQUENCE)? != algorithm || !outer.0.is_empty() || !whole.0.is_empty() {
+    if take(&mut fields, Tag::Sequence)? != algorithm || !whole.is_finished() {
         return None;
     }
-    let issuer = fields.take(SEQUENCE)?;
-    let mut validity = Reader(fields.take(SEQUENCE)?);
-    let (not_before, not_after) = (validity.take_time()?, validity.take_time()?);
-    let subject = fields.take(SEQUENCE)?;
-    let (public_key_der, public_key) = fields.take_whole(SEQUENCE)?;
+    let issuer = take(&mut fields, Tag::Sequence)?;
+    let mut validity = enter(&mut fields, Tag::Sequence)?;
+    let (not_before, not_after) = (take_time(&mut validity)?, take_time(&mut validity)?);
+    let subject = take(&mut fields, Tag::Sequence)?;
+    let public_key_der = fields.clone().tlv_bytes().ok()?;
+    let public_key = take(&mut fields, Tag::Sequence)?;
     let mut parts = Parts {
         signed,
         version,
@@ -93,31 +82,27 @@ pub(crate) fn parts(certificate: &[u8]) -> Option<Parts<'_>> {
         algorithm,
         signature,
     };
-    while let Some((tag, value)) = fields.next() {
-        if tag == EXTENSIONS {
-            parts.take_extensions(Reader(value).take(SEQUENCE)?)?;
+    while !fields.is_finished() {
+        let field = AnyRef::decode(&mut fields).ok()?;
+        if field.tag() == EXTENSIONS {
+            parts.take_extensions(sequence(field.value())?)?;
         }
     }
     Some(parts)
 }
 
 impl<'a> Parts<'a> {
-    fn take_extensions(&mut self, extensions: &'a [u8]) -> Option<()> {
-        let mut extensions = Reader(extensions);
-        while !extensions.0.is_empty() {
-            let mut extension = Reader(extensions.take(SEQUENCE)?);
-            let name = extension.take(OBJECT_ID)?;
-            let is_critical =
-                extension.0.first() == Some(&BOOLEAN) && extension.take(BOOLEAN)? != [0];
-            let value = extension.take(OCTET_STRING)?;
+    fn take_extensions(&mut self, mut extensions: SliceReader<'a>) -> Option<()> {
+        while !extensions.is_finished() {
+            let mut extension = enter(&mut extensions, Tag::Sequence)?;
+            let name = take(&mut extension, Tag::ObjectIdentifier)?;
+            let is_critical = take_flag(&mut extension)?;
+            let value = take(&mut extension, Tag::OctetString)?;
             match name {
-                BASIC_CONSTRAINTS => {
-                    let said = Reader(value).take(SEQUENCE)?;
-                    self.is_authority = Reader(said).take(BOOLEAN).is_some_and(|said| said != [0]);
-                }
+                BASIC_CONSTRAINTS => self.is_authority = take_flag(&mut sequence(value)?)?,
                 EXTENDED_KEY_USAGE => {
-                    let mut said = Reader(Reader(value).take(SEQUENCE)?);
-                    let purposes = std::iter::from_fn(|| said.take(OBJECT_ID));
+                    let mut list = sequence(value)?;
+                    let purposes = std::iter::from_fn(|| take(&mut list, Tag::ObjectIdentifier));
                     self.purposes = Some(purposes.collect());
                 }
                 _ if is_critical && !KNOWN_AND_UNREAD.contains(&name) => return None,
@@ -130,16 +115,16 @@ impl<'a> Parts<'a> {
 
 /// The secret number of an ECDSA key that lacks its public half (RFC 5208, RFC 5915); none for any other key.
 pub(crate) fn secret_alone(private_key: &[u8]) -> Option<&[u8]> {
-    let mut fields = Reader(Reader(private_key).take(SEQUENCE)?);
-    match fields.take(INTEGER)? {
-        [0] => {
-            let _algorithm = fields.take(SEQUENCE)?;
-            secret_alone(fields.take(OCTET_STRING)?)
+    let mut fields = sequence(private_key)?;
+    match u8::decode(&mut fields).ok()? {
+        0 => {
+            let _algorithm = take(&mut fields, Tag::Sequence)?;
+            secret_alone(take(&mut fields, Tag::OctetString)?)
         }
-        [1] => {
-            let secret = fields.take(OCTET_STRING)?;
-            let is_alone = std::iter::from_fn(|| fields.next()).all(|(tag, _)| tag != PUBLIC_HALF);
-            is_alone.then_some(secret)
+        1 => {
+            let secret = take(&mut fields, Tag::OctetString)?;
+            let mut rest = std::iter::from_fn(|| AnyRef::decode(&mut fields).ok());
+            rest.all(|field| field.tag() != PUBLIC_HALF).then_some(secret)
         }
         _ => None,
     }
@@ -147,129 +132,84 @@ pub(crate) fn secret_alone(private_key: &[u8]) -> Option<&[u8]> {
 
 /// The algorithm of a public key, without its header, and its bits.
 pub(crate) fn algorithm_and_bits(public_key: &[u8]) -> Option<(&[u8], &[u8])> {
-    let mut public_key = Reader(public_key);
-    Some((public_key.take(SEQUENCE)?, public_key.take_bits()?))
+    let mut fields = SliceReader::new(public_key).ok()?;
+    Some((take(&mut fields, Tag::Sequence)?, take_bits(&mut fields)?))
 }
 
 /// The common name of a certificate's subject: the last one, as etcd has it, if there are several.
 pub(crate) fn common_name(certificate: &[u8]) -> Option<String> {
-    let (_, subject) = validity_and_subject(certificate)?;
+    let (_, mut subject) = validity_and_subject(certificate)?;
     let mut name = None;
-    let mut sets = Reader(subject);
-    while let Some(set) = sets.take(SET) {
-        let mut attributes = Reader(set);
-        while let Some(attribute) = attributes.take(SEQUENCE) {
-            let mut attribute = Reader(attribute);
-            if attribute.take(OBJECT_ID)? == COMMON_NAME {
-                let (tag, value) = attribute.next()?;
-                let is_text = matches!(tag, UTF8_STRING | PRINTABLE_STRING | IA5_STRING);
-                name = is_text.then(|| std::str::from_utf8(value).ok()).flatten();
+    while !subject.is_finished() {
+        let mut attributes = enter(&mut subject, Tag::Set)?;
+        while !attributes.is_finished() {
+            let mut attribute = enter(&mut attributes, Tag::Sequence)?;
+            if take(&mut attribute, Tag::ObjectIdentifier)? == COMMON_NAME {
+                name = AnyRef::decode(&mut attribute).ok();
             }
         }
     }
-    name.filter(|name| !name.is_empty()).map(String::from)
+    let name = name.filter(|name| {
+        matches!(name.tag(), Tag::Utf8String | Tag::PrintableString | Tag::Ia5String)
+    })?;
+    std::str::from_utf8(name.value()).ok().filter(|name| !name.is_empty()).map(String::from)
 }
 
 /// When a certificate ends.
 pub(crate) fn not_after(certificate: &[u8]) -> Option<SystemTime> {
-    let (validity, _) = validity_and_subject(certificate)?;
-    let mut validity = Reader(validity);
-    validity.next()?;
-    validity.take_time()
+    let (mut validity, _) = validity_and_subject(certificate)?;
+    let _not_before = validity.tlv_bytes().ok()?;
+    take_time(&mut validity)
 }
 
-fn validity_and_subject(certificate: &[u8]) -> Option<(&[u8], &[u8])> {
-    let signed = Reader(certificate).take(SEQUENCE)?;
-    let mut fields = Reader(Reader(signed).take(SEQUENCE)?);
-    let (first, _) = fields.next()?;
-    if first == VERSION {
-        let _serial = fields.next()?;
+fn validity_and_subject(certificate: &[u8]) -> Option<(SliceReader<'_>, SliceReader<'_>)> {
+    let mut fields = enter(&mut sequence(certificate)?, Tag::Sequence)?;
+    if fields.peek_tag() == Ok(VERSION) {
+        take(&mut fields, VERSION)?;
     }
-    let _algorithm = fields.take(SEQUENCE)?;
-    let _issuer = fields.take(SEQUENCE)?;
-    Some((fields.take(SEQUENCE)?, fields.take(SEQUENCE)?))
+    let _serial = take(&mut fields, Tag::Integer)?;
+    let _algorithm = take(&mut fields, Tag::Sequence)?;
+    let _issuer = take(&mut fields, Tag::Sequence)?;
+    Some((enter(&mut fields, Tag::Sequence)?, enter(&mut fields, Tag::Sequence)?))
 }
 
-/// `MMDDHHMMSSZ` of a year.
-fn time(year: u64, rest: &[u8]) -> Option<SystemTime> {
-    let two = |at: usize| number(rest.get(at..at + 2)?);
-    let (month, day, hour, minute, second) = (two(0)?, two(2)?, two(4)?, two(6)?, two(8)?);
-    if year < 1970 || !(1..=12).contains(&month) || day == 0 {
-        return None;
-    }
-    let is_leap = |year: u64| {
-        year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400))
-    };
-    const BEFORE: [u64; 12] = [0, 31, 59, 90, 120, 151, 181, 212, 243, 273, 304, 334];
-    let years: u64 = (1970..year).map(|year| if is_leap(year) { 366 } else { 365 }).sum();
-    let leap_day = u64::from(month > 2 && is_leap(year));
-    let days = years + BEFORE[month as usize - 1] + leap_day + day - 1;
-    let seconds = ((days * 24 + hour) * 60 + minute) * 60 + second;
-    UNIX_EPOCH.checked_add(Duration::from_secs(seconds))
+/// The fields of a sequence that fills all of `bytes`.
+fn sequence(bytes: &[u8]) -> Option<SliceReader<'_>> {
+    let mut reader = SliceReader::new(bytes).ok()?;
+    enter(&mut reader, Tag::Sequence).filter(|_| reader.is_finished())
 }
 
-fn number(digits: &[u8]) -> Option<u64> {
-    std::str::from_utf8(digits).ok()?.parse().ok()
+/// The fields of the next element, which must have this tag.
+fn enter<'a>(reader: &mut SliceReader<'a>, tag: Tag) -> Option<SliceReader<'a>> {
+    SliceReader::new(take(reader, tag)?).ok()
 }
 
-/// Reads elements of DER, one after the other.
-struct Reader<'a>(&'a [u8]);
+/// The content of the next element, which must have this tag.
+fn take<'a>(reader: &mut SliceReader<'a>, tag: Tag) -> Option<&'a [u8]> {
+    AnyRef::decode(reader).ok().filter(|element| element.tag() == tag).map(AnyRef::value)
+}
 
-impl<'a> Reader<'a> {
-    /// The next element: its tag and what is in it.
-    fn next(&mut self) -> Option<(u8, &'a [u8])> {
-        let (&tag, rest) = self.0.split_first()?;
-        let (&first, mut rest) = rest.split_first()?;
-        let length = match first {
-            0..=0x7f => usize::from(first),
-            // No real certificate has a length of more than four bytes.
-            0x81..=0x84 => {
-                let (bytes, behind) = rest.split_at_checked(usize::from(first - 0x80))?;
-                rest = behind;
-                bytes.iter().fold(0, |length, byte| length << 8 | usize::from(*byte))
-            }
-            _ => return None,
-        };
-        let (value, rest) = rest.split_at_checked(length)?;
-        self.0 = rest;
-        Some((tag, value))
-    }
+/// A `BOOLEAN DEFAULT FALSE`. Any value but 0 is true, as in BER.
+fn take_flag(reader: &mut SliceReader<'_>) -> Option<bool> {
+    Some(reader.peek_tag() == Ok(Tag::Boolean) && take(reader, Tag::Boolean)? != [0])
+}
 
-    fn take(&mut self, wanted: u8) -> Option<&'a [u8]> {
-        self.next().filter(|(tag, _)| *tag == wanted).map(|(_, value)| value)
-    }
+/// A bit string of whole bytes.
+fn take_bits<'a>(reader: &mut SliceReader<'a>) -> Option<&'a [u8]> {
+    BitStringRef::decode(reader).ok()?.as_bytes()
+}
 
-    /// An element with its header, and its content.
-    fn take_whole(&mut self, wanted: u8) -> Option<(&'a [u8], &'a [u8])> {
-        let before = self.0;
-        let value = self.take(wanted)?;
-        Some((&before[..before.len() - self.0.len()], value))
-    }
-
-    /// A bit string of whole bytes.
-    fn take_bits(&mut self) -> Option<&'a [u8]> {
-        match self.take(BIT_STRING)?.split_first()? {
-            (0, bytes) => Some(bytes),
-            _ => None,
-        }
-    }
-
-    fn take_time(&mut self) -> Option<SystemTime> {
-        match self.next()? {
-            (UTC_TIME, text) => {
-                let year = number(text.get(..2)?)?;
-                // RFC 5280, section 4.1.2.5.1.
-                let century = if year < 50 { 2000 } else { 1900 };
-                time(century + year, text.get(2..)?)
-            }
-            (GENERALIZED_TIME, text) => time(number(text.get(..4)?)?, text.get(4..)?),
-            _ => None,
-        }
-    }
+fn take_time(reader: &mut SliceReader<'_>) -> Option<SystemTime> {
+    Some(match reader.peek_tag().ok()? {
+        Tag::UtcTime => UtcTime::decode(reader).ok()?.to_system_time(),
+        _ => GeneralizedTime::decode(reader).ok()?.to_system_time(),
+    })
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::{Duration, UNIX_EPOCH};
+
     use rcgen::{CertificateParams, DnType, KeyPair, date_time_ymd};
 
     use super::*;
