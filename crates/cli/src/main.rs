@@ -48,6 +48,8 @@ mod up;
 mod upkeep;
 mod user;
 mod watch;
+#[cfg(any(test, not(feature = "lab")))]
+mod without_lab;
 mod yaml;
 
 use std::ffi::OsString;
@@ -58,18 +60,23 @@ use std::process::ExitCode;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use quorate_api_etcd::ETCD_VERSION;
 #[cfg(feature = "lab")]
-use quorate_lab_commands as lab_commands;
+use quorate_lab_commands::{ExploreArgs, LabArgs, SimulateArgs, explore, lab, simulate};
 use quorate_quoting as quoting;
 use quorate_terminal::{complain, table};
 
 use crate::error::CliError;
+#[cfg(not(feature = "lab"))]
+use crate::without_lab::{
+    AnyArgs as ExploreArgs, AnyArgs as LabArgs, AnyArgs as SimulateArgs, refuse as explore,
+    refuse as lab, refuse as simulate,
+};
 
 /// A request allocates dozens of small pieces, and the engine's threads free what the event loop has allocated. The C library's
 /// allocator takes more CPU time for both.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// A distributed database in one binary, spoken to with the clients of etcd v3.
+/// A distributed database in one binary, spoken to with the clients of etcd v3 and Redis.
 #[derive(Debug, Parser)]
 #[command(name = "quorate", version, arg_required_else_help = true)]
 #[command(args_override_self = true)] // The last value wins, as in etcd's commands.
@@ -114,12 +121,9 @@ enum Command {
     User(Box<user::UserArgs>),
     Role(Box<role::RoleArgs>),
     Bench(bench::BenchArgs),
-    #[cfg(feature = "lab")]
-    Simulate(lab_commands::SimulateArgs),
-    #[cfg(feature = "lab")]
-    Explore(lab_commands::ExploreArgs),
-    #[cfg(feature = "lab")]
-    Lab(lab_commands::LabArgs),
+    Simulate(SimulateArgs),
+    Explore(ExploreArgs),
+    Lab(LabArgs),
     Completion(completion::CompletionArgs),
     /// Print the versions of this program and of etcd's API
     Version,
@@ -169,12 +173,9 @@ fn carry_out(cli: Cli) -> Result<ExitCode, CliError> {
         Command::User(args) => user::run(*args),
         Command::Role(args) => role::run(*args),
         Command::Bench(args) => bench::run(args),
-        #[cfg(feature = "lab")]
-        Command::Simulate(args) => Ok(lab_commands::simulate(args)?),
-        #[cfg(feature = "lab")]
-        Command::Explore(args) => Ok(lab_commands::explore(args)?),
-        #[cfg(feature = "lab")]
-        Command::Lab(args) => Ok(lab_commands::lab(args)?),
+        Command::Simulate(args) => Ok(simulate(args)?),
+        Command::Explore(args) => Ok(explore(args)?),
+        Command::Lab(args) => Ok(lab(args)?),
         Command::Completion(args) => completion::run(&args, Cli::command()),
         Command::Version => print(&versions()),
     };
