@@ -9,6 +9,8 @@
 //! | [`repeated_passages`] | New rows of the lab are copied from old ones, with all that those repeat. |
 //!
 //! Each check takes the names and texts of files, and returns one line for each violation.
+//!
+//! `tests/dependencies.rs` checks which crates the server and the client compile.
 
 mod passages;
 

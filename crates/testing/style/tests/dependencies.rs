@@ -1,0 +1,61 @@
+//! Dependencies point one way, as Cargo resolves them. Dev-dependencies do not count.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::process::Command;
+
+const WITHOUT_LAB: &str = "--package quorate --no-default-features";
+const WITH_LAB: &str = "--package quorate";
+
+/// A line for each package of a build: `NAME VERSION (FOLDER) FEATURES`. The folders of our crates begin with `crates`.
+fn packages(selection: &str, edges: &str) -> BTreeSet<String> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(3).expect("the workspace");
+    let output = Command::new(env!("CARGO"))
+        .args(["tree", "--locked", edges, "--prefix=none", "--color=never", "--format={p} {f}"])
+        .args(selection.split(' '))
+        .current_dir(root)
+        .output()
+        .expect("cargo runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let tree =
+        String::from_utf8_lossy(&output.stdout).replace(&format!("({}/", root.display()), "(");
+    tree.lines().map(|line| line.trim_end_matches("(*)").trim_end().to_owned()).collect()
+}
+
+/// The folders below `crates` that a build compiles.
+fn folders(selection: &str) -> BTreeSet<String> {
+    let folder = |line: &String| Some(line.split_once("(crates/")?.1.split_once(')')?.0.to_owned());
+    packages(selection, "--edges=normal,build").iter().filter_map(folder).collect()
+}
+
+fn lab_and_test_tools(selection: &str) -> Vec<String> {
+    let folders = folders(selection).into_iter();
+    folders.filter(|folder| folder.starts_with("lab/") || folder.starts_with("testing/")).collect()
+}
+
+#[test]
+fn the_database_depends_on_nothing_of_the_lab_or_the_test_tools() {
+    assert!(!lab_and_test_tools(WITH_LAB).is_empty(), "the default build has the lab");
+    for selection in ["--package quorate-server --all-features", WITHOUT_LAB] {
+        let found = lab_and_test_tools(selection);
+        assert!(found.is_empty(), "{selection} compiles {found:?}");
+    }
+}
+
+#[test]
+fn the_client_depends_on_nothing_of_the_server() {
+    let found = Vec::from_iter(folders("--package quorate-client --all-features"));
+    assert_eq!(found, ["base/tls", "client", "etcd/proto"]);
+}
+
+#[test]
+fn a_build_with_the_lab_reuses_the_libraries_of_a_build_without_it() {
+    // Build scripts and macros have their own copy of a library, which would hide a change.
+    let linked = |selection| packages(selection, "--edges=normal,no-proc-macro");
+    let mut changed = &linked(WITHOUT_LAB) - &linked(WITH_LAB);
+    changed.retain(|line| !line.starts_with("quorate "));
+    assert!(
+        changed.is_empty(),
+        "the lab turns on more features of {changed:?}; add them in crates/cli/Cargo.toml"
+    );
+}
