@@ -2,7 +2,7 @@
 //!
 //! The nodes are this same binary, run as `quorate serve`, on 127.0.0.1 only. The file `cluster.json` in the cluster's
 //! directory describes the cluster ([`layout`]), so that a second `up` there continues with the same data. A node that dies
-//! is reported, and restarted only with `--restart`: a local cluster is there to show how the others react.
+//! is reported, and restarted only with `--restart` or at SIGUSR1: a local cluster is there to show how the others react.
 //!
 //! **No node outlives its `up`.** The standard input of each node is a pipe from this process. The node stops when the pipe
 //! is closed, which happens however this process ends.
@@ -11,16 +11,17 @@
 
 pub(crate) mod layout;
 mod node;
+mod redis;
 mod roles;
 
 use std::ffi::OsString;
 use std::io::IsTerminal;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use quorate_server::Settings;
 use quorate_terminal::Stop;
+use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 
 use crate::error::CliError;
@@ -45,8 +46,9 @@ const RESTART_AFTER: Duration = Duration::from_secs(1);
 /// Run a cluster on this machine, one process a node; Ctrl-C stops it
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Node k has client port base + 10(k - 1), and its peer port is the next one. Everything is \
-under DIR:\nnK/data, nK/log and cluster.json. A second `up` with the same DIR goes on with the same data.\n\
+    after_help = "Node k has client port base + 10(k - 1), and its peer port is the next one.\n\
+Its Redis port is 4000 higher, and cluster clients use the next one. If one is taken, all nodes get another offset.\n\
+Everything is under DIR: nK/data, nK/log and cluster.json. A second `up` with the same DIR goes on with the same data.\n\
 Settings of every node can be given by environment variables, such as QUORATE_LOG_LEVEL; see `quorate serve --help`."
 )]
 pub(crate) struct UpArgs {
@@ -66,7 +68,10 @@ pub(crate) struct UpArgs {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=64))]
     shards: Option<u16>,
 
-    /// Start a node again when it dies
+    #[command(flatten)]
+    redis: redis::RedisFlags,
+
+    /// Start a node again when it dies; without this flag, SIGUSR1 starts the dead nodes
     #[arg(long)]
     restart: bool,
 }
@@ -75,12 +80,22 @@ pub(crate) struct UpArgs {
 pub(crate) fn run(args: UpArgs) -> Result<(), CliError> {
     wait_for(async {
         let mut stop = Stop::listen()?;
-        let layout = Layout::open(&args.dir, args.nodes, args.base_port)?;
+        let restart_requests = signal(SignalKind::user_defined1()).map_err(CliError::Runtime)?;
+        let UpArgs { nodes, dir, base_port, shards, redis, restart } = args;
+        let mut layout = Layout::open(&dir, nodes, base_port)?;
         layout.check_ports()?;
-        layout.write(&args.dir)?;
-        let nodes = start_all(&layout, &args.dir, args.shards)?;
-        let mut cluster =
-            Cluster { dir: args.dir, layout, nodes, restart: args.restart, shards: args.shards };
+        if let Some(notice) = redis.apply(&mut layout)? {
+            print(&notice)?;
+        }
+        layout.write(&dir)?;
+        let binary = std::env::current_exe().map_err(|error| CliError::File {
+            action: "find",
+            path: "this binary".into(),
+            error,
+        })?;
+        let start = |member| Node::start(&binary, &layout, member, &dir, shards);
+        let nodes = layout.members.iter().map(start).collect::<Result<_, _>>()?;
+        let mut cluster = Cluster { binary, dir, layout, nodes, restart, restart_requests, shards };
         cluster.note_pids()?;
         // Whatever happens, the nodes are stopped in order before anyone reads the reason.
         let outcome = cluster.run(&mut stop).await;
@@ -101,26 +116,18 @@ fn this_program(called: Option<OsString>) -> String {
     path.map_or("quorate".into(), |path| shell_word(&path))
 }
 
-fn start_all(layout: &Layout, dir: &Path, shards: Option<u16>) -> Result<Vec<Node>, CliError> {
-    layout.members.iter().map(|member| Node::start(layout, member, dir, shards)).collect()
-}
-
-/// A command to try the Redis API with, if the nodes serve it: they take their settings from the environment of this process.
-fn redis_command(client_port: u16) -> String {
-    let set = |name| std::env::var(name).ok();
-    if set("QUORATE_REDIS").as_deref() != Some("true") {
-        return String::new();
-    }
-    let offset = set("QUORATE_REDIS_PORT_OFFSET").and_then(|offset| offset.parse().ok());
-    let port = client_port.saturating_add(offset.unwrap_or(Settings::default().redis_port_offset));
-    format!("  redis-cli -p {port} set greeting hello\n")
+fn restart_command() -> String {
+    format!("kill -USR1 {}", std::process::id())
 }
 
 struct Cluster {
+    /// Looked up once: after a rebuild, the system reports the path of this process as deleted.
+    binary: PathBuf,
     dir: PathBuf,
     layout: Layout,
     nodes: Vec<Node>,
     restart: bool,
+    restart_requests: Signal,
     shards: Option<u16>,
 }
 
@@ -156,7 +163,8 @@ impl Cluster {
         loop {
             let report = tokio::select! {
                 _ = stop.asked() => return Ok(()),
-                _ = look.tick() => self.look_after_nodes()?,
+                _ = look.tick() => self.look_after_nodes(self.restart.then_some(RESTART_AFTER))?,
+                _ = self.restart_requests.recv() => self.look_after_nodes(Some(Duration::ZERO))?,
                 Some(seen) = seen.recv() => roles.update(seen),
             };
             for line in report {
@@ -168,17 +176,32 @@ impl Cluster {
         }
     }
 
-    /// What there is to say about nodes that died since the last look; starts them again if that was asked for.
-    fn look_after_nodes(&mut self) -> Result<Vec<String>, CliError> {
+    /// Reports the nodes that died since the last call, and restarts those that have been dead for `restart_after`.
+    fn look_after_nodes(
+        &mut self,
+        restart_after: Option<Duration>,
+    ) -> Result<Vec<String>, CliError> {
         let mut report = Vec::new();
         let mut has_restarted = false;
         for at in 0..self.nodes.len() {
             if let Some(obituary) = self.nodes[at].obituary() {
                 report.push(obituary);
+                if restart_after.is_none() && self.nodes.iter_mut().any(Node::lives) {
+                    report.push(format!("to restart it: {}", restart_command()));
+                }
             }
-            if self.restart && self.nodes[at].dead_for().is_some_and(|dead| dead >= RESTART_AFTER) {
-                self.nodes[at] =
-                    Node::start(&self.layout, &self.layout.members[at], &self.dir, self.shards)?;
+            if self.nodes[at]
+                .dead_for()
+                .zip(restart_after)
+                .is_some_and(|(dead, after)| dead >= after)
+            {
+                self.nodes[at] = Node::start(
+                    &self.binary,
+                    &self.layout,
+                    &self.layout.members[at],
+                    &self.dir,
+                    self.shards,
+                )?;
                 let (name, pid) = (&self.layout.members[at].name, self.nodes[at].pid());
                 report.push(format!("{name} was started again, with pid {pid}"));
                 has_restarted = true;
@@ -223,7 +246,24 @@ impl Cluster {
                 tokio::time::sleep(ASK_READY_EVERY).await;
             }
         }
+        self.wait_for_redis().await;
         Ok(())
+    }
+
+    /// The Redis keyspace is created after the first election. If it stays unavailable, the cluster still serves the etcd API.
+    async fn wait_for_redis(&self) {
+        let all_ready = async {
+            for port in
+                self.layout.members.iter().filter_map(|member| self.layout.redis_port(member))
+            {
+                while !redis::is_ready(port).await {
+                    tokio::time::sleep(ASK_READY_EVERY).await;
+                }
+            }
+        };
+        if tokio::time::timeout(READY_WITHIN, all_ready).await.is_err() {
+            complain("the Redis API does not answer yet; `quorate shards list` shows its shards");
+        }
     }
 
     fn late(&self, waiting: &[(usize, String)]) -> String {
@@ -238,7 +278,7 @@ impl Cluster {
         said
     }
 
-    fn introduction(&self, roles: &Roles, took: Duration) -> String {
+    fn node_table(&self, roles: &Roles) -> String {
         let rows: Vec<Vec<String>> = self
             .layout
             .members
@@ -247,15 +287,22 @@ impl Cluster {
             .enumerate()
             .map(|(at, (member, node))| {
                 let (pid, role) = (node.pid().to_string(), roles.of(at).to_string());
-                vec![member.name.clone(), pid, member.client_url(), role]
+                let mut row = vec![member.name.clone(), pid, member.client_url(), role];
+                row.extend(self.layout.redis_port(member).map(|port| port.to_string()));
+                row
             })
             .collect();
-        let header = [
+        let mut header = vec![
             ("node", Align::Left),
             ("pid", Align::Right),
             ("client URL", Align::Left),
             ("role", Align::Left),
         ];
+        header.extend(self.layout.redis.then_some(("Redis port", Align::Right)));
+        table::render(&header, &rows)
+    }
+
+    fn introduction(&self, roles: &Roles, took: Duration) -> String {
         let first = &self.layout.members[0];
         let (etcd, endpoints) = (first.authority(), self.layout.endpoints().join(","));
         let quorate = this_program(std::env::args_os().next());
@@ -273,11 +320,16 @@ impl Cluster {
         let kill = match self.nodes.len() {
             1 => String::new(),
             _ => format!(
-                "  kill -9 {}        and watch here what the others do\n",
-                self.nodes[roles.leader().unwrap_or(0)].pid()
+                "  kill -9 {}        # and watch here what the others do\n  {}     # restart the killed nodes\n",
+                self.nodes[roles.leader().unwrap_or(0)].pid(),
+                restart_command()
             ),
         };
-        let (redis, console) = (redis_command(first.client_port), first.client_url());
+        let redis = self
+            .layout
+            .redis_port(first)
+            .map_or_else(String::new, |port| format!("  redis-cli -p {port} set greeting hello\n"));
+        let console = first.client_url();
         format!(
             "{ready} ready after {:.1} s; data and logs are in {} (nK/data, nK/log).\n\n{}\n\
              Try in another terminal:\n  \
@@ -288,7 +340,7 @@ impl Cluster {
              Ctrl-C stops all nodes. Changes from here on:\n",
             took.as_secs_f64(),
             quoting::path(&self.dir),
-            table::render(&header, &rows),
+            self.node_table(roles),
         )
     }
 

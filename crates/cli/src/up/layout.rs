@@ -31,6 +31,11 @@ pub(crate) struct Layout {
     base_port: u16,
     /// `--initial-cluster-token` of all nodes.
     pub(crate) token: String,
+    /// Whether the nodes serve the Redis API. A file of an earlier release does not say, and its cluster stays without.
+    #[serde(default)]
+    pub(crate) redis: bool,
+    /// `--redis-port-offset` of all nodes, once it is chosen.
+    pub(crate) redis_port_offset: Option<u16>,
     /// One per node, in order.
     pub(crate) members: Vec<Member>,
 }
@@ -162,12 +167,24 @@ impl Layout {
             Ok(Member { name: format!("n{}", k + 1), client_port, peer_port, pid: None })
         });
         let members = members.collect::<Result<_, CliError>>()?;
-        Ok(Layout { version: VERSION, base_port, token: TOKEN.into(), members })
+        Ok(Layout {
+            version: VERSION,
+            base_port,
+            token: TOKEN.into(),
+            redis: true,
+            redis_port_offset: None,
+            members,
+        })
     }
 
     /// `HOST:PORT` of every node.
     pub(crate) fn endpoints(&self) -> Vec<String> {
         self.members.iter().map(Member::authority).collect()
+    }
+
+    /// A node's port for plain Redis clients, if the cluster serves them. Cluster clients use the next port.
+    pub(crate) fn redis_port(&self, member: &Member) -> Option<u16> {
+        member.client_port.checked_add(self.redis_port_offset.filter(|_| self.redis)?)
     }
 
     /// What `--initial-cluster` says.

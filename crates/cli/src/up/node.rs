@@ -44,6 +44,7 @@ struct Death {
 impl Node {
     /// Starts the node. It may still find that it cannot run.
     pub(crate) fn start(
+        binary: &Path,
         layout: &Layout,
         member: &Member,
         cluster: &Path,
@@ -60,9 +61,7 @@ impl Node {
             Ok((file.try_clone()?, file, begins))
         };
         let (out, err, log_begins) = open().map_err(|error| file_error("write", &log, error))?;
-        let binary = std::env::current_exe()
-            .map_err(|error| file_error("find", Path::new("this binary"), error))?;
-        let mut child = Command::new(&binary)
+        let mut child = Command::new(binary)
             .args(arguments(layout, member, cluster))
             .args(shards.map(|shards| format!("--shards={shards}")))
             // What a file or a variable says about one node cannot hold for all of them.
@@ -76,7 +75,7 @@ impl Node {
             .stdout(out)
             .stderr(err)
             .spawn()
-            .map_err(|error| file_error("run", &binary, error))?;
+            .map_err(|error| file_error("run", binary, error))?;
         let _keeps_alive = child.stdin.take();
         Ok(Node { name: member.name.clone(), child, _keeps_alive, log, log_begins, death: None })
     }
@@ -180,6 +179,10 @@ fn arguments(layout: &Layout, member: &Member, cluster: &Path) -> Vec<std::ffi::
     ];
     let mut arguments = vec!["serve".into(), "--data-dir".into(), data_dir.into()];
     arguments.extend(texts.into_iter().flat_map(|(flag, value)| [flag.into(), value.into()]));
+    arguments.push(format!("--redis={}", layout.redis).into());
+    arguments.extend(
+        layout.redis_port_offset.map(|offset| format!("--redis-port-offset={offset}").into()),
+    );
     arguments.push("--exit-with-stdin".into());
     arguments
 }

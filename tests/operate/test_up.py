@@ -1,0 +1,132 @@
+"""`quorate up`: the APIs that it serves, their ports, and the commands that it prints."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import socket
+import subprocess
+from contextlib import closing
+
+import pytest
+from clusters import Cluster
+from local_cluster import free_base_port
+from nodes import WITHIN_S
+
+
+class Up:
+    """One directory of `quorate up`. The `cluster` fixture ends its processes and shows its log."""
+
+    def __init__(self, cluster: Cluster, nodes: int = 1) -> None:
+        self.cluster, self.port = cluster, free_base_port(nodes)
+        directory = cluster.directory / f"up-{self.port}"
+        self.log, self.file = directory.with_suffix(".log"), directory / "cluster.json"
+        self.command = [cluster.binary, "up", f"--nodes={nodes}", f"--base-port={self.port}", f"--dir={directory}"]
+
+    def launch(self, *flags: str, **variables: str) -> None:
+        with self.log.open("wb") as log:
+            self.process = subprocess.Popen([*self.command, *flags], stdout=log, stderr=log, env=os.environ | variables)
+        self.cluster.cleanup.callback(self.stop)
+
+    def start(self, *flags: str, **variables: str) -> None:
+        self.launch(*flags, **variables)
+        self.printed("Ctrl-C stops")
+
+    def stop(self) -> None:
+        self.process.terminate()
+        self.process.wait(WITHIN_S)
+
+    def printed(self, pattern: str) -> str:
+        """Waits for output that matches, and returns the match."""
+        self.cluster.until(pattern, lambda: self.process.poll() is not None or re.search(pattern, self.log.read_text()))
+        found = re.search(pattern, self.log.read_text())
+        assert found, f"up has exited without printing {pattern}"
+        return found[0]
+
+    def redis(self, command: str) -> str:
+        return shell(self.printed(r"redis-cli -p \d+ ") + command)
+
+    def layout(self) -> dict:
+        return json.loads(self.file.read_text())
+
+
+def shell(line: str) -> str:
+    return subprocess.check_output(["bash", "-c", line], text=True, timeout=WITHIN_S).strip()
+
+
+def occupied(port: int) -> socket.socket:
+    return socket.create_server(("127.0.0.1", port))
+
+
+def test_the_printed_commands_use_each_api_and_restart_a_killed_node(cluster):
+    up = Up(cluster, nodes=3)
+    up.start()
+    assert shell(up.printed("redis-cli .*")) == "OK"
+    assert shell(up.printed(".* put greeting .*")) == "OK"
+    assert "hello" in shell(up.printed(".* get greeting .*"))
+
+    shell(up.printed("kill -9 .*"))
+    name = up.printed(r"n\d(?= was ended)")
+    shell(up.printed("(?<=to restart it: ).*"))
+    up.printed(f"{name} was started again")
+    port = up.printed(rf"{name} +\d+ +http.*").split()[-1]
+    cluster.until(f"{name} serves again", lambda: shell(f"redis-cli -p {port} get greeting || true") == "hello")
+
+
+def test_a_taken_port_moves_the_redis_ports_of_all_nodes_for_good(cluster):
+    up = Up(cluster, nodes=2)
+    up.start("--redis", "--redis-port-offset=2")
+    assert up.redis("set k v") == "OK"
+    up.stop()
+    # The second node's port for cluster clients.
+    with closing(occupied(up.port + 13)):
+        up.start()
+        offset = up.layout()["redis_port_offset"]
+        up.printed(f"port {up.port + 13}.*--redis-port-offset {offset}")
+        for member in up.layout()["members"]:
+            assert shell(f"redis-cli -p {member['client_port'] + offset} get k") == "v"
+        up.stop()
+    up.start()
+    assert up.layout()["redis_port_offset"] == offset != 2
+
+
+@pytest.mark.parametrize(("offset", "reason"), [("2", "in use"), ("1", "n1 needs"), ("65535", "beyond 65535")])
+def test_an_explicit_offset_that_cannot_be_used_is_an_error(cluster, offset, reason):
+    up = Up(cluster)
+    with closing(occupied(up.port + 2)):
+        up.launch(QUORATE_REDIS_PORT_OFFSET=offset)
+        assert up.process.wait(WITHIN_S) == 1
+    up.printed(f"{reason}.*--redis=false")
+    assert not up.file.exists()
+
+
+@pytest.mark.parametrize(("flags", "variable"), [(["--redis=false"], "true"), ([], "0")])
+def test_redis_can_be_switched_off_and_stays_off(cluster, flags, variable):
+    up = Up(cluster)
+    with closing(occupied(up.port + 2)):
+        up.start(*flags, QUORATE_REDIS=variable, QUORATE_REDIS_PORT_OFFSET="2")
+    up.stop()
+    up.start()
+    assert "redis-cli" not in up.log.read_text()
+
+
+def test_a_cluster_of_an_earlier_release_serves_redis_only_on_request(cluster):
+    up = Up(cluster)
+    member = {"name": "n1", "client_port": up.port, "peer_port": up.port + 1, "pid": None}
+    up.file.parent.mkdir()
+    up.file.write_text(json.dumps({"version": 1, "base_port": up.port, "token": "quorate-up", "members": [member]}))
+    up.start()
+    assert "redis-cli" not in up.log.read_text()
+    up.stop()
+    up.start(QUORATE_REDIS="true", QUORATE_REDIS_PORT_OFFSET="2")
+    assert shell(f"redis-cli -p {up.port + 2} set k v") == "OK"
+
+
+def test_two_clusters_side_by_side_have_their_own_keys(cluster):
+    first = Up(cluster)
+    first.start()
+    second = Up(cluster)
+    second.start()
+    assert first.redis("set k v") == "OK"
+    assert second.redis("exists k") == "0"
