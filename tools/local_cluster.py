@@ -161,9 +161,11 @@ class Cluster:
     def __exit__(self, *_):
         self.stop()
 
-    def launch(self, command, log):
+    def launch(self, command, log, environment=None):
         with open(self.directory / log, "wb") as output:
-            process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=subprocess.STDOUT)
+            process = subprocess.Popen(
+                command, stdin=subprocess.DEVNULL, stdout=output, stderr=subprocess.STDOUT, env=environment
+            )
         self.processes.append((process, self.directory / log))
 
     def wait_until_healthy(self):
@@ -217,7 +219,9 @@ class QuorateCluster(Cluster):
     def start(self):
         where = ["--dir", str(self.directory / "cluster"), "--base-port", str(self.base_port)]
         shards = ["--shards", self.shards] if self.shards else []
-        self.launch([str(self.binary), "up", "--nodes", str(self.nodes), *where, *shards, *self.flags], "up.log")
+        command = [str(self.binary), "up", "--nodes", str(self.nodes), *where, *shards, *self.flags]
+        # Comparisons with etcd run without the Redis API. Earlier releases know the variable, but not the flag.
+        self.launch(command, "up.log", {"QUORATE_REDIS": "false", **os.environ})
 
     def switch(self, shards):
         """Starts all nodes again, so that their keys go into so many shards. Returns when these are at rest."""
