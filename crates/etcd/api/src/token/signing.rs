@@ -2,6 +2,8 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use der::asn1::{AnyRef, BitStringRef};
+use der::{Decode, Encode, Tag, TagNumber, Tagged};
 use jsonwebtoken::crypto::{CryptoProvider, JwtSigner, JwtVerifier, KeyUtils};
 use jsonwebtoken::errors::{Error, ErrorKind};
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, EncodingKey};
@@ -66,12 +68,21 @@ pub(super) fn private_key(
     let Some(public) = own.or(given) else {
         return Err(ErrorKind::InvalidEcdsaKey.into());
     };
-    // RFC 5915 within RFC 5208.
-    let public = der(0xa1, &[&der(0x03, &[&[0], public])]);
-    let pair = der(0x30, &[&[0x02, 1, 1], &der(0x04, &[secret]), &public]);
-    let pkcs8 = der(0x30, &[&[0x02, 1, 0], &der(0x30, &[curve]), &der(0x04, &[&pair])]);
+    let pkcs8 = pkcs8(curve, secret, public).map_err(|_| ErrorKind::InvalidEcdsaKey)?;
     Ok(EncodingKey::from_ec_der(&pkcs8))
 }
+
+/// Encodes an ECDSA key: RFC 5915 within RFC 5208.
+fn pkcs8(curve: &[u8], secret: &[u8], public: &[u8]) -> der::Result<Vec<u8>> {
+    let element = |tag, value: &[u8]| AnyRef::new(tag, value)?.to_der();
+    let public = element(PUBLIC_HALF, &BitStringRef::from_bytes(public)?.to_der()?)?;
+    let pair = [1u8.to_der()?, element(Tag::OctetString, secret)?, public];
+    let pair = element(Tag::Sequence, &pair.concat())?;
+    let fields = [0u8.to_der()?, element(Tag::Sequence, curve)?, element(Tag::OctetString, &pair)?];
+    element(Tag::Sequence, &fields.concat())
+}
+
+const PUBLIC_HALF: Tag = Tag::ContextSpecific { constructed: true, number: TagNumber::N1 };
 
 /// The identifiers of ECDSA and of the curve (RFC 5480).
 const P256: &[u8] = b"\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07";
@@ -94,35 +105,21 @@ struct EcKey<'a> {
 impl<'a> EcKey<'a> {
     /// Reads PKCS#8 and SEC 1.
     fn read(key: &'a [u8]) -> Option<Self> {
-        let mut fields = take(&mut &*key, 0x30)?;
-        match take(&mut fields, 0x02)? {
-            [0] => {
-                take(&mut fields, 0x30)?;
-                EcKey::read(take(&mut fields, 0x04)?)
-            }
-            [1] => {
-                let secret = take(&mut fields, 0x04)?;
-                // Skip the curve, if it is repeated here.
-                take(&mut fields, 0xa0);
-                let public = take(&mut fields, 0xa1).and_then(|mut bits| take(&mut bits, 0x03));
-                Some(EcKey { secret, public: public.and_then(|bits| bits.strip_prefix(&[0])) })
+        let fields = Vec::<AnyRef<'a>>::from_der(key).ok()?;
+        let (version, fields) = fields.split_first()?;
+        let octets =
+            |field: &AnyRef<'a>| (field.tag() == Tag::OctetString).then_some(field.value());
+        match (version.decode_as::<u8>().ok()?, fields) {
+            (0, [_algorithm, key, ..]) => EcKey::read(octets(key)?),
+            (1, [secret, rest @ ..]) => {
+                let public = rest.iter().find(|field| field.tag() == PUBLIC_HALF);
+                let public =
+                    public.and_then(|field| BitStringRef::from_der(field.value()).ok()?.as_bytes());
+                Some(EcKey { secret: octets(secret)?, public })
             }
             _ => None,
         }
     }
-}
-
-/// Takes a value with this tag off the beginning of DER data. Takes nothing if the first tag is another one.
-fn take<'a>(input: &mut &'a [u8], tag: u8) -> Option<&'a [u8]> {
-    let (found, rest) = input.split_first()?;
-    let (length, rest) = match rest {
-        [short @ ..=0x7f, rest @ ..] => (usize::from(*short), rest),
-        [0x81, length, rest @ ..] => (usize::from(*length), rest),
-        _ => return None,
-    };
-    let (value, rest) = rest.split_at_checked(length).filter(|_| *found == tag)?;
-    *input = rest;
-    Some(value)
 }
 
 /// The public key that belongs to a private one.
@@ -133,14 +130,6 @@ pub(super) fn public_key(algorithm: Algorithm, key: &EncodingKey) -> Result<Deco
         KeyPair::Ecdsa(pair) => DecodingKey::from_ec_der(pair.public_key().as_ref()),
         KeyPair::Ed25519(pair) => DecodingKey::from_ed_der(pair.public_key().as_ref()),
     })
-}
-
-/// A value of up to 255 bytes in DER.
-fn der(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
-    let value = parts.concat();
-    let length = value.len() as u8;
-    let head: &[u8] = if length < 0x80 { &[tag, length] } else { &[tag, 0x81, length] };
-    [head, &value].concat()
 }
 
 /// A key that can sign.
