@@ -1,7 +1,7 @@
 //! The store of one shard: the keys of its slots, their values, and when they expire.
 //!
 //! # Time
-//! Each command brings the time at which it is carried out, and the store never goes back behind the latest. A key is gone for
+//! Each command brings the time at which it is carried out, and only [`Store::rewind`] goes back. A key is gone for
 //! every command from its deadline on. Its records are removed later, in bounded steps that each command makes. When that
 //! happens cannot be seen from outside, except in [`Command::Count`] and [`Store::keys`].
 //!
@@ -76,6 +76,7 @@ mod sort;
 mod sorted_sets;
 mod stream;
 mod strings;
+mod time;
 mod value;
 mod versions;
 mod walk;

@@ -49,7 +49,7 @@ impl Deadlines {
     }
 
     /// The next slot in which a key may have expired.
-    fn due(&self, now: UnixMillis) -> Option<Slot> {
+    pub(super) fn due(&self, now: UnixMillis) -> Option<Slot> {
         self.in_order.first().filter(|(deadline, _)| *deadline <= now).map(|(_, slot)| *slot)
     }
 }
@@ -138,7 +138,11 @@ impl<E: Engine> Store<E> {
     }
 
     /// Removes keys and fields of a slot that have expired, and returns how many.
-    fn remove_expired(&mut self, slot: Slot, limit: usize) -> Result<usize, EngineError> {
+    pub(super) fn remove_expired(
+        &mut self,
+        slot: Slot,
+        limit: usize,
+    ) -> Result<usize, EngineError> {
         let records = map::scan(&self.engine, &self.pending, layout::deadlines(slot));
         let records = records.take(limit.saturating_add(1)).collect::<Result<Vec<_>, _>>()?;
         let mut removed = 0;

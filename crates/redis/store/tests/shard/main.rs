@@ -10,3 +10,4 @@ mod message;
 mod script;
 mod store;
 mod stream;
+mod time;

@@ -1,0 +1,36 @@
+//! Moves the store's time back, after a wrong clock has put it into the future.
+
+use quorate_engine::{Engine, EngineError};
+
+use super::Store;
+use super::removal::AT_A_TICK;
+use crate::command::UnixMillis;
+
+impl<E: Engine> Store<E> {
+    /// Whether expired keys or fields may still be stored. Ticks remove them in steps.
+    pub fn may_have_expired_records(&self) -> bool {
+        self.deadlines.due(self.meta.now).is_some()
+    }
+
+    /// Sets the store's time to `to`, if it is `from`. Keys and fields that have expired stay gone, and all others keep their
+    /// deadlines.
+    ///
+    /// The expired records are removed first, because each replica has come to another point with that. The caller keeps this
+    /// short by ticking while the store [may have some](Store::may_have_expired_records).
+    ///
+    /// # Errors
+    /// If the engine could not be read. Then the time is unchanged, and the call must be repeated before any command.
+    pub fn rewind(&mut self, from: UnixMillis, to: UnixMillis) -> Result<(), EngineError> {
+        if self.meta.now != from {
+            return Ok(());
+        }
+        while let Some(slot) = self.deadlines.due(from) {
+            self.begin();
+            self.remove_expired(slot, AT_A_TICK).inspect_err(|_| self.roll_back())?;
+            self.dispatch_events();
+        }
+        self.meta.now = to;
+        self.is_meta_stale = true;
+        Ok(())
+    }
+}
