@@ -7,6 +7,8 @@ x-node: &node
     context: ../..
     dockerfile: deploy/docker/Dockerfile
   restart: unless-stopped
+  # A stopping node may take ten seconds to transfer its leaderships, and then closes its files.
+  stop_grace_period: 30s
   healthcheck:
     # A linearizable read: it needs a leader.
     test: [CMD, quorate, get, health, --endpoints, "127.0.0.1:2379"]

@@ -56,3 +56,16 @@ tests:
             exp_annotations:
               summary: n1 has used 95% of its quota
               description: Above the quota, only requests that free space succeed. Delete keys and compact, or raise --quota-backend-bytes.
+  - name: one clock is behind
+    interval: 1m
+    input_series:
+      - {series: 'quorate_clock_offset_seconds{job="quorate", instance="n1", member="a1"}', values: "0.002x10"}
+      - {series: 'quorate_clock_offset_seconds{job="quorate", instance="n1", member="b2"}', values: "-30x10"}
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: QuorateClockWrong
+        exp_alerts:
+          - exp_labels: {severity: warning, member: b2}
+            exp_annotations:
+              summary: The clock of member b2 is off by 30s
+              description: Redis keys expire by the majority's time. Repair this member's time service before a second clock fails.

@@ -38,6 +38,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has no vote"
           description: "It is a learner, or it has lost its disk and still fetches the data from the others."
+      - alert: QuorateClockWrong
+        expr: max by (member) (abs(quorate_clock_offset_seconds{job="quorate"})) > 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clock of member {{ $labels.member }} is off by {{ $value | humanizeDuration }}"
+          description: "Redis keys expire by the majority's time. Repair this member's time service before a second clock fails."
       - alert: QuorateDiskSlow
         expr: >-
           histogram_quantile(0.99, sum by (instance, le) (rate(etcd_disk_wal_fsync_duration_seconds_bucket{job="quorate"}[5m])))

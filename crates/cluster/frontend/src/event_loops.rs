@@ -48,7 +48,7 @@ impl EventLoops {
     }
 
     /// The loops that run, beginning with the second.
-    pub(crate) fn running(&self) -> &[RunningLoop] {
+    pub fn running(&self) -> &[RunningLoop] {
         self.0.running.get().map_or(&[], Vec::as_slice)
     }
 
@@ -59,7 +59,7 @@ impl EventLoops {
     }
 
     /// Waits until the loops run.
-    pub(crate) async fn started(&self) {
+    pub async fn started(&self) {
         self.0.running.wait().await;
     }
 }

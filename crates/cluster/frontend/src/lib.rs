@@ -13,6 +13,8 @@
 //! | [`event_loops`] | says which event loop takes a request, and which thread serves a connection |
 //! | [`store_readers`] | reads long answers from the store, on other threads than the event loop |
 //! | [`watch_server`], [`subscription`] | serve all watches of the node |
+//! | [`clock`] | reads steady time and cluster time |
+//! | [`vitals`] | the votes and clocks of the node, for probes and metrics |
 //! | [`process_stats`] | memory, files and processor time of this process |
 //!
 //! What must never live here: the bytes, codes or texts of one protocol, a rule about data (`quorate-kv`, `quorate-node`), and
@@ -21,6 +23,7 @@
 //! Open first: `node_client.rs`, `listener.rs`, `watch_server.rs`.
 
 mod blocking;
+pub mod clock;
 pub mod event_loops;
 pub mod head_timeout;
 pub mod listener;
@@ -30,4 +33,5 @@ pub mod password;
 pub mod process_stats;
 pub mod store_readers;
 pub mod subscription;
+pub mod vitals;
 pub mod watch_server;

@@ -5,7 +5,7 @@
 //! [`quorate_node::takes_room`].
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{GroupId, NodeId};
@@ -26,12 +26,11 @@ use quorate_node::service::{
     MemberChange, Members, NodeRequest, NodeResponse, RequestBody, ShardStatus, Status,
 };
 use quorate_redis::Slot;
-use quorate_redis::command::UnixMillis;
 use quorate_runtime::{Handle, Metrics};
 
-use crate::blocking;
 use crate::event_loops::EventLoops;
 use crate::store_readers::StoreReaders;
+use crate::{blocking, clock};
 
 /// How long a command waits for its event loop to start.
 const LOOP_STARTS_WITHIN: Duration = Duration::from_secs(5);
@@ -301,9 +300,7 @@ impl NodeClient {
         if command.takes_room() && self.runtime.is_disk_full() {
             return Err(Error::NoSpace);
         }
-        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let at = UnixMillis(since.as_millis() as u64);
-        let mut body = RequestBody::Slot { slot, command, at };
+        let mut body = RequestBody::Slot { slot, command, at: clock::steady() };
         loop {
             match self.send_to(self.loops.place_of(slot), body).await? {
                 NodeResponse::Slot(outcome) => return outcome,

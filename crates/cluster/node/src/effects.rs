@@ -8,6 +8,7 @@ use quorate_raft::{self as raft, Raft};
 
 use crate::node::{Config, Node, Record, Timer};
 use crate::outbox::Outbox;
+use crate::peers::Peers;
 use crate::releases::{LogLength, Releases};
 
 /// What all replicas of a node share.
@@ -18,6 +19,7 @@ pub(crate) struct Shared {
     /// The groups that wait for the end of the batch.
     pub(crate) flushes: BTreeSet<GroupId>,
     pub(crate) outbox: Outbox,
+    pub(crate) peers: Peers,
     pub(crate) releases: Releases,
     /// The groups that have a replica here.
     pub(crate) groups: Vec<GroupId>,

@@ -25,6 +25,7 @@ use quorate_raft::Membership;
 use quorate_redis::Slot;
 use quorate_redis::slot::SLOTS;
 
+use crate::clock::Reading;
 use crate::directory::Directory;
 use crate::etcd::{self, Shard};
 use crate::members::MemberInfo;
@@ -91,7 +92,7 @@ impl RootState {
     }
 }
 
-/// What the process asks to keep its event loops in step. No client can send these.
+/// What the process asks of its event loops. No client can send these.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LoopRequest {
     /// To the first loop: give the state of root. The answer is [`NodeResponse::Root`].
@@ -100,6 +101,15 @@ pub enum LoopRequest {
     Follow(RootState),
     /// To the first loop: propose this directory. It counts only if it was made from the newest one.
     Propose(Directory),
+    /// To every loop, several times a second: the process's clocks. The answer is [`NodeResponse::Clock`].
+    Clock(Reading),
+    /// To every loop, until the node is [ready](crate::readiness). The answer is [`NodeResponse::Votes`].
+    Votes {
+        /// The version that the first loop has answered with; 0 for the first loop.
+        directory_version: u64,
+    },
+    /// To every loop, repeatedly: the process is about to [stop](crate::drain). The answer is [`NodeResponse::Draining`].
+    Drain,
 }
 
 impl<E: Engine> Node<E> {
@@ -122,6 +132,18 @@ impl<E: Engine> Node<E> {
             (LoopRequest::Follow(root), None) => {
                 self.slots.follow(&root, &mut self.shared, out);
                 out.reply_early(id, NodeResponse::DueDirectory(self.slots.due_directory()));
+            }
+            (LoopRequest::Clock(reading), _) => {
+                let status = self.slots.on_clock_reading(reading, &mut self.shared, out);
+                out.reply_early(id, NodeResponse::Clock(status));
+            }
+            (LoopRequest::Votes { directory_version }, _) => {
+                let votes = self.check_votes(config, directory_version, out);
+                out.reply_early(id, NodeResponse::Votes(votes));
+            }
+            (LoopRequest::Drain, _) => {
+                let remaining = self.drain(config, out);
+                out.reply_early(id, NodeResponse::Draining(remaining));
             }
             (request, _) => unreachable!("the process has sent {request:?} to the wrong loop"),
         }

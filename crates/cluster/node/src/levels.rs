@@ -71,7 +71,12 @@ pub const BOUNDED_ENTRIES: Level = Level(7);
 impl<E: Engine> Shard<E> {
     /// The highest level that this node knows and needs. Shards need theirs, whatever the node was told.
     fn level_wanted(&self, config: &Config) -> Level {
-        let of_shards = if self.store().ledger().is_some() { NEEDS } else { Level(0) };
+        let store = self.store();
+        let of_shards = match store.ledger() {
+            _ if store.level() < BOUNDED_ENTRIES && !self.directory().is_empty() => BOUNDED_ENTRIES,
+            Some(_) => NEEDS,
+            None => Level(0),
+        };
         config.level.min(config.level_needed.max(of_shards))
     }
 

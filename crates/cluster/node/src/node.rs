@@ -23,20 +23,20 @@ use quorate_engine::{Engine, EngineError, MemoryEngine};
 use quorate_kv::request::{Level, TXN_OPERATIONS_MAX};
 use quorate_kv::store::{DELETED_AT_ONCE, applied_in};
 use quorate_raft::{self as raft, Raft};
-use quorate_redis::command::UnixMillis;
 use quorate_redis::script::Evaluator;
 
 use crate::directory::{Directory, is_range};
+use crate::drain::Drain;
 use crate::effects::{EffectAdapter, Shared};
+use crate::envelope::Envelope;
 use crate::error::Error;
 use crate::etcd::{Admitted, PlacementConfig, Shard};
 use crate::event_loops::{self, EventLoop, RootState};
-use crate::ranges::{self, RangeShard, Ranges};
+use crate::ranges::{RangeShard, Ranges};
 use crate::releases::LogLength;
 use crate::replica::birth::Opened;
 use crate::service::{NodeRequest, NodeResponse, RequestBody, Status};
 use crate::sleepers::Sleepers;
-use crate::slots::relay::Relay;
 use crate::slots::{Found, SlotShard, Slots};
 use crate::trees::{NoTrees, Trees};
 use crate::{etcd, levels, wire};
@@ -107,6 +107,9 @@ pub struct Config {
     pub placement: PlacementConfig,
     /// What runs the scripts of the hash keyspace. Without one they are refused.
     pub evaluator: Option<&'static dyn Evaluator>,
+    /// Whether the process sends [clock readings](event_loops::LoopRequest::Clock). Then no Redis command is executed before the
+    /// clocks were compared. Otherwise the times of requests and envelopes count as they are.
+    pub has_clock_readings: bool,
 }
 
 impl Config {
@@ -132,39 +135,12 @@ impl Config {
             collected_at_once: 500,
             placement: PlacementConfig::default(),
             evaluator: None,
+            has_clock_readings: false,
         }
     }
 
     pub(crate) fn mutants(&self) -> Mutants {
         self.raft.mutants
-    }
-}
-
-/// What one node says to another in one go.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Envelope {
-    /// In order, each with the group it belongs to.
-    pub messages: Vec<(GroupId, raft::Message)>,
-    /// Requests to the hash keyspace that are passed on, and their answers.
-    pub relays: Vec<Relay>,
-    /// When it arrived, for who reads a clock: the time that requests in it are carried out at. It is not sent.
-    pub arrived_at_ms: u64,
-    /// How many more there were that this version can't read. They are lost, as any message may be.
-    pub unread: u32,
-}
-
-impl Envelope {
-    /// Notes the time of its arrival, if the node needs it: for requests that were passed on, and for the empty heartbeats of
-    /// sleeping shards, so that their expired keys are removed.
-    pub fn stamp(&mut self, unix_ms: impl FnOnce() -> u64) {
-        if !self.relays.is_empty() || self.messages.is_empty() {
-            self.arrived_at_ms = unix_ms();
-        }
-    }
-
-    /// Whether it may take long on its way: see [`raft::Message::is_bulk`].
-    pub fn is_bulk(&self) -> bool {
-        self.messages.iter().any(|(_, message)| message.is_bulk())
     }
 }
 
@@ -265,12 +241,16 @@ pub struct Node<E: Engine = MemoryEngine> {
     pub(crate) ranges: Ranges<E>,
     pub(crate) shared: Shared,
     pub(crate) sleepers: Sleepers,
+    /// The planned stop, once it has begun.
+    pub(crate) drain: Option<Drain>,
+    /// The shards that had no replica here when root had first caught up. Readiness does not wait for them.
+    pub(crate) elsewhere_at_start: Option<BTreeSet<GroupId>>,
     is_overdue_armed: bool,
     is_collect_armed: bool,
     /// What came for groups that are not here.
     strays: u64,
     /// What this version could not read.
-    unread: u64,
+    pub(crate) unread: u64,
 }
 
 impl<E: Engine> Node<E> {
@@ -297,6 +277,13 @@ impl<E: Engine> Node<E> {
     /// The replicas of the shards that root's keys have gone into, by group.
     pub fn range_shards(&self) -> impl Iterator<Item = (GroupId, &RangeShard<E>)> {
         self.ranges.replicas()
+    }
+
+    /// The Raft member of a group of any kind.
+    pub(crate) fn raft_of(&self, group: GroupId) -> Option<&Raft> {
+        let raft = self.shards.get(&group).map(Shard::raft);
+        let raft = raft.or_else(|| Some(self.slots.replica(group)?.raft()));
+        raft.or_else(|| Some(self.ranges.replica(group)?.raft()))
     }
 
     /// Which shards there are, as far as this node knows.
@@ -531,6 +518,9 @@ impl<E: Engine> Node<E> {
             }
             self.follow_root(group, out);
         }
+        for stopped in self.shared.peers.on_tick(config) {
+            self.slots.forget_led_by(stopped);
+        }
         self.slots.keep_up(&mut self.shared, out);
         self.keep_up_ranges(config, out);
         out.arm(Timer::Upkeep, config.upkeep_interval..config.upkeep_interval);
@@ -592,6 +582,8 @@ impl<E: Engine> Protocol for Node<E> {
             slots,
             shared: Shared::new(groups, durable.log_length),
             sleepers: Sleepers::default(),
+            drain: None,
+            elsewhere_at_start: None,
             is_overdue_armed: false,
             is_collect_armed: false,
             strays: 0,
@@ -622,23 +614,7 @@ impl<E: Engine> Protocol for Node<E> {
     #[inline(never)]
     fn step(&mut self, config: &Config, input: Input<Self>, out: &mut Out<'_, Self>) {
         match input {
-            Input::Deliver { from, message } => {
-                let Envelope { messages, relays, arrived_at_ms, unread } = message;
-                self.sleepers.heard(from);
-                self.slots.note_time(UnixMillis(arrived_at_ms));
-                self.unread += u64::from(unread);
-                let is_deaf = unread > 0 && config.mutants().has("deaf_to_newer");
-                for (group, message) in messages.into_iter().filter(|_| !is_deaf) {
-                    self.step_group(config, group, Input::Deliver { from, message }, out);
-                }
-                for relay in relays {
-                    if ranges::is_call(&relay) {
-                        self.hear_call(from, relay, out);
-                    } else {
-                        self.slots.hear(from, relay, arrived_at_ms, &mut self.shared, out);
-                    }
-                }
-            }
+            Input::Deliver { from, message } => self.on_envelope(config, from, message, out),
             Input::Fire(Timer::Heartbeat) => {
                 let groups = std::mem::take(&mut self.shared.heartbeats);
                 self.step_groups(config, groups, raft::Timer::Heartbeat, out);
@@ -670,6 +646,7 @@ impl<E: Engine> Protocol for Node<E> {
                 }
             }
             Input::Lost { peer } => {
+                self.shared.peers.on_lost(config, peer);
                 self.slots.forget_led_by(peer);
                 self.slots.drop_listeners_of(peer);
                 // Any of them may follow the peer, or send it a state. It happens seldom.

@@ -5,7 +5,9 @@ use quorate_core::{Gate, GroupId, NodeId, Out};
 use quorate_engine::Engine;
 use quorate_raft as raft;
 
-use crate::node::{Envelope, Node};
+use crate::envelope::Envelope;
+use crate::node::Node;
+use crate::peers::Notice;
 use crate::slots::relay::Relay;
 
 /// An envelope that holds so much is closed. It must stay well below what a frame between peers holds.
@@ -35,6 +37,11 @@ impl Outbox {
     pub(crate) fn push_relay(&mut self, to: NodeId, is_early: bool, relay: Relay) {
         let gate = if is_early { Gate::Early } else { Gate::Durable };
         self.letter(to, gate, false, relay.payload_bytes()).relays.push(relay);
+    }
+
+    /// Adds a notice. It leaves early, because no notice depends on the disk.
+    pub(crate) fn push_notice(&mut self, to: NodeId, notice: Notice) {
+        self.letter(to, Gate::Early, false, 0).notices.push(notice);
     }
 
     /// The open envelope for a message of this size.

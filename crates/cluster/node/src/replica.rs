@@ -23,12 +23,17 @@ use quorate_raft::{self as raft, Index, Raft, Refusal, Snapshot};
 use crate::effects::EffectAdapter;
 use crate::error::Error;
 use crate::node::{Config, Node};
+use crate::readiness::CatchUp;
 use crate::service::NodeResponse;
 use crate::wire::decode_snapshot;
 use birth::Opened;
 use state_machine::StateMachine;
 use transfers::Transfers;
 use upkeep::Upkeep;
+
+/// The node's own requests to a replica of any data model. No other request has these names, and their answers stay here.
+pub(crate) const CATCH_UP_READ: RequestId = RequestId(u64::MAX);
+pub(crate) const DRAIN_TRANSFER: RequestId = RequestId(u64::MAX - 1);
 
 /// A read that waits until the state has come to its index.
 pub(crate) struct Waiting<Q> {
@@ -59,6 +64,7 @@ pub struct Replica<S: StateMachine> {
     stalled: Option<EngineError>,
     pub(crate) transfers: Transfers<S>,
     pub(crate) upkeep: Upkeep,
+    pub(crate) catch_up: CatchUp,
     /// The leader that was last known, and how often another one took its place.
     leader: Option<NodeId>,
     pub(crate) leader_changes: u64,
@@ -175,6 +181,7 @@ impl<S: StateMachine> Replica<S> {
             stalled: None,
             transfers: Transfers::default(),
             upkeep: Upkeep::beginning(applied.index),
+            catch_up: CatchUp::Unknown,
             leader: None,
             leader_changes: 0,
             halted: None,
@@ -216,6 +223,9 @@ impl<S: StateMachine> Replica<S> {
         effects: &mut EffectAdapter<'_>,
         out: &mut Out<'_, Node<S::Engine>>,
     ) {
+        if matches!(input, Input::Ask { id: CATCH_UP_READ, .. }) {
+            self.catch_up = CatchUp::Asked;
+        }
         self.with_raft(config, effects, out, |raft, out| raft.step(&config.raft, input, out));
         self.note_leader(config);
         self.apply_committed(config, effects, out);
@@ -232,12 +242,17 @@ impl<S: StateMachine> Replica<S> {
         out: &mut Out<'_, Node<S::Engine>>,
         run: impl FnOnce(&mut Raft, &mut Out<'_, Raft>) -> T,
     ) -> T {
-        let Replica { raft, committed, queries, readable, own, .. } = self;
+        let Replica { raft, committed, queries, readable, own, catch_up, .. } = self;
         let term = raft.term().0;
         out.nest(
             |effect, out| {
                 let answer = effects.effect(config, effect, out);
                 match answer.and_then(|(id, response)| S::take_answer(own, id, response)) {
+                    Some((CATCH_UP_READ, raft::Response::Readable(index))) => {
+                        *catch_up = CatchUp::To(index)
+                    }
+                    Some((CATCH_UP_READ, _)) => *catch_up = CatchUp::Unknown,
+                    Some((DRAIN_TRANSFER, _)) => {}
                     Some((id, raft::Response::Committed(index))) => {
                         committed.push_back((index, id))
                     }

@@ -12,12 +12,15 @@ use quorate_redis::command::UnixMillis;
 use quorate_redis::{Slot, SlotRange};
 
 use crate::backup::Backup;
+use crate::clock::ClockStatus;
 use crate::directory::{Directory, Placement, PlacementChange};
+use crate::drain::Remaining;
 use crate::error::Error;
 use crate::event_loops::{LoopRequest, RootState};
 use crate::long_read::{LongAnswer, LongDigest, LongRead, LongWork};
 use crate::members::MemberInfo;
 use crate::ranges::{RangesReply, RangesRequest};
+use crate::readiness::Votes;
 use crate::stats::Stats;
 
 /// A request to one node. Any node takes any request: if only the leader can carry it out, the node passes it on.
@@ -92,12 +95,12 @@ pub enum RequestBody {
         slot: Slot,
         /// The command.
         command: quorate_redis::Command,
-        /// What the clock of this node shows.
+        /// This node's [steady time](crate::clock).
         at: UnixMillis,
     },
     /// Do something with the shards of etcd's keyspace.
     Ranges(RangesRequest),
-    /// Keep the event loops of the node in step.
+    /// A request of the process itself to one of its event loops.
     Loops(LoopRequest),
     /// List the shards of the hash keyspace, as far as this node knows them.
     Shards,
@@ -292,6 +295,12 @@ pub enum NodeResponse {
     Root(RootState),
     /// To [`LoopRequest::Follow`]: the next directory, if a shard of the loop was changed and root does not know it yet.
     DueDirectory(Option<Directory>),
+    /// To [`LoopRequest::Clock`].
+    Clock(ClockStatus),
+    /// To [`LoopRequest::Votes`].
+    Votes(Votes),
+    /// To [`LoopRequest::Drain`].
+    Draining(Remaining),
     /// To a question about their placement; none without a hash keyspace, or until all members know the balancer.
     Placement(Option<Placement>),
 }

@@ -16,7 +16,8 @@ use quorate_core::{GroupId, Input, NodeId, Out};
 use quorate_engine::Engine;
 use quorate_raft::{self as raft, Membership, Raft};
 
-use crate::node::{Config, Envelope, Node, Timer};
+use crate::envelope::Envelope;
+use crate::node::{Config, Node, Timer};
 
 /// The groups that sleep on a node.
 #[derive(Debug, Default)]

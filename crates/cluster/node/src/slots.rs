@@ -21,6 +21,7 @@ pub(crate) mod relay;
 mod requests;
 mod scripts;
 mod split;
+mod time;
 mod waits;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,6 +37,7 @@ use quorate_redis::command::UnixMillis;
 use quorate_redis::store::snapshot::{SnapshotError, SnapshotReader};
 use quorate_redis::{Slot, Store};
 
+use crate::clock::Clock;
 use crate::directory::{Directory, Founding, ShardEntry, is_range};
 use crate::effects::{EffectAdapter, Shared};
 use crate::event_loops::{Memory, RootState};
@@ -65,6 +67,10 @@ pub const MUTANTS: &[&str] = &[
 /// The names of the deliberate bugs that show in locks, rate limits and expiry.
 pub const TIME_MUTANTS: &[&str] =
     &["reads_at_the_time_of_the_last_write", "writes_at_the_time_of_the_last_tick"];
+
+/// The names of the deliberate bugs that show when clocks are wrong.
+pub const CLOCK_MUTANTS: &[&str] =
+    &["trusts_its_own_clock", "stamps_before_checking_its_clock", "never_rewinds"];
 
 /// The names of the deliberate bugs that show where clients wait for elements.
 pub const WAIT_MUTANTS: &[&str] = &["waits_only_for_later_writes"];
@@ -108,7 +114,10 @@ pub(crate) struct Slots<E: Engine> {
     busy: BTreeSet<GroupId>,
     /// Replicas with requests that wait.
     waiting: BTreeSet<GroupId>,
-    /// The latest time that a client or a peer has brought.
+    clock: Clock,
+    /// Whether the clock may stamp entries yet.
+    has_time: bool,
+    /// The latest cluster time. Small corrections do not move it back.
     now: UnixMillis,
     requests: Requests,
     taken: Taken,
@@ -149,6 +158,8 @@ impl<E: Engine> Slots<E> {
         config.raft.awaits_founders = false;
         config.raft.sleeps_after = config.slot_shards_sleep_after;
         Slots {
+            clock: Clock::new(config.raft.me),
+            has_time: !config.has_clock_readings,
             config: Arc::new(config),
             trees,
             found: Some(found),
@@ -476,11 +487,6 @@ impl<E: Engine> Slots<E> {
                 terms.pop_first();
             }
         }
-    }
-
-    /// Another node's clock says that it is so late.
-    pub(crate) fn note_time(&mut self, at: UnixMillis) {
-        self.now = self.now.max(at);
     }
 
     fn note_waiting(&mut self, group: GroupId, out: &mut Out<'_, Node<E>>) {

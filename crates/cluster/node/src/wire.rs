@@ -17,6 +17,7 @@
 mod membership;
 mod memory;
 pub mod newer;
+mod notice;
 mod relay;
 mod snapshot;
 
@@ -28,7 +29,8 @@ use quorate_core::{GroupId, NodeId, RequestId};
 use quorate_raft::{self as raft, Entry, Index, Origin, Outcome, Term, Ticket};
 use thiserror::Error;
 
-use crate::node::{Envelope, Record};
+use crate::envelope::Envelope;
+use crate::node::Record;
 use membership::WireMembership;
 use memory::{WireHandshake, WireKnown, born_in, handshake, known, wire_handshake, wire_known};
 use relay::WireRelay;
@@ -53,12 +55,13 @@ pub fn encode_envelope(envelope: &Envelope, buffer: &mut impl BufMut) {
         .map(|(group, message)| WirePart { group: group.0, message: Some(message.into()) })
         .collect();
     let relays = envelope.relays.iter().map(Into::into).collect();
-    WireEnvelope { parts, relays }.encode_raw(buffer);
+    let notices = envelope.notices.iter().map(Into::into).collect();
+    WireEnvelope { parts, relays, notices }.encode_raw(buffer);
 }
 
 /// Reads an envelope; payloads share the memory of `bytes`. Parts of a kind that this version doesn't know are counted.
 pub fn decode_envelope(bytes: Bytes) -> Result<Envelope, WireError> {
-    let WireEnvelope { parts, relays } = WireEnvelope::decode(bytes)?;
+    let WireEnvelope { parts, relays, notices } = WireEnvelope::decode(bytes)?;
     let messages = Vec::with_capacity(parts.len());
     let mut envelope = Envelope { messages, ..Envelope::default() };
     for part in parts {
@@ -70,6 +73,12 @@ pub fn decode_envelope(bytes: Bytes) -> Result<Envelope, WireError> {
     for said in relays {
         match relay::relay(said) {
             Some(relay) => envelope.relays.push(relay),
+            None => envelope.unread += 1,
+        }
+    }
+    for encoded in notices {
+        match notice::notice(encoded) {
+            Some(notice) => envelope.notices.push(notice),
             None => envelope.unread += 1,
         }
     }
@@ -169,6 +178,8 @@ struct WireEnvelope {
     /// Since level 1.
     #[prost(message, repeated, tag = "2")]
     relays: Vec<WireRelay>,
+    #[prost(message, repeated, tag = "3")]
+    notices: Vec<notice::WireNotice>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

@@ -1,11 +1,11 @@
 //! The database's encodings and its peers, for the runtime.
 
 use std::collections::BTreeMap;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::{Bytes, BytesMut};
 use quorate_core::NodeId;
 use quorate_engine::LsmEngine;
+use quorate_frontend::clock;
 use quorate_node::{Envelope, Node, Record, wire};
 use quorate_runtime::{Codec, Roster, Undecodable};
 
@@ -21,7 +21,7 @@ impl Codec<Node<LsmEngine>> for NodeCodec {
 
     fn decode_message(bytes: Bytes) -> Result<Envelope, Undecodable> {
         let mut envelope = wire::decode_envelope(bytes).map_err(undecodable)?;
-        envelope.stamp(unix_ms);
+        envelope.stamp(|| clock::steady().0);
         Ok(envelope)
     }
 
@@ -60,12 +60,6 @@ impl Roster<Node<LsmEngine>> for NodeCodec {
         })
         .collect()
     }
-}
-
-/// The time that requests from other nodes are carried out at, if this node leads their shard.
-fn unix_ms() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    since.map_or(0, |since| since.as_millis() as u64)
 }
 
 fn undecodable(error: wire::WireError) -> Undecodable {

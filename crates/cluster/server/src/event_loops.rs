@@ -83,7 +83,7 @@ pub(crate) struct Threads {
     failures: mpsc::UnboundedReceiver<ServerError>,
 }
 
-type Loop = NodeHandle<Node<LsmEngine>>;
+pub(crate) type Loop = NodeHandle<Node<LsmEngine>>;
 
 impl Threads {
     /// None yet.
@@ -244,6 +244,6 @@ async fn root_state(first: &Loop) -> Option<RootState> {
     }
 }
 
-fn request(request: LoopRequest) -> NodeRequest {
+pub(crate) fn request(request: LoopRequest) -> NodeRequest {
     NodeRequest::new(DEFAULT_GROUP, RequestBody::Loops(request))
 }

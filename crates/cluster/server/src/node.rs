@@ -11,6 +11,7 @@ use quorate_engine::LsmEngine;
 use quorate_frontend::event_loops::EventLoops;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::store_readers::StoreReaders;
+use quorate_frontend::vitals::Vitals;
 use quorate_kv::request::Level;
 use quorate_node::members::MemberInfo;
 use quorate_node::{self as node, DEFAULT_GROUP, Durable, Node, levels};
@@ -33,7 +34,6 @@ use crate::codec::NodeCodec;
 use crate::config::{Config, Listener, TlsConfig};
 use crate::engines::{self, EngineResources, EnginesError};
 use crate::event_loops::{EventLoopError, Setup, Threads};
-use crate::founders;
 use crate::maintenance::Maintenance;
 use crate::membership::MembershipService;
 use crate::node_identity::{self, FindError, JoinError, NodeIdentity};
@@ -45,6 +45,7 @@ use crate::redis;
 use crate::service_manager::ServiceManager;
 use crate::tokens::{self, TokenError};
 use crate::wal_dir::{self, WalDirError};
+use crate::{clocks, drain, founders, readiness};
 
 /// How long one that is no member any more may still be told so.
 const HANG_UP_AFTER: Duration = Duration::from_secs(5);
@@ -258,6 +259,9 @@ async fn run(
         resources,
     });
     let loop_failed = threads.run(handle.clone(), loops.clone());
+    let vitals = Vitals::default();
+    readiness::start(handle.clone(), loops.clone(), vitals.clone(), !ports.redis.is_empty());
+    tokio::spawn(clocks::run(handle.clone(), loops.clone(), vitals.clone()));
 
     let (leader, changes) = Handle::channel();
     let client =
@@ -269,7 +273,7 @@ async fn run(
     let barrier = auth_barrier::start(membership.clone(), client.clone(), !ports.redis.is_empty());
     membership.clone().serve(enquired, changes);
     tokio::spawn(self::callers(&config, &node_identity, membership.clone()).serve(called));
-    let manager = ServiceManager::start(&membership);
+    let manager = ServiceManager::start(&membership, &vitals);
     let (clock, clocks) = (membership.clock, membership.clone().tell_clocks());
     let maintenance =
         maintenance(&config, &node_identity, membership, metrics.clone(), whereabouts);
@@ -277,8 +281,8 @@ async fn run(
 
     let (stop, stopped) = watch::channel(());
     let face_config = face_config(&config, &node_identity, auth_token, connections_max);
-    let face = Face::new(face_config, handle, leader, metrics).with_clocks(clock, clocks);
-    let face = face.with_event_loops(loops).with_auth_barrier(barrier);
+    let face = Face::new(face_config, handle.clone(), leader, metrics).with_clocks(clock, clocks);
+    let face = face.with_event_loops(loops.clone()).with_auth_barrier(barrier).with_vitals(vitals);
     let mut faces = serve_clients(ports.clients, ports.metrics, face, &stopped);
     tokio::spawn(ranges::keep(client.clone(), config.shards));
     redis::serve(ports.redis, &config, connections_max, (client, me, auth), &stopped, &mut faces);
@@ -298,7 +302,11 @@ async fn run(
         // Answers first, then the log: what is under way gets a moment to finish while the node still runs. At a removed
         // member it can't, and clients are not to wait for it.
         if !matches!(end, End::Removed) {
-            while faces.join_next().await.is_some() {}
+            let are_clients_gone = || {
+                while faces.try_join_next().is_some() {}
+                faces.is_empty()
+            };
+            drain::run(&handle, &loops, are_clients_gone).await;
         }
     });
     let node = run.await?;
@@ -433,6 +441,7 @@ fn node_config(config: &Config, node_identity: &NodeIdentity) -> node::Config {
     let mut node = node::Config::new(vec![DEFAULT_GROUP], raft);
     node.slot_shards_sleep_after = Some(SLEEPS_AFTER);
     node.evaluator = Some(&quorate_api_redis::LuaEvaluator);
+    node.has_clock_readings = true;
     node.flush_entries = config.snapshot_count;
     node.quota_bytes = config.quota_bytes;
     // As in etcd: long enough for another leader to be found before it is over.

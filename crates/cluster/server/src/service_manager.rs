@@ -1,7 +1,7 @@
 //! Reports the node's state to the service manager: systemd, or another one that sets `NOTIFY_SOCKET` (sd_notify(3)).
 //!
-//! etcd's unit file says `Type=notify`. With that, systemd ends a process that does not report in time that it is ready. As in
-//! etcd, a node is ready once it has a leader.
+//! etcd's unit file says `Type=notify`. With that, systemd ends a process that does not report in time that it is ready. A node
+//! is ready once it has caught up and has its votes, so that `systemctl restart` on one machine after another is safe.
 
 use std::env;
 use std::ffi::OsStr;
@@ -11,12 +11,14 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_frontend::vitals::Vitals;
+use tokio::time::timeout;
 use tracing::warn;
 
 use crate::membership::MembershipService;
 
-/// How often the node is asked whether it is ready.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// How often a node that is catching up asks for more time.
+const EXTEND_EVERY: Duration = Duration::from_secs(10);
 
 /// The service manager that a node reports to.
 #[derive(Debug)]
@@ -29,10 +31,10 @@ pub(crate) struct ServiceManager {
 
 impl ServiceManager {
     /// Begins to report to the manager that the environment names, if there is one.
-    pub(crate) fn start(membership: &MembershipService) -> Option<Arc<Self>> {
+    pub(crate) fn start(membership: &MembershipService, vitals: &Vitals) -> Option<Arc<Self>> {
         let manager = Arc::new(ServiceManager::of_environment()?);
-        let (reporter, membership) = (manager.clone(), membership.clone());
-        tokio::spawn(async move { reporter.attend(membership).await });
+        let (reporter, membership, vitals) = (manager.clone(), membership.clone(), vitals.clone());
+        tokio::spawn(async move { reporter.attend(membership, vitals).await });
         Some(manager)
     }
 
@@ -60,13 +62,15 @@ impl ServiceManager {
     }
 
     /// Reports when the node is ready. Then sends keep-alive messages for as long as the node answers.
-    async fn attend(&self, membership: MembershipService) {
-        loop {
-            match membership.status().await {
-                Ok(status) if status.leader.is_some() => break,
-                Ok(_) => tokio::time::sleep(LOOK_EVERY).await,
-                // The node has stopped before it was ready.
-                Err(_) => return,
+    async fn attend(&self, membership: MembershipService, vitals: Vitals) {
+        let mut missing = vitals.missing_votes.subscribe();
+        while timeout(EXTEND_EVERY, missing.wait_for(Vec::is_empty)).await.is_err() {
+            // A node with a leader may be fetching its data, which can take longer than the manager's time limit.
+            if membership.status().await.is_ok_and(|status| status.leader.is_some()) {
+                let micros = (3 * EXTEND_EVERY).as_micros();
+                self.tell(&format!(
+                    "EXTEND_TIMEOUT_USEC={micros}\nSTATUS=regaining data and votes"
+                ));
             }
         }
         self.tell("READY=1\nSTATUS=serving clients");

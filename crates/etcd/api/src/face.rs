@@ -9,6 +9,7 @@ use quorate_frontend::memory_budget::MemoryBudget;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::password::{BCRYPT_COST, Passwords};
 use quorate_frontend::store_readers::{LONG_ANSWERS_MAX, READERS_MAX, StoreReaders};
+use quorate_frontend::vitals::Vitals;
 use quorate_frontend::watch_server::WatchServer;
 use quorate_kv::auth::Principal;
 use quorate_kv::error::Error as StoreError;
@@ -144,6 +145,7 @@ pub struct Face {
     pub(crate) leading_node: NodeClient,
     clocks: Option<Clocks>,
     pub(crate) auth_barrier: Option<AuthBarrier>,
+    pub(crate) vitals: Vitals,
     pub(crate) runtime: Arc<Metrics>,
     /// What was said of failed health checks.
     pub(crate) log_throttle: Arc<LogThrottle>,
@@ -181,6 +183,7 @@ impl Face {
             leading_node,
             clocks: None,
             auth_barrier: None,
+            vitals: Vitals::default(),
             runtime,
             log_throttle: Arc::default(),
             is_stopping: watch::Sender::new(false),
@@ -195,6 +198,11 @@ impl Face {
     /// The same, but a change of users that affects open connections is answered only after the barrier.
     pub fn with_auth_barrier(self, barrier: AuthBarrier) -> Self {
         Face { auth_barrier: Some(barrier), ..self }
+    }
+
+    /// The same, with the state that `/readyz` and `/metrics` report.
+    pub fn with_vitals(self, vitals: Vitals) -> Self {
+        Face { vitals, ..self }
     }
 
     /// The same, for a node that may have several event loops.

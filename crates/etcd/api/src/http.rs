@@ -5,7 +5,7 @@
 //! | `/` | the [console](crate::console), a page for people |
 //! | `/health` | whether no alarm is raised and a linearizable read succeeds, in JSON; `?serializable=true` asks this replica alone, `?exclude=NOSPACE` passes over an alarm |
 //! | `/livez` | whether this replica answers at all |
-//! | `/readyz` | whether the cluster answers through this replica |
+//! | `/readyz` | whether the cluster answers through this replica, and the node has regained its votes since its start |
 //! | `/version` | the version of etcd whose behaviour the face has |
 //! | `/metrics` | counters and gauges, in Prometheus' text, or OpenMetrics if that is accepted |
 //!
@@ -18,6 +18,7 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, Uri, header};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::Query;
+use quorate_node::DEFAULT_GROUP;
 use quorate_node::error::Error as NodeError;
 use quorate_node::service::Alarm;
 
@@ -34,6 +35,9 @@ const JSON: &str = "application/json";
 const PLAIN_METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
+/// How many shards a failed check names.
+const SHARDS_NAMED_MAX: usize = 10;
+
 /// One thing that `/livez` and `/readyz` look at.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Check {
@@ -41,6 +45,7 @@ enum Check {
     SerializableRead,
     LinearizableRead,
     NonLearner,
+    Votes,
 }
 
 impl Check {
@@ -50,6 +55,7 @@ impl Check {
         Check::SerializableRead,
         Check::LinearizableRead,
         Check::NonLearner,
+        Check::Votes,
     ];
 
     fn name(self) -> &'static str {
@@ -58,21 +64,42 @@ impl Check {
             Check::SerializableRead => "serializable_read",
             Check::LinearizableRead => "linearizable_read",
             Check::NonLearner => "non_learner",
+            Check::Votes => "votes",
         }
     }
 
-    async fn run(self, face: &Face) -> Result<(), Error> {
-        match self {
-            Check::SerializableRead => read(face, true).await,
-            Check::LinearizableRead => read(face, false).await,
-            Check::DataCorruption => match raised(face, |alarm| alarm == Alarm::Corrupt).await? {
-                Some(alarm) => Err(Error::Alarmed(name_of(alarm))),
-                None => Ok(()),
-            },
-            Check::NonLearner if face.node.status().await?.is_learner => Err(Error::Learner),
-            Check::NonLearner => Ok(()),
-        }
+    /// Why the check fails, if it does.
+    async fn failure(self, face: &Face) -> Result<Option<String>, Error> {
+        Ok(match self {
+            Check::SerializableRead => read(face, true).await.map(|()| None)?,
+            Check::LinearizableRead => read(face, false).await.map(|()| None)?,
+            Check::DataCorruption => {
+                let alarm = raised(face, |alarm| alarm == Alarm::Corrupt).await?;
+                alarm.map(|alarm| Error::Alarmed(name_of(alarm)).to_string())
+            }
+            Check::NonLearner => {
+                face.node.status().await?.is_learner.then(|| Error::Learner.to_string())
+            }
+            Check::Votes => missing_votes(face).await?,
+        })
     }
+}
+
+/// Says which votes the node should have and has not, if any.
+async fn missing_votes(face: &Face) -> Result<Option<String>, Error> {
+    let status = face.node.status().await?;
+    let missing = face.vitals.missing_votes.borrow();
+    // The loss of a log's end may be found out after the start.
+    if missing.contains(&DEFAULT_GROUP) || !(status.is_counted || status.is_learner) {
+        return Ok(Some("this node has yet to catch up and regain its vote in the cluster".into()));
+    }
+    let mut named: Vec<_> =
+        missing.iter().take(SHARDS_NAMED_MAX).map(|it| it.0.to_string()).collect();
+    if missing.len() > named.len() {
+        named.push(format!("and {} more", missing.len() - named.len()));
+    }
+    let text = "this node has yet to catch up and regain its vote in these shards";
+    Ok((!named.is_empty()).then(|| format!("{text}: {}", named.join(", "))))
 }
 
 /// Answers one request.
@@ -159,9 +186,9 @@ async fn probe(
         if has(query, "exclude", name) {
             continue;
         }
-        match check.run(face).await {
-            Ok(()) => report.push_str(&format!("[+]{name} ok\n")),
-            Err(error) => {
+        match check.failure(face).await.unwrap_or_else(|error| Some(error.to_string())) {
+            None => report.push_str(&format!("[+]{name} ok\n")),
+            Some(error) => {
                 passed = false;
                 report.push_str(&format!("[-]{name} failed: {error}\n"));
             }
@@ -246,6 +273,7 @@ async fn metrics(face: &Face, headers: &HeaderMap) -> Response<Payload> {
         status: &status,
         shards: &shards,
         ranges: &ranges,
+        vitals: &face.vitals,
     });
     let mut accepted = headers.get_all(header::ACCEPT).iter().filter_map(|kind| kind.to_str().ok());
     if accepted.any(|kinds| kinds.contains("application/openmetrics-text")) {

@@ -7,6 +7,7 @@
 mod process;
 mod scrape;
 mod shards;
+mod vitals;
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use std::time::Instant;
 use prometheus_client::encoding::text;
 use prometheus_client::registry::Registry;
 use quorate_core::NodeId;
+use quorate_frontend::vitals::Vitals;
 use quorate_frontend::watch_server::Watched;
 use quorate_node::error::Error as NodeError;
 use quorate_node::ranges::RangeStatus;
@@ -215,6 +217,7 @@ pub(crate) struct Shown<'a> {
     pub(crate) status: &'a Status,
     pub(crate) shards: &'a [ShardStatus],
     pub(crate) ranges: &'a [RangeStatus],
+    pub(crate) vitals: &'a Vitals,
 }
 
 /// The text of `/metrics`, in OpenMetrics.
@@ -224,6 +227,7 @@ pub(crate) fn open_metrics(shown: &Shown<'_>) -> String {
     let shards = shards::Shards { member: shown.member, shards: shown.shards.to_vec() };
     registry.register_collector(Box::new(shards));
     registry.register_collector(Box::new(shards::Ranges(shown.ranges.to_vec())));
+    registry.register_collector(Box::new(vitals::VitalsMetrics(shown.vitals.clone())));
     let mut text = String::with_capacity(16 * 1024);
     text::encode(&mut text, &registry).expect("a string takes what is written to it");
     text.lines().flat_map(|line| [with_bound_last(line), "\n".into()]).collect()

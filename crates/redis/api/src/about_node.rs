@@ -3,11 +3,11 @@
 use std::fmt::Write;
 
 use bytes::Bytes;
+use quorate_frontend::clock::now;
 use quorate_frontend::process_stats::ProcessStats;
 use quorate_redis::command::VALUE_BYTES_MAX;
 use quorate_redis::pattern;
 
-use crate::memory::now;
 use crate::memory_limit;
 use crate::monitoring;
 use crate::parse::{ErrorText, Walk, integer, wrong_arity};

@@ -7,13 +7,13 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_frontend::clock::now;
 use quorate_redis::{Reply, Slot};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::answer;
 use crate::keyspace::Keyspace;
 use crate::loads::{self, Waiter};
-use crate::memory::now;
 use crate::output::Output;
 use crate::parse::blocking::Blocking;
 use crate::resp::value::Value;

@@ -11,6 +11,7 @@ use std::io::{self, Read, Seek, Write};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_frontend::clock::now;
 use quorate_rdb::read::Payload;
 use quorate_rdb::write::{Shape, Writer};
 use quorate_rdb::{Element, Kind};
@@ -23,7 +24,6 @@ use tokio::time::{Instant, sleep};
 
 use crate::access::REVOKED;
 use crate::keyspace::Keyspace;
-use crate::memory::now;
 use crate::output::Output;
 use crate::parse::{Keyed, SYNTAX, Walk};
 use crate::resp::value::{Resp, Value};

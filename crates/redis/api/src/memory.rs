@@ -1,10 +1,10 @@
 //! A keyspace in memory, for tests and for trying the API out: some shards in one process, and nothing is durable.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use quorate_engine::MemoryEngine;
-use quorate_redis::command::UnixMillis;
+use quorate_frontend::clock::now;
 use quorate_redis::feed::Receipt;
 use quorate_redis::message::{Listen, Message};
 use quorate_redis::slot::SLOTS;
@@ -20,12 +20,6 @@ use crate::scripting::LuaEvaluator;
 const POLL: Duration = Duration::from_millis(100);
 /// How long a script may run.
 const SCRIPT_TIME_MAX: Duration = Duration::from_millis(200);
-
-/// The time of this machine.
-pub(crate) fn now() -> UnixMillis {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    UnixMillis(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
-}
 
 /// Shards in memory, with equal parts of the slots. All of them are led by one member, except those that are given to others.
 pub struct MemoryKeyspace {

@@ -141,7 +141,11 @@ fn response(response: &NodeResponse) -> Label {
         NodeResponse::Shards(shards) => format!("{} shards", shards.len()).into(),
         NodeResponse::OtherLoop(_) => "another event loop".into(),
         NodeResponse::Ranges(_) | NodeResponse::Returned(_) => "ranges".into(),
-        NodeResponse::Root(_) | NodeResponse::DueDirectory(_) => "event loops".into(),
+        NodeResponse::Clock(_)
+        | NodeResponse::Votes(_)
+        | NodeResponse::Draining(_)
+        | NodeResponse::Root(_)
+        | NodeResponse::DueDirectory(_) => "event loops".into(),
         NodeResponse::Placement(placement) => format!("{placement:?}").into(),
         NodeResponse::LongRead(_) => "a long read".into(),
         NodeResponse::LongConditions(..) | NodeResponse::LongDeletion(..) => "a long write".into(),

@@ -215,7 +215,7 @@ impl<E: Engine> Shard<E> {
     }
 
     /// The directory that this replica has.
-    pub(super) fn directory(&self) -> Directory {
+    pub(crate) fn directory(&self) -> Directory {
         Directory::read(self.store.directory().clone()).unwrap_or_default()
     }
 

@@ -96,7 +96,10 @@ impl<E: Engine> Node<E> {
         if !raft.is_leader() {
             return;
         }
-        let can_take_over = |node: &_| placing::can_take_over(&config, raft, root, *node);
+        let can_take_over = |node: &_| {
+            !self.shared.peers.is_stopping(*node)
+                && placing::can_take_over(&config, raft, root, *node)
+        };
         let is_busy = replica.own.change.is_some()
             || !Arc::ptr_eq(raft.membership(), raft.committed_membership());
         let request = match placing::next_change(&config, raft, root, (shard, directory.version)) {

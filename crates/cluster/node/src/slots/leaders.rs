@@ -127,7 +127,9 @@ impl<E: Engine> Slots<E> {
         let Some(shard) = directory.shard(group) else { return false };
         let Some(raft) = self.replicas.get(&group).map(|it| it.raft()) else { return false };
         let mut heirs = shard.preferred_leader().into_iter().chain(shard.nodes());
-        let Some(heir) = heirs.find(|node| self.can_take_over(raft, *node)) else { return false };
+        let Some(heir) = heirs.find(|node| self.can_take_over(raft, *node, shared)) else {
+            return false;
+        };
         let term = raft.term();
         let Some(replica) = self.replicas.get_mut(&group) else { return false };
         let is_first = std::mem::replace(&mut replica.own.leading.left_in, term) != term;
@@ -144,7 +146,8 @@ impl<E: Engine> Slots<E> {
         out: &mut Out<'_, Node<E>>,
     ) {
         let Some(replica) = self.replicas.get(&shard.group()) else { return };
-        let heir = shard.preferred_leader().filter(|it| self.can_take_over(replica.raft(), *it));
+        let heir =
+            shard.preferred_leader().filter(|it| self.can_take_over(replica.raft(), *it, shared));
         let (Some(heir), Some(replica)) = (heir, self.replicas.get_mut(&shard.group())) else {
             return;
         };
@@ -159,8 +162,9 @@ impl<E: Engine> Slots<E> {
         self.hand_over(shard.group(), heir, shared, out);
     }
 
-    fn can_take_over(&self, raft: &Raft, node: NodeId) -> bool {
-        placing::can_take_over(&self.config, raft, &self.root_members, node)
+    fn can_take_over(&self, raft: &Raft, node: NodeId, shared: &Shared) -> bool {
+        !shared.peers.is_stopping(node)
+            && placing::can_take_over(&self.config, raft, &self.root_members, node)
     }
 
     fn hand_over(

@@ -30,6 +30,8 @@ const COMMAND: u8 = 1;
 pub(super) const SPLIT: u8 = 2;
 /// An entry that holds what scripts have written, with the last index that they saw (`scripts.rs`).
 const ROUND: u8 = 3;
+/// An entry that moves the shard's time back (`time.rs`). It needs level 7.
+const REWIND: u8 = 4;
 
 /// What such a replica has beside its store.
 pub struct Own<E: Engine> {
@@ -39,6 +41,8 @@ pub struct Own<E: Engine> {
     pub(super) children: Vec<Child<E>>,
     /// The change of members that is proposed.
     pub(super) change: Option<RequestId>,
+    /// The last proposal towards a rewind.
+    pub(super) rewind: Option<RequestId>,
     /// Whether a split is proposed.
     pub(super) is_splitting: bool,
     /// How many commands it has carried out since the node started.
@@ -89,11 +93,20 @@ pub(super) fn round_entry(seen: Index, at: UnixMillis, writes: &Command) -> Byte
     entry.freeze()
 }
 
+/// The entry that sets the shard's time to `to`, if it still is `from`.
+pub(super) fn rewind_entry(from: UnixMillis, to: UnixMillis) -> Bytes {
+    [&[REWIND][..], &from.0.to_le_bytes(), &to.0.to_le_bytes()].concat().into()
+}
+
 /// What an entry holds.
 enum Entry {
     /// A command, which may be meant only for the state after an index.
     Command(UnixMillis, Command, Option<Index>),
     Split(Split),
+    Rewind {
+        from: UnixMillis,
+        to: UnixMillis,
+    },
 }
 
 fn read_entry(mut entry: Bytes) -> Result<Entry, WireError> {
@@ -101,14 +114,21 @@ fn read_entry(mut entry: Bytes) -> Result<Entry, WireError> {
         COMMAND => None,
         ROUND => Some(Index(entry.try_get_u64_le().map_err(|_| WireError::Missing("index"))?)),
         SPLIT => return Split::read(entry).map(Entry::Split),
+        REWIND => {
+            return Ok(Entry::Rewind { from: read_time(&mut entry)?, to: read_time(&mut entry)? });
+        }
         kind => {
             return Err(WireError::Unknown { field: "kind of command", value: u64::from(kind) });
         }
     };
-    let at = entry.try_get_u64_le().map_err(|_| WireError::Missing("time"))?;
+    let at = read_time(&mut entry)?;
     let command = wire::decode_command(entry)
         .map_err(|_| WireError::Unknown { field: "command of a hash keyspace", value: 0 })?;
-    Ok(Entry::Command(UnixMillis(at), command, seen))
+    Ok(Entry::Command(at, command, seen))
+}
+
+fn read_time(entry: &mut Bytes) -> Result<UnixMillis, WireError> {
+    entry.try_get_u64_le().map(UnixMillis).map_err(|_| WireError::Missing("time"))
 }
 
 impl<E: Engine> StateMachine for Store<E> {
@@ -127,6 +147,7 @@ impl<E: Engine> StateMachine for Store<E> {
             answered: Vec::new(),
             children: Vec::new(),
             change: None,
+            rewind: None,
             is_splitting: false,
             commands: 0,
             waits: Waits::default(),
@@ -206,6 +227,10 @@ impl<E: Engine> StateMachine for Store<E> {
             Entry::Command(at, command, _) => {
                 shard.own.waits.note(&command);
                 shard.store.apply(at, command).map_err(Stop::Engine)?
+            }
+            Entry::Rewind { from, to } => {
+                shard.store.rewind(from, to).map_err(Stop::Engine)?;
+                Reply::Done
             }
             Entry::Split(split) => {
                 split.apply(shard, config.mutants(), index)?;

@@ -26,6 +26,9 @@ use crate::service::NodeResponse;
 const LOOKS_PER_TIMEOUT: u32 = 4;
 /// After how many looks without an answer a request is sent again.
 const PATIENCE: u32 = 3;
+/// For how many election timeouts a former leader may be connected and silent before its writes are given up. Followers hear
+/// each other only through clock probes.
+const SILENT_TIMEOUTS: u32 = 4;
 /// How many nodes a request is sent to between two looks.
 const HOPS_MAX: u32 = 4;
 /// The longest reply that is sent to another node. A longer message would break the connection, for all shards.
@@ -82,7 +85,7 @@ pub(super) enum Origin {
     Split,
     /// This node proposes that members come or go, or hands over.
     Members,
-    /// This node proposes to remove expired keys, or to evict.
+    /// This node proposes to remove expired keys, to evict, or to rewind the shard's time.
     Removal,
     /// This node proposes what a round of scripts has written.
     Scripts,
@@ -111,7 +114,7 @@ impl<E: Engine> Slots<E> {
         shared: &mut Shared,
         out: &mut Out<'_, Node<E>>,
     ) {
-        self.now = self.now.max(at);
+        self.note_time(at);
         if self.directory.is_empty() {
             let error = Error::Unsupported("there is no hash keyspace; create it first");
             out.reply_early(id, NodeResponse::Slot(Err(error)));
@@ -158,7 +161,10 @@ impl<E: Engine> Slots<E> {
         };
         let group = self.group_of(shard, &open);
         let me = self.config.raft.me;
-        let leader = self.leader_of(group);
+        // A stopping leader may be gone before it answers, so a write waits for the next one.
+        let leader = self
+            .leader_of(group)
+            .filter(|(node, _)| !shared.peers.is_stopping(*node) || open.command.is_read());
         let others = shard.nodes().filter(|node| *node != me);
         let (to, term) = match leader {
             Some(known) => known,
@@ -256,6 +262,7 @@ impl<E: Engine> Slots<E> {
                 let (leader, term) = (raft.leader(&self.config.raft), raft.term().0);
                 Some(Outcome::NotLeader { leader, term })
             }
+            Some(_) if !self.has_time => Some(Outcome::NotNow),
             Some(replica) if replica.why_unusable(&self.config).is_some() => Some(Outcome::NotNow),
             Some(replica) if command.takes_room() && replica.upkeep.is_full() => {
                 Some(Outcome::NoSpace)
@@ -405,11 +412,9 @@ impl<E: Engine> Slots<E> {
         &mut self,
         from: NodeId,
         relay: Relay,
-        arrived_at_ms: u64,
         shared: &mut Shared,
         out: &mut Out<'_, Node<E>>,
     ) {
-        self.now = self.now.max(UnixMillis(arrived_at_ms));
         match relay {
             Relay::Forward(forward) => self.take_forward(from, forward, shared, out),
             Relay::Answer { id, run, outcome } if run == self.memory.run => {
@@ -589,6 +594,14 @@ impl<E: Engine> Slots<E> {
         self.requests.leaders.remove(&group);
     }
 
+    /// Whether a write that was forwarded to a peer awaits its outcome.
+    pub(crate) fn has_write_in_flight_to(&self, peer: NodeId) -> bool {
+        self.requests.open.values().any(|open| {
+            open.sent.is_some_and(|sent| sent.to == peer && sent.term > 0)
+                && !open.command.is_read()
+        })
+    }
+
     /// The connection with a peer has broken: it may have stopped, and lead nothing any more.
     pub(crate) fn forget_led_by(&mut self, peer: NodeId) {
         self.requests.leaders.retain(|_, (leader, _)| *leader != peer);
@@ -612,6 +625,7 @@ impl<E: Engine> Slots<E> {
         let waited_max =
             (self.config.raft.request_timeout.as_nanos() / interval.as_nanos().max(1)) as u32;
         let me = self.config.raft.me;
+        let silence_max = self.config.raft.election_timeout * SILENT_TIMEOUTS;
         let numbers: Vec<u64> = self.requests.open.keys().copied().collect();
         for number in numbers {
             let Some(open) = self.requests.open.get_mut(&number) else { continue };
@@ -624,6 +638,7 @@ impl<E: Engine> Slots<E> {
             let is_left = open.sent.is_some_and(|sent| {
                 sent.term > 0
                     && sent.looks > 2 * PATIENCE
+                    && !shared.peers.was_heard_within(sent.to, silence_max)
                     && newest.is_some_and(|(_, term)| term > sent.term)
             });
             let is_over = open.waited > waited_max || (is_left && !is_read);

@@ -12,6 +12,7 @@
 use prost::Message as _;
 use prost::encoding::{WireType, decode_key, decode_varint, encode_key, encode_varint};
 
+use super::notice::WireNotice;
 use super::{Envelope, Record, WirePart, WireRelay, encode_record};
 
 /// How often the next version says something new, each in percent.
@@ -92,6 +93,7 @@ const NEW_KIND: u32 = 15;
 const PARTS: u32 = 1;
 /// Its field for requests that are passed on.
 const RELAYS: u32 = 2;
+const NOTICES: u32 = 3;
 
 /// Writes as the next version does. `draw` gives a number below the one it is given.
 pub struct Newer<D> {
@@ -104,7 +106,11 @@ pub struct Newer<D> {
 impl<D: FnMut(u64) -> u64> Newer<D> {
     /// An envelope, and what is left of it for who doesn't know all of its messages.
     pub fn encode_envelope(&mut self, envelope: &Envelope, into: &mut Vec<u8>) -> Envelope {
-        let mut legible = Envelope { relays: envelope.relays.clone(), ..Envelope::default() };
+        let mut legible = Envelope {
+            relays: envelope.relays.clone(),
+            notices: envelope.notices.clone(),
+            ..Envelope::default()
+        };
         for (group, message) in &envelope.messages {
             legible.unread += self.perhaps_add_unknown_part(into);
             let part = WirePart { group: group.0, message: Some(message.into()) }.encode_to_vec();
@@ -121,6 +127,9 @@ impl<D: FnMut(u64) -> u64> Newer<D> {
         legible.unread += self.perhaps_add_unknown_part(into);
         for relay in &envelope.relays {
             put_bytes(RELAYS, &WireRelay::from(relay).encode_to_vec(), into);
+        }
+        for notice in &envelope.notices {
+            put_bytes(NOTICES, &WireNotice::from(notice).encode_to_vec(), into);
         }
         legible
     }

@@ -327,7 +327,7 @@ fn the_later_version_adds_to_every_message_that_there_is() {
     let messages: usize = sources.iter().map(|s| s.matches("#[prost(message, ").count()).sum();
     let listed = include_str!("newer.rs").matches("\n    (Kind::").count();
     // The fields of the envelope are put together by hand.
-    assert_eq!(messages, listed + 2, "newer.rs doesn't know in which fields a message lies");
+    assert_eq!(messages, listed + 3, "newer.rs doesn't know in which fields a message lies");
 }
 
 /// Field 15, a varint: a kind that no version has yet.
@@ -356,4 +356,18 @@ fn an_unknown_kind_of_record_is_refused_by_name() {
         decode_record(Bytes::copy_from_slice(&OF_UNKNOWN_KIND)),
         Err(WireError::Unknown("kind of record"))
     );
+}
+
+#[test]
+fn notices_are_read_as_they_were_written() {
+    use crate::Notice;
+    let [sent, system, zero] = [7, 9, 0].map(quorate_redis::command::UnixMillis);
+    let reply = |cluster| Notice::ClockReply(crate::clock::ProbeReply { sent, system, cluster });
+    let mut notices =
+        vec![Notice::ClockProbe { sent }, reply(None), reply(Some(zero)), Notice::Stopping];
+    notices.extend([false, true].map(|is_finished| Notice::StopReply { is_finished }));
+    let envelope = Envelope { notices, ..Envelope::default() };
+    let mut buffer = Vec::new();
+    encode_envelope(&envelope, &mut buffer);
+    assert_eq!(decode_envelope(buffer.into()), Ok(envelope));
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_frontend::clock::now;
 use quorate_redis::Command;
 use quorate_redis::collection::{Collection, End};
 use quorate_redis::command::Kind;
@@ -10,7 +11,6 @@ use quorate_redis::command::Kind;
 use super::hashes::collection;
 use super::lists::{end, pop_any};
 use super::{ErrorText, Form, Keyed, stream};
-use crate::memory::now;
 use crate::resp::value::Value;
 
 /// What is tried, and for how long.

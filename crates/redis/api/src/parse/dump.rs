@@ -1,13 +1,13 @@
 //! Commands on whole values, to export and import them.
 
 use bytes::Bytes;
+use quorate_frontend::clock::now;
 use quorate_redis::command::Expiry;
 use quorate_redis::dump::{Dump, Existing, may_be_imported};
 use quorate_redis::{Command, Slot};
 
 use super::expiry::Unit;
 use super::{CROSS_SLOT, ErrorText, Keyed, SYNTAX, integer, parse_keyed, positive, wrong_arity};
-use crate::memory::now;
 use crate::table;
 
 /// How far the number of an import may be ahead of this node's clock, in milliseconds. A higher one would keep later imports out.

@@ -1,10 +1,10 @@
 //! When a key is to expire, in all the forms in which clients say it.
 
 use bytes::Bytes;
+use quorate_frontend::clock::now;
 use quorate_redis::command::{Expiry, UnixMillis};
 
 use super::{ErrorText, SYNTAX, integer};
-use crate::memory::now;
 
 /// The unit of a number, and whether it counts from now or is a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,0 +1,138 @@
+//! A planned stop: the node gives up its work, so that clients of other nodes see no error.
+//!
+//! 1. The node tells its peers that it is stopping. They forward no new Redis write to it, and transfer no leadership to it.
+//! 2. It transfers each leadership that another live voter can take.
+//! 3. Each peer reports when it has the outcomes of all writes that it forwarded. Only the peer knows which are on the wire.
+//!
+//! Other requests need no such report: reads, Raft proposals and calls to etcd's shards are repeated safely by their senders.
+//!
+//! The process repeats [`LoopRequest::Drain`](crate::event_loops::LoopRequest::Drain) until nothing remains or its time is up.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorate_core::{GroupId, Input, NodeId, Out};
+use quorate_engine::Engine;
+use quorate_raft::{self as raft, Raft, Term};
+
+use crate::node::{Config, Node};
+use crate::peers::Notice;
+use crate::replica::{DRAIN_TRANSFER, placing};
+
+/// The names of the deliberate bugs that show in planned stops.
+pub const MUTANTS: &[&str] = &["stops_while_it_leads", "stops_with_forwarded_writes"];
+
+/// How many election timeouts a silent peer is waited for. Earlier versions never reply, and finish their writes in this time.
+const PATIENCE_TIMEOUTS: u32 = 4;
+
+/// What a stopping node still waits for.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Remaining {
+    /// The groups that it leads, and that another member could lead.
+    pub led: Vec<GroupId>,
+    /// The peers that may wait for the outcome of a write.
+    pub peers: Vec<NodeId>,
+}
+
+impl Remaining {
+    /// Whether the process may end.
+    pub fn is_empty(&self) -> bool {
+        self.led.is_empty() && self.peers.is_empty()
+    }
+}
+
+/// The state of a planned stop. Its times are those of [`Peers::now`](crate::peers::Peers::now).
+#[derive(Debug, Default)]
+pub(crate) struct Drain {
+    /// When the stop began, or the node last had a leadership to transfer.
+    led_at: Duration,
+    /// The last reply of each peer: whether it is finished.
+    replies: BTreeMap<NodeId, bool>,
+    transfers: BTreeMap<GroupId, Transfer>,
+}
+
+/// The last attempt to transfer a leadership.
+#[derive(Clone, Copy, Debug)]
+struct Transfer {
+    to: NodeId,
+    term: Term,
+    at: Duration,
+    /// Chooses among the candidates. Groups begin with different numbers, so that their leaders spread.
+    turn: usize,
+}
+
+impl Drain {
+    pub(crate) fn on_reply(&mut self, from: NodeId, is_finished: bool) {
+        self.replies.insert(from, is_finished);
+    }
+}
+
+impl<E: Engine> Node<E> {
+    /// Begins or continues a planned stop.
+    pub(crate) fn drain(&mut self, config: &Config, out: &mut Out<'_, Self>) -> Remaining {
+        let now = self.shared.peers.now();
+        let mut drain = self.drain.take().unwrap_or(Drain { led_at: now, ..Drain::default() });
+        let mut peers = self.slots.root_members().0.nodes();
+        peers.remove(&config.raft.me);
+        for peer in &peers {
+            self.shared.outbox.push_notice(*peer, Notice::Stopping);
+        }
+        let mut led = self.shared.groups.clone();
+        led.retain(|group| self.transfer_leadership(config, &mut drain, *group, out));
+        if !led.is_empty() {
+            drain.led_at = now;
+        }
+        let patience = config.raft.election_timeout * PATIENCE_TIMEOUTS;
+        peers.retain(|peer| match drain.replies.get(peer) {
+            _ if config.mutants().has("stops_with_forwarded_writes") => false,
+            Some(is_finished) => !is_finished && self.shared.peers.is_connected(*peer),
+            None => now <= drain.led_at + patience && self.shared.peers.is_connected(*peer),
+        });
+        self.drain = Some(drain);
+        Remaining { led, peers: peers.into_iter().collect() }
+    }
+
+    /// Starts a transfer unless one is in flight. Returns whether this node leads the group and has a transferee.
+    fn transfer_leadership(
+        &mut self,
+        config: &Config,
+        drain: &mut Drain,
+        group: GroupId,
+        out: &mut Out<'_, Self>,
+    ) -> bool {
+        let Some(raft) = self.raft_of(group).filter(|raft| raft.is_leader()) else { return false };
+        let live = self.live_voters(config, drain, raft);
+        if live.is_empty() || config.mutants().has("stops_while_it_leads") {
+            return false;
+        }
+        let (now, term) = (self.shared.peers.now(), raft.term());
+        let last = drain.transfers.get(&group);
+        // Raft gives a transfer up after an election timeout.
+        let lasts = config.raft.election_timeout + config.upkeep_interval;
+        if last.is_some_and(|it| it.term == term && live.contains(&it.to) && now <= it.at + lasts) {
+            return true;
+        }
+        // The first attempt goes to a member that has caught up, if there is one. Later ones try all in turn.
+        let root = self.slots.root_members().0;
+        let mut best = live.clone();
+        best.retain(|node| placing::can_take_over(config, raft, root, *node));
+        let candidates = if best.is_empty() || last.is_some() { live } else { best };
+        let turn = last.map_or(group.0 as usize, |last| last.turn + 1);
+        let to = candidates[turn % candidates.len()];
+        drain.transfers.insert(group, Transfer { to, term, at: now, turn });
+        let request = raft::Request::Transfer(to);
+        self.step_group(config, group, Input::Ask { id: DRAIN_TRANSFER, request }, out);
+        true
+    }
+
+    /// The other voters of a group that answer and are not stopping.
+    fn live_voters(&self, config: &Config, drain: &Drain, raft: &Raft) -> Vec<NodeId> {
+        let peers = &self.shared.peers;
+        let is_live = |node: &NodeId| {
+            peers.is_connected(*node)
+                && !peers.is_stopping(*node)
+                && (raft.is_active(&config.raft, *node) || drain.replies.contains_key(node))
+        };
+        raft.membership().voters().into_iter().filter(is_live).collect()
+    }
+}

@@ -1,0 +1,65 @@
+//! The encoding of a [`Notice`].
+
+use prost::Oneof;
+use quorate_redis::command::UnixMillis;
+
+use crate::clock::ProbeReply;
+use crate::peers::Notice;
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct WireNotice {
+    #[prost(oneof = "WireNoticeKind", tags = "1, 2, 3, 4")]
+    kind: Option<WireNoticeKind>,
+}
+
+#[derive(Clone, PartialEq, Oneof)]
+enum WireNoticeKind {
+    #[prost(uint64, tag = "1")]
+    ClockProbe(u64),
+    #[prost(message, tag = "2")]
+    ClockReply(WireProbeReply),
+    #[prost(message, tag = "3")]
+    Stopping(()),
+    #[prost(bool, tag = "4")]
+    StopReply(bool),
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct WireProbeReply {
+    #[prost(uint64, tag = "1")]
+    sent: u64,
+    #[prost(uint64, tag = "2")]
+    system: u64,
+    #[prost(uint64, optional, tag = "3")]
+    cluster: Option<u64>,
+}
+
+impl From<&Notice> for WireNotice {
+    fn from(notice: &Notice) -> Self {
+        let kind = match *notice {
+            Notice::ClockProbe { sent } => WireNoticeKind::ClockProbe(sent.0),
+            Notice::ClockReply(reply) => WireNoticeKind::ClockReply(WireProbeReply {
+                sent: reply.sent.0,
+                system: reply.system.0,
+                cluster: reply.cluster.map(|time| time.0),
+            }),
+            Notice::Stopping => WireNoticeKind::Stopping(()),
+            Notice::StopReply { is_finished } => WireNoticeKind::StopReply(is_finished),
+        };
+        WireNotice { kind: Some(kind) }
+    }
+}
+
+/// None if the notice is of a kind that this version doesn't know.
+pub(super) fn notice(notice: WireNotice) -> Option<Notice> {
+    Some(match notice.kind? {
+        WireNoticeKind::ClockProbe(sent) => Notice::ClockProbe { sent: UnixMillis(sent) },
+        WireNoticeKind::ClockReply(reply) => Notice::ClockReply(ProbeReply {
+            sent: UnixMillis(reply.sent),
+            system: UnixMillis(reply.system),
+            cluster: reply.cluster.map(UnixMillis),
+        }),
+        WireNoticeKind::Stopping(()) => Notice::Stopping,
+        WireNoticeKind::StopReply(is_finished) => Notice::StopReply { is_finished },
+    })
+}

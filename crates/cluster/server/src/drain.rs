@@ -1,0 +1,57 @@
+//! Runs a [planned stop](quorate_node::drain) in all event loops.
+
+use std::time::Duration;
+
+use quorate_frontend::event_loops::EventLoops;
+use quorate_node::drain::Remaining;
+use quorate_node::event_loops::LoopRequest;
+use quorate_node::service::NodeResponse;
+use tracing::warn;
+
+use crate::event_loops::{Loop, request};
+
+/// The longest that a stopping node waits for its peers.
+const DRAIN_WITHIN: Duration = Duration::from_secs(10);
+const CHECK_EVERY: Duration = Duration::from_millis(10);
+
+/// Returns when other nodes need nothing more from this one and `are_clients_gone` says so, or when the time is up. The peers
+/// are reminded of the stop until then.
+pub(crate) async fn run(
+    first: &Loop,
+    loops: &EventLoops,
+    mut are_clients_gone: impl FnMut() -> bool,
+) {
+    let mut remaining = Remaining::default();
+    let drained = async {
+        loop {
+            remaining = drain_once(first, loops).await;
+            if remaining.is_empty() && are_clients_gone() {
+                return;
+            }
+            tokio::time::sleep(CHECK_EVERY).await;
+        }
+    };
+    if tokio::time::timeout(DRAIN_WITHIN, drained).await.is_err() {
+        warn!(
+            groups_led = remaining.led.len(),
+            peers_waiting = remaining.peers.len(),
+            "this node stops before it has passed on all its work; clients of other nodes may see errors"
+        );
+    }
+}
+
+async fn drain_once(first: &Loop, loops: &EventLoops) -> Remaining {
+    let mut all = Remaining::default();
+    for event_loop in [first].into_iter().chain(loops.running().iter().map(|other| &other.node)) {
+        // A loop that has failed has nothing to pass on.
+        if let Ok(NodeResponse::Draining(remaining)) =
+            event_loop.ask(request(LoopRequest::Drain)).await
+        {
+            all.led.extend(remaining.led);
+            all.peers.extend(remaining.peers);
+        }
+    }
+    all.peers.sort();
+    all.peers.dedup();
+    all
+}

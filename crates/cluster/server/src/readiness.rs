@@ -1,0 +1,61 @@
+//! Finds out when a starting node has [regained its votes](quorate_node::readiness) in all its event loops.
+
+use std::time::{Duration, Instant};
+
+use quorate_frontend::event_loops::EventLoops;
+use quorate_frontend::vitals::Vitals;
+use quorate_node::DEFAULT_GROUP;
+use quorate_node::event_loops::LoopRequest;
+use quorate_node::readiness::Votes;
+use quorate_node::service::NodeResponse;
+use tracing::info;
+
+use crate::event_loops::{Loop, request};
+
+const CHECK_EVERY: Duration = Duration::from_millis(25);
+/// How long a node that serves Redis waits for the keyspace to be created. That never happens while another member runs without
+/// the Redis API, as when it is switched on node by node.
+const KEYSPACE_WITHIN: Duration = Duration::from_secs(5);
+
+/// Keeps `vitals` up to date until no vote is missing. The node is unready when this returns.
+pub(crate) fn start(first: Loop, loops: EventLoops, vitals: Vitals, serves_redis: bool) {
+    vitals.missing_votes.send_replace(vec![DEFAULT_GROUP]);
+    tokio::spawn(async move {
+        let mut caught_up_at = None;
+        while let Some(Votes { mut missing, event_loops, .. }) = all_votes(&first, &loops).await {
+            let lacks_keyspace = missing.is_empty() && serves_redis && event_loops.is_none();
+            if lacks_keyspace
+                && caught_up_at.get_or_insert_with(Instant::now).elapsed() < KEYSPACE_WITHIN
+            {
+                missing.push(DEFAULT_GROUP);
+            }
+            let is_ready = missing.is_empty();
+            vitals.missing_votes.send_replace(missing);
+            if is_ready {
+                return info!("this node has caught up, and has the votes that it should have");
+            }
+            tokio::time::sleep(CHECK_EVERY).await;
+        }
+    });
+}
+
+/// None if the node has stopped.
+async fn all_votes(first: &Loop, loops: &EventLoops) -> Option<Votes> {
+    let Votes { mut missing, directory_version, event_loops } = votes(first, 0).await?;
+    if event_loops > Some(1) && missing != [DEFAULT_GROUP] {
+        loops.started().await;
+        for other in loops.running() {
+            missing.extend(votes(&other.node, directory_version).await?.missing);
+        }
+    }
+    missing.sort();
+    missing.dedup();
+    Some(Votes { missing, directory_version, event_loops })
+}
+
+async fn votes(event_loop: &Loop, directory_version: u64) -> Option<Votes> {
+    match event_loop.ask(request(LoopRequest::Votes { directory_version })).await.ok()? {
+        NodeResponse::Votes(votes) => Some(votes),
+        other => unreachable!("a loop was asked for its votes, and answered {other:?}"),
+    }
+}
