@@ -6,12 +6,14 @@
 //! drawn from by chance: all replicas must have drawn the same. The balancer runs, and must leave replicas and leaders spread.
 
 mod cache;
+mod clocks;
 pub(crate) mod disks;
 mod growth;
 mod loops;
 pub(crate) mod outages;
 mod queues;
 mod scripts;
+mod stops;
 mod texts;
 mod timed;
 
@@ -41,12 +43,14 @@ use quorate_storage::log::{LogId, LogOptions};
 
 use crate::versions::{Versions, Writer};
 pub use cache::{Cache, judge_cache};
+pub use clocks::{WrongClocks, judge_clocks};
 use disks::Disks;
 use growth::Growth;
 pub use growth::GrowthTally;
 use loops::InLoops;
 use outages::Outages;
 pub use queues::{Queues, judge_queues};
+pub use stops::{PlannedStops, judge_stops};
 use texts::{Text, TextInput, TextOutput};
 pub use timed::{Timed, judge_timed};
 
@@ -112,6 +116,17 @@ fn run_beside<W: Workload<Node>>(
     growth: Option<Growth>,
     wrap: impl FnOnce(SlotTrial) -> W,
 ) -> Outcome<W> {
+    run_configured(mutants, plan, growth, |_| (), wrap)
+}
+
+/// The same, with a change to each node's configuration.
+fn run_configured<W: Workload<Node>>(
+    mutants: Mutants,
+    plan: &Plan,
+    growth: Option<Growth>,
+    configure: fn(&mut node::Config),
+    wrap: impl FnOnce(SlotTrial) -> W,
+) -> Outcome<W> {
     let seed = plan.replay.seed;
     let machines = machines(plan);
     let nodes: Vec<NodeId> = (1..=machines.count as u64).map(NodeId).collect();
@@ -139,6 +154,7 @@ fn run_beside<W: Workload<Node>>(
         if growth.is_some() {
             config.placement = growth::PLACEMENT;
         }
+        configure(&mut config);
         config
     };
     let configs = (1..=plan.bounds.nodes as u64).map(NodeId).map(config).collect();

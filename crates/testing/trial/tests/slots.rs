@@ -6,6 +6,8 @@
 //! | [`CACHE`] | `CACHE_REPLAY` | `CACHE_SEEDS` |
 //! | [`TIMED`] | `TIMED_REPLAY` | `TIMED_SEEDS` |
 //! | [`QUEUES`] | `QUEUES_REPLAY` | `QUEUES_SEEDS` |
+//! | [`CLOCKS`] | `CLOCKS_REPLAY` | `CLOCKS_SEEDS` |
+//! | [`STOPS`] | `STOPS_REPLAY` | `STOPS_SEEDS` |
 //! | [`GROWTH`] | `GROWTH_REPLAY` | `GROWTH_SEEDS` |
 //! | [`RANGES`] | `RANGES_REPLAY` | `RANGES_SEEDS` |
 
@@ -18,7 +20,7 @@ use quorate_sim::{Bounds, Outcome, Plan, Replay, Until, run_seeds};
 use quorate_trial::ranges::costs::{Request, Setup, measure};
 use quorate_trial::ranges::detours::{self, Detour};
 use quorate_trial::ranges::{self, RangeTrial};
-use quorate_trial::slots::{self, Cache, Queues, SlotTrial, Timed};
+use quorate_trial::slots::{self, Cache, PlannedStops, Queues, SlotTrial, Timed, WrongClocks};
 
 /// As in the binary: simulations are slower with the C library's allocator.
 #[global_allocator]
@@ -83,6 +85,20 @@ const QUEUES: Trial<Queues> = Trial {
     seeds: 40,
     bounds: slots::bounds,
     judge: slots::judge_queues,
+};
+const CLOCKS: Trial<WrongClocks> = Trial {
+    prefix: "CLOCKS",
+    arguments: "--test slots wrong_clocks",
+    seeds: 40,
+    bounds: slots::bounds,
+    judge: slots::judge_clocks,
+};
+const STOPS: Trial<PlannedStops> = Trial {
+    prefix: "STOPS",
+    arguments: "--test slots planned_stops",
+    seeds: 40,
+    bounds: slots::bounds,
+    judge: slots::judge_stops,
 };
 const GROWTH: Trial<SlotTrial> = Trial {
     prefix: "GROWTH",
@@ -215,6 +231,28 @@ fn locks_expiry_and_rate_limits_keep_their_promises() {
 #[test]
 fn every_mutant_of_time_is_caught() {
     TIMED.catch(quorate_node::TIME_MUTANTS, TIMED.seeds);
+}
+
+#[test]
+fn wrong_clocks_end_no_key_early_and_do_not_stop_expiry() {
+    let Some(tallies) = CLOCKS.stand(|clocks| [("jumps", clocks.jumps)]) else { return };
+    assert_all_seen(tallies);
+}
+
+#[test]
+fn every_mutant_of_the_clock_is_caught() {
+    CLOCKS.catch(quorate_node::CLOCK_MUTANTS, SEEDS_MAX);
+}
+
+#[test]
+fn planned_stops_give_clients_of_other_nodes_no_error() {
+    let Some(tallies) = STOPS.stand(|stops| [("calm stops", stops.calm_stops)]) else { return };
+    assert_all_seen(tallies);
+}
+
+#[test]
+fn every_mutant_of_a_planned_stop_is_caught() {
+    STOPS.catch(quorate_node::drain::MUTANTS, SEEDS_MAX);
 }
 
 #[test]

@@ -119,7 +119,7 @@ impl Timed {
     }
 }
 
-fn ask(
+pub(super) fn ask(
     node: NodeId,
     slot: Slot,
     command: Command,
