@@ -1,0 +1,112 @@
+"""Wrong system clocks end no Redis key early, and do not stop expiry. libfaketime sets each node's clock."""
+
+import time
+from pathlib import Path
+
+import pytest
+from nodes import PatientConnection, ask, leader_of
+
+DAY_S = 86_400
+ONE_SHARD = ["--redis", "--redis-shards", "1"]
+
+
+class Clocks:
+    """The system clocks of the nodes, by index."""
+
+    def __init__(self, directory):
+        self.directory = directory
+        self.library = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), None)
+        assert self.library, "these tests need libfaketime: apt-get install libfaketime"
+
+    def environment(self, index):
+        self.set(index, 0)
+        return {
+            "LD_PRELOAD": str(self.library),
+            "FAKETIME_TIMESTAMP_FILE": str(self.directory / f"clock{index}"),
+            "FAKETIME_NO_CACHE": "1",
+            "FAKETIME_DONT_FAKE_MONOTONIC": "1",
+        }
+
+    def set(self, index, ahead_s):
+        (self.directory / "next").write_text(f"{ahead_s:+}")
+        (self.directory / "next").rename(self.directory / f"clock{index}")
+
+
+@pytest.fixture
+def clocks(tmp_path):
+    return Clocks(tmp_path)
+
+
+def patiently(node, *words):
+    return PatientConnection(node.redis_port).ask(*words)
+
+
+def make_leader(cluster, wanted):
+    """Restarts leaders until this node leads. Leadership is transferred to the only other member that has caught up."""
+    while (leader := leader_of(cluster.nodes)) is not wanted:
+        (third,) = (node for node in cluster.nodes if node not in (leader, wanted))
+        third.stop()
+        patiently(wanted, "SET", "newest", 1)
+        leader.stop()
+        third.start()
+        patiently(wanted, "SET", "newest", 2)
+        leader.start()
+        cluster.await_ready(leader)
+
+
+def assert_expiry_works(cluster, node):
+    patiently(node, "SET", "short", 1, "PX", 500)
+    cluster.until("a key expires", lambda: ask(node, "EXISTS", "short") == 0)
+
+
+def start_with_a_follower(cluster, clocks):
+    nodes = cluster.start(3, ONE_SHARD, clocks.environment)
+    cluster.until("leaders stay", lambda: nodes[0].command("shards", "placement", "--balancer", "off") is not None)
+    patiently(nodes[0], "SET", "session", 1, "EX", 3600)
+    index = (nodes.index(leader_of(nodes)) + 1) % 3
+    return index, nodes[index]
+
+
+def test_a_follower_whose_clock_has_jumped_leads_later(cluster, clocks):
+    index, follower = start_with_a_follower(cluster, clocks)
+    clocks.set(index, DAY_S)
+    assert patiently(follower, "GET", "session") == b"1"
+    make_leader(cluster, follower)
+    assert patiently(follower, "GET", "session") == b"1"
+
+    offset = f'quorate_clock_offset_seconds{{member="{follower.member_id():x}"}}'
+    cluster.until("all export the offset", lambda: all(abs(it.metric(offset) - DAY_S) < 1 for it in cluster.nodes))
+    assert "a member's clock differs from cluster time" in follower.log.read_text()
+    assert abs(int(patiently(follower, "TIME")[0]) - time.time()) < 600
+    clocks.set(index, 0)
+    assert_expiry_works(cluster, follower)
+
+
+@pytest.mark.parametrize("ahead_s", [DAY_S, -DAY_S])
+def test_a_node_starts_with_a_wrong_clock_and_no_majority_agrees(cluster, clocks, ahead_s):
+    index, wrong = start_with_a_follower(cluster, clocks)
+    wrong.stop()
+    clocks.set(index, ahead_s)
+    wrong.start()
+    cluster.await_ready(wrong)
+    make_leader(cluster, wrong)
+    cluster.nodes[index - 1].stop()
+    assert patiently(wrong, "GET", "session") == b"1"
+    cluster.until("it warns", lambda: "no majority of the members' clocks" in wrong.log.read_text())
+    assert_expiry_works(cluster, wrong)
+
+
+def test_a_shard_returns_from_the_future_and_revives_nothing(cluster, clocks):
+    (node,) = cluster.start(1, ONE_SHARD, clocks.environment)
+    keys = [f"{{a}}{number}" for number in range(1000)]
+    PatientConnection(node.redis_port).ask_all([("SET", key, 1, "EX", 3600) for key in keys])
+    patiently(node, "SET", "lasting", 1, "EX", 2 * DAY_S)
+    for ahead_s in (DAY_S, 0):
+        node.stop()
+        clocks.set(0, ahead_s)
+        node.start()
+        cluster.await_ready(node)
+        patiently(node, "SET", "stamped", 1)
+    cluster.until("the shard's time is back", lambda: patiently(node, "TTL", "lasting") > 1.5 * DAY_S)
+    assert patiently(node, "EXISTS", *keys) == 0
+    assert_expiry_works(cluster, node)
