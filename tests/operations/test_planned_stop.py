@@ -77,6 +77,25 @@ def test_a_rolling_restart_gives_no_error_on_either_api(cluster, arguments):
         restart_in_turn(cluster, others * 2, await_progress)
 
 
+def test_subscribers_stay_connected_and_miss_nothing(cluster):
+    _, *others = cluster.start(3)
+    publisher, subscriber, writer, notified = (cluster.connect() for _ in range(4))
+    writer.ask("CONFIG", "SET", "notify-keyspace-events", "E$")
+    subscriber.ask("SUBSCRIBE", "news")
+    notified.ask("SUBSCRIBE", "__keyevent@0__:set")
+
+    def publish(number):
+        assert publisher.ask("PUBLISH", "news", number) == 1
+        assert subscriber.read()[2] == b"%d" % number
+
+    def write(number):
+        writer.ask("SET", number, "value")
+        assert notified.read()[2] == b"%d" % number
+
+    with load(cluster, [publish, write]) as await_progress:
+        restart_in_turn(cluster, others, await_progress)
+
+
 @pytest.mark.parametrize("how", [signal.SIGTERM, signal.SIGKILL, signal.SIGSTOP], ids=lambda how: how.name)
 def test_a_node_without_a_live_transferee_does_not_wait_for_one(cluster, how):
     first, *others = cluster.start(3)

@@ -22,7 +22,7 @@ sys.dont_write_bytecode = True
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools"))
 
 from clients import PACKAGE
-from nodes import Node, ask, await_leaders, cluster, leader_of, wait_until
+from nodes import Node, PatientConnection, ask, await_leaders, cluster, leader_of, wait_until
 from servers import running, valkey
 from wire import Connection, Push, Reply, Status, encode
 
@@ -259,18 +259,20 @@ def a_dead_leader_leaves_no_hidden_gap(nodes: list[Node]) -> None:
     dead = leader_of(nodes)
     one, other = (node for node in nodes if node is not dead)
     subscriber, client = subscribe(one, "SUBSCRIBE", "last"), track(one, "cached")
-    notified = subscribe(one, "PSUBSCRIBE", "__keyspace*")
+    notified = subscribe(one, "PSUBSCRIBE", "__keyevent*:set")
     # Publishers must not wait for this one.
     lost = subscribe(dead, "SUBSCRIBE", "last")
     publisher, acknowledged = connect(other.redis_port), []
     for number in range(40):
         if number == 20:
             dead.kill()
+            PatientConnection(other.redis_port).ask("SET", "{b}unseen", 1)
         if isinstance(publisher.ask("PUBLISH", "last", number), int):
             acknowledged.append(number)
     assert client.read() == FLUSH
     print(f"after the death of the leader the subscriber {check_no_hidden_gap(subscriber, acknowledged)}")
-    assert notified.file.read() == b"", "notifications may have been missed"
+    # The connection stays open only if no notification can have been missed.
+    assert not notified.file.peek(1) or "{b}unseen" in repr(notified.read())
     lost.close()
     await_leaders([one, other], SHARDS + 1)
     check_all_shards_notify(other)

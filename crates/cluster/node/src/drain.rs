@@ -72,6 +72,7 @@ impl<E: Engine> Node<E> {
     pub(crate) fn drain(&mut self, config: &Config, out: &mut Out<'_, Self>) -> Remaining {
         let now = self.shared.peers.now();
         let mut drain = self.drain.take().unwrap_or(Drain { led_at: now, ..Drain::default() });
+        self.shared.peers.on_stopping(config, config.raft.me);
         let mut peers = self.slots.root_members().0.nodes();
         peers.remove(&config.raft.me);
         for peer in &peers {
@@ -120,8 +121,12 @@ impl<E: Engine> Node<E> {
         let turn = last.map_or(group.0 as usize, |last| last.turn + 1);
         let to = candidates[turn % candidates.len()];
         drain.transfers.insert(group, Transfer { to, term, at: now, turn });
-        let request = raft::Request::Transfer(to);
-        self.step_group(config, group, Input::Ask { id: DRAIN_TRANSFER, request }, out);
+        if self.slots.replica(group).is_some() {
+            self.slots.transfer_leadership(group, to, &mut self.shared, out);
+        } else {
+            let request = raft::Request::Transfer(to);
+            self.step_group(config, group, Input::Ask { id: DRAIN_TRANSFER, request }, out);
+        }
         true
     }
 

@@ -1,9 +1,9 @@
-//! What a node knows of its peers' processes, and the notices by which it learns that. Notices belong to no group.
+//! What a node knows of its peers' processes, and the notices by which it learns that.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_core::{NodeId, Out};
+use quorate_core::{GroupId, NodeId, Out};
 use quorate_engine::Engine;
 use quorate_redis::command::UnixMillis;
 
@@ -13,7 +13,7 @@ use crate::node::{Config, Node};
 /// For how many election timeouts a peer counts as stopping after it last said so.
 const STOPPING_TIMEOUTS: u32 = 4;
 
-/// A message about a node as a whole. Versions that do not know notices skip them.
+/// A message between nodes that is no part of Raft. Versions that do not know notices skip them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Notice {
     /// Asks for the receiver's clocks.
@@ -29,6 +29,13 @@ pub enum Notice {
     StopReply {
         /// Whether the sender has the outcomes of all writes that it has forwarded there.
         is_finished: bool,
+    },
+    /// The sender is about to transfer the leadership of a Redis shard, and a Pub/Sub listener will follow it.
+    Listener {
+        /// The shard.
+        group: GroupId,
+        /// The listener's name.
+        listener: u64,
     },
 }
 
@@ -64,6 +71,12 @@ impl Peers {
         self.heard.insert(peer, self.now);
     }
 
+    /// A peer, or this node itself, is stopping.
+    pub(crate) fn on_stopping(&mut self, config: &Config, node: NodeId) {
+        self.stopping_until
+            .insert(node, self.now + config.raft.election_timeout * STOPPING_TIMEOUTS);
+    }
+
     /// A peer that has stopped may soon be back. Until the others have noticed too, they may still name it as a leader.
     pub(crate) fn on_lost(&mut self, config: &Config, peer: NodeId) {
         self.heard.remove(&peer);
@@ -92,9 +105,9 @@ impl<E: Engine> Node<E> {
         match notice {
             Notice::ClockProbe { sent } => self.slots.on_clock_probe(from, sent, shared),
             Notice::ClockReply(reply) => self.slots.on_clock_reply(from, reply, shared, out),
+            Notice::Listener { group, listener } => self.slots.await_listener(group, listener),
             Notice::Stopping => {
-                let until = shared.peers.now + config.raft.election_timeout * STOPPING_TIMEOUTS;
-                shared.peers.stopping_until.insert(from, until);
+                shared.peers.on_stopping(config, from);
                 let is_finished = !self.slots.has_write_in_flight_to(from);
                 shared.outbox.push_notice(from, Notice::StopReply { is_finished });
             }

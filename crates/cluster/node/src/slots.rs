@@ -22,6 +22,7 @@ mod requests;
 mod scripts;
 mod split;
 mod time;
+mod transfer;
 mod waits;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -549,7 +550,9 @@ impl<E: Engine> Slots<E> {
             let is_at_rest = replica.is_at_rest();
             let is_splitting = self.propose_split(group, shared, out);
             let is_moving = !is_splitting && self.propose_members(group, shared, out);
-            let has_waits = self.age_waits(group) | self.age_held(group, shared, out);
+            let has_waits = self.age_waits(group)
+                | self.age_held(group, shared, out)
+                | self.tick_transfer(group, shared, out);
             self.make_room(group, shared, out);
             if self.age_feeds(group) || !is_at_rest || is_splitting || is_moving || has_waits {
                 self.busy.insert(group);

@@ -2,7 +2,6 @@
 //! primary that logs every write, has no modules, and has its slow log and its latency monitor turned off.
 
 use bytes::Bytes;
-use quorate_frontend::clock::now;
 
 use crate::parse::integer;
 use crate::resp::value::Value;

@@ -33,6 +33,8 @@ pub struct Feed {
     index: u64,
     /// No entry behind this one had a message.
     last_message: u64,
+    /// No entry behind this one had a command, and so none had a notification.
+    last_command: u64,
     /// The events of the entry that is being applied, and how many of them can no longer be taken back.
     staged: Vec<Event>,
     kept: usize,
@@ -44,6 +46,8 @@ pub struct Feed {
 struct Listener {
     registration: Registration,
     has_missed: bool,
+    /// Whether no command was applied between its previous registration and this one.
+    is_seamless: bool,
     /// That of its newest request.
     number: u64,
     /// How many of its clients subscribe to each.
@@ -96,7 +100,7 @@ impl Feed {
     /// snapshot or before a restart, may have had messages.
     pub fn skip_to(&mut self, index: u64) {
         if index > self.index {
-            self.last_message = index;
+            (self.last_message, self.last_command) = (index, index);
             self.listeners.clear();
         }
         self.index = index;
@@ -113,6 +117,11 @@ impl Feed {
     /// Drops a listener.
     pub fn drop_listener(&mut self, listener: u64) {
         self.listeners.remove(&listener);
+    }
+
+    /// Whether a listener has topics. One without topics asks no more.
+    pub fn is_subscribed(&self, listener: u64) -> bool {
+        self.listeners.get(&listener).is_some_and(|listener| !listener.topics.is_empty())
     }
 
     /// Whether a listener has events to receive, or is to be told that it was dropped.
@@ -151,7 +160,9 @@ impl Feed {
                 self.registration.1 += 1;
                 let has_missed = request.complete_upto.is_some_and(|upto| upto < self.last_message);
                 let registration = self.registration;
-                let listener = Listener { registration, has_missed, ..Listener::default() };
+                let is_seamless = request.complete_upto >= Some(self.last_command);
+                let listener =
+                    Listener { registration, has_missed, is_seamless, ..Listener::default() };
                 self.listeners.insert(request.listener, listener);
             }
         }
@@ -169,7 +180,9 @@ impl Feed {
 
     /// What a listener is to be sent, if it is registered. The shard ends with the slot `last`.
     pub(crate) fn delivery(&self, listener: u64, last: Slot, notifies: bool) -> Option<Delivery> {
-        let Listener { registration, has_missed, queue, .. } = self.listeners.get(&listener)?;
+        let Listener { registration, has_missed, is_seamless, queue, .. } =
+            self.listeners.get(&listener)?;
+        let notifies = notifies && !is_seamless;
         let mut bytes = 0;
         let fits = |event: &&Event| {
             let before = bytes;
@@ -220,6 +233,7 @@ impl Feed {
 
     /// Gives the staged events to the listeners that want them.
     pub(crate) fn dispatch(&mut self) {
+        self.last_command = self.index;
         if self.staged.is_empty() {
             return;
         }

@@ -111,7 +111,7 @@ pub struct Delivery {
     pub last: Slot,
     /// Whether a message may have been published between [`Listen::complete_upto`] and the registration.
     pub has_missed: bool,
-    /// Whether the shard sends keyspace notifications. Those from before the registration are missed.
+    /// Whether the listener may have missed keyspace notifications before the registration.
     pub notifies: bool,
     /// The entry of the log up to which the listener now has all messages; 0 if more events wait.
     pub complete_upto: u64,

@@ -13,13 +13,16 @@ use std::collections::BTreeMap;
 
 use quorate_core::{GroupId, NodeId, Out, RequestId};
 use quorate_engine::Engine;
-use quorate_redis::feed::Receipt;
+use quorate_raft::Index;
+use quorate_redis::feed::{Feed, Receipt};
 use quorate_redis::message::Message;
 use quorate_redis::{Command, Reply, Slot};
 
+use super::transfer::Transfer;
 use super::{SlotShard, Slots};
 use crate::effects::Shared;
 use crate::node::Node;
+use crate::peers::Peers;
 use crate::service::NodeResponse;
 
 /// For how many regular looks a request is kept. That should be less than the time after which its sender asks again by itself.
@@ -44,6 +47,8 @@ struct Listener {
     slot: Slot,
     /// Its request that waits for events.
     poll: Option<RequestId>,
+    /// It has all events up to this entry.
+    acknowledged: Index,
     /// How many looks ago it last asked.
     looks: u32,
 }
@@ -59,6 +64,14 @@ impl Feeds {
     /// Whether a request was carried out, and its answer waits for listeners.
     pub(super) fn holds(&self, id: RequestId) -> bool {
         self.held.iter().any(|(held, ..)| *held == id)
+    }
+
+    /// The listeners that will register at the next leader, and how far each has acknowledged the log.
+    pub(super) fn staying(&self, feed: &Feed, peers: &Peers) -> Vec<(u64, Index)> {
+        let staying = self.listeners.iter().filter(|(name, listener)| {
+            feed.is_subscribed(**name) && listener.node.is_some_and(|node| !peers.is_stopping(node))
+        });
+        staying.map(|(name, listener)| (*name, listener.acknowledged)).collect()
     }
 
     fn is_idle(&self) -> bool {
@@ -108,7 +121,8 @@ impl<E: Engine> Slots<E> {
         let reply = if is_ready { replica.store.listen(request) } else { Some(Reply::Done) };
         if matches!(reply, None | Some(Reply::Value(_))) {
             let poll = reply.is_none().then_some(id);
-            let listener = Listener { node, slot: request.slot, poll, looks: 0 };
+            let acknowledged = Index(request.complete_upto.unwrap_or(0));
+            let listener = Listener { node, slot: request.slot, poll, acknowledged, looks: 0 };
             let before = replica.own.feeds.listeners.insert(request.listener, listener);
             if let Some(superseded) = before.and_then(|listener| listener.poll) {
                 answer(replica, superseded, Reply::Done);
@@ -119,6 +133,7 @@ impl<E: Engine> Slots<E> {
             answer(replica, id, reply);
         }
         self.take_answers(group, shared, out);
+        self.continue_transfer(group, shared, out);
         true
     }
 
@@ -132,7 +147,9 @@ impl<E: Engine> Slots<E> {
         let receipts = std::mem::take(&mut replica.own.feeds.receipts);
         let senders: BTreeMap<_, _> =
             receipts.keys().map(|id| (*id, self.sender_of(*id))).collect();
-        let Some(SlotShard { store, own, .. }) = self.replicas.get_mut(&group) else { return };
+        let Some(SlotShard { store, own, applied, .. }) = self.replicas.get_mut(&group) else {
+            return;
+        };
         let Feeds { listeners, held, .. } = &mut own.feeds;
         for (id, response) in own.answered.extract_if(.., |(id, _)| receipts.contains_key(id)) {
             let is_awaited = |receipt: &&Receipt| {
@@ -141,8 +158,11 @@ impl<E: Engine> Slots<E> {
             };
             held.push((id, response, receipts[&id].iter().filter(is_awaited).copied().collect()));
         }
+        let is_flushing = own.transfer.as_ref().is_some_and(Transfer::is_flushing);
         for (name, listener) in listeners {
-            let is_due = listener.looks > POLL_LOOKS || store.feed().has_news(*name);
+            let is_due = listener.looks > POLL_LOOKS
+                || store.feed().has_news(*name)
+                || (is_flushing && listener.acknowledged < *applied);
             if let Some(id) = listener.poll.take_if(|_| is_due) {
                 let reply = store.deliver(*name, listener.slot);
                 own.answered.push((id, NodeResponse::Slot(Ok(reply))));

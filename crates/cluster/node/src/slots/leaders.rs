@@ -6,12 +6,11 @@
 
 use std::time::Duration;
 
-use quorate_core::{GroupId, Input, NodeId, Out};
+use quorate_core::{GroupId, NodeId, Out};
 use quorate_engine::Engine;
-use quorate_raft::{self as raft, Raft, Term};
+use quorate_raft::{Raft, Term};
 use quorate_redis::{Slot, SlotRange};
 
-use super::requests::Origin;
 use super::split::is_settled;
 use super::{LOOKS_PER_REMOVAL, Slots};
 use crate::directory::{Directory, ShardEntry};
@@ -134,7 +133,7 @@ impl<E: Engine> Slots<E> {
         let Some(replica) = self.replicas.get_mut(&group) else { return false };
         let is_first = std::mem::replace(&mut replica.own.leading.left_in, term) != term;
         if is_first {
-            self.hand_over(group, heir, shared, out);
+            self.transfer_leadership(group, heir, shared, out);
         }
         is_first
     }
@@ -159,23 +158,12 @@ impl<E: Engine> Slots<E> {
         let is_repeated = since < 2 * PAUSE_MAX;
         leading.pause = if is_repeated { 2 * leading.pause } else { 0 }.clamp(PAUSE_MIN, PAUSE_MAX);
         leading.handed_over_at = self.looks;
-        self.hand_over(shard.group(), heir, shared, out);
+        self.transfer_leadership(shard.group(), heir, shared, out);
     }
 
     fn can_take_over(&self, raft: &Raft, node: NodeId, shared: &Shared) -> bool {
         !shared.peers.is_stopping(node)
             && placing::can_take_over(&self.config, raft, &self.root_members, node)
-    }
-
-    fn hand_over(
-        &mut self,
-        group: GroupId,
-        to: NodeId,
-        shared: &mut Shared,
-        out: &mut Out<'_, Node<E>>,
-    ) {
-        let id = self.serve_for(group, Origin::Members);
-        self.step(group, Input::Ask { id, request: raft::Request::Transfer(to) }, shared, out);
     }
 }
 

@@ -15,6 +15,7 @@ use super::feeds::Feeds;
 use super::leaders::Leading;
 use super::scripts::Scripts;
 use super::split::{Child, Split};
+use super::transfer::Transfer;
 use super::waits::Waits;
 use crate::node::{Config, Node};
 use crate::replica::Replica;
@@ -55,6 +56,8 @@ pub struct Own<E: Engine> {
     pub(super) evictor: Option<Box<Evictor>>,
     /// The nodes that listen for messages and changes.
     pub(super) feeds: Feeds,
+    /// Its part in a leader transfer with listeners.
+    pub(super) transfer: Option<Transfer>,
     /// When it has handed over, and whether it is to split.
     pub(super) leading: Leading,
 }
@@ -148,6 +151,7 @@ impl<E: Engine> StateMachine for Store<E> {
             children: Vec::new(),
             change: None,
             rewind: None,
+            transfer: None,
             is_splitting: false,
             commands: 0,
             waits: Waits::default(),

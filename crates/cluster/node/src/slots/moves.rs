@@ -48,7 +48,7 @@ impl<E: Engine> Slots<E> {
                 Next::Done => return false,
             };
         let is_changing = !Arc::ptr_eq(members, replica.raft().committed_membership());
-        if is_changing || replica.own.change.is_some() {
+        if is_changing || replica.own.change.is_some() || replica.own.transfer.is_some() {
             return true;
         }
         if change == (Change::Remove { node: me }) && self.hand_over_to_leave(group, shared, out) {

@@ -162,9 +162,9 @@ impl<E: Engine> Slots<E> {
         let group = self.group_of(shard, &open);
         let me = self.config.raft.me;
         // A stopping leader may be gone before it answers, so a write waits for the next one.
-        let leader = self
-            .leader_of(group)
-            .filter(|(node, _)| !shared.peers.is_stopping(*node) || open.command.is_read());
+        let leader = self.leader_of(group).filter(|(node, _)| {
+            *node == me || !shared.peers.is_stopping(*node) || open.command.is_read()
+        });
         let others = shard.nodes().filter(|node| *node != me);
         let (to, term) = match leader {
             Some(known) => known,
@@ -261,6 +261,9 @@ impl<E: Engine> Slots<E> {
                 let raft = replica.raft();
                 let (leader, term) = (raft.leader(&self.config.raft), raft.term().0);
                 Some(Outcome::NotLeader { leader, term })
+            }
+            Some(replica) if replica.own.transfer.is_some() && !command.is_read() => {
+                Some(Outcome::NotNow)
             }
             Some(_) if !self.has_time => Some(Outcome::NotNow),
             Some(replica) if replica.why_unusable(&self.config).is_some() => Some(Outcome::NotNow),

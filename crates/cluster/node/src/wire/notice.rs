@@ -1,6 +1,7 @@
 //! The encoding of a [`Notice`].
 
 use prost::Oneof;
+use quorate_core::GroupId;
 use quorate_redis::command::UnixMillis;
 
 use crate::clock::ProbeReply;
@@ -8,7 +9,7 @@ use crate::peers::Notice;
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct WireNotice {
-    #[prost(oneof = "WireNoticeKind", tags = "1, 2, 3, 4")]
+    #[prost(oneof = "WireNoticeKind", tags = "1, 2, 3, 4, 5")]
     kind: Option<WireNoticeKind>,
 }
 
@@ -22,6 +23,16 @@ enum WireNoticeKind {
     Stopping(()),
     #[prost(bool, tag = "4")]
     StopReply(bool),
+    #[prost(message, tag = "5")]
+    Listener(WireListener),
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct WireListener {
+    #[prost(uint32, tag = "1")]
+    group: u32,
+    #[prost(uint64, tag = "2")]
+    listener: u64,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -43,6 +54,9 @@ impl From<&Notice> for WireNotice {
                 system: reply.system.0,
                 cluster: reply.cluster.map(|time| time.0),
             }),
+            Notice::Listener { group, listener } => {
+                WireNoticeKind::Listener(WireListener { group: group.0, listener })
+            }
             Notice::Stopping => WireNoticeKind::Stopping(()),
             Notice::StopReply { is_finished } => WireNoticeKind::StopReply(is_finished),
         };
@@ -59,6 +73,9 @@ pub(super) fn notice(notice: WireNotice) -> Option<Notice> {
             system: UnixMillis(reply.system),
             cluster: reply.cluster.map(UnixMillis),
         }),
+        WireNoticeKind::Listener(WireListener { group, listener }) => {
+            Notice::Listener { group: GroupId(group), listener }
+        }
         WireNoticeKind::Stopping(()) => Notice::Stopping,
         WireNoticeKind::StopReply(is_finished) => Notice::StopReply { is_finished },
     })

@@ -363,8 +363,13 @@ fn notices_are_read_as_they_were_written() {
     use crate::Notice;
     let [sent, system, zero] = [7, 9, 0].map(quorate_redis::command::UnixMillis);
     let reply = |cluster| Notice::ClockReply(crate::clock::ProbeReply { sent, system, cluster });
-    let mut notices =
-        vec![Notice::ClockProbe { sent }, reply(None), reply(Some(zero)), Notice::Stopping];
+    let mut notices = vec![
+        Notice::ClockProbe { sent },
+        reply(None),
+        reply(Some(zero)),
+        Notice::Stopping,
+        Notice::Listener { group: GroupId(3), listener: 8 },
+    ];
     notices.extend([false, true].map(|is_finished| Notice::StopReply { is_finished }));
     let envelope = Envelope { notices, ..Envelope::default() };
     let mut buffer = Vec::new();
