@@ -6,7 +6,7 @@ from pathlib import Path
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 from grpc_tools import protoc
 
-PROTOS = Path(__file__).resolve().parents[2] / "crates" / "etcd" / "api" / "proto"
+PROTOS = Path(__file__).resolve().parents[2] / "crates" / "etcd" / "proto" / "proto"
 
 
 class Method:
