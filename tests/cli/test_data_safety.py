@@ -24,7 +24,7 @@ def test_put_stores_an_empty_value_only_on_request(cluster: Cluster) -> None:
 
 
 def test_bench_recommends_no_deletion(cluster: Cluster) -> None:
-    text = run(cluster, "bench", "--help").stdout
+    text = " ".join(run(cluster, "bench", "--help").stdout.split())
     assert "_0000042" in text
     assert "quorate del" not in text
 
