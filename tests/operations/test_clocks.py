@@ -82,8 +82,8 @@ def test_a_follower_whose_clock_has_jumped_leads_later(cluster, clocks):
     assert_expiry_works(cluster, follower)
 
 
-@pytest.mark.parametrize("ahead_s", [DAY_S, -DAY_S])
-def test_a_node_starts_with_a_wrong_clock_and_no_majority_agrees(cluster, clocks, ahead_s):
+@pytest.mark.parametrize("ahead_s", [DAY_S, pytest.param(-DAY_S, marks=pytest.mark.full)])
+def test_a_node_starts_with_a_wrong_clock_and_leads_without_agreement(cluster, clocks, ahead_s):
     index, wrong = start_with_a_follower(cluster, clocks)
     wrong.stop()
     clocks.set(index, ahead_s)
@@ -93,6 +93,22 @@ def test_a_node_starts_with_a_wrong_clock_and_no_majority_agrees(cluster, clocks
     cluster.nodes[index - 1].stop()
     assert patiently(wrong, "GET", "session") == b"1"
     cluster.until("it warns", lambda: "no majority of the members' clocks" in wrong.log.read_text())
+    assert_expiry_works(cluster, wrong)
+
+
+@pytest.mark.parametrize("ahead_s", [DAY_S, -DAY_S])
+def test_two_nodes_start_and_their_clocks_disagree(cluster, clocks, ahead_s):
+    right, wrong, _ = cluster.start(3, ONE_SHARD, clocks.environment)
+    patiently(right, "SET", "session", 1, "EX", 3600)
+    for node in cluster.nodes:
+        node.kill()
+    clocks.set(1, ahead_s)
+    right.start()
+    wrong.start()
+    for node in (right, wrong):
+        cluster.await_ready(node)
+        assert patiently(node, "GET", "session") == b"1"
+        cluster.until("its time is right", lambda node=node: abs(int(patiently(node, "TIME")[0]) - time.time()) < 600)
     assert_expiry_works(cluster, wrong)
 
 

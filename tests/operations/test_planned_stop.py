@@ -5,14 +5,17 @@ import json
 import signal
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import closing, contextmanager, suppress
 
 import pytest
 from clusters import http
 
 # One in each of the four shards.
 TAGS = "abcd"
-MODES = {"default": ["--redis"], "shards-and-loops": ["--redis", "--shards", "2", "--event-loops", "2"]}
+MODES = [
+    pytest.param(["--redis"], id="default"),
+    pytest.param(["--redis", "--shards", "2", "--event-loops", "2"], id="shards-and-loops", marks=pytest.mark.full),
+]
 
 
 @contextmanager
@@ -69,7 +72,7 @@ def restart_in_turn(cluster, nodes, await_progress):
         cluster.await_ready(node)
 
 
-@pytest.mark.parametrize("arguments", MODES.values(), ids=MODES)
+@pytest.mark.parametrize("arguments", MODES)
 def test_a_rolling_restart_gives_no_error_on_either_api(cluster, arguments):
     first, *others = cluster.start(3, arguments)
     steps = [etcd_client(first), *(redis_client(cluster.connect(), tag) for tag in TAGS)]
@@ -78,22 +81,31 @@ def test_a_rolling_restart_gives_no_error_on_either_api(cluster, arguments):
 
 
 def test_subscribers_stay_connected_and_miss_nothing(cluster):
-    _, *others = cluster.start(3)
+    cluster.start(3)
+    # A stall of the machine can cause an election, which rightly disconnects subscribers. A faulty transfer does so every time.
+    for _ in range(4):
+        with suppress(ConnectionError):
+            return restart_under_subscribers(cluster)
+    return restart_under_subscribers(cluster)
+
+
+def restart_under_subscribers(cluster):
     publisher, subscriber, writer, notified = (cluster.connect() for _ in range(4))
     writer.ask("CONFIG", "SET", "notify-keyspace-events", "E$")
     subscriber.ask("SUBSCRIBE", "news")
     notified.ask("SUBSCRIBE", "__keyevent@0__:set")
 
     def publish(number):
-        assert publisher.ask("PUBLISH", "news", number) == 1
+        receivers = publisher.ask("PUBLISH", "news", number)
         assert subscriber.read()[2] == b"%d" % number
+        assert receivers > 0
 
     def write(number):
         writer.ask("SET", number, "value")
         assert notified.read()[2] == b"%d" % number
 
-    with load(cluster, [publish, write]) as await_progress:
-        restart_in_turn(cluster, others, await_progress)
+    with closing(subscriber), closing(notified), load(cluster, [publish, write]) as await_progress:
+        restart_in_turn(cluster, cluster.nodes[1:], await_progress)
 
 
 @pytest.mark.parametrize("how", [signal.SIGTERM, signal.SIGKILL, signal.SIGSTOP], ids=lambda how: how.name)

@@ -25,8 +25,6 @@ const SAMPLE_EVERY_MS: u64 = 1_000;
 const SAMPLE_AGE_MAX_MS: u64 = 3_000;
 /// How long a step beyond the tolerance waits. It is longer than a sample counts, so each clock is read again before the step.
 const STEP_AFTER_MS: u64 = 5_000;
-/// How long a starting node waits for agreement before it makes do with the clocks that it has sampled.
-const STARTUP_MS: u64 = 1_000;
 /// Later times are read as this one, so that no sum of offsets overflows.
 const TIME_MAX_MS: u64 = 1 << 56;
 
@@ -104,7 +102,8 @@ impl Offset {
 struct Sample {
     taken: UnixMillis,
     system: Offset,
-    /// The member's first sample. Before the first agreement only this one counts, so that no jump is followed.
+    /// The member's first sample. Before the first agreement this one counts unless it is behind the data, so that no
+    /// jump is followed.
     first: Offset,
     cluster: Option<Offset>,
 }
@@ -158,8 +157,9 @@ impl Clock {
         self.was_agreed || self.samples.values().any(|sample| sample.cluster.is_some())
     }
 
-    pub(crate) fn is_starting(&self) -> bool {
-        self.started.is_none_or(|started| self.steady < started.after(STARTUP_MS))
+    /// The time since the first reading.
+    pub(crate) fn uptime_ms(&self) -> u64 {
+        self.started.map_or(0, |started| self.steady.0 - started.0)
     }
 
     pub(crate) fn has_sampled(&self, node: NodeId) -> bool {
@@ -211,7 +211,7 @@ impl Clock {
         self.record(from, offset(reply.system), reply.cluster.map(offset));
     }
 
-    /// Updates the correction from the samples. `data_time` is a time that all local shards have reached.
+    /// Updates the correction from the samples. `data_time` is a time that most local shards have reached.
     pub(crate) fn adjust(&mut self, root: &Membership, data_time: UnixMillis, mutants: Mutants) {
         if !self.was_agreed {
             self.guess(data_time);
@@ -252,8 +252,8 @@ impl Clock {
     fn guess(&mut self, data_time: UnixMillis) {
         let confirmed = self.samples.values().filter_map(|sample| sample.cluster);
         let is_behind = |it: &Offset| self.shifted(it.highest()).after(TOLERANCE_MS) < data_time;
-        let clocks = self.samples.values().map(|sample| sample.first);
-        let earliest = clocks.filter(|it| !is_behind(it)).min_by_key(|it| it.highest());
+        let plausible = |it: &Sample| [it.first, it.system].into_iter().find(|it| !is_behind(it));
+        let earliest = self.samples.values().filter_map(plausible).min_by_key(|it| it.highest());
         if let Some(chosen) = confirmed.min_by_key(|it| it.error_ms).or(earliest)
             && !(chosen.lowest()..=chosen.highest()).contains(&self.correction_ms)
         {
@@ -332,6 +332,13 @@ mod tests {
         let mut clock = Clock::new(NodeId(1));
         run(&mut clock, 3, &[0], 1);
         assert_eq!(run(&mut clock, 3, &[1], 20), 0);
+    }
+
+    #[test]
+    fn a_clock_that_was_behind_the_data_at_the_start_is_followed_once_it_is_set() {
+        let mut clock = Clock::new(NodeId(1));
+        run(&mut clock, 3, &[-1], 2);
+        assert_eq!(run(&mut clock, 3, &[0], 1), 0);
     }
 
     #[test]

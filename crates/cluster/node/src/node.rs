@@ -646,7 +646,7 @@ impl<E: Engine> Protocol for Node<E> {
                 }
             }
             Input::Lost { peer } => {
-                self.shared.peers.on_lost(config, peer);
+                self.shared.peers.on_lost(peer);
                 self.slots.forget_led_by(peer);
                 self.slots.drop_listeners_of(peer);
                 // Any of them may follow the peer, or send it a state. It happens seldom.

@@ -67,8 +67,9 @@ impl Peers {
         self.stopping_until.contains_key(&peer)
     }
 
-    pub(crate) fn on_heard(&mut self, peer: NodeId) {
-        self.heard.insert(peer, self.now);
+    /// Returns whether the peer is back from a planned stop. If only its connection broke, it says again that it is stopping.
+    pub(crate) fn on_heard(&mut self, peer: NodeId) -> bool {
+        self.heard.insert(peer, self.now).is_none() && self.stopping_until.remove(&peer).is_some()
     }
 
     /// A peer, or this node itself, is stopping.
@@ -77,12 +78,9 @@ impl Peers {
             .insert(node, self.now + config.raft.election_timeout * STOPPING_TIMEOUTS);
     }
 
-    /// A peer that has stopped may soon be back. Until the others have noticed too, they may still name it as a leader.
-    pub(crate) fn on_lost(&mut self, config: &Config, peer: NodeId) {
+    /// A peer that was stopping still counts so: other nodes may name it as a leader until they have noticed too.
+    pub(crate) fn on_lost(&mut self, peer: NodeId) {
         self.heard.remove(&peer);
-        if let Some(until) = self.stopping_until.get_mut(&peer) {
-            *until = (*until).min(self.now + config.upkeep_interval + config.raft.election_timeout);
-        }
     }
 
     /// Returns the peers that no longer count as stopping.

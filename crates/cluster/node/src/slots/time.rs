@@ -18,6 +18,11 @@ use crate::levels::BOUNDED_ENTRIES;
 use crate::node::Node;
 use crate::peers::Notice;
 
+/// How long a starting node waits for agreement before it makes do with the clocks that it has sampled.
+const STAMP_AFTER_MS: u64 = 1_000;
+/// How long a starting node rewinds nothing. After a power cut all clocks may be behind until their time service has set them.
+const REWIND_AFTER_MS: u64 = 15_000;
+
 impl<E: Engine> Slots<E> {
     /// Notes the steady time of a request or an envelope.
     pub(crate) fn note_time(&mut self, steady: UnixMillis) {
@@ -69,7 +74,10 @@ impl<E: Engine> Slots<E> {
 
     fn adjust_clock(&mut self, shared: &mut Shared, out: &mut Out<'_, Node<E>>) {
         let was_checked = self.has_time && self.clock.was_agreed();
-        let data_time = self.shard_times().min().unwrap_or_default();
+        // The median, because some shards may have been idle for long, and others may be in the future.
+        let mut times: Vec<_> = self.shard_times().collect();
+        times.sort_unstable();
+        let data_time = times.iter().rev().nth(times.len() / 2).copied().unwrap_or_default();
         self.clock.adjust(&self.root_members, data_time, self.config.mutants());
         if self.clock.now().after(TOLERANCE_MS) < self.now {
             if was_checked {
@@ -90,12 +98,13 @@ impl<E: Engine> Slots<E> {
         let mut led = self.replicas.values().map(SlotShard::raft).filter(|raft| raft.is_leader());
         self.clock.is_checked()
             || self.config.mutants().has("stamps_before_checking_its_clock")
-            || (!self.clock.is_starting()
+            || (self.clock.uptime_ms() >= STAMP_AFTER_MS
                 && (self.level < BOUNDED_ENTRIES || led.any(|raft| is_sampled(raft.membership()))))
     }
 
     fn propose_rewinds(&mut self, shared: &mut Shared, out: &mut Out<'_, Node<E>>) {
         if !self.clock.is_agreed()
+            || self.clock.uptime_ms() < REWIND_AFTER_MS
             || self.level < BOUNDED_ENTRIES
             || self.config.mutants().has("never_rewinds")
         {
