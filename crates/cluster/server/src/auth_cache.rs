@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use quorate_frontend::clock;
 use quorate_frontend::node_client::NodeClient;
 use quorate_kv::auth::{AuthAnswer, AuthQuery, AuthResponse};
 use quorate_kv::request::{Query, Response};
@@ -31,8 +32,7 @@ pub(crate) struct AuthCache {
     /// None until the store was read.
     table: watch::Sender<Option<Arc<AuthTable>>>,
     version: AtomicU64,
-    created: Instant,
-    /// The end of the lease, counted from `created`.
+    /// The end of the lease in steady time, which also runs while the machine is suspended.
     valid_until_ms: AtomicU64,
     renewals: watch::Sender<()>,
 }
@@ -44,7 +44,6 @@ impl AuthCache {
             lease: LEASE_MIN.max(election_timeout * LEASE_ELECTION_TIMEOUTS),
             table: watch::Sender::new(None),
             version: AtomicU64::new(0),
-            created: Instant::now(),
             valid_until_ms: AtomicU64::new(0),
             renewals: watch::Sender::new(()),
         })
@@ -61,7 +60,7 @@ impl AuthCache {
 
     pub(crate) fn has_lease(&self) -> bool {
         let valid_until_ms = self.valid_until_ms.load(Ordering::Acquire);
-        self.created.elapsed() < Duration::from_millis(valid_until_ms)
+        clock::steady().0 < valid_until_ms
     }
 
     /// Waits until the lease is valid.
@@ -90,14 +89,14 @@ impl AuthCache {
 
     /// Brings the copy up to date with all committed changes, and renews the lease.
     pub(crate) async fn refresh(&self) -> Result<(), Error> {
-        let valid_until = self.created.elapsed() + self.lease;
+        let valid_until = clock::steady().after(self.lease.as_millis() as u64);
         // This query needs no user. There is a key if authentication is enabled.
         let read = self.query(AuthQuery::TokenKey).await?;
         let newest = (read.auth_revision, matches!(read.answer, AuthAnswer::TokenKey(Some(_))));
         if self.table().is_none_or(|table| (table.revision(), table.is_enabled()) != newest) {
             self.load().await?;
         }
-        self.valid_until_ms.fetch_max(valid_until.as_millis() as u64, Ordering::Release);
+        self.valid_until_ms.fetch_max(valid_until.0, Ordering::Release);
         self.renewals.send_replace(());
         Ok(())
     }

@@ -291,11 +291,21 @@ impl Face {
         command: AuthCommand,
     ) -> Result<Option<wire::ResponseHeader>, Error> {
         let barrier = self.auth_barrier.as_ref().filter(|_| affects_connections(&command));
-        let answer = self.command(Command::Auth(command)).await?;
-        if let Some(barrier) = barrier {
+        let answer = self.command(Command::Auth(command)).await;
+        // A client that has timed out in the barrier repeats its change, and takes these errors for success.
+        let is_in_effect = matches!(
+            answer,
+            Ok(_)
+                | Err(Error::Store(
+                    StoreError::UserNotFound
+                        | StoreError::RoleNotFound
+                        | StoreError::RoleNotGranted
+                ))
+        );
+        if let Some(barrier) = barrier.filter(|_| is_in_effect) {
             barrier.ask(()).await.map_err(|_| NodeError::Stopped)?;
         }
-        match answer {
+        match answer? {
             (term, Response::Auth(done)) => Ok(self.header(done.revision, term)),
             (_, other) => unreachable!("the node answered a change of users with {other:?}"),
         }
