@@ -1,6 +1,5 @@
 """The console and the lab in a real Chromium."""
 
-import pytest
 from local_cluster import free_base_port
 
 
@@ -8,6 +7,5 @@ def test_console(script):
     script("console.py", "--port", str(free_base_port(3)))
 
 
-@pytest.mark.full
 def test_lab_served_and_exported(script):
     script("lab_page.py")

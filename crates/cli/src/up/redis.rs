@@ -29,12 +29,15 @@ pub(super) struct RedisFlags {
 }
 
 impl RedisFlags {
-    /// Records the choice in the layout. Returns a notice if the ports had to move. An explicit offset never moves.
+    /// Records the choice in the layout. Returns a notice if the ports had to move, or a flag has no effect.
+    /// An explicit offset never moves.
     pub(super) fn apply(&self, layout: &mut Layout) -> Result<Option<String>, CliError> {
         let is_on = setting(self.redis, "REDIS", "true or false", numbers::switch)?;
         layout.redis = is_on.unwrap_or(layout.redis);
         if !layout.redis {
-            return Ok(None);
+            let notice =
+                "The Redis API is off, so --redis-port-offset has no effect; add --redis.\n";
+            return Ok(self.redis_port_offset.map(|_| notice.into()));
         }
         let number = |text: &str| numbers::whole(text)?.try_into().ok();
         let explicit =
