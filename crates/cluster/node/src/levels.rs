@@ -50,9 +50,6 @@ pub const LEVEL: Level = Level(7);
 /// The level from which on there may be a hash keyspace.
 pub(crate) const HASH_KEYSPACE: Level = Level(1);
 
-/// The level from which on the hash keyspace may hold more than strings.
-pub(crate) const COLLECTIONS: Level = Level(2);
-
 /// The level from which on the directory says how shards are placed, and root's leader runs the balancer.
 pub(crate) const PLACEMENT: Level = Level(3);
 

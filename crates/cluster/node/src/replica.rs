@@ -62,6 +62,8 @@ pub struct Replica<S: StateMachine> {
     failed: Option<EngineError>,
     /// Why nothing is applied until the next look, though the state is good: the engine could not be read.
     stalled: Option<EngineError>,
+    /// Whether committed entries wait because the store was [saturated](StateMachine::is_saturated).
+    pub(crate) is_throttled: bool,
     pub(crate) transfers: Transfers<S>,
     pub(crate) upkeep: Upkeep,
     pub(crate) catch_up: CatchUp,
@@ -179,6 +181,7 @@ impl<S: StateMachine> Replica<S> {
             readable: BTreeMap::new(),
             failed: None,
             stalled: None,
+            is_throttled: false,
             transfers: Transfers::default(),
             upkeep: Upkeep::beginning(applied.index),
             catch_up: CatchUp::Unknown,
@@ -307,14 +310,14 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Tries again what the engine could not be read for.
+    /// Tries again what the engine could not be read for, or was too far behind for.
     pub(crate) fn try_again(
         &mut self,
         config: &Config,
         effects: &mut EffectAdapter<'_>,
         out: &mut Out<'_, Node<S::Engine>>,
     ) {
-        if self.stalled.take().is_some() {
+        if self.stalled.take().is_some() || self.is_throttled {
             self.apply_committed(config, effects, out);
             self.answer_queries(config, effects, out);
             S::after_step(self, config, out);

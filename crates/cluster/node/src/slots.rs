@@ -15,6 +15,7 @@
 mod eviction;
 mod feeds;
 mod leaders;
+mod levels;
 mod machine;
 mod moves;
 pub(crate) mod relay;
@@ -439,9 +440,11 @@ impl<E: Engine> Slots<E> {
         true
     }
 
-    /// Retries the work of a replica that a transient engine error has stalled.
+    /// Retries the work of a replica that a transient engine error has stalled, or that is throttled.
     fn try_again(&mut self, group: GroupId, shared: &mut Shared, out: &mut Out<'_, Node<E>>) {
-        let Some(replica) = self.replicas.get_mut(&group).filter(|it| it.is_stalled()) else {
+        let Some(replica) =
+            self.replicas.get_mut(&group).filter(|it| it.is_stalled() || it.is_throttled)
+        else {
             return;
         };
         let before = replica.applied();
@@ -463,7 +466,7 @@ impl<E: Engine> Slots<E> {
         self.halted = replica.halted().map(|_| group).or(self.halted);
         // Only a busy replica tries again what has failed.
         let is_stalled = replica.is_stalled() && !self.config.mutants().has("rests_while_stalled");
-        if replica.applied() != before || is_stalled {
+        if replica.applied() != before || is_stalled || replica.is_throttled {
             self.busy.insert(group);
         }
         let was_split = !replica.own.children.is_empty();

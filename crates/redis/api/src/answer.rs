@@ -186,8 +186,23 @@ fn refused(refusal: Refusal, form: Form) -> &'static str {
         Refusal::AnswerTooLong => {
             "ERR the answer would have more than 32 MiB; ask for less at a time"
         }
+        Refusal::OverBudget => {
+            "ERR the request would write more than 256 MiB, or read and write more than 2 GiB; split it"
+        }
+        Refusal::TransactionTooLong => {
+            "ERR the commands of a transaction pass at most 1048576 elements; split it"
+        }
+        Refusal::ScriptAborted => {
+            "ERR a script passed a limit, or used a key in a transaction without keys"
+        }
         Refusal::Unsupported => "ERR the command can't be carried out in this way",
     }
+}
+
+/// What a client is told of a transaction that a limit has aborted.
+pub(crate) fn aborted(refusal: Refusal) -> Value {
+    let why = refused(refusal, Form::Plain).trim_start_matches("ERR ");
+    Value::error(format!("EXECABORT Transaction discarded because of: {why}"))
 }
 
 /// What a client is told if there is no reply.

@@ -8,7 +8,7 @@
 //!
 //! A command without a key, such as `PUBLISH`, goes to the shard of the first slot.
 //!
-//! A command whose slot has moved did not happen, and is sent again by the new routes. Nothing else is repeated.
+//! A command whose slot has moved did not happen, and is sent again by the new routes. Nothing else is repeated but `WATCH`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -108,6 +108,8 @@ pub(crate) async fn run_whole(
 ) -> Value {
     let (commands, forms): (Vec<_>, Vec<_>) =
         transaction.into_iter().map(|keyed| (keyed.command, keyed.form)).unzip();
+    let is_watch = versions.is_empty()
+        && commands.iter().all(|command| matches!(command, Command::Watch { .. }));
     let command = match (versions.is_empty(), commands.is_empty()) {
         (true, true) => return Value::Array(Vec::new()),
         (true, false) => Command::Transaction(commands),
@@ -116,8 +118,19 @@ pub(crate) async fn run_whole(
     if let Err(too_long) = transaction_size::check(&command) {
         return Value::Error(too_long);
     }
-    let mut pipeline = Pipeline::new(vec![Keyed::plain(command)]);
-    match pipeline.next_outcome(keyspace).await.1 {
+    let run = |command| async move {
+        Pipeline::new(vec![Keyed::plain(command)]).next_outcome(keyspace).await.1
+    };
+    // A watch is a log entry, but it is as safe to repeat as a read.
+    let repeatable = is_watch.then(|| command.clone());
+    let outcome = match (run(command).await, repeatable) {
+        (Some(Outcome::Failed(Unavailable::Unknown(_))), Some(command)) => run(command).await,
+        (outcome, _) => outcome,
+    };
+    match outcome {
+        Some(Outcome::Reply(Reply::Refused(refusal))) if refusal.is_limit() && !is_watch => {
+            answer::aborted(refusal)
+        }
         Some(Outcome::Reply(Reply::Missing)) => Value::NullArray,
         Some(Outcome::Reply(Reply::List(replies))) => {
             let replies = replies.into_iter().zip(forms);

@@ -3,6 +3,7 @@
 //! A transaction is one entry of the log, so it has a limit. Until `EXEC` it is an unfinished request, and shares their memory.
 
 use quorate_frontend::memory_budget::Reservation;
+use quorate_redis::command::WATCHES_MAX;
 use quorate_redis::{Command, wire};
 
 use crate::parse::ErrorText;
@@ -58,6 +59,9 @@ impl TransactionSize {
 
 /// Refuses a whole transaction that no entry holds.
 pub(crate) fn check(transaction: &Command) -> Result<(), ErrorText> {
+    if matches!(transaction, Command::Guarded { versions, .. } if versions.len() > WATCHES_MAX) {
+        return Err(format!("ERR a transaction watches at most {WATCHES_MAX} keys").into());
+    }
     let fits = transaction.bytes() <= TRANSACTION_BYTES_MAX
         && wire::encode_command(transaction).len() <= TRANSACTION_BYTES_MAX;
     if fits { Ok(()) } else { Err(TOO_LONG.into()) }

@@ -47,11 +47,8 @@ pub(crate) async fn run(keyspace: &dyn Keyspace, slots: &[SlotRange], walk: Walk
             reply.map(|reply| answer::value(reply, Form::Plain))
         }
         Walk::KeysIn(slot, limit) => {
-            let from = Position::before_slot(slot);
-            let scan =
-                Scan { from, upto: slot, limit: limit.min(PAGE_MAX), pattern: None, kind: None };
-            let reply = walker.ask(slot, Command::Scan(scan)).await;
-            reply.map(|reply| answer::value(reply, Form::Plain))
+            let slots = &[SlotRange { first: slot, last: slot }];
+            Walker { keyspace, slots }.first_keys(limit.min(PAGE_MAX)).await
         }
     };
     told.unwrap_or_else(|error| answer::unavailable(&error))
@@ -130,6 +127,18 @@ impl Walker<'_> {
                 None => return Ok(Value::Array(found)),
             }
         }
+    }
+
+    /// The first so many keys. A shard returns early from long values, so it may be asked several times.
+    async fn first_keys(&self, limit: u32) -> Result<Value, Unavailable> {
+        let (mut found, mut from) = (Vec::new(), Some(Position::START));
+        while let Some(start) = from.filter(|_| found.len() < limit as usize) {
+            let (keys, next) =
+                self.scan(&Scan { limit: limit - found.len() as u32, ..scan_from(start) }).await?;
+            found.extend(keys.into_iter().map(Value::Bulk));
+            from = next;
+        }
+        Ok(Value::Array(found))
     }
 
     /// The first key behind a random place; behind the last one the walk begins again.

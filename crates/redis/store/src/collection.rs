@@ -269,7 +269,7 @@ pub enum Span {
         /// The highest.
         max: Edge<Score>,
     },
-    /// By their name. That means something only if all have the same score.
+    /// By their name. These are in one row only if all have the same score.
     Names {
         /// The first; none for the first of all.
         min: Option<Edge<Bytes>>,

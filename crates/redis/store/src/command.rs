@@ -5,6 +5,7 @@ use bytes::Bytes;
 
 use crate::collection::Collection;
 use crate::extended::Extended;
+use crate::level::StoreLevel;
 use crate::number::Decimal;
 use crate::slot::{Position, Slot};
 
@@ -28,6 +29,12 @@ pub const KEY_BYTES_MAX: usize = 32 << 10;
 pub const VALUE_BYTES_MAX: usize = 16 << 20;
 /// The most bytes of strings that one command reads to combine or to compare them: other clients wait for it.
 pub const STRINGS_BYTES_MAX: usize = 256 << 20;
+/// The most bytes of records that one command, transaction or script writes: every replica holds them in memory.
+pub const WRITTEN_BYTES_MAX: u64 = 256 << 20;
+/// The most bytes that it reads and writes in all. Here a record counts each time that it is used.
+pub const WORK_BYTES_MAX: u64 = 2 << 30;
+/// How many watched keys a shard remembers.
+pub const WATCHES_MAX: usize = 1 << 18;
 
 /// Up to how many elements [`Command::Describe`] looks at.
 pub const DESCRIBED_MAX: u64 = 512;
@@ -201,9 +208,16 @@ pub enum Command {
         /// Its key.
         key: Bytes,
     },
+    /// Answers a version that every later write to the key invalidates, even one that restores the old value.
+    Watch {
+        /// The key, which may be missing.
+        key: Bytes,
+    },
+    /// Makes the store follow the rules of a level from the next entry on. The level never falls.
+    RaiseLevel(StoreLevel),
     /// A transaction that happens only if some values are as they were. Else the reply is `Missing`.
     Guarded {
-        /// Keys, and what [`Command::Version`] has answered for each: none for `Missing`.
+        /// Keys, and what [`Command::Watch`] or [`Command::Version`] has answered for each: none for `Missing`.
         versions: Vec<(Bytes, Option<Bytes>)>,
         /// See [`Command::Transaction`].
         commands: Vec<Command>,
@@ -212,7 +226,8 @@ pub enum Command {
     /// they would be too long together, the list ends early; the other commands did not happen, and can be sent again. It holds
     /// no other `Batch` and no `Transaction`.
     Batch(Vec<Command>),
-    /// The same, but the list is never shorter. Commands that would make it too long are refused.
+    /// The same, but the list is never shorter. From [`StoreLevel::Bounded`] on, a transaction that passes a
+    /// [limit](crate::Refusal::is_limit) has no effect, and its reply is that refusal.
     Transaction(Vec<Command>),
 }
 
@@ -334,6 +349,8 @@ impl Command {
             | Command::Rename { .. }
             | Command::Copy { .. }
             | Command::Clear { .. }
+            | Command::Watch { .. }
+            | Command::RaiseLevel(_)
             | Command::Tick => false,
             Command::Batch(commands)
             | Command::Transaction(commands)
@@ -412,6 +429,7 @@ impl Command {
             | Command::TimeLeft { key }
             | Command::Describe { key }
             | Command::Version { key }
+            | Command::Watch { key }
             | Command::ExpiryTime { key } => visit(key),
             Command::Collection(collection) => collection.for_each_key(visit),
             Command::Extended(extended) => extended.family().for_each_key(visit),
@@ -423,7 +441,11 @@ impl Command {
                 visit(from);
                 visit(to);
             }
-            Command::Scan(_) | Command::Clear { .. } | Command::Count { .. } | Command::Tick => {}
+            Command::Scan(_)
+            | Command::Clear { .. }
+            | Command::Count { .. }
+            | Command::RaiseLevel(_)
+            | Command::Tick => {}
             Command::Batch(commands) | Command::Transaction(commands) => {
                 commands.iter().for_each(|command| command.for_each_key(visit));
             }
@@ -431,33 +453,6 @@ impl Command {
                 versions.iter().for_each(|(key, _)| visit(key));
                 commands.iter().for_each(|command| command.for_each_key(visit));
             }
-        }
-    }
-
-    /// Whether only versions know it that have more types of values than strings.
-    pub fn is_of_collections(&self) -> bool {
-        match self {
-            Command::Collection(_)
-            | Command::Describe { .. }
-            | Command::Version { .. }
-            | Command::Guarded { .. } => true,
-            Command::Scan(scan) => scan.kind.is_some_and(|kind| kind != Kind::String),
-            Command::Batch(commands) | Command::Transaction(commands) => {
-                commands.iter().any(Command::is_of_collections)
-            }
-            _ => false,
-        }
-    }
-
-    /// Whether it is or holds an [`Extended`] command, which not all versions know.
-    pub fn is_extended(&self) -> bool {
-        match self {
-            Command::Extended(_) => true,
-            Command::Scan(scan) => scan.kind == Some(Kind::Stream),
-            Command::Batch(commands)
-            | Command::Transaction(commands)
-            | Command::Guarded { commands, .. } => commands.iter().any(Command::is_extended),
-            _ => false,
         }
     }
 

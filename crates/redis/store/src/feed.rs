@@ -228,7 +228,17 @@ impl Feed {
 
     /// Takes back the events since the last [`Feed::begin`].
     pub(crate) fn roll_back(&mut self) {
-        self.staged.truncate(self.kept);
+        self.roll_back_to(self.kept);
+    }
+
+    /// How many events are staged.
+    pub(crate) fn staged(&self) -> usize {
+        self.staged.len()
+    }
+
+    /// Takes back all but so many of them.
+    pub(crate) fn roll_back_to(&mut self, kept: usize) {
+        self.staged.truncate(kept);
     }
 
     /// Gives the staged events to the listeners that want them.

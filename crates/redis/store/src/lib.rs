@@ -19,6 +19,7 @@ pub mod extended;
 pub mod feed;
 pub mod field_expiry;
 pub mod geo;
+pub mod level;
 pub mod lock;
 pub mod message;
 pub mod notification;
@@ -35,6 +36,7 @@ pub mod stream;
 pub mod wire;
 
 pub use command::Command;
+pub use level::StoreLevel;
 pub use reply::{Refusal, Reply};
 pub use slot::{Slot, SlotRange};
 pub use store::Store;

@@ -132,12 +132,67 @@ pub enum Refusal {
     /// A command that writes was sent as a read, or a batch is in another one.
     #[error("the command cannot be carried out in this way")]
     Unsupported,
+    /// It would pass [`WRITTEN_BYTES_MAX`](crate::command::WRITTEN_BYTES_MAX) or
+    /// [`WORK_BYTES_MAX`](crate::command::WORK_BYTES_MAX).
+    #[error("the request would read or write too many bytes")]
+    OverBudget,
+    /// The commands of a transaction together pass more than [`ELEMENTS_MAX`](crate::collection::ELEMENTS_MAX) elements.
+    #[error("the transaction passes too many elements")]
+    TransactionTooLong,
+    /// A script in a transaction was stopped.
+    #[error("a script in the transaction was stopped")]
+    ScriptAborted,
 }
 
 /// The most bytes of values that one command can read: a reply fits into a message between nodes.
 pub const ANSWER_BYTES_MAX: usize = 32 << 20;
 
+impl Refusal {
+    /// Whether the cause is a limit of Quorate. Programs written for Redis do not expect such an error in the middle of a
+    /// transaction or script, so it aborts all of it.
+    pub fn is_limit(self) -> bool {
+        match self {
+            Refusal::TooLongToCompare
+            | Refusal::TooManyBytes
+            | Refusal::ValueTooLong
+            | Refusal::KeyTooLong
+            | Refusal::AnswerTooLong
+            | Refusal::NameTooLong
+            | Refusal::TooManyElements
+            | Refusal::TooLongToCopy
+            | Refusal::PayloadTooLong
+            | Refusal::PayloadOfModule
+            | Refusal::OverBudget
+            | Refusal::TransactionTooLong
+            | Refusal::ScriptAborted => true,
+            Refusal::Stream(refusal) => refusal == StreamRefusal::EntryTooLong,
+            Refusal::WrongType
+            | Refusal::NotAnInteger
+            | Refusal::NotANumber
+            | Refusal::NotAHyperLogLog
+            | Refusal::DamagedHyperLogLog
+            | Refusal::NotAWeight
+            | Refusal::NotStrings
+            | Refusal::Overflow
+            | Refusal::NoSuchKey
+            | Refusal::OutOfMemory
+            | Refusal::KeyExists
+            | Refusal::PayloadChecksum
+            | Refusal::PayloadFormat
+            | Refusal::ImportOvertaken
+            | Refusal::NoSuchIndex
+            | Refusal::NotAScore
+            | Refusal::Unsupported => false,
+        }
+    }
+}
+
 impl Reply {
+    /// Whether it is a refusal for a [limit](Refusal::is_limit).
+    pub fn is_beyond_limit(&self) -> bool {
+        matches!(self, Reply::Refused(refusal) if refusal.is_limit())
+    }
+
     /// The bytes of all values and keys in it.
     pub fn bytes(&self) -> usize {
         match self {

@@ -15,18 +15,24 @@ use crate::wire::encode_snapshot;
 
 impl<S: StateMachine> Replica<S> {
     /// Applies every committed entry to the store, and answers the commands that were put to this node. Stops where the
-    /// store's engine fails: what follows must not be applied before the entry that could not be.
+    /// store's engine fails: what follows must not be applied before the entry that could not be. Also stops while the store is
+    /// saturated; the next step or tick goes on.
     pub(super) fn apply_committed(
         &mut self,
         config: &Config,
         effects: &mut EffectAdapter<'_>,
         out: &mut Out<'_, Node<S::Engine>>,
     ) {
+        self.is_throttled = false;
         let has_no_store = self.has_failed() || self.is_stalled() || self.raft.needs_snapshot();
         if self.applied >= self.raft.commit() || self.halted.is_some() || has_no_store {
             return;
         }
         while self.applied < self.raft.commit() {
+            if self.store.is_saturated() {
+                self.is_throttled = true;
+                break;
+            }
             let index = self.applied.next();
             let id = self.committed.front().filter(|(at, _)| *at == index).map(|(_, id)| *id);
             match S::apply(self, config, index, id, out) {
@@ -51,6 +57,7 @@ impl<S: StateMachine> Replica<S> {
         S::after_applying(self, config, effects, out);
         assert!(
             self.committed.is_empty()
+                || self.is_throttled
                 || self.has_failed()
                 || self.is_stalled()
                 || self.halted.is_some()

@@ -91,6 +91,11 @@ pub trait StateMachine: Sized {
         id: Option<RequestId>,
         out: &mut Out<'_, Node<Self::Engine>>,
     ) -> Result<(), Stop>;
+    /// Whether further entries must wait for a later step or tick, to bound the memory and the time of this one.
+    fn is_saturated(&self) -> bool {
+        false
+    }
+
     /// A later index for which a read must wait, although the state has come to the one that Raft has named. At most once.
     fn postpone(_replica: &Replica<Self>, _query: &mut Self::Query) -> Option<Index> {
         None

@@ -196,6 +196,7 @@ impl<S: StateMachine> Replica<S> {
         self.upkeep.notes.is_empty()
             && !self.store.size().is_merging
             && !self.is_stalled()
+            && !self.is_throttled
             && self.upkeep.unwritten.is_none()
     }
 }

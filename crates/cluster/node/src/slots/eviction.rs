@@ -84,6 +84,10 @@ impl<E: Engine> Slots<E> {
         out: &mut Out<'_, Node<E>>,
     ) {
         let Some((id, mut command)) = self.begin_step(group, Origin::Removal, step) else { return };
+        if self.level_for(group, Origin::Removal, &command).is_none() {
+            // The evictor waits for an answer to each step.
+            command = Command::Tick;
+        }
         if self.config.mutants().has("evicts_without_the_log")
             && let Some(replica) = self.replicas.get_mut(&group)
         {

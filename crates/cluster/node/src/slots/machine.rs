@@ -190,6 +190,10 @@ impl<E: Engine> StateMachine for Store<E> {
         Store::size(self)
     }
 
+    fn is_saturated(&self) -> bool {
+        Store::is_saturated(self)
+    }
+
     fn outgoing(&mut self, chunk_bytes: usize) -> Result<SnapshotReader<E::View>, EngineError> {
         self.snapshot(chunk_bytes)
     }
@@ -222,6 +226,7 @@ impl<E: Engine> StateMachine for Store<E> {
         let entry = read_entry(payload).map_err(Stop::Unknown)?;
         let is_round = matches!(entry, Entry::Command(_, _, Some(_)));
         let is_batch = matches!(entry, Entry::Command(_, Command::Batch(_), _));
+        let is_raise = matches!(entry, Entry::Command(_, Command::RaiseLevel(_), _));
         let reply = match entry {
             Entry::Command(_, _, Some(seen))
                 if seen != index.previous() && !config.mutants().has("applies_stale_scripts") =>
@@ -241,7 +246,7 @@ impl<E: Engine> StateMachine for Store<E> {
                 Reply::Done
             }
         };
-        shard.own.commands += if is_batch { carried_out(&reply) } else { 1 };
+        shard.own.commands += if is_batch { carried_out(&reply) } else { u64::from(!is_raise) };
         if let Some(id) = id {
             let receipts = shard.store.feed_mut().take_receipts();
             if is_round {

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use quorate_core::{GroupId, Input, NodeId, Out, RequestId};
 use quorate_engine::Engine;
 use quorate_raft as raft;
-use quorate_redis::command::{ONLY_LIVE, UnixMillis};
+use quorate_redis::command::UnixMillis;
 use quorate_redis::{Command, Reply, Slot, wire};
 
 use super::relay::{Arrival, Forward, Outcome, Relay};
@@ -18,7 +18,6 @@ use super::{FIRST, SlotShard, Slots, machine};
 use crate::directory::ShardEntry;
 use crate::effects::Shared;
 use crate::error::Error;
-use crate::levels::{COLLECTIONS, EXTENDED};
 use crate::node::{Node, Timer};
 use crate::service::NodeResponse;
 
@@ -85,7 +84,7 @@ pub(super) enum Origin {
     Split,
     /// This node proposes that members come or go, or hands over.
     Members,
-    /// This node proposes to remove expired keys, to evict, or to rewind the shard's time.
+    /// This node proposes to remove expired keys, to evict, to rewind the shard's time, or to raise the store's level.
     Removal,
     /// This node proposes what a round of scripts has written.
     Scripts,
@@ -120,17 +119,11 @@ impl<E: Engine> Slots<E> {
             out.reply_early(id, NodeResponse::Slot(Err(error)));
             return;
         }
-        if (self.level < COLLECTIONS && command.is_of_collections())
-            || (self.level < EXTENDED && command.is_extended())
-        {
+        command.adapt_to(self.store_level());
+        if command.level() > self.store_level() {
             let error = Error::Unsupported(quorate_redis::extended::BEFORE_UPGRADE);
             out.reply_early(id, NodeResponse::Slot(Err(error)));
             return;
-        }
-        if let Command::Clear { limit, .. } = &mut command
-            && self.level >= COLLECTIONS
-        {
-            *limit |= ONLY_LIVE;
         }
         if self.requests.open.len() >= self.config.raft.requests_max {
             out.reply_early(id, NodeResponse::Slot(Err(Error::TooManyRequests)));
@@ -277,6 +270,10 @@ impl<E: Engine> Slots<E> {
             self.tell(origin, outcome, shared, out);
             return;
         }
+        let Some(level) = self.level_for(group, origin, &command) else {
+            return self.tell(origin, Outcome::NotNow, shared, out);
+        };
+        self.raise_store(group, level, command.is_read(), shared, out);
         let Some((id, command)) = self.admit(group, origin, command, shared, out) else {
             return self.tell(origin, Outcome::NotNow, shared, out);
         };

@@ -8,6 +8,8 @@ use quorate_redis::number::parse_integer;
 
 use super::{ErrorText, Form, Keyed, SYNTAX, integer};
 
+const BAD_OFFSET: &str = "ERR bit offset is not an integer or out of range";
+
 pub(super) fn parse(name: &str, request: &[Bytes]) -> Option<Result<Keyed, ErrorText>> {
     let (command, form) = match name {
         "getbit" | "setbit" => (one_bit(request), Form::First),
@@ -94,7 +96,16 @@ fn offset(text: &[u8], unit: u32) -> Result<u64, ErrorText> {
     let offset =
         parse_integer(text).and_then(|it| u64::try_from(it).ok()?.checked_mul(unit.into()));
     let offset = offset.filter(|offset| offset / 8 < VALUE_BYTES_MAX as u64);
-    offset.ok_or("ERR bit offset is not an integer or out of range".into())
+    offset.ok_or(BAD_OFFSET.into())
+}
+
+/// Whether a request was refused for an offset that is a number, but lies beyond the longest string.
+pub(super) fn is_too_far(error: &str, request: &[Bytes]) -> bool {
+    // An offset with `#` counts in fields of up to 8 bytes.
+    let is_far = |word: &Bytes| {
+        parse_integer(word.strip_prefix(b"#").unwrap_or(word)) >= Some(VALUE_BYTES_MAX as i64 / 8)
+    };
+    error == BAD_OFFSET && request.iter().skip(2).any(is_far)
 }
 
 /// `BITCOUNT key [start [end [BYTE | BIT]]]`

@@ -28,6 +28,7 @@ use quorate_redis::number::parse_integer;
 use quorate_redis::{Command, Reply};
 
 use crate::resp::value::Value;
+use crate::scripting::SOURCE_TOO_LONG;
 
 pub use dump::slot_of_imported;
 pub(crate) use keys::{Walk, parse_walk};
@@ -174,4 +175,10 @@ pub(crate) fn positive(text: &[u8]) -> Result<u64, ErrorText> {
 /// The error of a request with too few or too many words.
 pub(crate) fn wrong_arity(name: &str) -> ErrorText {
     format!("ERR wrong number of arguments for '{name}' command").into()
+}
+
+/// Whether a request could not be parsed because of a [limit](quorate_redis::Refusal::is_limit) of Quorate.
+pub(crate) fn is_limit(error: &str, request: &[Bytes]) -> bool {
+    [message::CHANNEL_TOO_LONG, SOURCE_TOO_LONG].contains(&error)
+        || bitmap::is_too_far(error, request)
 }

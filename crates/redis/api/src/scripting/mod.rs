@@ -23,6 +23,7 @@ use quorate_redis::script::Script;
 
 pub(crate) use calls::{anchor, has_no_slot, is_call, look_up, parse};
 pub use lua::LuaEvaluator;
+pub(crate) use source::SOURCE_TOO_LONG;
 
 use crate::parse::{ErrorText, Keyed};
 use crate::resp::value::Value;

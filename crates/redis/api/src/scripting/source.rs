@@ -12,6 +12,9 @@ const BYTES_MAX: usize = 512 << 10;
 const JUMPS: [&[u8]; 4] = [b"and", b"or", b"elseif", b"break"];
 const JUMPS_MAX: usize = 5_000;
 
+pub(crate) const SOURCE_TOO_LONG: &str = "ERR a script or library has at most 512 KiB";
+pub(super) const TOO_MANY_JUMPS: &str =
+    "ERR a script has at most 5000 of the words and, or, elseif and break";
 pub(super) const NO_WRITES: &str = "no-writes";
 /// The flags of scripts and functions. Only the first has an effect here.
 pub(super) const FLAGS: [&str; 5] =
@@ -27,7 +30,7 @@ pub(super) fn sha1_hex(bytes: &[u8]) -> Bytes {
 /// Refuses a text that is too long.
 pub(super) fn check_length(source: &[u8]) -> Result<(), ErrorText> {
     match source.len() > BYTES_MAX {
-        true => Err("ERR a script or library has at most 512 KiB".into()),
+        true => Err(SOURCE_TOO_LONG.into()),
         false => Ok(()),
     }
 }
@@ -37,7 +40,7 @@ pub(super) fn body(source: &[u8]) -> Result<&[u8], ErrorText> {
     check_length(source)?;
     let words = source.split(|byte| !byte.is_ascii_alphabetic());
     if words.filter(|word| JUMPS.contains(word)).count() > JUMPS_MAX {
-        return Err("ERR a script has at most 5000 of the words and, or, elseif and break".into());
+        return Err(TOO_MANY_JUMPS.into());
     }
     Ok(&source[shebang(source).map_or(0, |line| line.len() + 2)..])
 }

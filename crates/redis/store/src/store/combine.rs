@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_engine::Engine;
 
 use super::Store;
-use super::elements::{Elements, Outcome};
+use super::elements::{COPIED_BYTES_MAX, Elements, Outcome};
 use super::named::score_in;
 use super::sorted_sets::{Scored, tell};
 use crate::collection::{Aggregate, Combine, ELEMENTS_MAX, How, Then};
@@ -154,11 +154,15 @@ impl<E: Engine> Store<E> {
         if sources.iter().map(|source| source.set.length).sum::<u64>() > ELEMENTS_MAX {
             return Err(Refusal::TooManyElements.into());
         }
-        let mut members = BTreeMap::<Bytes, Score>::new();
+        let (mut members, mut bytes) = (BTreeMap::<Bytes, Score>::new(), 0);
         for source in sources {
             for (name, record) in self.all_named(&source.set)? {
                 let score = source.score(&record)?;
                 let known = members.get(&name).map(|known| aggregate.of(*known, score));
+                bytes += if known.is_none() { name.len() } else { 0 };
+                if bytes > COPIED_BYTES_MAX && self.is_bounded() {
+                    return Err(Refusal::TooLongToCopy.into());
+                }
                 members.insert(name, known.unwrap_or(score));
             }
         }

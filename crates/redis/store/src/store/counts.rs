@@ -56,6 +56,10 @@ impl Counts {
         }
     }
 
+    pub(super) fn is_pinned(&self, slot: Slot) -> bool {
+        self.pinned.contains(&slot)
+    }
+
     /// Has the slot's record written again, because garbage came or went.
     pub(super) fn touch(&mut self, slot: Slot) {
         self.shift(slot, 0);

@@ -27,6 +27,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quorate_engine::{Engine, EngineError};
 
+use super::budget::cost;
 use super::layout::{self, Bounds, damaged};
 use super::value::Value;
 use super::{Found, Store, map};
@@ -268,7 +269,10 @@ impl<E: Engine> Store<E> {
         mut elements: Elements,
     ) -> Result<(), EngineError> {
         if elements.has_lost_end && elements.length > 0 {
+            // The ends of a hash may be expired fields.
+            let was_charging = self.pending.budget.suspend();
             self.find_ends(&mut elements)?;
+            self.pending.budget.set_charging(was_charging);
         }
         elements.version = self.next_number();
         let is_paged = elements.kind == Kind::String;
@@ -282,10 +286,20 @@ impl<E: Engine> Store<E> {
         self.passed.set(self.passed.get() + 1);
     }
 
+    /// Counts and charges a record that a scan has found.
+    pub(super) fn count_scanned(&self, record: &Result<(Bytes, Bytes), EngineError>) {
+        self.count_passed();
+        if let Ok((key, value)) = record {
+            self.pending.budget.charge_work(cost(key, value));
+        }
+    }
+
     /// A record of a value.
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         self.count_passed();
-        map::get(&self.engine, &self.pending, key)
+        let record = map::get(&self.engine, &self.pending, key)?;
+        self.pending.budget.charge_work(cost(key, record.as_deref().unwrap_or_default()));
+        Ok(record)
     }
 
     /// Records in order.
@@ -293,7 +307,7 @@ impl<E: Engine> Store<E> {
         &self,
         bounds: Bounds,
     ) -> impl Iterator<Item = Result<(Bytes, Bytes), EngineError>> + use<'_, E> {
-        map::scan(&self.engine, &self.pending, bounds).inspect(|_| self.count_passed())
+        map::scan(&self.engine, &self.pending, bounds).inspect(|record| self.count_scanned(record))
     }
 
     /// Records in order, the last one first.
@@ -301,7 +315,8 @@ impl<E: Engine> Store<E> {
         &self,
         bounds: Bounds,
     ) -> impl Iterator<Item = Result<(Bytes, Bytes), EngineError>> + use<'_, E> {
-        map::scan_back(&self.engine, &self.pending, bounds).inspect(|_| self.count_passed())
+        map::scan_back(&self.engine, &self.pending, bounds)
+            .inspect(|record| self.count_scanned(record))
     }
 
     /// Copies all elements of a value to a new one in another slot, or in the same.

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use quorate_engine::{Engine, EngineError};
 
 use super::Store;
+use super::budget::cost;
 use super::elements::{COPIED_BYTES_MAX, Elements, NAMES, Outcome};
 use super::layout::{Bounds, damaged};
 use super::named::name_in;
@@ -82,9 +83,10 @@ impl<E: Engine> Store<E> {
     ) -> Result<Elements, EngineError> {
         elements.seen_at = now;
         if elements.has_expired_fields() {
-            let passed = self.passed.get();
+            let (passed, was_charging) = (self.passed.get(), self.pending.budget.suspend());
             let expired = self.rank(&elements, &score_at(now).behind())?;
             self.passed.set(passed);
+            self.pending.budget.set_charging(was_charging);
             elements.length = elements.length.saturating_sub(expired);
         }
         Ok(elements)
@@ -133,8 +135,26 @@ impl<E: Engine> Store<E> {
         elements: &Elements,
         name: &[u8],
     ) -> Result<Option<Bytes>, EngineError> {
-        let record = self.get(&elements.name_key(name))?;
-        Ok(if record.is_some() && self.has_expired(elements, name)? { None } else { record })
+        Ok(self
+            .stored_element(elements, name)?
+            .and_then(|(record, is_live)| is_live.then_some(record)))
+    }
+
+    /// The record of an element with a name, and whether it is live. An expired field is charged as a missing one.
+    pub(super) fn stored_element(
+        &self,
+        elements: &Elements,
+        name: &[u8],
+    ) -> Result<Option<(Bytes, bool)>, EngineError> {
+        self.count_passed();
+        let Some(record) = map::get(&self.engine, &self.pending, &elements.name_key(name))? else {
+            return Ok(None);
+        };
+        let is_live = !self.has_expired(elements, name)?;
+        if is_live {
+            self.pending.budget.charge_work(cost(name, &record));
+        }
+        Ok(Some((record, is_live)))
     }
 
     /// Records of elements with names, without the fields that have expired.
@@ -150,7 +170,9 @@ impl<E: Engine> Store<E> {
             Ok((!is_gone).then_some((key, value)))
         };
         let records = map::scan(&self.engine, &self.pending, bounds);
-        records.filter_map(move |record| live(record).transpose()).inspect(|_| self.count_passed())
+        records
+            .filter_map(move |record| live(record).transpose())
+            .inspect(|record| self.count_scanned(record))
     }
 
     /// Gives a stored field a deadline, or none. The deadline must not have passed.
@@ -165,7 +187,7 @@ impl<E: Engine> Store<E> {
         if before == deadline {
             return Ok(());
         }
-        let passed = self.passed.get();
+        let (passed, was_charging) = (self.passed.get(), self.pending.budget.suspend());
         if let Some(before) = before {
             self.remove_ranked(hash, score_at(before), name)?;
             hash.expiring -= 1;
@@ -182,6 +204,11 @@ impl<E: Engine> Store<E> {
             (1..=hash.levels).for_each(|level| self.pending.set(hash.key(level, &[]), None));
             (hash.levels, hash.lowest, hash.highest) = (0, Score::HIGHEST, Score::LOWEST);
             hash.has_lost_end = false;
+        }
+        self.pending.budget.set_charging(was_charging);
+        if deadline.is_some() {
+            // Both records of a deadline hold the name.
+            self.pending.budget.charge_write(cost(name, name), 0);
         }
         Ok(())
     }
@@ -236,7 +263,7 @@ impl<E: Engine> Store<E> {
         }
         self.find_ends(&mut hash)?;
         let value = Value { data: hash.encode(), ..stored.clone() };
-        self.put(key, Some(stored), Some(value.clone()));
+        self.put_record(key, Some(stored), Some(value.clone()));
         Ok((names.len(), value))
     }
 }

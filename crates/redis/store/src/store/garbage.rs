@@ -13,10 +13,11 @@ use std::ops::Bound;
 use bytes::Bytes;
 use quorate_engine::{Engine, EngineError};
 
-use super::Store;
+use super::budget::STEP_BYTES;
 use super::elements::Elements;
 use super::layout::{self, RecordKind};
 use super::value::Value;
+use super::{Store, map};
 use crate::command::Kind;
 use crate::slot::Slot;
 
@@ -81,9 +82,10 @@ impl Garbage {
 impl<E: Engine> Store<E> {
     /// Has the elements of a value removed that is gone. What had expired does not count as [passed](Store::passed): another
     /// replica may have removed it already, and both must end a batch at the same command.
+    /// A bounded store counts nothing here, so each replica may choose how much it leaves to the background.
     pub(super) fn drop_value(&mut self, value: &Value, old: &Elements) -> Result<(), EngineError> {
         let (now, before) = (self.meta.now, self.passed.get());
-        let passed = if !value.is_live(now) {
+        let passed = if self.is_bounded() || !value.is_live(now) {
             Some(0)
         } else if old.expiring > 0 {
             // As many as of a hash without deadlines, which it may be on another replica.
@@ -92,7 +94,9 @@ impl<E: Engine> Store<E> {
         } else {
             None
         };
+        let was_charging = self.pending.budget.suspend();
         self.drop_elements(old)?;
+        self.pending.budget.set_charging(was_charging);
         self.passed.set(passed.map_or(self.passed.get(), |passed| before + passed));
         Ok(())
     }
@@ -100,15 +104,22 @@ impl<E: Engine> Store<E> {
     fn drop_elements(&mut self, elements: &Elements) -> Result<(), EngineError> {
         let Elements { slot, id, length, .. } = *elements;
         self.drop_size(elements);
+        let is_busy = self.is_bounded() && self.pending.budget.entry_traffic() > STEP_BYTES;
         // The length of a stream says nothing of its groups.
-        if length > REMOVED_AT_ONCE || elements.kind == Kind::Stream {
+        if length > REMOVED_AT_ONCE || elements.kind == Kind::Stream || is_busy {
             self.note_garbage(slot, id, Bytes::new());
             return Ok(());
         }
-        let records = self.records(layout::elements(slot, id, None));
-        let keys = records.map(|record| record.map(|(key, _)| key));
-        for key in keys.collect::<Result<Vec<_>, _>>()? {
+        let bytes_max = if self.is_bounded() { STEP_BYTES } else { u64::MAX };
+        let bounds = layout::elements(slot, id, None);
+        let (keys, is_all) =
+            map::first_keys(&self.engine, &self.pending, bounds, usize::MAX, bytes_max)?;
+        for key in keys {
+            self.count_passed();
             self.pending.set(key, None);
+        }
+        if !is_all {
+            self.note_garbage(slot, id, Bytes::new());
         }
         Ok(())
     }
@@ -152,9 +163,8 @@ impl<E: Engine> Store<E> {
             }
             None => layout::elements(slot, id, from.clone()),
         };
-        let records = self.records(bounds).take(limit);
-        let keys = records.map(|record| record.map(|(key, _)| key));
-        let keys = keys.collect::<Result<Vec<_>, _>>()?;
+        let (keys, is_all) =
+            map::first_keys(&self.engine, &self.pending, bounds, limit, STEP_BYTES)?;
         let (removed, last) = (keys.len(), keys.last().cloned());
         for key in keys {
             self.pending.set(key, None);
@@ -163,7 +173,7 @@ impl<E: Engine> Store<E> {
             // These records count until now. If their value is gone too, its note has the lower id, and has left none.
             self.meter()?;
         }
-        if removed < limit {
+        if is_all {
             self.pending.set(layout::dropped_key(slot, id), None);
             self.garbage.values.remove(&(slot, id));
             self.counts.touch(slot);
@@ -199,6 +209,7 @@ mod tests {
             for (lasting, expiring) in [(0, 30), (2, 30), (2, 90), (70, 30)] {
                 let [late, early] = [false, true].map(|is_removed| {
                     let mut store = Store::in_memory();
+                    store.meta.level = crate::StoreLevel::Extended;
                     store.apply(UnixMillis(1), set(0..lasting, Expiry::Never)).unwrap();
                     store.apply(UnixMillis(1), set(100..100 + expiring, Expiry::In(1))).unwrap();
                     store.meta.now = UnixMillis(2);

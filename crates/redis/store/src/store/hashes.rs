@@ -56,7 +56,7 @@ impl<E: Engine> Store<E> {
 
     /// Whether a field has a record, even if it has expired.
     fn is_stored(&self, hash: &Elements, name: &[u8]) -> Outcome<bool> {
-        Ok(hash.length > 0 && self.get(&hash.name_key(name))?.is_some())
+        Ok(hash.length > 0 && self.stored_element(hash, name)?.is_some())
     }
 
     /// Sets a field and when it expires. If that time has passed, the field is removed instead.

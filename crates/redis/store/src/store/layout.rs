@@ -19,6 +19,7 @@ const KEY: u8 = b'k';
 const DROPPED: u8 = b'd';
 const SIZE: u8 = b'u';
 const ELEMENT: u8 = b'v';
+const WATCH: u8 = b'w';
 
 const PREFIX_BYTES: usize = 4;
 const HASH_BYTES: usize = 4;
@@ -79,6 +80,16 @@ pub(super) fn size_key(slot: Slot, id: u64) -> Bytes {
     [&prefix(slot, SIZE)[..], &id.to_be_bytes()].concat().into()
 }
 
+/// Where it is noted that a key is watched.
+pub(super) fn watch_key(position: Position) -> Bytes {
+    [prefix(position.slot(), WATCH), position.hash().to_be_bytes()].concat().into()
+}
+
+/// The watched keys of a slot.
+pub(super) fn watches(slot: Slot) -> Bounds {
+    (before(&prefix(slot, WATCH)), behind(&prefix(slot, WATCH)))
+}
+
 /// A key before the records of all slots.
 pub(super) fn before_slots() -> Bytes {
     Bytes::from_static(&[SLOT])
@@ -128,6 +139,7 @@ pub(super) enum RecordKind {
     Meta,
     Count(Slot),
     Import(Slot),
+    Watch(Position),
     Deadline(UnixMillis, Bytes),
     Value(Position, Bytes),
     /// Of the value with this id, which is gone.
@@ -159,6 +171,10 @@ pub(super) fn place(raw: &Bytes) -> Result<RecordKind, EngineError> {
             let (hash, _) = rest.split_first_chunk::<HASH_BYTES>().ok_or_else(unknown)?;
             let position = Position::new(slot, u32::from_be_bytes(*hash));
             Ok(RecordKind::Value(position, raw.slice(PREFIX_BYTES + HASH_BYTES..)))
+        }
+        WATCH => {
+            let hash = rest.try_into().map_err(|_| unknown())?;
+            Ok(RecordKind::Watch(Position::new(slot, u32::from_be_bytes(hash))))
         }
         DROPPED | SIZE | ELEMENT => {
             let (id, rest) = rest.split_first_chunk::<ID_BYTES>().ok_or_else(unknown)?;
@@ -204,6 +220,12 @@ pub(super) fn values_from(position: Position) -> Bounds {
 /// The deadlines of a slot, the earliest first.
 pub(super) fn deadlines(slot: Slot) -> Bounds {
     (before(&prefix(slot, DEADLINE)), behind(&prefix(slot, DEADLINE)))
+}
+
+/// The same from a time on.
+pub(super) fn deadlines_from(slot: Slot, time: UnixMillis) -> Bounds {
+    let start = [&prefix(slot, DEADLINE)[..], &time.0.to_be_bytes()].concat();
+    (before(&start), behind(&prefix(slot, DEADLINE)))
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::cmp::Ordering;
 use bytes::Bytes;
 use quorate_engine::{EngineError, View};
 
+use super::budget::{Budget, cost};
 use super::layout::Bounds;
 use super::pending::Pending;
 
@@ -14,10 +15,34 @@ pub(super) fn get(
     pending: &Pending,
     key: &[u8],
 ) -> Result<Option<Bytes>, EngineError> {
-    match pending.get(key) {
-        Some(change) => Ok(change.clone()),
-        None => view.get(key),
+    pending.budget.check()?;
+    let record = match pending.get(key) {
+        Some(change) => change.clone(),
+        None => view.get(key)?,
+    };
+    pending.budget.add_traffic(cost(key, record.as_deref().unwrap_or_default()));
+    Ok(record)
+}
+
+/// The keys of the first records of a range, up to a number of records or bytes, and whether the range has no others.
+pub(super) fn first_keys(
+    view: &impl View,
+    pending: &Pending,
+    bounds: Bounds,
+    records_max: usize,
+    bytes_max: u64,
+) -> Result<(Vec<Bytes>, bool), EngineError> {
+    let (mut keys, mut bytes) = (Vec::new(), 0);
+    for record in scan(view, pending, bounds) {
+        let (key, value) = record?;
+        // A key from the engine may keep its value in memory.
+        keys.push(Bytes::copy_from_slice(&key));
+        bytes += cost(&key, &value);
+        if keys.len() >= records_max || bytes > bytes_max {
+            return Ok((keys, false));
+        }
     }
+    Ok((keys, true))
 }
 
 /// The records of a range in order. The range must not be empty by its bounds alone.
@@ -27,6 +52,7 @@ pub(super) fn scan<'a, V: View>(
     bounds: Bounds,
 ) -> impl Iterator<Item = Result<(Bytes, Bytes), EngineError>> + use<'a, V> {
     merge(pending.range(bounds.clone()), view.scan(bounds), Ordering::Less)
+        .map(|record| counted(&pending.budget, record?))
 }
 
 /// The same from the last record to the first.
@@ -36,6 +62,12 @@ pub(super) fn scan_back<'a, V: View>(
     bounds: Bounds,
 ) -> impl Iterator<Item = Result<(Bytes, Bytes), EngineError>> + use<'a, V> {
     merge(pending.range(bounds.clone()).rev(), view.scan(bounds).rev(), Ordering::Greater)
+        .map(|record| counted(&pending.budget, record?))
+}
+
+fn counted(budget: &Budget, (key, value): (Bytes, Bytes)) -> Result<(Bytes, Bytes), EngineError> {
+    budget.add_traffic(cost(&key, &value));
+    budget.check().map(|()| (key, value))
 }
 
 /// What is held, under the changes. Both come in the same order, in which the earlier of two keys is `first` to the other.

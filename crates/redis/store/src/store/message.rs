@@ -23,7 +23,7 @@ use crate::slot::{Position, Slot};
 pub(super) struct Changes {
     keys: Vec<Change>,
     /// See [`Message::Sign`].
-    author: u64,
+    pub(super) author: u64,
 }
 
 impl<E: Engine> Store<E> {
@@ -129,7 +129,7 @@ impl<E: Engine> Store<E> {
         }
         // The record of a lease stands for a key that is missing.
         let [before, after] =
-            [before, after].map(|it| it.filter(|it| it.lease().is_none()).cloned());
+            [before, after].map(|it| it.filter(|it| it.lease().is_none()).map(Value::summary));
         if before.is_some() || after.is_some() {
             // A copy, so that an event does not keep a whole entry of the log in memory.
             self.changes.keys.push(Change { key: Bytes::copy_from_slice(key), before, after });

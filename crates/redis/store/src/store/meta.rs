@@ -6,12 +6,14 @@ use quorate_engine::EngineError;
 use super::eviction::Limit;
 use super::layout::damaged;
 use crate::command::UnixMillis;
+use crate::level::StoreLevel;
 use crate::notification::{Classes, Setting};
 use crate::slot::{Slot, SlotRange};
 
 /// The version of everything that the store writes to its engine: 1 before it first held a value with elements, 2 since then,
-/// 3 once the memory limit or its policy was set, and 4 once keyspace notifications were.
-const FORMAT: u16 = 4;
+/// 3 once the memory limit or its policy was set, 4 once keyspace notifications were, and 5 once its level was raised.
+const FORMAT: u16 = 5;
+const FORMAT_OF_NOTIFICATIONS: u16 = 4;
 const FORMAT_OF_LIMIT: u16 = 3;
 const FORMAT_OF_ELEMENTS: u16 = 2;
 const FORMAT_OF_STRINGS: u16 = 1;
@@ -29,6 +31,8 @@ pub(super) struct Meta {
     pub(super) limit: Limit,
     /// Which keyspace notifications it sends.
     pub(super) notifications: Setting,
+    /// The level whose rules it follows.
+    pub(super) level: StoreLevel,
 }
 
 impl Meta {
@@ -36,7 +40,8 @@ impl Meta {
     pub(super) fn encode(&self, applied: &[u8]) -> Bytes {
         let mut record = Vec::with_capacity(20 + 4 * self.slots.len() + applied.len());
         let format = match self.numbers {
-            _ if self.notifications.version > 0 => FORMAT,
+            _ if self.level > StoreLevel::default() => FORMAT,
+            _ if self.notifications.version > 0 => FORMAT_OF_NOTIFICATIONS,
             _ if self.limit.is_configured() => FORMAT_OF_LIMIT,
             0 => FORMAT_OF_STRINGS,
             _ => FORMAT_OF_ELEMENTS,
@@ -54,9 +59,12 @@ impl Meta {
         if format >= FORMAT_OF_LIMIT {
             self.limit.encode(&mut record);
         }
-        if format >= FORMAT {
+        if format >= FORMAT_OF_NOTIFICATIONS {
             record.put_u64_le(self.notifications.version);
             record.put_u32_le(self.notifications.classes.0);
+        }
+        if format >= FORMAT {
+            record.put_u8(self.level as u8);
         }
         record.extend_from_slice(applied);
         record.into()
@@ -85,11 +93,13 @@ impl Meta {
             let limit =
                 if format < FORMAT_OF_LIMIT { Limit::default() } else { Limit::decode(&mut rest)? };
             let mut notifications = Setting::default();
-            if format >= FORMAT {
+            if format >= FORMAT_OF_NOTIFICATIONS {
                 notifications.version = rest.try_get_u64_le().ok()?;
                 notifications.classes = Classes(rest.try_get_u32_le().ok()?);
             }
-            Some(Meta { now, slots, numbers, limit, notifications })
+            let level = if format >= FORMAT { rest.try_get_u8().ok()? } else { 0 };
+            let level = StoreLevel::of_cluster(level.into());
+            Some(Meta { now, slots, numbers, limit, notifications, level })
         };
         let meta = read().ok_or_else(|| damaged(WHAT, "it is cut short"))?;
         Ok((meta, rest))

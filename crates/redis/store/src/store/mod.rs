@@ -27,6 +27,7 @@
 //! | `s` slot `k` hash key | value | the value of a key (`value.rs`) |
 //! | `s` slot `u` id | number | the bytes of a value's elements, for the memory limit (`eviction/meter.rs`) |
 //! | `s` slot `v` id family element | | the elements of a value (`elements.rs`) |
+//! | `s` slot `w` hash | token, age | a key is watched (`watches.rs`) |
 //!
 //! The hash is the key's CRC-32C. It makes a cursor of `SCAN` a number that stays good however many keys come and go.
 //!
@@ -37,9 +38,10 @@
 //! # Omitted
 //! - Taking slots in from another store that has keys already, as a merge of shards would.
 //!
-//! Read next: `strings.rs`, `elements.rs`, `keys.rs`, `walk.rs`, `removal.rs`.
+//! Read next: `execute.rs`, `strings.rs`, `elements.rs`, `keys.rs`, `walk.rs`, `removal.rs`.
 
 mod bitmap;
+mod budget;
 mod cardinality;
 mod collections;
 mod combine;
@@ -47,9 +49,11 @@ mod counts;
 mod dump;
 mod elements;
 pub mod eviction;
+mod execute;
 mod extended;
 mod field_deadlines;
 mod field_expiry;
+mod gaps;
 mod garbage;
 mod geo;
 mod hashes;
@@ -80,16 +84,17 @@ mod time;
 mod value;
 mod versions;
 mod walk;
+mod watches;
 
 use std::cell::Cell;
 
 use bytes::Bytes;
 use quorate_engine::{Batch, BatchNumber, Engine, EngineError, MemoryEngine, Size};
 
-use crate::collection::ELEMENTS_MAX;
-use crate::command::{Command, KEY_BYTES_MAX, SHORT_BATCH_BYTES, UnixMillis};
+use crate::command::{Command, KEY_BYTES_MAX, UnixMillis};
 use crate::feed::Feed;
-use crate::reply::{ANSWER_BYTES_MAX, Refusal, Reply};
+use crate::level::StoreLevel;
+use crate::reply::{Refusal, Reply};
 use crate::slot::{Slot, SlotRange};
 use counts::Counts;
 use elements::{Elements, told};
@@ -102,6 +107,7 @@ use pending::Pending;
 use removal::Deadlines;
 use snapshot::{SnapshotError, SnapshotInfo, SnapshotReader, SnapshotWriter};
 use value::Value;
+use watches::Watches;
 
 /// The store of a shard. See the module for what it promises.
 #[derive(Debug)]
@@ -114,6 +120,7 @@ pub struct Store<E: Engine = MemoryEngine> {
     feed: Feed,
     changes: Changes,
     garbage: Garbage,
+    watches: Watches,
     meta: Meta,
     /// `meta.numbers` before the present command.
     numbers_before: u64,
@@ -129,6 +136,10 @@ pub struct Store<E: Engine = MemoryEngine> {
     is_unread: bool,
     /// The last batch.
     written: BatchNumber,
+    /// The bytes that entries have read and written since the last commit.
+    uncommitted_traffic: u64,
+    /// The bytes that the engine had yet to flush at the last poll, and those committed since.
+    unflushed_bytes: u64,
 }
 
 /// What a command finds under a key.
@@ -140,10 +151,11 @@ struct Found {
 }
 
 impl Store {
-    /// A store in memory that owns all slots.
+    /// A store in memory that owns all slots, at the latest level.
     pub fn in_memory() -> Self {
         let mut store = Store::open(MemoryEngine::default()).expect("memory can be read");
         store.own(&[SlotRange::ALL]).expect("memory can be read");
+        store.meta.level = StoreLevel::LATEST;
         store
     }
 }
@@ -171,6 +183,7 @@ impl<E: Engine> Store<E> {
             feed: Feed::default(),
             changes: Changes::default(),
             garbage: Garbage::default(),
+            watches: Watches::default(),
             meta: Meta::default(),
             numbers_before: 0,
             limit_before: Limit::default(),
@@ -179,6 +192,8 @@ impl<E: Engine> Store<E> {
             is_meta_stale: false,
             is_unread: false,
             written: BatchNumber(0),
+            uncommitted_traffic: 0,
+            unflushed_bytes: 0,
         };
         let failed = store.load().err();
         store.is_unread = failed.is_some();
@@ -191,6 +206,7 @@ impl<E: Engine> Store<E> {
         self.counts = Counts::default();
         self.deadlines = Deadlines::default();
         self.garbage = Garbage::default();
+        self.watches = Watches::default();
         let mut next = Some(Slot::FIRST);
         while let Some(first) = next {
             // Nothing but counts is read: each is the first record of its slot.
@@ -201,6 +217,9 @@ impl<E: Engine> Store<E> {
             };
             if self.counts.load(slot, &record)? {
                 self.load_garbage(slot)?;
+            }
+            if self.counts.is_pinned(slot) && meta.owns(slot) {
+                self.load_watches(slot)?;
             }
             self.deadlines.expect(slot, UnixMillis(0));
             next = slot.next();
@@ -223,6 +242,22 @@ impl<E: Engine> Store<E> {
     /// The latest time that a command has brought.
     pub fn now(&self) -> UnixMillis {
         self.meta.now
+    }
+
+    /// The level whose rules it follows: see [`Command::RaiseLevel`].
+    pub fn rules(&self) -> StoreLevel {
+        self.meta.level
+    }
+
+    fn is_bounded(&self) -> bool {
+        self.meta.level >= StoreLevel::Bounded
+    }
+
+    /// Whether the caller should apply no further entry for now. That ends with the next [commit](Store::commit), or when a
+    /// [poll](Store::poll) finds that the engine has caught up.
+    pub fn is_saturated(&self) -> bool {
+        self.uncommitted_traffic > UNCOMMITTED_TRAFFIC_MAX
+            || self.unflushed_bytes > UNFLUSHED_BYTES_MAX
     }
 
     /// The slots that it owns, in order.
@@ -253,12 +288,8 @@ impl<E: Engine> Store<E> {
         }
         self.prefetch(&command);
         self.begin();
-        let reply = match self.guard(self.meta.now, &command) {
-            Ok(None) => each(&command, |command| Ok((self.carry_out(command)?, self.passed.get()))),
-            Ok(Some(reply)) => Ok(reply),
-            Err(error) => Err(error),
-        };
-        let reply = reply.and_then(|reply| self.meter().map(|()| reply));
+        let traffic = self.pending.budget.traffic();
+        let reply = self.execute(&command).and_then(|reply| self.meter().map(|()| reply));
         if reply.is_err() {
             self.roll_back();
             return reply;
@@ -270,6 +301,7 @@ impl<E: Engine> Store<E> {
         self.remove_some(steps);
         self.count_some(steps);
         self.dispatch_events();
+        self.uncommitted_traffic += self.pending.budget.traffic() - traffic;
         reply
     }
 
@@ -278,12 +310,7 @@ impl<E: Engine> Store<E> {
     /// # Errors
     /// If the engine could not be read.
     pub fn read(&self, at: UnixMillis, command: &Command) -> Result<Reply, EngineError> {
-        let now = at.max(self.meta.now);
-        self.passed.set(0);
-        match self.guard(now, command)? {
-            None => each(command, |command| Ok((self.answer(now, command)?, self.passed.get()))),
-            Some(reply) => Ok(reply),
-        }
+        self.execute_read(at.max(self.meta.now), command)
     }
 
     /// Tells the engine which records the commands of a batch will change first. Reads need no such hint: most of them
@@ -343,6 +370,12 @@ impl<E: Engine> Store<E> {
             Command::Collection(collection) => told(self.change_collection(collection)),
             Command::Clear { from, upto, limit } => self.clear(*from, *upto, *limit),
             Command::Tick => Ok(Reply::Done),
+            Command::Watch { key } => self.watch(key),
+            Command::RaiseLevel(level) => {
+                self.meta.level = self.meta.level.max(*level);
+                self.is_meta_stale = true;
+                Ok(Reply::Done)
+            }
             Command::Batch(_) | Command::Transaction(_) | Command::Guarded { .. } => {
                 Ok(Reply::Refused(Refusal::Unsupported))
             }
@@ -372,6 +405,7 @@ impl<E: Engine> Store<E> {
         self.feed.begin();
         self.counts.begin();
         self.garbage.begin();
+        self.watches.begin();
         self.numbers_before = self.meta.numbers;
         self.limit_before = self.meta.limit.clone();
     }
@@ -381,6 +415,7 @@ impl<E: Engine> Store<E> {
         self.roll_back_events();
         self.counts.roll_back();
         self.garbage.roll_back();
+        self.watches.roll_back_to(0);
         self.meta.numbers = self.numbers_before;
         self.meta.limit = self.limit_before.clone();
     }
@@ -388,7 +423,11 @@ impl<E: Engine> Store<E> {
     /// The record of a key, even if it has expired.
     fn load_value(&self, key: &[u8]) -> Result<Option<Value>, EngineError> {
         let record = map::get(&self.engine, &self.pending, &layout::value_key(key))?;
-        record.map(Value::decode).transpose()
+        let value = record.map(Value::decode).transpose()?;
+        if let Some(live) = value.as_ref().filter(|value| value.is_live(self.meta.now)) {
+            self.pending.budget.charge_work(live.cost(key));
+        }
+        Ok(value)
     }
 
     /// The value of a key at a time.
@@ -427,16 +466,28 @@ impl<E: Engine> Store<E> {
 
     /// As [`Store::write`], and leaves all elements as they are.
     fn put(&mut self, key: &Bytes, stored: Option<&Value>, value: Option<Value>) {
+        if stored.into_iter().chain(&value).any(|value| value.is_live(self.meta.now)) {
+            self.end_watch(key);
+        }
+        self.put_record(key, stored, value);
+    }
+
+    /// As [`Store::put`], and leaves a watch as it is.
+    fn put_record(&mut self, key: &Bytes, stored: Option<&Value>, value: Option<Value>) {
         self.note_change(key, stored, value.as_ref());
         let slot = Slot::of(key);
         let before = stored.and_then(Value::next_removal);
         let after = value.as_ref().and_then(Value::next_removal);
         if before != after {
             if let Some(deadline) = before {
-                self.pending.set(layout::deadline_key(deadline, key), None);
+                self.pending.set_charging(layout::deadline_key(deadline, key), None, 0);
             }
             if let Some(deadline) = after {
-                self.pending.set(layout::deadline_key(deadline, key), Some(Bytes::new()));
+                self.pending.set_charging(
+                    layout::deadline_key(deadline, key),
+                    Some(Bytes::new()),
+                    0,
+                );
                 self.deadlines.expect(slot, deadline);
             }
         }
@@ -446,7 +497,12 @@ impl<E: Engine> Store<E> {
             (None, None) => return,
             (Some(_), Some(_)) => {}
         }
-        self.pending.set(layout::value_key(key), value.map(|value| value.encode()));
+        let charge = value.as_ref().map_or(0, |value| value.cost(key));
+        self.pending.set_charging(
+            layout::value_key(key),
+            value.map(|value| value.encode()),
+            charge,
+        );
     }
 
     /// As [`Store::commit`], and keeps `applied` in the same batch: the caller's note of how far it has come.
@@ -459,11 +515,12 @@ impl<E: Engine> Store<E> {
 
     /// Gives all that was applied to the engine, as one batch. Returns the last batch, also if there was nothing to give.
     pub fn commit(&mut self) -> BatchNumber {
+        self.uncommitted_traffic = 0;
         let is_stale = self.is_meta_stale || self.counts.is_stale() || !self.pending.is_empty();
         if !self.is_unread && is_stale {
             self.counts.write(&self.garbage, &mut self.pending);
             let mut batch = Batch::default();
-            self.pending.drain_into(&mut batch);
+            self.unflushed_bytes += self.pending.drain_into(&mut batch);
             batch.put(META_KEY, self.meta.encode(&self.applied));
             self.written = self.engine.write(&mut batch);
             self.is_meta_stale = false;
@@ -481,7 +538,10 @@ impl<E: Engine> Store<E> {
     /// # Errors
     /// As [`Engine::poll`].
     pub fn poll(&mut self) -> Result<BatchNumber, EngineError> {
-        self.engine.poll()
+        let durable = self.engine.poll();
+        // Waiting does not help an engine that cannot flush, and deletions must go on while its disk is full.
+        self.unflushed_bytes = if durable.is_ok() { self.size().unflushed_bytes } else { 0 };
+        durable
     }
 
     /// How much the engine holds.
@@ -554,45 +614,10 @@ impl<E: Engine> Store<E> {
 /// For how many commands of a batch records are prefetched. More would push the first ones out of the processor's caches again.
 const PREFETCHED_MAX: usize = 256;
 
-/// After how many bytes of replies a batch ends early: with the longest reply behind them, all fit into a message.
-const BATCH_BYTES: usize = ANSWER_BYTES_MAX / 2;
-
-/// Carries out a command, or each command of a batch, which ends early if its commands were long. `carry_out` returns the
-/// reply, and how many elements all commands so far have passed.
-fn each(
-    command: &Command,
-    mut carry_out: impl FnMut(&Command) -> Result<(Reply, u64), EngineError>,
-) -> Result<Reply, EngineError> {
-    let (commands, is_transaction) = match command {
-        Command::Batch(commands) => (commands, false),
-        Command::Transaction(commands) | Command::Guarded { commands, .. } => (commands, true),
-        command => return Ok(carry_out(command)?.0),
-    };
-    let is_short = command.is_short_batch();
-    let mut replies = Vec::with_capacity(commands.len());
-    let (mut bytes, mut passed) = (0, 0);
-    for command in commands {
-        let (is_full, is_long) = (bytes > BATCH_BYTES, passed > ELEMENTS_MAX);
-        if (is_full || is_long) && !is_transaction {
-            break;
-        }
-        let reply = if is_full && command.gives_values() {
-            Reply::Refused(Refusal::AnswerTooLong)
-        } else if is_long && (command.is_of_collections() || command.is_extended()) {
-            Reply::Refused(Refusal::TooManyElements)
-        } else {
-            let (reply, passed_now) = carry_out(command)?;
-            passed = passed_now;
-            reply
-        };
-        bytes += reply.bytes();
-        if is_short && bytes > SHORT_BATCH_BYTES {
-            break;
-        }
-        replies.push(reply);
-    }
-    Ok(Reply::List(replies))
-}
+/// How many bytes the entries between two commits may read and write: the caller's heartbeats wait meanwhile.
+const UNCOMMITTED_TRAFFIC_MAX: u64 = 128 << 20;
+/// How far the engine may fall behind. Short entries can write much faster than a disk does.
+const UNFLUSHED_BYTES_MAX: u64 = 192 << 20;
 
 /// What the state in an engine stands for, as [`Store::applied`] says it, if there is one that is not damaged.
 ///

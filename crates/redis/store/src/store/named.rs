@@ -187,6 +187,9 @@ impl<E: Engine> Store<E> {
         if length <= CHOSEN_FROM || wanted > length / 4 {
             let mut all = self.all_named(elements)?;
             if count < 0 {
+                if self.is_bounded() {
+                    self.passed.set(self.passed.get() + wanted);
+                }
                 let chosen =
                     (0..wanted).map(|_| all[random.below(all.len() as u64) as usize].clone());
                 return Ok(chosen.collect());
@@ -200,14 +203,18 @@ impl<E: Engine> Store<E> {
             return Ok(all);
         }
         let mut chosen = Vec::with_capacity(wanted as usize);
-        let mut names = BTreeSet::new();
+        let (mut names, mut bytes) = (BTreeSet::new(), 0);
         for _ in 0..wanted * TRIES {
             if chosen.len() as u64 == wanted {
                 return Ok(chosen);
             }
             let element = self.choose(elements, random)?;
             if count < 0 || names.insert(element.0.clone()) {
+                bytes += element.0.len() + element.1.len();
                 chosen.push(element);
+            }
+            if bytes > ANSWER_BYTES_MAX && self.is_bounded() {
+                return Err(Refusal::AnswerTooLong.into());
             }
         }
         // Names that all have one hash hide each other from chance. The rest comes in order.
@@ -259,16 +266,12 @@ impl<E: Engine> Store<E> {
 
     /// Removes an element, if it is there.
     pub(super) fn remove_name(&mut self, elements: &mut Elements, name: &[u8]) -> Outcome<bool> {
-        let key = elements.name_key(name);
-        let Some(record) = self.get(&key)? else { return Ok(false) };
-        if self.has_expired(elements, name)? {
-            return Ok(false);
-        }
+        let Some(record) = self.live_element(elements, name)? else { return Ok(false) };
         self.set_field_deadline(elements, name, None)?;
         if elements.kind == Kind::SortedSet {
             self.remove_ranked(elements, score_in(&record)?, name)?;
         }
-        self.pending.set(key, None);
+        self.pending.set(elements.name_key(name), None);
         elements.length -= 1;
         Ok(true)
     }

@@ -3,8 +3,8 @@
 //! A string is *whole*, with its bytes in the record of its value, or *paged*. A paged string has an id as a hash has
 //! (`elements.rs`), and a record for each page. The zeros at the end of a page are not stored, and a page of zeros has no record.
 //!
-//! A string becomes paged when a command on bits leaves it longer than [`WHOLE_BYTES_MAX`], and stays so until it is replaced. No
-//! other command makes one paged: those exist below feature level 4, where a replica may not know pages.
+//! A string becomes paged when a command on bits leaves it longer than [`WHOLE_BYTES_MAX`], and stays so until it is replaced.
+//! `APPEND` and `SETRANGE` do the same from feature level 7 on.
 //!
 //! Code that needs the bytes of a string calls [`Store::string_bytes`], and never reads [`Value::data`].
 
@@ -128,6 +128,8 @@ impl<E: Engine> Store<E> {
             StoredString::Paged(pages) => pages,
         };
         self.count_bytes(range.len());
+        // Pages of zeros have no record to charge.
+        self.pending.budget.charge_work(range.len() as u64);
         let mut part = vec![0; range.len()];
         let (first, last) = (range.start / PAGE_BYTES, (range.end - 1) / PAGE_BYTES);
         if first == last {
@@ -215,7 +217,7 @@ impl<E: Engine> Store<E> {
         self.keep(&open.key, open.stored.as_ref(), open.deadline, with_length(pages, open.length))
     }
 
-    /// Writes over a part of a string that was just opened, and returns its new length. A whole one stays whole.
+    /// Writes over a part of a string that was just opened, and returns its new length.
     pub(super) fn close_with_part(
         &mut self,
         mut open: OpenString,
@@ -224,7 +226,10 @@ impl<E: Engine> Store<E> {
     ) -> Outcome<usize> {
         open.grow(at.saturating_add(part.len()))?;
         let length = open.length;
-        if let StoredString::Whole(before) = &open.before {
+        let stays_whole = length <= WHOLE_BYTES_MAX || !self.is_bounded();
+        if let StoredString::Whole(before) = &open.before
+            && stays_whole
+        {
             let mut bytes = vec![0; length];
             copy_overlap(before, 0, &mut bytes, 0);
             copy_overlap(part, at, &mut bytes, 0);

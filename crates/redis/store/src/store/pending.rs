@@ -3,26 +3,41 @@
 //! A shard applies many entries in a turn and writes them as one batch. A command that the engine's failure has
 //! interrupted is taken back alone.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::ops::RangeBounds;
 
 use bytes::Bytes;
 use quorate_engine::Batch;
 
+use super::budget::{Budget, cost};
+use super::gaps::Gaps;
+
 /// The new value of a record, or none if the record is to go.
 type Change = Option<Bytes>;
 
-/// From how many bytes on a value is long: it is kept once for taking back, however often a command writes over it.
+/// From how many bytes on a value is shared with its log entry instead of copied.
 const LONG_BYTES: usize = 4 << 10;
+
+/// The latest change of a record.
+#[derive(Debug)]
+struct Written {
+    change: Change,
+    /// The mark after which it was made. A record is saved for rollback once for each mark, however often it is written.
+    mark: u64,
+    /// The most bytes that were charged for the record since that mark.
+    charged: u64,
+}
 
 /// The changes of the commands since the last batch.
 #[derive(Debug, Default)]
 pub(super) struct Pending {
-    changes: BTreeMap<Bytes, Change>,
+    changes: BTreeMap<Bytes, Written>,
     /// What the present command has written over, oldest first: none where nothing was pending.
     overwritten: Vec<(Bytes, Option<Change>)>,
-    /// The records of which `overwritten` has a long value since the last mark.
-    long: BTreeSet<Bytes>,
+    mark: u64,
+    pub(super) budget: Budget,
+    pub(super) gaps: Gaps,
 }
 
 impl Pending {
@@ -33,12 +48,13 @@ impl Pending {
     /// Begins a command. What those before it did can no longer be taken back.
     pub(super) fn begin(&mut self) {
         self.overwritten.clear();
+        self.budget.reset();
         self.mark();
     }
 
     /// Makes the present number of [changes](Pending::changes) one to which they can be [taken back](Pending::roll_back_to).
     pub(super) fn mark(&mut self) {
-        self.long.clear();
+        self.mark += 1;
     }
 
     /// How many records the present command has changed.
@@ -62,10 +78,12 @@ impl Pending {
 
     /// Takes back all but so many of the present command's [changes](Pending::changes).
     pub(super) fn roll_back_to(&mut self, kept: usize) {
+        let mark = self.mark;
+        self.gaps = Gaps::default();
         self.mark();
         for (key, before) in self.overwritten.drain(kept..).rev() {
             match before {
-                Some(change) => self.changes.insert(key, change),
+                Some(change) => self.changes.insert(key, Written { change, mark, charged: 0 }),
                 None => self.changes.remove(&key),
             };
         }
@@ -73,12 +91,33 @@ impl Pending {
 
     /// Sets a record, or removes it.
     pub(super) fn set(&mut self, key: Bytes, value: Change) {
-        let before = self.changes.insert(key.clone(), value);
-        // A transaction may append to a string of megabytes thousands of times.
-        let is_long = matches!(&before, Some(Some(before)) if before.len() >= LONG_BYTES);
-        if !is_long || self.long.insert(key.clone()) {
-            self.overwritten.push((key, before));
+        let charge = cost(&key, value.as_deref().unwrap_or_default());
+        self.set_charging(key, value, charge);
+    }
+
+    /// As [`Pending::set`], for a record whose size or presence differs between replicas. `charge` must not differ.
+    pub(super) fn set_charging(&mut self, key: Bytes, change: Change, charge: u64) {
+        self.budget.add_traffic(cost(&key, change.as_deref().unwrap_or_default()));
+        if change.is_some() {
+            self.gaps.fill(&key);
         }
+        let charged = if self.budget.is_charging() { charge } else { 0 };
+        let new = Written { change, mark: self.mark, charged };
+        let mut charged_before = 0;
+        match self.changes.entry(key.clone()) {
+            Entry::Occupied(mut entry) if entry.get().mark == self.mark => {
+                charged_before = entry.get().charged;
+                entry.insert(Written { charged: charged.max(charged_before), ..new });
+            }
+            Entry::Occupied(mut entry) => {
+                self.overwritten.push((key, Some(entry.insert(new).change)))
+            }
+            Entry::Vacant(entry) => {
+                entry.insert(new);
+                self.overwritten.push((key, None));
+            }
+        }
+        self.budget.charge_write(charged, charged_before);
     }
 
     /// Sets a record to bytes of a command. Short ones are copied: a slice would keep its whole entry of the log in memory,
@@ -90,7 +129,7 @@ impl Pending {
 
     /// What becomes of a record, if anything does.
     pub(super) fn get(&self, key: &[u8]) -> Option<&Change> {
-        self.changes.get(key)
+        self.changes.get(key).map(|written| &written.change)
     }
 
     /// What becomes of a range, which must not be empty by its bounds alone.
@@ -98,18 +137,21 @@ impl Pending {
         &self,
         bounds: impl RangeBounds<Bytes>,
     ) -> impl DoubleEndedIterator<Item = (&Bytes, &Change)> {
-        self.changes.range(bounds)
+        self.changes.range(bounds).map(|(key, written)| (key, &written.change))
     }
 
-    /// Moves everything to a batch.
-    pub(super) fn drain_into(&mut self, batch: &mut Batch) {
+    /// Moves everything to a batch, and returns its bytes.
+    pub(super) fn drain_into(&mut self, batch: &mut Batch) -> u64 {
         self.begin();
-        for (key, change) in std::mem::take(&mut self.changes) {
+        let mut bytes = 0;
+        for (key, Written { change, .. }) in std::mem::take(&mut self.changes) {
+            bytes += key.len() + change.as_ref().map_or(0, Bytes::len);
             match change {
                 Some(value) => batch.put(key, value),
                 None => batch.delete(key),
             }
         }
+        bytes as u64
     }
 }
 

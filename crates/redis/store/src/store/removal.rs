@@ -1,9 +1,12 @@
 //! Removes what is out of reach: expired keys and fields, slots that were given up, and garbage. It is done in steps.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 
+use bytes::Bytes;
 use quorate_engine::{Engine, EngineError};
 
+use super::budget::STEP_BYTES;
 use super::layout::{self, RecordKind};
 use super::value::Value;
 use super::{Store, map};
@@ -15,6 +18,8 @@ use crate::slot::{Slot, SlotRange};
 pub(super) const AT_A_COMMAND: usize = 16;
 /// How many records a [`Command::Tick`] removes.
 pub(super) const AT_A_TICK: usize = 4096;
+/// After how many bytes the removal ends, however few records they were.
+const TRAFFIC_MAX: u64 = 4 * STEP_BYTES;
 
 /// For each slot a time before which none of its keys expires. It may be too early, and never too late.
 #[derive(Debug, Default)]
@@ -23,6 +28,8 @@ pub(super) struct Deadlines {
     in_order: BTreeSet<(UnixMillis, Slot)>,
     /// Slots that are no longer owned, and have records left.
     given_up: BTreeSet<Slot>,
+    /// The last record that was removed from one of them. The next step need not scan the tombstones before it.
+    removed_upto: Option<(Slot, Bytes)>,
 }
 
 impl Deadlines {
@@ -98,12 +105,15 @@ impl<E: Engine> Store<E> {
         // What is left there is of an earlier time, and must not come back.
         let returning: Vec<_> = self.deadlines.given_up.iter().copied().filter(is_owned).collect();
         for slot in returning {
-            self.begin();
-            self.remove_slot(slot, usize::MAX).inspect_err(|_| self.roll_back())?;
+            while self.deadlines.given_up.contains(&slot) {
+                self.begin();
+                self.remove_slot(slot, usize::MAX).inspect_err(|_| self.roll_back())?;
+            }
         }
         let given_up = self.counts.slots_from(Slot::FIRST).filter(|slot| !is_owned(slot)).collect();
         self.deadlines.given_up = given_up;
         self.counts.give_up_bytes(&self.deadlines.given_up);
+        self.watches.retain(|slot| is_owned(&slot));
         self.meta.slots = slots;
         self.is_meta_stale = true;
         Ok(())
@@ -118,7 +128,8 @@ impl<E: Engine> Store<E> {
 
     /// Removes at most about so many records. What can't be read is left for another time.
     pub(super) fn remove_some(&mut self, mut records: usize) {
-        while records > 0 {
+        let traffic = self.pending.budget.traffic();
+        while records > 0 && self.pending.budget.traffic() - traffic < TRAFFIC_MAX {
             self.begin();
             let removed = if let Some(slot) = self.deadlines.due(self.meta.now) {
                 self.remove_expired(slot, records)
@@ -143,13 +154,17 @@ impl<E: Engine> Store<E> {
         slot: Slot,
         limit: usize,
     ) -> Result<usize, EngineError> {
-        let records = map::scan(&self.engine, &self.pending, layout::deadlines(slot));
+        // There are only tombstones before the earliest deadline.
+        let earliest = self.deadlines.of_slots.get(&slot).copied().unwrap_or_default();
+        let records =
+            map::scan(&self.engine, &self.pending, layout::deadlines_from(slot, earliest));
         let records = records.take(limit.saturating_add(1)).collect::<Result<Vec<_>, _>>()?;
         let mut removed = 0;
         let mut next: Option<UnixMillis> = None;
         for (raw, _) in records {
             let RecordKind::Deadline(deadline, key) = layout::place(&raw)? else { continue };
-            if deadline > self.meta.now || removed >= limit {
+            let is_spent = removed > 0 && self.pending.budget.entry_traffic() > STEP_BYTES;
+            if deadline > self.meta.now || removed >= limit || is_spent {
                 next = Some(next.map_or(deadline, |next| deadline.min(next)));
                 break;
             }
@@ -170,12 +185,16 @@ impl<E: Engine> Store<E> {
 
     /// Removes records of a slot that was given up, and returns how many.
     fn remove_slot(&mut self, slot: Slot, limit: usize) -> Result<usize, EngineError> {
-        let bounds = layout::slots(SlotRange { first: slot, last: slot });
+        let (start, end) = layout::slots(SlotRange { first: slot, last: slot });
         let count = layout::count_key(slot);
-        let records = map::scan(&self.engine, &self.pending, bounds).take(limit);
-        let keys = records.map(|record| record.map(|(key, _)| key));
-        let keys = keys.collect::<Result<Vec<_>, _>>()?;
-        let is_all = keys.len() < limit;
+        let resumed = self.deadlines.removed_upto.take().filter(|(of, _)| *of == slot);
+        let start = resumed.as_ref().map_or(start, |(_, key)| Bound::Excluded(key.clone()));
+        let (keys, is_at_end) =
+            map::first_keys(&self.engine, &self.pending, (start, end), limit, STEP_BYTES)?;
+        self.deadlines.removed_upto =
+            keys.last().filter(|_| !is_at_end).map(|key| (slot, key.clone()));
+        // Expiry may have written records meanwhile, so the last step begins at the start again.
+        let is_all = is_at_end && resumed.is_none();
         // The count goes last: a slot that has one is known to have records.
         for key in keys.iter().filter(|key| is_all || **key != count) {
             self.pending.set(key.clone(), None);

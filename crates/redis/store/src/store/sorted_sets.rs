@@ -1,4 +1,4 @@
-//! Commands on sorted sets. Every span becomes one of ranks first, so that there is one way to read and count them.
+//! Commands on sorted sets. A span becomes one of ranks first, unless it is a span of names among different scores.
 
 use std::ops::Bound;
 
@@ -68,6 +68,9 @@ impl<E: Engine> Store<E> {
                 Ok(Reply::Integer(rank as i64))
             }
             SortedAction::Range(range) => Ok(Reply::List(tell(self.range(set, range)?))),
+            SortedAction::Count { span } if self.is_scattered(set, span) => {
+                Ok(Reply::Integer(self.members_named(set, span)?.len() as i64))
+            }
             SortedAction::Count { span } => {
                 Ok(Reply::Integer(self.row_of(set, span, false)?.count as i64))
             }
@@ -98,12 +101,11 @@ impl<E: Engine> Store<E> {
             }
             SortedAction::Remove { span } => {
                 let mut open = self.open_value(Kind::SortedSet, key)?;
-                let row = self.row_of(&open.elements, span, false)?;
-                self.remove_row(&mut open.elements, row, false)?;
-                if row.count > 0 {
+                let removed = self.remove_span(&mut open.elements, span)?;
+                if removed > 0 {
                     self.close(open)?;
                 }
-                Ok(Reply::Integer(row.count as i64))
+                Ok(Reply::Integer(removed as i64))
             }
             _ => Err(Refusal::Unsupported.into()),
         }
@@ -187,7 +189,33 @@ impl<E: Engine> Store<E> {
         Ok(if reversed { mirror(row, set.length) } else { row })
     }
 
+    /// Whether the members of a span may not be in one row: names are in order only among equal scores.
+    fn is_scattered(&self, set: &Elements, span: &Span) -> bool {
+        let has_edge = matches!(span, Span::Names { min, max } if min.is_some() || max.is_some());
+        has_edge && set.lowest < set.highest && self.is_bounded()
+    }
+
+    /// The members in a span of names, whatever their scores. It reads the whole set.
+    fn members_named(&self, set: &Elements, span: &Span) -> Outcome<Vec<Scored>> {
+        let Span::Names { min, max } = span else { return Err(Refusal::Unsupported.into()) };
+        let mut members = self.members(set, Row { first: 0, count: set.length }, false)?;
+        members.retain(|(name, _)| {
+            let is_on = |edge: &Edge<Bytes>| *name == edge.at && !edge.is_excluded;
+            min.as_ref().is_none_or(|min| *name > min.at || is_on(min))
+                && max.as_ref().is_none_or(|max| *name < max.at || is_on(max))
+        });
+        Ok(members)
+    }
+
     fn range(&self, set: &Elements, range: &Range) -> Outcome<Vec<Scored>> {
+        if self.is_scattered(set, &range.span) {
+            let mut members = self.members_named(set, &range.span)?;
+            if range.reversed {
+                members.reverse();
+            }
+            let [offset, limit] = [range.offset, range.limit].map(|it| it.min(set.length) as usize);
+            return Ok(members.into_iter().skip(offset).take(limit).collect());
+        }
         let row = self.row_of(set, &range.span, range.reversed)?;
         let offset = range.offset.min(row.count);
         let count = (row.count - offset).min(range.limit);
@@ -226,6 +254,20 @@ impl<E: Engine> Store<E> {
             self.records(bounds).take(count).try_for_each(&mut take)?;
         }
         Ok(found)
+    }
+
+    /// Removes the members of a span, and returns how many.
+    fn remove_span(&mut self, set: &mut Elements, span: &Span) -> Outcome<u64> {
+        let before = set.length;
+        if self.is_scattered(set, span) {
+            for (member, _) in self.members_named(set, span)? {
+                self.remove_name(set, &member)?;
+            }
+        } else {
+            let row = self.row_of(set, span, false)?;
+            self.remove_row(set, row, false)?;
+        }
+        Ok(before - set.length)
     }
 
     /// Removes members in a row. If all are removed, they go with their value.

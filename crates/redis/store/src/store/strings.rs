@@ -52,7 +52,9 @@ impl<E: Engine> Store<E> {
             }
             Command::GetRange { key, start, end } => {
                 let string = self.look_string(now, key)?.unwrap_or_default();
-                Reply::Value(self.bytes_in(&string, part(string.length(), *start, *end))?)
+                let part = self.bytes_in(&string, part(string.length(), *start, *end))?;
+                // A slice would keep the whole string in memory.
+                Reply::Value(Bytes::copy_from_slice(&part))
             }
             Command::Length { key } => {
                 length(self.look_string(now, key)?.as_ref().map_or(0, StoredString::length))
@@ -72,7 +74,10 @@ impl<E: Engine> Store<E> {
                 let Some(value) = live else { return Ok(Reply::Missing) };
                 let deadline = expiry.deadline(self.meta.now, value.deadline);
                 let data = self.string_bytes(key, &value)?;
-                self.write(key, stored.as_ref(), Some(Value { deadline, ..value }))?;
+                // A read that leaves the deadline alone must not end a watch.
+                if deadline != value.deadline || matches!(expiry, Expiry::In(_) | Expiry::At(_)) {
+                    self.write(key, stored.as_ref(), Some(Value { deadline, ..value }))?;
+                }
                 Ok(Reply::Value(data))
             }
             Command::GetAndDelete { key } => {
@@ -140,7 +145,7 @@ impl<E: Engine> Store<E> {
         Ok(if only_if_none_exists { Reply::Integer(1) } else { Reply::Done })
     }
 
-    /// Writes over a part of a string, or at its end if there is no offset. A whole string stays whole: see `pages.rs`.
+    /// Writes over a part of a string, or at its end if there is no offset.
     fn write_part(&mut self, key: &Bytes, offset: Option<u64>, part: &Bytes) -> Outcome {
         let open = self.open_string(key)?;
         let offset = offset.map(|offset| usize::try_from(offset).unwrap_or(usize::MAX));

@@ -9,6 +9,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quorate_engine::EngineError;
 
+use super::budget;
 use super::layout::damaged;
 use crate::command::{Kind, UnixMillis};
 
@@ -17,6 +18,8 @@ const KINDS: [Kind; 6] =
     [Kind::String, Kind::Hash, Kind::List, Kind::Set, Kind::SortedSet, Kind::Stream];
 const EXPIRES: u8 = 0x80;
 const PAGED: u8 = 0x40;
+/// The longest string that [`Value::summary`] keeps. A lease is shorter.
+const SUMMARY_BYTES_MAX: usize = 64;
 
 /// A value with its type.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,6 +46,20 @@ impl Value {
     pub(super) fn next_removal(&self) -> Option<UnixMillis> {
         let own = self.lease().map(|lease| lease.until).or(self.deadline);
         own.into_iter().chain(self.first_field_deadline()).min()
+    }
+
+    /// What its record costs under a key. The record of a hash differs between replicas, so only the bytes of strings count.
+    pub(super) fn cost(&self, key: &[u8]) -> u64 {
+        budget::cost(key, if self.kind == Kind::String { &self.data } else { &[] })
+    }
+
+    /// A small copy that is enough to delete the value or to announce its change. A long string becomes its checksum.
+    pub(super) fn summary(&self) -> Value {
+        let data = match self.kind == Kind::String && self.data.len() > SUMMARY_BYTES_MAX {
+            true => Bytes::copy_from_slice(&crc32c::crc32c(&self.data).to_le_bytes()),
+            false => Bytes::copy_from_slice(&self.data),
+        };
+        Value { data, ..*self }
     }
 
     /// The length of its record.

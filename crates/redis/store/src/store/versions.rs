@@ -6,7 +6,9 @@ use sha2::{Digest, Sha256};
 
 use super::Store;
 use super::elements::{Elements, ITEMS, NAMES};
+use super::watches;
 use crate::command::{Command, DESCRIBED_MAX, Kind, UnixMillis};
+use crate::level::StoreLevel;
 use crate::number::parse_integer;
 use crate::reply::Reply;
 
@@ -30,7 +32,7 @@ impl<E: Engine> Store<E> {
         now: UnixMillis,
         command: &Command,
     ) -> Result<Option<Reply>, EngineError> {
-        if matches!(command, Command::Transaction(_)) && command.is_extended() {
+        if matches!(command, Command::Transaction(_)) && command.level() >= StoreLevel::Extended {
             // A command without a key must not happen where those beside it have moved away.
             return Ok(self.refuse(command).filter(|reply| matches!(reply, Reply::Moved(_))));
         }
@@ -38,8 +40,21 @@ impl<E: Engine> Store<E> {
         if let Some(refused) = self.refuse(command) {
             return Ok(Some(refused));
         }
+        self.pending.budget.set_charging(self.is_bounded());
+        self.pending.budget.finish(self.compare_versions(now, versions))
+    }
+
+    fn compare_versions(
+        &self,
+        now: UnixMillis,
+        versions: &[(Bytes, Option<Bytes>)],
+    ) -> Result<Option<Reply>, EngineError> {
         for (key, version) in versions {
-            if self.version(now, key)? != *version {
+            let present = match version.as_ref().map(Bytes::len) {
+                Some(watches::VERSION_BYTES) => self.watched_version(now, key)?,
+                _ => self.version(now, key)?,
+            };
+            if present != *version {
                 return Ok(Some(Reply::Missing));
             }
         }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use quorate_engine::{Engine, EngineError};
 
+use super::budget::STEP_BYTES;
 use super::layout::{self, RecordKind, damaged};
 use super::value::Value;
 use super::{Store, map};
@@ -10,6 +11,9 @@ use crate::command::{ONLY_LIVE, Scan, UnixMillis};
 use crate::pattern;
 use crate::reply::Reply;
 use crate::slot::{Position, Slot, SlotRange};
+
+/// Once a step of a flush has found so many keys, it leaves further expired ones to the background.
+const FOUND_MAX: usize = 1 << 14;
 
 impl<E: Engine> Store<E> {
     pub(super) fn scan(&self, now: UnixMillis, scan: &Scan) -> Result<Reply, EngineError> {
@@ -19,7 +23,7 @@ impl<E: Engine> Store<E> {
                 && scan.kind.is_none_or(|kind| kind == value.kind)
                 && scan.pattern.as_ref().is_none_or(|pattern| pattern::matches(pattern, &key));
             if is_asked_for {
-                keys.push(key);
+                keys.push(Bytes::copy_from_slice(&key));
             }
             true
         })?;
@@ -43,7 +47,10 @@ impl<E: Engine> Store<E> {
         let (now, counts_all) = (self.meta.now, limit & ONLY_LIVE == 0);
         let next = self.walk(from, upto, limit & !ONLY_LIVE, |key, value| {
             let counts = counts_all || value.is_live(now);
-            found.push((key, value));
+            if counts || value.lease().is_some() || found.len() < FOUND_MAX {
+                // Copies, so that the records do not stay in memory.
+                found.push((Bytes::copy_from_slice(&key), value.summary()));
+            }
             counts
         })?;
         for (key, value) in &found {
@@ -52,7 +59,8 @@ impl<E: Engine> Store<E> {
         Ok(Reply::Counted { keys: found.len() as u64, next })
     }
 
-    /// Visits keys from a place on, those included that have expired, until about so many count. Returns where to go on.
+    /// Visits keys from a place on, those included that have expired, until about so many count, or those that count
+    /// have many bytes. Returns where to go on.
     fn walk(
         &self,
         from: Position,
@@ -61,8 +69,9 @@ impl<E: Engine> Store<E> {
         mut visit: impl FnMut(Bytes, Value) -> bool,
     ) -> Result<Option<Position>, EngineError> {
         let last = self.last_in_a_row(from.slot(), upto);
+        let bytes_max = if self.is_bounded() { STEP_BYTES } else { u64::MAX };
         let mut left = limit.max(1);
-        let mut previous = None;
+        let (mut previous, mut bytes) = (None, 0);
         for slot in self.counts.slots_from(from.slot()).take_while(|slot| *slot <= last) {
             let start = from.max(Position::before_slot(slot));
             for record in map::scan(&self.engine, &self.pending, layout::values_from(start)) {
@@ -71,11 +80,15 @@ impl<E: Engine> Store<E> {
                     return Err(damaged("a slot", "a record is in the wrong place"));
                 };
                 // A cursor can't tell keys of one hash apart, so they come together.
-                if left == 0 && previous != Some(position) {
+                if (left == 0 || bytes > bytes_max) && previous != Some(position) {
                     return Ok(Some(position));
                 }
-                let counts = visit(key, Value::decode(record)?);
-                left = left.saturating_sub(u32::from(counts));
+                let value = Value::decode(record)?;
+                let cost = value.cost(&key);
+                if visit(key, value) {
+                    left = left.saturating_sub(1);
+                    bytes += cost;
+                }
                 previous = Some(position);
             }
         }

@@ -3,9 +3,10 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::WireError;
-use super::collection::Field;
+use super::collection::{Field, variants};
 use super::token::{Reader, put_all, put_bytes, put_number, put_signed};
 use crate::command::{Command, ExpireCondition, Expiry, Kind, Scan, Set, SetCondition, UnixMillis};
+use crate::level::StoreLevel;
 use crate::number::Decimal;
 
 const GET: u8 = 1;
@@ -39,6 +40,15 @@ const DESCRIBE: u8 = 28;
 const VERSION: u8 = 29;
 const GUARDED: u8 = 30;
 const EXTENDED: u8 = 31;
+const WATCH: u8 = 32;
+const RAISE_LEVEL: u8 = 33;
+
+variants!(StoreLevel, "feature level" {
+    1 => Strings {},
+    2 => Collections {},
+    4 => Extended {},
+    7 => Bounded {},
+});
 
 pub(super) fn encode(command: &Command, into: &mut BytesMut) {
     let mut one = |kind: u8, key: &Bytes| {
@@ -54,6 +64,11 @@ pub(super) fn encode(command: &Command, into: &mut BytesMut) {
         Command::ExpiryTime { key } => one(EXPIRY_TIME, key),
         Command::Describe { key } => one(DESCRIBE, key),
         Command::Version { key } => one(VERSION, key),
+        Command::Watch { key } => one(WATCH, key),
+        Command::RaiseLevel(level) => {
+            into.put_u8(RAISE_LEVEL);
+            level.put(into);
+        }
         Command::GetAndExpire { key, expiry } => {
             one(GET_AND_EXPIRE, key);
             put_expiry(into, *expiry);
@@ -266,6 +281,8 @@ pub(super) fn decode(reader: &mut Reader, may_be_batch: bool) -> Result<Command,
         EXTENDED => Command::Extended(Box::new(Field::take(reader)?)),
         DESCRIBE => Command::Describe { key: key(reader)? },
         VERSION => Command::Version { key: key(reader)? },
+        WATCH => Command::Watch { key: key(reader)? },
+        RAISE_LEVEL => Command::RaiseLevel(Field::take(reader)?),
         BATCH | TRANSACTION | GUARDED if !may_be_batch => return Err(WireError::TooDeep),
         GUARDED => Command::Guarded {
             versions: Field::take(reader)?,

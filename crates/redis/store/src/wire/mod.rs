@@ -23,6 +23,8 @@ mod reply;
 mod script;
 mod sort;
 mod stream;
+#[cfg(test)]
+mod tags;
 mod token;
 
 use bytes::{Bytes, BytesMut};

@@ -62,6 +62,9 @@ const REFUSALS: &[Refusal] = &[
     Refusal::PayloadOfModule,
     Refusal::PayloadTooLong,
     Refusal::ImportOvertaken,
+    Refusal::OverBudget,
+    Refusal::TransactionTooLong,
+    Refusal::ScriptAborted,
 ];
 
 pub(super) fn encode(reply: &Reply, into: &mut BytesMut) {

@@ -323,7 +323,7 @@ fn names_that_hide_each_other_from_chance_are_found_in_order() {
 
 #[test]
 fn a_batch_of_long_commands_ends_early_and_a_transaction_refuses_them() {
-    let mut store = Store::in_memory();
+    let mut store = crate::limits::old_store();
     for _ in 0..6 {
         let values = vec![Bytes::from("x"); 100_000];
         apply(&mut store, list(ListAction::Push { values, to: End::Last, only_if_exists: false }));
@@ -335,5 +335,10 @@ fn a_batch_of_long_commands_ends_early_and_a_transaction_refuses_them() {
     assert_eq!(apply(&mut store, Command::Batch(all.clone())), some);
     let refused = Reply::Refused(Refusal::TooManyElements);
     let told = Reply::List(vec![nothing.clone(), nothing, refused.clone(), refused]);
-    assert_eq!(apply(&mut store, Command::Transaction(all)), told);
+    assert_eq!(apply(&mut store, Command::Transaction(all.clone())), told);
+    apply(&mut store, Command::RaiseLevel(quorate_redis::StoreLevel::Bounded));
+    assert_eq!(
+        apply(&mut store, Command::Transaction(all)),
+        Reply::Refused(Refusal::TransactionTooLong)
+    );
 }

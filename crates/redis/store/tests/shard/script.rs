@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_redis::command::UnixMillis;
 use quorate_redis::message::Message;
 use quorate_redis::script::{Call, Data, Evaluation, Evaluator, Script};
-use quorate_redis::{Command, Reply, Slot, SlotRange, Store};
+use quorate_redis::{Command, Refusal, Reply, Slot, SlotRange, Store};
 
 const NOW: UnixMillis = UnixMillis(1_000);
 
@@ -39,7 +39,7 @@ fn a_round_changes_nothing_until_its_writes_are_applied_and_leaves_out_aborted_s
 
 #[test]
 fn an_aborted_script_does_not_repeat_the_writes_before_it() {
-    let mut store = Store::in_memory();
+    let mut store = crate::limits::old_store();
     // Repeated for each abort, these would be 100 million writes.
     let mut commands = vec![count(vec![]); 10_000];
     commands.extend(vec![count(vec!["abort".into()]); 10_000]);
@@ -76,4 +76,26 @@ fn the_registry_is_no_key_and_is_there_when_the_store_is_opened_again() {
     assert_eq!(store.keys(), 0);
     let fetched = store.read(NOW, &Script::Fetch { digest: "d".into() }.into());
     assert_eq!(fetched, Ok(Reply::Value("text".into())));
+}
+
+#[test]
+fn an_aborted_script_aborts_its_transaction_and_no_other_request() {
+    let transaction = Command::Transaction(vec![count(vec![]), count(vec!["abort".into()])]);
+    let requests = [count(vec![]), transaction, count(vec![])];
+    let round =
+        Store::in_memory().evaluate(NOW, &requests, &Counter, Duration::from_secs(1)).unwrap();
+    assert_eq!(
+        round.replies,
+        [Reply::Integer(1), Reply::Refused(Refusal::ScriptAborted), Reply::Integer(2)]
+    );
+    assert_eq!(round.writes.len(), 2);
+}
+
+#[test]
+fn a_round_writes_no_command_above_the_level_of_its_store() {
+    let request = Command::Batch(vec![count(vec![]), Command::Watch { key: "n".into() }]);
+    for (mut store, writes) in [(crate::limits::old_store(), 1), (Store::in_memory(), 2)] {
+        let round = store.evaluate(NOW, [&request], &Counter, Duration::from_secs(1)).unwrap();
+        assert_eq!(round.writes.len(), writes);
+    }
 }

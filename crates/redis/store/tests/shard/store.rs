@@ -237,8 +237,8 @@ fn what_would_be_too_long_is_refused() {
 }
 
 #[test]
-fn a_long_batch_ends_early_and_a_transaction_refuses_what_is_too_long() {
-    let mut store = Store::in_memory();
+fn a_long_batch_ends_early_and_an_old_transaction_refuses_what_is_too_long() {
+    let mut store = crate::limits::old_store();
     let long = "x".repeat(9 << 20);
     apply(&mut store, 0, set(key(1), &long, Expiry::Never));
     let commands = [vec![get(key(1)); 4], vec![set(key(2), "2", Expiry::Never)]].concat();

@@ -9,7 +9,7 @@ use quorate_redis::{Command, Slot};
 use super::errors::coded;
 use super::meter::{Abort, Meter};
 use super::values;
-use crate::parse::{ErrorText, Keyed, parse_keyed};
+use crate::parse::{ErrorText, Keyed, is_limit, parse_keyed};
 use crate::resp::value::{Resp, Value};
 use crate::selection::Selection;
 use crate::{answer, table};
@@ -94,6 +94,9 @@ impl<'a> Commands<'a> {
         };
         let Keyed { command, form, .. } = match parse_keyed(name, request) {
             Some(Ok(keyed)) => keyed,
+            Some(Err(error)) if is_limit(&error, request) => {
+                return Err(self.meter.abort(Abort::Data));
+            }
             Some(Err(error)) => return Ok(Value::Error(error)),
             None => return Ok(self.without_keys(name, request)),
         };

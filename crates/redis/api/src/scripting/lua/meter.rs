@@ -20,6 +20,8 @@ pub(super) enum Abort {
     Data,
     #[error("the reply of the script has more than 16 MiB, or more than 128 levels")]
     Reply,
+    #[error("{}", crate::scripting::source::TOO_MANY_JUMPS.trim_start_matches("ERR "))]
+    Jumps,
     /// It has no slot yet, and tried to use this key.
     #[error("the script has no slot")]
     Homeless(Bytes),

@@ -140,6 +140,9 @@ impl Sandbox {
         self.meter.check()?;
         let body = match self.body(call)? {
             Ok(body) => body,
+            Err(error) if error == source::TOO_MANY_JUMPS => {
+                return Err(self.meter.abort(Abort::Jumps));
+            }
             Err(error) => return Ok(encoded_error(error)),
         };
         let commands = RefCell::new(Commands::new(call, data, &self.meter));

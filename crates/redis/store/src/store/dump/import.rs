@@ -39,7 +39,7 @@ impl<E: Engine> Store<E> {
             }
             count += 1;
             // Other clients wait. The count tells the importer to send the rest again.
-            if self.passed.get() > 2 * ELEMENTS_MAX {
+            if self.passed.get() > 2 * ELEMENTS_MAX || self.pending.budget.is_step_spent() {
                 break;
             }
         }

@@ -24,6 +24,8 @@ use crate::store::Store;
 
 /// The most keys that one entry evicts.
 const VICTIMS_MAX: usize = 1024;
+/// After how many bytes an entry evicts no further key. No request brings more.
+const EVICTED_BYTES_MAX: u64 = 64 << 20;
 /// How many keys a write may have evicted, however small it is.
 const VICTIMS_MIN: usize = 16;
 /// About what the smallest record counts.
@@ -210,7 +212,7 @@ impl Evictor {
         }
         let excess = self.excess(store);
         Search::new(store, &mut self.sampler, &self.accesses, &mut self.chosen, now)
-            .choose(excess, keys_max)
+            .choose(excess.min(EVICTED_BYTES_MAX), keys_max)
     }
 
     /// Notes the keys that a command uses, and answers the questions about them.
@@ -226,6 +228,7 @@ impl Evictor {
             | Command::ExpiryTime { .. }
             | Command::Describe { .. }
             | Command::Version { .. }
+            | Command::Watch { .. }
             | Command::Delete { .. } => {}
             command => {
                 if let Command::Extended(extended) = command

@@ -36,7 +36,7 @@ pub use evictor::{Admission, Evictor, Step};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Limit {
     settings: Settings,
-    evicted_keys: u64,
+    pub(super) evicted_keys: u64,
     /// The key of the map from which on no record is counted yet; none if all are.
     uncounted: Option<Bytes>,
 }

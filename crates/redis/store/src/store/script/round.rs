@@ -10,26 +10,18 @@ use quorate_engine::{Engine, EngineError};
 use crate::collection::ELEMENTS_MAX;
 use crate::command::{Command, UnixMillis};
 use crate::eviction::Policy;
+use crate::level::StoreLevel;
 use crate::message::Message;
 use crate::reply::{Refusal, Reply};
 use crate::script::{Call, Data, Evaluator, Round};
-use crate::store::{BATCH_BYTES, Store, each};
+use crate::store::Store;
+use crate::store::execute::{BATCH_BYTES, Executed, each};
 use crate::wire;
 
 /// The most bytes of commands that a round writes: they fit into an entry of the log.
 const WRITTEN_BYTES_MAX: usize = 24 << 20;
 /// A round takes no further request once it has used this part of a limit. The last request has all the rest.
 const SHARE: u32 = 16;
-
-/// How much a round had written when a script began. An abort goes back there, at the cost of that script's writes alone.
-#[derive(Clone, Copy, Default)]
-struct Savepoint {
-    writes: usize,
-    records: usize,
-    counts: usize,
-    garbage: usize,
-    numbers: u64,
-}
 
 /// A round that is being evaluated.
 struct Evaluating<'a, E: Engine> {
@@ -41,7 +33,8 @@ struct Evaluating<'a, E: Engine> {
     written_bytes: usize,
     /// The bytes of the replies to the writes.
     replied_bytes: usize,
-    before_script: Savepoint,
+    /// How many writes the round had when the present script began.
+    writes_before_script: usize,
     /// Whether a request has named its author. That holds to the end of the entry, so no other request may follow.
     is_signed: bool,
     /// Why the engine could not be read during a script.
@@ -71,7 +64,7 @@ impl<E: Engine> Store<E> {
             time_max,
             written_bytes: 0,
             replied_bytes: 0,
-            before_script: Savepoint::default(),
+            writes_before_script: 0,
             is_signed: false,
             failure: None,
         };
@@ -103,6 +96,7 @@ impl<E: Engine> Evaluating<'_, E> {
         self.round.spent > self.time_max / SHARE
             || self.written_bytes.max(self.replied_bytes) > BATCH_BYTES / SHARE as usize
             || self.store.passed.get() > ELEMENTS_MAX / u64::from(SHARE)
+            || self.store.pending.budget.is_step_spent()
     }
 
     /// Keys are evicted after a round. A shard that is far beyond its share has none to evict, or can't keep up.
@@ -120,55 +114,72 @@ impl<E: Engine> Evaluating<'_, E> {
         if let Some(reply) = self.store.guard(self.round.at, request)? {
             return Ok(reply);
         }
-        each(request, |command| {
-            let reply = match command.as_call() {
-                Some(call) => match self.store.refuse(command) {
-                    Some(refused) => refused,
-                    None => self.call(call)?,
-                },
-                None => self.single(command.clone())?.unwrap_or_else(Reply::Refused),
-            };
-            let ends_early = matches!(request, Command::Batch(_)) && self.is_full();
-            Ok((reply, if ends_early { u64::MAX } else { self.store.passed.get() }))
+        let is_bounded = self.store.is_bounded();
+        if is_bounded && matches!(request, Command::Transaction(_) | Command::Guarded { .. }) {
+            return self.atomically(|this| this.transaction(request));
+        }
+        each(request, is_bounded, |command| {
+            self.atomically(|this| this.command(command)).map(|reply| self.executed(reply))
         })
     }
 
-    fn call(&mut self, call: &Call) -> Result<Reply, EngineError> {
-        self.store.pending.mark();
-        self.before_script = self.savepoint();
+    /// Returns the reply to a transaction, and whether it is aborted. A script that is stopped aborts it.
+    fn transaction(&mut self, request: &Command) -> Result<(Reply, bool), EngineError> {
+        let reply = each(request, true, |command| {
+            let (reply, is_aborted) = self.command(command)?;
+            let is_stopped = is_aborted && !reply.is_beyond_limit();
+            Ok(self.executed(if is_stopped {
+                Reply::Refused(Refusal::ScriptAborted)
+            } else {
+                reply
+            }))
+        })?;
+        Ok(self.with_verdict(reply))
+    }
+
+    /// Returns the reply to a call or another single command, and whether it is aborted.
+    fn command(&mut self, command: &Command) -> Result<(Reply, bool), EngineError> {
+        let Some(call) = command.as_call() else {
+            let reply = self.single(command.clone())?.unwrap_or_else(Reply::Refused);
+            return Ok(self.with_verdict(reply));
+        };
+        match self.store.refuse(command) {
+            Some(refused) => Ok(self.with_verdict(refused)),
+            None => self.call(call),
+        }
+    }
+
+    fn call(&mut self, call: &Call) -> Result<(Reply, bool), EngineError> {
+        self.writes_before_script = self.round.writes.len();
         let (evaluator, time_left) =
             (self.evaluator, self.time_max.saturating_sub(self.round.spent));
         let evaluation = evaluator.evaluate(call, self, time_left);
         self.round.spent += evaluation.spent;
-        if let Some(error) = self.failure.take() {
-            return Err(error);
-        }
-        if evaluation.is_aborted {
-            self.rewind();
-        }
-        Ok(evaluation.reply)
+        self.failure.take().map_or(Ok((evaluation.reply, evaluation.is_aborted)), Err)
     }
 
-    fn savepoint(&self) -> Savepoint {
-        Savepoint {
-            writes: self.round.writes.len(),
-            records: self.store.pending.changes(),
-            counts: self.store.counts.changes(),
-            garbage: self.store.garbage.changes(),
-            numbers: self.store.meta.numbers,
+    /// Rolls back the writes of `run` if it says that it is aborted.
+    fn atomically(
+        &mut self,
+        run: impl FnOnce(&mut Self) -> Result<(Reply, bool), EngineError>,
+    ) -> Result<Reply, EngineError> {
+        let (writes, savepoint) = (self.round.writes.len(), self.store.savepoint());
+        let (reply, is_aborted) = run(self)?;
+        if is_aborted {
+            self.round.writes.truncate(writes);
+            self.round.written.truncate(writes);
+            self.store.roll_back_to(savepoint);
         }
+        Ok(reply)
     }
 
-    /// Takes back the writes of the present script. What they have used of the limits stays used. Their events stay too: all
-    /// events are dropped when the evaluation ends.
-    fn rewind(&mut self) {
-        let Savepoint { writes, records, counts, garbage, numbers } = self.before_script;
-        self.round.writes.truncate(writes);
-        self.round.written.truncate(writes);
-        self.store.pending.roll_back_to(records);
-        self.store.counts.roll_back_to(counts);
-        self.store.garbage.roll_back_to(garbage);
-        self.store.meta.numbers = numbers;
+    fn with_verdict(&self, reply: Reply) -> (Reply, bool) {
+        let is_aborted = self.store.aborts(&reply);
+        (reply, is_aborted)
+    }
+
+    fn executed(&self, reply: Reply) -> Executed {
+        Executed { reply, passed: self.store.passed.get(), ends_batch: self.is_full() }
     }
 
     /// Carries out a command that is no call. It is refused where the transaction of all writes would refuse it.
@@ -177,7 +188,11 @@ impl<E: Engine> Evaluating<'_, E> {
             return Ok(Err(Refusal::TooManyElements));
         }
         if command.is_read() {
-            return self.store.carry_out(&command).map(Ok);
+            return self.store.execute_single(&command).map(Ok);
+        }
+        // The call itself has passed the node's gate for the level of scripts. Its writes have not.
+        if command.level() > self.store.rules().max(StoreLevel::Extended) {
+            return Ok(Err(Refusal::Unsupported));
         }
         // A write to a slot that has moved away would have the transaction of all writes refused.
         if let Some(refused) = self.store.refuse(&command) {
@@ -190,7 +205,7 @@ impl<E: Engine> Evaluating<'_, E> {
         if self.replied_bytes > BATCH_BYTES {
             return Ok(Err(Refusal::AnswerTooLong));
         }
-        let reply = self.store.carry_out(&command)?;
+        let reply = self.store.execute_single(&command)?;
         self.replied_bytes += reply.bytes();
         let is_of_state = command.as_message().is_none();
         self.is_signed |= matches!(command.as_message(), Some(Message::Sign { .. }));
@@ -207,10 +222,11 @@ impl<E: Engine> Data for Evaluating<'_, E> {
 
     fn carry_out(&mut self, command: Command) -> Option<Reply> {
         // As in Redis, a script that has begun to write may go on.
-        let has_written = self.round.writes.len() > self.before_script.writes;
+        let has_written = self.round.writes.len() > self.writes_before_script;
         if command.takes_room() && !has_written && self.is_out_of_memory() {
             return Some(Reply::Refused(Refusal::OutOfMemory));
         }
-        self.single(command).map_err(|error| self.failure = Some(error)).ok()?.ok()
+        let reply = self.single(command).map_err(|error| self.failure = Some(error)).ok()?;
+        reply.ok().filter(|reply| !self.store.aborts(reply))
     }
 }

@@ -164,6 +164,7 @@ impl<E: Engine> SnapshotWriter<E> {
             RecordKind::Size(slot, _) if value.len() == 8 => slot,
             RecordKind::Dropped(slot, _) | RecordKind::Element(slot, _) => slot,
             RecordKind::Import(slot) => slot,
+            RecordKind::Watch(position) if value.len() == 16 => position.slot(),
             RecordKind::Deadline(_, key) => crate::Slot::of(&key),
             RecordKind::Value(position, _) => {
                 Value::decode(value.clone())?;

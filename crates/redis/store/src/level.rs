@@ -1,0 +1,340 @@
+//! The feature level of each command. A replica halts at a command that it does not know, so a command is proposed only once
+//! the cluster has its level.
+//!
+//! No `match` here has a wildcard: a new command does not compile until it has a level. Give it a level that is not released yet.
+//! `wire/tags.txt` records the wire tags of each level.
+
+#![deny(clippy::wildcard_enum_match_arm)]
+
+use crate::bitmap::Bitmap;
+use crate::cardinality::Cardinality;
+use crate::collection::{Collection, HashAction, ListAction, Named, SortedAction};
+use crate::command::{Command, Kind, ONLY_LIVE};
+use crate::dump::Dump;
+use crate::eviction::Eviction;
+use crate::extended::Extended;
+use crate::field_expiry::FieldExpiry;
+use crate::geo::Geo;
+use crate::lock::Lock;
+use crate::message::Message;
+use crate::rate_limit::Algorithm;
+use crate::script::Script;
+use crate::sort::Sort;
+use crate::stream::{Action, GroupAction, Stream};
+
+/// The cluster's feature levels that changed the Redis keyspace.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum StoreLevel {
+    /// Strings and expiry.
+    #[default]
+    Strings = 1,
+    /// Hashes, lists, sets and sorted sets.
+    Collections = 2,
+    /// The [`Extended`] families.
+    Extended = 4,
+    /// Bounded entries, transactions that abort whole, exact watches, and ranges of names that ignore scores. These rules change
+    /// the results of older commands, so a store follows them only after [`Command::RaiseLevel`].
+    Bounded = 7,
+}
+
+impl StoreLevel {
+    /// The highest level that this version knows.
+    pub const LATEST: StoreLevel = StoreLevel::Bounded;
+
+    /// The level to use in a cluster with this feature level.
+    pub fn of_cluster(number: u64) -> StoreLevel {
+        let levels = [StoreLevel::Bounded, StoreLevel::Extended, StoreLevel::Collections];
+        levels.into_iter().find(|level| *level as u64 <= number).unwrap_or_default()
+    }
+}
+
+impl Command {
+    /// The lowest level at which every replica knows this command and all commands in it.
+    pub fn level(&self) -> StoreLevel {
+        match self {
+            Command::Get { .. }
+            | Command::GetMany { .. }
+            | Command::GetAndExpire { .. }
+            | Command::GetAndDelete { .. }
+            | Command::GetRange { .. }
+            | Command::Length { .. }
+            | Command::Set(_)
+            | Command::SetMany { .. }
+            | Command::Append { .. }
+            | Command::SetRange { .. }
+            | Command::Increment { .. }
+            | Command::IncrementDecimal { .. }
+            | Command::Delete { .. }
+            | Command::Exists { .. }
+            | Command::Type { .. }
+            | Command::Expire { .. }
+            | Command::TimeLeft { .. }
+            | Command::ExpiryTime { .. }
+            | Command::Rename { .. }
+            | Command::Copy { .. }
+            | Command::Count { .. }
+            | Command::Clear { .. }
+            | Command::Tick => StoreLevel::Strings,
+            Command::Describe { .. } | Command::Version { .. } => StoreLevel::Collections,
+            Command::Watch { .. } => StoreLevel::Bounded,
+            Command::RaiseLevel(level) => StoreLevel::Bounded.max(*level),
+            Command::Scan(scan) => scan.kind.map_or(StoreLevel::Strings, kind),
+            Command::Collection(command) => collection(command),
+            Command::Extended(command) => extended(command),
+            Command::Batch(commands) | Command::Transaction(commands) => {
+                highest(StoreLevel::Strings, commands)
+            }
+            Command::Guarded { commands, .. } => highest(StoreLevel::Collections, commands),
+        }
+    }
+
+    /// Rewrites a request into the best form that a level has for it.
+    pub fn adapt_to(&mut self, level: StoreLevel) {
+        if let Command::Clear { limit, .. } = self
+            && level >= StoreLevel::Collections
+        {
+            *limit |= ONLY_LIVE;
+        }
+        if let Command::Transaction(commands) = self
+            && level < StoreLevel::Bounded
+        {
+            for command in commands {
+                if let Command::Watch { key } = command {
+                    *command = Command::Version { key: key.clone() };
+                }
+            }
+        }
+    }
+}
+
+fn highest(own: StoreLevel, commands: &[Command]) -> StoreLevel {
+    commands.iter().map(Command::level).fold(own, StoreLevel::max)
+}
+
+fn kind(kind: Kind) -> StoreLevel {
+    match kind {
+        Kind::String => StoreLevel::Strings,
+        Kind::Hash | Kind::List | Kind::Set | Kind::SortedSet => StoreLevel::Collections,
+        Kind::Stream => StoreLevel::Extended,
+    }
+}
+
+fn collection(command: &Collection) -> StoreLevel {
+    match command {
+        Collection::Add { .. }
+        | Collection::Draw { .. }
+        | Collection::MoveMember { .. }
+        | Collection::KeepRange { .. }
+        | Collection::Combine(_)
+        | Collection::MoveItem { .. }
+        | Collection::Pop { .. }
+        | Collection::Await { .. } => StoreLevel::Collections,
+        Collection::Named { action, .. } => named(action),
+        Collection::Hash { action, .. } => hash(action),
+        Collection::Sorted { action, .. } => sorted(action),
+        Collection::List { action, .. } => list(action),
+    }
+}
+
+fn named(command: &Named) -> StoreLevel {
+    match command {
+        Named::Length
+        | Named::Get { .. }
+        | Named::Remove { .. }
+        | Named::All { .. }
+        | Named::Page { .. }
+        | Named::Sample { .. } => StoreLevel::Collections,
+    }
+}
+
+fn hash(command: &HashAction) -> StoreLevel {
+    match command {
+        HashAction::Set { .. }
+        | HashAction::Increment { .. }
+        | HashAction::IncrementDecimal { .. } => StoreLevel::Collections,
+    }
+}
+
+fn sorted(command: &SortedAction) -> StoreLevel {
+    match command {
+        SortedAction::Add { .. }
+        | SortedAction::Increment { .. }
+        | SortedAction::Rank { .. }
+        | SortedAction::Range(_)
+        | SortedAction::Count { .. }
+        | SortedAction::Remove { .. } => StoreLevel::Collections,
+    }
+}
+
+fn list(command: &ListAction) -> StoreLevel {
+    match command {
+        ListAction::Length
+        | ListAction::Push { .. }
+        | ListAction::Get { .. }
+        | ListAction::Range { .. }
+        | ListAction::Set { .. }
+        | ListAction::Insert { .. }
+        | ListAction::Remove { .. }
+        | ListAction::Trim { .. }
+        | ListAction::Find { .. } => StoreLevel::Collections,
+    }
+}
+
+fn extended(command: &Extended) -> StoreLevel {
+    match command {
+        Extended::Bitmap(command) => bitmap(command),
+        Extended::Cardinality(command) => cardinality(command),
+        Extended::Dump(command) => dump(command),
+        Extended::Eviction(command) => eviction(command),
+        Extended::FieldExpiry(command) => field_expiry(command),
+        Extended::Geo(command) => geo(command),
+        Extended::Lock(command) => lock(command),
+        Extended::Message(command) => message(command),
+        Extended::Script(command) => script(command),
+        Extended::Sort(command) => sort(command),
+        Extended::Stream(command) => stream(command),
+        Extended::RateLimit(command) => rate_limit(&command.algorithm),
+    }
+}
+
+fn bitmap(command: &Bitmap) -> StoreLevel {
+    match command {
+        Bitmap::Fields { .. }
+        | Bitmap::Count { .. }
+        | Bitmap::Find { .. }
+        | Bitmap::Combine { .. } => StoreLevel::Extended,
+    }
+}
+
+fn cardinality(command: &Cardinality) -> StoreLevel {
+    match command {
+        Cardinality::Add { .. } | Cardinality::Count { .. } | Cardinality::Merge { .. } => {
+            StoreLevel::Extended
+        }
+    }
+}
+
+fn dump(command: &Dump) -> StoreLevel {
+    match command {
+        Dump::Whole { .. }
+        | Dump::Part { .. }
+        | Dump::HasDeadlines { .. }
+        | Dump::Restore { .. } => StoreLevel::Extended,
+        Dump::Import { commands, .. } => highest(StoreLevel::Extended, commands),
+    }
+}
+
+fn eviction(command: &Eviction) -> StoreLevel {
+    match command {
+        Eviction::Usage { .. }
+        | Eviction::Configure { .. }
+        | Eviction::Adopt { .. }
+        | Eviction::Evict { .. }
+        | Eviction::Refuse { .. }
+        | Eviction::Access { .. } => StoreLevel::Extended,
+    }
+}
+
+fn field_expiry(command: &FieldExpiry) -> StoreLevel {
+    match command {
+        FieldExpiry::Times { .. }
+        | FieldExpiry::Expire { .. }
+        | FieldExpiry::Get { .. }
+        | FieldExpiry::Set { .. } => StoreLevel::Extended,
+    }
+}
+
+fn geo(command: &Geo) -> StoreLevel {
+    match command {
+        Geo::Distance { .. } | Geo::Search(_) => StoreLevel::Extended,
+    }
+}
+
+fn lock(command: &Lock) -> StoreLevel {
+    match command {
+        Lock::Acquire { .. }
+        | Lock::Extend { .. }
+        | Lock::Release { .. }
+        | Lock::Holder { .. }
+        | Lock::SetFenced { .. }
+        | Lock::Peek { .. }
+        | Lock::Lease { .. }
+        | Lock::Fill { .. }
+        | Lock::SetIfEqual { .. }
+        | Lock::DeleteIfEqual { .. } => StoreLevel::Extended,
+    }
+}
+
+fn message(command: &Message) -> StoreLevel {
+    match command {
+        Message::Count { .. }
+        | Message::List { .. }
+        | Message::Sign { .. }
+        | Message::Notify { .. }
+        | Message::Publish(_)
+        | Message::Listen(_) => StoreLevel::Extended,
+    }
+}
+
+fn rate_limit(command: &Algorithm) -> StoreLevel {
+    match command {
+        Algorithm::Bucket { .. } | Algorithm::Window { .. } => StoreLevel::Extended,
+    }
+}
+
+fn script(command: &Script) -> StoreLevel {
+    match command {
+        Script::Call(_)
+        | Script::Keep { .. }
+        | Script::Fetch { .. }
+        | Script::Flush
+        | Script::Catalog { .. }
+        | Script::SetCatalog { .. } => StoreLevel::Extended,
+    }
+}
+
+fn sort(command: &Sort) -> StoreLevel {
+    match command {
+        Sort::Subsequence { .. } | Sort::Rank { .. } | Sort::Elements(_) => StoreLevel::Extended,
+    }
+}
+
+fn stream(command: &Stream) -> StoreLevel {
+    match command {
+        Stream::Read { .. } | Stream::ReadGroup { .. } | Stream::Await { .. } => {
+            StoreLevel::Extended
+        }
+        Stream::Entries { action, .. } => stream_entries(action),
+        Stream::Group { action, .. } => stream_group(action),
+    }
+}
+
+fn stream_entries(command: &Action) -> StoreLevel {
+    match command {
+        Action::Add { .. }
+        | Action::Length
+        | Action::Range { .. }
+        | Action::Delete { .. }
+        | Action::SetId { .. }
+        | Action::Info
+        | Action::FullInfo { .. }
+        | Action::Groups
+        | Action::Trim(_) => StoreLevel::Extended,
+    }
+}
+
+fn stream_group(command: &GroupAction) -> StoreLevel {
+    match command {
+        GroupAction::Create { .. }
+        | GroupAction::Destroy
+        | GroupAction::PendingSummary
+        | GroupAction::Pending { .. }
+        | GroupAction::Claim { .. }
+        | GroupAction::AutoClaim { .. }
+        | GroupAction::Consumers
+        | GroupAction::Move(_)
+        | GroupAction::AddConsumer(_)
+        | GroupAction::RemoveConsumer(_)
+        | GroupAction::Acknowledge(_) => StoreLevel::Extended,
+    }
+}

@@ -1,0 +1,126 @@
+//! Bounds the memory and the work of a command, a transaction or a round of scripts.
+//!
+//! All replicas must stop at the same command. So only what is the same on all of them is *charged*: live values and their
+//! elements. Code that touches expired records or garbage [suspends](Budget::suspend) the charging. The charges only grow, so the
+//! outcome does not depend on where the excess is noticed.
+//!
+//! Once the budget is exceeded, every read of the map fails. That unwinds the command from any loop, and [`Budget::finish`] turns
+//! the error into a refusal. The caller rolls the writes back.
+
+use std::cell::Cell;
+
+use quorate_engine::EngineError;
+
+use crate::command::{WORK_BYTES_MAX, WRITTEN_BYTES_MAX};
+use crate::reply::{Refusal, Reply};
+
+/// After this many bytes, work that can continue in another entry ends: a batch, a walk, an import or a round of scripts.
+pub(super) const STEP_BYTES: u64 = 32 << 20;
+/// What a record counts beside its key and value.
+const RECORD_OVERHEAD_BYTES: u64 = 48;
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(super) struct Budget {
+    is_charging: Cell<bool>,
+    /// The bytes that stay in memory until the next commit. A record counts once, with its largest size.
+    written: Cell<u64>,
+    /// The bytes of all reads and writes.
+    work: Cell<u64>,
+    /// The work of the earlier commands of a batch.
+    earlier_work: Cell<u64>,
+    /// See [`Budget::traffic`].
+    traffic: Cell<u64>,
+    traffic_at_reset: Cell<u64>,
+}
+
+impl Budget {
+    /// Begins an entry or a read.
+    pub(super) fn reset(&self) {
+        self.renew();
+        self.earlier_work.set(0);
+        self.traffic_at_reset.set(self.traffic());
+    }
+
+    /// Gives the next command of a batch the budget that it would have alone.
+    pub(super) fn renew(&self) {
+        add(&self.earlier_work, self.work.take());
+        self.written.set(0);
+    }
+
+    /// Stops charging. Returns the argument for [`Budget::set_charging`] that resumes it.
+    pub(super) fn suspend(&self) -> bool {
+        self.is_charging.replace(false)
+    }
+
+    pub(super) fn set_charging(&self, is_charging: bool) {
+        self.is_charging.set(is_charging);
+    }
+
+    pub(super) fn is_charging(&self) -> bool {
+        self.is_charging.get()
+    }
+
+    /// Stops charging at the end of a command. An exceeded budget replaces the command's result.
+    pub(super) fn finish<T: From<Reply>>(
+        &self,
+        result: Result<T, EngineError>,
+    ) -> Result<T, EngineError> {
+        let checked = self.check();
+        self.suspend();
+        checked.map_or_else(|_| Ok(Reply::Refused(Refusal::OverBudget).into()), |()| result)
+    }
+
+    /// Fails if the present command has exceeded the budget.
+    pub(super) fn check(&self) -> Result<(), EngineError> {
+        let is_exceeded =
+            self.written.get() > WRITTEN_BYTES_MAX || self.work.get() > WORK_BYTES_MAX;
+        if is_exceeded && self.is_charging() {
+            let why = Refusal::OverBudget.to_string();
+            return Err(EngineError::Io { action: "read", what: "a record".into(), why });
+        }
+        Ok(())
+    }
+
+    pub(super) fn charge_work(&self, bytes: u64) {
+        if self.is_charging() {
+            add(&self.work, bytes);
+        }
+    }
+
+    /// Charges the write of a record for which `charged_before` bytes of memory are charged already.
+    pub(super) fn charge_write(&self, bytes: u64, charged_before: u64) {
+        if self.is_charging() {
+            add(&self.work, bytes);
+            add(&self.written, bytes.saturating_sub(charged_before));
+        }
+    }
+
+    /// Whether the entry has done more than [`STEP_BYTES`] of work.
+    pub(super) fn is_step_spent(&self) -> bool {
+        self.earlier_work.get() + self.work.get() > STEP_BYTES
+    }
+
+    /// All bytes that this replica has read and written, charged or not. Replicas differ in it, so no reply may depend on it.
+    pub(super) fn traffic(&self) -> u64 {
+        self.traffic.get()
+    }
+
+    /// The traffic of the present entry, or of the present step of background work.
+    pub(super) fn entry_traffic(&self) -> u64 {
+        self.traffic() - self.traffic_at_reset.get()
+    }
+
+    pub(super) fn add_traffic(&self, bytes: u64) {
+        add(&self.traffic, bytes);
+    }
+}
+
+/// What a record counts.
+pub(super) fn cost(key: &[u8], value: &[u8]) -> u64 {
+    (key.len() + value.len()) as u64 + RECORD_OVERHEAD_BYTES
+}
+
+fn add(counter: &Cell<u64>, bytes: u64) {
+    counter.set(counter.get().saturating_add(bytes));
+}

@@ -1,0 +1,208 @@
+//! Executes requests within their limits. A batch ends early, and a transaction aborts whole.
+//!
+//! Below [`StoreLevel::Bounded`] nothing is charged or rolled back, and a transaction skips the commands that pass a limit. Old
+//! log entries and old replicas depend on that.
+
+use quorate_engine::{Engine, EngineError};
+
+use super::Store;
+use crate::collection::ELEMENTS_MAX;
+use crate::command::{Command, SHORT_BATCH_BYTES, UnixMillis};
+use crate::level::StoreLevel;
+use crate::reply::{ANSWER_BYTES_MAX, Refusal, Reply};
+
+/// After how many bytes of replies a batch ends early: with the longest reply behind them, all fit into a message.
+pub(super) const BATCH_BYTES: usize = ANSWER_BYTES_MAX / 2;
+
+/// The reply to a single command, and what its request has used so far.
+pub(super) struct Executed {
+    pub(super) reply: Reply,
+    /// See [`Store::passed`].
+    pub(super) passed: u64,
+    /// Whether the rest of a batch is left for another entry.
+    pub(super) ends_batch: bool,
+}
+
+/// A state within the present entry to which the store can roll back.
+#[derive(Clone, Copy)]
+pub(super) struct Savepoint {
+    records: usize,
+    counts: usize,
+    garbage: usize,
+    watches: usize,
+    events: usize,
+    author: u64,
+    numbers: u64,
+    evicted_keys: u64,
+}
+
+impl<E: Engine> Store<E> {
+    /// Executes the request of a log entry.
+    pub(super) fn execute(&mut self, request: &Command) -> Result<Reply, EngineError> {
+        if let Some(reply) = self.guard(self.meta.now, request)? {
+            return Ok(reply);
+        }
+        let is_bounded = self.is_bounded();
+        if let Command::Batch(_) = request {
+            return each(request, is_bounded, |command| {
+                self.pending.budget.renew();
+                let reply = self.atomically(|store| store.execute_single(command))?;
+                Ok(self.executed(reply))
+            });
+        }
+        self.atomically(|store| {
+            each(request, is_bounded, |command| {
+                store.execute_single(command).map(|reply| store.executed(reply))
+            })
+        })
+    }
+
+    /// Executes a request that only reads.
+    pub(super) fn execute_read(
+        &self,
+        now: UnixMillis,
+        request: &Command,
+    ) -> Result<Reply, EngineError> {
+        let budget = &self.pending.budget;
+        budget.reset();
+        self.passed.set(0);
+        if let Some(reply) = self.guard(now, request)? {
+            return Ok(reply);
+        }
+        each(request, self.is_bounded(), |command| {
+            if let Command::Batch(_) = request {
+                budget.renew();
+            }
+            budget.set_charging(self.is_bounded());
+            budget.finish(self.answer(now, command)).map(|reply| self.executed(reply))
+        })
+    }
+
+    /// Executes one command, and charges it. The caller rolls it back if the reply [aborts](Store::aborts).
+    pub(super) fn execute_single(&mut self, command: &Command) -> Result<Reply, EngineError> {
+        self.pending.budget.set_charging(self.is_bounded());
+        let reply = self.carry_out(command);
+        self.pending.budget.finish(reply)
+    }
+
+    /// Whether a reply aborts its command, and the script or transaction around it.
+    pub(super) fn aborts(&self, reply: &Reply) -> bool {
+        self.is_bounded() && reply.is_beyond_limit()
+    }
+
+    pub(super) fn savepoint(&mut self) -> Savepoint {
+        self.pending.mark();
+        Savepoint {
+            records: self.pending.changes(),
+            counts: self.counts.changes(),
+            garbage: self.garbage.changes(),
+            watches: self.watches.changes(),
+            events: self.feed.staged(),
+            author: self.changes.author,
+            numbers: self.meta.numbers,
+            evicted_keys: self.meta.limit.evicted_keys,
+        }
+    }
+
+    /// Rolls back all writes and events after a savepoint. What they have used of the limits stays used.
+    pub(super) fn roll_back_to(&mut self, savepoint: Savepoint) {
+        self.pending.roll_back_to(savepoint.records);
+        self.counts.roll_back_to(savepoint.counts);
+        self.garbage.roll_back_to(savepoint.garbage);
+        self.watches.roll_back_to(savepoint.watches);
+        self.feed.roll_back_to(savepoint.events);
+        self.changes = Default::default();
+        self.changes.author = savepoint.author;
+        self.meta.numbers = savepoint.numbers;
+        self.meta.limit.evicted_keys = savepoint.evicted_keys;
+    }
+
+    fn atomically(
+        &mut self,
+        run: impl FnOnce(&mut Self) -> Result<Reply, EngineError>,
+    ) -> Result<Reply, EngineError> {
+        let before = self.savepoint();
+        let reply = run(self)?;
+        if self.aborts(&reply) {
+            self.roll_back_to(before);
+        }
+        Ok(reply)
+    }
+
+    fn executed(&self, reply: Reply) -> Executed {
+        Executed {
+            reply,
+            passed: self.passed.get(),
+            ends_batch: self.pending.budget.is_step_spent(),
+        }
+    }
+}
+
+/// Executes a single command, or each command of a batch or transaction. The reply to an aborted transaction is a refusal, and
+/// the caller rolls it back.
+pub(super) fn each(
+    request: &Command,
+    is_bounded: bool,
+    mut execute: impl FnMut(&Command) -> Result<Executed, EngineError>,
+) -> Result<Reply, EngineError> {
+    match request {
+        Command::Batch(commands) => batch(commands, request.is_short_batch(), execute),
+        Command::Transaction(commands) | Command::Guarded { commands, .. } => {
+            transaction(commands, is_bounded, execute)
+        }
+        command => Ok(execute(command)?.reply),
+    }
+}
+
+fn batch(
+    commands: &[Command],
+    is_short: bool,
+    mut execute: impl FnMut(&Command) -> Result<Executed, EngineError>,
+) -> Result<Reply, EngineError> {
+    let (mut replies, mut bytes) = (Vec::with_capacity(commands.len()), 0);
+    for command in commands {
+        let Executed { reply, passed, ends_batch } = execute(command)?;
+        bytes += reply.bytes();
+        if is_short && bytes > SHORT_BATCH_BYTES {
+            break;
+        }
+        replies.push(reply);
+        if ends_batch || bytes > BATCH_BYTES || passed > ELEMENTS_MAX {
+            break;
+        }
+    }
+    Ok(Reply::List(replies))
+}
+
+fn transaction(
+    commands: &[Command],
+    is_bounded: bool,
+    mut execute: impl FnMut(&Command) -> Result<Executed, EngineError>,
+) -> Result<Reply, EngineError> {
+    let mut replies = Vec::with_capacity(commands.len());
+    let (mut bytes, mut passed) = (0, 0);
+    for command in commands {
+        let reply = if !is_bounded && bytes > BATCH_BYTES && command.gives_values() {
+            Reply::Refused(Refusal::AnswerTooLong)
+        } else if passed > ELEMENTS_MAX && command.level() > StoreLevel::Strings {
+            Reply::Refused(if is_bounded {
+                Refusal::TransactionTooLong
+            } else {
+                Refusal::TooManyElements
+            })
+        } else {
+            let executed = execute(command)?;
+            passed = executed.passed;
+            executed.reply
+        };
+        bytes += reply.bytes();
+        if is_bounded && reply.is_beyond_limit() {
+            return Ok(reply);
+        }
+        if is_bounded && bytes > BATCH_BYTES + ANSWER_BYTES_MAX {
+            return Ok(Reply::Refused(Refusal::AnswerTooLong));
+        }
+        replies.push(reply);
+    }
+    Ok(Reply::List(replies))
+}
