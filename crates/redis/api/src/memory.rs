@@ -54,6 +54,8 @@ impl MemoryKeyspace {
         let store = |shard: &Shard| {
             let mut store = Store::open(MemoryEngine::default()).expect("memory can be read");
             store.own(&shard.slots).expect("memory can be read");
+            let raise = Command::RaiseLevel(quorate_redis::StoreLevel::LATEST);
+            store.apply(now(), raise).expect("memory can be read");
             Mutex::new((store, Evictor::new(now())))
         };
         MemoryKeyspace {

@@ -70,6 +70,11 @@ impl Queue {
             let name = name.to_uppercase();
             return Err(format!("ERR {name} is refused in a transaction: it has no key").into());
         }
+        if let Some(Err(error)) = &keyed
+            && crate::parse::is_limit(error, request)
+        {
+            return Err(error.clone());
+        }
         if self.is_broken {
             return Ok(());
         }
@@ -461,7 +466,7 @@ impl Session {
         if self.queue.is_some() {
             return Value::error("ERR WATCH inside MULTI is not allowed");
         }
-        let version = |key: &Bytes| Keyed::plain(Command::Version { key: key.clone() });
+        let version = |key: &Bytes| Keyed::plain(Command::Watch { key: key.clone() });
         let all = keys.iter().chain(self.watched.keys().take(1));
         let all: Vec<Keyed> = all.map(version).collect();
         if !is_in_one_slot(all.iter().map(|keyed| &keyed.command)) {
