@@ -1,0 +1,109 @@
+"""No request takes unbounded memory, and removals take linear time."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+from wire import Error, Status, encode
+
+PEAK_MIB_MAX = 1024
+
+
+def pipeline(client, commands):
+    client.socket.sendall(b"".join(encode(*words) for words in commands))
+    return [client.read() for _ in commands]
+
+
+def peak_mib(node):
+    return int(re.search(r"VmHWM:\s+(\d+)", Path(f"/proc/{node.process.pid}/status").read_text())[1]) >> 10
+
+
+def cpu_ticks(node):
+    return int(Path(f"/proc/{node.process.pid}/stat").read_text().rpartition(")")[2].split()[11])
+
+
+def restart(cluster, node):
+    node.kill()
+    node.start()
+    cluster.await_ready(node)
+    client = cluster.connect()
+    cluster.until("the log is applied", lambda: isinstance(client.ask("DBSIZE"), int))
+    return client
+
+
+def test_sparse_strings_take_little_memory_also_after_a_restart(cluster):
+    [node] = cluster.start()
+    writes = [("SETRANGE", f"{{a}}{n}", 16_000_000, "x") for n in range(100)]
+    assert pipeline(cluster.connect(), [("MULTI",), *writes, ("EXEC",)])[-1] == [16_000_001] * 100
+    assert peak_mib(node) < PEAK_MIB_MAX
+    assert restart(cluster, node).ask("GETRANGE", "{a}7", -2, -1) == b"\0x"
+    assert peak_mib(node) < PEAK_MIB_MAX
+
+
+def test_a_transaction_of_many_copies_is_aborted(cluster):
+    [node] = cluster.start()
+    client = cluster.connect()
+    client.ask("SET", "{a}", b"x" * 16_000_000)
+    reply = pipeline(client, [("MULTI",), *(("COPY", "{a}", f"{{a}}{n}") for n in range(80)), ("EXEC",)])[-1]
+    assert peak_mib(node) < PEAK_MIB_MAX
+    assert isinstance(reply, Error) and "256 MiB" in reply.text
+    assert client.ask("DBSIZE") == 1
+
+
+@pytest.mark.full
+def test_a_pipeline_of_copies_continues_in_further_entries(cluster):
+    [node] = cluster.start()
+    client = cluster.connect()
+    client.ask("SET", "{a}", b"x" * 2_000_000)
+    replies = pipeline(client, [("COPY", "{a}", f"{{a}}{n}") for n in range(650)])
+    assert peak_mib(node) < PEAK_MIB_MAX
+    assert replies == [1] * 650
+
+
+@pytest.mark.full
+def test_entries_of_many_clients_wait_for_the_engine(cluster):
+    [node] = cluster.start()
+    clients = [cluster.connect() for _ in range(100)]
+    clients[0].ask("SET", "{a}", b"x" * 16_000_000)
+    for number, client in enumerate(clients):
+        client.send("COPY", "{a}", f"{{a}}{number}")
+    observer = cluster.connect()
+    cluster.until("all copies are made", lambda: observer.ask("DBSIZE") == 101)
+    assert peak_mib(node) < PEAK_MIB_MAX
+    assert restart(cluster, node).ask("DBSIZE") == 101
+    assert peak_mib(node) < PEAK_MIB_MAX
+
+
+@pytest.mark.full
+def test_a_flush_does_not_hold_the_values(cluster):
+    [node] = cluster.start()
+    client = cluster.connect()
+    for number in range(650):
+        assert client.ask("SET", f"{{a}}{number}", b"x" * 2_000_000) == Status("OK")
+    client = restart(cluster, node)
+    assert client.ask("FLUSHALL") == Status("OK")
+    assert client.ask("DBSIZE") == 0
+    assert peak_mib(node) < PEAK_MIB_MAX
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("how", ["ZREMRANGEBYSCORE", "ZREM", "ZPOPMIN"])
+def test_removing_members_costs_about_as_much_as_adding_them(cluster, how):
+    """Compares the CPU time of one process with itself, so the speed of the host does not matter."""
+    [node] = cluster.start()
+    client = cluster.connect()
+    names = [f"{n:06}" for n in range(5000 if how == "ZPOPMIN" else 80_000)]
+    removals = {
+        "ZREMRANGEBYSCORE": [(how, "z", 0, 0)],
+        "ZREM": [(how, "z", *names)],
+        "ZPOPMIN": [(how, "z")] * len(names),
+    }
+    began = cpu_ticks(node)
+    pipeline(client, [("ZADD", "z", 1, "last"), *(("ZADD", "z", 0, name) for name in names)])
+    added = cpu_ticks(node)
+    pipeline(client, removals[how])
+    assert client.ask("ZCARD", "z") == 1
+    adding, removing = added - began, cpu_ticks(node) - added
+    assert removing < 3 * adding

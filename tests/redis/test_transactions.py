@@ -1,0 +1,119 @@
+"""A transaction happens whole or not at all, and `WATCH` sees every write to its keys."""
+
+from __future__ import annotations
+
+import pytest
+from wire import Error, Status, encode
+
+LONG = b"x" * 7_000_000
+
+
+def transact(client, commands):
+    client.socket.sendall(b"".join(encode(*words) for words in [("MULTI",), *commands, ("EXEC",)]))
+    return [client.read() for _ in range(len(commands) + 2)][-1]
+
+
+def is_aborted(reply):
+    return isinstance(reply, Error) and reply.text.startswith("EXECABORT")
+
+
+@pytest.fixture
+def client(cluster):
+    cluster.start()
+    return cluster.connect()
+
+
+def test_a_limit_aborts_the_whole_transaction(client):
+    for _ in range(5):
+        client.ask("RPUSH", "{t}list", LONG)
+    cases = {
+        "a long reply": [("LRANGE", "{t}list", 0, -1)],
+        "many replies": [("LINDEX", "{t}list", 0)] * 8,
+        "a long key": [("SET", "{t}" + "k" * 40_000, 1)],
+        "a long field": [("HSET", "{t}hash", "f" * 40_000, 1)],
+        "a long channel": [("PUBLISH", "c" * 40_000, 1)],
+        "a long string": [("SETRANGE", "{t}string", 20_000_000, "x")],
+        "a far bit": [("SETBIT", "{t}string", 200_000_000, 1)],
+        "a long script": [("EVAL", " " * 600_000, 1, "{t}")],
+        "a long condition": [("EVAL", "return 1" + " or 1" * 6000, 1, "{t}")],
+        "an endless script": [("EVAL", "while true do end", 1, "{t}")],
+        "a long reply in a script": [("EVAL", "redis.pcall('LRANGE', KEYS[1], 0, -1)", 1, "{t}list")],
+    }
+    partial = []
+    for name, commands in cases.items():
+        reply = transact(client, [("INCR", "{t}before"), *commands, ("INCR", "{t}after")])
+        if client.ask("DEL", "{t}before", "{t}after") != 0 or not is_aborted(reply):
+            partial.append(name)
+    assert partial == []
+
+
+def test_a_limit_aborts_the_whole_script(client):
+    script = "redis.call('INCR', KEYS[1]) redis.call('SETRANGE', KEYS[1], 20000000, 'x')"
+    assert isinstance(client.ask("EVAL", script, 1, "key"), Error)
+    assert client.ask("EXISTS", "key") == 0
+
+
+def test_a_transaction_that_passes_too_many_elements_writes_nothing(client):
+    pairs = [words for n in range(10_000) for words in (("ZINCRBY", "z", n, n), ("ZRANK", "z", n))]
+    reply = transact(client, pairs)
+    assert client.ask("ZCARD", "z") == 0
+    assert is_aborted(reply)
+
+
+def test_the_errors_of_redis_leave_the_other_commands_alone(client):
+    reply = transact(client, [("INCR", "n"), ("LPOP", "n"), ("SETBIT", "n", -1, 1), ("INCR", "n")])
+    assert [isinstance(part, Error) for part in reply] == [False, True, True, False]
+    assert reply[-1] == 2
+
+
+def test_watch_sees_exactly_the_writes_to_its_keys(client):
+    aborts = {
+        "SET {w}missing 1; DEL {w}missing": True,
+        "RPUSH {w}missing 1; LPOP {w}missing": True,
+        "SET {w}missing 1; FLUSHALL; SET {w}n 1": True,
+        "INCR {w}n; DECR {w}n": True,
+        "SET {w}n 1": True,
+        "EXPIRE {w}n 1000; PERSIST {w}n": True,
+        "RENAME {w}n {w}other; RENAME {w}other {w}n": True,
+        "SET {w}other 1; DEL {w}other": False,
+        "DEL {w}missing; SETNX {w}n 2; PERSIST {w}n; GETEX {w}n; GETEX {w}n PERSIST; LPOP {w}n": False,
+    }
+    found = {}
+    for commands in aborts:
+        client.ask("SET", "{w}n", 1)
+        assert client.ask("WATCH", "{w}n", "{w}missing") == Status("OK")
+        for command in commands.split(";"):
+            client.ask(*command.split())
+        found[commands] = transact(client, [("INCR", "{w}done")]) is None
+    assert found == aborts
+
+
+def test_a_watch_holds_across_a_split_and_restarts(cluster):
+    first, *others = cluster.start(3)
+    writer, touched, untouched = (cluster.connect() for _ in range(3))
+    assert touched.ask("WATCH", "{w}a") == untouched.ask("WATCH", "{w}b") == Status("OK")
+    slot = writer.ask("CLUSTER", "KEYSLOT", "{w}")
+
+    def is_split():
+        for shard in first.shards():
+            if shard["first_slot"] < slot <= shard["last_slot"]:
+                first.command("shards", "split", str(shard["id"]), "--at", str(slot))
+        return any(shard["first_slot"] == slot for shard in first.shards())
+
+    cluster.until("the slot has a new shard", is_split)
+    for node in others:
+        node.stop()
+        node.start()
+        cluster.await_ready(node)
+    cluster.until("the shard takes writes", lambda: writer.ask("SET", "{w}a", 1) == Status("OK"))
+    assert writer.ask("DEL", "{w}a") == 1
+    assert transact(touched, [("INCR", "{w}done")]) is None
+    assert transact(untouched, [("INCR", "{w}done")]) == [1]
+
+
+def test_a_range_of_names_holds_only_those_names_whatever_their_scores(client):
+    client.ask("ZADD", "z", 1, "a", 2, "b", 3, "c", 4, "d", 5, "aa")
+    assert client.ask("ZLEXCOUNT", "z", "(a", "[c") == 3
+    assert client.ask("ZREVRANGEBYLEX", "z", "+", "[b", "LIMIT", 1, 5) == [b"c", b"b"]
+    assert client.ask("ZREMRANGEBYLEX", "z", "[c", "+") == 2
+    assert client.ask("ZRANGE", "z", 0, -1) == [b"a", b"b", b"aa"]
