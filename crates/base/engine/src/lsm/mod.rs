@@ -46,7 +46,7 @@ use std::time::{Duration, Instant};
 
 use arrayvec::ArrayVec;
 use bytes::Bytes;
-use lsm_tree::config::CompressionPolicy;
+use lsm_tree::config::{CompressionPolicy, PartitioningPolicy};
 use lsm_tree::{CompressionType, Config, SequenceNumberCounter};
 
 use crate::{Batch, BatchNumber, Engine, Result, Size, View};
@@ -386,6 +386,9 @@ fn open_tree(tree_dir: Arc<TreeDir>, options: &EngineOptions) -> Result<OpenTree
             .use_cache(resources.blocks.clone())
             .use_descriptor_table(Some(resources.files.clone()))
             .data_block_compression_policy(CompressionPolicy::all(compression))
+            // Until a merge writes an index block, each key in it keeps a whole decompressed data block in memory. With one
+            // index block for a table, long values that compress well take gigabytes.
+            .index_block_partitioning_policy(PartitioningPolicy::new([false, true]))
             .with_compaction_filter_factory(Some(Arc::new(merges)))
             .open()
     })?;
