@@ -69,7 +69,7 @@ class Grammar:
         """A transaction in one slot. It may watch a key, which may be changed before it begins."""
         pick = self.random.choice
         key = pick(ONE_SLOT)
-        change = ["SET", key, pick(VALUES)]
+        change = ["SET", key, f"watched {round(self.random.random())}"]
         before = pick([[], [["WATCH", key]], [["WATCH", key], change], [["WATCH", key], change, ["UNWATCH"]]])
         inside = [["INCR", key], ["GET", pick(ONE_SLOT)], ["SET", key, pick(VALUES)], ["DEL", key], ["GET"]]
         return [*before, ["MULTI"], *self.random.choices(inside, k=3), [pick(["EXEC", "EXEC", "DISCARD"])]]
