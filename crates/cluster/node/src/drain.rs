@@ -87,7 +87,9 @@ impl<E: Engine> Node<E> {
         peers.retain(|peer| match drain.replies.get(peer) {
             _ if config.mutants().has("stops_with_forwarded_writes") => false,
             Some(is_finished) => !is_finished && self.shared.peers.is_connected(*peer),
-            None => now <= drain.led_at + patience && self.shared.peers.is_connected(*peer),
+            None if self.shared.peers.is_connected(*peer) => now <= drain.led_at + patience,
+            // It may be up, and have had nothing to say so far.
+            None => now <= drain.led_at + config.upkeep_interval,
         });
         self.drain = Some(drain);
         Remaining { led, peers: peers.into_iter().collect() }

@@ -29,6 +29,8 @@ pub enum Notice {
     StopReply {
         /// Whether the sender has the outcomes of all writes that it has forwarded there.
         is_finished: bool,
+        /// Whether the sender is stopping too.
+        is_stopping: bool,
     },
     /// The sender is about to transfer the leadership of a Redis shard, and a Pub/Sub listener will follow it.
     Listener {
@@ -107,9 +109,14 @@ impl<E: Engine> Node<E> {
             Notice::Stopping => {
                 shared.peers.on_stopping(config, from);
                 let is_finished = !self.slots.has_write_in_flight_to(from);
-                shared.outbox.push_notice(from, Notice::StopReply { is_finished });
+                let is_stopping = self.drain.is_some();
+                shared.outbox.push_notice(from, Notice::StopReply { is_finished, is_stopping });
             }
-            Notice::StopReply { is_finished } => {
+            Notice::StopReply { is_finished, is_stopping } => {
+                // The last notice of its previous run may have arrived after that connection was reported lost.
+                if !is_stopping {
+                    shared.peers.stopping_until.remove(&from);
+                }
                 if let Some(drain) = &mut self.drain {
                     drain.on_reply(from, is_finished);
                 }

@@ -21,10 +21,18 @@ enum WireNoticeKind {
     ClockReply(WireProbeReply),
     #[prost(message, tag = "3")]
     Stopping(()),
-    #[prost(bool, tag = "4")]
-    StopReply(bool),
+    #[prost(message, tag = "4")]
+    StopReply(WireStopReply),
     #[prost(message, tag = "5")]
     Listener(WireListener),
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct WireStopReply {
+    #[prost(bool, tag = "1")]
+    is_finished: bool,
+    #[prost(bool, tag = "2")]
+    is_stopping: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -58,7 +66,9 @@ impl From<&Notice> for WireNotice {
                 WireNoticeKind::Listener(WireListener { group: group.0, listener })
             }
             Notice::Stopping => WireNoticeKind::Stopping(()),
-            Notice::StopReply { is_finished } => WireNoticeKind::StopReply(is_finished),
+            Notice::StopReply { is_finished, is_stopping } => {
+                WireNoticeKind::StopReply(WireStopReply { is_finished, is_stopping })
+            }
         };
         WireNotice { kind: Some(kind) }
     }
@@ -77,6 +87,8 @@ pub(super) fn notice(notice: WireNotice) -> Option<Notice> {
             Notice::Listener { group: GroupId(group), listener }
         }
         WireNoticeKind::Stopping(()) => Notice::Stopping,
-        WireNoticeKind::StopReply(is_finished) => Notice::StopReply { is_finished },
+        WireNoticeKind::StopReply(WireStopReply { is_finished, is_stopping }) => {
+            Notice::StopReply { is_finished, is_stopping }
+        }
     })
 }

@@ -370,7 +370,10 @@ fn notices_are_read_as_they_were_written() {
         Notice::Stopping,
         Notice::Listener { group: GroupId(3), listener: 8 },
     ];
-    notices.extend([false, true].map(|is_finished| Notice::StopReply { is_finished }));
+    notices.extend(
+        [false, true]
+            .map(|is_finished| Notice::StopReply { is_finished, is_stopping: !is_finished }),
+    );
     let envelope = Envelope { notices, ..Envelope::default() };
     let mut buffer = Vec::new();
     encode_envelope(&envelope, &mut buffer);
