@@ -50,9 +50,7 @@ impl<E: Engine> Node<E> {
     ) {
         let Envelope { messages, relays, notices, arrived_at_ms, unread } = envelope;
         self.sleepers.heard(from);
-        if self.shared.peers.on_heard(from) {
-            self.slots.forget_led_by(from);
-        }
+        self.shared.peers.on_heard(from);
         self.slots.note_time(UnixMillis(arrived_at_ms));
         self.unread += u64::from(unread);
         let is_deaf = unread > 0 && config.mutants().has("deaf_to_newer");

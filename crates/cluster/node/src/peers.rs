@@ -16,7 +16,7 @@ const STOPPING_TIMEOUTS: u32 = 4;
 /// A message between nodes that is no part of Raft. Versions that do not know notices skip them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Notice {
-    /// Asks for the receiver's clocks.
+    /// Asks for the receiver's clocks. A stopping node sends none.
     ClockProbe {
         /// The sender's steady time.
         sent: UnixMillis,
@@ -69,9 +69,8 @@ impl Peers {
         self.stopping_until.contains_key(&peer)
     }
 
-    /// Returns whether the peer is back from a planned stop. If only its connection broke, it says again that it is stopping.
-    pub(crate) fn on_heard(&mut self, peer: NodeId) -> bool {
-        self.heard.insert(peer, self.now).is_none() && self.stopping_until.remove(&peer).is_some()
+    pub(crate) fn on_heard(&mut self, peer: NodeId) {
+        self.heard.insert(peer, self.now);
     }
 
     /// A peer, or this node itself, is stopping.
@@ -102,6 +101,14 @@ impl<E: Engine> Node<E> {
         out: &mut Out<'_, Self>,
     ) {
         let shared = &mut self.shared;
+        // Only these show that a peer is back. Any other message may be a late one of the run that has stopped.
+        if matches!(
+            notice,
+            Notice::ClockProbe { .. } | Notice::StopReply { is_stopping: false, .. }
+        ) && shared.peers.stopping_until.remove(&from).is_some()
+        {
+            self.slots.forget_led_by(from);
+        }
         match notice {
             Notice::ClockProbe { sent } => self.slots.on_clock_probe(from, sent, shared),
             Notice::ClockReply(reply) => self.slots.on_clock_reply(from, reply, shared, out),
@@ -112,11 +119,7 @@ impl<E: Engine> Node<E> {
                 let is_stopping = self.drain.is_some();
                 shared.outbox.push_notice(from, Notice::StopReply { is_finished, is_stopping });
             }
-            Notice::StopReply { is_finished, is_stopping } => {
-                // The last notice of its previous run may have arrived after that connection was reported lost.
-                if !is_stopping {
-                    shared.peers.stopping_until.remove(&from);
-                }
+            Notice::StopReply { is_finished, .. } => {
                 if let Some(drain) = &mut self.drain {
                     drain.on_reply(from, is_finished);
                 }

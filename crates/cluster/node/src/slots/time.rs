@@ -42,7 +42,7 @@ impl<E: Engine> Slots<E> {
         self.clock.on_reading(reading);
         self.adjust_clock(shared, out);
         for peer in self.root_members.nodes() {
-            if self.clock.needs_probe(peer) {
+            if self.clock.needs_probe(peer) && !shared.peers.is_stopping(self.config.raft.me) {
                 shared.outbox.push_notice(peer, Notice::ClockProbe { sent: reading.steady });
             }
         }
