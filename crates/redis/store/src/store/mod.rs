@@ -81,6 +81,7 @@ mod sorted_sets;
 mod stream;
 mod strings;
 mod time;
+mod tombstone_runs;
 mod value;
 mod versions;
 mod walk;
@@ -258,6 +259,11 @@ impl<E: Engine> Store<E> {
     pub fn is_saturated(&self) -> bool {
         self.uncommitted_traffic > UNCOMMITTED_TRAFFIC_MAX
             || self.unflushed_bytes > UNFLUSHED_BYTES_MAX
+    }
+
+    /// Stands in for a [poll](Store::poll) while the caller must not let the engine flush: no entry waits for a flush then.
+    pub fn postpone_flush(&mut self) {
+        self.unflushed_bytes = 0;
     }
 
     /// The slots that it owns, in order.

@@ -12,6 +12,7 @@ use quorate_engine::Batch;
 
 use super::budget::{Budget, cost};
 use super::gaps::Gaps;
+use super::tombstone_runs::TombstoneRuns;
 
 /// The new value of a record, or none if the record is to go.
 type Change = Option<Bytes>;
@@ -38,6 +39,7 @@ pub(super) struct Pending {
     mark: u64,
     pub(super) budget: Budget,
     pub(super) gaps: Gaps,
+    pub(super) runs: TombstoneRuns,
 }
 
 impl Pending {
@@ -80,6 +82,7 @@ impl Pending {
     pub(super) fn roll_back_to(&mut self, kept: usize) {
         let mark = self.mark;
         self.gaps = Gaps::default();
+        self.runs = TombstoneRuns::default();
         self.mark();
         for (key, before) in self.overwritten.drain(kept..).rev() {
             match before {
@@ -100,6 +103,7 @@ impl Pending {
         self.budget.add_traffic(cost(&key, change.as_deref().unwrap_or_default()));
         if change.is_some() {
             self.gaps.fill(&key);
+            self.runs.split(&key, &self.changes);
         }
         let charged = if self.budget.is_charging() { charge } else { 0 };
         let new = Written { change, mark: self.mark, charged };
@@ -143,6 +147,7 @@ impl Pending {
     /// Moves everything to a batch, and returns its bytes.
     pub(super) fn drain_into(&mut self, batch: &mut Batch) -> u64 {
         self.begin();
+        self.runs = TombstoneRuns::default();
         let mut bytes = 0;
         for (key, Written { change, .. }) in std::mem::take(&mut self.changes) {
             bytes += key.len() + change.as_ref().map_or(0, Bytes::len);
