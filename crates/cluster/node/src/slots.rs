@@ -536,6 +536,7 @@ impl<E: Engine> Slots<E> {
                 // Its store must not be durable without the slots that it gave up before they are durable elsewhere.
                 self.busy.insert(group);
                 if let Some(replica) = self.replicas.get_mut(&group) {
+                    replica.store.postpone_flush();
                     replica.yield_if_stalled(&config, &mut EffectAdapter { group, shared }, out);
                 }
                 // Its listeners learn of the split from the answers to their polls.

@@ -32,14 +32,14 @@ const SEEDS_MAX: u64 = 1_000;
 /// For bugs that few seeds show, the seed that is tried first. If it shows the bug no longer, all seeds are searched, and
 /// the test prints the new one.
 const CAUGHT_BY: &[(&str, u64)] = &[
-    ("denies_what_it_has_forgotten", 44),
     ("drops_a_parent_early", 35),
     ("forgets_unapplied_commits", 66),
-    ("overlooks_a_split_that_was_retried", 23),
+    ("overlooks_a_split_that_was_retried", 33),
     ("promotes_a_former_replica", 122),
-    ("removes_a_member_that_a_shard_needs", 33),
-    ("rests_while_stalled", 405),
+    ("removes_a_member_that_a_shard_needs", 76),
+    ("rests_while_stalled", 632),
     ("serves_stale_reads", 108),
+    ("stamps_before_checking_its_clock", 77),
     ("uses_a_store_that_it_could_not_read", 33),
 ];
 

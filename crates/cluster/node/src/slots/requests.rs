@@ -255,7 +255,10 @@ impl<E: Engine> Slots<E> {
                 let (leader, term) = (raft.leader(&self.config.raft), raft.term().0);
                 Some(Outcome::NotLeader { leader, term })
             }
-            Some(replica) if replica.own.transfer.is_some() && !command.is_read() => {
+            Some(replica)
+                if (replica.own.transfer.is_some() || replica.is_throttled)
+                    && !command.is_read() =>
+            {
                 Some(Outcome::NotNow)
             }
             Some(_) if !self.has_time => Some(Outcome::NotNow),

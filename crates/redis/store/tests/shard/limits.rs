@@ -163,3 +163,13 @@ fn a_removal_by_names_ignores_scores_only_at_the_latest_level() {
         );
     }
 }
+
+#[test]
+fn a_store_that_must_not_flush_does_not_wait_for_a_flush() {
+    let mut store = with_long_string(Store::in_memory());
+    apply(&mut store, Command::Transaction(copies(13)));
+    store.commit();
+    assert!(store.is_saturated());
+    store.postpone_flush();
+    assert!(!store.is_saturated());
+}
