@@ -43,3 +43,9 @@ def test_snapshot_save_says_that_it_omits_redis_keys(cluster: Cluster, has_redis
     assert json.loads(saved.stdout)
     assert ("no Redis keys" in saved.stderr) == has_redis
     assert "Redis keys are not included" in " ".join(run(cluster, "snapshot", "save", "--help").stdout.split())
+
+
+def test_a_new_member_of_a_redis_cluster_is_told_to_serve_redis(cluster):
+    [node] = cluster.start()
+    said = node.command("member", "add", "n2", "--peer-urls", f"http://127.0.0.1:{node.port + 5}")
+    assert "also give --redis" in said

@@ -186,10 +186,17 @@ async fn add(client: &Client, args: &AddArgs) -> Result<(), CliError> {
     if flags.output.write_out()? == Some(WriteOut::Json) {
         return flags.output.print_json(as_etcds_json(&answer, member.as_ref()));
     }
+    // A member without the Redis API would still lead shards, and Redis Cluster clients could not reach them.
+    let redis = match client.shards().await.is_ok_and(|shards| !shards.is_empty()) {
+        true => {
+            "\nThis cluster serves Redis: also give --redis, and the --redis-port-offset of the other members."
+        }
+        false => "",
+    };
     let said = format!(
         "{name} ({id:x}) is taken in. Start it with an empty data directory and\n  \
          --name {name} --initial-cluster-state existing --listen-peer-urls {} \\\n  \
-         --initial-advertise-peer-urls {} --initial-cluster {}",
+         --initial-advertise-peer-urls {} --initial-cluster {}{redis}",
         shell_word(&urls),
         shell_word(&urls),
         shell_word(&listed),

@@ -58,7 +58,8 @@ impl RedisFlags {
         })?;
         layout.redis_port_offset = Some(offset);
         Ok(Some(format!(
-            "The Redis API {conflict}. This cluster now has --redis-port-offset {offset}.\n"
+            "The Redis API {conflict}. This cluster now has --redis-port-offset {offset}. \
+             To go back, give --redis-port-offset {wanted}.\n"
         )))
     }
 }
