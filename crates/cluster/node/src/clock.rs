@@ -287,8 +287,8 @@ mod tests {
     const DAY: i64 = 86_400_000;
     const START: UnixMillis = UnixMillis(100 * DAY as u64);
 
-    /// Runs node 1 of `voters` for some seconds. The first nodes answer, with clocks that are so many days ahead. Returns how many
-    /// days cluster time is ahead then.
+    /// Runs node 1 of `voters` for some seconds. The first nodes answer, with clocks that are so many days ahead. Returns how
+    /// many days cluster time is ahead then.
     fn run(clock: &mut Clock, voters: u64, days_ahead: &[i64], seconds: u64) -> i64 {
         let root = Membership::of_voters((1..=voters).map(NodeId));
         for _ in 0..seconds {

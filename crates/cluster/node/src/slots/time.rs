@@ -1,4 +1,4 @@
-//! The time of the Redis keyspace: leaders stamp entries with [cluster time](crate::clock), and rewind shards that are ahead of it.
+//! Leaders stamp Redis entries with [cluster time](crate::clock), and rewind shards that are ahead of it.
 //!
 //! A store's time is the latest that an entry has brought, and nothing expires while that is in the future. This happens after a
 //! majority of clocks was wrong, and in data of versions that trusted any clock. The leader then has the expired keys removed in
