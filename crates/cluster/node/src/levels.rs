@@ -53,9 +53,6 @@ pub(crate) const HASH_KEYSPACE: Level = Level(1);
 /// The level from which on the directory says how shards are placed, and root's leader runs the balancer.
 pub(crate) const PLACEMENT: Level = Level(3);
 
-/// The level from which on the hash keyspace takes [extended](quorate_redis::extended) commands.
-pub const EXTENDED: Level = Level(4);
-
 /// The level from which on etcd's keyspace may have shards.
 pub const RANGES: Level = Level(5);
 
