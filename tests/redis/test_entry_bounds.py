@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 import re
 from pathlib import Path
 
@@ -67,7 +68,8 @@ def test_a_pipeline_of_copies_continues_in_further_entries(cluster):
 def test_entries_of_many_clients_wait_for_the_engine(cluster):
     [node] = cluster.start()
     clients = [cluster.connect() for _ in range(100)]
-    clients[0].ask("SET", "{a}", b"x" * 16_000_000)
+    # Random bytes make flushes slow. Values that compress well would measure the memory of a merge instead.
+    clients[0].ask("SET", "{a}", random.Random(1).randbytes(16_000_000))
     for number, client in enumerate(clients):
         client.send("COPY", "{a}", f"{{a}}{number}")
     for number, client in enumerate(clients):
