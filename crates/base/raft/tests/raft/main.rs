@@ -15,4 +15,5 @@ mod scenarios;
 mod script;
 mod slow_links;
 mod storm;
+mod timed;
 mod weather;

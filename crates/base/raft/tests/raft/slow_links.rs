@@ -1,168 +1,22 @@
 //! Followers behind slow connections: they catch up in the time that the data takes, and keep their leader meanwhile.
 //!
-//! A connection carries so many bytes a second, and what is sent behind others waits for them. As in the runtime, each pair
-//! of members has two: one for messages that may take long, and one for all others. Sizes and speeds are a thousandth of
-//! those that are meant: values of 10 MB over connections of 20 MB/s.
+//! Sizes and speeds are a thousandth of those that are meant: values of 10 MB over connections of 20 MB/s.
 
-use std::collections::{BTreeMap, VecDeque};
+use quorate_core::{Input, Mutants, NodeId};
+use quorate_raft::Index;
 
-use quorate_core::{Input, Mutants, NodeId, Visible};
-use quorate_raft::{Config, Index, Message, Raft, Request, Timer};
-
-use crate::member::{Deeds, Member};
+use crate::member::Member;
 use crate::replica::PADDING;
+use crate::timed::{Cluster, MEMBERS, Millis};
 
 /// The bug that is looked for here.
 pub(crate) const MUTANT_REPEATS: &str = "repeats_what_is_unanswered";
 
-const MEMBERS: u64 = 3;
 const VALUE_BYTES: usize = 10_000;
 const VALUES: usize = 8;
 const BYTES_PER_SECOND: u64 = 20_000;
 /// How long a member that starts may take to hear a leader: a few heartbeats.
 const FINDS_LEADER_WITHIN: Millis = 200;
-
-/// Times are in milliseconds.
-type Millis = u64;
-
-#[derive(Default)]
-struct Connection {
-    /// When the last byte that was sent will have arrived.
-    free_at: Millis,
-    messages: VecDeque<(Millis, Message)>,
-}
-
-#[derive(Default)]
-struct Cluster {
-    members: Vec<Member>,
-    now: Millis,
-    /// When a member's timer fires.
-    due: BTreeMap<(NodeId, Timer), Millis>,
-    /// By sender, receiver, and whether it is for messages that may take long.
-    connections: BTreeMap<(NodeId, NodeId, bool), Connection>,
-    bytes_per_second: u64,
-    bytes_sent: usize,
-}
-
-impl Cluster {
-    fn start(bytes_per_second: u64, set: impl Fn(&mut Config)) -> Self {
-        let mut cluster = Cluster { bytes_per_second, ..Cluster::default() };
-        for me in (1..=MEMBERS).map(NodeId) {
-            let mut config = Config::new(me, (1..=MEMBERS).map(NodeId).collect());
-            config.append_bytes_max = 1_000;
-            config.bytes_in_flight_max = 8_000;
-            set(&mut config);
-            cluster.members.push(Member::new(config));
-        }
-        for id in (1..=MEMBERS).map(NodeId) {
-            cluster.act(id, Member::boot);
-        }
-        cluster.run_until("a leader", 5_000, |cluster| cluster.leader().is_some());
-        cluster.run(100);
-        cluster
-    }
-
-    fn member(&mut self, id: NodeId) -> &mut Member {
-        &mut self.members[id.0 as usize - 1]
-    }
-
-    fn raft(&self, id: NodeId) -> &Raft {
-        self.members[id.0 as usize - 1].raft().expect("it is up")
-    }
-
-    fn leader(&self) -> Option<NodeId> {
-        let leads = |member: &&Member| member.raft().is_some_and(Raft::is_leader);
-        self.members.iter().find(leads).map(Member::id)
-    }
-
-    fn act(&mut self, id: NodeId, act: impl FnOnce(&mut Member) -> Deeds) {
-        let mut deeds = act(self.member(id));
-        loop {
-            self.carry_out(id, deeds);
-            let member = self.member(id);
-            deeds = if member.save_arrived() {
-                member.install()
-            } else if member.is_armed(Timer::Flush) {
-                member.fire(Timer::Flush)
-            } else if member.unsynced() > 0 {
-                member.sync(member.unsynced())
-            } else {
-                return;
-            };
-        }
-    }
-
-    fn carry_out(&mut self, id: NodeId, deeds: Deeds) {
-        for (timer, after) in deeds.armed {
-            // Members differ, so that they don't campaign together.
-            let spread = (after.end - after.start).as_millis() as Millis * id.0 / (MEMBERS + 1);
-            self.due.insert((id, timer), self.now + after.start.as_millis() as Millis + spread);
-        }
-        for visible in deeds.visible {
-            let Visible::Send { to, message } = visible else { continue };
-            if !self.member(to).is_up() {
-                continue;
-            }
-            let bytes = message.payload_bytes();
-            self.bytes_sent += bytes;
-            let connection = self.connections.entry((id, to, message.is_bulk())).or_default();
-            let takes = bytes as u64 * 1000 / self.bytes_per_second;
-            connection.free_at = connection.free_at.max(self.now + 1) + takes;
-            connection.messages.push_back((connection.free_at, message));
-        }
-    }
-
-    /// Lets time pass.
-    fn run(&mut self, time: Millis) {
-        for _ in 0..time {
-            self.now += 1;
-            let now = self.now;
-            let mut arrived = Vec::new();
-            for ((from, to, _), connection) in &mut self.connections {
-                while let Some((_, message)) =
-                    connection.messages.pop_front_if(|(at, _)| *at <= now)
-                {
-                    arrived.push((*from, *to, message));
-                }
-            }
-            for (from, to, message) in arrived {
-                self.act(to, |member| member.input(Input::Deliver { from, message }));
-            }
-            let due = self.due.extract_if(.., |_, at| *at <= now).map(|(timer, _)| timer);
-            for (id, timer) in due.collect::<Vec<_>>() {
-                if self.member(id).is_armed(timer) {
-                    self.act(id, |member| member.fire(timer));
-                }
-            }
-        }
-    }
-
-    /// Returns how long it took.
-    fn run_until(
-        &mut self,
-        what: &str,
-        time_max: Millis,
-        is_so: impl Fn(&Cluster) -> bool,
-    ) -> Millis {
-        let began = self.now;
-        while !is_so(self) {
-            assert!(self.now < began + time_max, "{what}: not within {time_max} ms");
-            self.run(1);
-        }
-        self.now - began
-    }
-
-    fn crash(&mut self, id: NodeId) {
-        self.member(id).crash(0);
-        self.due.retain(|(node, _), _| *node != id);
-        self.connections.retain(|(from, to, _), _| *from != id && *to != id);
-    }
-
-    fn propose(&mut self, to: NodeId, bytes: usize) {
-        let request = Request::Propose(vec![7; bytes].into());
-        self.act(to, |member| member.ask(request).1);
-    }
-}
 
 /// A follower was down while `VALUES` were written. Returns how long it takes to catch up, and how many bytes were sent to it;
 /// nothing if it doesn't in time, or not under one leader.
