@@ -9,6 +9,7 @@ use super::changes::Count;
 use super::log::{Entry, Index, Term};
 use super::membership::{Membership, voters_of};
 use super::message::{Message, VoteKind};
+use super::replication::Progress;
 use super::{Config, Leader, Raft, Record, Refusal, Response, Role, Timer};
 
 impl Raft {
@@ -270,6 +271,7 @@ impl Raft {
     /// Leader: steps down unless a majority has answered since the last look (thesis §6.2).
     pub(super) fn check_quorum(&mut self, config: &Config, out: &mut Out<'_, Self>) {
         let Role::Leader(leader) = &mut self.role else { return };
+        leader.progress.values_mut().for_each(Progress::tick_backlog);
         let answered = leader
             .progress
             .iter_mut()

@@ -18,10 +18,11 @@
 //! for (their outcome is unknown).
 //! Cost: 2 message delays and 2(n − 1) messages a batch at the leader; a read 2 delays, or none with a lease ([`lease`],
 //! off unless clocks are trusted); through a follower 2 more. In memory, the entries behind the newest compaction and
-//! those it kept for slow followers, however slow they are.
+//! those it kept for slow followers, and a bounded [`backlog`] for followers that catch up from a snapshot.
 //! Read next: [`Raft::step`], then `on_append` in `follower.rs`, then `advance_commit`; the traces in
 //! `tests/raft/golden`, `the_first_election` first.
 
+pub mod backlog;
 pub mod changes;
 pub mod durable;
 pub mod founding;
@@ -128,6 +129,7 @@ pub const MUTANTS: &[&str] = &[
     "founds_with_a_majority",
     "leads_without_a_disk",
     "repeats_what_is_unanswered",
+    "drops_backlog_after_transfer",
     "sleeps_while_others_wait",
     "is_silent_if_it_cannot_lead",
 ];
@@ -162,6 +164,8 @@ pub struct Config {
     pub entries_kept: u64,
     /// The size of these entries, at most.
     pub bytes_kept: usize,
+    /// The memory for the [`backlog`] of followers that catch up from a snapshot, at most.
+    pub backlog_bytes_max: usize,
     /// How many entries a learner may lack and be promoted all the same.
     pub caught_up_within: u64,
     /// How far clocks are trusted to save reads a round of messages; none if not at all. The same at all members.
@@ -195,6 +199,7 @@ impl Config {
             chunk_bytes_in_flight_max: 4 << 20,
             entries_kept: 10_000,
             bytes_kept: 16 << 20,
+            backlog_bytes_max: 1 << 30,
             caught_up_within: 1 << 12,
             lease: None,
             sleeps_after: None,

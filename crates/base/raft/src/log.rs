@@ -172,6 +172,13 @@ impl Log {
         Some(Snapshot { index, term, membership })
     }
 
+    /// A log of the held entries after `after`, up to `last`; none if there is no such entry.
+    pub(super) fn copy_between(&self, after: Index, last: Index) -> Option<Log> {
+        let base = self.snapshot_at(after.max(self.base.index))?;
+        let entries = self.slice(base.index.next()..=last).to_vec();
+        (!entries.is_empty()).then_some(Log { base, entries })
+    }
+
     /// Adds an entry at the end.
     pub fn push(&mut self, entry: Entry) {
         // Only in tests: what a peer or a disk has sent must not make a node panic.

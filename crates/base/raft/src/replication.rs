@@ -4,9 +4,10 @@ use std::collections::VecDeque;
 
 use quorate_core::{NodeId, Out};
 
+use super::backlog::Backlog;
 use super::changes::Count;
 use super::founding::ASKED_MAX;
-use super::log::{Entry, Index, Term};
+use super::log::{Entry, Index, Log, Term};
 use super::message::{Append, Message, Outcome};
 use super::transfer::Transfer;
 use super::{Config, Raft, Record, Role, Timer};
@@ -71,6 +72,8 @@ pub(super) struct Progress {
     needs_snapshot: bool,
     /// The snapshot that is being sent to it.
     transfer: Option<Box<Transfer>>,
+    /// The compacted entries after that snapshot, until the follower has caught up.
+    pub(super) backlog: Option<Box<Backlog>>,
 }
 
 impl Progress {
@@ -92,6 +95,7 @@ impl Progress {
             looks_unasked: LOOKS_UNASKED_MAX,
             needs_snapshot: false,
             transfer: None,
+            backlog: None,
         }
     }
 
@@ -100,9 +104,9 @@ impl Progress {
     }
 
     /// Whether it is known to lack no more than so many of the entries up to `last`. Of one that never said what it
-    /// holds, nothing is known.
+    /// holds, nothing is known. A backlog counts as too many: a few entries can be gigabytes.
     pub(super) fn lacks_at_most(&self, entries: u64, last: Index) -> bool {
-        self.matched > Index(0) && last.0 - self.matched.0 <= entries
+        self.matched > Index(0) && last.0 - self.matched.0 <= entries && self.backlog_bytes() == 0
     }
 
     /// What an answer that the follower gave in `run` tells of its memory.
@@ -181,14 +185,14 @@ impl Progress {
             && self.transfer.is_none()
     }
 
-    /// Whether it needs what is before `first`.
-    pub(super) fn lacks_before(&self, first: Index) -> bool {
-        self.lacks_entries_before(first) || self.needs_snapshot
+    /// Whether the follower needs more than its backlog and `log`.
+    pub(super) fn lacks_before(&self, log: &Log) -> bool {
+        self.lacks_entries_before(log) || self.needs_snapshot
     }
 
-    /// Whether its log needs what is before `first`.
-    pub(super) fn lacks_entries_before(&self, first: Index) -> bool {
-        self.next < first
+    /// Whether the follower lacks entries before its backlog and `log`.
+    pub(super) fn lacks_entries_before(&self, log: &Log) -> bool {
+        self.next < self.source(log, self.next).first_index()
     }
 
     /// Whether its application needs a snapshot, though its log does not.
@@ -251,6 +255,9 @@ impl Progress {
     fn arrived(&mut self, matched: Index) {
         self.matched = self.matched.max(matched);
         self.next = self.next.max(matched.next());
+        if let Some(backlog) = &mut self.backlog {
+            backlog.release(matched);
+        }
         while let Some(sent) = self.in_flight.pop_front_if(|sent| sent.last <= matched) {
             self.bytes_in_flight -= sent.bytes;
         }
@@ -272,6 +279,11 @@ impl Progress {
     fn asks_about(&self) -> Index {
         let probe = self.in_flight.back().filter(|_| self.is_probing && self.doubts_probe);
         probe.map_or(self.next.previous(), |probe| probe.last)
+    }
+
+    /// `index` with its term, for a message that continues after it.
+    fn previous_at(&self, log: &Log, index: Index) -> Option<(Index, Term)> {
+        Some((index, self.source(log, index).term_at(index)?))
     }
 
     /// Whether the follower can lack the entry at `index`, as far as we know. If not, its answer is out of date.
@@ -345,7 +357,7 @@ impl Raft {
         self.look_after_transfers();
         let Role::Leader(leader) = &mut self.role else { return };
         let round = leader.reads.round();
-        let first = self.log.first_index();
+        let log = &self.log;
         let (term, boot, memory) = (self.term, self.boot, &self.memory);
         let mut send = |peer: NodeId, previous: (Index, Term), entries, commit| {
             let (previous_index, previous_term) = previous;
@@ -357,27 +369,27 @@ impl Raft {
             out.send_early(peer, Message::Append(append));
         };
         for (peer, progress) in &mut leader.progress {
-            if progress.next < first {
+            if progress.lacks_entries_before(log) {
                 // It gets a snapshot. Meanwhile it must keep to us; and if it has what we lack, it says so.
                 if std::mem::take(&mut progress.owes_message) {
-                    let base = self.log.base();
+                    let base = progress.source(log, progress.next).base();
                     send(*peer, (base.index, base.term), Vec::new(), Index(0));
                 }
                 continue;
             }
-            let previous_at = |index: Index| Some((index, self.log.term_at(index)?));
             if progress.owes_message && progress.is_congested(config) {
                 // A message that need not wait for what is under way ([`Message::is_bulk`]), so that the follower keeps to
                 // us, and we learn that it does. It asks for nothing that is under way.
                 let oldest = progress.in_flight.front().map(|sent| sent.previous);
-                if let Some(previous) = oldest.or_else(|| previous_at(progress.next.previous())) {
+                let newest = || progress.previous_at(log, progress.next.previous());
+                if let Some(previous) = oldest.or_else(newest) {
                     send(*peer, previous, Vec::new(), Index(0));
                 }
             }
             loop {
                 let last = progress.send_up_to(config, self.log.last_index());
                 let entries = if last >= progress.next {
-                    let unsent = self.log.slice(progress.next..=last);
+                    let unsent = progress.source(log, progress.next).slice(progress.next..=last);
                     unsent[..count_within(unsent, config.append_bytes_max)].to_vec()
                 } else if progress.owes_message {
                     Vec::new()
@@ -389,7 +401,7 @@ impl Raft {
                 } else {
                     progress.next.previous()
                 };
-                let Some(previous) = previous_at(at) else { break };
+                let Some(previous) = progress.previous_at(log, at) else { break };
                 progress.owes_message = false;
                 if !entries.is_empty() {
                     let last = Index(previous.0.0 + entries.len() as u64);

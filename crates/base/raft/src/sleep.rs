@@ -162,6 +162,8 @@ impl Raft {
             && !self.is_changing()
             && leader.changes.are_known()
             && leader.transfer_to.is_none()
+            // A sleeping leader counts no timeouts, so it would never free the backlog of a dead follower.
+            && !self.has_follower_catching_up()
             && leader.batch.is_empty()
             && leader.reads.are_answered()
             && self.proposals.len() + self.reads.len() == 0

@@ -97,8 +97,7 @@ impl Raft {
     /// The state that the application has made durable holds all entries up to `upto`: forgets them, but for those that
     /// a follower which is only a little behind will want.
     ///
-    /// However far behind a follower is, it keeps no more than that in our memory: what it lacks then, it gets as a
-    /// snapshot.
+    /// A follower that is further behind gets a snapshot, and then its [backlog](super::backlog).
     pub fn compact(&mut self, config: &Config, upto: Index, out: &mut Out<'_, Self>) {
         let mut upto = upto.min(self.commit).min(self.durable);
         if config.mutants.has("compacts_uncommitted") {
@@ -109,7 +108,7 @@ impl Raft {
             return;
         }
         let Some(base) = self.log.snapshot_at(base) else { return };
-        self.log.compact(base);
+        self.compact_log(config, base);
         self.sum_up(config, true, out);
     }
 
@@ -141,7 +140,7 @@ impl Raft {
             return false;
         }
         let Some(snapshot) = self.log.snapshot_at(base) else { return false };
-        self.log.compact(snapshot);
+        self.compact_log(config, snapshot);
         let mut entries = self.log.slice(base.next()..=last).to_vec();
         if config.mutants.has("writes_only_committed_entries_again") {
             entries.truncate(self.commit.0.saturating_sub(base.0) as usize);
@@ -160,16 +159,12 @@ impl Raft {
         if upto < first {
             return first;
         }
-        // A transfer under way must find what follows it still there, or it was for nothing; but it may be slow for
-        // ever, and must not keep the log from being compacted. What follows it is kept up to four times as long.
-        let oldest = self.oldest_transfer().unwrap_or(upto);
         let (mut entries, mut bytes) = (0, 0);
         let mut first_kept = upto.next();
         for entry in self.log.slice(first..=upto).iter().rev() {
-            let times = if first_kept > oldest.next() { 4 } else { 1 };
             entries += 1;
             bytes += entry.payload.len();
-            if entries > config.entries_kept * times || bytes > config.bytes_kept * times as usize {
+            if entries > config.entries_kept || bytes > config.bytes_kept {
                 break;
             }
             first_kept = first_kept.previous();
@@ -256,7 +251,7 @@ impl Raft {
         if keeps_tail {
             // While they are still there, the entries tell what became of our own proposals.
             self.commit_to(config, index, out);
-            self.log.compact(base);
+            self.compact_log(config, base);
         } else {
             self.log.reset(base);
             self.durable = Index(0);

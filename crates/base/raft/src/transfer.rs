@@ -22,13 +22,15 @@
 //! It ends with the leader's term, with a follower that is silent for long, and as soon as the follower turns out to have
 //! what the log lacks. The application keeps a view for as long as [`Raft::transfers`] names it.
 //!
-//! Meanwhile the follower gets messages without entries, so that it keeps to its leader.
+//! Meanwhile the follower gets messages without entries, so that it keeps to its leader. The entries after the snapshot
+//! wait in its [backlog](super::backlog).
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 use quorate_core::{NodeId, Out};
 
+use super::backlog::{Backlog, STALLED_TIMEOUTS_MAX};
 use super::log::{Index, Term};
 use super::message::{InstallSnapshot, Message, Outcome};
 use super::snapshot::Snapshot;
@@ -37,11 +39,13 @@ use super::{Config, Raft, Role};
 /// After how many heartbeats without an answer the follower is asked what has arrived; and again after twice as
 /// many, and so on.
 const HEARTBEATS_PATIENT: u32 = 2;
-/// How often that patience doubles in one transfer.
+/// The longest pause between two questions, in heartbeats.
+const HEARTBEATS_UNASKED_MAX: u32 = 64;
+/// How often [`HEARTBEATS_PATIENT`] doubles in one transfer.
 const DOUBLINGS_MAX: u32 = 4;
 /// How many chunks are under way to one follower, at most, however small they are.
 const CHUNKS_IN_FLIGHT_MAX: usize = 16;
-/// After how many election timeouts without a word from its follower a transfer is given up.
+/// After how many election timeouts without a word from its follower a transfer is given up, if no chunk has arrived.
 const SILENCE_MAX: u32 = 10;
 
 /// What a leader wants of its application.
@@ -131,6 +135,10 @@ impl Transfer {
         self.snapshot.as_ref().is_some_and(|snapshot| snapshot.index <= matched)
     }
 
+    pub(super) fn acknowledged(&self) -> u64 {
+        self.acknowledged
+    }
+
     pub(super) fn bytes_in_flight(&self) -> usize {
         self.in_flight.iter().sum()
     }
@@ -139,7 +147,9 @@ impl Transfer {
     fn is_overdue(&mut self) -> bool {
         self.waited += 1;
         let patience = HEARTBEATS_PATIENT << self.doublings;
-        let is_time = self.waited >= patience && self.waited.is_power_of_two();
+        let is_time = self.waited >= patience
+            && (self.waited.is_power_of_two()
+                || self.waited.is_multiple_of(HEARTBEATS_UNASKED_MAX));
         is_time && !self.in_flight.is_empty()
     }
 
@@ -188,11 +198,10 @@ impl Raft {
         // it, so it must not have to wait for our term.
         let is_open = leader.is_some_and(|leader| self.commit >= leader.opened_at);
         let waits_for_all = config.mutants.has("offers_no_snapshot_before_its_term_opens");
-        let first = self.log.first_index();
         let progress = leader.into_iter().flat_map(|leader| &leader.progress);
         progress.filter_map(move |(peer, progress)| {
             let transfer = progress.transfer()?;
-            let may_begin = is_open || (progress.lacks_entries_before(first) && !waits_for_all);
+            let may_begin = is_open || (progress.lacks_entries_before(&self.log) && !waits_for_all);
             (may_begin && transfer.is_ready(config)).then(|| ChunkWanted {
                 peer: *peer,
                 snapshot: transfer.snapshot.clone(),
@@ -206,9 +215,11 @@ impl Raft {
         assert!(snapshot.index <= self.commit, "a state is offered that is not committed");
         assert!(snapshot.index >= self.log.base().index, "a state is offered that the log is past");
         let Role::Leader(leader) = &mut self.role else { return };
-        if let Some(transfer) = leader.progress.get_mut(&peer).and_then(|p| p.transfer_mut()) {
-            *transfer = Transfer { snapshot: Some(snapshot), ..Transfer::new(transfer.number) };
-        }
+        let Some(progress) = leader.progress.get_mut(&peer) else { return };
+        let Some(transfer) = progress.transfer_mut() else { return };
+        let backlog = Backlog::after(snapshot.index);
+        *transfer = Transfer { snapshot: Some(snapshot), ..Transfer::new(transfer.number) };
+        progress.backlog = Some(Box::new(backlog));
     }
 
     /// Leader: sends a chunk that was wanted.
@@ -278,19 +289,19 @@ impl Raft {
             .filter_map(|(peer, progress)| Some((*peer, progress.transfer()?.snapshot.as_ref()?)))
     }
 
-    /// The oldest state that is being sent.
-    pub(super) fn oldest_transfer(&self) -> Option<Index> {
-        self.transfers().map(|(_, snapshot)| snapshot.index).min()
-    }
-
     /// Leader: begins the transfers that are needed, and drops those that are not, or whose follower is silent.
     pub(super) fn look_after_transfers(&mut self) {
-        let first = self.log.first_index();
         let Role::Leader(leader) = &mut self.role else { return };
         for progress in leader.progress.values_mut() {
-            let is_needed = progress.lacks_before(first);
-            if !is_needed || progress.silence() > SILENCE_MAX {
+            let has_chunks = progress.chunks_acknowledged() > 0;
+            let silence_max = if has_chunks { STALLED_TIMEOUTS_MAX } else { SILENCE_MAX };
+            if !progress.lacks_before(&self.log) {
                 progress.end_transfer();
+                if progress.matched() >= self.commit {
+                    progress.backlog = None;
+                }
+            } else if progress.silence() > silence_max {
+                progress.abandon_catch_up();
             } else if progress.silence() == 0 && progress.has_no_use_of_its_transfer() {
                 leader.transfers += 1;
                 progress.begin_transfer(Transfer::new(leader.transfers));

@@ -35,6 +35,7 @@ const OUT_OF_REACH: &[&str] = &[
     "votes_within_the_entry_that_takes_it_in",
     "leads_without_a_disk",
     "repeats_what_is_unanswered",
+    "drops_backlog_after_transfer",
     "lease_without_drift",
     "keeps_lease_through_transfer",
     "lease_survives_pause",

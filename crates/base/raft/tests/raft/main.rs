@@ -3,6 +3,7 @@
 //! `replica` gives a member an application, `member` its disks and timers; `script` drives a few members by hand, `storm` at
 //! random. Both check the same properties: the public `properties` of the protocol.
 
+mod catch_up;
 mod churn;
 mod dice;
 mod lease;

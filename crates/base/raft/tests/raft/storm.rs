@@ -23,7 +23,7 @@ use crate::member::{Deeds, Member};
 use crate::replica::{Replica, State};
 use crate::scenarios::MUTANTS_TOLD;
 use crate::weather::Weather;
-use crate::{lease, own_disk, slow_links};
+use crate::{catch_up, lease, own_disk, slow_links};
 
 /// The steps of one storm.
 const STEPS: usize = 1500;
@@ -100,6 +100,7 @@ impl Storm {
             config.append_bytes_max = [8, 64, 1 << 20][dice.below(3)];
             config.entries_in_flight_max = [2, 8, 1 << 14][dice.below(3)];
             config.entries_kept = [0, 0, 3, 1000][dice.below(4)];
+            config.backlog_bytes_max = if seed % 5 == 4 { 300 } else { 1 << 30 };
             // Clocks are perfect here: what they may be off by is measured in `lease`.
             config.lease = (seed % 4 == 3).then_some(Lease { drift_ppm: 0 });
             config.chunk_bytes_in_flight_max = [1, 4, 1 << 20][dice.below(3)];
@@ -545,8 +546,12 @@ const SEEDS_TO_FIND_A_MUTANT: u64 = 3000;
 fn every_mutant_without_a_scenario_breaks_a_promise_in_some_storm() {
     let mut missed = Vec::new();
     let told = |mutant: &str| {
-        let elsewhere =
-            [lease::MUTANT_MEASURED, own_disk::MUTANT_STUCK, slow_links::MUTANT_REPEATS];
+        let elsewhere = [
+            lease::MUTANT_MEASURED,
+            own_disk::MUTANT_STUCK,
+            slow_links::MUTANT_REPEATS,
+            catch_up::MUTANT_DROPS,
+        ];
         let elsewhere = [&elsewhere[..], &idle::MUTANTS[..]].concat();
         MUTANTS_TOLD.iter().any(|(name, _)| *name == mutant) || elsewhere.contains(&mutant)
     };

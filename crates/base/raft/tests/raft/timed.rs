@@ -3,10 +3,10 @@
 //! A connection carries so many bytes a second, and what is sent behind others waits for them. As in the runtime, each pair
 //! of members has two: one for messages that may take long, and one for all others.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use quorate_core::{Input, NodeId, Visible};
-use quorate_raft::{Config, Message, Raft, Request, Timer};
+use quorate_raft::{Config, Message, Raft, Request, Term, Timer};
 
 use crate::member::{Deeds, Member};
 
@@ -32,6 +32,12 @@ pub(crate) struct Cluster {
     pub(crate) connections: BTreeMap<(NodeId, NodeId, bool), Connection>,
     bytes_per_second: u64,
     pub(crate) bytes_sent: usize,
+    /// The snapshot transfers that have begun, by term and number.
+    pub(crate) transfers: BTreeSet<(Term, u64)>,
+    /// A member whose messages and timers wait.
+    pub(crate) paused: Option<NodeId>,
+    /// A member whose connection for entries and chunks is so many times slower.
+    pub(crate) slowed: Option<(NodeId, u64)>,
 }
 
 impl Cluster {
@@ -93,10 +99,14 @@ impl Cluster {
             if !self.member(to).is_up() {
                 continue;
             }
+            if let Message::InstallSnapshot(install) = &message {
+                self.transfers.insert((install.term, install.transfer));
+            }
+            let slowdown = self.slowed.filter(|(id, _)| *id == to).map_or(1, |(_, times)| times);
             let bytes = message.payload_bytes();
             self.bytes_sent += bytes;
             let connection = self.connections.entry((id, to, message.is_bulk())).or_default();
-            let takes = bytes as u64 * 1000 / self.bytes_per_second;
+            let takes = slowdown * bytes as u64 * 1000 / self.bytes_per_second;
             connection.free_at = connection.free_at.max(self.now + 1) + takes;
             connection.messages.push_back((connection.free_at, message));
         }
@@ -109,8 +119,9 @@ impl Cluster {
             let now = self.now;
             let mut arrived = Vec::new();
             for ((from, to, _), connection) in &mut self.connections {
-                while let Some((_, message)) =
-                    connection.messages.pop_front_if(|(at, _)| *at <= now)
+                while let Some((_, message)) = connection
+                    .messages
+                    .pop_front_if(|(at, _)| *at <= now && self.paused != Some(*to))
                 {
                     arrived.push((*from, *to, message));
                 }
@@ -118,7 +129,10 @@ impl Cluster {
             for (from, to, message) in arrived {
                 self.act(to, |member| member.input(Input::Deliver { from, message }));
             }
-            let due = self.due.extract_if(.., |_, at| *at <= now).map(|(timer, _)| timer);
+            let due = self
+                .due
+                .extract_if(.., |(id, _), at| *at <= now && self.paused != Some(*id))
+                .map(|(timer, _)| timer);
             for (id, timer) in due.collect::<Vec<_>>() {
                 if self.member(id).is_armed(timer) {
                     self.act(id, |member| member.fire(timer));

@@ -87,6 +87,9 @@ impl Storm {
         if self.members.iter().any(|m| m.replica().is_some_and(|replica| replica.views() > 0)) {
             return Err("a view is kept that no transfer needs".into());
         }
+        if self.members.iter().filter_map(Member::raft).any(|raft| raft.backlog_bytes() > 0) {
+            return Err("a backlog is kept that no follower needs".into());
+        }
         let last = self.properties.commit();
         for member in inside.iter().map(|at| &self.members[*at]) {
             if member.raft().is_some_and(Raft::needs_snapshot) {
