@@ -7,7 +7,7 @@
 //! | a terminal | [`lines`], which all output passes; [`printable`], [`path`] and [`bytes()`] for what must stay in its line |
 //! | fields between double quotes, as etcdctl has them | `quote` in `cli/src/go_string.rs` |
 //! | the log | `cli/src/serve/logging.rs`, each field of text with [`printable`], JSON with [`lines`] |
-//! | a line of the audit | `part` in `quorate-api-etcd` |
+//! | a line of the audit | `audit::part` in `quorate-admin` |
 //! | HTML, SVG | `escape` in `quorate-trace` |
 //! | JSON | `serde_json` |
 //!

@@ -1,7 +1,7 @@
 //! The flags for traces of calls, which go to an OpenTelemetry collector. They are etcd's.
 
 use clap::{ArgAction, Args};
-use quorate_api_etcd::SpanConfig;
+use quorate_admin::spans::SpanConfig;
 
 /// Flags of traces.
 #[derive(Debug, Args)]

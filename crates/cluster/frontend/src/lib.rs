@@ -9,6 +9,8 @@
 //! | [`head_timeout`] | closes a connection whose client is too slow with the head of a request |
 //! | [`memory_budget`] | limits the memory of requests that have not arrived whole |
 //! | [`password`] | hashes and checks passwords |
+//! | [`access`] | checks that a user may send a request that names no keys |
+//! | [`plain_http`] | builds HTTP responses |
 //! | [`node_client`] | asks the node for one user |
 //! | [`event_loops`] | says which event loop takes a request, and which thread serves a connection |
 //! | [`store_readers`] | reads long answers from the store, on other threads than the event loop |
@@ -22,6 +24,7 @@
 //!
 //! Open first: `node_client.rs`, `listener.rs`, `watch_server.rs`.
 
+pub mod access;
 mod blocking;
 pub mod clock;
 pub mod event_loops;
@@ -30,6 +33,7 @@ pub mod listener;
 pub mod memory_budget;
 pub mod node_client;
 pub mod password;
+pub mod plain_http;
 pub mod process_stats;
 pub mod store_readers;
 pub mod subscription;

@@ -18,7 +18,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use quorate_api_etcd::SpanConfig;
+use quorate_admin::spans::SpanConfig;
 use quorate_core::NodeId;
 use quorate_node::directory::{RANGES_MAX, SHARDS_MAX};
 use quorate_node::event_loops::EVENT_LOOPS_MAX;

@@ -1,23 +1,20 @@
-//! The audit log: one line for each request that changes data, if it is enabled.
+//! Describes etcd's requests for the audit log ([`quorate_admin::audit`]).
 //!
-//! A line has the target `audit` and the fields `method`, `user`, `subject` (the keys, or another object), `code` and, if it
-//! was refused, `refusal`. A transaction also has `succeeded`. A lease grant has the new id in `lease`. Values and passwords
-//! are never logged. Nor are renewals of leases: there are thousands of them, and they only change a deadline.
+//! Values and passwords are never logged. Nor are renewals of leases: there are thousands of them, and they only change a
+//! deadline.
 //!
 //! A subject has several parts, such as `put a, delete b..c`. A transaction's failure block follows `else`. A nested
 //! transaction with conditions is in parentheses. A key or name that could be read as several parts is in quotes.
 
-use std::fmt::Write;
-
 use bytes::Bytes;
 use prost::Message;
+use quorate_admin::audit::{Change, Outcome, member, part};
 
 use crate::error::Error;
 use crate::face::Face;
 use crate::grpc::{PREFIX_BYTES, Payload};
 use crate::method::Method;
 use crate::proto::etcdserverpb::{self as wire, request_op::Request};
-use crate::proto::shards::{self, configure_request::Change};
 use crate::proto::{v3electionpb, v3lockpb};
 
 /// What a request is about; none if it changes nothing.
@@ -25,33 +22,29 @@ pub(crate) fn subject(method: Method, message: &Bytes) -> Option<String> {
     method.is_change().then(|| described(method, message.clone()).unwrap_or_default())
 }
 
-/// Tells of a request that was carried out, or refused.
-pub(crate) fn tell(face: &Face, method: Method, subject: &str, answer: Result<&Payload, &Error>) {
+/// Logs a request that was executed or refused.
+pub(crate) fn log(face: &Face, method: Method, subject: &str, answer: Result<&Payload, &Error>) {
     let user = face.node.user().map_or("", |principal| &principal.user);
-    let (succeeded, lease) = answer.map_or((None, None), |answer| outcome(method, answer));
-    let method = method.name();
+    let change = Change { method: method.name(), user, subject };
     match answer {
-        Ok(_) => {
-            tracing::info!(target: "audit", method, user, subject, code = "Ok", succeeded, lease);
-        }
-        Err(refusal) => {
-            let code = format!("{:?}", refusal.code());
-            tracing::info!(target: "audit", method, user, subject, code, %refusal);
-        }
+        Ok(answer) => change.log_executed(outcome(method, answer)),
+        Err(refusal) => change.log_refused(&format!("{:?}", refusal.code()), refusal),
     }
 }
 
 /// What only the answer tells: whether the conditions of a transaction held, and the id of a new lease.
-fn outcome(method: Method, answer: &Payload) -> (Option<bool>, Option<i64>) {
-    let Payload::Whole { data, .. } = answer else { return (None, None) };
+fn outcome(method: Method, answer: &Payload) -> Outcome {
+    let mut outcome = Outcome::default();
+    let Payload::Whole { data, .. } = answer else { return outcome };
     let message = data.slice(PREFIX_BYTES.min(data.len())..);
     match method {
-        Method::Txn => (TxnOutcome::decode(message).ok().map(|txn| txn.succeeded), None),
+        Method::Txn => outcome.succeeded = TxnOutcome::decode(message).ok().map(|it| it.succeeded),
         Method::LeaseGrant => {
-            (None, wire::LeaseGrantResponse::decode(message).ok().map(|it| it.id))
+            outcome.lease = wire::LeaseGrantResponse::decode(message).ok().map(|it| it.id);
         }
-        _ => (None, None),
+        _ => {}
     }
+    outcome
 }
 
 /// A [`wire::TxnResponse`] without the answers of its operations, which may be many.
@@ -108,7 +101,8 @@ fn described(method: Method, message: Bytes) -> Option<String> {
         Method::MemberUpdate => member(wire::MemberUpdateRequest::decode(message).ok()?.id),
         Method::MemberPromote => member(wire::MemberPromoteRequest::decode(message).ok()?.id),
         Method::MoveLeader => member(wire::MoveLeaderRequest::decode(message).ok()?.target_id),
-        _ => return of_lock(method, message.clone()).or_else(|| of_shards(method, message)),
+        Method::Admin(command) => command.subject(message)?,
+        _ => of_lock(method, message)?,
     })
 }
 
@@ -122,40 +116,6 @@ fn of_lock(method: Method, message: Bytes) -> Option<String> {
         Method::Resign => v3electionpb::ResignRequest::decode(message).ok()?.leader?.key,
         _ => return None,
     }))
-}
-
-fn of_shards(method: Method, message: Bytes) -> Option<String> {
-    Some(match method {
-        Method::KeyspaceCreate => {
-            let create = shards::CreateRequest::decode(message).ok()?;
-            format!("{} shards, {} replicas", create.shards, create.replicas)
-        }
-        Method::ShardSplit => {
-            let split = shards::SplitRequest::decode(message).ok()?;
-            format!("shard {} at {}", split.id, split.at)
-        }
-        Method::RangeSplit => {
-            let split = shards::SplitRangeRequest::decode(message).ok()?;
-            format!("shard {} before {}", split.id, part(&split.key))
-        }
-        Method::ReplicaMove => {
-            let moved = shards::MoveRequest::decode(message).ok()?;
-            format!("shard {} from {} to {}", moved.id, member(moved.from), member(moved.to))
-        }
-        Method::PlacementChange => match shards::ConfigureRequest::decode(message).ok()?.change? {
-            Change::Replicas(count) => format!("replicas {count}"),
-            Change::IsBalancing(is_on) => format!("balancing {is_on}"),
-            Change::SplitBytes(bytes) => format!("split bytes {bytes}"),
-            Change::Drain(id) => format!("drain {}", member(id)),
-            Change::Undrain(id) => format!("undrain {}", member(id)),
-            Change::Unpin(shard) => format!("unpin shard {shard}"),
-        },
-        _ => return None,
-    })
-}
-
-fn member(id: u64) -> String {
-    format!("{id:x}")
 }
 
 /// What a transaction may write, in either block.
@@ -190,26 +150,6 @@ fn keys(key: &[u8], range_end: &[u8]) -> String {
         [0] => format!("{}..", part(key)),
         end => format!("{}..{}", part(key), part(end)),
     }
-}
-
-/// A key or a name as one part of a line. What could be read as anything else is put in quotes, and escaped.
-fn part(bytes: impl AsRef<[u8]>) -> String {
-    let bytes = bytes.as_ref();
-    let is_plain = |c: char| c.is_alphanumeric() || "-_/:@".contains(c);
-    if let Ok(text) = std::str::from_utf8(bytes)
-        && !text.is_empty()
-        && text.chars().all(is_plain)
-    {
-        return text.into();
-    }
-    let mut quoted = String::from('"');
-    for chunk in bytes.utf8_chunks() {
-        quoted.extend(chunk.valid().escape_debug());
-        for byte in chunk.invalid() {
-            write!(quoted, "\\x{byte:02x}").expect("a string takes all");
-        }
-    }
-    quoted + "\""
 }
 
 #[cfg(test)]
@@ -253,14 +193,9 @@ mod tests {
     }
 
     #[test]
-    fn locks_and_changes_of_shards_have_a_subject() {
+    fn locks_have_a_subject() {
         let lock = v3lockpb::LockRequest { name: "a, b".into(), lease: 1 };
         assert_eq!(subject_of(Method::Lock, &lock).as_deref(), Some(r#""a, b""#));
-        let split = shards::SplitRangeRequest { id: 7, key: "k\n".into() };
-        let said = subject_of(Method::RangeSplit, &split);
-        assert_eq!(said.as_deref(), Some(r#"shard 7 before "k\n""#));
-        let drain = shards::ConfigureRequest { change: Some(Change::Drain(0xab)) };
-        assert_eq!(subject_of(Method::PlacementChange, &drain).as_deref(), Some("drain ab"));
     }
 
     #[test]
@@ -276,17 +211,6 @@ mod tests {
         };
         assert_eq!(txn(&[b"a/1", b"b"]), "put a/1, put b");
         assert_eq!(txn(&[b"a, delete b"]), r#"put "a, delete b""#);
-        for (key, shown) in [
-            (&b"it's \"a\""[..], r#""it\'s \"a\"""#),
-            (b"$(touch x)", r#""$(touch x)""#),
-            (b"a\nput b", r#""a\nput b""#),
-            (b"\x1b[2J\xff", r#""\u{1b}[2J\xff""#),
-            (b"../a", r#""../a""#),
-            (b"", r#""""#),
-            ("clé".as_bytes(), "clé"),
-        ] {
-            assert_eq!(keys(key, &[]), shown);
-        }
         assert_ne!(keys(b"a", b"b"), keys(b"a..b", &[]));
         let grant = |user: &str, role: &str| {
             let (user, role) = (user.into(), role.into());

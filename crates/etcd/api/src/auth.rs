@@ -9,6 +9,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_frontend::access::OpenTo;
 use quorate_kv::auth::{
     Access, AuthAnswer, AuthCommand, AuthQuery, AuthResponse, PasswordHash, Permission, Principal,
     TokenKey,
@@ -21,7 +22,7 @@ use crate::convert;
 use crate::error::Error;
 use crate::face::Face;
 use crate::metadata::Metadata;
-use crate::method::{Method, OpenTo, Shape};
+use crate::method::{Method, Shape};
 use crate::proto::{authpb, etcdserverpb as wire};
 
 /// How long the cluster's own key is, in bytes.
@@ -84,13 +85,7 @@ impl Face {
 
     /// Refuses a user that may not call this method.
     pub(crate) async fn admit(&self, to: OpenTo) -> Result<(), Error> {
-        let query = match to {
-            OpenTo::All => return Ok(()),
-            OpenTo::Users => AuthQuery::SomeUser,
-            OpenTo::Root => AuthQuery::Root,
-        };
-        // By what this replica knows, as in etcd: else a cluster without a leader could not be looked after.
-        self.query(Query::Auth(query), true).await.map(|_| ())
+        self.verdict(to.check(&self.node).await)
     }
 
     /// What tokens are signed with; none while authentication is not enabled.

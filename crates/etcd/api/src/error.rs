@@ -2,6 +2,7 @@
 
 use std::io;
 
+use quorate_admin::command::CommandError;
 use quorate_frontend::password::{PASSWORD_BYTES_MAX, PasswordError};
 use quorate_kv::error::Error as StoreError;
 use quorate_node::error::Error as NodeError;
@@ -57,12 +58,6 @@ pub enum Error {
     /// A request by a leader that doesn't say which.
     #[error("\"leader\" field must be provided")]
     MissingLeaderKey,
-    /// An alarm is raised that says a probe is to fail.
-    #[error("alarm activated: {0}")]
-    Alarmed(&'static str),
-    /// A learner does not serve clients.
-    #[error("etcdserver: the node is a learner")]
-    Learner,
     /// Leadership was to go to a member that has not taken it.
     #[error("etcdserver: request timed out, leader transfer took too long")]
     LeaderTransferTimedOut,
@@ -168,7 +163,6 @@ impl Error {
             | Error::CutShort
             | Error::Malformed(_)
             | Error::Accept(_) => Code::Internal,
-            Error::Alarmed(_) | Error::Learner => Code::Unavailable,
             Error::Json(_) => Code::InvalidArgument,
             Error::Disconnected => Code::Cancelled,
         }
@@ -200,6 +194,15 @@ impl From<NodeError> for Error {
         match error {
             NodeError::Store(error) => Error::Store(error),
             other => Error::Node(other),
+        }
+    }
+}
+
+impl From<CommandError> for Error {
+    fn from(error: CommandError) -> Error {
+        match error {
+            CommandError::Malformed(error) => error.into(),
+            CommandError::Node(error) => error.into(),
         }
     }
 }

@@ -3,6 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_admin::endpoints::Endpoints;
+use quorate_admin::metrics::grpc::GrpcMetrics;
+use quorate_admin::spans::{SpanConfig, Spans};
 use quorate_core::{GroupId, NodeId};
 use quorate_frontend::event_loops::EventLoops;
 use quorate_frontend::memory_budget::MemoryBudget;
@@ -22,9 +25,8 @@ use tokio::sync::{Semaphore, watch};
 
 use crate::error::Error;
 use crate::leader::LeaderMonitor;
-use crate::metrics::Counters;
+use crate::method::Method;
 use crate::proto::etcdserverpb::ResponseHeader;
-use crate::spans::{SpanConfig, Spans};
 use crate::token::{ClockReading, RunClock, TokenKind, Tokens};
 
 /// How long to wait for the clock reading of another node.
@@ -130,7 +132,8 @@ pub type AuthBarrier = Handle<(), ()>;
 #[derive(Clone, Debug)]
 pub struct Face {
     pub(crate) config: Arc<FaceConfig>,
-    pub(crate) counters: Arc<Counters>,
+    pub(crate) admin: Arc<Endpoints>,
+    pub(crate) grpc_metrics: Arc<GrpcMetrics>,
     pub(crate) spans: Option<Arc<Spans>>,
     pub(crate) watch_server: Arc<WatchServer>,
     pub(crate) leader_monitor: Arc<LeaderMonitor>,
@@ -145,9 +148,7 @@ pub struct Face {
     pub(crate) leading_node: NodeClient,
     clocks: Option<Clocks>,
     pub(crate) auth_barrier: Option<AuthBarrier>,
-    pub(crate) vitals: Vitals,
-    pub(crate) runtime: Arc<Metrics>,
-    /// What was said of failed health checks.
+    /// Limits the log lines about refused hosts.
     pub(crate) log_throttle: Arc<LogThrottle>,
     /// Whether the node has been told to stop.
     pub(crate) is_stopping: watch::Sender<bool>,
@@ -165,12 +166,29 @@ impl Face {
         let readers = StoreReaders::new(config.readers_max, config.long_answers_max);
         let client = |node| NodeClient::new(node, config.group, readers.clone(), runtime.clone());
         let (node, leading_node) = (client(node), client(leader));
-        let watch_server = WatchServer::new(node.clone(), config.progress_notify_interval);
+        let watch_server =
+            Arc::new(WatchServer::new(node.clone(), config.progress_notify_interval));
         let leader_monitor = LeaderMonitor::new(node.clone(), config.election_timeout);
-        Face {
+        let grpc_metrics = Arc::new(GrpcMetrics::new(Method::all().map(Method::labels)));
+        let admin = Endpoints {
+            member: config.member_id,
+            node: node.clone(),
+            vitals: Vitals::default(),
+            runtime,
+            watch_server: watch_server.clone(),
             counters: Arc::default(),
-            spans: config.spans.clone().map(|config| Arc::new(Spans::new(config))),
-            watch_server: Arc::new(watch_server),
+            api_metrics: vec![grpc_metrics.clone()],
+            health_timeout: Duration::from_millis(config.health_timeout_ms),
+            etcd_version: ETCD_VERSION,
+            error_text: |error| Error::from(error).to_string(),
+            log_throttle: Arc::default(),
+        };
+        let spans = config.spans.clone().map(|config| Spans::new(config, env!("CARGO_PKG_NAME")));
+        Face {
+            admin: Arc::new(admin),
+            grpc_metrics,
+            spans: spans.map(Arc::new),
+            watch_server,
             leader_monitor: Arc::new(leader_monitor),
             tokens: tokens(&config, RunClock::start()),
             passwords: Arc::new(Passwords::new(config.bcrypt_cost)),
@@ -183,8 +201,6 @@ impl Face {
             leading_node,
             clocks: None,
             auth_barrier: None,
-            vitals: Vitals::default(),
-            runtime,
             log_throttle: Arc::default(),
             is_stopping: watch::Sender::new(false),
         }
@@ -201,13 +217,16 @@ impl Face {
     }
 
     /// The same, with the state that `/readyz` and `/metrics` report.
-    pub fn with_vitals(self, vitals: Vitals) -> Self {
-        Face { vitals, ..self }
+    pub fn with_vitals(mut self, vitals: Vitals) -> Self {
+        Arc::make_mut(&mut self.admin).vitals = vitals;
+        self
     }
 
     /// The same, for a node that may have several event loops.
-    pub fn with_event_loops(self, loops: EventLoops) -> Self {
-        Face { node: self.node.with_event_loops(loops), ..self }
+    pub fn with_event_loops(mut self, loops: EventLoops) -> Self {
+        self.node = self.node.with_event_loops(loops);
+        Arc::make_mut(&mut self.admin).node = self.node.clone();
+        self
     }
 
     /// Reads the clock of another node; none if the answer takes too long.

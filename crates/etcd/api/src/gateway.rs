@@ -19,6 +19,8 @@ use std::sync::Arc;
 use bytes::{Buf, Bytes, BytesMut};
 use http::{HeaderValue, Method as Verb, Response, StatusCode, header};
 use hyper::body::Body;
+use quorate_admin::command::Command;
+use quorate_frontend::plain_http::{TEXT, text};
 use serde::Serialize;
 use tokio::sync::mpsc::{Sender, channel};
 use tonic::{Code, Status};
@@ -26,7 +28,6 @@ use tonic::{Code, Status};
 use crate::error::Error;
 use crate::face::{Face, MESSAGE_OVERHEAD_BYTES};
 use crate::grpc::{self, PREFIX_BYTES, Payload};
-use crate::http::{TEXT, text};
 use crate::metadata::Metadata;
 use crate::method::{Method, Shape};
 use crate::outbound::Outbound;
@@ -92,14 +93,6 @@ const PATHS: &[(&str, Method)] = &[
     ("election/leader", Method::Leader),
     ("election/observe", Method::Observe),
     ("election/resign", Method::Resign),
-    ("shards/list", Method::ShardList),
-    ("shards/create", Method::KeyspaceCreate),
-    ("shards/split", Method::ShardSplit),
-    ("shards/move", Method::ReplicaMove),
-    ("shards/placement", Method::Placement),
-    ("shards/configure", Method::PlacementChange),
-    ("shards/ranges", Method::RangeList),
-    ("shards/splitrange", Method::RangeSplit),
 ];
 
 /// Answers one request to a path that begins with [`PREFIX`].
@@ -125,9 +118,15 @@ where
     answer.unwrap_or_else(|status| refusal(&status))
 }
 
+/// [`PATHS`], and the paths of the administration commands.
+fn paths() -> impl Iterator<Item = (&'static str, Method)> {
+    let commands = Command::ALL.iter().map(|command| (command.path(), Method::Admin(*command)));
+    PATHS.iter().copied().chain(commands)
+}
+
 fn method_at(path: &str) -> Option<Method> {
     let at = path.strip_prefix(PREFIX)?;
-    PATHS.iter().find(|(known, _)| *known == at).map(|(_, method)| *method)
+    paths().find(|(known, _)| *known == at).map(|(_, method)| method)
 }
 
 /// Whether a path names a method.
@@ -346,12 +345,12 @@ mod tests {
     fn every_method_has_a_path_and_every_path_a_schema() {
         // etcd offers these only over gRPC, too.
         let of_grpc = [Method::RangeStream, Method::HealthCheck, Method::HealthWatch];
-        for method in Method::ALL.iter().filter(|method| !of_grpc.contains(method)) {
-            assert!(PATHS.iter().any(|(_, at)| at == method), "{} has none", method.name());
-            Schema::of(*method);
+        for method in Method::all().filter(|method| !of_grpc.contains(method)) {
+            assert!(paths().any(|(_, at)| at == method), "{} has none", method.name());
+            Schema::of(method);
         }
-        for (place, (path, _)) in PATHS.iter().enumerate() {
-            assert!(PATHS[..place].iter().all(|(other, _)| other != path), "{path} is there twice");
+        for (place, (path, _)) in paths().enumerate() {
+            assert!(paths().take(place).all(|(other, _)| other != path), "{path} is there twice");
         }
     }
 }

@@ -53,6 +53,12 @@ impl Default for Payload {
     }
 }
 
+impl From<Bytes> for Payload {
+    fn from(data: Bytes) -> Self {
+        Payload::plain(data)
+    }
+}
+
 impl Payload {
     /// Data without trailers.
     pub(crate) fn plain(data: impl Into<Bytes>) -> Self {
@@ -127,23 +133,23 @@ where
     B: Body<Data = Bytes> + Send + Unpin + 'static,
 {
     let Some(method) = Method::at(path) else {
-        face.counters.count_unknown_call();
+        face.grpc_metrics.count_unknown_call();
         return refusal(Method::absence(path));
     };
-    let spans = face.spans.as_ref();
-    let span = spans.and_then(|spans| spans.begin(method, metadata.trace.as_ref()));
-    let call = face.counters.open_call(method, span);
+    let trace = metadata.trace.as_ref().and_then(|trace| trace.to_str().ok());
+    let span = face.spans.as_ref().and_then(|spans| spans.begin(method.operation(), trace));
+    let call = face.grpc_metrics.open_call(method.index(), span);
     let mut answer = begin(face, method, metadata, body).await;
     match answer.as_mut().map(Response::body_mut) {
         Err(error) => call.end(error.code()),
         Ok(Payload::Whole { data, .. }) => {
-            face.counters.count_sent(method, data.len().saturating_sub(PREFIX_BYTES));
+            call.count_sent(data.len().saturating_sub(PREFIX_BYTES));
             call.end(Code::Ok);
         }
         // The call ends when its last message is sent.
         Ok(Payload::Stream { messages, .. }) => {
             if method.shape() == Shape::Unary {
-                face.counters.count_sent(method, 0);
+                call.count_sent(0);
             }
             if matches!(
                 method,
@@ -152,7 +158,7 @@ where
                 // It would never end by itself. With this error clients go on at another node; one that is cut off gives up.
                 messages.end_when(face.stopping(), NodeError::Stopped);
             }
-            messages.answer(call);
+            messages.answer(call, method.shape());
         }
     }
     answer.unwrap_or_else(refusal)
@@ -214,8 +220,8 @@ where
     let bytes_max = face.config.request_bytes_max + MESSAGE_OVERHEAD_BYTES;
     let encoding = metadata.encoding;
     let inbound = |body| {
-        let counters = face.counters.clone();
-        Inbound::new(body, encoding, bytes_max, face.memory_budget.reservation(), counters, method)
+        let metrics = face.grpc_metrics.clone();
+        Inbound::new(body, encoding, bytes_max, face.memory_budget.reservation(), metrics, method)
     };
     if method == Method::Watch {
         let inbound = inbound(body);
@@ -232,7 +238,7 @@ where
     }
     let reservation = face.memory_budget.reservation();
     let message = read_message(body, encoding, face.config.request_bytes_max, reservation).await?;
-    face.counters.count_received(method, message.len());
+    face.grpc_metrics.count_received(method.index(), message.len());
     let _held = reserve_long_request(face, method, message.len())?;
     let subject = face.config.audit.then(|| audit::subject(method, &message));
     let again = is_unseen.then(|| message.clone());
@@ -244,7 +250,7 @@ where
         answer = carry_out(&caller, method, message).await;
     }
     if let Some(subject) = subject.flatten() {
-        audit::tell(&caller, method, &subject, answer.as_ref().map(Response::body));
+        audit::log(&caller, method, &subject, answer.as_ref().map(Response::body));
     }
     answer
 }
@@ -371,14 +377,7 @@ async fn carry_out_rare(
             unary(message, |request| face.resign(request)).await.map_err(Error::relayed)
         }
         Method::Downgrade => unary(message, |request| face.downgrade(request)).await,
-        Method::ShardList => unary(message, |request| face.shard_list(request)).await,
-        Method::KeyspaceCreate => unary(message, |request| face.keyspace_create(request)).await,
-        Method::ShardSplit => unary(message, |request| face.shard_split(request)).await,
-        Method::ReplicaMove => unary(message, |request| face.replica_move(request)).await,
-        Method::RangeList => unary(message, |request| face.range_list(request)).await,
-        Method::RangeSplit => unary(message, |request| face.range_split(request)).await,
-        Method::Placement => unary(message, |request| face.placement(request)).await,
-        Method::PlacementChange => unary(message, |request| face.placement_change(request)).await,
+        Method::Admin(command) => frame_encoded(&command.execute(&face.node, message).await?),
     };
     Ok(answered(Payload::unary(framed?)))
 }
@@ -412,6 +411,14 @@ pub(crate) fn frame(message: &impl Message) -> Result<Bytes, Error> {
     let mut framed = BytesMut::with_capacity(PREFIX_BYTES + bytes);
     put_prefix(bytes, &mut framed)?;
     message.encode_raw(&mut framed);
+    Ok(framed.freeze())
+}
+
+/// As [`frame`], for a message that is already encoded.
+fn frame_encoded(message: &[u8]) -> Result<Bytes, Error> {
+    let mut framed = BytesMut::with_capacity(PREFIX_BYTES + message.len());
+    put_prefix(message.len(), &mut framed)?;
+    framed.extend_from_slice(message);
     Ok(framed.freeze())
 }
 

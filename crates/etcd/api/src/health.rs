@@ -10,7 +10,6 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 use crate::error::Error;
 use crate::face::Face;
 use crate::grpc;
-use crate::http;
 use crate::proto::health::{
     HealthCheckRequest, HealthCheckResponse, health_check_response::ServingStatus,
 };
@@ -72,9 +71,9 @@ impl Face {
     }
 
     async fn serving_status(&self) -> ServingStatus {
-        match http::read(self, true).await {
-            Ok(()) => ServingStatus::Serving,
-            Err(_) => ServingStatus::NotServing,
+        match self.admin.is_live().await {
+            true => ServingStatus::Serving,
+            false => ServingStatus::NotServing,
         }
     }
 }

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use hyper::body::Body;
+use quorate_admin::metrics::grpc::GrpcMetrics;
 
 use crate::compression::Encoding;
 use crate::error::Error;
 use crate::grpc::{PREFIX_BYTES, message_bytes, next_piece, unframed};
 use crate::method::Method;
-use crate::metrics::Counters;
 use quorate_frontend::memory_budget::Reservation;
 
 /// The messages of a stream.
@@ -21,7 +21,7 @@ pub(crate) struct Inbound<B> {
     message_bytes_max: usize,
     /// What of a message that has not arrived whole takes room.
     reservation: Reservation,
-    counters: Arc<Counters>,
+    metrics: Arc<GrpcMetrics>,
     method: Method,
 }
 
@@ -35,11 +35,11 @@ where
         encoding: Encoding,
         message_bytes_max: usize,
         reservation: Reservation,
-        counters: Arc<Counters>,
+        metrics: Arc<GrpcMetrics>,
         method: Method,
     ) -> Self {
         let arrived = BytesMut::new();
-        Inbound { body, arrived, encoding, message_bytes_max, reservation, counters, method }
+        Inbound { body, arrived, encoding, message_bytes_max, reservation, metrics, method }
     }
 
     /// The next message; none once the client has ended its stream. This is cancel-safe: dropping the future loses
@@ -70,7 +70,7 @@ where
         }
         let whole = self.arrived.split_to(PREFIX_BYTES + bytes).freeze();
         let message = unframed(whole, self.encoding, self.message_bytes_max)?;
-        self.counters.count_received(self.method, message.len());
+        self.metrics.count_received(self.method.index(), message.len());
         Ok(Some(message))
     }
 }

@@ -104,12 +104,12 @@ impl Face {
     }
 
     pub(crate) async fn command(&self, command: Command) -> Result<(u64, Response), Error> {
-        let proposal = self.counters.proposal();
-        let answer = self.verdict(self.node.command(command).await);
+        let proposal = self.admin.counters.proposal();
+        let answer = self.node.command(command).await;
         if let Err(error) = &answer {
             proposal.count_failure(error);
         }
-        answer
+        self.verdict(answer)
     }
 }
 

@@ -6,7 +6,8 @@
 //! answer goes back the same way. Keys and values are never copied, and the only task is the one that the HTTP/2 library
 //! starts for each call.
 //!
-//! What lives here: the translation of the wire format ([`proto`]), the services, and the endpoints for probes and scrapers.
+//! What lives here: the translation of the wire format ([`proto`]), the services, and the port. Plain HTTP requests and
+//! administration commands that arrive there go to [`quorate_admin`].
 //!
 //! What must never live here: a rule about the meaning of a request. The node decides whether a key may be empty, a revision
 //! is too old, or a transaction writes one key twice, because other APIs need the same rules. The only exceptions are
@@ -26,14 +27,12 @@ mod audit;
 mod auth;
 mod cluster;
 mod compression;
-mod console;
 mod election;
 mod error;
 mod face;
 mod gateway;
 mod grpc;
 mod health;
-mod http;
 mod inbound;
 mod kv;
 mod leader;
@@ -44,14 +43,11 @@ mod long_read;
 mod maintenance;
 mod metadata;
 mod method;
-mod metrics;
 mod outbound;
 mod pages;
 mod refusal;
 mod serve;
-mod shards;
 mod snapshot;
-mod spans;
 mod token;
 mod watch;
 mod websocket;
@@ -65,5 +61,4 @@ pub use quorate_etcd_proto as proto;
 pub use quorate_frontend::listener::ClientListener;
 pub use quorate_frontend::password::PASSWORD_BYTES_MAX;
 pub use serve::{METRICS_CONNECTIONS_MAX, Serving, serve, serve_metrics};
-pub use spans::SpanConfig;
 pub use token::{ClockReading, JwtConfig, JwtError, RunClock, TokenKind};

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorate_core::NodeId;
+use quorate_frontend::access::OpenTo;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::Revision;
 use quorate_node::error::Error as NodeError;
@@ -10,7 +11,6 @@ use quorate_node::service::{Alarm, Member, MemberChange};
 
 use crate::error::Error;
 use crate::face::{ETCD_VERSION, Face};
-use crate::method::OpenTo;
 use crate::proto::etcdserverpb::{
     self as wire, alarm_request::AlarmAction, downgrade_request::DowngradeAction,
 };

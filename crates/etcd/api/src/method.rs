@@ -1,5 +1,10 @@
 //! The methods of the API.
 
+use quorate_admin::command::Command;
+use quorate_admin::metrics::grpc::MethodLabels;
+use quorate_admin::spans::Operation;
+use quorate_frontend::access::OpenTo;
+
 use crate::error::Error;
 
 /// How many messages a call has.
@@ -24,17 +29,6 @@ impl Shape {
     }
 }
 
-/// Who may call a method while authentication is enabled.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum OpenTo {
-    /// Any client; the node may still refuse it.
-    All,
-    /// Any user who has logged in.
-    Users,
-    /// A user with the role root.
-    Root,
-}
-
 /// Makes the closed set of methods out of one table.
 macro_rules! methods {
     ($($service:literal { $($method:ident = $name:literal $shape:ident,)* })*) => {
@@ -42,25 +36,45 @@ macro_rules! methods {
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub(crate) enum Method {
             $($($method,)*)*
+            /// An administration command, which shares the port.
+            Admin(Command),
         }
 
         impl Method {
-            /// All of them, in the order of their numbers.
-            pub(crate) const ALL: &[Method] = &[$($(Method::$method,)*)*];
+            /// The methods of etcd.
+            const OWN: &[Method] = &[$($(Method::$method,)*)*];
+
+            /// Its position in [`Method::all`].
+            pub(crate) fn index(self) -> usize {
+                enum Own { $($($method,)*)* }
+                match self {
+                    $($(Method::$method => Own::$method as usize,)*)*
+                    Method::Admin(command) => Method::OWN.len() + command as usize,
+                }
+            }
 
             /// Its name on the wire.
             pub(crate) fn name(self) -> &'static str {
-                match self { $($(Method::$method => $name,)*)* }
+                match self {
+                    $($(Method::$method => $name,)*)*
+                    Method::Admin(command) => command.name(),
+                }
             }
 
             /// The service that it belongs to.
             pub(crate) fn service(self) -> &'static str {
-                match self { $($(Method::$method => $service,)*)* }
+                match self {
+                    $($(Method::$method => $service,)*)*
+                    Method::Admin(_) => Command::SERVICE,
+                }
             }
 
             /// How many messages it takes and gives.
             pub(crate) fn shape(self) -> Shape {
-                match self { $($(Method::$method => Shape::$shape,)*)* }
+                match self {
+                    $($(Method::$method => Shape::$shape,)*)*
+                    Method::Admin(_) => Shape::Unary,
+                }
             }
         }
     };
@@ -132,16 +146,6 @@ methods! {
         Observe = "Observe" ServerStream,
         Resign = "Resign" Unary,
     }
-    "quorate.shards.Shards" {
-        ShardList = "List" Unary,
-        KeyspaceCreate = "Create" Unary,
-        ShardSplit = "Split" Unary,
-        ReplicaMove = "Move" Unary,
-        Placement = "Placement" Unary,
-        PlacementChange = "Configure" Unary,
-        RangeList = "Ranges" Unary,
-        RangeSplit = "SplitRange" Unary,
-    }
     "grpc.health.v1.Health" {
         HealthCheck = "Check" Unary,
         HealthWatch = "Watch" ServerStream,
@@ -149,14 +153,25 @@ methods! {
 }
 
 impl Method {
-    /// How many there are.
-    pub(crate) const COUNT: usize = Method::ALL.len();
+    /// All methods, in the order of their indexes.
+    pub(crate) fn all() -> impl Iterator<Item = Method> {
+        Method::OWN.iter().copied().chain(Command::ALL.iter().copied().map(Method::Admin))
+    }
+
+    /// The method's description for spans.
+    pub(crate) fn operation(self) -> Operation {
+        Operation { system: "grpc", service: self.service(), method: self.name() }
+    }
+
+    /// The method's description for metrics.
+    pub(crate) fn labels(self) -> MethodLabels {
+        MethodLabels { service: self.service(), name: self.name(), shape: self.shape().name() }
+    }
 
     /// The method at a path.
     pub(crate) fn at(path: &str) -> Option<Method> {
         let (service, name) = path.strip_prefix('/')?.split_once('/')?;
-        let mut all = Method::ALL.iter().copied();
-        all.find(|method| name == method.name() && service == method.service())
+        Method::all().find(|method| name == method.name() && service == method.service())
     }
 
     /// Who may call it, as far as that doesn't depend on the keys.
@@ -175,21 +190,14 @@ impl Method {
             | Method::Snapshot
             | Method::MoveLeader
             | Method::Downgrade
-            | Method::KeyspaceCreate
-            | Method::ShardSplit
-            | Method::RangeSplit
-            | Method::ReplicaMove
-            | Method::PlacementChange
             // The node refuses these by itself, but passwords are hashed before it is asked.
             | Method::UserAdd
             | Method::UserChangePassword => OpenTo::Root,
             // Stock clients look at alarms to see how a node is; to change one takes root.
             Method::MemberList
             | Method::Alarm
-            | Method::Status
-            | Method::ShardList
-            | Method::RangeList
-            | Method::Placement => OpenTo::Users,
+            | Method::Status => OpenTo::Users,
+            Method::Admin(command) => command.open_to(),
             // The node checks the permissions for each request.
             _ => OpenTo::All,
         }
@@ -208,6 +216,9 @@ impl Method {
 
     /// Whether its requests change something.
     pub(crate) fn is_change(self) -> bool {
+        if let Method::Admin(command) = self {
+            return command.is_change();
+        }
         !matches!(
             self,
             Method::Range
@@ -225,9 +236,6 @@ impl Method {
                 | Method::RoleGet
                 | Method::RoleList
                 | Method::Status
-                | Method::ShardList
-                | Method::RangeList
-                | Method::Placement
                 | Method::Hash
                 | Method::HashKv
                 | Method::Leader
@@ -240,7 +248,7 @@ impl Method {
         let path = path.strip_prefix('/').unwrap_or(path);
         let (service, name) = path.rsplit_once('/').unwrap_or((path, ""));
         let (service, name) = (service.to_owned(), name.to_owned());
-        match Method::ALL.iter().any(|method| method.service() == service) {
+        match Method::all().any(|method| method.service() == service) {
             true => Error::UnknownMethod { name, service },
             false => Error::UnknownService(service),
         }

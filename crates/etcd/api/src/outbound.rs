@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use quorate_admin::metrics::grpc::OpenCall;
 use quorate_node::error::Error as NodeError;
 use tokio::sync::mpsc::Receiver;
 use tonic::Code;
@@ -12,13 +13,12 @@ use tonic::Code;
 use crate::error::Error;
 use crate::grpc::PREFIX_BYTES;
 use crate::method::Shape;
-use crate::metrics::OpenCall;
 
 /// Messages with what stands before them, or pieces of one, as they come.
 pub(crate) struct Outbound {
     messages: Receiver<Result<Bytes, Error>>,
     /// The call that they answer; none if it is not counted, or is over.
-    call: Option<OpenCall>,
+    call: Option<(OpenCall, Shape)>,
     /// What is still to come of what stands before the one message of a unary call.
     prefix_left: usize,
     /// When one of these ends, so does the call, with that error.
@@ -39,8 +39,8 @@ impl From<Receiver<Result<Bytes, Error>>> for Outbound {
 
 impl Outbound {
     /// Counts the messages for this call's method. The call ends after the last one.
-    pub(crate) fn answer(&mut self, call: OpenCall) {
-        self.call = Some(call);
+    pub(crate) fn answer(&mut self, call: OpenCall, shape: Shape) {
+        self.call = Some((call, shape));
     }
 
     /// Ends the call with an error once `end` ends.
@@ -82,22 +82,22 @@ impl Outbound {
     }
 
     fn count(&mut self, bytes: usize) {
-        let Some(OpenCall { counters, method, .. }) = &self.call else { return };
-        match method.shape() {
+        let Some((call, shape)) = &self.call else { return };
+        match shape {
             // These are pieces of one message, whose length is known only after the last piece.
             Shape::Unary => {
                 let prefix = self.prefix_left.min(bytes);
                 self.prefix_left -= prefix;
-                counters.count_sent_piece(bytes - prefix);
+                call.count_sent_piece(bytes - prefix);
             }
             Shape::ServerStream | Shape::BidiStream => {
-                counters.count_sent(*method, bytes.saturating_sub(PREFIX_BYTES));
+                call.count_sent(bytes.saturating_sub(PREFIX_BYTES));
             }
         }
     }
 
     fn end(&mut self, code: Code) {
-        if let Some(call) = self.call.take() {
+        if let Some((call, _)) = self.call.take() {
             call.end(code);
         }
     }

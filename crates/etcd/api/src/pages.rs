@@ -18,11 +18,11 @@ use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use http::request::Parts;
 use http::uri::Authority;
 use http::{Method, Response, StatusCode};
+use quorate_frontend::plain_http::{TEXT, text};
 use quorate_tls::LogThrottle;
 
 use crate::face::FaceConfig;
 use crate::grpc::Payload;
-use crate::http::{TEXT, text};
 use crate::websocket;
 
 /// What allows any host, or any origin.

@@ -25,7 +25,6 @@ use crate::error::Error;
 use crate::face::Face;
 use crate::gateway;
 use crate::grpc::{self, Payload};
-use crate::http as plain;
 use crate::metadata::Metadata;
 use crate::pages;
 use crate::websocket;
@@ -269,7 +268,11 @@ async fn respond_with_page(
     let path = head.uri.path();
     let common_name = caller.certified_user();
     if is_for_metrics {
-        return plain::respond(&face, &head.method, &head.uri, &head.headers).await;
+        return face
+            .admin
+            .respond(&head.method, &head.uri, &head.headers)
+            .await
+            .map(Payload::plain);
     }
     let is_grpc = is_grpc(&head.headers);
     let allowed = match pages::admit(&face.config, &face.log_throttle, &head, caller.is_tls) {
@@ -288,7 +291,7 @@ async fn respond_with_page(
             }
         }
     } else {
-        plain::respond(&face, &head.method, &head.uri, &head.headers).await
+        face.admin.respond(&head.method, &head.uri, &head.headers).await.map(Payload::plain)
     };
     pages::label(&face.config, &mut answer, allowed);
     answer
@@ -308,13 +311,13 @@ pub(crate) struct OpenConnection {
 
 impl OpenConnection {
     pub(crate) fn new(face: Arc<Face>, permit: OwnedSemaphorePermit) -> Self {
-        face.counters.count_connection(1);
+        face.admin.counters.count_connection(1);
         OpenConnection { face, _permit: permit }
     }
 }
 
 impl Drop for OpenConnection {
     fn drop(&mut self) {
-        self.face.counters.count_connection(-1);
+        self.face.admin.counters.count_connection(-1);
     }
 }

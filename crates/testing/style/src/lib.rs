@@ -24,7 +24,6 @@ const FUNCTION_LINES_MAX: usize = 100;
 const MAY_BE_LONG: &[&str] = &[
     "crates/base/raft/tests/raft/script.rs: command",
     "crates/testing/check/src/linear/scenarios.rs: all",
-    "crates/etcd/api/src/metrics/scrape.rs: levels",
     "crates/cluster/server/src/node.rs: run",
 ];
 

@@ -43,6 +43,16 @@ fn the_database_depends_on_nothing_of_the_lab_or_the_test_tools() {
 }
 
 #[test]
+fn administration_depends_on_no_client_api() {
+    let apis = |selection| {
+        Vec::from_iter(folders(selection).into_iter().filter(|folder| folder.ends_with("/api")))
+    };
+    assert!(!apis("--package quorate-server").is_empty(), "the server has client APIs");
+    let found = apis("--package quorate-admin --all-features");
+    assert!(found.is_empty(), "quorate-admin compiles {found:?}");
+}
+
+#[test]
 fn the_client_depends_on_nothing_of_the_server() {
     let found = Vec::from_iter(folders("--package quorate-client --all-features"));
     assert_eq!(found, ["base/tls", "client", "etcd/proto"]);

@@ -109,7 +109,7 @@ fn a_refusal_is_sent_in_plain_words_and_read_as_it_was() {
 
 #[test]
 fn every_method_is_found_at_its_path_and_at_no_other() {
-    for method in Method::ALL.iter().copied() {
+    for method in Method::all() {
         let path = format!("/{}/{}", method.service(), method.name());
         assert_eq!(Method::at(&path), Some(method));
         assert_eq!(Method::at(&path[1..]), None);
@@ -120,7 +120,7 @@ fn every_method_is_found_at_its_path_and_at_no_other() {
 
 #[test]
 fn methods_are_listed_in_the_order_of_their_numbers() {
-    for (number, method) in Method::ALL.iter().copied().enumerate() {
-        assert_eq!(method as usize, number, "{}", method.name());
+    for (number, method) in Method::all().enumerate() {
+        assert_eq!(method.index(), number, "{}", method.name());
     }
 }

@@ -1,4 +1,4 @@
-//! The plain HTTP endpoints, as curl sees them.
+//! The plain HTTP endpoints, as curl sees them on the port: with etcd's error texts, and the metrics of gRPC calls.
 
 use quorate_api_etcd::proto::etcdserverpb::{PutRequest, RangeRequest};
 use quorate_kv::error::Error as StoreError;
@@ -40,40 +40,11 @@ async fn a_node_that_cannot_read_is_not_healthy() {
 }
 
 #[tokio::test]
-async fn a_node_without_a_leader_is_healthy_only_for_who_asks_it_alone() {
-    let lost = FakeNode { is_leaderless: true, ..FakeNode::default() };
-    let reason = r#"{"health":"false","reason":"RAFT NO LEADER"}"#;
-    assert_eq!(get(lost.clone(), "/health").await, (503, reason.to_owned()));
-    assert_eq!(get(lost, "/health?serializable=true").await.0, 200);
-}
-
-#[tokio::test]
-async fn probes_are_terse_until_they_are_asked_for_more() {
-    assert_eq!(get(FakeNode::default(), "/livez").await, (200, "ok\n".to_owned()));
-    assert_eq!(get(FakeNode::default(), "/readyz").await, (200, "ok\n".to_owned()));
-    let live = "[+]serializable_read ok\nok\n".to_owned();
-    assert_eq!(get(FakeNode::default(), "/livez?verbose").await, (200, live));
-    let ready = "[+]data_corruption ok\n[+]serializable_read ok\n[+]linearizable_read ok\n\
-                 [+]non_learner ok\n[+]votes ok\nok\n";
-    assert_eq!(get(FakeNode::default(), "/readyz?verbose").await, (200, ready.to_owned()));
-}
-
-#[tokio::test]
 async fn a_probe_that_fails_says_which_check_did() {
     let (status, report) = get(FakeNode::refusing(Error::NoLeader), "/readyz").await;
     assert_eq!(status, 503);
     assert!(report.contains("[-]linearizable_read failed: etcdserver: no leader\n"), "{report}");
     assert!(report.contains("[+]data_corruption ok\n"), "{report}");
-}
-
-#[tokio::test]
-async fn a_check_can_be_left_out_or_asked_for_alone() {
-    let sick = FakeNode::refusing(Error::NoLeader);
-    let path = "/readyz?exclude=linearizable_read&exclude=serializable_read";
-    assert_eq!(get(sick.clone(), path).await.0, 200);
-    assert_eq!(get(sick.clone(), "/readyz/non_learner").await.0, 200);
-    assert_eq!(get(sick.clone(), "/readyz/linearizable_read").await.0, 503);
-    assert_eq!(get(sick, "/livez/linearizable_read").await.0, 404);
 }
 
 #[tokio::test]
@@ -109,26 +80,6 @@ async fn the_metrics_count_what_was_done() {
         "quorate_client_connections 2",
         "grpc_server_handled_total{grpc_code=\"OK\",grpc_method=\"Put\",\
          grpc_service=\"etcdserverpb.KV\",grpc_type=\"unary\"} 3",
-    ];
-    for line in expected {
-        assert!(text.lines().any(|found| found == line), "no line {line:?} in:\n{text}");
-    }
-}
-
-#[tokio::test]
-async fn what_the_replica_has_done_is_shown_by_kind() {
-    let served = Served::start(FakeNode::default().start()).await;
-    let (_, text) = ask(&served, "GET /metrics").await;
-    let expected = [
-        "etcd_mvcc_put_total 21",
-        "etcd_mvcc_range_total 22",
-        "etcd_mvcc_delete_total 23",
-        "etcd_mvcc_txn_total 24",
-        "etcd_debugging_lease_granted_total 25",
-        "etcd_debugging_lease_revoked_total 26",
-        "etcd_debugging_lease_renewed_total 27",
-        "quorate_peer_messages_unread_total 28",
-        "quorate_peer_messages_nonsense_total 29",
     ];
     for line in expected {
         assert!(text.lines().any(|found| found == line), "no line {line:?} in:\n{text}");
@@ -241,53 +192,7 @@ async fn a_write_that_finds_no_leader_is_a_failed_proposal_and_one_that_is_wrong
 }
 
 #[tokio::test]
-async fn health_checks_are_counted_by_how_they_ended() {
-    let served = Served::start(FakeNode::refusing(Error::NoLeader).start()).await;
-    ask(&served, "GET /health").await;
-    ask(&served, "GET /readyz/non_learner").await;
-    ask(&served, "GET /readyz").await;
-    let (_, text) = ask(&served, "GET /metrics").await;
-    for line in ["etcd_server_health_success 1", "etcd_server_health_failures 2"] {
-        assert!(text.lines().any(|found| found == line), "no line {line:?} in:\n{text}");
-    }
-}
-
-#[tokio::test]
-async fn an_unknown_path_is_answered_with_those_there_are() {
-    let (status, hint) = get(FakeNode::default(), "/v2/keys").await;
-    assert_eq!(status, 404);
-    for path in ["/v2/keys", "/health", "/livez", "/readyz", "/version", "/metrics"] {
-        assert!(hint.contains(path), "no {path} in: {hint}");
-    }
-}
-
-#[tokio::test]
 async fn nothing_but_get_is_allowed() {
     let served = Served::start(FakeNode::default().start()).await;
     assert_eq!(ask(&served, "POST /health").await.0, 405);
-}
-
-#[tokio::test]
-async fn the_console_and_all_files_that_it_names_are_served_and_may_run_nothing_else() {
-    let served = Served::start(FakeNode::default().start()).await;
-    let (status, page) = ask(&served, "GET /").await;
-    assert_eq!(status, 200, "{page}");
-    let mut named: Vec<String> = quoted(&page, "/console/");
-    assert!(named.len() >= 2, "{named:?}");
-    let mut seen = 0;
-    while let Some(path) = named.pop() {
-        let (status, file) = ask(&served, &format!("GET {path}")).await;
-        assert_eq!(status, 200, "{path}");
-        named.extend(quoted(&file, "./").iter().map(|name| name.replace("./", "/console/")));
-        seen += 1;
-        assert!(seen < 20, "they name each other for ever");
-    }
-    assert_eq!(ask(&served, "POST /").await.0, 405);
-    assert_eq!(ask(&served, "GET /console/").await.0, 404);
-}
-
-/// The strings in quotes that begin so.
-fn quoted(text: &str, beginning: &str) -> Vec<String> {
-    let strings = text.split('"').filter(|part| part.starts_with(beginning));
-    strings.map(str::to_owned).collect()
 }

@@ -1,12 +1,11 @@
-//! The console: a page at `/` that shows people how the cluster is.
+//! The console: a page at `/` that shows the state of the cluster.
 //!
 //! It has no data of its own. Its scripts ask each member through the JSON API and `/metrics`, so a user sees there what the
 //! same user may see with any client.
 
+use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
-
-use crate::grpc::Payload;
-use crate::http::text;
+use quorate_frontend::plain_http::text;
 
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
@@ -24,7 +23,7 @@ const POLICY: &str = "default-src 'self'; img-src data:; connect-src http: https
                       base-uri 'none'; form-action 'self'; frame-ancestors 'none'";
 
 /// The file at a path, if the console has one there.
-pub(crate) fn file(path: &str) -> Option<Response<Payload>> {
+pub(crate) fn file(path: &str) -> Option<Response<Bytes>> {
     let (_, kind, content) = FILES.iter().find(|(at, ..)| *at == path)?;
     let mut response = text(StatusCode::OK, kind, *content);
     let headers = response.headers_mut();

@@ -8,23 +8,20 @@ use std::fmt;
 use std::sync::OnceLock;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use http::HeaderValue;
 use quorate_tls::LogThrottle;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
+use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Code, Status};
 use tonic_prost::ProstCodec;
-
-use crate::method::Method;
 
 /// How many spans may wait to be sent.
 const QUEUED_MAX: usize = 2048;
 /// The most spans in one request.
 const BATCH: usize = 512;
 /// How long spans are gathered before they are sent.
-const GATHERED_FOR: Duration = Duration::from_secs(5);
+const BATCH_DELAY: Duration = Duration::from_secs(5);
 /// How long the collector may take to answer.
-const TAKEN_WITHIN: Duration = Duration::from_secs(10);
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 const EXPORT: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
 const MILLION: u32 = 1_000_000;
 
@@ -41,9 +38,21 @@ pub struct SpanConfig {
     pub per_million: u32,
 }
 
+/// The kind of call that a span measures, in OpenTelemetry's terms for RPC.
+#[derive(Clone, Copy, Debug)]
+pub struct Operation {
+    /// The protocol, such as `grpc`.
+    pub system: &'static str,
+    /// The full name of the service.
+    pub service: &'static str,
+    /// The name of the method.
+    pub method: &'static str,
+}
+
 /// Records spans, and sends them.
-pub(crate) struct Spans {
+pub struct Spans {
     config: SpanConfig,
+    scope: &'static str,
     queue: OnceLock<Sender<wire::Span>>,
 }
 
@@ -55,25 +64,26 @@ impl fmt::Debug for Spans {
 
 /// The span of a call that has not ended.
 #[derive(Debug)]
-pub(crate) struct OpenSpan {
+pub struct OpenSpan {
     span: wire::Span,
     queue: Sender<wire::Span>,
 }
 
 impl Spans {
-    pub(crate) fn new(config: SpanConfig) -> Self {
-        Spans { config, queue: OnceLock::new() }
+    /// An exporter for one client API. `scope` names the instrumentation scope: the API's crate.
+    pub fn new(config: SpanConfig, scope: &'static str) -> Self {
+        Spans { config, scope, queue: OnceLock::new() }
     }
 
     /// Begins the span of a call; none if the call is not sampled.
-    pub(crate) fn begin(&self, method: Method, parent: Option<&HeaderValue>) -> Option<OpenSpan> {
-        let parent = parent.and_then(|parent| Trace::read(parent.to_str().ok()?));
-        let is_wanted = match &parent {
+    pub fn begin(&self, operation: Operation, traceparent: Option<&str>) -> Option<OpenSpan> {
+        let parent = traceparent.and_then(Trace::read);
+        let is_sampled = match &parent {
             Some(trace) => trace.is_sampled,
             None => random::<4>()
                 .is_some_and(|drawn| u32::from_ne_bytes(drawn) % MILLION < self.config.per_million),
         };
-        let span_id = random::<8>().filter(|_| is_wanted)?;
+        let span_id = random::<8>().filter(|_| is_sampled)?;
         let (trace_id, parent_span_id) = match parent {
             Some(Trace { trace, span, .. }) => (trace, span),
             None => (random::<16>()?.to_vec(), Vec::new()),
@@ -83,19 +93,19 @@ impl Spans {
             trace_id,
             span_id: span_id.to_vec(),
             parent_span_id,
-            name: format!("{}/{}", method.service(), method.name()),
+            name: format!("{}/{}", operation.service, operation.method),
             kind: wire::SERVER,
             start_time_unix_nano: now(),
             attributes: vec![
-                attribute("rpc.system", "grpc"),
-                attribute("rpc.service", method.service()),
-                attribute("rpc.method", method.name()),
+                attribute("rpc.system", operation.system),
+                attribute("rpc.service", operation.service),
+                attribute("rpc.method", operation.method),
             ],
             ..Default::default()
         };
         let queue = self.queue.get_or_init(|| {
             let (queue, spans) = channel(QUEUED_MAX);
-            tokio::spawn(send_all(self.config.clone(), spans));
+            tokio::spawn(send_all(self.config.clone(), self.scope, spans));
             queue
         });
         Some(OpenSpan { span, queue: queue.clone() })
@@ -103,15 +113,17 @@ impl Spans {
 }
 
 impl OpenSpan {
-    pub(crate) fn end(mut self, code: Code) {
+    /// Adds a numeric attribute, such as the status code of a protocol.
+    pub fn add_attribute(&mut self, key: &str, value: i64) {
+        let value = Some(wire::AnyValue { int: Some(value), ..Default::default() });
+        self.span.attributes.push(wire::KeyValue { key: key.to_owned(), value });
+    }
+
+    /// Ends the span and queues it for export. `error` describes the failure, if the call failed.
+    pub fn end(mut self, error: Option<&str>) {
         self.span.end_time_unix_nano = now();
-        let number = wire::AnyValue { int: Some(code as i64), ..Default::default() };
-        let key = "rpc.grpc.status_code".to_owned();
-        self.span.attributes.push(wire::KeyValue { key, value: Some(number) });
-        if code != Code::Ok {
-            let (message, code) = (code.description().to_owned(), wire::ERROR);
-            self.span.status = Some(wire::Status { message, code });
-        }
+        self.span.status =
+            error.map(|error| wire::Status { message: error.to_owned(), code: wire::ERROR });
         // The span is lost if the queue is full, or the node stops.
         let _ = self.queue.try_send(self.span);
     }
@@ -133,8 +145,8 @@ impl Trace {
             (parts.next()??, parts.next()??, parts.next()??, parts.next()??);
         let is_whole = (version.len(), trace.len(), span.len(), flags.len()) == (1, 16, 8, 1);
         let is_some = |id: &[u8]| id.iter().any(|byte| *byte != 0);
-        let is_in_order = is_whole && version[0] != 0xff && is_some(&trace) && is_some(&span);
-        is_in_order.then(|| Trace { trace, span, is_sampled: flags[0] & 1 == 1 })
+        let is_valid = is_whole && version[0] != 0xff && is_some(&trace) && is_some(&span);
+        is_valid.then(|| Trace { trace, span, is_sampled: flags[0] & 1 == 1 })
     }
 }
 
@@ -154,9 +166,11 @@ fn now() -> u64 {
 }
 
 /// Sends spans in batches, until the queue is closed and empty.
-async fn send_all(config: SpanConfig, mut spans: Receiver<wire::Span>) {
+async fn send_all(config: SpanConfig, scope: &'static str, mut spans: Receiver<wire::Span>) {
     let collector = match Endpoint::from_shared(format!("http://{}", config.collector)) {
-        Ok(endpoint) => endpoint.timeout(TAKEN_WITHIN).connect_timeout(TAKEN_WITHIN).connect_lazy(),
+        Ok(endpoint) => {
+            endpoint.timeout(EXPORT_TIMEOUT).connect_timeout(EXPORT_TIMEOUT).connect_lazy()
+        }
         Err(error) => {
             tracing::error!(collector = config.collector, %error, "no spans are sent: the collector's address is invalid");
             return;
@@ -175,9 +189,9 @@ async fn send_all(config: SpanConfig, mut spans: Receiver<wire::Span>) {
             }
             true
         };
-        is_open = tokio::time::timeout(GATHERED_FOR, gathered).await.unwrap_or(true);
+        is_open = tokio::time::timeout(BATCH_DELAY, gathered).await.unwrap_or(true);
         if !batch.is_empty()
-            && let Err(refused) = export(collector.clone(), &config, batch).await
+            && let Err(refused) = export(collector.clone(), &config, scope, batch).await
             && log_throttle.is_news("collector")
         {
             let why = refused.message();
@@ -189,13 +203,14 @@ async fn send_all(config: SpanConfig, mut spans: Receiver<wire::Span>) {
 async fn export(
     collector: Channel,
     config: &SpanConfig,
+    scope: &str,
     spans: Vec<wire::Span>,
 ) -> Result<(), Status> {
     let instance = Some(&config.instance).filter(|instance| !instance.is_empty());
     let instance = instance.map(|instance| wire::KeyValue::of("service.instance.id", instance));
     let service = wire::KeyValue::of("service.name", &config.service);
     let resource = wire::Resource { attributes: [service].into_iter().chain(instance).collect() };
-    let scope = wire::Scope { name: env!("CARGO_PKG_NAME").to_owned() };
+    let scope = wire::Scope { name: scope.to_owned() };
     let request = wire::ExportRequest {
         resource_spans: vec![wire::ResourceSpans {
             resource: Some(resource),
@@ -311,19 +326,22 @@ mod wire {
 #[cfg(test)]
 mod tests {
     use std::convert::Infallible;
+    use std::future::poll_fn;
     use std::pin::pin;
 
     use bytes::Buf;
     use http::{Request, Response};
-    use hyper::body::Incoming;
+    use hyper::body::{Body, Incoming};
     use hyper::service::service_fn;
     use hyper_util::rt::{TokioExecutor, TokioIo};
     use prost::Message;
     use tokio::net::TcpListener;
 
-    use crate::grpc::{self, PREFIX_BYTES, Payload};
-
     use super::*;
+
+    /// The length of the prefix of a gRPC message.
+    const PREFIX_BYTES: usize = 5;
+    const GET: Operation = Operation { system: "test", service: "Map", method: "Get" };
 
     /// A collector for one connection. It passes on the spans that it gets.
     async fn collect(listener: TcpListener, exported: Sender<(String, wire::ExportRequest)>) {
@@ -334,16 +352,13 @@ mod tests {
                 let path = request.uri().path().to_owned();
                 let mut body = pin!(request.into_body());
                 let mut message = bytes::BytesMut::new();
-                while let Some(piece) = grpc::next_piece(body.as_mut()).await.expect("it is whole")
-                {
-                    message.extend_from_slice(&piece);
+                while let Some(frame) = poll_fn(|context| body.as_mut().poll_frame(context)).await {
+                    message.extend(frame.expect("it is whole").into_data().ok());
                 }
                 message.advance(PREFIX_BYTES);
                 let request = wire::ExportRequest::decode(message).expect("it is a request");
                 exported.send((path, request)).await.expect("the test waits");
-                let answer = grpc::frame(&wire::ExportResponse {}).expect("it is short");
-                let response = Response::builder().header("content-type", "application/grpc");
-                Ok::<_, Infallible>(response.body(Payload::unary(answer)).expect("it is in order"))
+                Ok::<_, Infallible>(Response::new(String::new()))
             }
         });
         let server = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
@@ -352,27 +367,27 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_collector_is_told_of_the_calls_whose_trace_is_marked() {
+    async fn a_collector_receives_the_spans_of_sampled_calls() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback has a free port");
         let collector = listener.local_addr().expect("it is bound").to_string();
-        let (exported, mut told) = channel(1);
+        let (exported, mut received) = channel(1);
         tokio::spawn(collect(listener, exported));
         let (service, instance) = ("etcd".to_owned(), "n1".to_owned());
-        let spans = Spans::new(SpanConfig { collector, service, instance, per_million: 0 });
-        assert!(spans.begin(Method::Put, None).is_none(), "no span was requested");
-        let unmarked = HeaderValue::from_str(&SAMPLED.replace("-01", "-00")).expect("it is text");
-        assert!(spans.begin(Method::Put, Some(&unmarked)).is_none());
-        let marked = HeaderValue::from_static(SAMPLED);
-        spans.begin(Method::Range, Some(&marked)).expect("it is marked").end(Code::NotFound);
+        let spans = Spans::new(SpanConfig { collector, service, instance, per_million: 0 }, "api");
+        assert!(spans.begin(GET, None).is_none(), "no span was requested");
+        let unsampled = SAMPLED.replace("-01", "-00");
+        assert!(spans.begin(GET, Some(&unsampled)).is_none());
+        spans.begin(GET, Some(SAMPLED)).expect("it is sampled").end(Some("not found"));
         // Gathered spans are also sent at the end.
         drop(spans);
-        let (path, request) = told.recv().await.expect("it is exported");
+        let (path, request) = received.recv().await.expect("it is exported");
         assert_eq!(path, EXPORT);
         let resource = &request.resource_spans[0];
         let named = &resource.resource.as_ref().expect("it is named").attributes;
         assert_eq!(named[1], wire::KeyValue::of("service.instance.id", "n1"));
         let [span] = &resource.scope_spans[0].spans[..] else { panic!("{request:?}") };
-        assert_eq!(span.name, "etcdserverpb.KV/Range");
+        assert_eq!(span.name, "Map/Get");
+        assert_eq!(resource.scope_spans[0].scope, Some(wire::Scope { name: "api".into() }));
         assert_eq!((span.trace_id[0], span.parent_span_id[7]), (0x4b, 0xb7));
         assert_eq!(span.status.as_ref().map(|status| status.code), Some(wire::ERROR));
         assert!(span.start_time_unix_nano <= span.end_time_unix_nano);

@@ -1,4 +1,4 @@
-//! The metrics of shards: totals, and in the hash keyspace some for each replica that this node has.
+//! The metrics of shards: totals, and in the Redis keyspace some for each replica that this node has.
 
 use std::fmt;
 
@@ -11,7 +11,7 @@ use quorate_core::NodeId;
 use quorate_node::ranges::RangeStatus;
 use quorate_node::service::ShardStatus;
 
-use super::scrape::gauge;
+use super::encode::gauge;
 
 /// The most shards that have metrics of their own: the first that have a replica here, in the order of their slots.
 const SHOWN_MAX: usize = 256;

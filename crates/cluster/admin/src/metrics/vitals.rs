@@ -8,7 +8,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 use quorate_frontend::vitals::Vitals;
 
-use super::scrape::gauge;
+use super::encode::gauge;
 
 #[derive(Debug)]
 pub(super) struct VitalsMetrics(pub(super) Vitals);

@@ -7,7 +7,7 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use quorate_frontend::process_stats::{ProcessStats, Times};
 
-use super::scrape::gauge;
+use super::encode::gauge;
 
 pub(super) fn encode(process: &ProcessStats, encoder: &mut DescriptorEncoder) -> fmt::Result {
     let gauges = [

@@ -1,0 +1,175 @@
+//! The commands of operators: their names, access rules and audit subjects. `shards.proto` defines the messages.
+//!
+//! The API that owns the port serves every command of [`Command::ALL`], so a new command needs no change there.
+
+use bytes::Bytes;
+use prost::Message;
+use quorate_etcd_proto::shards::{self as wire, configure_request::Change};
+use quorate_frontend::access::OpenTo;
+use quorate_frontend::node_client::NodeClient;
+use quorate_node::error::Error as NodeError;
+
+use crate::audit::{member, part};
+use crate::shards;
+
+/// An administration command. It takes one message and returns one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Command {
+    /// Lists the shards of the Redis keyspace.
+    ShardList,
+    /// Creates the Redis keyspace.
+    KeyspaceCreate,
+    /// Splits a shard of the Redis keyspace.
+    ShardSplit,
+    /// Moves a replica to another node.
+    ReplicaMove,
+    /// Reads the balancer's settings.
+    Placement,
+    /// Changes the balancer's settings.
+    PlacementChange,
+    /// Lists the shards of the etcd keyspace.
+    RangeList,
+    /// Splits a shard of the etcd keyspace.
+    RangeSplit,
+}
+
+/// Why a command failed.
+#[derive(Debug, thiserror::Error)]
+pub enum CommandError {
+    /// The request does not parse. Nothing has happened.
+    #[error(transparent)]
+    Malformed(#[from] prost::DecodeError),
+    /// The node returned an error.
+    #[error(transparent)]
+    Node(#[from] NodeError),
+}
+
+impl Command {
+    /// The protobuf service that declares the commands.
+    pub const SERVICE: &str = "quorate.shards.Shards";
+
+    /// All commands, in the order of their discriminants.
+    pub const ALL: &[Command] = &[
+        Command::ShardList,
+        Command::KeyspaceCreate,
+        Command::ShardSplit,
+        Command::ReplicaMove,
+        Command::Placement,
+        Command::PlacementChange,
+        Command::RangeList,
+        Command::RangeSplit,
+    ];
+
+    /// The command's name in its service.
+    pub fn name(self) -> &'static str {
+        match self {
+            Command::ShardList => "List",
+            Command::KeyspaceCreate => "Create",
+            Command::ShardSplit => "Split",
+            Command::ReplicaMove => "Move",
+            Command::Placement => "Placement",
+            Command::PlacementChange => "Configure",
+            Command::RangeList => "Ranges",
+            Command::RangeSplit => "SplitRange",
+        }
+    }
+
+    /// The command's path in the JSON API, below `/v3/`.
+    pub fn path(self) -> &'static str {
+        match self {
+            Command::ShardList => "shards/list",
+            Command::KeyspaceCreate => "shards/create",
+            Command::ShardSplit => "shards/split",
+            Command::ReplicaMove => "shards/move",
+            Command::Placement => "shards/placement",
+            Command::PlacementChange => "shards/configure",
+            Command::RangeList => "shards/ranges",
+            Command::RangeSplit => "shards/splitrange",
+        }
+    }
+
+    /// Whether the command changes the cluster.
+    pub fn is_change(self) -> bool {
+        !matches!(self, Command::ShardList | Command::Placement | Command::RangeList)
+    }
+
+    /// The users that may send the command.
+    pub fn open_to(self) -> OpenTo {
+        if self.is_change() { OpenTo::Root } else { OpenTo::Users }
+    }
+
+    /// The subject of a request in the audit log; none if it changes nothing or does not parse.
+    pub fn subject(self, message: Bytes) -> Option<String> {
+        Some(match self {
+            Command::KeyspaceCreate => {
+                let create = wire::CreateRequest::decode(message).ok()?;
+                format!("{} shards, {} replicas", create.shards, create.replicas)
+            }
+            Command::ShardSplit => {
+                let split = wire::SplitRequest::decode(message).ok()?;
+                format!("shard {} at {}", split.id, split.at)
+            }
+            Command::RangeSplit => {
+                let split = wire::SplitRangeRequest::decode(message).ok()?;
+                format!("shard {} before {}", split.id, part(&split.key))
+            }
+            Command::ReplicaMove => {
+                let moved = wire::MoveRequest::decode(message).ok()?;
+                format!("shard {} from {} to {}", moved.id, member(moved.from), member(moved.to))
+            }
+            Command::PlacementChange => match wire::ConfigureRequest::decode(message).ok()?.change?
+            {
+                Change::Replicas(count) => format!("replicas {count}"),
+                Change::IsBalancing(is_on) => format!("balancing {is_on}"),
+                Change::SplitBytes(bytes) => format!("split bytes {bytes}"),
+                Change::Drain(id) => format!("drain {}", member(id)),
+                Change::Undrain(id) => format!("undrain {}", member(id)),
+                Change::Unpin(shard) => format!("unpin shard {shard}"),
+            },
+            Command::ShardList | Command::Placement | Command::RangeList => return None,
+        })
+    }
+
+    /// Executes a request as the user of `node`, and returns the encoded response. The caller must have checked
+    /// [`Command::open_to`].
+    ///
+    /// # Errors
+    /// See [`CommandError`].
+    pub async fn execute(self, node: &NodeClient, message: Bytes) -> Result<Vec<u8>, CommandError> {
+        match self {
+            Command::ShardList => run(message, |it| shards::shard_list(node, it)).await,
+            Command::KeyspaceCreate => run(message, |it| shards::keyspace_create(node, it)).await,
+            Command::ShardSplit => run(message, |it| shards::shard_split(node, it)).await,
+            Command::ReplicaMove => run(message, |it| shards::replica_move(node, it)).await,
+            Command::Placement => run(message, |it| shards::placement(node, it)).await,
+            Command::PlacementChange => run(message, |it| shards::placement_change(node, it)).await,
+            Command::RangeList => run(message, |it| shards::range_list(node, it)).await,
+            Command::RangeSplit => run(message, |it| shards::range_split(node, it)).await,
+        }
+    }
+}
+
+/// Decodes the request, runs its handler, and encodes the response.
+async fn run<Q, A, F>(message: Bytes, handler: impl FnOnce(Q) -> F) -> Result<Vec<u8>, CommandError>
+where
+    Q: Message + Default,
+    A: Message,
+    F: Future<Output = Result<A, NodeError>>,
+{
+    Ok(handler(Q::decode(message)?).await?.encode_to_vec())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn changes_of_shards_have_a_subject() {
+        let split = wire::SplitRangeRequest { id: 7, key: "k\n".into() };
+        let subject = Command::RangeSplit.subject(split.encode_to_vec().into());
+        assert_eq!(subject.as_deref(), Some(r#"shard 7 before "k\n""#));
+        let drain = wire::ConfigureRequest { change: Some(Change::Drain(0xab)) };
+        let subject = Command::PlacementChange.subject(drain.encode_to_vec().into());
+        assert_eq!(subject.as_deref(), Some("drain ab"));
+    }
+}

@@ -1,0 +1,135 @@
+//! The endpoints for probes, scrapers and people: plain HTTP on the port of the gRPC services.
+//!
+//! | path | answer |
+//! |---|---|
+//! | `/` | the console, a page for people |
+//! | `/health` | whether no alarm is raised and a linearizable read succeeds, in JSON; `?serializable=true` asks this replica alone, `?exclude=NOSPACE` ignores an alarm |
+//! | `/livez` | whether this replica answers at all |
+//! | `/readyz` | whether the cluster answers through this replica, and the node has regained its votes since its start |
+//! | `/version` | the version of etcd whose behaviour the node has |
+//! | `/metrics` | counters and gauges, in Prometheus' text, or OpenMetrics if that is accepted |
+//!
+//! Of these, `/livez` and `/readyz` take `?verbose`, `?exclude=CHECK`, and a check's name behind a slash.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, Uri, header};
+use quorate_core::NodeId;
+use quorate_frontend::node_client::NodeClient;
+use quorate_frontend::plain_http::{TEXT, text};
+use quorate_frontend::vitals::Vitals;
+use quorate_frontend::watch_server::WatchServer;
+use quorate_node::error::Error;
+use quorate_runtime::Metrics as RuntimeMetrics;
+use quorate_tls::LogThrottle;
+
+use crate::console;
+use crate::metrics::{self, ApiMetrics, Counters};
+use crate::probes::{self, Check, health, probe};
+
+pub(crate) const JSON: &str = "application/json";
+const PLAIN_METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
+const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+
+/// The endpoints of one node, with the state that they report.
+#[derive(Clone, Debug)]
+pub struct Endpoints {
+    /// The node's id.
+    pub member: NodeId,
+    /// A client of the node, without a user.
+    pub node: NodeClient,
+    /// The node's votes and clocks.
+    pub vitals: Vitals,
+    /// The metrics of the event loop, the disk and the peer connections.
+    pub runtime: Arc<RuntimeMetrics>,
+    /// The node's watches.
+    pub watch_server: Arc<WatchServer>,
+    /// The counters of proposals, connections and health checks.
+    pub counters: Arc<Counters>,
+    /// The metrics that client APIs add.
+    pub api_metrics: Vec<Arc<dyn ApiMetrics>>,
+    /// How long a health check waits for a read.
+    pub health_timeout: Duration,
+    /// The version of etcd that `/version` and `/metrics` report.
+    pub etcd_version: &'static str,
+    /// Turns an error of the node into the text that clients of this port expect.
+    pub error_text: fn(Error) -> String,
+    /// Limits the log lines about failed health checks.
+    pub log_throttle: Arc<LogThrottle>,
+}
+
+impl Endpoints {
+    /// Answers one request.
+    pub async fn respond(
+        &self,
+        method: &Method,
+        uri: &Uri,
+        headers: &HeaderMap,
+    ) -> Response<Bytes> {
+        let path = uri.path();
+        let query = uri.query().unwrap_or("");
+        let (endpoint, check) = match path[1.min(path.len())..].split_once('/') {
+            Some((endpoint, check)) => (endpoint, Some(check)),
+            None => (&path[1.min(path.len())..], None),
+        };
+        let checks = match (endpoint, check) {
+            ("livez", _) => Check::LIVE,
+            ("readyz", _) => Check::READY,
+            ("health" | "version" | "metrics", None) => &[],
+            _ if console::file(path).is_some() => &[],
+            _ => return not_found(path),
+        };
+        if method != Method::GET {
+            let mut response = text(StatusCode::METHOD_NOT_ALLOWED, TEXT, "only GET is allowed\n");
+            response.headers_mut().insert(header::ALLOW, HeaderValue::from_static("GET"));
+            return response;
+        }
+        if let Some(file) = console::file(path) {
+            return file;
+        }
+        match (endpoint, check) {
+            ("health", _) => health(self, query).await,
+            ("version", _) => self.version(),
+            ("metrics", _) => self.metrics(headers).await,
+            (_, None) => probe(self, endpoint, checks.iter().copied(), query).await,
+            (_, Some(name)) => match checks.iter().find(|check| check.name() == name) {
+                Some(check) => probe(self, endpoint, std::iter::once(*check), query).await,
+                None => not_found(path),
+            },
+        }
+    }
+
+    /// Whether this replica can be read, as `/livez` checks.
+    pub async fn is_live(&self) -> bool {
+        probes::read(self, true).await.is_ok()
+    }
+
+    fn version(&self) -> Response<Bytes> {
+        let json = format!(r#"{{"etcdserver":"{0}","etcdcluster":"{0}"}}"#, self.etcd_version);
+        text(StatusCode::OK, JSON, json)
+    }
+
+    async fn metrics(&self, headers: &HeaderMap) -> Response<Bytes> {
+        let open_metrics = match metrics::open_metrics(self).await.map_err(self.error_text) {
+            Ok(open_metrics) => open_metrics,
+            Err(reason) => return text(StatusCode::SERVICE_UNAVAILABLE, TEXT, reason + "\n"),
+        };
+        let mut accepted =
+            headers.get_all(header::ACCEPT).iter().filter_map(|kind| kind.to_str().ok());
+        if accepted.any(|kinds| kinds.contains("application/openmetrics-text")) {
+            text(StatusCode::OK, OPEN_METRICS, open_metrics)
+        } else {
+            text(StatusCode::OK, PLAIN_METRICS, metrics::plain_text(&open_metrics))
+        }
+    }
+}
+
+fn not_found(path: &str) -> Response<Bytes> {
+    let hint = format!(
+        "nothing at {path}; there are / for people, /health, /livez, /readyz, /version and /metrics, \
+         the gRPC services of etcd v3 over HTTP/2, and the same in JSON below /v3/\n"
+    );
+    text(StatusCode::NOT_FOUND, TEXT, hint)
+}

@@ -1,0 +1,160 @@
+//! What `/metrics` shows: counters that the client APIs keep, and gauges that are computed from the node's status at each
+//! scrape.
+//!
+//! Metrics with etcd's names have etcd's meaning, so that dashboards for etcd keep working. Metrics that etcd does not have
+//! begin with `quorate_`.
+
+mod encode;
+pub mod grpc;
+mod process;
+mod scrape;
+mod shards;
+mod vitals;
+
+use std::borrow::Cow;
+use std::fmt;
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
+
+use prometheus_client::encoding::{DescriptorEncoder, text};
+use prometheus_client::registry::Registry;
+use quorate_node::error::Error;
+
+use crate::endpoints::Endpoints;
+use scrape::Scrape;
+
+/// The metric families that a client API adds to `/metrics`.
+pub trait ApiMetrics: fmt::Debug + Send + Sync {
+    /// Encodes the current values.
+    ///
+    /// # Errors
+    /// Only those of the encoder.
+    fn encode(&self, encoder: &mut DescriptorEncoder) -> fmt::Result;
+}
+
+/// The counters that do not depend on a wire protocol.
+#[derive(Debug, Default)]
+pub struct Counters {
+    proposals_pending: AtomicI64,
+    proposals_failed: AtomicU64,
+    health_checks_passed: AtomicU64,
+    health_checks_failed: AtomicU64,
+    connections: AtomicI64,
+}
+
+/// A command in flight.
+#[derive(Debug)]
+pub struct Proposal<'a> {
+    counters: &'a Counters,
+}
+
+impl Counters {
+    /// Counts a command as in flight until the returned value is dropped.
+    pub fn proposal(&self) -> Proposal<'_> {
+        self.proposals_pending.fetch_add(1, Relaxed);
+        Proposal { counters: self }
+    }
+
+    /// Counts a connection that was opened (1) or closed (-1).
+    pub fn count_connection(&self, change: i64) {
+        self.connections.fetch_add(change, Relaxed);
+    }
+
+    pub(crate) fn count_health_check(&self, passed: bool) {
+        let counter = if passed { &self.health_checks_passed } else { &self.health_checks_failed };
+        counter.fetch_add(1, Relaxed);
+    }
+}
+
+impl Proposal<'_> {
+    /// Counts an error if the cluster caused it. An invalid request is not a failed proposal.
+    pub fn count_failure(&self, error: &Error) {
+        let failed = matches!(error, Error::NoLeader | Error::TimedOut | Error::Stopped);
+        self.counters.proposals_failed.fetch_add(u64::from(failed), Relaxed);
+    }
+}
+
+impl Drop for Proposal<'_> {
+    fn drop(&mut self) {
+        self.counters.proposals_pending.fetch_sub(1, Relaxed);
+    }
+}
+
+/// The text of `/metrics`, in OpenMetrics.
+pub(crate) async fn open_metrics(endpoints: &Endpoints) -> Result<String, Error> {
+    let Endpoints { node, member, vitals, .. } = endpoints;
+    let status = node.status().await?;
+    // There are no shards before the first feature level.
+    let shards = match status.level.0 {
+        0 => Vec::new(),
+        _ => node.shards().await.unwrap_or_default(),
+    };
+    let ranges = match status.level >= quorate_node::levels::RANGES {
+        true => node.ranges().await.unwrap_or_default(),
+        false => Vec::new(),
+    };
+    let mut registry = Registry::default();
+    registry.register_collector(Box::new(Scrape { endpoints: endpoints.clone(), status }));
+    registry.register_collector(Box::new(shards::Shards { member: *member, shards }));
+    registry.register_collector(Box::new(shards::Ranges(ranges)));
+    registry.register_collector(Box::new(vitals::VitalsMetrics(vitals.clone())));
+    let mut text = String::with_capacity(16 * 1024);
+    text::encode(&mut text, &registry).expect("a string takes what is written to it");
+    Ok(text.lines().flat_map(|line| [with_bound_last(line), "\n".into()]).collect())
+}
+
+/// Moves the label `le` of a histogram's line behind all other labels. Scripts that were written for etcd expect it there.
+fn with_bound_last(line: &str) -> Cow<'_, str> {
+    let bucket = || {
+        let (name, labels) = line.split_once("_bucket{le=")?;
+        let (bound, labels) = labels.split_once(',')?;
+        let (labels, count) = labels.rsplit_once('}')?;
+        Some(format!("{name}_bucket{{{labels},le={bound}}}{count}"))
+    };
+    bucket().map_or(Cow::Borrowed(line), Cow::Owned)
+}
+
+/// Converts OpenMetrics to Prometheus' older text format, which is the default, as in etcd. There, the `HELP` and `TYPE`
+/// lines of a counter have its full name.
+pub(crate) fn plain_text(open_metrics: &str) -> String {
+    let counters: Vec<&str> = open_metrics
+        .lines()
+        .filter_map(|line| line.strip_prefix("# TYPE ")?.strip_suffix(" counter"))
+        .collect();
+    let mut text = String::with_capacity(open_metrics.len() + 16 * counters.len());
+    for line in open_metrics.lines().filter(|line| *line != "# EOF") {
+        let named = ["# HELP ", "# TYPE "].into_iter().find_map(|what| {
+            let (name, rest) = line.strip_prefix(what)?.split_once(' ')?;
+            counters.contains(&name).then_some((what, name, rest))
+        });
+        match named {
+            Some((what, name, rest)) => text.push_str(&format!("{what}{name}_total {rest}")),
+            // In the older format, whole numbers have no decimal point.
+            None => text.push_str(&line.replace(".0\"}", "\"}")),
+        }
+        text.push('\n');
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_bound_of_a_bucket_is_its_last_label() {
+        for (line, expected) in [
+            (r#"a_bucket{le="0.5",b="c",d="e"} 7"#, r#"a_bucket{b="c",d="e",le="0.5"} 7"#),
+            (r#"a_bucket{le="+Inf"} 7"#, r#"a_bucket{le="+Inf"} 7"#),
+            (r#"a{b="c"} 7"#, r#"a{b="c"} 7"#),
+        ] {
+            assert_eq!(with_bound_last(line), expected);
+        }
+    }
+
+    #[test]
+    fn the_older_format_names_counters_in_full_and_has_no_end() {
+        let open = "# HELP a Of a.\n# TYPE a counter\na_total 1\n# HELP b Of b.\n# TYPE b gauge\nb 2\n# EOF\n";
+        let plain = "# HELP a_total Of a.\n# TYPE a_total counter\na_total 1\n# HELP b Of b.\n# TYPE b gauge\nb 2\n";
+        assert_eq!(plain_text(open), plain);
+    }
+}

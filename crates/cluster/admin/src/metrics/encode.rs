@@ -1,0 +1,51 @@
+//! Encodes single metrics.
+
+use std::fmt;
+
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, MetricEncoder, NoLabelSet};
+use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::gauge::ConstGauge;
+use quorate_runtime::metrics::Durations;
+
+/// A histogram of durations, at one moment.
+pub(super) struct Histogram {
+    /// The sum of all durations.
+    seconds: f64,
+    /// The upper bound of each bucket, and the count in it.
+    buckets: Vec<(f64, u64)>,
+}
+
+impl Histogram {
+    pub(super) fn of(durations: &Durations) -> Self {
+        let (buckets, took) = durations.read();
+        Histogram { seconds: took.as_secs_f64(), buckets }
+    }
+
+    pub(super) fn count(&self) -> u64 {
+        self.buckets.iter().map(|(_, count)| count).sum()
+    }
+
+    pub(super) fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
+        encoder.encode_histogram::<NoLabelSet>(self.seconds, self.count(), &self.buckets, None)
+    }
+}
+
+pub(super) fn gauge(
+    encoder: &mut DescriptorEncoder,
+    name: &str,
+    help: &str,
+    value: i64,
+) -> fmt::Result {
+    let metric = ConstGauge::new(value);
+    metric.encode(encoder.encode_descriptor(name, help, None, metric.metric_type())?)
+}
+
+pub(super) fn counter(
+    encoder: &mut DescriptorEncoder,
+    name: &str,
+    help: &str,
+    value: u64,
+) -> fmt::Result {
+    let metric = ConstCounter::new(value);
+    metric.encode(encoder.encode_descriptor(name, help, None, metric.metric_type())?)
+}

@@ -1,0 +1,190 @@
+//! The health probes: `/health`, `/livez` and `/readyz`, with etcd's checks and texts.
+
+use bytes::Bytes;
+use http::{Response, StatusCode};
+use quorate_frontend::plain_http::{TEXT, text};
+use quorate_kv::error::Error as StoreError;
+use quorate_kv::request::{KeyRange, Query, RangeRequest};
+use quorate_node::DEFAULT_GROUP;
+use quorate_node::error::Error;
+use quorate_node::service::Alarm;
+
+use crate::endpoints::{Endpoints, JSON};
+
+/// How many shards a failed check names.
+const SHARDS_NAMED_MAX: usize = 10;
+
+/// One check of `/livez` or `/readyz`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Check {
+    DataCorruption,
+    SerializableRead,
+    LinearizableRead,
+    NonLearner,
+    Votes,
+}
+
+impl Check {
+    pub(crate) const LIVE: &[Check] = &[Check::SerializableRead];
+    pub(crate) const READY: &[Check] = &[
+        Check::DataCorruption,
+        Check::SerializableRead,
+        Check::LinearizableRead,
+        Check::NonLearner,
+        Check::Votes,
+    ];
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Check::DataCorruption => "data_corruption",
+            Check::SerializableRead => "serializable_read",
+            Check::LinearizableRead => "linearizable_read",
+            Check::NonLearner => "non_learner",
+            Check::Votes => "votes",
+        }
+    }
+
+    /// Why the check fails, if it does.
+    async fn failure(self, endpoints: &Endpoints) -> Result<Option<String>, Error> {
+        Ok(match self {
+            Check::SerializableRead => read(endpoints, true).await.map(|()| None)?,
+            Check::LinearizableRead => read(endpoints, false).await.map(|()| None)?,
+            Check::DataCorruption => {
+                let alarm = raised(endpoints, |alarm| alarm == Alarm::Corrupt).await?;
+                alarm.map(|alarm| format!("alarm activated: {}", name_of(alarm)))
+            }
+            Check::NonLearner => {
+                let is_learner = endpoints.node.status().await?.is_learner;
+                is_learner.then(|| "etcdserver: the node is a learner".to_owned())
+            }
+            Check::Votes => missing_votes(endpoints).await?,
+        })
+    }
+}
+
+/// Says which votes the node should have and has not, if any.
+async fn missing_votes(endpoints: &Endpoints) -> Result<Option<String>, Error> {
+    let status = endpoints.node.status().await?;
+    let missing = endpoints.vitals.missing_votes.borrow();
+    // The loss of a log's end may be found out after the start.
+    if missing.contains(&DEFAULT_GROUP) || !(status.is_counted || status.is_learner) {
+        return Ok(Some("this node has yet to catch up and regain its vote in the cluster".into()));
+    }
+    let mut named: Vec<_> =
+        missing.iter().take(SHARDS_NAMED_MAX).map(|it| it.0.to_string()).collect();
+    if missing.len() > named.len() {
+        named.push(format!("and {} more", missing.len() - named.len()));
+    }
+    let text = "this node has yet to catch up and regain its vote in these shards";
+    Ok((!named.is_empty()).then(|| format!("{text}: {}", named.join(", "))))
+}
+
+/// Answers `/health`.
+pub(crate) async fn health(endpoints: &Endpoints, query: &str) -> Response<Bytes> {
+    let serializable = has(query, "serializable", "true");
+    let verdict = evaluate_health(endpoints, query, serializable).await;
+    endpoints.counters.count_health_check(verdict.is_ok());
+    match verdict {
+        Ok(()) => text(StatusCode::OK, JSON, r#"{"health":"true","reason":""}"#),
+        Err(reason) => {
+            if endpoints.log_throttle.is_news(&reason) {
+                tracing::warn!(reason, "a health check failed");
+            }
+            let json = serde_json::json!({ "health": "false", "reason": reason }).to_string();
+            text(StatusCode::SERVICE_UNAVAILABLE, JSON, json)
+        }
+    }
+}
+
+/// Why the node is not healthy, in etcd's words.
+async fn evaluate_health(
+    endpoints: &Endpoints,
+    query: &str,
+    serializable: bool,
+) -> Result<(), String> {
+    let failed = |error: Error| format!("RANGE ERROR:{}", (endpoints.error_text)(error));
+    let is_included = |alarm| !has(query, "exclude", name_of(alarm));
+    if let Some(alarm) = raised(endpoints, is_included).await.map_err(failed)? {
+        return Err(format!("ALARM {}", name_of(alarm)));
+    }
+    let status = endpoints.node.status().await.map_err(failed)?;
+    if status.leader.is_none() && !serializable {
+        return Err("RAFT NO LEADER".to_owned());
+    }
+    read(endpoints, serializable).await.map_err(failed)
+}
+
+/// Runs the checks that are not excluded, and says how each went if it was asked or if one failed.
+pub(crate) async fn probe(
+    endpoints: &Endpoints,
+    endpoint: &str,
+    checks: impl Iterator<Item = Check>,
+    query: &str,
+) -> Response<Bytes> {
+    let mut report = String::new();
+    let mut passed = true;
+    for check in checks {
+        let name = check.name();
+        if has(query, "exclude", name) {
+            continue;
+        }
+        match check.failure(endpoints).await.map_err(endpoints.error_text).unwrap_or_else(Some) {
+            None => report.push_str(&format!("[+]{name} ok\n")),
+            Some(error) => {
+                passed = false;
+                report.push_str(&format!("[-]{name} failed: {error}\n"));
+            }
+        }
+    }
+    endpoints.counters.count_health_check(passed);
+    if !passed {
+        if endpoints.log_throttle.is_news(&report) {
+            tracing::warn!(endpoint, report, "a probe failed");
+        }
+        return text(StatusCode::SERVICE_UNAVAILABLE, TEXT, report);
+    }
+    let is_verbose = query.split('&').any(|pair| pair == "verbose" || pair.starts_with("verbose="));
+    let report = if is_verbose { report + "ok\n" } else { "ok\n".to_owned() };
+    text(StatusCode::OK, TEXT, report)
+}
+
+/// The first alarm that concerns this node and is of a kind, as far as the node knows. Alarms of other members
+/// concern it too, except for their full disks.
+async fn raised(
+    endpoints: &Endpoints,
+    is_of_kind: impl Fn(Alarm) -> bool,
+) -> Result<Option<Alarm>, Error> {
+    let members = endpoints.node.members(false).await?.members;
+    let mut raised = members.iter().flat_map(|member| {
+        let is_own = member.node == endpoints.member;
+        member.info.alarms().filter(move |alarm| is_own || *alarm != Alarm::DiskFull)
+    });
+    Ok(raised.find(|alarm| is_of_kind(*alarm)))
+}
+
+/// etcd's name for an alarm.
+fn name_of(alarm: Alarm) -> &'static str {
+    match alarm {
+        Alarm::NoSpace | Alarm::DiskFull => "NOSPACE",
+        Alarm::Corrupt => "CORRUPT",
+    }
+}
+
+/// Reads a key that need not be there.
+pub(crate) async fn read(endpoints: &Endpoints, serializable: bool) -> Result<(), Error> {
+    let key = KeyRange::only(&Bytes::from_static(b"health"));
+    let query =
+        Query::Range(RangeRequest { serializable, keys_only: true, ..RangeRequest::of(key) });
+    let read = endpoints.node.query(query, serializable);
+    match tokio::time::timeout(endpoints.health_timeout, read).await {
+        // A node that refuses a request without a user is healthy.
+        Ok(Err(Error::Store(StoreError::UserEmpty))) => Ok(()),
+        Ok(answer) => answer.map(|_| ()),
+        Err(_) => Err(Error::TimedOut),
+    }
+}
+
+/// Whether a query string has this pair.
+fn has(query: &str, name: &str, value: &str) -> bool {
+    query.split('&').any(|pair| pair.split_once('=') == Some((name, value)))
+}

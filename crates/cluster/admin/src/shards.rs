@@ -1,0 +1,139 @@
+//! The handlers of the shard commands, for both keyspaces.
+
+use quorate_core::{GroupId, NodeId};
+use quorate_etcd_proto::shards as wire;
+use quorate_frontend::access::OpenTo;
+use quorate_frontend::node_client::NodeClient;
+use quorate_kv::request::RangeEnd;
+use quorate_node::directory::PlacementChange;
+use quorate_node::error::Error;
+use quorate_node::ranges::RangeStatus;
+use quorate_node::service::ShardStatus;
+use quorate_redis::Slot;
+
+pub(crate) async fn shard_list(
+    node: &NodeClient,
+    _: wire::ListRequest,
+) -> Result<wire::ListResponse, Error> {
+    let shards = node.shards().await?;
+    Ok(wire::ListResponse { shards: shards.iter().map(shard).collect() })
+}
+
+pub(crate) async fn keyspace_create(
+    node: &NodeClient,
+    request: wire::CreateRequest,
+) -> Result<wire::CreateResponse, Error> {
+    node.create_hash_keyspace(request.shards, request.replicas).await?;
+    Ok(wire::CreateResponse {})
+}
+
+pub(crate) async fn shard_split(
+    node: &NodeClient,
+    request: wire::SplitRequest,
+) -> Result<wire::SplitResponse, Error> {
+    let slot = |at| u16::try_from(at).ok().and_then(Slot::new);
+    let at = match request.at {
+        0 => None,
+        at => Some(slot(at).ok_or(Error::Unsupported("a slot above 16,383"))?),
+    };
+    node.split_shard(GroupId(request.id), at).await?;
+    Ok(wire::SplitResponse {})
+}
+
+/// Shard boundaries reveal keys, so only root sees them.
+pub(crate) async fn range_list(
+    node: &NodeClient,
+    _: wire::RangesRequest,
+) -> Result<wire::RangesResponse, Error> {
+    let is_root = OpenTo::Root.check(node).await.is_ok();
+    let shards = node.ranges().await?;
+    Ok(wire::RangesResponse { ranges: shards.into_iter().map(|it| range(it, is_root)).collect() })
+}
+
+pub(crate) async fn range_split(
+    node: &NodeClient,
+    wire::SplitRangeRequest { id, key }: wire::SplitRangeRequest,
+) -> Result<wire::SplitRangeResponse, Error> {
+    let at = Some(key).filter(|key| !key.is_empty());
+    node.split_range((id != 0).then_some(GroupId(id)), at).await?;
+    Ok(wire::SplitRangeResponse {})
+}
+
+pub(crate) async fn replica_move(
+    node: &NodeClient,
+    request: wire::MoveRequest,
+) -> Result<wire::MoveResponse, Error> {
+    let wire::MoveRequest { id, from, to } = request;
+    node.move_replica(GroupId(id), NodeId(from), NodeId(to)).await?;
+    Ok(wire::MoveResponse {})
+}
+
+pub(crate) async fn placement(
+    node: &NodeClient,
+    _: wire::PlacementRequest,
+) -> Result<wire::PlacementResponse, Error> {
+    let placement = node.placement().await?.unwrap_or_default();
+    Ok(wire::PlacementResponse {
+        replicas: placement.replicas,
+        is_balancing: placement.is_balancing,
+        split_bytes: placement.split_bytes,
+        draining: placement.draining,
+    })
+}
+
+pub(crate) async fn placement_change(
+    node: &NodeClient,
+    request: wire::ConfigureRequest,
+) -> Result<wire::ConfigureResponse, Error> {
+    use wire::configure_request::Change;
+    let none = Error::Unsupported("a request that names no change");
+    let change = match request.change.ok_or(none)? {
+        Change::Replicas(replicas) => PlacementChange::Replicas(replicas),
+        Change::IsBalancing(is_balancing) => PlacementChange::Balancing(is_balancing),
+        Change::SplitBytes(bytes) => PlacementChange::SplitBytes(bytes),
+        Change::Drain(node) => PlacementChange::Drain(NodeId(node)),
+        Change::Undrain(node) => PlacementChange::Undrain(NodeId(node)),
+        Change::Unpin(group) => PlacementChange::Unpin(GroupId(group)),
+    };
+    node.change_placement(change).await?;
+    Ok(wire::ConfigureResponse {})
+}
+
+fn range(status: RangeStatus, shows_keys: bool) -> wire::Range {
+    let end = if let RangeEnd::Before(end) = status.range.end { end } else { Default::default() };
+    let (start, end) = if shows_keys { (status.range.start, end) } else { Default::default() };
+    wire::Range {
+        id: status.group.0,
+        start,
+        end,
+        are_keys_hidden: !shows_keys,
+        leader: status.leader.map_or(0, |node| node.0),
+        members: status.nodes.iter().map(|node| node.0).collect(),
+        leaving: status.leaving.iter().map(|node| node.0).collect(),
+        keys: status.keys,
+        bytes: status.bytes,
+        is_beginning: status.is_beginning,
+        is_moving: status.is_moving,
+        is_pinned: status.is_pinned,
+        preferred_leader: status.preferred_leader.map_or(0, |node| node.0),
+    }
+}
+
+fn shard(status: &ShardStatus) -> wire::Shard {
+    wire::Shard {
+        id: status.group.0,
+        first_slot: status.slots.first.number().into(),
+        last_slot: status.slots.last.number().into(),
+        leader: status.leader.map_or(0, |node| node.0),
+        members: status.nodes.iter().map(|node| node.0).collect(),
+        keys: status.keys,
+        bytes: status.bytes,
+        commands: status.commands,
+        is_being_split: status.is_being_split,
+        is_moving: status.is_moving,
+        leaving: status.leaving.iter().map(|node| node.0).collect(),
+        is_catching_up: status.is_catching_up,
+        is_pinned: status.is_pinned,
+        preferred_leader: status.preferred_leader.map_or(0, |node| node.0),
+    }
+}
