@@ -1,10 +1,9 @@
-//! A connection's right to use the keyspace, and what happens when it ends.
+//! A connection's right to use the keyspace.
 //!
 //! The right is checked when a command arrives, and again for each request to a shard and each push. A pipeline, a blocked
 //! command or an export may run for long after it has arrived. While the users do not change, a check takes no lock.
 
 use std::future::pending;
-use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -13,10 +12,6 @@ use quorate_redis::{Command, Reply, Slot};
 use tokio::time::timeout;
 
 use crate::keyspace::{Asking, Keyspace, Login, Topology, Unavailable, Users};
-use crate::output::Output;
-use crate::resp::value::Value;
-use crate::service::Service;
-use crate::session::Session;
 
 pub(crate) const NO_AUTH: &str = "NOAUTH Authentication required.";
 pub(crate) const REVOKED: &str = "the connection's access was revoked";
@@ -36,13 +31,8 @@ pub(crate) struct Access {
 }
 
 impl Access {
-    pub(crate) fn new(service: &Service) -> Self {
-        Access {
-            keyspace: service.keyspace.clone(),
-            users: service.users.clone(),
-            login: Mutex::new(None),
-            permitted_at: AtomicU64::new(UNCHECKED),
-        }
+    pub(crate) fn new(keyspace: Arc<dyn Keyspace>, users: Option<Arc<dyn Users>>) -> Self {
+        Access { keyspace, users, login: Mutex::new(None), permitted_at: AtomicU64::new(UNCHECKED) }
     }
 
     pub(crate) fn set_login(&self, login: Option<Login>) {
@@ -101,7 +91,7 @@ impl Access {
         }
     }
 
-    fn login(&self) -> MutexGuard<'_, Option<Login>> {
+    pub(crate) fn login(&self) -> MutexGuard<'_, Option<Login>> {
         self.login.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -119,20 +109,5 @@ impl Keyspace for Access {
 
     fn topology(&self) -> Arc<Topology> {
         self.keyspace.topology()
-    }
-}
-
-impl Session {
-    /// Ends a session that is not permitted, as Redis does for a deleted user. A session that has not logged in, and has begun
-    /// nothing, stays open so that it can log in.
-    pub(crate) async fn end_access(&mut self, output: &mut Output) -> io::Result<()> {
-        let was_blocked = self.blocked.take().is_some();
-        let has_begun = was_blocked || self.is_in_transaction() || self.subscriber.is_active();
-        if has_begun || self.access.login().is_some() {
-            self.service.say_closed(&self.client, REVOKED);
-            self.subscriber.leave();
-            self.is_over = true;
-        }
-        if was_blocked { output.put(&Value::error(NO_AUTH), self.resp).await } else { Ok(()) }
     }
 }

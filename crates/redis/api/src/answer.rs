@@ -1,11 +1,88 @@
 //! From a shard's reply to what the client is sent.
 
-use quorate_redis::command::Kind;
+use std::borrow::Cow;
+
+use quorate_redis::command::{Kind, UnixMillis};
+use quorate_redis::stream::StreamRefusal;
 use quorate_redis::{Refusal, Reply};
 
 use crate::keyspace::Unavailable;
-use crate::parse::Form;
-use crate::resp::value::Value;
+use crate::resp::value::{ErrorText, Value};
+
+/// The version of Redis whose commands are answered: clients ask for it to find out what they may send. redis-py has no
+/// client-side cache below this one.
+pub(crate) const REDIS_VERSION: &str = "7.4.0";
+
+pub(crate) const CROSS_SLOT: ErrorText =
+    Cow::Borrowed("CROSSSLOT Keys in request don't hash to the same slot");
+/// How a shard's reply is told to the client, where that is not plain.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Form {
+    #[default]
+    Plain,
+    /// 1 if it is done, and 0 if not.
+    Flag,
+    /// Seconds instead of milliseconds, rounded. Negative numbers stay.
+    Seconds,
+    /// The name of a type, or `none`.
+    Type,
+    /// The sum of decimal numbers, which has errors of its own.
+    Decimal,
+    /// A sum in a field of a hash, which has errors of its own, too.
+    Field,
+    /// `OK`, whatever it is.
+    Ok,
+    /// The first of a list, or nothing.
+    First,
+    /// 1 if the first of a list is there, and else 0.
+    FirstFlag,
+    /// The length of the first of a list.
+    FirstLength,
+    /// 1 or 0 for each of a list.
+    Flags,
+    /// Names with their values.
+    Map,
+    /// Names in no order.
+    Set,
+    /// Names with their values or scores, in order.
+    Pairs,
+    /// The names alone of a list that has scores too.
+    Names,
+    /// A part of a value, and where to go on.
+    Page,
+    /// The same without values or scores.
+    PageOfNames,
+    /// The one element that was taken off, or nothing.
+    Popped,
+    /// The elements that were taken off.
+    PoppedMany,
+    /// The same with the key.
+    PoppedFrom,
+    /// The key and the one element that was taken off, with its score if it has one.
+    PoppedFlat,
+    /// The one member that was taken off, with its score.
+    PoppedPair,
+    /// The members that were taken off, with their scores.
+    PoppedPairs,
+    /// The same with the key.
+    PoppedPairsFrom,
+    /// How Redis would keep the value.
+    Encoding,
+    /// As a function of the command's family says. It gets every reply but `Moved`.
+    Own(Teller),
+}
+
+/// Turns a reply into what the client is told. [`value`] does that for plain ones and refusals.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Teller(pub(crate) fn(Reply) -> Value);
+
+impl PartialEq for Teller {
+    fn eq(&self, other: &Self) -> bool {
+        std::ptr::fn_addr_eq(self.0, other.0)
+    }
+}
+
+impl Eq for Teller {}
 
 /// What a client is told.
 pub(crate) fn value(reply: Reply, form: Form) -> Value {
@@ -177,7 +254,7 @@ fn refused(refusal: Refusal, form: Form) -> &'static str {
         }
         Refusal::ImportOvertaken => "ERR a later import has written to this slot",
         Refusal::NoSuchIndex => "ERR index out of range",
-        Refusal::Stream(refusal) => crate::parse::stream::refused(refusal),
+        Refusal::Stream(refusal) => stream_refused(refusal),
         Refusal::NotAScore => "ERR resulting score is not a number (NaN)",
         Refusal::TooManyElements => {
             "ERR the value has too many elements for this command, which takes up to 1048576"
@@ -215,4 +292,40 @@ pub(crate) fn unavailable(error: &Unavailable) -> Value {
             Value::error(format!("ERR {why}; the command may have happened"))
         }
     }
+}
+
+fn stream_refused(refusal: StreamRefusal) -> &'static str {
+    match refusal {
+        StreamRefusal::IdTooLow => {
+            "ERR The ID specified in XADD is equal or smaller than the target stream top item"
+        }
+        StreamRefusal::NoIdLeft => {
+            "ERR The stream has exhausted the last possible ID, unable to add more items"
+        }
+        StreamRefusal::EntryTooLong => {
+            "ERR an entry of a stream has at most 16 MiB and 524288 fields"
+        }
+        StreamRefusal::BelowEntry => {
+            "ERR The ID specified in XSETID is smaller than the target stream top item"
+        }
+        StreamRefusal::BelowDeleted => {
+            "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id"
+        }
+        StreamRefusal::BelowLength => {
+            "ERR The entries_added specified in XSETID is smaller than the target stream length"
+        }
+        StreamRefusal::NoStream => {
+            "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM option \
+             to create an empty stream automatically."
+        }
+        StreamRefusal::NoGroup => "NOGROUP No such consumer group",
+        StreamRefusal::GroupExists => "BUSYGROUP Consumer Group name already exists",
+        StreamRefusal::Inconsistent => "ERR Bad data format",
+    }
+}
+
+/// The reply to `TIME`.
+pub(crate) fn time(UnixMillis(ms): UnixMillis) -> Value {
+    let parts = [ms / 1000, ms % 1000 * 1000];
+    Value::Array(parts.map(|part| Value::bulk(part.to_string())).into())
 }

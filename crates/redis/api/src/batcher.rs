@@ -18,7 +18,7 @@
 //! waits for a request that has not arrived.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::{self, ThreadId};
 use std::time::{Duration, Instant};
 
@@ -27,6 +27,7 @@ use quorate_redis::{Command, Reply, Slot};
 use tokio::sync::oneshot;
 
 use crate::keyspace::{Keyspace, Unavailable};
+use crate::mutex::lock;
 
 /// The longest command that joins a batch, in bytes of its key and value.
 const COMMAND_BYTES_MAX: usize = 4 << 10;
@@ -204,11 +205,6 @@ async fn ask(
         Reply::Moved(_) | Reply::Refused(_) => Ok(Vec::new()),
         _ => Err(Unavailable::Unknown("the shard has answered a batch with no list".into())),
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Nothing panics under these locks.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

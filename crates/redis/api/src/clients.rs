@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
 
-use crate::messages::Inbox;
+use crate::inbox::Inbox;
+use crate::mutex::lock;
 use crate::resp::value::Resp;
 
 /// A connected client.
@@ -43,10 +44,6 @@ pub(crate) struct Clients {
 struct Table {
     last: u64,
     clients: BTreeMap<u64, Arc<Client>>,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Clients {

@@ -23,7 +23,7 @@ use crate::output::Output;
 use crate::resp::request::{Limits, ProtocolError, RequestReader};
 use crate::resp::value::Value;
 use crate::service::Service;
-use crate::session::Session;
+use crate::session::state::Session;
 
 /// The most commands and bytes that are carried out together.
 const TOGETHER_COMMANDS: usize = 1024;

@@ -9,7 +9,7 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,16 +21,15 @@ use tokio::time::sleep;
 
 use crate::answer;
 use crate::keyspace::Keyspace;
-use crate::parse::Keyed;
+use crate::mutex::lock;
+use crate::operation::Keyed;
+use crate::parse::lock::BUSY;
 use crate::resp::value::Value;
 use crate::router::Pipeline;
 
 /// The pause between two reads doubles from the first of these to the second.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(20);
-
-/// What `CACHE.GET` answers while another client has the lease.
-pub(crate) const BUSY: &str = "busy";
 
 /// The queues of a node, by key.
 #[derive(Debug, Default)]
@@ -152,8 +151,4 @@ impl Waiter {
 /// Whether a client is told that another one has the lease.
 pub(crate) fn is_busy(value: &Value) -> bool {
     matches!(value, Value::Array(parts) if parts.first() == Some(&Value::Simple(BUSY)))
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

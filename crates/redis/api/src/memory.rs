@@ -1,6 +1,6 @@
 //! A keyspace in memory, for tests and for trying the API out: some shards in one process, and nothing is durable.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use quorate_engine::MemoryEngine;
@@ -14,7 +14,8 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use crate::keyspace::{Asking, Keyspace, Member, Shard, Topology, Unavailable};
-use crate::scripting::LuaEvaluator;
+use crate::mutex::lock;
+use crate::scripting::lua::LuaEvaluator;
 
 /// How long a listener waits for events before expired keys are removed.
 const POLL: Duration = Duration::from_millis(100);
@@ -135,10 +136,6 @@ impl MemoryKeyspace {
         }
         Ok(self.shard(request.slot)?.0.deliver(request.listener, request.slot))
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Keyspace for MemoryKeyspace {

@@ -18,10 +18,11 @@ use futures_util::future::join_all;
 use quorate_redis::{Command, Reply, Slot};
 use tokio::time::{Instant, sleep};
 
+use crate::answer::{self, Form};
 use crate::keyspace::{Keyspace, Topology, Unavailable};
-use crate::parse::{Form, Keyed};
+use crate::operation::Keyed;
 use crate::resp::value::Value;
-use crate::{answer, transaction_size};
+use crate::transaction_size;
 
 /// For how long a command follows a slot that moves.
 const MOVED_FOR: Duration = Duration::from_secs(5);

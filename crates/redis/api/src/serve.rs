@@ -10,8 +10,9 @@ use tokio::runtime;
 use tokio::task::JoinSet;
 
 use crate::connection::Connection;
+use crate::port::Port;
 use crate::service::Service;
-use crate::session::{Port, Session};
+use crate::session::state::Session;
 
 /// What a client is sent that speaks no TLS to a port of TLS.
 const NOT_TLS: &[u8] = b"-ERR this port speaks TLS only\r\n";

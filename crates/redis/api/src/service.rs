@@ -14,8 +14,12 @@ use crate::batcher::Batchers;
 use crate::clients::{Client, Clients};
 use crate::keyspace::{Keyspace, Users};
 use crate::loads::Loads;
-use crate::messages::Hub;
-use crate::scripting::Known;
+use crate::messages::hub::Hub;
+use crate::messages::link;
+use crate::scripting::registry::Registry;
+
+/// How many exports a node serves at one time.
+const EXPORTS_MAX: usize = 2;
 
 /// Limits of the API.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,7 +65,7 @@ pub struct Service {
     pub(crate) config: Config,
     pub(crate) clients: Clients,
     pub(crate) loads: Loads,
-    pub(crate) scripts: Known,
+    pub(crate) scripts: Registry,
     pub(crate) hub: Arc<Hub>,
     pub(crate) loops: EventLoops,
     pub(crate) permits: Arc<Semaphore>,
@@ -82,16 +86,18 @@ impl Service {
                 keyspace.clone(),
                 config.unread_bytes_max,
                 reply_memory.clone(),
+                link::spawn,
             )),
             batchers: Batchers::default(),
+            scripts: Registry::new(keyspace.clone()),
             keyspace,
             users,
             clients: Clients::default(),
             loads: Loads::default(),
-            scripts: Known::default(),
+
             loops: EventLoops::default(),
             permits: Arc::new(Semaphore::new(config.connections_max)),
-            exports: Semaphore::new(crate::export::EXPORTS_MAX),
+            exports: Semaphore::new(EXPORTS_MAX),
             request_memory: Arc::new(MemoryBudget::new(config.request_memory_bytes)),
             reply_memory,
             config,

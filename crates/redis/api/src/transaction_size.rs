@@ -6,7 +6,7 @@ use quorate_frontend::memory_budget::Reservation;
 use quorate_redis::command::WATCHES_MAX;
 use quorate_redis::{Command, wire};
 
-use crate::parse::ErrorText;
+use crate::resp::value::ErrorText;
 
 /// The most bytes of a transaction. With its headers it fits into a record of the log and into a message between members.
 const TRANSACTION_BYTES_MAX: usize = 60 << 20;

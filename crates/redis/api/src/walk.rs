@@ -4,9 +4,9 @@ use quorate_redis::command::{Kind, Scan};
 use quorate_redis::slot::{Position, SLOTS};
 use quorate_redis::{Command, Reply, Slot, SlotRange};
 
-use crate::answer;
+use crate::answer::{self, Form};
 use crate::keyspace::{Keyspace, Unavailable};
-use crate::parse::{Form, Walk};
+use crate::operation::Walk;
 use crate::resp::value::Value;
 
 /// How many keys a shard looks at before it returns, where the client does not say.

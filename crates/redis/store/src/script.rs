@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use crate::command::{Command, UnixMillis};
 use crate::extended::{Extended, Family};
+use crate::level::StoreLevel;
 use crate::reply::Reply;
 
 /// The key by which commands without a key are routed. It is in the first slot, where the registry is.
@@ -77,6 +78,9 @@ pub trait Evaluator: Debug + Sync {
 pub trait Data {
     /// The time. It stands still during a script.
     fn now(&self) -> UnixMillis;
+
+    /// The highest level of the commands that the script may use.
+    fn level(&self) -> StoreLevel;
 
     /// Carries out a single command. None if the script has read or written too much, or the store has failed: then the script
     /// must be aborted.

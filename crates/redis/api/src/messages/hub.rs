@@ -15,13 +15,12 @@ use quorate_redis::{Slot, SlotRange};
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
-use super::inbox::{Limits, Push, Shared};
-use super::link::{self, FIRST_ENTRY};
-use super::lock;
 use super::readers::Readers;
 use crate::clients::Client;
+use crate::inbox::{Limits, Push, Shared};
 use crate::keyspace::{Keyspace, Unavailable};
-use crate::parse::ErrorText;
+use crate::mutex::lock;
+use crate::resp::value::ErrorText;
 
 /// The most patterns of all clients of a node: each message is matched against them.
 const PATTERNS_MAX: usize = 4096;
@@ -30,17 +29,25 @@ const SUBSCRIPTIONS_BYTES_MAX: usize = 256 << 20;
 /// How long a client waits for the shards to confirm a change.
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(5);
 /// The channel on which clients of RESP2 get redirected invalidations. These do not come from a shard.
-pub(super) const INVALIDATIONS: &str = "__redis__:invalidate";
+pub(crate) const INVALIDATIONS: &str = "__redis__:invalidate";
+
+/// The entry that the first state of a shard stands for. A shard that was split off has had no message up to there.
+const FIRST_ENTRY: u64 = 1;
+
+/// Starts the task of a link. The arguments are its first slot, the signal for changed subscriptions, and the last entry whose
+/// messages the clients have.
+type SpawnLink = fn(Arc<Hub>, Slot, Arc<Notify>, Option<u64>);
 
 /// See the module.
 pub(crate) struct Hub {
-    pub(super) keyspace: Arc<dyn Keyspace>,
-    pub(super) limits: Limits,
-    pub(super) readers: Mutex<Readers>,
+    pub(crate) keyspace: Arc<dyn Keyspace>,
+    pub(crate) limits: Limits,
+    pub(crate) readers: Mutex<Readers>,
     /// A random number, by which the shards know this node's links.
-    pub(super) name: u64,
+    pub(crate) name: u64,
     /// How many requests the links have sent.
-    pub(super) requests: AtomicU64,
+    pub(crate) requests: AtomicU64,
+    spawn_link: SpawnLink,
     table: Mutex<Table>,
     /// The newest version that is confirmed, with all before it.
     confirmed: watch::Sender<u64>,
@@ -71,14 +78,14 @@ struct Link {
 }
 
 /// What a link is to tell its shard.
-pub(super) struct Update {
-    pub(super) version: u64,
-    pub(super) topics: Vec<(Topic, u64)>,
+pub(crate) struct Update {
+    pub(crate) version: u64,
+    pub(crate) topics: Vec<(Topic, u64)>,
 }
 
 /// What a link may have missed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Gap {
+pub(crate) enum Gap {
     Changes,
     /// Keyspace notifications and changes.
     Notifications,
@@ -102,6 +109,7 @@ impl Hub {
         keyspace: Arc<dyn Keyspace>,
         bytes_max: usize,
         memory: Arc<MemoryBudget>,
+        spawn_link: SpawnLink,
     ) -> Self {
         Hub {
             keyspace,
@@ -109,13 +117,14 @@ impl Hub {
             readers: Mutex::default(),
             name: getrandom::u64().unwrap_or_default(),
             requests: AtomicU64::new(1),
+            spawn_link,
             table: Mutex::default(),
             confirmed: watch::Sender::new(0),
         }
     }
 
     /// Subscribes a client to all of some new topics, or to none. Returns the version that has them.
-    pub(super) fn subscribe(
+    pub(crate) fn subscribe(
         self: &Arc<Self>,
         client: &Arc<Client>,
         topics: &BTreeSet<Topic>,
@@ -154,7 +163,7 @@ impl Hub {
     }
 
     /// Ends subscriptions of a client. Returns the version that is without them.
-    pub(super) fn unsubscribe(&self, client: &Client, topics: &BTreeSet<Topic>) -> u64 {
+    pub(crate) fn unsubscribe(&self, client: &Client, topics: &BTreeSet<Topic>) -> u64 {
         if topics.is_empty() {
             return 0;
         }
@@ -177,7 +186,7 @@ impl Hub {
     }
 
     /// Waits until the shards have confirmed a version.
-    pub(super) async fn confirmation(&self, version: u64) -> Result<(), Unavailable> {
+    pub(crate) async fn confirmation(&self, version: u64) -> Result<(), Unavailable> {
         let mut confirmed = self.confirmed.subscribe();
         match timeout(CONFIRMED_WITHIN, confirmed.wait_for(|upto| *upto >= version)).await {
             Ok(Ok(_)) => Ok(()),
@@ -200,7 +209,7 @@ impl Hub {
     fn start(self: &Arc<Self>, link: &mut Link, complete_upto: Option<u64>) {
         if link.task.is_none() {
             let changes = link.task.insert(Arc::default()).clone();
-            tokio::spawn(link::run(self.clone(), link.slots.first, changes, complete_upto));
+            (self.spawn_link)(self.clone(), link.slots.first, changes, complete_upto);
         }
     }
 
@@ -211,7 +220,7 @@ impl Hub {
     }
 
     /// What a link is to send next: all its topics if it registers, and else those that have changed. None if its task is to end.
-    pub(super) fn update(&self, first: Slot, registers: bool) -> Option<Update> {
+    pub(crate) fn update(&self, first: Slot, registers: bool) -> Option<Update> {
         let mut guard = lock(&self.table);
         let Table { topics, links, version, .. } = &mut *guard;
         let link = links.get_mut(&first)?;
@@ -235,7 +244,7 @@ impl Hub {
 
     /// A link's shard has confirmed a version, and ends with the slot `last`. If it was split, the rest gets another link.
     /// `has_listened` says whether clients have relied on the link before.
-    pub(super) fn confirm(
+    pub(crate) fn confirm(
         self: &Arc<Self>,
         first: Slot,
         version: u64,
@@ -261,7 +270,7 @@ impl Hub {
     }
 
     /// Gives events to the clients that want them.
-    pub(super) fn fan_out(&self, events: Vec<Event>) {
+    pub(crate) fn fan_out(&self, events: Vec<Event>) {
         for event in events {
             match event {
                 Event::Published(message) | Event::Notified(message) => self.publish(&message),
@@ -291,7 +300,7 @@ impl Hub {
     }
 
     /// Makes visible what a link may have missed: caches are flushed, and subscribers are disconnected.
-    pub(super) fn report(&self, first: Slot, gap: Gap) {
+    pub(crate) fn report(&self, first: Slot, gap: Gap) {
         lock(&self.readers).flush(&self.limits);
         let table = lock(&self.table);
         let Some(link) = table.links.get(&first) else { return };

@@ -13,8 +13,6 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::hub::{Gap, Hub, Update};
 
-/// The entry that the first state of a shard stands for. A shard that was split off has had no message up to there.
-pub(super) const FIRST_ENTRY: u64 = 1;
 /// How long an answer may take. A leader answers a long poll several times a second.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(3);
 /// While a shard is silent, caches are flushed so often.
@@ -24,12 +22,11 @@ const SILENCE_MAX: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// Follows the shard that begins with the slot `first`, until no topic needs it. `changes` tells of changed subscriptions.
-pub(super) async fn run(
-    hub: Arc<Hub>,
-    first: Slot,
-    changes: Arc<Notify>,
-    complete_upto: Option<u64>,
-) {
+pub(crate) fn spawn(hub: Arc<Hub>, first: Slot, changes: Arc<Notify>, complete_upto: Option<u64>) {
+    tokio::spawn(run(hub, first, changes, complete_upto));
+}
+
+async fn run(hub: Arc<Hub>, first: Slot, changes: Arc<Notify>, complete_upto: Option<u64>) {
     let mut request = Listen {
         slot: first,
         // The same for each task of a link, so that it takes the place of the task before it.

@@ -8,29 +8,14 @@
 //! |---|---|
 //! | `hub.rs` | knows which clients of this node subscribe to what, and fans events out |
 //! | `link.rs` | asks one shard for its events, and finds out where some were missed |
-//! | `inbox.rs` | holds a bounded number of bytes for one client |
-//! | `subscriber.rs` | `SUBSCRIBE` and the like |
+//! | `subscriber.rs` | holds one connection's subscriptions |
 //! | `pubsub.rs` | `PUBSUB` |
-//! | `notifications.rs` | sets and tells `notify-keyspace-events` |
-//! | `tracking.rs`, `readers.rs` | `CLIENT TRACKING`, and who has read which key |
+//! | `readers.rs` | knows which client has read which key |
 //! | `signed.rs` | marks the writes of a client that is not to be told of them |
 
-mod hub;
-mod inbox;
-mod link;
-pub(crate) mod notifications;
+pub(crate) mod hub;
+pub(crate) mod link;
 pub(crate) mod pubsub;
-mod readers;
-mod signed;
-mod subscriber;
-mod tracking;
-
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
-pub(crate) use hub::Hub;
-pub(crate) use inbox::Inbox;
-pub(crate) use subscriber::{Subscriber, Subscription};
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
+pub(crate) mod readers;
+pub(crate) mod signed;
+pub(crate) mod subscriber;

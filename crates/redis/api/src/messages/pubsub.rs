@@ -5,10 +5,11 @@ use bytes::Bytes;
 use quorate_redis::message::{Message, Topic, TopicKind};
 use quorate_redis::{Reply, Slot};
 
-use super::subscriber::{PATTERN_BYTES_MAX, PATTERN_TOO_LONG};
-use crate::answer;
+use crate::answer::{self, Form};
 use crate::keyspace::Keyspace;
-use crate::parse::{Form, Keyed, wrong_arity};
+use crate::operation::Keyed;
+use crate::parse::message::{PATTERN_BYTES_MAX, PATTERN_TOO_LONG};
+use crate::parse::words::wrong_arity;
 use crate::resp::value::Value;
 use crate::router::Pipeline;
 

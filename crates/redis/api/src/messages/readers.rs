@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::inbox::{Limits, Push};
 use crate::clients::Client;
+use crate::inbox::{Limits, Push};
 
 /// The most memory for the keys that all clients have read. Beyond it, the cache of the client with the most is flushed.
 const BYTES_MAX: usize = 64 << 20;
@@ -18,7 +18,7 @@ const KEY_OVERHEAD_BYTES: usize = 128;
 
 /// See the module.
 #[derive(Default)]
-pub(super) struct Readers {
+pub(crate) struct Readers {
     clients: BTreeMap<u64, Reader>,
     /// Each key with each client that has read it.
     keys: BTreeSet<(Bytes, u64)>,
@@ -48,7 +48,7 @@ impl Reader {
 
 impl Readers {
     /// Adds a client, or changes its options. It broadcasts if it has prefixes.
-    pub(super) fn add(&mut self, client: &Arc<Client>, author: Option<u64>, prefixes: &[Bytes]) {
+    pub(crate) fn add(&mut self, client: &Arc<Client>, author: Option<u64>, prefixes: &[Bytes]) {
         let (keys, bytes, has_cache) = (BTreeSet::new(), 0, false);
         let new = Reader { client: client.clone(), author, keys, bytes, has_cache };
         self.clients.entry(client.id).or_insert(new).author = author;
@@ -57,14 +57,14 @@ impl Readers {
         }
     }
 
-    pub(super) fn remove(&mut self, id: u64) {
+    pub(crate) fn remove(&mut self, id: u64) {
         self.forget_keys(id);
         self.clients.remove(&id);
         self.prefixes.remove(&id);
     }
 
     /// A client is about to read a key.
-    pub(super) fn note(&mut self, id: u64, key: &[u8], limits: &Limits) {
+    pub(crate) fn note(&mut self, id: u64, key: &[u8], limits: &Limits) {
         if self.bytes > BYTES_MAX
             && let Some((largest, _)) = self.clients.iter().max_by_key(|(_, reader)| reader.bytes)
         {
@@ -82,7 +82,7 @@ impl Readers {
     }
 
     /// A key has changed.
-    pub(super) fn change(&mut self, key: &Bytes, author: u64, limits: &Limits) {
+    pub(crate) fn change(&mut self, key: &Bytes, author: u64, limits: &Limits) {
         let all = (key.clone(), 0)..=(key.clone(), u64::MAX);
         let ids: Vec<u64> = self.keys.range(all).map(|(_, id)| *id).collect();
         for id in ids {
@@ -106,7 +106,7 @@ impl Readers {
     }
 
     /// Any key may have changed.
-    pub(super) fn flush(&mut self, limits: &Limits) {
+    pub(crate) fn flush(&mut self, limits: &Limits) {
         for id in self.clients.keys().copied().collect::<Vec<_>>() {
             self.flush_client(id, limits);
         }

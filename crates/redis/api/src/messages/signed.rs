@@ -8,9 +8,9 @@ use quorate_redis::{Command, Reply, Slot};
 use crate::keyspace::{Asking, Keyspace, Topology};
 
 /// Puts a [`Message::Sign`] before the commands of each write, and takes its reply off again.
-pub(super) struct Signed {
-    pub(super) keyspace: Arc<dyn Keyspace>,
-    pub(super) author: u64,
+pub(crate) struct Signed {
+    pub(crate) keyspace: Arc<dyn Keyspace>,
+    pub(crate) author: u64,
 }
 
 impl Keyspace for Signed {

@@ -6,21 +6,36 @@ use quorate_redis::command::VALUE_BYTES_MAX;
 use quorate_redis::extended::{Extended, Family};
 use quorate_redis::number::parse_integer;
 
-use super::{ErrorText, Form, Keyed, SYNTAX, integer};
+use super::words::{Parsed, Request, SYNTAX, integer};
+use crate::answer::Form;
+use crate::operation::Keyed;
+use crate::resp::value::ErrorText;
 
 const BAD_OFFSET: &str = "ERR bit offset is not an integer or out of range";
 
-pub(super) fn parse(name: &str, request: &[Bytes]) -> Option<Result<Keyed, ErrorText>> {
-    let (command, form) = match name {
-        "getbit" | "setbit" => (one_bit(request), Form::First),
-        "bitfield" => (fields(request), Form::Plain),
-        "bitfield_ro" => (fields(request).and_then(only_read), Form::Plain),
-        "bitcount" => (count(request), Form::Plain),
-        "bitpos" => (find(request), Form::Plain),
-        "bitop" => (combine(request), Form::Plain),
-        _ => return None,
-    };
-    Some(command.map(|command| Keyed::told(Extended::Bitmap(command).into(), form)))
+/// `GETBIT`, `SETBIT`
+pub(crate) fn getbit(request: &Request) -> Parsed {
+    Ok(Keyed::told(Extended::Bitmap(one_bit(request)?).into(), Form::First))
+}
+
+pub(crate) fn bitfield(request: &Request) -> Parsed {
+    Ok(Keyed::told(Extended::Bitmap(fields(request)?).into(), Form::Plain))
+}
+
+pub(crate) fn bitfield_ro(request: &Request) -> Parsed {
+    Ok(Keyed::told(Extended::Bitmap(fields(request).and_then(only_read)?).into(), Form::Plain))
+}
+
+pub(crate) fn bitcount(request: &Request) -> Parsed {
+    Ok(Keyed::told(Extended::Bitmap(count(request)?).into(), Form::Plain))
+}
+
+pub(crate) fn bitpos(request: &Request) -> Parsed {
+    Ok(Keyed::told(Extended::Bitmap(find(request)?).into(), Form::Plain))
+}
+
+pub(crate) fn bitop(request: &Request) -> Parsed {
+    Ok(Keyed::told(Extended::Bitmap(combine(request)?).into(), Form::Plain))
 }
 
 /// `GETBIT key offset` and `SETBIT key offset bit`

@@ -4,7 +4,8 @@ use bytes::Bytes;
 use quorate_frontend::clock::now;
 use quorate_redis::command::{Expiry, UnixMillis};
 
-use super::{ErrorText, SYNTAX, integer};
+use super::words::{SYNTAX, integer};
+use crate::resp::value::ErrorText;
 
 /// The unit of a number, and whether it counts from now or is a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,40 +7,54 @@ use quorate_redis::extended::Extended;
 use quorate_redis::field_expiry::FieldExpiry;
 
 use super::expiry::{ExpiryOption, Unit};
-use super::{ErrorText, Form, Keyed, SYNTAX, Teller, hashes, integer, keys};
-use crate::answer;
-use crate::resp::value::Value;
+use super::words::{Parsed, Request, SYNTAX, integer};
+use super::{hashes, keys};
+use crate::answer::{self, Form, Teller};
+use crate::operation::Keyed;
+use crate::resp::value::{ErrorText, Value};
 
 const WRONG_COUNT: ErrorText = ErrorText::Borrowed(
     "ERR numfields should be greater than 0 and match the provided number of fields",
 );
 
-pub(super) fn parse(name: &str, request: &[Bytes]) -> Option<Result<Keyed, ErrorText>> {
-    let key = || request[1].clone();
-    // These take any word in the place of `FIELDS`, as Valkey does.
-    let names = |error| counted(&request[3..], 1, error).map(<[Bytes]>::to_vec);
-    let times = |is_relative, form| {
-        let names = names(SYNTAX)?;
-        Ok(told(FieldExpiry::Times { key: key(), names, is_relative }, form))
-    };
-    Some(match name {
-        "hexpire" | "hpexpire" | "hexpireat" | "hpexpireat" => expire(name, request),
-        "httl" => times(true, Form::Own(Teller(seconds))),
-        "hpttl" => times(true, Form::Plain),
-        "hexpiretime" => times(false, Form::Own(Teller(seconds))),
-        "hpexpiretime" => times(false, Form::Plain),
-        "hpersist" => names(WRONG_COUNT).map(|names| {
-            let (expiry, condition) = (Expiry::Never, ExpireCondition::default());
-            told(FieldExpiry::Expire { key: key(), names, expiry, condition }, Form::Plain)
-        }),
-        "hgetdel" => names(WRONG_COUNT).map(|names| {
-            let expiry = Expiry::At(UnixMillis(0));
-            told(FieldExpiry::Get { key: key(), names, expiry }, Form::Plain)
-        }),
-        "hgetex" => get(request),
-        "hsetex" => set(request),
-        _ => return None,
+pub(crate) fn httl(request: &Request) -> Parsed {
+    times(request, true, Form::Own(Teller(seconds)))
+}
+
+pub(crate) fn hpttl(request: &Request) -> Parsed {
+    times(request, true, Form::Plain)
+}
+
+pub(crate) fn hexpiretime(request: &Request) -> Parsed {
+    times(request, false, Form::Own(Teller(seconds)))
+}
+
+pub(crate) fn hpexpiretime(request: &Request) -> Parsed {
+    times(request, false, Form::Plain)
+}
+
+pub(crate) fn hpersist(request: &Request) -> Parsed {
+    names(request, WRONG_COUNT).map(|names| {
+        let (expiry, condition) = (Expiry::Never, ExpireCondition::default());
+        told(FieldExpiry::Expire { key: request.key(), names, expiry, condition }, Form::Plain)
     })
+}
+
+pub(crate) fn hgetdel(request: &Request) -> Parsed {
+    names(request, WRONG_COUNT).map(|names| {
+        let expiry = Expiry::At(UnixMillis(0));
+        told(FieldExpiry::Get { key: request.key(), names, expiry }, Form::Plain)
+    })
+}
+
+fn times(request: &Request, is_relative: bool, form: Form) -> Parsed {
+    let names = names(request, SYNTAX)?;
+    Ok(told(FieldExpiry::Times { key: request.key(), names, is_relative }, form))
+}
+
+/// The fields of a command without options. It takes any word in the place of `FIELDS`, as Valkey does.
+fn names(request: &Request, error: ErrorText) -> Parsed<Vec<Bytes>> {
+    counted(&request[3..], 1, error).map(<[Bytes]>::to_vec)
 }
 
 fn told(command: FieldExpiry, form: Form) -> Keyed {
@@ -72,7 +86,8 @@ fn counted(words: &[Bytes], each: usize, error: ErrorText) -> Result<&[Bytes], E
     if is_right { Ok(&words[1..]) } else { Err(error) }
 }
 
-fn expire(name: &str, request: &[Bytes]) -> Result<Keyed, ErrorText> {
+pub(crate) fn expire(request: &Request) -> Parsed {
+    let name = request.name;
     let (options, fields) = split(&request[3..])?;
     let condition = keys::condition(options)?;
     let names = counted(fields, 1, WRONG_COUNT)?.to_vec();
@@ -81,7 +96,7 @@ fn expire(name: &str, request: &[Bytes]) -> Result<Keyed, ErrorText> {
     Ok(told(FieldExpiry::Expire { key: request[1].clone(), names, expiry, condition }, Form::Plain))
 }
 
-fn get(request: &[Bytes]) -> Result<Keyed, ErrorText> {
+pub(crate) fn get(request: &Request) -> Parsed {
     let (options, fields) = split(&request[2..])?;
     let mut expiry = ExpiryOption::default();
     let mut options = options.iter();
@@ -102,7 +117,7 @@ fn get(request: &[Bytes]) -> Result<Keyed, ErrorText> {
     })
 }
 
-fn set(request: &[Bytes]) -> Result<Keyed, ErrorText> {
+pub(crate) fn set(request: &Request) -> Parsed {
     use SetCondition::{Always, Exists, Missing};
     let (options, fields) = split(&request[2..])?;
     let (mut if_key, mut if_fields, mut expiry) = (Always, Always, ExpiryOption::default());

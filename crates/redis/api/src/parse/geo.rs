@@ -11,9 +11,10 @@ use quorate_redis::score::Score;
 
 use super::hashes::{get, named};
 use super::sorted_sets::sorted;
-use super::{ErrorText, Form, Keyed, SYNTAX, Teller, integer};
-use crate::answer;
-use crate::resp::value::Value;
+use super::words::{Parsed, Request, SYNTAX, integer};
+use crate::answer::{self, Form, Teller};
+use crate::operation::Keyed;
+use crate::resp::value::{ErrorText, Value};
 
 /// The size of an area around a centre.
 #[derive(Clone, Copy)]
@@ -39,26 +40,16 @@ struct Options {
     as_distances: bool,
 }
 
-pub(super) fn parse(name: &str, request: &[Bytes]) -> Option<Result<Keyed, ErrorText>> {
-    let scores =
-        |tell| named(Kind::SortedSet, request, get(&request[2..]), Form::Own(Teller(tell)));
-    Some(match name {
-        "geoadd" => add(request),
-        "geopos" => Ok(scores(tell_points)),
-        "geohash" => Ok(scores(tell_hashes)),
-        "geodist" => distance(request),
-        "georadius"
-        | "georadius_ro"
-        | "georadiusbymember"
-        | "georadiusbymember_ro"
-        | "geosearch"
-        | "geosearchstore" => search(name, request),
-        _ => return None,
-    })
+pub(crate) fn geopos(request: &Request) -> Parsed {
+    Ok(named(Kind::SortedSet, request, get(&request[2..]), Form::Own(Teller(tell_points))))
+}
+
+pub(crate) fn geohash(request: &Request) -> Parsed {
+    Ok(named(Kind::SortedSet, request, get(&request[2..]), Form::Own(Teller(tell_hashes))))
 }
 
 /// `GEOADD key [NX | XX] [CH] longitude latitude member …`
-fn add(request: &[Bytes]) -> Result<Keyed, ErrorText> {
+pub(crate) fn add(request: &Request) -> Parsed {
     let (mut condition, mut counts_changed) = (AddCondition::default(), false);
     let mut rest = &request[2..];
     while let [option, others @ ..] = rest {
@@ -80,7 +71,7 @@ fn add(request: &[Bytes]) -> Result<Keyed, ErrorText> {
 }
 
 /// `GEODIST key member member [unit]`
-fn distance(request: &[Bytes]) -> Result<Keyed, ErrorText> {
+pub(crate) fn distance(request: &Request) -> Parsed {
     let unit = match &request[4..] {
         [] => Unit::Metre,
         [name] => unit(name)?,
@@ -92,7 +83,8 @@ fn distance(request: &[Bytes]) -> Result<Keyed, ErrorText> {
 }
 
 /// `GEOSEARCH`, `GEOSEARCHSTORE`, and their older forms, which have the centre and the radius at fixed places.
-fn search(name: &str, request: &[Bytes]) -> Result<Keyed, ErrorText> {
+pub(crate) fn search(request: &Request) -> Parsed {
+    let name = request.name;
     let mut options = Options::default();
     let (key, mut rest) = match (name, &request[1..]) {
         ("geosearch", [key, rest @ ..]) => (key, rest),

@@ -6,50 +6,88 @@ use quorate_redis::collection::{Collection, HashAction, Named, Part};
 use quorate_redis::command::Kind;
 use quorate_redis::number::{Decimal, DecimalError};
 
-use super::{ErrorText, Form, Keyed, SYNTAX, integer, wrong_arity};
+use super::words::{Parsed, Request, SYNTAX, integer, wrong_arity};
+use crate::answer::Form;
+use crate::operation::Keyed;
+use crate::resp::value::ErrorText;
 
-pub(super) fn parse(name: &str, request: &[Bytes]) -> Option<Result<Keyed, ErrorText>> {
-    let word = |at: usize| request[at].clone();
-    let all = |part| Named::All { part };
-    let get = |form| Ok(named(Kind::Hash, request, get(&request[2..]), form));
-    Some(match name {
-        "hget" => get(Form::First),
-        "hexists" => get(Form::FirstFlag),
-        "hstrlen" => get(Form::FirstLength),
-        "hmget" => get(Form::Plain),
-        "hlen" => Ok(named(Kind::Hash, request, Named::Length, Form::Plain)),
-        "hgetall" => Ok(named(Kind::Hash, request, all(Part::Both), Form::Map)),
-        "hkeys" => Ok(named(Kind::Hash, request, all(Part::Names), Form::Plain)),
-        "hvals" => Ok(named(Kind::Hash, request, all(Part::Values), Form::Plain)),
-        "hdel" => Ok(remove(Kind::Hash, request)),
-        "hscan" => page(Kind::Hash, request),
-        "hrandfield" => sample(Kind::Hash, "withvalues", request),
-        "hset" | "hmset" => {
-            let (fields, []) = request[2..].as_chunks::<2>() else {
-                return Some(Err(wrong_arity(name)));
-            };
-            let fields = fields.iter().map(|[field, value]| (field.clone(), value.clone()));
-            let fields = fields.collect();
-            let action = HashAction::Set { fields, only_if_missing: false };
-            Ok(hash(request, action, if name == "hmset" { Form::Ok } else { Form::Plain }))
-        }
-        "hsetnx" => {
-            let fields = vec![(word(2), word(3))];
-            Ok(hash(request, HashAction::Set { fields, only_if_missing: true }, Form::Plain))
-        }
-        "hincrby" => integer(&request[3])
-            .map(|by| hash(request, HashAction::Increment { field: word(2), by }, Form::Field)),
-        "hincrbyfloat" => {
-            let by = Decimal::parse(&request[3]).map_err(|error| match error {
-                DecimalError::NotANumber => "ERR value is not a valid float",
-                DecimalError::TooLarge => "ERR value is NaN or Infinity",
-            });
-            by.map_err(ErrorText::from).map(|by| {
-                hash(request, HashAction::IncrementDecimal { field: word(2), by }, Form::Field)
-            })
-        }
-        _ => return None,
+pub(crate) fn hget(request: &Request) -> Parsed {
+    read_fields(request, Form::First)
+}
+
+pub(crate) fn hexists(request: &Request) -> Parsed {
+    read_fields(request, Form::FirstFlag)
+}
+
+pub(crate) fn hstrlen(request: &Request) -> Parsed {
+    read_fields(request, Form::FirstLength)
+}
+
+pub(crate) fn hmget(request: &Request) -> Parsed {
+    read_fields(request, Form::Plain)
+}
+
+pub(crate) fn hlen(request: &Request) -> Parsed {
+    Ok(named(Kind::Hash, request, Named::Length, Form::Plain))
+}
+
+pub(crate) fn hgetall(request: &Request) -> Parsed {
+    Ok(named(Kind::Hash, request, Named::All { part: Part::Both }, Form::Map))
+}
+
+pub(crate) fn hkeys(request: &Request) -> Parsed {
+    Ok(named(Kind::Hash, request, Named::All { part: Part::Names }, Form::Plain))
+}
+
+pub(crate) fn hvals(request: &Request) -> Parsed {
+    Ok(named(Kind::Hash, request, Named::All { part: Part::Values }, Form::Plain))
+}
+
+pub(crate) fn hdel(request: &Request) -> Parsed {
+    Ok(remove(Kind::Hash, request))
+}
+
+pub(crate) fn hscan(request: &Request) -> Parsed {
+    page(Kind::Hash, request)
+}
+
+pub(crate) fn hrandfield(request: &Request) -> Parsed {
+    sample(Kind::Hash, "withvalues", request)
+}
+
+/// `HSET`, `HMSET`
+pub(crate) fn hset(request: &Request) -> Parsed {
+    let (fields, []) = request[2..].as_chunks::<2>() else {
+        return Err(wrong_arity(request.name));
+    };
+    let fields = fields.iter().map(|[field, value]| (field.clone(), value.clone()));
+    let fields = fields.collect();
+    let action = HashAction::Set { fields, only_if_missing: false };
+    Ok(hash(request, action, if request.name == "hmset" { Form::Ok } else { Form::Plain }))
+}
+
+pub(crate) fn hsetnx(request: &Request) -> Parsed {
+    let fields = vec![(request.word(2), request.word(3))];
+    Ok(hash(request, HashAction::Set { fields, only_if_missing: true }, Form::Plain))
+}
+
+pub(crate) fn hincrby(request: &Request) -> Parsed {
+    integer(&request[3])
+        .map(|by| hash(request, HashAction::Increment { field: request.word(2), by }, Form::Field))
+}
+
+pub(crate) fn hincrbyfloat(request: &Request) -> Parsed {
+    let by = Decimal::parse(&request[3]).map_err(|error| match error {
+        DecimalError::NotANumber => "ERR value is not a valid float",
+        DecimalError::TooLarge => "ERR value is NaN or Infinity",
+    });
+    by.map_err(ErrorText::from).map(|by| {
+        hash(request, HashAction::IncrementDecimal { field: request.word(2), by }, Form::Field)
     })
+}
+
+fn read_fields(request: &Request, form: Form) -> Parsed {
+    Ok(named(Kind::Hash, request, get(&request[2..]), form))
 }
 
 fn hash(request: &[Bytes], action: HashAction, form: Form) -> Keyed {

@@ -6,51 +6,83 @@ use quorate_redis::command::Kind;
 
 use super::hashes::collection;
 use super::sets::counted_keys;
-use super::{ErrorText, Form, Keyed, SYNTAX, integer, positive};
+use super::words::{Parsed, Request, SYNTAX, integer, positive, wrong_arity};
+use crate::answer::Form;
+use crate::operation::Keyed;
+use crate::resp::value::ErrorText;
 
-pub(super) fn parse(name: &str, request: &[Bytes]) -> Option<Result<Keyed, ErrorText>> {
-    let word = |at: usize| request[at].clone();
-    let list = |action, form| collection(Collection::List { key: word(1), action }, form);
-    let two =
-        |first: &Bytes, second: &Bytes| Ok::<_, ErrorText>((integer(first)?, integer(second)?));
-    Some(match name {
-        "lpush" | "rpush" | "lpushx" | "rpushx" => {
-            let to = if name.starts_with('l') { End::First } else { End::Last };
-            let (values, only_if_exists) = (request[2..].to_vec(), name.ends_with('x'));
-            Ok(list(ListAction::Push { values, to, only_if_exists }, Form::Plain))
+/// `LPUSH`, `RPUSH`, `LPUSHX`, `RPUSHX`
+pub(crate) fn push(request: &Request) -> Parsed {
+    let to = if request.name.starts_with('l') { End::First } else { End::Last };
+    let (values, only_if_exists) = (request[2..].to_vec(), request.name.ends_with('x'));
+    Ok(list(request, ListAction::Push { values, to, only_if_exists }))
+}
+
+pub(crate) fn lpop(request: &Request) -> Parsed {
+    pop(request, End::First)
+}
+
+pub(crate) fn rpop(request: &Request) -> Parsed {
+    pop(request, End::Last)
+}
+
+pub(crate) fn llen(request: &Request) -> Parsed {
+    Ok(list(request, ListAction::Length))
+}
+
+pub(crate) fn lindex(request: &Request) -> Parsed {
+    integer(&request[2]).map(|index| list(request, ListAction::Get { index }))
+}
+
+pub(crate) fn lrange(request: &Request) -> Parsed {
+    let (start, end) = (integer(&request[2])?, integer(&request[3])?);
+    Ok(list(request, ListAction::Range { start, end }))
+}
+
+pub(crate) fn ltrim(request: &Request) -> Parsed {
+    let (start, end) = (integer(&request[2])?, integer(&request[3])?);
+    Ok(list(request, ListAction::Trim { start, end }))
+}
+
+pub(crate) fn lset(request: &Request) -> Parsed {
+    integer(&request[2])
+        .map(|index| list(request, ListAction::Set { index, value: request.word(3) }))
+}
+
+pub(crate) fn lrem(request: &Request) -> Parsed {
+    integer(&request[2])
+        .map(|count| list(request, ListAction::Remove { count, value: request.word(3) }))
+}
+
+pub(crate) fn linsert(request: &Request) -> Parsed {
+    match request[2].to_ascii_lowercase().as_slice() {
+        place @ (b"before" | b"after") => {
+            let (pivot, value, is_behind) = (request.word(3), request.word(4), place == b"after");
+            Ok(list(request, ListAction::Insert { pivot, value, is_behind }))
         }
-        "lpop" => pop(request, End::First),
-        "rpop" => pop(request, End::Last),
-        "llen" => Ok(list(ListAction::Length, Form::Plain)),
-        "lindex" => integer(&request[2]).map(|index| list(ListAction::Get { index }, Form::Plain)),
-        "lrange" => two(&request[2], &request[3])
-            .map(|(start, end)| list(ListAction::Range { start, end }, Form::Plain)),
-        "ltrim" => two(&request[2], &request[3])
-            .map(|(start, end)| list(ListAction::Trim { start, end }, Form::Plain)),
-        "lset" => integer(&request[2])
-            .map(|index| list(ListAction::Set { index, value: word(3) }, Form::Plain)),
-        "lrem" => integer(&request[2])
-            .map(|count| list(ListAction::Remove { count, value: word(3) }, Form::Plain)),
-        "linsert" => match request[2].to_ascii_lowercase().as_slice() {
-            place @ (b"before" | b"after") => {
-                let (pivot, value, is_behind) = (word(3), word(4), place == b"after");
-                Ok(list(ListAction::Insert { pivot, value, is_behind }, Form::Plain))
-            }
-            _ => Err(SYNTAX),
-        },
-        "lpos" => find(request),
-        "lmove" => end(&request[3]).and_then(|taken| {
-            let (from, to, put) = (word(1), word(2), end(&request[4])?);
-            Ok(collection(Collection::MoveItem { from, to, taken, put }, Form::Plain))
-        }),
-        "rpoplpush" => {
-            let (from, to) = (word(1), word(2));
-            let moved = Collection::MoveItem { from, to, taken: End::Last, put: End::First };
-            Ok(collection(moved, Form::Plain))
-        }
-        "lmpop" => pop_any(Kind::List, &request[1..]),
-        _ => return None,
+        _ => Err(SYNTAX),
+    }
+}
+
+pub(crate) fn lmove(request: &Request) -> Parsed {
+    end(&request[3]).and_then(|taken| {
+        let (from, to, put) = (request.word(1), request.word(2), end(&request[4])?);
+        Ok(collection(Collection::MoveItem { from, to, taken, put }, Form::Plain))
     })
+}
+
+pub(crate) fn rpoplpush(request: &Request) -> Parsed {
+    let (from, to) = (request.word(1), request.word(2));
+    let moved = Collection::MoveItem { from, to, taken: End::Last, put: End::First };
+    Ok(collection(moved, Form::Plain))
+}
+
+pub(crate) fn lmpop(request: &Request) -> Parsed {
+    pop_any(Kind::List, &request[1..])
+}
+
+fn list(request: &Request, action: ListAction) -> Keyed {
+    collection(Collection::List { key: request.key(), action }, Form::Plain)
 }
 
 pub(super) fn end(word: &[u8]) -> Result<End, ErrorText> {
@@ -65,7 +97,7 @@ fn pop(request: &[Bytes], from: End) -> Result<Keyed, ErrorText> {
     let (count, form) = match &request[2..] {
         [] => (1, Form::Popped),
         [count] => (positive(count)?, Form::PoppedMany),
-        _ => return Err(super::wrong_arity(if from == End::First { "lpop" } else { "rpop" })),
+        _ => return Err(wrong_arity(if from == End::First { "lpop" } else { "rpop" })),
     };
     let (kind, keys) = (Kind::List, vec![request[1].clone()]);
     Ok(collection(Collection::Pop { kind, keys, from, count }, form))
@@ -97,7 +129,7 @@ pub(super) fn pop_any(kind: Kind, words: &[Bytes]) -> Result<Keyed, ErrorText> {
     Ok(collection(Collection::Pop { kind, keys: keys.to_vec(), from, count }, form))
 }
 
-fn find(request: &[Bytes]) -> Result<Keyed, ErrorText> {
+pub(crate) fn find(request: &Request) -> Parsed {
     let (mut rank, mut count, mut limit) = (1, None, 0);
     let (options, rest) = request[3..].as_chunks::<2>();
     let not_negative = |number: &Bytes, text: &'static str| {

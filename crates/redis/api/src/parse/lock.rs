@@ -9,33 +9,35 @@ use quorate_redis::command::{Expiry, Set};
 use quorate_redis::extended::Extended;
 use quorate_redis::lock::{Lock, OWNER_BYTES_MAX};
 
-use super::blocking::Blocking;
 use super::expiry::{ExpiryOption, Unit};
-use super::{ErrorText, Form, Keyed, SYNTAX, Teller, integer};
-use crate::answer;
-use crate::loads::BUSY;
-use crate::resp::value::Value;
+use super::words::{Parsed, Request, SYNTAX, integer};
+use crate::answer::{self, Form, Teller};
+use crate::operation::{Blocking, Keyed};
+use crate::resp::value::{ErrorText, Value};
 
-pub(super) fn parse(name: &str, request: &[Bytes]) -> Option<Result<Keyed, ErrorText>> {
-    let key = || request[1].clone();
-    let command = match name {
-        "lock.acquire" => acquire(request),
-        "lock.extend" => token(&request[2]).and_then(|token| {
-            Ok(Lock::Extend { key: key(), token, ms: above_zero(&request[3], "the time")?.get() })
-        }),
-        "lock.release" => token(&request[2]).map(|token| Lock::Release { key: key(), token }),
-        "lock.info" => {
-            return Some(Ok(told(Lock::Holder { key: key() }, Form::Own(Teller(holder)))));
-        }
-        "lock.set" => set_fenced(request),
-        "cache.set" => token(&request[2]).and_then(|token| {
-            let expiry = expiry(name, &request[4..])?;
-            Ok(Lock::Fill { key: key(), token, value: request[3].clone(), expiry })
-        }),
-        "delifeq" => Ok(Lock::DeleteIfEqual { key: key(), expected: request[2].clone() }),
-        _ => return None,
-    };
-    Some(command.map(|command| told(command, Form::Plain)))
+/// What `CACHE.GET` answers while another client has the lease.
+pub(crate) const BUSY: &str = "busy";
+
+pub(crate) fn extend(request: &Request) -> Parsed {
+    let (token, ms) = (token(&request[2])?, above_zero(&request[3], "the time")?.get());
+    Ok(told(Lock::Extend { key: request.key(), token, ms }, Form::Plain))
+}
+
+pub(crate) fn release(request: &Request) -> Parsed {
+    Ok(told(Lock::Release { key: request.key(), token: token(&request[2])? }, Form::Plain))
+}
+
+pub(crate) fn info(request: &Request) -> Parsed {
+    Ok(told(Lock::Holder { key: request.key() }, Form::Own(Teller(holder))))
+}
+
+pub(crate) fn cache_set(request: &Request) -> Parsed {
+    let (token, expiry) = (token(&request[2])?, expiry(request.name, &request[4..])?);
+    Ok(told(Lock::Fill { key: request.key(), token, value: request.word(3), expiry }, Form::Plain))
+}
+
+pub(crate) fn delifeq(request: &Request) -> Parsed {
+    Ok(told(Lock::DeleteIfEqual { key: request.key(), expected: request.word(2) }, Form::Plain))
 }
 
 /// `SET` with the option `IFEQ`.
@@ -45,7 +47,7 @@ pub(super) fn set_if_equal(set: Set, expected: Bytes) -> Keyed {
 }
 
 /// `CACHE.GET`, and for how long it may wait.
-pub(super) fn cache_get(request: &[Bytes]) -> Result<Blocking, ErrorText> {
+pub(crate) fn cache_get(request: &Request) -> Parsed<Blocking> {
     let ms = above_zero(&request[2], "the time of a lease")?.get();
     let wait_ms = match &request[3..] {
         [] => 0,
@@ -55,7 +57,7 @@ pub(super) fn cache_get(request: &[Bytes]) -> Result<Blocking, ErrorText> {
         _ => return Err(SYNTAX),
     };
     let attempt = told(Lock::Lease { key: request[1].clone(), ms }, Form::Own(Teller(cached)));
-    Ok(Blocking { attempt, timeout: Some(Duration::from_millis(wait_ms.into())) })
+    Ok(Blocking::new(attempt, Some(Duration::from_millis(wait_ms.into()))))
 }
 
 /// A number of 32 bits that is not 0. `what` names it in the error.
@@ -68,21 +70,24 @@ fn told(command: Lock, form: Form) -> Keyed {
     Keyed::told(Extended::Lock(command).into(), form)
 }
 
-fn acquire(request: &[Bytes]) -> Result<Lock, ErrorText> {
+pub(crate) fn acquire(request: &Request) -> Parsed {
     let (key, owner) = (request[1].clone(), request[2].clone());
     if !(1..=OWNER_BYTES_MAX).contains(&owner.len()) {
         return Err(format!("ERR an owner has between 1 and {OWNER_BYTES_MAX} bytes").into());
     }
-    Ok(Lock::Acquire { key, owner, ms: above_zero(&request[3], "the time")?.get() })
+    Ok(told(
+        Lock::Acquire { key, owner, ms: above_zero(&request[3], "the time")?.get() },
+        Form::Plain,
+    ))
 }
 
-fn set_fenced(request: &[Bytes]) -> Result<Lock, ErrorText> {
+pub(crate) fn set_fenced(request: &Request) -> Parsed {
     let [lock, key, value] = [1, 3, 4].map(|at| request[at].clone());
     if lock == key {
         return Err("ERR the lock and the key are the same".into());
     }
     let (token, expiry) = (token(&request[2])?, expiry("lock.set", &request[5..])?);
-    Ok(Lock::SetFenced { lock, token, key, value, expiry })
+    Ok(told(Lock::SetFenced { lock, token, key, value, expiry }, Form::Plain))
 }
 
 fn token(text: &[u8]) -> Result<u64, ErrorText> {

@@ -6,7 +6,9 @@ use quorate_redis::score::Score;
 
 use super::hashes::collection;
 use super::sorted_sets::sorted;
-use super::{ErrorText, Form, Keyed, SYNTAX, integer};
+use super::words::{Parsed, Request, SYNTAX, integer};
+use crate::answer::Form;
+use crate::resp::value::ErrorText;
 
 /// By what a part is chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,32 +18,66 @@ enum By {
     Name,
 }
 
-pub(super) fn parse(name: &str, request: &[Bytes]) -> Option<Result<Keyed, ErrorText>> {
-    let span = |by| span(by, &request[2], &request[3], false);
-    let count =
-        |by| span(by).map(|span| sorted(request, SortedAction::Count { span }, Form::Plain));
-    let remove =
-        |by| span(by).map(|span| sorted(request, SortedAction::Remove { span }, Form::Plain));
-    let range = |by, reversed| range(&request[2..], Some(by), reversed, false);
-    let range = match name {
-        "zcount" => return Some(count(By::Score)),
-        "zlexcount" => return Some(count(By::Name)),
-        "zremrangebyrank" => return Some(remove(By::Rank)),
-        "zremrangebyscore" => return Some(remove(By::Score)),
-        "zremrangebylex" => return Some(remove(By::Name)),
-        "zrangestore" => return Some(keep(request)),
-        "zrange" => self::range(&request[2..], None, false, false),
-        "zrevrange" => range(By::Rank, true),
-        "zrangebyscore" => range(By::Score, false),
-        "zrevrangebyscore" => range(By::Score, true),
-        "zrangebylex" => range(By::Name, false),
-        "zrevrangebylex" => range(By::Name, true),
-        _ => return None,
-    };
-    Some(range.map(|(range, form)| sorted(request, SortedAction::Range(range), form)))
+pub(crate) fn zcount(request: &Request) -> Parsed {
+    count(request, By::Score)
 }
 
-fn keep(request: &[Bytes]) -> Result<Keyed, ErrorText> {
+pub(crate) fn zlexcount(request: &Request) -> Parsed {
+    count(request, By::Name)
+}
+
+pub(crate) fn zremrangebyrank(request: &Request) -> Parsed {
+    remove(request, By::Rank)
+}
+
+pub(crate) fn zremrangebyscore(request: &Request) -> Parsed {
+    remove(request, By::Score)
+}
+
+pub(crate) fn zremrangebylex(request: &Request) -> Parsed {
+    remove(request, By::Name)
+}
+
+pub(crate) fn zrange(request: &Request) -> Parsed {
+    read(request, None, false)
+}
+
+pub(crate) fn zrevrange(request: &Request) -> Parsed {
+    read(request, Some(By::Rank), true)
+}
+
+pub(crate) fn zrangebyscore(request: &Request) -> Parsed {
+    read(request, Some(By::Score), false)
+}
+
+pub(crate) fn zrevrangebyscore(request: &Request) -> Parsed {
+    read(request, Some(By::Score), true)
+}
+
+pub(crate) fn zrangebylex(request: &Request) -> Parsed {
+    read(request, Some(By::Name), false)
+}
+
+pub(crate) fn zrevrangebylex(request: &Request) -> Parsed {
+    read(request, Some(By::Name), true)
+}
+
+fn count(request: &Request, by: By) -> Parsed {
+    let span = span(by, &request[2], &request[3], false)?;
+    Ok(sorted(request, SortedAction::Count { span }, Form::Plain))
+}
+
+fn remove(request: &Request, by: By) -> Parsed {
+    let span = span(by, &request[2], &request[3], false)?;
+    Ok(sorted(request, SortedAction::Remove { span }, Form::Plain))
+}
+
+fn read(request: &Request, by: Option<By>, reversed: bool) -> Parsed {
+    let (range, form) = range(&request[2..], by, reversed, false)?;
+    Ok(sorted(request, SortedAction::Range(range), form))
+}
+
+pub(crate) fn keep(request: &Request) -> Parsed {
     let (range, _) = range(&request[3..], None, false, true)?;
     let (from, to) = (request[2].clone(), request[1].clone());
     Ok(collection(Collection::KeepRange { from, to, range }, Form::Plain))

@@ -5,23 +5,17 @@ use quorate_redis::extended::Extended;
 use quorate_redis::rate_limit::{Algorithm, RateLimit};
 
 use super::lock::above_zero;
-use super::{ErrorText, Keyed, SYNTAX, integer};
+use super::words::{Parsed, Request, SYNTAX, integer};
+use crate::operation::Keyed;
+use crate::resp::value::ErrorText;
 
-pub(super) fn parse(name: &str, request: &[Bytes]) -> Option<Result<Keyed, ErrorText>> {
-    match name {
-        "rate.bucket" => Some(bucket(request)),
-        "rate.window" => Some(window(request)),
-        _ => None,
-    }
-}
-
-fn bucket(request: &[Bytes]) -> Result<Keyed, ErrorText> {
+pub(crate) fn bucket(request: &Request) -> Parsed {
     let refill = above_zero(&request[3], "the refill")?;
     let period_ms = above_zero(&request[4], "the period")?;
     limited(request, Algorithm::Bucket { refill, period_ms }, &request[5..])
 }
 
-fn window(request: &[Bytes]) -> Result<Keyed, ErrorText> {
+pub(crate) fn window(request: &Request) -> Parsed {
     let window_ms = above_zero(&request[3], "the window")?;
     limited(request, Algorithm::Window { window_ms }, &request[4..])
 }

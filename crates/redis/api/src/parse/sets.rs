@@ -5,45 +5,89 @@ use quorate_redis::collection::{Aggregate, Collection, Combine, How, Named, Part
 use quorate_redis::command::Kind;
 
 use super::hashes::{collection, get, named, page, remove, sample, seed};
-use super::{ErrorText, Form, Keyed, SYNTAX, integer, positive};
+use super::words::{Parsed, Request, SYNTAX, integer, positive};
+use crate::answer::Form;
+use crate::operation::Keyed;
+use crate::resp::value::ErrorText;
 
-pub(super) fn parse(name: &str, request: &[Bytes]) -> Option<Result<Keyed, ErrorText>> {
-    let (kind, key) = (Kind::Set, || request[1].clone());
-    Some(match name {
-        "sadd" => {
-            let members = request[2..].to_vec();
-            Ok(collection(Collection::Add { key: key(), members }, Form::Plain))
-        }
-        "srem" => Ok(remove(kind, request)),
-        "scard" => Ok(named(kind, request, Named::Length, Form::Plain)),
-        "sismember" => Ok(named(kind, request, get(&request[2..]), Form::FirstFlag)),
-        "smismember" => Ok(named(kind, request, get(&request[2..]), Form::Flags)),
-        "smembers" => Ok(named(kind, request, Named::All { part: Part::Names }, Form::Set)),
-        "sscan" => page(kind, request),
-        "srandmember" => sample(kind, "", request),
-        "spop" => match &request[2..] {
-            [] => {
-                Ok(collection(Collection::Draw { key: key(), count: 1, seed: seed() }, Form::First))
-            }
-            [count] => positive(count).map(|count| {
-                collection(Collection::Draw { key: key(), count, seed: seed() }, Form::Set)
-            }),
-            _ => Err(SYNTAX),
-        },
-        "smove" => {
-            let (to, member) = (request[2].clone(), request[3].clone());
-            Ok(collection(Collection::MoveMember { from: key(), to, member }, Form::Plain))
-        }
-        "sinter" => Ok(combine(How::Intersection, &request[1..], Then::Tell)),
-        "sunion" => Ok(combine(How::Union, &request[1..], Then::Tell)),
-        "sdiff" => Ok(combine(How::Difference, &request[1..], Then::Tell)),
-        "sinterstore" => Ok(combine(How::Intersection, &request[2..], Then::Keep { to: key() })),
-        "sunionstore" => Ok(combine(How::Union, &request[2..], Then::Keep { to: key() })),
-        "sdiffstore" => Ok(combine(How::Difference, &request[2..], Then::Keep { to: key() })),
-        "sintercard" => counted_keys(&request[1..]).and_then(|(keys, options)| {
-            Ok(combine(How::Intersection, keys, Then::Count { limit: limit(options)? }))
+pub(crate) fn sadd(request: &Request) -> Parsed {
+    let members = request[2..].to_vec();
+    Ok(collection(Collection::Add { key: request.key(), members }, Form::Plain))
+}
+
+pub(crate) fn srem(request: &Request) -> Parsed {
+    Ok(remove(Kind::Set, request))
+}
+
+pub(crate) fn scard(request: &Request) -> Parsed {
+    Ok(named(Kind::Set, request, Named::Length, Form::Plain))
+}
+
+pub(crate) fn sismember(request: &Request) -> Parsed {
+    Ok(named(Kind::Set, request, get(&request[2..]), Form::FirstFlag))
+}
+
+pub(crate) fn smismember(request: &Request) -> Parsed {
+    Ok(named(Kind::Set, request, get(&request[2..]), Form::Flags))
+}
+
+pub(crate) fn smembers(request: &Request) -> Parsed {
+    Ok(named(Kind::Set, request, Named::All { part: Part::Names }, Form::Set))
+}
+
+pub(crate) fn sscan(request: &Request) -> Parsed {
+    page(Kind::Set, request)
+}
+
+pub(crate) fn srandmember(request: &Request) -> Parsed {
+    sample(Kind::Set, "", request)
+}
+
+pub(crate) fn spop(request: &Request) -> Parsed {
+    match &request[2..] {
+        [] => Ok(collection(
+            Collection::Draw { key: request.key(), count: 1, seed: seed() },
+            Form::First,
+        )),
+        [count] => positive(count).map(|count| {
+            collection(Collection::Draw { key: request.key(), count, seed: seed() }, Form::Set)
         }),
-        _ => return None,
+        _ => Err(SYNTAX),
+    }
+}
+
+pub(crate) fn smove(request: &Request) -> Parsed {
+    let (to, member) = (request[2].clone(), request[3].clone());
+    Ok(collection(Collection::MoveMember { from: request.key(), to, member }, Form::Plain))
+}
+
+pub(crate) fn sinter(request: &Request) -> Parsed {
+    Ok(combine(How::Intersection, &request[1..], Then::Tell))
+}
+
+pub(crate) fn sunion(request: &Request) -> Parsed {
+    Ok(combine(How::Union, &request[1..], Then::Tell))
+}
+
+pub(crate) fn sdiff(request: &Request) -> Parsed {
+    Ok(combine(How::Difference, &request[1..], Then::Tell))
+}
+
+pub(crate) fn sinterstore(request: &Request) -> Parsed {
+    Ok(combine(How::Intersection, &request[2..], Then::Keep { to: request.key() }))
+}
+
+pub(crate) fn sunionstore(request: &Request) -> Parsed {
+    Ok(combine(How::Union, &request[2..], Then::Keep { to: request.key() }))
+}
+
+pub(crate) fn sdiffstore(request: &Request) -> Parsed {
+    Ok(combine(How::Difference, &request[2..], Then::Keep { to: request.key() }))
+}
+
+pub(crate) fn sintercard(request: &Request) -> Parsed {
+    counted_keys(&request[1..]).and_then(|(keys, options)| {
+        Ok(combine(How::Intersection, keys, Then::Count { limit: limit(options)? }))
     })
 }
 

@@ -5,20 +5,13 @@ use quorate_redis::extended::Extended;
 use quorate_redis::sort::{Common, Lookup, Sort, Sorting};
 use quorate_redis::{Reply, Slot};
 
-use super::{ErrorText, Form, Keyed, SYNTAX, Teller, integer};
-use crate::answer;
-use crate::resp::value::Value;
-
-pub(super) fn parse(name: &str, request: &[Bytes]) -> Option<Result<Keyed, ErrorText>> {
-    Some(match name {
-        "sort" | "sort_ro" => sort(request, name == "sort"),
-        "lcs" => subsequence(request),
-        _ => return None,
-    })
-}
+use super::words::{Parsed, Request, SYNTAX, integer};
+use crate::answer::{self, Form, Teller};
+use crate::operation::Keyed;
+use crate::resp::value::{ErrorText, Value};
 
 /// `SORT key [BY pattern] [LIMIT offset count] [GET pattern …] [ASC | DESC] [ALPHA] [STORE to]`
-fn sort(request: &[Bytes], may_store: bool) -> Result<Keyed, ErrorText> {
+pub(crate) fn sort(request: &Request) -> Parsed {
     let slot = Slot::of(&request[1]);
     let mut sorting = Sorting {
         key: request[1].clone(),
@@ -42,7 +35,7 @@ fn sort(request: &[Bytes], may_store: bool) -> Result<Keyed, ErrorText> {
                 sorting.offset = u64::try_from(integer(offset)?).unwrap_or(0);
                 sorting.limit = u64::try_from(integer(count)?).unwrap_or(u64::MAX);
             }
-            b"store" if may_store => sorting.to = Some(argument()?.clone()),
+            b"store" if request.name == "sort" => sorting.to = Some(argument()?.clone()),
             // A pattern without `*` turns the sorting off, whatever follows.
             b"by" => match lookup("BY", argument()?, slot)? {
                 by @ Lookup::Key { .. } => sorting.by = sorting.by.and(Some(by)),
@@ -78,7 +71,7 @@ fn lookup(option: &str, pattern: &Bytes, slot: Slot) -> Result<Lookup, ErrorText
 }
 
 /// `LCS key key [LEN] [IDX] [MINMATCHLEN length] [WITHMATCHLEN]`
-fn subsequence(request: &[Bytes]) -> Result<Keyed, ErrorText> {
+pub(crate) fn subsequence(request: &Request) -> Parsed {
     let (mut wants_length, mut wants_runs, mut with_lengths) = (false, false, false);
     let mut length_min = 0;
     let mut words = request[3..].iter();

@@ -13,39 +13,82 @@ use quorate_redis::sort::Sort;
 use super::hashes::{collection, get, named, page, remove, sample};
 use super::lists::pop_any;
 use super::sets::{counted_keys, limit};
-use super::{ErrorText, Form, Keyed, SYNTAX, Teller, integer, positive, wrong_arity};
-use crate::answer;
-use crate::resp::value::Value;
+use super::words::{Parsed, Request, SYNTAX, integer, positive, wrong_arity};
+use crate::answer::{self, Form, Teller};
+use crate::operation::Keyed;
+use crate::resp::value::{ErrorText, Value};
 
-pub(super) fn parse(name: &str, request: &[Bytes]) -> Option<Result<Keyed, ErrorText>> {
-    let kind = Kind::SortedSet;
-    Some(match name {
-        "zadd" => add(request),
-        "zincrby" => score(&request[2]).map(|by| {
-            let (member, condition) = (request[3].clone(), AddCondition::default());
-            sorted(request, SortedAction::Increment { member, by, condition }, Form::Plain)
-        }),
-        "zrem" => Ok(remove(kind, request)),
-        "zcard" => Ok(named(kind, request, Named::Length, Form::Plain)),
-        "zscore" => Ok(named(kind, request, get(&request[2..]), Form::First)),
-        "zmscore" => Ok(named(kind, request, get(&request[2..]), Form::Plain)),
-        "zscan" => page(kind, request),
-        "zrandmember" => sample(kind, "withscores", request),
-        "zrank" | "zrevrank" => rank(name, request),
-        "zpopmin" => pop(request, End::First),
-        "zpopmax" => pop(request, End::Last),
-        "zmpop" => pop_any(kind, &request[1..]),
-        "zinter" => combine(name, How::Intersection, &request[1..], Then::Tell),
-        "zunion" => combine(name, How::Union, &request[1..], Then::Tell),
-        "zdiff" => combine(name, How::Difference, &request[1..], Then::Tell),
-        "zinterstore" => keep(name, How::Intersection, request),
-        "zunionstore" => keep(name, How::Union, request),
-        "zdiffstore" => keep(name, How::Difference, request),
-        "zintercard" => weighed_keys(name, &request[1..]).and_then(|(keys, options)| {
-            let then = Then::Count { limit: limit(options)? };
-            Ok(combined(How::Intersection, keys, Vec::new(), Aggregate::Sum, then, Form::Plain))
-        }),
-        _ => return None,
+pub(crate) fn zincrby(request: &Request) -> Parsed {
+    score(&request[2]).map(|by| {
+        let (member, condition) = (request[3].clone(), AddCondition::default());
+        sorted(request, SortedAction::Increment { member, by, condition }, Form::Plain)
+    })
+}
+
+pub(crate) fn zrem(request: &Request) -> Parsed {
+    Ok(remove(Kind::SortedSet, request))
+}
+
+pub(crate) fn zcard(request: &Request) -> Parsed {
+    Ok(named(Kind::SortedSet, request, Named::Length, Form::Plain))
+}
+
+pub(crate) fn zscore(request: &Request) -> Parsed {
+    Ok(named(Kind::SortedSet, request, get(&request[2..]), Form::First))
+}
+
+pub(crate) fn zmscore(request: &Request) -> Parsed {
+    Ok(named(Kind::SortedSet, request, get(&request[2..]), Form::Plain))
+}
+
+pub(crate) fn zscan(request: &Request) -> Parsed {
+    page(Kind::SortedSet, request)
+}
+
+pub(crate) fn zrandmember(request: &Request) -> Parsed {
+    sample(Kind::SortedSet, "withscores", request)
+}
+
+pub(crate) fn zpopmin(request: &Request) -> Parsed {
+    pop(request, End::First)
+}
+
+pub(crate) fn zpopmax(request: &Request) -> Parsed {
+    pop(request, End::Last)
+}
+
+pub(crate) fn zmpop(request: &Request) -> Parsed {
+    pop_any(Kind::SortedSet, &request[1..])
+}
+
+pub(crate) fn zinter(request: &Request) -> Parsed {
+    combine(request.name, How::Intersection, &request[1..], Then::Tell)
+}
+
+pub(crate) fn zunion(request: &Request) -> Parsed {
+    combine(request.name, How::Union, &request[1..], Then::Tell)
+}
+
+pub(crate) fn zdiff(request: &Request) -> Parsed {
+    combine(request.name, How::Difference, &request[1..], Then::Tell)
+}
+
+pub(crate) fn zinterstore(request: &Request) -> Parsed {
+    keep(request.name, How::Intersection, request)
+}
+
+pub(crate) fn zunionstore(request: &Request) -> Parsed {
+    keep(request.name, How::Union, request)
+}
+
+pub(crate) fn zdiffstore(request: &Request) -> Parsed {
+    keep(request.name, How::Difference, request)
+}
+
+pub(crate) fn zintercard(request: &Request) -> Parsed {
+    weighed_keys(request.name, &request[1..]).and_then(|(keys, options)| {
+        let then = Then::Count { limit: limit(options)? };
+        Ok(combined(How::Intersection, keys, Vec::new(), Aggregate::Sum, then, Form::Plain))
     })
 }
 
@@ -57,7 +100,7 @@ fn score(text: &[u8]) -> Result<Score, ErrorText> {
     Score::parse(text).ok_or("ERR value is not a valid float".into())
 }
 
-fn add(request: &[Bytes]) -> Result<Keyed, ErrorText> {
+pub(crate) fn add(request: &Request) -> Parsed {
     let mut condition = AddCondition::default();
     let (mut counts_changed, mut is_sum) = (false, false);
     let mut rest = &request[2..];
@@ -101,7 +144,8 @@ fn add(request: &[Bytes]) -> Result<Keyed, ErrorText> {
 }
 
 /// `ZRANK key member [WITHSCORE]` and `ZREVRANK`
-fn rank(name: &str, request: &[Bytes]) -> Result<Keyed, ErrorText> {
+pub(crate) fn rank(request: &Request) -> Parsed {
+    let name = request.name;
     let (member, reversed) = (request[2].clone(), name == "zrevrank");
     let tell = |reply| match reply {
         Reply::Missing => Value::NullArray,

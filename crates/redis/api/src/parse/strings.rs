@@ -6,52 +6,79 @@ use quorate_redis::command::{Expiry, Set, SetCondition};
 use quorate_redis::number::{Decimal, DecimalError};
 
 use super::expiry::{ExpiryOption, Unit};
-use super::{ErrorText, Form, Keyed, SYNTAX, integer, wrong_arity};
+use super::words::{Parsed, Request, SYNTAX, integer, wrong_arity};
+use crate::answer::Form;
+use crate::operation::Keyed;
 
 const SECONDS: Unit = Unit { is_seconds: true, is_time: false };
 const MILLISECONDS: Unit = Unit { is_seconds: false, is_time: false };
 
-pub(super) fn parse(name: &str, request: &[Bytes]) -> Option<Result<Keyed, ErrorText>> {
-    let key = || request[1].clone();
-    let word = |at: usize| request[at].clone();
-    let add = |by: i64| Ok(Keyed::plain(Command::Increment { key: key(), by }));
-    Some(match name {
-        "get" => Ok(Keyed::plain(Command::Get { key: key() })),
-        "set" => set(request),
-        "setnx" => {
-            let condition = SetCondition::Missing;
-            let set = Set { condition, ..plain_set(key(), word(2)) };
-            Ok(Keyed::told(Command::Set(set), Form::Flag))
-        }
-        "getset" => {
-            let set = Set { gives_old: true, ..plain_set(key(), word(2)) };
-            Ok(Keyed::plain(Command::Set(set)))
-        }
-        "setex" | "psetex" => {
-            let unit = if name == "setex" { SECONDS } else { MILLISECONDS };
-            unit.future(&request[2], name).map(|expiry| {
-                Keyed::plain(Command::Set(Set { expiry, ..plain_set(key(), word(3)) }))
-            })
-        }
-        "getdel" => Ok(Keyed::plain(Command::GetAndDelete { key: key() })),
-        "getex" => get_and_expire(request),
-        "getrange" | "substr" => integer(&request[2]).and_then(|start| {
-            let end = integer(&request[3])?;
-            Ok(Keyed::plain(Command::GetRange { key: key(), start, end }))
-        }),
-        "setrange" => set_range(request),
-        "strlen" => Ok(Keyed::plain(Command::Length { key: key() })),
-        "append" => Ok(Keyed::plain(Command::Append { key: key(), value: word(2) })),
-        "incr" => add(1),
-        "decr" => add(-1),
-        "incrby" => integer(&request[2]).and_then(add),
-        "decrby" => integer(&request[2])
-            .and_then(|by| add(by.checked_neg().ok_or("ERR decrement would overflow")?)),
-        "incrbyfloat" => increment_decimal(request),
-        "mget" => Ok(Keyed::split(Command::GetMany { keys: request[1..].to_vec() })),
-        "mset" | "msetnx" => set_many(name, request),
-        _ => return None,
+pub(crate) fn get(request: &Request) -> Parsed {
+    Ok(Keyed::plain(Command::Get { key: request.key() }))
+}
+
+pub(crate) fn setnx(request: &Request) -> Parsed {
+    let condition = SetCondition::Missing;
+    let set = Set { condition, ..plain_set(request.key(), request.word(2)) };
+    Ok(Keyed::told(Command::Set(set), Form::Flag))
+}
+
+pub(crate) fn getset(request: &Request) -> Parsed {
+    let set = Set { gives_old: true, ..plain_set(request.key(), request.word(2)) };
+    Ok(Keyed::plain(Command::Set(set)))
+}
+
+/// `SETEX`, `PSETEX`
+pub(crate) fn setex(request: &Request) -> Parsed {
+    let unit = if request.name == "setex" { SECONDS } else { MILLISECONDS };
+    unit.future(&request[2], request.name).map(|expiry| {
+        Keyed::plain(Command::Set(Set { expiry, ..plain_set(request.key(), request.word(3)) }))
     })
+}
+
+pub(crate) fn getdel(request: &Request) -> Parsed {
+    Ok(Keyed::plain(Command::GetAndDelete { key: request.key() }))
+}
+
+/// `GETRANGE`, `SUBSTR`
+pub(crate) fn getrange(request: &Request) -> Parsed {
+    integer(&request[2]).and_then(|start| {
+        let end = integer(&request[3])?;
+        Ok(Keyed::plain(Command::GetRange { key: request.key(), start, end }))
+    })
+}
+
+pub(crate) fn strlen(request: &Request) -> Parsed {
+    Ok(Keyed::plain(Command::Length { key: request.key() }))
+}
+
+pub(crate) fn append(request: &Request) -> Parsed {
+    Ok(Keyed::plain(Command::Append { key: request.key(), value: request.word(2) }))
+}
+
+pub(crate) fn incr(request: &Request) -> Parsed {
+    add(request, 1)
+}
+
+pub(crate) fn decr(request: &Request) -> Parsed {
+    add(request, -1)
+}
+
+pub(crate) fn incrby(request: &Request) -> Parsed {
+    add(request, integer(&request[2])?)
+}
+
+pub(crate) fn decrby(request: &Request) -> Parsed {
+    integer(&request[2])
+        .and_then(|by| add(request, by.checked_neg().ok_or("ERR decrement would overflow")?))
+}
+
+pub(crate) fn mget(request: &Request) -> Parsed {
+    Ok(Keyed::split(Command::GetMany { keys: request[1..].to_vec() }))
+}
+
+fn add(request: &Request, by: i64) -> Parsed {
+    Ok(Keyed::plain(Command::Increment { key: request.key(), by }))
 }
 
 fn plain_set(key: Bytes, value: Bytes) -> Set {
@@ -59,7 +86,7 @@ fn plain_set(key: Bytes, value: Bytes) -> Set {
     Set { key, value, expiry, condition, gives_old: false }
 }
 
-fn set(request: &[Bytes]) -> Result<Keyed, ErrorText> {
+pub(crate) fn set(request: &Request) -> Parsed {
     let mut set = plain_set(request[1].clone(), request[2].clone());
     let mut expiry = ExpiryOption::default();
     let mut expected = None;
@@ -84,7 +111,7 @@ fn set(request: &[Bytes]) -> Result<Keyed, ErrorText> {
     })
 }
 
-fn get_and_expire(request: &[Bytes]) -> Result<Keyed, ErrorText> {
+pub(crate) fn get_and_expire(request: &Request) -> Parsed {
     let mut expiry = ExpiryOption::default();
     let mut options = request[2..].iter();
     while let Some(option) = options.next() {
@@ -101,14 +128,14 @@ fn get_and_expire(request: &[Bytes]) -> Result<Keyed, ErrorText> {
     }))
 }
 
-fn set_range(request: &[Bytes]) -> Result<Keyed, ErrorText> {
+pub(crate) fn set_range(request: &Request) -> Parsed {
     let offset = integer(&request[2])?;
     let offset = u64::try_from(offset).map_err(|_| "ERR offset is out of range")?;
     let (key, value) = (request[1].clone(), request[3].clone());
     Ok(Keyed::plain(Command::SetRange { key, offset, value }))
 }
 
-fn increment_decimal(request: &[Bytes]) -> Result<Keyed, ErrorText> {
+pub(crate) fn increment_decimal(request: &Request) -> Parsed {
     let by = Decimal::parse(&request[2]).map_err(|error| match error {
         DecimalError::NotANumber => "ERR value is not a valid float",
         DecimalError::TooLarge => "ERR increment would produce NaN or Infinity",
@@ -117,7 +144,8 @@ fn increment_decimal(request: &[Bytes]) -> Result<Keyed, ErrorText> {
     Ok(Keyed::told(command, Form::Decimal))
 }
 
-fn set_many(name: &str, request: &[Bytes]) -> Result<Keyed, ErrorText> {
+pub(crate) fn set_many(request: &Request) -> Parsed {
+    let name = request.name;
     let (pairs, []) = request[1..].as_chunks::<2>() else { return Err(wrong_arity(name)) };
     let pairs = pairs.iter().map(|[key, value]| (key.clone(), value.clone())).collect();
     let only_if_none_exists = name == "msetnx";

@@ -5,6 +5,11 @@ use std::borrow::Cow;
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_redis::score::Score;
 
+use super::encoded::Token;
+
+/// The text of an error, with its code.
+pub(crate) type ErrorText = Cow<'static, str>;
+
 /// The version of the protocol that a connection speaks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Resp {
@@ -24,7 +29,7 @@ pub(crate) enum Value {
     Error(Cow<'static, str>),
     Integer(i64),
     Bulk(Bytes),
-    /// Bytes that are sent as they are: a part of a file.
+    /// Bytes that are sent as they are: a part of a file, or several replies to one command.
     Raw(Bytes),
     /// A text for people.
     Text(String),
@@ -77,7 +82,7 @@ impl Value {
                 into.put_slice(text.as_bytes());
                 into.put_slice(b"\r\n");
             }
-            Value::Encoded(bytes) if resp == Resp::V2 => super::encoded::put_as_resp2(bytes, into),
+            Value::Encoded(bytes) if resp == Resp::V2 => put_as_resp2(bytes, into),
             Value::Encoded(bytes) => into.put_slice(bytes),
             Value::Null => into.put_slice(if resp == Resp::V2 { b"$-1\r\n" } else { b"_\r\n" }),
             Value::NullArray => {
@@ -147,6 +152,26 @@ pub(crate) fn bulk(into: &mut BytesMut, bytes: &[u8]) {
     into.reserve(bytes.len() + 2);
     into.put_slice(bytes);
     into.put_slice(b"\r\n");
+}
+
+/// Adds a reply in RESP3 to the output, in the forms of RESP2.
+fn put_as_resp2(mut rest: &[u8], into: &mut BytesMut) {
+    while let Some(token) = Token::take(&mut rest) {
+        match (token.kind, token.body) {
+            // Its first bytes tell its format.
+            (b'=', Some(text)) => bulk(into, text.get(4..).unwrap_or_default()),
+            (_, Some(body)) => bulk(into, body),
+            (b'_', _) => into.put_slice(b"$-1\r\n"),
+            (b'#', _) => line(into, b':', if token.line == b"t" { b"1" } else { b"0" }),
+            (b',' | b'(', _) => bulk(into, token.line),
+            (b'~', _) => line(into, b'*', token.line),
+            (b'%', _) => {
+                let count = token.count().unwrap_or_default().saturating_mul(2);
+                line(into, b'*', count.to_string().as_bytes());
+            }
+            (kind, _) => line(into, kind, token.line),
+        }
+    }
 }
 
 #[cfg(test)]

@@ -5,50 +5,41 @@ use quorate_redis::Reply;
 use quorate_redis::number::parse_integer;
 use quorate_redis::script::{Call, Script};
 
+use super::registry::{Registry, ask};
 use super::scripts::{self, NO_SCRIPT};
-use super::{Known, ask, functions, lock, source};
-use crate::answer;
-use crate::parse::{ErrorText, Form, Keyed, NOT_AN_INTEGER, Teller};
-use crate::resp::value::Value;
-use crate::service::Service;
-
-const NAMES: [&str; 6] = ["eval", "eval_ro", "evalsha", "evalsha_ro", "fcall", "fcall_ro"];
-
-/// Whether a command calls a script or a function. Its name may have capitals.
-pub(crate) fn is_call(name: &[u8]) -> bool {
-    NAMES.iter().any(|known| name.eq_ignore_ascii_case(known.as_bytes()))
-}
+use super::{functions, source};
+use crate::answer::{self, Form, Teller};
+use crate::mutex::lock;
+use crate::operation::Keyed;
+use crate::parse::words::{NOT_AN_INTEGER, Parsed};
+use crate::resp::value::{ErrorText, Value};
 
 /// Gets from the registry what [`parse`] needs for a call. `has_catalog` tells whether the catalog was read since the request
 /// arrived.
 pub(crate) async fn look_up(
-    service: &Service,
+    registry: &Registry,
     request: &[Bytes],
     has_catalog: &mut bool,
 ) -> Result<(), ErrorText> {
     let [name, script, _, ..] = request else { return Ok(()) };
     let name = name.to_ascii_lowercase();
     if name.starts_with(b"evalsha") {
-        scripts::find(service, script).await?;
+        scripts::find(registry, script).await?;
     } else if name.starts_with(b"fcall") && !*has_catalog {
-        functions::refresh(service).await?;
+        functions::refresh(registry).await?;
         *has_catalog = true;
     }
     Ok(())
 }
 
-/// What a request asks of the shard of its keys; none if it is no call.
-pub(crate) fn parse(
-    known: &Known,
-    name: &str,
-    request: &[Bytes],
-) -> Option<Result<Keyed, ErrorText>> {
-    NAMES.contains(&name).then(|| call(known, name, request).map(|call| keyed(call, told)))
+/// The command for the shard of the call's keys.
+pub(crate) fn parse(registry: &Registry, name: &str, request: &[Bytes]) -> Parsed {
+    call(registry, name, request).map(|call| keyed(call, told))
 }
 
-fn call(known: &Known, name: &str, request: &[Bytes]) -> Result<Call, ErrorText> {
+fn call(registry: &Registry, name: &str, request: &[Bytes]) -> Result<Call, ErrorText> {
     let script = &request[1];
-    let function = name.starts_with("fcall").then(|| lock(&known.catalog).find(script));
+    let function = name.starts_with("fcall").then(|| lock(&registry.catalog).find(script));
     let function = function.map(|found| found.ok_or("ERR Function not found")).transpose()?;
     let count = parse_integer(&request[2]).ok_or(match function {
         Some(_) => "ERR Bad number of keys provided".into(),
@@ -62,13 +53,13 @@ fn call(known: &Known, name: &str, request: &[Bytes]) -> Result<Call, ErrorText>
         Some((call, writes)) => (call, Some(writes)),
         None => {
             let (digest, source) = if name.starts_with("evalsha") {
-                lock(&known.scripts).get(script).ok_or(NO_SCRIPT)?
+                lock(&registry.scripts).get(script).ok_or(NO_SCRIPT)?
             } else {
                 source::check_length(script)?;
                 (source::sha1_hex(script), script.clone())
             };
             let writes = source::declares_writes(&source)?;
-            lock(&known.scripts).put(&digest, &source);
+            lock(&registry.scripts).put(&digest, &source);
             (Call { source, digest, ..Call::default() }, writes)
         }
     };
@@ -94,8 +85,8 @@ fn told(reply: Reply) -> Value {
 }
 
 /// A script without keys is stopped at the first key that it uses, and is run again in the slot of that key.
-pub(super) async fn call_without_keys(
-    service: &Service,
+pub(crate) async fn call_without_keys(
+    registry: &Registry,
     name: &str,
     request: &[Bytes],
 ) -> Result<Value, ErrorText> {
@@ -103,9 +94,9 @@ pub(super) async fn call_without_keys(
         Reply::Keys { mut keys, .. } => Value::Bulk(keys.pop().unwrap_or_default()),
         reply => told(reply),
     };
-    let call = call(&service.scripts, name, request)?;
-    match ask(service, keyed(call.clone(), key_or_told)).await? {
-        Value::Bulk(key) => ask(service, keyed(Call { anchor: Some(key), ..call }, told)).await,
+    let call = call(registry, name, request)?;
+    match ask(registry, keyed(call.clone(), key_or_told)).await? {
+        Value::Bulk(key) => ask(registry, keyed(Call { anchor: Some(key), ..call }, told)).await,
         value => Ok(value),
     }
 }

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
-use super::quoted;
-use crate::parse::ErrorText;
+use crate::parse::limits::SOURCE_TOO_LONG;
+use crate::resp::value::ErrorText;
 
 /// The longest text. The compiler can't be interrupted.
 const BYTES_MAX: usize = 512 << 10;
@@ -12,7 +12,6 @@ const BYTES_MAX: usize = 512 << 10;
 const JUMPS: [&[u8]; 4] = [b"and", b"or", b"elseif", b"break"];
 const JUMPS_MAX: usize = 5_000;
 
-pub(crate) const SOURCE_TOO_LONG: &str = "ERR a script or library has at most 512 KiB";
 pub(super) const TOO_MANY_JUMPS: &str =
     "ERR a script has at most 5000 of the words and, or, elseif and break";
 pub(super) const NO_WRITES: &str = "no-writes";
@@ -114,4 +113,9 @@ pub(super) fn check_name(of: &str, name: &[u8]) -> Result<(), ErrorText> {
     }
     let rule = "letters, numbers, or underscores(_) and must be at least one character long";
     Err(format!("ERR {of} names can only contain {rule}").into())
+}
+
+/// A client's word, to be quoted in an error.
+pub(super) fn quoted(word: &[u8]) -> String {
+    String::from_utf8_lossy(&word[..word.len().min(128)]).into_owned()
 }

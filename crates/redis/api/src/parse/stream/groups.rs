@@ -5,12 +5,14 @@ use quorate_redis::Reply;
 use quorate_redis::number::parse_integer;
 use quorate_redis::stream::{Claim, ClaimOptions, GroupAction, GroupPosition, Id, Stream};
 
-use super::{
-    id, id_or_end, ids, quoted, range_end, range_start, replies, told, unknown_subcommand,
+use super::arguments::{
+    help_or, id, id_or_end, ids, quoted, range_end, range_start, told, unknown_subcommand,
     wrong_options, wrong_subcommand_arity, zero_if_negative,
 };
-use crate::parse::{ErrorText, Keyed, SYNTAX, integer};
-use crate::resp::value::Value;
+use super::replies;
+use crate::operation::{Keyed, Operation};
+use crate::parse::words::{Parsed, Request, SYNTAX, integer};
+use crate::resp::value::{ErrorText, Value};
 
 /// How many entries `XAUTOCLAIM` claims at most, unless it has a `COUNT`.
 const CLAIM_COUNT: u64 = 100;
@@ -21,8 +23,11 @@ fn on_group(key: &Bytes, group: &Bytes, action: GroupAction, teller: fn(Reply) -
     told(Stream::Group { key: key.clone(), group: group.clone(), action }, teller)
 }
 
-/// `XGROUP`
-pub(super) fn manage(request: &[Bytes]) -> Result<Keyed, ErrorText> {
+pub(crate) fn xgroup(request: &Request) -> Parsed<Operation> {
+    help_or(request, manage)
+}
+
+fn manage(request: &[Bytes]) -> Result<Keyed, ErrorText> {
     let action = match (request[1].to_ascii_lowercase().as_slice(), &request[2..]) {
         (b"create", [_, _, start, options @ ..]) => {
             let (entries_read, creates_stream) = position_options(request, options, true)?;
@@ -78,12 +83,12 @@ pub(super) fn consumers(key: &Bytes, group: &Bytes) -> Keyed {
     on_group(key, group, GroupAction::Consumers, replies::consumers)
 }
 
-pub(super) fn acknowledge(request: &[Bytes]) -> Result<Keyed, ErrorText> {
+pub(crate) fn acknowledge(request: &Request) -> Parsed {
     let action = GroupAction::Acknowledge(ids(&request[3..])?);
     Ok(on_group(&request[1], &request[2], action, replies::of_group))
 }
 
-pub(super) fn pending(request: &[Bytes]) -> Result<Keyed, ErrorText> {
+pub(crate) fn pending(request: &Request) -> Parsed {
     let (key, group) = (&request[1], &request[2]);
     let (idle_ms_min, words) = match &request[3..] {
         [] => return Ok(on_group(key, group, GroupAction::PendingSummary, replies::summary)),
@@ -100,7 +105,7 @@ pub(super) fn pending(request: &[Bytes]) -> Result<Keyed, ErrorText> {
     Ok(on_group(key, group, action, replies::of_group))
 }
 
-pub(super) fn claim(request: &[Bytes]) -> Result<Keyed, ErrorText> {
+pub(crate) fn claim(request: &Request) -> Parsed {
     let mut claim = claimant(request, "XCLAIM")?;
     let ids: Vec<Id> = request[5..].iter().map_while(|word| Id::parse(word, 0)).collect();
     let mut options = ClaimOptions::default();
@@ -129,7 +134,7 @@ pub(super) fn claim(request: &[Bytes]) -> Result<Keyed, ErrorText> {
     Ok(on_group(&request[1], &request[2], action, replies::of_group))
 }
 
-pub(super) fn auto_claim(request: &[Bytes]) -> Result<Keyed, ErrorText> {
+pub(crate) fn auto_claim(request: &Request) -> Parsed {
     let mut claim = claimant(request, "XAUTOCLAIM")?;
     let (from, mut count) = (range_start(&request[5])?, CLAIM_COUNT);
     let mut words = request[6..].iter();

@@ -7,10 +7,12 @@ use quorate_redis::Command;
 use quorate_redis::number::parse_integer;
 use quorate_redis::stream::{Id, Start, Stream};
 
-use super::{all_if_zero, id, replies, told, zero_if_negative};
-use crate::parse::blocking::{Blocking, in_range};
-use crate::parse::{ErrorText, Form, Keyed, SYNTAX, Teller, integer};
-use crate::resp::value::Value;
+use super::arguments::{all_if_zero, id, told, zero_if_negative};
+use super::replies;
+use crate::answer::{Form, Teller};
+use crate::operation::{Blocking, Operation};
+use crate::parse::words::{Parsed, Request, SYNTAX, in_range, integer};
+use crate::resp::value::{ErrorText, Value};
 
 /// What comes before `STREAMS`.
 #[derive(Default)]
@@ -22,8 +24,9 @@ struct Options<'a> {
     skips_ack: bool,
 }
 
-/// The read, and for how long it may wait.
-pub(super) fn parse(name: &str, request: &[Bytes]) -> Result<(Keyed, Option<Duration>), ErrorText> {
+/// A read, which is blocking if it has `BLOCK`.
+pub(crate) fn read(request: &Request) -> Parsed<Operation> {
+    let name = request.name;
     let (Options { count, block, group, skips_ack }, keys, ids) = split(name, request)?;
     let (count, keys) = (all_if_zero(count), keys.iter().cloned());
     let command = match group {
@@ -45,20 +48,16 @@ pub(super) fn parse(name: &str, request: &[Bytes]) -> Result<(Keyed, Option<Dura
             Stream::Read { streams: keys.zip(starts).collect(), count }
         }
     };
-    Ok((told(command, replies::read), block))
+    let keyed = told(command, replies::read);
+    let Some(timeout) = block else { return Ok(Operation::Keyed(keyed)) };
+    let mut blocking = Blocking::new(keyed, Some(timeout).filter(|timeout| !timeout.is_zero()));
+    blocking.attempt.form = Form::Own(Teller(replies::attempt));
+    Ok(Operation::Blocking(blocking))
 }
 
 /// The keys of such a request; none if it is wrong.
 pub(crate) fn keys_in<'a>(name: &str, request: &'a [Bytes]) -> &'a [Bytes] {
     split(name, request).map_or(&[], |(_, keys, _)| keys)
-}
-
-/// The read as one that waits, if it has `BLOCK` and is right.
-pub(in crate::parse) fn blocking(name: &str, request: &[Bytes]) -> Option<Blocking> {
-    let (keyed, block) = parse(name, request).ok()?;
-    let timeout = Some(block?).filter(|timeout| !timeout.is_zero());
-    let attempt = Keyed { form: Form::Own(Teller(replies::attempt)), ..keyed };
-    Some(Blocking { attempt, timeout })
 }
 
 /// If an attempt has found nothing, replaces each `$` and `+` by the id that it stood for, and returns true. So later attempts

@@ -1,10 +1,8 @@
 //! What a client is told of commands on streams.
 
 use quorate_redis::Reply;
-use quorate_redis::stream::StreamRefusal;
 
-use crate::answer;
-use crate::parse::Form;
+use crate::answer::{self, Form};
 use crate::resp::value::Value;
 
 /// How many entries Valkey keeps in a node of its tree. Clients expect the size of that tree in `XINFO STREAM`.
@@ -128,36 +126,6 @@ pub(crate) fn help(name: &str) -> Value {
         ],
     };
     Value::Array(lines.iter().copied().map(Value::Simple).collect())
-}
-
-pub(crate) fn refused(refusal: StreamRefusal) -> &'static str {
-    match refusal {
-        StreamRefusal::IdTooLow => {
-            "ERR The ID specified in XADD is equal or smaller than the target stream top item"
-        }
-        StreamRefusal::NoIdLeft => {
-            "ERR The stream has exhausted the last possible ID, unable to add more items"
-        }
-        StreamRefusal::EntryTooLong => {
-            "ERR an entry of a stream has at most 16 MiB and 524288 fields"
-        }
-        StreamRefusal::BelowEntry => {
-            "ERR The ID specified in XSETID is smaller than the target stream top item"
-        }
-        StreamRefusal::BelowDeleted => {
-            "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id"
-        }
-        StreamRefusal::BelowLength => {
-            "ERR The entries_added specified in XSETID is smaller than the target stream length"
-        }
-        StreamRefusal::NoStream => {
-            "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM option \
-             to create an empty stream automatically."
-        }
-        StreamRefusal::NoGroup => "NOGROUP No such consumer group",
-        StreamRefusal::GroupExists => "BUSYGROUP Consumer Group name already exists",
-        StreamRefusal::Inconsistent => "ERR Bad data format",
-    }
 }
 
 fn plain(reply: Reply) -> Value {

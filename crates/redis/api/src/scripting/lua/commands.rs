@@ -9,10 +9,13 @@ use quorate_redis::{Command, Slot};
 use super::errors::coded;
 use super::meter::{Abort, Meter};
 use super::values;
-use crate::parse::{ErrorText, Keyed, is_limit, parse_keyed};
-use crate::resp::value::{Resp, Value};
-use crate::selection::Selection;
-use crate::{answer, table};
+use crate::answer;
+use crate::commands::selection::Selection;
+use crate::commands::spec::{Category, Flag, Spec};
+use crate::commands::table;
+use crate::operation::{Keyed, Local, Operation};
+use crate::parse::limits::is_limit;
+use crate::resp::value::{ErrorText, Resp, Value};
 
 /// The most bytes of one command: its words may all be one long string of Lua.
 const COMMAND_BYTES_MAX: usize = 24 << 20;
@@ -88,18 +91,27 @@ impl<'a> Commands<'a> {
 
     fn carry_out(&mut self, request: &[Bytes]) -> mlua::Result<Value> {
         self.selection.observe(request);
-        let name = match self.check(request) {
-            Ok(name) => name,
+        let spec = match self.check(request) {
+            Ok(spec) => spec,
             Err(error) => return Ok(Value::Error(error)),
         };
-        let Keyed { command, form, .. } = match parse_keyed(name, request) {
-            Some(Ok(keyed)) => keyed,
-            Some(Err(error)) if is_limit(&error, request) => {
-                return Err(self.meter.abort(Abort::Data));
+        if spec.level > self.data.level() {
+            return Err(self.meter.abort(Abort::BeforeUpgrade));
+        }
+        match spec.parse(request).map(Operation::without_waiting) {
+            Ok(Operation::Keyed(keyed)) => self.execute(keyed),
+            Ok(Operation::Reply(value)) if spec.category == Category::Connection => Ok(value),
+            Ok(Operation::Local(Local::Select)) if request[1] == "0" => {
+                Ok(self.selection.select(&request[1]))
             }
-            Some(Err(error)) => return Ok(Value::Error(error)),
-            None => return Ok(self.without_keys(name, request)),
-        };
+            Ok(Operation::Local(Local::Time)) => Ok(answer::time(self.data.now())),
+            Ok(_) => Ok(Value::Error(NOT_ALLOWED)),
+            Err(error) if is_limit(&error, request) => Err(self.meter.abort(Abort::Data)),
+            Err(error) => Ok(Value::Error(error)),
+        }
+    }
+
+    fn execute(&mut self, Keyed { command, form, .. }: Keyed) -> mlua::Result<Value> {
         if self.call.is_read_only && !command.is_read() {
             return Ok(Value::Error(READ_ONLY));
         }
@@ -112,33 +124,21 @@ impl<'a> Commands<'a> {
         Ok(answer::value(reply, form))
     }
 
-    /// The name of the command, if it is one that the script may send.
-    fn check(&self, request: &[Bytes]) -> Result<&'static str, ErrorText> {
+    /// The entry of the command, if it is one that the script may send.
+    fn check(&self, request: &[Bytes]) -> Result<&'static Spec, ErrorText> {
         let name =
             request.first().ok_or("ERR Please specify at least one argument for this call")?;
         let spec = table::find(name).ok_or("ERR Unknown command called from script")?;
         if !spec.takes(request.len()) {
             return Err("ERR Wrong number of args calling command from script".into());
         }
-        match spec.coverage {
-            Err(_) => Err(NOT_ALLOWED),
-            Ok(_) if self.call.is_read_only && spec.is("write") => Err(READ_ONLY),
-            Ok(_) => self.selection.check(spec).map(|()| spec.name),
+        if !spec.is_covered() {
+            return Err(NOT_ALLOWED);
         }
-    }
-
-    fn without_keys(&mut self, name: &str, request: &[Bytes]) -> Value {
-        match (name, &request[1..]) {
-            ("ping", []) => Value::Simple("PONG"),
-            ("ping" | "echo", [text]) => Value::Bulk(text.clone()),
-            ("select", [database]) if database == "0" => self.selection.select(database),
-            ("time", []) => {
-                let now = self.data.now().0;
-                let parts = [now / 1000, now % 1000 * 1000];
-                Value::Array(parts.map(|part| Value::bulk(part.to_string())).into())
-            }
-            _ => Value::Error(NOT_ALLOWED),
+        if self.call.is_read_only && spec.is(Flag::Write) {
+            return Err(READ_ONLY);
         }
+        self.selection.check(spec).map(|()| spec)
     }
 
     /// Whether all keys of a command are in the script's slot. A script without a slot is stopped, to be sent to that of the key.

@@ -22,6 +22,8 @@ pub(super) enum Abort {
     Reply,
     #[error("{}", crate::scripting::source::TOO_MANY_JUMPS.trim_start_matches("ERR "))]
     Jumps,
+    #[error("{}", quorate_redis::extended::BEFORE_UPGRADE)]
+    BeforeUpgrade,
     /// It has no slot yet, and tried to use this key.
     #[error("the script has no slot")]
     Homeless(Bytes),

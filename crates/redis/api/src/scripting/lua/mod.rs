@@ -20,15 +20,14 @@ use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant};
 
-use bytes::BytesMut;
 use quorate_redis::Reply;
 use quorate_redis::script::{Call, Data, Evaluation, Evaluator};
 
-use super::functions::Declared;
-use crate::parse::ErrorText;
-use crate::resp::value::{Resp, Value};
+use super::catalog::Declared;
+use crate::resp::value::ErrorText;
 use meter::Abort;
 use sandbox::Sandbox;
+use values::encoded_error;
 
 /// How long a library may run to register its functions.
 const LOAD_TIME_MAX: Duration = Duration::from_millis(500);
@@ -76,10 +75,4 @@ pub(super) fn check_library(source: &[u8]) -> Result<Vec<Declared>, ErrorText> {
 
 fn new_sandbox() -> Result<Sandbox, ErrorText> {
     Sandbox::new().map_err(|error| format!("ERR Lua could not be started: {error}").into())
-}
-
-fn encoded_error(text: impl Into<ErrorText>) -> bytes::Bytes {
-    let mut encoded = BytesMut::new();
-    Value::error(text).encode(Resp::V3, &mut encoded);
-    encoded.freeze()
 }

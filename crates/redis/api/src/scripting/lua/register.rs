@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use mlua::{Error, Function, LuaString, MultiValue, Table, Value};
 
-use crate::parse::ErrorText;
-use crate::scripting::functions::Declared;
+use crate::resp::value::ErrorText;
+use crate::scripting::catalog::Declared;
 use crate::scripting::source::{FLAGS, check_name};
 
 const FUNCTIONS_MAX: usize = 1024;

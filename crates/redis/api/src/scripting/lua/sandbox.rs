@@ -13,11 +13,12 @@ use quorate_redis::script::{Call, Data};
 
 use super::commands::Commands;
 use super::errors::{self, LIBRARY, SCRIPT};
+use super::libraries;
 use super::meter::{Abort, Meter};
 use super::register::Registered;
-use super::{encoded_error, libraries, values};
-use crate::parse::ErrorText;
-use crate::scripting::functions::Declared;
+use super::values::{self, encoded_error};
+use crate::resp::value::ErrorText;
+use crate::scripting::catalog::Declared;
 use crate::scripting::source;
 
 /// The memory of an interpreter, with its garbage.

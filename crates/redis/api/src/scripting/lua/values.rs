@@ -5,7 +5,7 @@ use mlua::{IntoLua, Lua, Table, Value};
 
 use super::meter::{Abort, Meter};
 use crate::resp::encoded::Token;
-use crate::resp::value::{Resp, bulk, line};
+use crate::resp::value::{ErrorText, Resp, bulk, line};
 
 /// How deep tables may lie in each other where Rust walks them.
 pub(super) const DEPTH_MAX: usize = 128;
@@ -171,4 +171,10 @@ pub(super) fn shape(table: &Table, meter: &Meter) -> mlua::Result<(usize, Option
         meter.step(4)
     })?;
     Ok((count, highest))
+}
+
+pub(super) fn encoded_error(text: impl Into<ErrorText>) -> Bytes {
+    let mut encoded = BytesMut::new();
+    crate::resp::value::Value::error(text).encode(Resp::V3, &mut encoded);
+    encoded.freeze()
 }

@@ -191,7 +191,7 @@ impl<E: Engine> Evaluating<'_, E> {
             return self.store.execute_single(&command).map(Ok);
         }
         // The call itself has passed the node's gate for the level of scripts. Its writes have not.
-        if command.level() > self.store.rules().max(StoreLevel::Extended) {
+        if command.level() > self.level() {
             return Ok(Err(Refusal::Unsupported));
         }
         // A write to a slot that has moved away would have the transaction of all writes refused.
@@ -218,6 +218,10 @@ impl<E: Engine> Evaluating<'_, E> {
 impl<E: Engine> Data for Evaluating<'_, E> {
     fn now(&self) -> UnixMillis {
         self.round.at
+    }
+
+    fn level(&self) -> StoreLevel {
+        self.store.rules().max(StoreLevel::Extended)
     }
 
     fn carry_out(&mut self, command: Command) -> Option<Reply> {

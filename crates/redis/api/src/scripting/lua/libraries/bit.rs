@@ -2,7 +2,7 @@
 
 use mlua::Variadic;
 
-use super::Library;
+use super::library::Library;
 
 /// The lowest 32 bits of the nearest integer.
 fn bits(number: f64) -> i32 {

@@ -2,10 +2,10 @@
 
 use mlua::{Lua, LuaString, Table, Value};
 
-use super::super::errors::raised;
-use super::super::meter::Meter;
-use super::super::values::{DEPTH_MAX, number, shape};
-use super::{Library, check_length, type_name};
+use super::library::{Library, check_length, type_name};
+use crate::scripting::lua::errors::raised;
+use crate::scripting::lua::meter::Meter;
+use crate::scripting::lua::values::{DEPTH_MAX, number, shape};
 
 /// How many digits of a number are written.
 const DIGITS: usize = 14;

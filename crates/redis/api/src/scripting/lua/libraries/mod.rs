@@ -2,6 +2,7 @@
 
 mod bit;
 mod json;
+mod library;
 mod matcher;
 mod msgpack;
 mod packing;
@@ -11,30 +12,11 @@ mod strings;
 use std::cell::Cell;
 use std::rc::Rc;
 
-use mlua::{FromLuaMulti, IntoLuaMulti, Lua, Table, Value};
+use mlua::{Lua, Table};
 
 use super::errors::raised;
-use super::meter::{Abort, Meter};
-use super::values::BYTES_MAX;
-
-/// A library that is being put together.
-struct Library<'a> {
-    lua: &'a Lua,
-    meter: &'a Rc<Meter>,
-    table: Table,
-}
-
-impl Library<'_> {
-    fn add<A: FromLuaMulti, R: IntoLuaMulti>(
-        &self,
-        name: &str,
-        function: impl Fn(&Lua, &Rc<Meter>, A) -> mlua::Result<R> + 'static,
-    ) -> mlua::Result<()> {
-        let meter = self.meter.clone();
-        let function = move |lua: &Lua, arguments| function(lua, &meter, arguments);
-        self.table.raw_set(name, self.lua.create_function(function)?)
-    }
-}
+use super::meter::Meter;
+use library::Library;
 
 /// The state of `math.random`. That of C would be shared by all scripts.
 #[derive(Clone, Default)]
@@ -92,14 +74,4 @@ pub(super) fn all(lua: &Lua, meter: &Rc<Meter>, random: &Random) -> mlua::Result
     redis::fill(&library("redis")?)?;
     strings::fill(&library("string")?)?;
     Ok(all)
-}
-
-/// Stops the script if a library is to make a string of so many bytes, and that is too long. Lua's limit does not see it yet.
-fn check_length(meter: &Meter, bytes: usize) -> mlua::Result<()> {
-    if bytes > BYTES_MAX { Err(meter.abort(Abort::Memory)) } else { Ok(()) }
-}
-
-/// The name of a value's type in Lua.
-fn type_name(value: &Value) -> &'static str {
-    if value.is_integer() { "number" } else { value.type_name() }
 }

@@ -2,10 +2,10 @@
 
 use mlua::{Lua, LuaString, MultiValue, Table, Value};
 
-use super::super::errors::raised;
-use super::super::meter::Meter;
-use super::super::values::{DEPTH_MAX, shape};
-use super::{Library, check_length};
+use super::library::{Library, check_length};
+use crate::scripting::lua::errors::raised;
+use crate::scripting::lua::meter::Meter;
+use crate::scripting::lua::values::{DEPTH_MAX, shape};
 
 /// A table that lies deeper is packed as nil, as in Redis. So one that holds itself has an end.
 const PACKED_DEPTH_MAX: usize = 16;

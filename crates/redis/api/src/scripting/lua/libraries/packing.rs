@@ -2,10 +2,10 @@
 
 use mlua::{FromLua, Lua, LuaString, MultiValue, Value};
 
-use super::super::errors::raised;
-use super::super::meter::Meter;
-use super::super::values::number;
-use super::{Library, check_length};
+use super::library::{Library, check_length};
+use crate::scripting::lua::errors::raised;
+use crate::scripting::lua::meter::Meter;
+use crate::scripting::lua::values::number;
 
 /// The longest format: its values fit on Lua's stack.
 const FORMAT_BYTES_MAX: usize = 4096;

@@ -5,9 +5,10 @@ use std::sync::LazyLock;
 use mlua::{Lua, LuaString, MultiValue, Value, Variadic};
 use quorate_tls::LogThrottle;
 
-use super::super::errors::coded;
-use super::super::values::tagged;
-use super::Library;
+use super::library::Library;
+use crate::answer::REDIS_VERSION;
+use crate::scripting::lua::errors::coded;
+use crate::scripting::lua::values::tagged;
 use crate::scripting::source::sha1_hex;
 
 /// The most bytes of a line in the node's log.
@@ -31,7 +32,7 @@ const NUMBERS: [(&str, i64); 10] = [
 
 pub(super) fn fill(redis: &Library) -> mlua::Result<()> {
     NUMBERS.into_iter().try_for_each(|(name, number)| redis.table.raw_set(name, number))?;
-    redis.table.raw_set("REDIS_VERSION", crate::about_node::REDIS_VERSION)?;
+    redis.table.raw_set("REDIS_VERSION", REDIS_VERSION)?;
     redis.add("error_reply", |lua, _, arguments| {
         with_text(lua, arguments, |text| {
             let text = text.strip_prefix(b"-").unwrap_or(text);

@@ -5,10 +5,10 @@ use std::ops::Range;
 
 use mlua::{IntoLuaMulti, Lua, LuaString, MultiValue, Value};
 
-use super::super::errors::raised;
-use super::super::meter::Meter;
+use super::library::{Library, check_length, type_name};
 use super::matcher::{Capture, Matcher};
-use super::{Library, check_length, type_name};
+use crate::scripting::lua::errors::raised;
+use crate::scripting::lua::meter::Meter;
 
 pub(super) fn fill(string: &Library) -> mlua::Result<()> {
     string.add("find", |lua, meter, arguments| find(lua, meter, arguments))?;

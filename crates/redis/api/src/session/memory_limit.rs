@@ -9,11 +9,13 @@ use bytes::Bytes;
 use quorate_redis::eviction::{Eviction, Policy, Settings, Usage};
 use quorate_redis::{Reply, Slot, SlotRange, pattern};
 
+use super::about_node;
+use super::state::Session;
+use crate::answer;
 use crate::keyspace::{Keyspace, Unavailable};
-use crate::parse::{ErrorText, SYNTAX};
-use crate::resp::value::Value;
-use crate::session::{Port, Session};
-use crate::{about_node, answer};
+use crate::parse::words::{SYNTAX, wrong_arity};
+use crate::port::Port;
+use crate::resp::value::{ErrorText, Value};
 
 const LIMIT: &str = "maxmemory";
 const POLICY: &str = "maxmemory-policy";
@@ -51,7 +53,7 @@ pub(crate) async fn config(session: &mut Session, request: &[Bytes]) -> Value {
                 Err(error) => Ok(Value::Error(error)),
             }
         }
-        _ => match about_node::respond(session, "config", request) {
+        _ => match about_node::config(session, &request[1], &request[2..]) {
             Value::Map(others) => get(&*keyspace, &request[2..], others).await,
             value => Ok(value),
         },
@@ -174,7 +176,7 @@ fn name_of(policy: Policy) -> &'static str {
 /// The names and values of `CONFIG SET`.
 fn parse_change(pairs: &[Bytes]) -> Result<Eviction, ErrorText> {
     if pairs.len() == 1 {
-        return Err(crate::parse::wrong_arity("config|set"));
+        return Err(wrong_arity("config|set"));
     }
     let (pairs, []) = pairs.as_chunks() else { return Err(SYNTAX) };
     let failed = |name: &str, why: &str| -> ErrorText {

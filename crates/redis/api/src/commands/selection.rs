@@ -4,9 +4,9 @@
 
 use bytes::Bytes;
 
-use crate::parse::{ErrorText, NOT_AN_INTEGER, integer};
-use crate::resp::value::Value;
-use crate::table::Spec;
+use super::spec::{Category, Flag, Keys, Spec};
+use crate::parse::words::{NOT_AN_INTEGER, integer};
+use crate::resp::value::{ErrorText, Value};
 
 const NOT_SELECTED: &str =
     "ERR the last SELECT was refused: only database 0 exists; send SELECT 0 to use it";
@@ -46,9 +46,10 @@ impl Selection {
 }
 
 fn uses_database(spec: &Spec) -> bool {
-    match spec.group {
-        "connection" | "cluster" | "pubsub" => false,
-        "server" => spec.is("write") || spec.is("readonly"),
-        _ => !matches!(spec.name, "multi" | "exec" | "discard" | "unwatch" | "script" | "function"),
+    match spec.category {
+        Category::Connection | Category::Cluster | Category::PubSub => false,
+        Category::Server => spec.is(Flag::Write) || spec.is(Flag::ReadOnly),
+        Category::Transactions | Category::Scripting => spec.keys != Keys::None,
+        _ => true,
     }
 }

@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 
-use crate::parse::wrong_arity;
+use super::spec::{Flag, Spec};
+use super::table::{self, SPECS};
+use crate::parse::words::wrong_arity;
 use crate::resp::value::Value;
-use crate::table::{self, SPECS, Spec};
 
 pub(crate) fn respond(request: &[Bytes]) -> Value {
     let Some(subcommand) = request.get(1) else {
@@ -19,7 +20,7 @@ pub(crate) fn respond(request: &[Bytes]) -> Value {
         b"list" => Value::error("ERR COMMAND LIST has no filters here"),
         b"info" if rest.is_empty() => Value::Array(covered().map(row).collect()),
         b"info" => {
-            let known = |name: &Bytes| table::find(name).filter(|spec| spec.coverage.is_ok());
+            let known = |name: &Bytes| table::find(name).filter(|spec| spec.is_covered());
             Value::Array(rest.iter().map(|name| known(name).map_or(Value::Null, row)).collect())
         }
         b"docs" => {
@@ -42,14 +43,14 @@ pub(crate) fn respond(request: &[Bytes]) -> Value {
 }
 
 fn covered() -> impl Iterator<Item = &'static Spec> {
-    SPECS.iter().filter(|spec| spec.coverage.is_ok())
+    SPECS.iter().filter(|spec| spec.is_covered())
 }
 
 /// A command as `COMMAND` lists it: ten fields, of which clients read the first six.
 fn row(spec: &'static Spec) -> Value {
     let none = || Value::Array(Vec::new());
-    let flags = spec.flags.iter().map(|flag| Value::Simple(flag)).collect();
-    let [first, last, step] = spec.keys.map(Value::Integer);
+    let flags = spec.flags.iter().map(|flag| Value::Simple(flag.name())).collect();
+    let [first, last, step] = spec.keys.fixed().map(Value::Integer);
     let name = Value::bulk(spec.name);
     let categories = Value::Array(categories(spec).into_iter().map(Value::Simple).collect());
     let arity = Value::Integer(spec.arity);
@@ -58,30 +59,16 @@ fn row(spec: &'static Spec) -> Value {
 }
 
 fn categories(spec: &Spec) -> Vec<&'static str> {
-    let group = match spec.group {
-        "string" => Some("@string"),
-        "generic" => Some("@keyspace"),
-        "connection" => Some("@connection"),
-        "transactions" => Some("@transaction"),
-        "bitmap" => Some("@bitmap"),
-        "hyperloglog" => Some("@hyperloglog"),
-        "geo" => Some("@geo"),
-        "hash" => Some("@hash"),
-        "list" => Some("@list"),
-        "set" => Some("@set"),
-        "sorted-set" => Some("@sortedset"),
-        "stream" => Some("@stream"),
-        _ => None,
-    };
-    let access = [("write", "@write"), ("readonly", "@read")];
-    let access = access.into_iter().find(|(flag, _)| spec.is(flag)).map(|(_, category)| category);
-    let speed = if spec.is("fast") { "@fast" } else { "@slow" };
+    let (_, group) = spec.category.names();
+    let access = [(Flag::Write, "@write"), (Flag::ReadOnly, "@read")];
+    let access = access.into_iter().find(|(flag, _)| spec.is(*flag)).map(|(_, category)| category);
+    let speed = if spec.is(Flag::Fast) { "@fast" } else { "@slow" };
     access.into_iter().chain(group).chain([speed]).collect()
 }
 
 fn docs(spec: &Spec) -> (Value, Value) {
-    let summary = spec.coverage.unwrap_or_default();
-    let pairs = [("summary", summary), ("since", "1.0.0"), ("group", spec.group)];
+    let (group, _) = spec.category.names();
+    let pairs = [("summary", spec.summary), ("since", "1.0.0"), ("group", group)];
     let pairs = pairs.into_iter().map(|(key, value)| (Value::bulk(key), Value::bulk(value)));
     (Value::bulk(spec.name), Value::Map(pairs.collect()))
 }

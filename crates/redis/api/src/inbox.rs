@@ -11,21 +11,21 @@ use futures_util::task::AtomicWaker;
 use quorate_frontend::memory_budget::{MemoryBudget, Reservation};
 use quorate_redis::message::Publication;
 
-use super::lock;
+use crate::mutex::lock;
 
 /// How much each client may leave unread when the memory that all share is taken.
 const FREE_BYTES: usize = 64 << 10;
 
 /// A message that all its receivers share, with the memory that it takes.
 #[derive(Debug)]
-pub(super) struct Shared {
-    pub(super) message: Publication,
-    pub(super) _reservation: Reservation,
+pub(crate) struct Shared {
+    pub(crate) message: Publication,
+    pub(crate) _reservation: Reservation,
 }
 
 /// Something that a client is sent without asking.
 #[derive(Debug)]
-pub(super) enum Push {
+pub(crate) enum Push {
     /// A message, and the pattern by which the client gets it.
     Message(Arc<Shared>, Option<Bytes>),
     /// A key that this client caches has changed. Without a key, any may have.
@@ -36,7 +36,7 @@ pub(super) enum Push {
 
 /// Why a connection is to be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum End {
+pub(crate) enum End {
     /// The client does not read.
     Overflow,
     /// It may have missed a message. It still gets those that came before.
@@ -63,10 +63,10 @@ struct Queue {
 }
 
 /// How much may wait for a client.
-pub(super) struct Limits {
-    pub(super) bytes_max: usize,
+pub(crate) struct Limits {
+    pub(crate) bytes_max: usize,
     /// What all clients share.
-    pub(super) memory: Arc<MemoryBudget>,
+    pub(crate) memory: Arc<MemoryBudget>,
 }
 
 impl Push {
@@ -87,7 +87,7 @@ impl Push {
 
 impl Inbox {
     /// Adds a push, or ends the connection if there is no room. `is_scarce` says that the shared memory had none for its message.
-    pub(super) fn add(&self, push: Push, limits: &Limits, mut is_scarce: bool) {
+    pub(crate) fn add(&self, push: Push, limits: &Limits, mut is_scarce: bool) {
         let mut guard = lock(&self.queue);
         let queue = &mut *guard;
         let is_repeated = matches!(
@@ -112,7 +112,7 @@ impl Inbox {
     }
 
     /// Has the connection closed behind the pushes that are there.
-    pub(super) fn end_with_gap(&self) {
+    pub(crate) fn end_with_gap(&self) {
         let mut queue = lock(&self.queue);
         queue.end.get_or_insert(End::Gap);
         self.wake();
@@ -124,12 +124,12 @@ impl Inbox {
     }
 
     /// How many pushes wait.
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         lock(&self.queue).pushes.len()
     }
 
     /// The next push, if there is one. The end comes behind the last.
-    pub(super) fn take(&self) -> Result<Option<Push>, End> {
+    pub(crate) fn take(&self) -> Result<Option<Push>, End> {
         let mut queue = lock(&self.queue);
         let Some(push) = queue.pushes.pop_front() else { return queue.end.map_or(Ok(None), Err) };
         let (bytes, own_bytes) = push.bytes();
@@ -143,14 +143,14 @@ impl Inbox {
     }
 
     /// Drops all that waits.
-    pub(super) fn clear(&self) {
+    pub(crate) fn clear(&self) {
         let mut queue = lock(&self.queue);
         *queue = Queue::default();
         self.has_news.store(false, Ordering::Release);
     }
 
     /// Drops the messages that wait, and keeps the invalidations.
-    pub(super) fn drop_messages(&self) {
+    pub(crate) fn drop_messages(&self) {
         let mut queue = lock(&self.queue);
         queue.pushes.retain(|push| !matches!(push, Push::Message(..)));
         queue.bytes = queue.pushes.iter().map(|push| push.bytes().0).sum();
@@ -169,7 +169,7 @@ impl Inbox {
     }
 
     /// Waits until the client has left too much unread.
-    pub(super) async fn overflow(&self) {
+    pub(crate) async fn overflow(&self) {
         self.until(|| lock(&self.queue).end == Some(End::Overflow)).await;
     }
 

@@ -8,11 +8,12 @@ use quorate_redis::message::Message;
 use quorate_redis::notification::{Classes, Setting};
 use quorate_redis::{Slot, pattern};
 
+use super::memory_limit;
+use super::state::Session;
+use crate::answer;
 use crate::keyspace::{Keyspace, Unavailable};
-use crate::parse::{SYNTAX, wrong_arity};
+use crate::parse::words::{SYNTAX, wrong_arity};
 use crate::resp::value::Value;
-use crate::session::Session;
-use crate::{answer, memory_limit};
 
 const NAME: &str = "notify-keyspace-events";
 

@@ -8,10 +8,11 @@ use std::fmt::Write;
 use bytes::Bytes;
 use quorate_redis::{Slot, SlotRange};
 
+use super::state::Session;
 use crate::keyspace::{Member, MemberId, Shard, Topology};
-use crate::parse::{Walk, integer, wrong_arity};
+use crate::operation::Walk;
+use crate::parse::words::{integer, wrong_arity};
 use crate::resp::value::Value;
-use crate::session::Session;
 
 /// Answers, or says which keys must be looked at for the answer.
 pub(crate) fn respond(session: &Session, request: &[Bytes]) -> Result<Value, Walk> {

@@ -1,48 +1,21 @@
 //! Requests that this node answers by itself: about the connection, the node and its settings.
 
-use std::fmt::Write;
-
 use bytes::Bytes;
-use quorate_frontend::clock::now;
-use quorate_frontend::process_stats::ProcessStats;
 use quorate_redis::command::VALUE_BYTES_MAX;
 use quorate_redis::pattern;
 
-use crate::memory_limit;
-use crate::monitoring;
-use crate::parse::{ErrorText, Walk, integer, wrong_arity};
-use crate::resp::value::Value;
-use crate::session::{Port, Replies, Session};
+use super::state::{Replies, Session};
+use crate::parse::words::{integer, wrong_arity};
+use crate::port::Port;
+use crate::resp::value::{ErrorText, Value};
 
-/// The version of Redis whose commands are answered: clients ask for it to find out what they may send. redis-py has no
-/// client-side cache below this one.
-pub(crate) const REDIS_VERSION: &str = "7.4.0";
-
-pub(crate) fn respond(session: &mut Session, name: &str, request: &[Bytes]) -> Value {
-    match (name, request) {
-        ("ping", [_]) => Value::Simple("PONG"),
-        ("ping" | "echo", [_, text]) => Value::Bulk(text.clone()),
-        ("select", [_, database]) => session.selection.select(database),
-        ("time", _) => {
-            let ms = now().0;
-            let parts = [ms / 1000, ms % 1000 * 1000];
-            Value::Array(parts.map(|part| Value::bulk(part.to_string())).into())
+/// `ACL`
+pub(super) fn acl(session: &Session, request: &[Bytes]) -> Value {
+    match request {
+        [_, which] if which.eq_ignore_ascii_case(b"whoami") => {
+            Value::bulk(session.client.about().user.clone())
         }
-        ("acl" | "lastsave" | "latency" | "module" | "role" | "slowlog", _) => {
-            monitoring::respond(session, name, request)
-        }
-        ("quit", _) => {
-            session.is_over = true;
-            Value::OK
-        }
-        ("readonly" | "readwrite" | "asking", _) => Value::OK,
-        ("object", [_, which, ..]) if which.eq_ignore_ascii_case(b"encoding") => {
-            Value::Error(wrong_arity("object|encoding"))
-        }
-        ("object", _) => Value::error("ERR only OBJECT ENCODING, FREQ and IDLETIME are covered"),
-        ("client", [_, subcommand, rest @ ..]) => client(session, subcommand, rest),
-        ("config", [_, subcommand, rest @ ..]) => config(session, subcommand, rest),
-        _ => Value::Error(wrong_arity(name)),
+        _ => Value::error("ERR only ACL WHOAMI is covered; the etcd API manages the users"),
     }
 }
 
@@ -54,7 +27,7 @@ pub(crate) fn is_name(text: &[u8]) -> Result<String, ErrorText> {
     }
 }
 
-fn client(session: &mut Session, subcommand: &[u8], rest: &[Bytes]) -> Value {
+pub(super) fn client(session: &mut Session, subcommand: &[u8], rest: &[Bytes]) -> Value {
     let client = session.client.clone();
     match (subcommand.to_ascii_lowercase().as_slice(), rest) {
         (b"id", []) => Value::Integer(client.id as i64),
@@ -125,7 +98,7 @@ fn client(session: &mut Session, subcommand: &[u8], rest: &[Bytes]) -> Value {
 }
 
 /// `CONFIG`: the settings by which clients judge what the server does with their data.
-fn config(session: &Session, subcommand: &[u8], patterns: &[Bytes]) -> Value {
+pub(super) fn config(session: &Session, subcommand: &[u8], patterns: &[Bytes]) -> Value {
     match subcommand.to_ascii_lowercase().as_slice() {
         b"get" if patterns.is_empty() => return Value::Error(wrong_arity("config|get")),
         b"get" => {}
@@ -157,67 +130,4 @@ fn config(session: &Session, subcommand: &[u8], patterns: &[Bytes]) -> Value {
     };
     let asked_for = settings.into_iter().filter(|(name, _)| is_asked_for(name));
     Value::Map(asked_for.map(|(name, value)| (Value::bulk(name), Value::bulk(value))).collect())
-}
-
-/// `INFO [section …]`
-pub(crate) async fn info(session: &Session, request: &[Bytes]) -> Value {
-    let service = &session.service;
-    let keys = match session.walk(Walk::Count).await {
-        Value::Integer(keys) => keys,
-        _ => 0,
-    };
-    let is_cluster = session.port == Port::Cluster;
-    let memory = ProcessStats::read().resident_bytes.unwrap_or(0);
-    let limit = memory_limit::info(session, memory).await;
-    let uptime = service.started.elapsed().as_secs();
-    let keyspace = match keys {
-        0 => String::new(),
-        keys => format!("db0:keys={keys},expires=0,avg_ttl=0\r\n"),
-    };
-    let sections = [
-        (
-            "Server",
-            format!(
-                "redis_version:{REDIS_VERSION}\r\nquorate_version:{}\r\nredis_mode:{}\r\nuptime_in_seconds:{uptime}\r\n",
-                env!("CARGO_PKG_VERSION"),
-                if is_cluster { "cluster" } else { "standalone" },
-            ),
-        ),
-        (
-            "Clients",
-            format!(
-                "connected_clients:{}\r\nblocked_clients:{}\r\nmaxclients:{}\r\n",
-                service.connections(),
-                service.clients.blocked(),
-                service.config.connections_max
-            ),
-        ),
-        ("Memory", limit.memory),
-        ("Persistence", "loading:0\r\naof_enabled:1\r\n".to_owned()),
-        (
-            "Stats",
-            format!(
-                "total_connections_received:{}\r\ntotal_commands_processed:{}\r\n{}",
-                service.clients.total(),
-                service.commands(),
-                limit.stats
-            ),
-        ),
-        ("Replication", "role:master\r\nconnected_slaves:0\r\n".to_owned()),
-        ("Cluster", format!("cluster_enabled:{}\r\n", u8::from(is_cluster))),
-        ("Keyspace", keyspace),
-    ];
-    let is_asked_for = |name: &str| {
-        let words = &request[1..];
-        let all = ["all", "default", "everything", name];
-        let names = |word: &Bytes| all.iter().any(|it| word.eq_ignore_ascii_case(it.as_bytes()));
-        words.is_empty() || words.iter().any(names)
-    };
-    let mut text = String::new();
-    for (name, lines) in sections.iter().filter(|(name, _)| is_asked_for(name)) {
-        let gap = if text.is_empty() { "" } else { "\r\n" };
-        // Writing to a string does not fail.
-        let _ = write!(text, "{gap}# {name}\r\n{lines}");
-    }
-    Value::Text(text)
 }

@@ -9,58 +9,22 @@ use bytes::Bytes;
 use quorate_redis::command::KEY_BYTES_MAX;
 use quorate_redis::message::Topic;
 
-use super::hub::INVALIDATIONS;
-use super::inbox::Push;
-use super::lock;
-use super::signed::Signed;
+use super::state::Session;
 use crate::answer;
-use crate::keyspace::Keyspace;
-use crate::parse::{ErrorText, SYNTAX, integer, parse_keyed, wrong_arity};
-use crate::resp::value::{Resp, Value};
-use crate::session::Session;
-use crate::table::Spec;
+use crate::commands::spec::{Flag, Spec};
+use crate::inbox::Push;
+use crate::messages::hub::INVALIDATIONS;
+use crate::messages::signed::Signed;
+use crate::messages::subscriber::{Options, Tracking};
+use crate::mutex::lock;
+use crate::parse::words::{SYNTAX, integer, wrong_arity};
+use crate::resp::value::{ErrorText, Resp, Value};
 
 /// The most prefixes of a client, and the longest: each change is compared with them.
 const PREFIXES_MAX: usize = 256;
 const PREFIX_BYTES_MAX: usize = 1024;
 
-/// How a client tracks.
-#[derive(Default)]
-pub(super) struct Tracking {
-    options: Options,
-    /// Whether `CLIENT CACHING` has made an exception for the next command or transaction.
-    has_exception: bool,
-    is_redirect_broken: bool,
-    /// The keys that the open transaction, or the command that waits, is to read.
-    keys: Vec<Bytes>,
-    /// With `NOLOOP`.
-    signed: Option<Arc<Signed>>,
-}
-
-#[derive(Default)]
-struct Options {
-    redirect: Option<u64>,
-    broadcasts: bool,
-    prefixes: Vec<Bytes>,
-    opts_in: bool,
-    opts_out: bool,
-    no_loop: bool,
-}
-
 impl Session {
-    /// The keyspace that this client's commands go to.
-    pub(crate) fn keyspace(&self) -> &dyn Keyspace {
-        match self.subscriber.tracking.as_ref().and_then(|tracking| tracking.signed.as_ref()) {
-            Some(signed) => &**signed,
-            None => &*self.access,
-        }
-    }
-
-    /// Whether this client's writes say who made them.
-    pub(crate) fn signs(&self) -> bool {
-        self.subscriber.tracking.as_ref().is_some_and(|tracking| tracking.signed.is_some())
-    }
-
     /// Answers the subcommands of `CLIENT` that are about tracking.
     pub(crate) async fn respond_on_tracking(&mut self, request: &[Bytes]) -> Option<Value> {
         let name = request.get(1)?.to_ascii_lowercase();
@@ -149,12 +113,8 @@ impl Session {
         }
         let Options { broadcasts, opts_in, .. } = tracking.options;
         let is_cached = !broadcasts && opts_in == tracking.has_exception;
-        if is_cached && (spec.is("readonly") || spec.group == "scripting") {
+        if is_cached && (spec.is(Flag::ReadOnly) || spec.is_call()) {
             tracking.keys.extend(spec.keys_in(request).into_iter().cloned());
-            // The table does not say where the keys of each command are.
-            if let Some(Ok(keyed)) = parse_keyed(spec.name, request) {
-                keyed.command.for_each_key(&mut |key| tracking.keys.push(key.clone()));
-            }
         }
         let stays_queued = is_queued && !matches!(spec.name, "exec" | "discard");
         if !stays_queued && !matches!(spec.name, "multi" | "client") {
@@ -175,7 +135,7 @@ impl Session {
     }
 
     /// What this client is sent for an invalidation of its own cache, unless that goes to another client.
-    pub(super) fn invalidation(&mut self, key: Option<Bytes>) -> Option<Value> {
+    pub(crate) fn invalidation(&mut self, key: Option<Bytes>) -> Option<Value> {
         let tracking = self.subscriber.tracking.as_mut()?;
         let is_resp3 = self.resp == Resp::V3;
         let Some(id) = tracking.options.redirect else {
@@ -191,7 +151,7 @@ impl Session {
     }
 
     /// An invalidation as this client can take it. In RESP2 only a subscriber can.
-    pub(super) fn redirected(&self, key: Option<Bytes>) -> Option<Value> {
+    pub(crate) fn redirected(&self, key: Option<Bytes>) -> Option<Value> {
         let keys = key.map_or(Value::Null, |key| Value::Array(vec![Value::Bulk(key)]));
         match self.resp {
             Resp::V3 => Some(Value::Push(vec![Value::bulk("invalidate"), keys])),

@@ -22,18 +22,19 @@ use quorate_redis::{SlotRange, command};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
+use super::state::{Session, Wishes};
 use crate::access::REVOKED;
 use crate::keyspace::Keyspace;
+use crate::operation::{Keyed, Walk};
 use crate::output::Output;
-use crate::parse::{Keyed, SYNTAX, Walk};
+use crate::parse::words::SYNTAX;
+use crate::port::Port;
 use crate::resp::value::{Resp, Value};
 use crate::router::Pipeline;
+use crate::scripting::functions;
 use crate::service::Service;
-use crate::session::{Port, Session};
-use crate::{scripting, walk};
+use crate::walk;
 
-/// How many exports a node serves at one time.
-pub(crate) const EXPORTS_MAX: usize = 2;
 /// How many keys are asked for together.
 const KEYS_TOGETHER: u32 = 500;
 /// How many bytes are collected before they are sent.
@@ -45,15 +46,6 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const BEGINNINGS_MAX: usize = 5;
 /// The note in the file that names a key whose value has changed between its parts.
 pub const CHANGED_KEY_NOTE: &str = "quorate-changed-key";
-
-/// What a client has said with `REPLCONF`.
-#[derive(Debug, Default)]
-pub(crate) struct Wishes {
-    /// Whether it takes a file that ends with a mark.
-    takes_mark: bool,
-    /// Whether it wants the file alone. A replica would wait for the changes that follow.
-    is_file_only: bool,
-}
 
 impl Wishes {
     /// Answers `REPLCONF`.
@@ -297,7 +289,8 @@ async fn libraries(service: &Service) -> io::Result<Vec<Bytes>> {
     };
     let began = Instant::now();
     loop {
-        let reply = scripting::respond(service, "function", &request).await;
+        let reply =
+            functions::respond(&service.scripts, &request).await.unwrap_or_else(Value::Error);
         if let Value::Array(libraries) = &reply
             && let Some(codes) = libraries.iter().map(code).collect::<Option<Vec<_>>>()
         {

@@ -4,39 +4,24 @@
 //! it may take several tries.
 
 use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_frontend::clock::now;
 use quorate_redis::{Reply, Slot};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::answer;
+use super::state::{Blocked, Session};
 use crate::keyspace::Keyspace;
-use crate::loads::{self, Waiter};
+use crate::operation::Blocking;
 use crate::output::Output;
-use crate::parse::blocking::Blocking;
 use crate::resp::value::Value;
 use crate::router::Pipeline;
-use crate::session::Session;
+use crate::{answer, loads};
 
 /// How long to wait before the shard is asked again that has no element, or no answer.
 const PAUSE: Duration = Duration::from_millis(5);
 /// A time that is not reached.
 const NEVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
-
-/// What a client waits for.
-#[derive(Clone, Debug)]
-pub(crate) struct Blocked {
-    blocking: Blocking,
-    /// Since when, in milliseconds since 1970.
-    since: u64,
-    until: Instant,
-    /// Whether the client wants no reply.
-    is_silent: bool,
-    /// Its place among the clients that wait for a key to be loaded.
-    waiter: Option<Arc<Waiter>>,
-}
 
 impl Session {
     /// Carries out a command that may have to wait. If it has, the session is blocked when this returns.

@@ -1,12 +1,17 @@
 //! `AUTH` and `HELLO`: who the client is, and how it speaks.
 
+use std::io;
+
 use bytes::Bytes;
 
-use crate::about_node::is_name;
-use crate::answer;
-use crate::parse::{ErrorText, integer};
-use crate::resp::value::{Resp, Value};
-use crate::session::{Port, Session};
+use super::about_node::is_name;
+use super::state::Session;
+use crate::access::{NO_AUTH, REVOKED};
+use crate::answer::{self, REDIS_VERSION};
+use crate::output::Output;
+use crate::parse::words::integer;
+use crate::port::Port;
+use crate::resp::value::{ErrorText, Resp, Value};
 
 const WRONG: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 
@@ -118,7 +123,7 @@ fn describe(session: &Session) -> Value {
     let version = if session.resp == Resp::V2 { 2 } else { 3 };
     let pairs = [
         ("server", Value::bulk("redis")),
-        ("version", Value::bulk(crate::about_node::REDIS_VERSION)),
+        ("version", Value::bulk(REDIS_VERSION)),
         ("proto", Value::Integer(version)),
         ("id", Value::Integer(session.client.id as i64)),
         ("mode", Value::bulk(mode)),
@@ -126,4 +131,19 @@ fn describe(session: &Session) -> Value {
         ("modules", Value::Array(Vec::new())),
     ];
     Value::Map(pairs.into_iter().map(|(key, value)| (Value::bulk(key), value)).collect())
+}
+
+impl Session {
+    /// Ends a session that is not permitted, as Redis does for a deleted user. A session that has not logged in, and has begun
+    /// nothing, stays open so that it can log in.
+    pub(crate) async fn end_access(&mut self, output: &mut Output) -> io::Result<()> {
+        let was_blocked = self.blocked.take().is_some();
+        let has_begun = was_blocked || self.is_in_transaction() || self.subscriber.is_active();
+        if has_begun || self.access.login().is_some() {
+            self.service.say_closed(&self.client, REVOKED);
+            self.subscriber.leave();
+            self.is_over = true;
+        }
+        if was_blocked { output.put(&Value::error(NO_AUTH), self.resp).await } else { Ok(()) }
+    }
 }

@@ -1,0 +1,462 @@
+//! The command table: the commands of Redis 7.0, some of Valkey's, and Quorate's own.
+//!
+//! Sessions, scripts, imports, `COMMAND` and `docs/redis/commands.md` all use it. To add a command, add its entry and its parser.
+
+use std::collections::HashMap;
+use std::sync::LazyLock;
+
+use bytes::Bytes;
+use foldhash::fast::FixedState;
+use quorate_redis::command::Expiry;
+use quorate_redis::dump::{Dump, Existing, may_be_imported};
+use quorate_redis::message::TopicKind::{Channel, Pattern, ShardChannel};
+use quorate_redis::{Command, Slot, StoreLevel};
+
+use super::spec::{Category, Flag, Keys, Parser, Spec};
+use crate::answer::CROSS_SLOT;
+use crate::operation::{Control, Keyed, Local, Operation};
+use crate::parse::stream::{entries, groups, reads};
+use crate::parse::words::{SYNTAX, wrong_arity};
+use crate::parse::{
+    bitmap, blocking, cardinality, dump, field_expiry, geo, hashes, keys, lists, lock, message,
+    object, ranges, rate_limit, sets, sort, sorted_sets, stateless, strings, walks,
+};
+use crate::resp::value::ErrorText;
+
+/// An entry is `name arity [flags] keys, level, parser, summary;` within its category. [`Spec`] explains the fields.
+macro_rules! table {
+    ($($category:ident {$(
+        $name:literal $arity:literal [$($flag:ident)*] $keys:ident $(($($position:literal),*))?,
+        $level:ident, $parser:ident $(($parse:expr))?, $summary:literal;
+    )*})*) => {
+        &[$($(Spec {
+            name: $name,
+            arity: $arity,
+            flags: &[$(Flag::$flag),*],
+            keys: Keys::$keys $(($($position),*))?,
+            category: Category::$category,
+            level: StoreLevel::$level,
+            parser: Parser::$parser $(($parse))?,
+            summary: $summary,
+        },)*)*]
+    };
+}
+
+pub(super) static SPECS: &[Spec] = table! {
+    Connection {
+        "auth" -2 [AllowBusy Fast Loading NoAuth NoScript Stale] None, Strings, Session(Local::Auth), "Logs a user in";
+        "client" -2 [] None, Strings, Session(Local::Client), "Names and lists connections; tracks the keys that a client caches";
+        "echo" 2 [Fast Loading Stale] None, Strings, Reply(stateless::ping), "Sends the text back";
+        "hello" -1 [AllowBusy Fast Loading NoAuth NoScript Stale] None, Strings, Session(Local::Hello), "Chooses RESP2 or RESP3";
+        "ping" -1 [Fast] None, Strings, Reply(stateless::ping), "Sends PONG or the text back";
+        "quit" -1 [AllowBusy Fast Loading NoAuth NoScript Stale] None, Strings, Session(Local::Quit), "Closes the connection";
+        "reset" 1 [AllowBusy Fast Loading NoAuth NoScript Stale] None, Strings, Session(Local::Reset),
+            "Puts the connection into its first state";
+        "select" 2 [Fast Loading Stale] None, Strings, Session(Local::Select),
+            "Accepts database 0; after any other, commands on keys are refused until `SELECT 0`";
+    }
+    String {
+        "append" 3 [DenyOom Fast Write] First, Strings, Keyed(strings::append), "Appends to a string";
+        "decr" 2 [DenyOom Fast Write] First, Strings, Keyed(strings::decr), "Subtracts 1";
+        "decrby" 3 [DenyOom Fast Write] First, Strings, Keyed(strings::decrby), "Subtracts a number";
+        "delifeq" 3 [Fast Write] First, Extended, Keyed(lock::delifeq), "Deletes a string if it has some value";
+        "get" 2 [Fast ReadOnly] First, Strings, Keyed(strings::get), "Reads a string";
+        "getdel" 2 [Fast Write] First, Strings, Keyed(strings::getdel), "Reads a string and deletes it";
+        "getex" -2 [Fast Write] First, Strings, Keyed(strings::get_and_expire), "Reads a string and sets when it expires";
+        "getrange" 4 [ReadOnly] First, Strings, Keyed(strings::getrange), "Reads a part of a string";
+        "getset" 3 [DenyOom Fast Write] First, Strings, Keyed(strings::getset), "Sets a string and reads the old one";
+        "incr" 2 [DenyOom Fast Write] First, Strings, Keyed(strings::incr), "Adds 1";
+        "incrby" 3 [DenyOom Fast Write] First, Strings, Keyed(strings::incrby), "Adds a number";
+        "incrbyfloat" 3 [DenyOom Fast Write] First, Strings, Keyed(strings::increment_decimal), "Adds a decimal number";
+        "lcs" -3 [ReadOnly] Range(1, 2, 1), Extended, Keyed(sort::subsequence),
+            "Finds the longest common subsequence of two strings";
+        "mget" -2 [Fast ReadOnly] Range(1, -1, 1), Strings, Keyed(strings::mget), "Reads strings";
+        "mset" -3 [DenyOom Write] Range(1, -1, 2), Strings, Keyed(strings::set_many), "Sets strings";
+        "msetnx" -3 [DenyOom Write] Range(1, -1, 2), Strings, Keyed(strings::set_many), "Sets strings if none of the keys exists";
+        "psetex" 4 [DenyOom Write] First, Strings, Keyed(strings::setex), "Sets a string that expires in milliseconds";
+        "set" -3 [DenyOom Write] First, Strings, Keyed(strings::set), "Sets a string";
+        "setex" 4 [DenyOom Write] First, Strings, Keyed(strings::setex), "Sets a string that expires in seconds";
+        "setnx" 3 [DenyOom Fast Write] First, Strings, Keyed(strings::setnx), "Sets a string if the key does not exist";
+        "setrange" 4 [DenyOom Write] First, Strings, Keyed(strings::set_range), "Writes over a part of a string";
+        "strlen" 2 [Fast ReadOnly] First, Strings, Keyed(strings::strlen), "Tells the length of a string";
+        "substr" 4 [ReadOnly] First, Strings, Keyed(strings::getrange), "Reads a part of a string";
+    }
+    Generic {
+        "copy" -3 [DenyOom Write] Range(1, 2, 1), Strings, Keyed(keys::copy), "Copies a value";
+        "del" -2 [Write] Range(1, -1, 1), Strings, Keyed(keys::del), "Deletes keys";
+        "dump" 2 [ReadOnly] First, Extended, Keyed(dump::dump), "Reads a value in the RDB format";
+        "exists" -2 [Fast ReadOnly] Range(1, -1, 1), Strings, Keyed(keys::exists), "Counts the keys that exist";
+        "expire" -3 [Fast Write] First, Strings, Keyed(keys::expire), "Sets the seconds that a key has left";
+        "expireat" -3 [Fast Write] First, Strings, Keyed(keys::expire), "Sets the second at which a key expires";
+        "expiretime" 2 [Fast ReadOnly] First, Strings, Keyed(keys::expiretime), "Tells the second at which a key expires";
+        "keys" 2 [ReadOnly] None, Strings, Walk(walks::keys), "Lists the keys that match a pattern";
+        "migrate" -6 [MovableKeys Write] Range(3, 3, 1), Strings, Refused,
+            "a node does not connect to other servers; use DUMP and RESTORE";
+        "move" 3 [Fast Write] First, Strings, Refused, "there is one database";
+        "object" -2 [] OfSubcommand, Collections, Keyed(object::object),
+            "ENCODING tells how Redis would keep a value, FREQ and IDLETIME how it is used; the others are refused";
+        "persist" 2 [Fast Write] First, Strings, Keyed(keys::persist), "Lets a key never expire";
+        "pexpire" -3 [Fast Write] First, Strings, Keyed(keys::expire), "Sets the milliseconds that a key has left";
+        "pexpireat" -3 [Fast Write] First, Strings, Keyed(keys::expire), "Sets the millisecond at which a key expires";
+        "pexpiretime" 2 [Fast ReadOnly] First, Strings, Keyed(keys::pexpiretime), "Tells the millisecond at which a key expires";
+        "pttl" 2 [Fast ReadOnly] First, Strings, Keyed(keys::pttl), "Tells the milliseconds that a key has left";
+        "randomkey" 1 [ReadOnly] None, Strings, Walk(walks::randomkey), "Finds some key";
+        "rename" 3 [Write] Range(1, 2, 1), Strings, Keyed(keys::rename), "Moves a value to another key";
+        "renamenx" 3 [Fast Write] Range(1, 2, 1), Strings, Keyed(keys::rename), "Moves a value to a key that does not exist";
+        "restore" -4 [DenyOom Write] First, Extended, Keyed(dump::restore), "Sets a value from the RDB format";
+        "scan" -2 [ReadOnly] None, Strings, Walk(walks::scan), "Walks the keys";
+        "sort" -2 [DenyOom MovableKeys Write] FirstAndStore, Extended, Keyed(sort::sort),
+            "Sorts the elements of a list, a set or a sorted set, and lists or keeps them";
+        "sort_ro" -2 [MovableKeys ReadOnly] First, Extended, Keyed(sort::sort),
+            "Sorts the elements of a list, a set or a sorted set";
+        "touch" -2 [Fast ReadOnly] Range(1, -1, 1), Strings, Keyed(keys::exists), "Counts the keys that exist";
+        "ttl" 2 [Fast ReadOnly] First, Strings, Keyed(keys::ttl), "Tells the seconds that a key has left";
+        "type" 2 [Fast ReadOnly] First, Strings, Keyed(keys::type_of), "Tells the type of a value";
+        "unlink" -2 [Fast Write] Range(1, -1, 1), Strings, Keyed(keys::del), "Deletes keys";
+        "wait" 3 [NoScript] None, Strings, Refused, "every write is on a majority of the disks when it is answered";
+    }
+    Quorate {
+        "cache.get" -3 [Blocking DenyOom Write] First, Extended, Blocking(lock::cache_get),
+            "Reads a string, or grants one client the lease to load it";
+        "cache.set" -4 [DenyOom Write] First, Extended, Keyed(lock::cache_set), "Sets a string if the lease on it still holds";
+        "lock.acquire" 4 [DenyOom Fast Write] First, Extended, Keyed(lock::acquire), "Takes a lock, and tells its fencing token";
+        "lock.extend" 4 [Fast Write] First, Extended, Keyed(lock::extend), "Holds a lock for longer";
+        "lock.info" 2 [Fast ReadOnly] First, Extended, Keyed(lock::info),
+            "Tells the owner of a lock, its token and the time that is left";
+        "lock.release" 3 [Fast Write] First, Extended, Keyed(lock::release), "Frees a lock";
+        "lock.set" -5 [DenyOom Write] Range(1, 3, 2), Extended, Keyed(lock::set_fenced), "Sets a string if a lock is still held";
+        "rate.bucket" -5 [DenyOom Fast Write] First, Extended, Keyed(rate_limit::bucket),
+            "Counts a request against a token bucket";
+        "rate.window" -4 [DenyOom Fast Write] First, Extended, Keyed(rate_limit::window),
+            "Counts a request against a sliding window";
+    }
+    Transactions {
+        "discard" 1 [AllowBusy Fast Loading NoScript Stale] None, Strings, Transaction(Control::Discard), "Drops a transaction";
+        "exec" 1 [Loading NoScript SkipSlowlog Stale] None, Strings, Transaction(Control::Exec), "Carries a transaction out";
+        "multi" 1 [AllowBusy Fast Loading NoScript Stale] None, Strings, Transaction(Control::Multi), "Begins a transaction";
+        "unwatch" 1 [AllowBusy Fast Loading NoScript Stale] None, Strings, Session(Local::Unwatch), "Forgets the watched keys";
+        "watch" -2 [AllowBusy Fast Loading NoScript Stale] Range(1, -1, 1), Collections, Transaction(Control::Watch),
+            "Has the next transaction happen only if keys are as they are now";
+    }
+    Server {
+        "acl" -2 [] None, Strings, Session(Local::Acl), "WHOAMI tells the user; the etcd API manages the users";
+        "bgrewriteaof" 1 [Admin NoAsyncLoading NoScript] None, Strings, Refused,
+            "every write is durable when it is answered; for a backup, use `redis-cli --rdb`";
+        "bgsave" -1 [Admin NoAsyncLoading NoScript] None, Strings, Refused,
+            "every write is durable when it is answered; for a backup, use `redis-cli --rdb`";
+        "command" -1 [Loading Stale] None, Strings, Session(Local::Command), "Describes the commands";
+        "config" -2 [] None, Strings, Session(Local::Config),
+            "GET shows settings; SET changes maxmemory, maxmemory-policy and notify-keyspace-events";
+        "dbsize" 1 [Fast ReadOnly] None, Strings, Walk(walks::dbsize), "Counts the keys";
+        "debug" -2 [Admin Loading NoScript Stale] None, Strings, Refused, "it concerns the inside of Redis";
+        "failover" -1 [Admin NoScript Stale] None, Strings, Refused, "leaders are chosen by the cluster";
+        "flushall" -1 [Write] None, Strings, Walk(walks::flush), "Deletes all keys";
+        "flushdb" -1 [Write] None, Strings, Walk(walks::flush), "Deletes all keys";
+        "import" -6 [DenyOom NoScript Write] None, Extended, Keyed(|request| dump::import(request, imported)),
+            "Carries out commands of `quorate redis import` and `follow` exactly once; Redis does not have it";
+        "info" -1 [Loading Stale] None, Strings, Session(Local::Info), "Describes the node";
+        "lastsave" 1 [Fast Loading Stale] None, Strings, Reply(stateless::lastsave), "Answers 0, since a node saves no RDB file";
+        "latency" -2 [] None, Strings, Reply(stateless::latency),
+            "LATEST, HISTORY and RESET find nothing: the latency monitor is off";
+        "lolwut" -1 [Fast ReadOnly] None, Strings, Refused, "it concerns the inside of Redis";
+        "memory" -2 [] None, Strings, Refused, "it concerns the inside of Redis";
+        "module" -2 [] None, Strings, Reply(stateless::module), "LIST finds nothing: there are no modules";
+        "monitor" 1 [Admin Loading NoScript Stale] None, Strings, Refused, "it would slow all clients down";
+        "psync" -3 [Admin NoAsyncLoading NoMulti NoScript] None, Strings, Refused, "replicas are placed by the cluster";
+        "replconf" -1 [Admin AllowBusy Loading NoScript Stale] None, Strings, Session(Local::ReplConf),
+            "Takes the options that `redis-cli --rdb` sends";
+        "replicaof" 3 [Admin NoAsyncLoading NoScript Stale] None, Strings, Refused, "replicas are placed by the cluster";
+        "restore-asking" -4 [Asking DenyOom Write] First, Extended, Keyed(dump::restore), "The same as RESTORE";
+        "role" 1 [Fast Loading NoScript Stale] None, Strings, Reply(stateless::role),
+            "Tells master, since every node takes writes";
+        "save" 1 [Admin NoAsyncLoading NoMulti NoScript] None, Strings, Refused,
+            "every write is durable when it is answered; for a backup, use `redis-cli --rdb`";
+        "shutdown" -1 [Admin AllowBusy Loading NoMulti NoScript Stale] None, Strings, Refused, "stop the process instead";
+        "slaveof" 3 [Admin NoAsyncLoading NoScript Stale] None, Strings, Refused, "replicas are placed by the cluster";
+        "slowlog" -2 [] None, Strings, Reply(stateless::slowlog), "GET, LEN and RESET find nothing: the slow log is off";
+        "swapdb" 3 [Fast Write] None, Strings, Refused, "there is one database";
+        "sync" 1 [Admin NoAsyncLoading NoMulti NoScript] None, Extended, Session(Local::Sync),
+            "Sends all keys as an RDB file, for `redis-cli --rdb`";
+        "time" 1 [Fast Loading Stale] None, Strings, Session(Local::Time), "Tells the time of the node";
+    }
+    Cluster {
+        "asking" 1 [Fast] None, Strings, Reply(stateless::accept), "Accepted; no slot is ever half moved";
+        "cluster" -2 [] None, Strings, Session(Local::Cluster), "Describes nodes, shards and slots";
+        "readonly" 1 [Fast Loading Stale] None, Strings, Reply(stateless::accept), "Accepted; every read is linearizable";
+        "readwrite" 1 [Fast Loading Stale] None, Strings, Reply(stateless::accept), "Accepted";
+    }
+    Bitmap {
+        "bitcount" -2 [ReadOnly] First, Extended, Keyed(bitmap::bitcount), "Counts the bits that are set";
+        "bitfield" -2 [DenyOom Write] First, Extended, Keyed(bitmap::bitfield),
+            "Reads and changes integers of any width in a string";
+        "bitfield_ro" -2 [Fast ReadOnly] First, Extended, Keyed(bitmap::bitfield_ro), "Reads integers of any width in a string";
+        "bitop" -4 [DenyOom Write] Range(2, -1, 1), Extended, Keyed(bitmap::bitop), "Combines strings bit by bit";
+        "bitpos" -3 [ReadOnly] First, Extended, Keyed(bitmap::bitpos), "Finds the first bit with a value";
+        "getbit" 3 [Fast ReadOnly] First, Extended, Keyed(bitmap::getbit), "Reads a bit";
+        "setbit" 4 [DenyOom Write] First, Extended, Keyed(bitmap::getbit), "Sets a bit";
+    }
+    Geo {
+        "geoadd" -5 [DenyOom Write] First, Collections, Keyed(geo::add), "Adds places";
+        "geodist" -4 [ReadOnly] First, Extended, Keyed(geo::distance), "Tells the distance of two places";
+        "geohash" -2 [ReadOnly] First, Collections, Keyed(geo::geohash), "Tells the geohashes of places";
+        "geopos" -2 [ReadOnly] First, Collections, Keyed(geo::geopos), "Tells the coordinates of places";
+        "georadius" -6 [DenyOom MovableKeys Write] FirstAndStore, Extended, Keyed(geo::search),
+            "Lists or keeps the places around a point";
+        "georadius_ro" -6 [ReadOnly] First, Extended, Keyed(geo::search), "Lists the places around a point";
+        "georadiusbymember" -5 [DenyOom MovableKeys Write] FirstAndStore, Extended, Keyed(geo::search),
+            "Lists or keeps the places around a member";
+        "georadiusbymember_ro" -5 [ReadOnly] First, Extended, Keyed(geo::search), "Lists the places around a member";
+        "geosearch" -7 [ReadOnly] First, Extended, Keyed(geo::search), "Lists the places in a circle, a rectangle or a polygon";
+        "geosearchstore" -8 [DenyOom Write] Range(1, 2, 1), Extended, Keyed(geo::search),
+            "Keeps the places in a circle, a rectangle or a polygon";
+    }
+    Hash {
+        "hdel" -3 [Fast Write] First, Collections, Keyed(hashes::hdel), "Deletes fields";
+        "hexists" 3 [Fast ReadOnly] First, Collections, Keyed(hashes::hexists), "Tells whether a field exists";
+        "hexpire" -6 [Fast Write] First, Extended, Keyed(field_expiry::expire), "Sets the seconds that fields have left";
+        "hexpireat" -6 [Fast Write] First, Extended, Keyed(field_expiry::expire), "Sets the second at which fields expire";
+        "hexpiretime" -5 [Fast ReadOnly] First, Extended, Keyed(field_expiry::hexpiretime),
+            "Tells the second at which fields expire";
+        "hget" 3 [Fast ReadOnly] First, Collections, Keyed(hashes::hget), "Reads a field";
+        "hgetall" 2 [ReadOnly] First, Collections, Keyed(hashes::hgetall), "Reads all fields with their values";
+        "hgetdel" -5 [Fast Write] First, Extended, Keyed(field_expiry::hgetdel), "Reads fields and deletes them";
+        "hgetex" -5 [Fast Write] First, Collections, Keyed(field_expiry::get), "Reads fields and sets when they expire";
+        "hincrby" 4 [DenyOom Fast Write] First, Collections, Keyed(hashes::hincrby), "Adds a number to a field";
+        "hincrbyfloat" 4 [DenyOom Fast Write] First, Collections, Keyed(hashes::hincrbyfloat), "Adds a decimal number to a field";
+        "hkeys" 2 [ReadOnly] First, Collections, Keyed(hashes::hkeys), "Lists the fields";
+        "hlen" 2 [Fast ReadOnly] First, Collections, Keyed(hashes::hlen), "Counts the fields";
+        "hmget" -3 [Fast ReadOnly] First, Collections, Keyed(hashes::hmget), "Reads fields";
+        "hmset" -4 [DenyOom Fast Write] First, Collections, Keyed(hashes::hset), "Sets fields";
+        "hpersist" -5 [Fast Write] First, Extended, Keyed(field_expiry::hpersist), "Lets fields never expire";
+        "hpexpire" -6 [Fast Write] First, Extended, Keyed(field_expiry::expire), "Sets the milliseconds that fields have left";
+        "hpexpireat" -6 [Fast Write] First, Extended, Keyed(field_expiry::expire), "Sets the millisecond at which fields expire";
+        "hpexpiretime" -5 [Fast ReadOnly] First, Extended, Keyed(field_expiry::hpexpiretime),
+            "Tells the millisecond at which fields expire";
+        "hpttl" -5 [Fast ReadOnly] First, Extended, Keyed(field_expiry::hpttl), "Tells the milliseconds that fields have left";
+        "hrandfield" -2 [ReadOnly] First, Collections, Keyed(hashes::hrandfield), "Finds some fields";
+        "hscan" -3 [ReadOnly] First, Collections, Keyed(hashes::hscan), "Walks the fields";
+        "hset" -4 [DenyOom Fast Write] First, Collections, Keyed(hashes::hset), "Sets fields";
+        "hsetex" -6 [DenyOom Fast Write] First, Extended, Keyed(field_expiry::set), "Sets fields and when they expire";
+        "hsetnx" 4 [DenyOom Fast Write] First, Collections, Keyed(hashes::hsetnx), "Sets a field if it does not exist";
+        "hstrlen" 3 [Fast ReadOnly] First, Collections, Keyed(hashes::hstrlen), "Tells the length of a field";
+        "httl" -5 [Fast ReadOnly] First, Extended, Keyed(field_expiry::httl), "Tells the seconds that fields have left";
+        "hvals" 2 [ReadOnly] First, Collections, Keyed(hashes::hvals), "Lists the values";
+    }
+    HyperLogLog {
+        "pfadd" -2 [DenyOom Fast Write] First, Extended, Keyed(cardinality::pfadd), "Adds elements to a HyperLogLog";
+        "pfcount" -2 [ReadOnly] Range(1, -1, 1), Extended, Keyed(cardinality::pfcount),
+            "Estimates how many different elements were added";
+        "pfdebug" 3 [Admin DenyOom Write] Range(2, 2, 1), Strings, Refused, "it concerns the inside of Redis";
+        "pfmerge" -2 [DenyOom Write] Range(1, -1, 1), Extended, Keyed(cardinality::pfmerge), "Merges HyperLogLogs";
+        "pfselftest" 1 [Admin] None, Strings, Refused, "it concerns the inside of Redis";
+    }
+    List {
+        "blmove" 6 [Blocking DenyOom NoScript Write] Range(1, 2, 1), Collections, Blocking(blocking::blmove),
+            "Moves an element from one list to another, and waits for it";
+        "blmpop" -5 [Blocking MovableKeys Write] Counted(2, 1), Collections, Blocking(blocking::blmpop),
+            "Takes elements off the first list that has any, and waits for them";
+        "blpop" -3 [Blocking NoScript Write] Range(1, -2, 1), Collections, Blocking(blocking::blpop),
+            "Takes the first element off a list, and waits for it";
+        "brpop" -3 [Blocking NoScript Write] Range(1, -2, 1), Collections, Blocking(blocking::brpop),
+            "Takes the last element off a list, and waits for it";
+        "brpoplpush" 4 [Blocking DenyOom NoScript Write] Range(1, 2, 1), Collections, Blocking(blocking::brpoplpush),
+            "Moves the last element to the beginning of another list, and waits for it";
+        "lindex" 3 [ReadOnly] First, Collections, Keyed(lists::lindex), "Reads the element with an index";
+        "linsert" 5 [DenyOom Write] First, Collections, Keyed(lists::linsert), "Inserts an element beside another";
+        "llen" 2 [Fast ReadOnly] First, Collections, Keyed(lists::llen), "Counts the elements";
+        "lmove" 5 [DenyOom Write] Range(1, 2, 1), Collections, Keyed(lists::lmove),
+            "Moves an element from one end of a list to one of another";
+        "lmpop" -4 [MovableKeys Write] Counted(1, 1), Collections, Keyed(lists::lmpop),
+            "Takes elements off the first list that has any";
+        "lpop" -2 [Fast Write] First, Collections, Keyed(lists::lpop), "Takes elements off the beginning";
+        "lpos" -3 [ReadOnly] First, Collections, Keyed(lists::find), "Finds elements with a value";
+        "lpush" -3 [DenyOom Fast Write] First, Collections, Keyed(lists::push), "Adds elements at the beginning";
+        "lpushx" -3 [DenyOom Fast Write] First, Collections, Keyed(lists::push),
+            "Adds elements at the beginning if the list exists";
+        "lrange" 4 [ReadOnly] First, Collections, Keyed(lists::lrange), "Reads elements in a row";
+        "lrem" 4 [Write] First, Collections, Keyed(lists::lrem), "Removes elements with a value";
+        "lset" 4 [DenyOom Write] First, Collections, Keyed(lists::lset), "Writes over the element with an index";
+        "ltrim" 4 [Write] First, Collections, Keyed(lists::ltrim), "Removes all elements but some in a row";
+        "rpop" -2 [Fast Write] First, Collections, Keyed(lists::rpop), "Takes elements off the end";
+        "rpoplpush" 3 [DenyOom Write] Range(1, 2, 1), Collections, Keyed(lists::rpoplpush),
+            "Moves the last element to the beginning of another list";
+        "rpush" -3 [DenyOom Fast Write] First, Collections, Keyed(lists::push), "Adds elements at the end";
+        "rpushx" -3 [DenyOom Fast Write] First, Collections, Keyed(lists::push), "Adds elements at the end if the list exists";
+    }
+    PubSub {
+        "psubscribe" -2 [Loading NoScript PubSub Stale] None, Extended, Session(Local::Subscribe(Pattern)),
+            "Subscribes to the channels that match patterns";
+        "publish" 3 [Fast Loading PubSub Stale] None, Extended, Keyed(message::publish),
+            "Sends a message to the subscribers at all nodes";
+        "pubsub" -2 [] None, Extended, Session(Local::PubSub), "Lists and counts the subscriptions of all nodes";
+        "punsubscribe" -1 [Loading NoScript PubSub Stale] None, Extended, Session(Local::Unsubscribe(Pattern)),
+            "Ends subscriptions to patterns";
+        "spublish" 3 [Fast Loading PubSub Stale] First, Extended, Keyed(message::publish),
+            "Sends a message on a channel that is in a slot";
+        "ssubscribe" -2 [Loading NoScript PubSub Stale] Range(1, -1, 1), Extended, Session(Local::Subscribe(ShardChannel)),
+            "Subscribes to channels that are in slots";
+        "subscribe" -2 [Loading NoScript PubSub Stale] None, Extended, Session(Local::Subscribe(Channel)),
+            "Subscribes to channels";
+        "sunsubscribe" -1 [Loading NoScript PubSub Stale] Range(1, -1, 1), Extended, Session(Local::Unsubscribe(ShardChannel)),
+            "Ends subscriptions to channels that are in slots";
+        "unsubscribe" -1 [Loading NoScript PubSub Stale] None, Extended, Session(Local::Unsubscribe(Channel)),
+            "Ends subscriptions to channels";
+    }
+    Scripting {
+        "eval" -3 [MovableKeys NoMandatoryKeys NoScript SkipMonitor Stale] Counted(2, 1), Extended, Session(Local::Call),
+            "Runs a script";
+        "eval_ro" -3 [MovableKeys NoMandatoryKeys NoScript ReadOnly SkipMonitor Stale] Counted(2, 1), Extended, Session(Local::Call),
+            "Runs a script that only reads";
+        "evalsha" -3 [MovableKeys NoMandatoryKeys NoScript SkipMonitor Stale] Counted(2, 1), Extended, Session(Local::Call),
+            "Runs a script by its digest";
+        "evalsha_ro" -3 [MovableKeys NoMandatoryKeys NoScript ReadOnly SkipMonitor Stale] Counted(2, 1), Extended, Session(Local::Call),
+            "Runs a script that only reads, by its digest";
+        "fcall" -3 [MovableKeys NoMandatoryKeys NoScript SkipMonitor Stale] Counted(2, 1), Extended, Session(Local::Call),
+            "Calls a function";
+        "fcall_ro" -3 [MovableKeys NoMandatoryKeys NoScript ReadOnly SkipMonitor Stale] Counted(2, 1), Extended, Session(Local::Call),
+            "Calls a function that only reads";
+        "function" -2 [] None, Extended, Session(Local::Function), "Loads, lists and deletes libraries of functions";
+        "script" -2 [] None, Extended, Session(Local::Script), "Loads, finds and removes scripts";
+    }
+    Set {
+        "sadd" -3 [DenyOom Fast Write] First, Collections, Keyed(sets::sadd), "Adds members";
+        "scard" 2 [Fast ReadOnly] First, Collections, Keyed(sets::scard), "Counts the members";
+        "sdiff" -2 [ReadOnly] Range(1, -1, 1), Collections, Keyed(sets::sdiff), "Lists the members of a set that others have not";
+        "sdiffstore" -3 [DenyOom Write] Range(1, -1, 1), Collections, Keyed(sets::sdiffstore),
+            "Keeps the members of a set that others have not";
+        "sinter" -2 [ReadOnly] Range(1, -1, 1), Collections, Keyed(sets::sinter), "Lists the members that all sets have";
+        "sintercard" -3 [MovableKeys ReadOnly] Counted(1, 1), Collections, Keyed(sets::sintercard),
+            "Counts the members that all sets have";
+        "sinterstore" -3 [DenyOom Write] Range(1, -1, 1), Collections, Keyed(sets::sinterstore),
+            "Keeps the members that all sets have";
+        "sismember" 3 [Fast ReadOnly] First, Collections, Keyed(sets::sismember), "Tells whether a set has a member";
+        "smembers" 2 [ReadOnly] First, Collections, Keyed(sets::smembers), "Lists the members";
+        "smismember" -3 [Fast ReadOnly] First, Collections, Keyed(sets::smismember), "Tells which members a set has";
+        "smove" 4 [Fast Write] Range(1, 2, 1), Collections, Keyed(sets::smove), "Moves a member to another set";
+        "spop" -2 [Fast Write] First, Collections, Keyed(sets::spop), "Takes some members out";
+        "srandmember" -2 [ReadOnly] First, Collections, Keyed(sets::srandmember), "Finds some members";
+        "srem" -3 [Fast Write] First, Collections, Keyed(sets::srem), "Removes members";
+        "sscan" -3 [ReadOnly] First, Collections, Keyed(sets::sscan), "Walks the members";
+        "sunion" -2 [ReadOnly] Range(1, -1, 1), Collections, Keyed(sets::sunion), "Lists the members of all sets";
+        "sunionstore" -3 [DenyOom Write] Range(1, -1, 1), Collections, Keyed(sets::sunionstore), "Keeps the members of all sets";
+    }
+    SortedSet {
+        "bzmpop" -5 [Blocking MovableKeys Write] Counted(2, 1), Collections, Blocking(blocking::bzmpop),
+            "Takes members off the first sorted set that has any, and waits for them";
+        "bzpopmax" -3 [Blocking Fast NoScript Write] Range(1, -2, 1), Collections, Blocking(blocking::bzpopmax),
+            "Takes off the member with the highest score, and waits for it";
+        "bzpopmin" -3 [Blocking Fast NoScript Write] Range(1, -2, 1), Collections, Blocking(blocking::bzpopmin),
+            "Takes off the member with the lowest score, and waits for it";
+        "zadd" -4 [DenyOom Fast Write] First, Collections, Keyed(sorted_sets::add), "Gives members their scores";
+        "zcard" 2 [Fast ReadOnly] First, Collections, Keyed(sorted_sets::zcard), "Counts the members";
+        "zcount" 4 [Fast ReadOnly] First, Collections, Keyed(ranges::zcount), "Counts the members with some scores";
+        "zdiff" -3 [MovableKeys ReadOnly] Counted(1, 1), Collections, Keyed(sorted_sets::zdiff),
+            "Lists the members of a sorted set that others have not";
+        "zdiffstore" -4 [DenyOom MovableKeys Write] FirstAndCounted, Collections, Keyed(sorted_sets::zdiffstore),
+            "Keeps the members of a sorted set that others have not";
+        "zincrby" 4 [DenyOom Fast Write] First, Collections, Keyed(sorted_sets::zincrby), "Adds to a score";
+        "zinter" -3 [MovableKeys ReadOnly] Counted(1, 1), Collections, Keyed(sorted_sets::zinter),
+            "Lists the members that all sorted sets have";
+        "zintercard" -3 [MovableKeys ReadOnly] Counted(1, 1), Collections, Keyed(sorted_sets::zintercard),
+            "Counts the members that all sorted sets have";
+        "zinterstore" -4 [DenyOom MovableKeys Write] FirstAndCounted, Collections, Keyed(sorted_sets::zinterstore),
+            "Keeps the members that all sorted sets have";
+        "zlexcount" 4 [Fast ReadOnly] First, Collections, Keyed(ranges::zlexcount), "Counts the members between two names";
+        "zmpop" -4 [MovableKeys Write] Counted(1, 1), Collections, Keyed(sorted_sets::zmpop),
+            "Takes members off the first sorted set that has any";
+        "zmscore" -3 [Fast ReadOnly] First, Collections, Keyed(sorted_sets::zmscore), "Reads scores";
+        "zpopmax" -2 [Fast Write] First, Collections, Keyed(sorted_sets::zpopmax),
+            "Takes off the members with the highest scores";
+        "zpopmin" -2 [Fast Write] First, Collections, Keyed(sorted_sets::zpopmin), "Takes off the members with the lowest scores";
+        "zrandmember" -2 [ReadOnly] First, Collections, Keyed(sorted_sets::zrandmember), "Finds some members";
+        "zrange" -4 [ReadOnly] First, Collections, Keyed(ranges::zrange), "Lists a part, by rank, score or name";
+        "zrangebylex" -4 [ReadOnly] First, Collections, Keyed(ranges::zrangebylex), "Lists the members between two names";
+        "zrangebyscore" -4 [ReadOnly] First, Collections, Keyed(ranges::zrangebyscore), "Lists the members with some scores";
+        "zrangestore" -5 [DenyOom Write] Range(1, 2, 1), Collections, Keyed(ranges::keep), "Keeps a part as another sorted set";
+        "zrank" -3 [Fast ReadOnly] First, Collections, Keyed(sorted_sets::rank), "Tells the rank of a member";
+        "zrem" -3 [Fast Write] First, Collections, Keyed(sorted_sets::zrem), "Removes members";
+        "zremrangebylex" 4 [Write] First, Collections, Keyed(ranges::zremrangebylex), "Removes the members between two names";
+        "zremrangebyrank" 4 [Write] First, Collections, Keyed(ranges::zremrangebyrank), "Removes the members with some ranks";
+        "zremrangebyscore" 4 [Write] First, Collections, Keyed(ranges::zremrangebyscore), "Removes the members with some scores";
+        "zrevrange" -4 [ReadOnly] First, Collections, Keyed(ranges::zrevrange), "Lists a part by rank, from the end";
+        "zrevrangebylex" -4 [ReadOnly] First, Collections, Keyed(ranges::zrevrangebylex),
+            "Lists the members between two names, from the end";
+        "zrevrangebyscore" -4 [ReadOnly] First, Collections, Keyed(ranges::zrevrangebyscore),
+            "Lists the members with some scores, from the end";
+        "zrevrank" -3 [Fast ReadOnly] First, Collections, Keyed(sorted_sets::rank), "Tells the rank of a member, from the end";
+        "zscan" -3 [ReadOnly] First, Collections, Keyed(sorted_sets::zscan), "Walks the members";
+        "zscore" 3 [Fast ReadOnly] First, Collections, Keyed(sorted_sets::zscore), "Reads a score";
+        "zunion" -3 [MovableKeys ReadOnly] Counted(1, 1), Collections, Keyed(sorted_sets::zunion),
+            "Lists the members of all sorted sets";
+        "zunionstore" -4 [DenyOom MovableKeys Write] FirstAndCounted, Collections, Keyed(sorted_sets::zunionstore),
+            "Keeps the members of all sorted sets";
+    }
+    Stream {
+        "xack" -4 [Fast Write] First, Extended, Keyed(groups::acknowledge), "Acknowledges entries that a consumer has got";
+        "xadd" -5 [DenyOom Fast Write] First, Extended, Keyed(entries::xadd), "Adds an entry to a stream";
+        "xautoclaim" -6 [Fast Write] First, Extended, Keyed(groups::auto_claim), "Gives idle pending entries to another consumer";
+        "xclaim" -6 [Fast Write] First, Extended, Keyed(groups::claim), "Gives named pending entries to another consumer";
+        "xdel" -3 [Fast Write] First, Extended, Keyed(entries::xdel), "Deletes entries of a stream";
+        "xgroup" -2 [Write] Range(2, 2, 1), Extended, Mixed(groups::xgroup),
+            "Creates, moves and deletes consumer groups and their consumers";
+        "xinfo" -2 [ReadOnly] Range(2, 2, 1), Extended, Mixed(entries::xinfo),
+            "Describes a stream, its groups or their consumers";
+        "xlen" 2 [Fast ReadOnly] First, Extended, Keyed(entries::xlen), "Counts the entries of a stream";
+        "xpending" -3 [ReadOnly] First, Extended, Keyed(groups::pending), "Lists the entries that a group has not acknowledged";
+        "xrange" -4 [ReadOnly] First, Extended, Keyed(entries::xrange), "Reads the entries between two ids";
+        "xread" -4 [Blocking MovableKeys ReadOnly] Streams, Extended, Mixed(reads::read),
+            "Reads the entries behind an id, and may wait for them";
+        "xreadgroup" -7 [Blocking MovableKeys Write] Streams, Extended, Mixed(reads::read),
+            "Delivers entries to a consumer of a group, and may wait for them";
+        "xrevrange" -4 [ReadOnly] First, Extended, Keyed(entries::xrange),
+            "Reads the entries between two ids, the last one first";
+        "xsetid" -3 [DenyOom Fast Write] First, Extended, Keyed(entries::xsetid), "Sets the last id of a stream";
+        "xtrim" -4 [Write] First, Extended, Keyed(entries::xtrim), "Removes the oldest entries of a stream";
+    }
+};
+
+/// No command has a longer name.
+const NAME_BYTES_MAX: usize = 32;
+static BY_NAME: LazyLock<HashMap<&'static [u8], &'static Spec, FixedState>> =
+    LazyLock::new(|| SPECS.iter().map(|spec| (spec.name.as_bytes(), spec)).collect());
+
+/// The entry of a command, whose name may have capitals.
+pub(crate) fn find(name: &[u8]) -> Option<&'static Spec> {
+    let mut room = [0; NAME_BYTES_MAX];
+    let lower = room.get_mut(..name.len())?;
+    lower.copy_from_slice(name);
+    lower.make_ascii_lowercase();
+    BY_NAME.get(&*lower).copied()
+}
+
+/// A command within `IMPORT`. Only there, `EXTEND key payload` adds the next part to a large value.
+fn imported(request: &[Bytes]) -> Result<Command, ErrorText> {
+    let name = request.first().ok_or(SYNTAX)?;
+    if let [_, key, payload] = request
+        && name.eq_ignore_ascii_case(b"extend")
+    {
+        let (key, payload, existing) = (key.clone(), payload.clone(), Existing::Extend);
+        return Ok(Dump::Restore { key, payload, expiry: Expiry::Keep, existing }.into());
+    }
+    let refused = || ErrorText::from("ERR the command can't be a part of an import");
+    let spec = find(name).filter(|spec| spec.is_covered() && spec.name != "import");
+    let spec = spec.ok_or_else(refused)?;
+    if !spec.takes(request.len()) {
+        return Err(wrong_arity(spec.name));
+    }
+    let Operation::Keyed(Keyed { command, .. }) = spec.parse(request)?.without_waiting() else {
+        return Err(refused());
+    };
+    if may_be_imported(&command) { Ok(command) } else { Err(refused()) }
+}
+
+/// The slot of a command that is to be sent within `IMPORT`.
+///
+/// # Errors
+/// The error with which a node would refuse it, whatever the data.
+pub fn slot_of_imported(request: &[Bytes]) -> Result<Slot, String> {
+    let command = imported(request)?;
+    let (first, mut is_one) = (command.slot(), true);
+    command.for_each_slot(&mut |slot| is_one &= Some(slot) == first);
+    first.filter(|_| is_one).ok_or_else(|| CROSS_SLOT.into())
+}

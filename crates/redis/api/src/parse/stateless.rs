@@ -1,0 +1,58 @@
+//! Commands whose reply depends on no state.
+//!
+//! Monitoring tools get the answers of a primary that logs every write, has no modules, and has its slow log and its latency
+//! monitor turned off.
+
+use super::words::{Parsed, Request, integer, wrong_arity};
+use crate::resp::value::Value;
+
+const EMPTY: Value = Value::Array(Vec::new());
+
+pub(crate) fn ping(request: &Request) -> Parsed<Value> {
+    match request.words {
+        [_] => Ok(Value::Simple("PONG")),
+        [_, text] => Ok(Value::Bulk(text.clone())),
+        _ => Err(wrong_arity(request.name)),
+    }
+}
+
+pub(crate) fn accept(_: &Request) -> Parsed<Value> {
+    Ok(Value::OK)
+}
+
+pub(crate) fn role(_: &Request) -> Parsed<Value> {
+    // Every node takes writes. The replicas of the shards are no replicas that a client could use.
+    Ok(Value::Array(vec![Value::bulk("master"), Value::Integer(0), EMPTY]))
+}
+
+pub(crate) fn lastsave(_: &Request) -> Parsed<Value> {
+    // A node saves no RDB file. Backup scripts take a rising time for a finished save.
+    Ok(Value::Integer(0))
+}
+
+pub(crate) fn module(request: &Request) -> Parsed<Value> {
+    match (request[1].to_ascii_lowercase().as_slice(), &request[2..]) {
+        (b"list", []) => Ok(EMPTY),
+        _ => Err("ERR only MODULE LIST is covered; there are no modules".into()),
+    }
+}
+
+pub(crate) fn slowlog(request: &Request) -> Parsed<Value> {
+    match (request[1].to_ascii_lowercase().as_slice(), &request[2..]) {
+        (b"get", [count]) if !integer(count).is_ok_and(|count| count >= -1) => {
+            Err("ERR count should be greater than or equal to -1".into())
+        }
+        (b"get", [] | [_]) => Ok(EMPTY),
+        (b"len", []) => Ok(Value::Integer(0)),
+        (b"reset", []) => Ok(Value::OK),
+        _ => Err("ERR only SLOWLOG GET [count], LEN and RESET are covered".into()),
+    }
+}
+
+pub(crate) fn latency(request: &Request) -> Parsed<Value> {
+    match (request[1].to_ascii_lowercase().as_slice(), &request[2..]) {
+        (b"latest", []) | (b"history", [_]) => Ok(EMPTY),
+        (b"reset", _) => Ok(Value::Integer(0)),
+        _ => Err("ERR only LATENCY LATEST, HISTORY event and RESET are covered".into()),
+    }
+}

@@ -1,0 +1,240 @@
+//! Checks and parses a connection's requests, executes them, and keeps their replies in order.
+
+use std::io;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+use bytes::Bytes;
+
+use super::state::{Replies, Session};
+use crate::access::NO_AUTH;
+use crate::answer;
+use crate::batcher::Batcher;
+use crate::commands::spec::{Flag, Spec};
+use crate::commands::table;
+use crate::operation::{Blocking, Keyed, Local, Operation};
+use crate::output::Output;
+use crate::parse::words::{Parsed, Request, wrong_arity};
+use crate::resp::value::{ErrorText, Value};
+use crate::router::Pipeline;
+use crate::scripting::calls;
+
+/// A reply that is known, or that is still awaited.
+struct Awaited {
+    value: Option<Value>,
+    is_silent: bool,
+}
+
+impl Session {
+    /// Carries out requests that have arrived together, and adds the replies to the output in their order. Returns those that
+    /// must wait until the session is not blocked any more.
+    pub(crate) async fn serve(
+        &mut self,
+        requests: Vec<Vec<Bytes>>,
+        output: &mut Output,
+    ) -> io::Result<Vec<Vec<Bytes>>> {
+        let is_alone = requests.len() == 1;
+        let mut awaited = Vec::new();
+        let mut pipeline = Vec::new();
+        let mut requests = requests.into_iter();
+        let mut has_catalog = false;
+        while let Some(request) = requests.next() {
+            if is_http(&request[0]) {
+                self.service.say_closed(&self.client, "a web page or a client of HTTP has sent it");
+                self.is_over = true;
+                break;
+            }
+            let is_skipped = self.replies == Replies::NotNext;
+            if is_skipped {
+                self.replies = Replies::All;
+            }
+            let mut spec = self.check(&request);
+            if spec.as_ref().is_ok_and(|spec| spec.is_call()) {
+                let found = calls::look_up(&self.service.scripts, &request, &mut has_catalog);
+                spec = Box::pin(found).await.and(spec);
+            }
+            let name = spec.as_ref().map_or("", |spec| spec.name);
+            let planned = spec.and_then(|spec| self.plan(spec, &request));
+            let value = match planned.unwrap_or_else(|error| self.refuse(&request, error)) {
+                Operation::Reply(value) => Some(value),
+                Operation::Keyed(keyed) => {
+                    if is_alone && let Some(value) = self.ask_with_others(&keyed).await {
+                        self.service.commands.fetch_add(1, Ordering::Relaxed);
+                        if !is_skipped && self.replies == Replies::All {
+                            output.put(&value, self.resp).await?;
+                        }
+                        return Ok(Vec::new());
+                    }
+                    if pipeline.last().is_some_and(|last| keyed.waits_for(last)) {
+                        self.tell(&mut awaited, &mut pipeline, output).await?;
+                    }
+                    pipeline.push(keyed);
+                    None
+                }
+                Operation::Blocking(blocking) => {
+                    self.tell(&mut awaited, &mut pipeline, output).await?;
+                    let is_silent = is_skipped || self.replies != Replies::All;
+                    Box::pin(self.block(blocking, is_silent, output)).await?;
+                    if self.blocked.is_some() {
+                        return Ok(requests.collect());
+                    }
+                    continue;
+                }
+                operation => {
+                    // It may change how replies are told, and must see what was written before.
+                    self.tell(&mut awaited, &mut pipeline, output).await?;
+                    // Boxed, so that the future of the commands on keys stays small.
+                    Some(
+                        Box::pin(self.execute(
+                            operation,
+                            &Request { name, words: &request },
+                            output,
+                        ))
+                        .await?,
+                    )
+                }
+            };
+            // Confirmations of subscriptions are pushes, which `CLIENT REPLY` does not silence.
+            let is_silent = (is_skipped || self.replies != Replies::All)
+                && !matches!(value, Some(Value::Raw(_)));
+            awaited.push(Awaited { value, is_silent });
+            if self.is_over {
+                break;
+            }
+        }
+        self.tell(&mut awaited, &mut pipeline, output).await?;
+        Ok(Vec::new())
+    }
+
+    /// Has a command share a batch with those of other clients. None if it did not happen, and is to be sent by itself.
+    async fn ask_with_others(&self, keyed: &Keyed) -> Option<Value> {
+        if !Batcher::takes(&keyed.command) || self.signs() || !self.access.is_confirmed() {
+            return None;
+        }
+        Some(match self.batcher.ask(keyed.command.clone()).await? {
+            Ok(reply) => answer::value(reply, keyed.form),
+            Err(error) => answer::unavailable(&error),
+        })
+    }
+
+    /// Carries out a pipeline, and adds all awaited replies to the output.
+    async fn tell(
+        &mut self,
+        awaited: &mut Vec<Awaited>,
+        pipeline: &mut Vec<Keyed>,
+        output: &mut Output,
+    ) -> io::Result<()> {
+        let mut pipeline = Pipeline::new(std::mem::take(pipeline));
+        self.service.commands.fetch_add(awaited.len() as u64, Ordering::Relaxed);
+        for Awaited { value, is_silent } in awaited.drain(..) {
+            let value = match value {
+                Some(value) => value,
+                None => pipeline.next(self.keyspace()).await,
+            };
+            if !is_silent {
+                output.put(&value, self.resp).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses a request that is none that this client can make.
+    fn check(&mut self, request: &[Bytes]) -> Result<&'static Spec, ErrorText> {
+        self.selection.observe(request);
+        let Some(spec) = table::find(&request[0]) else { return Err(unknown(request)) };
+        if !spec.takes(request.len()) {
+            return Err(wrong_arity(spec.name));
+        }
+        if !self.may_ask() && !spec.is(Flag::NoAuth) {
+            return Err(NO_AUTH.into());
+        }
+        if !spec.is_covered() {
+            return Err(spec.refusal());
+        }
+        self.selection.check(spec).map(|()| spec)
+    }
+
+    /// Parses a request, and queues it if a transaction is open.
+    fn plan(&mut self, spec: &'static Spec, request: &[Bytes]) -> Parsed<Operation> {
+        let mut about = self.client.about();
+        (about.last_command, about.last_seen) = (spec.name, Instant::now());
+        drop(about);
+        match self.answer_subscriber(spec, request) {
+            Some(Value::Error(error)) => return Err(error),
+            Some(value) => return Ok(Operation::Reply(value)),
+            None => {}
+        }
+        let is_open = self.is_in_transaction();
+        self.track(spec, request, is_open);
+        let parsed = match spec.is_call() {
+            true => calls::parse(&self.service.scripts, spec.name, request).map(Operation::Keyed),
+            false => spec.parse(request),
+        };
+        match &parsed {
+            Ok(Operation::Keyed(keyed)) if calls::has_no_slot(keyed) => {
+                if !is_open {
+                    return Ok(Operation::Local(Local::Call));
+                }
+            }
+            Ok(Operation::Keyed(keyed) | Operation::Blocking(Blocking { attempt: keyed, .. })) => {
+                self.check_keys(keyed)?
+            }
+            Ok(Operation::Transaction(_) | Operation::Local(Local::Quit | Local::Reset)) => {
+                return parsed;
+            }
+            _ => {}
+        }
+        if !is_open {
+            return parsed;
+        }
+        self.transaction.push(spec, request, parsed)?;
+        Ok(Operation::Reply(Value::Simple("QUEUED")))
+    }
+
+    /// Answers a request with an error, and aborts the transaction that it belongs to.
+    fn refuse(&mut self, request: &[Bytes], error: ErrorText) -> Operation {
+        if self.is_in_transaction() || request[0].eq_ignore_ascii_case(b"watch") {
+            self.transaction.abort();
+        }
+        Operation::Reply(Value::Error(error))
+    }
+
+    /// Executes an operation by itself, outside a pipeline.
+    async fn execute(
+        &mut self,
+        operation: Operation,
+        request: &Request<'_>,
+        output: &mut Output,
+    ) -> io::Result<Value> {
+        Ok(match operation {
+            Operation::Reply(value) => value,
+            Operation::Keyed(keyed) | Operation::Blocking(Blocking { attempt: keyed, .. }) => {
+                Pipeline::new(vec![keyed]).next(self.keyspace()).await
+            }
+            Operation::Walk(walk) => self.walk(walk).await,
+            Operation::Local(local) => self.execute_local(local, request, output).await?,
+            Operation::Transaction(control) => {
+                self.control_transaction(control, request, output).await?
+            }
+        })
+    }
+}
+
+/// Whether a word begins a line of a request in HTTP. Any web page can have a browser send one to this port, and the lines of
+/// its body would be taken for commands. Every such request has a line `Host:` before its body.
+fn is_http(word: &[u8]) -> bool {
+    word.eq_ignore_ascii_case(b"post") || word.eq_ignore_ascii_case(b"host:")
+}
+
+fn unknown(request: &[Bytes]) -> ErrorText {
+    let text = |bytes: &Bytes| String::from_utf8_lossy(&bytes[..bytes.len().min(128)]).into_owned();
+    let mut arguments = String::new();
+    for argument in &request[1..] {
+        if arguments.len() > 128 {
+            break;
+        }
+        arguments += &format!("'{}' ", text(argument));
+    }
+    let name = text(&request[0]);
+    format!("ERR unknown command '{name}', with args beginning with: {arguments}").into()
+}

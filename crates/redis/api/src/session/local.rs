@@ -1,0 +1,92 @@
+//! Executes the commands that need the state of the connection or the node.
+
+use std::io;
+
+use bytes::Bytes;
+use quorate_frontend::clock::now;
+
+use super::state::Session;
+use super::subscriptions::Subscription;
+use super::{about_node, cluster, export, info, login, notifications};
+use crate::answer;
+use crate::commands::describe;
+use crate::messages::pubsub;
+use crate::operation::Local;
+use crate::output::Output;
+use crate::parse::words::Request;
+use crate::resp::value::{ErrorText, Resp, Value};
+use crate::scripting::{calls, functions, scripts};
+
+impl Session {
+    /// Returns the reply to a local command. All earlier replies must be in `output`: pushes and files go there directly.
+    pub(super) async fn execute_local(
+        &mut self,
+        local: Local,
+        request: &Request<'_>,
+        output: &mut Output,
+    ) -> io::Result<Value> {
+        let registry = &self.service.scripts;
+        Ok(match local {
+            Local::Acl => about_node::acl(self, request),
+            Local::Auth => login::authenticate(self, request).await,
+            Local::Call => {
+                self.with_access(calls::call_without_keys(registry, request.name, request)).await
+            }
+            Local::Client => match self.respond_on_tracking(request).await {
+                Some(value) => value,
+                None => about_node::client(self, &request[1], &request[2..]),
+            },
+            Local::Cluster => match cluster::respond(self, request) {
+                Ok(value) => value,
+                Err(walk) => self.walk(walk).await,
+            },
+            Local::Command => describe::respond(request),
+            Local::Config => notifications::config(self, request).await,
+            Local::Function => self.with_access(functions::respond(registry, request)).await,
+            Local::Hello => login::hello(self, request).await,
+            Local::Info => info::info(self, request).await,
+            Local::PubSub => pubsub::respond(&*self.access, request).await,
+            Local::Quit => {
+                self.is_over = true;
+                Value::OK
+            }
+            Local::ReplConf => self.wishes.take(request),
+            Local::Reset => self.reset().await,
+            Local::Script => self.with_access(scripts::respond(registry, request)).await,
+            Local::Select => self.selection.select(&request[1]),
+            Local::Subscribe(kind) | Local::Unsubscribe(kind) => {
+                let command = Subscription {
+                    name: request.name,
+                    kind,
+                    begins: local == Local::Subscribe(kind),
+                };
+                self.change_subscriptions(command, &request[1..], output).await?
+            }
+            Local::Sync => {
+                export::sync(self, output).await?;
+                Value::Raw(Bytes::new())
+            }
+            Local::Time => answer::time(now()),
+            Local::Unwatch => {
+                self.transaction.clear();
+                Value::OK
+            }
+        })
+    }
+
+    /// Confirms the connection's access before a request to the registry, which all connections share.
+    async fn with_access(&self, request: impl Future<Output = Result<Value, ErrorText>>) -> Value {
+        match self.access.confirm().await {
+            Ok(()) => request.await.unwrap_or_else(Value::Error),
+            Err(error) => answer::unavailable(&error),
+        }
+    }
+
+    async fn reset(&mut self) -> Value {
+        self.subscriber.reset().await;
+        *self = Session::new(self.service.clone(), self.port, self.client.clone());
+        let mut about = self.client.about();
+        (about.name, about.user, about.resp) = (String::new(), "default".into(), Resp::V2);
+        Value::Simple("RESET")
+    }
+}

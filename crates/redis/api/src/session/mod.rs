@@ -1,0 +1,25 @@
+//! One connection's commands. Each row uses only the rows below it.
+//!
+//! | module | what it does |
+//! |---|---|
+//! | `dispatch.rs` | checks, parses and executes requests in their order |
+//! | `transactions.rs`, `blocked.rs` | execute transactions, and commands that wait |
+//! | `local.rs` | chooses the handler of a command on the connection or the node |
+//! | the other files | are those handlers |
+//! | `state.rs`, `queue.rs` | hold the connection's state and its open transaction |
+
+mod about_node;
+mod blocked;
+mod cluster;
+mod dispatch;
+pub(crate) mod export;
+mod info;
+mod local;
+mod login;
+mod memory_limit;
+mod notifications;
+mod queue;
+pub(crate) mod state;
+mod subscriptions;
+mod tracking;
+mod transactions;

@@ -1,0 +1,96 @@
+//! What a connection collects for its next `EXEC`.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use quorate_frontend::memory_budget::Reservation;
+
+use crate::commands::spec::{Category, Spec};
+use crate::operation::{Keyed, Local, Operation};
+use crate::parse::limits::is_limit;
+use crate::parse::words::Parsed;
+use crate::resp::value::{ErrorText, Value};
+use crate::transaction_size::TransactionSize;
+
+/// The queued commands and the watched keys.
+pub(super) struct Transaction {
+    /// None outside `MULTI`.
+    pub(super) queue: Option<Vec<Queued>>,
+    /// The keys that must not change, with their versions.
+    pub(super) watched: BTreeMap<Bytes, Option<Bytes>>,
+    /// Whether a queued command or a `WATCH` was refused. The transaction must not happen without it.
+    pub(super) is_aborted: bool,
+    pub(super) size: TransactionSize,
+}
+
+/// A command that waits for `EXEC`.
+pub(super) enum Queued {
+    /// A part of the log entry.
+    Keyed(Keyed),
+    /// The reply is known already. It may be an error in the arguments.
+    Reply(Value),
+    /// A command that this node executes after the entry, with its name and its words.
+    Local(Local, &'static str, Vec<Bytes>),
+}
+
+impl Transaction {
+    pub(super) fn new(reservation: Reservation) -> Self {
+        Transaction {
+            queue: None,
+            watched: BTreeMap::new(),
+            is_aborted: false,
+            size: TransactionSize::new(reservation),
+        }
+    }
+
+    /// Queues a request, unless it is refused.
+    pub(super) fn push(
+        &mut self,
+        spec: &Spec,
+        words: &[Bytes],
+        parsed: Parsed<Operation>,
+    ) -> Result<(), ErrorText> {
+        let mut bytes = words[1..].iter().map(Bytes::len).sum();
+        let queued = match parsed.map(Operation::without_waiting) {
+            Ok(Operation::Keyed(keyed)) => {
+                // The call of a script has its text.
+                bytes = keyed.command.bytes().max(bytes);
+                Queued::Keyed(keyed)
+            }
+            Ok(Operation::Reply(value)) if spec.category == Category::Connection => {
+                Queued::Reply(value)
+            }
+            Ok(Operation::Local(local @ Local::Time)) => {
+                Queued::Local(local, spec.name, words.to_vec())
+            }
+            Ok(_) => {
+                let name = spec.name.to_uppercase();
+                return Err(format!("ERR {name} is refused in a transaction: it has no key").into());
+            }
+            Err(error) if is_limit(&error, words) => return Err(error),
+            Err(error) => Queued::Reply(Value::Error(error)),
+        };
+        if let Some(queue) = &mut self.queue
+            && !self.is_aborted
+        {
+            self.size.add(bytes, size_of::<Queued>() + size_of_val(words))?;
+            queue.push(queued);
+        }
+        Ok(())
+    }
+
+    /// Makes the next `EXEC` fail, and frees the queued commands.
+    pub(super) fn abort(&mut self) {
+        self.is_aborted = true;
+        if let Some(queue) = &mut self.queue {
+            *queue = Vec::new();
+        }
+    }
+
+    /// Ends the transaction, and forgets the watched keys.
+    pub(super) fn clear(&mut self) {
+        (self.queue, self.is_aborted) = (None, false);
+        self.watched.clear();
+        self.size.clear();
+    }
+}

@@ -1,0 +1,139 @@
+//! One connection's state.
+
+use std::sync::Arc;
+
+use quorate_redis::SlotRange;
+use tokio::time::Instant;
+
+use super::queue::Transaction;
+use crate::access::Access;
+use crate::batcher::Batcher;
+use crate::clients::Client;
+use crate::commands::selection::Selection;
+use crate::keyspace::Keyspace;
+use crate::loads::Waiter;
+use crate::messages::subscriber::Subscriber;
+use crate::operation::{Blocking, Keyed, Walk};
+use crate::port::Port;
+use crate::resp::value::{ErrorText, Resp, Value};
+use crate::service::Service;
+use crate::walk;
+
+/// The state of a connection.
+pub(crate) struct Session {
+    pub(crate) service: Arc<Service>,
+    pub(crate) port: Port,
+    pub(crate) client: Arc<Client>,
+    pub(crate) resp: Resp,
+    pub(crate) access: Arc<Access>,
+    pub(crate) selection: Selection,
+    pub(crate) wishes: Wishes,
+    pub(crate) replies: Replies,
+    pub(crate) subscriber: Subscriber,
+    /// Whether the connection ends when the replies are sent.
+    pub(crate) is_over: bool,
+    pub(super) batcher: Arc<Batcher>,
+    pub(super) transaction: Transaction,
+    /// What the client waits for.
+    pub(crate) blocked: Option<Blocked>,
+}
+
+/// Which replies a client wants.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Replies {
+    #[default]
+    All,
+    /// None until it says otherwise.
+    None,
+    /// Not that of the next command.
+    NotNext,
+}
+
+/// What a client waits for.
+#[derive(Clone, Debug)]
+pub(crate) struct Blocked {
+    pub(crate) blocking: Blocking,
+    /// Since when, in milliseconds since 1970.
+    pub(crate) since: u64,
+    pub(crate) until: Instant,
+    /// Whether the client wants no reply.
+    pub(crate) is_silent: bool,
+    /// Its place among the clients that wait for a key to be loaded.
+    pub(crate) waiter: Option<Arc<Waiter>>,
+}
+
+/// What a client has said with `REPLCONF`.
+#[derive(Debug, Default)]
+pub(crate) struct Wishes {
+    /// Whether it takes a file that ends with a mark.
+    pub(crate) takes_mark: bool,
+    /// Whether it wants the file alone. A replica would wait for the changes that follow.
+    pub(crate) is_file_only: bool,
+}
+
+impl Session {
+    pub(crate) fn new(service: Arc<Service>, port: Port, client: Arc<Client>) -> Self {
+        Session {
+            subscriber: Subscriber::new(service.hub.clone(), client.clone()),
+            access: Arc::new(Access::new(service.keyspace.clone(), service.users.clone())),
+            batcher: service.batchers.of_this_thread(&service.keyspace),
+            transaction: Transaction::new(service.request_memory.reservation()),
+            service,
+            port,
+            client,
+            resp: Resp::V2,
+            selection: Selection::default(),
+            wishes: Wishes::default(),
+            replies: Replies::All,
+            is_over: false,
+
+            blocked: None,
+        }
+    }
+
+    /// Whether the client may send commands.
+    pub(crate) fn may_ask(&self) -> bool {
+        self.access.is_permitted()
+    }
+
+    pub(crate) fn is_in_transaction(&self) -> bool {
+        self.transaction.queue.is_some()
+    }
+
+    /// Whether the client can't tell replies from messages, and so may send only a few commands.
+    pub(crate) fn is_in_subscriber_mode(&self) -> bool {
+        let Subscriber { topics, sharded, .. } = &self.subscriber;
+        self.resp == Resp::V2 && !(topics.is_empty() && sharded.is_empty())
+    }
+
+    /// The keyspace that this client's commands go to.
+    pub(crate) fn keyspace(&self) -> &dyn Keyspace {
+        match self.subscriber.tracking.as_ref().and_then(|tracking| tracking.signed.as_ref()) {
+            Some(signed) => &**signed,
+            None => &*self.access,
+        }
+    }
+
+    /// Whether this client's writes say who made them.
+    pub(crate) fn signs(&self) -> bool {
+        self.subscriber.tracking.as_ref().is_some_and(|tracking| tracking.signed.is_some())
+    }
+
+    /// Refuses a command whose keys this port does not serve together.
+    pub(super) fn check_keys(&self, keyed: &Keyed) -> Result<(), ErrorText> {
+        self.port.check(&*self.access, keyed)
+    }
+
+    /// Carries out a command on the keys that this port has: all, or those of the shards that this node leads.
+    pub(crate) async fn walk(&self, walk: Walk) -> Value {
+        let keyspace = &*self.access;
+        let slots = match self.port {
+            Port::Any => vec![SlotRange::ALL],
+            Port::Cluster => {
+                let topology = keyspace.topology();
+                topology.led_by(topology.me())
+            }
+        };
+        walk::run(keyspace, &slots, walk).await
+    }
+}

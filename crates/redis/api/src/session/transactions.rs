@@ -1,0 +1,130 @@
+//! `MULTI`, `EXEC`, `DISCARD` and `WATCH`.
+
+use std::io;
+
+use bytes::Bytes;
+use quorate_redis::Command;
+
+use super::queue::Queued;
+use super::state::Session;
+use crate::operation::{Control, Keyed};
+use crate::output::Output;
+use crate::parse::words::Request;
+use crate::resp::value::Value;
+use crate::router::{self, Watched};
+use crate::scripting::calls;
+
+impl Session {
+    pub(super) async fn control_transaction(
+        &mut self,
+        control: Control,
+        words: &[Bytes],
+        output: &mut Output,
+    ) -> io::Result<Value> {
+        Ok(match (control, self.is_in_transaction()) {
+            (Control::Multi, true) => Value::error("ERR MULTI calls can not be nested"),
+            (Control::Multi, false) => {
+                self.transaction.queue = Some(Vec::new());
+                Value::OK
+            }
+            (Control::Exec, true) => self.exec(output).await?,
+            (Control::Exec, false) => Value::error("ERR EXEC without MULTI"),
+            (Control::Discard, true) => {
+                self.transaction.clear();
+                Value::OK
+            }
+            (Control::Discard, false) => Value::error("ERR DISCARD without MULTI"),
+            (Control::Watch, _) => {
+                let reply = self.watch(&words[1..]).await;
+                if reply != Value::OK {
+                    self.transaction.abort();
+                }
+                reply
+            }
+        })
+    }
+
+    /// Takes note of how values are now.
+    async fn watch(&mut self, keys: &[Bytes]) -> Value {
+        if self.transaction.queue.is_some() {
+            return Value::error("ERR WATCH inside MULTI is not allowed");
+        }
+        let version = |key: &Bytes| Keyed::plain(Command::Watch { key: key.clone() });
+        let all = keys.iter().chain(self.transaction.watched.keys().take(1));
+        let all: Vec<Keyed> = all.map(version).collect();
+        if let Err(error) = self.port.check_together(all.iter().map(|keyed| &keyed.command)) {
+            return Value::Error(error);
+        }
+        if let Some(Err(elsewhere)) = all.first().map(|keyed| self.check_keys(keyed)) {
+            return Value::Error(elsewhere);
+        }
+        // A key that is watched again keeps its first version.
+        let new: Vec<&Bytes> =
+            keys.iter().filter(|key| !self.transaction.watched.contains_key(*key)).collect();
+        let bytes = new.iter().map(|key| key.len()).sum();
+        let overhead = new.len() * 2 * size_of::<Watched>();
+        if let Err(no_room) = self.transaction.size.add(bytes, overhead) {
+            return Value::Error(no_room);
+        }
+        let asked = new.iter().copied().map(version).collect();
+        match router::run_whole(&*self.access, Vec::new(), asked).await {
+            Value::Array(versions) => {
+                for (key, version) in new.into_iter().zip(versions) {
+                    let version = match version {
+                        Value::Bulk(version) => Some(version),
+                        error @ Value::Error(_) => return error,
+                        _ => None,
+                    };
+                    self.transaction.watched.insert(key.clone(), version);
+                }
+                Value::OK
+            }
+            error => {
+                self.transaction.size.take_back(bytes, overhead);
+                error
+            }
+        }
+    }
+
+    async fn exec(&mut self, output: &mut Output) -> io::Result<Value> {
+        let queue = self.transaction.queue.take().filter(|_| !self.transaction.is_aborted);
+        let watched: Vec<Watched> =
+            std::mem::take(&mut self.transaction.watched).into_iter().collect();
+        self.transaction.clear();
+        let Some(queue) = queue else {
+            return Ok(Value::error("EXECABORT Transaction discarded because of previous errors."));
+        };
+        let mut committed = match self.commit(&queue, watched).await {
+            Value::Array(values) => values.into_iter(),
+            // A watched key has changed, or an error says whether anything may have happened.
+            failure => return Ok(failure),
+        };
+        let mut replies = Vec::with_capacity(queue.len());
+        for queued in queue {
+            replies.push(match queued {
+                Queued::Keyed(_) => committed.next().unwrap_or(Value::Null),
+                Queued::Reply(value) => value,
+                Queued::Local(local, name, words) => {
+                    self.execute_local(local, &Request { name, words: &words }, output).await?
+                }
+            });
+        }
+        Ok(Value::Array(replies))
+    }
+
+    /// Executes the commands on data as one log entry, and returns an array of their replies.
+    async fn commit(&self, queue: &[Queued], watched: Vec<Watched>) -> Value {
+        let keyed = |queued: &Queued| match queued {
+            Queued::Keyed(keyed) => Some(keyed.clone()),
+            _ => None,
+        };
+        let mut commands: Vec<Keyed> = queue.iter().filter_map(keyed).collect();
+        calls::anchor(&mut commands, watched.first().map(|(key, _)| key));
+        let guard = Command::Guarded { versions: watched.clone(), commands: Vec::new() };
+        let all = commands.iter().map(|keyed| &keyed.command).chain([&guard]);
+        if let Err(error) = self.port.check_together(all) {
+            return Value::Error(error);
+        }
+        router::run_whole(self.keyspace(), watched, commands).await
+    }
+}
