@@ -91,9 +91,11 @@ pub mod mutant;
 pub mod out;
 pub mod protocol;
 pub mod quorum;
+pub mod time;
 
 pub use host::{Host, Visible, World};
 pub use id::{GroupId, Mark, NodeId, RequestId};
 pub use mutant::{LabMutants, Mutants};
 pub use out::{Effect, Gate, Out, Sink};
 pub use protocol::{Input, Protocol};
+pub use time::UnixMillis;

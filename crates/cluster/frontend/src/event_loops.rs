@@ -54,7 +54,7 @@ impl EventLoops {
 
     /// The place of a slot's loop in [`EventLoops::running`]; none for the first loop.
     pub(crate) fn place_of(&self, slot: Slot) -> Option<usize> {
-        let EventLoop(number) = EventLoop::of(slot, self.running().len() as u32 + 1);
+        let EventLoop(number) = EventLoop::of(slot.number(), self.running().len() as u32 + 1);
         (number as usize).checked_sub(1)
     }
 

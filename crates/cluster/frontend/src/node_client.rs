@@ -227,7 +227,7 @@ impl NodeClient {
     /// See [`NodeClient`].
     pub async fn backup(&self) -> Result<Backup, Error> {
         match self.send(RequestBody::Backup).await? {
-            NodeResponse::Backup(outcome) => Ok(outcome?.with_shards(self.fetch())),
+            NodeResponse::Backup(outcome) => Ok(remote::backup(outcome?, self.fetch())),
             other => Err(refusal(other)),
         }
     }
@@ -238,7 +238,7 @@ impl NodeClient {
     /// See [`NodeClient`].
     pub async fn digest(&self, upto: Option<Revision>) -> Result<LongDigest, Error> {
         match self.send(RequestBody::Digest { upto }).await? {
-            NodeResponse::Digest(outcome) => Ok(outcome?.with_shards(self.fetch())),
+            NodeResponse::Digest(outcome) => Ok(remote::digest(outcome?, self.fetch())),
             other => Err(refusal(other)),
         }
     }

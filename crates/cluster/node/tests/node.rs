@@ -96,8 +96,13 @@ impl Driven {
     }
 
     fn boot_on(members: u64, durable: Durable) -> Self {
+        Driven::boot_with(members, durable, |_| ())
+    }
+
+    fn boot_with(members: u64, durable: Durable, configure: impl FnOnce(&mut Config)) -> Self {
         let members = (1..=members).map(NodeId).collect();
-        let config = Config::new(GROUPS.to_vec(), raft::Config::new(NodeId(1), members));
+        let mut config = Config::new(GROUPS.to_vec(), raft::Config::new(NodeId(1), members));
+        configure(&mut config);
         let mut deeds = Deeds::default();
         let host = Host::boot(&config, durable, 0, &mut deeds);
         Driven { config, host, deeds }
@@ -284,15 +289,16 @@ fn a_restart_applies_only_what_its_store_has_not() {
             |(group, disk): (&GroupId, &MemoryDisk)| (*group, MemoryEngine::open(disk.clone()));
         Durable::new(disks.iter().map(open).collect())
     };
-    let mut node = Driven::boot_on(1, base());
-    node.config.flush_entries = 1;
+    let mut node = Driven::boot_with(1, base(), |config| {
+        config.flush_entries = 1;
+    });
     node.fire(Timer::Group(GROUPS[0], raft::Timer::Election));
     node.settle();
     for id in 1..4 {
         node.ask(id, put(GROUPS[0], "k", "v"));
         node.settle();
         if id == 2 {
-            node.fire(Timer::Upkeep);
+            node.fire(Timer::Tick);
             node.settle();
         }
     }
@@ -424,11 +430,12 @@ fn a_node_stops_at_a_command_that_it_does_not_know_and_says_why() {
 #[cfg(feature = "mutants")]
 #[test]
 fn a_node_that_skips_what_it_does_not_know_is_caught() {
-    let mut node = Driven::boot(3);
-    node.config.raft.mutants = quorate_core::Mutants::only("skips_unknown_command");
+    let mut node = Driven::boot_with(3, Durable::in_memory(&GROUPS), |config| {
+        config.raft.mutants = quorate_core::Mutants::only("skips_unknown_command");
+    });
     commit_what_is_unknown(&mut node);
     let shard = node.host.state().shard(GROUPS[0]).expect("the node hosts the shard");
-    assert_eq!((shard.applied(), shard.halted()), (Index(3), None), "it is another store now");
+    assert_eq!((shard.applied(), shard.why_halted()), (Index(3), None), "it is another store now");
 }
 
 #[test]
@@ -578,8 +585,9 @@ fn what_is_known_of_members_and_how_many_await_a_vote_is_bounded() {
 #[test]
 fn there_are_as_many_learners_as_the_leader_was_told() {
     let group = GROUPS[0];
-    let mut node = Driven::boot(1);
-    node.config.learners_max = 2;
+    let mut node = Driven::boot_with(1, Durable::in_memory(&GROUPS), |config| {
+        config.learners_max = 2;
+    });
     node.fire(Timer::Group(group, raft::Timer::Election));
     node.settle();
     for (id, expected) in [(2, Ok(())), (3, Ok(())), (4, Err(Error::TooManyLearners))] {

@@ -15,8 +15,8 @@ use std::thread::{self, JoinHandle};
 
 use quorate_core::GroupId;
 use quorate_engine::{Engine, EngineError, EngineOptions, FlushObserver, Limits, LsmEngine};
-use quorate_node::directory::is_range;
-use quorate_node::{DEFAULT_GROUP, Fill, Trees};
+use quorate_node::directory::RANGE_GROUPS;
+use quorate_node::{DEFAULT_GROUP, Fill, VolumeFactory};
 use quorate_runtime::Metrics;
 use quorate_tls::LogThrottle;
 use tracing::{error, warn};
@@ -82,7 +82,8 @@ impl EngineResources {
     fn options(&self, group: GroupId) -> EngineOptions {
         match group {
             DEFAULT_GROUP => self.root.clone(),
-            _ if is_range(group) => self.ranges.clone(),
+            // Engines are opened before the directory is known. The options only tune them.
+            _ if RANGE_GROUPS.contains(&group.0) => self.ranges.clone(),
             _ => self.slots.clone(),
         }
     }
@@ -167,7 +168,7 @@ impl Drop for NewEngines {
     }
 }
 
-impl Trees<LsmEngine> for NewEngines {
+impl VolumeFactory<LsmEngine> for NewEngines {
     fn create(
         &mut self,
         group: GroupId,
@@ -214,7 +215,7 @@ impl Trees<LsmEngine> for NewEngines {
         }
     }
 
-    fn has_mark(&self, group: GroupId) -> bool {
+    fn has_tombstone(&self, group: GroupId) -> bool {
         self.mark_of(group).exists()
     }
 

@@ -115,7 +115,7 @@ fn named_in<E: Engine>(
     durable: &Durable<E>,
     pick: impl FnOnce(&[Entry]) -> Option<Arc<Membership>>,
 ) -> Result<Option<Arc<Membership>>, EngineError> {
-    let log = durable.groups.get(&DEFAULT_GROUP).map(|group| &group.log);
+    let log = durable.logs.groups.get(&DEFAULT_GROUP).map(|group| &group.log);
     let named = log.and_then(|log| pick(log.slice(log.first_index()..=log.last_index())));
     match (named, durable.engines.get(&DEFAULT_GROUP)) {
         (None, Some(engine)) => membership_in(engine),

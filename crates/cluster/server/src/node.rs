@@ -245,7 +245,7 @@ async fn run(
     };
     let (driver, handle) =
         Driver::<_, NodeCodec, _>::start(node_config.clone(), recovered, options);
-    check_state(&config, driver.node(), &node_config)?;
+    check_state(&config, driver.node())?;
     log_start(&config, &node_identity);
 
     let loops = EventLoops::default();
@@ -340,15 +340,11 @@ fn log_start(config: &Config, node_identity: &NodeIdentity) {
 }
 
 /// Refuses to serve a state that can't be read, or that was lost while no other member has it.
-fn check_state(
-    config: &Config,
-    node: &Node<LsmEngine>,
-    node_config: &node::Config,
-) -> Result<(), ServerError> {
+fn check_state(config: &Config, node: &Node<LsmEngine>) -> Result<(), ServerError> {
     if let Some(error) = node.why_unread() {
         return Err(EnginesError::Engine(error.clone()).into());
     }
-    match node.why_unservable(node_config) {
+    match node.why_unservable() {
         Some(why) => Err(ServerError::Unservable {
             name: config.name.clone(),
             why,
@@ -451,9 +447,8 @@ fn node_config(config: &Config, node_identity: &NodeIdentity) -> node::Config {
     node.learners_max = config.learners_max;
     node.event_loops = config.event_loops;
     node.level_needed = match (config.shards, config.listen_redis.is_empty()) {
-        (_, false) => levels::BOUNDED_ENTRIES,
-        (1.., true) => levels::NEEDS,
         (0, true) => Level(0),
+        _ => levels::KEYSPACES,
     };
     node
 }

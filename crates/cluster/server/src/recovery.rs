@@ -59,7 +59,7 @@ fn open<V: Vfs + Clone>(
 ) -> Result<Recovered<Node<LsmEngine>, V>, ServerError> {
     let engines = engines::open(data_dir.path(), &config.groups, resources)?;
     let options = LogOptions::new(data_dir.log_id());
-    let base = Durable::new(engines).with_trees(NewEngines::new(data_dir.path(), resources)?);
+    let base = Durable::new(engines).with_factory(NewEngines::new(data_dir.path(), resources)?);
     let log_dir = data_dir.log_dir();
     Ok(Recovered::open::<NodeCodec>(vfs.clone(), log_dir, options, base, metrics.clone())?)
 }

@@ -9,16 +9,7 @@ use crate::level::StoreLevel;
 use crate::number::Decimal;
 use crate::slot::{Position, Slot};
 
-/// A time: milliseconds since 1970 in UTC. Times reach a store with each command, and never from a clock.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct UnixMillis(pub u64);
-
-impl UnixMillis {
-    /// The time so many milliseconds later, or the last time there is.
-    pub fn after(self, ms: u64) -> UnixMillis {
-        UnixMillis(self.0.saturating_add(ms))
-    }
-}
+pub use quorate_core::UnixMillis;
 
 /// Added to the limit of a [`Command::Clear`]. Versions before collections take it for a number.
 pub const ONLY_LIVE: u32 = 1 << 31;

@@ -202,7 +202,7 @@ impl SimDisk<Node> for NodeDisk {
             if is_to_be_told {
                 // Its records don't show it: they are older than the loss. One may say that it knows of an earlier one.
                 for group in self.engines.groups() {
-                    durable.groups.entry(group).or_default().memory_lost = true;
+                    durable.logs.groups.entry(group).or_default().memory_lost = true;
                 }
             }
         }

@@ -212,7 +212,7 @@ impl RangeTrial {
                 return Err(format!("{id} must stop: {why}"));
             }
             for (group, shard) in node.range_shards() {
-                let state = requests::contents(&shard.store().0);
+                let state = requests::contents(&shard.state.store);
                 let (first, known) =
                     states.entry((group, shard.applied())).or_insert((id, state.clone()));
                 if *known != state {

@@ -329,7 +329,7 @@ impl SlotTrial {
         for shard in shards.iter().filter(|shard| !shard.is_moving()) {
             let nodes: Vec<NodeId> = shard.nodes().collect();
             match self.places.insert(shard.group(), nodes.clone()) {
-                None => self.tally.splits += u32::from(shard.founding().is_none()),
+                None => self.tally.splits += u32::from(shard.bootstrap().is_none()),
                 Some(before) => self.tally.moves += u32::from(before != nodes),
             }
         }
@@ -347,7 +347,7 @@ impl SlotTrial {
         }
         // Between two keys, or anywhere.
         let key = *clients.rng().pick(&KEYS);
-        let at = Some(Slot::of(key.as_bytes())).filter(|at| shard.slots().contains(*at));
+        let at = Some(Slot::of(key.as_bytes())).filter(|at| shard.slots().contains(&at.number()));
         RequestBody::SplitShard { group, at }
     }
 
@@ -448,8 +448,9 @@ impl SlotTrial {
         let (mut states, mut counts) = (BTreeMap::new(), BTreeMap::new());
         for (id, node) in cluster.live() {
             for (group, shard) in node.slot_shards() {
-                let store = shard.store();
-                let state = (store.slots().to_vec(), contents(store)?);
+                let store = &shard.state.store;
+                let digest = store.prepare_digest()().map_err(|error| error.to_string())?;
+                let state = (store.slots().to_vec(), contents(store)?, digest);
                 let (first, known) =
                     states.entry((group, shard.applied())).or_insert_with(|| (id, state.clone()));
                 if *known != state {
@@ -640,7 +641,7 @@ impl Workload<Node> for SlotTrial {
             properties.observe_member(self.machines.machine_of(stepped), shard.raft())?;
             // A replica that has applied nothing waits for a state anyway.
             let is_in_use = shard.failure().is_none() && shard.applied().0 > 0;
-            if is_in_use && shard.store().is_unread() {
+            if is_in_use && shard.state.store.is_unread() {
                 return Err(format!("{stepped} uses a store of {group} that it could not read"));
             }
         }

@@ -36,6 +36,7 @@ fn message(envelope: &Envelope) -> Label {
 
 fn relay(relay: &Relay) -> String {
     match relay {
+        Relay::Inquiry(inquiry) => format!("inquiry about request {}", inquiry.id),
         Relay::Forward(forward) => {
             format!("request {} for {} in term {}", forward.id, forward.group, forward.term)
         }
@@ -47,12 +48,12 @@ fn timer(timer: &Timer) -> Label {
     match timer {
         Timer::Heartbeat => Label::new("heartbeat").routine(),
         Timer::Flush => Label::new("flush").routine(),
-        Timer::Overdue | Timer::OverdueSlots => Label::new("overdue"),
+        Timer::Overdue => Label::new("overdue"),
         Timer::Requests => Label::new("requests").routine(),
-        Timer::Scripts => Label::new("scripts").routine(),
+        Timer::Model(_) => Label::new("resume").routine(),
         Timer::Collect => Label::new("collect").routine(),
-        Timer::Upkeep => Label::new("upkeep").routine(),
-        Timer::Pages => Label::new("pages"),
+        Timer::Tick => Label::new("upkeep").routine(),
+
         Timer::Peers => Label::new("peers").routine(),
         Timer::Group(group, timer) => {
             let name = raft::words::timer(*timer);
@@ -140,7 +141,7 @@ fn response(response: &NodeResponse) -> Label {
         NodeResponse::Slot(Ok(reply)) => format!("{reply:?}").into(),
         NodeResponse::Shards(shards) => format!("{} shards", shards.len()).into(),
         NodeResponse::OtherLoop(_) => "another event loop".into(),
-        NodeResponse::Ranges(_) | NodeResponse::Returned(_) => "ranges".into(),
+        NodeResponse::Ranges(_) => "ranges".into(),
         NodeResponse::Clock(_)
         | NodeResponse::Votes(_)
         | NodeResponse::Draining(_)

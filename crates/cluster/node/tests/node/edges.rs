@@ -222,7 +222,7 @@ fn keep_up(node: &mut Driven) {
     while node.deeds.timers.contains(&Timer::Collect) {
         node.fire(Timer::Collect);
     }
-    node.fire(Timer::Upkeep);
+    node.fire(Timer::Tick);
     node.settle();
 }
 
@@ -346,7 +346,7 @@ fn apply_on_failing_disk(disk: &MemoryDisk, log: &[Bytes], mutants: Mutants) -> 
         uses = if shard.applied() > applied { 0 } else { uses + 1 };
         applied = shard.applied();
         disk.fail_after(uses);
-        node.fire(Timer::Upkeep);
+        node.fire(Timer::Tick);
     }
 }
 
@@ -493,7 +493,7 @@ fn a_tick_ends_no_more_leases_where_the_store_can_not_be_read_in_between() {
         disk.fail_after(uses);
         node.hear(NodeId(2), GROUPS[0], append(before, &log[log.len() - 1..], end));
         disk.set_failing(false);
-        node.fire(Timer::Upkeep);
+        node.fire(Timer::Tick);
         state(&node)
     };
     let steady = apply(u64::MAX);

@@ -15,8 +15,9 @@ struct Leader {
 
 impl Leader {
     fn new(upkeep_interval: Duration) -> Self {
-        let mut node = Driven::boot(1);
-        node.config.upkeep_interval = upkeep_interval;
+        let mut node = Driven::boot_with(1, Durable::in_memory(&GROUPS), |config| {
+            config.upkeep_interval = upkeep_interval;
+        });
         node.fire(Timer::Group(GROUP, raft::Timer::Election));
         node.settle();
         let mut leader = Leader { node, asked: 0 };
@@ -34,7 +35,7 @@ impl Leader {
     }
 
     fn wait(&mut self, intervals: u32) {
-        (0..intervals).for_each(|_| self.node.fire(Timer::Upkeep));
+        (0..intervals).for_each(|_| self.node.fire(Timer::Tick));
     }
 
     fn tick(&mut self) {

@@ -208,7 +208,7 @@ fn follower_of(announced: &[u64], term: u64, mut node: Driven) -> Driven {
     }
     node.hear(NodeId(2), GROUPS[0], message);
     node.settle();
-    node.fire(Timer::Upkeep);
+    node.fire(Timer::Tick);
     node
 }
 
@@ -222,7 +222,7 @@ fn a_node_that_does_not_know_the_level_stops_there_and_does_not_start_behind_it(
     let mut upgraded = follower(NEXT, &disk, Mutants::NONE);
     assert_eq!((why(&upgraded), upgraded.host.state().level()), (None, NEXT));
     upgraded.config.flush_entries = 1;
-    upgraded.fire(Timer::Upkeep);
+    upgraded.fire(Timer::Tick);
     assert_eq!(why(&start(NEXT, &disk, Mutants::NONE)), None);
     assert!(says_so(why(&start(Level(0), &disk, Mutants::NONE))));
 

@@ -105,7 +105,7 @@ fn a_deletion_of_many_keys_takes_effect_at_once_and_others_do_not_wait_until_it_
         }
         assert_eq!(store(&node).digest(), digest);
         assert_eq!(store(&node).live_keys(), 2);
-        node.fire(Timer::Upkeep);
+        node.fire(Timer::Tick);
         node.ask(7, NodeRequest::new(GROUP, RequestBody::Status));
         let NodeResponse::Status(status) = &node.deeds.answers[&RequestId(7)] else {
             panic!("no status")
@@ -121,14 +121,14 @@ fn a_store_is_made_durable_as_soon_as_its_deletions_are_written() {
     let mut node = boot_with_many_keys_on(1, &disk);
     node.fire(Timer::Group(GROUP, raft::Timer::Election));
     node.settle();
-    node.fire(Timer::Upkeep);
+    node.fire(Timer::Tick);
     node.ask(1, command(delete_many()));
     node.settle();
-    node.fire(Timer::Upkeep);
+    node.fire(Timer::Tick);
     while store(&node).has_unwritten_deletions() {
         node.fire(Timer::Collect);
     }
-    node.fire(Timer::Upkeep);
+    node.fire(Timer::Tick);
     let durable = Store::open(MemoryEngine::open(disk), Mutants::NONE).expect("it is whole");
     assert_eq!((durable.live_keys(), durable.has_unwritten_deletions()), (0, false));
 }
@@ -140,7 +140,7 @@ fn the_first_of_three_members_makes_its_store_durable_at_a_third_of_the_size_and
     let mut node = boot_with_many_keys_on(3, &disk);
     node.config.flush_bytes = 30_000;
     node.lead_all();
-    node.fire(Timer::Upkeep);
+    node.fire(Timer::Tick);
     let new_durable_keys = [2, 3, 4, 5].map(|index| {
         let put = put_of(format!("new{index}").into(), vec![0; 12_000].into());
         node.ask(index, command(put));
@@ -149,7 +149,7 @@ fn the_first_of_three_members_makes_its_store_durable_at_a_third_of_the_size_and
         let appended = Message::Appended { term, round: 0, outcome, handshake: Default::default() };
         node.hear(NodeId(2), GROUP, appended);
         node.settle();
-        node.fire(Timer::Upkeep);
+        node.fire(Timer::Tick);
         let durable = Store::open(MemoryEngine::open(disk.clone()), Mutants::NONE);
         durable.expect("it is whole").live_keys() - KEYS
     });

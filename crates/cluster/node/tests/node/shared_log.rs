@@ -14,11 +14,12 @@ fn on_disks(disks: &BTreeMap<GroupId, MemoryDisk>) -> Durable {
 
 /// Has one group write much, after the others have written a little.
 fn write(disks: &BTreeMap<GroupId, MemoryDisk>, mutants: Mutants) -> Driven {
-    let mut node = Driven::boot_on(1, on_disks(disks));
-    node.config.raft.mutants = mutants;
-    node.config.raft.entries_kept = 10;
-    node.config.flush_entries = 100;
-    node.config.log_bytes_max = 64 << 10;
+    let mut node = Driven::boot_with(1, on_disks(disks), |config| {
+        config.raft.mutants = mutants;
+        config.raft.entries_kept = 10;
+        config.flush_entries = 100;
+        config.log_bytes_max = 64 << 10;
+    });
     for group in GROUPS {
         node.fire(Timer::Group(group, raft::Timer::Election));
     }
@@ -32,7 +33,7 @@ fn write(disks: &BTreeMap<GroupId, MemoryDisk>, mutants: Mutants) -> Driven {
             node.settle();
         }
         if id % 50 == 0 {
-            node.fire(Timer::Upkeep);
+            node.fire(Timer::Tick);
             node.settle();
         }
     }

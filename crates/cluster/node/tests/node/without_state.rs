@@ -98,11 +98,11 @@ fn damage_that_a_reader_of_a_view_has_found_costs_the_replica_its_state() {
     let Some(NodeResponse::History(Ok(history))) = node.deeds.answers.remove(&RequestId(1)) else {
         panic!("a history is a view, and reads nothing yet");
     };
-    node.fire(Timer::Upkeep);
+    node.fire(Timer::Tick);
     assert!(!fails(&node), "nobody has read it");
     let portion = Portion { changes: 1, bytes: 1 };
     history.read(Revision(1), history.now, portion, false).expect_err("it is damaged");
-    node.fire(Timer::Upkeep);
+    node.fire(Timer::Tick);
     assert!(fails(&node), "it is had from another replica");
 }
 
@@ -143,7 +143,7 @@ fn nobody_waits_for_ever_for_a_command_that_can_not_be_applied() {
     }
     assert_eq!(*outcome(&node, 1), Err(Error::TimedOut));
     disk.set_failing(false);
-    node.fire(Timer::Upkeep);
+    node.fire(Timer::Tick);
     node.ask(2, put(GROUP, "k", "x"));
     node.settle();
     assert!(matches!(outcome(&node, 2), Ok(Response::Put(put)) if put.revision == Revision(4)));
@@ -154,8 +154,9 @@ fn a_compaction_goes_on_when_its_store_can_be_read_again_though_nothing_else_hap
     let disk = stored();
     let mut durable = Durable::in_memory(&GROUPS);
     durable.engines.insert(GROUP, MemoryEngine::open(disk.clone()));
-    let mut node = Driven::boot_on(1, durable);
-    node.config.collected_at_once = 1;
+    let mut node = Driven::boot_with(1, durable, |config| {
+        config.collected_at_once = 1;
+    });
     node.fire(Timer::Group(GROUP, raft::Timer::Election));
     node.settle();
     for id in 1..=3 {
@@ -170,7 +171,7 @@ fn a_compaction_goes_on_when_its_store_can_be_read_again_though_nothing_else_hap
     }
     assert!(!node.deeds.answers.contains_key(&RequestId(4)), "its garbage is still there");
     disk.set_failing(false);
-    node.fire(Timer::Upkeep);
+    node.fire(Timer::Tick);
     while node.deeds.timers.contains(&Timer::Collect) {
         node.fire(Timer::Collect);
     }
@@ -198,11 +199,12 @@ fn a_store_that_can_not_be_read_does_not_pass_for_one_that_names_nobody() {
     let disk = MemoryDisk::new();
     let mut durable = Durable::in_memory(&GROUPS);
     durable.engines.insert(GROUP, MemoryEngine::open(disk.clone()));
-    let mut node = Driven::boot_on(1, durable);
-    node.config.flush_entries = 1;
+    let mut node = Driven::boot_with(1, durable, |config| {
+        config.flush_entries = 1;
+    });
     node.fire(Timer::Group(GROUP, raft::Timer::Election));
     node.settle();
-    node.fire(Timer::Upkeep);
+    node.fire(Timer::Tick);
     let members = || membership_in(&MemoryEngine::open(disk.clone()));
     let alone = raft::Membership::of_voters([NodeId(1)]);
     assert_eq!(members().unwrap().as_deref(), Some(&alone));
@@ -262,7 +264,7 @@ fn a_replica_keeps_its_state_while_its_engine_fails_and_goes_on_when_it_works_ag
     };
     node.hear(NodeId(2), GROUP, Message::Append(append));
     for _ in 0..100 {
-        node.fire(Timer::Upkeep);
+        node.fire(Timer::Tick);
         node.settle();
     }
     let shard = node.host.state().shard(GROUP).expect("it is here");
@@ -275,7 +277,7 @@ fn a_replica_keeps_its_state_while_its_engine_fails_and_goes_on_when_it_works_ag
     let why = status.store_trouble.as_deref().expect("it says why");
     assert!(why.contains("too many open files"), "{why}");
     disk.set_failing(false);
-    node.fire(Timer::Upkeep);
+    node.fire(Timer::Tick);
     let shard = node.host.state().shard(GROUP).expect("it is here");
     assert_eq!((shard.applied(), shard.store().revision()), (Index(3), Revision(5)));
 }

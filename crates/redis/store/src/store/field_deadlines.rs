@@ -26,7 +26,7 @@ use crate::score::Score;
 use crate::slot::Slot;
 
 /// Where the deadlines are, by the names of their fields.
-const DEADLINES: u8 = b't';
+pub(super) const DEADLINES: u8 = b't';
 /// The length of the record of a hash in which no field has a deadline.
 const PLAIN_BYTES: usize = 24;
 /// Times are signed numbers for clients.

@@ -46,6 +46,7 @@ mod cardinality;
 mod collections;
 mod combine;
 mod counts;
+mod digest;
 mod dump;
 mod elements;
 pub mod eviction;

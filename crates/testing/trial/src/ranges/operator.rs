@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use quorate_core::{GroupId, NodeId};
 use quorate_node::directory::{Directory, PlacementChange, ShardEntry};
+use quorate_node::ranges::KeyMap;
 use quorate_node::ranges::RangesRequest;
 use quorate_node::service::{NodeResponse, RequestBody};
 use quorate_node::{DEFAULT_GROUP, Node};
@@ -118,7 +119,7 @@ impl Operator {
                 ask(clients, node, RequestBody::MoveReplica { group: shard.group(), from, to });
             }
         }
-        let moving = self.hold_back.and_then(|group| directory.range(group));
+        let moving = self.hold_back.and_then(|group| directory.shard(group));
         if let Some(shard) = moving.filter(|shard| shard.is_moving() && !clients.is_healed()) {
             self.hold_back = None;
             hold_back_directory(shard, clients);

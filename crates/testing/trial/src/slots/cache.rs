@@ -147,7 +147,7 @@ impl Cache {
         let mut commands = Vec::new();
         for (_, node) in clients.cluster().live() {
             for (_, shard) in node.slot_shards().filter(|(_, shard)| shard.raft().is_leader()) {
-                let (usage, settings) = (shard.store().usage(), self.settings);
+                let (usage, settings) = (shard.state.store.usage(), self.settings);
                 if usage.settings != settings {
                     let adopt = Eviction::Adopt { slot: usage.last, settings };
                     commands.push((usage.last, adopt.into()));
@@ -214,9 +214,9 @@ impl Cache {
         let mut states = BTreeMap::new();
         for (id, node) in cluster.live() {
             for (group, shard) in node.slot_shards() {
-                let state = (shard.store().usage(), contents(shard.store())?);
+                let state = (shard.state.store.usage(), contents(&shard.state.store)?);
                 if shard.raft().is_leader() {
-                    self.check_limit(group, shard.store())?;
+                    self.check_limit(group, &shard.state.store)?;
                 }
                 let (first, known) =
                     states.entry((group, shard.applied())).or_insert_with(|| (id, state.clone()));
@@ -381,7 +381,7 @@ impl Workload<Node> for Cache {
         }
         let shards = cluster.live().flat_map(|(_, node)| node.slot_shards());
         let leaders = shards.filter(|(_, shard)| shard.raft().is_leader());
-        self.count("evictions", leaders.map(|(_, it)| it.store().usage().evicted_keys).sum());
+        self.count("evictions", leaders.map(|(_, it)| it.state.store.usage().evicted_keys).sum());
         self.count("splits", self.trial.tally.splits.into());
         self.trial.verdict(cluster)
     }

@@ -10,7 +10,7 @@ use quorate_engine::{Engine, EngineError, MemoryDisk, MemoryEngine};
 use quorate_kv::request::{Command, Level, RaiseLevelRequest};
 use quorate_kv::store::Store;
 use quorate_node::levels::LEVEL;
-use quorate_node::{DEFAULT_GROUP, Durable, Fill, Trees};
+use quorate_node::{DEFAULT_GROUP, Durable, Fill, VolumeFactory};
 
 /// The engines of one node. It is a handle: clones are of the same disks.
 #[derive(Clone, Default)]
@@ -30,7 +30,7 @@ struct Places {
 #[derive(Clone, Default)]
 struct ReplicaDisk {
     disk: Option<MemoryDisk>,
-    has_mark: bool,
+    has_tombstone: bool,
     /// Whether its engine was made in this run of the node, and has not been asked for since.
     is_made: bool,
 }
@@ -70,11 +70,11 @@ impl Disks {
         let open = |(group, place): (&GroupId, &ReplicaDisk)| {
             Some((*group, MemoryEngine::open(place.disk.clone()?)))
         };
-        Durable::new(disks.by_group.iter().filter_map(open).collect()).with_trees(self.clone())
+        Durable::new(disks.by_group.iter().filter_map(open).collect()).with_factory(self.clone())
     }
 }
 
-impl Trees<MemoryEngine> for Disks {
+impl VolumeFactory<MemoryEngine> for Disks {
     /// As in the server, the engine is on the disk a look before the node gets it.
     fn create(
         &mut self,
@@ -84,7 +84,7 @@ impl Trees<MemoryEngine> for Disks {
         let mut disks = self.0.borrow_mut();
         let is_behind = disks.is_behind;
         let place = disks.by_group.entry(group).or_default();
-        assert!(!(is_behind && place.has_mark), "an old directory brings a replica back");
+        assert!(!(is_behind && place.has_tombstone), "an old directory brings a replica back");
         let engine = MemoryEngine::open(place.disk.get_or_insert_default().clone());
         if std::mem::take(&mut place.is_made) {
             return Poll::Ready(Ok(engine));
@@ -99,11 +99,11 @@ impl Trees<MemoryEngine> for Disks {
         self.0
             .borrow_mut()
             .by_group
-            .insert(group, ReplicaDisk { has_mark: true, ..ReplicaDisk::default() });
+            .insert(group, ReplicaDisk { has_tombstone: true, ..ReplicaDisk::default() });
     }
 
-    fn has_mark(&self, group: GroupId) -> bool {
-        self.0.borrow().by_group.get(&group).is_some_and(|place| place.has_mark)
+    fn has_tombstone(&self, group: GroupId) -> bool {
+        self.0.borrow().by_group.get(&group).is_some_and(|place| place.has_tombstone)
     }
 
     fn followed(&self) -> u64 {

@@ -125,7 +125,7 @@ impl Growth {
         let placement = directory.placement().filter(|_| commit == self.commit);
         let Some(placement) = placement else { return Some((leader, bodies)) };
         if self.has_small_shards {
-            let children = directory.shards().iter().filter(|shard| shard.founding().is_none());
+            let children = directory.shards().iter().filter(|shard| shard.bootstrap().is_none());
             self.tally.split_by_size = children.count() as u32;
         }
         let mut changes = Vec::new();

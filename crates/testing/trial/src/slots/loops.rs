@@ -86,7 +86,7 @@ impl<W: Workload<Node>> InLoops<W> {
     ) {
         if let NodeResponse::OtherLoop(body) = response {
             let RequestBody::Slot { slot, .. } = *body else { panic!("{body:?} was given back") };
-            let EventLoop(number) = EventLoop::of(slot, self.machines.loops as u32);
+            let EventLoop(number) = EventLoop::of(slot.number(), self.machines.loops as u32);
             let right = self.machines.node(self.machines.machine_of(node), number as usize);
             if self.ask(right, *body, Purpose::PassedOn(node, id), clients) {
                 return;
@@ -168,8 +168,10 @@ impl<W: Workload<Node>> Workload<Node> for InLoops<W> {
         for (id, node) in cluster.live() {
             let here = EventLoop(self.machines.loop_of(id) as u32);
             for (group, shard) in node.slot_shards() {
-                let mut ends = shard.store().slots().iter().flat_map(|own| [own.first, own.last]);
-                if ends.any(|slot| EventLoop::of(slot, self.machines.loops as u32) != here) {
+                let mut ends =
+                    shard.state.store.slots().iter().flat_map(|own| [own.first, own.last]);
+                if ends.any(|slot| EventLoop::of(slot.number(), self.machines.loops as u32) != here)
+                {
                     return Err(format!("{id} has {group}, whose slots are in another event loop"));
                 }
             }

@@ -109,7 +109,7 @@ impl Timed {
         let mut states = BTreeMap::new();
         for (id, node) in cluster.live() {
             for (group, shard) in node.slot_shards() {
-                let state = shard.store().read(UnixMillis(0), &versions);
+                let state = shard.state.store.read(UnixMillis(0), &versions);
                 if *states.entry((group, shard.applied())).or_insert(state.clone()) != state {
                     return Err(format!("{id} differs from another replica of {group}"));
                 }

@@ -1,0 +1,533 @@
+//! The directory: the keyspaces, their shards, and the nodes that have a replica of each. A keyspace is divided by hash slots
+//! (this file), by ranges of keys (`ranges.rs`), or into numbered partitions (`keyspaces.rs`).
+//!
+//! It is a part of the root group's state, and every node has a copy in its own replica of root. It says which replicas there
+//! are to be. For requests it is only a hint: a shard's own store knows which slots the shard owns, and checks that when an
+//! entry is applied.
+//!
+//! A change names the version that it was made from. It counts only if that is still the newest one, so two nodes that change
+//! the directory at the same time never undo each other's changes.
+
+mod keyspaces;
+mod placement;
+mod ranges;
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use prost::Message as _;
+use quorate_core::{GroupId, NodeId};
+use quorate_placement::balancer::Step;
+use quorate_raft::{Member, Membership, Standing};
+
+use crate::wire::WireError;
+use crate::{EVENT_LOOPS_MAX, EventLoop};
+pub use keyspaces::{Keyspace, Kind};
+pub use placement::{Placement, PlacementChange, REPLICAS};
+pub use ranges::{RANGE_GROUPS, RANGES_MAX};
+
+/// The number of hash slots.
+pub const SLOTS: u16 = 16_384;
+
+/// The first group that can be a shard of the slot keyspace. Those below are for the node's configuration.
+const FIRST_GROUP: u32 = 1 << 10;
+
+/// The most shards that the keyspace begins with.
+pub const SHARDS_MAX: u32 = 1 << 10;
+
+/// The shards of all keyspaces.
+#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
+pub struct Directory {
+    /// Counts the changes; 0 while there are no shards.
+    #[prost(uint64, tag = "1")]
+    pub version: u64,
+    /// The group that the next new shard gets. No group is used twice.
+    #[prost(uint32, tag = "2")]
+    next_group: u32,
+    /// In the order of their slots, which they share out without a gap.
+    #[prost(message, repeated, tag = "3")]
+    shards: Vec<ShardEntry>,
+    /// Among how many event loops each node divides the slots; 0 for one. It never changes.
+    #[prost(uint32, tag = "15")]
+    event_loops: u32,
+    /// How they are placed.
+    #[prost(message, optional, tag = "4")]
+    placement: Option<Placement>,
+    /// The live shards of the range keyspace, in the order of their keys.
+    #[prost(message, repeated, tag = "5")]
+    ranges: Vec<ShardEntry>,
+    /// Those that were split, and are kept until their children run.
+    #[prost(message, repeated, tag = "6")]
+    retired: Vec<ShardEntry>,
+    /// The keyspaces with numbered partitions.
+    #[prost(message, repeated, tag = "7")]
+    keyspaces: Vec<Keyspace>,
+}
+
+/// One shard.
+#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
+pub struct ShardEntry {
+    #[prost(uint32, tag = "1")]
+    group: u32,
+    #[prost(uint32, tag = "2")]
+    first_slot: u32,
+    #[prost(uint32, tag = "3")]
+    last_slot: u32,
+    /// The nodes that are to have a replica.
+    #[prost(uint64, repeated, tag = "4")]
+    nodes: Vec<u64>,
+    /// How the shard began, if it began empty.
+    #[prost(message, optional, tag = "5")]
+    bootstrap: Option<Bootstrap>,
+    /// How it is to be split.
+    #[prost(message, optional, tag = "6")]
+    plan: Option<Plan>,
+    /// The nodes that have had a replica, and may still be members.
+    #[prost(uint64, repeated, tag = "7")]
+    leaving: Vec<u64>,
+    /// The one of `nodes` that is being given its replica. This and what follows is set only if there is a [`Placement`].
+    #[prost(uint64, optional, tag = "8")]
+    joining_node: Option<u64>,
+    /// The node that should lead.
+    #[prost(uint64, optional, tag = "9")]
+    leader: Option<u64>,
+    /// Whether a replica was moved by hand.
+    #[prost(bool, tag = "10")]
+    is_pinned: bool,
+    /// The first key of a shard of the range keyspace.
+    #[prost(bytes = "bytes", tag = "11")]
+    start: Bytes,
+    /// The group that such a shard comes from, as long as that is kept; else 0.
+    #[prost(uint32, tag = "12")]
+    parent: u32,
+}
+
+/// A split that is to be made.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, prost::Message)]
+pub struct Plan {
+    /// The first slot of the new shard.
+    #[prost(uint32, tag = "1")]
+    pub at: u32,
+    /// The group of the new shard.
+    #[prost(uint32, tag = "2")]
+    pub group: u32,
+}
+
+/// How an empty shard begins. This never changes, so that a replica that begins late begins in the same way.
+#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
+pub struct Bootstrap {
+    #[prost(uint32, tag = "1")]
+    first_slot: u32,
+    #[prost(uint32, tag = "2")]
+    last_slot: u32,
+    #[prost(message, repeated, tag = "3")]
+    members: Vec<InitialMember>,
+}
+
+/// A member that a shard begins with.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, prost::Message)]
+pub struct InitialMember {
+    #[prost(uint64, tag = "1")]
+    /// The node.
+    pub node: u64,
+    /// The incarnation of the node's memory in the root group at that time.
+    #[prost(uint64, tag = "2")]
+    pub incarnation: u64,
+}
+
+impl Directory {
+    /// Reads what root has; the empty directory if it has none.
+    ///
+    /// # Errors
+    /// If it is not well formed, or contradicts itself.
+    pub fn read(bytes: Bytes) -> Result<Self, WireError> {
+        let directory = Directory::decode(bytes)?;
+        if directory.event_loops > EVENT_LOOPS_MAX {
+            return Err(WireError::Unknown("number of event loops"));
+        }
+        if !directory.has_ranges_in_order() {
+            return Err(WireError::Unknown("order of keys"));
+        }
+        let mut next = 0;
+        for shard in &directory.shards {
+            let is_in_order = shard.first_slot == next
+                && shard.first_slot <= shard.last_slot
+                && shard.last_slot < u32::from(SLOTS);
+            if !is_in_order {
+                return Err(WireError::Unknown("order of slots"));
+            }
+            next = shard.last_slot + 1;
+        }
+        Ok(directory)
+    }
+
+    /// As root keeps it.
+    pub fn to_bytes(&self) -> Bytes {
+        self.encode_to_vec().into()
+    }
+
+    /// Whether there is a slot keyspace.
+    pub fn is_empty(&self) -> bool {
+        self.shards.is_empty()
+    }
+
+    /// The shards, in the order of their slots.
+    pub fn shards(&self) -> &[ShardEntry] {
+        &self.shards
+    }
+
+    /// The shard that should own a slot.
+    pub fn shard_of(&self, slot: u16) -> Option<&ShardEntry> {
+        let slot = u32::from(slot);
+        let place = self.shards.partition_point(|shard| shard.last_slot < slot);
+        self.shards.get(place).filter(|shard| shard.first_slot <= slot)
+    }
+
+    /// Among how many event loops each node divides the slots.
+    pub fn event_loops(&self) -> u32 {
+        self.event_loops.max(1)
+    }
+
+    /// The event loop that has a shard. A partition has a slot for this purpose, and ranges are beside root.
+    pub fn event_loop_of(&self, shard: &ShardEntry) -> EventLoop {
+        EventLoop::of(*shard.slots().start(), self.event_loops)
+    }
+
+    /// This directory, for a slot keyspace that is to have so many event loops.
+    pub fn with_event_loops(self, count: u32) -> Self {
+        // Earlier versions must be able to keep a directory of one loop.
+        Directory { event_loops: if count > 1 { count } else { 0 }, ..self }
+    }
+
+    /// The live shards of all keyspaces: those that the balancer places.
+    pub fn placed(&self) -> impl Iterator<Item = &ShardEntry> {
+        self.shards
+            .iter()
+            .chain(&self.ranges)
+            .chain(self.keyspaces.iter().flat_map(|it| &it.shards))
+    }
+
+    fn placed_mut(&mut self) -> impl Iterator<Item = &mut ShardEntry> {
+        self.shards
+            .iter_mut()
+            .chain(&mut self.ranges)
+            .chain(self.keyspaces.iter_mut().flat_map(|it| &mut it.shards))
+    }
+
+    /// All shards, the retired ones too.
+    pub fn all(&self) -> impl Iterator<Item = &ShardEntry> {
+        self.placed().chain(&self.retired)
+    }
+
+    /// The shard that is a group.
+    pub fn shard(&self, group: GroupId) -> Option<&ShardEntry> {
+        self.all().find(|shard| shard.group == group.0)
+    }
+
+    /// The nodes that may have a replica of a group, also of one that a planned split will make.
+    pub fn replicas_of(&self, group: GroupId) -> Vec<NodeId> {
+        let shard = self.all().find(|shard| shard.groups().any(|it| it == group));
+        shard.into_iter().flat_map(|shard| shard.nodes().chain(shard.leaving())).collect()
+    }
+
+    /// Whether a group was in an earlier directory, and is gone for good. Any other unknown group is of a later one.
+    pub fn was_dropped(&self, group: GroupId) -> bool {
+        let was_allocated = match RANGE_GROUPS.contains(&group.0) {
+            true => self.ranges.iter().any(|shard| shard.group > group.0),
+            false => (FIRST_GROUP..self.next_group).contains(&group.0),
+        };
+        was_allocated && self.all().flat_map(ShardEntry::groups).all(|it| it != group)
+    }
+
+    /// The first directory: so many empty shards of about the same size, each with so many replicas, or one at every voter of
+    /// the root group if that is 0. Their number is rounded up, so that each event loop has the same number.
+    pub fn create_slots(&self, shards: u32, replicas: u32, root: &Membership) -> Directory {
+        let mut next = self.clone();
+        next.shards = next.new_shards(shards.next_multiple_of(self.event_loops()), replicas, root);
+        next.version += 1;
+        next
+    }
+
+    /// Empty shards with new groups, which share out the slots.
+    fn new_shards(&mut self, shards: u32, replicas: u32, root: &Membership) -> Vec<ShardEntry> {
+        let voters = root.members.iter().filter(|(_, member)| member.standing == Standing::Voter);
+        let voters: Vec<InitialMember> = voters
+            .map(|(node, member)| InitialMember { node: node.0, incarnation: member.incarnation })
+            .collect();
+        let first_of = |place: u32| place * u32::from(SLOTS) / shards;
+        let first_group = self.allocate_groups(shards);
+        let entry = |place: u32| {
+            let (first_slot, last_slot) = (first_of(place), first_of(place + 1) - 1);
+            let count = if replicas == 0 { voters.len() } else { replicas as usize };
+            let from = place as usize * count.min(voters.len()) % voters.len().max(1);
+            let mut members: Vec<InitialMember> =
+                voters.iter().cycle().skip(from).take(count.min(voters.len())).copied().collect();
+            members.sort_unstable_by_key(|member| member.node);
+            ShardEntry {
+                group: first_group + place,
+                first_slot,
+                last_slot,
+                nodes: members.iter().map(|member| member.node).collect(),
+                bootstrap: Some(Bootstrap { first_slot, last_slot, members }),
+                ..ShardEntry::default()
+            }
+        };
+        (0..shards).map(entry).collect()
+    }
+
+    /// Takes so many consecutive groups, and returns the first.
+    fn allocate_groups(&mut self, count: u32) -> u32 {
+        let first = self.next_group.max(FIRST_GROUP);
+        let first = if RANGE_GROUPS.contains(&(first + count)) { RANGE_GROUPS.end } else { first };
+        self.next_group = first + count;
+        first
+    }
+}
+
+impl Directory {
+    /// The shards that are to be split.
+    pub fn planned(&self) -> impl Iterator<Item = GroupId> + '_ {
+        self.shards.iter().filter(|shard| shard.plan.is_some()).map(ShardEntry::group)
+    }
+
+    /// A shard that is not being changed.
+    fn idle_shard(&mut self, group: GroupId) -> Result<&mut ShardEntry, &'static str> {
+        let shard = self.placed_mut().find(|shard| shard.group == group.0);
+        let shard =
+            shard.ok_or("a change of a shard that does not exist; see quorate shards list")?;
+        if !shard.is_idle() {
+            return Err(
+                "two changes of one shard at a time; try again when its split or move is over",
+            );
+        }
+        Ok(shard)
+    }
+
+    /// The next directory, in which a shard is to be split: at a slot, or in the middle. The error says what is refused.
+    pub fn plan_split(&self, group: GroupId, at: Option<u16>) -> Result<Directory, &'static str> {
+        if self.shard(group).is_some() && self.shards.iter().all(|it| it.group() != group) {
+            return Err("a split of a shard of etcd's keyspace at a slot; name a key");
+        }
+        let mut next = self.clone();
+        let child = next.allocate_groups(1);
+        let shard = next.idle_shard(group)?;
+        let middle = (shard.first_slot + shard.last_slot).div_ceil(2);
+        let at = at.map_or(middle, u32::from);
+        if at <= shard.first_slot || at > shard.last_slot {
+            return Err(
+                "a split that leaves a half without slots; choose a slot of the shard other than its first",
+            );
+        }
+        shard.plan = Some(Plan { at, group: child });
+        next.version += 1;
+        Ok(next)
+    }
+
+    /// The next directory, in which a replica is moved by hand. The error says what is refused.
+    pub fn plan_move(
+        &self,
+        group: GroupId,
+        from: NodeId,
+        to: NodeId,
+    ) -> Result<Directory, &'static str> {
+        let mut next = self.clone();
+        let shard = next.idle_shard(group)?;
+        if !shard.is_at(from) {
+            return Err(
+                "a move from a member that has no replica of the shard; see quorate shards list",
+            );
+        }
+        if shard.is_at(to) {
+            return Err("a move to a member that has a replica of the shard already");
+        }
+        if self.placement().is_some_and(|placement| placement.is_draining(to)) {
+            return Err("a move to a member that is draining; run quorate shards undrain first");
+        }
+        shard.begin(Step::Move { from, to });
+        shard.is_pinned = self.placement.is_some();
+        shard.joining_node = shard.joining_node.filter(|_| self.placement.is_some());
+        next.version += 1;
+        Ok(next)
+    }
+
+    /// The next directory, in which the nodes that were to join or to leave a shard have done so.
+    pub fn complete_move(&self, group: GroupId) -> Directory {
+        let mut next = self.clone();
+        for shard in next.placed_mut().filter(|shard| shard.group == group.0) {
+            shard.leaving.clear();
+            shard.joining_node = None;
+        }
+        next.version += 1;
+        next
+    }
+
+    /// The next directory, in which a split that was planned is made.
+    pub fn complete_split(&self, group: GroupId) -> Directory {
+        let mut next = self.clone();
+        let place = next.shards.iter().position(|shard| shard.group == group.0);
+        if let Some(place) = place
+            && let Some(Plan { at, group }) = next.shards[place].plan.take()
+        {
+            let old = &mut next.shards[place];
+            let last_slot = std::mem::replace(&mut old.last_slot, at - 1);
+            let (nodes, is_pinned) = (old.nodes.clone(), old.is_pinned);
+            let new = ShardEntry {
+                group,
+                first_slot: at,
+                last_slot,
+                nodes,
+                is_pinned,
+                ..ShardEntry::default()
+            };
+            next.shards.insert(place + 1, new);
+            next.version += 1;
+        }
+        next
+    }
+}
+
+impl ShardEntry {
+    /// How it is to be split, if it is.
+    pub fn plan(&self) -> Option<Plan> {
+        self.plan
+    }
+
+    /// Its group.
+    pub fn group(&self) -> GroupId {
+        GroupId(self.group)
+    }
+
+    /// Its group, and the one that its planned split will make.
+    pub fn groups(&self) -> impl Iterator<Item = GroupId> {
+        std::iter::once(self.group).chain(self.plan.map(|plan| plan.group)).map(GroupId)
+    }
+
+    /// Its slots, as far as root knows.
+    pub fn slots(&self) -> RangeInclusive<u16> {
+        range(self.first_slot, self.last_slot)
+    }
+
+    /// The nodes that are to have a replica.
+    pub fn nodes(&self) -> impl ExactSizeIterator<Item = NodeId> + Clone + '_ {
+        self.nodes.iter().copied().map(NodeId)
+    }
+
+    /// Whether a node is to have a replica, or may still be a member.
+    pub fn is_at(&self, node: NodeId) -> bool {
+        self.nodes.iter().chain(&self.leaving).any(|other| *other == node.0)
+    }
+
+    /// Whether a replica is being added, removed or moved.
+    pub fn is_moving(&self) -> bool {
+        self.joining_node.is_some() || !self.leaving.is_empty()
+    }
+
+    /// How it began, if it began empty.
+    pub fn bootstrap(&self) -> Option<&Bootstrap> {
+        self.bootstrap.as_ref()
+    }
+}
+
+impl Bootstrap {
+    /// The slots that it began with.
+    pub fn slots(&self) -> RangeInclusive<u16> {
+        range(self.first_slot, self.last_slot)
+    }
+
+    /// The members that it began with.
+    pub fn membership(&self) -> Arc<Membership> {
+        Arc::new(membership_of(&self.members))
+    }
+}
+
+/// Voters that a shard begins with.
+pub fn membership_of(founders: &[InitialMember]) -> Membership {
+    let members = founders.iter().map(|founder| {
+        let (standing, context) = (Standing::Voter, Bytes::new());
+        (NodeId(founder.node), Member { standing, incarnation: founder.incarnation, context })
+    });
+    Membership { members: members.collect(), outgoing: BTreeMap::new() }
+}
+
+/// Slots by their numbers, cut to those that exist.
+fn range(first: u32, last: u32) -> RangeInclusive<u16> {
+    let slot = |number: u32| number.min(u32::from(SLOTS) - 1) as u16;
+    slot(first)..=slot(last)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn root(nodes: &[u64]) -> Membership {
+        let founders = nodes.iter().map(|node| InitialMember { node: *node, incarnation: 0 });
+        membership_of(&founders.collect::<Vec<_>>())
+    }
+
+    fn slots(directory: &Directory) -> Vec<(u32, u16, u16)> {
+        let shards = directory.shards().iter();
+        let row = |shard: &ShardEntry| (shard.group, *shard.slots().start(), *shard.slots().end());
+        shards.map(row).collect()
+    }
+
+    #[test]
+    fn shards_share_out_all_slots_and_a_split_gives_the_upper_ones_to_a_new_shard() {
+        let first = Directory::default().create_slots(3, 0, &root(&[1, 2, 3]));
+        assert_eq!(slots(&first), [(1024, 0, 5460), (1025, 5461, 10921), (1026, 10922, 16383)]);
+        let planned = first.plan_split(GroupId(1025), Some(6000)).expect("it can be split");
+        assert_eq!(slots(&planned), slots(&first), "the shard decides when it is split");
+        assert!(planned.plan_split(GroupId(1025), None).is_err(), "it is being split");
+        let split = planned.complete_split(GroupId(1025));
+        let expected =
+            [(1024, 0, 5460), (1025, 5461, 5999), (1027, 6000, 10921), (1026, 10922, 16383)];
+        assert_eq!(slots(&split), expected);
+        assert_eq!(Directory::read(split.to_bytes()), Ok(split.clone()));
+        for (at, group) in [(0, 1024), (5999, 1025), (6000, 1027), (16383, 1026)] {
+            assert_eq!(split.shard_of(at).map(ShardEntry::group), Some(GroupId(group)), "{at}");
+        }
+    }
+
+    #[test]
+    fn a_replica_moves_to_a_node_without_one_and_the_old_node_has_it_until_it_has_left() {
+        let first = Directory::default().create_slots(2, 2, &root(&[1, 2, 3]));
+        let nodes = |directory: &Directory| -> Vec<u64> {
+            directory.shards()[0].nodes().map(|node| node.0).collect()
+        };
+        assert_eq!(nodes(&first), [1, 2]);
+        let group = GroupId(1024);
+        assert!(first.plan_move(group, NodeId(1), NodeId(2)).is_err(), "there is one already");
+        let planned = first.plan_move(group, NodeId(1), NodeId(3)).expect("it can move");
+        assert_eq!(nodes(&planned), [2, 3]);
+        assert!(planned.shards()[0].is_at(NodeId(1)));
+        assert!(!planned.complete_move(group).shards()[0].is_at(NodeId(1)));
+    }
+
+    #[test]
+    fn each_event_loop_has_whole_shards_and_as_many_as_the_others() {
+        for loops in 1..=EVENT_LOOPS_MAX {
+            for shards in [1, 4, 7, 100, SHARDS_MAX] {
+                let directory = Directory::default().with_event_loops(loops).create_slots(
+                    shards,
+                    0,
+                    &root(&[1]),
+                );
+                let each = directory.shards().len() / loops as usize;
+                for (place, shard) in directory.shards().iter().enumerate() {
+                    for slot in [*shard.slots().start(), *shard.slots().end()] {
+                        let expected = EventLoop((place / each) as u32);
+                        assert_eq!(EventLoop::of(slot, loops), expected, "{loops}, {shards}");
+                    }
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_directory_with_a_gap_is_refused() {
+        let mut directory = Directory::default().create_slots(2, 0, &root(&[1]));
+        directory.shards.remove(0);
+        assert!(Directory::read(directory.to_bytes()).is_err());
+    }
+}

@@ -1,0 +1,241 @@
+//! What the directory says about placement: the keyspace's settings, and the changes that operators and the balancer make.
+//!
+//! All of it belongs to feature level 3. A directory has no [`Placement`] before that level,
+//! and without one, none of the other fields of that level are set.
+
+use std::collections::BTreeSet;
+
+use quorate_core::{GroupId, NodeId};
+use quorate_placement::balancer::{self, Step};
+use quorate_raft::Membership;
+
+use super::{Directory, ShardEntry};
+
+/// How many replicas a shard has, unless the operator says otherwise.
+pub const REPLICAS: u32 = 5;
+/// The most replicas that an operator can ask for.
+const REPLICAS_MAX: u32 = 15;
+/// The size above which a shard splits, unless the operator says otherwise.
+const SPLIT_BYTES: u64 = 512 << 20;
+
+/// How the shards of all keyspaces are placed.
+#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
+pub struct Placement {
+    /// How many replicas each shard has, if there are so many voters.
+    #[prost(uint32, tag = "1")]
+    pub replicas: u32,
+    /// Whether the balancer does more than a drain or a removal needs.
+    #[prost(bool, tag = "2")]
+    pub is_balancing: bool,
+    /// A shard that occupies more than this splits; 0 if none does.
+    #[prost(uint64, tag = "3")]
+    pub split_bytes: u64,
+    /// The members that are to have no replicas.
+    #[prost(uint64, repeated, tag = "4")]
+    pub draining: Vec<u64>,
+}
+
+/// What an operator can change about placement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PlacementChange {
+    /// Sets [`Placement::replicas`].
+    Replicas(u32),
+    /// Sets [`Placement::is_balancing`].
+    Balancing(bool),
+    /// Sets [`Placement::split_bytes`].
+    SplitBytes(u64),
+    /// A member is to give up its replicas.
+    Drain(NodeId),
+    /// A member may have replicas again.
+    Undrain(NodeId),
+    /// The balancer may again move the replicas of a shard that was moved by hand.
+    Unpin(GroupId),
+}
+
+impl Placement {
+    /// Whether a member is to have no replicas.
+    pub fn is_draining(&self, node: NodeId) -> bool {
+        self.draining.contains(&node.0)
+    }
+}
+
+impl Directory {
+    /// How shards are placed; none until all members know the balancer.
+    pub fn placement(&self) -> Option<&Placement> {
+        self.placement.as_ref()
+    }
+
+    /// This directory with the usual settings, and so many replicas.
+    pub fn with_placement(self, replicas: u32) -> Directory {
+        let placement = Placement {
+            replicas,
+            is_balancing: true,
+            split_bytes: SPLIT_BYTES,
+            draining: Vec::new(),
+        };
+        Directory { placement: Some(placement), ..self }
+    }
+
+    /// The next directory, for one from before there was a balancer. What its operator has chosen stays, as far as it shows: a
+    /// number of replicas that left out some voters, and replicas that were moved by hand.
+    pub fn adopt(&self) -> Directory {
+        let bootstraps = || self.shards.iter().filter_map(|shard| shard.bootstrap.as_ref());
+        let founders = bootstraps().flat_map(|bootstrap| &bootstrap.members);
+        let founders: BTreeSet<u64> = founders.map(|founder| founder.node).collect();
+        let count = self.shards.iter().map(|shard| shard.nodes.len()).max().unwrap_or_default();
+        let replicas = if count < founders.len() { count } else { count.max(REPLICAS as usize) };
+        let mut next = self.clone().with_placement(replicas as u32);
+        for shard in &mut next.shards {
+            let origin = bootstraps().find(|it| it.slots().contains(shard.slots().start()));
+            let Some(origin) = origin else { continue };
+            let is_new = |node: &u64| origin.members.iter().all(|founder| founder.node != *node);
+            let newcomer = shard.nodes.iter().copied().find(is_new);
+            shard.is_pinned = newcomer.is_some();
+            shard.joining_node = newcomer.filter(|_| !shard.leaving.is_empty());
+        }
+        next.version += 1;
+        next
+    }
+
+    /// The next directory, with an operator's change. The error completes the words "not supported:".
+    pub fn change_placement(
+        &self,
+        change: PlacementChange,
+        root: &Membership,
+    ) -> Result<Directory, &'static str> {
+        let mut next = self.clone();
+        let placement = next.placement.as_mut().ok_or(
+            "placement before there are shards, and all members run a version with the balancer",
+        )?;
+        match change {
+            PlacementChange::Replicas(replicas @ 1..=REPLICAS_MAX) => placement.replicas = replicas,
+            PlacementChange::Replicas(_) => return Err("so many replicas; a shard has 1 to 15"),
+            PlacementChange::Balancing(is_balancing) => placement.is_balancing = is_balancing,
+            PlacementChange::SplitBytes(bytes) => placement.split_bytes = bytes,
+            PlacementChange::Drain(node) => {
+                root.get(node).ok_or("draining a node that is no member")?;
+                placement.draining.retain(|other| *other != node.0);
+                placement.draining.push(node.0);
+                if root.voters().into_iter().all(|voter| placement.is_draining(voter)) {
+                    return Err(
+                        "draining the last voter that can have replicas; add another first",
+                    );
+                }
+            }
+            PlacementChange::Undrain(node) => placement.draining.retain(|other| *other != node.0),
+            PlacementChange::Unpin(group) => {
+                let shard = next.placed_mut().find(|shard| shard.group == group.0);
+                shard.ok_or("a shard that does not exist")?.is_pinned = false;
+            }
+        }
+        next.version += 1;
+        Ok(next)
+    }
+
+    /// The next directory, in which the balancer's steps have begun and only members are draining; none if nothing changes.
+    pub fn begin_steps(&self, steps: &[(usize, Step)], root: &Membership) -> Option<Directory> {
+        let mut next = self.clone();
+        next.placement.as_mut()?.draining.retain(|node| root.get(NodeId(*node)).is_some());
+        for (place, step) in steps {
+            next.placed_mut().nth(*place)?.begin(*step);
+        }
+        (next != *self).then(|| Directory { version: self.version + 1, ..next })
+    }
+}
+
+impl ShardEntry {
+    /// The one of its nodes that is being given a replica.
+    pub fn joining(&self) -> Option<NodeId> {
+        self.joining_node.map(NodeId)
+    }
+
+    /// The nodes that are giving their replicas up.
+    pub fn leaving(&self) -> impl ExactSizeIterator<Item = NodeId> + '_ {
+        self.leaving.iter().copied().map(NodeId)
+    }
+
+    /// The node that should lead it.
+    pub fn preferred_leader(&self) -> Option<NodeId> {
+        self.leader.map(NodeId)
+    }
+
+    /// Whether a replica was moved by hand, so that the balancer moves none for the sake of balance.
+    pub fn is_pinned(&self) -> bool {
+        self.is_pinned
+    }
+
+    /// As the balancer sees it. Its place on the ring is that of its group, which a split leaves to the lower half.
+    pub fn for_balancer(&self) -> balancer::Shard {
+        balancer::Shard {
+            key: self.group,
+            nodes: self.nodes().collect(),
+            joining: self.joining(),
+            leaving: self.leaving().collect(),
+            leader: self.preferred_leader(),
+            is_pinned: self.is_pinned,
+            is_splitting: self.plan.is_some() || self.parent != 0,
+        }
+    }
+
+    pub(super) fn begin(&mut self, step: Step) {
+        let mut shard = self.for_balancer();
+        shard.begin(step);
+        self.nodes = shard.nodes.iter().map(|node| node.0).collect();
+        self.leaving = shard.leaving.iter().map(|node| node.0).collect();
+        self.joining_node = shard.joining.map(|node| node.0);
+        self.leader = shard.leader.map(|node| node.0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FIRST: GroupId = GroupId(1024);
+
+    fn root(voters: u64) -> Membership {
+        Membership::of_voters((1..=voters).map(NodeId))
+    }
+
+    fn create_slots(replicas: u32, voters: u64) -> Directory {
+        Directory::default().create_slots(4, replicas, &root(voters))
+    }
+
+    #[test]
+    fn an_old_directory_keeps_a_number_of_replicas_that_was_chosen() {
+        for (chosen, voters, expected) in [(0, 1, 5), (0, 3, 5), (0, 7, 7), (3, 5, 3)] {
+            let adopted = create_slots(chosen, voters).adopt();
+            assert_eq!(adopted.placement().map(|it| it.replicas), Some(expected), "{voters}");
+            assert!(!adopted.shards().iter().any(ShardEntry::is_pinned));
+        }
+    }
+
+    #[test]
+    fn a_move_by_hand_pins_its_shard_and_sets_no_new_field_before_the_level() {
+        let by_hand = |it: Directory| it.plan_move(FIRST, NodeId(1), NodeId(5)).expect("it moves");
+        let old = by_hand(create_slots(3, 5));
+        assert_eq!((old.shards[0].joining_node, old.shards[0].is_pinned), (None, false));
+        for moving in [old.adopt(), by_hand(create_slots(3, 5).adopt())] {
+            assert_eq!(
+                (moving.shards[0].joining_node, moving.shards[0].is_pinned),
+                (Some(5), true)
+            );
+            let unpinned = moving.change_placement(PlacementChange::Unpin(FIRST), &root(5));
+            assert_eq!(unpinned.map(|it| it.shards[0].is_pinned), Ok(false));
+        }
+    }
+
+    #[test]
+    fn changes_that_leave_no_place_for_replicas_are_refused() {
+        let drain = |node| PlacementChange::Drain(NodeId(node));
+        assert!(
+            create_slots(0, 2).change_placement(drain(1), &root(2)).is_err(),
+            "it has no level"
+        );
+        let drained =
+            create_slots(0, 2).adopt().change_placement(drain(1), &root(2)).expect("2 stays");
+        for change in [drain(2), drain(3), PlacementChange::Replicas(0)] {
+            assert!(drained.change_placement(change, &root(2)).is_err(), "{change:?}");
+        }
+    }
+}

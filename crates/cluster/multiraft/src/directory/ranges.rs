@@ -1,0 +1,169 @@
+//! What the directory says about the shards of the range keyspace. It belongs to feature level 5.
+//!
+//! Here the directory is the authority: root commits a write only to shards that are live at that place of its log. The keys of
+//! a shard never change. A split *retires* it, and gives its keys to new ones.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use quorate_core::{GroupId, NodeId};
+use quorate_raft::{Membership, Standing};
+
+use super::{Bootstrap, Directory, InitialMember, REPLICAS, ShardEntry};
+use crate::ROOT;
+
+/// The groups that are reserved for ranges.
+pub const RANGE_GROUPS: Range<u32> = 1_000_000..2_000_000;
+
+/// The most shards that the range keyspace begins with.
+pub const RANGES_MAX: u32 = 64;
+
+impl Directory {
+    /// The live shards of the range keyspace, in the order of their keys; none while root has the keys.
+    pub fn ranges(&self) -> &[ShardEntry] {
+        &self.ranges
+    }
+
+    /// The shards that were split, and are kept until their children run.
+    pub fn retired(&self) -> &[ShardEntry] {
+        &self.retired
+    }
+
+    /// Whether the shards share out all keys.
+    pub(super) fn has_ranges_in_order(&self) -> bool {
+        self.ranges.first().is_none_or(|first| first.start.is_empty())
+            && self.ranges.is_sorted_by(|lower, upper| lower.start < upper.start)
+    }
+
+    /// Refuses to begin with shards twice.
+    pub fn check_unsharded(&self) -> Result<(), &'static str> {
+        let refusal = "first shards for a keyspace that has some; use quorate shards split";
+        if self.ranges.is_empty() { Ok(()) } else { Err(refusal) }
+    }
+
+    /// The next directory, in which root's keys are in shards that are divided at these keys.
+    pub fn first_ranges(
+        &self,
+        bounds: &[Bytes],
+        replicas: u32,
+        root: &Membership,
+    ) -> Result<Directory, &'static str> {
+        self.check_unsharded()?;
+        let mut next = match &self.placement {
+            Some(_) => self.clone(),
+            None if self.is_empty() => {
+                self.clone().with_placement(if replicas == 0 { REPLICAS } else { replicas })
+            }
+            None => self.adopt(),
+        };
+        let placement = next.placement.clone().unwrap_or_default();
+        let voters = root.members.iter().filter(|(_, member)| member.standing == Standing::Voter);
+        let voters: Vec<NodeId> =
+            voters.map(|(node, _)| *node).filter(|it| !placement.is_draining(*it)).collect();
+        let count = voters.len().min(placement.replicas as usize);
+        for (place, start) in [Bytes::new()].iter().chain(bounds).enumerate() {
+            let nodes = voters.iter().cycle().skip(place * count).take(count).copied();
+            let shard = child(RANGE_GROUPS.start + place as u32, start, ROOT, nodes, root)?;
+            next.ranges.push(shard);
+        }
+        next.version = self.version + 1;
+        Ok(next)
+    }
+
+    /// The next directory, in which the shard of a key is split before that key. If a shard is named, it must be that one.
+    pub fn split_range(
+        &self,
+        named: Option<GroupId>,
+        at: &Bytes,
+        root: &Membership,
+    ) -> Result<Directory, &'static str> {
+        let group = self
+            .ranges
+            .iter()
+            .rfind(|shard| shard.start <= *at)
+            .map(ShardEntry::group)
+            .ok_or("a split before the keyspace has shards; start all members with --shards")?;
+        let mut next = self.clone();
+        let parent = next.idle_shard(named.unwrap_or(group))?.clone();
+        if parent.group != group.0 {
+            return Err(
+                "a split before a key of another shard; leave the id out, or see quorate shards list",
+            );
+        }
+        if parent.start == *at {
+            return Err("a split before a key at which a shard begins already");
+        }
+        // The youngest shard is live, so no group is used twice.
+        let youngest =
+            self.ranges.iter().map(|shard| shard.group).max().unwrap_or(RANGE_GROUPS.start);
+        let half = |number, start| {
+            let half = child(youngest + number, start, group, parent.nodes(), root)?;
+            Ok(ShardEntry { is_pinned: parent.is_pinned, ..half })
+        };
+        let halves = [half(1, &parent.start), half(2, at)]
+            .into_iter()
+            .collect::<Result<Vec<_>, &'static str>>()?;
+        let place = self.ranges.partition_point(|shard| shard.start < parent.start);
+        next.ranges.splice(place..=place, halves);
+        next.retired.push(ShardEntry { leader: None, ..parent });
+        next.version += 1;
+        Ok(next)
+    }
+
+    /// The next directory, without the parents whose children are all established; none if there is no such parent.
+    pub fn drop_parents(&self, is_established: impl Fn(GroupId) -> bool) -> Option<Directory> {
+        let is_needed = |parent: u32| {
+            self.ranges.iter().any(|it| it.parent == parent && !is_established(it.group()))
+        };
+        let mut next = self.clone();
+        for shard in next.ranges.iter_mut().filter(|it| it.parent != 0 && !is_needed(it.parent)) {
+            (shard.parent, shard.bootstrap) = (0, None);
+        }
+        next.retired.retain(|parent| is_needed(parent.group));
+        (next != *self).then(|| Directory { version: self.version + 1, ..next })
+    }
+}
+
+/// A new shard, whose initial members are those of some nodes that are members.
+fn child(
+    group: u32,
+    start: &Bytes,
+    parent: GroupId,
+    nodes: impl Iterator<Item = NodeId>,
+    root: &Membership,
+) -> Result<ShardEntry, &'static str> {
+    let founder = |node: NodeId| {
+        Some(InitialMember { node: node.0, incarnation: root.get(node)?.incarnation })
+    };
+    let mut members: Vec<InitialMember> = nodes.filter_map(founder).collect();
+    members.sort_unstable_by_key(|member| member.node);
+    if members.is_empty() {
+        return Err("a new shard while no member can have it");
+    }
+    Ok(ShardEntry {
+        group,
+        start: Bytes::copy_from_slice(start),
+        parent: parent.0,
+        nodes: members.iter().map(|member| member.node).collect(),
+        leader: Some(members[group as usize % members.len()].node),
+        bootstrap: Some(Bootstrap { members, ..Bootstrap::default() }),
+        ..ShardEntry::default()
+    })
+}
+
+impl ShardEntry {
+    /// The first key of a range.
+    pub fn start(&self) -> &Bytes {
+        &self.start
+    }
+
+    /// The shard that it comes from, as long as that is kept.
+    pub fn parent(&self) -> Option<GroupId> {
+        (self.parent != 0).then_some(GroupId(self.parent))
+    }
+
+    /// Whether it is neither being split, nor beginning, nor moving.
+    pub fn is_idle(&self) -> bool {
+        self.plan.is_none() && self.parent == 0 && !self.is_moving()
+    }
+}

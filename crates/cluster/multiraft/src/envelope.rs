@@ -1,0 +1,84 @@
+//! The unit in which nodes exchange messages.
+
+use quorate_core::{GroupId, UnixMillis};
+use quorate_raft::{self as raft, Index};
+
+use crate::clock::ProbeReply;
+use crate::router::Relay;
+
+/// What one node says to another in one go.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Envelope {
+    /// In order, each with the group it belongs to.
+    pub messages: Vec<(GroupId, raft::Message)>,
+    /// Forwarded requests, and their answers.
+    pub relays: Vec<Relay>,
+    /// Messages about the nodes themselves.
+    pub notices: Vec<Notice>,
+    /// The receiver's [steady time](crate::clock) when it arrived. It is not sent.
+    pub arrived_at_ms: u64,
+    /// How many more there were that this version can't read. They are lost, as any message may be.
+    pub unread: u32,
+}
+
+impl Envelope {
+    /// Notes the time of its arrival, if the node needs it: for forwarded requests, for notices, and for the empty heartbeats
+    /// of sleeping shards, so that their expired keys are removed.
+    pub fn stamp(&mut self, unix_ms: impl FnOnce() -> u64) {
+        if !self.relays.is_empty() || !self.notices.is_empty() || self.messages.is_empty() {
+            self.arrived_at_ms = unix_ms();
+        }
+    }
+
+    /// Whether it may take long on its way: see [`raft::Message::is_bulk`].
+    pub fn is_bulk(&self) -> bool {
+        self.messages.iter().any(|(_, message)| message.is_bulk())
+    }
+}
+
+/// A message between nodes that is no part of Raft. Versions that do not know notices skip them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Notice {
+    /// Asks for the receiver's clocks. A stopping node sends none.
+    ClockProbe {
+        /// The sender's steady time.
+        sent: UnixMillis,
+    },
+    /// Answers a probe.
+    ClockReply(ProbeReply),
+    /// The sender is about to stop.
+    Stopping,
+    /// Answers [`Notice::Stopping`]: the sender forwards no new write to the receiver.
+    StopReply {
+        /// Whether the sender has the outcomes of all writes that it has forwarded there.
+        is_finished: bool,
+        /// Whether the sender is stopping too.
+        is_stopping: bool,
+    },
+    /// The sender is about to transfer the leadership of a shard, and a listener to its events will follow it.
+    Listener {
+        /// The shard.
+        group: GroupId,
+        /// The listener's name.
+        listener: u64,
+    },
+    /// The sender leads a shard.
+    Leading {
+        /// The shard.
+        group: GroupId,
+        /// The term.
+        term: u64,
+        /// The commit index.
+        commit: Index,
+    },
+    /// Asks for [`Notice::Leading`].
+    WhoLeads {
+        /// The shard.
+        group: GroupId,
+    },
+    /// The sender has a new, empty replica.
+    Created {
+        /// The shard.
+        group: GroupId,
+    },
+}

@@ -1,0 +1,36 @@
+//! Why a request has no reply.
+
+use quorate_engine::EngineError;
+use quorate_raft::{Refusal, Response};
+
+/// Why a request has no reply. Unless a variant says otherwise, the request *did not* happen.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Failure {
+    /// No replica could execute it now. The router tries again until the request's time is up.
+    Unavailable,
+    /// The directory has no shard for it.
+    NoShard,
+    /// Too many requests are in flight.
+    Overloaded,
+    /// The disk is full, or the quota is exceeded.
+    NoSpace,
+    /// The replica could not read its state.
+    Storage(EngineError),
+    /// The data model does not execute such a request.
+    Unsupported(&'static str),
+    /// It *may have* happened.
+    Unknown,
+    /// It *did* happen, and its reply is not available.
+    ReplyLost,
+}
+
+impl Failure {
+    /// The meaning of Raft's answer to a request that did not succeed.
+    pub fn of(response: Response) -> Self {
+        match response {
+            Response::Refused(Refusal::Overloaded) => Failure::Overloaded,
+            Response::Refused(_) => Failure::Unavailable,
+            _ => Failure::Unknown,
+        }
+    }
+}

@@ -1,0 +1,206 @@
+//! What the groups of one event loop share.
+//!
+//! All groups have one timer for heartbeats and one for the end of a batch, so their messages to a peer leave in one
+//! [`Envelope`](crate::Envelope). Their records go into one log, and one sync serves them all.
+//!
+//! A node gives each input to a [`Context`], together with the owners of its replicas ([`Groups`]). Then it lets its models
+//! handle their events, and calls [`Context::end_step`].
+
+mod dispatch;
+pub mod drain;
+mod effects;
+pub(crate) mod leaders;
+mod outbox;
+mod peers;
+pub mod readiness;
+mod releases;
+mod sleepers;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_core::{GroupId, NodeId};
+use quorate_raft::{self as raft, Membership};
+
+use crate::directory::{Directory, Kind};
+use crate::{Config, LEVEL, Notice};
+pub use dispatch::{Groups, Owners, Signal};
+use drain::Drain;
+pub use effects::{Context, Effects};
+pub use leaders::Leader;
+use leaders::Leaders;
+use outbox::Outbox;
+pub use peers::Peers;
+pub use releases::Logs;
+use releases::Releases;
+use sleepers::Sleepers;
+
+/// The timers of an event loop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Timer {
+    /// All leaders send heartbeats.
+    Heartbeat,
+    /// All replicas that have gathered a batch send it.
+    Flush,
+    /// Requests that have waited too long for a state to catch up are given up.
+    Overdue,
+    /// Models take the next step of their garbage collection. The node handles it.
+    Collect,
+    /// Regular maintenance.
+    Tick,
+    /// The routers repeat or give up requests.
+    Requests,
+    /// A model's own timer. The node handles it.
+    Model(Kind),
+    /// Heartbeats between nodes, for the groups that sleep.
+    Peers,
+    /// A timer of one replica.
+    Group(GroupId, raft::Timer),
+}
+
+/// A durable write of one replica.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Record {
+    /// The group.
+    pub group: GroupId,
+    /// What is written.
+    pub record: raft::Record,
+}
+
+/// What shards need to know of this node's replica of root. It may be old, but must be from the present run of the process.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RootState {
+    /// It changes when the node has lost durable state.
+    pub incarnation: u64,
+    /// It rises with each start, and names the node's requests.
+    pub run: u64,
+    /// Whether no later start can have the same `run`.
+    pub is_run_durable: bool,
+    /// The committed members of the cluster.
+    pub members: Arc<Membership>,
+    /// The cluster's feature level.
+    pub level: u32,
+    /// The version of `directory`.
+    pub directory_version: u64,
+    /// The encoded [`Directory`].
+    pub directory: Bytes,
+}
+
+/// See the [module](self).
+pub struct Host {
+    config: Arc<Config>,
+    root: RootState,
+    directory: Arc<Directory>,
+    /// Counts the changes of root's members; 0 until root is known.
+    members_version: u64,
+    /// The groups that have a volume here.
+    pub(crate) groups: Vec<GroupId>,
+    /// The groups whose leader waits for the shared heartbeat.
+    heartbeats: BTreeSet<GroupId>,
+    /// The groups that wait for the end of the batch.
+    flushes: BTreeSet<GroupId>,
+    /// The groups with requests that wait for their state.
+    waiting: BTreeSet<GroupId>,
+    /// The groups with records that are not durable yet, each with the number of its last one.
+    unsynced: BTreeMap<GroupId, u64>,
+    /// The timers of [`Context::arm_once`] that are running.
+    armed: BTreeSet<Timer>,
+    pub(crate) outbox: Outbox,
+    pub(crate) leaders: Leaders,
+    peers: Peers,
+    releases: Releases,
+    sleepers: Sleepers,
+    /// The planned stop, once it has begun.
+    drain: Option<Drain>,
+    /// The shards that had no replica here when root had first caught up. Readiness does not wait for them.
+    elsewhere_at_start: Option<BTreeSet<GroupId>>,
+    strays: u64,
+    unread: u64,
+}
+
+impl RootState {
+    /// Among how many event loops the slots are divided; none while no keyspace has slots.
+    pub fn event_loops(&self) -> Option<u32> {
+        let directory = Directory::read(self.directory.clone()).ok()?;
+        (!directory.is_empty()).then(|| directory.event_loops())
+    }
+
+    /// Whether a node is the only voter, so that no other node has its data.
+    pub fn is_only_voter(&self, node: NodeId) -> bool {
+        self.members.voters().iter().eq([&node])
+    }
+}
+
+impl Host {
+    /// Starts a host. `groups` must name all volumes on the disk, so that the log keeps their records.
+    pub fn start(
+        config: Arc<Config>,
+        groups: Vec<GroupId>,
+        logs: &Logs,
+        out: &mut dyn Effects,
+    ) -> Self {
+        out.arm(Timer::Tick, config.tick_interval..config.tick_interval);
+        Host {
+            config,
+            root: RootState::default(),
+            directory: Arc::default(),
+            members_version: 0,
+            groups,
+            heartbeats: BTreeSet::new(),
+            flushes: BTreeSet::new(),
+            waiting: BTreeSet::new(),
+            unsynced: BTreeMap::new(),
+            armed: BTreeSet::new(),
+            outbox: Outbox::default(),
+            leaders: Leaders::default(),
+            peers: Peers::default(),
+            releases: Releases::new(logs),
+            sleepers: Sleepers::default(),
+            drain: None,
+            elsewhere_at_start: None,
+            strays: 0,
+            unread: 0,
+        }
+    }
+
+    /// The state of root that was last [followed](Context::follow).
+    pub fn root(&self) -> &RootState {
+        &self.root
+    }
+
+    /// The directory in that state.
+    pub fn directory(&self) -> &Arc<Directory> {
+        &self.directory
+    }
+
+    /// Counts the changes of root's members; 0 until root is known.
+    pub fn members_version(&self) -> u64 {
+        self.members_version
+    }
+
+    /// Which peers are connected, and which are stopping.
+    pub fn peers(&self) -> &Peers {
+        &self.peers
+    }
+
+    /// The number of inputs for groups that have no replica here.
+    pub fn strays(&self) -> u64 {
+        self.strays
+    }
+
+    /// The number of messages of a kind that this version does not know.
+    pub fn unread(&self) -> u64 {
+        self.unread
+    }
+
+    /// Sends a notice at the end of the step.
+    pub fn notify(&mut self, to: NodeId, notice: Notice) {
+        self.outbox.push_notice(to, notice);
+    }
+
+    /// Whether all members know [`LEVEL`].
+    pub(crate) fn has_level(&self) -> bool {
+        self.root.level >= LEVEL
+    }
+}

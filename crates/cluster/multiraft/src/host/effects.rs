@@ -1,0 +1,182 @@
+//! Turns the effects of each group's Raft into those of the node.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use quorate_core::{Effect, Gate, GroupId, NodeId, Out, Protocol, RequestId, Sink};
+use quorate_raft::{self as raft, Raft};
+
+use super::{Host, Record, Timer};
+use crate::Envelope;
+
+/// The pause between two steps of garbage collection: about as long as a step, so that these take at most half of the time.
+const COLLECT_INTERVAL: Duration = Duration::from_millis(2);
+
+/// The [`Out`] of a node, without the types of its requests. The methods are described there.
+#[expect(missing_docs, reason = "each method is that of `Out`")]
+pub trait Effects {
+    fn persist(&mut self, record: Record) -> u64;
+    fn persisted(&self) -> u64;
+    fn release(&mut self, before: u64);
+    fn send(&mut self, to: NodeId, envelope: Envelope, gate: Gate);
+    fn arm(&mut self, timer: Timer, after: Range<Duration>);
+    fn disarm(&mut self, timer: Timer);
+    fn choose(&mut self, bound: u32) -> u32;
+}
+
+impl<P: Protocol<Message = Envelope, Timer = Timer, Record = Record>> Effects for Out<'_, P> {
+    fn persist(&mut self, record: Record) -> u64 {
+        Out::persist(self, record)
+    }
+
+    fn persisted(&self) -> u64 {
+        Out::persisted(self)
+    }
+
+    fn release(&mut self, before: u64) {
+        Out::release(self, before);
+    }
+
+    fn send(&mut self, to: NodeId, envelope: Envelope, gate: Gate) {
+        match gate {
+            Gate::Durable => Out::send(self, to, envelope),
+            // Each replica argued for its own message, and a replica's safety depends on its own records alone.
+            Gate::Early => self.send_early(to, envelope),
+        }
+    }
+
+    fn arm(&mut self, timer: Timer, after: Range<Duration>) {
+        Out::arm(self, timer, after);
+    }
+
+    fn disarm(&mut self, timer: Timer) {
+        Out::disarm(self, timer);
+    }
+
+    fn choose(&mut self, bound: u32) -> u32 {
+        Out::choose(self, bound)
+    }
+}
+
+/// A host during one step of its node.
+pub struct Context<'a> {
+    /// The host.
+    pub host: &'a mut Host,
+    pub(super) out: &'a mut dyn Effects,
+}
+
+impl<'a> Context<'a> {
+    /// Begins a step.
+    pub fn new(host: &'a mut Host, out: &'a mut dyn Effects) -> Self {
+        Context { host, out }
+    }
+
+    /// Sends the messages of the step.
+    pub fn end_step(self) {
+        self.host.outbox.send(self.out);
+    }
+
+    /// Sets a timer, unless it is running.
+    pub fn arm_once(&mut self, timer: Timer, after: Duration) {
+        if self.host.armed.insert(timer) {
+            self.out.arm(timer, after..after);
+        }
+    }
+
+    /// Has [`Timer::Collect`] fire soon.
+    pub fn arm_collect(&mut self) {
+        self.arm_once(Timer::Collect, COLLECT_INTERVAL);
+    }
+
+    /// Has [`Groups::give_up_overdue`](super::Groups::give_up_overdue) called for a group, within a request's timeout.
+    pub fn arm_overdue(&mut self, group: GroupId) {
+        self.host.waiting.insert(group);
+        self.arm_once(Timer::Overdue, self.host.config.raft.request_timeout);
+    }
+
+    /// Lets a group's Raft act. Its answers go to `answer`.
+    pub(crate) fn drive<T>(
+        &mut self,
+        group: GroupId,
+        answer: &mut dyn FnMut(RequestId, raft::Response),
+        run: impl FnOnce(&mut Out<'_, Raft>) -> T,
+    ) -> T {
+        run(&mut Out::new(&mut GroupSink { group, host: self.host, out: self.out, answer }))
+    }
+
+    /// A group has no volume here any more.
+    pub(crate) fn forget(&mut self, group: GroupId) {
+        for timer in [raft::Timer::Election, raft::Timer::Quorum, raft::Timer::Retry] {
+            self.out.disarm(Timer::Group(group, timer));
+        }
+        self.note_sleep(group, None);
+        let host = &mut *self.host;
+        host.groups.retain(|other| *other != group);
+        host.heartbeats.remove(&group);
+        host.flushes.remove(&group);
+        host.unsynced.remove(&group);
+        host.leaders.forget(group);
+        if let Some(before) = host.releases.end(group, &host.groups) {
+            self.out.release(before);
+        }
+    }
+}
+
+struct GroupSink<'a> {
+    group: GroupId,
+    host: &'a mut Host,
+    out: &'a mut dyn Effects,
+    answer: &'a mut dyn FnMut(RequestId, raft::Response),
+}
+
+impl Sink<Raft> for GroupSink<'_> {
+    fn effect(&mut self, effect: Effect<Raft>) {
+        let GroupSink { group, host, out, answer } = self;
+        let group = *group;
+        match effect {
+            Effect::Persist(record) => {
+                let record = Record { group, record };
+                let bytes = record.bytes();
+                let number = out.persist(record);
+                host.releases.wrote(number, bytes);
+                host.unsynced.insert(group, number);
+            }
+            Effect::Send { to, message, gate } => host.outbox.push(to, gate, group, message),
+            Effect::Reply { id, response } => answer(id, response),
+            Effect::Arm { timer: raft::Timer::Heartbeat, .. } => {
+                if host.heartbeats.is_empty() {
+                    let interval = host.config.raft.heartbeat_interval;
+                    out.arm(Timer::Heartbeat, interval..interval);
+                }
+                host.heartbeats.insert(group);
+            }
+            Effect::Arm { timer: raft::Timer::Flush, .. } => {
+                if host.flushes.is_empty() {
+                    out.arm(Timer::Flush, Duration::ZERO..Duration::ZERO);
+                }
+                host.flushes.insert(group);
+            }
+            Effect::Arm { timer, after } => out.arm(Timer::Group(group, timer), after),
+            Effect::Disarm(raft::Timer::Heartbeat) => {
+                host.heartbeats.remove(&group);
+            }
+            Effect::Disarm(raft::Timer::Flush) => {
+                host.flushes.remove(&group);
+            }
+            Effect::Disarm(timer) => out.disarm(Timer::Group(group, timer)),
+            Effect::Release { before } => {
+                if let Some(before) = host.releases.needs_from(group, before, &host.groups) {
+                    out.release(before);
+                }
+            }
+        }
+    }
+
+    fn persisted(&self) -> u64 {
+        self.out.persisted()
+    }
+
+    fn choose(&mut self, bound: u32) -> u32 {
+        self.out.choose(bound)
+    }
+}

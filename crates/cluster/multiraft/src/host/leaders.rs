@@ -1,0 +1,76 @@
+//! What other nodes have said about the leaders of shards.
+//!
+//! A new leader announces itself to all members that have no replica of its shard. Because that message may be lost, each node
+//! repeats its announcements to one member at each survey, in turn. A node that knows no leader of a shard asks its replicas.
+//!
+//! All this is a hint. To forget a leader is always safe: the next request asks the replicas before it is sent.
+
+use std::collections::BTreeMap;
+
+use quorate_core::{GroupId, NodeId};
+use quorate_raft::Index;
+
+use crate::directory::Directory;
+
+/// The leader of a group in one term.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Leader {
+    /// The node.
+    pub node: NodeId,
+    /// The term.
+    pub term: u64,
+}
+
+#[derive(Default)]
+pub(crate) struct Leaders {
+    told: BTreeMap<GroupId, Leader>,
+    commits: BTreeMap<GroupId, Index>,
+}
+
+impl Leaders {
+    pub(crate) fn get(&self, group: GroupId) -> Option<Leader> {
+        self.told.get(&group).copied()
+    }
+
+    /// An index that a shard is known to have committed.
+    pub(crate) fn commit(&self, group: GroupId) -> Index {
+        self.commits.get(&group).copied().unwrap_or_default()
+    }
+
+    /// A peer has said who leads in a term, or that it knows no leader.
+    pub(crate) fn note(&mut self, group: GroupId, node: Option<NodeId>, term: u64) {
+        if term > 0 && self.get(group).is_none_or(|known| term >= known.term) {
+            match node {
+                Some(node) => self.told.insert(group, Leader { node, term }),
+                None => self.told.remove(&group),
+            };
+        }
+    }
+
+    pub(crate) fn note_commit(&mut self, group: GroupId, commit: Index) {
+        let known = self.commits.entry(group).or_default();
+        *known = commit.max(*known);
+    }
+
+    pub(crate) fn forget(&mut self, group: GroupId) {
+        self.told.remove(&group);
+    }
+
+    /// Forgets a leader that is silent or says that it does not lead, unless there is newer knowledge.
+    pub(crate) fn doubt(&mut self, group: GroupId, leader: Leader) {
+        if self.get(group).is_some_and(|it| it.node == leader.node && it.term <= leader.term) {
+            self.forget(group);
+        }
+    }
+
+    pub(crate) fn forget_led_by(&mut self, peer: NodeId) {
+        self.told.retain(|_, leader| leader.node != peer);
+    }
+
+    /// Forgets the leaders that have left their shards. They may have left the cluster too, and would never say so.
+    pub(crate) fn follow(&mut self, directory: &Directory) {
+        let shards: BTreeMap<_, _> = directory.all().map(|shard| (shard.group(), shard)).collect();
+        self.told.retain(|group, leader| shards.get(group).is_some_and(|it| it.is_at(leader.node)));
+        self.commits.retain(|group, _| shards.contains_key(group));
+    }
+}

@@ -1,0 +1,175 @@
+//! How much of the log, which all replicas of a node share, can go.
+//!
+//! The log is kept from the first record that any replica needs. A busy replica writes all that it needs among the newest
+//! records, but a quiet one may need a record that is very old, and with it all that others have written since. So once the
+//! log is longer than [`Config::log_bytes_max`], the replicas that need its oldest records write the end of their own logs
+//! again ([`Raft::write_again`]). That end must be short. If it is not, the replica first has its store made durable.
+//!
+//! Each tick asks a few replicas, and what they write is no more than one message may carry. So the event loop is not held up.
+//! All replicas together write a small part of the log's length again, which is far less than what can go.
+//!
+//! [`Raft::write_again`]: quorate_raft::Raft::write_again
+
+use std::collections::{BTreeMap, VecDeque};
+
+use quorate_core::{GroupId, Protocol};
+use quorate_raft::{self as raft, Raft};
+
+use super::dispatch::owner_of;
+use super::{Context, Host, Owners, Record};
+use crate::Config;
+
+/// How many replicas write again at one tick.
+const ASKED_AT_ONCE: usize = 16;
+/// All replicas together write no more again than this part of [`Config::log_bytes_max`].
+const PART_WRITTEN_AGAIN: u64 = 4;
+/// The length of the log is known to this part of it.
+const PRECISION: u64 = 128;
+
+/// What the shared log says after a restart.
+#[derive(Default)]
+pub struct Logs {
+    /// The durable state of each group's Raft member.
+    pub groups: BTreeMap<GroupId, raft::Durable>,
+    length: LogLength,
+}
+
+impl Logs {
+    /// Adds the next record.
+    pub fn fold(&mut self, number: u64, record: Record) {
+        self.length.add(number, record.bytes());
+        Raft::fold(self.groups.entry(record.group).or_default(), number, record.record);
+    }
+}
+
+/// About how long the log is from each of its records on.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct LogLength {
+    /// The bytes that were ever written.
+    written: u64,
+    /// Some records, oldest first, each with the bytes that were written before it.
+    marks: VecDeque<(u64, u64)>,
+}
+
+impl LogLength {
+    /// The record of this number is in the log, of so many bytes.
+    pub(crate) fn add(&mut self, number: u64, bytes: u64) {
+        let newest = self.marks.back().map_or(0, |(_, before)| *before);
+        if self.marks.is_empty() || (self.written - newest) * PRECISION > self.whole() {
+            self.marks.push_back((number, self.written));
+        }
+        self.written += bytes;
+    }
+
+    fn whole(&self) -> u64 {
+        self.marks.front().map_or(0, |(_, before)| self.written - before)
+    }
+
+    fn from(&self, number: u64) -> u64 {
+        let behind = self.marks.partition_point(|(marked, _)| *marked <= number);
+        let mark = self.marks.get(behind.saturating_sub(1));
+        mark.map_or(0, |(_, before)| self.written - before)
+    }
+
+    fn release(&mut self, before: u64) {
+        while self.marks.get(1).is_some_and(|(number, _)| *number <= before) {
+            self.marks.pop_front();
+        }
+    }
+}
+
+/// From which record on each replica needs the log.
+#[derive(Debug, Default)]
+pub(crate) struct Releases {
+    /// None for those that need all of it.
+    needed: BTreeMap<GroupId, u64>,
+    released: u64,
+    length: LogLength,
+}
+
+impl Releases {
+    pub(crate) fn new(logs: &Logs) -> Self {
+        Releases { length: logs.length.clone(), ..Releases::default() }
+    }
+
+    /// The record of this number was written, of so many bytes.
+    pub(crate) fn wrote(&mut self, number: u64, bytes: u64) {
+        self.length.add(number, bytes);
+    }
+
+    /// Takes note that a group needs the log only from the record `before` on. Returns the first record that any of `groups`
+    /// needs, if that has moved.
+    pub(crate) fn needs_from(
+        &mut self,
+        group: GroupId,
+        before: u64,
+        groups: &[GroupId],
+    ) -> Option<u64> {
+        self.needed.insert(group, before);
+        self.advance(groups)
+    }
+
+    /// A group has no replica here any more. `groups` are those that are left. Returns what [`Releases::needs_from`] does.
+    pub(crate) fn end(&mut self, group: GroupId, groups: &[GroupId]) -> Option<u64> {
+        self.needed.remove(&group);
+        self.advance(groups)
+    }
+
+    fn advance(&mut self, groups: &[GroupId]) -> Option<u64> {
+        let needed = |group: &GroupId| self.needed.get(group).copied().unwrap_or(0);
+        let before = groups.iter().map(needed).min()?;
+        (before > self.released).then(|| {
+            self.released = before;
+            self.length.release(before);
+            before
+        })
+    }
+
+    /// Some of the replicas without which the log would not be too long, those first that need the oldest records. One that
+    /// is alone keeps what it needs.
+    fn hindering(&self, config: &Config, groups: &[GroupId]) -> Vec<GroupId> {
+        if groups.len() < 2 || self.length.whole() <= config.log_bytes_max {
+            return Vec::new();
+        }
+        let needed = |group: &GroupId| self.needed.get(group).copied().unwrap_or(0);
+        let needed = groups.iter().map(|group| (needed(group), *group));
+        let mut groups: Vec<(u64, GroupId)> =
+            needed.filter(|(before, _)| self.length.from(*before) > config.log_bytes_max).collect();
+        groups.sort_unstable();
+        groups.into_iter().take(ASKED_AT_ONCE).map(|(_, group)| group).collect()
+    }
+}
+
+impl Record {
+    /// About how many bytes it takes in the log.
+    pub(crate) fn bytes(&self) -> u64 {
+        let entries = match &self.record {
+            raft::Record::Appended { entries, .. } => raft::log::bytes_of(entries),
+            _ => 0,
+        };
+        entries as u64 + 64
+    }
+}
+
+impl Context<'_> {
+    /// Has the log shortened, if it is too long: see the module.
+    pub(crate) fn shorten_log(&mut self, owners: &mut Owners<'_>) {
+        let config = &self.host.config.clone();
+        if config.mutants().has("quiet_groups_keep_the_log") {
+            return;
+        }
+        let Host { releases, groups, .. } = &self.host;
+        let hindering = releases.hindering(config, groups);
+        let fair = config.log_bytes_max / PART_WRITTEN_AGAIN / groups.len().max(1) as u64;
+        let bytes_max = config.raft.append_bytes_max.min(fair as usize);
+        let written = releases.length.written;
+        for group in hindering {
+            if let Some(owner) = owner_of(owners, group) {
+                owner.rewrite_log(group, bytes_max, self);
+            }
+            if self.host.releases.length.written - written >= config.raft.append_bytes_max as u64 {
+                break;
+            }
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! Heartbeats between nodes, for the groups that sleep ([`raft::sleep`]).
+//!
+//! A node sends an empty envelope to every peer that it shares a sleeping group with, as often as leaders send heartbeats. If
+//! a peer is silent for an election timeout, the node fires the timers that the sleeping groups have stopped: that for an
+//! election where the peer leads, and that for a leader's look at its members where this node does. Anything that a peer
+//! sends shows that it is there.
+//!
+//! A leader may fall asleep while a member is silent. It is woken when that member's node is heard again. Otherwise it would
+//! take the member for absent until its next nap, and would not transfer leadership to it. That is done once, since the node may have no
+//! replica that could answer.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use quorate_core::{Gate, GroupId, Input, NodeId};
+use quorate_raft::{self as raft, Membership, Raft};
+
+use super::{Context, Owners, Timer};
+use crate::Envelope;
+
+/// The groups that sleep on a node.
+#[derive(Debug, Default)]
+pub(crate) struct Sleepers {
+    groups: BTreeMap<GroupId, Sleeper>,
+    /// Who takes part in them, or did.
+    peers: BTreeMap<NodeId, Peer>,
+}
+
+#[derive(Debug)]
+struct Sleeper {
+    leader: NodeId,
+    members: Arc<Membership>,
+}
+
+#[derive(Debug, Default)]
+struct Peer {
+    /// How many sleeping groups it takes part in.
+    groups: usize,
+    /// The heartbeats that this node has sent since it heard of the peer.
+    unanswered: u32,
+    /// The groups that are led from here, and that fell asleep while the peer did not answer.
+    absent_from: BTreeSet<GroupId>,
+    /// Whether it was heard since the last of those fell asleep.
+    is_back: bool,
+    /// The groups that were woken for it, and in which it has not answered since.
+    woken: BTreeSet<GroupId>,
+}
+
+impl Sleepers {
+    /// A replica has taken a step.
+    fn note(&mut self, config: &raft::Config, group: GroupId, raft: Option<&Raft>) {
+        let leader = raft.and_then(|raft| raft.sleeps_under(config));
+        if self.groups.get(&group).map(|sleeper| sleeper.leader) == leader {
+            return;
+        }
+        if let Some(Sleeper { members, .. }) = self.groups.remove(&group) {
+            for node in members.nodes() {
+                if let Some(peer) = self.peers.get_mut(&node) {
+                    peer.groups -= 1;
+                    peer.absent_from.remove(&group);
+                }
+            }
+        }
+        if let (Some(raft), Some(leader)) = (raft, leader) {
+            let members = raft.membership().clone();
+            for node in members.nodes().into_iter().filter(|node| *node != config.me) {
+                let peer = self.peers.entry(node).or_default();
+                peer.groups += 1;
+                if leader != config.me || raft.is_active(config, node) {
+                    peer.woken.remove(&group);
+                } else if !peer.woken.contains(&group) {
+                    peer.absent_from.insert(group);
+                    peer.is_back = false;
+                }
+            }
+            self.groups.insert(group, Sleeper { leader, members });
+        }
+    }
+
+    /// A peer has sent something.
+    pub(crate) fn heard(&mut self, from: NodeId) {
+        if let Some(peer) = self.peers.get_mut(&from) {
+            (peer.unanswered, peer.is_back) = (0, true);
+        }
+    }
+
+    /// Another heartbeat is sent. Returns the timers that are to fire, because peers have gone silent or have come back.
+    fn missed(&mut self, config: &raft::Config) -> BTreeSet<(GroupId, raft::Timer)> {
+        let interval = config.heartbeat_interval.as_nanos().max(1);
+        let heartbeats_max = config.election_timeout.as_nanos().div_ceil(interval) as u32;
+        let mut missed = BTreeSet::new();
+        for (node, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.groups > 0) {
+            if peer.is_back {
+                missed.extend(peer.absent_from.iter().map(|group| (*group, raft::Timer::Quorum)));
+                peer.woken.append(&mut peer.absent_from);
+            }
+            peer.unanswered = peer.unanswered.saturating_add(1);
+            if peer.unanswered < heartbeats_max {
+                continue;
+            }
+            let is_new = peer.unanswered == heartbeats_max;
+            peer.woken.clear();
+            missed.extend(self.groups.iter().filter_map(|(group, sleeper)| {
+                if sleeper.leader == *node {
+                    return Some((*group, raft::Timer::Election));
+                }
+                let is_followed =
+                    sleeper.leader == config.me && sleeper.members.get(*node).is_some();
+                (is_new && is_followed).then_some((*group, raft::Timer::Quorum))
+            }));
+        }
+        missed
+    }
+}
+
+impl Context<'_> {
+    /// A replica has taken a step or is gone: it may have fallen asleep, or have woken.
+    pub(crate) fn note_sleep(&mut self, group: GroupId, raft: Option<&Raft>) {
+        self.host.sleepers.note(&self.host.config.raft, group, raft);
+        self.arm_peers();
+    }
+
+    fn arm_peers(&mut self) {
+        if !self.host.sleepers.groups.is_empty() {
+            self.arm_once(Timer::Peers, self.host.config.raft.heartbeat_interval);
+        }
+    }
+
+    /// Sends heartbeats for all sleeping groups, and wakes those that miss one of theirs.
+    pub(super) fn tick_sleepers(&mut self, owners: &mut Owners<'_>) {
+        for (peer, _) in self.host.sleepers.peers.iter().filter(|(_, peer)| peer.groups > 0) {
+            // It says nothing, so nothing need be durable.
+            self.out.send(*peer, Envelope::default(), Gate::Early);
+        }
+        if !self.host.config.mutants().has("misses_no_peer") {
+            for (group, timer) in self.host.sleepers.missed(&self.host.config.raft) {
+                self.step(owners, group, Input::Fire(timer));
+            }
+        }
+        self.arm_peers();
+    }
+}

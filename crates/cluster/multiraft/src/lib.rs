@@ -1,0 +1,43 @@
+//! Many Raft groups on one node. A data model implements [`Model`], and gets replication, placement, routing and repair.
+//!
+//! | part | what it is |
+//! |---|---|
+//! | [`Host`] | what all groups of an event loop share: log, timers, envelopes, and knowledge of peers and leaders |
+//! | [`Replica`] | one Raft member with its state: applies entries, sends and installs snapshots, compacts the log |
+//! | [`Shards`] | the replicas of one model: creates, moves and removes them as the [`directory`] says |
+//! | [`router`] | carries a request to its shard, and finds out what became of it |
+//! | [`tasks`] | a deterministic executor, for requests that take several steps |
+//!
+//! What must never live here: a store, a command of any data model, or reading a clock, a socket, a file or randomness.
+//!
+//! Open first: `model.rs`, `shards.rs`, and the counters in `tests/counter/model.rs`.
+
+pub mod clock;
+mod config;
+pub mod directory;
+mod envelope;
+mod failure;
+pub mod host;
+pub mod member;
+pub mod model;
+mod replica;
+pub mod router;
+mod shards;
+pub mod tasks;
+mod volumes;
+pub mod wire;
+
+pub use config::{Config, EVENT_LOOPS_MAX, EventLoop};
+pub use envelope::{Envelope, Notice};
+pub use failure::Failure;
+pub use host::{Context, Groups, Host, Logs, Record, RootState, Timer};
+pub use model::Model;
+pub use replica::{Opened, Replica};
+pub use shards::{Event, FIRST_INDEX, SURVEY_TICKS, Shards, first_marker};
+pub use volumes::{Fill, NoVolumes, VolumeFactory, Volumes};
+
+/// The group that holds the members and the directory. Every node has a replica of it.
+pub const ROOT: quorate_core::GroupId = quorate_core::GroupId(1);
+
+/// The feature level from which forwarded writes are recorded in the log, and leaders announce themselves.
+pub const LEVEL: u32 = 8;

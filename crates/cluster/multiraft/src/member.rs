@@ -1,0 +1,97 @@
+//! What is known of a member beside its vote. It travels in root's membership, so every node has all of it.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use prost::Message as _;
+use quorate_core::NodeId;
+use quorate_raft::Membership;
+
+/// What is known of a member beside its vote.
+#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
+pub struct MemberInfo {
+    /// What people call it; empty until it has started.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// Where the other members reach it.
+    #[prost(string, repeated, tag = "2")]
+    pub peer_urls: Vec<String>,
+    /// Where clients reach it; none until it has started.
+    #[prost(string, repeated, tag = "3")]
+    pub client_urls: Vec<String>,
+    /// Whether it is to have a vote as soon as it has caught up.
+    #[prost(bool, tag = "4")]
+    pub awaits_vote: bool,
+    /// The alarms that it has raised, by their numbers; see [`Alarm`].
+    #[prost(int32, repeated, tag = "5")]
+    pub alarm_numbers: Vec<i32>,
+    /// The feature level that it has announced, and the run of the node in which it did.
+    #[prost(uint32, tag = "6")]
+    pub level: u32,
+    /// As above.
+    #[prost(uint64, tag = "7")]
+    pub level_run: u64,
+}
+
+impl MemberInfo {
+    /// As Raft keeps it.
+    pub fn encode_to_bytes(&self) -> Bytes {
+        self.encode_to_vec().into()
+    }
+
+    /// What Raft has kept. What this version cannot read says nothing.
+    pub fn decode_or_default(bytes: &Bytes) -> Self {
+        MemberInfo::decode(bytes.clone()).unwrap_or_default()
+    }
+
+    /// The level that it has announced in this run.
+    pub fn announced_in(&self, run: u64) -> u32 {
+        if self.level_run == run { self.level } else { 0 }
+    }
+
+    /// Whether it has said that its disk is full.
+    pub fn has_full_disk(&self) -> bool {
+        self.alarms().any(|alarm| alarm == Alarm::DiskFull)
+    }
+
+    /// The alarms that it has raised. One that only a later version knows is left out.
+    pub fn alarms(&self) -> impl Iterator<Item = Alarm> + '_ {
+        self.alarm_numbers.iter().filter_map(|number| Alarm::from_number(*number))
+    }
+}
+
+/// Something about a member that a person must look into.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Alarm {
+    /// Its store is as large as it may be.
+    NoSpace,
+    /// Its data is not that of the others.
+    Corrupt,
+    /// Its disk is full. To clients this is [`Alarm::NoSpace`]; other members have room, and go on.
+    DiskFull,
+}
+
+impl Alarm {
+    /// Its number in what is kept of a member, and for those that etcd has in its protocol.
+    pub fn number(self) -> i32 {
+        match self {
+            Alarm::NoSpace => 1,
+            Alarm::Corrupt => 2,
+            // Far from those that etcd may yet give.
+            Alarm::DiskFull => 1001,
+        }
+    }
+
+    /// The alarm with this number.
+    pub fn from_number(number: i32) -> Option<Alarm> {
+        [Alarm::NoSpace, Alarm::Corrupt, Alarm::DiskFull]
+            .into_iter()
+            .find(|alarm| alarm.number() == number)
+    }
+}
+
+/// Where peers reach the members of root.
+pub fn peer_urls(members: &Membership) -> BTreeMap<NodeId, Vec<String>> {
+    let urls = |node| Some(MemberInfo::decode_or_default(&members.get(node)?.context).peer_urls);
+    members.nodes().into_iter().filter_map(|node| Some((node, urls(node)?))).collect()
+}

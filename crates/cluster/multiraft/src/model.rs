@@ -1,0 +1,204 @@
+//! What a data model implements. `docs/internals/models.md` goes through an example.
+//!
+//! | trait | question |
+//! |---|---|
+//! | [`StateMachine`] | What does an entry do, and what does a read see? |
+//! | [`Storage`] | How is the state made durable, measured, compared and copied? |
+//! | [`Model`] | Where does a replica keep its data, and how do requests reach a shard? |
+
+use bytes::Bytes;
+use quorate_core::{GroupId, RequestId};
+pub use quorate_engine::{BatchNumber, EngineError, Size};
+use quorate_raft::{Index, Raft, Term};
+
+use crate::directory::{Directory, Kind};
+use crate::router::Access;
+use crate::{Opened, Shards};
+
+/// Why a state cannot go on. No later entry is applied.
+#[derive(Clone, Debug)]
+pub enum Stop {
+    /// The storage could not be read. After damage the replica fetches a snapshot; after another error it tries again.
+    Storage(EngineError),
+    /// The data is from a newer version, as the text explains. The node must stop.
+    Unknown(String),
+}
+
+impl From<EngineError> for Stop {
+    fn from(error: EngineError) -> Self {
+        Stop::Storage(error)
+    }
+}
+
+/// A committed entry with a command.
+pub struct Committed<'a> {
+    /// Its position in the log.
+    pub index: Index,
+    /// Its term.
+    pub term: Term,
+    /// The bytes that were proposed.
+    pub payload: Bytes,
+    /// The request that awaits the reply on this node.
+    pub id: Option<RequestId>,
+    /// The Raft member, for the membership at this index.
+    pub raft: &'a Raft,
+}
+
+/// A state that is a function of the entries that were applied to it.
+pub trait StateMachine: Storage {
+    /// A read that waits until the state is new enough.
+    type Query;
+    /// The result of an entry or a query.
+    type Reply;
+
+    /// Applies an entry. After an error the state must be unchanged.
+    fn apply(&mut self, entry: Committed<'_>) -> Result<Self::Reply, Stop>;
+
+    /// Answers a read from the state as it is.
+    fn query(&mut self, query: &Self::Query, raft: &Raft) -> Result<Self::Reply, EngineError>;
+
+    /// Passes over an entry that has no command to apply.
+    fn skip(&mut self, _index: Index) {}
+
+    /// Whether a read must also wait for the entries that are in the log and not committed yet.
+    fn awaits_log(&self, _query: &Self::Query) -> bool {
+        false
+    }
+}
+
+/// Computes a digest. It reads the whole state, so it runs off the event loop.
+pub type Digest = Box<dyn FnOnce() -> Result<u64, EngineError> + Send>;
+
+/// Keeps a state in batches. A crash leaves the state after some batch, with that batch's *marker*: opaque bytes that say how
+/// far the log was applied.
+pub trait Storage {
+    /// A copy of the state, in chunks.
+    type Export: Export;
+    /// Another replica's state, while it arrives.
+    type Import: Import;
+
+    /// The last marker; empty if there is no state yet.
+    fn marker(&self) -> &[u8];
+
+    /// Ends the batch, with a new marker or with the last one. Returns the newest batch that changed anything.
+    fn commit(&mut self, marker: Option<&[u8]>) -> BatchNumber;
+
+    /// Begins to make all batches durable. A storage may also do so by itself.
+    fn flush(&mut self);
+
+    /// The newest durable batch. The log before it is dropped.
+    fn poll(&mut self) -> Result<BatchNumber, EngineError>;
+
+    /// The space that the state occupies: for quotas, placement and the timing of flushes.
+    fn size(&self) -> Size;
+
+    /// A hash of the contents, which is equal on all replicas that have applied the same entries.
+    fn digest(&mut self) -> Digest;
+
+    /// The state as it is now, with its marker: for snapshots and backups. Later entries must not change it.
+    fn export(&mut self, chunk_bytes: usize) -> Result<Self::Export, EngineError>;
+
+    /// Begins to receive an export, beside the present state. None if that is not possible now.
+    fn import(&mut self) -> Option<Self::Import>;
+
+    /// Replaces the state with a complete import, durably. Returns false if the state is as it was, and an error if the old
+    /// state is gone and the new one could not be read.
+    fn install(&mut self, import: Self::Import) -> Result<bool, EngineError>;
+
+    /// Whether further entries must wait for a later step, to bound the memory and the time of this one.
+    fn is_saturated(&self) -> bool {
+        false
+    }
+
+    /// Whether the data on the disk is still needed as it is. Then the replica is neither flushed nor removed.
+    fn is_retained(&self) -> bool {
+        false
+    }
+}
+
+/// A state as a stream of chunks.
+pub trait Export {
+    /// A position between two chunks.
+    type Position: Clone;
+
+    /// The position before the next chunk.
+    fn position(&self) -> Self::Position;
+
+    /// Goes back to an earlier position.
+    fn rewind(&mut self, position: Self::Position);
+
+    /// The next chunk, and whether it is the last; none after that. An error leaves the position as it was.
+    fn read(&mut self) -> Result<Option<(Bytes, bool)>, EngineError>;
+}
+
+/// Takes the chunks of an [`Export`].
+pub trait Import {
+    /// Takes the next chunk. Returns whether it is valid, or the text of a [`Stop::Unknown`].
+    fn add(&mut self, chunk: &[u8]) -> Result<bool, String>;
+
+    /// The marker of the state, once all chunks were taken.
+    fn marker(&self) -> Option<Bytes>;
+}
+
+/// Converts between a value and its bytes in a message.
+pub struct Codec<T> {
+    /// Encodes.
+    pub encode: fn(&T) -> Bytes,
+    /// Decodes; none if the bytes are invalid.
+    pub decode: fn(Bytes) -> Option<T>,
+}
+
+impl<T: prost::Message + Default> Codec<T> {
+    /// Protocol buffers.
+    pub const PROTOBUF: Self = Codec {
+        encode: |value| value.encode_to_vec().into(),
+        decode: |bytes| T::decode(bytes).ok(),
+    };
+}
+
+/// A data model: the state of one shard's replica, and the requests to it.
+pub trait Model: StateMachine + Sized {
+    /// The kind of the keyspaces that have this model.
+    const KIND: Kind;
+    /// The encoding of forwarded commands.
+    const COMMAND: Codec<Self::Command>;
+    /// The encoding of their replies.
+    const REPLY: Codec<Self::Reply>;
+
+    /// Where a replica keeps its data: an engine, a folder, a file.
+    type Volume: 'static;
+    /// What [`Model::open`] needs besides.
+    type Options;
+    /// What a shard is asked to do.
+    type Command: Clone;
+    /// The part of a request that stays on its sender: who waits for the reply, and which key it concerns.
+    type Caller;
+    /// Why the model proposes an entry by itself.
+    type Purpose: Copy;
+
+    /// The state in a volume.
+    fn open(volume: Self::Volume, options: &Self::Options) -> Opened<Self>;
+
+    /// Gives the volume back.
+    fn close(self) -> Self::Volume;
+
+    /// Which replicas may execute a command, and how often.
+    fn access(command: &Self::Command) -> Access;
+
+    /// The shard for a request. It is asked before each attempt.
+    fn locate(
+        caller: &Self::Caller,
+        directory: &Directory,
+        shards: &Shards<Self>,
+    ) -> Option<GroupId>;
+
+    /// Whether a reply says that the request is for another shard, and did not happen.
+    fn is_redirect(_caller: &mut Self::Caller, _reply: &Self::Reply) -> bool {
+        false
+    }
+
+    /// Whether the model is busy with an [`Event::Transfer`](crate::Event::Transfer). Changes of members wait meanwhile.
+    fn is_transferring(&self) -> bool {
+        false
+    }
+}

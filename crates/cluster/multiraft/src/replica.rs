@@ -1,0 +1,392 @@
+//! One replica of one group: a Raft member, the state that its committed entries make, and the requests that wait for them.
+//!
+//! Invariants: `applied <= commit`; the state is a function of the applied entries; a query is answered from a state that holds
+//! everything that was acknowledged before the query was sent.
+
+mod apply;
+mod maintenance;
+mod transfers;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_core::{GroupId, Input, NodeId, Out, Protocol, RequestId};
+use quorate_engine::EngineError;
+use quorate_raft::{self as raft, Index, Raft, Snapshot};
+
+use crate::model::{StateMachine, Stop};
+use crate::router::sessions::Sessions;
+use crate::wire::decode_snapshot;
+use crate::{Config, Context, Failure};
+use maintenance::Maintenance;
+use transfers::Transfers;
+
+/// The host's own requests to Raft. No other request has these ids, and their answers are not passed on.
+pub(crate) const CATCH_UP_READ: RequestId = RequestId(u64::MAX);
+pub(crate) const WAKING_READ: RequestId = RequestId(u64::MAX - 1);
+pub(crate) const MEMBER_CHANGE: RequestId = RequestId(u64::MAX - 2);
+const LEADER_TRANSFER: RequestId = RequestId(u64::MAX - 3);
+
+/// The state that a replica begins with.
+pub struct Opened<S> {
+    /// The state.
+    pub state: S,
+    /// Why it must not be used, if so.
+    pub stop: Option<Stop>,
+}
+
+/// A read that waits until the state has reached its index.
+struct Waiting<Q> {
+    query: Q,
+    /// Whether it was already waiting when overdue requests were last given up.
+    is_overdue: bool,
+    /// Whether it has waited for [the log](StateMachine::awaits_log).
+    is_postponed: bool,
+}
+
+/// One replica of one group.
+pub struct Replica<S: StateMachine> {
+    /// The Raft member. Its owner only reads it.
+    pub raft: Raft,
+    /// The state.
+    pub state: S,
+    /// The results of proposals and queries, for the owner to take.
+    pub answers: Vec<(RequestId, Result<S::Reply, Failure>)>,
+    /// Raft's answers to [`Replica::control`], for the owner to take.
+    pub control_answers: Vec<(RequestId, raft::Response)>,
+    pub(crate) group: GroupId,
+    pub(crate) config: Arc<Config>,
+    applied: Index,
+    /// Own proposals that are committed and not applied, in the order of the log.
+    committed: VecDeque<(Index, RequestId)>,
+    /// The newest of them when overdue requests were last given up.
+    overdue: Option<Index>,
+    /// Reads that wait for a read index.
+    queries: BTreeMap<RequestId, S::Query>,
+    readable: BTreeMap<(Index, RequestId), Waiting<S::Query>>,
+    pub(crate) controls: BTreeSet<RequestId>,
+    /// The outcomes of forwarded writes; none in a group without a router.
+    pub(crate) sessions: Option<Sessions<S::Reply>>,
+    /// The damage because of which the replica waits for a snapshot.
+    failed: Option<EngineError>,
+    /// The transient error because of which nothing is applied until the next tick.
+    stalled: Option<EngineError>,
+    /// Whether committed entries wait because the storage was saturated.
+    pub(crate) is_throttled: bool,
+    /// The entry that this version cannot apply, and why. A replica that skipped it would differ from the others.
+    halted: Option<(Index, String)>,
+    transfers: Transfers<S>,
+    maintenance: Maintenance,
+    /// The answer to [`CATCH_UP_READ`].
+    pub(crate) catch_up: Option<Index>,
+    last_leader: Option<NodeId>,
+    leader_changes: u64,
+}
+
+impl<S: StateMachine> Replica<S> {
+    /// Starts a replica from its log and its state. `encode_reply` is given if writes are [routed](crate::router) to it.
+    pub fn recover(
+        group: GroupId,
+        config: Arc<Config>,
+        mut durable: raft::Durable,
+        Opened { state, mut stop }: Opened<S>,
+        encode_reply: Option<fn(&S::Reply) -> Bytes>,
+        cx: &mut Context<'_>,
+    ) -> Self {
+        let applied = match Bytes::copy_from_slice(state.marker()) {
+            none if none.is_empty() => Snapshot::default(),
+            bytes => decode_snapshot(bytes).unwrap_or_else(|error| {
+                let what = "what a store says of itself".into();
+                stop = Some(EngineError::Corrupt { what, why: error.to_string() }.into());
+                Snapshot::default()
+            }),
+        };
+        durable.applied = Some(applied.clone());
+        let raft =
+            cx.drive(group, &mut |_, _| unreachable!("an answer before any request"), |out| {
+                let mut raft = Raft::recover(&config.raft, durable, out);
+                raft.resume_greetings(&config.raft, out);
+                raft
+            });
+        let mut replica = Replica {
+            raft,
+            state,
+            answers: Vec::new(),
+            control_answers: Vec::new(),
+            group,
+            config,
+            applied: applied.index,
+            committed: VecDeque::new(),
+            overdue: None,
+            queries: BTreeMap::new(),
+            readable: BTreeMap::new(),
+            controls: BTreeSet::new(),
+            sessions: encode_reply.map(|encode| Sessions::new(encode, &applied)),
+            failed: None,
+            stalled: None,
+            is_throttled: false,
+            halted: None,
+            transfers: Transfers::default(),
+            maintenance: Maintenance::beginning(applied.index),
+            catch_up: None,
+            last_leader: None,
+            leader_changes: 0,
+        };
+        match stop {
+            Some(Stop::Storage(error)) => replica.give_up_state(error, cx),
+            Some(Stop::Unknown(why)) => replica.halt(why),
+            None => {}
+        }
+        replica.apply_committed(cx);
+        if replica.config.mutants().has("applies_twice_after_restart") {
+            replica.applied = Index(0);
+        }
+        replica
+    }
+
+    /// The Raft member.
+    pub fn raft(&self) -> &Raft {
+        &self.raft
+    }
+
+    /// The newest entry whose effect is in the state.
+    pub fn applied(&self) -> Index {
+        self.applied
+    }
+
+    /// Whether all entries of earlier terms are applied.
+    pub fn has_caught_up(&self) -> bool {
+        self.raft.log().term_at(self.applied) == Some(self.raft.term())
+    }
+
+    /// The leader that this replica knows.
+    pub fn leader(&self) -> Option<NodeId> {
+        self.raft.leader(&self.config.raft)
+    }
+
+    /// How often another node has become the leader since the replica started.
+    pub fn leader_changes(&self) -> u64 {
+        self.leader_changes
+    }
+
+    /// How many reads wait for the state to catch up.
+    pub fn waiting_reads(&self) -> usize {
+        self.readable.len()
+    }
+
+    /// The space that the state occupies, on the disk and in memory until it is there.
+    pub fn occupied_bytes(&self) -> u64 {
+        let size = self.state.size();
+        size.disk_bytes + size.unflushed_bytes
+    }
+
+    /// Why the node must stop, if this version cannot apply a committed entry.
+    pub fn why_halted(&self) -> Option<String> {
+        let (index, why) = self.halted.as_ref()?;
+        Some(format!("entry {index} of shard {} can't be applied: {why}", self.group))
+    }
+
+    /// Why the state cannot be read until a snapshot has replaced it, if so.
+    pub fn failure(&self) -> Option<&EngineError> {
+        self.failed.as_ref()
+    }
+
+    /// Whether a transient error keeps entries from being applied.
+    pub fn is_stalled(&self) -> bool {
+        self.stalled.is_some()
+    }
+
+    /// Why the state cannot be read or written, if so.
+    pub fn storage_trouble(&self) -> Option<&EngineError> {
+        self.failed.as_ref().or(self.stalled.as_ref()).or(self.maintenance.unwritten())
+    }
+
+    /// Why there is no state to answer from, if so.
+    pub fn why_unusable(&self) -> Option<Failure> {
+        if self.config.mutants().has("answers_without_state") {
+            return None;
+        }
+        if let Some(error) = &self.failed {
+            return Some(Failure::Storage(error.clone()));
+        }
+        if self.raft.needs_snapshot() {
+            let why = "it ends before the log begins; another member's takes its place".into();
+            return Some(Failure::Storage(EngineError::Corrupt { what: "the store".into(), why }));
+        }
+        // A joining replica is empty until it has heard from its group.
+        self.raft.membership().members.is_empty().then_some(Failure::Unavailable)
+    }
+
+    /// Why this replica can never serve, if it has lost its state and is the only voter.
+    pub fn why_unservable(&self) -> Option<String> {
+        let config = &self.config.raft;
+        let why = match &self.failed {
+            Some(error) => error.to_string(),
+            None if self.raft.needs_snapshot() => {
+                let base = self.raft.log().base().index;
+                format!("the log begins after entry {base}, and the store ends before it")
+            }
+            None if self.raft.membership().is_voter(config.me) && !self.raft.counts(config) => {
+                "what the log says of its own beginning is lost".into()
+            }
+            None => return None,
+        };
+        self.raft.membership().voters().iter().all(|node| *node == config.me).then_some(why)
+    }
+
+    /// The replica in one line, for traces.
+    pub fn view(&self) -> String {
+        format!("{} applied={}", self.raft.view(), self.applied)
+    }
+
+    /// Gives Raft an input, and applies what it has committed since.
+    pub fn step(&mut self, input: Input<Raft>, cx: &mut Context<'_>) {
+        self.with_raft(cx, |raft, config, out| raft.step(config, input, out));
+        let leader = self.leader();
+        if leader.is_some() && leader != self.last_leader {
+            self.leader_changes += u64::from(self.last_leader.is_some());
+            self.last_leader = leader;
+        }
+        self.apply_committed(cx);
+        self.answer_queries(cx);
+        self.transfer(cx);
+        self.arm_overdue(cx);
+        cx.note_sleep(self.group, Some(&self.raft));
+    }
+
+    /// Proposes an entry. The ids of proposals must rise.
+    pub fn propose(&mut self, id: RequestId, payload: Bytes, cx: &mut Context<'_>) {
+        self.step(Input::Ask { id, request: raft::Request::Propose(payload) }, cx);
+    }
+
+    /// Begins a linearizable read.
+    pub fn read(&mut self, id: RequestId, query: S::Query, cx: &mut Context<'_>) {
+        self.queries.insert(id, query);
+        self.step(Input::Ask { id, request: raft::Request::Read }, cx);
+    }
+
+    /// Gives Raft a request that does not concern the state, unless one with this id is in flight.
+    pub fn control(&mut self, id: RequestId, request: raft::Request, cx: &mut Context<'_>) {
+        if self.controls.insert(id) {
+            self.step(Input::Ask { id, request }, cx);
+        }
+    }
+
+    /// Begins a leader transfer.
+    pub fn transfer_leadership(&mut self, to: NodeId, cx: &mut Context<'_>) {
+        self.control(LEADER_TRANSFER, raft::Request::Transfer(to), cx);
+    }
+
+    /// Has a leader tell its followers the commit index without waiting for a heartbeat.
+    pub fn spread_commit(&mut self, cx: &mut Context<'_>) {
+        self.with_raft(cx, |raft, _, out| raft.spread_commit(out));
+    }
+
+    /// The storage could not be read. Damage costs this replica its state. Any other error may pass, and may strike all
+    /// replicas at one time: the state stays, and the next [`Replica::retry`] tries again.
+    pub fn fail(&mut self, error: EngineError, cx: &mut Context<'_>) {
+        if error.is_damage() || self.config.mutants().has("gives_up_good_state") {
+            self.give_up_state(error, cx);
+        } else {
+            self.stalled = Some(error);
+        }
+    }
+
+    /// Goes on after a transient error or a throttle. Returns whether there was one.
+    pub fn retry(&mut self, cx: &mut Context<'_>) -> bool {
+        let is_due = self.stalled.take().is_some() || self.is_throttled;
+        if is_due {
+            self.apply_committed(cx);
+            self.answer_queries(cx);
+        }
+        is_due
+    }
+
+    /// Gives up the requests that have waited since the previous call: the replica is cut off, far behind, or without a state.
+    pub fn give_up_overdue(&mut self, cx: &mut Context<'_>) {
+        let newest = self.committed.back().map(|(at, _)| *at);
+        if let Some(overdue) = std::mem::replace(&mut self.overdue, newest) {
+            self.give_up_committed(overdue);
+        }
+        let overdue =
+            self.readable.extract_if(.., |_, it| std::mem::replace(&mut it.is_overdue, true));
+        self.answers.extend(overdue.map(|((_, id), _)| (id, Err(Failure::Unknown))));
+        self.arm_overdue(cx);
+    }
+
+    /// Storage has [installed](crate::model::Storage::install) the state of a snapshot.
+    pub fn installed(&mut self, snapshot: Snapshot, cx: &mut Context<'_>) {
+        let index = snapshot.index;
+        if let Some(sessions) = &mut self.sessions {
+            sessions.skip_to(&snapshot);
+        }
+        self.with_raft(cx, |raft, config, out| raft.installed(config, snapshot, out));
+        (self.failed, self.stalled, self.applied) = (None, None, index);
+        self.maintenance = Maintenance::beginning(index);
+        // Their effects are in the state, but their replies are not.
+        self.give_up_committed(index);
+    }
+
+    /// Lets Raft act, and takes its answers.
+    fn with_raft<T>(
+        &mut self,
+        cx: &mut Context<'_>,
+        run: impl FnOnce(&mut Raft, &raft::Config, &mut Out<'_, Raft>) -> T,
+    ) -> T {
+        let mut answer = |id, response| match (self.controls.remove(&id), response) {
+            (true, raft::Response::Readable(index)) if id == CATCH_UP_READ => {
+                self.catch_up = Some(index)
+            }
+            (true, _) if id >= LEADER_TRANSFER => {}
+            (true, _) => self.control_answers.push((id, response)),
+            (false, raft::Response::Committed(index)) => self.committed.push_back((index, id)),
+            (false, raft::Response::Readable(index)) => {
+                if let Some(query) = self.queries.remove(&id) {
+                    let waiting = Waiting { query, is_overdue: false, is_postponed: false };
+                    self.readable.insert((index, id), waiting);
+                }
+            }
+            (false, _) => {
+                self.queries.remove(&id);
+                self.answers.push((id, Err(Failure::of(response))));
+            }
+        };
+        cx.drive(self.group, &mut answer, |out| run(&mut self.raft, &self.config.raft, out))
+    }
+
+    /// The entry and the membership that the state stands for.
+    fn applied_snapshot(&self) -> Option<Snapshot> {
+        if self.applied == self.raft.commit() {
+            let membership = self.raft.committed_membership().clone();
+            let term = self.raft.log().term_at(self.applied)?;
+            Some(Snapshot { index: self.applied, term, membership })
+        } else {
+            self.raft.snapshot_at(self.applied)
+        }
+    }
+
+    fn arm_overdue(&self, cx: &mut Context<'_>) {
+        if !self.readable.is_empty() || !self.committed.is_empty() {
+            cx.arm_overdue(self.group);
+        }
+    }
+
+    fn give_up_committed(&mut self, upto: Index) {
+        while let Some((_, id)) = self.committed.pop_front_if(|(at, _)| *at <= upto) {
+            self.answers.push((id, Err(Failure::Unknown)));
+        }
+    }
+
+    fn halt(&mut self, why: String) {
+        self.halted = Some((self.applied.next(), why));
+    }
+
+    /// From here on the replica only votes and acknowledges, until a snapshot replaces its state.
+    fn give_up_state(&mut self, error: EngineError, cx: &mut Context<'_>) {
+        if self.failed.is_none() {
+            self.failed = Some(error);
+            self.with_raft(cx, |raft, config, out| raft.request_snapshot(config, out));
+        }
+    }
+}

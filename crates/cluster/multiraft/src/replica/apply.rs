@@ -1,0 +1,97 @@
+//! Applies committed entries in the order of the log, and answers reads once the state has reached their index.
+
+use quorate_core::RequestId;
+use quorate_raft::Index;
+
+use super::{Replica, Waiting};
+use crate::model::{Committed, StateMachine, Stop};
+use crate::router::sessions::Header;
+use crate::wire::encode_snapshot;
+use crate::{Context, Failure};
+
+impl<S: StateMachine> Replica<S> {
+    /// Applies all committed entries. It stops at an entry that fails, and while the storage is saturated.
+    pub(super) fn apply_committed(&mut self, cx: &mut Context<'_>) {
+        self.is_throttled = false;
+        if self.applied >= self.raft.commit() || self.is_blocked() || self.raft.needs_snapshot() {
+            return;
+        }
+        while self.applied < self.raft.commit() && !self.is_blocked() {
+            if self.state.is_saturated() {
+                self.is_throttled = true;
+                break;
+            }
+            let index = self.applied.next();
+            let id = self.committed.front().filter(|(at, _)| *at == index).map(|(_, id)| *id);
+            match self.apply(index, id) {
+                Ok(reply) => {
+                    self.applied = index;
+                    if let Some(id) = id {
+                        self.committed.pop_front();
+                        self.answers.push((id, reply.ok_or(Failure::Unavailable)));
+                    }
+                }
+                Err(Stop::Storage(error)) => self.fail(error, cx),
+                Err(Stop::Unknown(why)) => self.halt(why),
+            }
+        }
+        if let Some(snapshot) = self.applied_snapshot() {
+            self.state.commit(Some(&encode_snapshot(&snapshot)));
+        }
+        assert!(
+            self.committed.is_empty()
+                || self.is_throttled
+                || self.is_blocked()
+                || self.config.mutants().has("applies_twice_after_restart"),
+            "a command was committed at an index that was applied before"
+        );
+    }
+
+    fn is_blocked(&self) -> bool {
+        self.failed.is_some() || self.is_stalled() || self.halted.is_some()
+    }
+
+    /// Applies one entry. There is no reply if it has no command, or one that has expired.
+    fn apply(&mut self, index: Index, id: Option<RequestId>) -> Result<Option<S::Reply>, Stop> {
+        let entry =
+            self.raft.log().get(index).expect("an entry is compacted only after it was applied");
+        let (term, mut payload) = (entry.term, entry.payload.clone());
+        let header = match self.sessions {
+            Some(_) => Header::take(&mut payload)?,
+            None => Header::default(),
+        };
+        let has_expired =
+            !header.is_for(term) && !self.config.mutants().has("applies_a_write_in_a_later_term");
+        if entry.origin.is_none() || has_expired {
+            self.state.skip(index);
+            return Ok(None);
+        }
+        let reply = self.state.apply(Committed { index, term, payload, id, raft: &self.raft })?;
+        if let Some(sessions) = &mut self.sessions {
+            sessions.record(header, index, &reply);
+        }
+        Ok(Some(reply))
+    }
+
+    pub(super) fn answer_queries(&mut self, cx: &mut Context<'_>) {
+        while let Some(entry) = self.readable.first_entry() {
+            let is_due =
+                entry.key().0 <= self.applied || self.config.mutants().has("reads_without_waiting");
+            if !is_due || self.failed.is_some() {
+                break;
+            }
+            let ((_, id), waiting) = entry.remove_entry();
+            let last = self.raft.log().last_index();
+            if !waiting.is_postponed && last > self.applied && self.state.awaits_log(&waiting.query)
+            {
+                self.readable.insert((last, id), Waiting { is_postponed: true, ..waiting });
+                continue;
+            }
+            let result = self.state.query(&waiting.query, &self.raft);
+            if let Err(error) = &result {
+                self.fail(error.clone(), cx);
+            }
+            self.answers.push((id, result.map_err(Failure::Storage)));
+        }
+    }
+}

@@ -1,0 +1,187 @@
+//! Regular work of a replica: has its store made durable, and drops the log before that.
+//!
+//! Every tick notes how far the store has come, and asks the engine how far it is durable. Once a note is durable, the
+//! log before it can go ([`raft::Raft::compact`]). An engine that has much to make durable is told to; so the log that a
+//! restart has to apply again stays short, and so does the part of it in memory.
+//!
+//! [`raft::Raft::compact`]: quorate_raft::Raft::compact
+
+use std::collections::VecDeque;
+
+use quorate_engine::{BatchNumber, EngineError};
+use quorate_raft::Index;
+
+use super::Replica;
+use crate::Context;
+use crate::model::StateMachine;
+
+/// For how many ticks a leader may be unable to read its store until it transfers leadership.
+const STALLED_TICKS_MAX: u32 = 10;
+
+/// After how many ticks without anything new a replica that may rest has its store made durable.
+const QUIET_TICKS: u32 = 50;
+
+/// How far a store is durable.
+#[derive(Debug, Default)]
+pub(crate) struct Maintenance {
+    /// Which entry each of some batches had come to, oldest first; those that are not durable yet.
+    notes: VecDeque<(BatchNumber, Index)>,
+    /// The newest entry whose effect is known to be durable.
+    durable: Index,
+    /// The newest entry that was told to be made durable.
+    flushed: Index,
+    /// Whether that was at a time of this member's own: see [`Replica::flush_bytes`].
+    is_staggered: bool,
+    /// Whether the engine's disk had no space left at the last tick.
+    is_full: bool,
+    /// Whether the store was larger than its quota at the last tick.
+    is_over_quota: bool,
+
+    /// Why the store could not be made durable at the last tick, but for a full disk.
+    unwritten: Option<EngineError>,
+    /// For how many ticks in a row the store could not be read.
+    stalled_for: u32,
+    /// The newest entry that was applied at the last tick, and for how many ticks it has been.
+    last_applied: Index,
+    quiet_for: u32,
+}
+
+impl Maintenance {
+    /// That of a store that begins durably at this entry.
+    pub(crate) fn beginning(applied: Index) -> Self {
+        Maintenance { durable: applied, flushed: applied, ..Maintenance::default() }
+    }
+
+    /// Why the store could not be made durable at the last tick, but for a full disk.
+    pub(crate) fn unwritten(&self) -> Option<&EngineError> {
+        self.unwritten.as_ref()
+    }
+
+    /// Up to `durable`, batches are durable: the newest entry whose effect is.
+    fn settle(&mut self, durable: BatchNumber) -> Option<Index> {
+        let mut settled = None;
+        while let Some((_, index)) = self.notes.pop_front_if(|(batch, _)| *batch <= durable) {
+            settled = Some(index);
+        }
+        self.durable = settled.unwrap_or(self.durable);
+        settled
+    }
+}
+
+impl<S: StateMachine> Replica<S> {
+    /// Whether, at the last tick, the disk had no space left or the state was larger than its quota.
+    pub fn is_full(&self) -> bool {
+        self.maintenance.is_full || self.maintenance.is_over_quota
+    }
+
+    /// Whether the state was larger than its quota at the last tick.
+    pub fn is_over_quota(&self) -> bool {
+        self.maintenance.is_over_quota
+    }
+
+    /// Flushes the state now, at an occasion that all members have at about the same time.
+    pub fn flush(&mut self) {
+        (self.maintenance.flushed, self.maintenance.is_staggered) = (self.applied, false);
+        self.state.commit(None);
+        self.state.flush();
+    }
+
+    /// Flushes the state if that is due, and compacts the log. It applies no entry: [`Replica::retry`] comes first.
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
+        assert!(!self.state.is_retained(), "a retained state must not be flushed");
+        if self.failed.is_some() {
+            return;
+        }
+        self.yield_if_stalled(cx);
+        let applied = self.applied();
+        let batch = self.state.commit(None);
+        if self.maintenance.notes.back().is_none_or(|(newest, _)| *newest < batch) {
+            self.maintenance.notes.push_back((batch, applied));
+        }
+        let size = self.state.size();
+        let bytes = size.disk_bytes + size.unflushed_bytes;
+        self.maintenance.is_over_quota = self.config.quota_bytes.is_some_and(|quota| bytes > quota);
+        let is_due = size.fresh_bytes >= self.flush_bytes()
+            || applied.0 - self.maintenance.flushed.0 >= self.config.flush_entries
+            // What was removed makes room only once that is durable.
+            || (self.maintenance.is_over_quota && size.fresh_bytes > 0);
+        if is_due {
+            self.maintenance.flushed = applied;
+            self.maintenance.is_staggered = true;
+            self.state.flush();
+        }
+        match self.state.poll() {
+            Ok(durable) => {
+                self.maintenance.is_full = false;
+                self.maintenance.unwritten = None;
+                if let Some(upto) = self.maintenance.settle(durable) {
+                    self.with_raft(cx, |raft, config, out| {
+                        raft.compact(config, upto, out);
+                    });
+                }
+            }
+            // Nothing is lost: the log has it all, and the engine tries again.
+            Err(EngineError::Full { .. }) => self.maintenance.is_full = true,
+            Err(error) if error.is_damage() || self.config.mutants().has("gives_up_good_state") => {
+                self.fail(error, cx);
+            }
+            Err(error) => self.maintenance.unwritten = Some(error),
+        }
+    }
+
+    /// This replica needs one of the oldest records of a log that is too long: writes what it needs again, in at most so many
+    /// bytes. If that is too little, its store is made durable, and needs less of the log from then on.
+    pub fn rewrite_log(&mut self, bytes_max: usize, cx: &mut Context<'_>) {
+        if self.failed.is_some() || self.state.is_retained() {
+            return;
+        }
+        let (durable, applied) = (self.maintenance.durable, self.applied());
+        let is_written = self
+            .with_raft(cx, |raft, config, out| raft.write_again(config, durable, bytes_max, out));
+        let is_flushing = self.maintenance.flushed > durable;
+        if !is_written && !is_flushing && applied > durable {
+            self.maintenance.flushed = applied;
+            self.state.flush();
+        }
+    }
+
+    /// How many new bytes are due to be made durable. All members hold the same, and would always do so at the same time, which
+    /// slows down a majority at once. So each begins with another part of the full size.
+    fn flush_bytes(&self) -> u64 {
+        if self.maintenance.is_staggered {
+            return self.config.flush_bytes;
+        }
+        let voters = self.raft().membership().voters();
+        let place = voters.range(..=self.config.raft.me).count().max(1) as u64;
+        self.config.flush_bytes / voters.len().max(1) as u64 * place
+    }
+
+    /// A leader that can't read its store applies nothing, and so answers no client: another one may be able to.
+    pub(crate) fn yield_if_stalled(&mut self, cx: &mut Context<'_>) {
+        self.maintenance.stalled_for =
+            if self.is_stalled() { self.maintenance.stalled_for + 1 } else { 0 };
+        if self.maintenance.stalled_for > 0
+            && self.maintenance.stalled_for.is_multiple_of(STALLED_TICKS_MAX)
+        {
+            self.with_raft(cx, |raft, config, out| raft.step_aside(config, out));
+        }
+    }
+
+    /// Whether there is nothing to maintain until something more is applied. To be asked after [`Replica::tick`]. The store
+    /// of a replica that has been quiet for a while is made durable, so that it comes to rest.
+    pub(crate) fn is_at_rest(&mut self) -> bool {
+        let last = std::mem::replace(&mut self.maintenance.last_applied, self.applied);
+        self.maintenance.quiet_for =
+            if last == self.applied { self.maintenance.quiet_for + 1 } else { 0 };
+        if self.maintenance.quiet_for == QUIET_TICKS {
+            self.state.flush();
+        }
+        let has_replies = self.sessions.as_mut().is_some_and(|it| it.tick(&self.config));
+        !has_replies
+            && self.maintenance.notes.is_empty()
+            && !self.state.size().is_merging
+            && !self.is_stalled()
+            && !self.is_throttled
+            && self.maintenance.unwritten.is_none()
+    }
+}

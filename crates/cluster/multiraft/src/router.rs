@@ -1,0 +1,125 @@
+//! Carries a request to a replica of its shard, on this node or another, and finds out what became of it.
+//!
+//! The node that a client asked keeps the request until it has a reply or its time is up.
+//!
+//! - A request that certainly did not happen is sent to the next likely node.
+//! - A write is repeated only to the same leader for the same term, which accepts it once (`relay.rs`). If that leader is gone,
+//!   the other replicas know the outcome and the reply from the log (`sessions.rs`).
+//! - A slow read is not repeated. The sender only asks whether the leader still has it. If a read goes to another node after
+//!   all, the first reply counts.
+//!
+//! `sending.rs` has the sender's side, and `serving.rs` the replica's.
+
+mod relay;
+mod sending;
+mod serving;
+pub(crate) mod sessions;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_core::{GroupId, NodeId, RequestId};
+use quorate_raft::Term;
+
+use crate::Model;
+use crate::directory::Directory;
+use relay::Taken;
+pub use relay::{Forward, Inquiry, Outcome, Relay};
+use sending::Open;
+pub use serving::Replies;
+
+/// The names of the deliberate bugs in finding the outcome of a forwarded write.
+pub const MUTANTS: &[&str] = &[
+    "applies_a_write_in_a_later_term",
+    "denies_a_write_before_its_term_ends",
+    "denies_a_write_behind_its_snapshot",
+];
+
+/// For how many terms of a shard a node remembers that it led them.
+const TERMS_KEPT: usize = 64;
+
+/// Which replicas may execute a command, and how often.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Access {
+    /// The leader, at most once.
+    Write,
+    /// The leader, any number of times.
+    Read,
+    /// Any replica, any number of times.
+    AnyReplica,
+}
+
+/// For whom a replica executes a request.
+#[derive(Clone, Copy, Debug)]
+pub enum Origin<P> {
+    /// For the router of this node or of another.
+    Router(Sender),
+    /// For the model itself.
+    Own(P),
+}
+
+/// Names a routed request.
+#[derive(Clone, Copy, Debug)]
+pub struct Sender {
+    /// The node that a client asked.
+    pub node: NodeId,
+    run: u64,
+    id: u64,
+    settled_below: u64,
+    /// The term that a write is for, if the log is to record it.
+    recorded_in: Option<u64>,
+}
+
+/// The requests of one model that are in flight on this node.
+pub(crate) struct Router<M: Model> {
+    /// The requests that this node sends. A write gets a new id for each attempt.
+    open: BTreeMap<u64, Open<M>>,
+    last_open: u64,
+    /// The replicas to ask first with [`Access::AnyReplica`].
+    preferred: BTreeMap<GroupId, NodeId>,
+    /// The requests that replicas here have accepted.
+    accepted: BTreeMap<RequestId, (GroupId, Origin<M::Purpose>)>,
+    last_accepted: u64,
+    /// The requests of peers that have no answer yet, by node, run and id.
+    executing: BTreeSet<(NodeId, u64, u64)>,
+    taken: Taken,
+    /// The newest terms in which this process has led each shard.
+    led: BTreeMap<GroupId, BTreeSet<u64>>,
+}
+
+impl<M: Model> Default for Router<M> {
+    fn default() -> Self {
+        Router {
+            open: BTreeMap::new(),
+            last_open: relay::first_id(M::KIND),
+            preferred: BTreeMap::new(),
+            accepted: BTreeMap::new(),
+            last_accepted: 0,
+            executing: BTreeSet::new(),
+            taken: Taken::default(),
+            led: BTreeMap::new(),
+        }
+    }
+}
+
+impl<M: Model> Router<M> {
+    /// Notes that this process leads a shard. Returns whether the term is new.
+    pub(crate) fn note_led(&mut self, group: GroupId, term: Term) -> bool {
+        let terms = self.led.entry(group).or_default();
+        let is_new = terms.insert(term.0);
+        if terms.len() > TERMS_KEPT {
+            terms.pop_first();
+        }
+        is_new
+    }
+
+    fn has_led(&self, group: GroupId, term: u64) -> bool {
+        self.led.get(&group).is_some_and(|terms| terms.contains(&term))
+    }
+
+    pub(crate) fn forget_dropped(&mut self, directory: &Directory) {
+        self.preferred.retain(|group, _| !directory.was_dropped(*group));
+        for (group, _) in self.led.extract_if(.., |group, _| directory.was_dropped(*group)) {
+            self.taken.forget(group);
+        }
+    }
+}

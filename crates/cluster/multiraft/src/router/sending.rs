@@ -1,0 +1,361 @@
+//! The router on the node that a client asked.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use quorate_core::{GroupId, NodeId};
+use quorate_raft::Index;
+
+use super::{Access, Forward, Inquiry, Origin, Outcome, Relay, Router, Sender};
+use crate::host::Leader;
+use crate::{Context, Event, Failure, Host, Model, Shards, Timer};
+
+/// How often the router ticks in an election timeout.
+const TICKS_PER_TIMEOUT: u32 = 4;
+
+/// An attempt without an answer is *late* after each so many ticks.
+const PATIENCE: u32 = 3;
+
+/// For how many election timeouts a former leader may be connected and silent before its answers are no longer awaited.
+const SILENT_TIMEOUTS: u32 = 4;
+
+/// How many nodes a request for a leader is sent to between two ticks.
+const HOPS_MAX: usize = 4;
+
+/// A request of this node.
+pub(super) struct Open<M: Model> {
+    caller: M::Caller,
+    command: M::Command,
+    access: Access,
+    ticks_left: u32,
+    /// The attempts since the last tick.
+    hops: usize,
+    /// None while the request waits for the next tick.
+    attempt: Option<Attempt>,
+    /// The node that was last asked without being known to lead.
+    guessed: Option<NodeId>,
+}
+
+/// Where a request was sent.
+#[derive(Clone, Copy)]
+struct Attempt {
+    group: GroupId,
+    /// The term is 0 if the receiver is not known to lead. Then it executes no write.
+    to: Leader,
+    ticks: u32,
+    /// Given if the log records the write: an index that was committed before it was sent.
+    recorded_after: Option<Index>,
+    /// Whether a node has said that it cannot give the reply.
+    is_in_doubt: bool,
+}
+
+impl<M: Model> Open<M> {
+    fn may_have_happened(&self) -> bool {
+        self.access == Access::Write && self.attempt.is_some_and(|it| it.to.term > 0)
+    }
+
+    fn is_at(&self, node: NodeId) -> bool {
+        self.attempt.is_some_and(|it| it.to.node == node)
+    }
+}
+
+impl<M: Model> Router<M> {
+    pub(crate) fn has_write_in_flight_to(&self, peer: NodeId) -> bool {
+        self.open.values().any(|open| open.may_have_happened() && open.is_at(peer))
+    }
+
+    fn ids(&self, is_wanted: impl Fn(&Open<M>) -> bool) -> Vec<u64> {
+        self.open.iter().filter(|(_, open)| is_wanted(open)).map(|(id, _)| *id).collect()
+    }
+}
+
+impl<M: Model> Shards<M> {
+    /// Sends a command to its shard. Exactly one [`Event::Finished`] follows.
+    pub fn send(
+        &mut self,
+        caller: M::Caller,
+        command: M::Command,
+        timeout: Duration,
+        cx: &mut Context<'_>,
+    ) {
+        let ticks_left = timeout.div_duration_f64(self.request_interval()) as u32;
+        let access = M::access(&command);
+        self.route(
+            None,
+            Open { caller, command, access, ticks_left, hops: 0, attempt: None, guessed: None },
+            cx,
+        );
+        cx.arm_once(Timer::Requests, self.request_interval());
+    }
+
+    /// How many requests of [`Shards::send`] have not finished.
+    pub fn in_flight(&self) -> usize {
+        self.router.open.len()
+    }
+
+    /// Names the replica to ask first with [`Access::AnyReplica`], unless this node has one.
+    pub fn prefer(&mut self, group: GroupId, node: NodeId) {
+        self.router.preferred.insert(group, node);
+    }
+
+    /// Tries again the requests that wait for a tick or have lost their shard, because [`Model::locate`] may know more now.
+    pub fn route_waiting(&mut self, cx: &mut Context<'_>) {
+        let has_no_shard = |open: &Open<M>| {
+            open.access != Access::Write
+                && M::locate(&open.caller, cx.host.directory(), self).is_none()
+        };
+        for id in self.router.ids(|open| open.attempt.is_none() || has_no_shard(open)) {
+            self.router.open.entry(id).and_modify(|open| open.hops = 0);
+            self.route_again(id, cx);
+        }
+    }
+
+    fn request_interval(&self) -> Duration {
+        self.config.raft.election_timeout / TICKS_PER_TIMEOUT
+    }
+
+    fn end(&mut self, id: u64, failure: Failure) {
+        if let Some(open) = self.router.open.remove(&id) {
+            self.events.push_back(Event::Finished(open.caller, Err(failure)));
+        }
+    }
+
+    /// Makes the next attempt. A write certainly has not happened. Other requests keep their id, so that a late reply counts.
+    fn route_again(&mut self, id: u64, cx: &mut Context<'_>) {
+        if let Some(open) = self.router.open.remove(&id) {
+            self.route(Some(id).filter(|_| open.access != Access::Write), open, cx);
+        }
+    }
+
+    fn route(&mut self, id: Option<u64>, mut open: Open<M>, cx: &mut Context<'_>) {
+        let Some(group) = M::locate(&open.caller, cx.host.directory(), self) else {
+            return self.events.push_back(Event::Finished(open.caller, Err(Failure::NoShard)));
+        };
+        self.router.last_open += 1;
+        let (id, me) = (id.unwrap_or(self.router.last_open), self.config.raft.me);
+        open.attempt = self.choose(id, group, &open, cx.host).map(|to| {
+            open.hops += 1;
+            open.guessed = Some(to.node).filter(|_| to.term == 0).or(open.guessed);
+            let is_recorded =
+                open.access == Access::Write && to.node != me && to.term > 0 && cx.host.has_level();
+            let recorded_after =
+                is_recorded.then(|| self.commit_of(group).max(cx.host.leaders.commit(group)));
+            Attempt { group, to, ticks: 0, recorded_after, is_in_doubt: false }
+        });
+        let is_local = open.is_at(me);
+        if is_local {
+            let sender = Sender { node: me, run: 0, id, settled_below: 0, recorded_in: None };
+            let (origin, command) = (Origin::Router(sender), open.command.clone());
+            self.events.push_back(Event::Request { group, origin, command });
+        }
+        self.router.open.insert(id, open);
+        if !is_local {
+            self.forward(id, cx.host);
+        }
+    }
+
+    /// The node for the next attempt; none if the request is to wait.
+    fn choose(&self, id: u64, group: GroupId, open: &Open<M>, host: &Host) -> Option<Leader> {
+        let (me, needs_leader) = (self.config.raft.me, open.access != Access::AnyReplica);
+        // A stopping leader may be gone before it answers, so a write waits for the next one.
+        let leader = self.leader_of(group, host).filter(|it| {
+            it.node == me || !host.peers().is_stopping(it.node) || open.access == Access::Read
+        });
+        if needs_leader && (leader.is_some() || open.hops >= HOPS_MAX) {
+            return leader.filter(|_| open.hops < HOPS_MAX);
+        }
+        let mut nodes = host.directory().replicas_of(group);
+        nodes.retain(|node| *node != me || !needs_leader);
+        let place_of = |node| nodes.iter().position(|other| *other == node);
+        let first = self.router.preferred.get(&group).copied().or(leader.map(|it| it.node));
+        let place = match open.guessed {
+            Some(last) => place_of(last).map_or(0, |place| place + 1),
+            None => place_of(me).or(first.and_then(place_of)).unwrap_or(id as usize),
+        };
+        let node = *nodes.get(place % nodes.len().max(1))?;
+        (needs_leader || open.hops < nodes.len()).then_some(Leader { node, term: 0 })
+    }
+
+    fn forward(&self, id: u64, host: &mut Host) {
+        let Some(Open { command, attempt: Some(attempt), .. }) = self.router.open.get(&id) else {
+            return;
+        };
+        let forward = Forward {
+            id,
+            run: host.root().run,
+            settled_below: self.router.open.keys().next().copied().unwrap_or(id),
+            group: attempt.group,
+            term: attempt.to.term,
+            is_recorded: attempt.recorded_after.is_some(),
+            command: (M::COMMAND.encode)(command),
+        };
+        // The answer must not be taken for that to a request of a later run.
+        host.outbox.push_relay(
+            attempt.to.node,
+            host.root().is_run_durable,
+            Relay::Forward(forward),
+        );
+    }
+
+    /// Asks what became of an attempt: all replicas for a write, the receiver for a read.
+    fn inquire(
+        &mut self,
+        id: u64,
+        Attempt { group, to, recorded_after, .. }: Attempt,
+        cx: &mut Context<'_>,
+    ) {
+        let inquiry = Inquiry { id, run: cx.host.root().run, group, term: to.term, recorded_after };
+        let nodes = match recorded_after {
+            Some(_) => cx.host.directory().replicas_of(group),
+            None => vec![to.node],
+        };
+        let me = self.config.raft.me;
+        if recorded_after.is_some()
+            && let Some(outcome) = self.verdict(me, &inquiry)
+        {
+            return self.on_outcome(me, id, outcome.and_then(M::REPLY.decode), cx);
+        }
+        for node in nodes.into_iter().filter(|node| *node != me) {
+            cx.host.outbox.push_relay(node, cx.host.root().is_run_durable, Relay::Inquiry(inquiry));
+        }
+    }
+
+    /// A node has said what became of a request.
+    pub(super) fn on_outcome(
+        &mut self,
+        from: NodeId,
+        id: u64,
+        outcome: Outcome<M::Reply>,
+        cx: &mut Context<'_>,
+    ) {
+        if let Outcome::Reply(reply) = outcome {
+            let Some(mut open) = self.router.open.remove(&id) else { return };
+            return match M::is_redirect(&mut open.caller, &reply) {
+                true => self.route(None, open, cx),
+                false => self.events.push_back(Event::Finished(open.caller, Ok(reply))),
+            };
+        }
+        let Some(Open { attempt: Some(attempt), access, .. }) = self.router.open.get(&id) else {
+            return;
+        };
+        let (Attempt { group, to, recorded_after, .. }, access) = (*attempt, *access);
+        if from != to.node && recorded_after.is_none() {
+            // It concerns an earlier attempt.
+            return;
+        }
+        if matches!(outcome, Outcome::NotLeader { .. } | Outcome::Unknown) {
+            cx.host.leaders.doubt(group, to);
+        }
+        match outcome {
+            Outcome::Overloaded => self.end(id, Failure::Overloaded),
+            Outcome::NoSpace => self.end(id, Failure::NoSpace),
+            _ if access == Access::AnyReplica => self.route_again(id, cx),
+            Outcome::NotLeader { leader, term } => {
+                // Whether this node leads is for its replica to say.
+                if leader != Some(self.config.raft.me) && from != self.config.raft.me {
+                    cx.host.leaders.note(group, leader, term);
+                }
+                self.route_again(id, cx);
+            }
+            Outcome::ReplyLost if from == to.node || self.is_silent(to.node, cx.host) => {
+                self.end(id, Failure::ReplyLost)
+            }
+            Outcome::Unknown | Outcome::ReplyLost if recorded_after.is_some() => {
+                let attempt = self.router.open.get_mut(&id).and_then(|it| it.attempt.as_mut());
+                attempt.into_iter().for_each(|attempt| attempt.is_in_doubt = true);
+            }
+            Outcome::Unknown if access == Access::Write => self.end(id, Failure::Unknown),
+            _ => {
+                self.router.open.entry(id).and_modify(|open| open.hops = HOPS_MAX);
+                self.route_again(id, cx);
+            }
+        }
+    }
+
+    /// Leaders know the writes that this node has sent by its former run, and would take them for new ones.
+    pub(crate) fn on_new_run(&mut self, cx: &mut Context<'_>) {
+        let is_forwarded =
+            |open: &Open<M>| open.attempt.is_some() && !open.is_at(self.config.raft.me);
+        for id in self.router.ids(is_forwarded) {
+            match self.router.open.get(&id).is_some_and(Open::may_have_happened) {
+                true => self.end(id, Failure::Unknown),
+                false => self.route_again(id, cx),
+            }
+        }
+    }
+
+    /// Tries again the requests that wait, follows up on those without an answer, and gives up those whose time is up.
+    pub(crate) fn tick_requests(&mut self, cx: &mut Context<'_>) {
+        let mut late_shards = BTreeSet::new();
+        for id in self.router.ids(|_| true) {
+            let Some(open) = self.router.open.get_mut(&id) else { continue };
+            let is_over = open.ticks_left == 0;
+            (open.ticks_left, open.hops) = (open.ticks_left.saturating_sub(1), 0);
+            // A leader here answers every request that it was given.
+            if open.is_at(self.config.raft.me) && open.access != Access::AnyReplica {
+                continue;
+            }
+            open.attempt.iter_mut().for_each(|attempt| attempt.ticks += 1);
+            let (access, may_have_happened) = (open.access, open.may_have_happened());
+            match open.attempt {
+                _ if is_over && may_have_happened => self.end(id, Failure::Unknown),
+                _ if is_over => self.end(id, Failure::Unavailable),
+                None => self.route_again(id, cx),
+                Some(attempt) => {
+                    let is_late = attempt.ticks.is_multiple_of(PATIENCE);
+                    if is_late {
+                        cx.host.leaders.doubt(attempt.group, attempt.to);
+                        self.router.preferred.remove(&attempt.group);
+                        late_shards.insert(attempt.group);
+                    }
+                    self.follow_up(id, access, attempt, is_late, cx);
+                }
+            }
+        }
+        late_shards.into_iter().for_each(|group| self.find_leader(group, cx.host));
+        if !self.router.open.is_empty() {
+            cx.arm_once(Timer::Requests, self.request_interval());
+        }
+    }
+
+    fn follow_up(
+        &mut self,
+        id: u64,
+        access: Access,
+        attempt: Attempt,
+        is_late: bool,
+        cx: &mut Context<'_>,
+    ) {
+        let Attempt { group, to, .. } = attempt;
+        let leader = self.leader_of(group, cx.host).filter(|it| it.term > to.term);
+        let is_replaced =
+            leader.is_some_and(|it| it.node != to.node) && self.is_silent(to.node, cx.host);
+        match access {
+            Access::Write if attempt.recorded_after.is_some() => {
+                if is_late && leader.is_none() && !attempt.is_in_doubt {
+                    self.forward(id, cx.host);
+                }
+                if is_late || leader.is_some() || attempt.is_in_doubt {
+                    self.inquire(id, attempt, cx);
+                }
+            }
+            Access::Write if to.term > 0 && is_replaced && attempt.ticks > 2 * PATIENCE => {
+                self.end(id, Failure::Unknown)
+            }
+            Access::Read if is_replaced => self.route_again(id, cx),
+            _ if !is_late => {}
+            Access::Write if to.term > 0 => self.forward(id, cx.host),
+            Access::Read
+                if cx.host.has_level()
+                    && (to.term > 0 || leader.is_some_and(|it| it.node == to.node)) =>
+            {
+                self.inquire(id, attempt, cx)
+            }
+            _ => self.route_again(id, cx),
+        }
+    }
+
+    fn is_silent(&self, node: NodeId, host: &Host) -> bool {
+        !host.peers().was_heard_within(node, self.config.raft.election_timeout * SILENT_TIMEOUTS)
+    }
+}

@@ -1,0 +1,241 @@
+//! The router on the node whose replica executes a request.
+
+use bytes::Bytes;
+use quorate_core::{GroupId, NodeId, RequestId};
+use quorate_raft::Index;
+
+use super::relay::Arrival;
+use super::sessions::{Header, Recorded};
+use super::{Access, Forward, Inquiry, Origin, Outcome, Relay, Sender};
+use crate::{Context, Event, Failure, Host, Model, Shards};
+
+/// The longest reply that is sent to another node. A longer message would break the connection, for all shards.
+const REPLY_BYTES_MAX: usize = 60 << 20;
+
+/// How the other replicas learn the replies to an entry, in case the leader dies before it has answered.
+pub enum Replies<'a, R> {
+    /// Every replica gets the same reply when it applies the entry.
+    Applied,
+    /// The reply depends on the leader's memory, and is lost with it.
+    LeaderOnly,
+    /// The leader has evaluated these requests beforehand. The entry carries their replies, and the model must let it take
+    /// effect only at this index.
+    Evaluated(Index, &'a [(RequestId, R)]),
+}
+
+impl<M: Model> Shards<M> {
+    /// Whether the replica here can execute a command now.
+    pub fn can_serve(&self, group: GroupId, access: Access) -> bool {
+        self.get(group).filter(|it| it.why_unusable().is_none()).is_some_and(|it| match access {
+            Access::Write => it.raft.is_leader() && !it.is_throttled,
+            Access::Read => it.raft.is_leader(),
+            Access::AnyReplica => it.applied() >= crate::FIRST_INDEX && !it.is_stalled(),
+        })
+    }
+
+    /// Gives a request an id, to be answered with [`Shards::finish`]. Requests must be proposed in the order of their ids.
+    pub fn accept(&mut self, group: GroupId, origin: Origin<M::Purpose>) -> RequestId {
+        self.router.last_accepted += 1;
+        let id = RequestId(self.router.last_accepted);
+        self.router.accepted.insert(id, (group, origin));
+        id
+    }
+
+    /// Gives a new id to an accepted request that has waited while later ones were proposed.
+    pub fn accept_again(&mut self, id: RequestId) -> Option<RequestId> {
+        let (group, origin) = self.router.accepted.remove(&id)?;
+        Some(self.accept(group, origin))
+    }
+
+    /// For whom an accepted request is; none once it is finished.
+    pub fn origin(&self, id: RequestId) -> Option<Origin<M::Purpose>> {
+        self.router.accepted.get(&id).map(|(_, origin)| *origin)
+    }
+
+    /// Proposes an entry for an accepted request.
+    pub fn propose(
+        &mut self,
+        group: GroupId,
+        id: RequestId,
+        payload: Bytes,
+        replies: Replies<'_, M::Reply>,
+        cx: &mut Context<'_>,
+    ) {
+        let sender = |id| match self.origin(id)? {
+            Origin::Router(sender) => Some(sender),
+            Origin::Own(_) => None,
+        };
+        let header = match replies {
+            Replies::Applied => Header::of(sender(id), false),
+            Replies::LeaderOnly => Header::of(sender(id), true),
+            Replies::Evaluated(index, replies) => {
+                let replies = replies.iter().filter_map(|(id, reply)| Some((sender(*id)?, reply)));
+                Header::evaluated(index, replies, M::REPLY.encode)
+            }
+        };
+        self.with(group, cx, |replica, cx| replica.propose(id, header.before(payload), cx));
+    }
+
+    /// Begins a linearizable read for an accepted request.
+    pub fn read(&mut self, group: GroupId, id: RequestId, query: M::Query, cx: &mut Context<'_>) {
+        self.with(group, cx, |replica, cx| replica.read(id, query, cx));
+    }
+
+    /// Answers an accepted request. The result of one of the model's own is given back.
+    pub fn finish(
+        &mut self,
+        id: RequestId,
+        result: Result<M::Reply, Failure>,
+        cx: &mut Context<'_>,
+    ) -> Option<(M::Purpose, Result<M::Reply, Failure>)> {
+        match self.router.accepted.remove(&id)? {
+            (_, Origin::Own(purpose)) => Some((purpose, result)),
+            (group, origin) => {
+                self.answer(group, origin, result, cx);
+                None
+            }
+        }
+    }
+
+    /// Answers a request that was not accepted.
+    pub fn answer(
+        &mut self,
+        group: GroupId,
+        origin: Origin<M::Purpose>,
+        result: Result<M::Reply, Failure>,
+        cx: &mut Context<'_>,
+    ) {
+        let Origin::Router(Sender { node, run, id, .. }) = origin else { return };
+        let outcome = match result {
+            Ok(reply) => Outcome::Reply(reply),
+            Err(Failure::Unknown) => Outcome::Unknown,
+            Err(Failure::ReplyLost) => Outcome::ReplyLost,
+            Err(Failure::Overloaded) => Outcome::Overloaded,
+            Err(Failure::NoSpace) => Outcome::NoSpace,
+            Err(_) if self.leads_in(group).is_some() => Outcome::NotNow,
+            Err(_) => self.not_leader(group),
+        };
+        if node == self.config.raft.me {
+            return self.on_outcome(node, id, outcome, cx);
+        }
+        self.router.executing.remove(&(node, run, id));
+        let encode =
+            |reply| Some((M::REPLY.encode)(&reply)).filter(|it| it.len() <= REPLY_BYTES_MAX);
+        self.tell(group, (node, run, id), outcome.and_then(encode), cx.host);
+    }
+
+    /// A replica is gone, and answers none of the requests that it had accepted.
+    pub(crate) fn give_up_accepted(&mut self, group: GroupId, cx: &mut Context<'_>) {
+        let accepted = self.router.accepted.extract_if(.., |_, (of, _)| *of == group);
+        for (_, (_, origin)) in accepted.collect::<Vec<_>>() {
+            self.answer(group, origin, Err(Failure::Unknown), cx);
+        }
+    }
+
+    pub(crate) fn on_relay(&mut self, from: NodeId, relay: Relay, cx: &mut Context<'_>) {
+        match relay {
+            // The answer to a request that is being executed will follow.
+            Relay::Forward(Forward { id, run, .. }) | Relay::Inquiry(Inquiry { id, run, .. })
+                if self.router.executing.contains(&(from, run, id)) => {}
+            Relay::Forward(forward) => {
+                if let Err(outcome) = self.on_forward(from, &forward) {
+                    self.tell(forward.group, (from, forward.run, forward.id), outcome, cx.host);
+                }
+            }
+            Relay::Inquiry(inquiry) => {
+                if let Some(outcome) = self.verdict(from, &inquiry) {
+                    self.tell(inquiry.group, (from, inquiry.run, inquiry.id), outcome, cx.host);
+                }
+            }
+            Relay::Answer { id, run, outcome, commit } if run == cx.host.root().run => {
+                if let Some((group, index)) = commit {
+                    cx.host.leaders.note_commit(group, index);
+                }
+                self.on_outcome(from, id, outcome.and_then(M::REPLY.decode), cx);
+            }
+            Relay::Answer { .. } => {}
+        }
+    }
+
+    fn on_forward(&mut self, node: NodeId, forward: &Forward) -> Result<(), Outcome> {
+        let Forward { id, run, settled_below, group, term, is_recorded, .. } = *forward;
+        let command = (M::COMMAND.decode)(forward.command.clone()).ok_or(Outcome::NotNow)?;
+        if M::access(&command) == Access::Write {
+            match self.look_up(node, forward) {
+                Arrival::New if self.leads_in(group) == Some(term) => {
+                    self.router.taken.take(node, forward)
+                }
+                Arrival::New => return Err(self.not_leader(group)),
+                Arrival::Repeated => return Ok(()),
+                Arrival::Unknown => return Err(Outcome::Unknown),
+            }
+        }
+        self.router.executing.insert((node, run, id));
+        let sender =
+            Sender { node, run, id, settled_below, recorded_in: is_recorded.then_some(term) };
+        self.events.push_back(Event::Request { group, origin: Origin::Router(sender), command });
+        Ok(())
+    }
+
+    /// Whether a write was taken here before. That is known only for the terms in which this process has led.
+    fn look_up(&self, from: NodeId, forward: &Forward) -> Arrival {
+        let (has_led, mutants) =
+            (self.router.has_led(forward.group, forward.term), self.config.mutants());
+        match forward.term {
+            // No write is ever taken for this term.
+            0 => Arrival::New,
+            _ if mutants.has("takes_repeated_requests") => Arrival::New,
+            _ if !has_led && mutants.has("denies_what_it_has_forgotten") => Arrival::New,
+            _ if !has_led => Arrival::Unknown,
+            _ => self.router.taken.look_up(from, forward),
+        }
+    }
+
+    /// What became of a request that this node is not executing, if it knows.
+    pub(super) fn verdict(&self, from: NodeId, inquiry: &Inquiry) -> Option<Outcome> {
+        let Inquiry { group, term, recorded_after, .. } = *inquiry;
+        // A read or its answer was lost.
+        let Some(after) = recorded_after else { return Some(self.not_leader(group)) };
+        let (replica, mutants) = (self.get(group)?, self.config.mutants());
+        let sessions = replica.sessions.as_ref()?;
+        let is_over = replica.raft.log().term_at(replica.applied())?.0 > term
+            || mutants.has("denies_a_write_before_its_term_ends");
+        let is_complete =
+            sessions.covers(term, after) || mutants.has("denies_a_write_behind_its_snapshot");
+        match sessions.look_up(from, inquiry.run, inquiry.id)? {
+            // The leader may be holding its answer back on purpose.
+            _ if !is_over && !self.router.has_led(group, term) => None,
+            Recorded::Applied(reply) => Some(reply.map_or(Outcome::ReplyLost, Outcome::Reply)),
+            Recorded::Absent => (is_over && is_complete).then(|| self.not_leader(group)),
+        }
+    }
+
+    fn tell(
+        &self,
+        group: GroupId,
+        (node, run, id): (NodeId, u64, u64),
+        mut outcome: Outcome,
+        host: &mut Host,
+    ) {
+        if outcome == Outcome::ReplyLost && !host.has_level() {
+            outcome = Outcome::Unknown;
+        }
+        let commit = Some((group, self.commit_of(group)));
+        // Early: a reply is about committed entries, and all else says that nothing was done or nothing is known.
+        host.outbox.push_relay(node, true, Relay::Answer { id, run, outcome, commit });
+    }
+
+    fn not_leader<R>(&self, group: GroupId) -> Outcome<R> {
+        let (leader, term) =
+            self.get(group).map_or((None, 0), |it| (it.leader(), it.raft.term().0));
+        Outcome::NotLeader { leader, term }
+    }
+
+    fn leads_in(&self, group: GroupId) -> Option<u64> {
+        self.get(group).filter(|it| it.raft.is_leader()).map(|it| it.raft.term().0)
+    }
+
+    pub(super) fn commit_of(&self, group: GroupId) -> Index {
+        self.get(group).map_or(Index(0), |replica| replica.raft.commit())
+    }
+}

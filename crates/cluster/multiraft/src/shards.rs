@@ -1,0 +1,271 @@
+//! The replicas of one data model on one event loop.
+//!
+//! [`Shards`] does what all models need, and leaves the rest to the model as [`Event`]s. At the end of each step the model takes
+//! events until there are none.
+//!
+//! Only *busy* replicas are ticked, so an idle shard costs almost nothing. A replica is busy from the moment that it applies an
+//! entry until its state is durable. A model that has more to do for it calls [`Shards::wake`].
+
+mod leadership;
+mod lifecycle;
+pub(crate) mod members;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use quorate_core::{GroupId, Input, NodeId};
+use quorate_engine::EngineError;
+use quorate_raft::{Membership, Raft};
+
+use crate::directory::Kind;
+use crate::host::Signal;
+use crate::host::readiness::Vote;
+use crate::router::{Origin, Router};
+use crate::{Config, Context, Failure, Groups, Model, Replica, Volumes};
+use leadership::Leadership;
+pub use lifecycle::{FIRST_INDEX, first_marker};
+
+/// Once in so many ticks there is a *survey* of all shards, the idle ones too.
+pub const SURVEY_TICKS: u64 = 10;
+
+/// Something that a model must handle.
+pub enum Event<M: Model> {
+    /// The directory wants a replica here. The event is repeated at each tick until [`Shards::create`] has succeeded.
+    Wanted {
+        /// The shard.
+        group: GroupId,
+        /// Given if the replica is to begin with the shard's first state. Otherwise it begins empty, and gets a snapshot.
+        initial_members: Option<Arc<Membership>>,
+    },
+    /// A usable replica here is to execute a command: [`Shards::accept`] it, or [`Shards::answer`] it.
+    Request {
+        /// The shard.
+        group: GroupId,
+        /// Who waits for the reply.
+        origin: Origin<M::Purpose>,
+        /// The command.
+        command: M::Command,
+    },
+    /// A replica has started or taken a step. Its [answers](Replica::answers) go to [`Shards::finish`].
+    Stepped(GroupId),
+    /// A request of [`Shards::send`] has ended.
+    Finished(M::Caller, Result<M::Reply, Failure>),
+    /// A busy replica was ticked.
+    Tick(GroupId),
+    /// Another node should lead a shard: call [`Replica::transfer_leadership`], now or when the model is ready.
+    Transfer(GroupId, NodeId),
+}
+
+/// The replicas of one data model.
+pub struct Shards<M: Model> {
+    pub(crate) config: Arc<Config>,
+    options: M::Options,
+    volumes: Volumes<M::Volume>,
+    pub(crate) replicas: BTreeMap<GroupId, Replica<M>>,
+    pub(crate) router: Router<M>,
+    pub(crate) events: VecDeque<Event<M>>,
+    busy: BTreeSet<GroupId>,
+    leadership: BTreeMap<GroupId, Leadership>,
+    /// Whether a replica is yet to be recovered, created or removed.
+    has_pending: bool,
+    unread: Option<EngineError>,
+    halted: Option<String>,
+    ticks: u64,
+}
+
+impl<M: Model> Shards<M> {
+    /// Begins without replicas. They start when the host's directory names them.
+    pub fn new(mut config: Config, options: M::Options, volumes: Volumes<M::Volume>) -> Self {
+        // A replica learns its members from its first state or from its leader.
+        (config.raft.bootstrap, config.raft.awaits_founders) = (Arc::default(), false);
+        Shards {
+            config: Arc::new(config),
+            options,
+            volumes,
+            replicas: BTreeMap::new(),
+            router: Router::default(),
+            events: VecDeque::new(),
+            busy: BTreeSet::new(),
+            leadership: BTreeMap::new(),
+            has_pending: false,
+            unread: None,
+            halted: None,
+            ticks: 0,
+        }
+    }
+
+    /// The settings of the replicas.
+    pub fn config(&self) -> &Arc<Config> {
+        &self.config
+    }
+
+    /// The replica of a shard.
+    pub fn get(&self, group: GroupId) -> Option<&Replica<M>> {
+        self.replicas.get(&group)
+    }
+
+    /// The replica of a shard, for changes of its state. Its methods that take a [`Context`] go through [`Shards::with`].
+    pub fn get_mut(&mut self, group: GroupId) -> Option<&mut Replica<M>> {
+        self.replicas.get_mut(&group)
+    }
+
+    /// All replicas.
+    pub fn iter(&self) -> impl Iterator<Item = (GroupId, &Replica<M>)> {
+        self.replicas.iter().map(|(group, replica)| (*group, replica))
+    }
+
+    /// The replicas that the next tick will visit.
+    pub fn busy(&self) -> impl Iterator<Item = (GroupId, &Replica<M>)> {
+        self.busy.iter().filter_map(|group| Some((*group, self.get(*group)?)))
+    }
+
+    /// The number of ticks since the start.
+    pub fn ticks(&self) -> u64 {
+        self.ticks
+    }
+
+    /// Why a replica from before the start cannot be opened, though no damage is known. Each tick tries again.
+    pub fn why_unread(&self) -> Option<&EngineError> {
+        self.unread.as_ref()
+    }
+
+    /// See [`Replica::why_halted`].
+    pub fn why_halted(&self) -> Option<String> {
+        self.halted.clone()
+    }
+
+    /// The volumes of a node that has stopped, to be flushed. Those that are retained are left out.
+    pub fn into_volumes(self) -> impl Iterator<Item = (GroupId, M::Volume)> {
+        let replicas = self.replicas.into_iter().filter(|(_, it)| !it.state.is_retained());
+        replicas.map(|(group, replica)| (group, replica.state.close()))
+    }
+
+    /// Has the next tick visit a replica.
+    pub fn wake(&mut self, group: GroupId) {
+        self.busy.insert(group);
+    }
+
+    /// The next thing for the model to handle.
+    pub fn next_event(&mut self, cx: &mut Context<'_>) -> Option<Event<M>> {
+        loop {
+            match self.events.pop_front()? {
+                Event::Request { group, origin, ref command }
+                    if !self.can_serve(group, M::access(command)) =>
+                {
+                    self.answer(group, origin, Err(Failure::Unavailable), cx);
+                }
+                event => return Some(event),
+            }
+        }
+    }
+
+    /// Lets a replica act, if it is here. An [`Event::Stepped`] follows.
+    pub fn with<T>(
+        &mut self,
+        group: GroupId,
+        cx: &mut Context<'_>,
+        act: impl FnOnce(&mut Replica<M>, &mut Context<'_>) -> T,
+    ) -> Option<T> {
+        let replica = self.replicas.get_mut(&group)?;
+        let before = replica.applied();
+        let result = act(replica, cx);
+        // Only a busy replica tries again what has failed.
+        let is_stalled = replica.is_stalled() && !self.config.mutants().has("rests_while_stalled");
+        if replica.applied() != before || is_stalled || replica.is_throttled {
+            self.busy.insert(group);
+        }
+        if self.halted.is_none() {
+            self.halted = replica.why_halted();
+        }
+        if replica.raft.is_leader() && self.router.note_led(group, replica.raft.term()) {
+            self.announce_to_all(group, cx.host);
+        }
+        if !matches!(self.events.back(), Some(Event::Stepped(last)) if *last == group) {
+            self.events.push_back(Event::Stepped(group));
+        }
+        Some(result)
+    }
+
+    fn tick(&mut self, cx: &mut Context<'_>) {
+        self.ticks += 1;
+        if self.has_pending {
+            self.follow_directory(cx);
+        }
+        if self.ticks.is_multiple_of(SURVEY_TICKS) {
+            self.survey(cx.host);
+        }
+        for group in std::mem::take(&mut self.busy) {
+            let Some(is_at_rest) = self.with(group, cx, Self::maintain) else { continue };
+            let is_electing = self.campaign_if_new(group, cx);
+            if self.change_members(group, cx) || is_electing || !is_at_rest {
+                self.wake(group);
+            }
+            self.events.push_back(Event::Tick(group));
+        }
+    }
+
+    /// Returns whether the replica is at rest.
+    fn maintain(replica: &mut Replica<M>, cx: &mut Context<'_>) -> bool {
+        let was_retained = replica.state.is_retained();
+        replica.retry(cx);
+        let is_retained = match replica.config.mutants().has("overlooks_a_split_that_was_retried") {
+            true => was_retained,
+            false => replica.state.is_retained(),
+        };
+        if is_retained {
+            replica.yield_if_stalled(cx);
+            return false;
+        }
+        replica.tick(cx);
+        replica.is_at_rest()
+    }
+}
+
+impl<M: Model> Groups for Shards<M> {
+    fn raft(&self, group: GroupId) -> Option<&Raft> {
+        self.get(group).map(Replica::raft)
+    }
+
+    fn step(&mut self, group: GroupId, input: Input<Raft>, cx: &mut Context<'_>) {
+        self.with(group, cx, |replica, cx| replica.step(input, cx));
+    }
+
+    fn give_up_overdue(&mut self, group: GroupId, cx: &mut Context<'_>) {
+        self.with(group, cx, Replica::give_up_overdue);
+    }
+
+    fn rewrite_log(&mut self, group: GroupId, bytes_max: usize, cx: &mut Context<'_>) {
+        self.with(group, cx, |replica, cx| replica.rewrite_log(bytes_max, cx));
+        self.wake(group);
+    }
+
+    fn check_vote(&mut self, group: GroupId, cx: &mut Context<'_>) -> Option<Vote> {
+        self.with(group, cx, Replica::check_vote)?
+    }
+
+    fn request_transfer(&mut self, group: GroupId, to: NodeId, _: &mut Context<'_>) {
+        self.events.push_back(Event::Transfer(group, to));
+    }
+
+    fn signal(&mut self, signal: Signal, cx: &mut Context<'_>) {
+        match signal {
+            Signal::Tick => self.tick(cx),
+            Signal::Requests => self.tick_requests(cx),
+            Signal::Directory => {
+                self.follow_directory(cx);
+                self.route_waiting(cx);
+            }
+            Signal::Run => self.on_new_run(cx),
+            Signal::Relay(from, relay) => self.on_relay(from, relay, cx),
+            Signal::Notice(from, notice) => self.on_notice(from, notice, cx),
+        }
+    }
+
+    fn kind(&self) -> Option<Kind> {
+        Some(M::KIND)
+    }
+
+    fn has_write_in_flight_to(&self, peer: NodeId) -> bool {
+        self.router.has_write_in_flight_to(peer)
+    }
+}

@@ -1,0 +1,175 @@
+//! Puts the leader of each shard where the directory wants it, and tells other nodes where it is (`host/leaders.rs`).
+//!
+//! Writes wait during a leader transfer, so the transferee must hold all that is committed. If leadership keeps coming back, the
+//! pauses between transfers grow. A group that sleeps wakes only for the transfer itself.
+
+use quorate_core::{GroupId, Input, NodeId};
+use quorate_raft::{self as raft, Term};
+
+use super::{Event, FIRST_INDEX, SURVEY_TICKS, Shards, members};
+use crate::directory::ShardEntry;
+use crate::host::Leader;
+use crate::replica::WAKING_READ;
+use crate::{Context, Groups, Host, Model, Notice};
+
+/// The shortest and the longest pause between two transfers by one replica, in ticks.
+const PAUSE_MIN: u64 = 10;
+const PAUSE_MAX: u64 = 3_000;
+
+/// At so many of its first ticks, the preferred leader of a new shard campaigns. Clients wait for the shard's first leader.
+const EAGER_TICKS: u64 = 10;
+
+/// The history of one replica's leadership. Times are ticks.
+#[derive(Debug, Default)]
+pub(super) struct Leadership {
+    started_at: u64,
+    transferred_at: u64,
+    pause: u64,
+    /// The term in which it has tried a transfer because it is leaving the shard.
+    left_in: Term,
+}
+
+impl Leadership {
+    pub(super) fn new(started_at: u64) -> Self {
+        Leadership { started_at, ..Leadership::default() }
+    }
+}
+
+impl<M: Model> Shards<M> {
+    /// The leader of a shard, as far as this node knows. The node need not have a replica.
+    pub fn leader_of(&self, group: GroupId, host: &Host) -> Option<Leader> {
+        let own = self
+            .get(group)
+            .and_then(|it| Some(Leader { node: it.leader()?, term: it.raft.term().0 }));
+        own.into_iter().chain(host.leaders.get(group)).max_by_key(|leader| leader.term)
+    }
+
+    pub(super) fn survey(&mut self, host: &mut Host) {
+        let (directory, members) = (host.directory().clone(), host.root().members.clone());
+        let placement = directory.placement().filter(|_| !self.is_behind(host));
+        let turn = (self.ticks / SURVEY_TICKS).wrapping_add(self.config.raft.me.0) as usize;
+        let peer = members.members.keys().nth(turn % members.members.len().max(1));
+        for shard in directory.shards_in(M::KIND, self.config.event_loop) {
+            let group = shard.group();
+            let Some(replica) = self.get(group) else {
+                self.find_leader(group, host);
+                continue;
+            };
+            if !replica.raft.is_leader() {
+                continue;
+            }
+            peer.iter()
+                .filter(|it| !shard.is_at(***it))
+                .for_each(|it| self.announce(group, **it, host));
+            if !replica.raft.membership().members.keys().copied().eq(shard.nodes()) {
+                // A leader with an older directory may have changed the members.
+                self.wake(group);
+            } else if placement.is_some_and(|it| it.is_balancing) && shard.is_idle() {
+                self.transfer_to_preferred(shard, host);
+            }
+        }
+    }
+
+    /// Asks the replicas of a shard who leads, unless that is known.
+    pub(crate) fn find_leader(&self, group: GroupId, host: &mut Host) {
+        if host.has_level() && self.leader_of(group, host).is_none() {
+            self.notify_replicas(group, Notice::WhoLeads { group }, host);
+        }
+    }
+
+    pub(super) fn notify_replicas(&self, group: GroupId, notice: Notice, host: &mut Host) {
+        let nodes = host.directory().replicas_of(group).into_iter();
+        nodes
+            .filter(|node| *node != self.config.raft.me)
+            .for_each(|node| host.notify(node, notice));
+    }
+
+    pub(super) fn on_notice(&mut self, from: NodeId, notice: Notice, cx: &mut Context<'_>) {
+        match notice {
+            Notice::WhoLeads { group } => self.announce(group, from, cx.host),
+            Notice::Created { group } if self.raft(group).is_some_and(|raft| raft.is_leader()) => {
+                self.with(group, cx, |replica, cx| {
+                    replica.control(WAKING_READ, raft::Request::Read, cx)
+                });
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn announce_to_all(&self, group: GroupId, host: &mut Host) {
+        let Some(raft) = self.raft(group) else { return };
+        for node in host.root().members.nodes() {
+            if raft.membership().get(node).is_none() {
+                self.announce(group, node, host);
+            }
+        }
+    }
+
+    fn announce(&self, group: GroupId, to: NodeId, host: &mut Host) {
+        if let Some(raft) = self.raft(group).filter(|raft| raft.is_leader())
+            && host.has_level()
+            && to != self.config.raft.me
+        {
+            host.notify(to, Notice::Leading { group, term: raft.term().0, commit: raft.commit() });
+        }
+    }
+
+    /// Starts the first election of a new shard without waiting for a timeout. Returns whether it did.
+    pub(super) fn campaign_if_new(&mut self, group: GroupId, cx: &mut Context<'_>) -> bool {
+        let is_eager =
+            self.get(group).is_some_and(|it| it.applied() == FIRST_INDEX && it.leader().is_none())
+                && self
+                    .leadership
+                    .get(&group)
+                    .is_some_and(|it| self.ticks <= it.started_at + EAGER_TICKS)
+                && cx.host.directory().shard(group).and_then(ShardEntry::preferred_leader)
+                    == Some(self.config.raft.me);
+        if is_eager {
+            self.step(group, Input::Fire(raft::Timer::Election), cx);
+        }
+        is_eager
+    }
+
+    /// Has a leader that is to leave its shard transfer first, once in a term. It then still learns what became of the requests
+    /// that it has accepted. Returns whether a transfer has begun.
+    pub(super) fn transfer_to_leave(
+        &mut self,
+        shard: &ShardEntry,
+        term: Term,
+        host: &Host,
+    ) -> bool {
+        let group = shard.group();
+        let mut nodes = shard.preferred_leader().into_iter().chain(shard.nodes());
+        let Some(to) = nodes.find(|node| self.can_take_over(group, *node, host)) else {
+            return false;
+        };
+        let leadership = self.leadership.entry(group).or_default();
+        let is_first = std::mem::replace(&mut leadership.left_in, term) != term;
+        if is_first {
+            self.events.push_back(Event::Transfer(group, to));
+        }
+        is_first
+    }
+
+    fn transfer_to_preferred(&mut self, shard: &ShardEntry, host: &Host) {
+        let group = shard.group();
+        let Some(to) = shard.preferred_leader().filter(|it| self.can_take_over(group, *it, host))
+        else {
+            return;
+        };
+        let leadership = self.leadership.entry(group).or_default();
+        let since = self.ticks - leadership.transferred_at;
+        if since >= leadership.pause {
+            let pause = if since < 2 * PAUSE_MAX { 2 * leadership.pause } else { 0 };
+            leadership.pause = pause.clamp(PAUSE_MIN, PAUSE_MAX);
+            leadership.transferred_at = self.ticks;
+            self.events.push_back(Event::Transfer(group, to));
+        }
+    }
+
+    fn can_take_over(&self, group: GroupId, node: NodeId, host: &Host) -> bool {
+        let is_ready =
+            |raft| members::can_take_over(&self.config, raft, &host.root().members, node);
+        !host.peers().is_stopping(node) && self.raft(group).is_some_and(is_ready)
+    }
+}

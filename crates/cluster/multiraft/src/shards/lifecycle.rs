@@ -1,0 +1,223 @@
+//! Recovers, creates and removes replicas as the directory says.
+//!
+//! *Creation.* The model's first state is put into a new volume, durably and in the background. Only then does the Raft member
+//! start. A crash in between leaves a volume without a state, and creation is repeated; or a state that the log does not know,
+//! with which the member starts at the next boot.
+//!
+//! *The first state* is what a first entry of the log would have led to, so a member that starts late is like one that was down.
+//! It names each initial member with its incarnation in root. A node that has lost durable state since then has another
+//! incarnation, so its new replica does not count until the others have admitted it again.
+//!
+//! *Removal* leaves a tombstone. A later replica of that shard does not vote before the others know that it remembers nothing.
+//!
+//! *Old directories.* After a restart, the node's replica of root may be behind, and show a directory from before a replica came
+//! here. So the node keeps the version of the newest directory that it has followed, and creates or removes by no older one.
+
+use std::sync::Arc;
+use std::task::Poll;
+
+use bytes::Bytes;
+use quorate_core::{GroupId, NodeId};
+use quorate_engine::EngineError;
+use quorate_raft::{self as raft, Index, Log, Membership, Snapshot, Term};
+
+use super::leadership::Leadership;
+use super::{Event, Shards, members};
+use crate::directory::{Directory, ShardEntry};
+use crate::model::Stop;
+use crate::wire::{decode_snapshot, encode_snapshot};
+use crate::{Context, Fill, Host, Model, Notice, Opened, Replica};
+
+/// The index that the first state of a shard stands for.
+pub const FIRST_INDEX: Index = Index(1);
+
+/// The marker of a shard's first state.
+pub fn first_marker(membership: Arc<Membership>) -> Vec<u8> {
+    encode_snapshot(&Snapshot { index: FIRST_INDEX, term: Term(1), membership })
+}
+
+impl<M: Model> Shards<M> {
+    /// Whether the host's directory is older than one that this node has followed.
+    pub fn is_behind(&self, host: &Host) -> bool {
+        host.directory().version < self.volumes.inventory().factory.followed()
+            && !self.config.mutants().has("follows_old_directories")
+    }
+
+    /// Whether a replica of this shard was ever removed here.
+    pub fn has_tombstone(&self, group: GroupId) -> bool {
+        self.volumes.inventory().factory.has_tombstone(group)
+    }
+
+    /// Takes a step towards a new replica: with the first state that `fill` writes, or empty. It is there once [`Shards::get`]
+    /// finds it.
+    ///
+    /// # Errors
+    /// If the volume could not be created, filled or read. The call can be repeated.
+    pub fn create(
+        &mut self,
+        group: GroupId,
+        fill: Option<Fill<M::Volume>>,
+        cx: &mut Context<'_>,
+    ) -> Result<(), EngineError> {
+        // The directory may have moved the replica away meanwhile.
+        self.has_pending = true;
+        self.recover(group, cx)?;
+        if self.replicas.contains_key(&group) {
+            return Ok(());
+        }
+        let needs_state = fill.is_some();
+        let volume = self.volumes.inventory().factory.create(group, fill.unwrap_or(Box::new(Ok)));
+        let Poll::Ready(volume) = volume? else { return Ok(()) };
+        let opened = M::open(volume, &self.options);
+        check_readable(&opened)?;
+        let is_empty = !has_state(&opened);
+        if is_empty && needs_state {
+            // This was the outcome of an earlier call.
+            return Ok(());
+        }
+        let memory_lost = self.has_tombstone(group);
+        self.start(group, opened, raft::Durable { memory_lost, ..raft::Durable::default() }, cx);
+        if is_empty {
+            // It knows no member to greet, and a sleeping leader would find it only much later.
+            self.notify_replicas(group, Notice::Created { group }, cx.host);
+        }
+        Ok(())
+    }
+
+    pub(super) fn follow_directory(&mut self, cx: &mut Context<'_>) {
+        let directory = cx.host.directory().clone();
+        self.unread = None;
+        for group in directory.shards_of(M::KIND).flat_map(ShardEntry::groups) {
+            self.unread = self.recover(group, cx).err().or(self.unread.take());
+        }
+        self.has_pending = self.unread.is_some();
+        if self.is_behind(cx.host) {
+            return;
+        }
+        if self.volumes.inventory().factory.follow(directory.version).is_err() {
+            self.has_pending = true;
+            return;
+        }
+        let me = self.config.raft.me;
+        // Also replicas that are to leave: their shards may need their votes for that.
+        for shard in directory.shards_in(M::KIND, self.config.event_loop).filter(|it| it.is_at(me))
+        {
+            let group = shard.group();
+            if !self.replicas.contains_key(&group) {
+                let members = shard.bootstrap().map(|bootstrap| bootstrap.membership());
+                let initial_members =
+                    members.filter(|it| it.is_voter(me) && !self.has_tombstone(group));
+                self.events.push_back(Event::Wanted { group, initial_members });
+                self.has_pending = true;
+            } else if !shard.is_idle() {
+                self.wake(group);
+            }
+        }
+        self.remove_former(&directory, cx);
+    }
+
+    /// Starts a replica from before the node's start, if there is one.
+    fn recover(&mut self, group: GroupId, cx: &mut Context<'_>) -> Result<(), EngineError> {
+        let Some((volume, log)) = self.volumes.inventory().unclaimed.remove(&group) else {
+            return Ok(());
+        };
+        let opened = M::open(volume, &self.options);
+        if let Err(error) = check_readable(&opened) {
+            self.volumes.inventory().unclaimed.insert(group, (opened.state.close(), log));
+            return Err(error);
+        }
+        // The log may have some records of a replica that has left. One that came back and has no state yet has promised nothing
+        // that it needs, and is created again.
+        if has_state(&opened) || (log.is_some() && !self.has_tombstone(group)) {
+            self.start(group, opened, log.unwrap_or_default(), cx);
+        } else {
+            cx.host.groups.retain(|other| *other != group);
+        }
+        Ok(())
+    }
+
+    fn start(
+        &mut self,
+        group: GroupId,
+        opened: Opened<M>,
+        mut durable: raft::Durable,
+        cx: &mut Context<'_>,
+    ) {
+        set_incarnation(
+            opened.state.marker(),
+            self.config.raft.me,
+            cx.host.root().incarnation,
+            &mut durable,
+        );
+        if !cx.host.groups.contains(&group) {
+            cx.host.groups.push(group);
+        }
+        let replica = Replica::recover(
+            group,
+            self.config.clone(),
+            durable,
+            opened,
+            Some(M::REPLY.encode),
+            cx,
+        );
+        self.replicas.insert(group, replica);
+        self.leadership.insert(group, Leadership::new(self.ticks));
+        self.with(group, cx, |_, _| ());
+        self.wake(group);
+    }
+
+    fn remove_former(&mut self, directory: &Directory, cx: &mut Context<'_>) {
+        let is_former = |group: &GroupId, replica: &mut Replica<M>| {
+            let is_unwanted = match directory.shard(*group) {
+                Some(shard) => !shard.is_at(self.config.raft.me),
+                None => directory.was_dropped(*group),
+            };
+            self.has_pending |= is_unwanted && replica.state.is_retained();
+            is_unwanted
+                && !replica.state.is_retained()
+                && !members::is_outdated(&self.config, &replica.raft, directory.version)
+        };
+        let former = self.replicas.extract_if(.., is_former);
+        let mut former: Vec<_> = former.map(|(group, it)| (group, it.state.close())).collect();
+        let mut inventory = self.volumes.inventory();
+        let dropped = inventory.unclaimed.extract_if(.., |group, _| directory.was_dropped(*group));
+        former.extend(dropped.map(|(group, (volume, _))| (group, volume)));
+        drop(inventory);
+        for (group, volume) in former {
+            // The tombstone comes first: without it, the log must still have all that this replica has promised.
+            self.volumes.inventory().factory.remove(group, volume);
+            cx.forget(group);
+            self.leadership.remove(&group);
+            self.give_up_accepted(group, cx);
+        }
+        self.router.forget_dropped(directory);
+    }
+}
+
+/// A state that cannot be read counts too: its replica reports the damage.
+fn has_state<M: Model>(opened: &Opened<M>) -> bool {
+    opened.stop.is_some() || !opened.state.marker().is_empty()
+}
+
+/// Fails after a transient error. If all replicas of a shard gave up their states for one, none would have a snapshot to send.
+fn check_readable<M>(opened: &Opened<M>) -> Result<(), EngineError> {
+    match &opened.stop {
+        Some(Stop::Storage(error)) if !error.is_damage() => Err(error.clone()),
+        _ => Ok(()),
+    }
+}
+
+/// A member with an empty log takes the node's incarnation in root. If the marker of its state names another, the node has lost
+/// durable state since then, and perhaps what it promised in this shard.
+fn set_incarnation(marker: &[u8], me: NodeId, incarnation: u64, durable: &mut raft::Durable) {
+    if durable.log != Log::default() || durable.memory_lost || durable.incarnation > 0 {
+        return;
+    }
+    let state = decode_snapshot(Bytes::copy_from_slice(marker)).ok();
+    let member = state.and_then(|state| state.membership.get(me).cloned());
+    if member.is_none_or(|member| member.incarnation == incarnation) {
+        durable.incarnation = incarnation;
+    } else {
+        durable.memory_lost = true;
+    }
+}

@@ -1,0 +1,95 @@
+//! Where replicas keep their data. Each replica has one *volume*.
+//!
+//! The volumes on the disk *are* the list of the node's replicas. So the list is known before the log is read, and a crash
+//! cannot make the two differ. A volume without a state belongs to a replica whose creation a crash has interrupted.
+
+use std::cell::{RefCell, RefMut};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::task::Poll;
+
+use quorate_core::GroupId;
+use quorate_engine::EngineError;
+use quorate_raft as raft;
+
+use crate::Logs;
+
+/// Puts the first state of a replica into its volume, durably. It may be called on another thread.
+pub type Fill<V> = Box<dyn FnOnce(V) -> Result<V, EngineError> + Send>;
+
+/// Creates and removes volumes.
+pub trait VolumeFactory<V> {
+    /// The volume of a new replica, after `fill` has had it: an empty one, unless there is one already.
+    ///
+    /// That takes many syncs, so it may go on in the background. The caller then asks again at its next tick, and may get the
+    /// outcome of the `fill` that it gave earlier.
+    fn create(&mut self, group: GroupId, fill: Fill<V>) -> Poll<Result<V, EngineError>>;
+
+    /// Removes the volume of a replica that has left, and keeps a tombstone.
+    fn remove(&mut self, group: GroupId, volume: V);
+
+    /// Whether a group has a tombstone: its next replica has forgotten what an earlier one promised.
+    fn has_tombstone(&self, group: GroupId) -> bool;
+
+    /// The newest version of the directory by which replicas were created and removed.
+    fn followed(&self) -> u64;
+
+    /// Keeps that version, durably.
+    fn follow(&mut self, version: u64) -> Result<(), EngineError>;
+}
+
+/// The volumes of one type. A clone is a handle on the same, for another model that uses this type.
+pub struct Volumes<V>(Rc<RefCell<Inventory<V>>>);
+
+pub(crate) struct Inventory<V> {
+    pub(crate) factory: Box<dyn VolumeFactory<V>>,
+    /// The volumes from before the start, with their logs, until the directory says which model each belongs to.
+    pub(crate) unclaimed: BTreeMap<GroupId, (V, Option<raft::Durable>)>,
+}
+
+impl<V> Volumes<V> {
+    /// Begins with the volumes that were found at the start, and takes their logs.
+    pub fn new(
+        factory: Box<dyn VolumeFactory<V>>,
+        found: BTreeMap<GroupId, V>,
+        logs: &mut Logs,
+    ) -> Self {
+        let with_log = |(group, volume)| (group, (volume, logs.groups.remove(&group)));
+        let unclaimed = found.into_iter().map(with_log).collect();
+        Volumes(Rc::new(RefCell::new(Inventory { factory, unclaimed })))
+    }
+
+    pub(crate) fn inventory(&self) -> RefMut<'_, Inventory<V>> {
+        self.0.borrow_mut()
+    }
+}
+
+impl<V> Clone for Volumes<V> {
+    fn clone(&self) -> Self {
+        Volumes(self.0.clone())
+    }
+}
+
+/// The factory of a node that never gets a replica while it runs.
+pub struct NoVolumes;
+
+impl<V> VolumeFactory<V> for NoVolumes {
+    fn create(&mut self, group: GroupId, _: Fill<V>) -> Poll<Result<V, EngineError>> {
+        let why = "this node has no place for new shards".into();
+        Poll::Ready(Err(EngineError::Io { action: "create", what: format!("shard {group}"), why }))
+    }
+
+    fn remove(&mut self, _: GroupId, _: V) {}
+
+    fn has_tombstone(&self, _: GroupId) -> bool {
+        false
+    }
+
+    fn followed(&self) -> u64 {
+        0
+    }
+
+    fn follow(&mut self, _: u64) -> Result<(), EngineError> {
+        Ok(())
+    }
+}

@@ -1,0 +1,120 @@
+//! The encoding of a [`Notice`].
+
+use prost::Oneof;
+use quorate_core::{GroupId, UnixMillis};
+use quorate_raft::Index;
+
+use crate::Notice;
+use crate::clock::ProbeReply;
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct WireNotice {
+    #[prost(oneof = "WireNoticeKind", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
+    kind: Option<WireNoticeKind>,
+}
+
+#[derive(Clone, PartialEq, Oneof)]
+enum WireNoticeKind {
+    #[prost(uint64, tag = "1")]
+    ClockProbe(u64),
+    #[prost(message, tag = "2")]
+    ClockReply(WireProbeReply),
+    #[prost(message, tag = "3")]
+    Stopping(()),
+    #[prost(message, tag = "4")]
+    StopReply(WireStopReply),
+    #[prost(message, tag = "5")]
+    Listener(WireListener),
+    #[prost(message, tag = "6")]
+    Leading(WireLeading),
+    #[prost(uint32, tag = "7")]
+    WhoLeads(u32),
+    #[prost(uint32, tag = "8")]
+    Created(u32),
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct WireLeading {
+    #[prost(uint32, tag = "1")]
+    group: u32,
+    #[prost(uint64, tag = "2")]
+    term: u64,
+    #[prost(uint64, tag = "3")]
+    commit: u64,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct WireStopReply {
+    #[prost(bool, tag = "1")]
+    is_finished: bool,
+    #[prost(bool, tag = "2")]
+    is_stopping: bool,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct WireListener {
+    #[prost(uint32, tag = "1")]
+    group: u32,
+    #[prost(uint64, tag = "2")]
+    listener: u64,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct WireProbeReply {
+    #[prost(uint64, tag = "1")]
+    sent: u64,
+    #[prost(uint64, tag = "2")]
+    system: u64,
+    #[prost(uint64, optional, tag = "3")]
+    cluster: Option<u64>,
+}
+
+impl From<&Notice> for WireNotice {
+    fn from(notice: &Notice) -> Self {
+        let kind = match *notice {
+            Notice::ClockProbe { sent } => WireNoticeKind::ClockProbe(sent.0),
+            Notice::ClockReply(reply) => WireNoticeKind::ClockReply(WireProbeReply {
+                sent: reply.sent.0,
+                system: reply.system.0,
+                cluster: reply.cluster.map(|time| time.0),
+            }),
+            Notice::Listener { group, listener } => {
+                WireNoticeKind::Listener(WireListener { group: group.0, listener })
+            }
+            Notice::Leading { group, term, commit } => {
+                WireNoticeKind::Leading(WireLeading { group: group.0, term, commit: commit.0 })
+            }
+            Notice::WhoLeads { group } => WireNoticeKind::WhoLeads(group.0),
+            Notice::Created { group } => WireNoticeKind::Created(group.0),
+            Notice::Stopping => WireNoticeKind::Stopping(()),
+            Notice::StopReply { is_finished, is_stopping } => {
+                WireNoticeKind::StopReply(WireStopReply { is_finished, is_stopping })
+            }
+        };
+        WireNotice { kind: Some(kind) }
+    }
+}
+
+/// None if the notice is of a kind that this version doesn't know.
+pub(super) fn notice(notice: WireNotice) -> Option<Notice> {
+    Some(match notice.kind? {
+        WireNoticeKind::ClockProbe(sent) => Notice::ClockProbe { sent: UnixMillis(sent) },
+        WireNoticeKind::ClockReply(reply) => Notice::ClockReply(ProbeReply {
+            sent: UnixMillis(reply.sent),
+            system: UnixMillis(reply.system),
+            cluster: reply.cluster.map(UnixMillis),
+        }),
+        WireNoticeKind::Listener(WireListener { group, listener }) => {
+            Notice::Listener { group: GroupId(group), listener }
+        }
+        WireNoticeKind::Stopping(()) => Notice::Stopping,
+        WireNoticeKind::Leading(WireLeading { group, term, commit }) => {
+            Notice::Leading { group: GroupId(group), term, commit: Index(commit) }
+        }
+        WireNoticeKind::WhoLeads(group) => Notice::WhoLeads { group: GroupId(group) },
+        WireNoticeKind::Created(group) => Notice::Created { group: GroupId(group) },
+        WireNoticeKind::StopReply(WireStopReply { is_finished, is_stopping }) => {
+            Notice::StopReply { is_finished, is_stopping }
+        }
+    })
+}

@@ -1,0 +1,49 @@
+//! The simulated files of a node. They outlive its crashes.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::task::Poll;
+
+use bytes::Bytes;
+use quorate_core::GroupId;
+use quorate_multiraft::model::EngineError;
+use quorate_multiraft::{Fill, VolumeFactory};
+
+/// A file that is replaced atomically and durably.
+pub(crate) type File = Rc<RefCell<Bytes>>;
+
+#[derive(Clone, Default)]
+pub(crate) struct Disk(pub(crate) Rc<RefCell<Contents>>);
+
+#[derive(Default)]
+pub(crate) struct Contents {
+    pub(crate) files: BTreeMap<GroupId, File>,
+    pub(crate) boots: u64,
+    tombstones: BTreeSet<GroupId>,
+    followed: u64,
+}
+
+impl VolumeFactory<File> for Disk {
+    fn create(&mut self, group: GroupId, fill: Fill<File>) -> Poll<Result<File, EngineError>> {
+        Poll::Ready(fill(self.0.borrow_mut().files.entry(group).or_default().clone()))
+    }
+
+    fn remove(&mut self, group: GroupId, _: File) {
+        self.0.borrow_mut().files.remove(&group);
+        self.0.borrow_mut().tombstones.insert(group);
+    }
+
+    fn has_tombstone(&self, group: GroupId) -> bool {
+        self.0.borrow().tombstones.contains(&group)
+    }
+
+    fn followed(&self) -> u64 {
+        self.0.borrow().followed
+    }
+
+    fn follow(&mut self, version: u64) -> Result<(), EngineError> {
+        self.0.borrow_mut().followed = version;
+        Ok(())
+    }
+}

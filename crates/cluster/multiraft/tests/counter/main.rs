@@ -1,0 +1,88 @@
+//! The counters of `model.rs` in the simulator. `COUNTER_SEEDS=N` runs more seeds.
+
+mod disk;
+mod model;
+mod node;
+mod workload;
+
+use std::time::Duration;
+
+use quorate_core::{Mutants, NodeId};
+use quorate_multiraft::{Config, EventLoop, router};
+use quorate_raft as raft;
+use quorate_sim::{Bounds, Plan, RecordDisk, Simulation};
+
+use disk::Disk;
+use node::Node;
+use workload::{Counters, Tally};
+
+const NODES: u64 = 5;
+
+fn bounds() -> Bounds {
+    let (safety, liveness) = (Duration::from_secs(10), Duration::from_secs(60));
+    Bounds { nodes: NODES as usize, safety, liveness, ..Bounds::default() }
+}
+
+fn run(plan: Plan, mutants: Mutants, kills_leaders: bool) -> Result<Tally, String> {
+    let seed = plan.replay.seed;
+    let config = |me| {
+        let mut raft = raft::Config::new(NodeId(me), Vec::new());
+        raft.election_timeout = Duration::from_millis([500, 150][seed as usize % 2]);
+        raft.heartbeat_interval = raft.election_timeout / 10;
+        raft.entries_kept = [0, 3, 30][seed as usize % 3];
+        raft.sleeps_after = (seed % 5 < 2).then_some(1);
+        raft.mutants = mutants;
+        let config = Config {
+            raft,
+            event_loop: EventLoop::FIRST,
+            tick_interval: Duration::from_millis(100),
+            flush_entries: 1 + seed % 7,
+            flush_bytes: u64::MAX,
+            log_bytes_max: 8 << 10,
+            quota_bytes: None,
+        };
+        (config, Disk::default())
+    };
+    let (configs, workload) =
+        ((1..=NODES).map(config).collect(), Counters::new(NODES, kills_leaders));
+    let outcome = Simulation::new(plan, configs, |_| RecordDisk::<Node>::new(), workload).run();
+    outcome.result.map(|_| outcome.workload.tally).map_err(|failure| failure.to_string())
+}
+
+fn sum(runs: impl Iterator<Item = Result<Tally, String>>) -> Tally {
+    let tallies = runs.map(|run| run.unwrap_or_else(|failure| panic!("{failure}")));
+    let all = tallies.fold(Tally::default(), |all, one| Tally {
+        answered: all.answered + one.answered,
+        unknown: all.unknown + one.unknown,
+        moves: all.moves + one.moves,
+        crashes: all.crashes + one.crashes,
+    });
+    println!("{all:?}");
+    all
+}
+
+#[test]
+#[expect(clippy::disallowed_methods, reason = "the test reads its setting, not the state machine")]
+fn counters_survive_moves_and_crashes_and_a_dropped_keyspace_is_deleted() {
+    let seeds = std::env::var("COUNTER_SEEDS").map_or(60, |it| it.parse().expect("it is a number"));
+    let all = sum((0..seeds).map(|seed| run(Plan::draw(seed, &bounds()), Mutants::NONE, false)));
+    assert!(all.answered > 5_000 && all.moves > 100 && all.crashes > 50);
+}
+
+#[test]
+fn a_write_whose_leader_is_killed_gets_its_reply() {
+    let all = sum((0..20).map(|seed| run(Plan::calm(seed, &bounds()), Mutants::NONE, true)));
+    assert!(all.crashes >= 60);
+    assert_eq!(all.unknown, 0);
+}
+
+#[test]
+fn each_mutant_of_the_router_gives_a_wrong_value() {
+    for name in router::MUTANTS {
+        let caught = (0..1_000).find(|seed| {
+            run(Plan::draw(*seed, &bounds()), Mutants::only(name), true)
+                .is_err_and(|failure| failure.contains("a wrong value"))
+        });
+        println!("{name}: seed {}", caught.unwrap_or_else(|| panic!("{name} was not caught")));
+    }
+}

@@ -1,0 +1,131 @@
+//! The settings of a node.
+
+use std::time::Duration;
+
+use quorate_core::GroupId;
+use quorate_kv::request::{Level, TXN_OPERATIONS_MAX};
+use quorate_kv::store::DELETED_AT_ONCE;
+use quorate_multiraft::{self as multiraft, EventLoop};
+use quorate_raft as raft;
+use quorate_redis::script::Evaluator;
+use quorate_root::{PlacementConfig, levels};
+
+/// What a node knows before it starts.
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// The shards that this node hosts a replica of.
+    pub groups: Vec<GroupId>,
+    /// Which event loop of its process this is. Only the first has `groups`.
+    pub event_loop: EventLoop,
+    /// How many event loops the hash keyspace gets, if this node creates it.
+    pub event_loops: u32,
+    /// How each of them replicates.
+    pub raft: raft::Config,
+    /// What [`raft::Config::sleeps_after`] is for shards.
+    pub slot_shards_sleep_after: Option<u32>,
+    /// How often stores are looked after. Above [`quorate_kv::store::TICK_MS_MAX`], leases end late or never.
+    pub upkeep_interval: Duration,
+    /// After how many entries a store is made durable, however little they changed.
+    pub flush_entries: u64,
+    /// How many bytes may be new in a store until they are made durable. The first time, each member begins earlier.
+    pub flush_bytes: u64,
+    /// How long the log may be, in bytes, until replicas that need its oldest records write those again.
+    pub log_bytes_max: u64,
+    /// How large a store may be, in bytes, until no more writes are taken; none for as large as its disk.
+    pub quota_bytes: Option<u64>,
+    /// The shortest time to live of a lease; one that is granted for less lives as long as this.
+    pub lease_ttl_seconds_min: i64,
+    /// How many operations one block of a transaction may have.
+    pub operations_max: usize,
+    /// The most learners that do not wait to become voters. The leader's value counts for the cluster.
+    pub learners_max: usize,
+    /// The highest feature level that the node knows.
+    pub level: Level,
+    /// The highest feature level that the node needs. The cluster's level does not rise above what all members need, so that an
+    /// upgrade can be undone as long as possible.
+    pub level_needed: Level,
+    /// How many keys the deletions of one turn write at once. More are written later, in steps.
+    pub deleted_at_once: usize,
+    /// How many changes a step of removing what compactions have put out of reach looks at. A step of writing deletions does
+    /// as much work.
+    pub collected_at_once: usize,
+    /// How patient the placement of shards is.
+    pub placement: PlacementConfig,
+    /// What runs the scripts of the hash keyspace. Without one they are refused.
+    pub evaluator: Option<&'static dyn Evaluator>,
+    /// Whether the process sends [clock readings](crate::event_loops::LoopRequest::Clock). Then no Redis command is executed before the
+    /// clocks were compared. Otherwise the times of requests and envelopes count as they are.
+    pub has_clock_readings: bool,
+}
+
+impl Config {
+    /// The usual settings.
+    pub fn new(groups: Vec<GroupId>, raft: raft::Config) -> Self {
+        Config {
+            groups,
+            event_loop: EventLoop::FIRST,
+            event_loops: 1,
+            slot_shards_sleep_after: raft.sleeps_after,
+            raft,
+            upkeep_interval: Duration::from_millis(100),
+            flush_entries: 1_000_000,
+            flush_bytes: 64 << 20,
+            log_bytes_max: 256 << 20,
+            quota_bytes: None,
+            lease_ttl_seconds_min: 2,
+            operations_max: TXN_OPERATIONS_MAX,
+            learners_max: 1,
+            level: levels::LEVEL,
+            level_needed: Level(u32::MAX),
+            deleted_at_once: DELETED_AT_ONCE,
+            collected_at_once: 500,
+            placement: PlacementConfig::default(),
+            evaluator: None,
+            has_clock_readings: false,
+        }
+    }
+
+    pub(crate) fn of_host(&self) -> multiraft::Config {
+        multiraft::Config {
+            raft: self.raft.clone(),
+            tick_interval: self.upkeep_interval,
+            event_loop: self.event_loop,
+            flush_entries: self.flush_entries,
+            flush_bytes: self.flush_bytes,
+            log_bytes_max: self.log_bytes_max,
+            quota_bytes: self.quota_bytes,
+        }
+    }
+
+    pub(crate) fn of_shards(&self) -> multiraft::Config {
+        let mut config = self.of_host();
+        (config.raft.sleeps_after, config.quota_bytes) = (self.slot_shards_sleep_after, None);
+        config
+    }
+
+    pub(crate) fn of_root(&self) -> quorate_root::Config {
+        quorate_root::Config {
+            raft: self.raft.clone(),
+            tick_interval: self.upkeep_interval,
+            quota_bytes: self.quota_bytes,
+            lease_ttl_seconds_min: self.lease_ttl_seconds_min,
+            operations_max: self.operations_max,
+            learners_max: self.learners_max,
+            level: self.level,
+            level_needed: self.level_needed,
+            deleted_at_once: self.deleted_at_once,
+            collected_at_once: self.collected_at_once,
+            placement: self.placement,
+            event_loops: self.event_loops,
+        }
+    }
+
+    pub(crate) fn of_redis(&self) -> quorate_redis_keyspace::Options {
+        quorate_redis_keyspace::Options {
+            evaluator: self.evaluator,
+            has_clock_readings: self.has_clock_readings,
+            split_after: self.placement.split_after,
+            shards_max: self.placement.shards_max,
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! What a node starts from: its log and its engines.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use quorate_core::GroupId;
+use quorate_engine::{Engine, EngineError, MemoryEngine};
+use quorate_kv::store::applied_in;
+use quorate_multiraft::{Logs, NoVolumes, VolumeFactory, wire};
+use quorate_raft as raft;
+
+/// What a node knows after a crash.
+pub struct Durable<E = MemoryEngine> {
+    /// What the log says.
+    pub logs: Logs,
+    /// What each group's store is kept in, opened.
+    pub engines: BTreeMap<GroupId, E>,
+    /// Makes engines for replicas that begin while the node runs.
+    pub factory: Box<dyn VolumeFactory<E>>,
+}
+
+impl<E: Engine> Durable<E> {
+    /// Nothing but engines, for a log to be folded onto.
+    pub fn new(engines: BTreeMap<GroupId, E>) -> Self {
+        Durable { logs: Logs::default(), engines, factory: Box::new(NoVolumes) }
+    }
+
+    /// With a place for new replicas.
+    pub fn with_factory(self, factory: impl VolumeFactory<E> + 'static) -> Self {
+        Durable { factory: Box::new(factory), ..self }
+    }
+
+    /// Says that what these groups' members promised is forgotten, as far as their records don't show that they know it
+    /// already. Returns whether there is any such member. To be called after the log is folded.
+    pub fn lose_memory(&mut self, groups: &[GroupId]) -> bool {
+        let mut is_lost = false;
+        for group in groups {
+            let durable = self.logs.groups.entry(*group).or_default();
+            durable.memory_lost |= durable.boot == 0;
+            is_lost |= durable.memory_lost;
+        }
+        is_lost
+    }
+}
+
+impl Durable {
+    /// Nothing, with empty engines in memory.
+    pub fn in_memory(groups: &[GroupId]) -> Self {
+        Durable::new(groups.iter().map(|group| (*group, MemoryEngine::default())).collect())
+    }
+}
+
+/// Who took part in a shard when its state was last made durable in this engine; none if there is no such state, or it is
+/// damaged.
+///
+/// # Errors
+/// If the engine could not be read, which says nothing of what is in it.
+pub fn membership_in(engine: &impl Engine) -> Result<Option<Arc<raft::Membership>>, EngineError> {
+    let applied = applied_in(engine)?.and_then(|applied| wire::decode_snapshot(applied).ok());
+    Ok(applied.map(|applied| applied.membership))
+}

@@ -1,0 +1,146 @@
+//! A view of a store at one revision, which can be read in steps on any thread.
+
+use std::fmt;
+use std::sync::Arc;
+
+use quorate_engine::{EngineError, View};
+use quorate_kv::request::{Event, LeaseId, Revision};
+use quorate_kv::store::AuthDump;
+use quorate_kv::store::dump::{Dump, Dumped};
+
+/// Adds the keys in shards to the contents of root.
+type AddShards = Arc<dyn Fn(Box<dyn Contents>) -> Box<dyn Contents> + Send + Sync>;
+
+/// A store as it was at the time of the request. The data stays on the disk, and the store goes on meanwhile.
+#[derive(Clone)]
+pub struct Backup {
+    term: u64,
+    revision: Revision,
+    store: Arc<dyn Source>,
+    is_sharded: bool,
+    /// What reads the keys of root's shards.
+    shards: Option<AddShards>,
+}
+
+/// Reads a backup. It reads from the disk, so don't call it in an event loop.
+pub trait Contents: Send {
+    /// The oldest revision that can be read; -1 before the first compaction.
+    fn compact_revision(&self) -> Revision;
+
+    /// Each lease with its time to live in seconds.
+    ///
+    /// # Errors
+    /// What the engine could not read.
+    fn leases(&self) -> Result<Vec<(LeaseId, i64)>, EngineError>;
+
+    /// The users and roles.
+    fn auth(&self) -> AuthDump;
+
+    /// As [`Dump::survey`].
+    ///
+    /// # Errors
+    /// What the engine could not read.
+    fn survey(
+        &mut self,
+        records_max: usize,
+        show: &mut dyn FnMut(&Event),
+    ) -> Result<bool, EngineError>;
+
+    /// As [`Dump::next`].
+    ///
+    /// # Errors
+    /// What the engine could not read.
+    fn next(&mut self, records_max: usize) -> Result<Dumped, EngineError>;
+}
+
+/// A dump of any engine.
+trait Source: Send + Sync {
+    fn contents(&self, memory_bytes: usize) -> Box<dyn Contents>;
+}
+
+impl<V: View + Clone + Send + Sync + 'static> Source for Dump<V> {
+    fn contents(&self, memory_bytes: usize) -> Box<dyn Contents> {
+        Box::new(self.clone().within(memory_bytes))
+    }
+}
+
+impl<V: View + Send> Contents for Dump<V> {
+    fn compact_revision(&self) -> Revision {
+        self.compact_revision
+    }
+
+    fn leases(&self) -> Result<Vec<(LeaseId, i64)>, EngineError> {
+        Dump::leases(self)
+    }
+
+    fn auth(&self) -> AuthDump {
+        Dump::auth(self)
+    }
+
+    fn survey(
+        &mut self,
+        records_max: usize,
+        show: &mut dyn FnMut(&Event),
+    ) -> Result<bool, EngineError> {
+        Dump::survey(self, records_max, show)
+    }
+
+    fn next(&mut self, records_max: usize) -> Result<Dumped, EngineError> {
+        Dump::next(self, records_max)
+    }
+}
+
+impl Backup {
+    /// Makes a backup of a dump, at a replica in this term.
+    pub(crate) fn new<V>(term: u64, dump: Dump<V>, is_sharded: bool) -> Self
+    where
+        V: View + Clone + Send + Sync + 'static,
+    {
+        Backup { term, revision: dump.revision, store: Arc::new(dump), is_sharded, shards: None }
+    }
+
+    /// The same, with the keys in root's shards if it has any.
+    #[must_use]
+    pub fn with_shards(self, add: AddShards) -> Self {
+        Backup { shards: self.is_sharded.then_some(add), ..self }
+    }
+
+    /// The replica's term.
+    pub fn term(&self) -> u64 {
+        self.term
+    }
+
+    /// The revision of the store.
+    pub fn revision(&self) -> Revision {
+        self.revision
+    }
+
+    /// Whether its keys are in shards. Their pages are read in the event loop.
+    pub fn is_sharded(&self) -> bool {
+        self.is_sharded
+    }
+
+    /// Begins to read it. `memory_bytes` is as in [`Dump::within`].
+    pub fn contents(&self, memory_bytes: usize) -> Box<dyn Contents> {
+        let root = self.store.contents(memory_bytes);
+        match self.shards.clone() {
+            Some(add) => add(root),
+            None => root,
+        }
+    }
+}
+
+impl fmt::Debug for Backup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Backup").field("revision", &self.revision).finish_non_exhaustive()
+    }
+}
+
+/// Two backups are equal if they come from the same request.
+impl PartialEq for Backup {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.store, &other.store)
+    }
+}
+
+impl Eq for Backup {}

@@ -1,0 +1,171 @@
+//! Root's leader runs the [balancer](quorate_placement::balancer), and decides whether a member with replicas may be
+//! removed.
+//!
+//! It works from the directory and from root's members alone. A member is up if it answers root's leader. The steps go into the
+//! directory, and the leaders of the shards execute them. So a new leader of root needs
+//! nothing of the old one: it only counts each member's silence from zero.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_core::NodeId;
+use quorate_engine::Engine;
+use quorate_multiraft::directory::{Directory, ShardEntry};
+use quorate_placement::balancer::{self, Health, Member, Rules};
+use quorate_raft::{self as raft, Standing, Term};
+
+use crate::Root;
+use crate::error::Error;
+use crate::levels::PLACEMENT;
+use crate::members::MemberInfo;
+
+/// How patient placement is.
+#[derive(Clone, Copy, Debug)]
+pub struct PlacementConfig {
+    /// The least time between two runs of the balancer.
+    pub interval: Duration,
+    /// How long a member is silent until copies to it are cancelled.
+    pub down_after: Duration,
+    /// How long a member is silent until its replicas are replaced.
+    pub lost_after: Duration,
+    /// How long a shard is too large until it splits. The engine needs a while to give back the space of an earlier split.
+    pub split_after: Duration,
+    /// The number of shards from which on none splits by itself.
+    pub shards_max: usize,
+    /// A shard of etcd's keyspace splits if it has had more writes than this for [`PlacementConfig::split_after`].
+    pub split_writes_per_second: u32,
+    /// How long a write to such shards may take from its evaluation to its commit. Root keeps all commits for as long.
+    pub commit_within: Duration,
+}
+
+impl Default for PlacementConfig {
+    fn default() -> Self {
+        PlacementConfig {
+            interval: Duration::from_millis(400),
+            down_after: Duration::from_secs(10),
+            lost_after: Duration::from_secs(300),
+            split_after: Duration::from_secs(60),
+            shards_max: 256,
+            split_writes_per_second: 5_000,
+            commit_within: Duration::from_secs(2),
+        }
+    }
+}
+
+/// What root's leader has seen in its term.
+#[derive(Debug, Default)]
+pub(crate) struct Balancing {
+    term: Term,
+    led_for: Duration,
+    /// For how long the members have been silent that are.
+    silences: BTreeMap<NodeId, Duration>,
+    /// When in its term the balancer last ran.
+    ran_at: Duration,
+    /// The version of the directory and the members for which it had nothing to do.
+    at_rest: Option<(u64, Vec<Member>)>,
+}
+
+impl<E: Engine> Root<E> {
+    /// Time has passed: notes which members are silent, if this replica leads.
+    pub(crate) fn count_silences(&mut self) {
+        let (raft, balancing) = (&self.replica.raft, &mut self.balancing);
+        if !raft.is_leader() || balancing.term != raft.term() {
+            *balancing = Balancing { term: raft.term(), ..Balancing::default() };
+            return;
+        }
+        balancing.led_for += self.config.tick_interval;
+        let members = raft.membership().members.keys();
+        let silent = members.filter(|node| !raft.is_active(&self.config.raft, **node));
+        let so_far = |node| balancing.silences.get(node).copied().unwrap_or_default();
+        let silences = silent.map(|node| (*node, so_far(node) + self.config.tick_interval));
+        balancing.silences = silences.collect();
+    }
+
+    /// The next directory, if this replica leads and the balancer has something to do.
+    pub(crate) fn balanced_directory(&mut self) -> Option<Directory> {
+        let version = self.replica.state.store.directory_version();
+        let is_due =
+            self.balancing.led_for >= self.balancing.ran_at + self.config.placement.interval;
+        let root = self.replica.raft.committed_membership().clone();
+        let is_settled = Arc::ptr_eq(&root, self.replica.raft.membership());
+        let is_known = version > 0 && self.replica.state.store.level() >= PLACEMENT;
+        if !is_known || !is_due || !is_settled || !self.knows_who_is_up() {
+            return None;
+        }
+        self.balancing.ran_at = self.balancing.led_for;
+        let voters = root.members.iter().filter(|(_, it)| it.standing != Standing::Learner);
+        let member = |(node, member): (&NodeId, &raft::Member)| Member {
+            node: *node,
+            health: self.health(*node, member),
+            is_draining: false,
+        };
+        let seen = (version, voters.map(member).collect::<Vec<Member>>());
+        if self.balancing.at_rest.as_ref() == Some(&seen) {
+            return None;
+        }
+        let directory = Directory::read(self.replica.state.store.directory().clone()).ok()?;
+        let Some(placement) = directory.placement() else { return Some(directory.adopt()) };
+        let mut members = seen.1.clone();
+        members.iter_mut().for_each(|it| it.is_draining = placement.is_draining(it.node));
+        let is_balancing = placement.is_balancing;
+        let rules = Rules { is_balancing, ..Rules::new(placement.replicas as usize) };
+        let shards: Vec<_> = directory.placed().map(ShardEntry::for_balancer).collect();
+        let mut steps = balancer::next_steps(&members, &shards, &rules);
+        if self.config.mutants().has("never_cancels_a_copy") {
+            steps.retain(|(_, step)| !matches!(step, balancer::Step::Cancel { .. }));
+        }
+        let next = directory.begin_steps(&steps, &root);
+        self.balancing.at_rest = next.is_none().then_some(seen);
+        next
+    }
+
+    /// Leader: why a member can't be removed for the sake of its replicas. One that answers must be drained first. One that does
+    /// not may go if each of its shards has a live majority without it: the balancer then repairs them.
+    pub(crate) fn why_not_removable(&self, node: NodeId) -> Option<Error> {
+        let directory = self.directory();
+        let shards = directory.placed().chain(directory.retired());
+        let mut shards = shards.filter(|shard| shard.is_at(node)).peekable();
+        shards.peek()?;
+        if directory.placement().is_none() {
+            return Some(Error::MemberHasReplicas);
+        }
+        if !self.knows_who_is_up() {
+            return Some(Error::ChangeUnderWay);
+        }
+        let is_up = |other: NodeId| {
+            let member = self.replica.raft.membership().get(other);
+            member.is_some_and(|member| self.health(other, member) == Health::Up)
+        };
+        let is_member = self.replica.raft.membership().get(node).is_some();
+        let is_safe = shards.all(|shard| shard.for_balancer().has_sure_majority(is_up))
+            || self.config.mutants().has("removes_a_member_that_a_shard_needs");
+        let is_needed = self.replica.raft.is_active(&self.config.raft, node) || !is_safe;
+        (is_member && is_needed).then_some(Error::MemberHasReplicas)
+    }
+
+    /// A new leader takes all members for active until it has looked twice for its majority.
+    fn knows_who_is_up(&self) -> bool {
+        let Balancing { term, led_for, .. } = &self.balancing;
+        self.replica.raft.is_leader()
+            && *term == self.replica.raft.term()
+            && *led_for > 2 * self.config.raft.election_timeout
+    }
+
+    fn health(&self, node: NodeId, member: &raft::Member) -> Health {
+        let silence = self.balancing.silences.get(&node).copied().unwrap_or_default();
+        if silence >= self.config.placement.lost_after {
+            Health::Lost
+        } else if silence >= self.config.placement.down_after
+            || MemberInfo::decode_or_default(&member.context).has_full_disk()
+        {
+            Health::Down
+        } else if member.standing != Standing::Voter
+            || !self.replica.raft.is_active(&self.config.raft, node)
+        {
+            Health::Silent
+        } else {
+            Health::Up
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! Why a node refuses a request. Each API turns these into the codes and texts of its protocol.
+
+use quorate_engine::EngineError;
+use quorate_kv::error::Error as StoreError;
+use quorate_multiraft::Failure;
+
+/// A refusal. Unless its description says otherwise, the request *did not* happen and may be repeated.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    /// The store refuses it.
+    #[error(transparent)]
+    Store(StoreError),
+    /// The node has as many requests in flight as it holds.
+    #[error("too many requests are under way")]
+    TooManyRequests,
+    /// The node's disk is full, or a member's store exceeds its quota. Writes are taken again once there is space.
+    #[error("no space is left for writes")]
+    NoSpace,
+    /// The members' data differ. Nothing is changed until a person has looked into it and cleared the alarm.
+    #[error("the members' data differ")]
+    Corrupt,
+    /// No leader answered in time.
+    #[error("there is no leader")]
+    NoLeader,
+    /// The node is not the leader, and only the leader can execute the request.
+    #[error("this node does not lead")]
+    NotLeader,
+    /// There is no such member.
+    #[error("there is no such member")]
+    MemberNotFound,
+    /// The id of a new member is taken.
+    #[error("the member exists already")]
+    MemberExists,
+    /// Another member has the peer URL.
+    #[error("another member has this peer URL")]
+    PeerUrlExists,
+    /// A member without peer URLs, or with invalid ones.
+    #[error("the member's URLs are missing or invalid")]
+    MemberBadUrls,
+    /// After the change, fewer voters than a majority would be running.
+    #[error("after the change, too few voters would be running")]
+    MemberNotEnoughStarted,
+    /// A member is to be removed that has replicas of shards. It answers, or one of these shards has no live majority without it.
+    #[error("the member has replicas of shards; drain it first")]
+    MemberHasReplicas,
+    /// A member that votes is to be promoted.
+    #[error("only a learner can be promoted")]
+    MemberNotLearner,
+    /// A learner is to be promoted that lacks too much of the log, or that the leader has not heard lately.
+    #[error("the learner has not caught up with the leader")]
+    LearnerNotReady,
+    /// There are as many learners as there may be.
+    #[error("there are too many learners")]
+    TooManyLearners,
+    /// Another change of membership is in flight, or the leader is too new to begin one.
+    #[error("another change of membership is under way")]
+    ChangeUnderWay,
+    /// The request was in flight when its time ran out. It *may have* happened.
+    #[error("the request timed out")]
+    TimedOut,
+    /// The node is stopping. A request in flight *may have* happened.
+    #[error("the node has stopped")]
+    Stopped,
+    /// A request that the node does not execute.
+    #[error("not supported: {0}")]
+    Unsupported(&'static str),
+}
+
+impl From<StoreError> for Error {
+    fn from(error: StoreError) -> Self {
+        match error {
+            // The client gets no answer to a command that has taken effect.
+            StoreError::AnswerUnreadable => Error::TimedOut,
+            other => Error::Store(other),
+        }
+    }
+}
+
+impl From<EngineError> for Error {
+    fn from(error: EngineError) -> Self {
+        Error::Store(error.into())
+    }
+}
+
+impl From<Failure> for Error {
+    fn from(failure: Failure) -> Self {
+        match failure {
+            Failure::Unavailable | Failure::NoShard => Error::NoLeader,
+            Failure::Overloaded => Error::TooManyRequests,
+            Failure::NoSpace => Error::NoSpace,
+            Failure::Storage(error) => error.into(),
+            Failure::Unsupported(what) => Error::Unsupported(what),
+            Failure::Unknown | Failure::ReplyLost => Error::TimedOut,
+        }
+    }
+}

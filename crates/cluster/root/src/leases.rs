@@ -1,0 +1,105 @@
+//! Ends leases: the leader counts time, and every replica ends the leases that are over when it applies a tick.
+//! [`quorate_kv::store`]'s `leases.rs` has the argument why none ends early.
+
+use std::time::Duration;
+
+use quorate_engine::Engine;
+use quorate_kv::error::Error as StoreError;
+use quorate_kv::request::{Command, Response, TickRequest};
+use quorate_kv::store::{SLACK_MS, TICK_MS_MAX};
+use quorate_kv::wire;
+use quorate_raft::Term;
+
+use crate::state::State;
+use crate::{Admitted, Answer, Root};
+
+/// How many leases one tick ends at most; the next one ends more. So a hundred thousand that are over at one time hold
+/// up no request.
+pub const ENDED_PER_TICK: usize = 256;
+
+/// The time that a leader has counted and that is not on the lease clock yet, whether it has proposed it or not.
+#[derive(Debug, Default)]
+pub(crate) struct LeaseTime {
+    /// The term in which it was counted.
+    term: Term,
+    /// The lease clock, to which it is to be added.
+    from_ms: u64,
+    counted: Duration,
+}
+
+impl LeaseTime {
+    /// Takes off what ticks have added to the clock since the last call.
+    fn follow(&mut self, clock_ms: u64) {
+        let added = Duration::from_millis(clock_ms.saturating_sub(self.from_ms));
+        self.counted = self.counted.saturating_sub(added);
+        self.from_ms = clock_ms;
+    }
+}
+
+impl<E: Engine> Root<E> {
+    /// Time has passed, of which the last timer tells. It counts if this replica has led all the while.
+    pub(crate) fn count_time(&mut self) {
+        let term = self.raft().term();
+        let has_led = self.raft().is_leader() && self.lease_time.term == term;
+        let from_ms = self.store().lease_clock_ms();
+        self.lease_time.follow(from_ms);
+        // A lease may be renewed just before the next timer, whose whole interval is counted after that.
+        let longest = Duration::from_millis(SLACK_MS).saturating_sub(self.config.tick_interval);
+        let sum = (self.lease_time.counted + self.config.tick_interval).min(longest);
+        let counted = if has_led { sum } else { Duration::ZERO };
+        self.lease_time = LeaseTime { term, from_ms, counted };
+    }
+
+    /// Proposes what is due: the balancer's steps, a higher feature level, or the time that was counted for leases.
+    pub fn propose_due(&mut self) -> Admitted {
+        if let Some(directory) = self.balanced_directory() {
+            return self.plan(Ok(directory));
+        }
+        if let Some(raise) = self.level_to_propose() {
+            let raise = wire::encode(&Command::RaiseLevel(raise));
+            return Admitted::Propose(raise);
+        }
+        let from_ms = self.store().lease_clock_ms();
+        self.lease_time.follow(from_ms);
+        let by_ms = (self.lease_time.counted.as_millis() as u64).min(TICK_MS_MAX);
+        let term = self.raft().term();
+        let is_mine = self.raft().is_leader() && self.lease_time.term == term;
+        let is_behind =
+            self.store().ledger().is_none() && self.store().first_expired(from_ms).is_some();
+        // What ends with a lease is not to change either, in a cluster whose members differ.
+        let is_still = self.is_corrupt();
+        if !is_mine || is_still || self.store().leases() == 0 || (by_ms == 0 && !is_behind) {
+            // Time that matters to no lease is dropped.
+            self.lease_time.counted = Duration::ZERO;
+            let term = term.0;
+            let outcome = Ok(Response::Ticked);
+            return Admitted::Answer(Answer::Done { term, outcome });
+        }
+        let tick = Command::Tick(TickRequest { term: term.0, from_ms, by_ms });
+        Admitted::Propose(wire::encode(&tick))
+    }
+}
+
+impl<E: Engine> State<E> {
+    /// Applies a tick that is in the log at a place of `term`: ends some of the leases that are over, each at a
+    /// revision of its own, and moves the clock. All that is to be read is read before: if that fails, nothing has ended, and
+    /// when the tick is applied again, as many do as on every other replica.
+    pub(crate) fn apply_tick(
+        &mut self,
+        tick: &TickRequest,
+        term: Term,
+    ) -> Result<Response, StoreError> {
+        let is_counted = tick.term == term.0 && tick.from_ms == self.store.lease_clock_ms();
+        let passed_ms = if is_counted { tick.by_ms.min(TICK_MS_MAX) } else { 0 };
+        let clock_ms = self.store.lease_clock_ms().saturating_add(passed_ms);
+        // With shards, the leader ends each lease by a commit of its own.
+        let ended_max = if self.store.ledger().is_some() { 0 } else { ENDED_PER_TICK };
+        for ending in self.store.endings(clock_ms, ended_max)? {
+            self.change(|store, next| store.end_lease(ending, next))?;
+        }
+        if tick.term == term.0 {
+            self.change(|store, next| store.apply_within(&Command::Tick(*tick), next, None))?;
+        }
+        Ok(Response::Ticked)
+    }
+}

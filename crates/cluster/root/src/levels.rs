@@ -1,0 +1,136 @@
+//! Feature levels: what members may tell each other while not all of them are of one version.
+//!
+//! A version that brings a new kind of command or record, evaluates an entry in another way, or adds a field to what others
+//! keep, must not do so before every member knows it: replicas of an earlier version would stop, or come to hold other data.
+//! So each such thing has a *level*, and each version knows the levels up to its own ([`LEVEL`]). The cluster has a level,
+//! too, which is a part of its store: it begins at 0, and only rises.
+//!
+//! *How a level is raised.* A node that knows and [needs](Config::level_needed) more than its cluster's level announces that
+//! ([`MemberChange::Announce`]). Once all members have, learners too, the leader proposes
+//! [`Command::RaiseLevel`](quorate_kv::request::Command::RaiseLevel). What is behind that entry may be of the new level:
+//! [`Store::level`](quorate_kv::store::Store::level) is to be asked wherever something of a level is proposed, written or
+//! evaluated.
+//!
+//! *Until then an upgrade can be undone.* So an announcement holds for the run of the node that made it, and no longer: a
+//! node that went back to an earlier version announces nothing, and the level is not raised. The leader must have heard each
+//! member lately, too. A proposal can reach the log late, through another leader, when other members have come: so the entry
+//! counts only in the term of the leader that proposed it, and if all members at its place in the log have announced the
+//! level. What remains is a node that stops, to go back, in the moment in which the level is raised. It is told so
+//! when it starts, and goes on with the version that it had.
+//!
+//! *After that* a node that knows less than the level doesn't start, or stops where it finds it, and says why. The store's
+//! record about itself has another format then, which versions without levels refuse.
+
+use std::sync::Arc;
+
+use quorate_core::NodeId;
+use quorate_engine::Engine;
+use quorate_kv::request::{Level, RaiseLevelRequest};
+use quorate_multiraft::model::Committed;
+use quorate_raft as raft;
+
+use crate::members::{MemberChange, MemberInfo};
+use crate::{Config, Root};
+
+/// The highest level that this version knows. A node that announces nothing knows level 0.
+///
+/// | level | what it brings |
+/// |---|---|
+/// | 0 | everything from before there were levels |
+/// | 1 | the directory of shards, and so the Redis keyspace |
+/// | 2 | hashes, lists, sets and sorted sets in the Redis keyspace, and transactions that watch keys |
+/// | 3 | in the directory: the balancer with its settings, preferred leaders, replicas that are added or removed; event loops |
+/// | 4 | in the Redis keyspace: streams, scripts, messages, eviction and the other extended commands |
+/// | 5 | etcd's keyspace in shards: root's ledger, and those shards in the directory |
+/// | 6 | commits that say which permissions they [need](quorate_kv::ledger::Needs) |
+/// | 7 | in the Redis keyspace: bounded entries, transactions that abort whole, exact `WATCH`, and rewinding a shard's time |
+/// | 8 | named keyspaces; forwarded writes that the log records; leaders that announce themselves |
+pub const LEVEL: Level = Level(8);
+
+/// The level from which on there may be a Redis keyspace.
+pub(crate) const HASH_KEYSPACE: Level = Level(1);
+
+/// The level from which on the directory says how shards are placed, and root's leader runs the balancer.
+pub(crate) const PLACEMENT: Level = Level(3);
+
+/// The level from which on etcd's keyspace may have shards.
+pub const RANGES: Level = Level(5);
+
+/// The level from which on a commit may say which permissions it needs.
+pub const NEEDS: Level = Level(6);
+
+/// The level that a cluster with shards rises to.
+pub const KEYSPACES: Level = Level(quorate_multiraft::LEVEL);
+
+impl<E: Engine> Root<E> {
+    /// The highest level that this node knows and needs. Shards need theirs, whatever the node was told.
+    fn level_wanted(&self) -> Level {
+        let of_shards = if self.store().directory_version() > 0 { KEYSPACES } else { Level(0) };
+        self.config.level.min(self.config.level_needed.max(of_shards))
+    }
+
+    /// What the leader is yet to note about this node, so that the cluster's level can be raised.
+    pub(crate) fn announcement(&self) -> Option<MemberChange> {
+        let level = self.level_wanted();
+        let (node, run) = (self.config.raft.me, self.raft().boot());
+        let member = self.raft().committed_membership().get(node)?;
+        // An announcement must not hold for a later run of an earlier version.
+        let is_wanted = self.raft().is_run_durable()
+            && level > self.store().level()
+            && MemberInfo::decode_or_default(&member.context).announced_in(run) != level.0;
+        is_wanted.then_some(MemberChange::Announce { node, level, run })
+    }
+
+    /// The level that every member knows, if this node leads and the cluster's level is lower.
+    pub(crate) fn level_to_propose(&self) -> Option<RaiseLevelRequest> {
+        let raft = self.raft();
+        let members = raft.committed_membership();
+        let is_changing = !Arc::ptr_eq(raft.membership(), members) || members.is_joint();
+        let highest = self.level_wanted();
+        if highest <= self.store().level() || !raft.is_leader() || is_changing {
+            return None;
+        }
+        let known = members.members.iter().map(|(node, member)| {
+            self.level_of(*node, &MemberInfo::decode_or_default(&member.context))
+        });
+        let level = match self.config.mutants().has("raises_level_for_most") {
+            true => known.max(),
+            false => known.min(),
+        };
+        let level = level.unwrap_or(highest).min(highest);
+        let raise = RaiseLevelRequest { level, term: raft.term().0 };
+        (level > self.store().level()).then_some(raise)
+    }
+
+    /// The level that a member is sure to know.
+    fn level_of(&self, node: NodeId, info: &MemberInfo) -> Level {
+        if self.config.mutants().has("announcements_outlive_their_run") {
+            return Level(info.level);
+        }
+        if node == self.config.raft.me {
+            return Level(info.announced_in(self.raft().boot()));
+        }
+        match self.raft().is_following(&self.config.raft, node) {
+            true => Level(info.announced_in(self.raft().known_boot(node))),
+            false => Level(0),
+        }
+    }
+}
+
+/// Whether what the leader found before it proposed to raise the level still held when the entry got its place in the
+/// log. Every replica finds the same.
+pub(crate) fn is_known_to_all(
+    config: &Config,
+    raise: &RaiseLevelRequest,
+    entry: &Committed<'_>,
+) -> bool {
+    if config.mutants().has("raises_level_after_it_was_judged") {
+        return true;
+    }
+    let then = entry.raft.snapshot_at(entry.index);
+    let membership = then.expect("an entry was compacted before it was applied").membership;
+    let knows = |member: &raft::Member| {
+        MemberInfo::decode_or_default(&member.context).level >= raise.level.0
+    };
+    raise.term == entry.term.0 && !membership.is_joint() && membership.members.values().all(knows)
+}

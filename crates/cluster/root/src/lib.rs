@@ -1,0 +1,66 @@
+//! Root: the group of which every node has a replica. It holds the members and their alarms, the feature level, the directory
+//! of shards, the users, and an etcd store: etcd's keys, or their ledger once they are in shards. Its leader runs the balancer.
+//!
+//! What must never live here: what a key, a lease or a user is (`quorate-kv`), how replicas are hosted (`quorate-multiraft`),
+//! another keyspace's commands, and reading a clock, a socket, a file or randomness.
+//!
+//! Open first: `root.rs`, `requests.rs`, `state.rs`.
+
+mod alarms;
+pub mod backup;
+mod balancing;
+mod directory;
+pub mod error;
+mod leases;
+pub mod levels;
+mod long_polls;
+pub mod long_read;
+mod long_writes;
+pub mod members;
+mod names;
+mod requests;
+pub mod restore;
+mod root;
+mod state;
+pub mod stats;
+mod status;
+pub mod storage;
+
+use std::time::Duration;
+
+use quorate_core::Mutants;
+use quorate_kv::request::Level;
+
+pub use alarms::takes_room;
+pub use balancing::PlacementConfig;
+pub use directory::directory_entry;
+pub use leases::ENDED_PER_TICK;
+pub use names::OWN_REQUESTS;
+pub use requests::{Admitted, Answer, KeyOperation, KeyRequest};
+pub use root::{Root, Roots};
+pub use status::{Role, Status};
+
+/// The settings of root. `quorate_node::Config` describes them.
+#[derive(Clone, Debug)]
+#[expect(missing_docs, reason = "each field is a copy of the node's")]
+pub struct Config {
+    pub raft: quorate_raft::Config,
+    pub tick_interval: Duration,
+    pub quota_bytes: Option<u64>,
+    pub lease_ttl_seconds_min: i64,
+    pub operations_max: usize,
+    pub learners_max: usize,
+    pub level: Level,
+    pub level_needed: Level,
+    pub deleted_at_once: usize,
+    pub collected_at_once: usize,
+    pub placement: PlacementConfig,
+    pub event_loops: u32,
+}
+
+impl Config {
+    /// The deliberate bugs that are switched on.
+    pub fn mutants(&self) -> Mutants {
+        self.raft.mutants
+    }
+}

@@ -1,0 +1,282 @@
+//! Long reads. The node hands them to the caller, which executes them on any thread.
+//!
+//! An event loop that passed over a million keys for one client would let all others wait, and so would an answer that is put
+//! together in memory before its first byte leaves. So the node answers short requests itself. For a long one, it gives a view
+//! of its store as it is; the store goes on meanwhile.
+
+use std::fmt;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use quorate_engine::{EngineError, View};
+use quorate_kv::request::{KeyValue, RangeResponse, Response, Revision};
+use quorate_kv::store::{Measure, PreparedAnswer, PreparedDigest, PreparedRange};
+
+use crate::error::Error;
+
+/// A read of a range.
+#[derive(Clone)]
+pub struct LongRead {
+    term: u64,
+    range: Arc<dyn Range>,
+}
+
+/// A [`LongRead`] that is being executed, piece by piece. It reads from the disk, so this is not for an event loop.
+/// Between two pieces it needs no thread.
+pub trait Reader: Send {
+    /// Passes over the range once, and says how much there is. `size` says how much a key takes in the caller's encoding.
+    ///
+    /// # Errors
+    /// What the engine could not read.
+    fn measure(&mut self, size: &mut dyn FnMut(&KeyValue) -> usize)
+    -> Result<Measure, EngineError>;
+
+    /// Gives the next keys of what was measured, until `take` breaks off. Returns whether there are more.
+    ///
+    /// # Errors
+    /// What the engine could not read; some keys may have been given.
+    fn read(
+        &mut self,
+        take: &mut dyn FnMut(KeyValue) -> ControlFlow<()>,
+    ) -> Result<bool, EngineError>;
+}
+
+/// A range of whichever engine it is.
+trait Range: Send + Sync {
+    fn reader(&self) -> Box<dyn Reader>;
+}
+
+impl<V: View + Clone + Send + Sync + 'static> Range for PreparedRange<V> {
+    fn reader(&self) -> Box<dyn Reader> {
+        Box::new(self.clone())
+    }
+}
+
+impl<V: View + Send> Reader for PreparedRange<V> {
+    fn measure(
+        &mut self,
+        size: &mut dyn FnMut(&KeyValue) -> usize,
+    ) -> Result<Measure, EngineError> {
+        PreparedRange::measure(self, size)
+    }
+
+    fn read(
+        &mut self,
+        take: &mut dyn FnMut(KeyValue) -> ControlFlow<()>,
+    ) -> Result<bool, EngineError> {
+        PreparedRange::read(self, take)
+    }
+}
+
+/// An answer that was gathered from shards, and how many of its keys were given.
+struct Gathered(Arc<RangeResponse>, usize);
+
+impl Range for Gathered {
+    fn reader(&self) -> Box<dyn Reader> {
+        Box::new(Gathered(self.0.clone(), 0))
+    }
+}
+
+impl Reader for Gathered {
+    fn measure(
+        &mut self,
+        size: &mut dyn FnMut(&KeyValue) -> usize,
+    ) -> Result<Measure, EngineError> {
+        let RangeResponse { revision, ref kvs, more, count } = *self.0;
+        Ok(Measure { revision, count, more, kvs: kvs.len(), bytes: kvs.iter().map(size).sum() })
+    }
+
+    fn read(
+        &mut self,
+        take: &mut dyn FnMut(KeyValue) -> ControlFlow<()>,
+    ) -> Result<bool, EngineError> {
+        let Gathered(answer, given) = self;
+        for kv in &answer.kvs[*given..] {
+            *given += 1;
+            if take(kv.clone()).is_break() {
+                break;
+            }
+        }
+        Ok(*given < answer.kvs.len())
+    }
+}
+
+impl LongRead {
+    /// One whose answer is in memory already.
+    pub(crate) fn of_answer(term: u64, answer: RangeResponse) -> Self {
+        LongRead { term, range: Arc::new(Gathered(Arc::new(answer), 0)) }
+    }
+
+    pub(crate) fn new<V>(term: u64, range: PreparedRange<V>) -> Self
+    where
+        V: View + Clone + Send + Sync + 'static,
+    {
+        LongRead { term, range: Arc::new(range) }
+    }
+
+    /// The term of the replica that was asked.
+    pub fn term(&self) -> u64 {
+        self.term
+    }
+
+    /// Begins to execute it.
+    pub fn reader(&self) -> Box<dyn Reader> {
+        self.range.reader()
+    }
+}
+
+impl fmt::Debug for LongRead {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LongRead").field("term", &self.term).finish_non_exhaustive()
+    }
+}
+
+/// Two are the same if they are of one request.
+impl PartialEq for LongRead {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.range, &other.range)
+    }
+}
+
+impl Eq for LongRead {}
+
+/// The answer to a command or a query, to be put together.
+#[derive(Clone)]
+pub struct LongAnswer {
+    /// The term of the replica that was asked.
+    pub term: u64,
+    answer: Arc<dyn Fn() -> Result<Response, Error> + Send + Sync>,
+}
+
+impl LongAnswer {
+    pub(crate) fn new<V>(term: u64, answer: PreparedAnswer<V>) -> Self
+    where
+        V: View + Send + Sync + 'static,
+    {
+        LongAnswer { term, answer: Arc::new(move || Ok(answer.answer()?)) }
+    }
+
+    /// Puts it together. It reads from the disk, so this is not for an event loop.
+    ///
+    /// # Errors
+    /// As [`PreparedAnswer::answer`].
+    pub fn compute(&self) -> Result<Response, Error> {
+        (self.answer)()
+    }
+}
+
+impl fmt::Debug for LongAnswer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LongAnswer").field("term", &self.term).finish_non_exhaustive()
+    }
+}
+
+/// Two are the same if they are of one request.
+impl PartialEq for LongAnswer {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.answer, &other.answer)
+    }
+}
+
+impl Eq for LongAnswer {}
+
+/// Work that is to be done before a command can be proposed.
+#[derive(Clone)]
+pub struct LongWork<T>(Arc<dyn Fn() -> Result<T, Error> + Send + Sync>);
+
+impl<T> LongWork<T> {
+    pub(crate) fn new(work: impl Fn() -> Result<T, Error> + Send + Sync + 'static) -> Self {
+        LongWork(Arc::new(work))
+    }
+
+    /// Does it. It reads from the disk, so this is not for an event loop.
+    ///
+    /// # Errors
+    /// What the engine could not read, or that there is too much to read. The command has not happened.
+    pub fn compute(&self) -> Result<T, Error> {
+        (self.0)()
+    }
+}
+
+impl<T> fmt::Debug for LongWork<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LongWork").finish_non_exhaustive()
+    }
+}
+
+/// Two are the same if they are of one request.
+impl<T> PartialEq for LongWork<T> {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl<T> Eq for LongWork<T> {}
+
+/// One number for all that can be read at some revisions (see [`quorate_kv::store::Store::digest`]).
+#[derive(Clone)]
+pub struct LongDigest {
+    /// The term of the replica that was asked.
+    pub term: u64,
+    /// The revision of its store.
+    pub revision: Revision,
+    /// The oldest revision that is looked at.
+    pub compact_revision: Revision,
+    /// The newest.
+    pub upto: Revision,
+    is_sharded: bool,
+    digest: Arc<dyn Fn() -> Result<u64, EngineError> + Send + Sync>,
+}
+
+impl LongDigest {
+    pub(crate) fn new<V>(
+        term: u64,
+        revision: Revision,
+        digest: PreparedDigest<V>,
+        is_sharded: bool,
+    ) -> Self
+    where
+        V: View + Send + Sync + 'static,
+    {
+        LongDigest {
+            term,
+            revision,
+            compact_revision: digest.compacted,
+            upto: digest.upto,
+            is_sharded,
+            digest: Arc::new(move || digest.compute()),
+        }
+    }
+
+    /// The same, of the keys in root's shards if it has any.
+    #[must_use]
+    pub fn with_shards(
+        self,
+        of_shards: impl Fn() -> Result<u64, EngineError> + Send + Sync + 'static,
+    ) -> Self {
+        if self.is_sharded { LongDigest { digest: Arc::new(of_shards), ..self } } else { self }
+    }
+
+    /// Computes it. It reads all of the store from the disk, so this is not for an event loop.
+    ///
+    /// # Errors
+    /// What the engine could not read.
+    pub fn compute(&self) -> Result<u64, EngineError> {
+        (self.digest)()
+    }
+}
+
+impl fmt::Debug for LongDigest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LongDigest").field("upto", &self.upto).finish_non_exhaustive()
+    }
+}
+
+/// Two are the same if they are of one request.
+impl PartialEq for LongDigest {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.digest, &other.digest)
+    }
+}
+
+impl Eq for LongDigest {}

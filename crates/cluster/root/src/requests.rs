@@ -1,0 +1,249 @@
+//! Requests to one replica: which are refused, which are answered from the store, and which go to Raft.
+
+use bytes::Bytes;
+use quorate_core::RequestId;
+use quorate_engine::Engine;
+use quorate_kv::auth::{AuthQuery, Principal};
+use quorate_kv::request::{
+    Command, DeleteRangeRequest, KeyValue, Query, Response, Revision, TxnRequest,
+};
+use quorate_kv::store::{Allowance, Findings};
+use quorate_kv::validate;
+use quorate_kv::watch::{History, Known};
+use quorate_raft as raft;
+
+use crate::Root;
+use crate::backup::Backup;
+use crate::error::Error;
+use crate::long_read::{LongAnswer, LongDigest, LongRead, LongWork};
+use crate::members::{MemberChange, Members};
+
+/// A valid request about keys.
+#[derive(Clone, Debug)]
+pub struct KeyRequest {
+    /// The user that sends it.
+    pub user: Option<Principal>,
+    /// What is asked.
+    pub operation: KeyOperation,
+}
+
+/// What a [`KeyRequest`] asks.
+#[derive(Clone, Debug)]
+pub enum KeyOperation {
+    /// A write.
+    Command(Command),
+    /// A read.
+    Query {
+        /// What to read.
+        query: Query,
+        /// Whether an old state will do.
+        serializable: bool,
+    },
+}
+
+/// Root's answer to a request. `quorate_node::service::NodeResponse` describes the variants that clients get.
+#[derive(Debug)]
+#[expect(missing_docs, reason = "the node passes them on under the same names")]
+pub enum Answer {
+    Done {
+        term: u64,
+        outcome: Result<Response, Error>,
+    },
+    Transfer(Result<(), Error>),
+    Members(Result<Members, Error>),
+    Backup(Result<Backup, Error>),
+    LongRead(LongRead),
+    LongAnswer(LongAnswer),
+    LongConditions(TxnRequest, LongWork<Findings>),
+    LongDeletion(DeleteRangeRequest, LongWork<TxnRequest>),
+    Digest(Result<LongDigest, Error>),
+    History(Result<History, Error>),
+    /// The request did not happen here, because its keys are in shards.
+    ForShards(KeyRequest),
+}
+
+/// How a new request goes on: see [`Root::submit`].
+pub enum Admitted {
+    /// It is answered immediately.
+    Answer(Answer),
+    /// It becomes this entry.
+    Propose(Bytes),
+    /// It is a linearizable read by a user.
+    Read(Option<Principal>, Query),
+    /// It is for Raft itself.
+    Control(raft::Request),
+    /// Root has kept it, and answers when it can.
+    Kept,
+}
+
+impl<E: Engine> Root<E> {
+    /// Checks a client's command.
+    pub fn command(&mut self, user: Option<Principal>, mut command: Command) -> Admitted {
+        if let Command::LeaseGrant(grant) = &mut command {
+            grant.ttl_seconds = grant.ttl_seconds.max(self.config.lease_ttl_seconds_min);
+        }
+        match self.check_command(&command) {
+            Ok(()) if self.store().ledger().is_some() && concerns_keys(&command) => {
+                let operation = KeyOperation::Command(command);
+                Admitted::Answer(Answer::ForShards(KeyRequest { user, operation }))
+            }
+            Ok(()) => self.propose_command(user.as_ref(), command, None),
+            Err(error) => self.refuse(error),
+        }
+    }
+
+    /// Checks a client's query, and answers a serializable one.
+    pub fn query(&mut self, user: Option<Principal>, query: Query, serializable: bool) -> Admitted {
+        let is_valid = || Ok(validate::validate(&query, self.config.operations_max)?);
+        if let Err(error) = self.check_member().and_then(|()| is_valid()) {
+            return self.refuse(error);
+        }
+        if self.store().ledger().is_some() && reads_keys(&query) {
+            let operation = KeyOperation::Query { query, serializable };
+            return Admitted::Answer(Answer::ForShards(KeyRequest { user, operation }));
+        }
+        if serializable {
+            let term = self.raft().term().0;
+            return match self.why_unusable() {
+                Some(error) => self.refuse(error),
+                None => Admitted::Answer(self.replica.state.answer(user.as_ref(), &query, term)),
+            };
+        }
+        // Raft bounds the reads that it has in flight; those that wait for the store to catch up are ours to bound.
+        if self.replica.waiting_reads() >= self.config.raft.requests_max {
+            return self.refuse(Error::TooManyRequests);
+        }
+        Admitted::Read(user, query)
+    }
+
+    /// The changes in the store, once it has more than a client knows.
+    pub fn history_beyond(&mut self, id: RequestId, beyond: Option<Known>) -> Admitted {
+        let now = Known::of(self.store());
+        let has_news = |known: Known| known.revision < now.revision || known.auth < now.auth;
+        match beyond {
+            Some(known) if !has_news(known) || self.why_unusable().is_some() => {
+                self.long_polls.add(known, id);
+                Admitted::Kept
+            }
+            _ => Admitted::Answer(Answer::History(self.history())),
+        }
+    }
+
+    /// Lists the members.
+    pub fn members(&mut self, id: RequestId, is_linearizable: bool) -> Admitted {
+        self.membership_requests.read(id, is_linearizable).map_or(Admitted::Kept, Admitted::Control)
+    }
+
+    /// Refuses a request.
+    pub fn refuse(&self, error: Error) -> Admitted {
+        Admitted::Answer(self.done(Err(error)))
+    }
+
+    /// The other members would refuse the requests of a removed one. With this error, clients try another endpoint.
+    fn check_member(&self) -> Result<(), Error> {
+        if self.raft().is_removed(&self.config.raft) { Err(Error::NoLeader) } else { Ok(()) }
+    }
+
+    /// Goes on with a transaction whose long conditions were evaluated.
+    pub fn judged(
+        &mut self,
+        principal: Option<&Principal>,
+        command: Command,
+        findings: &Findings,
+    ) -> Admitted {
+        if self.replica.state.store.ledger().is_some() {
+            // The keys went into shards meanwhile. The client may ask again.
+            return self.refuse(Error::TooManyRequests);
+        }
+        match self.check_command(&command) {
+            Ok(()) => self.propose_command(principal, command, Some(findings)),
+            Err(error) => self.refuse(error),
+        }
+    }
+
+    /// Refuses a command that is invalid, or that an alarm forbids.
+    fn check_command(&self, command: &Command) -> Result<(), Error> {
+        self.check_member()?;
+        if matches!(
+            command,
+            Command::Tick(_)
+                | Command::RaiseLevel(_)
+                | Command::SetDirectory(_)
+                | Command::Ledger(_)
+        ) {
+            return Err(Error::Unsupported("what is for nodes alone to propose"));
+        }
+        let alarms = self.membership_requests.alarms();
+        match alarms.objection(command, self.replica.is_full()) {
+            Some(refusal) => Err(refusal),
+            None => Ok(validate::validate(command, self.config.operations_max)?),
+        }
+    }
+
+    /// A hash of the store up to a revision, which the caller computes.
+    pub fn digest(&mut self, upto: Option<Revision>) -> Answer {
+        let (term, now) = (self.replica.raft.term().0, self.replica.state.store.revision());
+        let digest = match self.why_unusable() {
+            Some(error) => Err(error),
+            None => self.replica.state.store.prepare_digest(upto).map_err(Error::from),
+        };
+        let is_sharded = self.replica.state.store.ledger().is_some();
+        Answer::Digest(digest.map(|digest| LongDigest::new(term, now, digest, is_sharded)))
+    }
+
+    /// Checks a change of the members.
+    pub fn change_members(&mut self, id: RequestId, change: MemberChange) -> Admitted {
+        if let MemberChange::Remove { node } = change
+            && self.replica.raft.is_leader()
+            && let Some(error) = self.why_not_removable(node)
+        {
+            return Admitted::Answer(Answer::Members(Err(error)));
+        }
+        let request = self.membership_requests.change(&self.config, &self.replica.raft, id, change);
+        request.map_or(Admitted::Kept, Admitted::Control)
+    }
+
+    /// A view of the store as it is now.
+    pub fn backup(&mut self) -> Answer {
+        let term = self.replica.raft.term().0;
+        let backup = match self.why_unusable() {
+            Some(error) => Err(error),
+            None => Ok(self.replica.state.store.dump()),
+        };
+        let is_sharded = self.replica.state.store.ledger().is_some();
+        Answer::Backup(backup.map(|dump| Backup::new(term, dump, is_sharded)))
+    }
+
+    pub(crate) fn done(&self, outcome: Result<Response, impl Into<Error>>) -> Answer {
+        Answer::Done { term: self.replica.raft.term().0, outcome: outcome.map_err(Into::into) }
+    }
+
+    /// Counts what the shards have answered, and gives the answer its term. A long one is sent in pieces.
+    pub fn pass_on(&mut self, outcome: Result<Response, Error>) -> Answer {
+        if let Ok(answer) = &outcome {
+            self.replica.state.stats.count(answer, 0);
+        }
+        let size = |kv: &KeyValue| kv.key.len() + kv.value.len();
+        match outcome {
+            Ok(Response::Range(range))
+                if range.kvs.iter().map(size).sum::<usize>() > Allowance::SHORT.bytes =>
+            {
+                Answer::LongRead(LongRead::of_answer(self.replica.raft.term().0, range))
+            }
+            outcome => self.done(outcome),
+        }
+    }
+}
+
+/// Whether a command is for the shards, once there are any.
+pub(crate) fn concerns_keys(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::Put(_) | Command::DeleteRange(_) | Command::Txn(_) | Command::LeaseRevoke(_)
+    )
+}
+
+/// Whether a query is. What a user may know of a lease depends on its keys.
+pub(crate) fn reads_keys(query: &Query) -> bool {
+    !matches!(query, Query::Auth(query) if !matches!(query, AuthQuery::RenewLease(_)))
+}

@@ -1,0 +1,121 @@
+//! The first state of a cluster that begins with a backup.
+//!
+//! The store keeps its keys, their versions and its revision. The log does not go on: that of the new cluster begins after a
+//! made-up first entry, whose effect is the backup, and with members of its own. Each node of the new cluster makes this state
+//! by itself, and all nodes make the same one.
+
+use std::sync::Arc;
+
+use quorate_core::Mutants;
+use quorate_engine::Engine;
+use quorate_kv::error::Error as StoreError;
+use quorate_kv::request::{Command, CompactRequest};
+use quorate_kv::store::snapshot::{SnapshotError, SnapshotInfo, SnapshotWriter};
+use quorate_kv::store::{REVISION_RAISED_MAX, Store};
+use quorate_multiraft::wire::encode_snapshot;
+use quorate_raft::{Index, Membership, Snapshot, Term};
+use thiserror::Error;
+
+/// Why a store was not restored.
+#[derive(Debug, Error)]
+pub enum RestoreError {
+    /// The backup, or the engine that it goes to.
+    #[error(transparent)]
+    Snapshot(#[from] SnapshotError),
+    /// The store in the backup.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// Too few revisions would be left for what is yet to be written.
+    #[error(
+        "revision {revision} cannot be raised by {by}: it may be raised to {} at most, so that enough are left to write",
+        REVISION_RAISED_MAX.0
+    )]
+    NoRevisions {
+        /// That of the backup.
+        revision: i64,
+        /// What it was to be raised by.
+        by: u64,
+    },
+}
+
+/// A backup that is being taken in.
+pub struct Restore<E: Engine> {
+    store: Store<E>,
+    writer: SnapshotWriter<E>,
+}
+
+impl<E: Engine> Restore<E> {
+    /// Begins to fill an engine, whose own content is to go.
+    ///
+    /// # Errors
+    /// As [`Engine::import`].
+    pub fn begin(engine: E) -> Result<Self, RestoreError> {
+        let (mut store, _) = Store::open_anyway(engine, Mutants::NONE);
+        let writer = store.import()?;
+        Ok(Restore { store, writer })
+    }
+
+    /// Takes the next chunk.
+    ///
+    /// # Errors
+    /// As [`SnapshotWriter::add`].
+    pub fn add(&mut self, chunk: &[u8]) -> Result<(), RestoreError> {
+        Ok(self.writer.add(chunk)?)
+    }
+
+    /// Whether the last chunk was taken.
+    pub fn is_whole(&self) -> bool {
+        self.writer.is_whole()
+    }
+
+    /// Makes what was taken in the beginning of a cluster with these members. Returns what the new store is, and its
+    /// engine, which is durable once it was closed.
+    ///
+    /// With `raised_by`, the store's revision is raised by that number, and all revisions below the new one count as compacted.
+    /// A client may have seen revisions of the old cluster that are later than the backup. It never sees one of them a second
+    /// time, and is told that the revision that it knows is compacted.
+    ///
+    /// # Errors
+    /// If the last chunk is missing, the revision can't be raised so far, or the engine fails.
+    pub fn finish(
+        self,
+        members: Membership,
+        raised_by: Option<u64>,
+    ) -> Result<(SnapshotInfo, E), RestoreError> {
+        let Restore { mut store, writer } = self;
+        store.adopt(writer)?;
+        found_cluster(store, members, raised_by)
+    }
+}
+
+/// Makes a store the initial state of a cluster, as [`Restore::finish`].
+///
+/// # Errors
+/// As there.
+pub fn found_cluster<E: Engine>(
+    mut store: Store<E>,
+    members: Membership,
+    raised_by: Option<u64>,
+) -> Result<(SnapshotInfo, E), RestoreError> {
+    if let Some(by) = raised_by {
+        let revision = store.revision().0;
+        if !store.skip_revisions(by) {
+            return Err(RestoreError::NoRevisions { revision, by });
+        }
+        if store.revision() > store.compact_revision() {
+            let all = CompactRequest { revision: store.revision(), physical: false };
+            store.apply(&Command::Compact(all))?;
+        }
+    }
+    let beginning = Snapshot { index: Index(1), term: Term(1), membership: Arc::new(members) };
+    store.commit_with(&encode_snapshot(&beginning));
+    let info = SnapshotInfo {
+        revision: store.revision(),
+        compact_revision: store.compact_revision(),
+        live_keys: store.live_keys() as u64,
+        bytes: store.bytes(),
+        level: store.level(),
+        applied: store.applied().to_vec().into(),
+    };
+    Ok((info, store.into_engine()))
+}

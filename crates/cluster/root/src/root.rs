@@ -1,0 +1,300 @@
+//! A node's replica of root.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use quorate_core::{GroupId, Input, NodeId, RequestId};
+use quorate_engine::{Engine, EngineError, MemoryEngine};
+use quorate_kv::store::Store;
+use quorate_kv::watch::{History, Known};
+use quorate_multiraft::host::Signal;
+use quorate_multiraft::host::readiness::Vote;
+use quorate_multiraft::{self as multiraft, Context, Failure, Groups, Replica, RootState};
+use quorate_raft::{self as raft, Index, Raft, Refusal};
+
+use crate::balancing::Balancing;
+use crate::error::Error;
+use crate::leases::LeaseTime;
+use crate::long_polls::LongPolls;
+use crate::members::MembershipRequests;
+use crate::names::Names;
+use crate::state::State;
+use crate::{Admitted, Answer, Config, storage};
+
+/// A replica of root.
+pub struct Root<E: Engine = MemoryEngine> {
+    group: GroupId,
+    pub(crate) config: Arc<Config>,
+    pub(crate) replica: Replica<State<E>>,
+    answers: VecDeque<(RequestId, Answer)>,
+    /// Whether it has acted since [`Root::take_state`].
+    has_stepped: bool,
+    /// Whether the store had written all deletions at the last tick.
+    had_written_deletions: bool,
+    names: Names,
+    pub(crate) lease_time: LeaseTime,
+    pub(crate) balancing: Balancing,
+    pub(crate) long_polls: LongPolls,
+    pub(crate) membership_requests: MembershipRequests,
+}
+
+/// The groups that a node's configuration names: root in the first event loop, and none in the others.
+pub struct Roots<E: Engine>(pub BTreeMap<GroupId, Root<E>>);
+
+impl<E: Engine> Root<E> {
+    /// Starts the replica from its log and its engine.
+    pub fn recover(
+        group: GroupId,
+        (config, hosting): (Arc<Config>, Arc<multiraft::Config>),
+        durable: raft::Durable,
+        engine: E,
+        cx: &mut Context<'_>,
+    ) -> Self {
+        let opened = storage::open(engine, &config, |store| State::new(store, config.clone()));
+        let replica = Replica::recover(group, hosting, durable, opened, None, cx);
+        let mut root = Root {
+            group,
+            config,
+            membership_requests: MembershipRequests::new(&replica.raft),
+            replica,
+            answers: VecDeque::new(),
+            has_stepped: false,
+            had_written_deletions: false,
+            names: Names::default(),
+            lease_time: LeaseTime::default(),
+            balancing: Balancing::default(),
+            long_polls: LongPolls::default(),
+        };
+        root.after_step(cx);
+        root
+    }
+
+    /// The Raft member.
+    pub fn raft(&self) -> &Raft {
+        &self.replica.raft
+    }
+
+    /// The store.
+    pub fn store(&self) -> &Store<E> {
+        &self.replica.state.store
+    }
+
+    /// The store, to take a view of it.
+    pub fn store_mut(&mut self) -> &mut Store<E> {
+        &mut self.replica.state.store
+    }
+
+    /// The engine, once the node has stopped.
+    pub fn into_engine(self) -> E {
+        self.replica.state.store.into_engine()
+    }
+
+    /// See [`Replica::applied`].
+    pub fn applied(&self) -> Index {
+        self.replica.applied()
+    }
+
+    /// See [`Replica::failure`].
+    pub fn failure(&self) -> Option<&EngineError> {
+        self.replica.failure()
+    }
+
+    /// See [`Replica::why_halted`].
+    pub fn why_halted(&self) -> Option<String> {
+        self.replica.why_halted()
+    }
+
+    /// See [`Replica::why_unusable`].
+    pub fn why_unusable(&self) -> Option<Error> {
+        self.replica.why_unusable().map(Error::from)
+    }
+
+    /// See [`Replica::why_unservable`].
+    pub fn why_unservable(&self) -> Option<String> {
+        self.replica.why_unservable()
+    }
+
+    /// See [`Replica::view`].
+    pub fn view(&self) -> String {
+        self.replica.view()
+    }
+
+    /// See [`Replica::spread_commit`].
+    pub fn spread_commit(&mut self, cx: &mut Context<'_>) {
+        self.replica.spread_commit(cx);
+    }
+
+    /// Whether an alarm says that the members' data differ, so that nothing may change.
+    pub fn is_corrupt(&self) -> bool {
+        self.membership_requests.alarms().is_corrupt()
+    }
+
+    /// Counts the memberships that have come into force; 0 while there never was one.
+    pub fn members_version(&self) -> u64 {
+        self.membership_requests.version()
+    }
+
+    /// What shards need to know of root, if that may have changed since the last call.
+    pub fn take_state(&mut self) -> Option<RootState> {
+        std::mem::take(&mut self.has_stepped).then(|| RootState {
+            incarnation: self.raft().incarnation(),
+            run: self.raft().boot(),
+            is_run_durable: self.raft().is_run_durable(),
+            members: self.raft().committed_membership().clone(),
+            level: self.store().level().0,
+            directory_version: self.store().directory_version(),
+            directory: self.store().directory().clone(),
+        })
+    }
+
+    /// The next answer to a request of [`Root::submit`].
+    pub fn take_answer(&mut self) -> Option<(RequestId, Answer)> {
+        self.answers.pop_front()
+    }
+
+    /// Goes on with a request that was checked. Exactly one answer follows.
+    pub fn submit(&mut self, id: RequestId, admitted: Admitted, cx: &mut Context<'_>) {
+        match admitted {
+            Admitted::Answer(answer) => return self.answers.push_back((id, answer)),
+            Admitted::Propose(entry) => self.replica.propose(self.names.rename(id), entry, cx),
+            Admitted::Read(user, query) => self.replica.read(id, (user, query), cx),
+            Admitted::Control(request) => self.replica.control(id, request, cx),
+            Admitted::Kept => {
+                return self.membership_requests.finish(&self.replica.raft, &mut self.answers);
+            }
+        }
+        self.after_step(cx);
+    }
+
+    /// Takes a step of garbage collection.
+    pub fn collect_garbage(&mut self, cx: &mut Context<'_>) {
+        if self.failure().is_none() && !self.replica.is_stalled() {
+            match self.replica.state.collect_garbage() {
+                Ok(true) => cx.arm_collect(),
+                Ok(false) => {}
+                Err(error) => self.replica.fail(error, cx),
+            }
+            self.gather_answers();
+        }
+    }
+
+    pub(crate) fn history(&mut self) -> Result<History, Error> {
+        self.why_unusable().map_or(Ok(()), Err)?;
+        Ok(History::new(self.raft().term().0, self.store_mut().prepare_changes()))
+    }
+
+    fn tick(&mut self, cx: &mut Context<'_>) {
+        self.replica.retry(cx);
+        self.count_time();
+        self.count_silences();
+        // Earlier versions refuse a disk with unwritten deletions.
+        let has_written = self.failure().is_none() && !self.store().has_unwritten_deletions();
+        if !std::mem::replace(&mut self.had_written_deletions, has_written) && has_written {
+            self.replica.flush();
+        }
+        self.replica.tick(cx);
+        self.after_step(cx);
+    }
+
+    fn after_step(&mut self, cx: &mut Context<'_>) {
+        self.has_stepped = true;
+        if std::mem::take(&mut self.replica.state.has_compacted) {
+            // Most compactions leave little behind, and are done with one step.
+            self.collect_garbage(cx);
+        }
+        if self.store().has_garbage() {
+            cx.arm_collect();
+        }
+        self.gather_answers();
+        self.answer_long_polls();
+        self.membership_requests.finish(&self.replica.raft, &mut self.answers);
+        if self.membership_requests.has_waiting() {
+            cx.arm_overdue(self.group);
+        }
+    }
+
+    fn gather_answers(&mut self) {
+        let term = self.raft().term().0;
+        let failed = |failure: Failure| Answer::Done { term, outcome: Err(failure.into()) };
+        let results = self.replica.answers.drain(..);
+        let answers =
+            results.filter_map(|(id, it)| Some((id, it.transpose()?.unwrap_or_else(failed))));
+        for (id, answer) in answers.chain(self.replica.state.late_answers.drain(..)) {
+            self.answers.push_back((self.names.original(id), answer));
+        }
+        for (id, response) in self.replica.control_answers.drain(..) {
+            let answer = match self.membership_requests.take(id, response) {
+                None => continue,
+                Some((_, raft::Response::Transferring)) => Answer::Transfer(Ok(())),
+                Some((_, raft::Response::Refused(Refusal::NotLeader { .. }))) => {
+                    Answer::Transfer(Err(Error::NotLeader))
+                }
+                Some((_, raft::Response::Refused(Refusal::NoSuchMember))) => {
+                    Answer::Transfer(Err(Error::MemberNotFound))
+                }
+                Some((_, other)) => failed(Failure::of(other)),
+            };
+            self.answers.push_back((id, answer));
+        }
+    }
+
+    fn answer_long_polls(&mut self) {
+        if self.why_unusable().is_some() {
+            return;
+        }
+        let due = self.long_polls.take(Known::of(self.store()));
+        if !due.is_empty() {
+            let history = self.history();
+            self.answers.extend(due.into_iter().map(|id| (id, Answer::History(history.clone()))));
+        }
+    }
+}
+
+impl<E: Engine> Roots<E> {
+    fn with<T>(
+        &mut self,
+        group: GroupId,
+        cx: &mut Context<'_>,
+        act: impl FnOnce(&mut Root<E>, &mut Context<'_>) -> T,
+    ) -> Option<T> {
+        let root = self.0.get_mut(&group)?;
+        let result = act(root, cx);
+        root.after_step(cx);
+        Some(result)
+    }
+}
+
+impl<E: Engine> Groups for Roots<E> {
+    fn raft(&self, group: GroupId) -> Option<&Raft> {
+        self.0.get(&group).map(Root::raft)
+    }
+
+    fn step(&mut self, group: GroupId, input: Input<Raft>, cx: &mut Context<'_>) {
+        self.with(group, cx, |root, cx| root.replica.step(input, cx));
+    }
+
+    fn give_up_overdue(&mut self, group: GroupId, cx: &mut Context<'_>) {
+        self.with(group, cx, |root, cx| {
+            root.membership_requests.give_up_overdue(&mut root.answers);
+            root.replica.give_up_overdue(cx);
+        });
+    }
+
+    fn rewrite_log(&mut self, group: GroupId, bytes_max: usize, cx: &mut Context<'_>) {
+        self.with(group, cx, |root, cx| root.replica.rewrite_log(bytes_max, cx));
+    }
+
+    fn check_vote(&mut self, group: GroupId, cx: &mut Context<'_>) -> Option<Vote> {
+        self.with(group, cx, |root, cx| root.replica.check_vote(cx))?
+    }
+
+    fn request_transfer(&mut self, group: GroupId, to: NodeId, cx: &mut Context<'_>) {
+        self.with(group, cx, |root, cx| root.replica.transfer_leadership(to, cx));
+    }
+
+    fn signal(&mut self, signal: Signal, cx: &mut Context<'_>) {
+        if let Signal::Tick = signal {
+            self.0.values_mut().for_each(|root| root.tick(cx));
+        }
+    }
+}

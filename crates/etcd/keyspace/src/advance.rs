@@ -1,0 +1,100 @@
+//! A shard's leader has the shard apply what root has committed to it.
+
+use quorate_core::GroupId;
+use quorate_engine::Engine;
+use quorate_kv::ledger::{Advance, Due};
+use quorate_multiraft::router::{Origin, Replies};
+use quorate_multiraft::{Context, FIRST_INDEX};
+use quorate_root::Root;
+
+use crate::Ranges;
+use crate::machine::Entry;
+
+/// How many commits one entry names at most.
+const COMMITS_MAX: usize = 2048;
+
+impl<E: Engine> Ranges<E> {
+    /// Root has a new revision: has the shards that are led from here apply the commits that they lack.
+    pub(crate) fn advance_led(&mut self, root: &Root<E>, cx: &mut Context<'_>) {
+        let led = self.shards.iter().filter(|(_, replica)| replica.raft.is_leader());
+        for group in led.map(|(group, _)| group).collect::<Vec<_>>() {
+            self.advance(group, false, root, cx);
+        }
+    }
+
+    /// At a tick: also has garbage removed, and finds the replicas that their leaders leave behind.
+    pub(crate) fn advance_all(&mut self, root: &Root<E>, cx: &mut Context<'_>) {
+        for group in self.shards.iter().map(|(group, _)| group).collect::<Vec<_>>() {
+            self.advance(group, true, root, cx);
+            if let (Some(ledger), Some(replica)) =
+                (root.store().ledger(), self.shards.get_mut(group))
+            {
+                let last = ledger.last(group.0).unwrap_or_default();
+                replica.state.last_commits = [last, replica.state.last_commits[0]];
+            }
+        }
+    }
+
+    /// The proposal has ended. After a refusal the next tick tries again.
+    pub(crate) fn on_advanced(
+        &mut self,
+        group: GroupId,
+        is_applied: bool,
+        root: &Root<E>,
+        cx: &mut Context<'_>,
+    ) {
+        if let Some(replica) = self.shards.get_mut(group) {
+            replica.state.is_advancing = false;
+        }
+        if is_applied {
+            self.advance(group, false, root, cx);
+        }
+    }
+
+    /// Advances a shard if it is led from here, or its leader has not done it for a while: that node's replica of root may be
+    /// stuck. With `tidies`, also if there is only something to remove.
+    fn advance(&mut self, group: GroupId, tidies: bool, root: &Root<E>, cx: &mut Context<'_>) {
+        let Some(advance) = self.due_advance(group, tidies, root) else { return };
+        if let Some(replica) = self.shards.get_mut(group) {
+            replica.state.is_advancing = true;
+        }
+        let id = self.shards.accept(group, Origin::Own(()));
+        self.shards.propose(group, id, Entry::Advance(advance).into_bytes(), Replies::Applied, cx);
+    }
+
+    /// Any state of root will do, however old: a commit leaves the ledger only after the shard has applied it, and so before
+    /// this entry.
+    fn due_advance(&self, group: GroupId, tidies: bool, root: &Root<E>) -> Option<Advance> {
+        let replica = self.shards.get(group)?;
+        let (ledger, store) = (root.store().ledger()?, &replica.state.store);
+        let (last, is_live) = (ledger.last(group.0)?, ledger.is_live(group.0));
+        let has_garbage = || {
+            store.compact_revision() < root.store().kept_revision()
+                || store.has_staged_below(ledger.floor()).unwrap_or(false)
+        };
+        let is_leader = replica.raft().is_leader();
+        let is_left_behind = store.revision() < replica.state.last_commits[1];
+        let is_ready = (is_leader || is_left_behind)
+            && !replica.state.is_advancing
+            && replica.applied() >= FIRST_INDEX
+            && replica.why_unusable().is_none()
+            && root.why_unusable().is_none();
+        if !is_ready
+            || (store.revision() >= last && !(tidies && is_leader && is_live && has_garbage()))
+        {
+            return None;
+        }
+        let commits: Vec<Due> = ledger.due(group.0, store.revision()).take(COMMITS_MAX).collect();
+        if commits.len() == COMMITS_MAX {
+            let upto = commits.last()?.revision;
+            return Some(Advance { commits, upto, floor: 0, compacted: -1 });
+        }
+        if commits.is_empty() && self.config.mutants().has("idle_shard_never_settles") {
+            return None;
+        }
+        // The children of a retired shard begin with its revision, and have all commits after it.
+        let upto = if is_live { root.store().revision() } else { last };
+        let (floor, compacted) = (ledger.floor().0, root.store().kept_revision().0);
+        Some(Advance { commits, upto: upto.0, floor, compacted })
+    }
+}

@@ -1,0 +1,238 @@
+//! What nodes do for the shards by themselves, and for an operator. Root's leader shortens the ledger, drops shards whose
+//! children run, splits those that are too large or too busy, and ends leases.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_core::{GroupId, NodeId};
+use quorate_engine::Engine;
+use quorate_kv::ledger::{Forget, LedgerCommand, Position};
+use quorate_kv::request::{Command, KeyRange, LeaseId, Revision};
+use quorate_kv::store::Ledger;
+use quorate_multiraft::directory::Directory;
+use quorate_root::error::Error;
+use quorate_root::{ENDED_PER_TICK, PlacementConfig, Root, directory_entry};
+
+use crate::leases::{self, Ender};
+use crate::messages::{Kind, ReplicaState};
+use crate::requests::RangeStatus;
+use crate::splits;
+use crate::tasks::{Output, Task};
+use crate::{KeyMap, Ranges};
+
+/// Root's leader looks at all shards so many times within [`PlacementConfig::commit_within`].
+const ROUNDS: u32 = 4;
+
+/// A task of the node itself. One of each runs at a time.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Job {
+    Round,
+
+    Expiry(LeaseId),
+}
+
+/// What a node keeps for its background jobs.
+#[derive(Default)]
+pub(crate) struct Background {
+    running: BTreeSet<Job>,
+    /// Root's revision at some times, oldest first. The first is the next floor, once it is old enough.
+    revisions: VecDeque<(Duration, Revision)>,
+    /// Since when shards have had too many writes.
+    busy_since: BTreeMap<GroupId, Duration>,
+    declined: Declined,
+}
+
+/// The large shards that were not worth a split, each with its size then.
+type Declined = Rc<RefCell<BTreeMap<GroupId, u64>>>;
+
+impl Background {
+    pub(crate) fn end(&mut self, job: Job) {
+        self.running.remove(&job);
+    }
+
+    /// Takes note of root's revision. Returns the newest that is so old.
+    fn revision_before(&mut self, age: Duration, now: Duration, revision: Revision) -> Revision {
+        self.revisions.push_back((now, revision));
+        let is_old =
+            |note: Option<&(Duration, Revision)>| note.is_some_and(|(at, _)| *at + age <= now);
+        while is_old(self.revisions.get(1)) {
+            self.revisions.pop_front();
+        }
+        self.revisions.front().filter(|it| is_old(Some(it))).map_or(Revision(0), |it| it.1)
+    }
+
+    /// The key in the middle of the writes to a shard that has had too many for a while.
+    fn busiest_key(
+        &mut self,
+        config: &PlacementConfig,
+        (directory, ledger): (&Directory, &Ledger),
+        (floor, now): (Revision, Duration),
+    ) -> Option<Bytes> {
+        let writes_max =
+            f64::from(config.split_writes_per_second) * config.commit_within.as_secs_f64();
+        let commits = |group: GroupId| ledger.commits_of(group.0, floor.max(ledger.floor()));
+        let groups = directory.ranges().iter().map(|shard| shard.group());
+        let busy = groups.filter(|group| commits(*group).nth(writes_max as usize).is_some());
+        let since = |group| self.busy_since.get(&group).copied().unwrap_or(now);
+        self.busy_since = busy.map(|group| (group, since(group))).collect();
+        let mut due =
+            self.busy_since.iter().filter(|(_, since)| now >= **since + config.split_after);
+        due.find_map(|(group, _)| {
+            let range = directory.keys_of(*group)?;
+            let writes = commits(*group).flat_map(|(_, commit)| &commit.writes);
+            let mut keys: Vec<&Bytes> =
+                writes.map(|it| &it.span.start).filter(|key| range.holds(key)).collect();
+            keys.sort_unstable();
+            // One key can't be split.
+            let first = *keys.first()?;
+            keys[keys.len() / 2..].iter().find(|key| **key != first).map(|key| (*key).clone())
+        })
+    }
+}
+
+impl<E: Engine> Ranges<E> {
+    /// Begins the jobs that are due.
+    pub(crate) fn start_background(&mut self, root: &Root<E>, directory: &Directory) {
+        let (store, placement, now) = (root.store(), self.config.placement, self.now());
+        let floor = self.background.revision_before(placement.commit_within, now, store.revision());
+        let Some(ledger) = store.ledger().filter(|_| root.raft().is_leader()) else { return };
+        // What ends with a lease is not to change in a cluster whose members differ.
+        let is_still = root.is_corrupt();
+        let expired =
+            store.expired(store.lease_clock_ms()).take(if is_still { 0 } else { ENDED_PER_TICK });
+        let expired: Vec<LeaseId> = expired.collect();
+        if self.is_due(placement.commit_within / ROUNDS) {
+            let state = (directory, ledger);
+            let busiest = self.background.busiest_key(&placement, state, (floor, now));
+            let floor = (floor > ledger.floor() || !ledger.is_empty()).then_some(floor);
+            let declined = self.background.declined.clone();
+            self.start_job(root, Job::Round, async move |task| {
+                round(&task, placement, floor, busiest, declined).await
+            });
+        }
+        for id in expired {
+            self.start_job(root, Job::Expiry(id), async move |task| {
+                leases::end(&task, Ender::Clock, id).await.map(drop)
+            });
+        }
+    }
+
+    /// If a job fails, a later look begins it again.
+    fn start_job(
+        &mut self,
+        root: &Root<E>,
+        job: Job,
+        work: impl AsyncFnOnce(Task) -> Result<(), Error> + 'static,
+    ) {
+        if self.background.running.insert(job) {
+            self.start(root, |task| {
+                Box::pin(async move {
+                    work(task).await.ok();
+                    Output::Background(job)
+                })
+            });
+        }
+    }
+}
+
+/// What a replica of each shard says of itself, as far as one answers.
+async fn states(task: &Task, directory: &Directory) -> BTreeMap<GroupId, ReplicaState> {
+    let groups = directory.ranges().iter().map(|shard| shard.group());
+    let asked: Vec<_> = groups.map(|group| (group, task.ask(group, Kind::Status(())))).collect();
+    let mut states = BTreeMap::new();
+    for (group, reply) in asked {
+        if let Ok(Some(reply)) = reply.await {
+            states.insert(group, reply.replica);
+        }
+    }
+    states
+}
+
+/// One look of root's leader at all shards. There is no floor if there is nothing to forget.
+async fn round(
+    task: &Task,
+    config: PlacementConfig,
+    floor: Option<Revision>,
+    busiest: Option<Bytes>,
+    declined: Declined,
+) -> Result<(), Error> {
+    let states = states(task, &task.directory()).await;
+    if let Some(floor) = floor {
+        let applied =
+            states.iter().map(|(group, it)| Position { shard: group.0, revision: it.settled });
+        let forget = Forget { floor: floor.0, applied: applied.collect() };
+        task.command(None, &Command::Ledger(LedgerCommand::Forget(forget))).await?;
+    }
+    let directory = task.directory();
+    let is_established = |group| {
+        states.get(&group).is_some_and(|it| it.is_established)
+            || task.mutants.has("drops_a_parent_early")
+    };
+    if let Some(next) = directory.drop_parents(is_established) {
+        return task.propose(directory_entry(&next)).await.map(drop);
+    }
+    if directory.ranges().len() >= config.shards_max {
+        return Ok(());
+    }
+    let bytes_max = directory.placement().map(|it| it.split_bytes).filter(|bytes| *bytes > 0);
+    let Some(bytes_max) = bytes_max else { return Ok(()) };
+    let is_idle = |group: &GroupId| directory.shard(*group).is_some_and(|it| it.is_idle());
+    let is_large = |(group, state): &(&GroupId, &ReplicaState)| {
+        let declined = declined.borrow().get(group).copied().unwrap_or(0);
+        // One that was not worth a split is looked at again when it has grown by a quarter of the limit.
+        state.bytes > bytes_max && state.bytes.abs_diff(declined) > bytes_max / 4 && is_idle(group)
+    };
+    declined.borrow_mut().retain(|group, _| directory.keys_of(*group).is_some());
+    match states.iter().filter(is_large).max_by_key(|(_, state)| state.bytes) {
+        Some((group, state)) => {
+            if !splits::split_by_size(task, *group, bytes_max / 8).await? {
+                declined.borrow_mut().insert(*group, state.bytes);
+            }
+            Ok(())
+        }
+        None if busiest.is_some() => splits::split(task, None, busiest).await,
+        None => Ok(()),
+    }
+}
+
+/// The shards.
+pub(crate) async fn list(task: &Task) -> Result<Vec<RangeStatus>, Error> {
+    let directory = task.view(false, Some(Vec::new())).await?.directory;
+    let states = states(task, &directory).await;
+    let keys = KeyRange::all();
+    let all = directory.ranges_over(&keys).zip(directory.ranges());
+    let all = all.map(|((group, range), shard)| {
+        let state = states.get(&group).copied().unwrap_or_default();
+        RangeStatus {
+            group,
+            range,
+            leader: state.leader.map(NodeId),
+            nodes: shard.nodes().collect(),
+            leaving: shard.leaving().collect(),
+            keys: state.keys,
+            bytes: state.bytes,
+            is_beginning: shard.parent().is_some(),
+            is_moving: shard.is_moving(),
+            is_pinned: shard.is_pinned(),
+            preferred_leader: shard.preferred_leader(),
+        }
+    });
+    Ok(all.collect())
+}
+
+/// Has each shard that has a replica at a member show that a majority of it works.
+pub(crate) async fn confirm(task: &Task, member: NodeId) -> Result<(), Error> {
+    let directory = task.view(false, Some(Vec::new())).await?.directory;
+    if directory.retired().iter().any(|shard| shard.is_at(member)) {
+        return Err(Error::ChangeUnderWay);
+    }
+    let shards = directory.ranges().iter().filter(|shard| shard.is_at(member));
+    for reply in shards.map(|shard| task.ask(shard.group(), Kind::Confirm(()))).collect::<Vec<_>>()
+    {
+        reply.await?.ok_or(Error::ChangeUnderWay)?;
+    }
+    Ok(())
+}

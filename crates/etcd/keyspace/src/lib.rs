@@ -1,0 +1,201 @@
+//! Etcd's keyspace in many shards, each with a range of keys. Clients see one store with one revision, which has no gaps.
+//!
+//! Shards hold keys and values. Root holds the revision, leases and users, and a *ledger* of recent commits, with keys and
+//! without values. The node that a client asks coordinates the request. A write takes these steps (`write.rs`):
+//!
+//! 1. *Evaluate.* Take root's revision R, and judge the conditions by the shards as they were at R. A write that changes nothing
+//!    ends here.
+//! 2. *Stage.* Each shard keeps its operations aside, through its log. No read sees them, and nothing is locked.
+//! 3. *Commit.* An entry of root's log gives the write the next revision, unless a commit after R has changed what it assumes.
+//!    Then it begins again. This entry alone decides, so a coordinator that dies leaves nothing to resolve.
+//! 4. *Advance.* Each shard's leader finds the commit in its own node's replica of root, and has the shard apply it
+//!    (`advance.rs`). A client waits for that only if its answer needs a read.
+//!
+//! A replica is *settled* to a revision when it has applied all commits up to it. The ledger names each shard's last commit, so
+//! a read at R knows what to wait for, any replica can answer it, and an idle shard is never waited for (`serving.rs`).
+//!
+//! A *split* is one change of the directory: the shard takes no more commits, and new shards have its keys. Once a replica has
+//! applied the last commit, its node copies the first states of the new ones from it (`replicas.rs`). The first shards come
+//! from root's own keys in the same way.
+//!
+//! The naive version hands out revisions before it knows that a write will happen. That saves step 3, but leaves gaps, and each
+//! read must have every shard's leader prove that no smaller revision is still on its way. The catalogue's `sequencer` is that
+//! design. The price here is a short entry in root's log for each write.
+//!
+//! What must never live here: how replicas are hosted (`quorate-multiraft`), or what a key is (`quorate-kv`).
+//!
+//! Open first: `write.rs`, `tasks.rs`, and `ledger.rs` of `quorate-kv`'s store.
+
+mod advance;
+mod answer;
+mod background;
+mod calls;
+mod changes;
+mod key_map;
+mod leases;
+mod machine;
+mod messages;
+mod read;
+pub mod remote;
+mod replicas;
+mod requests;
+mod serving;
+mod splits;
+mod tasks;
+mod write;
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_core::{GroupId, RequestId};
+use quorate_engine::Engine;
+use quorate_kv::request::Revision;
+use quorate_multiraft::directory::Directory;
+use quorate_multiraft::tasks::Tasks;
+use quorate_multiraft::{Context, Event, Replica, Shards, Volumes};
+use quorate_root::error::Error;
+use quorate_root::{Config, Root, Status};
+
+use background::Background;
+use calls::Calls;
+pub use key_map::KeyMap;
+pub use machine::{RangeShard, RangeState};
+pub use requests::{RangeStatus, RangesReply, RangesRequest};
+use serving::Waiting;
+use tasks::{Answer, Call, Output, Surroundings};
+
+/// The names of the deliberate bugs that concern only a keyspace with shards. The first five are in the ledger.
+pub const MUTANTS: &[&str] = &[
+    "commits_despite_conflicts",
+    "commits_below_the_floor",
+    "commits_to_a_retired_shard",
+    "binds_to_an_ended_lease",
+    "forgets_unapplied_commits",
+    "reads_at_an_old_revision",
+    "reads_before_it_is_settled",
+    "reports_progress_before_events",
+    "commits_before_it_is_staged",
+    "copies_before_the_last_commit",
+    "drops_a_parent_early",
+    "idle_shard_never_settles",
+    "promotes_a_former_replica",
+];
+
+/// The shards of etcd's keyspace on one node, and the requests that the node coordinates.
+pub struct Ranges<E: Engine> {
+    /// The replicas.
+    pub shards: Shards<RangeState<E>>,
+    config: Arc<Config>,
+    /// The replicas that need garbage collection.
+    garbage: BTreeSet<GroupId>,
+    /// The version of the directory and the revision that were last followed.
+    followed: (u64, Revision),
+    tasks: Tasks<Call, Result<Answer, Error>, Output>,
+    surroundings: Rc<Surroundings>,
+    calls: Calls,
+    waiting: Waiting,
+    background: Background,
+}
+
+/// The result of [`Ranges::run`].
+pub enum Progress {
+    /// There is nothing to do.
+    Idle,
+    /// Something was done, and root may have answers.
+    Made,
+    /// A request about keys is answered.
+    Answer(RequestId, quorate_root::Answer),
+    /// A [`RangesRequest`] is answered.
+    Reply(RequestId, Result<RangesReply, Error>),
+}
+
+impl<E: Engine> Ranges<E> {
+    /// Begins without replicas: see [`Shards::new`].
+    pub fn new(
+        config: Arc<Config>,
+        hosting: quorate_multiraft::Config,
+        volumes: Volumes<E>,
+    ) -> Self {
+        Ranges {
+            shards: Shards::new(hosting, config.clone(), volumes),
+            config,
+            garbage: BTreeSet::new(),
+            followed: (0, Revision(0)),
+            tasks: Tasks::default(),
+            surroundings: Rc::default(),
+            calls: Calls::default(),
+            waiting: Waiting::default(),
+            background: Background::default(),
+        }
+    }
+
+    /// Root's status, with what the replicas here hold. The quota is for those of live shards together, so that the copies of a
+    /// split do not count twice.
+    pub fn add_to(&self, root: Status, directory: &Directory) -> Status {
+        let replicas = || self.shards.iter().map(|(_, replica)| replica);
+        let occupied_bytes =
+            root.occupied_bytes + replicas().map(Replica::occupied_bytes).sum::<u64>();
+        let live = directory.ranges().iter().filter_map(|shard| self.shards.get(shard.group()));
+        let is_over_quota = root.is_over_quota
+            || root
+                .quota_bytes
+                .is_some_and(|quota| live.map(Replica::occupied_bytes).sum::<u64>() > quota);
+        let trouble = || replicas().find_map(Replica::storage_trouble).map(ToString::to_string);
+        Status {
+            keys: root.keys + replicas().map(|it| it.state.store.live_keys()).sum::<usize>(),
+            bytes: root.bytes + replicas().map(|it| it.state.store.bytes()).sum::<u64>(),
+            occupied_bytes,
+            is_over_quota,
+            is_full: root.is_full || is_over_quota || replicas().any(|it| it.is_full()),
+            store_trouble: root.store_trouble.clone().or_else(trouble),
+            ..root
+        }
+    }
+
+    /// Handles the events of the shards, and polls one task. The node repeats this at the end of each step until it is idle.
+    pub fn run(&mut self, root: &mut Root<E>, cx: &mut Context<'_>) -> Progress {
+        let now = (root.store().directory_version(), root.store().revision());
+        if root.store().ledger().is_some() && std::mem::replace(&mut self.followed, now) != now {
+            root.spread_commit(cx);
+            self.advance_led(root, cx);
+        }
+        while let Some(event) = self.shards.next_event(cx) {
+            match event {
+                Event::Wanted { group, initial_members } => {
+                    self.create(group, initial_members, root, cx)
+                }
+                Event::Request { group, origin, command } => self.serve(group, origin, command, cx),
+                Event::Stepped(group) => self.after_step(group, root, cx),
+                Event::Finished(call, result) => self.on_reply(call, result),
+                Event::Transfer(group, to) => {
+                    self.shards.with(group, cx, |replica, cx| replica.transfer_leadership(to, cx));
+                }
+                Event::Tick(_) => {}
+            }
+        }
+        self.poll_task(root, cx)
+    }
+
+    /// Does the regular work.
+    pub fn tick(&mut self, root: &Root<E>, cx: &mut Context<'_>) {
+        self.surroundings.now.update(|now| now + self.config.tick_interval);
+        if root.store().ledger().is_some() {
+            self.advance_all(root, cx);
+            self.give_up_waiting(cx);
+            self.start_background(root, cx.host.directory());
+        }
+    }
+
+    /// For how long the node has run, by its ticks.
+    fn now(&self) -> Duration {
+        self.surroundings.now.get()
+    }
+
+    /// Whether this tick is one of those that come once in a period.
+    fn is_due(&self, period: Duration) -> bool {
+        let ticks = period.as_nanos() / self.config.tick_interval.as_nanos().max(1);
+        u128::from(self.shards.ticks()).is_multiple_of(ticks.max(1))
+    }
+}

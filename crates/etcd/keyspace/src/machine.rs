@@ -1,0 +1,170 @@
+//! The data model of a shard of etcd's keyspace: a store that stages writes, and applies them as root has committed them.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use prost::{Message, Oneof};
+use quorate_core::GroupId;
+use quorate_engine::{BatchNumber, Engine, EngineError, MemoryEngine, Size};
+use quorate_kv::ledger::{Advance, Stage};
+use quorate_kv::request::Revision;
+use quorate_kv::store::Store;
+use quorate_kv::wire::WireError;
+use quorate_multiraft::directory::{Directory, Kind};
+use quorate_multiraft::model::{Codec, Committed, Digest, StateMachine, Stop, Storage};
+use quorate_multiraft::router::Access;
+use quorate_multiraft::{Model, Opened, Replica, Shards};
+use quorate_raft::Raft;
+use quorate_root::Config;
+use quorate_root::storage::{self, StoreExport, StoreImport};
+
+use crate::calls::ShardCall;
+use crate::messages::{Question, Reply};
+
+/// One replica of a shard of etcd's keyspace.
+pub type RangeShard<E = MemoryEngine> = Replica<RangeState<E>>;
+
+/// The state of such a replica.
+pub struct RangeState<E: Engine> {
+    /// The store.
+    pub store: Store<E>,
+    config: Arc<Config>,
+    /// Whether it has proposed to advance, and has no answer.
+    pub(crate) is_advancing: bool,
+    /// The shard's last commit in the ledger, at the last tick and at the one before.
+    pub(crate) last_commits: [Revision; 2],
+    /// The store's revision after the last step.
+    pub(crate) spread: Revision,
+    /// How many snapshots it has installed.
+    pub(crate) adoptions: u64,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct Payload {
+    #[prost(oneof = "Entry", tags = "1, 2")]
+    entry: Option<Entry>,
+}
+
+/// What an entry of a shard's log holds.
+#[derive(Clone, PartialEq, Oneof)]
+pub(crate) enum Entry {
+    #[prost(message, tag = "1")]
+    Stage(Stage),
+    #[prost(message, tag = "2")]
+    Advance(Advance),
+}
+
+impl Entry {
+    pub(crate) fn into_bytes(self) -> Bytes {
+        Payload { entry: Some(self) }.encode_to_vec().into()
+    }
+
+    fn read(bytes: Bytes) -> Result<Self, WireError> {
+        let length = bytes.len();
+        let payload = Payload::decode(bytes)?;
+        match length.saturating_sub(payload.encoded_len()) {
+            0 => payload.entry.ok_or(WireError::Missing("kind of command")),
+            unknown => Err(WireError::UnknownFields(unknown)),
+        }
+    }
+}
+
+impl<E: Engine> StateMachine for RangeState<E> {
+    /// Raft is asked for a read only to find out that the leader still leads.
+    type Query = ();
+    type Reply = Reply;
+
+    fn apply(&mut self, entry: Committed<'_>) -> Result<Reply, Stop> {
+        match Entry::read(entry.payload).map_err(|error| Stop::Unknown(error.to_string()))? {
+            Entry::Stage(stage) => self.store.stage(&stage)?,
+            Entry::Advance(advance) => self.store.advance(&advance)?,
+        }
+        Ok(Reply::default())
+    }
+
+    fn query(&mut self, (): &(), _: &Raft) -> Result<Reply, EngineError> {
+        Ok(Reply::default())
+    }
+}
+
+impl<E: Engine> Storage for RangeState<E> {
+    type Export = StoreExport<E::View>;
+    type Import = StoreImport<E>;
+
+    fn marker(&self) -> &[u8] {
+        self.store.applied()
+    }
+
+    fn commit(&mut self, marker: Option<&[u8]>) -> BatchNumber {
+        match marker {
+            Some(marker) => self.store.commit_with(marker),
+            None => self.store.commit(),
+        }
+    }
+
+    fn flush(&mut self) {
+        self.store.flush();
+    }
+
+    fn poll(&mut self) -> Result<BatchNumber, EngineError> {
+        self.store.poll()
+    }
+
+    fn size(&self) -> Size {
+        self.store.size()
+    }
+
+    fn digest(&mut self) -> Digest {
+        storage::digest(&mut self.store)
+    }
+
+    fn export(&mut self, chunk_bytes: usize) -> Result<Self::Export, EngineError> {
+        StoreExport::of(&mut self.store, chunk_bytes)
+    }
+
+    fn import(&mut self) -> Option<Self::Import> {
+        StoreImport::beside(&mut self.store, &self.config)
+    }
+
+    fn install(&mut self, import: Self::Import) -> Result<bool, EngineError> {
+        let is_installed = import.install(&mut self.store);
+        self.adoptions += u64::from(is_installed);
+        Ok(is_installed)
+    }
+}
+
+impl<E: Engine> Model for RangeState<E> {
+    const KIND: Kind = Kind::RANGES;
+    const COMMAND: Codec<Question> = Codec::PROTOBUF;
+    const REPLY: Codec<Reply> = Codec::PROTOBUF;
+
+    type Volume = E;
+    type Options = Arc<Config>;
+    type Command = Question;
+    type Caller = ShardCall;
+    /// The model's only own entry is an [`Advance`].
+    type Purpose = ();
+
+    fn open(engine: E, config: &Arc<Config>) -> Opened<Self> {
+        storage::open(engine, config, |store| RangeState {
+            spread: store.revision(),
+            store,
+            config: config.clone(),
+            is_advancing: false,
+            last_commits: Default::default(),
+            adoptions: 0,
+        })
+    }
+
+    fn close(self) -> E {
+        self.store.into_engine()
+    }
+
+    fn access(_: &Question) -> Access {
+        Access::AnyReplica
+    }
+
+    fn locate(call: &ShardCall, directory: &Directory, _: &Shards<Self>) -> Option<GroupId> {
+        directory.ranges().iter().any(|shard| shard.group() == call.group).then_some(call.group)
+    }
+}

@@ -1,0 +1,213 @@
+//! Reads over many shards. All shards are read at one revision, so the answer is that of one store.
+
+use std::cmp::Ordering;
+
+use quorate_kv::error::Error as StoreError;
+use quorate_kv::ledger::{Commit, Span};
+use quorate_kv::request::{
+    Compare, CompareTarget, KeyRange, KeyValue, RangeEnd, RangeRequest, RangeResponse, Relation,
+    Revision, SortOrder, SortTarget,
+};
+use quorate_kv::store::Allowance;
+use quorate_multiraft::ROOT;
+use quorate_root::error::Error;
+
+use crate::KeyMap;
+use crate::messages::{KeysWanted, Kind};
+use crate::tasks::Task;
+
+/// A pass over a range at one revision, page by page. It goes on in the new shards if one is split meanwhile.
+pub(crate) struct Scan {
+    rest: Option<KeyRange>,
+    at: Revision,
+}
+
+impl Scan {
+    pub(crate) fn new(range: &KeyRange, at: Revision) -> Self {
+        Scan { rest: (!range.is_empty()).then(|| range.clone()), at }
+    }
+
+    /// The keys that are yet to be passed.
+    pub(crate) fn rest(&self) -> Option<&KeyRange> {
+        self.rest.as_ref()
+    }
+
+    /// The first `take` keys of the next page, and how many it has; none after the last page.
+    pub(crate) async fn next(
+        &mut self,
+        task: &Task,
+        take: usize,
+        keys_only: bool,
+    ) -> Result<Option<(Vec<KeyValue>, usize)>, Error> {
+        while let Some(rest) = self.rest.clone() {
+            let first = task.directory().ranges_over(&rest).next();
+            let (group, part) = first.unwrap_or((ROOT, rest.clone()));
+            let (span, at) = (Span::of(&part), self.at.0);
+            let wanted = KeysWanted { span, at, take: take as u64, keys_only };
+            let Some(reply) = task.ask(group, Kind::Keys(wanted)).await? else {
+                // Without shards, root itself was asked, and has shards now that this node can't read.
+                if group == ROOT && task.directory().ranges().is_empty() {
+                    return Err(Error::NoLeader);
+                }
+                continue;
+            };
+            let behind = if let RangeEnd::Before(end) = part.end { Some(end) } else { None };
+            let next = reply.next.map(|next| next.key).or(behind);
+            self.rest =
+                next.filter(|next| rest.holds(next)).map(|start| KeyRange { start, ..rest });
+            let kvs = reply.items.into_iter().map(|item| item.kv.into()).collect();
+            return Ok(Some((kvs, reply.count as usize)));
+        }
+        Ok(None)
+    }
+}
+
+/// The first key of a range at a revision, without its value.
+pub(crate) async fn first(
+    task: &Task,
+    range: &KeyRange,
+    at: Revision,
+) -> Result<Option<KeyValue>, Error> {
+    let mut scan = Scan::new(range, at);
+    while let Some((mut kvs, _)) = scan.next(task, 1, true).await? {
+        if !kvs.is_empty() {
+            return Ok(kvs.pop());
+        }
+    }
+    Ok(None)
+}
+
+/// Whether a condition holds at a revision. What that depends on is added to `commit`.
+pub(crate) async fn holds(
+    task: &Task,
+    compare: &Compare,
+    at: Revision,
+    commit: &mut Commit,
+) -> Result<bool, Error> {
+    let (holds, is_empty) = judge(task, compare, at).await?;
+    let outlasts_puts = match compare.target {
+        CompareTarget::CreateRevision(_) => true,
+        CompareTarget::Version(version) => {
+            version <= 0 || (holds && compare.relation == Relation::Greater)
+        }
+        _ => false,
+    };
+    if outlasts_puts && !is_empty && compare.range.end == RangeEnd::Single {
+        // So the holder of a lock is not held up by its own writes to the lock's key.
+        commit.present.push(compare.range.start.clone());
+    } else {
+        commit.unchanged.push(Span::of(&compare.range));
+    }
+    Ok(holds)
+}
+
+/// Whether a condition holds, and whether its range has no key.
+async fn judge(task: &Task, compare: &Compare, at: Revision) -> Result<(bool, bool), Error> {
+    let keys_only = !matches!(compare.target, CompareTarget::Value(_));
+    let (mut scan, mut is_empty) = (Scan::new(&compare.range, at), true);
+    while let Some((kvs, _)) = scan.next(task, usize::MAX, keys_only).await? {
+        is_empty &= kvs.is_empty();
+        if !kvs.iter().all(|kv| compare.holds_for(Some(kv))) {
+            return Ok((false, false));
+        }
+    }
+    Ok((!is_empty || compare.holds_for(None), is_empty))
+}
+
+/// Executes a read at a revision, whichever it names. `room` is what the request's answers have left of
+/// [`Allowance::TXN`].
+pub(crate) async fn range(
+    task: &Task,
+    request: &RangeRequest,
+    at: Revision,
+    room: &mut usize,
+) -> Result<RangeResponse, Error> {
+    let needs_values = !request.keys_only || matches!(request.sort, Some((SortTarget::Value, _)));
+    let (mut scan, mut selection) = (Scan::new(&request.range, at), Selection::new(request));
+    while let Some((kvs, count)) = scan.next(task, selection.wanted(), !needs_values).await? {
+        selection.add(kvs, count);
+        if selection.bytes > *room {
+            return Err(StoreError::AnswerTooLarge.into());
+        }
+        task.hold(Allowance::TXN.bytes - (*room - selection.bytes))?;
+    }
+    *room -= selection.bytes;
+    Ok(selection.finish(at))
+}
+
+/// Chooses the answer of a read among the keys of its range, which come in order. It filters, then sorts, then cuts, as a store
+/// does.
+pub(crate) struct Selection<'a> {
+    request: &'a RangeRequest,
+    limit: usize,
+    sort: Option<(SortTarget, SortOrder)>,
+    kvs: Vec<KeyValue>,
+    bytes: usize,
+    count: usize,
+}
+
+impl<'a> Selection<'a> {
+    pub(crate) fn new(request: &'a RangeRequest) -> Self {
+        let limit = if request.limit == 0 { usize::MAX } else { request.limit };
+        let sort = request.sort.filter(|sort| *sort != (SortTarget::Key, SortOrder::Ascending));
+        Selection { request, limit, sort, kvs: Vec::new(), bytes: 0, count: 0 }
+    }
+
+    /// How many more keys must be seen. One beyond the limit says that there are more.
+    fn wanted(&self) -> usize {
+        let missing =
+            self.limit.saturating_add(1) - self.kvs.len().min(self.limit.saturating_add(1));
+        match self.sort {
+            _ if self.request.count_only => 0,
+            None if missing == 0 || !self.request.has_bounds() => missing,
+            _ => usize::MAX,
+        }
+    }
+
+    /// Takes the first keys of a page that has so many.
+    pub(crate) fn add(&mut self, kvs: Vec<KeyValue>, count: usize) {
+        let size = |kv: &KeyValue| kv.key.len() + kv.value.len() + size_of::<KeyValue>();
+        self.count += count;
+        let request = self.request;
+        for kv in kvs.into_iter().filter(|kv| request.admits(kv.mod_revision, kv.create_revision)) {
+            self.bytes += size(&kv);
+            self.kvs.push(kv);
+        }
+        if self.kvs.len() > self.limit.saturating_mul(2).max(Allowance::SHORT.keys / 16) {
+            self.cut(self.limit + 1);
+            self.bytes = self.kvs.iter().map(size).sum();
+        }
+    }
+
+    /// Keeps the first keys in the order of the answer. Keys that tie are in ascending order.
+    fn cut(&mut self, keep: usize) {
+        if let Some((target, order)) = self.sort {
+            self.kvs.sort_unstable_by(|a, b| {
+                let by_target = compare_by(target, a, b);
+                let by_target =
+                    if order == SortOrder::Ascending { by_target } else { by_target.reverse() };
+                by_target.then_with(|| a.key.cmp(&b.key))
+            });
+        }
+        self.kvs.truncate(keep);
+    }
+
+    pub(crate) fn finish(mut self, revision: Revision) -> RangeResponse {
+        let more = self.kvs.len() > self.limit && !self.request.count_only;
+        self.cut(if self.request.count_only { 0 } else { self.limit });
+        if self.request.keys_only {
+            self.kvs.iter_mut().for_each(|kv| kv.value.clear());
+        }
+        RangeResponse { revision, kvs: self.kvs, more, count: self.count }
+    }
+}
+
+fn compare_by(target: SortTarget, a: &KeyValue, b: &KeyValue) -> Ordering {
+    match target {
+        SortTarget::Key => a.key.cmp(&b.key),
+        SortTarget::Version => a.version.cmp(&b.version),
+        SortTarget::CreateRevision => a.create_revision.cmp(&b.create_revision),
+        SortTarget::ModRevision => a.mod_revision.cmp(&b.mod_revision),
+        SortTarget::Value => a.value.cmp(&b.value),
+    }
+}

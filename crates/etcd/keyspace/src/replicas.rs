@@ -1,0 +1,87 @@
+//! The first states of new shards, and garbage collection in the replicas.
+//!
+//! The initial members of a new shard are the nodes that have its parent. Each waits until its replica of the parent has applied
+//! the parent's last commit. From then on the keys never change there, so they all copy the same first state. A crash in
+//! between loses nothing: the parent stays in the directory until every child has committed an entry, which needs a majority
+//! with a state. Any other replica begins empty, and gets its state from the shard's leader.
+
+use std::sync::Arc;
+
+use quorate_core::GroupId;
+use quorate_engine::Engine;
+use quorate_kv::store::applied_in;
+use quorate_multiraft::directory::Directory;
+use quorate_multiraft::{Context, FIRST_INDEX, Fill, ROOT, first_marker};
+use quorate_raft::Membership;
+use quorate_root::Root;
+
+use crate::{KeyMap, Ranges};
+
+impl<E: Engine> Ranges<E> {
+    /// Takes a step in removing the garbage of one replica.
+    pub fn collect_garbage(&mut self, cx: &mut Context<'_>) {
+        // A deletion that is not written holds up watches.
+        let is_urgent = |group: &&GroupId| {
+            self.shards.get(**group).is_some_and(|it| it.state.store.has_unwritten_deletions())
+        };
+        let Some(&group) = self.garbage.iter().find(is_urgent).or(self.garbage.first()) else {
+            return;
+        };
+        let replica =
+            self.shards.get_mut(group).filter(|it| it.failure().is_none() && !it.is_stalled());
+        let has_more = replica.is_some_and(|replica| {
+            let collected = replica.state.store.collect_garbage(self.config.collected_at_once);
+            collected.map_err(|error| replica.fail(error, cx)) == Ok(true)
+        });
+        self.shards.wake(group);
+        if !has_more {
+            self.garbage.remove(&group);
+        }
+        if !self.garbage.is_empty() {
+            cx.arm_collect();
+        }
+    }
+
+    /// Creates a replica, unless it has to wait for its parent.
+    pub(crate) fn create(
+        &mut self,
+        group: GroupId,
+        initial_members: Option<Arc<Membership>>,
+        root: &mut Root<E>,
+        cx: &mut Context<'_>,
+    ) {
+        let fill = initial_members.map(|it| self.first_state(group, it, cx.host.directory(), root));
+        if !matches!(fill, Some(None)) {
+            // After an error the next tick asks again.
+            self.shards.create(group, fill.flatten(), cx).ok();
+        }
+    }
+
+    /// Copies a new shard's keys from its parent; none while the parent is not ready.
+    fn first_state(
+        &mut self,
+        group: GroupId,
+        members: Arc<Membership>,
+        directory: &Directory,
+        root: &mut Root<E>,
+    ) -> Option<Fill<E>> {
+        let (parent, keys) = (directory.shard(group)?.parent()?, directory.keys_of(group)?);
+        let last = root.store().ledger()?.last(parent.0);
+        let part = if parent == ROOT {
+            root.why_unusable().is_none().then(|| root.store_mut().prepare_part(keys))??
+        } else {
+            let parent = self.shards.get_mut(parent)?;
+            let is_frozen = parent.state.store.revision() >= last?
+                || self.config.mutants().has("copies_before_the_last_commit");
+            let has_state = parent.applied() >= FIRST_INDEX && parent.why_unusable().is_none();
+            (is_frozen && has_state).then(|| parent.state.store.prepare_part(keys))??
+        };
+        let marker = first_marker(members);
+        Some(Box::new(move |mut engine| {
+            if applied_in(&engine)?.is_none() {
+                part.copy_into(&mut engine, &marker)?;
+            }
+            Ok(engine)
+        }))
+    }
+}

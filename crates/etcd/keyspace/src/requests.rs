@@ -1,0 +1,272 @@
+//! The requests that a node coordinates: each becomes a task.
+
+use bytes::Bytes;
+use quorate_core::{GroupId, NodeId, RequestId};
+use quorate_engine::Engine;
+use quorate_kv::auth::{Access, AuthAnswer, AuthQuery, AuthResponse, Principal};
+use quorate_kv::error::Error as StoreError;
+use quorate_kv::ledger::Commit;
+use quorate_kv::request::{
+    Command, KeyRange, KeyValue, LeasesResponse, Query, RangeEnd, RangeResponse, Response, Revision,
+};
+use quorate_kv::store::{Allowance, Changes, Portion};
+use quorate_root::error::Error;
+use quorate_root::levels::RANGES;
+use quorate_root::{KeyOperation, KeyRequest, Root};
+
+use crate::leases::{self, Ender};
+use crate::read::{self, Scan};
+use crate::tasks::{Output, Task, View};
+use crate::write::{self, Plan};
+use crate::{Ranges, answer, background, changes, splits};
+
+/// A request about the shards of etcd's keyspace. It is taken from anyone: the API checks the permission.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RangesRequest {
+    /// List the shards; there are none while the keys are in root.
+    List,
+    /// Put the keys of root into shards. The directory has them when the answer comes.
+    Begin {
+        /// How many.
+        shards: u32,
+        /// How many replicas each has; 0 for the usual number. A Redis keyspace that is there already has decided that.
+        replicas: u32,
+    },
+    /// Split a shard. The directory has the new ones when the answer comes.
+    Split {
+        /// The shard; if none is given, that of the key.
+        group: Option<GroupId>,
+        /// The first key of the upper part; if none is given, that in the middle.
+        at: Option<Bytes>,
+    },
+    /// Find out whether each shard that has a replica at a member has a leader that a majority follows.
+    Confirm {
+        /// The member.
+        member: NodeId,
+    },
+    /// Give changes, as [`History::read`](quorate_kv::watch::History::read) does.
+    Changes {
+        /// The first revision.
+        from: Revision,
+        /// The last.
+        upto: Revision,
+        /// How much to give.
+        portion: Portion,
+        /// Whether to give what the keys held before.
+        prev_kv: bool,
+    },
+    /// Give a page of all keys.
+    Keys {
+        /// Where it begins.
+        from: Bytes,
+        /// The revision.
+        at: Revision,
+    },
+    /// Give those of some keys that are there.
+    Fetch {
+        /// The keys.
+        keys: Vec<Bytes>,
+        /// The revision.
+        at: Revision,
+    },
+}
+
+/// The answer to a [`RangesRequest`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RangesReply {
+    /// It is done.
+    Done,
+    /// The shards, in the order of their keys.
+    List(Vec<RangeStatus>),
+    /// Changes.
+    Changes(Changes),
+    /// Keys with their values, and where the next page begins.
+    Keys(Vec<KeyValue>, Option<Bytes>),
+}
+
+/// A shard of etcd's keyspace.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RangeStatus {
+    /// The shard.
+    pub group: GroupId,
+    /// Its keys.
+    pub range: KeyRange,
+    /// The leader, if a replica has answered and knows one.
+    pub leader: Option<NodeId>,
+    /// The nodes that have a replica.
+    pub nodes: Vec<NodeId>,
+    /// Other nodes, which are giving their replicas up.
+    pub leaving: Vec<NodeId>,
+    /// The number of keys; 0 if no replica has answered.
+    pub keys: u64,
+    /// The size of its keys and values, old versions included.
+    pub bytes: u64,
+    /// Whether the shard that it comes from is still kept.
+    pub is_beginning: bool,
+    /// Whether a replica of it is being added, removed or moved.
+    pub is_moving: bool,
+    /// Whether a replica of it was moved by hand.
+    pub is_pinned: bool,
+    /// The node that should lead it.
+    pub preferred_leader: Option<NodeId>,
+}
+
+impl<E: Engine> Ranges<E> {
+    /// Begins a request that root has found valid. Unless it is refused here, [`Ranges::run`] gives the answer.
+    pub fn coordinate(
+        &mut self,
+        id: RequestId,
+        request: KeyRequest,
+        root: &Root<E>,
+    ) -> Result<(), Error> {
+        self.check_load()?;
+        self.start(root, |task| {
+            Box::pin(async move { Output::Keys(id, run(&task, request).await) })
+        });
+        Ok(())
+    }
+
+    /// The same for a request about the shards.
+    pub fn ask(
+        &mut self,
+        id: RequestId,
+        request: RangesRequest,
+        root: &Root<E>,
+    ) -> Result<(), Error> {
+        if matches!(request, RangesRequest::Begin { .. }) && root.store().level() < RANGES {
+            return Err(Error::Unsupported(
+                "shards before all members run with --shards, which takes some seconds to be known",
+            ));
+        }
+        self.check_load()?;
+        self.start(root, |task| {
+            Box::pin(async move { Output::Ranges(id, answer_request(&task, request).await) })
+        });
+        Ok(())
+    }
+
+    fn check_load(&self) -> Result<(), Error> {
+        if self.tasks.running() < self.config.raft.requests_max {
+            Ok(())
+        } else {
+            Err(Error::TooManyRequests)
+        }
+    }
+}
+
+async fn run(task: &Task, request: KeyRequest) -> Result<Response, Error> {
+    let user = request.user.as_ref();
+    match request.operation {
+        KeyOperation::Command(Command::LeaseRevoke(id)) => {
+            leases::end(task, Ender::User(user), id).await
+        }
+        KeyOperation::Command(command) => write::write(task, user, &command).await,
+        KeyOperation::Query { query, serializable } => {
+            let attempt =
+                async |before| answer_query(task, user, &query, before > 0 || !serializable).await;
+            task.attempts(attempt).await
+        }
+    }
+}
+
+async fn answer_query(
+    task: &Task,
+    user: Option<&Principal>,
+    query: &Query,
+    is_fresh: bool,
+) -> Result<Response, Error> {
+    let named = match query {
+        Query::Leases => None,
+        Query::LeaseStatus { id, .. } | Query::Auth(AuthQuery::RenewLease(id)) => Some(vec![*id]),
+        _ => Some(Vec::new()),
+    };
+    let view = task.view(is_fresh, named.clone()).await?;
+    let access = if matches!(query, Query::Leases) { Access::Read } else { Access::Write };
+    if !matches!(query, Query::LeaseStatus { .. })
+        && let Some(judge) = leases::judge(task, &view, user, named.as_deref(), access).await?
+    {
+        judge.authorize_query(user, query)?;
+    }
+    let revision = view.revision;
+    Ok(match query {
+        Query::Range(request) => {
+            let at = readable(&view, request.revision.filter(|at| at.0 > 0).unwrap_or(revision))?;
+            let range = read::range(task, request, at, &mut { Allowance::TXN.bytes }).await?;
+            Response::Range(RangeResponse { revision, ..range })
+        }
+        Query::Txn(txn) if !quorate_kv::validate::is_read_only(txn) => {
+            return Err(StoreError::Unsupported(
+                "a transaction that writes must go through the log",
+            )
+            .into());
+        }
+        Query::Txn(txn) => {
+            let plan = Plan::make(task, &view, txn, &mut Commit::default()).await?;
+            Response::Txn(answer::of(task, &plan, revision, None).await?)
+        }
+        Query::LeaseStatus { id, keys } => {
+            Response::LeaseStatus(leases::status(task, &view, user, (*id, *keys)).await?)
+        }
+        Query::Leases => Response::Leases(LeasesResponse { revision, leases: view.all_leases }),
+        Query::Auth(_) => {
+            let auth_revision = view.auth.revision();
+            Response::Auth(AuthResponse { revision, auth_revision, answer: AuthAnswer::Done })
+        }
+    })
+}
+
+/// Refuses a revision that can't be read.
+fn readable(view: &View, at: Revision) -> Result<Revision, StoreError> {
+    match at {
+        at if at > view.revision => Err(StoreError::FutureRevision),
+        at if at < view.compacted => Err(StoreError::Compacted),
+        at => Ok(at),
+    }
+}
+
+async fn answer_request(task: &Task, request: RangesRequest) -> Result<RangesReply, Error> {
+    let outcome = match request {
+        RangesRequest::List => return background::list(task).await.map(RangesReply::List),
+        RangesRequest::Begin { shards, replicas } => {
+            return splits::begin(task, shards, replicas).await.map(|()| RangesReply::Done);
+        }
+        RangesRequest::Split { group, at } => {
+            return splits::split(task, group, at).await.map(|()| RangesReply::Done);
+        }
+        RangesRequest::Confirm { member } => {
+            return background::confirm(task, member).await.map(|()| RangesReply::Done);
+        }
+        RangesRequest::Changes { from, upto, portion, prev_kv } => {
+            let attempt =
+                async |before| match changes::read(task, (from, upto), portion, prev_kv).await {
+                    Err(Error::Store(StoreError::Conflict)) if before > 0 => {
+                        readable(&task.view(true, Some(Vec::new())).await?, from)?;
+                        Err(StoreError::Conflict.into())
+                    }
+                    outcome => outcome,
+                };
+            return task.attempts(attempt).await.map(RangesReply::Changes);
+        }
+        RangesRequest::Keys { from, at } => {
+            let mut scan = Scan::new(&KeyRange { start: from, end: RangeEnd::Unbounded }, at);
+            let page = scan.next(task, usize::MAX, false).await;
+            let next = scan.rest().map(|rest| rest.start.clone());
+            page.map(|page| RangesReply::Keys(page.unwrap_or_default().0, next))
+        }
+        RangesRequest::Fetch { keys, at } => fetch(task, &keys, at).await,
+    };
+    // A scan meets no other conflict.
+    outcome.map_err(|error| match error {
+        Error::Store(StoreError::Conflict) => StoreError::Compacted.into(),
+        other => other,
+    })
+}
+
+async fn fetch(task: &Task, keys: &[Bytes], at: Revision) -> Result<RangesReply, Error> {
+    let mut kvs = Vec::new();
+    for key in keys {
+        let page = Scan::new(&KeyRange::only(key), at).next(task, 1, false).await?;
+        kvs.extend(page.unwrap_or_default().0);
+    }
+    Ok(RangesReply::Keys(kvs, None))
+}

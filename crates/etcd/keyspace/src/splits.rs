@@ -1,0 +1,130 @@
+//! Chooses where shards end, and has the directory changed.
+
+use bytes::Bytes;
+use quorate_core::GroupId;
+use quorate_kv::error::Error as StoreError;
+use quorate_kv::request::{KEY_BYTES_MAX, KeyRange, Revision};
+use quorate_multiraft::directory::{Directory, RANGES_MAX};
+use quorate_root::directory_entry;
+use quorate_root::error::Error;
+
+use crate::KeyMap;
+use crate::read::Scan;
+use crate::tasks::{Task, View};
+
+/// A sample has between so many keys and twice as many.
+const SAMPLE: usize = 1024;
+
+/// Puts the keys of root into so many shards, which get about the same number of keys.
+pub(crate) async fn begin(task: &Task, shards: u32, replicas: u32) -> Result<(), Error> {
+    if !(1..=RANGES_MAX).contains(&shards) {
+        return Err(Error::Unsupported("so many shards; a keyspace begins with 1 to 64"));
+    }
+    task.view(true, Some(Vec::new()))
+        .await?
+        .directory
+        .check_unsharded()
+        .map_err(Error::Unsupported)?;
+    let bounds = match dividers(task, &KeyRange::all(), shards as usize).await? {
+        Some(bounds) => bounds,
+        // There are too few keys to go by. Most keys begin with a printable character.
+        None => (1..shards).map(|part| vec![(0x2f + part * 0x4c / shards) as u8].into()).collect(),
+    };
+    change_directory(task, |view| view.directory.first_ranges(&bounds, replicas, &view.members))
+        .await
+}
+
+/// Splits a shard in two.
+pub(crate) async fn split(
+    task: &Task,
+    group: Option<GroupId>,
+    at: Option<Bytes>,
+) -> Result<(), Error> {
+    let at = match (group, at) {
+        (_, Some(at)) if at.len() > KEY_BYTES_MAX => {
+            return Err(Error::Unsupported("a split at so long a key"));
+        }
+        (_, Some(at)) => at,
+        (Some(group), None) => {
+            let directory = task.view(true, Some(Vec::new())).await?.directory;
+            let range = directory.keys_of(group).ok_or(Error::Unsupported(
+                "a change of a shard that does not exist; see quorate shards list",
+            ))?;
+            let middle = dividers(task, &range, 2).await?.and_then(|mut bounds| bounds.pop());
+            middle.ok_or(Error::Unsupported(
+                "a split of a shard with fewer than two keys, unless a key is named",
+            ))?
+        }
+        (None, None) => return Err(Error::Unsupported("a split that names no shard and no key")),
+    };
+    change_directory(task, |view| view.directory.split_range(group, &at, &view.members)).await
+}
+
+/// Makes the next directory again if another change came first.
+async fn change_directory(
+    task: &Task,
+    next: impl Fn(&View) -> Result<Directory, &'static str>,
+) -> Result<(), Error> {
+    task.attempts(async |_| {
+        let next = next(&task.view(true, Some(Vec::new())).await?).map_err(Error::Unsupported)?;
+        match task.propose(directory_entry(&next)).await {
+            Err(Error::Store(StoreError::DirectoryChanged)) => Err(StoreError::Conflict.into()),
+            outcome => outcome.map(drop),
+        }
+    })
+    .await
+}
+
+/// Splits a shard in the middle of its keys and values, if each part has so many bytes of them. Returns whether it did. Old
+/// versions don't count: a key that is written again and again is a matter for compaction.
+pub(crate) async fn split_by_size(
+    task: &Task,
+    group: GroupId,
+    bytes_min: u64,
+) -> Result<bool, Error> {
+    let Some(range) = task.directory().keys_of(group) else { return Ok(false) };
+    let (sample, total) = sample(task, &range, true).await?;
+    let middle = sample.into_iter().min_by_key(|(before, _)| before.abs_diff(total / 2));
+    let Some((_, key)) =
+        middle.filter(|(before, _)| (total - before).min(*before) >= bytes_min.max(1))
+    else {
+        return Ok(false);
+    };
+    split(task, Some(group), Some(key)).await.map(|()| true)
+}
+
+/// The keys that divide a range into so many parts with about as many keys each; none if it has too few.
+async fn dividers(
+    task: &Task,
+    range: &KeyRange,
+    parts: usize,
+) -> Result<Option<Vec<Bytes>>, Error> {
+    let sample = if parts > 1 { sample(task, range, false).await?.0 } else { Vec::new() };
+    let divider = |part: usize| sample[part * sample.len() / parts].1.clone();
+    Ok((parts == 1 || sample.len() >= parts).then(|| (1..parts).map(divider).collect()))
+}
+
+/// Keys that are evenly spread over a range, each with the weight of those before it; and the weight of all. A key weighs 1, or
+/// as much as it has bytes with its value.
+async fn sample(
+    task: &Task,
+    range: &KeyRange,
+    is_by_size: bool,
+) -> Result<(Vec<(u64, Bytes)>, u64), Error> {
+    // The step between two kept keys doubles whenever there are too many.
+    let (mut sample, mut step, mut total) = (Vec::<(u64, Bytes)>::new(), 1, 0);
+    let mut scan = Scan::new(range, Revision::LAST);
+    while let Some((kvs, _)) = scan.next(task, usize::MAX, !is_by_size).await? {
+        for kv in kvs {
+            if sample.last().is_none_or(|(before, _)| total >= before + step) {
+                sample.push((total, Bytes::copy_from_slice(&kv.key)));
+            }
+            total += if is_by_size { (kv.key.len() + kv.value.len()) as u64 } else { 1 };
+            if sample.len() == 2 * SAMPLE {
+                sample = sample.into_iter().step_by(2).collect();
+                step = (2 * step).max(total / SAMPLE as u64);
+            }
+        }
+    }
+    Ok((sample, total))
+}

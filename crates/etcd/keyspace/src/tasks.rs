@@ -1,0 +1,228 @@
+//! The requests that a node coordinates, each as an `async` function of a [deterministic executor](quorate_multiraft::tasks).
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_core::{GroupId, Mutants, RequestId};
+use quorate_engine::Engine;
+use quorate_kv::auth::Principal;
+use quorate_kv::error::Error as StoreError;
+use quorate_kv::request::{Command, LeaseId, LeaseStatus, Level, Response, Revision};
+use quorate_kv::store::{Allowance, AuthTable};
+use quorate_kv::wire;
+use quorate_multiraft::directory::Directory;
+use quorate_multiraft::tasks::{Mailbox, Work};
+use quorate_raft::Membership;
+use quorate_root::Root;
+use quorate_root::error::Error;
+
+use crate::background::Job;
+use crate::messages::{Kind, Reply};
+use crate::{Ranges, RangesReply};
+
+/// How often a request begins again at most, if its time does not run out before.
+const ATTEMPTS_MAX: u32 = 1000;
+/// How much the answers may take that are being gathered at one time. Short ones are never refused.
+const HELD_BYTES_MAX: usize = 2 * Allowance::TXN.bytes;
+/// So many bytes of a page take as long as to pass over one key.
+const BYTES_PER_KEY: usize = Allowance::SHORT.bytes / Allowance::SHORT.keys;
+
+/// What a task asks of its node.
+pub(crate) enum Call {
+    /// Wait until the replica of root has all that was committed before this call.
+    CatchUp,
+    /// Give the state of that replica, with these leases; with none, the list of all.
+    View(Option<Vec<LeaseId>>),
+    /// Propose this to root.
+    Propose(Bytes),
+    /// Ask any replica of a shard.
+    Shard(GroupId, Kind),
+    /// Let others go first.
+    Pause,
+}
+
+/// What came of a call.
+pub(crate) enum Answer {
+    Root(Response),
+    View(Box<View>),
+    Shard(Reply),
+    /// The shard was split, and takes no more questions.
+    Retired,
+}
+
+/// Root at one revision.
+pub(crate) struct View {
+    pub(crate) revision: Revision,
+    pub(crate) compacted: Revision,
+    pub(crate) level: Level,
+    pub(crate) auth: Arc<AuthTable>,
+    pub(crate) directory: Arc<Directory>,
+    pub(crate) members: Arc<Membership>,
+    /// The leases that were asked for.
+    pub(crate) leases: BTreeMap<LeaseId, LeaseStatus>,
+    /// All leases, if they were asked for.
+    pub(crate) all_leases: Vec<LeaseId>,
+}
+
+impl View {
+    /// Whether a key may be bound to a lease that was asked for.
+    pub(crate) fn has_lease(&self, id: LeaseId) -> bool {
+        id == LeaseId(0) || self.leases.get(&id).is_some_and(|it| it.left_seconds.is_some())
+    }
+}
+
+/// What all tasks know without a call.
+#[derive(Default)]
+pub(crate) struct Surroundings {
+    pub(crate) directory: RefCell<Arc<Directory>>,
+    /// For how long the node has run.
+    pub(crate) now: Cell<Duration>,
+    /// How many bytes of answers they have gathered.
+    held: Cell<usize>,
+}
+
+/// The result of a task.
+pub(crate) enum Output {
+    Keys(RequestId, Result<Response, Error>),
+    Ranges(RequestId, Result<RangesReply, Error>),
+    Background(Job),
+}
+
+/// The means by which a task acts.
+pub(crate) struct Task {
+    mailbox: Mailbox<Call, Result<Answer, Error>>,
+    surroundings: Rc<Surroundings>,
+    /// How many keys it has passed over since its last pause.
+    work: Cell<usize>,
+    /// How many bytes of an answer it has gathered.
+    held: Cell<usize>,
+    /// Names it among the tasks of all nodes: its node, that one's run, and its number.
+    pub(crate) name: [u64; 3],
+    pub(crate) mutants: Mutants,
+    timeout: Duration,
+}
+
+impl Task {
+    /// The newest directory that the node has.
+    pub(crate) fn directory(&self) -> Arc<Directory> {
+        self.surroundings.directory.borrow().clone()
+    }
+
+    /// Root as this node has it; with `is_fresh`, with all that was acknowledged before this call. `leases` is as in
+    /// [`Call::View`].
+    pub(crate) async fn view(
+        &self,
+        is_fresh: bool,
+        leases: Option<Vec<LeaseId>>,
+    ) -> Result<View, Error> {
+        if is_fresh && !self.mutants.has("reads_at_an_old_revision") {
+            self.mailbox.call(Call::CatchUp).await.map_err(not_done)?;
+        }
+        match self.mailbox.call(Call::View(leases)).await? {
+            Answer::View(view) => Ok(*view),
+            _ => unreachable!("a call for a view had another answer"),
+        }
+    }
+
+    /// Has root execute a command.
+    pub(crate) async fn command(
+        &self,
+        user: Option<&Principal>,
+        command: &Command,
+    ) -> Result<Response, Error> {
+        self.propose(wire::encode_for(user, command)).await
+    }
+
+    /// Proposes an entry to root.
+    pub(crate) async fn propose(&self, entry: Bytes) -> Result<Response, Error> {
+        match self.mailbox.call(Call::Propose(entry)).await? {
+            Answer::Root(response) => Ok(response),
+            _ => unreachable!("a proposal had another answer"),
+        }
+    }
+
+    /// Asks a shard now. The reply may be awaited later; there is none if the shard was split meanwhile. It is `Conflict` if the
+    /// shard has dropped a revision that the view still had.
+    pub(crate) fn ask(
+        &self,
+        group: GroupId,
+        kind: Kind,
+    ) -> impl Future<Output = Result<Option<Reply>, Error>> + use<'_> {
+        let answer = self.mailbox.call(Call::Shard(group, kind));
+        async move {
+            let Answer::Shard(reply) = answer.await? else { return Ok(None) };
+            if reply.is_compacted {
+                return Err(StoreError::Conflict.into());
+            }
+            let bytes: usize = reply.items.iter().map(|it| it.kv.value.len()).sum();
+            let keys = reply.items.len().max(reply.count as usize) + bytes / BYTES_PER_KEY;
+            let work = self.work.get() + keys + 1;
+            let is_long = work >= Allowance::SHORT.keys || reply.next.is_some();
+            self.work.set(if is_long { 0 } else { work });
+            if is_long {
+                self.mailbox.call(Call::Pause).await?;
+            }
+            Ok(Some(reply))
+        }
+    }
+
+    /// Says that it has gathered so many bytes of its answer. It is refused if all tasks together have too many.
+    pub(crate) fn hold(&self, bytes: usize) -> Result<(), Error> {
+        let all = self.surroundings.held.get() - self.held.get() + bytes;
+        if all > HELD_BYTES_MAX && bytes > Allowance::SHORT.bytes {
+            return Err(Error::TooManyRequests);
+        }
+        self.surroundings.held.set(all);
+        self.held.set(bytes);
+        Ok(())
+    }
+
+    /// Makes attempts until one meets no conflict. Each is told how many were before it.
+    pub(crate) async fn attempts<T>(
+        &self,
+        mut attempt: impl AsyncFnMut(u32) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let now = || self.surroundings.now.get();
+        let deadline = now() + self.timeout;
+        for before in 0..ATTEMPTS_MAX {
+            match attempt(before).await {
+                Err(Error::Store(StoreError::Conflict)) if now() < deadline => {}
+                outcome => return outcome,
+            }
+        }
+        Err(StoreError::Conflict.into())
+    }
+}
+
+/// A read of root that has timed out has changed nothing.
+fn not_done(error: Error) -> Error {
+    if error == Error::TimedOut { Error::NoLeader } else { error }
+}
+
+impl<E: Engine> Ranges<E> {
+    /// Starts a task.
+    pub(crate) fn start(&mut self, root: &Root<E>, work: impl FnOnce(Task) -> Work<Output>) {
+        let config = &self.config.raft;
+        self.tasks.start(|mailbox| {
+            work(Task {
+                name: [config.me.0, root.raft().boot(), mailbox.task()],
+                mailbox,
+                surroundings: self.surroundings.clone(),
+                mutants: config.mutants,
+                timeout: config.request_timeout,
+                work: Cell::new(0),
+                held: Cell::new(0),
+            })
+        });
+    }
+}
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.surroundings.held.update(|all| all - self.held.get());
+    }
+}

@@ -1,0 +1,101 @@
+//! Keeps the shards that are led from here within the memory limit.
+//!
+//! A leader has an [`Evictor`] while its store has a limit. That evaluates each command before it is proposed, and names the entries
+//! that evict. It is asked for more whenever a command was executed, and at the ticks.
+
+use quorate_core::{GroupId, RequestId};
+use quorate_engine::Engine;
+use quorate_multiraft::Context;
+use quorate_multiraft::router::Origin;
+use quorate_redis::Command;
+use quorate_redis::store::eviction::{Admission, Evictor, Step};
+
+use crate::requests::{BACKGROUND, Purpose};
+use crate::{Answer, SlotShard, Slots};
+
+impl<E: Engine> Slots<E> {
+    /// What the leader here executes for a command, and the name of that request; none if the command is to be sent again
+    /// later.
+    pub(crate) fn admit(
+        &mut self,
+        group: GroupId,
+        origin: Origin<Purpose>,
+        command: Command,
+        cx: &mut Context<'_>,
+    ) -> Option<(RequestId, Command)> {
+        let (replica, now) = (self.shards.get_mut(group)?, self.now);
+        if !replica.state.store.is_limited() {
+            return Some((self.shards.accept(group, origin), command));
+        }
+        if command.takes_room() && !replica.has_caught_up() {
+            return None;
+        }
+        let evictor = replica.state.evictor.get_or_insert_with(|| Box::new(Evictor::new(now)));
+        let Admission { eviction, request } = evictor.admit(&mut replica.state.store, now, command);
+        if let Some(step) = eviction {
+            self.propose_step(group, step, cx);
+        }
+        // Only now, since Raft takes requests in the order of their names.
+        self.begin_step(group, origin, request?)
+    }
+
+    /// Names the request for a step, unless the evictor is gone.
+    fn begin_step(
+        &mut self,
+        group: GroupId,
+        origin: Origin<Purpose>,
+        step: Step,
+    ) -> Option<(RequestId, Command)> {
+        self.shards.get(group)?.state.evictor.as_ref()?;
+        let id = self.shards.accept(group, origin);
+        let evictor = self.shards.get_mut(group)?.state.evictor.as_mut()?;
+        Some((id, evictor.begin(id.0, step)))
+    }
+
+    /// Proposes the next step towards the limit, if the shard is led from here and needs one.
+    pub(crate) fn make_room(&mut self, group: GroupId, cx: &mut Context<'_>) {
+        let (Some(replica), now) = (self.shards.get_mut(group), self.now) else { return };
+        if !replica.state.store.is_limited() || !replica.raft().is_leader() {
+            replica.state.evictor = None;
+            return;
+        }
+        if !replica.has_caught_up() || replica.why_unusable().is_some() {
+            return;
+        }
+        let evictor = replica.state.evictor.get_or_insert_with(|| Box::new(Evictor::new(now)));
+        if let Some(step) = evictor.next_step(&mut replica.state.store, now) {
+            self.propose_step(group, step, cx);
+        }
+    }
+
+    fn propose_step(&mut self, group: GroupId, step: Step, cx: &mut Context<'_>) {
+        let Some((id, mut command)) = self.begin_step(group, BACKGROUND, step) else { return };
+        if self.level_for(group, BACKGROUND, &command, cx.host).is_none() {
+            // The evictor waits for an answer to each step.
+            command = Command::Tick;
+        }
+        if self.config.mutants().has("evicts_without_the_log")
+            && let Some(replica) = self.shards.get_mut(group)
+        {
+            replica
+                .state
+                .store
+                .apply(self.now, std::mem::replace(&mut command, Command::Tick))
+                .ok();
+        }
+        self.propose_command(group, id, &command, cx);
+        // If the step fails, the next tick makes another.
+        self.shards.wake(group);
+    }
+}
+
+/// Tells a replica's evictor of answers. Returns whether a command was executed under a limit.
+pub(crate) fn note_answers<E: Engine>(
+    replica: &mut SlotShard<E>,
+    answers: &[(RequestId, Answer)],
+) -> bool {
+    if let Some(evictor) = &mut replica.state.evictor {
+        answers.iter().for_each(|(id, _)| evictor.end(id.0));
+    }
+    replica.state.store.is_limited() && answers.iter().any(|(_, response)| response.is_ok())
+}

@@ -1,0 +1,194 @@
+//! The leader's side of a shard's [feed](quorate_redis::feed): long polls for events, and answers that wait for a listener.
+//!
+//! A listener's request is kept until there are events, or for some ticks. It takes no step of Raft, so a shard with listeners
+//! can sleep. A leader need not prove that it still leads: the next one tells the listener whether it has missed a message.
+//!
+//! The answer to a command that has published is held until the listeners have received the message. So the publisher's next
+//! message comes later, even through another shard. The answer to any other write waits only for the listeners of the node that
+//! sent it. A client's own node then knows of the change when the client does, and a dead node holds up no such write.
+//!
+//! Only answers to clients are held. The next round of scripts, and the writes behind it, do not wait for a listener.
+
+use std::collections::BTreeMap;
+
+use quorate_core::{GroupId, NodeId, RequestId};
+use quorate_engine::Engine;
+use quorate_multiraft::Context;
+use quorate_multiraft::host::Peers;
+use quorate_raft::Index;
+use quorate_redis::feed::{Feed, Receipt};
+use quorate_redis::message::Message;
+use quorate_redis::{Command, Reply, Slot};
+
+use crate::transfer::Transfer;
+use crate::{Answer, SlotShard, Slots};
+
+/// For how many ticks a request is kept. That should be less than the time after which its sender asks again by itself.
+const POLL_TICKS: u32 = 2;
+/// After how many ticks without a request a listener is dropped.
+const LEASE_TICKS: u32 = 30;
+
+/// What a leader has for its listeners, beside the feed in its store.
+#[derive(Default)]
+pub(crate) struct Feeds {
+    listeners: BTreeMap<u64, Listener>,
+    /// Who has got events of the commands that were applied and are not answered yet.
+    receipts: BTreeMap<RequestId, Vec<Receipt>>,
+    /// The same of the last round of scripts, until its clients are answered.
+    pub(crate) of_round: Vec<Receipt>,
+    /// The answers that wait for listeners.
+    held: Vec<(RequestId, Answer, Vec<Receipt>)>,
+}
+
+struct Listener {
+    node: Option<NodeId>,
+    slot: Slot,
+    /// Its request that waits for events.
+    poll: Option<RequestId>,
+    /// It has all events up to this entry.
+    acknowledged: Index,
+    /// How many ticks ago it last asked.
+    ticks: u32,
+}
+
+impl Feeds {
+    /// Notes who has got events of a command that is to be answered here.
+    pub(crate) fn note(&mut self, id: RequestId, receipts: Vec<Receipt>) {
+        if !receipts.is_empty() {
+            self.receipts.insert(id, receipts);
+        }
+    }
+
+    /// Whether a request was executed, and its answer waits for listeners.
+    pub(crate) fn holds(&self, id: RequestId) -> bool {
+        self.held.iter().any(|(held, ..)| *held == id)
+    }
+
+    /// The listeners that will register at the next leader, and how far each has acknowledged the log.
+    pub(crate) fn staying(&self, feed: &Feed, peers: &Peers) -> Vec<(u64, Index)> {
+        let staying = self.listeners.iter().filter(|(name, listener)| {
+            feed.is_subscribed(**name) && listener.node.is_some_and(|node| !peers.is_stopping(node))
+        });
+        staying.map(|(name, listener)| (*name, listener.acknowledged)).collect()
+    }
+
+    fn is_idle(&self) -> bool {
+        self.listeners.is_empty() && self.receipts.is_empty() && self.held.is_empty()
+    }
+}
+
+fn answer<E: Engine>(replica: &mut SlotShard<E>, id: RequestId, reply: Reply) {
+    replica.answers.push((id, Ok(reply)));
+}
+
+/// Tells the feed how far the log is applied, and in which term this replica leads.
+fn update_feed<E: Engine>(replica: &mut SlotShard<E>) {
+    let term = if replica.raft.is_leader() { replica.raft.term().0 } else { 0 };
+    let (applied, feed) = (replica.applied(), replica.state.store.feed_mut());
+    feed.skip_to(applied.0);
+    feed.lead_in(term);
+}
+
+/// Drops some listeners. Their requests, and the answers that wait for them, are answered next.
+fn drop_listeners<E: Engine>(replica: &mut SlotShard<E>, is_gone: impl Fn(&Listener) -> bool) {
+    let feed = replica.state.store.feed_mut();
+    replica.state.feeds.listeners.retain(|name, listener| {
+        if is_gone(listener) {
+            feed.drop_listener(*name);
+        }
+        !is_gone(listener) || listener.poll.is_some()
+    });
+}
+
+impl<E: Engine> Slots<E> {
+    /// Takes a listener's request, if it is one.
+    pub(crate) fn listen(
+        &mut self,
+        group: GroupId,
+        id: RequestId,
+        command: &Command,
+        cx: &mut Context<'_>,
+    ) -> bool {
+        let Some(Message::Listen(request)) = command.as_message() else { return false };
+        let node = self.sender_of(id);
+        let Some(replica) = self.shards.get_mut(group) else { return true };
+        update_feed(replica);
+        // A new leader may have yet to apply messages that were published before this request.
+        let is_ready = replica.has_caught_up();
+        let reply = if is_ready { replica.state.store.listen(request) } else { Some(Reply::Done) };
+        if matches!(reply, None | Some(Reply::Value(_))) {
+            let poll = reply.is_none().then_some(id);
+            let acknowledged = Index(request.complete_upto.unwrap_or(0));
+            let listener = Listener { node, slot: request.slot, poll, acknowledged, ticks: 0 };
+            let before = replica.state.feeds.listeners.insert(request.listener, listener);
+            if let Some(superseded) = before.and_then(|listener| listener.poll) {
+                answer(replica, superseded, Reply::Done);
+            }
+        }
+        if let Some(reply) = reply {
+            answer(replica, id, reply);
+        }
+        self.shards.wake(group);
+        self.take_answers(group, cx);
+        self.continue_transfer(group, cx);
+        true
+    }
+
+    /// Holds back the answers that must wait for listeners, and adds those that are due.
+    pub(crate) fn answer_feeds(&mut self, group: GroupId) {
+        let Some(replica) = self.shards.get_mut(group) else { return };
+        if replica.state.feeds.is_idle() {
+            return;
+        }
+        update_feed(replica);
+        let receipts = std::mem::take(&mut replica.state.feeds.receipts);
+        let senders: BTreeMap<_, _> =
+            receipts.keys().map(|id| (*id, self.sender_of(*id))).collect();
+        let Some(replica) = self.shards.get_mut(group) else { return };
+        let (applied, answers) = (replica.applied(), &mut replica.answers);
+        let (store, Feeds { listeners, held, .. }) =
+            (&replica.state.store, &mut replica.state.feeds);
+        for (id, response) in answers.extract_if(.., |(id, _)| receipts.contains_key(id)) {
+            let is_awaited = |receipt: &&Receipt| {
+                let listener = listeners.get(&receipt.listener);
+                receipt.has_message || listener.is_some_and(|it| it.node == senders[&id])
+            };
+            held.push((id, response, receipts[&id].iter().filter(is_awaited).copied().collect()));
+        }
+        let is_flushing = replica.state.transfer.as_ref().is_some_and(Transfer::is_flushing);
+        for (name, listener) in listeners {
+            let is_due = listener.ticks > POLL_TICKS
+                || store.feed().has_news(*name)
+                || (is_flushing && listener.acknowledged < applied);
+            if let Some(id) = listener.poll.take_if(|_| is_due) {
+                let reply = store.deliver(*name, listener.slot);
+                answers.push((id, Ok(reply)));
+            }
+        }
+        let is_received = |receipt: &Receipt| store.feed().is_received(receipt);
+        let released = held.extract_if(.., |(_, _, receipts)| receipts.iter().all(is_received));
+        answers.extend(released.map(|(id, response, _)| (id, response)));
+    }
+
+    /// Drops the listeners that have not asked for long. Returns whether there are others.
+    pub(crate) fn age_feeds(&mut self, group: GroupId) -> bool {
+        let Some(replica) = self.shards.get_mut(group) else { return false };
+        replica.state.feeds.listeners.values_mut().for_each(|listener| listener.ticks += 1);
+        drop_listeners(replica, |listener| listener.ticks > LEASE_TICKS);
+        !replica.state.feeds.is_idle()
+    }
+
+    /// The connection with a peer has broken. Publishers do not wait until the leases of its listeners end.
+    pub fn drop_listeners_of(&mut self, peer: NodeId) {
+        for group in self.shards.busy().map(|(group, _)| group).collect::<Vec<_>>() {
+            if let Some(replica) = self.shards.get_mut(group) {
+                drop_listeners(replica, |listener| listener.node == Some(peer));
+            }
+        }
+    }
+
+    /// Whether a node listens to a shard that is led from here. Expired keys are then removed at each tick.
+    pub(crate) fn has_listeners(&self) -> bool {
+        self.shards.busy().any(|(_, replica)| replica.state.store.feed().has_listeners())
+    }
+}

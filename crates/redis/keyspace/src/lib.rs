@@ -1,0 +1,192 @@
+//! The Redis keyspace, as a data model of `quorate-multiraft`: shards that each own a range of hash slots.
+//!
+//! What lives here: what a shard's leader does beside its store. It stamps commands with cluster time, evaluates scripts, keeps
+//! blocked clients and Pub/Sub listeners, evicts, and splits the shard.
+//!
+//! What must never live here: what a command does to data (`quorate-redis`), how replicas are hosted and requests routed
+//! (`quorate-multiraft`), and reading a clock, a socket, a file or randomness.
+//!
+//! Open first: [`Slots::run`], `requests.rs`, `machine.rs`.
+
+mod eviction;
+mod feeds;
+mod levels;
+mod machine;
+mod requests;
+mod scripts;
+mod size;
+mod split;
+mod status;
+mod time;
+mod transfer;
+mod waits;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_core::{GroupId, NodeId, RequestId, UnixMillis};
+use quorate_engine::Engine;
+use quorate_multiraft::clock::Clock;
+use quorate_multiraft::directory::Directory;
+use quorate_multiraft::model::Storage;
+use quorate_multiraft::{
+    Config, Context, Event, EventLoop, Failure, Host, Notice, SURVEY_TICKS, Shards, Volumes,
+};
+use quorate_redis::script::Evaluator;
+use quorate_redis::{Reply, Slot};
+
+pub use machine::{SlotShard, SlotState};
+use scripts::Pace;
+pub use status::ShardStatus;
+
+/// The names of the deliberate bugs that concern only the Redis keyspace.
+pub const MUTANTS: &[&str] = &[
+    "takes_repeated_requests",
+    "denies_what_it_has_forgotten",
+    "begins_a_child_again",
+    "keeps_slots_after_split",
+    "rests_while_stalled",
+    "overlooks_a_split_that_was_retried",
+    "applies_stale_scripts",
+    "uses_a_store_that_it_could_not_read",
+];
+
+/// The names of the deliberate bugs that show in locks, rate limits and expiry.
+pub const TIME_MUTANTS: &[&str] =
+    &["reads_at_the_time_of_the_last_write", "writes_at_the_time_of_the_last_tick"];
+
+/// The names of the deliberate bugs that show when clocks are wrong.
+pub const CLOCK_MUTANTS: &[&str] =
+    &["trusts_its_own_clock", "stamps_before_checking_its_clock", "never_rewinds"];
+
+/// The names of the deliberate bugs that show where clients wait for elements.
+pub const WAIT_MUTANTS: &[&str] = &["waits_only_for_later_writes"];
+
+/// The names of the deliberate bugs that show where members come and go, and many replicas move.
+pub const PLACEMENT_MUTANTS: &[&str] =
+    &["follows_old_directories", "never_cancels_a_copy", "removes_a_member_that_a_shard_needs"];
+
+/// The names of the deliberate bugs that show under a memory limit.
+pub const EVICTION_MUTANTS: &[&str] = &["evicts_without_the_log"];
+
+type Answer = Result<Reply, Failure>;
+
+/// The settings of the keyspace.
+#[derive(Clone, Copy)]
+pub struct Options {
+    /// What runs scripts. Without one they are refused.
+    pub evaluator: Option<&'static dyn Evaluator>,
+    /// Whether the node gets clock readings. Then no command is executed before the clocks were compared.
+    pub has_clock_readings: bool,
+    /// How long a shard is too large until it splits.
+    pub split_after: Duration,
+    /// The number of shards from which on none splits by itself.
+    pub shards_max: usize,
+}
+
+/// The Redis keyspace on one event loop.
+pub struct Slots<E: Engine> {
+    /// The replicas.
+    pub shards: Shards<SlotState<E>>,
+    config: Arc<Config>,
+    options: Options,
+    clock: Clock,
+    /// Whether the clock may stamp entries yet.
+    has_time: bool,
+    /// The latest cluster time. Small corrections do not move it back.
+    now: UnixMillis,
+    pace: Pace,
+    /// The replicas that were split, while their upper slots are being copied.
+    parents: BTreeSet<GroupId>,
+}
+
+impl<E: Engine> Slots<E> {
+    /// Begins without replicas: see [`Shards::new`].
+    pub fn new(config: Config, options: Options, volumes: Volumes<E>) -> Self {
+        let (me, mutants) = (config.raft.me, config.mutants());
+        let shards = Shards::new(config, mutants, volumes);
+        Slots {
+            config: shards.config().clone(),
+            shards,
+            options,
+            clock: Clock::new(me),
+            has_time: !options.has_clock_readings,
+            now: UnixMillis(0),
+            pace: Pace::default(),
+            parents: BTreeSet::new(),
+        }
+    }
+
+    /// Whether a slot is in this event loop.
+    pub fn is_here(&self, slot: Slot, directory: &Directory) -> bool {
+        directory.is_empty()
+            || EventLoop::of(slot.number(), directory.event_loops()) == self.config.event_loop
+    }
+
+    /// The next directory, if a shard that is led from here was split or moved, or should be split.
+    pub fn due_directory(&self, host: &Host) -> Option<Directory> {
+        let directory = host.directory();
+        self.completed_split(directory)
+            .or_else(|| self.shards.due_directory(host))
+            .or_else(|| self.due_split(directory))
+    }
+
+    /// Handles events until a client is to be answered. The node repeats this at the end of each step until there is none.
+    pub fn run(&mut self, cx: &mut Context<'_>) -> Option<(RequestId, Result<Reply, Failure>)> {
+        loop {
+            match self.shards.next_event(cx)? {
+                Event::Wanted { group, initial_members } => self.create(group, initial_members, cx),
+                Event::Request { group, origin, command } => self.serve(group, origin, command, cx),
+                Event::Stepped(group) => self.after_step(group, cx),
+                Event::Finished(client, result) => return Some((client.id, result)),
+                Event::Tick(group) => self.tick_replica(group, cx),
+                Event::Transfer(group, to) => self.transfer_leadership(group, to, cx),
+            }
+        }
+    }
+
+    /// Does the regular work that concerns all shards.
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
+        self.create_children(cx);
+        let is_survey = self.shards.ticks().is_multiple_of(SURVEY_TICKS);
+        if is_survey || self.has_listeners() {
+            self.propose_removals(cx);
+        }
+        if is_survey {
+            self.measure(cx.host);
+        }
+    }
+
+    /// Takes a peer's notice.
+    pub fn on_notice(&mut self, from: NodeId, notice: Notice, cx: &mut Context<'_>) {
+        match notice {
+            Notice::ClockProbe { sent } => self.on_clock_probe(from, sent, cx),
+            Notice::ClockReply(reply) => self.on_clock_reply(from, reply, cx),
+            Notice::Listener { group, listener } => self.await_listener(group, listener),
+            _ => {}
+        }
+    }
+
+    fn after_step(&mut self, group: GroupId, cx: &mut Context<'_>) {
+        self.answer_waits(group);
+        if self.shards.get(group).is_some_and(|it| it.state.is_retained())
+            && self.parents.insert(group)
+        {
+            self.create_children(cx);
+        }
+        self.take_answers(group, cx);
+        self.begin_round(group, cx);
+    }
+
+    fn tick_replica(&mut self, group: GroupId, cx: &mut Context<'_>) {
+        let is_splitting = !self.parents.contains(&group) && self.propose_split(group, cx);
+        let has_waits =
+            self.age_waits(group) | self.age_held(group, cx) | self.tick_transfer(group, cx);
+        self.make_room(group, cx);
+        if self.age_feeds(group) || is_splitting || has_waits {
+            self.shards.wake(group);
+        }
+        self.take_answers(group, cx);
+    }
+}

@@ -1,0 +1,332 @@
+//! The data model of a Redis keyspace: a replica whose state is a Redis store. Each entry of its log is a command with the time at
+//! which the leader took it.
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use prost::Message as _;
+use quorate_core::{GroupId, Mutants, RequestId, UnixMillis};
+use quorate_engine::{BatchNumber, Engine, EngineError, Size, View};
+use quorate_multiraft::directory::{Directory, Kind};
+use quorate_multiraft::model::{
+    Codec, Committed, Digest, Export, Import, StateMachine, Stop, Storage,
+};
+use quorate_multiraft::router::Access;
+use quorate_multiraft::{FIRST_INDEX, Model, Opened, Replica, Shards};
+use quorate_raft::{Index, Raft};
+use quorate_redis::store::eviction::Evictor;
+use quorate_redis::store::snapshot::{SnapshotError, SnapshotMark, SnapshotReader, SnapshotWriter};
+use quorate_redis::{Command, Reply, Store, wire};
+
+use crate::feeds::Feeds;
+use crate::requests::{Client, Purpose};
+use crate::scripts::Scripts;
+use crate::size::Growth;
+use crate::split::{Child, Split};
+use crate::transfer::Transfer;
+use crate::waits::Waits;
+
+/// One replica of a shard of the Redis keyspace.
+pub type SlotShard<E> = Replica<SlotState<E>>;
+
+/// An entry that holds a command.
+const COMMAND: u8 = 1;
+/// An entry that splits the shard.
+pub(crate) const SPLIT: u8 = 2;
+/// An entry that holds what scripts have written, with the last index that they saw (`scripts.rs`).
+const ROUND: u8 = 3;
+/// An entry that moves the shard's time back (`time.rs`). It needs level 7.
+const REWIND: u8 = 4;
+
+/// The state of such a replica.
+pub struct SlotState<E: Engine> {
+    /// The store.
+    pub store: Store<E>,
+    pub(crate) mutants: Mutants,
+    /// The shards that were split off, until their first states are durable.
+    pub(crate) children: Vec<Child<E>>,
+
+    /// The last proposal towards a rewind.
+    pub(crate) rewind: Option<RequestId>,
+    /// The last proposal of a split.
+    pub(crate) split: Option<RequestId>,
+    /// How many commands it has executed since the node started.
+    pub(crate) commands: u64,
+    /// Requests that wait for an element.
+    pub(crate) waits: Waits,
+    /// Requests with scripts, and the writes behind them.
+    pub(crate) scripts: Scripts,
+    /// What it has for eviction, while it leads and there is a memory limit.
+    pub(crate) evictor: Option<Box<Evictor>>,
+    /// The nodes that listen for messages and changes.
+    pub(crate) feeds: Feeds,
+    /// Its part in a leader transfer with listeners.
+    pub(crate) transfer: Option<Transfer>,
+    /// Whether it is to split.
+    pub(crate) growth: Growth,
+}
+
+/// The entry for a command that the leader took at a time.
+pub(crate) fn entry(at: UnixMillis, command: &Command) -> Bytes {
+    let command = wire::encode_command(command);
+    let mut entry = BytesMut::with_capacity(1 + size_of::<u64>() + command.len());
+    entry.put_u8(COMMAND);
+    entry.put_u64_le(at.0);
+    entry.put_slice(&command);
+    entry.freeze()
+}
+
+/// The entry for the writes of scripts that saw the state after an index.
+pub(crate) fn round_entry(seen: Index, at: UnixMillis, writes: &Command) -> Bytes {
+    let mut entry = BytesMut::new();
+    entry.put_u8(ROUND);
+    entry.put_u64_le(seen.0);
+    entry.put_u64_le(at.0);
+    entry.put_slice(&wire::encode_command(writes));
+    entry.freeze()
+}
+
+/// The entry that sets the shard's time to `to`, if it still is `from`.
+pub(crate) fn rewind_entry(from: UnixMillis, to: UnixMillis) -> Bytes {
+    [&[REWIND][..], &from.0.to_le_bytes(), &to.0.to_le_bytes()].concat().into()
+}
+
+/// What an entry holds.
+enum Entry {
+    /// A command, which may be meant only for the state after an index.
+    Command(UnixMillis, Command, Option<Index>),
+    Split(Split),
+    Rewind {
+        from: UnixMillis,
+        to: UnixMillis,
+    },
+}
+
+fn read_entry(mut entry: Bytes) -> Option<Entry> {
+    let time = |entry: &mut Bytes| entry.try_get_u64_le().ok().map(UnixMillis);
+    let seen = match entry.try_get_u8().ok()? {
+        COMMAND => None,
+        ROUND => Some(Index(entry.try_get_u64_le().ok()?)),
+        SPLIT => return Split::decode(entry).ok().map(Entry::Split),
+        REWIND => return Some(Entry::Rewind { from: time(&mut entry)?, to: time(&mut entry)? }),
+        _ => return None,
+    };
+    Some(Entry::Command(time(&mut entry)?, wire::decode_command(entry).ok()?, seen))
+}
+
+impl<E: Engine> StateMachine for SlotState<E> {
+    /// A read, and the time at which it is answered.
+    type Query = (UnixMillis, Command);
+    type Reply = Reply;
+
+    fn apply(
+        &mut self,
+        Committed { index, payload, id, raft, .. }: Committed<'_>,
+    ) -> Result<Reply, Stop> {
+        self.store.feed_mut().begin_entry(index.0);
+        let unknown = || {
+            Stop::Unknown("this version does not know its Redis command; upgrade the node".into())
+        };
+        let entry = read_entry(payload).ok_or_else(unknown)?;
+        let is_round = matches!(entry, Entry::Command(_, _, Some(_)));
+        let is_batch = matches!(entry, Entry::Command(_, Command::Batch(_), _));
+        let is_raise = matches!(entry, Entry::Command(_, Command::RaiseLevel(_), _));
+        let reply = match entry {
+            Entry::Command(_, _, Some(seen))
+                if seen != index.previous() && !self.mutants.has("applies_stale_scripts") =>
+            {
+                Reply::Missing
+            }
+            Entry::Command(at, command, _) => {
+                self.waits.note(&command);
+                self.store.apply(at, command)?
+            }
+            Entry::Rewind { from, to } => self.store.rewind(from, to).map(|_| Reply::Done)?,
+            Entry::Split(split) => split.apply(self, raft, index).map(|()| Reply::Done)?,
+        };
+        self.commands += if is_batch { executed(&reply) } else { u64::from(!is_raise) };
+        if let Some(id) = id {
+            let receipts = self.store.feed_mut().take_receipts();
+            if is_round {
+                self.feeds.of_round = receipts;
+            } else {
+                self.feeds.note(id, receipts);
+            }
+        }
+        Ok(reply)
+    }
+
+    fn query(&mut self, (at, command): &Self::Query, _: &Raft) -> Result<Reply, EngineError> {
+        let reply = self.store.read(*at, command)?;
+        self.commands += match command {
+            Command::Batch(_) => executed(&reply).saturating_sub(command.is_short_batch().into()),
+            _ => 1,
+        };
+        Ok(reply)
+    }
+
+    fn skip(&mut self, index: Index) {
+        self.store.feed_mut().begin_entry(index.0);
+    }
+
+    /// An entry that is not committed yet has an earlier time than the read. It may extend a deadline that has passed for the
+    /// read, and the key would be gone and then come back. So a read that may find something expired waits for the log.
+    fn awaits_log(&self, (at, command): &Self::Query) -> bool {
+        self.store.may_see_expiry(*at, command)
+    }
+}
+
+impl<E: Engine> Storage for SlotState<E> {
+    type Export = Chunks<SnapshotReader<E::View>>;
+    type Import = Chunks<SnapshotWriter<E>>;
+
+    fn marker(&self) -> &[u8] {
+        self.store.applied()
+    }
+
+    fn commit(&mut self, marker: Option<&[u8]>) -> BatchNumber {
+        match marker {
+            Some(marker) => self.store.commit_with(marker),
+            None => self.store.commit(),
+        }
+    }
+
+    fn flush(&mut self) {
+        self.store.flush();
+    }
+
+    fn poll(&mut self) -> Result<BatchNumber, EngineError> {
+        self.store.poll()
+    }
+
+    fn size(&self) -> Size {
+        self.store.size()
+    }
+
+    fn digest(&mut self) -> Digest {
+        self.store.commit();
+        Box::new(self.store.prepare_digest())
+    }
+
+    fn export(&mut self, chunk_bytes: usize) -> Result<Self::Export, EngineError> {
+        self.store.snapshot(chunk_bytes).map(Chunks)
+    }
+
+    fn import(&mut self) -> Option<Self::Import> {
+        self.store.import().ok().map(Chunks)
+    }
+
+    fn install(&mut self, import: Self::Import) -> Result<bool, EngineError> {
+        match self.store.adopt(import.0) {
+            Err(SnapshotError::Engine(error)) if self.store.is_unread() => Err(error),
+            adopted => Ok(adopted.is_ok()),
+        }
+    }
+
+    fn is_saturated(&self) -> bool {
+        self.store.is_saturated()
+    }
+
+    /// The store must not be durable without the slots that it gave up, before they are durable elsewhere.
+    fn is_retained(&self) -> bool {
+        !self.children.is_empty()
+    }
+}
+
+impl<E: Engine> Model for SlotState<E> {
+    const KIND: Kind = Kind::SLOTS;
+    const COMMAND: Codec<Command> =
+        Codec { encode: wire::encode_command, decode: |bytes| wire::decode_command(bytes).ok() };
+    const REPLY: Codec<Reply> =
+        Codec { encode: wire::encode_reply, decode: |bytes| wire::decode_reply(bytes).ok() };
+
+    type Volume = E;
+    type Options = Mutants;
+    type Command = Command;
+    type Caller = Client;
+    type Purpose = Purpose;
+
+    fn open(engine: E, mutants: &Mutants) -> Opened<Self> {
+        let (store, failed) = Store::open_anyway(engine);
+        let state = SlotState {
+            store,
+            mutants: *mutants,
+            children: Vec::new(),
+            rewind: None,
+            split: None,
+            commands: 0,
+            waits: Waits::default(),
+            scripts: Scripts::default(),
+            evictor: None,
+            feeds: Feeds::default(),
+            transfer: None,
+            growth: Growth::default(),
+        };
+        Opened { state, stop: failed.map(Stop::Storage) }
+    }
+
+    fn close(self) -> E {
+        self.store.into_engine()
+    }
+
+    fn access(command: &Command) -> Access {
+        if command.is_read() { Access::Read } else { Access::Write }
+    }
+
+    /// While root does not know yet that a shard was split, its replica here may.
+    fn locate(client: &Client, directory: &Directory, shards: &Shards<Self>) -> Option<GroupId> {
+        let shard = directory.shard_of(client.slot.number())?;
+        let is_split = |replica: &SlotShard<E>| {
+            replica.applied() >= FIRST_INDEX
+                && !replica.state.store.slots().iter().any(|own| own.contains(client.slot))
+        };
+        let plan = shard.plan().filter(|plan| {
+            u32::from(client.slot.number()) >= plan.at
+                && (client.has_moved || shards.get(shard.group()).is_some_and(is_split))
+        });
+        Some(plan.map_or(shard.group(), |plan| GroupId(plan.group)))
+    }
+
+    fn is_redirect(client: &mut Client, reply: &Reply) -> bool {
+        let has_moved = matches!(reply, Reply::Moved(slot) if *slot == client.slot);
+        client.has_moved ^= has_moved;
+        has_moved
+    }
+
+    fn is_transferring(&self) -> bool {
+        self.transfer.is_some()
+    }
+}
+
+/// The store's reader or writer of a snapshot.
+pub struct Chunks<T>(T);
+
+impl<V: View> Export for Chunks<SnapshotReader<V>> {
+    type Position = SnapshotMark;
+
+    fn position(&self) -> SnapshotMark {
+        self.0.mark()
+    }
+
+    fn rewind(&mut self, position: SnapshotMark) {
+        self.0.rewind(position);
+    }
+
+    fn read(&mut self) -> Result<Option<(Bytes, bool)>, EngineError> {
+        Ok(self.0.read()?.map(|chunk| (chunk, self.0.is_over())))
+    }
+}
+
+impl<E: Engine> Import for Chunks<SnapshotWriter<E>> {
+    fn add(&mut self, chunk: &[u8]) -> Result<bool, String> {
+        Ok(self.0.add(chunk).is_ok())
+    }
+
+    fn marker(&self) -> Option<Bytes> {
+        self.0.info().map(|info| info.applied.clone())
+    }
+}
+
+/// How many commands of a batch were executed, by its reply.
+fn executed(reply: &Reply) -> u64 {
+    let Reply::List(replies) = reply else { return 0 };
+    replies.iter().filter(|reply| !matches!(reply, Reply::Moved(_))).count() as u64
+}

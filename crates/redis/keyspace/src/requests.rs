@@ -1,0 +1,194 @@
+//! A command's way through the leader of its shard: it is checked, perhaps held back, and then read or proposed.
+
+use bytes::Bytes;
+use quorate_core::{GroupId, NodeId, RequestId, UnixMillis};
+use quorate_engine::Engine;
+use quorate_multiraft::router::{Access, Origin, Replies};
+use quorate_multiraft::{Context, Failure};
+use quorate_redis::message::Message;
+use quorate_redis::{Command, Reply, Slot};
+
+use crate::levels::store_level;
+use crate::{SlotShard, Slots, eviction, machine};
+
+/// The origin of an entry whose answer changes nothing.
+pub(crate) const BACKGROUND: Origin<Purpose> = Origin::Own(Purpose::Background);
+
+/// A client's request, as its node keeps it.
+pub struct Client {
+    pub(crate) id: RequestId,
+    pub(crate) slot: Slot,
+    /// Whether the shard that was to own the slot has said that it does not.
+    pub(crate) has_moved: bool,
+}
+
+/// Why a leader proposes an entry by itself.
+#[derive(Clone, Copy)]
+pub enum Purpose {
+    /// To split the shard.
+    Split,
+    /// For what a round of scripts has written.
+    Scripts,
+    /// To remove expired keys, to evict, to rewind the shard's time, or to raise the store's level.
+    Background,
+}
+
+impl<E: Engine> Slots<E> {
+    /// Sends a client's command to the shard that owns a slot. Unless it is refused here, [`Slots::run`] gives the answer.
+    pub fn ask(
+        &mut self,
+        id: RequestId,
+        slot: Slot,
+        mut command: Command,
+        cx: &mut Context<'_>,
+    ) -> Result<(), Failure> {
+        if cx.host.directory().is_empty() {
+            return Err(Failure::Unsupported("there is no hash keyspace; create it first"));
+        }
+        command.adapt_to(store_level(cx.host));
+        if command.level() > store_level(cx.host) {
+            return Err(Failure::Unsupported(quorate_redis::extended::BEFORE_UPGRADE));
+        }
+        if self.shards.in_flight() >= self.config.raft.requests_max {
+            return Err(Failure::Overloaded);
+        }
+        self.shards.send(
+            Client { id, slot, has_moved: false },
+            command,
+            self.config.raft.request_timeout,
+            cx,
+        );
+        Ok(())
+    }
+
+    /// Has the leader here execute a command.
+    pub(crate) fn serve(
+        &mut self,
+        group: GroupId,
+        origin: Origin<Purpose>,
+        command: Command,
+        cx: &mut Context<'_>,
+    ) {
+        let (id, command) = match self.accept(group, origin, command, cx) {
+            Ok(accepted) => accepted,
+            Err(failure) => return self.shards.answer(group, origin, Err(failure), cx),
+        };
+        if self.wait(group, id, &command, cx)
+            || self.listen(group, id, &command, cx)
+            || self.hold(group, id, &command, cx)
+        {
+            return;
+        }
+        if command.is_read() {
+            let is_timeless = self.config.mutants().has("reads_at_the_time_of_the_last_write");
+            let at = if is_timeless { UnixMillis(0) } else { self.now };
+            self.shards.read(group, id, (at, command), cx);
+        } else {
+            self.propose_command(group, id, &command, cx);
+        }
+    }
+
+    fn accept(
+        &mut self,
+        group: GroupId,
+        origin: Origin<Purpose>,
+        command: Command,
+        cx: &mut Context<'_>,
+    ) -> Result<(RequestId, Command), Failure> {
+        let is_ready = |it: &&SlotShard<E>| {
+            self.has_time && (it.state.transfer.is_none() || command.is_read())
+        };
+        let replica = self.shards.get(group).filter(is_ready).ok_or(Failure::Unavailable)?;
+        if command.takes_room() && replica.is_full() {
+            return Err(Failure::NoSpace);
+        }
+        let level = self.level_for(group, origin, &command, cx.host).ok_or(Failure::Unavailable)?;
+        self.raise_store(group, level, command.is_read(), cx);
+        self.admit(group, origin, command, cx).ok_or(Failure::Unavailable)
+    }
+
+    /// Proposes a command with the present time.
+    pub(crate) fn propose_command(
+        &mut self,
+        group: GroupId,
+        id: RequestId,
+        command: &Command,
+        cx: &mut Context<'_>,
+    ) {
+        let is_timeless = self.config.mutants().has("writes_at_the_time_of_the_last_tick")
+            && *command != Command::Tick;
+        let at = if is_timeless { UnixMillis(0) } else { self.now };
+        let replies =
+            if counts_subscribers(command) { Replies::LeaderOnly } else { Replies::Applied };
+        self.propose(group, id, machine::entry(at, command), replies, cx);
+    }
+
+    pub(crate) fn propose(
+        &mut self,
+        group: GroupId,
+        id: RequestId,
+        entry: Bytes,
+        replies: Replies<'_, Reply>,
+        cx: &mut Context<'_>,
+    ) {
+        if let Some(replica) = self.shards.get_mut(group) {
+            replica.state.scripts.last_write = Some(id);
+        }
+        self.shards.propose(group, id, entry, replies, cx);
+    }
+
+    /// Has the shards that are led from here remove keys that have expired, where no other command does.
+    pub(crate) fn propose_removals(&mut self, cx: &mut Context<'_>) {
+        let is_due = |(group, replica): &(GroupId, &SlotShard<E>)| {
+            replica.state.store.next_removal().is_some_and(|due| due <= self.now)
+                && self.shards.can_serve(*group, Access::Write)
+        };
+        for group in self.shards.iter().filter(is_due).map(|(group, _)| group).collect::<Vec<_>>() {
+            self.serve(group, BACKGROUND, Command::Tick, cx);
+        }
+    }
+
+    /// Passes on the answers of a replica, except those that wait for listeners.
+    pub(crate) fn take_answers(&mut self, group: GroupId, cx: &mut Context<'_>) {
+        self.answer_feeds(group);
+        let Some(replica) = self.shards.get_mut(group) else { return };
+        let answers = std::mem::take(&mut replica.answers);
+        let may_need_room = eviction::note_answers(replica, &answers);
+        for (id, answer) in answers {
+            match self.shards.finish(id, answer, cx) {
+                Some((Purpose::Scripts, answer)) => self.end_round(group, answer, cx),
+                Some((Purpose::Split, _)) => self.shards.route_waiting(cx),
+                Some((Purpose::Background, _)) | None => {}
+            }
+        }
+        if may_need_room {
+            self.make_room(group, cx);
+        }
+    }
+
+    /// Whether a replica here has yet to answer a request.
+    pub(crate) fn is_in_flight(&self, id: RequestId) -> bool {
+        self.shards.origin(id).is_some()
+    }
+
+    /// The node whose client has made a request.
+    pub(crate) fn sender_of(&self, id: RequestId) -> Option<NodeId> {
+        match self.shards.origin(id)? {
+            Origin::Router(sender) => Some(sender.node),
+            Origin::Own(_) => None,
+        }
+    }
+}
+
+/// Whether the reply to a command depends on the subscriptions, which only the leader knows.
+fn counts_subscribers(command: &Command) -> bool {
+    match command {
+        Command::Batch(commands)
+        | Command::Transaction(commands)
+        | Command::Guarded { commands, .. } => commands.iter().any(counts_subscribers),
+        _ => matches!(
+            command.as_message(),
+            Some(Message::Publish(_) | Message::Count { .. } | Message::List { .. })
+        ),
+    }
+}

@@ -1,0 +1,306 @@
+//! Splitting a shard: its upper slots become a shard of their own.
+//!
+//! 1. Root plans the split: the directory names the slot to split at, and the group of the new shard.
+//! 2. The shard's leader proposes the split to its own log. That entry decides. When it is applied, the store gives the upper
+//!    slots up, and each replica has a copy of them put into an engine in the background, as the first state of the new shard.
+//! 3. The leader has root complete the directory.
+//!
+//! Every step can be done again. A node that missed the entry, since it was sent a later state of the old shard, begins with
+//! an empty replica of the new one, and is sent its state too.
+//!
+//! *Durability.* The copy is durable before the old shard's store is durable without these slots: until then, a restart applies
+//! the entry again. If there is no room for the copy, the old store is not made durable until there is.
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use bytes::{BufMut, Bytes};
+use prost::Message as _;
+use quorate_core::{GroupId, NodeId};
+use quorate_engine::{Engine, EngineError, MemoryEngine, View};
+use quorate_multiraft::directory::{Directory, InitialMember, membership_of};
+use quorate_multiraft::router::{Origin, Replies};
+use quorate_multiraft::wire::{decode_snapshot, encode_snapshot};
+use quorate_multiraft::{Context, FIRST_INDEX, Fill, first_marker};
+use quorate_raft::{Index, Membership, Raft, Standing};
+use quorate_redis::store::applied_in;
+use quorate_redis::store::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
+use quorate_redis::{Slot, SlotRange, Store};
+
+use crate::machine::SPLIT;
+use crate::requests::Purpose;
+use crate::{SlotShard, SlotState, Slots};
+
+/// The size of the chunks in which a first state is put into its engine.
+const CHUNK_BYTES: usize = 1 << 20;
+
+/// What the entry says.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Split {
+    /// The first slot of the new shard.
+    #[prost(uint32, tag = "1")]
+    at: u32,
+    /// Its group.
+    #[prost(uint32, tag = "2")]
+    group: u32,
+    /// Its first members: the voters of the old shard.
+    #[prost(message, repeated, tag = "3")]
+    members: Vec<InitialMember>,
+}
+
+/// How many chunks are written at one tick into a replica that runs already. The node's other work goes on between two ticks.
+const CHUNKS_AT_ONCE: usize = 8;
+
+/// A shard that was split off, and is yet to begin here.
+pub(crate) struct Child<E: Engine> {
+    pub(crate) group: GroupId,
+    state: SnapshotReader<E::View>,
+    copy: Option<PartialCopy<E>>,
+}
+
+/// The part of a new shard's first state that is copied already, beside the store of its empty replica.
+struct PartialCopy<E: Engine> {
+    writer: SnapshotWriter<E>,
+    state: SnapshotReader<E::View>,
+}
+
+impl Split {
+    fn entry(&self) -> Bytes {
+        let mut entry = vec![SPLIT];
+        entry.put_slice(&self.encode_to_vec());
+        entry.into()
+    }
+
+    /// Gives the upper slots up, and keeps a copy of them for the new shard. An entry that doesn't fit any more does nothing:
+    /// every replica finds the same.
+    pub(crate) fn apply<E: Engine>(
+        &self,
+        shard: &mut SlotState<E>,
+        raft: &Raft,
+        index: Index,
+    ) -> Result<(), EngineError> {
+        let Some((lower, upper)) = parts(&shard.store, self.at) else { return Ok(()) };
+        let before = raft.snapshot_at(index.previous());
+        let members = raft.snapshot_at(index).map(|snapshot| snapshot.membership);
+        let (Some(before), Some(members)) = (before, members) else {
+            unreachable!("an entry was compacted before it was applied");
+        };
+        if !self.is_of(&members) {
+            return Ok(());
+        }
+        // The copy begins a batch, which must say how far the log was applied.
+        shard.store.commit_with(&encode_snapshot(&before));
+        let marker = first_marker(Arc::new(membership_of(&self.members)));
+        let state = shard.store.copy(&[upper], &marker, CHUNK_BYTES)?;
+        if !shard.mutants.has("keeps_slots_after_split") {
+            shard.store.own(&[lower])?;
+        }
+        shard.children.push(Child { group: GroupId(self.group), state, copy: None });
+        Ok(())
+    }
+
+    /// Whether the new shard would have the same voters as the old one has now.
+    fn is_of(&self, membership: &Membership) -> bool {
+        let named: Vec<NodeId> = self.members.iter().map(|member| NodeId(member.node)).collect();
+        is_settled(membership) && membership.members.keys().copied().eq(named)
+    }
+}
+
+/// Whether all members vote, and no change of members is in flight.
+pub(crate) fn is_settled(membership: &Membership) -> bool {
+    let mut members = membership.members.values();
+    !membership.is_joint() && members.all(|member| member.standing == Standing::Voter)
+}
+
+/// The slots of a store below a slot, and those from there on; none if it does not own both.
+fn parts<E: Engine>(store: &Store<E>, at: u32) -> Option<(SlotRange, SlotRange)> {
+    let at = Slot::new(u16::try_from(at).ok()?)?;
+    let range = store.slots().iter().find(|range| range.contains(at))?;
+    let below = Slot::new(at.number().checked_sub(1)?)?;
+    Some((SlotRange::new(range.first, below)?, SlotRange::new(at, range.last)?))
+}
+
+impl<E: Engine> Slots<E> {
+    /// Proposes the split that root has planned for a shard, if its leader is here. Returns whether there is such a plan, and
+    /// the shard was not split yet.
+    pub(crate) fn propose_split(&mut self, group: GroupId, cx: &mut Context<'_>) -> bool {
+        let leader = self.shards.get(group).filter(|replica| replica.raft().is_leader());
+        let Some(replica) = leader else { return false };
+        let Some(plan) = cx.host.directory().shard(group).and_then(|shard| shard.plan()) else {
+            return false;
+        };
+        if parts(&replica.state.store, plan.at).is_none() {
+            return false;
+        }
+        let membership = replica.raft().membership();
+        let is_changing = !Arc::ptr_eq(membership, replica.raft().committed_membership());
+        if is_changing
+            || !is_settled(membership)
+            || replica.state.split.is_some_and(|id| self.is_in_flight(id))
+        {
+            return true;
+        }
+        let incarnation_of =
+            |node| cx.host.root().members.get(node).map_or(0, |member| member.incarnation);
+        let members = membership.members.keys();
+        let members =
+            members.map(|node| InitialMember { node: node.0, incarnation: incarnation_of(*node) });
+        let split = Split { at: plan.at, group: plan.group, members: members.collect() };
+        let id = self.shards.accept(group, Origin::Own(Purpose::Split));
+        if let Some(replica) = self.shards.get_mut(group) {
+            replica.state.split = Some(id);
+        }
+        self.propose(group, id, split.entry(), Replies::Applied, cx);
+        true
+    }
+
+    /// The next directory, if a shard whose leader is here has been split and root does not know it yet.
+    pub(crate) fn completed_split(&self, directory: &Directory) -> Option<Directory> {
+        directory.planned().find_map(|group| {
+            let replica = self.shards.get(group)?;
+            let plan = directory.shard(group)?.plan()?;
+            let is_split = replica.raft().is_leader()
+                && replica.applied() >= FIRST_INDEX
+                && parts(&replica.state.store, plan.at).is_none();
+            is_split.then(|| directory.complete_split(group))
+        })
+    }
+
+    /// Creates a replica that the directory wants, unless a split is about to.
+    pub(crate) fn create(
+        &mut self,
+        group: GroupId,
+        initial_members: Option<Arc<Membership>>,
+        cx: &mut Context<'_>,
+    ) {
+        let parents = self.parents.iter().filter_map(|parent| self.shards.get(*parent));
+        if parents.flat_map(|it| &it.state.children).any(|child| child.group == group) {
+            return;
+        }
+        let slots = cx
+            .host
+            .directory()
+            .shard(group)
+            .and_then(|it| Some(slot_range(it.bootstrap()?.slots())));
+        let fill = slots.zip(initial_members).map(|(slots, members)| -> Fill<E> {
+            Box::new(move |engine| bootstrap(engine, slots, members))
+        });
+        // After an error the next tick asks again.
+        self.shards.create(group, fill, cx).ok();
+    }
+
+    /// Goes on creating the replicas of shards that were split off here.
+    pub(crate) fn create_children(&mut self, cx: &mut Context<'_>) {
+        // Filling a replica holds up the event loop, so there is one at a time.
+        let mut may_fill = true;
+        for parent in std::mem::take(&mut self.parents) {
+            let Some(replica) = self.shards.get_mut(parent) else { continue };
+            let mut children = std::mem::take(&mut replica.state.children);
+            children.retain_mut(|child| match self.create_child(child, &mut may_fill, cx) {
+                Ok(is_done) => !is_done,
+                // If the old shard's files are damaged, the new one gets its state from its leader. Otherwise the view is read again.
+                Err(error) => !error.is_damage(),
+            });
+            if let Some(replica) = self.shards.get_mut(parent).filter(|_| !children.is_empty()) {
+                replica.state.children = children;
+                replica.state.store.postpone_flush();
+                self.parents.insert(parent);
+            }
+        }
+    }
+
+    /// Has the first state of a new shard copied. Returns whether the copy is no longer needed.
+    fn create_child(
+        &mut self,
+        child: &mut Child<E>,
+        may_fill: &mut bool,
+        cx: &mut Context<'_>,
+    ) -> Result<bool, EngineError> {
+        let has_state = |replica: &SlotShard<E>| replica.applied() >= FIRST_INDEX;
+        match self.shards.get(child.group) {
+            // The entry is applied again, and the new shard's replica has left since.
+            None if self.shards.has_tombstone(child.group) => Ok(true),
+            None => {
+                let mut state = child.state.clone();
+                let copy = move |engine: E| match applied_in(&engine)? {
+                    Some(_) => Ok(engine),
+                    None => fill(engine, &mut state),
+                };
+                self.shards.create(child.group, Some(Box::new(copy)), cx)?;
+                Ok(self.shards.get(child.group).is_some_and(has_state))
+            }
+            // The entry was applied before, or the leader of the new shard was faster.
+            Some(replica)
+                if has_state(replica) && !self.config.mutants().has("begins_a_child_again") =>
+            {
+                Ok(true)
+            }
+            Some(_) if std::mem::take(may_fill) => self.fill_replica(child, cx),
+            Some(_) => Ok(false),
+        }
+    }
+
+    /// Copies some of the first state into a replica that the directory had begin here, empty, before the entry was applied.
+    /// Returns whether the replica has all of it.
+    fn fill_replica(
+        &mut self,
+        child: &mut Child<E>,
+        cx: &mut Context<'_>,
+    ) -> Result<bool, EngineError> {
+        let group = child.group;
+        let Some(replica) = self.shards.get_mut(group) else { return Ok(false) };
+        let mut copy = match child.copy.take() {
+            Some(copy) => copy,
+            None => {
+                let writer = replica.state.store.import().map_err(not_begun)?;
+                PartialCopy { writer, state: child.state.clone() }
+            }
+        };
+        for _ in 0..CHUNKS_AT_ONCE {
+            let Some(chunk) = copy.state.read()? else {
+                replica.state.store.adopt(copy.writer).map_err(not_begun)?;
+                let applied = Bytes::copy_from_slice(replica.state.store.applied());
+                let first = decode_snapshot(applied).expect("it was written by this node");
+                self.shards.with(group, cx, |replica, cx| replica.installed(first, cx));
+                return Ok(true);
+            };
+            copy.writer.add(&chunk).map_err(not_begun)?;
+        }
+        child.copy = Some(copy);
+        Ok(false)
+    }
+}
+
+/// Slots by the numbers in the directory, which has checked them.
+pub(crate) fn slot_range(slots: RangeInclusive<u16>) -> SlotRange {
+    let ends = Slot::new(*slots.start()).zip(Slot::new(*slots.end()));
+    ends.and_then(|(first, last)| SlotRange::new(first, last)).unwrap_or(SlotRange::ALL)
+}
+
+/// Puts the first state of an empty shard into its engine, durably.
+fn bootstrap<E: Engine>(
+    engine: E,
+    slots: SlotRange,
+    members: Arc<Membership>,
+) -> Result<E, EngineError> {
+    let mut first = Store::open(MemoryEngine::default())?;
+    first.own(&[slots])?;
+    first.commit_with(&first_marker(members));
+    fill(engine, &mut first.snapshot(CHUNK_BYTES)?)
+}
+
+/// Puts a state into an engine, durably.
+fn fill<E: Engine>(engine: E, state: &mut SnapshotReader<impl View>) -> Result<E, EngineError> {
+    let (mut store, _) = Store::open_anyway(engine);
+    let mut writer = store.import().map_err(not_begun)?;
+    while let Some(chunk) = state.read()? {
+        writer.add(&chunk).map_err(not_begun)?;
+    }
+    store.adopt(writer).map_err(not_begun)?;
+    Ok(store.into_engine())
+}
+
+/// Why a shard could not begin here.
+fn not_begun(error: SnapshotError) -> EngineError {
+    EngineError::Io { action: "begin", what: "a shard".into(), why: error.to_string() }
+}

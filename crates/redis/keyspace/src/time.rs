@@ -1,0 +1,122 @@
+//! Leaders stamp Redis entries with [cluster time](quorate_multiraft::clock), and rewind shards that are ahead of it.
+//!
+//! A store's time is the latest that an entry has brought, and nothing expires while that is in the future. This happens after a
+//! majority of clocks was wrong, and in data of versions that trusted any clock. The leader then has the expired keys removed in
+//! steps, and proposes a [rewind](quorate_redis::Store::rewind).
+
+use quorate_core::{GroupId, NodeId, UnixMillis};
+use quorate_engine::Engine;
+use quorate_multiraft::clock::{
+    ClockStatus, ProbeReply, Reading, SHARD_AHEAD_MS_MAX, TOLERANCE_MS,
+};
+use quorate_multiraft::router::Replies;
+use quorate_multiraft::{Context, Notice};
+use quorate_raft::Membership;
+use quorate_redis::Command;
+
+use crate::requests::BACKGROUND;
+use crate::{SlotShard, Slots, machine};
+
+/// The feature level from which all members answer clock probes and know rewinds.
+const CLOCKS_LEVEL: u32 = 7;
+
+/// How long a starting node waits for agreement before it makes do with the clocks that it has sampled.
+const STAMP_AFTER_MS: u64 = 1_000;
+/// How long a starting node rewinds nothing. After a power cut all clocks may be behind until their time service has set them.
+const REWIND_AFTER_MS: u64 = 15_000;
+
+impl<E: Engine> Slots<E> {
+    /// Notes the steady time of a request or an envelope.
+    pub fn note_time(&mut self, steady: UnixMillis) {
+        self.clock.advance(steady);
+        if self.has_time {
+            self.now = self.now.max(self.clock.now());
+        }
+    }
+
+    /// Takes a reading of this process's clocks, probes those of the peers, and rewinds the shards that need it.
+    pub fn on_clock_reading(&mut self, reading: Reading, cx: &mut Context<'_>) -> ClockStatus {
+        self.clock.on_reading(reading);
+        self.adjust_clock(cx);
+        for peer in cx.host.root().members.nodes() {
+            if self.clock.needs_probe(peer) && !cx.host.peers().is_stopping(self.config.raft.me) {
+                cx.host.notify(peer, Notice::ClockProbe { sent: reading.steady });
+            }
+        }
+        self.propose_rewinds(cx);
+        self.clock.status(self.shard_times().max().unwrap_or_default())
+    }
+
+    pub(crate) fn on_clock_probe(&self, from: NodeId, sent: UnixMillis, cx: &mut Context<'_>) {
+        if let Some(reply) = self.clock.reply(sent) {
+            cx.host.notify(from, Notice::ClockReply(reply));
+        }
+    }
+
+    pub(crate) fn on_clock_reply(&mut self, from: NodeId, reply: ProbeReply, cx: &mut Context<'_>) {
+        self.clock.on_reply(from, reply);
+        self.adjust_clock(cx);
+    }
+
+    /// The times of the local shards that have ever been written.
+    fn shard_times(&self) -> impl Iterator<Item = UnixMillis> {
+        self.shards.iter().map(|(_, replica)| replica.state.store.now()).filter(|time| time.0 > 0)
+    }
+
+    fn adjust_clock(&mut self, cx: &mut Context<'_>) {
+        let was_checked = self.has_time && self.clock.was_agreed();
+        // The median, because some shards may have been idle for long, and others may be in the future.
+        let mut times: Vec<_> = self.shard_times().collect();
+        times.sort_unstable();
+        let data_time = times.iter().rev().nth(times.len() / 2).copied().unwrap_or_default();
+        self.clock.adjust(&cx.host.root().members, data_time, self.config.mutants());
+        if self.clock.now().after(TOLERANCE_MS) < self.now {
+            if was_checked {
+                // Keys that reads have found expired must stay so.
+                self.propose_removals(cx);
+            }
+            self.now = self.clock.now();
+        }
+        self.has_time = self.may_stamp(cx.host.root().level);
+        self.note_time(UnixMillis(0));
+    }
+
+    /// Whether enough clocks were compared. A leader needs a majority of its shard anyway, so waiting for their clocks costs no
+    /// availability. Members of earlier versions answer no probe.
+    fn may_stamp(&self, level: u32) -> bool {
+        let is_sampled =
+            |members: &Membership| members.has_majority(|it| self.clock.has_sampled(it));
+        let mut led = self.shards.iter().map(|(_, it)| it.raft()).filter(|raft| raft.is_leader());
+        self.clock.is_checked()
+            || self.config.mutants().has("stamps_before_checking_its_clock")
+            || (self.clock.uptime_ms() >= STAMP_AFTER_MS
+                && (level < CLOCKS_LEVEL || led.any(|raft| is_sampled(raft.membership()))))
+    }
+
+    fn propose_rewinds(&mut self, cx: &mut Context<'_>) {
+        if !self.clock.is_agreed()
+            || self.clock.uptime_ms() < REWIND_AFTER_MS
+            || cx.host.root().level < CLOCKS_LEVEL
+            || self.config.mutants().has("never_rewinds")
+        {
+            return;
+        }
+        let entry = |(group, replica): (GroupId, &SlotShard<E>)| {
+            let store = &replica.state.store;
+            let is_due = store.now() > self.now.after(SHARD_AHEAD_MS_MAX)
+                && replica.raft().is_leader()
+                && replica.state.rewind.is_none_or(|id| !self.is_in_flight(id));
+            is_due.then(|| match store.may_have_expired_records() {
+                true => (group, machine::entry(self.now, &Command::Tick)),
+                false => (group, machine::rewind_entry(store.now(), self.now)),
+            })
+        };
+        for (group, entry) in self.shards.iter().filter_map(entry).collect::<Vec<_>>() {
+            let id = self.shards.accept(group, BACKGROUND);
+            if let Some(replica) = self.shards.get_mut(group) {
+                replica.state.rewind = Some(id);
+            }
+            self.propose(group, id, entry, Replies::Applied, cx);
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! A hash of the keys, values and deadlines in a store, to compare replicas.
+//!
+//! Replicas remove expired keys, expired fields and garbage at different times. So the hash covers only what commands can see
+//! at the store's time, and leaves out the indexes that are derived from it.
+
+use bytes::Bytes;
+use quorate_engine::{Engine, EngineError, View};
+use sha2::{Digest, Sha256};
+
+use super::Store;
+use super::elements::{Elements, NAMES};
+use super::field_deadlines::DEADLINES;
+use super::layout::{self, ELEMENT_PREFIX_BYTES, RecordKind};
+use super::named::name_in;
+use super::value::Value;
+use crate::command::{Kind, UnixMillis};
+
+impl<E: Engine> Store<E> {
+    /// Prepares the digest of all that is [committed](Store::commit). Computing it reads the whole store, on any thread.
+    pub fn prepare_digest(&self) -> impl FnOnce() -> Result<u64, EngineError> + Send + use<E> {
+        let (view, slots, now) = (self.engine.view(), self.meta.slots.clone(), self.meta.now);
+        move || {
+            let mut walk = Walk { view: &view, now, hash: Sha256::new(), dropped: Vec::new() };
+            for record in slots.iter().flat_map(|slots| view.scan(layout::slots(*slots))) {
+                let (raw, record) = record?;
+                match layout::place(&raw)? {
+                    RecordKind::Dropped(..) if !record.is_empty() => walk.dropped.push(record),
+                    RecordKind::Value(_, key) => walk.value(&key, &Value::decode(record)?)?,
+                    _ => {}
+                }
+            }
+            Ok(walk.hash.finalize()[..8].iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte)))
+        }
+    }
+}
+
+struct Walk<'a, V> {
+    view: &'a V,
+    now: UnixMillis,
+    hash: Sha256,
+    /// The ranges of records that are garbage (`garbage.rs`). In each slot their notes come before the values.
+    dropped: Vec<Bytes>,
+}
+
+impl<V: View> Walk<'_, V> {
+    fn add(&mut self, parts: [&[u8]; 3]) {
+        for part in parts {
+            self.hash.update((part.len() as u64).to_le_bytes());
+            self.hash.update(part);
+        }
+    }
+
+    fn value(&mut self, key: &[u8], value: &Value) -> Result<(), EngineError> {
+        if !value.is_live(self.now) {
+            return Ok(());
+        }
+        let head = Value { data: Bytes::new(), ..*value }.encode();
+        let Some(elements) = Elements::of(key, value)? else {
+            self.add([key, &head, &value.data]);
+            return Ok(());
+        };
+        self.add([key, &head, &elements.string_bytes.to_le_bytes()]);
+        let bounds = match elements.kind {
+            Kind::Hash | Kind::Set | Kind::SortedSet => elements.family(NAMES),
+            _ => layout::elements(elements.slot, elements.id, None),
+        };
+        for record in self.view.scan(bounds) {
+            let (raw, record) = record?;
+            let deadline = match elements.expiring {
+                0 => Bytes::new(),
+                _ => self
+                    .view
+                    .get(&elements.key(DEADLINES, &[&name_in(&raw)?.1]))?
+                    .unwrap_or_default(),
+            };
+            let has_expired =
+                deadline.first_chunk().is_some_and(|it| u64::from_le_bytes(*it) <= self.now.0);
+            let covers = |note: &Bytes| {
+                let (first, last) = note.split_at(note.len() / 2);
+                (first..=last).contains(&&raw[..])
+            };
+            if !has_expired && !self.dropped.iter().any(covers) {
+                self.add([&raw[ELEMENT_PREFIX_BYTES - 1..], &record, &deadline]);
+            }
+        }
+        Ok(())
+    }
+}
