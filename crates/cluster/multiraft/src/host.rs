@@ -6,6 +6,7 @@
 //! A node gives each input to a [`Context`], together with the owners of its replicas ([`Groups`]). Then it lets its models
 //! handle their events, and calls [`Context::end_step`].
 
+mod backlogs;
 mod dispatch;
 pub mod drain;
 mod effects;
@@ -25,6 +26,7 @@ use quorate_raft::{self as raft, Membership};
 
 use crate::directory::{Directory, Kind};
 use crate::{Config, LEVEL, Notice};
+use backlogs::Backlogs;
 pub use dispatch::{Groups, Owners, Signal};
 use drain::Drain;
 pub use effects::{Context, Effects};
@@ -110,6 +112,7 @@ pub struct Host {
     pub(crate) leaders: Leaders,
     peers: Peers,
     releases: Releases,
+    backlogs: Backlogs,
     sleepers: Sleepers,
     /// The planned stop, once it has begun.
     drain: Option<Drain>,
@@ -156,6 +159,7 @@ impl Host {
             leaders: Leaders::default(),
             peers: Peers::default(),
             releases: Releases::new(logs),
+            backlogs: Backlogs::default(),
             sleepers: Sleepers::default(),
             drain: None,
             elsewhere_at_start: None,

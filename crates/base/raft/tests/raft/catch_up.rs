@@ -197,6 +197,18 @@ fn a_follower_that_is_slower_than_the_writes_gets_a_new_snapshot() {
 }
 
 #[test]
+fn a_host_can_take_the_memory_of_a_backlog() {
+    let mut load = Load::start(CHUNKS, |_| {});
+    load.run(1_000);
+    let mut leader = load.leader().clone();
+    let bytes = leader.backlog_bytes();
+    leader.limit_backlog(bytes);
+    assert_eq!((leader.backlog_bytes(), leader.transfers().count()), (bytes, 1));
+    leader.limit_backlog(bytes - 1);
+    assert_eq!((leader.backlog_bytes(), leader.transfers().count()), (0, 0));
+}
+
+#[test]
 fn writes_go_on_at_the_memory_limit() {
     let mut load = Load::start(CHUNKS, |config| config.backlog_bytes_max = 10_000);
     let commit = load.leader().commit();

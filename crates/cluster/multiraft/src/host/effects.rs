@@ -116,6 +116,7 @@ impl<'a> Context<'a> {
         host.flushes.remove(&group);
         host.unsynced.remove(&group);
         host.leaders.forget(group);
+        host.backlogs.set(group, 0);
         if let Some(before) = host.releases.end(group, &host.groups) {
             self.out.release(before);
         }

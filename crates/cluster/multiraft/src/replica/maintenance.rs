@@ -89,10 +89,14 @@ impl<S: StateMachine> Replica<S> {
     /// Flushes the state if that is due, and compacts the log. It applies no entry: [`Replica::retry`] comes first.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         assert!(!self.state.is_retained(), "a retained state must not be flushed");
-        if self.failed.is_some() {
-            return;
+        if self.failed.is_none() {
+            self.yield_if_stalled(cx);
+            self.flush_and_compact(cx);
         }
-        self.yield_if_stalled(cx);
+        cx.host.limit_backlog(self.group, &mut self.raft);
+    }
+
+    fn flush_and_compact(&mut self, cx: &mut Context<'_>) {
         let applied = self.applied();
         let batch = self.state.commit(None);
         if self.maintenance.notes.back().is_none_or(|(newest, _)| *newest < batch) {
@@ -181,6 +185,7 @@ impl<S: StateMachine> Replica<S> {
             && self.maintenance.notes.is_empty()
             && !self.state.size().is_merging
             && !self.is_stalled()
+            && !self.raft.has_follower_catching_up()
             && !self.is_throttled
             && self.maintenance.unwritten.is_none()
     }

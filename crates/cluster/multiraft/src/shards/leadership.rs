@@ -153,6 +153,9 @@ impl<M: Model> Shards<M> {
 
     fn transfer_to_preferred(&mut self, shard: &ShardEntry, host: &Host) {
         let group = shard.group();
+        if self.raft(group).is_some_and(|raft| raft.has_follower_catching_up()) {
+            return;
+        }
         let Some(to) = shard.preferred_leader().filter(|it| self.can_take_over(group, *it, host))
         else {
             return;
