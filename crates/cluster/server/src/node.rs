@@ -45,7 +45,7 @@ use crate::redis;
 use crate::service_manager::ServiceManager;
 use crate::tokens::{self, TokenError};
 use crate::wal_dir::{self, WalDirError};
-use crate::{clocks, drain, founders, readiness};
+use crate::{clocks, drain, founders, memory_size, readiness};
 
 /// How long one that is no member any more may still be told so.
 const HANG_UP_AFTER: Duration = Duration::from_secs(5);
@@ -426,6 +426,8 @@ fn addresses(listeners: &[Listener]) -> String {
 /// After how many election timeouts without a request a shard sends no more heartbeats. Waking delays no request. Root stays
 /// awake.
 const SLEEPS_AFTER: u32 = 10;
+/// The entries that are kept for followers that catch up may take this part of the memory.
+const BACKLOG_PART_OF_MEMORY: u64 = 4;
 
 fn node_config(config: &Config, node_identity: &NodeIdentity) -> node::Config {
     let mut raft = raft::Config::new(node_identity.node(), Vec::new());
@@ -433,6 +435,9 @@ fn node_config(config: &Config, node_identity: &NodeIdentity) -> node::Config {
     raft.heartbeat_interval = config.heartbeat_interval;
     raft.election_timeout = config.election_timeout;
     raft.entries_kept = raft.entries_kept.min(config.snapshot_count);
+    if let Some(memory) = memory_size::bytes() {
+        raft.backlog_bytes_max = (memory / BACKLOG_PART_OF_MEMORY) as usize;
+    }
     raft.awaits_founders = !config.founds_with_majority;
     let mut node = node::Config::new(vec![DEFAULT_GROUP], raft);
     node.slot_shards_sleep_after = Some(SLEEPS_AFTER);
