@@ -12,7 +12,8 @@ use quorate_placement::consistent_hashing::{self, place};
 
 const NODES: u64 = 1_000;
 const SHARDS: u32 = 100_000;
-const RULES: Rules = Rules::new(5);
+const REPLICAS: usize = 5;
+const RULES: Rules = Rules::DEFAULT;
 const SHARD_MIB: u64 = 512;
 const RECEIVED_MIB_PER_SECOND: u64 = 100;
 const COPY_MS: u64 = 1_000 * SHARD_MIB * RULES.copies_max as u64 / RECEIVED_MIB_PER_SECOND;
@@ -38,11 +39,11 @@ impl Cluster {
     fn new() -> Self {
         let on_ring = |node| consistent_hashing::Member { node: NodeId(node), weight: 1 };
         let on_ring: Vec<_> = (1..=NODES).map(on_ring).collect();
-        let Rules { replicas, points, .. } = RULES;
+        let (replicas, points) = (REPLICAS, RULES.points);
         let rules = consistent_hashing::Rules { replicas, epsilon: Some(1), points };
         let shard = |(mut nodes, key): (Vec<NodeId>, u32)| {
             nodes.sort_unstable();
-            Shard { key, nodes, ..Shard::default() }
+            Shard { key, replicas, bytes: SHARD_MIB << 20, nodes, ..Shard::default() }
         };
         let shards = place(&on_ring, SHARDS, &rules).into_iter().zip(0..).map(shard).collect();
         Cluster { members: (1..=NODES).map(member).collect(), shards }
@@ -97,13 +98,13 @@ impl Cluster {
 }
 
 fn member(node: u64) -> Member {
-    Member { node: NodeId(node), health: Health::Up, is_draining: false }
+    Member { node: NodeId(node), health: Health::Up, is_draining: false, zone: None }
 }
 
 fn main() {
     let mut cluster = Cluster::new();
     cluster.settle();
-    println!("{NODES} nodes, {SHARDS} shards, {} replicas each", RULES.replicas);
+    println!("{NODES} nodes, {SHARDS} shards, {REPLICAS} replicas each");
     cluster.print_balance();
 
     cluster.members.push(member(NODES + 1));

@@ -3,9 +3,11 @@
 //! [`next_steps`] is a pure function. Its caller carries the steps out and calls it again. In this order, it
 //!
 //! 1. cancels changes that wait for members which are down;
-//! 2. repairs shards that have too few replicas, too many, or one on a member that leaves. Those with the fewest live replicas
-//!    come first. A new replica goes to the first member on the [ring](super::consistent_hashing) that has room;
-//! 3. moves replicas from the fullest members to the emptiest, until each is within ε of the average;
+//! 2. repairs shards that have too few replicas, too many, or one on a member that leaves, and then those with too many in one
+//!    zone. Those with the fewest live replicas come first. A new replica goes to the first member on the
+//!    [ring](super::consistent_hashing) that has room;
+//! 3. moves replicas from the fullest members to the emptiest, by their number and by their bytes. With shards of one size and
+//!    zones of one size, each member ends within ε of the average;
 //! 4. spreads the leaders.
 //!
 //! Unlike [`place`](super::consistent_hashing::place), it begins with the replicas where they are, and moves one only for a
@@ -13,16 +15,32 @@
 //! about (1 + ε)/n of the replicas. The price is that the result depends on the history.
 //!
 //! A step changes one replica of a shard, and only while a majority of the shard's replicas is up before and after it.
-//! Omitted: sizes and loads of shards, weights of members, and racks. All replicas count the same.
+//!
+//! *Zones* come before balance. The largest share that one zone has of a shard is as small as the members allow: one of three
+//! replicas, or two of five, in three zones. A member without a zone shares none with another. Lost members do not count, so the
+//! replicas of a lost zone are replaced in the other zones, and move back when it returns.
+//!
+//! Omitted: the request load of shards, the capacity of members, and zones within zones.
 
 mod leaders;
+mod rebalance;
+mod repair;
 mod round;
 #[cfg(test)]
 mod tests;
+mod zones;
 
 use quorate_core::NodeId;
 
 use round::Round;
+pub use zones::critical_zone;
+
+/// Larger shards count as this size, so that no product of sizes overflows.
+const SHARD_BYTES_MAX: u64 = 1 << 48;
+
+/// Names members that may fail together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Zone(pub usize);
 
 /// Whether a member answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,6 +64,8 @@ pub struct Member {
     pub health: Health,
     /// Whether it is to give up all its replicas.
     pub is_draining: bool,
+    /// Its zone, if it has one.
+    pub zone: Option<Zone>,
 }
 
 /// The replicas of one shard.
@@ -53,6 +73,10 @@ pub struct Member {
 pub struct Shard {
     /// Decides its place on the ring. It never changes, also not when the shard is split.
     pub key: u32,
+    /// How many replicas it should have. One on each member that is not draining, if there are fewer of those.
+    pub replicas: usize,
+    /// The size of one replica.
+    pub bytes: u64,
     /// The nodes that are to have a replica, in order. They need not be members any more.
     pub nodes: Vec<NodeId>,
     /// The one of them that is still being given its copy.
@@ -61,7 +85,7 @@ pub struct Shard {
     pub leaving: Vec<NodeId>,
     /// The node that should lead.
     pub leader: Option<NodeId>,
-    /// Whether its replicas must not move for the sake of balance. It is still repaired.
+    /// Whether its replicas must not move for the sake of balance or zones. Lost replicas are still replaced.
     pub is_pinned: bool,
     /// Whether it is being split. Its replicas do not change meanwhile.
     pub is_splitting: bool,
@@ -70,8 +94,6 @@ pub struct Shard {
 /// What the balancer aims at, and how fast.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rules {
-    /// How many replicas each shard has. One on each member that is not draining, if there are fewer of those.
-    pub replicas: usize,
     /// How many of a hundred replicas a member may have above or below the average, which is rounded up or down first.
     pub epsilon: u32,
     /// How many points on the ring each member has.
@@ -108,17 +130,9 @@ pub enum Step {
 }
 
 impl Rules {
-    /// The rules of the database, for so many replicas.
-    pub const fn new(replicas: usize) -> Self {
-        Rules {
-            replicas,
-            epsilon: 5,
-            points: 64,
-            changes_max: 32,
-            copies_max: 2,
-            is_balancing: true,
-        }
-    }
+    /// The rules of the database.
+    pub const DEFAULT: Rules =
+        Rules { epsilon: 5, points: 64, changes_max: 32, copies_max: 2, is_balancing: true };
 }
 
 impl Shard {
@@ -160,6 +174,10 @@ impl Shard {
         let settled = self.nodes.iter().filter(|node| Some(**node) != self.joining);
         2 * settled.filter(|node| is_up(**node)).count() > self.nodes.len() + self.leaving.len()
     }
+
+    fn size(&self) -> i128 {
+        self.bytes.min(SHARD_BYTES_MAX).into()
+    }
 }
 
 /// The steps to begin now, each with the position of its shard. They are to be [begun](Shard::begin) in this order.
@@ -169,9 +187,21 @@ pub fn next_steps(members: &[Member], shards: &[Shard], rules: &Rules) -> Vec<(u
     let is_repairing = round.repair();
     if rules.is_balancing {
         if !is_repairing {
-            round.even_out();
+            round.rebalance();
         }
         round.spread_leaders();
     }
     round.into_steps()
+}
+
+/// The nodes for `count` new shards beside `shards`: the emptiest members that are up, as far as their zones allow. A shard gets
+/// fewer than `replicas` if fewer members are up.
+pub fn place_new(
+    members: &[Member],
+    shards: &[Shard],
+    count: usize,
+    replicas: usize,
+) -> Vec<Vec<NodeId>> {
+    let mut round = Round::new(members, shards, &Rules::DEFAULT);
+    (0..count).map(|_| round.place_new(replicas)).collect()
 }

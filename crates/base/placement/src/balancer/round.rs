@@ -1,29 +1,38 @@
-//! One call of the balancer: the steps that change replicas.
+//! One call of the balancer: the state that its phases share.
 
 use std::borrow::Cow;
 
 use quorate_core::NodeId;
 
+use super::zones::Zones;
 use super::{Health, Member, Rules, Shard, Step};
-use crate::consistent_hashing::{self, place_of};
+use crate::consistent_hashing;
+
+/// The mean size of the shards counts as at least this, so that small shards are balanced by their number.
+const SHARD_BYTES_MEAN_MIN: i128 = 64 << 20;
 
 /// The cluster as it will be once the steps so far have begun. Members and shards are named by their positions.
 pub(super) struct Round<'a> {
-    rules: &'a Rules,
+    pub(super) rules: &'a Rules,
     /// In the order of their nodes.
     pub(super) members: Vec<Member>,
     pub(super) shards: Vec<Cow<'a, Shard>>,
-    ring: Vec<(u64, usize)>,
-    /// How many replicas each shard should have.
-    replicas: usize,
+    pub(super) ring: Vec<(u64, usize)>,
+    pub(super) zones: Zones,
+    /// How many members are not draining.
+    staying: usize,
     /// The fewest and the most replicas that a member should have.
-    load_min: usize,
-    load_max: usize,
+    pub(super) load_min: usize,
+    pub(super) load_max: usize,
     /// How many replicas each member is to have, and how many of those it is still receiving.
-    loads: Vec<usize>,
+    pub(super) loads: Vec<usize>,
     copies: Vec<usize>,
+    /// How many bytes each member is to have.
+    pub(super) bytes: Vec<i128>,
+    pub(super) member_bytes_mean: i128,
+    pub(super) shard_bytes_mean: i128,
     /// How many shards are changing.
-    changes: usize,
+    pub(super) changes: usize,
     steps: Vec<(usize, Step)>,
 }
 
@@ -35,24 +44,30 @@ impl<'a> Round<'a> {
         let equal = |member: &Member| consistent_hashing::Member { node: member.node, weight: 1 };
         let on_ring: Vec<_> = members.iter().map(equal).collect();
         let staying = || members.iter().filter(|member| !member.is_draining);
-        let replicas = rules.replicas.min(staying().count());
         let holders = staying().filter(|member| member.health != Health::Lost).count().max(1);
-        let total = shards.len() * replicas;
+        let staying = staying().count();
+        let total: usize = shards.iter().map(|shard| shard.replicas.min(staying)).sum();
+        let total_bytes: i128 =
+            shards.iter().map(|shard| shard.size() * shard.replicas.min(staying) as i128).sum();
         let slack = total * rules.epsilon as usize / (100 * holders);
         let mut round = Round {
             rules,
             shards: shards.iter().map(Cow::Borrowed).collect(),
             ring: consistent_hashing::ring(&on_ring, rules.points),
-            replicas,
+            zones: Zones::new(&members),
+            staying,
             load_min: (total / holders).saturating_sub(slack),
             load_max: total.div_ceil(holders) + slack,
             loads: vec![0; members.len()],
             copies: vec![0; members.len()],
+            bytes: vec![0; members.len()],
+            member_bytes_mean: total_bytes / holders as i128,
+            shard_bytes_mean: SHARD_BYTES_MEAN_MIN.max(total_bytes / total.max(1) as i128),
             changes: 0,
             steps: Vec::new(),
             members,
         };
-        (0..shards.len()).for_each(|shard| round.count(shard, |count| *count += 1));
+        (0..shards.len()).for_each(|shard| round.count(shard, 1));
         round
     }
 
@@ -86,58 +101,43 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Repairs shards, as far as the limits allow. Returns whether it has begun with any.
-    pub(super) fn repair(&mut self) -> bool {
-        let is_faulty = |shard: &Shard| {
-            shard.nodes.iter().any(|node| self.is_unwanted(*node))
-                || (self.rules.is_balancing && shard.nodes.len() != self.replicas)
-        };
-        let live = |shard: &Shard| shard.nodes.iter().filter(|node| self.is_up(**node)).count();
-        let mut faulty: Vec<(usize, usize)> = (self.shards.iter().zip(0..))
-            .filter(|(shard, _)| is_idle(shard) && is_faulty(shard))
-            .filter(|(shard, _)| self.has_majority(&shard.nodes))
-            .map(|(shard, place)| (live(shard), place))
-            .collect();
-        faulty.sort_unstable();
-        let before = self.steps.len();
-        for (_, place) in faulty {
-            if self.changes >= self.rules.changes_max {
-                break;
-            }
-            if let Some(step) = self.repair_of(&self.shards[place]) {
-                self.begin(place, step);
-            }
+    /// Chooses the members of a new shard, and counts its replicas.
+    pub(super) fn place_new(&mut self, replicas: usize) -> Vec<NodeId> {
+        let limit = self.zones.limit(replicas);
+        let mut chosen: Vec<usize> = Vec::new();
+        while chosen.len() < replicas {
+            let is_free = |it: &usize| takes_replicas(&self.members[*it]) && !chosen.contains(it);
+            let best = (0..self.members.len()).filter(is_free).min_by_key(|member| {
+                let share = self.zones.share(*member, chosen.iter().copied());
+                (share.max(limit), self.loads[*member], self.bytes[*member])
+            });
+            let Some(member) = best else { break };
+            self.loads[member] += 1;
+            chosen.push(member);
         }
-        self.steps.len() > before
-    }
-
-    /// Moves replicas from the fullest members to the emptiest, while any is out of bounds.
-    pub(super) fn even_out(&mut self) {
-        let mut movable = vec![Vec::new(); self.members.len()];
-        for (place, shard) in self.shards.iter().enumerate() {
-            let is_whole = shard.nodes.len() == self.replicas
-                && shard.nodes.iter().all(|node| self.member(*node).is_some_and(takes_replicas));
-            if is_whole && !shard.is_pinned {
-                let holders = shard.nodes.iter().filter_map(|node| self.position(*node));
-                holders.for_each(|member| movable[member].push(place));
-            }
-        }
-        while self.changes < self.rules.changes_max
-            && let Some((place, step)) = self.evening_move(&movable)
-        {
-            self.begin(place, step);
-        }
+        chosen.sort_unstable();
+        chosen.into_iter().map(|member| self.members[member].node).collect()
     }
 
     pub(super) fn begin(&mut self, place: usize, step: Step) {
-        self.count(place, |count| *count -= 1);
+        self.count(place, -1);
         self.shards[place].to_mut().begin(step);
-        self.count(place, |count| *count += 1);
+        self.count(place, 1);
         self.steps.push((place, step));
     }
 
     pub(super) fn position(&self, node: NodeId) -> Option<usize> {
         self.members.binary_search_by_key(&node, |member| member.node).ok()
+    }
+
+    /// The members among the nodes of a shard.
+    pub(super) fn holders(&self, shard: &Shard) -> impl Iterator<Item = usize> {
+        shard.nodes.iter().filter_map(|node| self.position(*node))
+    }
+
+    /// How many replicas a shard should have.
+    pub(super) fn replicas_of(&self, shard: &Shard) -> usize {
+        shard.replicas.min(self.staying)
     }
 
     /// Whether a node should have no replicas.
@@ -147,7 +147,7 @@ impl<'a> Round<'a> {
     }
 
     /// Whether an operator has said that a node should have no replicas.
-    fn is_departing(&self, node: NodeId) -> bool {
+    pub(super) fn is_departing(&self, node: NodeId) -> bool {
         self.member(node).is_none_or(|member| member.is_draining)
     }
 
@@ -155,21 +155,23 @@ impl<'a> Round<'a> {
         self.position(node).map(|member| &self.members[member])
     }
 
-    fn is_up(&self, node: NodeId) -> bool {
+    pub(super) fn is_up(&self, node: NodeId) -> bool {
         self.member(node).is_some_and(|member| member.health == Health::Up)
     }
 
-    fn has_majority<'n>(&self, nodes: impl IntoIterator<Item = &'n NodeId>) -> bool {
+    pub(super) fn has_majority<'n>(&self, nodes: impl IntoIterator<Item = &'n NodeId>) -> bool {
         let lead = nodes.into_iter().map(|node| if self.is_up(*node) { 1 } else { -1 });
         lead.sum::<i32>() > 0
     }
 
-    /// Changes each count that a shard is in.
-    fn count(&mut self, place: usize, change: fn(&mut usize)) {
+    /// Adds a shard to each count that it is in, or subtracts it if `sign` is -1.
+    fn count(&mut self, place: usize, sign: isize) {
+        let change = |count: &mut usize| *count = count.wrapping_add_signed(sign);
         let shard = &self.shards[place];
         for node in &shard.nodes {
             if let Some(member) = self.position(*node) {
                 change(&mut self.loads[member]);
+                self.bytes[member] += sign as i128 * shard.size();
             }
         }
         if shard.is_changing() && self.has_majority(&shard.nodes) {
@@ -180,83 +182,8 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// The next step for a faulty shard; none if it has to wait.
-    fn repair_of(&self, shard: &Shard) -> Option<Step> {
-        let load = |node: NodeId| self.position(node).map(|member| self.loads[member]);
-        let nodes = shard.nodes.iter().copied();
-        let worst = nodes.max_by_key(|node| {
-            (self.is_departing(*node), self.is_unwanted(*node), !self.is_up(*node), load(*node))
-        })?;
-        if shard.nodes.len() > self.replicas {
-            let rest = shard.nodes.iter().filter(|node| **node != worst);
-            return self.has_majority(rest).then_some(Step::Remove(worst));
-        }
-        let to = self.target(shard)?;
-        Some(match self.is_unwanted(worst) {
-            true => Step::Move { from: worst, to },
-            false => Step::Add(to),
-        })
-    }
-
-    /// The member for a new replica: the first on the ring that is below the lower bound, or else below the upper one, or else
-    /// any. None if those are busy.
-    fn target(&self, shard: &Shard) -> Option<NodeId> {
-        let is_urgent = !shard.nodes.iter().all(|node| self.is_up(*node));
-        let start = self.ring.partition_point(|(point, _)| *point < place_of(shard.key));
-        let all = || 0..self.members.len();
-        for bound in [self.load_min, self.load_max, usize::MAX] {
-            let fits = |member: usize| {
-                self.loads[member] < bound
-                    && takes_replicas(&self.members[member])
-                    && !shard.nodes.contains(&self.members[member].node)
-            };
-            let is_free = |member: usize| fits(member) && self.has_time(member);
-            if all().any(is_free) {
-                let mut ring = self.ring[start..].iter().chain(&self.ring[..start]);
-                return ring.find(|(_, it)| is_free(*it)).map(|(_, it)| self.members[*it].node);
-            }
-            // To wait for an empty member saves a later move. A shard that lacks a replica does not wait for that.
-            if all().any(fits) && !(is_urgent && bound < self.load_max) {
-                return None;
-            }
-        }
-        None
-    }
-
-    fn has_time(&self, member: usize) -> bool {
+    pub(super) fn has_time(&self, member: usize) -> bool {
         self.copies[member] < self.rules.copies_max
-    }
-
-    /// A move that brings a member closer to the bounds, and none out of them. `movable` has the shards of each member.
-    fn evening_move(&self, movable: &[Vec<usize>]) -> Option<(usize, Step)> {
-        let mut by_load: Vec<usize> =
-            (0..self.members.len()).filter(|it| takes_replicas(&self.members[*it])).collect();
-        by_load.sort_by_key(|member| self.loads[*member]);
-        // Members below the lower bound are filled first, which also relieves those above the upper one.
-        let is_any_short = self.loads[*by_load.first()?] < self.load_min;
-        let bound = if is_any_short { self.load_min } else { self.load_max };
-        let receivers = by_load.iter().take_while(|member| self.loads[**member] < bound);
-        receivers.filter(|to| self.has_time(**to)).find_map(|to| {
-            let mut donors = by_load.iter().rev().take_while(|member| self.loads[**member] > bound);
-            donors.find_map(|from| {
-                let place = self.nearest(&movable[*from], *to)?;
-                let (from, to) = (self.members[*from].node, self.members[*to].node);
-                Some((place, Step::Move { from, to }))
-            })
-        })
-    }
-
-    /// Of some shards that a member could take, the one that has the shortest way to it on the ring.
-    fn nearest(&self, shards: &[usize], member: usize) -> Option<usize> {
-        let node = self.members[member].node;
-        let points = self.ring.iter().filter(|(_, of)| *of == member);
-        let points: Vec<u64> = points.map(|(point, _)| *point).collect();
-        let way = |shard: &Shard| {
-            points.iter().map(|point| point.wrapping_sub(place_of(shard.key))).min()
-        };
-        let fitting = shards.iter().map(|place| (*place, &self.shards[*place]));
-        let fitting = fitting.filter(|(_, shard)| is_idle(shard) && !shard.nodes.contains(&node));
-        fitting.min_by_key(|(_, shard)| way(shard)).map(|(place, _)| place)
     }
 }
 
@@ -265,6 +192,6 @@ pub(super) fn takes_replicas(member: &Member) -> bool {
     member.health == Health::Up && !member.is_draining
 }
 
-fn is_idle(shard: &Shard) -> bool {
+pub(super) fn is_idle(shard: &Shard) -> bool {
     !shard.is_changing() && !shard.is_splitting
 }

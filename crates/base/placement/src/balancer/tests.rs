@@ -1,3 +1,5 @@
+mod sizes_and_zones;
+
 use super::*;
 use crate::hash;
 
@@ -10,16 +12,21 @@ struct Cluster {
 impl Cluster {
     /// One that has grown from one node, and is balanced.
     fn new(nodes: u64, shards: u32, replicas: usize) -> Self {
-        let shard = |key| Shard { key, nodes: vec![NodeId(1)], ..Shard::default() };
+        let shard = |key| Shard { key, replicas, nodes: vec![NodeId(1)], ..Shard::default() };
         let shards = (0..shards).map(shard).collect();
-        let mut cluster = Cluster { members: Vec::new(), shards, rules: Rules::new(replicas) };
+        let mut cluster = Cluster { members: Vec::new(), shards, rules: Rules::DEFAULT };
         (1..=nodes).for_each(|node| cluster.join(node));
         cluster.settle();
         cluster
     }
 
     fn join(&mut self, node: u64) {
-        self.members.push(Member { node: NodeId(node), health: Health::Up, is_draining: false });
+        self.members.push(Member {
+            node: NodeId(node),
+            health: Health::Up,
+            is_draining: false,
+            zone: None,
+        });
     }
 
     fn member(&mut self, node: u64) -> &mut Member {
@@ -58,7 +65,7 @@ impl Cluster {
     }
 
     fn assert_balanced(&self) {
-        let replicas = self.rules.replicas.min(self.members.len());
+        let replicas = self.shards[0].replicas.min(self.members.len());
         assert!(self.shards.iter().all(|shard| shard.nodes.len() == replicas));
         let average = (self.shards.len() * replicas) as f64 / self.members.len() as f64;
         let bounds = (0.95 * average).floor() as usize..=(1.05 * average).ceil() as usize;

@@ -1,0 +1,121 @@
+//! Repairs shards that have too few replicas, too many, one on a member that leaves, or too many in one zone.
+
+use quorate_core::NodeId;
+
+use super::round::{Round, is_idle, takes_replicas};
+use super::{Health, Member, Shard, Step};
+use crate::consistent_hashing::place_of;
+
+impl Round<'_> {
+    /// Repairs shards, as far as the limits allow. Returns whether it has begun with any.
+    pub(super) fn repair(&mut self) -> bool {
+        let live = |shard: &Shard| shard.nodes.iter().filter(|node| self.is_up(**node)).count();
+        let mut faulty: Vec<(bool, usize, usize)> = (self.shards.iter().zip(0..))
+            .filter(|(shard, _)| is_idle(shard) && self.has_majority(&shard.nodes))
+            .filter(|(shard, _)| self.is_faulty(shard) || self.crowded_replica(shard).is_some())
+            .map(|(shard, place)| (!self.is_faulty(shard), live(shard), place))
+            .collect();
+        faulty.sort_unstable();
+        let mut has_begun = false;
+        for (is_only_crowded, _, place) in faulty {
+            if self.changes >= self.rules.changes_max {
+                break;
+            }
+            let shard = &self.shards[place];
+            let step = if is_only_crowded { self.spread_of(shard) } else { self.repair_of(shard) };
+            if let Some(step) = step {
+                self.begin(place, step);
+                has_begun = true;
+            }
+        }
+        has_begun
+    }
+
+    fn is_faulty(&self, shard: &Shard) -> bool {
+        shard.nodes.iter().any(|node| self.is_unwanted(*node))
+            || (self.rules.is_balancing && shard.nodes.len() != self.replicas_of(shard))
+    }
+
+    /// By how many replicas the zone of `member` is over its limit, if the member has a replica and `from` has none.
+    fn excess(&self, shard: &Shard, member: usize, from: Option<NodeId>) -> usize {
+        let others = self.holders(shard).filter(|other| Some(self.members[*other].node) != from);
+        self.zones.share(member, others).saturating_sub(self.zones.limit(self.replicas_of(shard)))
+    }
+
+    /// The replica that should move because its zone has too many.
+    fn crowded_replica(&self, shard: &Shard) -> Option<NodeId> {
+        let ranked = self.holders(shard).map(|member| {
+            let node = self.members[member].node;
+            (self.excess(shard, member, None), !self.is_up(node), self.loads[member], node)
+        });
+        let (excess, .., node) = ranked.max()?;
+        (excess > 0 && self.rules.is_balancing && !shard.is_pinned).then_some(node)
+    }
+
+    fn spread_of(&self, shard: &Shard) -> Option<Step> {
+        let from = self.crowded_replica(shard)?;
+        Some(Step::Move { from, to: self.target(shard, Some(from), 0)? })
+    }
+
+    /// The next step for a faulty shard; none if it has to wait.
+    fn repair_of(&self, shard: &Shard) -> Option<Step> {
+        let burden = |node: NodeId| {
+            self.position(node).map(|member| (self.excess(shard, member, None), self.loads[member]))
+        };
+        let worst = shard.nodes.iter().copied().max_by_key(|node| {
+            (self.is_departing(*node), self.is_unwanted(*node), !self.is_up(*node), burden(*node))
+        })?;
+        if shard.nodes.len() > self.replicas_of(shard) {
+            let rest = shard.nodes.iter().filter(|node| **node != worst);
+            return self.has_majority(rest).then_some(Step::Remove(worst));
+        }
+        let from = self.is_unwanted(worst).then_some(worst);
+        // A replica in a crowded zone is better than a missing one. But a drain can wait for a member in the right zone.
+        let excess_max = match from {
+            Some(from) if self.is_up(from) => burden(from)?.0,
+            _ => usize::MAX,
+        };
+        let to = self.target(shard, from, excess_max)?;
+        Some(from.map_or(Step::Add(to), |from| Step::Move { from, to }))
+    }
+
+    /// The member for a new replica, among those whose zones have the most room: the first on the ring that is below the lower
+    /// bound, or else below the upper one, or else any. None if those are busy.
+    fn target(&self, shard: &Shard, from: Option<NodeId>, excess_max: usize) -> Option<NodeId> {
+        let excess_of = |(position, member): (usize, &Member)| {
+            let is_candidate = member.health < Health::Down
+                && !member.is_draining
+                && !shard.nodes.contains(&member.node);
+            is_candidate.then(|| self.excess(shard, position, from))
+        };
+        let excesses: Vec<Option<usize>> = self.members.iter().enumerate().map(excess_of).collect();
+        let least = excesses.iter().flatten().copied().min().filter(|it| *it <= excess_max)?;
+        let is_urgent = !shard.nodes.iter().all(|node| self.is_up(*node));
+        for bound in [self.load_min, self.load_max, usize::MAX] {
+            let fits = |member: usize| {
+                excesses[member] == Some(least)
+                    && self.loads[member] < bound
+                    && takes_replicas(&self.members[member])
+            };
+            let is_free = |member: usize| fits(member) && self.has_time(member);
+            let has_space = |member: usize| self.bytes[member] <= self.member_bytes_mean;
+            let best = self.first_on_ring(shard, |member| is_free(member) && has_space(member));
+            if let Some(node) = best.or_else(|| self.first_on_ring(shard, is_free)) {
+                return Some(node);
+            }
+            // To wait for an empty member saves a later move. A shard that lacks a replica does not wait for that.
+            if (0..self.members.len()).any(fits) && !(is_urgent && bound < self.load_max) {
+                return None;
+            }
+        }
+        None
+    }
+
+    fn first_on_ring(&self, shard: &Shard, fits: impl Fn(usize) -> bool) -> Option<NodeId> {
+        // There are far fewer members than points.
+        (0..self.members.len()).find(|member| fits(*member))?;
+        let start = self.ring.partition_point(|(point, _)| *point < place_of(shard.key));
+        let mut ring = self.ring[start..].iter().chain(&self.ring[..start]);
+        ring.find(|(_, member)| fits(*member)).map(|(_, member)| self.members[*member].node)
+    }
+}

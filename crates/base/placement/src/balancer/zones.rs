@@ -1,0 +1,44 @@
+//! The zone rule: no zone has more replicas of a shard than the sizes of the zones make necessary.
+
+use super::{Health, Member, Zone};
+
+/// The zones of the members, which are named by their positions.
+pub(super) struct Zones {
+    of_member: Vec<Option<Zone>>,
+    /// At position `n`: how many replicas of one shard fit if no zone has more than `n`.
+    capacities: Vec<usize>,
+}
+
+impl Zones {
+    pub(super) fn new(members: &[Member]) -> Self {
+        let holders = members.iter().filter(|it| !it.is_draining && it.health != Health::Lost);
+        let mut zones: Vec<_> = holders.map(|member| member.zone).collect();
+        zones.sort_unstable();
+        let sizes: Vec<usize> =
+            zones.chunk_by(|one, other| one.is_some() && one == other).map(<[_]>::len).collect();
+        let largest = sizes.iter().copied().max().unwrap_or(0);
+        let capacity = |limit: usize| sizes.iter().map(|size| limit.min(*size)).sum();
+        Zones {
+            of_member: members.iter().map(|member| member.zone).collect(),
+            capacities: (0..=largest).map(capacity).collect(),
+        }
+    }
+
+    /// The most replicas that one zone should have of a shard with so many.
+    pub(super) fn limit(&self, replicas: usize) -> usize {
+        self.capacities.iter().position(|capacity| *capacity >= replicas).unwrap_or(replicas)
+    }
+
+    /// How many replicas the zone of `member` has if the member and `others` have one each.
+    pub(super) fn share(&self, member: usize, others: impl IntoIterator<Item = usize>) -> usize {
+        let Some(zone) = self.of_member[member] else { return 1 };
+        let is_neighbour = |other: &usize| *other != member && self.of_member[*other] == Some(zone);
+        1 + others.into_iter().filter(is_neighbour).count()
+    }
+}
+
+/// A zone without which a group has no majority, if there is one. `voters` has the zone of each voter.
+pub fn critical_zone<Z: PartialEq>(voters: &[Option<Z>]) -> Option<&Z> {
+    let size = |zone: &Z| voters.iter().flatten().filter(|other| *other == zone).count();
+    voters.iter().flatten().find(|zone| 2 * size(zone) >= voters.len())
+}
