@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use prost::{Message, Oneof};
 
-use crate::request::{Command, KeyRange, Operation, RangeEnd};
+use crate::request::{Command, DirectoryRecord, KeyRange, Operation, RangeEnd};
 use crate::wire;
 
 /// A change of root's ledger. Only nodes propose these.
@@ -28,7 +28,7 @@ pub struct Route {
     /// As [`SetDirectoryRequest::version`](crate::request::SetDirectoryRequest::version).
     #[prost(uint64, tag = "1")]
     pub version: u64,
-    /// The directory, which only nodes can read.
+    /// As [`SetDirectoryRequest::directory`](crate::request::SetDirectoryRequest::directory).
     #[prost(bytes = "bytes", tag = "2")]
     pub directory: Bytes,
     /// The shards that take writes.
@@ -40,6 +40,9 @@ pub struct Route {
     /// Whether the first shards may still need the keys that root had before them.
     #[prost(bool, tag = "5")]
     pub keeps_keys: bool,
+    /// The records of the directory that change. Since level 8.
+    #[prost(message, repeated, tag = "6")]
+    pub records: Vec<DirectoryRecord>,
 }
 
 /// A write whose operations are staged at its shards, and what it assumes. It has keys and no values.

@@ -404,13 +404,26 @@ pub struct RaiseLevelRequest {
     pub term: u64,
 }
 
-/// Replaces the directory of shards.
+/// Changes the directory of shards.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct SetDirectoryRequest {
     /// That of the new one: one more than that of the one which it was made from. In any other case it is refused.
     pub version: u64,
-    /// The directory, which only nodes can read.
+    /// The new head of the directory, which only nodes can read. Before level 8 it is the whole directory.
     pub directory: Bytes,
+    /// The records that change. Since level 8.
+    pub records: Vec<DirectoryRecord>,
+}
+
+/// A change of one record of the directory.
+#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
+pub struct DirectoryRecord {
+    /// Names the record.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: Bytes,
+    /// Its new content; none removes it.
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub value: Option<Bytes>,
 }
 
 /// What changes the store, and so goes through the log.
@@ -436,7 +449,7 @@ pub enum Command {
     Auth(AuthCommand),
     /// The cluster comes to a feature level. Only nodes propose this.
     RaiseLevel(RaiseLevelRequest),
-    /// The directory of shards is replaced. Only nodes propose this.
+    /// The directory of shards is changed. Only nodes propose this.
     SetDirectory(SetDirectoryRequest),
     /// The ledger of a sharded keyspace is changed. Only nodes propose this.
     Ledger(LedgerCommand),

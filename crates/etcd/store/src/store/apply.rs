@@ -133,7 +133,7 @@ impl<E: Engine> Store<E> {
                 Response::Ticked
             }
             Command::SetDirectory(request) => {
-                self.set_directory(request)?;
+                self.set_directory(request.version, &request.directory, &request.records)?;
                 Response::Ticked
             }
             Command::Ledger(command) => self.change_ledger(command, step)?,

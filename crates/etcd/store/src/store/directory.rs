@@ -1,38 +1,63 @@
 //! The directory of shards: bytes that nodes keep here, so that all agree on them. The store does not know what they say.
 //!
+//! The directory is a head, followed by records in the order of their keys. A change replaces the head and some records, so its
+//! size does not depend on the number of the others. There are no records before level 8.
+//!
 //! | key | value | what for |
 //! |---|---|---|
-//! | `d` | its version in 8 bytes, and the directory | |
+//! | `d` | its version in 8 bytes, and the head | |
+//! | `d/` key | a record | |
 
-use bytes::{Buf, BufMut, Bytes};
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use bytes::{Buf, Bytes};
 use quorate_engine::{Engine, EngineError, View};
 
 use super::Store;
 use super::layout::damaged;
 use super::map::Map;
 use crate::error::Error;
-use crate::request::SetDirectoryRequest;
+use crate::request::DirectoryRecord;
 
 const KEY: &[u8] = b"d";
+const RECORDS: &[u8] = b"d/";
+const RECORDS_END: &[u8] = b"d0";
 
 /// The directory, as the engine has it too.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Directory {
     version: u64,
+    records: BTreeMap<Bytes, Bytes>,
+    /// The head and all records.
     bytes: Bytes,
+}
+
+impl Directory {
+    fn new(version: u64, head: &[u8], records: BTreeMap<Bytes, Bytes>) -> Self {
+        let mut bytes = head.to_vec();
+        records.values().for_each(|record| bytes.extend_from_slice(record));
+        Directory { version, records, bytes: bytes.into() }
+    }
 }
 
 /// Whether a key of the map is that of the directory.
 pub(super) fn holds(raw: &[u8]) -> bool {
-    raw == KEY
+    raw == KEY || raw.starts_with(RECORDS)
 }
 
 pub(super) fn read(map: Map<'_, impl View>) -> Result<Directory, EngineError> {
     let Some(mut record) = map.get(KEY)? else { return Ok(Directory::default()) };
     let version =
         record.try_get_u64().map_err(|_| damaged("the directory of shards", "it is cut short"))?;
-    // It is kept for long, and must not keep what it was read from.
-    Ok(Directory { version, bytes: Bytes::copy_from_slice(&record) })
+    let mut records = BTreeMap::new();
+    for pair in map.scan((Bound::Included(RECORDS.into()), Bound::Excluded(RECORDS_END.into()))) {
+        let (raw, value) = pair?;
+        // It is kept for long, and must not keep what it was read from.
+        records
+            .insert(Bytes::copy_from_slice(&raw[RECORDS.len()..]), Bytes::copy_from_slice(&value));
+    }
+    Ok(Directory::new(version, &record, records))
 }
 
 impl<E: Engine> Store<E> {
@@ -46,17 +71,40 @@ impl<E: Engine> Store<E> {
         self.directory.version
     }
 
-    pub(super) fn set_directory(&mut self, request: &SetDirectoryRequest) -> Result<(), Error> {
-        if request.version != self.directory.version + 1 {
+    /// The changes after which the directory has exactly these records.
+    pub fn directory_delta(&self, wanted: &BTreeMap<Bytes, Bytes>) -> Vec<DirectoryRecord> {
+        let held = &self.directory.records;
+        let removed = held.keys().filter(|key| !wanted.contains_key(*key));
+        let changed = wanted.keys().filter(|key| held.get(*key) != wanted.get(*key));
+        let change =
+            |key: &Bytes| DirectoryRecord { key: key.clone(), value: wanted.get(key).cloned() };
+        removed.chain(changed).map(change).collect()
+    }
+
+    pub(super) fn set_directory(
+        &mut self,
+        version: u64,
+        head: &[u8],
+        changes: &[DirectoryRecord],
+    ) -> Result<(), Error> {
+        if version != self.directory.version + 1 {
             return Err(Error::DirectoryChanged);
         }
-        let bytes = Bytes::copy_from_slice(&request.directory);
-        let mut record = Vec::with_capacity(8 + bytes.len());
-        record.put_u64(request.version);
-        record.extend_from_slice(&bytes);
-        self.pending.set(Bytes::from_static(KEY), Some(record.into()));
+        self.pending.set(KEY.into(), Some([&version.to_be_bytes(), head].concat().into()));
+        for DirectoryRecord { key, value } in changes {
+            self.pending.set([RECORDS, key].concat().into(), value.clone());
+        }
         self.pending.check()?;
-        self.directory = Directory { version: request.version, bytes };
+        let mut records = std::mem::take(&mut self.directory.records);
+        for DirectoryRecord { key, value } in changes {
+            match value {
+                Some(value) => {
+                    records.insert(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value))
+                }
+                None => records.remove(key),
+            };
+        }
+        self.directory = Directory::new(version, head, records);
         Ok(())
     }
 }
@@ -66,13 +114,18 @@ mod tests {
     use quorate_core::Mutants;
 
     use super::*;
-    use crate::request::Command;
+    use crate::request::{Command, SetDirectoryRequest};
+    use crate::wire;
 
     #[test]
     fn a_directory_follows_the_one_that_it_was_made_from() {
         let mut store = Store::in_memory();
         let set = |version, directory: &'static str| {
-            Command::SetDirectory(SetDirectoryRequest { version, directory: directory.into() })
+            Command::SetDirectory(SetDirectoryRequest {
+                version,
+                directory: directory.into(),
+                records: Vec::new(),
+            })
         };
         let revision = store.revision();
         assert!(store.apply(&set(1, "one")).is_ok());
@@ -82,5 +135,26 @@ mod tests {
         store.commit();
         let again = Store::open(store.into_engine(), Mutants::NONE).expect("it is a store");
         assert_eq!((again.directory_version(), &again.directory()[..]), (2, &b"two"[..]));
+    }
+
+    #[test]
+    fn a_change_names_only_the_records_that_differ() {
+        let mut store = Store::in_memory();
+        for (version, wanted, changed, expected) in [
+            (1, [("a", "1"), ("b", "2"), ("c", "3")], 3, "head123"),
+            (2, [("a", "1"), ("b", "4"), ("c", "3")], 1, "head143"),
+            (3, [("", "5"), ("a", "1"), ("b", "4")], 2, "head514"),
+        ] {
+            let records = store
+                .directory_delta(&wanted.map(|(key, value)| (key.into(), value.into())).into());
+            assert_eq!(records.len(), changed);
+            let request = SetDirectoryRequest { version, directory: "head".into(), records };
+            let logged = wire::decode(wire::encode(&Command::SetDirectory(request)));
+            store.apply(&logged.expect("it is a command")).expect("it is the next version");
+            assert_eq!(store.directory(), expected);
+            store.commit();
+            store = Store::open(store.into_engine(), Mutants::NONE).expect("it is a store");
+            assert_eq!(store.directory(), expected);
+        }
     }
 }

@@ -26,7 +26,7 @@ use super::map::Map;
 use super::write::Step;
 use crate::error::Error;
 use crate::ledger::{Commit, Due, Forget, LedgerCommand, Position, Route, Write};
-use crate::request::{LeaseId, Response, Revision, SetDirectoryRequest};
+use crate::request::{LeaseId, Response, Revision};
 
 const HEAD_KEY: &[u8] = b"n";
 const COMMIT: u8 = b'o';
@@ -83,6 +83,14 @@ impl Ledger {
     /// Whether a shard takes writes.
     pub fn is_live(&self, shard: u32) -> bool {
         self.live.contains(&shard)
+    }
+
+    /// Whether a route would change nothing in this ledger.
+    pub fn has_route(&self, route: &Route) -> bool {
+        let all: BTreeSet<&u32> = route.live.iter().chain(&route.retired).collect();
+        self.keeps_keys == route.keeps_keys
+            && self.live == route.live.iter().copied().collect()
+            && self.last.keys().eq(all)
     }
 
     /// The commits of a shard after a revision, in order.
@@ -223,8 +231,7 @@ impl<E: Engine> Store<E> {
     }
 
     fn route(&mut self, route: &Route) -> Result<(), Error> {
-        let (version, directory) = (route.version, route.directory.clone());
-        self.set_directory(&SetDirectoryRequest { version, directory })?;
+        self.set_directory(route.version, &route.directory, &route.records)?;
         let now = self.meta.revision;
         let ledger = self.ledger.get_or_insert_with(|| Ledger {
             since: now,

@@ -27,8 +27,8 @@ pub(super) fn command(message: messages::Command) -> Result<Command, WireError> 
         messages::Request::RaiseLevel(messages::RaiseLevel { level, term }) => {
             Command::RaiseLevel(RaiseLevelRequest { level: Level(level), term })
         }
-        messages::Request::SetDirectory(messages::SetDirectory { version, directory }) => {
-            Command::SetDirectory(SetDirectoryRequest { version, directory })
+        messages::Request::SetDirectory(messages::SetDirectory { version, directory, records }) => {
+            Command::SetDirectory(SetDirectoryRequest { version, directory, records })
         }
         messages::Request::Ledger(message) => {
             Command::Ledger(message.command.ok_or(WireError::Missing("change of the ledger"))?)

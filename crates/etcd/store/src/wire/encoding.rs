@@ -28,9 +28,9 @@ pub(super) fn command(command: &Command) -> messages::Command {
             let raise = messages::RaiseLevel { level: level.0, term: *term };
             messages::Request::RaiseLevel(raise)
         }
-        Command::SetDirectory(SetDirectoryRequest { version, directory }) => {
-            let (version, directory) = (*version, directory.clone());
-            messages::Request::SetDirectory(messages::SetDirectory { version, directory })
+        Command::SetDirectory(SetDirectoryRequest { version, directory, records }) => {
+            let (version, directory, records) = (*version, directory.clone(), records.clone());
+            messages::Request::SetDirectory(messages::SetDirectory { version, directory, records })
         }
         Command::Ledger(command) => {
             messages::Request::Ledger(messages::Ledger { command: Some(command.clone()) })

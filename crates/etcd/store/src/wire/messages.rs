@@ -5,6 +5,7 @@ use bytes::Bytes;
 use prost::{Message, Oneof};
 
 use crate::ledger::LedgerCommand;
+use crate::request::DirectoryRecord;
 
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Command {
@@ -66,6 +67,9 @@ pub(super) struct SetDirectory {
     pub(super) version: u64,
     #[prost(bytes = "bytes", tag = "2")]
     pub(super) directory: Bytes,
+    /// Since level 8.
+    #[prost(message, repeated, tag = "3")]
+    pub(super) records: Vec<DirectoryRecord>,
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]
