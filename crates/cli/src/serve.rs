@@ -47,6 +47,10 @@ pub(crate) struct ServeArgs {
     #[arg(long, env = "QUORATE_NAME", default_value_t = Settings::default().name)]
     name: String,
 
+    /// The rack or availability zone of this node; the replicas of a shard go to different zones
+    #[arg(long, value_name = "NAME", env = "QUORATE_ZONE")]
+    zone: Option<String>,
+
     /// Where everything is kept [default: NAME.quorate]
     #[arg(long, value_name = "DIR", env = "QUORATE_DATA_DIR")]
     data_dir: Option<PathBuf>,
@@ -313,6 +317,7 @@ impl ServeArgs {
             redis_cache_bytes: self.redis_cache_bytes,
             shards: self.shards,
             event_loops: self.event_loops,
+            zone: self.zone.clone().unwrap_or_default(),
             max_txn_ops: self.max_txn_ops,
             max_learners: self.max_learners,
             max_concurrent_streams: self.max_concurrent_streams,

@@ -72,6 +72,7 @@ impl FakeNode {
             role: Role::Leader,
             is_learner: false,
             log_base: 0,
+            is_data_node: false,
             is_counted: true,
             incarnation: 0,
             awaited: Vec::new(),

@@ -25,6 +25,7 @@ use quorate_node::ranges::{RangeStatus, RangesReply, RangesRequest};
 use quorate_node::service::{
     MemberChange, Members, NodeRequest, NodeResponse, RequestBody, ShardStatus, Status,
 };
+use quorate_node::topology::Topology;
 use quorate_redis::Slot;
 use quorate_runtime::{Handle, Metrics};
 
@@ -424,6 +425,25 @@ impl NodeClient {
             NodeResponse::Placement(placement) => Ok(placement),
             other => Err(refusal(other)),
         }
+    }
+
+    /// The members' zones and loads and the keyspaces, as far as the node knows.
+    ///
+    /// # Errors
+    /// See [`NodeClient`].
+    pub async fn topology(&self) -> Result<Topology, Error> {
+        match self.send(RequestBody::Topology).await? {
+            NodeResponse::Topology(topology) => Ok(topology),
+            other => Err(refusal(other)),
+        }
+    }
+
+    /// Sets the replica count of one keyspace.
+    ///
+    /// # Errors
+    /// See [`NodeClient`].
+    pub async fn set_replicas(&self, keyspace: String, replicas: u32) -> Result<(), Error> {
+        self.change_directory(RequestBody::SetReplicas { keyspace, replicas }).await
     }
 
     /// Changes how shards are placed.

@@ -1,7 +1,7 @@
 //! Cluster time: the time with which leaders stamp entries. A minority of wrong clocks cannot move it.
 //!
 //! Requests and envelopes bring a *steady* time, which advances with the monotonic clock. Cluster time is steady time plus a
-//! correction. Each node samples the system clocks of all members once a second. A round trip bounds a sample's error.
+//! correction. Each node samples the system clocks of root's voters once a second. A round trip bounds a sample's error.
 //!
 //! - The correction changes only while the clocks of a majority of root's voters agree. It grows only as far as a majority is
 //!   ahead, and shrinks only as far as a majority is behind. Otherwise cluster time advances with steady time.

@@ -6,11 +6,12 @@
 //! entry is applied.
 //!
 //! A change names the version that it was made from. It counts only if that is still the newest one, so two nodes that change
-//! the directory at the same time never undo each other's changes.
+//! the directory at the same time never undo each other's changes. Root logs only the parts that differ (`records.rs`).
 
 mod keyspaces;
 mod placement;
 mod ranges;
+mod records;
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -24,7 +25,7 @@ use quorate_raft::{Member, Membership, Standing};
 
 use crate::wire::WireError;
 use crate::{EVENT_LOOPS_MAX, EventLoop};
-pub use keyspaces::{Keyspace, Kind};
+pub use keyspaces::{Keyspace, KeyspaceRef, Kind, RANGE_KEYSPACE, SLOT_KEYSPACE};
 pub use placement::{Placement, PlacementChange, REPLICAS};
 pub use ranges::{RANGE_GROUPS, RANGES_MAX};
 
@@ -64,6 +65,12 @@ pub struct Directory {
     /// The keyspaces with numbered partitions.
     #[prost(message, repeated, tag = "7")]
     keyspaces: Vec<Keyspace>,
+    /// The replica count of the slot keyspace, if it is not [`Placement::replicas`]. Since level 8.
+    #[prost(uint32, optional, tag = "8")]
+    slot_replicas: Option<u32>,
+    /// The same for the range keyspace.
+    #[prost(uint32, optional, tag = "9")]
+    range_replicas: Option<u32>,
 }
 
 /// One shard.
@@ -102,6 +109,9 @@ pub struct ShardEntry {
     /// The group that such a shard comes from, as long as that is kept; else 0.
     #[prost(uint32, tag = "12")]
     parent: u32,
+    /// The size that its leader has last reported. Since level 8.
+    #[prost(uint64, tag = "13")]
+    bytes: u64,
 }
 
 /// A split that is to be made.
@@ -143,7 +153,8 @@ impl Directory {
     /// # Errors
     /// If it is not well formed, or contradicts itself.
     pub fn read(bytes: Bytes) -> Result<Self, WireError> {
-        let directory = Directory::decode(bytes)?;
+        let mut directory = Directory::decode(bytes)?;
+        directory.join_records();
         if directory.event_loops > EVENT_LOOPS_MAX {
             return Err(WireError::Unknown("number of event loops"));
         }
@@ -163,7 +174,7 @@ impl Directory {
         Ok(directory)
     }
 
-    /// As root keeps it.
+    /// In one piece, as root keeps it before level 8.
     pub fn to_bytes(&self) -> Bytes {
         self.encode_to_vec().into()
     }
@@ -195,8 +206,10 @@ impl Directory {
         EventLoop::of(*shard.slots().start(), self.event_loops)
     }
 
-    /// This directory, for a slot keyspace that is to have so many event loops.
+    /// This directory, for a slot keyspace that is to have so many event loops. Once there are partitions the number stays,
+    /// because it says where their replicas are.
     pub fn with_event_loops(self, count: u32) -> Self {
+        let count = if self.keyspaces.is_empty() { count } else { self.event_loops };
         // Earlier versions must be able to keep a directory of one loop.
         Directory { event_loops: if count > 1 { count } else { 0 }, ..self }
     }
@@ -252,19 +265,12 @@ impl Directory {
 
     /// Empty shards with new groups, which share out the slots.
     fn new_shards(&mut self, shards: u32, replicas: u32, root: &Membership) -> Vec<ShardEntry> {
-        let voters = root.members.iter().filter(|(_, member)| member.standing == Standing::Voter);
-        let voters: Vec<InitialMember> = voters
-            .map(|(node, member)| InitialMember { node: node.0, incarnation: member.incarnation })
-            .collect();
+        let placed = self.place_new(shards as usize, replicas, root);
         let first_of = |place: u32| place * u32::from(SLOTS) / shards;
         let first_group = self.allocate_groups(shards);
-        let entry = |place: u32| {
+        let entry = |(place, nodes): (u32, Vec<NodeId>)| {
             let (first_slot, last_slot) = (first_of(place), first_of(place + 1) - 1);
-            let count = if replicas == 0 { voters.len() } else { replicas as usize };
-            let from = place as usize * count.min(voters.len()) % voters.len().max(1);
-            let mut members: Vec<InitialMember> =
-                voters.iter().cycle().skip(from).take(count.min(voters.len())).copied().collect();
-            members.sort_unstable_by_key(|member| member.node);
+            let members = initial_members(nodes, root);
             ShardEntry {
                 group: first_group + place,
                 first_slot,
@@ -274,7 +280,7 @@ impl Directory {
                 ..ShardEntry::default()
             }
         };
-        (0..shards).map(entry).collect()
+        (0..).zip(placed).map(entry).collect()
     }
 
     /// Takes so many consecutive groups, and returns the first.
@@ -372,13 +378,15 @@ impl Directory {
         {
             let old = &mut next.shards[place];
             let last_slot = std::mem::replace(&mut old.last_slot, at - 1);
-            let (nodes, is_pinned) = (old.nodes.clone(), old.is_pinned);
+            old.bytes /= 2;
+            let (nodes, is_pinned, bytes) = (old.nodes.clone(), old.is_pinned, old.bytes);
             let new = ShardEntry {
                 group,
                 first_slot: at,
                 last_slot,
                 nodes,
                 is_pinned,
+                bytes,
                 ..ShardEntry::default()
             };
             next.shards.insert(place + 1, new);
@@ -440,6 +448,19 @@ impl Bootstrap {
     pub fn membership(&self) -> Arc<Membership> {
         Arc::new(membership_of(&self.members))
     }
+}
+
+/// Those of some nodes that are members, with their present incarnations.
+fn initial_members(
+    nodes: impl IntoIterator<Item = NodeId>,
+    root: &Membership,
+) -> Vec<InitialMember> {
+    let member = |node: NodeId| {
+        Some(InitialMember { node: node.0, incarnation: root.get(node)?.incarnation })
+    };
+    let mut members: Vec<InitialMember> = nodes.into_iter().filter_map(member).collect();
+    members.sort_unstable_by_key(|member| member.node);
+    members
 }
 
 /// Voters that a shard begins with.

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_core::NodeId;
-use quorate_raft::Membership;
+use quorate_placement::balancer::{self, Health, Zone};
+use quorate_raft::{Membership, Standing};
 
 /// What is known of a member beside its vote.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
@@ -31,6 +32,12 @@ pub struct MemberInfo {
     /// As above.
     #[prost(uint64, tag = "7")]
     pub level_run: u64,
+    /// Its zone; empty if it has none. Since level 8.
+    #[prost(string, tag = "8")]
+    pub zone: String,
+    /// Whether it holds replicas although it is a learner in root. Since level 8.
+    #[prost(bool, tag = "9")]
+    pub is_data_node: bool,
 }
 
 impl MemberInfo {
@@ -94,4 +101,23 @@ impl Alarm {
 pub fn peer_urls(members: &Membership) -> BTreeMap<NodeId, Vec<String>> {
     let urls = |node| Some(MemberInfo::decode_or_default(&members.get(node)?.context).peer_urls);
     members.nodes().into_iter().filter_map(|node| Some((node, urls(node)?))).collect()
+}
+
+/// The members of root that may hold replicas: voters and data nodes. A data node counts once it has introduced itself, because
+/// its zone is not known before. Health is what the membership alone shows, and no member is marked as draining.
+pub fn holders(root: &Membership) -> Vec<balancer::Member> {
+    let mut zones = BTreeMap::new();
+    let holders = root.members.iter().filter_map(|(node, member)| {
+        let info = MemberInfo::decode_or_default(&member.context);
+        let health = match member.standing {
+            Standing::Voter => Health::Up,
+            Standing::Learner if info.is_data_node && !info.name.is_empty() => Health::Up,
+            Standing::Learner => return None,
+            Standing::Recovering => Health::Silent,
+        };
+        let unused = Zone(zones.len());
+        let zone = (!info.zone.is_empty()).then(|| *zones.entry(info.zone).or_insert(unused));
+        Some(balancer::Member { node: *node, health, is_draining: false, zone })
+    });
+    holders.collect()
 }

@@ -9,6 +9,7 @@
 mod leadership;
 mod lifecycle;
 pub(crate) mod members;
+mod sizes;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -66,6 +67,8 @@ pub struct Shards<M: Model> {
     pub(crate) events: VecDeque<Event<M>>,
     busy: BTreeSet<GroupId>,
     leadership: BTreeMap<GroupId, Leadership>,
+    /// The shards whose size is far from that in the directory, and for how many surveys it has been.
+    resized: BTreeMap<GroupId, u32>,
     /// Whether a replica is yet to be recovered, created or removed.
     has_pending: bool,
     unread: Option<EngineError>,
@@ -87,6 +90,7 @@ impl<M: Model> Shards<M> {
             events: VecDeque::new(),
             busy: BTreeSet::new(),
             leadership: BTreeMap::new(),
+            resized: BTreeMap::new(),
             has_pending: false,
             unread: None,
             halted: None,
@@ -193,6 +197,7 @@ impl<M: Model> Shards<M> {
         }
         if self.ticks.is_multiple_of(SURVEY_TICKS) {
             self.survey(cx.host);
+            self.survey_sizes(cx.host);
         }
         for group in std::mem::take(&mut self.busy) {
             let Some(is_at_rest) = self.with(group, cx, Self::maintain) else { continue };

@@ -27,7 +27,7 @@ pub use quorate_redis_keyspace::{
 };
 pub use quorate_root::{
     ENDED_PER_TICK as LEASES_ENDED_PER_TICK, PlacementConfig, Root as Shard, backup, error, levels,
-    long_read, members, restore, stats, takes_room,
+    long_read, members, restore, stats, takes_room, topology,
 };
 
 pub use config::Config;

@@ -8,6 +8,7 @@ use quorate_multiraft::{Context, Host, ROOT};
 use quorate_raft as raft;
 use quorate_redis::Slot;
 use quorate_root::error::Error;
+use quorate_root::topology::Topology;
 use quorate_root::{Admitted, Answer, OWN_REQUESTS, Status};
 
 use crate::event_loops::LoopRequest;
@@ -104,6 +105,13 @@ impl<E: Engine> Models<E> {
                 return Some(NodeResponse::Placement(root.directory().placement().cloned()));
             }
             RequestBody::ChangePlacement(change) => root.change_placement(change),
+            RequestBody::SetReplicas { keyspace, replicas } => {
+                root.set_replicas(&keyspace, replicas)
+            }
+            RequestBody::Topology => {
+                let topology = Topology::of(&cx.host.root().members, cx.host.directory());
+                return Some(NodeResponse::Topology(topology));
+            }
             RequestBody::CreateHashKeyspace { shards, replicas } => {
                 root.create_hash_keyspace(shards, replicas)
             }

@@ -19,6 +19,7 @@ use crate::event_loops::{LoopRequest, RootState};
 use crate::long_read::{LongAnswer, LongDigest, LongRead, LongWork};
 use crate::ranges::{RangesReply, RangesRequest};
 use crate::readiness::Votes;
+use crate::topology::Topology;
 
 /// A request to one node. Any node takes any request: if only the leader can carry it out, the node passes it on.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -121,6 +122,15 @@ pub enum RequestBody {
     Placement,
     /// Change that. The directory has the change when the answer comes, and the balancer follows it.
     ChangePlacement(PlacementChange),
+    /// Set the replica count of one keyspace, in the same way.
+    SetReplicas {
+        /// The name of the keyspace.
+        keyspace: String,
+        /// How many replicas each of its shards has.
+        replicas: u32,
+    },
+    /// Report the members' zones and loads and the keyspaces, as far as this node knows.
+    Topology,
     /// Make the hash keyspace. It is in the directory when the answer comes, and its shards begin soon after that.
     CreateHashKeyspace {
         /// How many shards it begins with.
@@ -184,6 +194,8 @@ pub enum NodeResponse {
     Draining(Remaining),
     /// To a question about their placement; none without a hash keyspace, or until all members know the balancer.
     Placement(Option<Placement>),
+    /// To [`RequestBody::Topology`].
+    Topology(Topology),
 }
 
 impl NodeResponse {

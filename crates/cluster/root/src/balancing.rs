@@ -11,9 +11,10 @@ use std::time::Duration;
 
 use quorate_core::NodeId;
 use quorate_engine::Engine;
-use quorate_multiraft::directory::{Directory, ShardEntry};
+use quorate_multiraft::directory::Directory;
+use quorate_multiraft::member::holders;
 use quorate_placement::balancer::{self, Health, Member, Rules};
-use quorate_raft::{self as raft, Standing, Term};
+use quorate_raft::{Membership, Term};
 
 use crate::Root;
 use crate::error::Error;
@@ -94,13 +95,7 @@ impl<E: Engine> Root<E> {
             return None;
         }
         self.balancing.ran_at = self.balancing.led_for;
-        let voters = root.members.iter().filter(|(_, it)| it.standing != Standing::Learner);
-        let member = |(node, member): (&NodeId, &raft::Member)| Member {
-            node: *node,
-            health: self.health(*node, member),
-            is_draining: false,
-        };
-        let seen = (version, voters.map(member).collect::<Vec<Member>>());
+        let seen = (version, self.holders(&root));
         if self.balancing.at_rest.as_ref() == Some(&seen) {
             return None;
         }
@@ -109,9 +104,8 @@ impl<E: Engine> Root<E> {
         let mut members = seen.1.clone();
         members.iter_mut().for_each(|it| it.is_draining = placement.is_draining(it.node));
         let is_balancing = placement.is_balancing;
-        let rules = Rules { is_balancing, ..Rules::new(placement.replicas as usize) };
-        let shards: Vec<_> = directory.placed().map(ShardEntry::for_balancer).collect();
-        let mut steps = balancer::next_steps(&members, &shards, &rules);
+        let rules = Rules { is_balancing, ..Rules::DEFAULT };
+        let mut steps = balancer::next_steps(&members, &directory.for_balancer(), &rules);
         if self.config.mutants().has("never_cancels_a_copy") {
             steps.retain(|(_, step)| !matches!(step, balancer::Step::Cancel { .. }));
         }
@@ -133,10 +127,8 @@ impl<E: Engine> Root<E> {
         if !self.knows_who_is_up() {
             return Some(Error::ChangeUnderWay);
         }
-        let is_up = |other: NodeId| {
-            let member = self.replica.raft.membership().get(other);
-            member.is_some_and(|member| self.health(other, member) == Health::Up)
-        };
+        let holders = self.holders(self.replica.raft.membership());
+        let is_up = |other| holders.iter().any(|it| it.node == other && it.health == Health::Up);
         let is_member = self.replica.raft.membership().get(node).is_some();
         let is_safe = shards.all(|shard| shard.for_balancer().has_sure_majority(is_up))
             || self.config.mutants().has("removes_a_member_that_a_shard_needs");
@@ -152,17 +144,23 @@ impl<E: Engine> Root<E> {
             && *led_for > 2 * self.config.raft.election_timeout
     }
 
-    fn health(&self, node: NodeId, member: &raft::Member) -> Health {
+    fn holders(&self, root: &Membership) -> Vec<Member> {
+        let observed =
+            |it: Member| Member { health: it.health.max(self.health(it.node, root)), ..it };
+        holders(root).into_iter().map(observed).collect()
+    }
+
+    fn health(&self, node: NodeId, root: &Membership) -> Health {
         let silence = self.balancing.silences.get(&node).copied().unwrap_or_default();
         if silence >= self.config.placement.lost_after {
             Health::Lost
         } else if silence >= self.config.placement.down_after
-            || MemberInfo::decode_or_default(&member.context).has_full_disk()
+            || root
+                .get(node)
+                .is_some_and(|it| MemberInfo::decode_or_default(&it.context).has_full_disk())
         {
             Health::Down
-        } else if member.standing != Standing::Voter
-            || !self.replica.raft.is_active(&self.config.raft, node)
-        {
+        } else if !self.replica.raft.is_active(&self.config.raft, node) {
             Health::Silent
         } else {
             Health::Up

@@ -1,16 +1,21 @@
 //! Changes of the directory, as entries of root's log.
 
-use bytes::Bytes;
 use quorate_core::{GroupId, NodeId};
 use quorate_engine::Engine;
+use quorate_kv::error::Error as StoreError;
 use quorate_kv::ledger::{LedgerCommand, Route};
 use quorate_kv::request::{Command, SetDirectoryRequest};
+use quorate_kv::store::Store;
 use quorate_kv::wire;
 use quorate_multiraft::ROOT;
-use quorate_multiraft::directory::{Directory, PlacementChange, REPLICAS, SHARDS_MAX, ShardEntry};
+use quorate_multiraft::directory::{
+    Directory, PlacementChange, REPLICAS, SHARDS_MAX, SLOT_KEYSPACE, ShardEntry,
+};
+use quorate_multiraft::member::holders;
+use quorate_placement::balancer::Health;
 
 use crate::error::Error;
-use crate::levels::{HASH_KEYSPACE, PLACEMENT};
+use crate::levels::{HASH_KEYSPACE, KEYSPACES, PLACEMENT};
 use crate::{Admitted, Root};
 
 impl<E: Engine> Root<E> {
@@ -29,26 +34,18 @@ impl<E: Engine> Root<E> {
         } else if !self.directory().is_empty() {
             "a second hash keyspace"
         } else {
-            let members = self.replica.raft.committed_membership();
-            let is_placed = self.replica.state.store.level() >= PLACEMENT;
-            let directory = self.directory().with_event_loops(self.config.event_loops);
-            // The shards of etcd's keyspace may have been first.
-            let chosen = directory.placement().map(|placement| placement.replicas);
-            let replicas =
-                chosen.unwrap_or(if is_placed && replicas == 0 { REPLICAS } else { replicas });
-            let mut directory = directory.create_slots(shards, replicas, members);
-            if is_placed && chosen.is_none() {
-                directory = directory.with_placement(replicas);
-            }
-            return self.plan(Ok(directory));
+            return self.plan(self.with_slots(shards, replicas));
         };
         self.refuse(Error::Unsupported(refusal))
     }
 
     /// Proposes a move by hand.
     pub fn move_replica(&self, group: GroupId, from: NodeId, to: NodeId) -> Admitted {
-        if !self.replica.raft.committed_membership().is_voter(to) {
-            return self.plan(Err("a move to a node that is no voter; see quorate member list"));
+        let holders = holders(self.replica.raft.committed_membership());
+        if !holders.iter().any(|member| member.node == to && member.health == Health::Up) {
+            return self.plan(Err(
+                "a move to a node that is no voter and no data node; see quorate member list",
+            ));
         }
         self.plan(self.directory().plan_move(group, from, to))
     }
@@ -60,27 +57,122 @@ impl<E: Engine> Root<E> {
         )
     }
 
+    /// Proposes another replica count for one keyspace.
+    pub fn set_replicas(&self, keyspace: &str, replicas: u32) -> Admitted {
+        if self.store().level() < KEYSPACES {
+            return self.plan(Err("a replica count for one keyspace before there are shards, and all members run this version"));
+        }
+        self.plan(self.directory().set_replicas(keyspace, replicas))
+    }
+
     /// Proposes the next directory, or says what is refused.
     pub fn plan(&self, next: Result<Directory, &'static str>) -> Admitted {
-        match next {
-            Ok(next) => Admitted::Propose(directory_entry(&next)),
-            Err(refusal) => self.refuse(Error::Unsupported(refusal)),
+        match next.map_err(Error::Unsupported).and_then(|next| change_to(&next, self.store())) {
+            Ok(command) => Admitted::Propose(wire::encode(&command)),
+            Err(error) => self.refuse(error),
         }
+    }
+
+    /// The next directory, with the Redis keyspace. `asked` is its replica count, or 0 for the default.
+    fn with_slots(&self, shards: u32, asked: u32) -> Result<Directory, &'static str> {
+        let level = self.store().level();
+        let mut directory = self.directory().with_event_loops(self.config.event_loops);
+        // The shards of etcd's keyspace may have been first.
+        if level >= PLACEMENT && directory.placement().is_none() {
+            directory = directory.with_placement(if asked == 0 { REPLICAS } else { asked });
+        }
+        let shared = directory.placement().map_or(asked, |placement| placement.replicas);
+        let replicas = if level >= KEYSPACES && asked > 0 { asked } else { shared };
+        let mut next =
+            directory.create_slots(shards, replicas, self.replica.raft.committed_membership());
+        if next.shards().iter().any(|shard| shard.nodes().len() == 0) {
+            return Err("a new shard while no member can have it");
+        }
+        if replicas != shared {
+            next = next.set_replicas(SLOT_KEYSPACE, replicas)?;
+            next.version = directory.version + 1;
+        }
+        Ok(next)
     }
 }
 
-/// The entry for the next directory. Once etcd's keys are in shards, it also tells the ledger which of them are live.
-pub fn directory_entry(next: &Directory) -> Bytes {
-    let (version, directory) = (next.version, next.to_bytes());
-    if next.ranges().is_empty() {
-        return wire::encode(&Command::SetDirectory(SetDirectoryRequest { version, directory }));
+/// The command that turns the store's directory into the next. It also tells the ledger if other shards have etcd's keys then.
+fn change_to<E: Engine>(next: &Directory, store: &Store<E>) -> Result<Command, Error> {
+    let version = next.version;
+    // A delta against another version could still be accepted later, and would then give a wrong directory.
+    if version != store.directory_version() + 1 {
+        return Err(StoreError::DirectoryChanged.into());
     }
+    let is_delta = store.level() >= KEYSPACES;
+    let (directory, records) =
+        if is_delta { next.to_records() } else { (next.to_bytes(), [].into()) };
     let groups = |shards: &[ShardEntry]| shards.iter().map(|shard| shard.group().0).collect();
-    wire::encode(&Command::Ledger(LedgerCommand::Route(Route {
+    let route = Route {
         version,
         directory,
+        records: store.directory_delta(&records),
         live: groups(next.ranges()),
         retired: groups(next.retired()),
         keeps_keys: next.ranges().iter().any(|shard| shard.parent() == Some(ROOT)),
-    })))
+    };
+    if route.live.is_empty() || (is_delta && store.ledger().is_some_and(|it| it.has_route(&route)))
+    {
+        let Route { directory, records, .. } = route;
+        return Ok(Command::SetDirectory(SetDirectoryRequest { version, directory, records }));
+    }
+    Ok(Command::Ledger(LedgerCommand::Route(route)))
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_kv::request::RaiseLevelRequest;
+    use quorate_multiraft::directory::Kind;
+    use quorate_raft::Membership;
+
+    use super::*;
+
+    /// Applies a change, checks that the store has the result, and returns the size of its entry.
+    fn apply(
+        store: &mut Store,
+        change: impl Fn(Directory) -> Result<Directory, &'static str>,
+    ) -> usize {
+        let read = |store: &Store| Directory::read(store.directory().clone()).expect("it is valid");
+        let next = change(read(store)).expect("the change is valid");
+        let entry = wire::encode(&change_to(&next, store).expect("it is the next version"));
+        store.apply(&wire::decode(entry.clone()).expect("it is a command")).expect("it applies");
+        assert_eq!(read(store), next);
+        assert!(
+            next.ranges()
+                .iter()
+                .all(|shard| store.ledger().is_some_and(|it| it.is_live(shard.group().0)))
+        );
+        assert!(change_to(&next, store).is_err(), "it is not the next version any more");
+        entry.len()
+    }
+
+    #[test]
+    fn from_level_8_on_an_entry_has_only_what_changes() {
+        let (store, root) = (&mut Store::in_memory(), &Membership::of_voters((1..=50).map(NodeId)));
+        let first = GroupId(1024);
+        apply(store, |it| Ok(it.create_slots(1_000, 3, root)));
+        apply(store, |it| it.first_ranges(&["m".into()], 3, root));
+        assert!(apply(store, |it| it.plan_split(first, None)) > 30_000);
+        assert_eq!(store.directory_delta(&[].into()), [], "earlier versions know no records");
+
+        let raise = RaiseLevelRequest { level: KEYSPACES, term: 1 };
+        store.apply(&Command::RaiseLevel(raise)).expect("it applies");
+        // The first change rewrites the directory as records.
+        apply(store, |it| it.create_keyspace(("long", Kind(1)), 300, 3, root));
+        let sizes = [
+            apply(store, |it| Ok(it.complete_split(first))),
+            apply(store, |it| it.plan_move(first, NodeId(1), NodeId(9))),
+            apply(store, |it| it.drop_parents(|_| true).ok_or("root is a parent")),
+            apply(store, |it| it.split_range(None, &"c".into(), root)),
+            apply(store, |it| it.drop_parents(|_| true).ok_or("there is a parent")),
+            apply(store, |it| it.create_keyspace(("brief", Kind(1)), 2, 3, root)),
+            apply(store, |it| it.set_replicas("long", 5)),
+            apply(store, |it| it.drop_keyspace("brief").ok_or("it exists")),
+        ];
+        assert!(sizes.iter().all(|bytes| *bytes < 256), "{sizes:?}");
+    }
 }

@@ -44,7 +44,7 @@ use crate::{Config, Root};
 /// | 5 | etcd's keyspace in shards: root's ledger, and those shards in the directory |
 /// | 6 | commits that say which permissions they [need](quorate_kv::ledger::Needs) |
 /// | 7 | in the Redis keyspace: bounded entries, transactions that abort whole, exact `WATCH`, and rewinding a shard's time |
-/// | 8 | named keyspaces; forwarded writes that the log records; leaders that announce themselves |
+/// | 8 | named keyspaces; directory deltas; zones; data nodes; forwarded writes in the log; leader announcements |
 pub const LEVEL: Level = Level(8);
 
 /// The level from which on there may be a Redis keyspace.

@@ -25,6 +25,7 @@ mod state;
 pub mod stats;
 mod status;
 pub mod storage;
+pub mod topology;
 
 use std::time::Duration;
 
@@ -33,7 +34,6 @@ use quorate_kv::request::Level;
 
 pub use alarms::takes_room;
 pub use balancing::PlacementConfig;
-pub use directory::directory_entry;
 pub use leases::ENDED_PER_TICK;
 pub use names::OWN_REQUESTS;
 pub use requests::{Admitted, Answer, KeyOperation, KeyRequest};

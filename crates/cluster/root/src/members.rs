@@ -7,6 +7,8 @@
 //! **A new member votes once it has caught up, never before.** etcd counts a member that is added with a vote from that moment
 //! on. If a cluster of three gets a fourth member that doesn't start, one more failure stops it. Here, the new member begins as
 //! a learner that [awaits its vote](MemberInfo::awaits_vote), and the leader promotes it as soon as that can do no harm.
+//!
+//! A *data node* is a learner that holds replicas of shards. It stays one until an operator promotes it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -22,6 +24,18 @@ use crate::{Answer, Config};
 
 /// The most learners that wait to become voters. Each gets the whole log. [`Config::learners_max`] limits the other learners.
 pub const AWAITING_MAX: usize = 8;
+
+/// The most data nodes. Root's leader sends its log to each, and a node accepts a limited number of connections from peers.
+pub const DATA_NODES_MAX: usize = 100;
+
+/// The refusal of a data node beyond that number.
+pub const TOO_MANY_DATA_NODES: Error =
+    Error::Unsupported("more than 100 data nodes; remove one first");
+
+/// The refusal of a data node below the level [`KEYSPACES`](crate::levels::KEYSPACES).
+pub const DATA_NODE_TOO_EARLY: Error = Error::Unsupported(
+    "a data node before all members run this version with --redis or --shards, which takes some seconds to be known",
+);
 
 /// How much may be known of a member, in bytes. All of it is in every snapshot of a store, and in every answer about the
 /// members, which has room for 1 MiB.
@@ -39,6 +53,13 @@ pub enum MemberChange {
         /// It stays a learner until it is promoted; else it is given a vote as soon as it has caught up.
         is_learner: bool,
     },
+    /// Adds a data node. It gets replicas once it has introduced itself.
+    AddDataNode {
+        /// Its id, which no node may ever have had.
+        node: NodeId,
+        /// Where the others reach it.
+        peer_urls: Vec<String>,
+    },
     /// Removes a member for good.
     Remove {
         /// The member.
@@ -51,7 +72,7 @@ pub enum MemberChange {
         /// Where.
         peer_urls: Vec<String>,
     },
-    /// Gives a learner a vote.
+    /// Gives a learner or a data node a vote.
     Promote {
         /// The learner.
         node: NodeId,
@@ -64,6 +85,8 @@ pub enum MemberChange {
         name: String,
         /// Where clients reach it.
         client_urls: Vec<String>,
+        /// Its zone; empty for none. It is left out below the level [`KEYSPACES`](crate::levels::KEYSPACES).
+        zone: String,
     },
     /// The feature level that a member's node knows.
     Announce {
@@ -96,13 +119,6 @@ pub struct Member {
     pub info: MemberInfo,
 }
 
-impl Member {
-    /// Whether it does not vote and is not about to.
-    pub fn is_plain_learner(&self) -> bool {
-        self.is_learner && !self.info.awaits_vote
-    }
-}
-
 /// Who the members are.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Members {
@@ -113,7 +129,7 @@ pub struct Members {
 }
 
 /// The members as they are seen from outside.
-fn listed(membership: &Membership) -> Vec<Member> {
+pub(crate) fn listed(membership: &Membership) -> Vec<Member> {
     let all = membership.members.iter().map(|(node, member)| Member {
         node: *node,
         is_learner: member.standing == Standing::Learner,
@@ -276,22 +292,12 @@ fn plan(config: &Config, raft: &Raft, change: MemberChange) -> Result<Option<Cha
     };
     match change {
         MemberChange::Add { node, peer_urls, is_learner } => {
-            check_peer_urls(&members, None, &peer_urls)?;
-            if named(node).is_ok() {
-                return Err(Error::MemberExists);
-            }
-            let (plain, awaiting): (Vec<&Member>, _) = members
-                .iter()
-                .filter(|member| member.is_learner)
-                .partition(|member| member.is_plain_learner());
-            if is_learner && plain.len() >= config.learners_max {
-                return Err(Error::TooManyLearners);
-            }
-            if !is_learner && awaiting.len() >= AWAITING_MAX {
-                return Err(Error::MemberNotEnoughStarted);
-            }
             let info = MemberInfo { peer_urls, awaits_vote: !is_learner, ..Default::default() };
-            bounded(Some(Change::AddLearner { node, context: info.encode_to_bytes() }))
+            add(config, &members, node, &info)
+        }
+        MemberChange::AddDataNode { node, peer_urls } => {
+            let info = MemberInfo { peer_urls, is_data_node: true, ..Default::default() };
+            add(config, &members, node, &info)
         }
         MemberChange::Remove { node } => {
             named(node)?;
@@ -306,13 +312,15 @@ fn plan(config: &Config, raft: &Raft, change: MemberChange) -> Result<Option<Cha
             if !member.is_learner {
                 return Err(Error::MemberNotLearner);
             }
-            let changes =
-                [update(member, |info| info.awaits_vote = false), Some(Change::Promote { node })];
+            let as_voter =
+                update(member, |info| (info.awaits_vote, info.is_data_node) = (false, false));
+            let changes = [as_voter, Some(Change::Promote { node })];
             Ok(Some(Change::All(changes.into_iter().flatten().collect())))
         }
-        MemberChange::Introduce { node, name, client_urls } => {
-            let introduced =
-                update(named(node)?, |info| (info.name, info.client_urls) = (name, client_urls));
+        MemberChange::Introduce { node, name, client_urls, zone } => {
+            let introduced = update(named(node)?, |info| {
+                (info.name, info.client_urls, info.zone) = (name, client_urls, zone)
+            });
             bounded(introduced)
         }
         MemberChange::Announce { node, level, run } => {
@@ -326,6 +334,29 @@ fn plan(config: &Config, raft: &Raft, change: MemberChange) -> Result<Option<Cha
             }
         })),
     }
+}
+
+/// Adds a learner. Each of the three kinds of learner has its own limit.
+fn add(
+    config: &Config,
+    members: &[Member],
+    node: NodeId,
+    info: &MemberInfo,
+) -> Result<Option<Change>, Error> {
+    check_peer_urls(members, None, &info.peer_urls)?;
+    if members.iter().any(|member| member.node == node) {
+        return Err(Error::MemberExists);
+    }
+    let kind = |info: &MemberInfo| (info.is_data_node, info.awaits_vote);
+    let (limit, refusal) = match kind(info) {
+        (true, _) => (DATA_NODES_MAX, TOO_MANY_DATA_NODES),
+        (false, true) => (AWAITING_MAX, Error::MemberNotEnoughStarted),
+        (false, false) => (config.learners_max, Error::TooManyLearners),
+    };
+    if members.iter().filter(|it| it.is_learner && kind(&it.info) == kind(info)).count() >= limit {
+        return Err(refusal);
+    }
+    bounded(Some(Change::AddLearner { node, context: info.encode_to_bytes() }))
 }
 
 /// The change of what is known of a member; none if nothing is another.

@@ -15,8 +15,9 @@ use quorate_raft as raft;
 use crate::Root;
 use crate::backup::Backup;
 use crate::error::Error;
+use crate::levels::KEYSPACES;
 use crate::long_read::{LongAnswer, LongDigest, LongRead, LongWork};
-use crate::members::{MemberChange, Members};
+use crate::members::{DATA_NODE_TOO_EARLY, MemberChange, Members};
 
 /// A valid request about keys.
 #[derive(Clone, Debug)]
@@ -192,7 +193,16 @@ impl<E: Engine> Root<E> {
     }
 
     /// Checks a change of the members.
-    pub fn change_members(&mut self, id: RequestId, change: MemberChange) -> Admitted {
+    pub fn change_members(&mut self, id: RequestId, mut change: MemberChange) -> Admitted {
+        if self.store().level() < KEYSPACES {
+            match &mut change {
+                MemberChange::AddDataNode { .. } => {
+                    return Admitted::Answer(Answer::Members(Err(DATA_NODE_TOO_EARLY)));
+                }
+                MemberChange::Introduce { zone, .. } => zone.clear(),
+                _ => {}
+            }
+        }
         if let MemberChange::Remove { node } = change
             && self.replica.raft.is_leader()
             && let Some(error) = self.why_not_removable(node)

@@ -6,7 +6,7 @@ use quorate_kv::request::{Level, Revision};
 use quorate_raft::{Raft, Standing};
 
 use crate::Root;
-use crate::members::MemberChange;
+use crate::members::{MemberChange, MemberInfo};
 use crate::stats::Stats;
 
 /// What a replica takes part as.
@@ -38,6 +38,8 @@ pub struct Status {
     pub role: Role,
     /// Whether it takes part without a vote, as far as it knows.
     pub is_learner: bool,
+    /// Whether it is a learner that holds replicas of shards.
+    pub is_data_node: bool,
     /// Whether its vote and its copies count, as far as it knows: not those of a learner, nor those of one that lost its
     /// memory and is yet to be taken in again.
     pub is_counted: bool,
@@ -94,11 +96,13 @@ pub struct Status {
 impl<E: Engine> Root<E> {
     /// How this replica is doing. What its node counts is left at 0.
     pub fn status(&self) -> Status {
-        let standing =
-            self.replica.raft.membership().get(self.config.raft.me).map(|member| member.standing);
+        let own = self.replica.raft.membership().get(self.config.raft.me);
+        let learner = own.filter(|member| member.standing == Standing::Learner);
         Status {
             role: Role::of(&self.replica.raft),
-            is_learner: standing == Some(Standing::Learner),
+            is_learner: learner.is_some(),
+            is_data_node: learner
+                .is_some_and(|it| MemberInfo::decode_or_default(&it.context).is_data_node),
             is_counted: self.replica.raft.counts(&self.config.raft),
             incarnation: self.replica.raft.incarnation(),
             awaited: self.replica.raft.awaited(&self.config.raft),

@@ -68,6 +68,8 @@ impl fmt::Display for ClusterId {
 pub struct Settings {
     /// `--name`
     pub name: String,
+    /// `--zone`; empty for none
+    pub zone: String,
     /// `--data-dir`; `NAME.quorate` unless given.
     pub data_dir: Option<PathBuf>,
     /// `--wal-dir`; in the data directory unless given.
@@ -164,6 +166,7 @@ impl Default for Settings {
     fn default() -> Self {
         Settings {
             name: "default".into(),
+            zone: String::new(),
             data_dir: None,
             wal_dir: None,
             listen_client_urls: vec!["http://127.0.0.1:2379".into()],
@@ -249,6 +252,8 @@ pub struct Config {
     pub node: NodeId,
     /// This node's name.
     pub name: String,
+    /// Its zone; empty if it has none.
+    pub zone: String,
     /// The cluster it belongs to.
     pub cluster: ClusterId,
     /// What tells this cluster apart from others with the same members.
@@ -424,6 +429,7 @@ impl Config {
             data_dir,
             wal_dir: settings.wal_dir,
             name: settings.name,
+            zone: limits::zone(settings.zone)?,
             listen_client,
             listen_client_sockets,
             listen_peer: peer,

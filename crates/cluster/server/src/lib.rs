@@ -53,6 +53,7 @@ mod service_manager;
 mod shard_log;
 mod tokens;
 mod wal_dir;
+mod zones;
 
 pub use config::{Config, ConfigError, Settings, TlsSettings};
 pub use engines::EnginesError;

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use quorate_core::NodeId;
 use quorate_kv::error::Error as StoreError;
 use quorate_node::error::Error;
+use quorate_node::levels::KEYSPACES;
 use quorate_node::service::{Alarm, Member, MemberChange, Status};
 use quorate_runtime::Metrics;
 use quorate_tls::LogThrottle;
@@ -54,6 +55,8 @@ pub(crate) struct Maintenance {
     pub(crate) cluster: u64,
     /// What people call this node.
     pub(crate) name: String,
+    /// Its zone; empty if it has none.
+    pub(crate) zone: String,
     /// Where clients reach it.
     pub(crate) client_urls: Vec<String>,
     /// Where the other members reach it, by its flags.
@@ -94,12 +97,14 @@ impl Maintenance {
         }
     }
 
-    /// Measures the round-trip time to the other members, for `/metrics`.
+    /// Measures the round-trip time to the other members, for `/metrics`. Data nodes do not measure each other.
     async fn measure_round_trips(&self) {
         loop {
             let members = self.membership.members(false).await.map(|members| members.members);
-            for member in members.unwrap_or_default().iter().filter(|member| member.node != self.me)
-            {
+            let (own, others): (Vec<_>, Vec<_>) =
+                members.iter().flatten().partition(|member| member.node == self.me);
+            let is_data_node = own.iter().any(|own| own.info.is_data_node);
+            for member in others.into_iter().filter(|it| !(is_data_node && it.info.is_data_node)) {
                 match self.membership.ask_clock(member).await {
                     Some((_, took)) => self.metrics.peer(member.node).round_trips.add(took),
                     None if self.leads().await => self.address_check().check_other(member).await,
@@ -160,12 +165,14 @@ impl Maintenance {
         let mut compactor = self.auto_compaction.map(|how| Compactor::new(how, Duration::ZERO));
         loop {
             let Ok(status) = self.membership.status().await else { return };
-            let is_reborn = status.incarnation != 0 && !status.is_counted;
+            let is_reborn = status.incarnation != 0 && !status.is_counted && !status.is_data_node;
             match (is_waiting, is_reborn) {
                 (false, true) => {
                     warn!("this node has lost its memory, and waits to be taken in again")
                 }
-                (true, false) => info!("this node is taken in again: its vote counts"),
+                (true, false) if status.is_counted => {
+                    info!("this node is taken in again: its vote counts")
+                }
                 _ => {}
             }
             is_waiting = is_reborn;
@@ -194,7 +201,7 @@ impl Maintenance {
             member_log.tell(&members);
             leader_log.tell(&status, &members, &self.received());
             if status.leader.is_some() {
-                is_introduced |= self.introduce(&members).await;
+                is_introduced |= self.introduce(&status, &members).await;
                 self.announce(&status, &mut announced_at).await;
                 self.sound_alarm(&members, Alarm::DiskFull, self.is_disk_full(&status)).await;
                 // One that was raised by hand is cleared by hand.
@@ -266,16 +273,18 @@ impl Maintenance {
         compactor.done(now);
     }
 
-    /// Has all know this node's name and where clients reach it. Returns whether they do.
-    async fn introduce(&self, members: &[Member]) -> bool {
+    /// Has all know this node's name, its zone, and where clients reach it. Returns whether they do.
+    async fn introduce(&self, status: &Status, members: &[Member]) -> bool {
         let Some(own) = members.iter().find(|member| member.node == self.me) else { return false };
-        if own.info.name == self.name && own.info.client_urls == self.client_urls {
+        let is_zone_known = own.info.zone == self.zone || status.level < KEYSPACES;
+        if is_zone_known && own.info.name == self.name && own.info.client_urls == self.client_urls {
             return true;
         }
         let change = MemberChange::Introduce {
             node: self.me,
             name: self.name.clone(),
             client_urls: self.client_urls.clone(),
+            zone: self.zone.clone(),
         };
         let Err(error) = self.membership.change(change).await else { return true };
         if self.log_throttle.is_news(&format!("introduce {error}")) {

@@ -313,7 +313,9 @@ impl MembershipService {
 
 /// Writes peer URLs as all nodes write them, so that they can be compared.
 fn normalize(change: &mut MemberChange) -> Result<(), Error> {
-    let (MemberChange::Add { peer_urls, .. } | MemberChange::Update { peer_urls, .. }) = change
+    let (MemberChange::Add { peer_urls, .. }
+    | MemberChange::AddDataNode { peer_urls, .. }
+    | MemberChange::Update { peer_urls, .. }) = change
     else {
         return Ok(());
     };

@@ -45,7 +45,7 @@ use crate::redis;
 use crate::service_manager::ServiceManager;
 use crate::tokens::{self, TokenError};
 use crate::wal_dir::{self, WalDirError};
-use crate::{clocks, drain, founders, memory_size, readiness};
+use crate::{clocks, drain, founders, memory_size, readiness, zones};
 
 /// How long one that is no member any more may still be told so.
 const HANG_UP_AFTER: Duration = Duration::from_secs(5);
@@ -284,7 +284,8 @@ async fn run(
     let face = Face::new(face_config, handle.clone(), leader, metrics).with_clocks(clock, clocks);
     let face = face.with_event_loops(loops.clone()).with_auth_barrier(barrier).with_vitals(vitals);
     let mut faces = serve_clients(ports.clients, ports.metrics, face, &stopped);
-    tokio::spawn(ranges::keep(client.clone(), config.shards));
+    tokio::spawn(ranges::keep(client.clone(), config.shards, !config.zone.is_empty()));
+    tokio::spawn(zones::log_risks(client.clone(), !config.zone.is_empty()));
     redis::serve(ports.redis, &config, connections_max, (client, me, auth), &stopped, &mut faces);
     let mut end = End::Asked;
     let run = driver.run(async {
@@ -452,6 +453,7 @@ fn node_config(config: &Config, node_identity: &NodeIdentity) -> node::Config {
     node.learners_max = config.learners_max;
     node.event_loops = config.event_loops;
     node.level_needed = match (config.shards, config.listen_redis.is_empty()) {
+        _ if !config.zone.is_empty() => levels::KEYSPACES,
         (0, true) => Level(0),
         _ => levels::KEYSPACES,
     };
@@ -498,6 +500,7 @@ fn maintenance(
         me: node_identity.node(),
         cluster: node_identity.identity.cluster_id,
         name: config.name.clone(),
+        zone: config.zone.clone(),
         client_urls: config.advertise_client_urls.clone(),
         peer_url: config.peer_url.clone(),
         whereabouts,

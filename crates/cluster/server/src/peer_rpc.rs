@@ -16,7 +16,7 @@ use quorate_core::NodeId;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Level, Revision};
 use quorate_node::error::Error;
-use quorate_node::members::MemberInfo;
+use quorate_node::members::{DATA_NODE_TOO_EARLY, MemberInfo, TOO_MANY_DATA_NODES};
 use quorate_node::service::{Alarm, Member, MemberChange, Members};
 use quorate_runtime::{RpcError, enquire_timed};
 use quorate_tls::Dialer;
@@ -280,6 +280,8 @@ const ERRORS: &[(u32, Error)] = &[
     (15, Error::Store(StoreError::Compacted)),
     (16, Error::Store(StoreError::PermissionDenied)),
     (17, Error::MemberHasReplicas),
+    (18, DATA_NODE_TOO_EARLY),
+    (19, TOO_MANY_DATA_NODES),
 ];
 
 fn number_of(error: &Error) -> u32 {
@@ -391,6 +393,9 @@ struct WireChange {
     level: u32,
     #[prost(uint64, tag = "8")]
     run: u64,
+    /// Of an introduction.
+    #[prost(string, tag = "9")]
+    zone: String,
 }
 
 impl From<&MemberChange> for WireChange {
@@ -400,14 +405,20 @@ impl From<&MemberChange> for WireChange {
             MemberChange::Add { node, peer_urls, is_learner } => {
                 WireChange { urls: peer_urls.clone(), flag: *is_learner, ..of(1, node) }
             }
+            MemberChange::AddDataNode { node, peer_urls } => {
+                WireChange { urls: peer_urls.clone(), ..of(8, node) }
+            }
             MemberChange::Remove { node } => of(2, node),
             MemberChange::Update { node, peer_urls } => {
                 WireChange { urls: peer_urls.clone(), ..of(3, node) }
             }
             MemberChange::Promote { node } => of(4, node),
-            MemberChange::Introduce { node, name, client_urls } => {
-                WireChange { urls: client_urls.clone(), name: name.clone(), ..of(5, node) }
-            }
+            MemberChange::Introduce { node, name, client_urls, zone } => WireChange {
+                urls: client_urls.clone(),
+                name: name.clone(),
+                zone: zone.clone(),
+                ..of(5, node)
+            },
             MemberChange::SetAlarm { node, alarm, is_raised } => {
                 WireChange { alarm: alarm.number(), flag: *is_raised, ..of(6, node) }
             }
@@ -425,19 +436,20 @@ impl TryFrom<WireChange> for MemberChange {
     type Error = UnknownChange;
 
     fn try_from(change: WireChange) -> Result<Self, UnknownChange> {
-        let WireChange { kind, node, urls, name, flag, alarm, level, run } = change;
+        let WireChange { kind, node, urls, name, flag, alarm, level, run, zone } = change;
         let node = NodeId(node);
         Ok(match kind {
             1 => MemberChange::Add { node, peer_urls: urls, is_learner: flag },
             2 => MemberChange::Remove { node },
             3 => MemberChange::Update { node, peer_urls: urls },
             4 => MemberChange::Promote { node },
-            5 => MemberChange::Introduce { node, name, client_urls: urls },
+            5 => MemberChange::Introduce { node, name, client_urls: urls, zone },
             6 => {
                 let alarm = Alarm::from_number(alarm).ok_or(UnknownChange)?;
                 MemberChange::SetAlarm { node, alarm, is_raised: flag }
             }
             7 => MemberChange::Announce { node, level: Level(level), run },
+            8 => MemberChange::AddDataNode { node, peer_urls: urls },
             _ => return Err(UnknownChange),
         })
     }
@@ -455,7 +467,8 @@ mod tests {
             MemberChange::Remove { node },
             MemberChange::Update { node, peer_urls: urls.clone() },
             MemberChange::Promote { node },
-            MemberChange::Introduce { node, name: "n".into(), client_urls: urls },
+            MemberChange::AddDataNode { node, peer_urls: urls.clone() },
+            MemberChange::Introduce { node, name: "n".into(), client_urls: urls, zone: "a".into() },
             MemberChange::SetAlarm { node, alarm: Alarm::Corrupt, is_raised: true },
             MemberChange::Announce { node, level: Level(2), run: 3 },
         ];

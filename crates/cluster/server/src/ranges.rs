@@ -12,6 +12,8 @@ use quorate_node::service::Role;
 use quorate_tls::LogThrottle;
 use tracing::{info, warn};
 
+use crate::zones;
+
 /// How often the shards are looked at, and how often a node that waits for them looks.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 const WAIT_EVERY: Duration = Duration::from_millis(100);
@@ -19,7 +21,7 @@ const WAIT_EVERY: Duration = Duration::from_millis(100);
 const PATIENCE: u32 = 100;
 
 /// Runs until the node stops. `wanted` is the number of first shards; 0 leaves the keys where they are.
-pub(crate) async fn keep(client: NodeClient, wanted: u32) {
+pub(crate) async fn keep(client: NodeClient, wanted: u32, has_zone: bool) {
     let (mut known, throttle) = (BTreeMap::new(), LogThrottle::default());
     for looks in 1.. {
         let shards = match client.ranges().await {
@@ -30,7 +32,12 @@ pub(crate) async fn keep(client: NodeClient, wanted: u32) {
         let is_waiting = wanted > 0 && known.is_empty();
         match shards {
             Some(shards) if !shards.is_empty() => tell(&mut known, shards, &throttle),
-            Some(_) if is_waiting => begin(&client, wanted, looks == PATIENCE).await,
+            Some(_) if is_waiting => {
+                if has_zone {
+                    zones::await_all(&client).await;
+                }
+                begin(&client, wanted, looks == PATIENCE).await;
+            }
             _ => {}
         }
         tokio::time::sleep(if is_waiting { WAIT_EVERY } else { LOOK_EVERY }).await;

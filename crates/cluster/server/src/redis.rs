@@ -23,6 +23,7 @@ use crate::auth_cache::AuthCache;
 use crate::config::{Config, HttpUrl, redis_ports};
 use crate::redis_users::NodeUsers;
 use crate::shard_log::ShardLog;
+use crate::zones;
 
 /// How often the directory and the members are read.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -49,6 +50,7 @@ pub(crate) fn serve(
         is_old: Notify::new(),
         port_offset: config.redis_port_offset,
         first_shards: config.redis_shards,
+        has_zone: !config.zone.is_empty(),
     });
     let loops = client.event_loops().clone();
     let passwords = Passwords::new(config.bcrypt_cost);
@@ -102,12 +104,16 @@ struct NodeKeyspace {
     port_offset: u16,
     /// With how many shards the hash keyspace begins.
     first_shards: u32,
+    has_zone: bool,
 }
 
 impl NodeKeyspace {
     async fn look(&self, me: NodeId, log: &mut ShardLog) -> Result<(), Error> {
         let mut shards = self.client.shards().await?;
         if shards.is_empty() {
+            if self.has_zone {
+                zones::await_all(&self.client).await;
+            }
             // Another node may be faster, or the cluster may have no leader yet. It is tried again.
             if let Err(error) = self.client.create_hash_keyspace(self.first_shards, 0).await {
                 tracing::debug!(%error, "the hash keyspace was not created");

@@ -14,7 +14,7 @@ use quorate_kv::request::{Command, KeyRange, LeaseId, Revision};
 use quorate_kv::store::Ledger;
 use quorate_multiraft::directory::Directory;
 use quorate_root::error::Error;
-use quorate_root::{ENDED_PER_TICK, PlacementConfig, Root, directory_entry};
+use quorate_root::{ENDED_PER_TICK, PlacementConfig, Root};
 
 use crate::leases::{self, Ender};
 use crate::messages::{Kind, ReplicaState};
@@ -172,7 +172,7 @@ async fn round(
             || task.mutants.has("drops_a_parent_early")
     };
     if let Some(next) = directory.drop_parents(is_established) {
-        return task.propose(directory_entry(&next)).await.map(drop);
+        return task.change_directory(next).await;
     }
     if directory.ranges().len() >= config.shards_max {
         return Ok(());

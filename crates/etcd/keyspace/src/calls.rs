@@ -100,6 +100,7 @@ impl<E: Engine> Ranges<E> {
             // Any query will do that needs no user.
             Call::CatchUp => Admitted::Read(None, Query::Auth(AuthQuery::TokenKey)),
             Call::Propose(entry) => Admitted::Propose(entry),
+            Call::ChangeDirectory(next) => root.plan(Ok(*next)),
             Call::View(leases) => {
                 let view = view_of(root, cx.host.directory(), leases);
                 return self.tasks.answer(id, view.map(|view| Answer::View(Box::new(view))));

@@ -5,7 +5,6 @@ use quorate_core::GroupId;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{KEY_BYTES_MAX, KeyRange, Revision};
 use quorate_multiraft::directory::{Directory, RANGES_MAX};
-use quorate_root::directory_entry;
 use quorate_root::error::Error;
 
 use crate::KeyMap;
@@ -67,9 +66,9 @@ async fn change_directory(
 ) -> Result<(), Error> {
     task.attempts(async |_| {
         let next = next(&task.view(true, Some(Vec::new())).await?).map_err(Error::Unsupported)?;
-        match task.propose(directory_entry(&next)).await {
+        match task.change_directory(next).await {
             Err(Error::Store(StoreError::DirectoryChanged)) => Err(StoreError::Conflict.into()),
-            outcome => outcome.map(drop),
+            outcome => outcome,
         }
     })
     .await

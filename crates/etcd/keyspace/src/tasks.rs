@@ -39,6 +39,8 @@ pub(crate) enum Call {
     View(Option<Vec<LeaseId>>),
     /// Propose this to root.
     Propose(Bytes),
+    /// Propose the next directory.
+    ChangeDirectory(Box<Directory>),
     /// Ask any replica of a shard.
     Shard(GroupId, Kind),
     /// Let others go first.
@@ -134,12 +136,16 @@ impl Task {
         user: Option<&Principal>,
         command: &Command,
     ) -> Result<Response, Error> {
-        self.propose(wire::encode_for(user, command)).await
+        self.propose(Call::Propose(wire::encode_for(user, command))).await
     }
 
-    /// Proposes an entry to root.
-    pub(crate) async fn propose(&self, entry: Bytes) -> Result<Response, Error> {
-        match self.mailbox.call(Call::Propose(entry)).await? {
+    /// Proposes the next directory.
+    pub(crate) async fn change_directory(&self, next: Directory) -> Result<(), Error> {
+        self.propose(Call::ChangeDirectory(Box::new(next))).await.map(drop)
+    }
+
+    async fn propose(&self, call: Call) -> Result<Response, Error> {
+        match self.mailbox.call(call).await? {
             Answer::Root(response) => Ok(response),
             _ => unreachable!("a proposal had another answer"),
         }

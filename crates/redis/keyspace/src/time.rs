@@ -38,7 +38,11 @@ impl<E: Engine> Slots<E> {
     pub fn on_clock_reading(&mut self, reading: Reading, cx: &mut Context<'_>) -> ClockStatus {
         self.clock.on_reading(reading);
         self.adjust_clock(cx);
-        for peer in cx.host.root().members.nodes() {
+        let root = &cx.host.root().members;
+        // Only the clocks of voters count. Voters read all clocks to report wrong ones, and a starting node may need any peer's.
+        let probes_all = root.is_voter(self.config.raft.me) || !self.clock.is_checked();
+        let peers = if probes_all { root.nodes() } else { root.voters() };
+        for peer in peers {
             if self.clock.needs_probe(peer) && !cx.host.peers().is_stopping(self.config.raft.me) {
                 cx.host.notify(peer, Notice::ClockProbe { sent: reading.steady });
             }

@@ -264,6 +264,7 @@ impl Churn {
 fn subject(change: &MemberChange) -> NodeId {
     match change {
         MemberChange::Add { node, .. }
+        | MemberChange::AddDataNode { node, .. }
         | MemberChange::Remove { node }
         | MemberChange::Update { node, .. }
         | MemberChange::Promote { node }

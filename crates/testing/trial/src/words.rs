@@ -111,6 +111,10 @@ fn body(group: GroupId, body: &RequestBody) -> Label {
         RequestBody::Ranges(_) => "ranges".into(),
         RequestBody::Loops(_) => "event loops".into(),
         RequestBody::Placement => "placement".into(),
+        RequestBody::Topology => "topology".into(),
+        RequestBody::SetReplicas { keyspace, replicas } => {
+            format!("{replicas} replicas of {keyspace}").into()
+        }
         RequestBody::ChangePlacement(change) => format!("{change:?}").into(),
         RequestBody::SplitShard { group, at } => match at {
             Some(at) => format!("split {group} at {at}").into(),
@@ -147,6 +151,7 @@ fn response(response: &NodeResponse) -> Label {
         | NodeResponse::Draining(_)
         | NodeResponse::Root(_)
         | NodeResponse::DueDirectory(_) => "event loops".into(),
+        NodeResponse::Topology(topology) => format!("{topology:?}").into(),
         NodeResponse::Placement(placement) => format!("{placement:?}").into(),
         NodeResponse::LongRead(_) => "a long read".into(),
         NodeResponse::LongConditions(..) | NodeResponse::LongDeletion(..) => "a long write".into(),
@@ -161,6 +166,7 @@ fn change(change: &MemberChange) -> String {
     match change {
         MemberChange::Add { node, is_learner: true, .. } => format!("add learner {node}"),
         MemberChange::Add { node, is_learner: false, .. } => format!("add {node}"),
+        MemberChange::AddDataNode { node, .. } => format!("add data node {node}"),
         MemberChange::Remove { node } => format!("remove {node}"),
         MemberChange::Update { node, .. } => format!("update {node}"),
         MemberChange::Promote { node } => format!("promote {node}"),

@@ -1,5 +1,7 @@
 //! The zone rule: no zone has more replicas of a shard than the sizes of the zones make necessary.
 
+use std::collections::BTreeSet;
+
 use super::{Health, Member, Zone};
 
 /// The zones of the members, which are named by their positions.
@@ -37,8 +39,8 @@ impl Zones {
     }
 }
 
-/// A zone without which a group has no majority, if there is one. `voters` has the zone of each voter.
-pub fn critical_zone<Z: PartialEq>(voters: &[Option<Z>]) -> Option<&Z> {
+/// The zones without any one of which a group has no majority. `voters` has the zone of each voter.
+pub fn critical_zones<Z: Ord + Copy>(voters: &[Option<Z>]) -> BTreeSet<Z> {
     let size = |zone: &Z| voters.iter().flatten().filter(|other| *other == zone).count();
-    voters.iter().flatten().find(|zone| 2 * size(zone) >= voters.len())
+    voters.iter().flatten().copied().filter(|zone| 2 * size(zone) >= voters.len()).collect()
 }

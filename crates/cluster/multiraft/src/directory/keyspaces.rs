@@ -1,9 +1,16 @@
-//! Named keyspaces. Each has a kind, which says which data model hosts its shards.
+//! Named keyspaces. Each has a kind, which says which data model hosts its shards, and a replica count.
 
 use quorate_raft::Membership;
 
-use super::{Directory, SHARDS_MAX, ShardEntry};
+use super::placement::checked_replicas;
+use super::{Directory, REPLICAS, SHARDS_MAX, ShardEntry};
 use crate::EventLoop;
+
+/// The name of the only keyspace of the kind [`Kind::SLOTS`].
+pub const SLOT_KEYSPACE: &str = "redis";
+/// The name of the only keyspace of the kind [`Kind::RANGES`].
+pub const RANGE_KEYSPACE: &str = "etcd";
+const NAME_BYTES_MAX: usize = 255;
 
 /// Names a data model, in the directory and in messages. A number is never used again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -16,14 +23,14 @@ impl Kind {
     pub const RANGES: Kind = Kind(128);
 }
 
-/// A named set of shards with one data model.
+/// A keyspace of numbered partitions.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct Keyspace {
     /// Its name.
     #[prost(string, tag = "1")]
     pub name: String,
     #[prost(uint32, tag = "2")]
-    kind: u32,
+    pub(super) kind: u32,
     /// How many replicas each shard has.
     #[prost(uint32, tag = "3")]
     pub replicas: u32,
@@ -32,8 +39,45 @@ pub struct Keyspace {
     pub shards: Vec<ShardEntry>,
 }
 
+/// Any keyspace: of slots, of ranges or of partitions.
+#[derive(Clone, Copy, Debug)]
+pub struct KeyspaceRef<'a> {
+    /// Its name.
+    pub name: &'a str,
+    /// Its data model.
+    pub kind: Kind,
+    /// How many replicas each shard has, if there are so many members.
+    pub replicas: u32,
+    /// Its live shards.
+    pub shards: &'a [ShardEntry],
+}
+
 impl Directory {
-    /// The keyspace with a name.
+    /// All keyspaces, in the order of [`Directory::placed`].
+    pub fn keyspaces(&self) -> impl Iterator<Item = KeyspaceRef<'_>> {
+        let built_in = [
+            (
+                SLOT_KEYSPACE,
+                Kind::SLOTS,
+                self.replicas_or_default(self.slot_replicas),
+                &self.shards,
+            ),
+            (
+                RANGE_KEYSPACE,
+                Kind::RANGES,
+                self.replicas_or_default(self.range_replicas),
+                &self.ranges,
+            ),
+        ];
+        let named = self
+            .keyspaces
+            .iter()
+            .map(|it| (&*it.name, Kind(it.kind as u8), it.replicas, &it.shards));
+        let all = built_in.into_iter().chain(named).filter(|(.., shards)| !shards.is_empty());
+        all.map(|(name, kind, replicas, shards)| KeyspaceRef { name, kind, replicas, shards })
+    }
+
+    /// The keyspace of partitions with a name.
     pub fn keyspace(&self, name: &str) -> Option<&Keyspace> {
         self.keyspaces.iter().find(|keyspace| keyspace.name == name)
     }
@@ -66,14 +110,23 @@ impl Directory {
         replicas: u32,
         root: &Membership,
     ) -> Result<Directory, &'static str> {
-        if self.keyspace(name).is_some() {
+        if !(1..=NAME_BYTES_MAX).contains(&name.len()) {
+            return Err("such a name; that of a keyspace has 1 to 255 bytes");
+        }
+        if [Kind::SLOTS, Kind::RANGES].contains(&kind) {
+            return Err("partitions of a kind that is divided by slots or ranges");
+        }
+        if self.keyspace(name).is_some() || [SLOT_KEYSPACE, RANGE_KEYSPACE].contains(&name) {
             return Err("a second keyspace of that name");
         }
         if !(1..=SHARDS_MAX).contains(&partitions) {
             return Err("so many shards; a keyspace begins with 1 to 1,024");
         }
         let mut next = self.clone();
-        let shards = next.new_shards(partitions, replicas, root);
+        let shards = next.new_shards(partitions, checked_replicas(replicas)?, root);
+        if shards.iter().any(|shard| shard.nodes.is_empty()) {
+            return Err("a new shard while no member can have it");
+        }
         next.keyspaces.push(Keyspace { name: name.into(), kind: kind.0.into(), replicas, shards });
         next.version += 1;
         Ok(next)
@@ -86,5 +139,77 @@ impl Directory {
         next.keyspaces.retain(|keyspace| keyspace.name != name);
         next.version += 1;
         Some(next)
+    }
+
+    /// The next directory, in which a keyspace has another replica count. The error completes the words "not supported:".
+    pub fn set_replicas(&self, name: &str, replicas: u32) -> Result<Directory, &'static str> {
+        let mut next = self.clone();
+        let count = match name {
+            SLOT_KEYSPACE if !self.shards.is_empty() => Some(next.slot_replicas.insert(0)),
+            RANGE_KEYSPACE if !self.ranges.is_empty() => Some(next.range_replicas.insert(0)),
+            _ => next.keyspaces.iter_mut().find(|it| it.name == name).map(|it| &mut it.replicas),
+        };
+        let count = count.ok_or("a keyspace that does not exist; see quorate shards topology")?;
+        *count = checked_replicas(replicas)?;
+        next.version += 1;
+        Ok(next)
+    }
+
+    pub(super) fn replicas_or_default(&self, own: Option<u32>) -> u32 {
+        own.or(self.placement().map(|placement| placement.replicas)).unwrap_or(REPLICAS)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::NodeId;
+    use quorate_raft::Standing;
+
+    use super::*;
+    use crate::directory::PlacementChange;
+    use crate::member::MemberInfo;
+
+    const LOG: (&str, Kind) = ("log", Kind(1));
+
+    #[test]
+    fn each_keyspace_has_its_own_replica_count() -> Result<(), &'static str> {
+        let root = Membership::of_voters((1..=5).map(NodeId));
+        let counts = |directory: &Directory| -> Vec<usize> {
+            directory.for_balancer().iter().map(|shard| shard.replicas).collect()
+        };
+        let directory =
+            Directory::default().create_slots(1, 5, &root).first_ranges(&[], 0, &root)?;
+        let directory = directory.create_keyspace(LOG, 1, 3, &root)?;
+        assert_eq!(counts(&directory), [5, 5, 3]);
+        let directory = directory.set_replicas(RANGE_KEYSPACE, 1)?.set_replicas("log", 2)?;
+        assert_eq!(counts(&directory), [5, 1, 2]);
+        assert_eq!(
+            counts(&directory.change_placement(PlacementChange::Replicas(4), &root)?),
+            [4, 4, 2]
+        );
+        for (name, replicas) in [("other", 3), ("log", 0), (SLOT_KEYSPACE, 16)] {
+            assert!(directory.set_replicas(name, replicas).is_err(), "{name}");
+        }
+        for refused in [LOG, ("", Kind(1)), (SLOT_KEYSPACE, Kind(1)), ("other", Kind::SLOTS)] {
+            assert!(directory.create_keyspace(refused, 1, 3, &root).is_err(), "{refused:?}");
+        }
+        Ok(())
+    }
+
+    #[test]
+    fn new_shards_begin_in_all_zones_on_voters_and_on_data_nodes_that_have_started() {
+        let mut root = Membership::of_voters((0..8).map(NodeId));
+        for (NodeId(node), member) in &mut root.members {
+            let name = if *node == 7 { String::new() } else { format!("n{node}") };
+            let (zone, is_data_node) = (format!("z{}", node / 2), node % 2 == 1);
+            member.context =
+                MemberInfo { name, zone, is_data_node, ..MemberInfo::default() }.encode_to_bytes();
+            if is_data_node || *node == 6 {
+                member.standing = Standing::Learner;
+            }
+        }
+        let directory = Directory::default().create_keyspace(LOG, 2, 3, &root).expect("it is new");
+        let nodes: Vec<_> = directory.placed().map(|shard| shard.nodes.clone()).collect();
+        assert_eq!(nodes, [[0, 2, 4], [1, 3, 5]]);
     }
 }

@@ -3,13 +3,14 @@
 //! All of it belongs to feature level 3. A directory has no [`Placement`] before that level,
 //! and without one, none of the other fields of that level are set.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{GroupId, NodeId};
-use quorate_placement::balancer::{self, Step};
+use quorate_placement::balancer::{self, Health, Step};
 use quorate_raft::Membership;
 
 use super::{Directory, ShardEntry};
+use crate::member::holders;
 
 /// How many replicas a shard has, unless the operator says otherwise.
 pub const REPLICAS: u32 = 5;
@@ -21,7 +22,7 @@ const SPLIT_BYTES: u64 = 512 << 20;
 /// How the shards of all keyspaces are placed.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct Placement {
-    /// How many replicas each shard has, if there are so many voters.
+    /// The replica count of the slot and the range keyspace, unless they have their own.
     #[prost(uint32, tag = "1")]
     pub replicas: u32,
     /// Whether the balancer does more than a drain or a removal needs.
@@ -38,7 +39,7 @@ pub struct Placement {
 /// What an operator can change about placement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PlacementChange {
-    /// Sets [`Placement::replicas`].
+    /// Sets [`Placement::replicas`], and has the slot and the range keyspace follow it.
     Replicas(u32),
     /// Sets [`Placement::is_balancing`].
     Balancing(bool),
@@ -108,17 +109,22 @@ impl Directory {
             "placement before there are shards, and all members run a version with the balancer",
         )?;
         match change {
-            PlacementChange::Replicas(replicas @ 1..=REPLICAS_MAX) => placement.replicas = replicas,
-            PlacementChange::Replicas(_) => return Err("so many replicas; a shard has 1 to 15"),
+            PlacementChange::Replicas(replicas) => {
+                placement.replicas = checked_replicas(replicas)?;
+                (next.slot_replicas, next.range_replicas) = (None, None);
+            }
             PlacementChange::Balancing(is_balancing) => placement.is_balancing = is_balancing,
             PlacementChange::SplitBytes(bytes) => placement.split_bytes = bytes,
             PlacementChange::Drain(node) => {
                 root.get(node).ok_or("draining a node that is no member")?;
                 placement.draining.retain(|other| *other != node.0);
                 placement.draining.push(node.0);
-                if root.voters().into_iter().all(|voter| placement.is_draining(voter)) {
+                if holders(root)
+                    .iter()
+                    .all(|it| it.health != Health::Up || placement.is_draining(it.node))
+                {
                     return Err(
-                        "draining the last voter that can have replicas; add another first",
+                        "draining the last voter or data node that can have replicas; add another first",
                     );
                 }
             }
@@ -132,12 +138,45 @@ impl Directory {
         Ok(next)
     }
 
+    /// The [placed](Directory::placed) shards, as the balancer sees them.
+    pub fn for_balancer(&self) -> Vec<balancer::Shard> {
+        let shards = self.keyspaces().flat_map(|keyspace| {
+            let replicas = keyspace.replicas as usize;
+            keyspace.shards.iter().map(move |it| balancer::Shard { replicas, ..it.for_balancer() })
+        });
+        shards.collect()
+    }
+
+    /// The nodes for so many new shards; all that can hold a replica if `replicas` is 0.
+    pub(super) fn place_new(
+        &self,
+        count: usize,
+        replicas: u32,
+        root: &Membership,
+    ) -> Vec<Vec<NodeId>> {
+        let mut members = holders(root);
+        members.retain(|member| self.placement().is_none_or(|it| !it.is_draining(member.node)));
+        let replicas = if replicas == 0 { members.len() } else { replicas as usize };
+        balancer::place_new(&members, &self.for_balancer(), count, replicas)
+    }
+
+    /// The next directory, with new sizes of some shards.
+    pub(crate) fn with_sizes(&self, sizes: &BTreeMap<GroupId, u64>) -> Directory {
+        let mut next = self.clone();
+        for shard in next.placed_mut() {
+            shard.bytes = sizes.get(&shard.group()).copied().unwrap_or(shard.bytes);
+        }
+        next.version += 1;
+        next
+    }
+
     /// The next directory, in which the balancer's steps have begun and only members are draining; none if nothing changes.
     pub fn begin_steps(&self, steps: &[(usize, Step)], root: &Membership) -> Option<Directory> {
         let mut next = self.clone();
         next.placement.as_mut()?.draining.retain(|node| root.get(NodeId(*node)).is_some());
+        let mut shards: Vec<&mut ShardEntry> = next.placed_mut().collect();
         for (place, step) in steps {
-            next.placed_mut().nth(*place)?.begin(*step);
+            shards.get_mut(*place)?.begin(*step);
         }
         (next != *self).then(|| Directory { version: self.version + 1, ..next })
     }
@@ -164,10 +203,18 @@ impl ShardEntry {
         self.is_pinned
     }
 
-    /// As the balancer sees it. Its place on the ring is that of its group, which a split leaves to the lower half.
+    /// The size of a replica, as its leader has last reported it. Small shards report none.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// As the balancer sees it, with its present replica count. Its place on the ring is that of its group, which a split leaves
+    /// to the lower half.
     pub fn for_balancer(&self) -> balancer::Shard {
         balancer::Shard {
             key: self.group,
+            replicas: self.nodes.len(),
+            bytes: self.bytes,
             nodes: self.nodes().collect(),
             joining: self.joining(),
             leaving: self.leaving().collect(),
@@ -184,6 +231,13 @@ impl ShardEntry {
         self.leaving = shard.leaving.iter().map(|node| node.0).collect();
         self.joining_node = shard.joining.map(|node| node.0);
         self.leader = shard.leader.map(|node| node.0);
+    }
+}
+
+pub(super) fn checked_replicas(replicas: u32) -> Result<u32, &'static str> {
+    match replicas {
+        1..=REPLICAS_MAX => Ok(replicas),
+        _ => Err("so many replicas; a shard has 1 to 15"),
     }
 }
 

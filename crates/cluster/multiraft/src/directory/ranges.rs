@@ -7,9 +7,9 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use quorate_core::{GroupId, NodeId};
-use quorate_raft::{Membership, Standing};
+use quorate_raft::Membership;
 
-use super::{Bootstrap, Directory, InitialMember, REPLICAS, ShardEntry};
+use super::{Bootstrap, Directory, REPLICAS, ShardEntry, initial_members};
 use crate::ROOT;
 
 /// The groups that are reserved for ranges.
@@ -56,13 +56,9 @@ impl Directory {
             }
             None => self.adopt(),
         };
-        let placement = next.placement.clone().unwrap_or_default();
-        let voters = root.members.iter().filter(|(_, member)| member.standing == Standing::Voter);
-        let voters: Vec<NodeId> =
-            voters.map(|(node, _)| *node).filter(|it| !placement.is_draining(*it)).collect();
-        let count = voters.len().min(placement.replicas as usize);
-        for (place, start) in [Bytes::new()].iter().chain(bounds).enumerate() {
-            let nodes = voters.iter().cycle().skip(place * count).take(count).copied();
+        let placed =
+            next.place_new(bounds.len() + 1, next.replicas_or_default(next.range_replicas), root);
+        for (place, (start, nodes)) in [Bytes::new()].iter().chain(bounds).zip(placed).enumerate() {
             let shard = child(RANGE_GROUPS.start + place as u32, start, ROOT, nodes, root)?;
             next.ranges.push(shard);
         }
@@ -98,7 +94,7 @@ impl Directory {
             self.ranges.iter().map(|shard| shard.group).max().unwrap_or(RANGE_GROUPS.start);
         let half = |number, start| {
             let half = child(youngest + number, start, group, parent.nodes(), root)?;
-            Ok(ShardEntry { is_pinned: parent.is_pinned, ..half })
+            Ok(ShardEntry { is_pinned: parent.is_pinned, bytes: parent.bytes / 2, ..half })
         };
         let halves = [half(1, &parent.start), half(2, at)]
             .into_iter()
@@ -129,14 +125,10 @@ fn child(
     group: u32,
     start: &Bytes,
     parent: GroupId,
-    nodes: impl Iterator<Item = NodeId>,
+    nodes: impl IntoIterator<Item = NodeId>,
     root: &Membership,
 ) -> Result<ShardEntry, &'static str> {
-    let founder = |node: NodeId| {
-        Some(InitialMember { node: node.0, incarnation: root.get(node)?.incarnation })
-    };
-    let mut members: Vec<InitialMember> = nodes.filter_map(founder).collect();
-    members.sort_unstable_by_key(|member| member.node);
+    let members = initial_members(nodes, root);
     if members.is_empty() {
         return Err("a new shard while no member can have it");
     }

@@ -1,7 +1,8 @@
 //! How a shard's leader makes its members those that the directory wants. `root` are the members of the cluster.
 //!
 //! 1. Root changes the nodes at which the directory wants a replica. A new node begins with an empty one.
-//! 2. The leader adds the new node as a learner, promotes it once it has caught up, and removes the old one.
+//! 2. The leader adds the new node as a learner, promotes it once it has caught up, and removes the old one. With zones
+//!    the last two are one joint change: in between, one zone could have two of four votes.
 //! 3. The leader has root note that the old node has left. Only then does that node remove its replica.
 //!
 //! Nodes learn a directory at different times. By an outdated one, a leader could undo a move whose old replica is about to be
@@ -37,8 +38,8 @@ impl<M: Model> Shards<M> {
             self.get(shard.group())
                 .is_some_and(|it| has_moved(&self.config, &it.raft, (shard, directory.version)))
         };
-        let done = directory.placed().filter(|shard| shard.is_moving()).find(is_done)?;
-        Some(directory.complete_move(done.group()))
+        let done = directory.placed().filter(|shard| shard.is_moving()).find(is_done);
+        done.map(|done| directory.complete_move(done.group())).or_else(|| self.due_sizes(directory))
     }
 
     /// Takes the next step towards the wanted members, if the shard is led from here. Returns whether there is more to do.
@@ -68,7 +69,9 @@ impl<M: Model> Shards<M> {
         if is_changing || replica.state.is_transferring() {
             return true;
         }
-        let is_leaving = change == Change::Remove { node: self.config.raft.me };
+        let removal = Change::Remove { node: self.config.raft.me };
+        let is_leaving =
+            change == removal || matches!(&change, Change::All(all) if all.contains(&removal));
         let request = noting(&self.config, raft, change, directory.version);
         if !(is_leaving && self.transfer_to_leave(shard, raft.term(), cx.host)) {
             // The outcome shows in the membership. If nothing came of it, it is proposed again.
@@ -96,10 +99,17 @@ fn next_change(
     let former = members.members.keys().copied().filter(|node| shard.nodes().all(|n| n != *node));
     let former =
         former.min_by_key(|node| (raft.is_following(&config.raft, *node), *node == config.raft.me));
+    let has_zone = |node| {
+        root.get(node).is_some_and(|it| !MemberInfo::decode_or_default(&it.context).zone.is_empty())
+    };
     match (missing, learner, former) {
         (Some(node), ..) => Next::Change(Change::AddLearner { node, context: note(version) }),
         (_, Some(node), _) if root.get(node).is_none() => Next::Wait,
         (_, Some(node), _) if !knows_the_members(config, raft, node) => Next::Wait,
+        (_, Some(node), Some(former)) if has_zone(node) => Next::Change(Change::All(vec![
+            Change::Promote { node },
+            Change::Remove { node: former },
+        ])),
         (_, Some(node), _) => Next::Change(Change::Promote { node }),
         (.., Some(node)) => Next::Change(Change::Remove { node }),
         // The members are right, and only the note is missing.
@@ -155,6 +165,7 @@ fn has_moved(config: &Config, raft: &Raft, (shard, version): (&ShardEntry, u64))
     let has_learner = members.members.values().any(|it| it.standing == Standing::Learner);
     raft.is_leader()
         && Arc::ptr_eq(members, raft.membership())
+        && !members.is_joint()
         && !has_learner
         && is_noted(config, members, version)
         && members.members.keys().copied().eq(shard.nodes())

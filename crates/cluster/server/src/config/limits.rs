@@ -64,6 +64,15 @@ impl Times {
     }
 }
 
+/// Accepts what a label of Kubernetes may have as its value.
+pub(super) fn zone(value: String) -> Result<String, BadValue> {
+    if value.len() <= 63 && value.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c)) {
+        return Ok(value);
+    }
+    let fault = "give up to 63 letters, digits and any of -_. as in eu-west-1a";
+    Err(BadValue { flag: "zone", value: value.escape_debug().to_string(), fault })
+}
+
 pub(super) fn check_range(
     flag: &'static str,
     value: usize,

@@ -130,6 +130,8 @@ impl FakeNode {
                 | RequestBody::Ranges(_)
                 | RequestBody::Loops(_)
                 | RequestBody::Placement
+                | RequestBody::Topology
+                | RequestBody::SetReplicas { .. }
                 | RequestBody::ChangePlacement(_)
                 | RequestBody::SplitShard { .. }
                 | RequestBody::MoveReplica { .. }
@@ -146,6 +148,7 @@ impl FakeNode {
             role: Role::Leader,
             is_learner: self.is_learner,
             log_base: 0,
+            is_data_node: false,
             is_counted: true,
             incarnation: 0,
             awaited: Vec::new(),

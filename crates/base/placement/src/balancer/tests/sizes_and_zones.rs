@@ -36,7 +36,7 @@ impl Cluster {
     }
 
     fn survives_any_zone(&self) -> bool {
-        self.shards.iter().all(|shard| critical_zone(&self.zones_of(&shard.nodes)).is_none())
+        self.shards.iter().all(|shard| critical_zones(&self.zones_of(&shard.nodes)).is_empty())
     }
 
     fn largest_share(&self, nodes: &[NodeId]) -> usize {
