@@ -32,12 +32,19 @@ groups:
           summary: "{{ $labels.instance }} saw {{ $value | humanize }} changes of the leader within 15 minutes"
           description: "Look at the network and the disks; if both are only slow, raise --election-timeout."
       - alert: QuorateMemberWaitsToBeTakenIn
-        expr: quorate_member_is_counted{job="quorate"} == 0
+        expr: quorate_member_is_counted{job="quorate"} == 0 unless quorate_member_is_data_node{job="quorate"} == 1
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has no vote"
           description: "It is a learner, or it has lost its disk and still fetches the data from the others."
+      - alert: QuorateDependsOnOneZone
+        expr: max(quorate_zones_critical{job="quorate"}) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "The loss of one zone would stop the cluster or some of its shards"
+          description: "quorate shards topology names the zone and the shards."
       - alert: QuorateClockWrong
         expr: max by (member) (abs(quorate_clock_offset_seconds{job="quorate"})) > 1
         for: 5m

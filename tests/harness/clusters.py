@@ -43,6 +43,22 @@ class Cluster:
             self.until("all shards answer", lambda: all(isinstance(ask(node, "DBSIZE"), int) for node in self.nodes))
         return self.nodes
 
+    def add_data_node(self, environment: Mapping[str, str] | None = None) -> Node:
+        """Adds a data node with the arguments of the first node, and starts it. All earlier nodes must still be members."""
+        first, ports = self.nodes[0], [*(node.port for node in self.nodes), free_base_port(1)]
+        url = f"http://127.0.0.1:{ports[-1] + 1}"
+
+        def is_added() -> bool:
+            first.command("member", "add", f"n{len(ports)}", "--data-node", "--peer-urls", url)
+            return url in (first.command("member", "list") or "")
+
+        self.until("a data node is added", is_added)
+        arguments = [*first.arguments, "--initial-cluster-state", "existing"]
+        node = Node(self.binary, len(self.nodes), ports, self.directory, None, arguments, environment)
+        self.cleanup.callback(node.kill)
+        self.nodes.append(node)
+        return node
+
     def await_ready(self, node: Node) -> None:
         """Waits until the node's `/readyz` answers 200."""
         wait_until([node], f"{node.name} is ready", lambda: http(node, "/readyz")[0] == 200)

@@ -12,7 +12,7 @@ use quorate_kv::store::{Allowance, GUARD_BYTES_MAX, UNGUARDED_KEYS_MAX};
 use quorate_kv::watch::WATCHES_PER_STREAM_MAX;
 use quorate_lab_commands::{grouped, limits};
 use quorate_node::LEASES_ENDED_PER_TICK;
-use quorate_node::members::{AWAITING_MAX, MEMBER_BYTES_MAX};
+use quorate_node::members::{AWAITING_MAX, DATA_NODES_MAX, MEMBER_BYTES_MAX};
 use quorate_raft as raft;
 use quorate_runtime::open_files;
 use quorate_server::{Settings, TICK_EVERY};
@@ -69,6 +69,7 @@ fn requests() -> Vec<Row> {
             "the others end in the seconds that follow";
         "watches of one stream", number(WATCHES_PER_STREAM_MAX), "", "the watch is cancelled, with the reason";
         "learners", settings.max_learners, "`--max-learners`", "`etcdserver: too many learner members in cluster`";
+        "data nodes", DATA_NODES_MAX, "", "`member add --data-node` is refused";
         "new members that have yet to catch up and vote", AWAITING_MAX, "",
             "`etcdserver: re-configuration failed due to not enough started members`";
         "the name and URLs of a member", bytes(MEMBER_BYTES_MAX), "", "`etcdserver: given member URLs are invalid`";

@@ -43,6 +43,7 @@ mod shards;
 mod snapshot;
 mod status;
 mod survey;
+mod topology;
 mod txn;
 mod up;
 mod upkeep;

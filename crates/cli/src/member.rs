@@ -13,6 +13,7 @@ use crate::fields::Fields;
 use crate::output::{CallArgs, OutputArgs, WriteOut, print_json, with_header};
 use crate::quoting::{printable, shell_value, shell_word};
 use crate::table::{self, Align};
+use crate::topology::{self, Topology};
 use crate::{complain, print};
 
 /// List, add, remove, move and promote the members of a cluster
@@ -36,7 +37,7 @@ enum MemberCommand {
     Remove(NamedArgs),
     /// Change the URLs at which the others reach a member
     Update(UpdateArgs),
-    /// Give a learner a vote
+    /// Give a learner or a data node a vote
     Promote(NamedArgs),
     /// Have the leader hand over to a member
     MoveLeader(NamedArgs),
@@ -54,6 +55,10 @@ struct AddArgs {
     /// Let it stay a learner, without a vote, until it is promoted
     #[arg(long)]
     learner: bool,
+
+    /// Let it hold replicas of shards and serve clients, without a vote in the cluster
+    #[arg(long, conflicts_with = "learner")]
+    data_node: bool,
 
     #[command(flatten)]
     flags: CallArgs,
@@ -139,19 +144,24 @@ impl NamedArgs {
             let answer = MemberListResponse { header, members };
             let cluster = header.map_or(0, |header| header.cluster_id);
             let line = format!("Member {id:16x} {etcdctl} cluster {cluster:16x}\n");
-            show(&self.flags.output, &answer, &format!("{shown} {here}."), &line)
+            let topology = Topology::of(&client).await;
+            show(&self.flags.output, &answer, &topology, &format!("{shown} {here}."), &line)
         })
     }
 }
 
 fn list(CallArgs { output, endpoints }: &CallArgs) -> Result<(), CliError> {
     let request = MemberListRequest { linearizable: true };
-    let answer = endpoints.call(async |client| client.member_list(request).await)?;
+    let (answer, topology) = endpoints.call(async |client| {
+        Ok((client.member_list(request).await?, Topology::of(client).await))
+    })?;
     let members = &answer.members;
     let rows = || members.iter().map(etcds_row).collect::<Vec<_>>();
     match output.write_out()? {
-        None if output.is_json()? => print_json(members.iter().map(as_json).collect()),
-        None => print(&as_table(members)),
+        None if output.is_json()? => {
+            print_json(members.iter().map(|it| as_json(it, &topology)).collect())
+        }
+        None => print(&(as_table(members, &topology) + &topology.warnings())),
         Some(WriteOut::Json) => output.print_json(as_etcds_json(&answer, None)),
         Some(WriteOut::Fields) => as_fields(&answer).print(),
         Some(WriteOut::Table) => {
@@ -162,10 +172,23 @@ fn list(CallArgs { output, endpoints }: &CallArgs) -> Result<(), CliError> {
     }
 }
 
+async fn register(client: &Client, args: &AddArgs) -> Result<MemberAddResponse, CliError> {
+    let peer_ur_ls = args.peer_urls.clone();
+    if !args.data_node {
+        return Ok(client
+            .member_add(MemberAddRequest { peer_ur_ls, is_learner: args.learner })
+            .await?);
+    }
+    let id = client.add_data_node(peer_ur_ls).await?;
+    let MemberListResponse { header, members } =
+        client.member_list(MemberListRequest { linearizable: true }).await?;
+    let member = members.iter().find(|member| member.id == id).cloned();
+    Ok(MemberAddResponse { header, member, members })
+}
+
 async fn add(client: &Client, args: &AddArgs) -> Result<(), CliError> {
-    let AddArgs { name, peer_urls, learner, flags } = args;
-    let request = MemberAddRequest { peer_ur_ls: peer_urls.clone(), is_learner: *learner };
-    let MemberAddResponse { header, member, members } = client.member_add(request).await?;
+    let AddArgs { name, peer_urls, flags, .. } = args;
+    let MemberAddResponse { header, member, members } = register(client, args).await?;
     let id = member.as_ref().map_or(0, |member| member.id);
     // The cluster does not know the new member's name yet, so it cannot refuse one that is taken.
     if let Some(other) = members.iter().find(|other| other.id != id && other.name == *name) {
@@ -193,10 +216,13 @@ async fn add(client: &Client, args: &AddArgs) -> Result<(), CliError> {
         }
         false => "",
     };
+    let topology = Topology::of(client).await;
+    let zone =
+        if topology.has_zones() { "\nThis cluster has zones: also give --zone." } else { "" };
     let said = format!(
         "{name} ({id:x}) is taken in. Start it with an empty data directory and\n  \
          --name {name} --initial-cluster-state existing --listen-peer-urls {} \\\n  \
-         --initial-advertise-peer-urls {} --initial-cluster {}{redis}",
+         --initial-advertise-peer-urls {} --initial-cluster {}{redis}{zone}",
         shell_word(&urls),
         shell_word(&urls),
         shell_word(&listed),
@@ -210,7 +236,7 @@ async fn add(client: &Client, args: &AddArgs) -> Result<(), CliError> {
         shell_value(&listed),
         shell_value(&urls),
     );
-    show(&flags.output, &answer, &said, &lines)
+    show(&flags.output, &answer, &topology, &said, &lines)
 }
 
 /// A new name goes into lists of members, command lines and file names, so it has to be one word in all of them.
@@ -277,24 +303,24 @@ pub(crate) fn shown(member: &Member) -> String {
 fn show(
     output: &OutputArgs,
     answer: &MemberListResponse,
+    topology: &Topology,
     said: &str,
     etcds_lines: &str,
 ) -> Result<(), CliError> {
     match output.write_out()? {
-        None if output.is_json()? => print_json(answer.members.iter().map(as_json).collect()),
-        None => print(&format!("{said}\n\n{}", as_table(&answer.members))),
+        None if output.is_json()? => {
+            print_json(answer.members.iter().map(|it| as_json(it, topology)).collect())
+        }
+        None => print(&format!("{said}\n\n{}", as_table(&answer.members, topology))),
         Some(WriteOut::Json) => output.print_json(as_etcds_json(answer, None)),
         Some(_) => print(etcds_lines),
     }
 }
 
-fn as_table(members: &[Member]) -> String {
+fn as_table(members: &[Member], topology: &Topology) -> String {
     let row = |member: &Member| {
-        let state = match (member.name.is_empty(), member.is_learner) {
-            (true, _) => "not started",
-            (false, true) => "learner",
-            (false, false) => "voter",
-        };
+        let state =
+            topology::state(&member.name, member.is_learner, topology.is_data_node(member.id));
         vec![
             format!("{:x}", member.id),
             if member.name.is_empty() { "-".into() } else { member.name.clone() },
@@ -305,7 +331,7 @@ fn as_table(members: &[Member]) -> String {
     };
     let header =
         ["id", "name", "state", "peer URLs", "client URLs"].map(|title| (title, Align::Left));
-    table::render(&header, &members.iter().map(row).collect::<Vec<_>>())
+    topology.table(&header, "zone", members.iter().map(|member| (row(member), vec![member.id])))
 }
 
 /// A member's row in etcdctl's list.
@@ -349,14 +375,21 @@ fn as_fields(answer: &MemberListResponse) -> Fields {
     fields
 }
 
-fn as_json(member: &Member) -> Value {
-    json!({
+fn as_json(member: &Member, topology: &Topology) -> Value {
+    let mut fields = json!({
         "id": member.id,
         "name": member.name,
         "peer_urls": member.peer_ur_ls,
         "client_urls": member.client_ur_ls,
         "is_learner": member.is_learner,
-    })
+    });
+    if let Some(zone) = topology.zone(member.id) {
+        fields["zone"] = zone.into();
+    }
+    if topology.is_data_node(member.id) {
+        fields["is_data_node"] = true.into();
+    }
+    fields
 }
 
 #[cfg(test)]
@@ -372,7 +405,10 @@ mod tests {
             is_learner,
             ..Default::default()
         };
-        let text = as_table(&[member("n1", false), member("n2", true), member("", true)]);
+        let text = as_table(
+            &[member("n1", false), member("n2", true), member("", true)],
+            &Topology::default(),
+        );
         let lines: Vec<&str> = text.lines().collect();
         assert!(lines[1].starts_with("ff  n1    voter"), "{text}");
         assert!(lines[2].starts_with("ff  n2    learner"), "{text}");

@@ -15,7 +15,8 @@ use crate::error::CliError;
 use crate::output::print_json;
 use crate::print;
 use crate::status::bytes;
-use crate::table::{self, Align};
+use crate::table::Align;
+use crate::topology::{self, Topology, TopologyArgs};
 
 /// List, split, move and balance shards, or create the hash keyspace
 #[derive(Debug, Args)]
@@ -31,6 +32,7 @@ enum ShardsCommand {
     Create(CreateArgs),
     Split(SplitArgs),
     Move(MoveArgs),
+    Topology(TopologyArgs),
     #[command(flatten)]
     Placement(placement::PlacementCommand),
 }
@@ -54,6 +56,7 @@ enum Keyspace {
     /// That of the etcd API
     Etcd,
     /// That of the Redis API
+    #[value(alias = "redis")]
     Hash,
 }
 
@@ -117,6 +120,7 @@ fn member_id(text: &str) -> Result<u64, String> {
 pub(crate) fn run(args: &ShardsArgs) -> Result<(), CliError> {
     match &args.command {
         ShardsCommand::List(args) => list(args),
+        ShardsCommand::Topology(args) => topology::run(args),
         ShardsCommand::Placement(command) => placement::run(command),
         ShardsCommand::Create(CreateArgs { shards, replicas, endpoints }) => {
             let replicas = replicas.unwrap_or_default();
@@ -148,17 +152,17 @@ fn split(SplitArgs { id, before, at, endpoints }: &SplitArgs) -> Result<(), CliE
 
 fn list(ListArgs { json, keyspace, endpoints }: &ListArgs) -> Result<(), CliError> {
     let keyspace = keyspace.or(json.then_some(Keyspace::Hash));
-    let (ranges, shards) = endpoints.call(async |client| {
+    let (ranges, shards, topology) = endpoints.call(async |client| {
         let ranges =
             if keyspace == Some(Keyspace::Hash) { Vec::new() } else { client.ranges().await? };
         let shards =
             if keyspace == Some(Keyspace::Etcd) { Vec::new() } else { client.shards().await? };
-        Ok((ranges, shards))
+        Ok((ranges, shards, Topology::of(client).await))
     })?;
     if *json {
-        return print_json(
-            ranges.iter().map(ranges::as_json).chain(shards.iter().map(as_json)).collect(),
-        );
+        let ranges = ranges.iter().map(|it| topology.with_zones(ranges::as_json(it), &it.members));
+        let shards = shards.iter().map(|it| topology.with_zones(as_json(it), &it.members));
+        return print_json(ranges.chain(shards).collect());
     }
     print(&match (ranges.is_empty(), shards.is_empty()) {
         (true, true) if keyspace == Some(Keyspace::Etcd) => {
@@ -166,10 +170,11 @@ fn list(ListArgs { json, keyspace, endpoints }: &ListArgs) -> Result<(), CliErro
         }
         (true, true) => "There is no hash keyspace. Create it with quorate shards create.\n\
              The keys of the etcd API go into shards once all members run with --shards.\n".into(),
-        (true, false) => as_table(&shards),
-        (false, true) => ranges::as_table(&ranges),
-        (false, false) => format!("{}\n{}", ranges::as_table(&ranges), as_table(&shards)),
-    })
+        (true, false) => as_table(&shards, &topology),
+        (false, true) => ranges::as_table(&ranges, &topology),
+        (false, false) => format!("{}\n{}", ranges::as_table(&ranges, &topology), as_table(&shards, &topology)),
+    })?;
+    print(&topology.warnings())
 }
 
 fn leader_cell(leader: u64) -> String {
@@ -204,7 +209,7 @@ fn as_json(shard: &Shard) -> Value {
     })
 }
 
-fn as_table(shards: &[Shard]) -> String {
+fn as_table(shards: &[Shard], topology: &Topology) -> String {
     let row = |shard: &Shard| {
         let states = [
             (shard.is_being_split, "splitting"),
@@ -223,7 +228,6 @@ fn as_table(shards: &[Shard]) -> String {
             state_cell(&states),
         ]
     };
-    let rows: Vec<Vec<String>> = shards.iter().map(row).collect();
     let header = [
         ("shard", Align::Right),
         ("slots", Align::Left),
@@ -234,7 +238,7 @@ fn as_table(shards: &[Shard]) -> String {
         ("commands", Align::Right),
         ("state", Align::Left),
     ];
-    table::render(&header, &rows)
+    topology.table(&header, "zones", shards.iter().map(|it| (row(it), it.members.clone())))
 }
 
 #[cfg(test)]
@@ -252,7 +256,7 @@ mod tests {
             bytes: 2048,
             ..Shard::default()
         };
-        let text = as_table(&[shard]);
+        let text = as_table(&[shard], &Topology::default());
         let cells: Vec<&str> = text.lines().nth(1).unwrap_or_default().split_whitespace().collect();
         assert_eq!(cells, ["1024", "0-8191", "2a", "2a", "2b", "7", "2.0", "KiB", "0"], "{text}");
     }

@@ -7,13 +7,14 @@ use quorate_client::ClientError;
 use quorate_client::proto::etcdserverpb::StatusResponse;
 use serde_json::{Value, json};
 
-use crate::endpoints::EndpointArgs;
+use crate::endpoints::{EndpointArgs, Nodes};
 use crate::error::CliError;
 use crate::output::print_json;
 use crate::print;
 use crate::quoting::printable;
 use crate::survey::{Seen, survey};
 use crate::table::{self, Align};
+use crate::topology::Topology;
 
 /// Show the role, term, revision and size of each member
 #[derive(Debug, Args)]
@@ -72,8 +73,9 @@ pub(crate) fn run(args: StatusArgs) -> Result<(), CliError> {
         if args.json {
             print_json(seen.iter().map(as_json).collect())?;
         } else {
-            print(&as_table(&seen))?;
-            print(&complaints(&seen))?;
+            let topology = topology(nodes, &seen).await;
+            print(&as_table(&seen, &topology))?;
+            print(&(complaints(&seen) + &topology.warnings()))?;
         }
         if seen.iter().any(|seen| seen.status.is_ok()) {
             return Ok(());
@@ -89,6 +91,16 @@ pub(crate) fn run(args: StatusArgs) -> Result<(), CliError> {
     })
 }
 
+/// Asks only a node that has answered, so that a silent one is not waited for twice.
+async fn topology(nodes: &Nodes, seen: &[Seen]) -> Topology {
+    let answering = seen.iter().find(|seen| seen.status.is_ok());
+    let endpoints = answering.and_then(|seen| nodes.at(std::slice::from_ref(&seen.endpoint)).ok());
+    match endpoints.and_then(|endpoints| nodes.client_of_found(&endpoints, nodes.options).ok()) {
+        Some(client) => Topology::of(&client).await,
+        None => Topology::default(),
+    }
+}
+
 /// The text instead of a role for a node whose answer has none.
 const REFUSES: &str = "refuses";
 
@@ -101,7 +113,7 @@ fn standing(error: &ClientError) -> &'static str {
     }
 }
 
-fn as_table(seen: &[Seen]) -> String {
+fn as_table(seen: &[Seen], topology: &Topology) -> String {
     let rows: Vec<Vec<String>> = seen
         .iter()
         .map(|Seen { endpoint, member, status }| {
@@ -113,7 +125,10 @@ fn as_table(seen: &[Seen]) -> String {
                     let header = status.header.unwrap_or_default();
                     row.extend([
                         format!("{:x}", header.member_id),
-                        Role::of(status).name().into(),
+                        match topology.is_data_node(header.member_id) {
+                            true => "data node".into(),
+                            false => Role::of(status).name().into(),
+                        },
                         status.raft_term.to_string(),
                         status.raft_index.to_string(),
                         header.revision.to_string(),
@@ -246,10 +261,13 @@ mod tests {
     fn a_node_that_does_not_answer_has_a_row_with_the_reason() {
         let dead = ClientError::Unreachable { endpoint: "b:2".into(), reason: "refused".into() };
         let member = Member { id: 254, name: "n2".into(), ..Member::default() };
-        let text = as_table(&[
-            Seen { endpoint: "a:1".into(), member: None, status: Ok(node(255, 255)) },
-            Seen { endpoint: "b:2".into(), member: Some(member), status: Err(dead) },
-        ]);
+        let text = as_table(
+            &[
+                Seen { endpoint: "a:1".into(), member: None, status: Ok(node(255, 255)) },
+                Seen { endpoint: "b:2".into(), member: Some(member), status: Err(dead) },
+            ],
+            &Topology::default(),
+        );
         let lines: Vec<&str> = text.lines().collect();
         assert!(lines[1].starts_with("a:1       -     ff  leader "), "{text}");
         assert!(lines[1].contains("42") && lines[1].contains("20.0 KiB"), "{text}");
@@ -262,7 +280,10 @@ mod tests {
         let message = "etcdserver: user name is empty".to_string();
         let code = tonic::Code::InvalidArgument;
         let refused = ClientError::Refused { endpoint: "a:1".into(), code, message };
-        let text = as_table(&[Seen { endpoint: "a:1".into(), member: None, status: Err(refused) }]);
+        let text = as_table(
+            &[Seen { endpoint: "a:1".into(), member: None, status: Err(refused) }],
+            &Topology::default(),
+        );
         let line = text.lines().nth(1).expect("it has a row");
         assert!(line.contains(" refuses ") && line.ends_with("  etcdserver: user name is empty"));
     }

@@ -7,8 +7,9 @@ use crate::error::ClientError;
 use crate::proto::shards::configure_request::Change;
 use crate::proto::shards::shards_client::ShardsClient;
 use crate::proto::shards::{
-    ConfigureRequest, CreateRequest, ListRequest, MoveRequest, PlacementRequest, PlacementResponse,
-    Range, RangesRequest, Shard, SplitRangeRequest, SplitRequest,
+    AddDataNodeRequest, ConfigureRequest, CreateRequest, ListRequest, MoveRequest,
+    PlacementRequest, PlacementResponse, Range, RangesRequest, SetReplicasRequest, Shard,
+    SplitRangeRequest, SplitRequest, TopologyRequest, TopologyResponse,
 };
 
 impl Client {
@@ -98,6 +99,44 @@ impl Client {
             let call =
                 |connection| async move { ShardsClient::new(connection).configure(request).await };
             self.change(call).await.map(|_| ())
+        })
+    }
+
+    /// Lists the members with their zones, the keyspaces, and the zones that the cluster cannot afford to lose.
+    pub fn topology(&self) -> BoxFuture<'_, Result<TopologyResponse, ClientError>> {
+        Box::pin(async move {
+            let call = |connection| async move {
+                ShardsClient::new(connection).topology(TopologyRequest {}).await
+            };
+            self.ask(call).await
+        })
+    }
+
+    /// Sets the replica count of one keyspace.
+    pub fn set_replicas(
+        &self,
+        keyspace: &str,
+        replicas: u32,
+    ) -> BoxFuture<'_, Result<(), ClientError>> {
+        let request = SetReplicasRequest { keyspace: keyspace.into(), replicas };
+        Box::pin(async move {
+            let call = |connection| {
+                let request = request.clone();
+                async move { ShardsClient::new(connection).set_replicas(request).await }
+            };
+            self.change(call).await.map(|_| ())
+        })
+    }
+
+    /// Adds a member that holds replicas but has no vote in the cluster. Returns its id.
+    pub fn add_data_node(&self, peer_urls: Vec<String>) -> BoxFuture<'_, Result<u64, ClientError>> {
+        let request = AddDataNodeRequest { peer_urls };
+        Box::pin(async move {
+            let call = |connection| {
+                let request = request.clone();
+                async move { ShardsClient::new(connection).add_data_node(request).await }
+            };
+            Ok(self.change(call).await?.id)
         })
     }
 

@@ -12,7 +12,9 @@ use crate::error::CliError;
 use crate::member::{find, shown};
 use crate::output::print_json;
 use crate::print;
+use crate::quoting::printable;
 use crate::status::bytes;
+use crate::topology::Topology;
 
 /// How often a drain is looked at.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
@@ -31,9 +33,13 @@ pub(super) enum PlacementCommand {
 
 #[derive(Debug, Args)]
 pub(super) struct PlacementArgs {
-    /// How many replicas each shard has, if there are so many voters
+    /// How many replicas each shard has, if there are so many members
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=15))]
     replicas: Option<u32>,
+
+    /// The only keyspace that --replicas is for, as quorate shards topology names it [default: etcd and redis]
+    #[arg(long, value_name = "NAME", requires = "replicas")]
+    keyspace: Option<String>,
 
     /// Whether replicas and leaders are spread; if off, replicas move only for a drain or a removal
     #[arg(long)]
@@ -136,14 +142,17 @@ fn drain(DrainArgs { named, wait }: &DrainArgs) -> Result<(), CliError> {
 fn placement(args: &PlacementArgs) -> Result<(), CliError> {
     let changes = [
         args.balancer.map(|switch| Change::IsBalancing(switch == Switch::On)),
-        args.replicas.map(Change::Replicas),
+        args.replicas.filter(|_| args.keyspace.is_none()).map(Change::Replicas),
         args.split_mib.map(|mib| Change::SplitBytes(u64::from(mib) << 20)),
     ];
-    let placement = args.endpoints.call(async |client| {
+    let (placement, topology) = args.endpoints.call(async |client| {
         for change in changes.into_iter().flatten() {
             client.change_placement(change).await?;
         }
-        client.placement().await
+        if let (Some(keyspace), Some(replicas)) = (&args.keyspace, args.replicas) {
+            client.set_replicas(keyspace, replicas).await?;
+        }
+        Ok((client.placement().await?, Topology::of(client).await))
     })?;
     if placement.replicas == 0 {
         let why = "there are no shards, or not all members run a version with the balancer; see quorate shards list";
@@ -164,7 +173,9 @@ fn placement(args: &PlacementArgs) -> Result<(), CliError> {
     };
     let draining: Vec<String> = placement.draining.iter().map(|id| format!("{id:x}")).collect();
     let draining = if draining.is_empty() { "none".into() } else { draining.join(" ") };
-    let replicas = placement.replicas;
+    let others = topology.keyspaces().iter().filter(|it| it.replicas != placement.replicas);
+    let others = others.map(|it| format!(", {} in {}", it.replicas, printable(&it.name)));
+    let replicas = format!("{}{}", placement.replicas, others.collect::<String>());
     print(&format!(
         "replicas  {replicas}\nbalancer  {balancer}\nsplit     {split}\ndraining  {draining}\n"
     ))

@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 use super::{leader_cell, members_cell, state_cell};
 use crate::quoting;
 use crate::status::bytes;
-use crate::table::{self, Align};
+use crate::table::Align;
+use crate::topology::Topology;
 
 /// The first id that a shard of etcd's keyspace can have.
 pub(super) const FIRST_ID: u32 = 1_000_000;
@@ -34,7 +35,7 @@ pub(super) fn as_json(shard: &Range) -> Value {
     })
 }
 
-pub(super) fn as_table(shards: &[Range]) -> String {
+pub(super) fn as_table(shards: &[Range], topology: &Topology) -> String {
     let row = |shard: &Range| {
         let start = match &shard.start[..] {
             _ if shard.are_keys_hidden => "(for root only)".into(),
@@ -67,7 +68,7 @@ pub(super) fn as_table(shards: &[Range]) -> String {
         ("size", Align::Right),
         ("state", Align::Left),
     ];
-    table::render(&header, &shards.iter().map(row).collect::<Vec<_>>())
+    topology.table(&header, "zones", shards.iter().map(|it| (row(it), it.members.clone())))
 }
 
 #[cfg(test)]
@@ -77,7 +78,7 @@ mod tests {
     #[test]
     fn a_key_stays_text_in_the_table() {
         let shard = Range { id: FIRST_ID, start: "a\n\x1b[2Jb".into(), ..Range::default() };
-        let text = as_table(&[shard]);
+        let text = as_table(&[shard], &Topology::default());
         assert_eq!((text.lines().count(), text.contains('\x1b')), (2, false), "{text}");
     }
 }

@@ -10,7 +10,7 @@ use quorate_frontend::node_client::NodeClient;
 use quorate_node::error::Error as NodeError;
 
 use crate::audit::{member, part};
-use crate::shards;
+use crate::{shards, topology};
 
 /// An administration command. It takes one message and returns one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +31,12 @@ pub enum Command {
     RangeList,
     /// Splits a shard of the etcd keyspace.
     RangeSplit,
+    /// Lists the members with their zones, and the keyspaces.
+    Topology,
+    /// Sets the replica count of one keyspace.
+    ReplicasSet,
+    /// Adds a data node.
+    DataNodeAdd,
 }
 
 /// Why a command failed.
@@ -58,6 +64,9 @@ impl Command {
         Command::PlacementChange,
         Command::RangeList,
         Command::RangeSplit,
+        Command::Topology,
+        Command::ReplicasSet,
+        Command::DataNodeAdd,
     ];
 
     /// The command's name in its service.
@@ -71,6 +80,9 @@ impl Command {
             Command::PlacementChange => "Configure",
             Command::RangeList => "Ranges",
             Command::RangeSplit => "SplitRange",
+            Command::Topology => "Topology",
+            Command::ReplicasSet => "SetReplicas",
+            Command::DataNodeAdd => "AddDataNode",
         }
     }
 
@@ -85,12 +97,18 @@ impl Command {
             Command::PlacementChange => "shards/configure",
             Command::RangeList => "shards/ranges",
             Command::RangeSplit => "shards/splitrange",
+            Command::Topology => "shards/topology",
+            Command::ReplicasSet => "shards/setreplicas",
+            Command::DataNodeAdd => "shards/adddatanode",
         }
     }
 
     /// Whether the command changes the cluster.
     pub fn is_change(self) -> bool {
-        !matches!(self, Command::ShardList | Command::Placement | Command::RangeList)
+        !matches!(
+            self,
+            Command::ShardList | Command::Placement | Command::RangeList | Command::Topology
+        )
     }
 
     /// The users that may send the command.
@@ -113,6 +131,14 @@ impl Command {
                 let split = wire::SplitRangeRequest::decode(message).ok()?;
                 format!("shard {} before {}", split.id, part(&split.key))
             }
+            Command::ReplicasSet => {
+                let set = wire::SetReplicasRequest::decode(message).ok()?;
+                format!("replicas {} in {}", set.replicas, part(&set.keyspace))
+            }
+            Command::DataNodeAdd => {
+                let add = wire::AddDataNodeRequest::decode(message).ok()?;
+                add.peer_urls.iter().map(part).collect::<Vec<_>>().join(" ")
+            }
             Command::ReplicaMove => {
                 let moved = wire::MoveRequest::decode(message).ok()?;
                 format!("shard {} from {} to {}", moved.id, member(moved.from), member(moved.to))
@@ -126,16 +152,23 @@ impl Command {
                 Change::Undrain(id) => format!("undrain {}", member(id)),
                 Change::Unpin(shard) => format!("unpin shard {shard}"),
             },
-            Command::ShardList | Command::Placement | Command::RangeList => return None,
+            Command::ShardList | Command::Placement | Command::RangeList | Command::Topology => {
+                return None;
+            }
         })
     }
 
     /// Executes a request as the user of `node`, and returns the encoded response. The caller must have checked
-    /// [`Command::open_to`].
+    /// [`Command::open_to`]. `leader` passes changes of members on to root's leader.
     ///
     /// # Errors
     /// See [`CommandError`].
-    pub async fn execute(self, node: &NodeClient, message: Bytes) -> Result<Vec<u8>, CommandError> {
+    pub async fn execute(
+        self,
+        node: &NodeClient,
+        leader: &NodeClient,
+        message: Bytes,
+    ) -> Result<Vec<u8>, CommandError> {
         match self {
             Command::ShardList => run(message, |it| shards::shard_list(node, it)).await,
             Command::KeyspaceCreate => run(message, |it| shards::keyspace_create(node, it)).await,
@@ -145,6 +178,9 @@ impl Command {
             Command::PlacementChange => run(message, |it| shards::placement_change(node, it)).await,
             Command::RangeList => run(message, |it| shards::range_list(node, it)).await,
             Command::RangeSplit => run(message, |it| shards::range_split(node, it)).await,
+            Command::Topology => run(message, |it| topology::topology(node, it)).await,
+            Command::ReplicasSet => run(message, |it| topology::set_replicas(node, it)).await,
+            Command::DataNodeAdd => run(message, |it| topology::add_data_node(leader, it)).await,
         }
     }
 }

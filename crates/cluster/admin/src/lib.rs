@@ -21,3 +21,4 @@ pub mod metrics;
 mod probes;
 mod shards;
 pub mod spans;
+pub mod topology;

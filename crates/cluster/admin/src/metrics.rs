@@ -92,10 +92,15 @@ pub(crate) async fn open_metrics(endpoints: &Endpoints) -> Result<String, Error>
         true => node.ranges().await.unwrap_or_default(),
         false => Vec::new(),
     };
+    let critical_zones = match status.level >= quorate_node::levels::KEYSPACES {
+        true => node.topology().await.map_or(0, |topology| topology.risks.len()),
+        false => 0,
+    };
     let mut registry = Registry::default();
     registry.register_collector(Box::new(Scrape { endpoints: endpoints.clone(), status }));
     registry.register_collector(Box::new(shards::Shards { member: *member, shards }));
     registry.register_collector(Box::new(shards::Ranges(ranges)));
+    registry.register_collector(Box::new(shards::CriticalZones(critical_zones)));
     registry.register_collector(Box::new(vitals::VitalsMetrics(vitals.clone())));
     let mut text = String::with_capacity(16 * 1024);
     text::encode(&mut text, &registry).expect("a string takes what is written to it");

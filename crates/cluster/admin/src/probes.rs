@@ -54,7 +54,8 @@ impl Check {
                 alarm.map(|alarm| format!("alarm activated: {}", name_of(alarm)))
             }
             Check::NonLearner => {
-                let is_learner = endpoints.node.status().await?.is_learner;
+                let status = endpoints.node.status().await?;
+                let is_learner = status.is_learner && !status.is_data_node;
                 is_learner.then(|| "etcdserver: the node is a learner".to_owned())
             }
             Check::Votes => missing_votes(endpoints).await?,

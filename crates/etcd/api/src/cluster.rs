@@ -3,8 +3,7 @@
 //! A member that is added with a vote is listed as a learner until it has caught up and votes; etcd counts its vote
 //! immediately.
 
-use std::hash::{BuildHasher, RandomState};
-
+use quorate_admin::topology::draw_id;
 use quorate_core::NodeId;
 use quorate_kv::request::Revision;
 use quorate_node::service::{Member, MemberChange, Members};
@@ -12,9 +11,6 @@ use quorate_node::service::{Member, MemberChange, Members};
 use crate::error::Error;
 use crate::face::Face;
 use crate::proto::etcdserverpb as wire;
-
-/// Ids below this one are for simulated nodes, which are numbered from one.
-const RESERVED_IDS: u64 = 1 << 16;
 
 impl Face {
     pub(crate) async fn member_list(
@@ -75,12 +71,6 @@ impl Face {
     fn member_header(&self, members: &Members) -> Option<wire::ResponseHeader> {
         self.header(Revision(0), members.term)
     }
-}
-
-/// A number that no node ever had, as far as 64 random bits can promise: the system's hash seeds are random.
-fn draw_id(peer_urls: &[String]) -> NodeId {
-    let drawn = RandomState::new().hash_one(peer_urls);
-    NodeId(if drawn < RESERVED_IDS { drawn | 1 << 63 } else { drawn })
 }
 
 fn listed(members: Members) -> Vec<wire::Member> {

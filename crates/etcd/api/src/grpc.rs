@@ -377,7 +377,9 @@ async fn carry_out_rare(
             unary(message, |request| face.resign(request)).await.map_err(Error::relayed)
         }
         Method::Downgrade => unary(message, |request| face.downgrade(request)).await,
-        Method::Admin(command) => frame_encoded(&command.execute(&face.node, message).await?),
+        Method::Admin(command) => {
+            frame_encoded(&command.execute(&face.node, &face.leading_node, message).await?)
+        }
     };
     Ok(answered(Payload::unary(framed?)))
 }

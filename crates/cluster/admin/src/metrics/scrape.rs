@@ -214,6 +214,11 @@ fn replica_gauges(status: &Status) -> Vec<Sample<i64>> {
         ("etcd_server_is_leader", "Whether the node leads", i64::from(status.role == Role::Leader)),
         ("etcd_server_is_learner", "Whether the node has no vote", i64::from(status.is_learner)),
         (
+            "quorate_member_is_data_node",
+            "Whether it is a data node",
+            i64::from(status.is_data_node),
+        ),
+        (
             "quorate_member_is_counted",
             "Whether the node's vote and copies count: not those of a learner, nor of one that lost its memory",
             i64::from(status.is_counted),

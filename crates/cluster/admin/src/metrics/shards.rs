@@ -89,3 +89,14 @@ impl Collector for Ranges {
         Ok(())
     }
 }
+
+/// The number of zones that a majority depends on.
+#[derive(Debug)]
+pub(super) struct CriticalZones(pub(super) usize);
+
+impl Collector for CriticalZones {
+    fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
+        let help = "Zones whose loss would leave the cluster or a shard without a majority";
+        gauge(&mut encoder, "quorate_zones_critical", help, self.0 as i64)
+    }
+}

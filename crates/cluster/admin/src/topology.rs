@@ -1,0 +1,78 @@
+//! The handlers of the commands for zones, data nodes and the replica counts of keyspaces.
+
+use std::hash::{BuildHasher, RandomState};
+
+use quorate_core::NodeId;
+use quorate_etcd_proto::shards as wire;
+use quorate_frontend::node_client::NodeClient;
+use quorate_node::directory::Kind;
+use quorate_node::error::Error;
+use quorate_node::service::MemberChange;
+use quorate_node::topology::{KeyspaceSummary, MemberLoad, Topology, ZoneRisk};
+
+/// Ids below this one are for simulated nodes, which are numbered from one.
+const RESERVED_IDS: u64 = 1 << 16;
+
+/// A number that no node ever had, as far as 64 random bits can promise: the system's hash seeds are random.
+pub fn draw_id(peer_urls: &[String]) -> NodeId {
+    let drawn = RandomState::new().hash_one(peer_urls);
+    NodeId(if drawn < RESERVED_IDS { drawn | 1 << 63 } else { drawn })
+}
+
+pub(crate) async fn topology(
+    node: &NodeClient,
+    _: wire::TopologyRequest,
+) -> Result<wire::TopologyResponse, Error> {
+    let Topology { members, keyspaces, risks } = node.topology().await?;
+    Ok(wire::TopologyResponse {
+        nodes: members.into_iter().map(member).collect(),
+        keyspaces: keyspaces.into_iter().map(keyspace).collect(),
+        risks: risks.into_iter().map(risk).collect(),
+    })
+}
+
+pub(crate) async fn set_replicas(
+    node: &NodeClient,
+    request: wire::SetReplicasRequest,
+) -> Result<wire::SetReplicasResponse, Error> {
+    node.set_replicas(request.keyspace, request.replicas).await?;
+    Ok(wire::SetReplicasResponse {})
+}
+
+pub(crate) async fn add_data_node(
+    leader: &NodeClient,
+    wire::AddDataNodeRequest { peer_urls }: wire::AddDataNodeRequest,
+) -> Result<wire::AddDataNodeResponse, Error> {
+    let node = draw_id(&peer_urls);
+    leader.change_members(MemberChange::AddDataNode { node, peer_urls }).await?;
+    Ok(wire::AddDataNodeResponse { id: node.0 })
+}
+
+fn member(MemberLoad { member, replicas, bytes }: MemberLoad) -> wire::Node {
+    wire::Node {
+        id: member.node.0,
+        name: member.info.name,
+        zone: member.info.zone,
+        is_learner: member.is_learner,
+        is_data_node: member.info.is_data_node,
+        replicas,
+        bytes,
+    }
+}
+
+fn keyspace(KeyspaceSummary { name, kind, replicas, shards }: KeyspaceSummary) -> wire::Keyspace {
+    let kind = match kind {
+        Kind::SLOTS => "slots".into(),
+        Kind::RANGES => "ranges".into(),
+        Kind(number) => number.to_string(),
+    };
+    wire::Keyspace { name, kind, replicas, shards }
+}
+
+fn risk(ZoneRisk { zone, stops_root, shards }: ZoneRisk) -> wire::ZoneRisk {
+    wire::ZoneRisk {
+        zone,
+        stops_cluster: stops_root,
+        shards: shards.iter().map(|group| group.0).collect(),
+    }
+}

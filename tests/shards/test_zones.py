@@ -1,0 +1,170 @@
+"""Data nodes hold replicas without a vote in the cluster, and a cluster in three zones survives the loss of one."""
+
+import base64
+import json
+import os
+import shutil
+import subprocess
+
+import pytest
+from clusters import http
+from nodes import WITHIN_S, PatientConnection
+from wire import Status
+
+BOTH_APIS = ["--redis", "--shards", "3"]
+# Their first bytes differ, so that they lie in different shards of etcd's keyspace too.
+KEYS = [bytes([first]) + b"key" for first in range(1, 256, 8)]
+
+
+def listing(node, *words):
+    return json.loads(node.command(*words, "--json") or "null")
+
+
+def all_shards(node):
+    """The shards of both keyspaces; none unless both are listed."""
+    redis, etcd = node.shards(), listing(node, "shards", "list", "--keyspace", "etcd")
+    return redis + etcd if redis and etcd else []
+
+
+def await_shards(cluster, what, condition):
+    """Waits until no shard changes, and the list of shards meets the condition."""
+
+    def holds():
+        shards = all_shards(cluster.nodes[0])
+        return bool(shards) and not any(it["is_moving"] or it.get("is_beginning") for it in shards) and condition(shards)
+
+    cluster.until(what, holds)
+
+
+def run(cluster, *words):
+    """Repeats a command until it succeeds, and returns what it has printed."""
+    printed = []
+    cluster.until(" ".join(words), lambda: printed.append(cluster.nodes[0].command(*words)) or printed[-1] is not None)
+    return printed[-1]
+
+
+def etcd(cluster, node, call, **fields):
+    body = json.dumps({name: base64.b64encode(value).decode() for name, value in fields.items()}).encode()
+    answers = []
+    cluster.until(f"{node.name} answers", lambda: answers.append(http(node, f"/v3/kv/{call}", body)) or answers[-1][0] == 200)
+    return json.loads(answers[-1][1])
+
+
+def write(cluster, node, value):
+    assert PatientConnection(node.redis_port).ask_all([("SET", key, value) for key in KEYS]) == [Status("OK")] * len(KEYS)
+    for key in KEYS:
+        etcd(cluster, node, "put", key=key, value=value)
+
+
+def check(cluster, node, value):
+    assert PatientConnection(node.redis_port).ask_all([("GET", key) for key in KEYS]) == [value] * len(KEYS)
+    found = etcd(cluster, node, "range", key=b"\0", range_end=b"\0")["kvs"]
+    assert [base64.b64decode(it["value"]) for it in found] == [value] * len(KEYS)
+
+
+def in_zone(index):
+    return {"QUORATE_ZONE": "abc"[index % 3]}
+
+
+def test_nine_nodes_lose_the_zone_of_the_leader_and_serve_on(cluster):
+    nodes = cluster.start(3, BOTH_APIS, in_zone)
+    write(cluster, nodes[0], b"first")
+    # Redis keeps the default of five.
+    run(cluster, "shards", "placement", "--keyspace", "etcd", "--replicas", "3")
+    for index in range(3, 9):
+        cluster.await_ready(cluster.add_data_node(in_zone(index)))
+    ids = [node.member_id() for node in nodes]
+
+    def is_spread(shards):
+        shares = [sorted(map(it["zones"].count, "abc")) for it in shards]
+        holders = {member for it in shards for member in it["members"]}
+        is_led_by_data_node = any(it["leader"] in ids[3:] for it in shards)
+        return shares == [[1, 2, 2]] * 4 + [[1, 1, 1]] * 3 and holders == set(ids) and is_led_by_data_node
+
+    await_shards(cluster, "the replicas are spread over all nodes and zones", is_spread)
+    members = run(cluster, "member", "list")
+    assert (members.count("voter"), members.count("data node"), members.count("warning")) == (3, 6, 0), members
+    check(cluster, nodes[8], b"first")
+    write(cluster, nodes[7], b"second")
+
+    lost = nodes[max(range(3), key=lambda index: nodes[index].metric("etcd_server_is_leader")) :: 3]
+    for node in lost:
+        node.kill()
+    survivors = [node for node in nodes if node not in lost]
+    for node in survivors:
+        check(cluster, node, b"second")
+    write(cluster, survivors[-1], b"third")
+
+    for node in lost:
+        node.start()
+    for node in lost:
+        cluster.await_ready(node)
+        check(cluster, node, b"third")
+
+
+@pytest.mark.parametrize("loops", ["1", pytest.param("2", marks=pytest.mark.full)])
+def test_a_data_node_is_restarted_wiped_drained_and_removed_and_another_is_promoted(cluster, loops):
+    (voter,) = cluster.start(1, [*BOTH_APIS, "--event-loops", loops])
+    promoted, removed = cluster.add_data_node(), cluster.add_data_node()
+    await_shards(cluster, "each node has all shards", lambda shards: all(len(it["members"]) == 3 for it in shards))
+    write(cluster, removed, b"value")
+
+    assert removed.stop() == 0
+    removed.start()
+    cluster.await_ready(removed)
+    for node in (promoted, removed):
+        node.kill()
+        shutil.rmtree(node.flags["--data-dir"])
+        node.start()
+        cluster.await_ready(node)
+        check(cluster, node, b"value")
+    assert run(cluster, "member", "list").count("data node") == 2
+
+    assert voter.command("member", "remove", removed.name) is None, "it has replicas"
+    run(cluster, "shards", "drain", removed.name, "--wait")
+    cluster.until("it is removed", lambda: changes_members(voter, "remove", removed, "data node", 1))
+    removed.process.wait(WITHIN_S)
+    cluster.until("the other votes", lambda: changes_members(voter, "promote", promoted, "voter", 2))
+    check(cluster, promoted, b"value")
+
+
+def changes_members(node, change, member, state, count):
+    """Asks for a change, whose answer may be lost. Returns whether so many members are in this state then."""
+    node.command("member", change, member.name)
+    return (node.command("member", "list") or "").count(state) == count
+
+
+def test_an_operator_is_told_of_a_zone_that_the_cluster_depends_on(cluster):
+    nodes = cluster.start(3, environment=lambda index: {"QUORATE_ZONE": "aab"[index]})
+    cluster.until("the zones are known", lambda: nodes[0].metric("quorate_zones_critical") == 1)
+    for command in (["status"], ["member", "list"], ["shards", "list"], ["shards", "topology"]):
+        printed = run(cluster, *command)
+        assert "zone a would stop the cluster" in printed and "zone a would stop these shards: 1024" in printed, printed
+        assert "zone b" not in printed
+    assert nodes[1].stop() == 0
+    nodes[1].environment["QUORATE_ZONE"] = "c"
+    nodes[1].start()
+    cluster.until("the warnings are gone", lambda: "warning" not in run(cluster, "shards", "topology"))
+
+
+def test_wrong_requests_are_refused_with_a_reason(cluster):
+    (node,) = cluster.start(1, [])
+
+    def refusal(*words):
+        done = subprocess.run([node.program, *words], capture_output=True, text=True, check=False, timeout=WITHIN_S)
+        assert done.returncode != 0
+        return done.stderr
+
+    at_node = ["--endpoints", f"127.0.0.1:{node.port}"]
+    peer_url = f"http://127.0.0.1:{node.port + 5}"
+    assert "--redis" in refusal("member", "add", "n2", "--data-node", "--peer-urls", peer_url, *at_node)
+    assert "eu-west-1a" in refusal("serve", "--zone", "a b", *(word for flag in node.flags.items() for word in flag))
+
+
+@pytest.mark.full
+def test_the_balancer_learns_the_size_of_a_shard(cluster):
+    (node,) = cluster.start(1, ["--redis", "--event-loops", "2"])
+    connection = PatientConnection(node.redis_port)
+    for number in range(100):
+        connection.ask("SET", f"{{a}}{number}", os.urandom(1 << 20))
+    cluster.until("the size is recorded", lambda: listing(node, "shards", "topology")["nodes"][0]["bytes"] >= 32 << 20)
