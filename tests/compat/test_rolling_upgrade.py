@@ -1,0 +1,60 @@
+"""A rolling upgrade under load on both APIs. `EARLIER_QUORATE` names the binary of an earlier release."""
+
+import base64
+import json
+import os
+from collections import Counter
+
+import pytest
+from clusters import http
+from nodes import ask
+from steady_load import TAGS, load
+
+EARLIER = os.environ.get("EARLIER_QUORATE")
+
+
+def increment_in_redis(node, key):
+    reply = ask(node, "INCR", key)
+    return reply if isinstance(reply, int) else None
+
+
+def increment_in_etcd(node, key):
+    request = {"key": base64.b64encode(key.encode()).decode(), "prev_kv": True}
+    status, body = http(node, "/v3/kv/put", json.dumps(request).encode())
+    return int(json.loads(body).get("prev_kv", {}).get("version", 0)) + 1 if status == 200 else None
+
+
+@pytest.mark.skipif(not EARLIER, reason="EARLIER_QUORATE is not set")
+@pytest.mark.parametrize("replicas", [3, 5])
+def test_no_acknowledged_write_is_lost_or_repeated(cluster, replicas):
+    newer, cluster.binary = cluster.binary, EARLIER
+    nodes = cluster.start(5, ["--redis", "--shards", "2"])
+    cluster.until("the replicas are set", lambda: nodes[0].command("shards", "placement", "--replicas", str(replicas)) is not None)
+    serving, acknowledged, failed = list(nodes), Counter(), Counter()
+
+    def client(increment, key):
+        def step(number):
+            now = list(serving)
+            count = increment(now[number % len(now)], key)
+            (failed if count is None else acknowledged)[key] += 1
+            assert count is None or acknowledged[key] <= count <= acknowledged[key] + failed[key], key
+
+        return step
+
+    steps = [*(client(increment_in_redis, tag) for tag in TAGS), *(client(increment_in_etcd, key) for key in "0z")]
+    with load(cluster, steps) as await_progress:
+        for node in nodes:
+            serving.remove(node)
+            await_progress()
+            assert node.stop() == 0
+            node.program = newer
+            node.start()
+            cluster.await_ready(node)
+            serving.append(node)
+            await_progress()
+        known = nodes[0].metric("quorate_feature_level_known")
+        cluster.until("the level has risen", lambda: all(it.metric("quorate_feature_level ") == known for it in nodes))
+        await_progress()
+    print(f"{acknowledged.total()} writes were acknowledged, and {failed.total()} failed")
+    # Earlier releases lose the requests that are in flight when they stop.
+    assert failed.total() <= len(steps) * len(nodes)
