@@ -113,7 +113,7 @@ impl Raft {
     }
 
     /// Writes all again that this member needs of its log's records, so that the older ones can go, however little the log
-    /// has grown since: others may share them (`quorate-node`). It must fit into one record of `bytes_max`, or be one entry:
+    /// has grown since: others may share them (`quorate-multiraft`). It must fit into one record of `bytes_max`, or be one entry:
     /// with several records, a crash between two of them would lose what the first cuts off. So the log is compacted as far as
     /// it takes, up to `upto`, as in [`Raft::compact`]. Returns false if that is not enough.
     pub fn write_again(

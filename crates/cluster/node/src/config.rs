@@ -53,8 +53,8 @@ pub struct Config {
     pub placement: PlacementConfig,
     /// What runs the scripts of the hash keyspace. Without one they are refused.
     pub evaluator: Option<&'static dyn Evaluator>,
-    /// Whether the process sends [clock readings](crate::event_loops::LoopRequest::Clock). Then no Redis command is executed before the
-    /// clocks were compared. Otherwise the times of requests and envelopes count as they are.
+    /// Whether the process sends [clock readings](crate::event_loops::LoopRequest::Clock). Then no Redis command is executed
+    /// before the clocks were compared. Otherwise the times of requests and envelopes count as they are.
     pub has_clock_readings: bool,
 }
 

@@ -1,8 +1,8 @@
 //! Several event loops in one process, so that a node uses several cores.
 //!
 //! The slots of the hash keyspace are divided among the loops in equal ranges ([`EventLoop::of`]), in the same way on all nodes.
-//! A shard is in the loop of its slots, and so are the shards that are split off it. Each loop is a [`Node`](crate::Node) of its own, with its
-//! own log, engines and connections. It exchanges messages only with the same loop of other nodes.
+//! A shard is in the loop of its slots, and so are the shards that are split off it. Each loop is a [`Node`](crate::Node) of its
+//! own, with its own log, engines and connections. It exchanges messages only with the same loop of other nodes.
 //!
 //! The first loop also has root. The others have no replica of it, and are told what they need to know. The process repeats
 //! three requests for that:

@@ -3,7 +3,7 @@
 //! All replicas apply the same entries, so they have the same data at the same revision. If they differ, a bug, a disk or a
 //! person has changed one, and no client can tell which. So the leader asks each member for the [`Fingerprint`] of its data
 //! at one revision that all of them have come to, and reports those that differ from the majority as corrupt. From then on
-//! the cluster refuses changes until an operator has looked into it (`node/src/alarms.rs`).
+//! the cluster refuses changes until an operator has looked into it (`root/src/alarms.rs`).
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -84,8 +84,8 @@ pub(crate) async fn bindings(
     Ok((bindings, are_all))
 }
 
-/// A store that evaluates a user's requests, which need this access to all keys of these leases, or of all leases. There is none if
-/// authentication is not enabled.
+/// A store that evaluates a user's requests, which need this access to all keys of these leases, or of all leases. There is none
+/// if authentication is not enabled.
 pub(crate) async fn judge(
     task: &Task,
     view: &View,

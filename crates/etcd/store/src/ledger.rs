@@ -1,4 +1,4 @@
-//! What root and the shards of a sharded keyspace tell each other. `quorate-node`'s `ranges` has the protocol.
+//! What root and the shards of a sharded keyspace tell each other. `quorate-etcd-keyspace` has the protocol.
 //!
 //! The types are their own messages. They are in logs and stores from feature level 5 on, and a field never changes its number.
 

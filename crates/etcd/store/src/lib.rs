@@ -4,7 +4,7 @@
 //! ([`validate`]), the multi-version store that carries them out ([`store`]), the hub that sends changes to watches
 //! ([`watch`]), the bytes of a command ([`wire`]), and what root and its shards tell each other ([`ledger`]).
 //!
-//! What must never live here: Raft and members (`quorate-node`), the codes and texts of a client protocol, and a clock, a
+//! What must never live here: Raft and members (`quorate-root`), the codes and texts of a client protocol, and a clock, a
 //! socket, a file, a thread, randomness, or an order that depends on a hash. Stores that are given the same commands in the
 //! same order are equal on every replica.
 //!

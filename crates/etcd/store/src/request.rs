@@ -55,7 +55,7 @@ impl LeaseId {
     }
 }
 
-/// What every member of a cluster knows how to read and to apply, as a number that only rises: see `quorate-node`'s `levels`.
+/// What every member of a cluster knows how to read and to apply, as a number that only rises: see `quorate-root`'s `levels`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Level(pub u32);
 

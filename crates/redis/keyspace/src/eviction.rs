@@ -1,7 +1,7 @@
 //! Keeps the shards that are led from here within the memory limit.
 //!
-//! A leader has an [`Evictor`] while its store has a limit. That evaluates each command before it is proposed, and names the entries
-//! that evict. It is asked for more whenever a command was executed, and at the ticks.
+//! A leader has an [`Evictor`] while its store has a limit. That evaluates each command before it is proposed, and names the
+//! entries that evict. It is asked for more whenever a command was executed, and at the ticks.
 
 use quorate_core::{GroupId, RequestId};
 use quorate_engine::Engine;

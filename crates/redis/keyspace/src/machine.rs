@@ -1,5 +1,5 @@
-//! The data model of a Redis keyspace: a replica whose state is a Redis store. Each entry of its log is a command with the time at
-//! which the leader took it.
+//! The data model of a Redis keyspace: a replica whose state is a Redis store. Each entry of its log is a command with the time
+//! at which the leader took it.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message as _;

@@ -198,7 +198,8 @@ impl<E: Engine> Slots<E> {
             let mut children = std::mem::take(&mut replica.state.children);
             children.retain_mut(|child| match self.create_child(child, &mut may_fill, cx) {
                 Ok(is_done) => !is_done,
-                // If the old shard's files are damaged, the new one gets its state from its leader. Otherwise the view is read again.
+                // If the old shard's files are damaged, the new one gets its state from its leader. Otherwise the view is read
+                // again.
                 Err(error) => !error.is_damage(),
             });
             if let Some(replica) = self.shards.get_mut(parent).filter(|_| !children.is_empty()) {

@@ -6,8 +6,8 @@
 //! sends shows that it is there.
 //!
 //! A leader may fall asleep while a member is silent. It is woken when that member's node is heard again. Otherwise it would
-//! take the member for absent until its next nap, and would not transfer leadership to it. That is done once, since the node may have no
-//! replica that could answer.
+//! take the member for absent until its next nap, and would not transfer leadership to it. That is done once, since the node may
+//! have no replica that could answer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

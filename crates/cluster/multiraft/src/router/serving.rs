@@ -7,10 +7,13 @@ use quorate_raft::Index;
 use super::relay::Arrival;
 use super::sessions::{Header, Recorded};
 use super::{Access, Forward, Inquiry, Origin, Outcome, Relay, Sender};
+use crate::model::StateMachine;
 use crate::{Context, Event, Failure, Host, Model, Shards};
 
 /// The longest reply that is sent to another node. A longer message would break the connection, for all shards.
 const REPLY_BYTES_MAX: usize = 60 << 20;
+
+type Answer<M> = Result<<M as StateMachine>::Reply, Failure>;
 
 /// How the other replicas learn the replies to an entry, in case the leader dies before it has answered.
 pub enum Replies<'a, R> {
@@ -85,9 +88,9 @@ impl<M: Model> Shards<M> {
     pub fn finish(
         &mut self,
         id: RequestId,
-        result: Result<M::Reply, Failure>,
+        result: Answer<M>,
         cx: &mut Context<'_>,
-    ) -> Option<(M::Purpose, Result<M::Reply, Failure>)> {
+    ) -> Option<(M::Purpose, Answer<M>)> {
         match self.router.accepted.remove(&id)? {
             (_, Origin::Own(purpose)) => Some((purpose, result)),
             (group, origin) => {
@@ -102,7 +105,7 @@ impl<M: Model> Shards<M> {
         &mut self,
         group: GroupId,
         origin: Origin<M::Purpose>,
-        result: Result<M::Reply, Failure>,
+        result: Answer<M>,
         cx: &mut Context<'_>,
     ) {
         let Origin::Router(Sender { node, run, id, .. }) = origin else { return };

@@ -24,7 +24,7 @@ fn start(level: Level, disk: &MemoryDisk, mutants: Mutants) -> Driven {
     durable.engines.insert(GROUPS[0], MemoryEngine::open(disk.clone()));
     let members = (1..=3).map(NodeId).collect();
     let mut config = Config::new(GROUPS.to_vec(), raft::Config::new(NodeId(1), members));
-    config.level = level;
+    (config.level, config.flush_entries) = (level, 1);
     config.raft.mutants = mutants;
     let mut deeds = Deeds::default();
     let host = Host::boot(&config, durable, 0, &mut deeds);
@@ -221,7 +221,6 @@ fn a_node_that_does_not_know_the_level_stops_there_and_does_not_start_behind_it(
     let disk = MemoryDisk::new();
     let mut upgraded = follower(NEXT, &disk, Mutants::NONE);
     assert_eq!((why(&upgraded), upgraded.host.state().level()), (None, NEXT));
-    upgraded.config.flush_entries = 1;
     upgraded.fire(Timer::Tick);
     assert_eq!(why(&start(NEXT, &disk, Mutants::NONE)), None);
     assert!(says_so(why(&start(Level(0), &disk, Mutants::NONE))));

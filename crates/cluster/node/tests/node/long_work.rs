@@ -10,10 +10,10 @@ const KEYS: usize = 3 * DELETED_AT_ONCE;
 
 /// The first of `members` nodes, whose store holds many keys `k…`, all bound to one lease.
 fn boot_with_many_keys(members: u64) -> Driven {
-    boot_with_many_keys_on(members, &MemoryDisk::new())
+    boot_with_many_keys_on(members, &MemoryDisk::new(), |_| ())
 }
 
-fn boot_with_many_keys_on(members: u64, disk: &MemoryDisk) -> Driven {
+fn boot_with_many_keys_on(members: u64, disk: &MemoryDisk, configure: fn(&mut Config)) -> Driven {
     let mut store =
         Store::open(MemoryEngine::open(disk.clone()), Mutants::NONE).expect("it is empty");
     let grant = LeaseGrantRequest { id: LeaseId(1), ttl_seconds: 1000 };
@@ -27,7 +27,7 @@ fn boot_with_many_keys_on(members: u64, disk: &MemoryDisk) -> Driven {
     store.commit();
     let mut durable = Durable::in_memory(&GROUPS);
     durable.engines.insert(GROUP, store.into_engine());
-    Driven::boot_on(members, durable)
+    Driven::boot_with(members, durable, configure)
 }
 
 /// The same, alone and ready to serve.
@@ -118,7 +118,7 @@ fn a_deletion_of_many_keys_takes_effect_at_once_and_others_do_not_wait_until_it_
 #[test]
 fn a_store_is_made_durable_as_soon_as_its_deletions_are_written() {
     let disk = MemoryDisk::new();
-    let mut node = boot_with_many_keys_on(1, &disk);
+    let mut node = boot_with_many_keys_on(1, &disk, |_| ());
     node.fire(Timer::Group(GROUP, raft::Timer::Election));
     node.settle();
     node.fire(Timer::Tick);
@@ -137,8 +137,7 @@ fn a_store_is_made_durable_as_soon_as_its_deletions_are_written() {
 fn the_first_of_three_members_makes_its_store_durable_at_a_third_of_the_size_and_then_at_all_of_it()
 {
     let disk = MemoryDisk::new();
-    let mut node = boot_with_many_keys_on(3, &disk);
-    node.config.flush_bytes = 30_000;
+    let mut node = boot_with_many_keys_on(3, &disk, |config| config.flush_bytes = 30_000);
     node.lead_all();
     node.fire(Timer::Tick);
     let new_durable_keys = [2, 3, 4, 5].map(|index| {

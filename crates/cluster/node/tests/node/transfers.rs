@@ -1,5 +1,7 @@
 //! A leader that reads the chunks of a snapshot a second time.
 
+use quorate_engine::{MemoryDisk, MemoryEngine};
+
 use super::*;
 
 const GROUP: GroupId = GROUPS[0];
@@ -23,7 +25,9 @@ fn chunks_sent(leader: &mut Driven) -> Vec<(u64, u64)> {
 
 #[test]
 fn a_transfer_restarts_if_the_wanted_chunk_cannot_be_found_again() {
-    let mut leader = Driven::boot(3);
+    let (disk, mut durable) = (MemoryDisk::new(), Durable::in_memory(&GROUPS));
+    durable.engines.insert(GROUP, MemoryEngine::open(disk.clone()));
+    let mut leader = Driven::boot_on(3, durable);
     leader.lead_all();
     let large = put_of("k".into(), vec![7; 1 << 20].into());
     leader.ask(1, NodeRequest::new(GROUP, RequestBody::Command(large)));
@@ -32,11 +36,12 @@ fn a_transfer_restarts_if_the_wanted_chunk_cannot_be_found_again() {
     answer(&mut leader, DAMAGED, Outcome::NeedsSnapshot(Index(2)));
     assert!(chunks_sent(&mut leader).contains(&(1, 4)));
 
-    // The leader goes back to the first chunk, and gets no further, as when its disk fails for a while.
-    leader.config.raft.chunk_bytes_in_flight_max = 1;
+    // The leader goes back to the first chunk, and gets no further, because its disk fails for a while.
+    disk.set_failing(true);
     leader.step(Input::Lost { peer: DAMAGED });
     leader.settle();
-    assert_eq!(chunks_sent(&mut leader), [(1, 0)]);
+    assert_eq!(chunks_sent(&mut leader), []);
+    disk.set_failing(false);
 
     // The chunks have arrived after all.
     answer(&mut leader, DAMAGED, Outcome::ChunksTaken { transfer: 1, next: 4 });

@@ -27,7 +27,7 @@ fn boot(disk: &MemoryDisk, mutants: Mutants) -> Driven {
     durable.engines.insert(GROUP, MemoryEngine::open(disk.clone()));
     let mut raft = raft::Config::new(NodeId(1), (1..=3).map(NodeId).collect());
     raft.mutants = mutants;
-    let config = Config::new(GROUPS.to_vec(), raft);
+    let config = Config { flush_entries: 1, ..Config::new(GROUPS.to_vec(), raft) };
     let mut deeds = Deeds::default();
     let host = Host::boot(&config, durable, 0, &mut deeds);
     Driven { config, host, deeds }
@@ -245,7 +245,6 @@ fn a_store_that_is_written_over_unread_is_caught() {
 fn a_replica_keeps_its_state_while_its_engine_fails_and_goes_on_when_it_works_again() {
     let disk = stored();
     let mut node = boot(&disk, Mutants::NONE);
-    node.config.flush_entries = 1;
     disk.set_failing(true);
     let entry = |request| Entry {
         term: Term(1),

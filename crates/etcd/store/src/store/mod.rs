@@ -225,7 +225,7 @@ impl<E: Engine> Store<E> {
         self.meta.compacted
     }
 
-    /// The feature level that the cluster has come to: see `quorate-node`'s `levels`.
+    /// The feature level that the cluster has come to: see `quorate-root`'s `levels`.
     pub fn level(&self) -> Level {
         self.meta.level
     }
