@@ -84,7 +84,6 @@ def wrong_commands_are_refused(node: Node) -> None:
         (f"LOCK.ACQUIRE k {'o' * 1025} 5", "ERR an owner has"),
         ("LOCK.ACQUIRE text me 5", "WRONGTYPE"),
         ("LOCK.RELEASE k -1", "ERR a token is"),
-        ("LOCK.SET a 1 b value", "CROSSSLOT"),
         ("LOCK.SET a 1 a value", "ERR the lock and the key are the same"),
         ("CACHE.GET k 5 WAIT", "ERR syntax error"),
         ("CACHE.SET k 1 value PX 0", "ERR invalid expire time"),

@@ -49,7 +49,6 @@ REFUSED = [
     "string.find(string.rep('a', 1e5), string.rep('a?', 1e5))",
     "cjson.decode(string.rep('[', 1e5))",
     "cmsgpack.unpack(string.rep('\\145', 1e5))",
-    "redis.call('get', 'elsewhere')",
     "\x1bLua",
 ]
 

@@ -87,8 +87,8 @@ def draw(random: Random) -> list[str]:
 def reason(words: list[str], valkey: Reply, quorate: Reply) -> str | None:
     if not isinstance(quorate, Error):
         return None
-    if words[0] == "SORT" and "denied in Cluster mode" in quorate.text:
-        return "the patterns of SORT must stay in the slot of its key, as in Valkey's cluster mode"
+    if words[0] == "SORT" and "CROSSSLOT" in quorate.text:
+        return "the patterns of SORT must name keys in the shard of its key"
     if words[0] == "LCS" and isinstance(valkey, Error) and "must contain string values" in valkey.text:
         return "LCS judges its options before it looks for its keys"
     return None

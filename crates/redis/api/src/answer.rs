@@ -1,20 +1,17 @@
 //! From a shard's reply to what the client is sent.
 
-use std::borrow::Cow;
-
 use quorate_redis::command::{Kind, UnixMillis};
 use quorate_redis::stream::StreamRefusal;
 use quorate_redis::{Refusal, Reply};
 
 use crate::keyspace::Unavailable;
-use crate::resp::value::{ErrorText, Value};
+use crate::resp::value::Value;
 
 /// The version of Redis whose commands are answered: clients ask for it to find out what they may send. redis-py has no
 /// client-side cache below this one.
 pub(crate) const REDIS_VERSION: &str = "7.4.0";
 
-pub(crate) const CROSS_SLOT: ErrorText =
-    Cow::Borrowed("CROSSSLOT Keys in request don't hash to the same slot");
+pub(crate) const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
 /// How a shard's reply is told to the client, where that is not plain.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Form {
@@ -272,12 +269,16 @@ fn refused(refusal: Refusal, form: Form) -> &'static str {
         Refusal::ScriptAborted => {
             "ERR a script passed a limit, or used a key in a transaction without keys"
         }
+        Refusal::OtherShard => CROSS_SLOT,
         Refusal::Unsupported => "ERR the command can't be carried out in this way",
     }
 }
 
 /// What a client is told of a transaction that a limit has aborted.
 pub(crate) fn aborted(refusal: Refusal) -> Value {
+    if refusal == Refusal::OtherShard {
+        return Value::error(CROSS_SLOT);
+    }
     let why = refused(refusal, Form::Plain).trim_start_matches("ERR ");
     Value::error(format!("EXECABORT Transaction discarded because of: {why}"))
 }

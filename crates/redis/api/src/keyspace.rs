@@ -165,6 +165,17 @@ impl Topology {
         self.place_of(slot).map(|place| &self.shards[place])
     }
 
+    /// Whether a command has keys of several shards. Shards never merge, so a newer topology would say so too.
+    pub(crate) fn spans_shards(&self, command: &Command) -> bool {
+        let (mut first, mut spans) = (None, false);
+        command.for_each_slot(&mut |slot| {
+            if let Some(shard) = self.place_of(slot) {
+                spans |= *first.get_or_insert(shard) != shard;
+            }
+        });
+        spans
+    }
+
     /// The slots whose shards a member leads, in order.
     pub fn led_by(&self, id: MemberId) -> Vec<SlotRange> {
         let led = self.shards.iter().filter(|shard| shard.leader == Some(id));

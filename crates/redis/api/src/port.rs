@@ -1,52 +1,60 @@
 //! The two ports, and which keys a command may combine on each.
 
+use quorate_redis::script::Scope;
 use quorate_redis::{Command, Slot};
 
 use crate::answer::CROSS_SLOT;
 use crate::keyspace::{Keyspace, Topology};
 use crate::operation::Keyed;
+use crate::parse::sort;
 use crate::resp::value::ErrorText;
 
 /// What a port is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Port {
-    /// Takes any command and has the right shard carry it out.
+    /// Takes any command and has the right shard execute it. Keys of one shard can be combined, whatever their slots are.
     Any,
     /// Sends clients to the node that leads a key's shard, as Redis Cluster does.
     Cluster,
 }
 
 impl Port {
-    /// Refuses commands whose keys one atomic step cannot combine.
-    pub(crate) fn check_together<'a>(
-        self,
-        commands: impl IntoIterator<Item = &'a Command>,
-    ) -> Result<(), ErrorText> {
-        if is_in_one_slot(commands) { Ok(()) } else { Err(CROSS_SLOT) }
+    /// The keys that a script may use.
+    pub(crate) fn scope(self) -> Scope {
+        match self {
+            Port::Any => Scope::Shard,
+            Port::Cluster => Scope::Slot,
+        }
     }
 
-    /// Refuses a command whose keys are in several slots, unless it may be split, and sends a cluster client to the right node.
+    /// Refuses a command or transaction whose keys cannot share a log entry. A split may still separate them: see the router.
+    pub(crate) fn check_together(
+        self,
+        keyspace: &dyn Keyspace,
+        command: &Command,
+    ) -> Result<(), ErrorText> {
+        let is_together = command.is_in_one_slot()
+            || (self == Port::Any && !keyspace.topology().spans_shards(command));
+        if is_together { Ok(()) } else { Err(CROSS_SLOT.into()) }
+    }
+
+    /// The same for a command that may be split. Also sends a cluster client to the right node.
     pub(crate) fn check(self, keyspace: &dyn Keyspace, keyed: &Keyed) -> Result<(), ErrorText> {
-        let is_cluster = self == Port::Cluster;
         let mut keys = 0;
         keyed.command.for_each_key(&mut |_| keys += 1);
-        if keys > 1 && (is_cluster || !keyed.is_split) && !is_in_one_slot([&keyed.command]) {
-            return Err(CROSS_SLOT);
+        if keys > 1 && (self == Port::Cluster || !keyed.is_split) {
+            self.check_together(keyspace, &keyed.command)?;
         }
-        match is_cluster.then(|| keyed.command.slot()).flatten() {
-            Some(slot) => redirect(&keyspace.topology(), slot).map_or(Ok(()), Err),
-            None => Ok(()),
+        if self == Port::Any {
+            return Ok(());
         }
+        sort::check_patterns(&keyed.command)?;
+        keyed
+            .command
+            .slot()
+            .and_then(|slot| redirect(&keyspace.topology(), slot))
+            .map_or(Ok(()), Err)
     }
-}
-
-/// Whether all keys of some commands are in one slot.
-fn is_in_one_slot<'a>(commands: impl IntoIterator<Item = &'a Command>) -> bool {
-    let (mut first, mut is_one) = (None, true);
-    for command in commands {
-        command.for_each_slot(&mut |slot| is_one &= *first.get_or_insert(slot) == slot);
-    }
-    is_one
 }
 
 /// Where a cluster client finds a slot, unless that is here.

@@ -9,18 +9,21 @@
 //! A command without a key, such as `PUBLISH`, goes to the shard of the first slot.
 //!
 //! A command whose slot has moved did not happen, and is sent again by the new routes. Nothing else is repeated but `WATCH`.
+//! If a split has separated keys that must share a log entry, the command ends with [`Refusal::OtherShard`], as a script does
+//! that meets a key of another shard. Nothing of it has happened then.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use quorate_redis::{Command, Reply, Slot};
+use quorate_redis::{Command, Refusal, Reply, Slot};
 use tokio::time::{Instant, sleep};
 
 use crate::answer::{self, Form};
 use crate::keyspace::{Keyspace, Topology, Unavailable};
 use crate::operation::Keyed;
+use crate::port::Port;
 use crate::resp::value::Value;
 use crate::transaction_size;
 
@@ -100,9 +103,10 @@ impl Pipeline {
 /// A key with the version of its value.
 pub(crate) type Watched = (Bytes, Option<Bytes>);
 
-/// Carries out commands of one slot with nothing between them, and returns what the client is told of each. If a value has not
+/// Carries out commands of one shard with nothing between them, and returns what the client is told of each. If a value has not
 /// the version any more that was watched, nothing happens.
 pub(crate) async fn run_whole(
+    port: Port,
     keyspace: &dyn Keyspace,
     versions: Vec<Watched>,
     transaction: Vec<Keyed>,
@@ -113,11 +117,14 @@ pub(crate) async fn run_whole(
         && commands.iter().all(|command| matches!(command, Command::Watch { .. }));
     let command = match (versions.is_empty(), commands.is_empty()) {
         (true, true) => return Value::Array(Vec::new()),
-        (true, false) => Command::Transaction(commands),
+        (true, false) if is_watch => Command::Transaction(commands),
+        (true, false) => unwatched(commands),
         (false, _) => Command::Guarded { versions, commands },
     };
-    if let Err(too_long) = transaction_size::check(&command) {
-        return Value::Error(too_long);
+    if let Err(error) =
+        port.check_together(keyspace, &command).and_then(|()| transaction_size::check(&command))
+    {
+        return Value::Error(error);
     }
     let run = |command| async move {
         Pipeline::new(vec![Keyed::plain(command)]).next_outcome(keyspace).await.1
@@ -138,6 +145,18 @@ pub(crate) async fn run_whole(
             Value::Array(replies.map(|(reply, form)| answer::value(reply, form)).collect())
         }
         outcome => told(outcome, Form::Plain),
+    }
+}
+
+/// A transaction without watched keys, in a form that no split can cut in two.
+fn unwatched(commands: Vec<Command>) -> Command {
+    let transaction = Command::Transaction(commands);
+    let is_in_one_slot = transaction.is_in_one_slot();
+    match transaction {
+        Command::Transaction(commands) if !is_in_one_slot => {
+            Command::Guarded { versions: Vec::new(), commands }
+        }
+        transaction => transaction,
     }
 }
 
@@ -175,7 +194,7 @@ impl Pipeline {
             None => Box::pin(self.ask_shards(parts, &topology, keyspace)).await,
         };
         if let Some(slot) = moved {
-            Box::pin(self.follow(slot)).await;
+            Box::pin(self.follow(slot, &keyspace.topology())).await;
         }
     }
 
@@ -226,8 +245,12 @@ impl Pipeline {
         moved
     }
 
-    /// Waits a moment for a slot that moves, or gives up what is left.
-    async fn follow(&mut self, slot: Slot) {
+    /// Refuses the commands whose keys a split has separated. Then waits a moment for a slot that moves, or gives up the rest.
+    async fn follow(&mut self, slot: Slot, topology: &Topology) {
+        let is_separated = |part: &mut Part| !part.is_split && topology.spans_shards(&part.command);
+        for part in self.parts.extract_if(.., is_separated).collect::<Vec<_>>() {
+            *self.outcome(part.place) = Some(Outcome::Reply(Reply::Refused(Refusal::OtherShard)));
+        }
         if self.began.elapsed() < MOVED_FOR {
             return sleep(PAUSE).await;
         }
@@ -295,11 +318,13 @@ fn batch(parts: &[Part]) -> Command {
 fn slot_moved(reply: &Reply, command: &Command) -> Option<Slot> {
     match (reply, command) {
         (Reply::Moved(slot), _) => Some(*slot),
-        // All keys of a transaction are in one slot, so that all of its commands have moved.
-        (Reply::List(replies), Command::Transaction(_)) => match replies.first() {
-            Some(Reply::Moved(slot)) => Some(*slot),
-            _ => None,
-        },
+        // It has one slot, so all of its commands have moved; or it only reads versions for `WATCH`.
+        (Reply::List(replies), Command::Transaction(_)) => {
+            replies.iter().find_map(|reply| match reply {
+                Reply::Moved(slot) => Some(*slot),
+                _ => None,
+            })
+        }
         _ => None,
     }
 }

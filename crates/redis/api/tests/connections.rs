@@ -1,6 +1,7 @@
 //! The Redis API over real connections: pipelines, wrong input, slow clients, users, and clients of a cluster.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -10,10 +11,10 @@ use quorate_api_redis::keyspace::{
 use quorate_api_redis::memory::MemoryKeyspace;
 use quorate_api_redis::{Config, Keyspace, Port, Service, serve};
 use quorate_frontend::listener::ClientListener;
-use quorate_redis::{Slot, SlotRange};
+use quorate_redis::{Command, Reply, Slot, SlotRange};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{UnixListener, UnixStream};
+use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::time::timeout;
 
 const SHARDS: u16 = 5;
@@ -270,4 +271,50 @@ async fn a_command_follows_a_slot_that_has_moved() {
         server.keyspace.tell((*right).clone());
     };
     tokio::join!(expected, mended);
+}
+
+#[tokio::test]
+async fn a_request_that_a_split_has_overtaken_is_refused_whole() {
+    let cross = "-CROSSSLOT Keys in request don't hash to the same slot\r\n";
+    for (requests, before) in [
+        ("MULTI\nINCR a\nINCR b\nEXEC\n", "+OK\r\n+QUEUED\r\n+QUEUED\r\n"),
+        ("MSETNX a 1 b 1\n", ""),
+        ("BLPOP a b 0\n", ""),
+        ("WATCH a b\n", ""),
+        ("EVAL \"redis.call('incr', 'a') redis.pcall('incr', 'b')\" 2 a b\n", ""),
+        ("EVAL \"redis.call('incr', 'a') redis.pcall('incr', 'b')\" 0\n", ""),
+    ] {
+        let keyspace = Arc::new(Overtaken {
+            shards: MemoryKeyspace::new(2, vec![member(1)]),
+            knows_split: AtomicBool::new(false),
+        });
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let service = Arc::new(Service::new(keyspace, None, Config::default()));
+        tokio::spawn(serve(listener, Port::Any, service, std::future::pending()));
+        client.write_all(format!("{requests}DBSIZE\nQUIT\n").as_bytes()).await.unwrap();
+        let mut replies = String::new();
+        client.read_to_string(&mut replies).await.unwrap();
+        assert_eq!(replies, format!("{before}{cross}:0\r\n+OK\r\n"), "{requests}");
+    }
+}
+
+/// Two shards, which the node takes for one until it has sent its first request.
+struct Overtaken {
+    shards: MemoryKeyspace,
+    knows_split: AtomicBool,
+}
+
+impl Keyspace for Overtaken {
+    fn ask(&self, slot: Slot, command: Command) -> Asking<'_, Reply> {
+        self.knows_split.store(true, Ordering::Relaxed);
+        self.shards.ask(slot, command)
+    }
+
+    fn topology(&self) -> Arc<Topology> {
+        match self.knows_split.load(Ordering::Relaxed) {
+            true => self.shards.topology(),
+            false => MemoryKeyspace::new(1, vec![member(1)]).topology(),
+        }
+    }
 }

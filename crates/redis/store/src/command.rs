@@ -206,7 +206,8 @@ pub enum Command {
     },
     /// Makes the store follow the rules of a level from the next entry on. The level never falls.
     RaiseLevel(StoreLevel),
-    /// A transaction that happens only if some values are as they were. Else the reply is `Missing`.
+    /// A transaction that happens only if some values are as they were. Else the reply is `Missing`. At every level it is
+    /// refused whole if one of its keys has moved; a [`Command::Transaction`] may then execute its other commands.
     Guarded {
         /// Keys, and what [`Command::Watch`] or [`Command::Version`] has answered for each: none for `Missing`.
         versions: Vec<(Bytes, Option<Bytes>)>,
@@ -473,6 +474,13 @@ impl Command {
             }
             _ => self.for_each_key(&mut |key| visit(Slot::of(key))),
         }
+    }
+
+    /// Whether it has no keys in different slots.
+    pub fn is_in_one_slot(&self) -> bool {
+        let (mut first, mut is_one) = (None, true);
+        self.for_each_slot(&mut |slot| is_one &= *first.get_or_insert(slot) == slot);
+        is_one
     }
 
     /// The slot of its first key.

@@ -18,7 +18,8 @@ use crate::geo::Geo;
 use crate::lock::Lock;
 use crate::message::Message;
 use crate::rate_limit::Algorithm;
-use crate::script::Script;
+use crate::script::{Scope, Script};
+use crate::slot::Slot;
 use crate::sort::Sort;
 use crate::stream::{Action, GroupAction, Stream};
 
@@ -35,15 +36,22 @@ pub enum StoreLevel {
     /// Bounded entries, transactions that abort whole, exact watches, and ranges of names that ignore scores. These rules change
     /// the results of older commands, so a store follows them only after [`Command::RaiseLevel`].
     Bounded = 7,
+    /// Scripts and the patterns of `SORT` reach all slots of their shard.
+    ShardWide = 8,
 }
 
 impl StoreLevel {
     /// The highest level that this version knows.
-    pub const LATEST: StoreLevel = StoreLevel::Bounded;
+    pub const LATEST: StoreLevel = StoreLevel::ShardWide;
 
     /// The level to use in a cluster with this feature level.
     pub fn of_cluster(number: u64) -> StoreLevel {
-        let levels = [StoreLevel::Bounded, StoreLevel::Extended, StoreLevel::Collections];
+        let levels = [
+            StoreLevel::ShardWide,
+            StoreLevel::Bounded,
+            StoreLevel::Extended,
+            StoreLevel::Collections,
+        ];
         levels.into_iter().find(|level| *level as u64 <= number).unwrap_or_default()
     }
 }
@@ -90,6 +98,9 @@ impl Command {
 
     /// Rewrites a request into the best form that a level has for it.
     pub fn adapt_to(&mut self, level: StoreLevel) {
+        if level < StoreLevel::ShardWide {
+            confine_scripts(self);
+        }
         if let Command::Clear { limit, .. } = self
             && level >= StoreLevel::Collections
         {
@@ -104,6 +115,21 @@ impl Command {
                 }
             }
         }
+    }
+}
+
+/// Confines each script to one slot. A script that declares keys of several slots would fail halfway, so it keeps its level.
+fn confine_scripts(command: &mut Command) {
+    if let Command::Batch(commands)
+    | Command::Transaction(commands)
+    | Command::Guarded { commands, .. } = command
+    {
+        commands.iter_mut().for_each(confine_scripts);
+    } else if let Command::Extended(extended) = command
+        && let Extended::Script(Script::Call(call)) = &mut **extended
+        && call.keys.windows(2).all(|pair| Slot::of(&pair[0]) == Slot::of(&pair[1]))
+    {
+        call.scope = Scope::Slot;
     }
 }
 
@@ -284,6 +310,7 @@ fn rate_limit(command: &Algorithm) -> StoreLevel {
 
 fn script(command: &Script) -> StoreLevel {
     match command {
+        Script::Call(call) if call.scope == Scope::Shard => StoreLevel::ShardWide,
         Script::Call(_)
         | Script::Keep { .. }
         | Script::Fetch { .. }
@@ -295,6 +322,7 @@ fn script(command: &Script) -> StoreLevel {
 
 fn sort(command: &Sort) -> StoreLevel {
     match command {
+        Sort::Elements(sorting) if !sorting.stays_in_slot() => StoreLevel::ShardWide,
         Sort::Subsequence { .. } | Sort::Rank { .. } | Sort::Elements(_) => StoreLevel::Extended,
     }
 }

@@ -142,6 +142,9 @@ pub enum Refusal {
     /// A script in a transaction was stopped.
     #[error("a script in the transaction was stopped")]
     ScriptAborted,
+    /// It needs keys of this shard and of another one.
+    #[error("the keys are in several shards")]
+    OtherShard,
 }
 
 /// The most bytes of values that one command can read: a reply fits into a message between nodes.
@@ -164,6 +167,7 @@ impl Refusal {
             | Refusal::PayloadOfModule
             | Refusal::OverBudget
             | Refusal::TransactionTooLong
+            | Refusal::OtherShard
             | Refusal::ScriptAborted => true,
             Refusal::Stream(refusal) => refusal == StreamRefusal::EntryTooLong,
             Refusal::WrongType

@@ -58,14 +58,26 @@ pub struct Call {
     pub digest: Bytes,
     /// The name of the function, if the text is a library.
     pub function: Option<Bytes>,
-    /// The keys that the client has declared. They are in one slot.
+    /// The keys that the client has declared.
     pub keys: Vec<Bytes>,
-    /// For a call without keys: a key of the slot that it may use.
+    /// For a call without keys: a key that decides where it runs.
     pub anchor: Option<Bytes>,
     /// The other arguments.
     pub arguments: Vec<Bytes>,
     /// Whether it may not write.
     pub is_read_only: bool,
+    /// The keys that it may use, declared or not.
+    pub scope: Scope,
+}
+
+/// The keys that a script may use.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Scope {
+    /// Those in the slot of its [home](Call::home), as in Redis Cluster.
+    #[default]
+    Slot,
+    /// Those of its shard. Any other key aborts the script with [`Refusal::OtherShard`](crate::Refusal::OtherShard).
+    Shard,
 }
 
 /// Runs scripts of some language.
@@ -83,7 +95,7 @@ pub trait Data {
     fn level(&self) -> StoreLevel;
 
     /// Carries out a single command. None if the script has read or written too much, or the store has failed: then the script
-    /// must be aborted.
+    /// must be aborted. It must also be aborted after `Moved` or [`Refusal::OtherShard`](crate::Refusal::OtherShard).
     fn carry_out(&mut self, command: Command) -> Option<Reply>;
 }
 
@@ -114,7 +126,7 @@ pub struct Round {
 }
 
 impl Call {
-    /// A key of the slot that it may use, if that is known.
+    /// The key that decides where it runs, if that is known.
     pub fn home(&self) -> Option<&Bytes> {
         self.keys.first().or(self.anchor.as_ref())
     }

@@ -447,6 +447,7 @@ fn imported(request: &[Bytes]) -> Result<Command, ErrorText> {
     let Operation::Keyed(Keyed { command, .. }) = spec.parse(request)?.without_waiting() else {
         return Err(refused());
     };
+    sort::check_patterns(&command)?;
     if may_be_imported(&command) { Ok(command) } else { Err(refused()) }
 }
 
@@ -456,7 +457,5 @@ fn imported(request: &[Bytes]) -> Result<Command, ErrorText> {
 /// The error with which a node would refuse it, whatever the data.
 pub fn slot_of_imported(request: &[Bytes]) -> Result<Slot, String> {
     let command = imported(request)?;
-    let (first, mut is_one) = (command.slot(), true);
-    command.for_each_slot(&mut |slot| is_one &= Some(slot) == first);
-    first.filter(|_| is_one).ok_or_else(|| CROSS_SLOT.into())
+    command.slot().filter(|_| command.is_in_one_slot()).ok_or_else(|| CROSS_SLOT.into())
 }

@@ -8,6 +8,7 @@ use quorate_redis::dump::{Dump, Existing};
 
 use super::expiry::Unit;
 use super::words::{Parsed, Request, SYNTAX, integer, positive};
+use crate::answer::CROSS_SLOT;
 use crate::operation::Keyed;
 
 /// How far the number of an import may be ahead of this node's clock, in milliseconds. A higher one would keep later imports out.
@@ -64,5 +65,7 @@ pub(crate) fn import(request: &Request, imported: ParseImported) -> Parsed {
     while let Some(count) = rest.split_off_first() {
         commands.push(imported(rest.split_off(..positive(count)? as usize).ok_or(SYNTAX)?)?);
     }
-    Ok(Keyed::plain(Dump::Import { run, before, commands }.into()))
+    let import = Command::from(Dump::Import { run, before, commands });
+    // An import counts its commands for each slot.
+    if import.is_in_one_slot() { Ok(Keyed::plain(import)) } else { Err(CROSS_SLOT.into()) }
 }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_redis::extended::Extended;
 use quorate_redis::sort::{Common, Lookup, Sort, Sorting};
-use quorate_redis::{Reply, Slot};
+use quorate_redis::{Command, Reply, Slot};
 
 use super::words::{Parsed, Request, SYNTAX, integer};
 use crate::answer::{self, Form, Teller};
@@ -12,7 +12,6 @@ use crate::resp::value::{ErrorText, Value};
 
 /// `SORT key [BY pattern] [LIMIT offset count] [GET pattern …] [ASC | DESC] [ALPHA] [STORE to]`
 pub(crate) fn sort(request: &Request) -> Parsed {
-    let slot = Slot::of(&request[1]);
     let mut sorting = Sorting {
         key: request[1].clone(),
         by: Some(Lookup::Element),
@@ -37,11 +36,11 @@ pub(crate) fn sort(request: &Request) -> Parsed {
             }
             b"store" if request.name == "sort" => sorting.to = Some(argument()?.clone()),
             // A pattern without `*` turns the sorting off, whatever follows.
-            b"by" => match lookup("BY", argument()?, slot)? {
+            b"by" => match lookup(argument()?) {
                 by @ Lookup::Key { .. } => sorting.by = sorting.by.and(Some(by)),
                 _ => sorting.by = None,
             },
-            b"get" => sorting.get.push(lookup("GET", argument()?, slot)?),
+            b"get" => sorting.get.push(lookup(argument()?)),
             _ => return Err(SYNTAX),
         }
     }
@@ -52,22 +51,30 @@ pub(crate) fn sort(request: &Request) -> Parsed {
 }
 
 /// What the pattern of an option stands for: `#`, `prefix*suffix` or `prefix*suffix->field`.
-fn lookup(option: &str, pattern: &Bytes, slot: Slot) -> Result<Lookup, ErrorText> {
+fn lookup(pattern: &Bytes) -> Lookup {
     let Some(star) = pattern.iter().position(|byte| *byte == b'*') else {
-        return Ok(if pattern == "#" { Lookup::Element } else { Lookup::Nothing });
+        return if pattern == "#" { Lookup::Element } else { Lookup::Nothing };
     };
     let (prefix, rest) = (pattern.slice(..star), pattern.slice(star + 1..));
-    let lookup = match rest.windows(3).position(|bytes| bytes.starts_with(b"->")) {
+    match rest.windows(3).position(|bytes| bytes.starts_with(b"->")) {
         Some(at) => {
             Lookup::Key { prefix, suffix: rest.slice(..at), field: Some(rest.slice(at + 2..)) }
         }
         None => Lookup::Key { prefix, suffix: rest, field: None },
-    };
-    if !lookup.stays_in(slot) {
-        let why = "when keys formed by the pattern may be in different slots";
-        return Err(format!("ERR {option} option of SORT denied in Cluster mode {why}.").into());
     }
-    Ok(lookup)
+}
+
+/// Refuses a `SORT` whose patterns may name keys of other slots, as Redis Cluster does.
+pub(crate) fn check_patterns(command: &Command) -> Result<(), ErrorText> {
+    let Command::Extended(extended) = command else { return Ok(()) };
+    let Extended::Sort(Sort::Elements(sorting)) = &**extended else { return Ok(()) };
+    let option = match &sorting.by {
+        Some(by) if !by.stays_in(Slot::of(&sorting.key)) => "BY",
+        _ if !sorting.stays_in_slot() => "GET",
+        _ => return Ok(()),
+    };
+    let why = "when keys formed by the pattern may be in different slots";
+    Err(format!("ERR {option} option of SORT denied in Cluster mode {why}.").into())
 }
 
 /// `LCS key key [LEN] [IDX] [MINMATCHLEN length] [WITHMATCHLEN]`

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_redis::Reply;
 use quorate_redis::number::parse_integer;
-use quorate_redis::script::{Call, Script};
+use quorate_redis::script::{Call, Scope, Script};
 
 use super::registry::{Registry, ask};
 use super::scripts::{self, NO_SCRIPT};
@@ -33,11 +33,16 @@ pub(crate) async fn look_up(
 }
 
 /// The command for the shard of the call's keys.
-pub(crate) fn parse(registry: &Registry, name: &str, request: &[Bytes]) -> Parsed {
-    call(registry, name, request).map(|call| keyed(call, told))
+pub(crate) fn parse(registry: &Registry, scope: Scope, name: &str, request: &[Bytes]) -> Parsed {
+    call(registry, scope, name, request).map(|call| keyed(call, told))
 }
 
-fn call(registry: &Registry, name: &str, request: &[Bytes]) -> Result<Call, ErrorText> {
+fn call(
+    registry: &Registry,
+    scope: Scope,
+    name: &str,
+    request: &[Bytes],
+) -> Result<Call, ErrorText> {
     let script = &request[1];
     let function = name.starts_with("fcall").then(|| lock(&registry.catalog).find(script));
     let function = function.map(|found| found.ok_or("ERR Function not found")).transpose()?;
@@ -67,7 +72,7 @@ fn call(registry: &Registry, name: &str, request: &[Bytes]) -> Result<Call, Erro
         return Err("ERR Can not execute a script with write flag using *_ro command.".into());
     }
     let is_read_only = name.ends_with("_ro") || writes == Some(false);
-    Ok(Call { keys: keys.to_vec(), arguments: arguments.to_vec(), is_read_only, ..call })
+    Ok(Call { keys: keys.to_vec(), arguments: arguments.to_vec(), is_read_only, scope, ..call })
 }
 
 fn keyed(call: Call, teller: fn(Reply) -> Value) -> Keyed {
@@ -84,9 +89,10 @@ fn told(reply: Reply) -> Value {
     }
 }
 
-/// A script without keys is stopped at the first key that it uses, and is run again in the slot of that key.
+/// A script without keys is stopped at the first key outside its scope, and is run again where that key is.
 pub(crate) async fn call_without_keys(
     registry: &Registry,
+    scope: Scope,
     name: &str,
     request: &[Bytes],
 ) -> Result<Value, ErrorText> {
@@ -94,7 +100,7 @@ pub(crate) async fn call_without_keys(
         Reply::Keys { mut keys, .. } => Value::Bulk(keys.pop().unwrap_or_default()),
         reply => told(reply),
     };
-    let call = call(registry, name, request)?;
+    let call = call(registry, scope, name, request)?;
     match ask(registry, keyed(call.clone(), key_or_told)).await? {
         Value::Bulk(key) => ask(registry, keyed(Call { anchor: Some(key), ..call }, told)).await,
         value => Ok(value),

@@ -75,7 +75,8 @@ impl Session {
             let slot = question.slot().unwrap_or(Slot::FIRST);
             while Instant::now() < until {
                 match timeout_at(until, keyspace.ask(slot, question.clone())).await {
-                    Ok(Ok(Reply::Done | Reply::List(_))) | Err(_) => return,
+                    // After a split, the attempt finds out whether the keys are still in one shard.
+                    Ok(Ok(Reply::Done | Reply::List(_) | Reply::Moved(_))) | Err(_) => return,
                     Ok(_) => sleep(PAUSE).await,
                 }
             }

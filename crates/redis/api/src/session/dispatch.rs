@@ -167,7 +167,8 @@ impl Session {
         let is_open = self.is_in_transaction();
         self.track(spec, request, is_open);
         let parsed = match spec.is_call() {
-            true => calls::parse(&self.service.scripts, spec.name, request).map(Operation::Keyed),
+            true => calls::parse(&self.service.scripts, self.port.scope(), spec.name, request)
+                .map(Operation::Keyed),
             false => spec.parse(request),
         };
         match &parsed {

@@ -30,7 +30,13 @@ impl Session {
             Local::Acl => about_node::acl(self, request),
             Local::Auth => login::authenticate(self, request).await,
             Local::Call => {
-                self.with_access(calls::call_without_keys(registry, request.name, request)).await
+                self.with_access(calls::call_without_keys(
+                    registry,
+                    self.port.scope(),
+                    request.name,
+                    request,
+                ))
+                .await
             }
             Local::Client => match self.respond_on_tracking(request).await {
                 Some(value) => value,

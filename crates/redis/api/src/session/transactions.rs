@@ -50,13 +50,9 @@ impl Session {
             return Value::error("ERR WATCH inside MULTI is not allowed");
         }
         let version = |key: &Bytes| Keyed::plain(Command::Watch { key: key.clone() });
-        let all = keys.iter().chain(self.transaction.watched.keys().take(1));
-        let all: Vec<Keyed> = all.map(version).collect();
-        if let Err(error) = self.port.check_together(all.iter().map(|keyed| &keyed.command)) {
+        let all = keys.iter().chain(self.transaction.watched.keys().take(1)).cloned().collect();
+        if let Err(error) = self.check_keys(&Keyed::plain(Command::Exists { keys: all })) {
             return Value::Error(error);
-        }
-        if let Some(Err(elsewhere)) = all.first().map(|keyed| self.check_keys(keyed)) {
-            return Value::Error(elsewhere);
         }
         // A key that is watched again keeps its first version.
         let new: Vec<&Bytes> =
@@ -67,7 +63,7 @@ impl Session {
             return Value::Error(no_room);
         }
         let asked = new.iter().copied().map(version).collect();
-        match router::run_whole(&*self.access, Vec::new(), asked).await {
+        match router::run_whole(self.port, &*self.access, Vec::new(), asked).await {
             Value::Array(versions) => {
                 for (key, version) in new.into_iter().zip(versions) {
                     let version = match version {
@@ -120,11 +116,7 @@ impl Session {
         };
         let mut commands: Vec<Keyed> = queue.iter().filter_map(keyed).collect();
         calls::anchor(&mut commands, watched.first().map(|(key, _)| key));
-        let guard = Command::Guarded { versions: watched.clone(), commands: Vec::new() };
-        let all = commands.iter().map(|keyed| &keyed.command).chain([&guard]);
-        if let Err(error) = self.port.check_together(all) {
-            return Value::Error(error);
-        }
-        router::run_whole(self.keyspace(), watched, commands).await
+
+        router::run_whole(self.port, self.keyspace(), watched, commands).await
     }
 }

@@ -77,13 +77,21 @@ pub enum Lookup {
     Nothing,
     /// That under a key with the element in it. There is none if the value has another type.
     Key {
-        /// What is before the element in the key. It must decide the slot: see [`Lookup::stays_in`].
+        /// What is before the element in the key.
         prefix: Bytes,
         /// What is behind it.
         suffix: Bytes,
         /// The field to read, if the value is a hash.
         field: Option<Bytes>,
     },
+}
+
+impl Sorting {
+    /// Whether its patterns name only keys in the slot of its key.
+    pub fn stays_in_slot(&self) -> bool {
+        let slot = Slot::of(&self.key);
+        self.by.iter().chain(&self.get).all(|lookup| lookup.stays_in(slot))
+    }
 }
 
 impl Lookup {

@@ -9,9 +9,8 @@
 //! The store knows which slots it owns. A command with a key of another slot is answered [`Reply::Moved`] and does nothing.
 //! [`Store::own`] changes the slots. The shard's owner calls it at a place of the log, so that all replicas agree.
 //!
-//! *Split.* Take a [`Store::copy`] of the slots that leave, let another store [adopt](Store::adopt) it, and apply to that store
-//! all entries that follow the copy. It does what concerns its own slots, and answers `Moved` to the rest. At the entry that
-//! splits the shard, this store gives the slots up with [`Store::own`].
+//! *Split.* At the entry that splits the shard, take a [`Store::copy`] of the slots that leave, and give them up with
+//! [`Store::own`]. Another store [adopts](Store::adopt) the copy. A later command with keys on both sides is refused whole.
 //!
 //! # Layout
 //! All of it is in one ordered map, an [`Engine`]'s. Everything that belongs to a slot is in one range of the map. Numbers in

@@ -58,10 +58,6 @@ impl<E: Engine> Store<E> {
 
     /// What a sorting gets for each of its elements, in order.
     fn sort_elements(&self, now: UnixMillis, sorting: &Sorting) -> Outcome<Vec<Option<Bytes>>> {
-        let slot = Slot::of(&sorting.key);
-        if !sorting.by.iter().chain(&sorting.get).all(|lookup| lookup.stays_in(slot)) {
-            return Err(Refusal::Unsupported.into());
-        }
         let mut total = 0;
         let elements = match (self.live(now, &sorting.key)?.map(|value| value.kind), &sorting.by) {
             (None, _) => Vec::new(),
@@ -177,6 +173,9 @@ impl<E: Engine> Store<E> {
             return Ok(None);
         }
         let key = Bytes::from(parts.concat());
+        if !self.meta.owns(Slot::of(&key)) {
+            return Err(Refusal::OtherShard.into());
+        }
         let Some(value) = self.live(now, &key)? else { return Ok(None) };
         // The record was read, even if it is of no use.
         self.spend_bytes(total, value.data.len())?;

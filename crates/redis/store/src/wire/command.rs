@@ -48,6 +48,7 @@ variants!(StoreLevel, "feature level" {
     2 => Collections {},
     4 => Extended {},
     7 => Bounded {},
+    8 => ShardWide {},
 });
 
 pub(super) fn encode(command: &Command, into: &mut BytesMut) {

@@ -65,6 +65,7 @@ const REFUSALS: &[Refusal] = &[
     Refusal::OverBudget,
     Refusal::TransactionTooLong,
     Refusal::ScriptAborted,
+    Refusal::OtherShard,
 ];
 
 pub(super) fn encode(reply: &Reply, into: &mut BytesMut) {

@@ -3,9 +3,9 @@
 use bytes::{BufMut, BytesMut};
 
 use super::WireError;
-use super::collection::{Field, fields, variants};
+use super::collection::{Field, variants};
 use super::token::Reader;
-use crate::script::{Call, Script};
+use crate::script::{Call, Scope, Script};
 
 variants!(Script, "kind of command on scripts" {
     1 => Keep { digest, source },
@@ -16,4 +16,38 @@ variants!(Script, "kind of command on scripts" {
     = 6 => Call(call),
 });
 
-fields!(Call { source, digest, function, keys, anchor, arguments, is_read_only });
+/// The bits in the last byte of a call.
+const READ_ONLY: u8 = 1;
+const SHARD_SCOPE: u8 = 2;
+
+impl Field for Call {
+    fn put(&self, into: &mut BytesMut) {
+        self.source.put(into);
+        self.digest.put(into);
+        self.function.put(into);
+        self.keys.put(into);
+        self.anchor.put(into);
+        self.arguments.put(into);
+        let scope = if self.scope == Scope::Shard { SHARD_SCOPE } else { 0 };
+        into.put_u8(if self.is_read_only { scope | READ_ONLY } else { scope });
+    }
+
+    fn take(reader: &mut Reader) -> Result<Self, WireError> {
+        let call = Call {
+            source: Field::take(reader)?,
+            digest: Field::take(reader)?,
+            function: Field::take(reader)?,
+            keys: Field::take(reader)?,
+            anchor: Field::take(reader)?,
+            arguments: Field::take(reader)?,
+            ..Call::default()
+        };
+        let field = "flags of a call";
+        let flags = reader.byte(field)?;
+        if flags & !(READ_ONLY | SHARD_SCOPE) != 0 {
+            return Err(WireError::Unknown { field, value: flags.into() });
+        }
+        let scope = if flags & SHARD_SCOPE == 0 { Scope::Slot } else { Scope::Shard };
+        Ok(Call { is_read_only: flags & READ_ONLY != 0, scope, ..call })
+    }
+}

@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_redis::command::UnixMillis;
 use quorate_redis::message::Message;
-use quorate_redis::script::{Call, Data, Evaluation, Evaluator, Script};
-use quorate_redis::{Command, Refusal, Reply, Slot, SlotRange, Store};
+use quorate_redis::script::{Call, Data, Evaluation, Evaluator, Scope, Script};
+use quorate_redis::{Command, Refusal, Reply, Slot, SlotRange, Store, StoreLevel, wire};
 
 const NOW: UnixMillis = UnixMillis(1_000);
 
@@ -97,5 +97,17 @@ fn a_round_writes_no_command_above_the_level_of_its_store() {
     for (mut store, writes) in [(crate::limits::old_store(), 1), (Store::in_memory(), 2)] {
         let round = store.evaluate(NOW, [&request], &Counter, Duration::from_secs(1)).unwrap();
         assert_eq!(round.writes.len(), writes);
+    }
+}
+
+#[test]
+fn below_level_8_a_script_is_confined_to_its_slot_or_waits_for_the_upgrade() {
+    for (other, cluster, needed) in [("{a}b", 7, 4), ("b", 7, 8), ("{a}b", 8, 8)] {
+        let call =
+            Call { keys: vec!["a".into(), other.into()], scope: Scope::Shard, ..Call::default() };
+        let mut request = Command::Batch(vec![Script::Call(call).into()]);
+        request.adapt_to(StoreLevel::of_cluster(cluster));
+        assert_eq!(request.level() as u8, needed);
+        assert_eq!(wire::decode_command(wire::encode_command(&request)).unwrap(), request);
     }
 }

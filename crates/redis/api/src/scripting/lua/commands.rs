@@ -3,8 +3,8 @@
 use bytes::{Bytes, BytesMut};
 use mlua::{Lua, MultiValue};
 use quorate_redis::command::VALUE_BYTES_MAX;
-use quorate_redis::script::{Call, Data};
-use quorate_redis::{Command, Slot};
+use quorate_redis::script::{Call, Data, Scope};
+use quorate_redis::{Command, Refusal, Reply, Slot};
 
 use super::errors::coded;
 use super::meter::{Abort, Meter};
@@ -15,6 +15,7 @@ use crate::commands::spec::{Category, Flag, Spec};
 use crate::commands::table;
 use crate::operation::{Keyed, Local, Operation};
 use crate::parse::limits::is_limit;
+use crate::parse::sort;
 use crate::resp::value::{ErrorText, Resp, Value};
 
 /// The most bytes of one command: its words may all be one long string of Lua.
@@ -115,13 +116,32 @@ impl<'a> Commands<'a> {
         if self.call.is_read_only && !command.is_read() {
             return Ok(Value::Error(READ_ONLY));
         }
-        if !self.is_at_home(&command)? {
-            return Ok(Value::error(
-                "ERR Script attempted to access keys that do not hash to the same slot",
-            ));
+        if self.call.scope == Scope::Slot {
+            if !self.is_at_home(&command)? {
+                return Ok(Value::error(
+                    "ERR Script attempted to access keys that do not hash to the same slot",
+                ));
+            }
+            if let Err(error) = sort::check_patterns(&command) {
+                return Ok(Value::Error(error));
+            }
         }
-        let reply = self.data.carry_out(command).ok_or_else(|| self.meter.abort(Abort::Data))?;
-        Ok(answer::value(reply, form))
+        Ok(answer::value(self.ask(command)?, form))
+    }
+
+    /// The shard's reply to a command. Stops the script if the command needs another shard.
+    fn ask(&mut self, command: Command) -> mlua::Result<Reply> {
+        let mut new_home = None;
+        if self.call.home().is_none() {
+            command.for_each_key(&mut |key| new_home = Some(key.clone()));
+        }
+        let abort = match self.data.carry_out(command) {
+            Some(Reply::Moved(_)) => new_home.map_or(Abort::OtherShard, Abort::Homeless),
+            Some(Reply::Refused(Refusal::OtherShard)) => Abort::OtherShard,
+            Some(reply) => return Ok(reply),
+            None => Abort::Data,
+        };
+        Err(self.meter.abort(abort))
     }
 
     /// The entry of the command, if it is one that the script may send.

@@ -24,6 +24,8 @@ pub(super) enum Abort {
     Jumps,
     #[error("{}", quorate_redis::extended::BEFORE_UPGRADE)]
     BeforeUpgrade,
+    #[error("the script uses keys of several shards")]
+    OtherShard,
     /// It has no slot yet, and tried to use this key.
     #[error("the script has no slot")]
     Homeless(Bytes),

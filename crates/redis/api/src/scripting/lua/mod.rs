@@ -20,14 +20,14 @@ use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant};
 
-use quorate_redis::Reply;
 use quorate_redis::script::{Call, Data, Evaluation, Evaluator};
+use quorate_redis::{Refusal, Reply};
+use values::encoded_error;
 
 use super::catalog::Declared;
 use crate::resp::value::ErrorText;
 use meter::Abort;
 use sandbox::Sandbox;
-use values::encoded_error;
 
 /// How long a library may run to register its functions.
 const LOAD_TIME_MAX: Duration = Duration::from_millis(500);
@@ -57,6 +57,7 @@ impl Evaluator for LuaEvaluator {
         let reply = match outcome {
             Ok(encoded) => Reply::Value(encoded),
             Err(Abort::Homeless(key)) => Reply::Keys { keys: vec![key], next: None },
+            Err(Abort::OtherShard) => Reply::Refused(Refusal::OtherShard),
             Err(abort) => Reply::Value(encoded_error(format!("ERR {abort}; it had no effect"))),
         };
         Evaluation { reply, is_aborted, spent: began.elapsed() }

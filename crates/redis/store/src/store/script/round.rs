@@ -231,6 +231,8 @@ impl<E: Engine> Data for Evaluating<'_, E> {
             return Some(Reply::Refused(Refusal::OutOfMemory));
         }
         let reply = self.single(command).map_err(|error| self.failure = Some(error)).ok()?;
-        reply.ok().filter(|reply| !self.store.aborts(reply))
+        reply.ok().filter(|reply| {
+            *reply == Reply::Refused(Refusal::OtherShard) || !self.store.aborts(reply)
+        })
     }
 }
