@@ -173,7 +173,7 @@ fn empty(keyed: &Keyed) -> Option<Outcome> {
     let reply = match &keyed.command {
         _ if !keyed.is_split => return None,
         Command::GetMany { keys } => Reply::List(vec![Reply::Missing; keys.len()]),
-        Command::SetMany { .. } => Reply::Done,
+        Command::SetMany { .. } | Command::SetExpiring { .. } => Reply::Done,
         _ => Reply::Integer(0),
     };
     Some(Outcome::Reply(reply))
@@ -364,6 +364,11 @@ fn split(part: Part, topology: &Topology) -> Vec<Part> {
             Command::SetMany { pairs, only_if_none_exists } => Command::SetMany {
                 pairs: places.iter().map(|place| pairs[*place].clone()).collect(),
                 only_if_none_exists: *only_if_none_exists,
+            },
+            Command::SetExpiring { pairs, expiry, condition } => Command::SetExpiring {
+                pairs: places.iter().map(|place| pairs[*place].clone()).collect(),
+                expiry: *expiry,
+                condition: *condition,
             },
             other => other.clone(),
         };

@@ -82,6 +82,15 @@ pub enum Command {
         /// Whether nothing is set if one of the keys exists. Then the reply is 1 or 0.
         only_if_none_exists: bool,
     },
+    /// Sets strings with one expiry. The reply is `Done`, or `Missing` if nothing was set.
+    SetExpiring {
+        /// Keys and values. Of two with one key, the later counts.
+        pairs: Vec<(Bytes, Bytes)>,
+        /// When they expire.
+        expiry: Expiry,
+        /// What must hold for every key.
+        condition: SetCondition,
+    },
     /// Appends to a string, and answers its new length.
     Append {
         /// Its key.
@@ -332,6 +341,7 @@ impl Command {
             | Command::GetAndDelete { .. }
             | Command::Set(_)
             | Command::SetMany { .. }
+            | Command::SetExpiring { .. }
             | Command::Append { .. }
             | Command::SetRange { .. }
             | Command::Increment { .. }
@@ -389,6 +399,7 @@ impl Command {
         match self {
             Command::Set(_)
             | Command::SetMany { .. }
+            | Command::SetExpiring { .. }
             | Command::Append { .. }
             | Command::SetRange { .. }
             | Command::Increment { .. }
@@ -428,7 +439,9 @@ impl Command {
             Command::GetMany { keys } | Command::Delete { keys } | Command::Exists { keys } => {
                 keys.iter().for_each(visit);
             }
-            Command::SetMany { pairs, .. } => pairs.iter().for_each(|(key, _)| visit(key)),
+            Command::SetMany { pairs, .. } | Command::SetExpiring { pairs, .. } => {
+                pairs.iter().for_each(|(key, _)| visit(key))
+            }
             Command::Rename { from, to, .. } | Command::Copy { from, to, .. } => {
                 visit(from);
                 visit(to);
@@ -456,7 +469,9 @@ impl Command {
             + match self {
                 Command::Set(set) => set.value.len(),
                 Command::Append { value, .. } | Command::SetRange { value, .. } => value.len(),
-                Command::SetMany { pairs, .. } => pairs.iter().map(|(_, value)| value.len()).sum(),
+                Command::SetMany { pairs, .. } | Command::SetExpiring { pairs, .. } => {
+                    pairs.iter().map(|(_, value)| value.len()).sum()
+                }
                 Command::Collection(collection) => collection.bytes(),
                 Command::Extended(extended) => extended.family().bytes(),
                 _ => 0,

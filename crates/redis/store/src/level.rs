@@ -36,7 +36,8 @@ pub enum StoreLevel {
     /// Bounded entries, transactions that abort whole, exact watches, and ranges of names that ignore scores. These rules change
     /// the results of older commands, so a store follows them only after [`Command::RaiseLevel`].
     Bounded = 7,
-    /// Scripts and the patterns of `SORT` reach all slots of their shard.
+    /// Scripts and the patterns of `SORT` reach all slots of their shard. The limit of a reply does not apply to elements that
+    /// a command only moves, stores or removes.
     ShardWide = 8,
 }
 
@@ -85,6 +86,7 @@ impl Command {
             | Command::Tick => StoreLevel::Strings,
             Command::Describe { .. } | Command::Version { .. } => StoreLevel::Collections,
             Command::Watch { .. } => StoreLevel::Bounded,
+            Command::SetExpiring { .. } => StoreLevel::ShardWide,
             Command::RaiseLevel(level) => StoreLevel::Bounded.max(*level),
             Command::Scan(scan) => scan.kind.map_or(StoreLevel::Strings, kind),
             Command::Collection(command) => collection(command),

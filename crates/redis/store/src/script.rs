@@ -94,6 +94,9 @@ pub trait Data {
     /// The highest level of the commands that the script may use.
     fn level(&self) -> StoreLevel;
 
+    /// Takes back all writes of the script, so that it can start again.
+    fn restart(&mut self);
+
     /// Carries out a single command. None if the script has read or written too much, or the store has failed: then the script
     /// must be aborted. It must also be aborted after `Moved` or [`Refusal::OtherShard`](crate::Refusal::OtherShard).
     fn carry_out(&mut self, command: Command) -> Option<Reply>;

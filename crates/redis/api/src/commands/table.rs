@@ -72,6 +72,7 @@ pub(super) static SPECS: &[Spec] = table! {
             "Finds the longest common subsequence of two strings";
         "mget" -2 [Fast ReadOnly] Range(1, -1, 1), Strings, Keyed(strings::mget), "Reads strings";
         "mset" -3 [DenyOom Write] Range(1, -1, 2), Strings, Keyed(strings::set_many), "Sets strings";
+        "msetex" -4 [DenyOom MovableKeys Write] Counted(1, 2), ShardWide, Keyed(strings::msetex), "Sets strings that expire";
         "msetnx" -3 [DenyOom Write] Range(1, -1, 2), Strings, Keyed(strings::set_many), "Sets strings if none of the keys exists";
         "psetex" 4 [DenyOom Write] First, Strings, Keyed(strings::setex), "Sets a string that expires in milliseconds";
         "set" -3 [DenyOom Write] First, Strings, Keyed(strings::set), "Sets a string";

@@ -152,3 +152,25 @@ pub(crate) fn set_many(request: &Request) -> Parsed {
     let command = Command::SetMany { pairs, only_if_none_exists };
     Ok(if only_if_none_exists { Keyed::plain(command) } else { Keyed::split(command) })
 }
+
+/// `MSETEX count key value … [NX | XX] [EX seconds | PX ms | EXAT time | PXAT time | KEEPTTL]`
+pub(crate) fn msetex(request: &Request) -> Parsed {
+    let count = integer(&request[1]).ok().filter(|count| (1..=i32::MAX.into()).contains(count));
+    let count = count.ok_or("ERR invalid numkeys value or out of range")? as usize;
+    let (pairs, options) = request[2..].split_at_checked(2 * count).ok_or(SYNTAX)?;
+    let (mut condition, mut expiry) = (SetCondition::Always, ExpiryOption::default());
+    let mut options = options.iter();
+    while let Some(option) = options.next() {
+        match option.to_ascii_lowercase().as_slice() {
+            b"nx" if condition != SetCondition::Exists => condition = SetCondition::Missing,
+            b"xx" if condition != SetCondition::Missing => condition = SetCondition::Exists,
+            b"keepttl" => expiry.take_word()?,
+            _ => expiry.take(Unit::of_option(option).ok_or(SYNTAX)?, options.next())?,
+        }
+    }
+    let pairs =
+        pairs.as_chunks().0.iter().map(|[key, value]| (key.clone(), value.clone())).collect();
+    let expiry = expiry.expiry(request.name, Expiry::Never, Expiry::Keep)?;
+    let command = Command::SetExpiring { pairs, expiry, condition };
+    Ok(Keyed { command, form: Form::Flag, is_split: condition == SetCondition::Always })
+}

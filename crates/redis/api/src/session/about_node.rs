@@ -77,6 +77,7 @@ pub(super) fn client(session: &mut Session, subcommand: &[u8], rest: &[Bytes]) -
             session.replies = match which.to_ascii_lowercase().as_slice() {
                 b"on" => Replies::All,
                 b"off" => Replies::None,
+                b"skip" if session.replies == Replies::None => Replies::None,
                 b"skip" => Replies::NotNext,
                 _ => return Value::error("ERR syntax error"),
             };

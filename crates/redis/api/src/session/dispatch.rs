@@ -44,10 +44,7 @@ impl Session {
                 self.is_over = true;
                 break;
             }
-            let is_skipped = self.replies == Replies::NotNext;
-            if is_skipped {
-                self.replies = Replies::All;
-            }
+            self.replies = self.replies.advance();
             let mut spec = self.check(&request);
             if spec.as_ref().is_ok_and(|spec| spec.is_call()) {
                 let found = calls::look_up(&self.service.scripts, &request, &mut has_catalog);
@@ -60,7 +57,7 @@ impl Session {
                 Operation::Keyed(keyed) => {
                     if is_alone && let Some(value) = self.ask_with_others(&keyed).await {
                         self.service.commands.fetch_add(1, Ordering::Relaxed);
-                        if !is_skipped && self.replies == Replies::All {
+                        if self.replies == Replies::All {
                             output.put(&value, self.resp).await?;
                         }
                         return Ok(Vec::new());
@@ -73,7 +70,7 @@ impl Session {
                 }
                 Operation::Blocking(blocking) => {
                     self.tell(&mut awaited, &mut pipeline, output).await?;
-                    let is_silent = is_skipped || self.replies != Replies::All;
+                    let is_silent = self.replies != Replies::All;
                     Box::pin(self.block(blocking, is_silent, output)).await?;
                     if self.blocked.is_some() {
                         return Ok(requests.collect());
@@ -95,8 +92,7 @@ impl Session {
                 }
             };
             // Confirmations of subscriptions are pushes, which `CLIENT REPLY` does not silence.
-            let is_silent = (is_skipped || self.replies != Replies::All)
-                && !matches!(value, Some(Value::Raw(_)));
+            let is_silent = self.replies != Replies::All && !matches!(value, Some(Value::Raw(_)));
             awaited.push(Awaited { value, is_silent });
             if self.is_over {
                 break;

@@ -5,7 +5,7 @@ use std::io;
 use bytes::Bytes;
 use quorate_frontend::clock::now;
 
-use super::state::Session;
+use super::state::{Replies, Session};
 use super::subscriptions::Subscription;
 use super::{about_node, cluster, export, info, login, notifications};
 use crate::answer;
@@ -90,7 +90,11 @@ impl Session {
 
     async fn reset(&mut self) -> Value {
         self.subscriber.reset().await;
+        let is_skipped = self.replies == Replies::NotThis;
         *self = Session::new(self.service.clone(), self.port, self.client.clone());
+        if is_skipped {
+            self.replies = Replies::NotThis;
+        }
         let mut about = self.client.about();
         (about.name, about.user, about.resp) = (String::new(), "default".into(), Resp::V2);
         Value::Simple("RESET")

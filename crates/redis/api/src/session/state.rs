@@ -47,6 +47,8 @@ pub(crate) enum Replies {
     None,
     /// Not that of the next command.
     NotNext,
+    /// Not that of the present command.
+    NotThis,
 }
 
 /// What a client waits for.
@@ -69,6 +71,17 @@ pub(crate) struct Wishes {
     pub(crate) takes_mark: bool,
     /// Whether it wants the file alone. A replica would wait for the changes that follow.
     pub(crate) is_file_only: bool,
+}
+
+impl Replies {
+    /// The state when the next command begins.
+    pub(super) fn advance(self) -> Self {
+        match self {
+            Replies::NotNext => Replies::NotThis,
+            Replies::NotThis => Replies::All,
+            other => other,
+        }
+    }
 }
 
 impl Session {

@@ -12,7 +12,8 @@ use std::cell::Cell;
 use quorate_engine::EngineError;
 
 use crate::command::{WORK_BYTES_MAX, WRITTEN_BYTES_MAX};
-use crate::reply::{Refusal, Reply};
+use crate::level::StoreLevel;
+use crate::reply::{ANSWER_BYTES_MAX, Refusal, Reply};
 
 /// After this many bytes, work that can continue in another entry ends: a batch, a walk, an import or a round of scripts.
 pub(super) const STEP_BYTES: u64 = 32 << 20;
@@ -32,6 +33,27 @@ pub(super) struct Budget {
     /// See [`Budget::traffic`].
     traffic: Cell<u64>,
     traffic_at_reset: Cell<u64>,
+}
+
+/// Why a command collects elements in memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Reply,
+    /// To move, store, count or remove them.
+    Internal,
+}
+
+impl Purpose {
+    /// Refuses to collect so many bytes under the rules of a level.
+    pub(super) fn check(self, level: StoreLevel, bytes: usize) -> Result<(), Refusal> {
+        let (bytes_max, refusal) = match self {
+            Purpose::Internal if level >= StoreLevel::ShardWide => {
+                (WRITTEN_BYTES_MAX as usize, Refusal::OverBudget)
+            }
+            _ => (ANSWER_BYTES_MAX, Refusal::AnswerTooLong),
+        };
+        if bytes > bytes_max { Err(refusal) } else { Ok(()) }
+    }
 }
 
 impl Budget {

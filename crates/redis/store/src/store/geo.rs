@@ -7,13 +7,14 @@ use bytes::Bytes;
 use quorate_engine::Engine;
 
 use super::Store;
+use super::budget::Purpose;
 use super::elements::{Elements, Outcome, SCORES};
 use super::ranks::{place_in, score_of};
 use crate::collection::ELEMENTS_MAX;
 use crate::command::{Kind, UnixMillis};
 use crate::geo::sphere::{Position, Shape};
 use crate::geo::{Area, Centre, Geo, Order, Output, Point, Search};
-use crate::reply::{ANSWER_BYTES_MAX, Refusal, Reply};
+use crate::reply::{Refusal, Reply};
 use crate::score::Score;
 
 /// To test a point against so many edges of a polygon counts as much as a look at one more element.
@@ -128,9 +129,11 @@ impl<E: Engine> Store<E> {
                 let distance = metres.and_then(|metres| Score::new(metres / search.unit.metres()));
                 let Some(distance) = distance else { continue };
                 bytes += place.len();
-                if bytes > ANSWER_BYTES_MAX {
-                    return Err(Refusal::AnswerTooLong.into());
-                }
+                let purpose = match search.output {
+                    Output::Keep { .. } => Purpose::Internal,
+                    Output::Tell { .. } => Purpose::Reply,
+                };
+                purpose.check(self.rules(), bytes)?;
                 hits.push(Hit { name: place.slice(score.to_be_bytes().len()..), score, distance });
                 if search.takes_any && hits.len() as u64 >= search.limit {
                     return Ok(hits);

@@ -9,12 +9,13 @@ use bytes::Bytes;
 use quorate_engine::{Engine, EngineError};
 
 use super::Store;
+use super::budget::Purpose;
 use super::elements::{Elements, Failure, ITEMS, Open, Outcome};
 use super::layout::damaged;
 use super::sorted_sets::{Row, row};
 use crate::collection::{ELEMENTS_MAX, End, ListAction};
 use crate::command::{Kind, VALUE_BYTES_MAX};
-use crate::reply::{ANSWER_BYTES_MAX, Refusal, Reply};
+use crate::reply::{Refusal, Reply};
 
 /// Up to how many elements are removed one by one, however few others there are.
 const REMOVED_SINGLY: u64 = 64;
@@ -50,7 +51,7 @@ impl<E: Engine> Store<E> {
                 None => Ok(Reply::Missing),
             },
             ListAction::Range { start, end } => {
-                let items = self.items(list, row(*start, *end, list.length))?;
+                let items = self.items(list, row(*start, *end, list.length), Purpose::Reply)?;
                 Ok(Reply::List(items.into_iter().map(Reply::Value).collect()))
             }
             ListAction::Find { value, rank, count, limit } => {
@@ -116,7 +117,7 @@ impl<E: Engine> Store<E> {
     }
 
     /// Elements in a row.
-    fn items(&self, list: &Elements, row: Row) -> Outcome<Vec<Bytes>> {
+    fn items(&self, list: &Elements, row: Row, purpose: Purpose) -> Outcome<Vec<Bytes>> {
         if row.count > ELEMENTS_MAX {
             return Err(Refusal::TooManyElements.into());
         }
@@ -129,9 +130,7 @@ impl<E: Engine> Store<E> {
         for record in self.records((start, end)) {
             let (_, item) = record?;
             bytes += item.len();
-            if bytes > ANSWER_BYTES_MAX {
-                return Err(Refusal::AnswerTooLong.into());
-            }
+            purpose.check(self.rules(), bytes)?;
             items.push(item);
         }
         Ok(items)
@@ -191,7 +190,7 @@ impl<E: Engine> Store<E> {
     ) -> Outcome<Vec<Reply>> {
         let count = count.min(list.length);
         let first = if from == End::First { 0 } else { list.length - count };
-        let mut popped = self.items(list, Row { first, count })?;
+        let mut popped = self.items(list, Row { first, count }, Purpose::Reply)?;
         let rest = Row { first: if first == 0 { count } else { 0 }, count: list.length - count };
         self.trim(list, rest)?;
         if from == End::Last {
@@ -208,7 +207,8 @@ impl<E: Engine> Store<E> {
             return Ok(());
         }
         if removed > kept.count && removed > REMOVED_SINGLY {
-            match self.items(list, kept) {
+            // Copying only pays for few bytes, so the lower limit applies.
+            match self.items(list, kept, Purpose::Reply) {
                 Ok(items) => {
                     *list = self.new_elements(Kind::List, list.slot);
                     items.into_iter().for_each(|item| self.push_item(list, End::Last, item));
@@ -244,11 +244,11 @@ impl<E: Engine> Store<E> {
         // The elements between the place and the nearer end make room.
         let (before, behind) = (index, list.length - index);
         if before < behind {
-            let moved = self.items(list, Row { first: 0, count: before })?;
+            let moved = self.items(list, Row { first: 0, count: before }, Purpose::Internal)?;
             self.push_item(list, End::First, value.clone());
             self.write_items(list, 0, moved);
         } else {
-            let moved = self.items(list, Row { first: index, count: behind })?;
+            let moved = self.items(list, Row { first: index, count: behind }, Purpose::Internal)?;
             self.push_item(list, End::Last, value.clone());
             self.write_items(list, index + 1, moved);
         }
@@ -279,7 +279,7 @@ impl<E: Engine> Store<E> {
             true => Row { first: 0, count: last + 1 },
             false => Row { first, count: list.length - first },
         };
-        let items = (side.first..).zip(self.items(list, side)?);
+        let items = (side.first..).zip(self.items(list, side, Purpose::Internal)?);
         let kept = items.filter(|(index, _)| found.binary_search(index).is_err());
         let kept: Vec<Bytes> = kept.map(|(_, item)| item).collect();
         let rest = Row { first: if is_before { removed } else { 0 }, count: list.length - removed };

@@ -62,6 +62,7 @@ impl Change {
     fn names(&self, by: &Command, now: UnixMillis) -> Vec<Name> {
         match by {
             Command::Set(set) => self.set(set.expiry),
+            Command::SetExpiring { expiry, .. } => self.set(*expiry),
             Command::SetMany { .. } => vec![SET],
             Command::Append { .. } => vec![(b'$', "append")],
             Command::SetRange { .. } => vec![(b'$', "setrange")],

@@ -4,13 +4,14 @@ use bytes::Bytes;
 use quorate_engine::Engine;
 
 use super::Store;
+use super::budget::Purpose;
 use super::elements::{Failure, Outcome};
 use super::pages::StoredString;
 use crate::collection::{
     Collection, ELEMENTS_MAX, End, ListAction, Named, Part, Range, SortedAction, Span,
 };
 use crate::command::{KEY_BYTES_MAX, Kind, UnixMillis};
-use crate::reply::{ANSWER_BYTES_MAX, Refusal, Reply};
+use crate::reply::{Refusal, Reply};
 use crate::score::Score;
 use crate::slot::Slot;
 use crate::sort::subsequence::{self, Run};
@@ -71,14 +72,13 @@ impl<E: Engine> Store<E> {
             return Err(Refusal::TooManyElements.into());
         }
         self.passed.set(self.passed.get() + count);
+        let purpose = if sorting.to.is_some() { Purpose::Internal } else { Purpose::Reply };
         let (mut found, mut bytes) = (Vec::with_capacity(count as usize), 0);
         for element in &elements {
             for lookup in &sorting.get {
                 let string = self.look_up(now, lookup, element, &mut total)?;
                 bytes += string.as_ref().map_or(0, Bytes::len);
-                if bytes > ANSWER_BYTES_MAX {
-                    return Err(Refusal::AnswerTooLong.into());
-                }
+                purpose.check(self.rules(), bytes)?;
                 found.push(string);
             }
         }

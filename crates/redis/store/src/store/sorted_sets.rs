@@ -6,12 +6,13 @@ use bytes::Bytes;
 use quorate_engine::{Engine, EngineError};
 
 use super::Store;
+use super::budget::Purpose;
 use super::elements::{Elements, Outcome, SCORES};
 use super::named::{check_names, score_in};
 use super::ranks::{place_in, place_of, score_of};
 use crate::collection::{AddCondition, ELEMENTS_MAX, Edge, End, Range, SortedAction, Span};
 use crate::command::Kind;
-use crate::reply::{ANSWER_BYTES_MAX, Refusal, Reply};
+use crate::reply::{Refusal, Reply};
 use crate::score::Score;
 
 /// A member with its score.
@@ -67,9 +68,11 @@ impl<E: Engine> Store<E> {
                 let rank = if *reversed { set.length - 1 - rank } else { rank };
                 Ok(Reply::Integer(rank as i64))
             }
-            SortedAction::Range(range) => Ok(Reply::List(tell(self.range(set, range)?))),
+            SortedAction::Range(range) => {
+                Ok(Reply::List(tell(self.range(set, range, Purpose::Reply)?)))
+            }
             SortedAction::Count { span } if self.is_scattered(set, span) => {
-                Ok(Reply::Integer(self.members_named(set, span)?.len() as i64))
+                Ok(Reply::Integer(self.members_named(set, span, Purpose::Internal)?.len() as i64))
             }
             SortedAction::Count { span } => {
                 Ok(Reply::Integer(self.row_of(set, span, false)?.count as i64))
@@ -196,9 +199,9 @@ impl<E: Engine> Store<E> {
     }
 
     /// The members in a span of names, whatever their scores. It reads the whole set.
-    fn members_named(&self, set: &Elements, span: &Span) -> Outcome<Vec<Scored>> {
+    fn members_named(&self, set: &Elements, span: &Span, purpose: Purpose) -> Outcome<Vec<Scored>> {
         let Span::Names { min, max } = span else { return Err(Refusal::Unsupported.into()) };
-        let mut members = self.members(set, Row { first: 0, count: set.length }, false)?;
+        let mut members = self.members(set, Row { first: 0, count: set.length }, false, purpose)?;
         members.retain(|(name, _)| {
             let is_on = |edge: &Edge<Bytes>| *name == edge.at && !edge.is_excluded;
             min.as_ref().is_none_or(|min| *name > min.at || is_on(min))
@@ -207,9 +210,9 @@ impl<E: Engine> Store<E> {
         Ok(members)
     }
 
-    fn range(&self, set: &Elements, range: &Range) -> Outcome<Vec<Scored>> {
+    fn range(&self, set: &Elements, range: &Range, purpose: Purpose) -> Outcome<Vec<Scored>> {
         if self.is_scattered(set, &range.span) {
-            let mut members = self.members_named(set, &range.span)?;
+            let mut members = self.members_named(set, &range.span, purpose)?;
             if range.reversed {
                 members.reverse();
             }
@@ -219,11 +222,17 @@ impl<E: Engine> Store<E> {
         let row = self.row_of(set, &range.span, range.reversed)?;
         let offset = range.offset.min(row.count);
         let count = (row.count - offset).min(range.limit);
-        self.members(set, Row { first: row.first + offset, count }, range.reversed)
+        self.members(set, Row { first: row.first + offset, count }, range.reversed, purpose)
     }
 
     /// Members in a row. If `reversed`, they are counted and told from the end.
-    fn members(&self, set: &Elements, row: Row, reversed: bool) -> Outcome<Vec<Scored>> {
+    fn members(
+        &self,
+        set: &Elements,
+        row: Row,
+        reversed: bool,
+        purpose: Purpose,
+    ) -> Outcome<Vec<Scored>> {
         if row.count > ELEMENTS_MAX {
             return Err(Refusal::TooManyElements.into());
         }
@@ -244,7 +253,7 @@ impl<E: Engine> Store<E> {
             let score = score_of(&place)?;
             bytes += place.len();
             found.push((place.slice(score.to_be_bytes().len()..), score));
-            if bytes > ANSWER_BYTES_MAX { Err(Refusal::AnswerTooLong.into()) } else { Ok(()) }
+            Ok(purpose.check(self.rules(), bytes)?)
         };
         if reversed {
             let bounds = (start, first.unwrap_or(end));
@@ -260,7 +269,7 @@ impl<E: Engine> Store<E> {
     fn remove_span(&mut self, set: &mut Elements, span: &Span) -> Outcome<u64> {
         let before = set.length;
         if self.is_scattered(set, span) {
-            for (member, _) in self.members_named(set, span)? {
+            for (member, _) in self.members_named(set, span, Purpose::Internal)? {
                 self.remove_name(set, &member)?;
             }
         } else {
@@ -276,7 +285,7 @@ impl<E: Engine> Store<E> {
             set.length = 0;
             return Ok(());
         }
-        for (member, _) in self.members(set, row, reversed)? {
+        for (member, _) in self.members(set, row, reversed, Purpose::Internal)? {
             self.remove_name(set, &member)?;
         }
         Ok(())
@@ -290,14 +299,14 @@ impl<E: Engine> Store<E> {
         count: u64,
     ) -> Outcome<Vec<Reply>> {
         let row = Row { first: 0, count: count.min(set.length) };
-        let popped = self.members(set, row, from == End::Last)?;
+        let popped = self.members(set, row, from == End::Last, Purpose::Reply)?;
         self.remove_row(set, row, from == End::Last)?;
         Ok(tell(popped))
     }
 
     pub(super) fn keep_range(&mut self, from: &Bytes, to: &Bytes, range: &Range) -> Outcome {
         let members = match self.look(self.meta.now, Kind::SortedSet, from)? {
-            Some(set) => self.range(&set, range)?,
+            Some(set) => self.range(&set, range, Purpose::Internal)?,
             None => Vec::new(),
         };
         self.keep_scored(to, members)

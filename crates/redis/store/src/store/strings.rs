@@ -66,8 +66,15 @@ impl<E: Engine> Store<E> {
     pub(super) fn change_string(&mut self, command: &Command) -> Outcome {
         match command {
             Command::Set(set) => self.set(set),
-            Command::SetMany { pairs, only_if_none_exists } => {
-                self.set_many(pairs, *only_if_none_exists)
+            Command::SetMany { pairs, only_if_none_exists: false } => {
+                self.set_many(pairs, Expiry::Never, SetCondition::Always)
+            }
+            Command::SetMany { pairs, only_if_none_exists: true } => {
+                let reply = self.set_many(pairs, Expiry::Never, SetCondition::Missing)?;
+                Ok(Reply::Integer((reply == Reply::Done).into()))
+            }
+            Command::SetExpiring { pairs, expiry, condition } => {
+                self.set_many(pairs, *expiry, *condition)
             }
             Command::GetAndExpire { key, expiry } => {
                 let Found { stored, live } = self.find(key)?;
@@ -127,22 +134,30 @@ impl<E: Engine> Store<E> {
         })
     }
 
-    fn set_many(&mut self, pairs: &[(Bytes, Bytes)], only_if_none_exists: bool) -> Outcome {
+    fn set_many(
+        &mut self,
+        pairs: &[(Bytes, Bytes)],
+        expiry: Expiry,
+        condition: SetCondition,
+    ) -> Outcome {
         if pairs.iter().any(|(_, value)| value.len() > VALUE_BYTES_MAX) {
-            return Ok(Reply::Refused(Refusal::ValueTooLong));
+            return Err(Refusal::ValueTooLong.into());
         }
-        if only_if_none_exists {
+        let now = self.meta.now;
+        if condition != SetCondition::Always {
             for (key, _) in pairs {
-                if self.live(self.meta.now, key)?.is_some() {
-                    return Ok(Reply::Integer(0));
+                if self.live(now, key)?.is_some() != (condition == SetCondition::Exists) {
+                    return Ok(Reply::Missing);
                 }
             }
         }
         for (key, value) in pairs {
             let stored = self.load_value(key)?;
-            self.write(key, stored.as_ref(), Some(Value::string(value.clone(), None)))?;
+            let before = stored.as_ref().filter(|it| it.is_live(now)).and_then(|it| it.deadline);
+            let value = Value::string(value.clone(), expiry.deadline(now, before));
+            self.write(key, stored.as_ref(), Some(value))?;
         }
-        Ok(if only_if_none_exists { Reply::Integer(1) } else { Reply::Done })
+        Ok(Reply::Done)
     }
 
     /// Writes over a part of a string, or at its end if there is no offset.

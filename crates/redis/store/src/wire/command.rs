@@ -42,6 +42,7 @@ const GUARDED: u8 = 30;
 const EXTENDED: u8 = 31;
 const WATCH: u8 = 32;
 const RAISE_LEVEL: u8 = 33;
+const SET_EXPIRING: u8 = 34;
 
 variants!(StoreLevel, "feature level" {
     1 => Strings {},
@@ -66,6 +67,12 @@ pub(super) fn encode(command: &Command, into: &mut BytesMut) {
         Command::Describe { key } => one(DESCRIBE, key),
         Command::Version { key } => one(VERSION, key),
         Command::Watch { key } => one(WATCH, key),
+        Command::SetExpiring { pairs, expiry, condition } => {
+            into.put_u8(SET_EXPIRING);
+            pairs.put(into);
+            expiry.put(into);
+            condition.put(into);
+        }
         Command::RaiseLevel(level) => {
             into.put_u8(RAISE_LEVEL);
             level.put(into);
@@ -283,6 +290,11 @@ pub(super) fn decode(reader: &mut Reader, may_be_batch: bool) -> Result<Command,
         DESCRIBE => Command::Describe { key: key(reader)? },
         VERSION => Command::Version { key: key(reader)? },
         WATCH => Command::Watch { key: key(reader)? },
+        SET_EXPIRING => Command::SetExpiring {
+            pairs: Field::take(reader)?,
+            expiry: Field::take(reader)?,
+            condition: Field::take(reader)?,
+        },
         RAISE_LEVEL => Command::RaiseLevel(Field::take(reader)?),
         BATCH | TRANSACTION | GUARDED if !may_be_batch => return Err(WireError::TooDeep),
         GUARDED => Command::Guarded {

@@ -1,7 +1,7 @@
 //! `redis.call` and `redis.pcall`: a script's commands take the same way as a client's, from their words to their reply in RESP.
 
 use bytes::{Bytes, BytesMut};
-use mlua::{Lua, MultiValue};
+use mlua::Lua;
 use quorate_redis::command::VALUE_BYTES_MAX;
 use quorate_redis::script::{Call, Data, Scope};
 use quorate_redis::{Command, Refusal, Reply, Slot};
@@ -54,7 +54,7 @@ impl<'a> Commands<'a> {
     pub(super) fn call(
         &mut self,
         lua: &Lua,
-        words: MultiValue,
+        words: impl Iterator<Item = mlua::Result<mlua::Value>>,
         raises: bool,
     ) -> mlua::Result<mlua::Value> {
         self.meter.check()?;
@@ -71,10 +71,13 @@ impl<'a> Commands<'a> {
     }
 
     /// None if one is neither a string nor a number.
-    fn words(&self, words: MultiValue) -> mlua::Result<Option<Vec<Bytes>>> {
-        let (mut request, mut bytes) = (Vec::with_capacity(words.len()), 0);
+    fn words(
+        &self,
+        words: impl Iterator<Item = mlua::Result<mlua::Value>>,
+    ) -> mlua::Result<Option<Vec<Bytes>>> {
+        let (mut request, mut bytes) = (Vec::with_capacity(words.size_hint().0), 0);
         for word in words {
-            let word = match word {
+            let word = match word? {
                 mlua::Value::String(text) => Bytes::copy_from_slice(&text.as_bytes()),
                 mlua::Value::Integer(number) => number.to_string().into(),
                 mlua::Value::Number(number) => values::number_text(number).into(),

@@ -26,9 +26,22 @@ pub(super) enum Abort {
     BeforeUpgrade,
     #[error("the script uses keys of several shards")]
     OtherShard,
+    /// It must start again with [`Width::Wide`].
+    #[error("too many results to unpack")]
+    Narrow,
     /// It has no slot yet, and tried to use this key.
     #[error("the script has no slot")]
     Homeless(Bytes),
+}
+
+/// How `redis.call` gets its arguments.
+///
+/// The bindings hold fewer than 8,000 references, one for each string argument. A function in Lua can pack any number into one
+/// table. But that is slower, and an error in a tail call loses its line. So scripts begin without it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Width {
+    Narrow,
+    Wide,
 }
 
 /// The limits of the script that runs.
@@ -36,6 +49,7 @@ pub(super) struct Meter {
     began: Cell<Instant>,
     time_max: Cell<Duration>,
     steps: Cell<usize>,
+    width: Cell<Width>,
     abort: RefCell<Option<Abort>>,
 }
 
@@ -45,14 +59,31 @@ impl Meter {
             began: Cell::new(Instant::now()),
             time_max: Cell::new(Duration::MAX),
             steps: Cell::new(0),
+            width: Cell::new(Width::Narrow),
             abort: RefCell::new(None),
         }
     }
 
     /// A script begins.
-    pub(super) fn start(&self, time_max: Duration) {
+    pub(super) fn start(&self, time_max: Duration, width: Width) {
+        self.width.set(width);
         self.began.set(Instant::now());
         self.time_max.set(time_max);
+        self.abort.replace(None);
+    }
+
+    pub(super) fn width(&self) -> Width {
+        self.width.get()
+    }
+
+    /// Stops the script unless it may pass long argument lists.
+    pub(super) fn require_wide(&self) -> mlua::Result<()> {
+        if self.width() == Width::Wide { Ok(()) } else { Err(self.abort(Abort::Narrow)) }
+    }
+
+    /// Lets a stopped script start again, with long argument lists and the time that it has left.
+    pub(super) fn widen(&self) {
+        self.width.set(Width::Wide);
         self.abort.replace(None);
     }
 

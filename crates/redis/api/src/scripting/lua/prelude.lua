@@ -1,5 +1,6 @@
--- Makes the globals that scripts see. It is given the libraries that are written in Rust, and a function that words an error.
-local globals, caught = ...
+-- Makes the globals that scripts see. It is given the libraries that are written in Rust, a function that words an error,
+-- and one that announces a long argument list.
+local globals, caught, widen = ...
 local error, pcall, select, type, unpack, rawset = error, pcall, select, type, unpack, rawset
 local insert, remove, sort = table.insert, table.remove, table.sort
 
@@ -35,12 +36,17 @@ end
 -- A function in C can't be stopped. These would loop for long, or overflow, with extreme numbers.
 local MOVED_MAX = 2 ^ 22
 
-function globals.unpack(list, first, last)
+-- See `Width` in meter.rs.
+local NARROW_MAX = 7500
+
+function globals.unpack(list, ...)
+  local first, last = ...
   first, last = first or 1, last or type(list) == "table" and #list or 0
   if not (last - first < 8000 and math.abs(first) < 2 ^ 30 and math.abs(last) < 2 ^ 30) then
     error("too many results to unpack", 2)
   end
-  return unpack(list, first, last)
+  if last - first >= NARROW_MAX then widen() end
+  return unpack(list, ...)
 end
 
 local function check_move(list, place)
@@ -102,4 +108,8 @@ setmetatable(globals, {
   end,
 })
 
-return proxies
+local function packing(call)
+  return function(...) return call({ ... }, select("#", ...)) end
+end
+
+return proxies, packing

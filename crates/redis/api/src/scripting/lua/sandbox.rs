@@ -14,7 +14,7 @@ use quorate_redis::script::{Call, Data};
 use super::commands::Commands;
 use super::errors::{self, LIBRARY, SCRIPT};
 use super::libraries;
-use super::meter::{Abort, Meter};
+use super::meter::{Abort, Meter, Width};
 use super::register::Registered;
 use super::values::{self, encoded_error};
 use crate::resp::value::ErrorText;
@@ -38,6 +38,8 @@ pub(super) struct Sandbox {
     globals: Table,
     redis: Table,
     proxies: Vec<Table>,
+    /// Wraps a function so that it gets a table of its arguments, and their number.
+    packing: Function,
     /// Compiled scripts and compiled libraries, by their digests.
     compiled: [Table; 2],
     /// Lua's own `xpcall`, and a handler for it that notes where an error was raised.
@@ -57,7 +59,9 @@ impl Sandbox {
         let shared = meter.clone();
         let caught = lua.create_function(move |lua, error| errors::caught(lua, &shared, error))?;
         let prelude = lua.load(include_str!("prelude.lua")).set_name("=sandbox");
-        let proxies = prelude.call((&globals, caught))?;
+        let shared = meter.clone();
+        let widen = lua.create_function(move |_, ()| shared.require_wide())?;
+        let (proxies, packing) = prelude.call((&globals, caught, widen))?;
         let place = Rc::new(RefCell::new(None));
         let shared = place.clone();
         let note_place = lua.create_function(move |lua, error: Value| {
@@ -76,6 +80,7 @@ impl Sandbox {
             globals,
             redis,
             proxies,
+            packing,
             compiled,
             xpcall,
             note_place,
@@ -115,7 +120,7 @@ impl Sandbox {
         time_max: Duration,
     ) -> Result<Vec<Declared>, ErrorText> {
         let library = self.compile(source, true)?;
-        self.meter.start(time_max);
+        self.meter.start(time_max, Width::Wide);
         let registered = self.register(&library);
         if let Some(abort) = self.meter.aborted() {
             return Err(format!("ERR Error registering functions: {abort}").into());
@@ -130,15 +135,20 @@ impl Sandbox {
         data: &mut dyn Data,
         time_max: Duration,
     ) -> Result<Bytes, Abort> {
-        self.meter.start(time_max);
-        self.random.reset();
-        let reply = self.reply(call, data);
+        self.meter.start(time_max, Width::Narrow);
+        let mut reply = self.reply(call, data);
+        if self.meter.aborted() == Some(Abort::Narrow) {
+            data.restart();
+            self.meter.widen();
+            reply = self.clean().and_then(|()| self.reply(call, data));
+        }
         // Outside the client's code, only a lack of memory or a limit makes Lua fail.
         self.meter.aborted().map_or(reply.map_err(|_| Abort::Memory), Err)
     }
 
     fn reply(&self, call: &Call, data: &mut dyn Data) -> mlua::Result<Bytes> {
         self.meter.check()?;
+        self.random.reset();
         let body = match self.body(call)? {
             Ok(body) => body,
             Err(error) if error == source::TOO_MANY_JUMPS => {
@@ -150,10 +160,17 @@ impl Sandbox {
         let ended = self.lua.scope(|scope| {
             let commands = &commands;
             for (name, raises) in [("call", true), ("pcall", false)] {
-                let function = move |lua: &Lua, words: MultiValue| {
-                    commands.borrow_mut().call(lua, words, raises)
+                let narrow = move |lua: &Lua, words: MultiValue| {
+                    commands.borrow_mut().call(lua, words.into_iter().map(Ok), raises)
                 };
-                self.redis.raw_set(name, scope.create_function(function)?)?;
+                let wide = move |lua: &Lua, (words, count): (Table, usize)| {
+                    commands.borrow_mut().call(lua, (1..=count).map(|at| words.raw_get(at)), raises)
+                };
+                let function = match self.meter.width() {
+                    Width::Narrow => scope.create_function(narrow)?,
+                    Width::Wide => self.packing.call(scope.create_function(wide)?)?,
+                };
+                self.redis.raw_set(name, function)?;
             }
             let set = |_: &Lua, version: Variadic<f64>| commands.borrow_mut().set_resp(&version);
             self.redis.raw_set("setresp", scope.create_function(set)?)?;

@@ -15,7 +15,7 @@ use crate::message::Message;
 use crate::reply::{Refusal, Reply};
 use crate::script::{Call, Data, Evaluator, Round};
 use crate::store::Store;
-use crate::store::execute::{BATCH_BYTES, Executed, each};
+use crate::store::execute::{BATCH_BYTES, Executed, Savepoint, each};
 use crate::wire;
 
 /// The most bytes of commands that a round writes: they fit into an entry of the log.
@@ -35,6 +35,8 @@ struct Evaluating<'a, E: Engine> {
     replied_bytes: usize,
     /// How many writes the round had when the present script began.
     writes_before_script: usize,
+    /// The state of the store at that moment.
+    before_script: Savepoint,
     /// Whether a request has named its author. That holds to the end of the entry, so no other request may follow.
     is_signed: bool,
     /// Why the engine could not be read during a script.
@@ -59,6 +61,7 @@ impl<E: Engine> Store<E> {
         self.begin();
         let evaluating = Evaluating {
             round: Round { at: self.meta.now, ..Round::default() },
+            before_script: self.savepoint(),
             store: self,
             evaluator,
             time_max,
@@ -151,6 +154,7 @@ impl<E: Engine> Evaluating<'_, E> {
 
     fn call(&mut self, call: &Call) -> Result<(Reply, bool), EngineError> {
         self.writes_before_script = self.round.writes.len();
+        self.before_script = self.store.savepoint();
         let (evaluator, time_left) =
             (self.evaluator, self.time_max.saturating_sub(self.round.spent));
         let evaluation = evaluator.evaluate(call, self, time_left);
@@ -166,11 +170,15 @@ impl<E: Engine> Evaluating<'_, E> {
         let (writes, savepoint) = (self.round.writes.len(), self.store.savepoint());
         let (reply, is_aborted) = run(self)?;
         if is_aborted {
-            self.round.writes.truncate(writes);
-            self.round.written.truncate(writes);
-            self.store.roll_back_to(savepoint);
+            self.roll_back_to(writes, savepoint);
         }
         Ok(reply)
+    }
+
+    fn roll_back_to(&mut self, writes: usize, savepoint: Savepoint) {
+        self.round.writes.truncate(writes);
+        self.round.written.truncate(writes);
+        self.store.roll_back_to(savepoint);
     }
 
     fn with_verdict(&self, reply: Reply) -> (Reply, bool) {
@@ -222,6 +230,10 @@ impl<E: Engine> Data for Evaluating<'_, E> {
 
     fn level(&self) -> StoreLevel {
         self.store.rules().max(StoreLevel::Extended)
+    }
+
+    fn restart(&mut self) {
+        self.roll_back_to(self.writes_before_script, self.before_script);
     }
 
     fn carry_out(&mut self, command: Command) -> Option<Reply> {
