@@ -82,3 +82,29 @@ def test_the_second_port_keeps_to_one_slot(cluster):
             assert pipeline(client, commands)[-1] == CROSSSLOT
         assert "same slot" in client.ask("EVAL", BOTH, 1, "a", "a", "b").text
         assert "denied in Cluster mode" in client.ask("SORT", "list", "BY", "weight:*").text
+
+
+def test_commands_on_all_keys_run_at_their_place_as_in_valkey(cluster):
+    start(cluster, 1)
+    sweep = (
+        "local at = '0' repeat local page = redis.call('scan', at, 'match', 'k*', 'count', 7) at = page[1] "
+        "for _, key in ipairs(page[2]) do redis.call('del', key) end until at == '0' return redis.call('keys', '*')"
+    )
+    commands = (
+        "MULTI;RANDOMKEY;SET a 1;DBSIZE;RANDOMKEY;RPUSH b x;KEYS a*;SCAN 0 TYPE list;FLUSHDB;SET c 1;KEYS *;EXEC;"
+        f'MSET {" ".join(f"k{number} 1" for number in range(100))};EVAL "{sweep}" 0;'
+        """WATCH c;EVAL "redis.call('flushall') return redis.call('dbsize')" 0;MULTI;SET d 1;EXEC;"""
+        f"MSET {' '.join(f'k{number} 1' for number in range(11_000))};MULTI;KEYS k10999;FLUSHALL;DBSIZE;EXEC"
+    )
+    with closing(Connection(cluster.start_valkey())) as valkey:
+        valkey.ask("FLUSHALL")
+        assert pipeline(cluster.connect(), commands) == pipeline(valkey, commands)
+
+
+def test_commands_on_all_keys_never_take_one_shard_for_the_keyspace(cluster):
+    start(cluster, 2)
+    client = cluster.connect()
+    client.ask("MSET", "a", 1, "b", 1)
+    for commands in "MULTI;INCR a;FLUSHDB;EXEC", "EVAL \"redis.call('incr', 'b') redis.pcall('keys', '*')\" 0":
+        assert pipeline(client, commands)[-1] == CROSSSLOT
+    assert pipeline(client, "MULTI;DBSIZE;EXEC;MGET a b")[-2:] == [[2], [b"1", b"1"]]

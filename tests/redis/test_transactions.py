@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from wire import Error, Status, encode
+from wire import Error, Push, Status, encode
 
 LONG = b"x" * 7_000_000
 
@@ -117,3 +117,25 @@ def test_a_range_of_names_holds_only_those_names_whatever_their_scores(client):
     assert client.ask("ZREVRANGEBYLEX", "z", "+", "[b", "LIMIT", 1, 5) == [b"c", b"b"]
     assert client.ask("ZREMRANGEBYLEX", "z", "[c", "+") == 2
     assert client.ask("ZRANGE", "z", 0, -1) == [b"a", b"b", b"aa"]
+
+
+def test_wait_counts_no_replica_that_may_lack_the_write(cluster):
+    *_, last = cluster.start(3)
+    client = cluster.connect()
+    last.kill()
+    cluster.until("the shard takes writes", lambda: client.ask("SET", "lock", "me") == Status("OK"))
+    assert client.ask("WAIT", 1, 0) == client.ask("WAIT", 2, 10) == 1
+    assert client.ask("WAITAOF", 1, 1, 0) == [1, 1]
+
+
+def test_a_transaction_never_calls_a_function_that_it_has_replaced(client):
+    library = "#!lua name=library\nredis.register_function('f', function() return %d end)"
+    assert transact(client, [("FUNCTION", "LOAD", library % 1)]) == [b"library"]
+    assert is_aborted(transact(client, [("FUNCTION", "LOAD", "REPLACE", library % 2), ("FCALL", "f", 0)]))
+    assert transact(client, [("FCALL", "f", 0)]) == [1]
+
+
+def test_reads_beside_a_queued_start_of_tracking_are_invalidated(client):
+    client.ask("HELLO", 3)
+    assert transact(client, [("CLIENT", "TRACKING", "ON"), ("GET", "key")]) == [Status("OK"), None]
+    assert client.read() == Push([b"invalidate", None])

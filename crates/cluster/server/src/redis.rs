@@ -133,6 +133,7 @@ impl NodeKeyspace {
                 .or(status.nodes.first().copied())
                 .map(id),
             replicas: status.nodes.into_iter().map(id).collect(),
+            is_moving: status.is_moving,
         };
         let shards = shards.into_iter().map(|status| shard((status.group.0.into(), status)));
         let member = |member: quorate_node::service::Member| {

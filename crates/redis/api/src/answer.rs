@@ -267,7 +267,7 @@ fn refused(refusal: Refusal, form: Form) -> &'static str {
             "ERR the commands of a transaction pass at most 1048576 elements; split it"
         }
         Refusal::ScriptAborted => {
-            "ERR a script passed a limit, or used a key in a transaction without keys"
+            "ERR a script passed a limit, or needs a declared key to find its shard"
         }
         Refusal::OtherShard => CROSS_SLOT,
         Refusal::Unsupported => "ERR the command can't be carried out in this way",

@@ -110,6 +110,8 @@ pub struct Shard {
     pub leader: Option<MemberId>,
     /// All members that have it, the leader included.
     pub replicas: Vec<MemberId>,
+    /// Whether a replica is being added, removed or moved. One of `replicas` may have no vote then.
+    pub is_moving: bool,
 }
 
 /// Where everything is.
@@ -174,6 +176,12 @@ impl Topology {
             }
         });
         spans
+    }
+
+    /// How many copies beyond the first every acknowledged write has, in whichever shard: a majority of the voters, less one.
+    pub(crate) fn guaranteed_replicas(&self) -> usize {
+        let voters = |shard: &Shard| shard.replicas.len().saturating_sub(shard.is_moving.into());
+        self.shards.iter().map(voters).min().unwrap_or(0) / 2
     }
 
     /// The slots whose shards a member leads, in order.

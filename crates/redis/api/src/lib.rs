@@ -32,6 +32,7 @@ mod clients;
 mod commands;
 mod connection;
 mod inbox;
+mod info_text;
 pub mod keyspace;
 mod loads;
 pub mod memory;

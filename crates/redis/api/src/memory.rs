@@ -50,6 +50,7 @@ impl MemoryKeyspace {
                 slots: vec![slots],
                 leader: Some(me),
                 replicas: vec![me],
+                is_moving: false,
             })
             .collect();
         let store = |shard: &Shard| {

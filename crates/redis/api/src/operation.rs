@@ -89,6 +89,7 @@ pub(crate) enum Local {
     Time,
     Unsubscribe(TopicKind),
     Unwatch,
+    Wait(Wait),
 }
 
 /// A command that controls a transaction, and is never queued.
@@ -98,6 +99,26 @@ pub(crate) enum Control {
     Exec,
     Multi,
     Watch,
+}
+
+/// A question about the copies of the connection's earlier writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Wait {
+    /// `WAIT`
+    Replicated,
+    /// `WAITAOF`
+    Synced,
+}
+
+impl Wait {
+    /// The reply if the writes are on one disk and on so many more.
+    pub(crate) fn reply(self, replicas: usize) -> Value {
+        let replicas = Value::Integer(replicas as i64);
+        match self {
+            Wait::Replicated => replicas,
+            Wait::Synced => Value::Array(vec![Value::Integer(1), replicas]),
+        }
+    }
 }
 
 impl Operation {

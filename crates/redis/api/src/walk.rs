@@ -1,12 +1,15 @@
 //! Commands on the keys of all shards. Each shard answers a part, and says where to go on.
 
+use quorate_redis::all_keys::AllKeys;
 use quorate_redis::command::{Kind, Scan};
+use quorate_redis::script::Scope;
 use quorate_redis::slot::{Position, SLOTS};
 use quorate_redis::{Command, Reply, Slot, SlotRange};
 
-use crate::answer::{self, Form};
+use crate::answer::{self, CROSS_SLOT, Form, Teller};
 use crate::keyspace::{Keyspace, Unavailable};
-use crate::operation::Walk;
+use crate::operation::{Keyed, Walk};
+use crate::parse::words::Parsed;
 use crate::resp::value::Value;
 
 /// How many keys a shard looks at before it returns, where the client does not say.
@@ -52,6 +55,38 @@ pub(crate) async fn run(keyspace: &dyn Keyspace, slots: &[SlotRange], walk: Walk
         }
     };
     told.unwrap_or_else(|error| answer::unavailable(&error))
+}
+
+/// The command as a part of a transaction or script, where one shard must execute all of it in one step.
+pub(crate) fn in_one_step(walk: Walk, scope: Scope) -> Parsed {
+    let (command, form) = match walk {
+        Walk::CountIn(_) | Walk::KeysIn(..) => return Err(CROSS_SLOT.into()),
+        _ if scope == Scope::Slot => return Err(CROSS_SLOT.into()),
+        // No value has that type.
+        Walk::Scan { kind: Some(None), .. } => (AllKeys::Count, Form::Own(Teller(page_of))),
+        Walk::Scan { from, limit, pattern, kind } => {
+            let (cursor, limit, kind) = (from.number(), Some(limit), kind.flatten());
+            (AllKeys::List { cursor, limit, pattern, kind }, Form::Own(Teller(page_of)))
+        }
+        Walk::Keys(pattern) => {
+            let pattern = Some(pattern).filter(|pattern| pattern != "*");
+            (AllKeys::List { cursor: 0, limit: None, pattern, kind: None }, Form::Plain)
+        }
+        Walk::Random => {
+            (AllKeys::Random { seed: getrandom::u64().unwrap_or_default() }, Form::Plain)
+        }
+        Walk::Count => (AllKeys::Count, Form::Plain),
+        Walk::Clear => (AllKeys::Clear, Form::Plain),
+    };
+    Ok(Keyed::told(command.into(), form))
+}
+
+fn page_of(reply: Reply) -> Value {
+    match reply {
+        Reply::Keys { keys, next } => page(next, keys.into_iter().map(Value::Bulk).collect()),
+        Reply::Counted { .. } => page(None, Vec::new()),
+        refused => answer::value(refused, Form::Plain),
+    }
 }
 
 /// The answer to `SCAN`.

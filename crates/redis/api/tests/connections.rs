@@ -222,7 +222,7 @@ async fn a_cluster_client_is_sent_to_the_leader_of_a_slot() {
     let shard = |id, leader, from, upto| {
         let slot = |number| Slot::new(number).expect("there is such a slot");
         let slots = vec![SlotRange::new(slot(from), slot(upto)).expect("it is not reversed")];
-        Shard { id, slots, leader, replicas: vec![first, second] }
+        Shard { id, slots, leader, replicas: vec![first, second], is_moving: false }
     };
     let shards = vec![
         shard(1, Some(first), 0, 12_000),
@@ -256,7 +256,7 @@ async fn a_command_follows_a_slot_that_has_moved() {
     let right = server.keyspace.topology();
     let me = right.me();
     let slots = vec![SlotRange::ALL];
-    let all = Shard { id: 1, slots, leader: Some(me), replicas: vec![me] };
+    let all = Shard { id: 1, slots, leader: Some(me), replicas: vec![me], is_moving: false };
     // One shard seems to have every slot, so that commands for several shards are sent to one.
     server.keyspace.tell(Topology::new(me, right.members().to_vec(), vec![all]));
     let mut requests = String::new();

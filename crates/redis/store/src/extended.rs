@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use crate::all_keys::AllKeys;
 use crate::bitmap::Bitmap;
 use crate::cardinality::Cardinality;
 use crate::dump::Dump;
@@ -39,6 +40,8 @@ pub trait Family {
 /// A command of one of the families.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Extended {
+    /// On all keys, in one step.
+    AllKeys(AllKeys),
     /// On strings as arrays of bits.
     Bitmap(Bitmap),
     /// On HyperLogLogs.
@@ -69,6 +72,7 @@ impl Extended {
     /// The command, of whichever family it is.
     pub fn family(&self) -> &dyn Family {
         match self {
+            Extended::AllKeys(command) => command,
             Extended::Bitmap(command) => command,
             Extended::Cardinality(command) => command,
             Extended::Dump(command) => command,

@@ -6,6 +6,7 @@
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
+use crate::all_keys::AllKeys;
 use crate::bitmap::Bitmap;
 use crate::cardinality::Cardinality;
 use crate::collection::{Collection, HashAction, ListAction, Named, SortedAction};
@@ -210,6 +211,9 @@ fn list(command: &ListAction) -> StoreLevel {
 
 fn extended(command: &Extended) -> StoreLevel {
     match command {
+        Extended::AllKeys(
+            AllKeys::Count | AllKeys::List { .. } | AllKeys::Random { .. } | AllKeys::Clear,
+        ) => StoreLevel::ShardWide,
         Extended::Bitmap(command) => bitmap(command),
         Extended::Cardinality(command) => cardinality(command),
         Extended::Dump(command) => dump(command),

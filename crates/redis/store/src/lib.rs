@@ -9,6 +9,7 @@
 //!
 //! Open first: `command.rs`, `store/mod.rs`, `store/elements.rs`.
 
+pub mod all_keys;
 pub mod bitmap;
 pub mod cardinality;
 pub mod collection;

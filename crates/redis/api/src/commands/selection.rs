@@ -29,11 +29,9 @@ impl Selection {
 
     /// Executes `SELECT`.
     pub(crate) fn select(&mut self, database: &Bytes) -> Value {
+        self.is_refused = integer(database) != Ok(0);
         match integer(database) {
-            Ok(0) => {
-                self.is_refused = false;
-                Value::OK
-            }
+            Ok(0) => Value::OK,
             Ok(_) => Value::error("ERR DB index is out of range"),
             Err(_) => Value::Error(NOT_AN_INTEGER),
         }
@@ -50,6 +48,6 @@ fn uses_database(spec: &Spec) -> bool {
         Category::Connection | Category::Cluster | Category::PubSub => false,
         Category::Server => spec.is(Flag::Write) || spec.is(Flag::ReadOnly),
         Category::Transactions | Category::Scripting => spec.keys != Keys::None,
-        _ => true,
+        _ => !matches!(spec.name, "wait" | "waitaof"),
     }
 }

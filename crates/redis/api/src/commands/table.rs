@@ -19,7 +19,7 @@ use crate::parse::stream::{entries, groups, reads};
 use crate::parse::words::{SYNTAX, wrong_arity};
 use crate::parse::{
     bitmap, blocking, cardinality, dump, field_expiry, geo, hashes, keys, lists, lock, message,
-    object, ranges, rate_limit, sets, sort, sorted_sets, stateless, strings, walks,
+    object, ranges, rate_limit, sets, sort, sorted_sets, stateless, strings, wait, walks,
 };
 use crate::resp::value::ErrorText;
 
@@ -114,7 +114,8 @@ pub(super) static SPECS: &[Spec] = table! {
         "ttl" 2 [Fast ReadOnly] First, Strings, Keyed(keys::ttl), "Tells the seconds that a key has left";
         "type" 2 [Fast ReadOnly] First, Strings, Keyed(keys::type_of), "Tells the type of a value";
         "unlink" -2 [Fast Write] Range(1, -1, 1), Strings, Keyed(keys::del), "Deletes keys";
-        "wait" 3 [NoScript] None, Strings, Refused, "every write is on a majority of the disks when it is answered";
+        "wait" 3 [Blocking] None, Strings, Mixed(wait::wait), "Tells how many replicas are sure to have the earlier writes";
+        "waitaof" 4 [Blocking] None, Strings, Mixed(wait::waitaof), "The same for writes that are synced to disk";
     }
     Quorate {
         "cache.get" -3 [Blocking DenyOom Write] First, Extended, Blocking(lock::cache_get),

@@ -23,8 +23,11 @@ const EXAMPLES: &str = "object encoding a; bitop and a b c; bitpos a 1; setbit a
 fn each_parser_yields_the_keys_and_the_level_of_its_entry() {
     let has_keys =
         |parser| matches!(parser, Parser::Keyed(_) | Parser::Blocking(_) | Parser::Mixed(_));
-    // The keys of an import are those of the commands in it.
-    for spec in SPECS.iter().filter(|spec| has_keys(spec.parser) && spec.name != "import") {
+    // The keys of an import are those of the commands in it. The other two ask no shard.
+    for spec in SPECS
+        .iter()
+        .filter(|spec| has_keys(spec.parser) && !matches!(spec.name, "import" | "wait" | "waitaof"))
+    {
         let examples = EXAMPLES.split("; ").map(|text| text.split(' ').map(Bytes::from).collect());
         let numbers = (2..9).map(|length| {
             (0..length)

@@ -8,30 +8,17 @@ use quorate_redis::{Reply, Slot};
 use crate::answer::{self, Form};
 use crate::keyspace::Keyspace;
 use crate::operation::Keyed;
-use crate::parse::message::{PATTERN_BYTES_MAX, PATTERN_TOO_LONG};
-use crate::parse::words::wrong_arity;
+use crate::parse::message::{self, Query};
 use crate::resp::value::Value;
 use crate::router::Pipeline;
 
 pub(crate) async fn respond(keyspace: &dyn Keyspace, request: &[Bytes]) -> Value {
-    let name = request[1].to_ascii_lowercase();
-    let kind =
-        if name.starts_with(b"shard") { TopicKind::ShardChannel } else { TopicKind::Channel };
-    let shown = String::from_utf8_lossy(&request[1][..name.len().min(128)]);
-    let told = match (&name[..], &request[2..]) {
-        (b"channels" | b"shardchannels", pattern @ ([] | [_])) => {
-            list(keyspace, kind, pattern.first()).await.map(Value::Array)
+    let told = match message::query(request) {
+        Ok(Query::List(kind, pattern)) => {
+            list(keyspace, kind, pattern).await.map(|names| message::listed(kind, names))
         }
-        (b"numpat", []) => {
-            let patterns = list(keyspace, TopicKind::Pattern, None).await;
-            patterns.map(|patterns| Value::Integer(patterns.len() as i64))
-        }
-        (b"numsub" | b"shardnumsub", channels) => count(keyspace, kind, channels).await,
-        (b"numpat", _) => Err(Value::Error(wrong_arity("pubsub|numpat"))),
-        (b"channels" | b"shardchannels", _) => Err(Value::error(format!(
-            "ERR unknown subcommand or wrong number of arguments for '{shown}'. Try PUBSUB HELP."
-        ))),
-        _ => Err(Value::error(format!("ERR unknown subcommand '{shown}'. Try PUBSUB HELP."))),
+        Ok(Query::Count(kind, names)) => count(keyspace, kind, names).await,
+        Err(error) => Err(Value::Error(error)),
     };
     told.unwrap_or_else(|error| error)
 }
@@ -42,9 +29,6 @@ async fn list(
     kind: TopicKind,
     pattern: Option<&Bytes>,
 ) -> Result<Vec<Value>, Value> {
-    if pattern.is_some_and(|pattern| pattern.len() > PATTERN_BYTES_MAX) {
-        return Err(Value::error(PATTERN_TOO_LONG));
-    }
     let (mut names, mut next_slot) = (Vec::new(), Some(Slot::FIRST));
     while let Some(from) = next_slot {
         let command = Message::List { from, kind, pattern: pattern.cloned() };

@@ -74,3 +74,9 @@ pub(crate) fn are_flush_options(words: &[Bytes]) -> bool {
         _ => false,
     }
 }
+
+pub(super) fn timeout_ms(text: &[u8]) -> Parsed<Duration> {
+    let ms = parse_integer(text).ok_or("ERR timeout is not an integer or out of range")?;
+    let ms = u64::try_from(ms).map_err(|_| "ERR timeout is negative")?;
+    in_range(Duration::from_millis(ms))
+}

@@ -71,3 +71,13 @@ async fn load(registry: &Registry, source: Bytes) -> Result<Value, ErrorText> {
     lock(&registry.scripts).put(&digest, &source);
     Ok(Value::Bulk(digest))
 }
+
+/// Caches the text of a queued `SCRIPT LOAD`, so that an `EVALSHA` in the same transaction finds it.
+pub(crate) fn preload(registry: &Registry, request: &[Bytes]) {
+    if let [_, subcommand, text] = request
+        && subcommand.eq_ignore_ascii_case(b"load")
+        && source::check_length(text).is_ok()
+    {
+        lock(&registry.scripts).put(&source::sha1_hex(text), text);
+    }
+}

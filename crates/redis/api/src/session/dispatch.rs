@@ -17,7 +17,7 @@ use crate::output::Output;
 use crate::parse::words::{Parsed, Request, wrong_arity};
 use crate::resp::value::{ErrorText, Value};
 use crate::router::Pipeline;
-use crate::scripting::calls;
+use crate::scripting::{calls, scripts};
 
 /// A reply that is known, or that is still awaited.
 struct Awaited {
@@ -34,8 +34,7 @@ impl Session {
         output: &mut Output,
     ) -> io::Result<Vec<Vec<Bytes>>> {
         let is_alone = requests.len() == 1;
-        let mut awaited = Vec::new();
-        let mut pipeline = Vec::new();
+        let (mut awaited, mut pipeline) = (Vec::new(), Vec::new());
         let mut requests = requests.into_iter();
         let mut has_catalog = false;
         while let Some(request) = requests.next() {
@@ -80,15 +79,9 @@ impl Session {
                 operation => {
                     // It may change how replies are told, and must see what was written before.
                     self.tell(&mut awaited, &mut pipeline, output).await?;
+                    let request = Request { name, words: &request };
                     // Boxed, so that the future of the commands on keys stays small.
-                    Some(
-                        Box::pin(self.execute(
-                            operation,
-                            &Request { name, words: &request },
-                            output,
-                        ))
-                        .await?,
-                    )
+                    Some(Box::pin(self.execute(operation, &request, output)).await?)
                 }
             };
             // Confirmations of subscriptions are pushes, which `CLIENT REPLY` does not silence.
@@ -168,13 +161,16 @@ impl Session {
             false => spec.parse(request),
         };
         match &parsed {
-            Ok(Operation::Keyed(keyed)) if calls::has_no_slot(keyed) => {
-                if !is_open {
-                    return Ok(Operation::Local(Local::Call));
-                }
+            Ok(Operation::Keyed(keyed)) if calls::has_no_slot(keyed) && !is_open => {
+                return Ok(Operation::Local(Local::Call));
             }
+            // `EXEC` gives it the slot of the transaction.
+            Ok(Operation::Keyed(keyed)) if calls::has_no_slot(keyed) => {}
             Ok(Operation::Keyed(keyed) | Operation::Blocking(Blocking { attempt: keyed, .. })) => {
                 self.check_keys(keyed)?
+            }
+            Ok(Operation::Local(Local::Script)) if is_open => {
+                scripts::preload(&self.service.scripts, request)
             }
             Ok(Operation::Transaction(_) | Operation::Local(Local::Quit | Local::Reset)) => {
                 return parsed;

@@ -10,6 +10,7 @@ use super::subscriptions::Subscription;
 use super::{about_node, cluster, export, info, login, notifications};
 use crate::answer;
 use crate::commands::describe;
+use crate::keyspace::Keyspace;
 use crate::messages::pubsub;
 use crate::operation::Local;
 use crate::output::Output;
@@ -72,6 +73,7 @@ impl Session {
                 export::sync(self, output).await?;
                 Value::Raw(Bytes::new())
             }
+            Local::Wait(wait) => wait.reply(self.access.topology().guaranteed_replicas()),
             Local::Time => answer::time(now()),
             Local::Unwatch => {
                 self.transaction.clear();

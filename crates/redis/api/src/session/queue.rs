@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quorate_frontend::memory_budget::Reservation;
 
-use crate::commands::spec::{Category, Spec};
-use crate::operation::{Keyed, Local, Operation};
+use crate::commands::spec::{Flag, Spec};
+use crate::operation::{Keyed, Local, Operation, Walk};
 use crate::parse::limits::is_limit;
 use crate::parse::words::Parsed;
 use crate::resp::value::{ErrorText, Value};
@@ -20,6 +20,8 @@ pub(super) struct Transaction {
     pub(super) watched: BTreeMap<Bytes, Option<Bytes>>,
     /// Whether a queued command or a `WATCH` was refused. The transaction must not happen without it.
     pub(super) is_aborted: bool,
+    /// Whether a queued command changes the functions. That happens after the entry, so a later call would miss the change.
+    changes_functions: bool,
     pub(super) size: TransactionSize,
 }
 
@@ -27,6 +29,7 @@ pub(super) struct Transaction {
 pub(super) enum Queued {
     /// A part of the log entry.
     Keyed(Keyed),
+    Walk(Walk),
     /// The reply is known already. It may be an error in the arguments.
     Reply(Value),
     /// A command that this node executes after the entry, with its name and its words.
@@ -39,6 +42,7 @@ impl Transaction {
             queue: None,
             watched: BTreeMap::new(),
             is_aborted: false,
+            changes_functions: false,
             size: TransactionSize::new(reservation),
         }
     }
@@ -50,6 +54,9 @@ impl Transaction {
         words: &[Bytes],
         parsed: Parsed<Operation>,
     ) -> Result<(), ErrorText> {
+        if self.changes_functions && spec.name.starts_with("fcall") {
+            return Err("ERR FCALL cannot follow a change of functions in one transaction".into());
+        }
         let mut bytes = words[1..].iter().map(Bytes::len).sum();
         let queued = match parsed.map(Operation::without_waiting) {
             Ok(Operation::Keyed(keyed)) => {
@@ -57,15 +64,19 @@ impl Transaction {
                 bytes = keyed.command.bytes().max(bytes);
                 Queued::Keyed(keyed)
             }
-            Ok(Operation::Reply(value)) if spec.category == Category::Connection => {
-                Queued::Reply(value)
-            }
-            Ok(Operation::Local(local @ Local::Time)) => {
+            Ok(Operation::Reply(value)) => Queued::Reply(value),
+            Ok(Operation::Walk(walk)) => Queued::Walk(walk),
+            Ok(Operation::Local(local)) if !spec.is(Flag::NoMulti) => {
+                self.changes_functions |=
+                    local == Local::Function && !words[1].eq_ignore_ascii_case(b"list");
                 Queued::Local(local, spec.name, words.to_vec())
             }
             Ok(_) => {
-                let name = spec.name.to_uppercase();
-                return Err(format!("ERR {name} is refused in a transaction: it has no key").into());
+                return Err(format!(
+                    "ERR Command '{}' not allowed inside a transaction",
+                    spec.name
+                )
+                .into());
             }
             Err(error) if is_limit(&error, words) => return Err(error),
             Err(error) => Queued::Reply(Value::Error(error)),
@@ -89,7 +100,7 @@ impl Transaction {
 
     /// Ends the transaction, and forgets the watched keys.
     pub(super) fn clear(&mut self) {
-        (self.queue, self.is_aborted) = (None, false);
+        (self.queue, self.is_aborted, self.changes_functions) = (None, false, false);
         self.watched.clear();
         self.size.clear();
     }

@@ -1,18 +1,25 @@
 //! `MULTI`, `EXEC`, `DISCARD` and `WATCH`.
+//!
+//! The commands on data are one log entry. The commands on the connection or the node run after it, and only if it took effect.
 
 use std::io;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use quorate_redis::Command;
 
 use super::queue::Queued;
 use super::state::Session;
-use crate::operation::{Control, Keyed};
+use crate::operation::{Control, Keyed, Local};
 use crate::output::Output;
 use crate::parse::words::Request;
 use crate::resp::value::Value;
 use crate::router::{self, Watched};
 use crate::scripting::calls;
+use crate::walk;
+
+/// The most bytes of the replies to the local commands of one transaction. They are all in memory together.
+const LOCAL_BYTES_MAX: usize = 32 << 20;
+const REPLY_DROPPED: &str = "ERR the command was executed, but the replies have more than 32 MiB";
 
 impl Session {
     pub(super) async fn control_transaction(
@@ -95,13 +102,25 @@ impl Session {
             // A watched key has changed, or an error says whether anything may have happened.
             failure => return Ok(failure),
         };
+        let (has_data, mut local_bytes) = (committed.len() > 0, 0);
         let mut replies = Vec::with_capacity(queue.len());
         for queued in queue {
             replies.push(match queued {
-                Queued::Keyed(_) => committed.next().unwrap_or(Value::Null),
+                Queued::Keyed(_) | Queued::Walk(_) => committed.next().unwrap_or(Value::Null),
                 Queued::Reply(value) => value,
                 Queued::Local(local, name, words) => {
-                    self.execute_local(local, &Request { name, words: &words }, output).await?
+                    let value =
+                        self.execute_local(local, &Request { name, words: &words }, output).await?;
+                    if local == Local::Client && has_data {
+                        self.flush_untracked(&words[1]);
+                    }
+                    let mut encoded = BytesMut::new();
+                    value.encode(self.resp, &mut encoded);
+                    local_bytes += encoded.len();
+                    match local_bytes > LOCAL_BYTES_MAX {
+                        true => Value::error(REPLY_DROPPED),
+                        false => Value::Raw(encoded.freeze()),
+                    }
                 }
             });
         }
@@ -110,11 +129,22 @@ impl Session {
 
     /// Executes the commands on data as one log entry, and returns an array of their replies.
     async fn commit(&self, queue: &[Queued], watched: Vec<Watched>) -> Value {
+        let mut on_data =
+            queue.iter().filter(|it| matches!(it, Queued::Keyed(_) | Queued::Walk(_)));
+        // A lone command on all keys needs no more atomicity than it has outside a transaction.
+        if let (Some(Queued::Walk(walk)), None, []) = (on_data.next(), on_data.next(), &watched[..])
+        {
+            return Value::Array(vec![self.walk(walk.clone()).await]);
+        }
         let keyed = |queued: &Queued| match queued {
-            Queued::Keyed(keyed) => Some(keyed.clone()),
-            _ => None,
+            Queued::Keyed(keyed) => Some(Ok(keyed.clone())),
+            Queued::Walk(walk) => Some(walk::in_one_step(walk.clone(), self.port.scope())),
+            Queued::Reply(_) | Queued::Local(..) => None,
         };
-        let mut commands: Vec<Keyed> = queue.iter().filter_map(keyed).collect();
+        let mut commands: Vec<Keyed> = match queue.iter().filter_map(keyed).collect() {
+            Ok(commands) => commands,
+            Err(error) => return Value::Error(error),
+        };
         calls::anchor(&mut commands, watched.first().map(|(key, _)| key));
 
         router::run_whole(self.port, self.keyspace(), watched, commands).await

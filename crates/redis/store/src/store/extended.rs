@@ -10,6 +10,7 @@ use crate::extended::Extended;
 impl<E: Engine> Store<E> {
     pub(super) fn read_extended(&self, now: UnixMillis, command: &Extended) -> Outcome {
         match command {
+            Extended::AllKeys(command) => self.read_all_keys(now, command),
             Extended::Bitmap(command) => self.read_bitmap(now, command),
             Extended::Cardinality(command) => self.read_cardinality(now, command),
             Extended::Dump(command) => self.read_dump(now, command),
@@ -27,6 +28,7 @@ impl<E: Engine> Store<E> {
 
     pub(super) fn change_extended(&mut self, command: &Extended) -> Outcome {
         match command {
+            Extended::AllKeys(_) => self.clear_all_keys(),
             Extended::Bitmap(command) => self.change_bitmap(command),
             Extended::Cardinality(command) => self.change_cardinality(command),
             Extended::Dump(command) => self.change_dump(command),

@@ -144,6 +144,9 @@ impl<E: Engine> Store<E> {
         let mut changes = std::mem::take(&mut self.changes.keys);
         match command {
             Command::Clear { .. } => return self.feed.stage(Event::Cleared),
+            Command::Extended(command) if matches!(**command, Extended::AllKeys(_)) => {
+                return self.feed.stage(Event::Cleared);
+            }
             // Redis tells of the push first.
             Command::Collection(Collection::MoveItem { .. }) => changes.reverse(),
             // A value is restored in several steps, which are one change for clients.

@@ -39,6 +39,7 @@
 //!
 //! Read next: `execute.rs`, `strings.rs`, `elements.rs`, `keys.rs`, `walk.rs`, `removal.rs`.
 
+mod all_keys;
 mod bitmap;
 mod budget;
 mod cardinality;

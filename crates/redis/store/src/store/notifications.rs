@@ -171,7 +171,10 @@ impl Change {
                 self.of_stream(command, now).iter().map(|name| (b't', *name)).collect()
             }
             // A script's writes come as commands of their own.
-            Extended::Eviction(_) | Extended::Message(_) | Extended::Script(_) => Vec::new(),
+            Extended::AllKeys(_)
+            | Extended::Eviction(_)
+            | Extended::Message(_)
+            | Extended::Script(_) => Vec::new(),
         }
     }
 

@@ -61,7 +61,7 @@ impl<E: Engine> Store<E> {
 
     /// Visits keys from a place on, those included that have expired, until about so many count, or those that count
     /// have many bytes. Returns where to go on.
-    fn walk(
+    pub(super) fn walk(
         &self,
         from: Position,
         upto: Slot,

@@ -19,6 +19,7 @@ const RATE_LIMIT: u8 = 9;
 const SCRIPT: u8 = 10;
 const SORT: u8 = 11;
 const STREAM: u8 = 12;
+const ALL_KEYS: u8 = 13;
 
 fn put_in_family(family: u8, command: &impl Field, into: &mut BytesMut) {
     into.put_u8(family);
@@ -28,6 +29,7 @@ fn put_in_family(family: u8, command: &impl Field, into: &mut BytesMut) {
 impl Field for Extended {
     fn put(&self, into: &mut BytesMut) {
         match self {
+            Extended::AllKeys(command) => put_in_family(ALL_KEYS, command, into),
             Extended::Bitmap(command) => put_in_family(BITMAP, command, into),
             Extended::Cardinality(command) => put_in_family(CARDINALITY, command, into),
             Extended::Dump(command) => put_in_family(DUMP, command, into),
@@ -45,6 +47,7 @@ impl Field for Extended {
 
     fn take(reader: &mut Reader) -> Result<Self, WireError> {
         match reader.byte("family of commands")? {
+            ALL_KEYS => Field::take(reader).map(Extended::AllKeys),
             BITMAP => Field::take(reader).map(Extended::Bitmap),
             CARDINALITY => Field::take(reader).map(Extended::Cardinality),
             DUMP => Field::take(reader).map(Extended::Dump),

@@ -7,6 +7,7 @@
 //! others. A later version that needs another field gives the command another first byte, and does not propose it before every
 //! member knows it.
 
+mod all_keys;
 mod bitmap;
 mod cardinality;
 mod collection;

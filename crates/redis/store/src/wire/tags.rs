@@ -13,7 +13,7 @@ use crate::{StoreLevel, bitmap, collection, eviction, geo, message, rate_limit, 
 const RELEASED: (u8, u32) = (6, 2_528_244_553);
 
 /// The bytes before the tag of each kind of command. A zero is an empty key or name.
-const COMMANDS: [(&str, &[u8]); 20] = [
+const COMMANDS: [(&str, &[u8]); 21] = [
     ("command", &[]),
     ("collection", &[27]),
     ("named", &[27, 1, 2, 0]),
@@ -21,6 +21,7 @@ const COMMANDS: [(&str, &[u8]); 20] = [
     ("sorted", &[27, 6, 0]),
     ("list", &[27, 8, 0]),
     ("family", &[31]),
+    ("all-keys", &[31, 13]),
     ("bitmap", &[31, 1]),
     ("cardinality", &[31, 2]),
     ("dump", &[31, 3]),

@@ -4,14 +4,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_redis::Command;
-use quorate_redis::number::parse_integer;
 use quorate_redis::stream::{Id, Start, Stream};
 
 use super::arguments::{all_if_zero, id, told, zero_if_negative};
 use super::replies;
 use crate::answer::{Form, Teller};
 use crate::operation::{Blocking, Operation};
-use crate::parse::words::{Parsed, Request, SYNTAX, in_range, integer};
+use crate::parse::words::{Parsed, Request, SYNTAX, integer, timeout_ms};
 use crate::resp::value::{ErrorText, Value};
 
 /// What comes before `STREAMS`.
@@ -109,10 +108,7 @@ fn split<'a>(
                 rest
             }
             (b"block", [ms, rest @ ..]) => {
-                let ms =
-                    parse_integer(ms).ok_or("ERR timeout is not an integer or out of range")?;
-                let ms = u64::try_from(ms).map_err(|_| "ERR timeout is negative")?;
-                options.block = Some(in_range(Duration::from_millis(ms))?);
+                options.block = Some(timeout_ms(ms)?);
                 rest
             }
             (b"group", [_, _, ..]) if !is_group => return Err(only_for_groups("GROUP").into()),

@@ -3,20 +3,23 @@
 use bytes::{Bytes, BytesMut};
 use mlua::Lua;
 use quorate_redis::command::VALUE_BYTES_MAX;
+use quorate_redis::message::{Message, Topic, TopicKind};
 use quorate_redis::script::{Call, Data, Scope};
 use quorate_redis::{Command, Refusal, Reply, Slot};
 
 use super::errors::coded;
 use super::meter::{Abort, Meter};
 use super::values;
-use crate::answer;
+use crate::answer::{self, Form};
 use crate::commands::selection::Selection;
-use crate::commands::spec::{Category, Flag, Spec};
-use crate::commands::table;
+use crate::commands::spec::{Flag, Spec};
+use crate::commands::{describe, table};
 use crate::operation::{Keyed, Local, Operation};
 use crate::parse::limits::is_limit;
+use crate::parse::message::{self, Query};
 use crate::parse::sort;
 use crate::resp::value::{ErrorText, Resp, Value};
+use crate::{info_text, walk};
 
 /// The most bytes of one command: its words may all be one long string of Lua.
 const COMMAND_BYTES_MAX: usize = 24 << 20;
@@ -104,14 +107,69 @@ impl<'a> Commands<'a> {
         }
         match spec.parse(request).map(Operation::without_waiting) {
             Ok(Operation::Keyed(keyed)) => self.execute(keyed),
-            Ok(Operation::Reply(value)) if spec.category == Category::Connection => Ok(value),
-            Ok(Operation::Local(Local::Select)) if request[1] == "0" => {
-                Ok(self.selection.select(&request[1]))
-            }
-            Ok(Operation::Local(Local::Time)) => Ok(answer::time(self.data.now())),
+            Ok(Operation::Reply(value)) if !spec.is(Flag::NoScript) => Ok(value),
+            Ok(Operation::Walk(walk)) => match walk::in_one_step(walk, self.call.scope) {
+                Ok(keyed) => self.execute(keyed),
+                Err(_) => Ok(Value::Error(NOT_ALLOWED)),
+            },
+            Ok(Operation::Local(local)) => self.execute_local(local, request),
             Ok(_) => Ok(Value::Error(NOT_ALLOWED)),
             Err(error) if is_limit(&error, request) => Err(self.meter.abort(Abort::Data)),
             Err(error) => Ok(Value::Error(error)),
+        }
+    }
+
+    /// Executes a command without a key. The script runs at the shard's leader, so it has no connection.
+    fn execute_local(&mut self, local: Local, request: &[Bytes]) -> mlua::Result<Value> {
+        Ok(match (local, &request[1..]) {
+            (Local::Cluster, [which, key]) if which.eq_ignore_ascii_case(b"keyslot") => {
+                Value::Integer(Slot::of(key).number().into())
+            }
+            (Local::Command, _) => describe::respond(request),
+            (Local::Info, _) => info_text::render(self.call.scope == Scope::Slot, &[], request),
+            (Local::PubSub, _) => match message::query(request) {
+                Ok(query) => self.pubsub(query)?,
+                Err(error) => Value::Error(error),
+            },
+            (Local::Select, [database]) => self.selection.select(database),
+            (Local::Time, _) => answer::time(self.data.now()),
+            // No replica has the script's writes yet.
+            (Local::Wait(wait), _) => wait.reply(0),
+            _ => Value::Error(NOT_ALLOWED),
+        })
+    }
+
+    /// Every shard knows all channels and patterns, but only its own sharded channels.
+    fn pubsub(&mut self, query: Query) -> mlua::Result<Value> {
+        match query {
+            Query::Count(kind, names) => {
+                let mut counts = Vec::new();
+                for name in names {
+                    let count = Message::Count { topic: Topic { kind, name: name.clone() } };
+                    counts.extend([
+                        Value::Bulk(name.clone()),
+                        self.execute(Keyed::plain(count.into()))?,
+                    ]);
+                }
+                Ok(Value::Array(counts))
+            }
+            Query::List(kind, pattern) => {
+                let is_sharded = kind == TopicKind::ShardChannel;
+                let from = self
+                    .call
+                    .home()
+                    .filter(|_| !is_sharded)
+                    .map_or(Slot::FIRST, |key| Slot::of(key));
+                match self.ask(Message::List { from, kind, pattern: pattern.cloned() }.into())? {
+                    Reply::Keys { next: Some(_), .. } if is_sharded => {
+                        Err(self.meter.abort(Abort::OtherShard))
+                    }
+                    Reply::Keys { keys, .. } => {
+                        Ok(message::listed(kind, keys.into_iter().map(Value::Bulk).collect()))
+                    }
+                    refused => Ok(answer::value(refused, Form::Plain)),
+                }
+            }
         }
     }
 

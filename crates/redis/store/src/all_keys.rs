@@ -1,0 +1,59 @@
+//! Commands on all keys that run in one step, as a transaction or script needs them.
+//!
+//! Only a shard with all slots executes them. Any other answers [`Refusal::OtherShard`](crate::Refusal::OtherShard).
+
+use bytes::Bytes;
+
+use crate::command::{Command, Kind};
+use crate::extended::{Extended, Family};
+
+/// See the module.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum AllKeys {
+    /// Counts the keys, as [`Command::Count`] does.
+    Count,
+    /// Lists keys, and answers where to go on.
+    List {
+        /// The number of the [position](crate::slot::Position) at which to begin.
+        cursor: u64,
+        /// After about how many keys to return, matching or not. With none, the list is complete.
+        limit: Option<u32>,
+        /// Which keys to answer, if not all.
+        pattern: Option<Bytes>,
+        /// Of which type, if not any.
+        kind: Option<Kind>,
+    },
+    /// Answers some key, or `Missing`.
+    Random {
+        /// Chooses the key, equally on all replicas.
+        seed: u64,
+    },
+    /// Deletes all keys.
+    Clear,
+}
+
+impl From<AllKeys> for Command {
+    fn from(command: AllKeys) -> Self {
+        Extended::AllKeys(command).into()
+    }
+}
+
+impl Family for AllKeys {
+    fn is_read(&self) -> bool {
+        *self != AllKeys::Clear
+    }
+
+    fn gives_values(&self) -> bool {
+        matches!(self, AllKeys::List { .. } | AllKeys::Random { .. })
+    }
+
+    fn takes_room(&self) -> bool {
+        false
+    }
+
+    fn for_each_key(&self, _: &mut dyn FnMut(&Bytes)) {}
+
+    fn bytes(&self) -> usize {
+        if let AllKeys::List { pattern: Some(pattern), .. } = self { pattern.len() } else { 0 }
+    }
+}

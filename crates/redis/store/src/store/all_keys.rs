@@ -1,0 +1,101 @@
+//! Executes the commands on all keys within a transaction or script.
+//!
+//! A limit aborts the transaction, so all replicas must reach it together. They differ in the expired records that they still
+//! hold, so only live keys count.
+
+use bytes::Bytes;
+use quorate_engine::Engine;
+
+use super::Store;
+use super::budget::Purpose;
+use super::elements::Outcome;
+use crate::all_keys::AllKeys;
+use crate::collection::ELEMENTS_MAX;
+use crate::command::{Kind, ONLY_LIVE, UnixMillis};
+use crate::pattern;
+use crate::reply::{Refusal, Reply};
+use crate::slot::{Position, SLOTS, Slot, SlotRange};
+
+/// How many keys are visited between two checks of the limits.
+const STEP_KEYS: u32 = 10_000;
+
+impl<E: Engine> Store<E> {
+    pub(super) fn read_all_keys(&self, now: UnixMillis, command: &AllKeys) -> Outcome {
+        self.require_all_slots()?;
+        match command {
+            AllKeys::Count => Ok(self.count(Slot::FIRST, Slot::LAST)),
+            AllKeys::List { cursor, limit, pattern, kind } => {
+                let is_wanted = |key: &[u8], found| {
+                    kind.is_none_or(|kind| kind == found)
+                        && pattern.as_ref().is_none_or(|pattern| pattern::matches(pattern, key))
+                };
+                let from = Position::from_number(*cursor);
+                let (keys, next) = self.live_keys(now, from, *limit, Purpose::Reply, is_wanted)?;
+                Ok(Reply::Keys { keys, next })
+            }
+            AllKeys::Random { seed } => {
+                for from in [seed % (u64::from(SLOTS) << 32), 0].map(Position::from_number) {
+                    let (mut keys, _) =
+                        self.live_keys(now, from, Some(1), Purpose::Reply, |_, _| true)?;
+                    if let Some(key) = keys.pop() {
+                        return Ok(Reply::Value(key));
+                    }
+                }
+                Ok(Reply::Missing)
+            }
+            AllKeys::Clear => Err(Refusal::Unsupported.into()),
+        }
+    }
+
+    pub(super) fn clear_all_keys(&mut self) -> Outcome {
+        self.require_all_slots()?;
+        let mut from = Position::START;
+        // This pass applies the limits: a deletion is not charged.
+        self.live_keys(self.meta.now, Some(from), None, Purpose::Internal, |_, _| true)?;
+        while let Reply::Counted { next: Some(next), .. } =
+            self.clear(from, Slot::LAST, STEP_KEYS | ONLY_LIVE)?
+        {
+            from = next;
+        }
+        Ok(Reply::Done)
+    }
+
+    fn require_all_slots(&self) -> Result<(), Refusal> {
+        if self.slots() == [SlotRange::ALL] { Ok(()) } else { Err(Refusal::OtherShard) }
+    }
+
+    /// The wanted keys from a position on, and where to go on. With a limit it makes only one step.
+    fn live_keys(
+        &self,
+        now: UnixMillis,
+        mut next: Option<Position>,
+        limit: Option<u32>,
+        purpose: Purpose,
+        is_wanted: impl Fn(&[u8], Kind) -> bool,
+    ) -> Outcome<(Vec<Bytes>, Option<Position>)> {
+        let step = limit.unwrap_or(STEP_KEYS).min(STEP_KEYS);
+        let (mut keys, mut bytes) = (Vec::new(), 0);
+        while let Some(from) = next {
+            next = self.walk(from, Slot::LAST, step, |key, value| {
+                if !value.is_live(now) {
+                    return false;
+                }
+                self.count_passed();
+                self.pending.budget.charge_work(value.cost(&key));
+                if is_wanted(&key, value.kind) {
+                    bytes += key.len();
+                    keys.push(Bytes::copy_from_slice(&key));
+                }
+                true
+            })?;
+            purpose.check(self.rules(), bytes)?;
+            if self.passed.get() > ELEMENTS_MAX {
+                return Err(Refusal::TransactionTooLong.into());
+            }
+            if limit.is_some() {
+                break;
+            }
+        }
+        Ok((keys, next))
+    }
+}

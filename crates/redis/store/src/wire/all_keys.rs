@@ -1,0 +1,15 @@
+//! The bytes of commands on all keys.
+
+use bytes::{BufMut, BytesMut};
+
+use super::WireError;
+use super::collection::{Field, variants};
+use super::token::Reader;
+use crate::all_keys::AllKeys;
+
+variants!(AllKeys, "kind of command on all keys" {
+    1 => Count {},
+    2 => List { cursor, limit, pattern, kind },
+    3 => Random { seed },
+    4 => Clear {},
+});
