@@ -183,14 +183,19 @@ impl Raft {
         if !leader.reads.waiting.is_empty() {
             leader.reads.round += 1;
             let questions = std::mem::take(&mut leader.reads.waiting);
+            // The answer of a learner confirms nothing. One that has asked needs the commit index.
+            for (node, progress) in &mut leader.progress {
+                if self.memberships.newest().is_voter(*node)
+                    || questions.iter().any(|(asker, _)| asker == node)
+                {
+                    progress.owes_message();
+                }
+            }
             leader.reads.open.push_back(Round {
                 number: leader.reads.round,
                 index: self.commit,
                 questions,
             });
-            for progress in leader.progress.values_mut() {
-                progress.owes_message();
-            }
         }
     }
 

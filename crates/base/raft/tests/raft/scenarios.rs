@@ -112,6 +112,7 @@ scenarios! {
     a_removed_member_does_not_disrupt,
     a_joint_change_is_not_committed_by_the_new_majority_alone,
     learners_make_no_majority,
+    a_read_round_leaves_out_the_learners_that_have_not_asked,
     a_follower_behind_the_base_gets_a_snapshot,
     a_lost_chunk_is_sent_again,
     a_transfer_goes_on_after_a_lost_connection,
