@@ -1,6 +1,6 @@
 //! Heartbeats between nodes, for the groups that sleep ([`raft::sleep`]).
 //!
-//! A node sends an empty envelope to every peer that it shares a sleeping group with, as often as leaders send heartbeats. If
+//! A node sends an empty envelope to each peer that it leads or follows in a sleeping group, once in a heartbeat interval. If
 //! a peer is silent for an election timeout, the node fires the timers that the sleeping groups have stopped: that for an
 //! election where the peer leads, and that for a leader's look at its members where this node does. Anything that a peer
 //! sends shows that it is there.
@@ -34,7 +34,7 @@ struct Sleeper {
 
 #[derive(Debug, Default)]
 struct Peer {
-    /// How many sleeping groups it takes part in.
+    /// In how many sleeping groups it leads or follows this node.
     groups: usize,
     /// The heartbeats that this node has sent since it heard of the peer.
     unanswered: u32,
@@ -46,6 +46,14 @@ struct Peer {
     woken: BTreeSet<GroupId>,
 }
 
+impl Sleeper {
+    /// The nodes whose silence wakes the replica at `me`. Followers do not watch each other.
+    fn peers(&self, me: NodeId) -> impl Iterator<Item = NodeId> {
+        let others = self.members.nodes().into_iter().filter(move |node| *node != me);
+        others.filter(move |node| self.leader == me || self.leader == *node)
+    }
+}
+
 impl Sleepers {
     /// A replica has taken a step.
     fn note(&mut self, config: &raft::Config, group: GroupId, raft: Option<&Raft>) {
@@ -53,8 +61,8 @@ impl Sleepers {
         if self.groups.get(&group).map(|sleeper| sleeper.leader) == leader {
             return;
         }
-        if let Some(Sleeper { members, .. }) = self.groups.remove(&group) {
-            for node in members.nodes() {
+        if let Some(sleeper) = self.groups.remove(&group) {
+            for node in sleeper.peers(config.me) {
                 if let Some(peer) = self.peers.get_mut(&node) {
                     peer.groups -= 1;
                     peer.absent_from.remove(&group);
@@ -62,8 +70,8 @@ impl Sleepers {
             }
         }
         if let (Some(raft), Some(leader)) = (raft, leader) {
-            let members = raft.membership().clone();
-            for node in members.nodes().into_iter().filter(|node| *node != config.me) {
+            let sleeper = Sleeper { leader, members: raft.membership().clone() };
+            for node in sleeper.peers(config.me) {
                 let peer = self.peers.entry(node).or_default();
                 peer.groups += 1;
                 if leader != config.me || raft.is_active(config, node) {
@@ -73,7 +81,7 @@ impl Sleepers {
                     peer.is_back = false;
                 }
             }
-            self.groups.insert(group, Sleeper { leader, members });
+            self.groups.insert(group, sleeper);
         }
     }
 

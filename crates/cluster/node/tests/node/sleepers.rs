@@ -203,6 +203,15 @@ fn only_the_nodes_exchange_heartbeats_while_all_groups_sleep() {
 }
 
 #[test]
+fn the_followers_of_a_sleeping_group_send_each_other_nothing() {
+    let mut cluster = Cluster::start(1, Mutants::NONE);
+    cluster.run(AWAKE);
+    let Sent { envelopes, .. } = cluster.sent_in(10 * SECOND);
+    let pairs = 2 * (NODES - 1);
+    assert!(envelopes <= pairs * 10 * 20 + pairs, "{envelopes} heartbeats");
+}
+
+#[test]
 fn a_node_that_stops_is_replaced_in_all_groups_that_it_led_though_nothing_is_asked() {
     let mut cluster = Cluster::start(GROUPS, Mutants::NONE);
     cluster.run(AWAKE);
