@@ -26,6 +26,18 @@ tests:
             exp_annotations:
               summary: 2 members do not answer, and nothing can be written
               description: Start members until more than half of them run. If their disks are lost, restore a backup.
+  - name: data nodes have no vote, and two of them are down
+    interval: 1m
+    input_series:
+      - {series: 'up{job="quorate", instance="n1"}', values: "1x30"}
+      - {series: 'up{job="quorate", instance="n2"}', values: "1x19 0x10"}
+      - {series: 'up{job="quorate", instance="n3"}', values: "1x19 0x10"}
+      - {series: 'quorate_member_is_data_node{job="quorate", instance="n2"}', values: "1x19"}
+      - {series: 'quorate_member_is_data_node{job="quorate", instance="n3"}', values: "1x19"}
+      - {series: 'quorate_member_is_counted{job="quorate", instance="n3"}', values: "0x19"}
+    alert_rule_test:
+      - {eval_time: 18m, alertname: QuorateMemberWaitsToBeTakenIn, exp_alerts: []}
+      - {eval_time: 29m, alertname: QuorateNoMajority, exp_alerts: []}
   - name: a member has no leader for two minutes
     interval: 1m
     input_series:

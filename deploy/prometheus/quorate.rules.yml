@@ -11,7 +11,10 @@ groups:
           summary: "{{ $labels.instance }} does not answer"
           description: "The cluster serves as long as more than half of its members run. Restart this member, or replace it."
       - alert: QuorateNoMajority
-        expr: count by (job) (up{job="quorate"} == 0) > (count by (job) (up{job="quorate"}) - 1) / 2
+        # Data nodes have no vote. One that is down is known by its last sample.
+        expr: >-
+          count by (job) (up{job="quorate"} == 0 unless on (instance) last_over_time(quorate_member_is_data_node{job="quorate"}[7d]) == 1)
+          > (count by (job) (up{job="quorate"} unless on (instance) last_over_time(quorate_member_is_data_node{job="quorate"}[7d]) == 1) - 1) / 2
         for: 1m
         labels: {severity: critical}
         annotations:

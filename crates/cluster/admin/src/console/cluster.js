@@ -25,22 +25,24 @@ const NUMBERS = ["None", "One", "Two", "Three", "Four"];
 /** How the cluster is, in a sentence or two, and whether that is well. A shard may be on fewer members than there are. */
 export function verdict(members, shards) {
   const voters = members.filter((member) => !member.isLearner);
-  const silent = voters.filter((member) => !member.now);
+  const hasReplica = (member) => shards.some((shard) => shard.members.includes(member.id));
+  const serving = members.filter((member) => !member.isLearner || member.isDataNode || hasReplica(member));
+  const silent = serving.filter((member) => !member.now);
   const majority = Math.floor(voters.length / 2) + 1;
-  const answering = voters.length - silent.length;
+  const answering = voters.filter((member) => member.now).length;
   const leader = leaderOf(members);
   if (!leader) {
     const wait = "No member leads, so reads and writes wait.";
     return { isWell: false, text: `${wait} ${majority} of ${voters.length} members must reach each other; ${answering} answer here.` };
   }
-  if (voters.length === 1) return { isWell: true, text: `${leader.name} is the only member.` };
+  if (serving.length === 1) return { isWell: true, text: `${leader.name} is the only member.` };
   const answers = (id) => members.some((member) => member.id === id && member.now);
   const spareOf = (ids) => ids.filter(answers).length - Math.floor(ids.length / 2) - 1;
   // Those that leave a shard may still have their votes.
   const spares = shards.map((shard) => Math.min(spareOf(shard.members), spareOf([...shard.members, ...shard.leaving])));
   const spare = Math.min(answering - majority, ...spares);
   if (silent.length === 0) {
-    const text = `All ${voters.length} members answer, and ${leader.name} leads. ${mayFail(Math.max(spare, 0), "of them")}`;
+    const text = `All ${serving.length} members answer, and ${leader.name} leads. ${mayFail(Math.max(spare, 0), "of them")}`;
     return { isWell: true, text };
   }
   const names = silent.map((member) => member.name).join(", ");

@@ -63,7 +63,7 @@ async function look(member) {
         fetchFrom(origin, "/metrics").then((answer) => answer.text()),
       ]);
       const now = { at: performance.now(), status, alarms: alarms.alarms ?? [], shards: (shards.shards ?? []).map(plain), metrics: readMetrics(metrics) };
-      return { ...member, origin, before: member.now, now };
+      return { ...member, origin, before: member.now, now, isDataNode: now.metrics.get("quorate_member_is_data_node") === 1 };
     } catch (error) {
       if (error instanceof Refusal) problem = error.message;
     }

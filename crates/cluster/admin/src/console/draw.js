@@ -51,6 +51,7 @@ export function drawMembers(list, members, leader) {
 function roleOf(member, leader) {
   if (!member.now) return "does not answer";
   if (member === leader) return "leader";
+  if (member.isDataNode) return "data node";
   return member.isLearner ? "learner, no vote" : "follower";
 }
 
