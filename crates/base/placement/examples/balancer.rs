@@ -1,4 +1,5 @@
 //! The balancer alone, on 1,000 nodes with 100,000 shards: balance, moves after a join and a split, and the time to heal.
+//! Then the time of one call, on 50 nodes in three zones with 1,000 shards.
 //!
 //! `cargo run --release -p quorate-placement --example balancer`
 //!
@@ -7,8 +8,11 @@
 //! takes another 2 seconds. The balancer runs every half second. The time until a node counts as lost is not included.
 
 use quorate_core::NodeId;
-use quorate_placement::balancer::{Health, Member, Rules, Shard, Step, next_steps};
+use quorate_placement::balancer::{
+    Health, Member, Rules, Shard, Step, Zone, next_steps, place_new,
+};
 use quorate_placement::consistent_hashing::{self, place};
+use quorate_placement::hash;
 
 const NODES: u64 = 1_000;
 const SHARDS: u32 = 100_000;
@@ -128,4 +132,38 @@ fn main() {
     cluster.shards.extend(children);
     println!("{splits} shards split: {} replicas move", cluster.settle().copies);
     cluster.print_balance();
+    time_calls();
+}
+
+/// A cluster grows from 3 nodes to 50. Its zones and its shards differ in size, which makes the search for a move long.
+#[expect(clippy::disallowed_types, reason = "the example reads the clock, not the balancer")]
+fn time_calls() {
+    let zoned = |node| Member { zone: Some(Zone((node as usize % 4).min(2))), ..member(node) };
+    let members: Vec<Member> = (0..50).map(zoned).collect();
+    let shard = |(nodes, key): (_, u32)| Shard {
+        key,
+        replicas: 3,
+        bytes: hash(key.into()) % (SHARD_MIB << 20),
+        nodes,
+        ..Shard::default()
+    };
+    let mut shards: Vec<Shard> =
+        place_new(&members[..3], &[], 1_000, 3).into_iter().zip(0..).map(shard).collect();
+    let mut times = Vec::new();
+    loop {
+        let began = std::time::Instant::now();
+        let steps = next_steps(&members, &shards, &RULES);
+        times.push(began.elapsed());
+        if steps.is_empty() {
+            break;
+        }
+        steps.into_iter().for_each(|(shard, step)| shards[shard].begin(step));
+        shards.iter_mut().for_each(Shard::complete);
+    }
+    times.sort_unstable();
+    let (median, longest) = (times[times.len() / 2], times[times.len() - 1]);
+    println!(
+        "50 nodes, 1000 shards: {} calls, median {median:.1?}, longest {longest:.1?}",
+        times.len()
+    );
 }
