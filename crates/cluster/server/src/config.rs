@@ -380,10 +380,7 @@ impl Config {
             other => return Err(ConfigError::UnknownClusterState { value: other.into() }),
         };
         check_timing(&settings)?;
-        let max_request_bytes = usize::try_from(settings.max_request_bytes)
-            .ok()
-            .filter(|_| (1..=MAX_REQUEST_BYTES_MAX).contains(&settings.max_request_bytes))
-            .ok_or(ConfigError::MaxRequestBytes { value: settings.max_request_bytes })?;
+        let max_request_bytes = max_request_bytes(&settings)?;
         if settings.snapshot_count == 0 {
             return Err(ConfigError::SnapshotCountZero);
         }
@@ -473,6 +470,13 @@ impl Config {
             warnings,
         })
     }
+}
+
+fn max_request_bytes(settings: &Settings) -> Result<usize, ConfigError> {
+    usize::try_from(settings.max_request_bytes)
+        .ok()
+        .filter(|_| (1..=MAX_REQUEST_BYTES_MAX).contains(&settings.max_request_bytes))
+        .ok_or(ConfigError::MaxRequestBytes { value: settings.max_request_bytes })
 }
 
 /// The ports of the Redis API beside a port for clients: for any client, and for cluster clients.
