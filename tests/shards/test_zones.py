@@ -168,3 +168,30 @@ def test_the_balancer_learns_the_size_of_a_shard(cluster):
     for number in range(100):
         connection.ask("SET", f"{{a}}{number}", os.urandom(1 << 20))
     cluster.until("the size is recorded", lambda: listing(node, "shards", "topology")["nodes"][0]["bytes"] >= 32 << 20)
+
+
+@pytest.mark.skipif("EARLIER_QUORATE" not in os.environ, reason="EARLIER_QUORATE is not set")
+def test_zones_and_data_nodes_wait_for_the_end_of_an_upgrade(cluster):
+    newer, cluster.binary = cluster.binary, os.environ["EARLIER_QUORATE"]
+    nodes = cluster.start(3, BOTH_APIS)
+    cluster.binary = newer
+    write(cluster, nodes[0], b"value")
+    for index, node in enumerate(nodes):
+        assert "zone" not in run(cluster, "member", "list")
+        run(cluster, "shards", "placement", "--split-mib", str(600 + index))
+        assert node.stop() == 0
+        node.program, node.environment = newer, in_zone(index)
+        node.start()
+        cluster.await_ready(node)
+    run(cluster, "shards", "placement", "--replicas", "3")
+    added = cluster.add_data_node(in_zone(0))
+    cluster.await_ready(added)
+    member = added.member_id()
+    await_shards(cluster, "the data node has replicas", lambda shards: any(member in it["members"] for it in shards))
+    for node in nodes:
+        assert node.stop() == 0
+    for node in nodes:
+        node.start()
+    cluster.await_ready(added)
+    check(cluster, added, b"value")
+    cluster.until("any zone may be lost", lambda: "warning" not in run(cluster, "shards", "topology"))

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use quorate_core::{NodeId, RequestId};
 use quorate_multiraft::directory::Directory;
+use quorate_multiraft::member::MemberInfo;
 use quorate_multiraft::{Failure, LEVEL, Model, RootState};
 use quorate_raft::Membership;
 use quorate_sim::{Clients, Cluster, Fault, Time, Workload};
@@ -59,7 +60,13 @@ pub(crate) struct Counters {
 
 impl Counters {
     pub(crate) fn new(nodes: u64, kills_leaders: bool) -> Self {
-        let members = Arc::new(Membership::of_voters((1..=nodes).map(NodeId)));
+        let mut members = Membership::of_voters((1..=nodes).map(NodeId));
+        // A move to a node with a zone is a joint change.
+        for (node, member) in members.members.iter_mut().step_by(2) {
+            member.context =
+                MemberInfo { zone: node.to_string(), ..MemberInfo::default() }.encode_to_bytes();
+        }
+        let members = Arc::new(members);
         let create = |directory: Directory, name| {
             directory
                 .create_keyspace((name, Counter::KIND), COUNTERS as u32, 3, &members)
