@@ -170,7 +170,8 @@ impl Maintenance {
                 (false, true) => {
                     warn!("this node has lost its memory, and waits to be taken in again")
                 }
-                (true, false) if status.is_counted => {
+                (true, false) if status.is_data_node => info!("this data node is taken in again"),
+                (true, false) => {
                     info!("this node is taken in again: its vote counts")
                 }
                 _ => {}
