@@ -25,6 +25,7 @@ use quorate_core::{GroupId, NodeId};
 use quorate_raft::{self as raft, Membership};
 
 use crate::directory::{Directory, Kind};
+use crate::router::sessions::KeptBytes;
 use crate::{Config, LEVEL, Notice};
 use backlogs::Backlogs;
 pub use dispatch::{Groups, Owners, Signal};
@@ -110,6 +111,7 @@ pub struct Host {
     armed: BTreeSet<Timer>,
     pub(crate) outbox: Outbox,
     pub(crate) leaders: Leaders,
+    pub(crate) kept_replies: KeptBytes,
     peers: Peers,
     releases: Releases,
     backlogs: Backlogs,
@@ -157,6 +159,7 @@ impl Host {
             armed: BTreeSet::new(),
             outbox: Outbox::default(),
             leaders: Leaders::default(),
+            kept_replies: KeptBytes::default(),
             peers: Peers::default(),
             releases: Releases::new(logs),
             backlogs: Backlogs::default(),

@@ -185,6 +185,11 @@ pub trait Model: StateMachine + Sized {
     /// Which replicas may execute a command, and how often.
     fn access(command: &Self::Command) -> Access;
 
+    /// Whether a read may keep its leader busy for so long that another is elected. It is not sent to that one right away.
+    fn may_be_slow(_command: &Self::Command) -> bool {
+        false
+    }
+
     /// The shard for a request. It is asked before each attempt.
     fn locate(
         caller: &Self::Caller,

@@ -122,7 +122,8 @@ impl<S: StateMachine> Replica<S> {
             queries: BTreeMap::new(),
             readable: BTreeMap::new(),
             controls: BTreeSet::new(),
-            sessions: encode_reply.map(|encode| Sessions::new(encode, &applied)),
+            sessions: encode_reply
+                .map(|encode| Sessions::new(encode, &applied, cx.host.kept_replies.clone())),
             failed: None,
             stalled: None,
             is_throttled: false,

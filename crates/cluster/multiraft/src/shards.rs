@@ -77,7 +77,7 @@ pub struct Shards<M: Model> {
 }
 
 impl<M: Model> Shards<M> {
-    /// Begins without replicas. They start when the host's directory names them.
+    /// Begins without replicas. They start when the host first [follows](Context::follow) root.
     pub fn new(mut config: Config, options: M::Options, volumes: Volumes<M::Volume>) -> Self {
         // A replica learns its members from its first state or from its leader.
         (config.raft.bootstrap, config.raft.awaits_founders) = (Arc::default(), false);
@@ -128,7 +128,7 @@ impl<M: Model> Shards<M> {
         self.ticks
     }
 
-    /// Why a replica from before the start cannot be opened, though no damage is known. Each tick tries again.
+    /// Why a replica from before the start cannot be opened, though no damage is known. Its state is kept.
     pub fn why_unread(&self) -> Option<&EngineError> {
         self.unread.as_ref()
     }

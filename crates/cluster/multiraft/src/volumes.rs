@@ -13,6 +13,7 @@ use quorate_engine::EngineError;
 use quorate_raft as raft;
 
 use crate::Logs;
+use crate::directory::Kind;
 
 /// Puts the first state of a replica into its volume, durably. It may be called on another thread.
 pub type Fill<V> = Box<dyn FnOnce(V) -> Result<V, EngineError> + Send>;
@@ -31,6 +32,14 @@ pub trait VolumeFactory<V> {
     /// Whether a group has a tombstone: its next replica has forgotten what an earlier one promised.
     fn has_tombstone(&self, group: GroupId) -> bool;
 
+    /// The kind that was noted for a volume. Without one, its replica starts only when the directory names it.
+    fn kind(&self, _group: GroupId) -> Option<Kind> {
+        None
+    }
+
+    /// Notes the kind of a volume. The note may be lost.
+    fn note_kind(&mut self, _group: GroupId, _kind: Kind) {}
+
     /// The newest version of the directory by which replicas were created and removed.
     fn followed(&self) -> u64;
 
@@ -43,7 +52,7 @@ pub struct Volumes<V>(Rc<RefCell<Inventory<V>>>);
 
 pub(crate) struct Inventory<V> {
     pub(crate) factory: Box<dyn VolumeFactory<V>>,
-    /// The volumes from before the start, with their logs, until the directory says which model each belongs to.
+    /// The volumes from before the start, with their logs, until a model finds that they are its own.
     pub(crate) unclaimed: BTreeMap<GroupId, (V, Option<raft::Durable>)>,
 }
 
@@ -57,6 +66,17 @@ impl<V> Volumes<V> {
         let with_log = |(group, volume)| (group, (volume, logs.groups.remove(&group)));
         let unclaimed = found.into_iter().map(with_log).collect();
         Volumes(Rc::new(RefCell::new(Inventory { factory, unclaimed })))
+    }
+
+    /// The unclaimed volumes that are noted to be of a kind.
+    pub(crate) fn noted(&self, kind: Kind) -> Vec<GroupId> {
+        let inventory = self.0.borrow();
+        inventory
+            .unclaimed
+            .keys()
+            .copied()
+            .filter(|it| inventory.factory.kind(*it) == Some(kind))
+            .collect()
     }
 
     pub(crate) fn inventory(&self) -> RefMut<'_, Inventory<V>> {

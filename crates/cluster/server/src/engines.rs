@@ -15,7 +15,7 @@ use std::thread::{self, JoinHandle};
 
 use quorate_core::GroupId;
 use quorate_engine::{Engine, EngineError, EngineOptions, FlushObserver, Limits, LsmEngine};
-use quorate_node::directory::RANGE_GROUPS;
+use quorate_node::directory::{Kind, RANGE_GROUPS};
 use quorate_node::{DEFAULT_GROUP, Fill, VolumeFactory};
 use quorate_runtime::Metrics;
 use quorate_tls::LogThrottle;
@@ -31,6 +31,9 @@ const SET_ASIDE: &str = "corrupt-engine";
 const REMOVED: &str = ".removed";
 /// The file with the version of the directory that replicas have last come and gone by.
 const FOLLOWED: &str = "directory-version";
+
+/// The folder with a file for each shard, which holds its kind as a number and a line break.
+const KINDS: &str = "kinds";
 
 /// Why the engines could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -217,6 +220,22 @@ impl VolumeFactory<LsmEngine> for NewEngines {
 
     fn has_tombstone(&self, group: GroupId) -> bool {
         self.mark_of(group).exists()
+    }
+
+    fn kind(&self, group: GroupId) -> Option<Kind> {
+        let text =
+            fs::read_to_string(self.data_dir.join(DIRECTORY).join(KINDS).join(group.0.to_string()))
+                .ok()?;
+        text.strip_suffix('\n')?.parse().ok().map(Kind)
+    }
+
+    fn note_kind(&mut self, group: GroupId, kind: Kind) {
+        if self.kind(group) != Some(kind) {
+            let dir = self.data_dir.join(DIRECTORY).join(KINDS);
+            // Without the file, the directory tells the kind.
+            let _ = fs::create_dir_all(&dir)
+                .and_then(|()| fs::write(dir.join(group.0.to_string()), format!("{}\n", kind.0)));
+        }
     }
 
     fn followed(&self) -> u64 {

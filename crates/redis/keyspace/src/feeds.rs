@@ -23,7 +23,7 @@ use quorate_redis::{Command, Reply, Slot};
 use crate::transfer::Transfer;
 use crate::{Answer, SlotShard, Slots};
 
-/// For how many ticks a request is kept. That should be less than the time after which its sender asks again by itself.
+/// For how many ticks a request is kept. That should be less than the time after which its sender takes it for late.
 const POLL_TICKS: u32 = 2;
 /// After how many ticks without a request a listener is dropped.
 const LEASE_TICKS: u32 = 30;

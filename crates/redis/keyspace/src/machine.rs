@@ -22,7 +22,7 @@ use crate::scripts::Scripts;
 use crate::size::Growth;
 use crate::split::{Child, Split};
 use crate::transfer::Transfer;
-use crate::waits::Waits;
+use crate::waits::{self, Waits};
 
 /// One replica of a shard of the Redis keyspace.
 pub type SlotShard<E> = Replica<SlotState<E>>;
@@ -269,6 +269,18 @@ impl<E: Engine> Model for SlotState<E> {
 
     fn access(command: &Command) -> Access {
         if command.is_read() { Access::Read } else { Access::Write }
+    }
+
+    fn may_be_slow(command: &Command) -> bool {
+        match command {
+            Command::Batch(commands)
+            | Command::Transaction(commands)
+            | Command::Guarded { commands, .. } => commands.iter().any(Self::may_be_slow),
+            Command::Collection(_) | Command::Extended(_) => {
+                waits::waiter(command).is_none() && command.as_message().is_none()
+            }
+            _ => false,
+        }
     }
 
     /// While root does not know yet that a shard was split, its replica here may.

@@ -20,7 +20,7 @@ use quorate_redis::{Command, Reply, Store};
 
 use crate::Slots;
 
-/// For how many ticks a request is kept. That must be less than the time after which its sender asks again by itself.
+/// For how many ticks a request is kept. That must be less than the time after which its sender takes it for late.
 const TICKS_MAX: u32 = 1;
 
 /// What a leader has for those that wait.
@@ -61,7 +61,7 @@ enum Look {
 }
 
 /// Since when the client of a request waits, and in which consumer group. None if it is no request that waits.
-fn waiter(command: &Command) -> Option<(u64, Option<&Bytes>)> {
+pub(crate) fn waiter(command: &Command) -> Option<(u64, Option<&Bytes>)> {
     match (command, Stream::of(command)) {
         (Command::Collection(Collection::Await { since, .. }), _) => Some((*since, None)),
         (_, Some(Stream::Await { since, group, .. })) => Some((*since, group.as_ref())),

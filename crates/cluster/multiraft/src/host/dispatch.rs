@@ -73,8 +73,9 @@ pub(super) fn owner_of<'a>(
 }
 
 impl Context<'_> {
-    /// Takes the newest state of root. Shards start when its directory names them.
+    /// Takes the newest state of root. The first one starts the shards.
     pub fn follow(&mut self, owners: &mut Owners<'_>, root: RootState) {
+        let is_first = self.host.members_version == 0;
         let before = std::mem::replace(&mut self.host.root, root);
         self.host.members_version +=
             u64::from(!Arc::ptr_eq(&before.members, &self.host.root.members));
@@ -82,7 +83,7 @@ impl Context<'_> {
             self.signal(owners, &Signal::Run);
         }
         // A directory that cannot be read was refused when it was proposed.
-        if before.directory_version != self.host.root.directory_version
+        if (is_first || before.directory_version != self.host.root.directory_version)
             && let Ok(directory) = Directory::read(self.host.root.directory.clone())
         {
             self.host.leaders.follow(&directory);

@@ -168,9 +168,13 @@ impl<M: Model> Shards<M> {
         nodes.retain(|node| *node != me || !needs_leader);
         let place_of = |node| nodes.iter().position(|other| *other == node);
         let first = self.router.preferred.get(&group).copied().or(leader.map(|it| it.node));
+        // A replica that is leaving may get no entries any more.
+        let stays = |_: &usize| {
+            host.directory().shard(group).is_some_and(|it| it.nodes().any(|node| node == me))
+        };
         let place = match open.guessed {
             Some(last) => place_of(last).map_or(0, |place| place + 1),
-            None => place_of(me).or(first.and_then(place_of)).unwrap_or(id as usize),
+            None => place_of(me).filter(stays).or(first.and_then(place_of)).unwrap_or(id as usize),
         };
         let node = *nodes.get(place % nodes.len().max(1))?;
         (needs_leader || open.hops < nodes.len()).then_some(Leader { node, term: 0 })
@@ -328,8 +332,12 @@ impl<M: Model> Shards<M> {
     ) {
         let Attempt { group, to, .. } = attempt;
         let leader = self.leader_of(group, cx.host).filter(|it| it.term > to.term);
-        let is_replaced =
-            leader.is_some_and(|it| it.node != to.node) && self.is_silent(to.node, cx.host);
+        let is_replaced = leader.is_some_and(|it| it.node != to.node);
+        let is_worth_waiting = || {
+            cx.host.peers().is_connected(to.node)
+                && attempt.ticks <= SILENT_TIMEOUTS * TICKS_PER_TIMEOUT
+                && self.router.open.get(&id).is_some_and(|open| M::may_be_slow(&open.command))
+        };
         match access {
             Access::Write if attempt.recorded_after.is_some() => {
                 if is_late && leader.is_none() && !attempt.is_in_doubt {
@@ -339,10 +347,15 @@ impl<M: Model> Shards<M> {
                     self.inquire(id, attempt, cx);
                 }
             }
-            Access::Write if to.term > 0 && is_replaced && attempt.ticks > 2 * PATIENCE => {
+            Access::Write
+                if to.term > 0
+                    && is_replaced
+                    && attempt.ticks > 2 * PATIENCE
+                    && self.is_silent(to.node, cx.host) =>
+            {
                 self.end(id, Failure::Unknown)
             }
-            Access::Read if is_replaced => self.route_again(id, cx),
+            Access::Read if is_replaced && !is_worth_waiting() => self.route_again(id, cx),
             _ if !is_late => {}
             Access::Write if to.term > 0 => self.forward(id, cx.host),
             Access::Read

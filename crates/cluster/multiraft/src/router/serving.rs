@@ -206,7 +206,7 @@ impl<M: Model> Shards<M> {
         let is_complete =
             sessions.covers(term, after) || mutants.has("denies_a_write_behind_its_snapshot");
         match sessions.look_up(from, inquiry.run, inquiry.id)? {
-            // The leader may be holding its answer back on purpose.
+            // The leader may be holding its answer back, until listeners have the events of the write.
             _ if !is_over && !self.router.has_led(group, term) => None,
             Recorded::Applied(reply) => Some(reply.map_or(Outcome::ReplyLost, Outcome::Reply)),
             Recorded::Absent => (is_over && is_complete).then(|| self.not_leader(group)),

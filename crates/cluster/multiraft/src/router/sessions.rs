@@ -11,7 +11,9 @@
 //! Applying an entry does not depend on them, so they cost no disk write, and no model has to store them. The price is that a
 //! replica knows nothing of the entries before its last restart's state or its last snapshot. Another replica then answers.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -26,8 +28,8 @@ use crate::model::Stop;
 /// The first byte of an entry with a header. A payload that begins with it gets a header in any case.
 const HEADER: u8 = 0xff;
 
-/// How many bytes of replies a replica keeps. Of further writes it keeps only that they happened.
-const KEPT_BYTES_MAX: usize = 32 << 20;
+/// How many bytes of replies the replicas of a host keep together. Of further writes they keep only that they happened.
+const KEPT_BYTES_MAX: usize = 64 << 20;
 
 /// How many bytes of replies one entry carries.
 const CARRIED_BYTES_MAX: usize = 1 << 20;
@@ -68,8 +70,11 @@ pub(crate) struct Sessions<R> {
     /// The last entry that this process did not apply itself.
     skipped: (Index, Term),
     by_node: BTreeMap<NodeId, Session>,
-    bytes: usize,
+    bytes: KeptBytes,
 }
+
+/// The size of the replies that all replicas of a host keep.
+pub(crate) type KeptBytes = Rc<Cell<usize>>;
 
 /// The writes of one node's newest run.
 #[derive(Default)]
@@ -154,17 +159,18 @@ impl Header {
 }
 
 impl Session {
-    /// Returns the bytes that were freed.
-    fn forget_below(&mut self, id: u64) -> usize {
+    fn forget_below(&mut self, id: u64, bytes: &KeptBytes) {
         self.forgotten_below = self.forgotten_below.max(id);
         let forgotten = self.replies.extract_if(..id, |_, _| true);
-        forgotten.map(|(_, reply)| reply.map_or(0, |it| it.len())).sum()
+        bytes.set(
+            bytes.get() - forgotten.map(|(_, reply)| reply.map_or(0, |it| it.len())).sum::<usize>(),
+        );
     }
 }
 
 impl<R> Sessions<R> {
-    pub(crate) fn new(encode: fn(&R) -> Bytes, state: &Snapshot) -> Self {
-        Sessions { encode, skipped: (state.index, state.term), by_node: BTreeMap::new(), bytes: 0 }
+    pub(crate) fn new(encode: fn(&R) -> Bytes, state: &Snapshot, bytes: KeptBytes) -> Self {
+        Sessions { encode, skipped: (state.index, state.term), by_node: BTreeMap::new(), bytes }
     }
 
     pub(crate) fn skip_to(&mut self, state: &Snapshot) {
@@ -179,20 +185,21 @@ impl<R> Sessions<R> {
         for write in header.writes {
             let session = self.by_node.entry(NodeId(write.node)).or_default();
             if write.run > session.run {
-                self.bytes -= session.forget_below(u64::MAX);
+                session.forget_below(u64::MAX, &self.bytes);
                 *session = Session { run: write.run, ..Session::default() };
             } else if write.run < session.run {
                 continue;
             }
-            self.bytes -= session.forget_below(write.settled_below);
+            session.forget_below(write.settled_below, &self.bytes);
             let reply = match write.is_leaders_reply {
                 true => write.carried.map(Bytes::from),
                 false => Some((self.encode)(reply)),
             };
-            let reply = reply.filter(|reply| self.bytes + reply.len() <= KEPT_BYTES_MAX);
-            self.bytes += reply.as_ref().map_or(0, Bytes::len);
-            self.bytes -=
+            let reply = reply.filter(|reply| self.bytes.get() + reply.len() <= KEPT_BYTES_MAX);
+            let added = reply.as_ref().map_or(0, Bytes::len);
+            let replaced =
                 session.replies.insert(write.id, reply).flatten().map_or(0, |it| it.len());
+            self.bytes.update(|all| all + added - replaced);
             session.idle_for = Duration::ZERO;
         }
     }
@@ -204,7 +211,7 @@ impl<R> Sessions<R> {
             if session.idle_for > config.raft.request_timeout
                 && let Some((last, _)) = session.replies.last_key_value()
             {
-                self.bytes -= session.forget_below(last.saturating_add(1));
+                session.forget_below(last.saturating_add(1), &self.bytes);
             }
         }
         self.by_node.values().any(|session| !session.replies.is_empty())
@@ -228,6 +235,12 @@ impl<R> Sessions<R> {
     }
 }
 
+impl<R> Drop for Sessions<R> {
+    fn drop(&mut self) {
+        self.by_node.values_mut().for_each(|it| it.forget_below(u64::MAX, &self.bytes));
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -239,7 +252,7 @@ mod tests {
     }
 
     fn sessions() -> Sessions<Bytes> {
-        Sessions::new(Bytes::clone, &Snapshot::default())
+        Sessions::new(Bytes::clone, &Snapshot::default(), KeptBytes::default())
     }
 
     #[test]
@@ -270,7 +283,7 @@ mod tests {
         assert!(sessions.look_up(NODE, 1, 3) == Some(Recorded::Applied(Some(long))));
         assert_eq!(sessions.look_up(NODE, 1, 4), Some(Recorded::Applied(None)));
         sessions.record(Header::of(Some(sender(2, 1, 1)), true), Index(5), &"local".into());
-        assert_eq!((sessions.look_up(NODE, 1, 4), sessions.bytes), (None, 0));
+        assert_eq!((sessions.look_up(NODE, 1, 4), sessions.bytes.get()), (None, 0));
         assert_eq!(sessions.look_up(NODE, 2, 1), Some(Recorded::Applied(None)));
     }
 

@@ -87,7 +87,12 @@ impl<M: Model> Shards<M> {
     pub(super) fn follow_directory(&mut self, cx: &mut Context<'_>) {
         let directory = cx.host.directory().clone();
         self.unread = None;
-        for group in directory.shards_of(M::KIND).flat_map(ShardEntry::groups) {
+        // A shard must not lose this node's vote because the node's replica of root is damaged or behind.
+        for group in directory
+            .shards_of(M::KIND)
+            .flat_map(ShardEntry::groups)
+            .chain(self.volumes.noted(M::KIND))
+        {
             self.unread = self.recover(group, cx).err().or(self.unread.take());
         }
         self.has_pending = self.unread.is_some();
@@ -161,6 +166,7 @@ impl<M: Model> Shards<M> {
             cx,
         );
         self.replicas.insert(group, replica);
+        self.volumes.inventory().factory.note_kind(group, M::KIND);
         self.leadership.insert(group, Leadership::new(self.ticks));
         self.with(group, cx, |_, _| ());
         self.wake(group);

@@ -7,6 +7,7 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use quorate_core::GroupId;
+use quorate_multiraft::directory::Kind;
 use quorate_multiraft::model::EngineError;
 use quorate_multiraft::{Fill, VolumeFactory};
 
@@ -21,6 +22,7 @@ pub(crate) struct Contents {
     pub(crate) files: BTreeMap<GroupId, File>,
     pub(crate) boots: u64,
     tombstones: BTreeSet<GroupId>,
+    kinds: BTreeMap<GroupId, Kind>,
     followed: u64,
 }
 
@@ -36,6 +38,14 @@ impl VolumeFactory<File> for Disk {
 
     fn has_tombstone(&self, group: GroupId) -> bool {
         self.0.borrow().tombstones.contains(&group)
+    }
+
+    fn kind(&self, group: GroupId) -> Option<Kind> {
+        self.0.borrow().kinds.get(&group).copied()
+    }
+
+    fn note_kind(&mut self, group: GroupId, kind: Kind) {
+        self.0.borrow_mut().kinds.insert(group, kind);
     }
 
     fn followed(&self) -> u64 {

@@ -8,7 +8,7 @@ use quorate_multiraft::{
     Config, Context, Envelope, Failure, Host, Logs, Record, RootState, Shards, Timer, Volumes,
 };
 
-use crate::disk::Disk;
+use crate::disk::{Disk, File};
 use crate::model::{self, Client, Counter};
 
 pub(crate) struct Node {
@@ -66,6 +66,13 @@ impl Protocol for Node {
             Input::Ask { id, request: Request::Follow(root) } => {
                 let run = disk.0.borrow().boots;
                 cx.follow(&mut [counters], RootState { run, is_run_durable: true, ..root });
+                let runs = |(group, file): (_, &File)| {
+                    file.borrow().is_empty() || counters.iter().any(|(it, _)| &it == group)
+                };
+                assert!(
+                    disk.0.borrow().files.iter().all(runs),
+                    "a replica with a state runs, whatever root says"
+                );
                 answers.push((id, Response::DueDirectory(counters.due_directory(cx.host))));
             }
         }

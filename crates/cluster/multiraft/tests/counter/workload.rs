@@ -214,6 +214,11 @@ impl Workload<Node> for Counters {
         }
     }
 
+    /// At first root has no directory, as when its replica is damaged.
+    fn booted(&mut self, node: NodeId, clients: &mut Clients<'_, Node>) {
+        clients.ask(node, Request::Follow(RootState::default()));
+    }
+
     fn crashed(&mut self, _: NodeId, orphans: &BTreeSet<RequestId>, _: &mut Clients<'_, Node>) {
         self.open.retain(|id, _| !orphans.contains(id));
         self.tally.crashes += 1;

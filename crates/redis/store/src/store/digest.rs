@@ -14,6 +14,7 @@ use super::layout::{self, ELEMENT_PREFIX_BYTES, RecordKind};
 use super::named::name_in;
 use super::value::Value;
 use crate::command::{Kind, UnixMillis};
+use crate::slot::Slot;
 
 impl<E: Engine> Store<E> {
     /// Prepares the digest of all that is [committed](Store::commit). Computing it reads the whole store, on any thread.
@@ -24,8 +25,13 @@ impl<E: Engine> Store<E> {
             for record in slots.iter().flat_map(|slots| view.scan(layout::slots(*slots))) {
                 let (raw, record) = record?;
                 match layout::place(&raw)? {
-                    RecordKind::Dropped(..) if !record.is_empty() => walk.dropped.push(record),
-                    RecordKind::Value(_, key) => walk.value(&key, &Value::decode(record)?)?,
+                    RecordKind::Dropped(slot, _) if !record.is_empty() => {
+                        walk.dropped.push((slot, record))
+                    }
+                    RecordKind::Value(position, key) => {
+                        walk.dropped.retain(|(slot, _)| *slot == position.slot());
+                        walk.value(&key, &Value::decode(record)?)?;
+                    }
                     _ => {}
                 }
             }
@@ -39,7 +45,7 @@ struct Walk<'a, V> {
     now: UnixMillis,
     hash: Sha256,
     /// The ranges of records that are garbage (`garbage.rs`). In each slot their notes come before the values.
-    dropped: Vec<Bytes>,
+    dropped: Vec<(Slot, Bytes)>,
 }
 
 impl<V: View> Walk<'_, V> {
@@ -75,7 +81,7 @@ impl<V: View> Walk<'_, V> {
             };
             let has_expired =
                 deadline.first_chunk().is_some_and(|it| u64::from_le_bytes(*it) <= self.now.0);
-            let covers = |note: &Bytes| {
+            let covers = |(_, note): &(Slot, Bytes)| {
                 let (first, last) = note.split_at(note.len() / 2);
                 (first..=last).contains(&&raw[..])
             };

@@ -178,3 +178,25 @@ fn a_read_knows_whether_it_may_find_something_expired() {
     assert!(may(11, Command::Batch(vec![named(Named::Length)])));
     assert!(!may(11, Command::Get { key: OTHER.into() }));
 }
+
+#[test]
+fn the_digest_covers_fields_and_deadlines_but_not_what_has_expired() {
+    let digest = |store: &mut Store| {
+        store.commit();
+        store.prepare_digest()().expect("memory can be read")
+    };
+    let mut store = Store::in_memory();
+    let mut seen = vec![digest(&mut store)];
+    for (fields, expiry) in
+        [(0..1, Expiry::In(99)), (0..1, Expiry::Never), (1..20_000, Expiry::In(10))]
+    {
+        apply(&mut store, 1, &set(fields, expiry));
+        let next = digest(&mut store);
+        assert!(!seen.contains(&next));
+        seen.push(next);
+    }
+    apply(&mut store, 11, &Command::Tick);
+    assert_eq!(digest(&mut store), seen[2]);
+    assert!(remove_all(&mut store, 11) > 0, "expired fields were left");
+    assert_eq!(digest(&mut store), seen[2]);
+}

@@ -81,10 +81,13 @@ fn a_long_trim_and_a_destroyed_group_leave_their_records_to_later_steps() {
 
     // The copy has none of the garbage, which nothing would remove.
     apply(&mut store, Command::Copy { from: "stream".into(), to: "copy".into(), replace: false });
+    store.commit();
+    let digest = store.prepare_digest()();
     while store.next_removal().is_some() {
         apply(&mut store, Command::Tick);
     }
     let (mut store, records) = reopen(store);
+    assert_eq!(store.prepare_digest()(), digest, "garbage is no part of the digest");
     assert_eq!(records, 1 + 2 * 5, "each slot has a count, a value, a head and two entries");
     let copied = apply(&mut store, Stream::Entries { key: "copy".into(), action: range() });
     assert_eq!(copied, apply(&mut store, on_stream(range())));
