@@ -85,6 +85,7 @@ impl Node {
                 role: Role::Follower,
                 is_learner: self.is_learner,
                 log_base: 0,
+                is_data_node: false,
                 is_counted: true,
                 incarnation: 0,
                 awaited: Vec::new(),
