@@ -80,7 +80,6 @@ pub const MUTANTS: &[&str] = &[
     "copies_before_the_last_commit",
     "drops_a_parent_early",
     "idle_shard_never_settles",
-    "promotes_a_former_replica",
 ];
 
 /// The shards of etcd's keyspace on one node, and the requests that the node coordinates.

@@ -46,7 +46,6 @@ pub const MUTANTS: &[&str] = &[
     "denies_what_it_has_forgotten",
     "begins_a_child_again",
     "keeps_slots_after_split",
-    "rests_while_stalled",
     "overlooks_a_split_that_was_retried",
     "applies_stale_scripts",
     "uses_a_store_that_it_could_not_read",

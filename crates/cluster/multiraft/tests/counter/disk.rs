@@ -1,6 +1,6 @@
 //! The simulated files of a node. They outlive its crashes.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::task::Poll;
@@ -13,6 +13,21 @@ use quorate_multiraft::{Fill, VolumeFactory};
 
 /// A file that is replaced atomically and durably.
 pub(crate) type File = Rc<RefCell<Bytes>>;
+
+/// Whether reads fail for the moment, on all nodes.
+#[derive(Clone, Default)]
+pub(crate) struct Outage(pub(crate) Rc<Cell<bool>>);
+
+impl Outage {
+    pub(crate) fn check(&self) -> Result<(), EngineError> {
+        let error = || EngineError::Io {
+            action: "read",
+            what: "a counter".into(),
+            why: "an outage".into(),
+        };
+        if self.0.get() { Err(error()) } else { Ok(()) }
+    }
+}
 
 #[derive(Clone, Default)]
 pub(crate) struct Disk(pub(crate) Rc<RefCell<Contents>>);

@@ -14,17 +14,16 @@ use quorate_sim::{Bounds, Plan, RecordDisk, Simulation};
 
 use disk::Disk;
 use node::Node;
-use workload::{Counters, Tally};
-
-const NODES: u64 = 5;
+use workload::{Counters, Scenario, Tally};
 
 fn bounds() -> Bounds {
     let (safety, liveness) = (Duration::from_secs(10), Duration::from_secs(60));
-    Bounds { nodes: NODES as usize, safety, liveness, ..Bounds::default() }
+    Bounds { nodes: 5, safety, liveness, ..Bounds::default() }
 }
 
-fn run(plan: Plan, mutants: Mutants, kills_leaders: bool) -> Result<Tally, String> {
-    let seed = plan.replay.seed;
+fn run(plan: Plan, mutants: Mutants, scenario: Scenario) -> Result<Tally, String> {
+    let (seed, nodes) = (plan.replay.seed, plan.bounds.nodes as u64);
+    let workload = Counters::new(nodes, scenario);
     let config = |me| {
         let mut raft = raft::Config::new(NodeId(me), Vec::new());
         raft.election_timeout = Duration::from_millis([500, 150][seed as usize % 2]);
@@ -41,10 +40,9 @@ fn run(plan: Plan, mutants: Mutants, kills_leaders: bool) -> Result<Tally, Strin
             log_bytes_max: 8 << 10,
             quota_bytes: None,
         };
-        (config, Disk::default())
+        (config, Disk::default(), workload.outage.clone())
     };
-    let (configs, workload) =
-        ((1..=NODES).map(config).collect(), Counters::new(NODES, kills_leaders));
+    let configs = (1..=nodes).map(config).collect();
     let outcome = Simulation::new(plan, configs, |_| RecordDisk::<Node>::new(), workload).run();
     outcome.result.map(|_| outcome.workload.tally).map_err(|failure| failure.to_string())
 }
@@ -65,13 +63,16 @@ fn sum(runs: impl Iterator<Item = Result<Tally, String>>) -> Tally {
 #[expect(clippy::disallowed_methods, reason = "the test reads its setting, not the state machine")]
 fn counters_survive_moves_and_crashes_and_a_dropped_keyspace_is_deleted() {
     let seeds = std::env::var("COUNTER_SEEDS").map_or(60, |it| it.parse().expect("it is a number"));
-    let all = sum((0..seeds).map(|seed| run(Plan::draw(seed, &bounds()), Mutants::NONE, false)));
+    let all = sum(
+        (0..seeds).map(|seed| run(Plan::draw(seed, &bounds()), Mutants::NONE, Scenario::Moves))
+    );
     assert!(all.answered > 5_000 && all.moves > 100 && all.crashes > 50);
 }
 
 #[test]
 fn a_write_whose_leader_is_killed_gets_its_reply() {
-    let all = sum((0..20).map(|seed| run(Plan::calm(seed, &bounds()), Mutants::NONE, true)));
+    let all =
+        sum((0..20).map(|seed| run(Plan::calm(seed, &bounds()), Mutants::NONE, Scenario::Kills)));
     assert!(all.crashes >= 60);
     assert_eq!(all.unknown, 0);
 }
@@ -80,9 +81,29 @@ fn a_write_whose_leader_is_killed_gets_its_reply() {
 fn each_mutant_of_the_router_gives_a_wrong_value() {
     for name in router::MUTANTS {
         let caught = (0..1_000).find(|seed| {
-            run(Plan::draw(*seed, &bounds()), Mutants::only(name), true)
+            run(Plan::draw(*seed, &bounds()), Mutants::only(name), Scenario::Kills)
                 .is_err_and(|failure| failure.contains("a wrong value"))
         });
         println!("{name}: seed {}", caught.unwrap_or_else(|| panic!("{name} was not caught")));
     }
+}
+
+#[test]
+fn a_replica_that_was_at_rest_tries_again_after_an_outage() {
+    let run = |mutants| run(Plan::calm(7, &bounds()), mutants, Scenario::Outage);
+    assert_eq!(run(Mutants::NONE).map(|tally| tally.unknown), Ok(0));
+    assert_ne!(run(Mutants::only("rests_while_stalled")).map(|tally| tally.unknown), Ok(0));
+}
+
+#[test]
+fn a_lone_replica_that_comes_back_is_not_taken_for_the_one_that_left() {
+    let run = |seed, mutants| {
+        run(Plan::draw(seed, &Bounds { nodes: 2, ..bounds() }), mutants, Scenario::LoneMoves)
+    };
+    // Few seeds have such a late answer. The search begins at the one that last had it.
+    let caught =
+        (297..2_000).find(|seed| run(*seed, Mutants::only("promotes_a_former_replica")).is_err());
+    let caught = caught.expect("the mutant is caught");
+    println!("promotes_a_former_replica: seed {caught}");
+    sum((0..20).chain([caught]).map(|seed| run(seed, Mutants::NONE)));
 }

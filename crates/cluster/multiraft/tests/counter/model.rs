@@ -11,7 +11,7 @@ use quorate_multiraft::router::{Access, Replies};
 use quorate_multiraft::{Context, Event, Failure, Fill, Model, Opened, Shards, first_marker};
 use quorate_raft::Raft;
 
-use crate::disk::File;
+use crate::disk::{File, Outage};
 
 pub(crate) const KEYSPACE: &str = "counters";
 
@@ -20,6 +20,7 @@ pub(crate) struct Counter {
     pub(crate) value: u64,
     marker: Bytes,
     file: File,
+    outage: Outage,
     newest: BatchNumber,
     durable: BatchNumber,
 }
@@ -46,6 +47,7 @@ impl StateMachine for Counter {
     type Reply = u64;
 
     fn apply(&mut self, entry: Committed<'_>) -> Result<u64, Stop> {
+        self.outage.check()?;
         let amount = (Self::COMMAND.decode)(entry.payload)
             .ok_or_else(|| Stop::Unknown("no amount".into()))?;
         self.value = self.value.wrapping_add(amount);
@@ -139,15 +141,18 @@ impl Model for Counter {
     const REPLY: Codec<u64> = Codec::PROTOBUF;
 
     type Volume = File;
-    type Options = ();
+    type Options = Outage;
     type Command = u64;
     type Caller = Client;
     type Purpose = ();
 
-    fn open(file: File, (): &()) -> Opened<Self> {
+    fn open(file: File, outage: &Outage) -> Opened<Self> {
         let (value, marker) = decode(file.borrow().clone()).unwrap_or_default();
         let (newest, durable) = (BatchNumber(0), BatchNumber(0));
-        Opened { state: Counter { value, marker, file, newest, durable }, stop: None }
+        Opened {
+            state: Counter { value, marker, file, outage: outage.clone(), newest, durable },
+            stop: None,
+        }
     }
 
     fn close(self) -> File {

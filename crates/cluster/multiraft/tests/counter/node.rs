@@ -8,7 +8,7 @@ use quorate_multiraft::{
     Config, Context, Envelope, Failure, Host, Logs, Record, RootState, Shards, Timer, Volumes,
 };
 
-use crate::disk::{Disk, File};
+use crate::disk::{Disk, File, Outage};
 use crate::model::{self, Client, Counter};
 
 pub(crate) struct Node {
@@ -29,7 +29,7 @@ pub(crate) enum Response {
 }
 
 impl Protocol for Node {
-    type Config = (Config, Disk);
+    type Config = (Config, Disk, Outage);
     type Message = Envelope;
     type Timer = Timer;
     type Record = Record;
@@ -41,16 +41,25 @@ impl Protocol for Node {
         logs.fold(number, record);
     }
 
-    fn recover((config, disk): &Self::Config, mut logs: Logs, out: &mut Out<'_, Self>) -> Self {
+    fn recover(
+        (config, disk, outage): &Self::Config,
+        mut logs: Logs,
+        out: &mut Out<'_, Self>,
+    ) -> Self {
         disk.0.borrow_mut().boots += 1;
         let files = disk.0.borrow().files.clone();
         let host =
             Host::start(Arc::new(config.clone()), files.keys().copied().collect(), &logs, out);
         let volumes = Volumes::new(Box::new(disk.clone()), files, &mut logs);
-        Node { host, counters: Shards::new(config.clone(), (), volumes) }
+        Node { host, counters: Shards::new(config.clone(), outage.clone(), volumes) }
     }
 
-    fn step(&mut self, (config, disk): &Self::Config, input: Input<Self>, out: &mut Out<'_, Self>) {
+    fn step(
+        &mut self,
+        (config, disk, _): &Self::Config,
+        input: Input<Self>,
+        out: &mut Out<'_, Self>,
+    ) {
         let (counters, mut cx) = (&mut self.counters, Context::new(&mut self.host, out));
         let mut answers = Vec::new();
         match input {

@@ -13,6 +13,7 @@ use quorate_multiraft::{Failure, LEVEL, Model, RootState};
 use quorate_raft::Membership;
 use quorate_sim::{Clients, Cluster, Fault, Time, Workload};
 
+use crate::disk::Outage;
 use crate::model::{Counter, KEYSPACE};
 use crate::node::{Node, Request, Response};
 
@@ -22,6 +23,20 @@ const SCRATCH: &str = "scratch";
 /// The tokens of the wakes.
 const ROOT: u64 = 0;
 const CLIENT: u64 = 1;
+
+/// What happens beside the faults of the plan.
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(crate) enum Scenario {
+    /// Shards have three replicas, which move.
+    #[default]
+    Moves,
+    /// Each shard has one replica, which moves as often as it can.
+    LoneMoves,
+    /// Leaders are killed with writes in flight.
+    Kills,
+    /// The first writes meet an outage, at replicas that were at rest.
+    Outage,
+}
 
 /// What the clients of one counter know, as sets of bits.
 #[derive(Clone, Copy, Default)]
@@ -51,15 +66,17 @@ pub(crate) struct Counters {
     directory: Directory,
     bits: [Bits; COUNTERS],
     open: BTreeMap<RequestId, Open>,
-    /// If given, leaders are killed with writes in flight, the next one after this time. Replicas stay where they are.
-    next_kill: Option<Time>,
+    scenario: Scenario,
+    next_kill: Time,
+    pub(crate) outage: Outage,
     wrong: Option<String>,
     is_done: bool,
     pub(crate) tally: Tally,
 }
 
 impl Counters {
-    pub(crate) fn new(nodes: u64, kills_leaders: bool) -> Self {
+    pub(crate) fn new(nodes: u64, scenario: Scenario) -> Self {
+        let replicas = if scenario == Scenario::LoneMoves { 1 } else { 3 };
         let mut members = Membership::of_voters((1..=nodes).map(NodeId));
         // A move to a node with a zone is a joint change.
         for (node, member) in members.members.iter_mut().step_by(2) {
@@ -69,16 +86,11 @@ impl Counters {
         let members = Arc::new(members);
         let create = |directory: Directory, name| {
             directory
-                .create_keyspace((name, Counter::KIND), COUNTERS as u32, 3, &members)
+                .create_keyspace((name, Counter::KIND), COUNTERS as u32, replicas, &members)
                 .expect("the name is new")
         };
         let directory = [KEYSPACE, SCRATCH].into_iter().fold(Directory::default(), create);
-        Counters {
-            members,
-            directory,
-            next_kill: kills_leaders.then_some(Time(0)),
-            ..Counters::default()
-        }
+        Counters { members, directory, scenario, ..Counters::default() }
     }
 
     fn operate(&mut self, clients: &mut Clients<'_, Node>) {
@@ -88,7 +100,9 @@ impl Counters {
         let next = match clients.rng().below(200) {
             _ if clients.is_healed() => self.directory.drop_keyspace(SCRATCH),
             0 => self.directory.drop_keyspace(SCRATCH),
-            1..30 if self.next_kill.is_none() => {
+            draw if self.scenario == Scenario::LoneMoves
+                || (self.scenario == Scenario::Moves && draw < 30) =>
+            {
                 self.directory.plan_move(shard.group(), from, to).ok()
             }
             _ => None,
@@ -163,6 +177,10 @@ impl Workload<Node> for Counters {
 
     fn wake(&mut self, token: u64, clients: &mut Clients<'_, Node>) {
         if token == ROOT {
+            self.outage.0.set(
+                self.scenario == Scenario::Outage
+                    && clients.now() < Time(0) + Duration::from_secs(2),
+            );
             self.operate(clients);
             self.is_done = clients.is_calm() && self.check_settled(&clients.cluster()).is_ok();
         } else if !clients.is_healed() {
@@ -207,9 +225,10 @@ impl Workload<Node> for Counters {
         });
         if is_writing
             && !clients.is_healed()
-            && self.next_kill.is_some_and(|at| at <= clients.now())
+            && self.scenario == Scenario::Kills
+            && self.next_kill <= clients.now()
         {
-            self.next_kill = Some(clients.now() + Duration::from_secs(2));
+            self.next_kill = clients.now() + Duration::from_secs(2);
             clients.inflict(Fault::Crash { node, down: Duration::from_secs(1), mid_write: false });
         }
     }
