@@ -11,6 +11,7 @@ use super::layout::{self, RecordKind};
 use super::value::Value;
 use super::{Store, map};
 use crate::command::{Command, KEY_BYTES_MAX, UnixMillis};
+use crate::extended::Extended;
 use crate::slot::{Slot, SlotRange};
 
 /// How many records a command removes at least beside its own work. If it has changed more, it removes as many, so that garbage
@@ -76,11 +77,12 @@ impl<E: Engine> Store<E> {
         if at <= self.meta.now || self.deadlines.due(at).is_none() {
             return false;
         }
+        let any = |reads: &[Command]| reads.iter().any(|read| self.may_see_expiry(at, read));
         match read {
             Command::Scan(_) => true,
-            Command::Batch(reads) | Command::Transaction(reads) => {
-                reads.iter().any(|read| self.may_see_expiry(at, read))
-            }
+            Command::Extended(read) if matches!(**read, Extended::AllKeys(_)) => true,
+            Command::Batch(reads) | Command::Transaction(reads) => any(reads),
+            Command::Guarded { commands, .. } if any(commands) => true,
             _ => {
                 let is_due = |value: Value| value.next_removal().is_some_and(|time| time <= at);
                 let mut may = false;

@@ -177,6 +177,9 @@ fn a_read_knows_whether_it_may_find_something_expired() {
     assert!(!may(10, named(Named::Length)));
     assert!(may(11, Command::Batch(vec![named(Named::Length)])));
     assert!(!may(11, Command::Get { key: OTHER.into() }));
+    let commands = vec![quorate_redis::all_keys::AllKeys::Random { seed: 0 }.into()];
+    assert!(may(11, Command::Transaction(commands.clone())));
+    assert!(may(11, Command::Guarded { versions: Vec::new(), commands }));
 }
 
 #[test]
