@@ -62,6 +62,8 @@ pub(crate) struct Pipeline {
     told: usize,
     /// What is still to be done, in order.
     parts: Vec<Part>,
+    /// The most commands of one batch.
+    batch_max: usize,
     began: Instant,
 }
 
@@ -77,6 +79,7 @@ impl Pipeline {
             commands: commands.iter().map(|keyed| (keyed.form, empty(keyed))).collect(),
             parts: commands.into_iter().enumerate().map(part).collect(),
             told: 0,
+            batch_max: BATCH_COMMANDS,
             began: Instant::now(),
         }
     }
@@ -230,7 +233,7 @@ impl Pipeline {
         let (mut together, mut bytes) = (SHARDS_AT_FIRST, 0);
         while bytes < REPLIES_BYTES && shards.len() > 0 {
             let asked = shards.by_ref().take(together).map(|(slot, mut parts)| {
-                self.parts.extend(parts.split_off(batch_length(&parts)));
+                self.parts.extend(parts.split_off(batch_length(&parts, self.batch_max)));
                 async move { (keyspace.ask(slot, batch(&parts)).await, parts) }
             });
             let asked: Vec<_> = asked.collect();
@@ -263,6 +266,11 @@ impl Pipeline {
     /// Takes the reply to a batch in. What has no reply did not happen, and is left. Returns a slot that has moved.
     fn take(&mut self, parts: Vec<Part>, reply: Result<Reply, Unavailable>) -> Option<Slot> {
         let (only, several) = match reply {
+            // One command that is too new for the cluster must not fail the others.
+            Err(error) if error.is_before_upgrade() && parts.len() > 1 => {
+                self.batch_max = 1;
+                (None, Vec::new())
+            }
             Err(error) => {
                 for part in parts {
                     *self.outcome(part.place) = Some(Outcome::Failed(error.clone()));
@@ -297,14 +305,14 @@ fn lone_slot(parts: &[Part], topology: &Topology) -> Option<Slot> {
 }
 
 /// How many of a shard's parts go into its next batch. A transaction is sent by itself.
-fn batch_length(parts: &[Part]) -> usize {
+fn batch_length(parts: &[Part], commands_max: usize) -> usize {
     let mut bytes = 0;
     let fits = |part: &&Part| {
         bytes += part.command.bytes();
         let is_whole = matches!(part.command, Command::Transaction(_) | Command::Guarded { .. });
         bytes <= BATCH_BYTES && !is_whole
     };
-    parts.iter().take(BATCH_COMMANDS).take_while(fits).count().max(1)
+    parts.iter().take(commands_max).take_while(fits).count().max(1)
 }
 
 fn batch(parts: &[Part]) -> Command {

@@ -1,17 +1,18 @@
 //! The Redis API over real connections: pipelines, wrong input, slow clients, users, and clients of a cluster.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_api_redis::keyspace::{
-    Asking, Login, Member, MemberId, Shard, Topology, Users, Waiting,
+    Asking, Login, Member, MemberId, Shard, Topology, Unavailable, Users, Waiting,
 };
 use quorate_api_redis::memory::MemoryKeyspace;
 use quorate_api_redis::{Config, Keyspace, Port, Service, serve};
 use quorate_frontend::listener::ClientListener;
-use quorate_redis::{Command, Reply, Slot, SlotRange};
+use quorate_redis::extended::BEFORE_UPGRADE;
+use quorate_redis::{Command, Reply, Slot, SlotRange, StoreLevel};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
@@ -288,13 +289,7 @@ async fn a_request_that_a_split_has_overtaken_is_refused_whole() {
             shards: MemoryKeyspace::new(2, vec![member(1)]),
             knows_split: AtomicBool::new(false),
         });
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let service = Arc::new(Service::new(keyspace, None, Config::default()));
-        tokio::spawn(serve(listener, Port::Any, service, std::future::pending()));
-        client.write_all(format!("{requests}DBSIZE\nQUIT\n").as_bytes()).await.unwrap();
-        let mut replies = String::new();
-        client.read_to_string(&mut replies).await.unwrap();
+        let replies = exchange(keyspace, &format!("{requests}DBSIZE\n")).await;
         assert_eq!(replies, format!("{before}{cross}:0\r\n+OK\r\n"), "{requests}");
     }
 }
@@ -317,4 +312,71 @@ impl Keyspace for Overtaken {
             false => MemoryKeyspace::new(1, vec![member(1)]).topology(),
         }
     }
+}
+
+#[tokio::test]
+async fn a_command_without_a_key_orders_a_pipeline_across_shards() {
+    let barriers = "PING,PING a b,ECHO a,ROLE,LASTSAVE,ASKING,READONLY,READWRITE,MODULE LIST,SLOWLOG LEN,LATENCY LATEST,\
+                    XINFO HELP,XGROUP HELP,TIME,SELECT 0,UNWATCH,WAIT 0 0";
+    for barrier in barriers.split(',') {
+        let keyspace = Recording::at(StoreLevel::LATEST);
+        exchange(keyspace.clone(), &format!("INCR a\nINCR b\n{barrier}\nINCR a\n")).await;
+        assert_eq!(*keyspace.keys.lock().unwrap(), b"aba", "{barrier}");
+    }
+}
+
+#[tokio::test]
+async fn a_command_that_needs_an_upgrade_fails_alone_in_its_pipeline() {
+    let requests = "INCR a\nMSETEX 1 a 7\nINCR a\n";
+    let replies = exchange(Recording::at(StoreLevel::Bounded), requests).await;
+    let replies: Vec<_> = replies.lines().collect();
+    assert!(
+        matches!(replies[..], [":1", error, ":2", "+OK"] if error.contains(BEFORE_UPGRADE)),
+        "{replies:?}"
+    );
+}
+
+/// Two shards at a feature level, which record the keys of all requests in order.
+struct Recording {
+    shards: MemoryKeyspace,
+    level: StoreLevel,
+    keys: Mutex<Vec<u8>>,
+}
+
+impl Recording {
+    fn at(level: StoreLevel) -> Arc<Self> {
+        Arc::new(Recording {
+            shards: MemoryKeyspace::new(2, vec![member(1)]),
+            level,
+            keys: Mutex::default(),
+        })
+    }
+}
+
+impl Keyspace for Recording {
+    fn ask(&self, slot: Slot, command: Command) -> Asking<'_, Reply> {
+        if command.level() > self.level {
+            return Box::pin(async { Err(Unavailable::NotDone(BEFORE_UPGRADE.into())) });
+        }
+        command.for_each_key(&mut |key| self.keys.lock().unwrap().extend_from_slice(key));
+        self.shards.ask(slot, command)
+    }
+
+    fn topology(&self) -> Arc<Topology> {
+        self.shards.topology()
+    }
+}
+
+/// The replies of a new server to some requests and a final `QUIT`.
+async fn exchange(keyspace: Arc<dyn Keyspace>, requests: &str) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback works");
+    let mut client = TcpStream::connect(listener.local_addr().expect("loopback works"))
+        .await
+        .expect("loopback works");
+    let service = Arc::new(Service::new(keyspace, None, Config::default()));
+    tokio::spawn(serve(listener, Port::Any, service, std::future::pending()));
+    client.write_all(format!("{requests}QUIT\n").as_bytes()).await.expect("loopback works");
+    let mut replies = String::new();
+    client.read_to_string(&mut replies).await.expect("loopback works");
+    replies
 }

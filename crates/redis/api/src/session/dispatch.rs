@@ -52,7 +52,7 @@ impl Session {
             let name = spec.as_ref().map_or("", |spec| spec.name);
             let planned = spec.and_then(|spec| self.plan(spec, &request));
             let value = match planned.unwrap_or_else(|error| self.refuse(&request, error)) {
-                Operation::Reply(value) => Some(value),
+                Operation::Reply(value) if pipeline.is_empty() => Some(value),
                 Operation::Keyed(keyed) => {
                     if is_alone && let Some(value) = self.ask_with_others(&keyed).await {
                         self.service.commands.fetch_add(1, Ordering::Relaxed);
@@ -77,7 +77,7 @@ impl Session {
                     continue;
                 }
                 operation => {
-                    // It may change how replies are told, and must see what was written before.
+                    // It may change how replies are told, and must see earlier writes. Even `PING` orders a pipeline.
                     self.tell(&mut awaited, &mut pipeline, output).await?;
                     let request = Request { name, words: &request };
                     // Boxed, so that the future of the commands on keys stays small.
