@@ -139,3 +139,40 @@ def test_reads_beside_a_queued_start_of_tracking_are_invalidated(client):
     client.ask("HELLO", 3)
     assert transact(client, [("CLIENT", "TRACKING", "ON"), ("GET", "key")]) == [Status("OK"), None]
     assert client.read() == Push([b"invalidate", None])
+
+
+def test_a_transaction_is_refused_if_running_its_local_commands_last_would_show(client):
+    for commands in (
+        "CONFIG SET notify-keyspace-events KEA; SET a 1",
+        "INFO; SET a 1",
+        "INFO keyspace; FLUSHDB",
+        "CLUSTER COUNTKEYSINSLOT 15495; SET a 1",
+        "SUBSCRIBE c; GET a",
+        "SET a 1; PSUBSCRIBE *",
+        "UNSUBSCRIBE c; PUBLISH c 1",
+        "SCRIPT FLUSH; EVAL return 0",
+        "SET a 1; CLIENT REPLY OFF",
+    ):
+        assert is_aborted(transact(client, [command.split() for command in commands.split(";")])), commands
+    _, count, info = transact(client, [("INFO", "server"), ("INCR", "a"), ("INFO",)])
+    assert count == 1
+    assert b"db0:keys=1," in info
+
+
+def test_a_queued_hello_changes_only_later_replies(client):
+    before, _, after = transact(client, [("HGETALL", "h"), ("HELLO", 3), ("HGETALL", "h")])
+    assert (before, after) == ([], {})
+
+
+def test_a_queued_script_does_not_exist_before_its_load(client):
+    digest = b"e0e1f9fabfc9d4800c877a703b823ac0578ff8db"
+    exists = ("SCRIPT", "EXISTS", digest)
+    assert transact(client, [exists, ("SCRIPT", "LOAD", "return 1"), exists]) == [[0], digest, [1]]
+
+
+def test_an_invalidation_never_overtakes_the_value_in_a_transaction(client):
+    client.ask("HELLO", 3)
+    client.ask("CLIENT", "TRACKING", "ON")
+    reply = transact(client, [("GET", "key"), ("INCR", "key"), ("UNSUBSCRIBE",)])
+    assert reply == [None, 1, Push([b"unsubscribe", None, 0])]
+    assert client.read() == Push([b"invalidate", [b"key"]])

@@ -25,18 +25,20 @@ pub(crate) fn render(is_cluster: bool, figures: &[(&str, String)], request: &[By
         ("Cluster", &cluster),
         ("Keyspace", ""),
     ];
-    let is_asked_for = |name: &str| {
-        let words = &request[1..];
-        let all = ["all", "default", "everything", name];
-        let names = |word: &Bytes| all.iter().any(|it| word.eq_ignore_ascii_case(it.as_bytes()));
-        words.is_empty() || words.iter().any(names)
-    };
     let mut text = String::new();
-    for (name, lines) in sections.iter().filter(|(name, _)| is_asked_for(name)) {
+    for (name, lines) in sections.iter().filter(|(name, _)| asks_for(request, name)) {
         let gap = if text.is_empty() { "" } else { "\r\n" };
         // Writing to a string does not fail.
         let _ = write!(text, "{gap}# {name}\r\n{lines}");
         text.extend(figures.iter().filter(|(of, _)| of == name).map(|(_, lines)| &**lines));
     }
     Value::Text(text)
+}
+
+/// Whether a request asks for the section with this name.
+pub(crate) fn asks_for(request: &[Bytes], name: &str) -> bool {
+    let words = &request[1..];
+    let all = ["all", "default", "everything", name];
+    let names = |word: &Bytes| all.iter().any(|it| word.eq_ignore_ascii_case(it.as_bytes()));
+    words.is_empty() || words.iter().any(names)
 }

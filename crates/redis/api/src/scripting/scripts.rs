@@ -1,5 +1,7 @@
 //! `SCRIPT`, and finding a script by its digest.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use quorate_redis::script::Script;
 
@@ -15,6 +17,29 @@ pub(super) const NO_SCRIPT: ErrorText = ErrorText::Borrowed("NOSCRIPT No matchin
 
 /// The most digests in `SCRIPT EXISTS`. Each may cost a read of the registry.
 const DIGESTS_MAX: usize = 1024;
+
+/// The texts of a transaction's queued `SCRIPT LOAD` commands, by digest.
+#[derive(Default)]
+pub(crate) struct QueuedScripts(BTreeMap<Bytes, Bytes>);
+
+impl QueuedScripts {
+    /// Records a `SCRIPT` request, if it loads a text.
+    pub(crate) fn add(&mut self, request: &[Bytes]) {
+        if let [_, subcommand, text] = request
+            && subcommand.eq_ignore_ascii_case(b"load")
+            && source::check_length(text).is_ok()
+        {
+            self.0.insert(source::sha1_hex(text), text.clone());
+        }
+    }
+
+    /// Caches the text with this digest, so that an `EVALSHA` in the same transaction finds it.
+    pub(crate) fn preload(&self, registry: &Registry, digest: &[u8]) {
+        if let Some((digest, text)) = self.0.get_key_value(&digest.to_ascii_lowercase()[..]) {
+            lock(&registry.scripts).put(digest, text);
+        }
+    }
+}
 
 /// The text of a script, from this node's memory or else from the registry.
 pub(super) async fn find(registry: &Registry, digest: &[u8]) -> Result<Option<Bytes>, ErrorText> {
@@ -70,14 +95,4 @@ async fn load(registry: &Registry, source: Bytes) -> Result<Value, ErrorText> {
     ask_registry(registry, Script::Keep { digest: digest.clone(), source: source.clone() }).await?;
     lock(&registry.scripts).put(&digest, &source);
     Ok(Value::Bulk(digest))
-}
-
-/// Caches the text of a queued `SCRIPT LOAD`, so that an `EVALSHA` in the same transaction finds it.
-pub(crate) fn preload(registry: &Registry, request: &[Bytes]) {
-    if let [_, subcommand, text] = request
-        && subcommand.eq_ignore_ascii_case(b"load")
-        && source::check_length(text).is_ok()
-    {
-        lock(&registry.scripts).put(&source::sha1_hex(text), text);
-    }
 }

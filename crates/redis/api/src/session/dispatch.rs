@@ -17,7 +17,7 @@ use crate::output::Output;
 use crate::parse::words::{Parsed, Request, wrong_arity};
 use crate::resp::value::{ErrorText, Value};
 use crate::router::Pipeline;
-use crate::scripting::{calls, scripts};
+use crate::scripting::calls;
 
 /// A reply that is known, or that is still awaited.
 struct Awaited {
@@ -155,6 +155,9 @@ impl Session {
         }
         let is_open = self.is_in_transaction();
         self.track(spec, request, is_open);
+        if is_open && spec.name.starts_with("evalsha") {
+            self.transaction.scripts.preload(&self.service.scripts, &request[1]);
+        }
         let parsed = match spec.is_call() {
             true => calls::parse(&self.service.scripts, self.port.scope(), spec.name, request)
                 .map(Operation::Keyed),
@@ -168,9 +171,6 @@ impl Session {
             Ok(Operation::Keyed(keyed)) if calls::has_no_slot(keyed) => {}
             Ok(Operation::Keyed(keyed) | Operation::Blocking(Blocking { attempt: keyed, .. })) => {
                 self.check_keys(keyed)?
-            }
-            Ok(Operation::Local(Local::Script)) if is_open => {
-                scripts::preload(&self.service.scripts, request)
             }
             Ok(Operation::Transaction(_) | Operation::Local(Local::Quit | Local::Reset)) => {
                 return parsed;
@@ -205,7 +205,14 @@ impl Session {
                 Pipeline::new(vec![keyed]).next(self.keyspace()).await
             }
             Operation::Walk(walk) => self.walk(walk).await,
-            Operation::Local(local) => self.execute_local(local, request, output).await?,
+            Operation::Local(local) => {
+                let reply = self.execute_local(local, request, output).await?;
+                if let Local::Unsubscribe(_) = local {
+                    // No message follows the reply that ends its subscription.
+                    self.push(output).await?;
+                }
+                reply
+            }
             Operation::Transaction(control) => {
                 self.control_transaction(control, request, output).await?
             }

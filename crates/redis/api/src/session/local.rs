@@ -19,7 +19,7 @@ use crate::resp::value::{ErrorText, Resp, Value};
 use crate::scripting::{calls, functions, scripts};
 
 impl Session {
-    /// Returns the reply to a local command. All earlier replies must be in `output`: pushes and files go there directly.
+    /// Returns the reply to a local command. All earlier replies must be in `output`: a file goes there directly.
     pub(super) async fn execute_local(
         &mut self,
         local: Local,
@@ -67,7 +67,7 @@ impl Session {
                     kind,
                     begins: local == Local::Subscribe(kind),
                 };
-                self.change_subscriptions(command, &request[1..], output).await?
+                self.change_subscriptions(command, &request[1..]).await
             }
             Local::Sync => {
                 export::sync(self, output).await?;

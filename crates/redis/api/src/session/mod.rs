@@ -6,11 +6,12 @@
 //! | `transactions.rs`, `blocked.rs` | execute transactions, and commands that wait |
 //! | `local.rs` | chooses the handler of a command on the connection or the node |
 //! | the other files | are those handlers |
-//! | `state.rs`, `queue.rs` | hold the connection's state and its open transaction |
+//! | `state.rs`, `queue.rs`, `conflicts.rs` | hold the connection's state and its open transaction |
 
 mod about_node;
 mod blocked;
 mod cluster;
+mod conflicts;
 mod dispatch;
 pub(crate) mod export;
 mod info;

@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quorate_frontend::memory_budget::Reservation;
 
+use super::conflicts::Conflicts;
 use crate::commands::spec::{Flag, Spec};
 use crate::operation::{Keyed, Local, Operation, Walk};
 use crate::parse::limits::is_limit;
 use crate::parse::words::Parsed;
 use crate::resp::value::{ErrorText, Value};
+use crate::scripting::scripts::QueuedScripts;
 use crate::transaction_size::TransactionSize;
 
 /// The queued commands and the watched keys.
@@ -20,8 +22,8 @@ pub(super) struct Transaction {
     pub(super) watched: BTreeMap<Bytes, Option<Bytes>>,
     /// Whether a queued command or a `WATCH` was refused. The transaction must not happen without it.
     pub(super) is_aborted: bool,
-    /// Whether a queued command changes the functions. That happens after the entry, so a later call would miss the change.
-    changes_functions: bool,
+    conflicts: Conflicts,
+    pub(super) scripts: QueuedScripts,
     pub(super) size: TransactionSize,
 }
 
@@ -42,7 +44,8 @@ impl Transaction {
             queue: None,
             watched: BTreeMap::new(),
             is_aborted: false,
-            changes_functions: false,
+            conflicts: Conflicts::default(),
+            scripts: QueuedScripts::default(),
             size: TransactionSize::new(reservation),
         }
     }
@@ -54,11 +57,12 @@ impl Transaction {
         words: &[Bytes],
         parsed: Parsed<Operation>,
     ) -> Result<(), ErrorText> {
-        if self.changes_functions && spec.name.starts_with("fcall") {
-            return Err("ERR FCALL cannot follow a change of functions in one transaction".into());
+        let parsed = parsed.map(Operation::without_waiting);
+        if let Ok(operation) = &parsed {
+            self.conflicts.admit(spec, words, operation)?;
         }
         let mut bytes = words[1..].iter().map(Bytes::len).sum();
-        let queued = match parsed.map(Operation::without_waiting) {
+        let queued = match parsed {
             Ok(Operation::Keyed(keyed)) => {
                 // The call of a script has its text.
                 bytes = keyed.command.bytes().max(bytes);
@@ -66,9 +70,11 @@ impl Transaction {
             }
             Ok(Operation::Reply(value)) => Queued::Reply(value),
             Ok(Operation::Walk(walk)) => Queued::Walk(walk),
+            // It would silence the whole reply to `EXEC`.
+            Ok(Operation::Local(Local::Client)) if words[1].eq_ignore_ascii_case(b"reply") => {
+                return Err("ERR Command 'client|reply' not allowed inside a transaction".into());
+            }
             Ok(Operation::Local(local)) if !spec.is(Flag::NoMulti) => {
-                self.changes_functions |=
-                    local == Local::Function && !words[1].eq_ignore_ascii_case(b"list");
                 Queued::Local(local, spec.name, words.to_vec())
             }
             Ok(_) => {
@@ -85,6 +91,9 @@ impl Transaction {
             && !self.is_aborted
         {
             self.size.add(bytes, size_of::<Queued>() + size_of_val(words))?;
+            if let Queued::Local(Local::Script, ..) = queued {
+                self.scripts.add(words);
+            }
             queue.push(queued);
         }
         Ok(())
@@ -100,7 +109,8 @@ impl Transaction {
 
     /// Ends the transaction, and forgets the watched keys.
     pub(super) fn clear(&mut self) {
-        (self.queue, self.is_aborted, self.changes_functions) = (None, false, false);
+        (self.queue, self.is_aborted) = (None, false);
+        (self.conflicts, self.scripts) = Default::default();
         self.watched.clear();
         self.size.clear();
     }

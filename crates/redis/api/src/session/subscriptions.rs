@@ -64,23 +64,17 @@ impl Session {
         &mut self,
         command: Subscription,
         names: &[Bytes],
-        output: &mut Output,
-    ) -> io::Result<Value> {
+    ) -> Value {
         let replies = match self.topics_named(command, names) {
             Ok(topics) if command.begins => self.subscribe(command, topics).await,
-            Ok(topics) => {
-                let replies = self.unsubscribe(command, topics).await;
-                // No message follows the reply that ends its subscription.
-                self.push(output).await?;
-                replies
-            }
+            Ok(topics) => self.unsubscribe(command, topics).await,
             Err(error) => vec![Value::Error(error)],
         };
         let mut encoded = BytesMut::new();
         for reply in replies {
             reply.encode(self.resp, &mut encoded);
         }
-        Ok(Value::Raw(encoded.freeze()))
+        Value::Raw(encoded.freeze())
     }
 
     fn topics_named(

@@ -126,11 +126,11 @@ impl Session {
     }
 
     /// Flushes the client's cache if a queued subcommand of `CLIENT` has changed the tracking. The reads ran before it.
-    pub(super) fn flush_untracked(&mut self, subcommand: &[u8]) {
+    pub(super) fn flush_untracked(&mut self, subcommand: &[u8], has_data: bool) {
         let Some(tracking) = &mut self.subscriber.tracking else { return };
         // An exception ends with its transaction.
         tracking.has_exception = false;
-        if matches!(&subcommand.to_ascii_lowercase()[..], b"tracking" | b"caching") {
+        if has_data && matches!(&subcommand.to_ascii_lowercase()[..], b"tracking" | b"caching") {
             self.client.inbox.add(Push::Invalidation(None), &self.service.hub.limits, false);
         }
     }

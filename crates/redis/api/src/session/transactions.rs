@@ -1,6 +1,7 @@
 //! `MULTI`, `EXEC`, `DISCARD` and `WATCH`.
 //!
 //! The commands on data are one log entry. The commands on the connection or the node run after it, and only if it took effect.
+//! `conflicts.rs` refuses the transactions in which that order would show.
 
 use std::io;
 
@@ -12,7 +13,7 @@ use super::state::Session;
 use crate::operation::{Control, Keyed, Local};
 use crate::output::Output;
 use crate::parse::words::Request;
-use crate::resp::value::Value;
+use crate::resp::value::{Resp, Value};
 use crate::router::{self, Watched};
 use crate::scripting::calls;
 use crate::walk;
@@ -104,22 +105,33 @@ impl Session {
         };
         let (has_data, mut local_bytes) = (committed.len() > 0, 0);
         let mut replies = Vec::with_capacity(queue.len());
+        let mut encoded_count = 0;
         for queued in queue {
+            // Earlier replies keep the protocol version that they were given in.
+            if let Queued::Local(Local::Hello, ..) = queued {
+                for reply in &mut replies[encoded_count..] {
+                    *reply = Value::Raw(encode(reply, self.resp));
+                }
+                encoded_count = replies.len();
+            }
             replies.push(match queued {
                 Queued::Keyed(_) | Queued::Walk(_) => committed.next().unwrap_or(Value::Null),
                 Queued::Reply(value) => value,
                 Queued::Local(local, name, words) => {
                     let value =
                         self.execute_local(local, &Request { name, words: &words }, output).await?;
-                    if local == Local::Client && has_data {
-                        self.flush_untracked(&words[1]);
+                    if local == Local::Client {
+                        self.flush_untracked(&words[1], has_data);
                     }
-                    let mut encoded = BytesMut::new();
-                    value.encode(self.resp, &mut encoded);
+                    // Messages wait for the end of the reply. A RESP2 client without subscriptions would take them for replies.
+                    if self.resp == Resp::V2 && !self.is_in_subscriber_mode() {
+                        self.client.inbox.drop_messages();
+                    }
+                    let encoded = encode(&value, self.resp);
                     local_bytes += encoded.len();
                     match local_bytes > LOCAL_BYTES_MAX {
                         true => Value::error(REPLY_DROPPED),
-                        false => Value::Raw(encoded.freeze()),
+                        false => Value::Raw(encoded),
                     }
                 }
             });
@@ -149,4 +161,10 @@ impl Session {
 
         router::run_whole(self.port, self.keyspace(), watched, commands).await
     }
+}
+
+fn encode(value: &Value, resp: Resp) -> Bytes {
+    let mut encoded = BytesMut::new();
+    value.encode(resp, &mut encoded);
+    encoded.freeze()
 }
