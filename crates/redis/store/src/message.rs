@@ -137,6 +137,54 @@ pub enum Event {
     Cleared,
 }
 
+/// What a listener may have missed between two registrations.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Gap {
+    /// Changes of keys.
+    Changes,
+    /// Keyspace notifications and changes.
+    Notifications,
+    /// All of these, and messages.
+    Messages,
+}
+
+impl Listen {
+    /// The entry that the first state of a shard stands for. A shard that was split off has had no message up to there.
+    pub const FIRST_ENTRY: u64 = 1;
+
+    /// A node's first request to the shard that begins with `slot`. It replaces an earlier listener of that name and slot.
+    pub fn new(node_name: u64, slot: Slot, complete_upto: Option<u64>) -> Self {
+        let listener = node_name ^ u64::from(slot.number());
+        Listen {
+            slot,
+            listener,
+            number: 0,
+            registration: None,
+            complete_upto,
+            received: 0,
+            topics: Vec::new(),
+        }
+    }
+
+    /// Prepares the request that follows a delivery. Returns what may have been missed before its events.
+    pub fn advance(&mut self, delivery: &Delivery) -> Option<Gap> {
+        let was_interrupted = self.registration.is_none() && self.complete_upto.is_some();
+        self.registration = Some(delivery.registration);
+        self.received += delivery.events.len() as u64;
+        self.complete_upto = self.complete_upto.max(Some(delivery.complete_upto));
+        was_interrupted.then_some(match (delivery.has_missed, delivery.notifies) {
+            (true, _) => Gap::Messages,
+            (false, true) => Gap::Notifications,
+            (false, false) => Gap::Changes,
+        })
+    }
+
+    /// Prepares the request that follows a failure.
+    pub fn register_again(&mut self) {
+        (self.registration, self.received) = (None, 0);
+    }
+}
+
 impl Topic {
     /// The changes of all keys.
     pub const CHANGES: Topic = Topic::first(TopicKind::Changes);

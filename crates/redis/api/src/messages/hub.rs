@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_frontend::memory_budget::MemoryBudget;
-use quorate_redis::message::{Event, Publication, TOPICS_BYTES_MAX, Topic, TopicKind};
+use quorate_redis::message::{Event, Gap, Listen, Publication, TOPICS_BYTES_MAX, Topic, TopicKind};
 use quorate_redis::{Slot, SlotRange};
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
@@ -30,9 +30,6 @@ const SUBSCRIPTIONS_BYTES_MAX: usize = 256 << 20;
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(5);
 /// The channel on which clients of RESP2 get redirected invalidations. These do not come from a shard.
 pub(crate) const INVALIDATIONS: &str = "__redis__:invalidate";
-
-/// The entry that the first state of a shard stands for. A shard that was split off has had no message up to there.
-const FIRST_ENTRY: u64 = 1;
 
 /// Starts the task of a link. The arguments are its first slot, the signal for changed subscriptions, and the last entry whose
 /// messages the clients have.
@@ -81,16 +78,6 @@ struct Link {
 pub(crate) struct Update {
     pub(crate) version: u64,
     pub(crate) topics: Vec<(Topic, u64)>,
-}
-
-/// What a link may have missed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Gap {
-    Changes,
-    /// Keyspace notifications and changes.
-    Notifications,
-    /// All of these, and messages.
-    Messages,
 }
 
 impl Link {
@@ -261,7 +248,7 @@ impl Hub {
         if let Some(rest) = rest.filter(|_| last >= first) {
             link.slots.last = last;
             let mut link = Link { unconfirmed, ..Link::new(rest) };
-            self.start(&mut link, has_listened.then_some(FIRST_ENTRY));
+            self.start(&mut link, has_listened.then_some(Listen::FIRST_ENTRY));
             table.links.insert(rest.first, link);
         }
         if unconfirmed.is_some() {

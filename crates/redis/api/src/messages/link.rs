@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use quorate_redis::message::{Delivery, Listen, Message};
+use quorate_redis::message::{Delivery, Gap, Listen, Message};
 use quorate_redis::{Reply, Slot};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::hub::{Gap, Hub, Update};
+use super::hub::{Hub, Update};
 
 /// How long an answer may take. A leader answers a long poll several times a second.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(3);
@@ -27,16 +27,7 @@ pub(crate) fn spawn(hub: Arc<Hub>, first: Slot, changes: Arc<Notify>, complete_u
 }
 
 async fn run(hub: Arc<Hub>, first: Slot, changes: Arc<Notify>, complete_upto: Option<u64>) {
-    let mut request = Listen {
-        slot: first,
-        // The same for each task of a link, so that it takes the place of the task before it.
-        listener: hub.name ^ u64::from(first.number()),
-        number: 0,
-        registration: None,
-        complete_upto,
-        received: 0,
-        topics: Vec::new(),
-    };
+    let mut request = Listen::new(hub.name, first, complete_upto);
     let (mut heard, mut flushed) = (Instant::now(), Instant::now());
     while let Some(Update { version, topics }) = hub.update(first, request.registration.is_none()) {
         request.number = hub.requests.fetch_add(1, Ordering::Relaxed);
@@ -59,7 +50,7 @@ async fn run(hub: Arc<Hub>, first: Slot, changes: Arc<Notify>, complete_upto: Op
             (heard, flushed) = (Instant::now(), Instant::now());
             continue;
         }
-        (request.registration, request.received) = (None, 0);
+        request.register_again();
         if request.complete_upto.is_some() && flushed.elapsed() > FLUSH_EVERY {
             let is_lost = heard.elapsed() > SILENCE_MAX;
             hub.report(first, if is_lost { Gap::Messages } else { Gap::Changes });
@@ -72,17 +63,9 @@ async fn run(hub: Arc<Hub>, first: Slot, changes: Arc<Notify>, complete_upto: Op
 /// Passes on what the shard has answered to a request with a version of the subscriptions, and prepares the next request.
 fn take(hub: &Arc<Hub>, request: &mut Listen, version: u64, delivery: Delivery) {
     let has_listened = request.complete_upto.is_some();
-    if request.registration.is_none() && has_listened {
-        let gap = match (delivery.has_missed, delivery.notifies) {
-            (true, _) => Gap::Messages,
-            (false, true) => Gap::Notifications,
-            (false, false) => Gap::Changes,
-        };
+    if let Some(gap) = request.advance(&delivery) {
         hub.report(request.slot, gap);
     }
-    request.registration = Some(delivery.registration);
-    request.received += delivery.events.len() as u64;
-    request.complete_upto = request.complete_upto.max(Some(delivery.complete_upto));
     hub.fan_out(delivery.events);
     hub.confirm(request.slot, version, delivery.last, has_listened);
 }
