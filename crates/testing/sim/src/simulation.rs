@@ -578,6 +578,7 @@ where
             hosts: &self.hosts,
             processes: &mut self.processes,
             shared: &mut self.shared,
+            first_token: 0,
         };
         act(&mut self.workload, &mut clients);
     }

@@ -102,13 +102,18 @@ where
 
     /// A node is stopped, to go on as another version.
     pub(crate) fn change_version(&mut self, place: usize, to: Version, down: std::time::Duration) {
-        let process = &mut self.processes[place];
+        let process = &self.processes[place];
         let node = process.id();
         if process.version == to {
             self.note(format_args!("{node} is of {to} already"));
             return;
         }
-        process.version = to;
+        let machines = self.shared.machines;
+        for process in &mut self.processes {
+            if machines.machine_of(process.id()) == machines.machine_of(node) {
+                process.version = to;
+            }
+        }
         let counters = &mut self.shared.counters;
         match to {
             Version::Next => counters.upgrades += 1,

@@ -113,6 +113,8 @@ pub struct Clients<'a, P: Protocol> {
     pub(crate) hosts: &'a [Option<Host<P>>],
     pub(crate) processes: &'a mut [Process<P>],
     pub(crate) shared: &'a mut Shared<P>,
+    /// Is added to the tokens of wake-ups.
+    pub(crate) first_token: u64,
 }
 
 impl<P: Protocol> Clients<'_, P> {
@@ -134,6 +136,21 @@ impl<P: Protocol> Clients<'_, P> {
     /// Any node, live or not.
     pub fn any_node(&mut self) -> NodeId {
         NodeId(self.shared.workload_rng.below(self.hosts.len() as u64) + 1)
+    }
+
+    /// The first event loop of any machine, live or not.
+    pub fn any_machine(&mut self) -> NodeId {
+        let node = self.any_node();
+        self.shared.machines.machine_of(node)
+    }
+
+    /// The first event loops of all machines that have not [stopped for good](Clients::retire).
+    pub fn machines(&self) -> Vec<NodeId> {
+        self.cluster()
+            .nodes()
+            .take(self.shared.machines.count)
+            .filter(|node| !self.is_retired(*node))
+            .collect()
     }
 
     /// What has happened so far.
@@ -168,7 +185,22 @@ impl<P: Protocol> Clients<'_, P> {
     /// Calls [`Workload::wake`] with that token, after that time.
     pub fn wake_after(&mut self, after: Duration, token: u64) {
         let at = self.shared.now + after;
-        self.shared.queue.schedule(at, Event::Wake { token });
+        self.shared.queue.schedule(at, Event::Wake { token: self.first_token + token });
+    }
+
+    /// The same clients for one of several workloads in a run: the tokens of its wake-ups are counted from `first_token`.
+    pub fn with_tokens_from(&mut self, first_token: u64) -> Clients<'_, P> {
+        Clients { hosts: self.hosts, processes: self.processes, shared: self.shared, first_token }
+    }
+
+    /// The newest request to any node. Ids are counted from 1.
+    pub fn last_request(&self) -> RequestId {
+        RequestId(self.shared.requests)
+    }
+
+    /// Whether a node's machine has [stopped for good](Clients::retire).
+    pub fn is_retired(&self, node: NodeId) -> bool {
+        self.shared.retired.contains(&self.shared.machines.machine_of(node))
     }
 
     /// The node that has lost its memory and is not whole again, if there is one. While there is, no other disk is ruined.
