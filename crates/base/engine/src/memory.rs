@@ -62,12 +62,6 @@ impl MemoryDisk {
         MemoryDisk { kept: Arc::new(Mutex::new(self.kept().clone())) }
     }
 
-    /// Replaces the content by the present content of `other`.
-    pub fn replace_with(&self, other: &MemoryDisk) {
-        let kept = other.kept().clone();
-        *self.kept() = kept;
-    }
-
     /// From here on every read finds damage, until an imported map takes the place of this one.
     pub fn rot(&self) {
         self.kept().damage = Some(EngineError::Corrupt {

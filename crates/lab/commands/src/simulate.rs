@@ -11,7 +11,8 @@ pub(crate) mod report;
 use std::hash::{BuildHasher, RandomState};
 use std::io::IsTerminal;
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -20,14 +21,12 @@ use quorate_sim::{
 };
 use quorate_terminal::{CommandError, positive_seconds, print, waiting_runtime};
 use quorate_trace::{StepLog, text};
-use quorate_trial::{Suspect, bounds, judge, plan, run as run_plan, run_traced};
+use quorate_trial::{Coverage, Suite};
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::drawing::Drawing;
 
-/// How a failure is seen again.
-const REPLAY_COMMAND: &str = "quorate simulate --replay {replay}";
-/// How many seeds each thread runs between two looks at the clock: a fraction of a second's work.
+/// How many seeds each thread runs between two looks at the clock: about a second's work.
 const BATCH_A_THREAD: u64 = 16;
 /// The runs that are spent on making a failure small.
 const SHRINK_RUNS_MAX: usize = 400;
@@ -45,6 +44,7 @@ The same seed is the same run on every machine. With --seconds alone the first s
 so that every campaign tries new runs.\n\n\
 Examples:\n  quorate simulate\n  quorate simulate --seconds 28800\n  \
 quorate simulate --seeds 5000.. --seconds 60\n  \
+quorate simulate --suite database --seconds 600\n  \
 quorate simulate --replay 17:keep=0,5:operations=3 --trace\n  \
 quorate simulate --seed 17 --html run.html"
 )]
@@ -52,6 +52,11 @@ pub struct SimulateArgs {
     /// Run these seeds, the last not included [default: 0..1000; with --seconds, from a random one]
     #[arg(long, value_name = "FROM..[TO]", value_parser = seed_range)]
     seeds: Option<Range<u64>>,
+
+    /// Which runs: `database` has all keyspaces with their shards, `root` has etcd's keyspace alone and aims at Raft, and with
+    /// `all` the seed chooses
+    #[arg(long, value_name = "NAME", default_value = "all")]
+    suite: Suite,
 
     /// Begin no new runs after this long
     #[arg(long, value_name = "SECONDS", value_parser = positive_seconds)]
@@ -101,10 +106,9 @@ pub(crate) struct Trials {
     /// The time that processors spent on it.
     processor: Duration,
     campaign: Campaign,
-    /// The histories that were searched to the end, in the runs that held.
-    linearizable: u64,
-    /// Those that were too hard to search, and were only audited.
-    audited: u64,
+    suite: Suite,
+    /// What the runs that held have checked.
+    coverage: Coverage,
     /// The first failure, made small.
     shrunk: Option<Shrunk>,
 }
@@ -129,25 +133,19 @@ pub fn run(args: SimulateArgs) -> Result<(), CommandError> {
 
 /// Runs one plan, and says how it went.
 fn run_again(replay: &Replay, args: &SimulateArgs) -> Result<(), CommandError> {
-    let plan = Plan::of(replay, &bounds(replay.seed, REPLAY_COMMAND));
-    let outcome = seeds::quietly(|| {
-        if args.trace || args.drawing.is_wanted() {
-            run_traced(Suspect::default(), &plan)
-        } else {
-            judge(Suspect::default(), &plan)
-        }
-    });
+    let plan = Plan::of(replay, &args.suite.bounds(replay.seed));
+    let outcome = seeds::quietly(|| args.suite.run(&plan, args.trace || args.drawing.is_wanted()));
     let mut drawn = String::new();
     if let Some(log) = &outcome.trace {
         if args.trace {
             print(&text::in_full(log))?;
         }
-        drawn = draw(&args.drawing, log, &plan, &outcome.result)?;
+        drawn = draw(&args.drawing, args.suite, log, &plan, &outcome.result)?;
     }
     print(&if args.json {
         report::run_as_json(&plan, &outcome.result)
     } else {
-        report::run_as_text(&plan, &outcome.result) + &drawn
+        report::run_as_text(args.suite, &plan, &outcome.result) + &drawn
     })?;
     outcome.result.map(|_| ()).map_err(|failure| {
         crate::violation("simulate", format!("the run broke the {} rule", failure.rule))
@@ -160,10 +158,10 @@ fn draw_failure(trials: &Trials, drawing: &Drawing) -> Result<String, CommandErr
         return Ok(String::new());
     };
     let replay = &shrunk.failure.replay;
-    let plan = Plan::of(replay, &bounds(replay.seed, REPLAY_COMMAND));
-    let outcome = seeds::quietly(|| run_traced(Suspect::default(), &plan));
+    let plan = Plan::of(replay, &trials.suite.bounds(replay.seed));
+    let outcome = seeds::quietly(|| trials.suite.run(&plan, true));
     match &outcome.trace {
-        Some(log) => draw(drawing, log, &plan, &outcome.result),
+        Some(log) => draw(drawing, trials.suite, log, &plan, &outcome.result),
         None => Ok(String::new()),
     }
 }
@@ -171,6 +169,7 @@ fn draw_failure(trials: &Trials, drawing: &Drawing) -> Result<String, CommandErr
 /// Draws a run. Returns what there is to say of it.
 fn draw(
     drawing: &Drawing,
+    suite: Suite,
     log: &StepLog,
     plan: &Plan,
     result: &Result<Report, Failure>,
@@ -181,7 +180,7 @@ fn draw(
         Err(failure) => format!("Seed {seed} broke the {} rule", failure.rule),
     };
     let command = plan.bounds.command.replace("{replay}", &plan.replay.to_string());
-    drawing.draw(log, &title, &quorate_trial::describe(seed), &command)
+    drawing.draw(log, &title, &suite.describe(seed), &command)
 }
 
 fn campaign(args: &SimulateArgs, is_stopped: &AtomicBool) -> Trials {
@@ -200,7 +199,7 @@ fn campaign(args: &SimulateArgs, is_stopped: &AtomicBool) -> Trials {
     }
     let (began, processor) = (Instant::now(), processor_time());
     let limit = args.seconds.map(Duration::from_secs_f64);
-    let (linearizable, audited) = (AtomicU64::new(0), AtomicU64::new(0));
+    let (suite, coverage) = (args.suite, Mutex::new(Coverage::default()));
     let mut campaign = Campaign::default();
     let mut next = all.start;
     while next < all.end
@@ -211,12 +210,9 @@ fn campaign(args: &SimulateArgs, is_stopped: &AtomicBool) -> Trials {
         let batch = next..next.saturating_add(BATCH_A_THREAD * threads as u64).min(all.end);
         next = batch.end;
         let part = run_seeds(batch, threads, Until::FirstFailure, |seed| {
-            let outcome = judge(Suspect::default(), &plan(seed, REPLAY_COMMAND));
+            let outcome = suite.run_seed(seed);
             if outcome.result.is_ok() {
-                let undecided = u64::from(outcome.workload.undecided());
-                let histories = outcome.workload.histories() as u64;
-                linearizable.fetch_add(histories - undecided, Ordering::Relaxed);
-                audited.fetch_add(undecided, Ordering::Relaxed);
+                coverage.lock().expect("no thread panics with the lock").add(outcome.workload);
             }
             outcome.result
         });
@@ -234,8 +230,8 @@ fn campaign(args: &SimulateArgs, is_stopped: &AtomicBool) -> Trials {
         next = failure.replay.seed + 1;
     }
     let shrunk = failure.map(|failure| {
-        let bounds = bounds(failure.replay.seed, REPLAY_COMMAND);
-        shrink(failure, &bounds, SHRINK_RUNS_MAX, |plan| run_plan(Suspect::default(), plan))
+        let bounds = suite.bounds(failure.replay.seed);
+        shrink(failure, &bounds, SHRINK_RUNS_MAX, |plan| suite.run(plan, false).result)
     });
     say("");
     Trials {
@@ -245,8 +241,8 @@ fn campaign(args: &SimulateArgs, is_stopped: &AtomicBool) -> Trials {
         threads,
         processor,
         campaign,
-        linearizable: linearizable.into_inner(),
-        audited: audited.into_inner(),
+        suite,
+        coverage: coverage.into_inner().expect("no thread has panicked with the lock"),
         shrunk,
     }
 }

@@ -9,19 +9,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use quorate_sim::{Until, run_seeds};
-use quorate_trial::{Suspect, judge, plan};
+use quorate_trial::Suite;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-const USAGE: &str = "usage: quorate-campaign FIRST_SEED COUNT [THREADS]";
-const REPLAY_COMMAND: &str = "quorate simulate --replay {replay}";
+const USAGE: &str = "usage: quorate-campaign FIRST_SEED COUNT [THREADS] [all|database|root]";
 
 /// After so many seeds, a line says how the campaign stands.
-const SEEDS_PER_LINE: u64 = 2_000;
+const SEEDS_PER_LINE: u64 = 500;
 
 fn main() -> ExitCode {
-    let Some((seeds, threads)) = arguments() else {
+    let Some((seeds, threads, suite)) = arguments() else {
         eprintln!("{USAGE}");
         return ExitCode::from(2);
     };
@@ -33,8 +32,8 @@ fn main() -> ExitCode {
         let batch = next..next.saturating_add(SEEDS_PER_LINE).min(seeds.end);
         next = batch.end;
         let part = run_seeds(batch, threads, Until::AllSeeds, |seed| {
-            let outcome = judge(Suspect::default(), &plan(seed, REPLAY_COMMAND));
-            audited.fetch_add(outcome.workload.undecided().into(), Ordering::Relaxed);
+            let outcome = suite.run_seed(seed);
+            audited.fetch_add(outcome.workload.undecided, Ordering::Relaxed);
             outcome.result.inspect_err(|failure| println!("{failure}"))
         });
         held += part.held;
@@ -49,9 +48,12 @@ fn main() -> ExitCode {
     if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// The seeds and the number of threads, if the command line names them.
-fn arguments() -> Option<(Range<u64>, usize)> {
-    let numbers = std::env::args_os().skip(1).map(|word| word.to_str()?.parse().ok());
+/// The seeds, the number of threads and the suite, if the command line names them.
+fn arguments() -> Option<(Range<u64>, usize, Suite)> {
+    let mut words: Vec<_> = std::env::args_os().skip(1).collect();
+    let suite: Option<Suite> = words.last()?.to_str()?.parse().ok();
+    words.pop_if(|_| suite.is_some());
+    let numbers = words.iter().map(|word| word.to_str()?.parse().ok());
     let (first, count, threads) = match numbers.collect::<Option<Vec<u64>>>()?[..] {
         [first, count] => {
             (first, count, std::thread::available_parallelism().map_or(1, usize::from))
@@ -59,5 +61,5 @@ fn arguments() -> Option<(Range<u64>, usize)> {
         [first, count, threads @ 1..=1024] => (first, count, threads as usize),
         _ => return None,
     };
-    (count > 0).then_some((first..first.checked_add(count)?, threads))
+    (count > 0).then_some((first..first.checked_add(count)?, threads, suite.unwrap_or_default()))
 }

@@ -10,7 +10,8 @@ use quorate_sim::{Bounds, Failure, Fault, FaultMix, Outcome, Plan, Report, Simul
 use quorate_storage::log::{LogId, LogOptions};
 
 use crate::churn::Churn;
-use crate::disk::{EngineDisks, NodeDisk, Word};
+use crate::disk::{NodeDisk, Word};
+use crate::engine_disks::Disks;
 use crate::engines::Engines;
 use crate::hunt::{Hunt, Leaders, Target, Voters};
 use crate::levels::{Levels, NEXT};
@@ -120,9 +121,9 @@ fn simulation(suspect: Suspect, plan: &Plan) -> Simulation<Node, NodeDisk, Trial
     let hunt = target.map(|target| Hunt::new(seed, target, groups[0], *election_timeout));
     let word = Word::default();
     let versions = Versions::new(seed);
-    let engines: BTreeMap<NodeId, EngineDisks> =
-        nodes.map(|node| (node, EngineDisks::new(groups))).collect();
-    let losses = Losses::new(seed, &setting, word.clone());
+    let engines: BTreeMap<NodeId, Disks> = nodes.map(|node| (node, Disks::new(groups))).collect();
+    let losses = Losses::new(seed, groups.clone(), setting.heartbeat_interval(), word.clone())
+        .risking_ends(hazards.memory_loss);
     let is_apart = |group: &GroupId| [WATCHED, GUARDED].contains(group);
     let judged: Vec<GroupId> = groups.iter().copied().filter(|group| !is_apart(group)).collect();
     let trial = Trial::new(&judged, plan.bounds.operations, losses)
@@ -131,9 +132,11 @@ fn simulation(suspect: Suspect, plan: &Plan) -> Simulation<Node, NodeDisk, Trial
         .spoiling(hazards.engines.then(|| Engines::new(ENGINES, groups.clone(), engines.clone())))
         .mixing(versions.clone())
         .watched(hazards.watches.then(|| WatchWorkload::new(WATCHES, suspect.mutants)))
-        .guarded(hazards.users.then(|| Users::new(USERS, suspect.mutants)))
+        .guarded(hazards.users.then(|| Users::new(USERS, GUARDED, suspect.mutants)))
         .levelled(
-            hazards.mixed_versions.then(|| Levels::new(LEVELS, groups.clone(), versions.clone())),
+            hazards
+                .mixed_versions
+                .then(|| Levels::new(LEVELS, groups.clone(), NEXT, versions.clone())),
         );
     let disk = |node| {
         let (engines, word) = (engines[&node].clone(), word.clone());

@@ -15,55 +15,16 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use quorate_core::{GroupId, NodeId};
-use quorate_engine::{MemoryDisk, MemoryEngine};
-use quorate_node::{self as node, Node, Record};
+use quorate_core::NodeId;
+use quorate_engine::MemoryDisk;
+use quorate_node::{Node, Record};
 use quorate_sim::disk::{Damage, DiskFault, Loss, Recovery, Ruin, SimDisk, SyncEnd};
 use quorate_sim::log_disk::LogDiskError;
 use quorate_sim::{LogDisk, Rng, Version};
 use quorate_storage::log::LogOptions;
 
+use crate::engine_disks::Disks;
 use crate::versions::{NodeRecords, Versions, Writer};
-
-/// What a node's stores lie in, by shard. It is a handle: clones are of the same disks.
-#[derive(Clone)]
-pub(crate) struct EngineDisks(Vec<(GroupId, MemoryDisk)>);
-
-impl EngineDisks {
-    pub(crate) fn new(groups: &[GroupId]) -> Self {
-        EngineDisks(groups.iter().map(|group| (*group, MemoryDisk::new())).collect())
-    }
-
-    pub(crate) fn of(&self, group: GroupId) -> Option<&MemoryDisk> {
-        self.0.iter().find(|(of, _)| *of == group).map(|(_, disk)| disk)
-    }
-
-    fn copy(&self) -> Self {
-        EngineDisks(self.0.iter().map(|(group, disk)| (*group, disk.copy())).collect())
-    }
-
-    fn replace_with(&self, other: &EngineDisks) {
-        for ((_, disk), (_, other)) in self.0.iter().zip(&other.0) {
-            disk.replace_with(other);
-        }
-    }
-
-    /// What a node knows whose log is empty.
-    fn base(&self) -> node::Durable {
-        let open =
-            |(group, disk): &(GroupId, MemoryDisk)| (*group, MemoryEngine::open(disk.clone()));
-        node::Durable::new(self.0.iter().map(open).collect())
-    }
-
-    /// Whether one of them can't be read now. A node doesn't start then, as in production.
-    fn are_failing(&self) -> bool {
-        self.0.iter().any(|(_, disk)| disk.is_failing())
-    }
-
-    fn groups(&self) -> Vec<GroupId> {
-        self.0.iter().map(|(group, _)| *group).collect()
-    }
-}
 
 /// What the disks and the judges let each other know.
 #[derive(Clone, Default)]
@@ -99,9 +60,12 @@ pub(crate) struct NodeDisk {
     log: LogDisk<Node, NodeRecords>,
     writer: Writer,
     versions: Versions,
-    engines: EngineDisks,
+    engines: Disks,
+    /// The engines of a new node.
+    first_engines: Disks,
+    has_shards: bool,
     /// What takes the place of the engines at the next crash.
-    engines_to_be: Option<EngineDisks>,
+    engines_to_be: Option<Disks>,
     /// What ruined the log last.
     ruin: Option<Ruin>,
     /// Whether the data directory bears the mark that memory is lost.
@@ -117,7 +81,7 @@ impl NodeDisk {
     pub(crate) fn new(
         node: NodeId,
         options: LogOptions,
-        engines: EngineDisks,
+        engines: Disks,
         word: Word,
         versions: Versions,
     ) -> Self {
@@ -130,6 +94,8 @@ impl NodeDisk {
             log,
             writer,
             versions,
+            first_engines: engines.copy(),
+            has_shards: false,
             engines,
             engines_to_be: None,
             ruin: None,
@@ -140,6 +106,12 @@ impl NodeDisk {
         }
     }
 
+    /// For a node with shards. The judges see only whether root can detect a loss. So a wipe also takes the engines, which makes
+    /// the shards learn of it from root, and the node is always told of a lost end of its log.
+    pub(crate) fn with_shards(self) -> Self {
+        NodeDisk { has_shards: true, ..self }
+    }
+
     /// A node boots and finds this loss. Whether it is told of one that it cannot know by itself.
     fn is_to_be_told(&mut self, loss: Option<Loss>) -> bool {
         let has_word = self.word.take_for(self.node);
@@ -148,7 +120,7 @@ impl NodeDisk {
             Some(Loss::Known) => self.is_marked = true,
             Some(Loss::Unknown) => {
                 let others_know = self.ruin == Some(Ruin::Wiped)
-                    || (self.ruin == Some(Ruin::Phantom) && !self.is_healed);
+                    || (self.ruin == Some(Ruin::Phantom) && !self.is_healed && !self.has_shards);
                 self.is_told |= has_word || !others_know;
             }
             None => self.is_told |= has_word,
@@ -180,7 +152,7 @@ impl SimDisk<Node> for NodeDisk {
     fn crash(&mut self, rng: &mut Rng) -> Damage {
         // The log opens again immediately, and so do the engines.
         if let Some(engines) = self.engines_to_be.take() {
-            self.engines.replace_with(&engines);
+            self.engines.replace_with(engines);
         }
         self.log.crash(rng)
     }
@@ -190,7 +162,8 @@ impl SimDisk<Node> for NodeDisk {
     }
 
     fn recover(&mut self) -> Result<Recovery<Node>, LogDiskError> {
-        if self.engines.are_failing() {
+        // A node doesn't start then, as in production.
+        if self.engines.all().iter().any(MemoryDisk::is_failing) {
             return Ok(Recovery::Refused { why: "an engine cannot be read".to_owned() });
         }
         let mut recovery = self.log.recover()?;
@@ -221,7 +194,7 @@ impl SimDisk<Node> for NodeDisk {
             let is_shared = rng.below(2) == 0;
             self.engines_to_be = match ruin {
                 Ruin::OldCopy if is_shared => Some(self.engines.copy()),
-                Ruin::Wiped if is_shared => Some(EngineDisks::new(&self.engines.groups())),
+                Ruin::Wiped if is_shared || self.has_shards => Some(self.first_engines.copy()),
                 _ => None,
             };
         }

@@ -9,7 +9,6 @@ use quorate_core::{GroupId, Mutants};
 use quorate_engine::{Engine, EngineError, MemoryDisk, MemoryEngine};
 use quorate_kv::request::{Command, Level, RaiseLevelRequest};
 use quorate_kv::store::Store;
-use quorate_node::levels::LEVEL;
 use quorate_node::{DEFAULT_GROUP, Durable, Fill, VolumeFactory};
 
 /// The engines of one node. It is a handle: clones are of the same disks.
@@ -17,7 +16,7 @@ use quorate_node::{DEFAULT_GROUP, Durable, Fill, VolumeFactory};
 pub(crate) struct Disks(Rc<RefCell<Places>>);
 
 /// What is on them.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Places {
     by_group: BTreeMap<GroupId, ReplicaDisk>,
     /// The version of the directory that was followed last.
@@ -36,9 +35,11 @@ struct ReplicaDisk {
 }
 
 impl Disks {
-    /// Those of a new node, whose cluster knows all that this version does.
-    pub(super) fn new() -> Self {
-        Disks::at_level(LEVEL)
+    /// Empty ones for some groups.
+    pub(crate) fn new(groups: &[GroupId]) -> Self {
+        let empty = || ReplicaDisk { disk: Some(MemoryDisk::new()), ..ReplicaDisk::default() };
+        let by_group = groups.iter().map(|group| (*group, empty())).collect();
+        Disks(Rc::new(RefCell::new(Places { by_group, ..Places::default() })))
     }
 
     /// Those of a new node, whose cluster has a level.
@@ -58,8 +59,35 @@ impl Disks {
         disks
     }
 
+    pub(crate) fn of(&self, group: GroupId) -> Option<MemoryDisk> {
+        self.0.borrow().by_group.get(&group)?.disk.clone()
+    }
+
+    /// The groups that have an engine.
+    pub(crate) fn groups(&self) -> Vec<GroupId> {
+        let places = self.0.borrow();
+        places
+            .by_group
+            .iter()
+            .filter_map(|(group, place)| place.disk.as_ref().map(|_| *group))
+            .collect()
+    }
+
+    /// Other disks with the same contents.
+    pub(crate) fn copy(&self) -> Self {
+        let mut places = self.0.borrow().clone();
+        for place in places.by_group.values_mut() {
+            place.disk = place.disk.as_ref().map(MemoryDisk::copy);
+        }
+        Disks(Rc::new(RefCell::new(places)))
+    }
+
+    pub(crate) fn replace_with(&self, other: Disks) {
+        self.0.swap(&other.0);
+    }
+
     /// Those that there are now.
-    pub(super) fn all(&self) -> Vec<MemoryDisk> {
+    pub(crate) fn all(&self) -> Vec<MemoryDisk> {
         self.0.borrow().by_group.values().filter_map(|place| place.disk.clone()).collect()
     }
 

@@ -12,7 +12,7 @@ use quorate_core::{GroupId, NodeId};
 use quorate_node::Node;
 use quorate_sim::{Clients, Cluster};
 
-use crate::disk::EngineDisks;
+use crate::engine_disks::Disks;
 
 /// How long nothing happens to an engine.
 const PEACE: Range<Duration> = Duration::from_millis(20)..Duration::from_secs(2);
@@ -41,7 +41,7 @@ pub(crate) struct Engines {
     /// The token of its wake-ups.
     token: u64,
     groups: Vec<GroupId>,
-    disks: BTreeMap<NodeId, EngineDisks>,
+    disks: BTreeMap<NodeId, Disks>,
     ill: Option<(NodeId, GroupId, Illness)>,
     pub(crate) tally: EngineTally,
 }
@@ -55,11 +55,7 @@ enum Illness {
 }
 
 impl Engines {
-    pub(crate) fn new(
-        token: u64,
-        groups: Vec<GroupId>,
-        disks: BTreeMap<NodeId, EngineDisks>,
-    ) -> Self {
+    pub(crate) fn new(token: u64, groups: Vec<GroupId>, disks: BTreeMap<NodeId, Disks>) -> Self {
         Engines { token, groups, disks, ill: None, tally: EngineTally::default() }
     }
 

@@ -7,6 +7,8 @@
 //!
 //! A node that has never run the next version must never be left behind.
 
+mod upgrade;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -21,6 +23,7 @@ use quorate_sim::{Clients, Cluster, Fault, Version};
 
 use crate::members;
 use crate::versions::Versions;
+pub(crate) use upgrade::RollingUpgrade;
 
 /// The level that only the next version knows.
 pub(crate) const NEXT: Level = Level(LEVEL.0 + 1);
@@ -46,6 +49,8 @@ pub(crate) struct Levels {
     /// The token of its wake-ups.
     token: u64,
     groups: Vec<GroupId>,
+    /// The level that only upgraded nodes know.
+    next: Level,
     versions: Versions,
     /// What is under way.
     asked: BTreeMap<(NodeId, RequestId), Asked>,
@@ -64,10 +69,10 @@ enum Asked {
 }
 
 impl Levels {
-    pub(crate) fn new(token: u64, groups: Vec<GroupId>, versions: Versions) -> Self {
+    pub(crate) fn new(token: u64, groups: Vec<GroupId>, next: Level, versions: Versions) -> Self {
         let tally = LevelTally::default();
         let (asked, raised) = (BTreeMap::new(), BTreeMap::new());
-        Levels { token, groups, versions, asked, raised, tally }
+        Levels { token, groups, next, versions, asked, raised, tally }
     }
 
     pub(crate) fn pause(&self, clients: &mut Clients<'_, Node>) {
@@ -152,7 +157,7 @@ impl Levels {
         let version = self.versions.of(node);
         for group in &self.groups {
             let shard = state.shard(*group)?;
-            if shard.store().level() < NEXT {
+            if shard.store().level() < self.next {
                 continue;
             }
             if version == Version::This && state.why_halted().is_none() {
@@ -160,7 +165,7 @@ impl Levels {
             }
             self.raised.entry(*group).or_insert_with(|| {
                 self.tally.raised += 1;
-                members_at_raise(shard.raft())
+                members_at_raise(shard.raft(), self.next)
             });
         }
         let why = state.why_halted()?;
@@ -183,7 +188,7 @@ impl Levels {
             let knows = |node: &NodeId| self.versions.of(*node) == Version::Next;
             let has_come = |node: &NodeId| {
                 let shard = cluster.state(*node).and_then(|state| state.shard(*group));
-                shard.is_some_and(|shard| shard.store().level() == NEXT)
+                shard.is_some_and(|shard| shard.store().level() == self.next)
             };
             let is_due = members.iter().all(knows) || self.raised.contains_key(group);
             (is_due && !members.iter().all(has_come))
@@ -193,11 +198,11 @@ impl Levels {
 }
 
 /// Who took part where the level was raised. A member that came later had to know the level already.
-fn members_at_raise(raft: &Raft) -> BTreeSet<NodeId> {
+fn members_at_raise(raft: &Raft, level: Level) -> BTreeSet<NodeId> {
     let raises = |index: &Index| {
         let entry = raft.log().get(*index).filter(|entry| entry.origin.is_some());
         let command = entry.map(|entry| wire::decode(entry.payload.clone()));
-        matches!(command, Some(Ok(Command::RaiseLevel(raise))) if raise.level == NEXT)
+        matches!(command, Some(Ok(Command::RaiseLevel(raise))) if raise.level == level)
     };
     let kept = raft.log().base().index.0 + 1..=raft.commit().0;
     let raise = kept.map(Index).rfind(raises).and_then(|index| raft.snapshot_at(index));

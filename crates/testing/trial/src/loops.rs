@@ -10,7 +10,7 @@ use quorate_core::{NodeId, RequestId};
 use quorate_node::error::Error;
 use quorate_node::event_loops::{EventLoop, LoopRequest};
 use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
-use quorate_node::{DEFAULT_GROUP, Node};
+use quorate_node::{DEFAULT_GROUP, Envelope, Node};
 use quorate_sim::{Clients, Cluster, Loss, Machines, Workload};
 
 /// The token of the wake-ups at which loops are told of root. No client has it.
@@ -19,8 +19,8 @@ const TELL: u64 = u64::MAX;
 const TELL_AFTER: std::ops::Range<Duration> = Duration::from_millis(5)..Duration::from_millis(900);
 
 /// A workload on machines with several event loops.
-pub(super) struct InLoops<W> {
-    pub(super) workload: W,
+pub(crate) struct InLoops<W> {
+    pub(crate) workload: W,
     machines: Machines,
     /// The requests that the process has made itself.
     own: BTreeMap<(NodeId, RequestId), Purpose>,
@@ -35,7 +35,7 @@ enum Purpose {
 }
 
 impl<W: Workload<Node>> InLoops<W> {
-    pub(super) fn new(workload: W, machines: Machines) -> Self {
+    pub(crate) fn new(workload: W, machines: Machines) -> Self {
         InLoops { workload, machines, own: BTreeMap::new() }
     }
 
@@ -146,6 +146,10 @@ impl<W: Workload<Node>> Workload<Node> for InLoops<W> {
 
     fn lost_memory(&mut self, node: NodeId, loss: Loss, clients: &mut Clients<'_, Node>) {
         self.workload.lost_memory(node, loss, clients);
+    }
+
+    fn reaches_damaged(&mut self, from: NodeId, message: &Envelope, cluster: &Cluster<'_, Node>) {
+        self.workload.reaches_damaged(from, message, cluster);
     }
 
     fn stepped(&mut self, node: NodeId, clients: &mut Clients<'_, Node>) {

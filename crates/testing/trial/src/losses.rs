@@ -9,6 +9,7 @@
 //! recorded on the disk, and before another node can have told it anything.
 
 mod ends;
+mod shards;
 mod waits;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,10 +21,10 @@ use quorate_raft::{Raft, Standing};
 use quorate_sim::{Clients, Cluster, Fault, Rng, Ruin};
 
 use self::ends::{End, Ends};
+pub(crate) use self::shards::LostDisks;
 use self::waits::Waits;
 use crate::disk::Word;
 use crate::members;
-use crate::setting::Setting;
 
 /// A follower loses the end of its log at one of so many steps.
 const STEPS_PER_END: u64 = 4_000;
@@ -62,13 +63,20 @@ pub(crate) struct Losses {
     to_cut_short: u64,
     /// Whether followers lose the ends of their logs under the eyes of a leader, which chance hardly ever brings about.
     are_ends_at_risk: bool,
+    /// Whether a group other than `groups` could not bear a loss now.
+    is_any_shard_in_doubt: bool,
     rng: Rng,
 }
 
 impl Losses {
-    pub(crate) fn new(seed: u64, setting: &Setting, word: Word) -> Self {
+    pub(crate) fn new(
+        seed: u64,
+        groups: Vec<GroupId>,
+        heartbeat_interval: Duration,
+        word: Word,
+    ) -> Self {
         Losses {
-            groups: setting.groups.clone(),
+            groups,
             word,
             lost: None,
             found_out: 0,
@@ -80,12 +88,17 @@ impl Losses {
             ends: None,
             ends_found_out: 0,
             ever_lost: BTreeSet::new(),
-            waits: Waits::new(setting),
+            waits: Waits::new(heartbeat_interval),
             reborn_for_nothing: None,
             to_cut_short: 0,
-            are_ends_at_risk: setting.hazards.memory_loss,
+            are_ends_at_risk: false,
+            is_any_shard_in_doubt: false,
             rng: Rng::for_purpose(seed, PURPOSE),
         }
+    }
+
+    pub(crate) fn risking_ends(self, are_ends_at_risk: bool) -> Self {
+        Losses { are_ends_at_risk, ..self }
     }
 
     /// A node has booted and has lost its memory.
@@ -186,7 +199,8 @@ impl Losses {
     /// Looks whether the node that is damaged is whole again, or its run is to be cut short.
     pub(crate) fn stepped(&mut self, stepped: NodeId, clients: &mut Clients<'_, Node>) {
         self.look_at_incarnation(stepped, clients);
-        self.waits.spare_disks(clients);
+        self.waits.settle(&clients.cluster());
+        clients.spare_disks(self.is_any_vote_in_doubt() || self.is_any_shard_in_doubt);
         let Some(node) = clients.damaged() else {
             self.perhaps_take_end(stepped, clients);
             return;

@@ -2,8 +2,16 @@
 
 use quorate_core::{GroupId, NodeId};
 use quorate_node::Node;
+use quorate_node::directory::Directory;
 use quorate_raft::{Membership, Raft};
 use quorate_sim::Cluster;
+
+/// A node's replica of a group of any kind.
+pub(crate) fn raft_in(node: &Node, group: GroupId) -> Option<&Raft> {
+    let raft = node.shard(group).map(|root| root.raft());
+    let raft = raft.or_else(|| Some(node.slot_shard(group)?.raft()));
+    raft.or_else(|| Some(node.range_shards().find(|(other, _)| *other == group)?.1.raft()))
+}
 
 /// The replica of a group on a node, unless the node is down.
 pub(crate) fn raft<'a>(
@@ -11,17 +19,17 @@ pub(crate) fn raft<'a>(
     node: NodeId,
     cluster: &Cluster<'a, Node>,
 ) -> Option<&'a Raft> {
-    Some(cluster.state(node)?.shard(group)?.raft())
+    raft_in(cluster.state(node)?, group)
 }
 
 /// The replicas of a group on the nodes that are up.
 pub(crate) fn rafts<'a>(group: GroupId, cluster: &Cluster<'a, Node>) -> Vec<(NodeId, &'a Raft)> {
-    cluster.live().filter_map(|(id, node)| Some((id, node.shard(group)?.raft()))).collect()
+    cluster.live().filter_map(|(id, node)| Some((id, raft_in(node, group)?))).collect()
 }
 
 /// The newest membership that any running node knows to be committed; none if no running node knows of one.
 pub(crate) fn committed<'a>(group: GroupId, cluster: &Cluster<'a, Node>) -> Option<&'a Membership> {
-    let replicas = cluster.live().filter_map(|(_, node)| Some(node.shard(group)?.raft()));
+    let replicas = cluster.live().filter_map(|(_, node)| raft_in(node, group));
     let knowing = replicas.filter(|raft| !raft.committed_membership().members.is_empty());
     knowing.max_by_key(|raft| raft.commit()).map(|raft| &**raft.committed_membership())
 }
@@ -29,4 +37,10 @@ pub(crate) fn committed<'a>(group: GroupId, cluster: &Cluster<'a, Node>) -> Opti
 /// Whether a node takes part in a group, as far as the running nodes know.
 pub(crate) fn is_member(node: NodeId, group: GroupId, cluster: &Cluster<'_, Node>) -> bool {
     committed(group, cluster).is_some_and(|membership| membership.get(node).is_some())
+}
+
+/// The newest directory that a running node has.
+pub(crate) fn directory(cluster: &Cluster<'_, Node>) -> Directory {
+    let directories = cluster.live().map(|(_, node)| node.directory());
+    directories.max_by_key(|directory| directory.version).cloned().unwrap_or_default()
 }

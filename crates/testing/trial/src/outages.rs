@@ -11,9 +11,10 @@ use quorate_core::{NodeId, RequestId};
 use quorate_engine::MemoryDisk;
 use quorate_node::Node;
 use quorate_node::service::NodeResponse;
-use quorate_sim::{Clients, Cluster, Loss, Rng, Time, Workload};
+use quorate_sim::{Clients, Cluster, Rng, Time, Workload};
 
-use super::disks::Disks;
+use crate::engine_disks::Disks;
+use crate::ensemble::Part;
 
 /// Sets what is drawn here apart from all else that the seed decides.
 const PURPOSE: u64 = 0x6f75_7461_6765;
@@ -26,26 +27,19 @@ pub(crate) fn are_drawn(seed: u64) -> bool {
     Rng::for_purpose(seed, PURPOSE + 1).below(4) == 0
 }
 
-/// A workload, and outages beside it.
-pub(crate) struct Outages<W> {
-    pub(crate) workload: W,
+/// See the module.
+pub(crate) struct Outages {
     /// The nodes whose engines may fail.
     disks: BTreeMap<NodeId, Disks>,
     /// Those that fail now, and until when.
     failing: BTreeMap<NodeId, (Vec<MemoryDisk>, Time)>,
     rng: Rng,
+    begun: u64,
 }
 
-impl<W> Outages<W> {
-    /// Outages of these disks if `are_wanted`, and none otherwise.
-    pub(crate) fn new(
-        workload: W,
-        seed: u64,
-        disks: &BTreeMap<NodeId, Disks>,
-        are_wanted: bool,
-    ) -> Self {
-        let disks = if are_wanted { disks.clone() } else { BTreeMap::new() };
-        Outages { workload, disks, failing: BTreeMap::new(), rng: Rng::for_purpose(seed, PURPOSE) }
+impl Outages {
+    pub(crate) fn new(seed: u64, disks: BTreeMap<NodeId, Disks>) -> Self {
+        Outages { disks, failing: BTreeMap::new(), rng: Rng::for_purpose(seed, PURPOSE), begun: 0 }
     }
 
     /// One engine of the node fails, or all do.
@@ -57,6 +51,7 @@ impl<W> Outages<W> {
         for disk in &disks {
             disk.fail_after(self.rng.below(8));
         }
+        self.begun += 1;
         self.failing.insert(node, (disks, now + self.rng.duration_by_magnitude(&LASTS)));
     }
 
@@ -67,41 +62,21 @@ impl<W> Outages<W> {
     }
 }
 
-impl<W: Workload<Node>> Workload<Node> for Outages<W> {
-    fn start(&mut self, clients: &mut Clients<'_, Node>) {
-        self.workload.start(clients);
+impl Part for Outages {
+    fn tally(&self) -> Vec<(&'static str, u64)> {
+        vec![("engine outages", self.begun)]
     }
+}
 
-    fn wake(&mut self, token: u64, clients: &mut Clients<'_, Node>) {
-        self.workload.wake(token, clients);
-    }
+impl Workload<Node> for Outages {
+    fn start(&mut self, _: &mut Clients<'_, Node>) {}
 
-    fn reply(
-        &mut self,
-        node: NodeId,
-        id: RequestId,
-        response: NodeResponse,
-        clients: &mut Clients<'_, Node>,
-    ) {
-        self.workload.reply(node, id, response, clients);
-    }
+    fn wake(&mut self, _: u64, _: &mut Clients<'_, Node>) {}
 
-    fn crashed(
-        &mut self,
-        node: NodeId,
-        orphans: &BTreeSet<RequestId>,
-        clients: &mut Clients<'_, Node>,
-    ) {
+    fn reply(&mut self, _: NodeId, _: RequestId, _: NodeResponse, _: &mut Clients<'_, Node>) {}
+
+    fn crashed(&mut self, node: NodeId, _: &BTreeSet<RequestId>, _: &mut Clients<'_, Node>) {
         self.end(node);
-        self.workload.crashed(node, orphans, clients);
-    }
-
-    fn booted(&mut self, node: NodeId, clients: &mut Clients<'_, Node>) {
-        self.workload.booted(node, clients);
-    }
-
-    fn lost_memory(&mut self, node: NodeId, loss: Loss, clients: &mut Clients<'_, Node>) {
-        self.workload.lost_memory(node, loss, clients);
     }
 
     fn stepped(&mut self, node: NodeId, clients: &mut Clients<'_, Node>) {
@@ -116,25 +91,19 @@ impl<W: Workload<Node>> Workload<Node> for Outages<W> {
             }
             _ => {}
         }
-        self.workload.stepped(node, clients);
     }
 
-    fn healed(&mut self, clients: &mut Clients<'_, Node>) {
+    fn healed(&mut self, _: &mut Clients<'_, Node>) {
         for node in std::mem::take(&mut self.disks).into_keys() {
             self.end(node);
         }
-        self.workload.healed(clients);
-    }
-
-    fn invariant(&mut self, stepped: NodeId, cluster: &Cluster<'_, Node>) -> Result<(), String> {
-        self.workload.invariant(stepped, cluster)
     }
 
     fn is_done(&self) -> bool {
-        self.workload.is_done()
+        true
     }
 
-    fn verdict(&mut self, cluster: &Cluster<'_, Node>) -> Result<(), String> {
-        self.workload.verdict(cluster)
+    fn verdict(&mut self, _: &Cluster<'_, Node>) -> Result<(), String> {
+        Ok(())
     }
 }

@@ -54,7 +54,7 @@ impl Needs {
     }
 
     /// The permissions that a command needs; none if it does not come from a user.
-    fn of(command: &Command) -> Option<Self> {
+    pub(crate) fn of(command: &Command) -> Option<Self> {
         let mut needs = Needs::default();
         match command {
             Command::Put(put) => needs.add(&Operation::Put(put.clone())),

@@ -20,22 +20,24 @@ use quorate_node::error::Error;
 use quorate_node::ranges::{RangesReply, RangesRequest};
 use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
 use quorate_node::{self as node, DEFAULT_GROUP, Node, PlacementConfig};
+use quorate_raft::Term;
 use quorate_raft::properties::Properties;
-use quorate_raft::{self as raft, Term};
-use quorate_sim::{Bounds, Clients, Cluster, LogDisk, Outcome, Plan, Simulation, Workload};
-use quorate_storage::log::{LogId, LogOptions};
+use quorate_sim::{Bounds, Clients, Cluster, Outcome, Plan, Workload};
 
-use crate::slots::disks::Disks;
-use crate::slots::outages::{self, Outages};
-use crate::versions::{Versions, Writer};
+use crate::administrator::Administrator;
+use crate::ensemble::{Ensemble, Part, Tallies};
+use crate::testbed::Testbed;
+use crate::users::{Users, ruling_of};
+use crate::{members, outages};
 use judge::Judge;
 use operator::Operator;
 use requests::Requests;
 
 const CLIENTS: u64 = 5;
-/// The tokens of the watchers, and of the operator.
+/// The tokens of the watchers, the operator and the users.
 const WATCHERS: [u64; 2] = [CLIENTS, CLIENTS + 1];
 const OPERATOR: u64 = CLIENTS + 2;
+const USERS: u64 = CLIENTS + 3;
 
 /// The frame of a seed's plan.
 pub fn bounds(seed: u64, command: &str) -> Bounds {
@@ -50,76 +52,38 @@ pub fn bounds(seed: u64, command: &str) -> Bounds {
 }
 
 /// Runs one plan, and judges it.
-pub fn judge(mutants: Mutants, plan: &Plan) -> Outcome<RangeTrial> {
+pub fn judge(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
     let seed = plan.replay.seed;
-    let choose = |divisor: u64, of: usize| (seed / divisor) as usize % of;
-    let trial = RangeTrial {
-        judge: Judge::default(),
-        requests: Requests::default(),
-        operator: Operator::new([1, 2, 4][choose(23, 3)], [0, 3, 2, 1][choose(31, 4)]),
-        open: BTreeMap::new(),
-        operations_left: plan.bounds.operations,
-        watched: [Revision(1); 2],
-        final_reads: BTreeSet::new(),
-        properties: BTreeMap::new(),
-        is_over: false,
-    };
-    simulate(plan, Level(0), outages::are_drawn(seed), trial, |config| {
-        let raft = &mut config.raft;
-        raft.election_timeout = Duration::from_millis([500, 150, 60][choose(2, 3)]);
-        raft.heartbeat_interval = raft.election_timeout / 10;
-        raft.entries_kept = [0, 3, 30][choose(7, 3)];
-        raft.mutants = mutants;
-        config.slot_shards_sleep_after = [None, Some(1), Some(3)][choose(11, 3)];
-        config.flush_entries = [5, 20, 1_000_000][choose(5, 3)];
-        config.upkeep_interval = Duration::from_millis([100, 30][choose(13, 2)]);
-        config.deleted_at_once = [0, 1, DELETED_AT_ONCE][choose(17, 3)];
-        config.collected_at_once = [3, 1000][choose(19, 2)];
-        config.lease_ttl_seconds_min = 0;
-        config.placement = PlacementConfig {
-            interval: Duration::from_millis(100),
-            split_after: Duration::from_millis(200),
-            // The shorter time has moves cancelled.
-            down_after: Duration::from_millis([10_000, 300][choose(37, 2)]),
-            shards_max: 6,
-            split_writes_per_second: [5_000, 10][choose(29, 2)],
-            commit_within: Duration::from_millis([1_000, 200][choose(3, 2)]),
-            ..PlacementConfig::default()
-        };
-    })
+    let testbed = Testbed::new(plan, 1, Level(0));
+    let trial = RangeTrial::new(plan, [0, 3, 2, 1][(seed / 31 % 4) as usize]);
+    let parts = Ensemble::of(trial).with_if(outages::are_drawn(seed), testbed.outages());
+    testbed.run(parts, &|config| configure(seed, mutants, config))
 }
 
-/// Runs a workload on nodes whose cluster begins at a level.
-fn simulate<W: Workload<Node>>(
-    plan: &Plan,
-    level: Level,
-    has_outages: bool,
-    workload: W,
-    configure: impl Fn(&mut node::Config),
-) -> Outcome<W> {
-    let nodes: Vec<NodeId> = (1..=plan.bounds.nodes as u64).map(NodeId).collect();
-    let config = |me: &NodeId| {
-        let mut raft = raft::Config::new(*me, nodes.clone());
-        raft.append_bytes_max = 2 << 10;
-        raft.awaits_founders = true;
-        let mut config = node::Config::new(vec![DEFAULT_GROUP], raft);
-        configure(&mut config);
-        config
+/// Applies a seed's settings to a node.
+pub(crate) fn configure(seed: u64, mutants: Mutants, config: &mut node::Config) {
+    let choose = |divisor: u64, of: usize| (seed / divisor) as usize % of;
+    let raft = &mut config.raft;
+    raft.election_timeout = Duration::from_millis([500, 150, 60][choose(2, 3)]);
+    raft.heartbeat_interval = raft.election_timeout / 10;
+    raft.entries_kept = [0, 3, 30][choose(7, 3)];
+    raft.mutants = mutants;
+    config.slot_shards_sleep_after = [None, Some(1), Some(3)][choose(11, 3)];
+    config.flush_entries = [5, 20, 1_000_000][choose(5, 3)];
+    config.upkeep_interval = Duration::from_millis([100, 30][choose(13, 2)]);
+    config.deleted_at_once = [0, 1, DELETED_AT_ONCE][choose(17, 3)];
+    config.collected_at_once = [3, 1000][choose(19, 2)];
+    config.lease_ttl_seconds_min = 0;
+    config.placement = PlacementConfig {
+        interval: Duration::from_millis(100),
+        split_after: Duration::from_millis(200),
+        // The shorter time has moves cancelled.
+        down_after: Duration::from_millis([10_000, 300][choose(37, 2)]),
+        shards_max: 6,
+        split_writes_per_second: [5_000, 10][choose(29, 2)],
+        commit_within: Duration::from_millis([1_000, 200][choose(3, 2)]),
+        ..PlacementConfig::default()
     };
-    let seed = plan.replay.seed;
-    let disks: BTreeMap<NodeId, Disks> =
-        nodes.iter().map(|id| (*id, Disks::at_level(level))).collect();
-    let disk = |id| {
-        let disks = disks[&id].clone();
-        let mut options = LogOptions::new(LogId(1));
-        options.segment_bytes = 64 << 10;
-        let records = Writer::default().records(Versions::new(seed));
-        LogDisk::with_options(records, options, move || disks.base())
-    };
-    let workload = Outages::new(workload, seed, &disks, has_outages);
-    let Outcome { result, trace, workload } =
-        Simulation::new(plan.clone(), nodes.iter().map(config).collect(), disk, workload).run();
-    Outcome { result, trace, workload: workload.workload }
 }
 
 fn ask(clients: &mut Clients<'_, Node>, node: NodeId, body: RequestBody) -> Option<RequestId> {
@@ -127,7 +91,10 @@ fn ask(clients: &mut Clients<'_, Node>, node: NodeId, body: RequestBody) -> Opti
 }
 
 /// The workload of one run.
-pub struct RangeTrial {
+pub(crate) struct RangeTrial {
+    users: Option<Users>,
+    /// What the judge of the users has found.
+    violation: Option<String>,
     judge: Judge,
     requests: Requests,
     operator: Operator,
@@ -149,13 +116,46 @@ enum Purpose {
         number: usize,
         is_final: bool,
     },
+    /// A user's, by its number at the judge.
+    User(usize),
     Watch(usize),
 }
 
 impl RangeTrial {
-    /// How often the run saw something, by its name. The tests demand that all of it is there.
-    pub fn tally(&self) -> Vec<(&'static str, u64)> {
-        self.judge.tally().into_iter().chain(self.operator.tally()).collect()
+    pub(crate) fn new(plan: &Plan, replicas: u32) -> Self {
+        RangeTrial {
+            users: None,
+            violation: None,
+            judge: Judge::default(),
+            requests: Requests::default(),
+            operator: Operator::new([1, 2, 4][(plan.replay.seed / 23 % 3) as usize], replicas),
+            open: BTreeMap::new(),
+            operations_left: plan.bounds.operations,
+            watched: [Revision(1); 2],
+            final_reads: BTreeSet::new(),
+            properties: BTreeMap::new(),
+            is_over: false,
+        }
+    }
+
+    /// Enables authentication, and adds users whose permissions change. The other clients act as the administrator.
+    pub(crate) fn with_users(self, mutants: Mutants) -> Self {
+        RangeTrial { users: Some(Users::of_shards(USERS, mutants)), ..self }
+    }
+
+    /// Keeps the operator from slowing links down.
+    pub(crate) fn without_faults(mut self) -> Self {
+        self.operator.disturbs_moves = false;
+        self
+    }
+
+    fn let_users_act(&mut self, clients: &mut Clients<'_, Node>) {
+        let Some(users) = &mut self.users else { return };
+        users.act(clients);
+        for (node, id, body) in users.take_sent() {
+            self.open.insert((node, id), Purpose::User(self.judge.invoke(body)));
+            self.judge.note_faults();
+        }
     }
 
     fn think(token: u64, clients: &mut Clients<'_, Node>) {
@@ -165,14 +165,14 @@ impl RangeTrial {
     }
 
     fn act(&mut self, client: u64, clients: &mut Clients<'_, Node>) {
-        let is_busy = self.open.values().any(|it| matches!(it, Purpose::Operation { .. }));
-        let unread = clients.cluster().nodes().find(|node| !self.final_reads.contains(node));
+        let is_busy = self.open.values().any(|it| !matches!(it, Purpose::Watch(_)));
+        let unread = clients.machines().into_iter().find(|node| !self.final_reads.contains(node));
         let (node, body, is_final) = match unread {
             _ if self.operations_left > 0 => {
                 let watched = self.watched[0].min(self.watched[1]);
                 let body =
                     self.requests.draw(client, (self.judge.newest(), watched), clients.rng());
-                (clients.any_node(), body, false)
+                (clients.any_machine(), body, false)
             }
             Some(node) if clients.is_healed() && !is_busy && self.operator.is_at_rest() => {
                 (node, requests::read_all(), true)
@@ -182,7 +182,9 @@ impl RangeTrial {
                 return clients.wake_after(Duration::from_millis(100), client);
             }
         };
-        let Some(id) = ask(clients, node, body.clone()) else {
+        let user = self.users.as_ref().map(|_| Administrator::principal());
+        let request = NodeRequest { user, ..NodeRequest::new(DEFAULT_GROUP, body.clone()) };
+        let Some(id) = clients.ask(node, request) else {
             return clients.wake_after(Duration::from_millis(20), client);
         };
         self.operations_left = self.operations_left.saturating_sub(1);
@@ -197,7 +199,7 @@ impl RangeTrial {
         let portion = Portion { changes: *clients.rng().pick(&[1, 5, 1000]), bytes: usize::MAX };
         let (from, upto) = (self.watched[watcher].next(), Revision::LAST);
         let request = RangesRequest::Changes { from, upto, portion, prev_kv: watcher == 0 };
-        let node = clients.any_node();
+        let node = clients.any_machine();
         match ask(clients, node, RequestBody::Ranges(request)) {
             Some(id) => drop(self.open.insert((node, id), Purpose::Watch(watcher))),
             None => RangeTrial::think(WATCHERS[watcher], clients),
@@ -224,9 +226,27 @@ impl RangeTrial {
     }
 }
 
+impl Part for RangeTrial {
+    fn tally(&self) -> Vec<(&'static str, u64)> {
+        let users = self.users.iter().map(Users::tally).flat_map(|users| {
+            [
+                ("requests permitted", users.permitted),
+                ("requests denied", users.denied),
+                ("requests after a change of the password", users.outdated),
+            ]
+        });
+        self.judge.tally().into_iter().chain(self.operator.tally()).chain(users).collect()
+    }
+
+    fn is_etcd_client(&self, node: NodeId, id: RequestId) -> bool {
+        self.open.contains_key(&(node, id))
+    }
+}
+
 impl Workload<Node> for RangeTrial {
     fn start(&mut self, clients: &mut Clients<'_, Node>) {
         (0..=OPERATOR).for_each(|token| RangeTrial::think(token, clients));
+        self.let_users_act(clients);
     }
 
     fn wake(&mut self, token: u64, clients: &mut Clients<'_, Node>) {
@@ -235,6 +255,7 @@ impl Workload<Node> for RangeTrial {
                 self.operator.act(clients);
                 clients.wake_after(Duration::from_millis(60), OPERATOR);
             }
+            USERS => self.let_users_act(clients),
             CLIENTS.. => self.watch((token - CLIENTS) as usize, clients),
             client => self.act(client, clients),
         }
@@ -247,9 +268,22 @@ impl Workload<Node> for RangeTrial {
         response: NodeResponse,
         clients: &mut Clients<'_, Node>,
     ) {
+        let response = response.put_together();
+        if let Some(users) = &mut self.users {
+            users.reply(node, id, &response, &clients.cluster());
+        }
         match self.open.remove(&(node, id)) {
+            Some(Purpose::User(number)) => match response {
+                NodeResponse::Done { outcome: outcome @ Err(_), .. }
+                    if ruling_of(&outcome).is_some() =>
+                {
+                    self.judge.deny(number)
+                }
+                NodeResponse::Done { outcome, .. } => self.judge.complete(number, outcome),
+                other => unreachable!("a user was answered with {other:?}"),
+            },
             Some(Purpose::Operation { client, number, is_final }) => {
-                let NodeResponse::Done { outcome, .. } = response.put_together() else {
+                let NodeResponse::Done { outcome, .. } = response else {
                     unreachable!("no answer is long enough to come in pieces");
                 };
                 if is_final && outcome.is_ok() {
@@ -284,11 +318,19 @@ impl Workload<Node> for RangeTrial {
         self.properties.values_mut().for_each(|properties| properties.forget(node));
     }
 
+    fn stepped(&mut self, node: NodeId, clients: &mut Clients<'_, Node>) {
+        self.violation = self.users.as_mut().and_then(|users| users.stepped(node, clients));
+    }
+
     fn healed(&mut self, _: &mut Clients<'_, Node>) {
         self.operations_left = self.operations_left.min(30);
     }
 
     fn invariant(&mut self, stepped: NodeId, cluster: &Cluster<'_, Node>) -> Result<(), String> {
+        self.violation.take().map_or(Ok(()), Err)?;
+        if let Some(root) = members::raft(DEFAULT_GROUP, stepped, cluster) {
+            self.properties.entry(DEFAULT_GROUP).or_default().observe_member(stepped, root)?;
+        }
         for (group, shard) in cluster.state(stepped).into_iter().flat_map(Node::range_shards) {
             if let Some(error) = shard.failure() {
                 return Err(format!(

@@ -7,10 +7,8 @@
 
 mod cache;
 mod clocks;
-pub(crate) mod disks;
 mod growth;
-mod loops;
-pub(crate) mod outages;
+mod pubsub;
 mod queues;
 mod scripts;
 mod stops;
@@ -28,31 +26,32 @@ use quorate_core::{GroupId, Mutants, NodeId, Protocol, RequestId};
 use quorate_engine::Engine;
 use quorate_node::directory::ShardEntry;
 use quorate_node::error::Error;
-use quorate_node::event_loops::EventLoop;
+use quorate_node::levels::LEVEL;
 use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
 use quorate_node::{self as node, DEFAULT_GROUP, Node};
+use quorate_raft::Term;
 use quorate_raft::properties::Properties;
-use quorate_raft::{self as raft, Term};
-use quorate_redis::collection::{Collection, End, ListAction, Named, Part};
+use quorate_redis::collection::{self, Collection, End, ListAction, Named};
 use quorate_redis::command::{Expiry, Kind, Set, SetCondition, UnixMillis};
 use quorate_redis::{Command, Reply, Slot, Store};
-use quorate_sim::{
-    Bounds, Clients, Cluster, LogDisk, Machines, Outcome, Plan, Simulation, Workload,
-};
-use quorate_storage::log::{LogId, LogOptions};
+use quorate_sim::{Bounds, Clients, Cluster, Machines, Outcome, Plan, Workload};
 
-use crate::versions::{Versions, Writer};
-pub use cache::{Cache, judge_cache};
-pub use clocks::{WrongClocks, judge_clocks};
-use disks::Disks;
-use growth::Growth;
-pub use growth::GrowthTally;
-use loops::InLoops;
-use outages::Outages;
-pub use queues::{Queues, judge_queues};
-pub use stops::{PlannedStops, judge_stops};
+use crate::ensemble::{Ensemble, Part, Tallies};
+use crate::testbed::Testbed;
+use crate::{members, outages};
+pub use cache::judge_cache;
+pub use clocks::judge_clocks;
+pub use queues::judge_queues;
+pub use stops::judge_stops;
 use texts::{Text, TextInput, TextOutput};
-pub use timed::{Timed, judge_timed};
+pub use timed::judge_timed;
+pub(crate) use {
+    clocks::WrongClocks, growth::Growth, pubsub::PubSub, queues::Queues, stops::PlannedStops,
+    timed::Timed,
+};
+
+/// The name under which histories are tallied that were too hard to search.
+pub const UNDECIDED: &str = "undecided";
 
 const CLIENTS: u64 = 5;
 /// Who makes the keyspace, has shards split and replicas moved.
@@ -96,96 +95,84 @@ pub fn growth_bounds(seed: u64, command: &str) -> Bounds {
 }
 
 /// Runs one plan, and judges it.
-pub fn judge(mutants: Mutants, plan: &Plan) -> Outcome<SlotTrial> {
-    run(mutants, plan, None)
+pub fn judge(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
+    run(mutants, plan, None, |_| (), Ensemble::of)
 }
 
 /// Runs one plan in which members come and go, and judges it.
-pub fn judge_growth(mutants: Mutants, plan: &Plan) -> Outcome<SlotTrial> {
-    run(mutants, plan, Some(Growth::new(plan.replay.seed, machines(plan))))
+pub fn judge_growth(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
+    let growth = Growth::new(plan.replay.seed, machines(plan));
+    run(mutants, plan, Some(growth), Growth::configure, Ensemble::of)
 }
 
-fn run(mutants: Mutants, plan: &Plan, growth: Option<Growth>) -> Outcome<SlotTrial> {
-    run_beside(mutants, plan, growth, |trial| trial)
+/// Runs the trial and another part.
+fn run_beside(
+    mutants: Mutants,
+    plan: &Plan,
+    adjust: fn(&mut node::Config),
+    part: impl Part + 'static,
+) -> Outcome<Tallies> {
+    run(mutants, plan, None, adjust, |trial| Ensemble::of(trial).with(part))
 }
 
-/// Runs a workload that `wrap` makes of the trial, with more clients.
-fn run_beside<W: Workload<Node>>(
+fn run(
     mutants: Mutants,
     plan: &Plan,
     growth: Option<Growth>,
-    wrap: impl FnOnce(SlotTrial) -> W,
-) -> Outcome<W> {
-    run_configured(mutants, plan, growth, |_| (), wrap)
-}
-
-/// The same, with a change to each node's configuration.
-fn run_configured<W: Workload<Node>>(
-    mutants: Mutants,
-    plan: &Plan,
-    growth: Option<Growth>,
-    configure: fn(&mut node::Config),
-    wrap: impl FnOnce(SlotTrial) -> W,
-) -> Outcome<W> {
+    adjust: fn(&mut node::Config),
+    parts: impl FnOnce(SlotTrial) -> Ensemble,
+) -> Outcome<Tallies> {
     let seed = plan.replay.seed;
-    let machines = machines(plan);
-    let nodes: Vec<NodeId> = (1..=machines.count as u64).map(NodeId).collect();
-    let event_loop = |id| EventLoop(machines.loop_of(id) as u32);
-    let config = |id: NodeId| {
-        let me = machines.machine_of(id);
-        // Nodes that join later know no others, as in production.
-        let founders = growth.as_ref().map_or(nodes.len(), |growth| growth.founders as usize);
-        let known = if nodes[..founders].contains(&me) { &nodes[..founders] } else { &[] };
-        let mut raft = raft::Config::new(me, known.to_vec());
-        raft.election_timeout = Duration::from_millis([500, 150, 60][(seed / 2 % 3) as usize]);
-        raft.heartbeat_interval = raft.election_timeout / 10;
-        raft.append_bytes_max = 2 << 10;
-        raft.entries_kept = [0, 3, 30][(seed / 7 % 3) as usize];
-        raft.awaits_founders = true;
-        raft.mutants = mutants;
-        let mut config = node::Config::new(vec![DEFAULT_GROUP], raft);
-        // Never 0: such a leader sleeps before its look at the members, without which it promotes no learner.
-        config.slot_shards_sleep_after =
-            [None, Some(1), Some(1), Some(3)][(seed / 11 % 4) as usize];
-        config.evaluator = Some(&scripts::Interpreter);
-        config.flush_entries = [5, 20, 1_000_000][(seed / 5 % 3) as usize];
-        (config.event_loop, config.event_loops) = (event_loop(id), machines.loops as u32);
-        config.groups.retain(|_| event_loop(id) == EventLoop::FIRST);
-        if growth.is_some() {
-            config.placement = growth::PLACEMENT;
-        }
-        configure(&mut config);
-        config
-    };
-    let configs = (1..=plan.bounds.nodes as u64).map(NodeId).map(config).collect();
-    let new_disks =
-        |id| if event_loop(id) == EventLoop::FIRST { Disks::new() } else { Disks::default() };
-    let disks: BTreeMap<NodeId, Disks> =
-        (1..=plan.bounds.nodes as u64).map(NodeId).map(|id| (id, new_disks(id))).collect();
-    let disk = |id| {
-        let disks = disks[&id].clone();
-        let mut options = LogOptions::new(LogId(1));
-        options.segment_bytes = 16 << 10;
-        let records = Writer::default().records(Versions::new(seed));
-        LogDisk::with_options(records, options, move || disks.base())
-    };
+    let mut testbed = Testbed::new(plan, event_loops(seed), LEVEL);
+    let machines = testbed.machines;
+    testbed.initial_members = growth.as_ref().map_or(machines.count, |growth| growth.founders);
+    testbed.segment_bytes = 16 << 10;
     // In some runs each shard is on three of five nodes, so that the others have to ask.
-    let replicas = if nodes.len() > 3 && seed.is_multiple_of(2) { 3 } else { 0 };
+    let replicas = if machines.count > 3 && seed.is_multiple_of(2) { 3 } else { 0 };
     let trial = SlotTrial::new(plan.bounds.operations, replicas, growth, machines);
-    let workload = InLoops::new(wrap(trial), machines);
-    let workload = Outages::new(workload, seed, &disks, outages::are_drawn(seed));
-    let Outcome { result, trace, workload } =
-        Simulation::new(plan.clone(), configs, disk, workload)
-            .on(machines)
-            .stamping(|envelope, now| envelope.stamp(|| now.0 / 1_000_000))
-            .run();
-    Outcome { result, trace, workload: workload.workload.workload }
+    testbed.run(parts(trial).with_if(outages::are_drawn(seed), testbed.outages()), &|config| {
+        configure(seed, mutants, config);
+        adjust(config);
+    })
+}
+
+pub(crate) fn election_timeout(seed: u64) -> Duration {
+    Duration::from_millis([500, 150, 60][(seed / 2 % 3) as usize])
+}
+
+/// Applies a seed's settings to a node.
+pub(crate) fn configure(seed: u64, mutants: Mutants, config: &mut node::Config) {
+    let raft = &mut config.raft;
+    raft.election_timeout = election_timeout(seed);
+    raft.heartbeat_interval = raft.election_timeout / 10;
+    raft.entries_kept = [0, 3, 30][(seed / 7 % 3) as usize];
+    raft.mutants = mutants;
+    // Never 0: such a leader sleeps before its look at the members, without which it promotes no learner.
+    config.slot_shards_sleep_after = [None, Some(1), Some(1), Some(3)][(seed / 11 % 4) as usize];
+    config.evaluator = Some(&scripts::Interpreter);
+    config.flush_entries = [5, 20, 1_000_000][(seed / 5 % 3) as usize];
+}
+
+/// Sends a command through a node, unless that is down.
+pub(crate) fn ask(
+    node: NodeId,
+    slot: Slot,
+    command: Command,
+    clients: &mut Clients<'_, Node>,
+) -> Option<RequestId> {
+    let at = UnixMillis(clients.now().0 / 1_000_000);
+    clients.ask(node, NodeRequest::new(DEFAULT_GROUP, RequestBody::Slot { slot, command, at }))
+}
+
+/// Whether a running node knows of the keyspace.
+fn has_keyspace(clients: &Clients<'_, Node>) -> bool {
+    clients.cluster().live().any(|(_, node)| !node.directory().shards().is_empty())
 }
 
 type Texts = History<(&'static str, TextInput), TextOutput>;
 
 /// The workload of one run.
-pub struct SlotTrial {
+pub(crate) struct SlotTrial {
     machines: Machines,
     history: Texts,
     open: BTreeMap<(NodeId, RequestId), Purpose>,
@@ -204,39 +191,24 @@ pub struct SlotTrial {
     /// Where the replicas of each shard were last.
     places: BTreeMap<GroupId, Vec<NodeId>>,
     /// What the run came to.
-    pub tally: SlotTally,
+    tally: SlotTally,
 }
 
 /// What a run came to; the tests demand that all of it is there.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct SlotTally {
+struct SlotTally {
     /// Operations that were answered.
-    pub answered: u32,
+    answered: u32,
     /// Operations that certainly did not happen.
-    pub refused: u32,
+    refused: u32,
     /// Operations of unknown outcome.
-    pub unknown: u32,
+    unknown: u32,
     /// Shards that were split off.
-    pub splits: u32,
+    splits: u32,
     /// Replicas that have moved.
-    pub moves: u32,
+    moves: u32,
     /// Histories that were too hard to search.
-    pub undecided: u32,
-}
-
-impl SlotTally {
-    /// Each number with its name.
-    pub fn each(&self) -> [(&'static str, u32); 6] {
-        let SlotTally { answered, refused, unknown, splits, moves, undecided } = *self;
-        [
-            ("answered", answered),
-            ("refused", refused),
-            ("unknown", unknown),
-            ("splits", splits),
-            ("moves", moves),
-            ("undecided", undecided),
-        ]
-    }
+    undecided: u32,
 }
 
 #[derive(Clone, Copy)]
@@ -255,12 +227,12 @@ enum Purpose {
 }
 
 impl SlotTrial {
-    /// What became of the members.
-    pub fn growth_tally(&self) -> GrowthTally {
-        self.growth.as_ref().map(|growth| growth.tally).unwrap_or_default()
-    }
-
-    fn new(operations: u32, replicas: u32, growth: Option<Growth>, machines: Machines) -> Self {
+    pub(crate) fn new(
+        operations: u32,
+        replicas: u32,
+        growth: Option<Growth>,
+        machines: Machines,
+    ) -> Self {
         SlotTrial {
             machines,
             history: History::new(),
@@ -288,10 +260,8 @@ impl SlotTrial {
     /// Asks for the keyspace until it is there, and then for splits. Each node is told regularly that time has passed, as in
     /// production.
     fn operate(&mut self, clients: &mut Clients<'_, Node>) {
-        let node = self.machines.machine_of(clients.any_node());
-        let directory = clients.cluster().live().map(|(_, node)| node.directory());
-        let directory = directory.max_by_key(|directory| directory.version).cloned();
-        let directory = directory.unwrap_or_default();
+        let node = clients.any_machine();
+        let directory = members::directory(&clients.cluster());
         self.is_made = !directory.is_empty();
         self.note_places(directory.shards());
         let body = if !self.is_made {
@@ -367,8 +337,8 @@ impl SlotTrial {
         } else if !clients.is_healed() || self.open.values().any(is_open) {
             clients.wake_after(Duration::from_millis(100), client);
         } else {
-            let is_gone = |node| self.growth.as_ref().is_some_and(|growth| growth.is_gone(node));
-            let nodes: Vec<NodeId> = clients.cluster().nodes().filter(|it| !is_gone(*it)).collect();
+            let nodes: Vec<NodeId> =
+                clients.cluster().nodes().filter(|it| !clients.is_retired(*it)).collect();
             let reads = nodes.into_iter().flat_map(|node| KEYS.map(|key| (node, key)));
             let missing: Vec<_> = reads.filter(|read| !self.final_reads.contains(read)).collect();
             self.is_over = missing.is_empty() && self.unsettled(&clients.cluster()).is_none();
@@ -508,7 +478,7 @@ fn contents<E: Engine>(store: &Store<E>) -> Result<Vec<Reply>, String> {
     let pot = Collection::Named {
         kind: Kind::Set,
         key: Bytes::from_static(POT.as_bytes()),
-        action: Named::All { part: Part::Names },
+        action: Named::All { part: collection::Part::Names },
     };
     let texts = KEYS.iter().map(|key| command(key, &TextInput::Read));
     let replies = texts.chain([Command::Collection(pot)]);
@@ -569,6 +539,22 @@ fn output(input: &TextInput, reply: &Reply) -> TextOutput {
         }
         (TextInput::Set(_), Reply::Done | Reply::List(_)) => TextOutput::Set,
         (input, reply) => panic!("{input:?} was answered {reply:?}"),
+    }
+}
+
+impl Part for SlotTrial {
+    fn tally(&self) -> Vec<(&'static str, u64)> {
+        let SlotTally { answered, refused, unknown, splits, moves, undecided } = self.tally;
+        let own = [
+            ("Redis commands answered", answered),
+            ("Redis commands refused", refused),
+            ("Redis commands of unknown outcome", unknown),
+            ("Redis shards split", splits),
+            ("Redis replicas moved", moves),
+            (UNDECIDED, undecided),
+        ];
+        let all = own.into_iter().chain(self.growth.iter().flat_map(Growth::tally));
+        all.map(|(name, count)| (name, count.into())).collect()
     }
 }
 

@@ -5,6 +5,9 @@
 //! permitted there. A command is judged by the users and roles at its place in the log. A query is judged by the users and
 //! roles at some time while it was under way. So a permission that was revoked before the query is refused, at every node. A
 //! watch must not deliver a change that its user could read neither then nor later.
+//!
+//! Where the keys are in shards, a write has no place in root's log. It is then judged like a query, and the workload of the
+//! shards checks its effect.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -17,9 +20,9 @@ use quorate_kv::request::{Query, Response, Revision};
 use quorate_kv::store::Portion;
 use quorate_kv::watch::{History, Hub, Limits, Notice, StreamId, Watch};
 use quorate_kv::wire;
-use quorate_node::Node;
 use quorate_node::error::Error;
 use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
+use quorate_node::{DEFAULT_GROUP, Node};
 use quorate_raft::Index;
 use quorate_sim::{Clients, Cluster};
 
@@ -52,6 +55,9 @@ pub struct UserTally {
 
 pub(crate) struct Users {
     token: u64,
+    group: GroupId,
+    /// With shards: the users' requests that the workload of the shards has yet to take.
+    sent: Option<Vec<(NodeId, RequestId, RequestBody)>>,
     mutants: Mutants,
     administrator: Administrator,
     /// At which revision each has shown its password.
@@ -87,9 +93,11 @@ enum Asked {
 }
 
 impl Users {
-    pub(crate) fn new(token: u64, mutants: Mutants) -> Self {
+    pub(crate) fn new(token: u64, group: GroupId, mutants: Mutants) -> Self {
         Users {
             token,
+            group,
+            sent: None,
             mutants,
             administrator: Administrator::default(),
             sessions: BTreeMap::new(),
@@ -100,6 +108,21 @@ impl Users {
             judge: Judge::default(),
             tally: UserTally::default(),
         }
+    }
+
+    /// Users of a keyspace that has shards, or will have.
+    pub(crate) fn of_shards(token: u64, mutants: Mutants) -> Self {
+        // The values must differ from those of the other clients.
+        Users {
+            sent: Some(Vec::new()),
+            asked: 1_000_000,
+            ..Users::new(token, DEFAULT_GROUP, mutants)
+        }
+    }
+
+    /// The users' requests to shards since the last call.
+    pub(crate) fn take_sent(&mut self) -> Vec<(NodeId, RequestId, RequestBody)> {
+        self.sent.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
     pub(crate) fn tally(&self) -> UserTally {
@@ -119,8 +142,8 @@ impl Users {
             return;
         }
         if let Some(command) = self.administrator.next(clients.rng()) {
-            let node = clients.any_node();
-            let request = NodeRequest::new(GUARDED, RequestBody::Command(command));
+            let node = clients.any_machine();
+            let request = NodeRequest::new(self.group, RequestBody::Command(command));
             let request = on_behalf(Some(Administrator::principal()), request);
             match self.ask(node, request, Asked::Administration, clients) {
                 true => self.administrator.is_asking = true,
@@ -128,6 +151,10 @@ impl Users {
             }
         }
         for name in NAMES {
+            // Each write of unknown outcome makes the history of the shards harder to check.
+            if self.sent.is_some() && (self.open.len() > 3 || clients.rng().below(4) > 0) {
+                continue;
+            }
             let principal = match (clients.rng().below(16), self.sessions.get(name)) {
                 (0, _) => None,
                 // It comes with a certificate.
@@ -145,18 +172,19 @@ impl Users {
 
     fn log_in(&mut self, name: &'static str, clients: &mut Clients<'_, Node>) {
         let query = Query::Auth(AuthQuery::Password(name.to_owned()));
-        let request = NodeRequest::new(GUARDED, RequestBody::Query { query, serializable: false });
-        let node = clients.any_node();
+        let request =
+            NodeRequest::new(self.group, RequestBody::Query { query, serializable: false });
+        let node = clients.any_machine();
         self.ask(node, request, Asked::Login(name), clients);
     }
 
     /// A user asks for something.
     fn put_request(&mut self, principal: Option<Principal>, clients: &mut Clients<'_, Node>) {
-        let node = clients.any_node();
+        let node = clients.any_machine();
         let (request, asked) = match clients.rng().below(10) {
-            0 => {
+            0 if self.sent.is_none() => {
                 let watch = Watch { principal, ..asking::watch(clients.rng()) };
-                let request = NodeRequest::new(GUARDED, RequestBody::History { beyond: None });
+                let request = NodeRequest::new(self.group, RequestBody::History { beyond: None });
                 self.ask(node, request, Asked::Watch(watch), clients);
                 return;
             }
@@ -165,18 +193,27 @@ impl Users {
                 let needs = Needs::read(&range);
                 let query = Query::Range(asking::read(range));
                 let request =
-                    NodeRequest::new(GUARDED, RequestBody::Query { query, serializable: false });
+                    NodeRequest::new(self.group, RequestBody::Query { query, serializable: false });
                 let after = self.judge.applied;
                 (request, Asked::Query { principal: principal.clone(), needs, after })
             }
             _ => {
                 self.asked += 1;
                 let command = asking::command(clients.rng(), self.asked);
-                let asked = Asked::Command { principal: principal.clone(), number: self.asked };
-                (NodeRequest::new(GUARDED, RequestBody::Command(command)), asked)
+                let principal = principal.clone();
+                let asked = match Needs::of(&command).filter(|_| self.sent.is_some()) {
+                    Some(needs) => Asked::Query { principal, needs, after: self.judge.applied },
+                    None => Asked::Command { principal, number: self.asked },
+                };
+                (NodeRequest::new(self.group, RequestBody::Command(command)), asked)
             }
         };
-        self.ask(node, on_behalf(principal, request), asked, clients);
+        let body = request.body.clone();
+        if self.ask(node, on_behalf(principal, request), asked, clients)
+            && let Some(sent) = &mut self.sent
+        {
+            sent.push((node, clients.last_request(), body));
+        }
     }
 
     fn ask(
@@ -228,7 +265,7 @@ impl Users {
             }
             (Asked::Query { principal, needs, after }, NodeResponse::Done { outcome, .. }) => {
                 if let Some(ruling) = ruling_of(outcome) {
-                    let shard = cluster.state(node).and_then(|node| node.shard(GUARDED));
+                    let shard = cluster.state(node).and_then(|node| node.shard(self.group));
                     let upto = shard.map_or(Index(0), |shard| shard.applied());
                     self.count(principal.as_ref(), ruling);
                     self.judge.queries.push(Queried { principal, needs, after, upto, ruling });
@@ -317,7 +354,7 @@ impl Users {
             }
             if !seat.is_awaiting {
                 let beyond = Some(seat.hub.known());
-                let request = NodeRequest::new(GUARDED, RequestBody::History { beyond });
+                let request = NodeRequest::new(self.group, RequestBody::History { beyond });
                 let is_awaiting = self.ask(node, request, Asked::More, clients);
                 if let Some(seat) = self.hubs.get_mut(&node) {
                     seat.is_awaiting = is_awaiting;
@@ -334,7 +371,7 @@ impl Users {
 
     /// A node has taken a step. What that breaks, or what was answered before.
     pub(crate) fn stepped(&mut self, node: NodeId, clients: &Clients<'_, Node>) -> Option<String> {
-        self.judge.stepped(node, &clients.cluster()).err()
+        self.judge.stepped(node, self.group, self.sent.is_some(), &clients.cluster()).err()
     }
 }
 
@@ -344,7 +381,7 @@ fn on_behalf(principal: Option<Principal>, request: NodeRequest) -> NodeRequest 
 }
 
 /// Whether an answer permits or refuses the request of a principal; none if it shows neither.
-fn ruling_of(outcome: &Result<Response, Error>) -> Option<Ruling> {
+pub(crate) fn ruling_of(outcome: &Result<Response, Error>) -> Option<Ruling> {
     match outcome {
         Ok(_) => Some(Ruling::Permitted),
         Err(Error::Store(StoreError::PermissionDenied)) => Some(Ruling::Denied),
@@ -407,8 +444,14 @@ impl Default for Judge {
 }
 
 impl Judge {
-    fn stepped(&mut self, node: NodeId, cluster: &Cluster<'_, Node>) -> Result<(), String> {
-        let Some(shard) = cluster.state(node).and_then(|node| node.shard(GUARDED)) else {
+    fn stepped(
+        &mut self,
+        node: NodeId,
+        group: GroupId,
+        has_shards: bool,
+        cluster: &Cluster<'_, Node>,
+    ) -> Result<(), String> {
+        let Some(shard) = cluster.state(node).and_then(|node| node.shard(group)) else {
             return Ok(());
         };
         let raft = shard.raft();
@@ -428,7 +471,7 @@ impl Judge {
                 self.take(self.applied, payload)?;
             }
         }
-        if shard.store().revision() > self.known && shard.failure().is_none() {
+        if !has_shards && shard.store().revision() > self.known && shard.failure().is_none() {
             let past = shard.store().committed_changes();
             let everything = Portion { changes: usize::MAX, bytes: usize::MAX };
             let from = Revision(self.known.0 + 1);

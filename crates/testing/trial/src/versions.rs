@@ -117,7 +117,8 @@ impl Wire<Node> for Versions {
             Version::Next => Ok(Some(sent)),
             // An empty one is a heartbeat.
             Version::This
-                if read.unread > 0 && read.messages.is_empty() && read.relays.is_empty() =>
+                if read.unread > 0
+                    && read == (Envelope { unread: read.unread, ..Envelope::default() }) =>
             {
                 Ok(None)
             }

@@ -13,7 +13,7 @@ use quorate_trial::{Suspect, bounds, judge, plan, run, run_traced};
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// How a failure is seen again.
-const COMMAND: &str = "cargo run --release -- simulate --replay {replay}";
+const COMMAND: &str = "cargo run --release -- simulate --suite root --replay {replay}";
 
 fn threads() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)

@@ -10,8 +10,8 @@
 //! | [`STOPS`] | `STOPS_REPLAY` | `STOPS_SEEDS` |
 //! | [`GROWTH`] | `GROWTH_REPLAY` | `GROWTH_SEEDS` |
 //! | [`RANGES`] | `RANGES_REPLAY` | `RANGES_SEEDS` |
+//! | [`DATABASE`] | `DATABASE_REPLAY` | `DATABASE_SEEDS` |
 
-use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -19,8 +19,7 @@ use quorate_core::Mutants;
 use quorate_sim::{Bounds, Outcome, Plan, Replay, Until, run_seeds};
 use quorate_trial::ranges::costs::{Request, Setup, measure};
 use quorate_trial::ranges::detours::{self, Detour};
-use quorate_trial::ranges::{self, RangeTrial};
-use quorate_trial::slots::{self, Cache, PlannedStops, Queues, SlotTrial, Timed, WrongClocks};
+use quorate_trial::{Tallies, database, ranges, slots};
 
 /// As in the binary: simulations are slower with the C library's allocator.
 #[global_allocator]
@@ -44,7 +43,7 @@ const CAUGHT_BY: &[(&str, u64)] = &[
 ];
 
 /// A workload, and how it is run.
-struct Trial<W> {
+struct Trial {
     /// How the names of its environment variables begin.
     prefix: &'static str,
     /// The arguments of `cargo test` that choose its test.
@@ -52,76 +51,77 @@ struct Trial<W> {
     /// How many seeds the healthy database must stand.
     seeds: u64,
     bounds: fn(u64, &str) -> Bounds,
-    judge: fn(Mutants, &Plan) -> Outcome<W>,
+    judge: fn(Mutants, &Plan) -> Outcome<Tallies>,
 }
 
-/// How often the runs saw something, by its name.
-type Tallies = BTreeMap<&'static str, u64>;
-
-const KEYSPACE: Trial<SlotTrial> = Trial {
+const KEYSPACE: Trial = Trial {
     prefix: "SLOTS",
     arguments: "--test slots",
     seeds: 400,
     bounds: slots::bounds,
     judge: slots::judge,
 };
-const CACHE: Trial<Cache> = Trial {
+const CACHE: Trial = Trial {
     prefix: "CACHE",
     arguments: "--test slots cache",
     seeds: 32,
     bounds: slots::bounds,
     judge: slots::judge_cache,
 };
-const TIMED: Trial<Timed> = Trial {
+const TIMED: Trial = Trial {
     prefix: "TIMED",
     arguments: "--test slots locks",
     seeds: 40,
     bounds: slots::bounds,
     judge: slots::judge_timed,
 };
-const QUEUES: Trial<Queues> = Trial {
+const QUEUES: Trial = Trial {
     prefix: "QUEUES",
     arguments: "--test slots queues",
     seeds: 40,
     bounds: slots::bounds,
     judge: slots::judge_queues,
 };
-const CLOCKS: Trial<WrongClocks> = Trial {
+const CLOCKS: Trial = Trial {
     prefix: "CLOCKS",
     arguments: "--test slots wrong_clocks",
     seeds: 40,
     bounds: slots::bounds,
     judge: slots::judge_clocks,
 };
-const STOPS: Trial<PlannedStops> = Trial {
+const STOPS: Trial = Trial {
     prefix: "STOPS",
     arguments: "--test slots planned_stops",
     seeds: 40,
     bounds: slots::bounds,
     judge: slots::judge_stops,
 };
-const GROWTH: Trial<SlotTrial> = Trial {
+const GROWTH: Trial = Trial {
     prefix: "GROWTH",
     arguments: "--test slots members",
     seeds: 100,
     bounds: slots::growth_bounds,
     judge: slots::judge_growth,
 };
-const RANGES: Trial<RangeTrial> = Trial {
+const RANGES: Trial = Trial {
     prefix: "RANGES",
     arguments: "--test slots etcd",
     seeds: 200,
     bounds: ranges::bounds,
     judge: ranges::judge,
 };
+const DATABASE: Trial = Trial {
+    prefix: "DATABASE",
+    arguments: "--test slots whole_database",
+    seeds: 100,
+    bounds: database::bounds,
+    judge: database::judge,
+};
 
-impl<W> Trial<W> {
-    /// Runs the seeds, of which none may break a rule, and adds up what `tally` counts in each run. If the environment names
+impl Trial {
+    /// Runs the seeds, of which none may break a rule, and adds up their tallies. If the environment names
     /// a replay, only that is run, and there are no tallies.
-    fn stand<T>(&self, tally: impl Fn(W) -> T + Sync) -> Option<Tallies>
-    where
-        T: IntoIterator<Item = (&'static str, u64)>,
-    {
+    fn stand(&self) -> Option<Tallies> {
         if let Some(replay) = self.variable("REPLAY") {
             let replay: Replay = replay.parse().expect("it is a replay");
             let plan = Plan::of(&replay, &self.bounds_of(replay.seed));
@@ -132,15 +132,17 @@ impl<W> Trial<W> {
         let campaign = run_seeds(0..self.seeds_wanted(), threads(), Until::AllSeeds, |seed| {
             let outcome = self.run(Mutants::NONE, seed);
             let mut tallies = tallies.lock().expect("no thread panics with the lock");
-            for (name, count) in tally(outcome.workload) {
+            for (name, count) in outcome.workload {
                 *tallies.entry(name).or_default() += count;
             }
             outcome.result
         });
-        let tallies = tallies.into_inner().expect("no thread has panicked with the lock");
+        let mut tallies = tallies.into_inner().expect("no thread has panicked with the lock");
         println!("{campaign}\n{tallies:?}");
         let failures: Vec<String> = campaign.failures.iter().map(ToString::to_string).collect();
         assert!(failures.is_empty(), "{}", failures.join("\n"));
+        let undecided = tallies.remove(slots::UNDECIDED).unwrap_or_default();
+        assert!(undecided <= self.seeds_wanted() / 10, "too many histories were not searched");
         Some(tallies)
     }
 
@@ -164,7 +166,7 @@ impl<W> Trial<W> {
         }
     }
 
-    fn run(&self, mutants: Mutants, seed: u64) -> Outcome<W> {
+    fn run(&self, mutants: Mutants, seed: u64) -> Outcome<Tallies> {
         (self.judge)(mutants, &Plan::draw(seed, &self.bounds_of(seed)))
     }
 
@@ -196,10 +198,7 @@ fn assert_all_seen(tallies: Tallies) {
 
 #[test]
 fn seeds_of_the_hash_keyspace_break_no_rule() {
-    let tally = |trial: SlotTrial| trial.tally.each().map(|(name, count)| (name, count.into()));
-    let Some(mut tallies) = KEYSPACE.stand(tally) else { return };
-    let undecided = tallies.remove("undecided").expect("they are counted");
-    assert!(undecided <= KEYSPACE.seeds_wanted() / 10, "too many histories were not searched");
+    let Some(tallies) = KEYSPACE.stand() else { return };
     assert_all_seen(tallies);
 }
 
@@ -210,7 +209,7 @@ fn every_mutant_of_the_hash_keyspace_is_caught() {
 
 #[test]
 fn a_cache_loses_only_what_it_may_and_keeps_its_limit() {
-    let Some(tallies) = CACHE.stand(|cache| cache.tally) else { return };
+    let Some(tallies) = CACHE.stand() else { return };
     for name in ["hits", "evictions", "writes without room", "splits"] {
         assert!(tallies.get(name) > Some(&0), "no run saw any {name}");
     }
@@ -223,8 +222,7 @@ fn every_mutant_of_the_cache_is_caught() {
 
 #[test]
 fn locks_expiry_and_rate_limits_keep_their_promises() {
-    let tally = |timed: Timed| timed.tally().map(|(name, count)| (name, count as u64));
-    let Some(tallies) = TIMED.stand(tally) else { return };
+    let Some(tallies) = TIMED.stand() else { return };
     assert_all_seen(tallies);
 }
 
@@ -235,7 +233,7 @@ fn every_mutant_of_time_is_caught() {
 
 #[test]
 fn wrong_clocks_end_no_key_early_and_do_not_stop_expiry() {
-    let Some(tallies) = CLOCKS.stand(|clocks| [("jumps", clocks.jumps)]) else { return };
+    let Some(tallies) = CLOCKS.stand() else { return };
     assert_all_seen(tallies);
 }
 
@@ -246,7 +244,7 @@ fn every_mutant_of_the_clock_is_caught() {
 
 #[test]
 fn planned_stops_give_clients_of_other_nodes_no_error() {
-    let Some(tallies) = STOPS.stand(|stops| [("calm stops", stops.calm_stops)]) else { return };
+    let Some(tallies) = STOPS.stand() else { return };
     assert_all_seen(tallies);
 }
 
@@ -257,17 +255,7 @@ fn every_mutant_of_a_planned_stop_is_caught() {
 
 #[test]
 fn queues_lose_nothing_give_nothing_twice_and_wake_their_clients() {
-    let tally = |queues: Queues| {
-        let [delivered, read, popped] = queues.taken();
-        [
-            ("deliveries", delivered),
-            ("reads", read),
-            ("pops", popped),
-            ("wake-ups", queues.wake_ups),
-        ]
-        .map(|(name, count)| (name, count as u64))
-    };
-    let Some(tallies) = QUEUES.stand(tally) else { return };
+    let Some(tallies) = QUEUES.stand() else { return };
     assert_all_seen(tallies);
 }
 
@@ -279,18 +267,7 @@ fn the_judge_of_queues_catches_lost_wake_ups_and_repeated_writes() {
 
 #[test]
 fn while_members_come_and_go_no_rule_breaks_and_the_cluster_ends_balanced() {
-    let tally = |trial: SlotTrial| {
-        let growth = trial.growth_tally();
-        [
-            ("moves", trial.tally.moves),
-            ("splits by size", growth.split_by_size),
-            ("members lost while joining", growth.lost_while_joining),
-            ("members removed with replicas", growth.removed_with_replicas),
-            ("members removed empty", growth.removed_empty),
-        ]
-        .map(|(name, count)| (name, count.into()))
-    };
-    let Some(tallies) = GROWTH.stand(tally) else { return };
+    let Some(tallies) = GROWTH.stand() else { return };
     assert_all_seen(tallies);
 }
 
@@ -301,7 +278,7 @@ fn every_mutant_of_placement_is_caught() {
 
 #[test]
 fn shards_of_the_etcd_keyspace_answer_as_one_store_would() {
-    let Some(tallies) = RANGES.stand(|trial| trial.tally()) else { return };
+    let Some(tallies) = RANGES.stand() else { return };
     assert_all_seen(tallies);
 }
 
@@ -328,6 +305,12 @@ fn nodes_with_an_outdated_directory_lose_no_shard() {
             (0..8).find_map(|seed| detours::run(detour, Mutants::only(mutant), seed).err());
         println!("{}", caught.unwrap_or_else(|| panic!("{detour:?} did not catch {mutant}")).what);
     }
+}
+
+#[test]
+fn the_whole_database_meets_every_hazard_and_breaks_no_rule() {
+    let Some(tallies) = DATABASE.stand() else { return };
+    assert_all_seen(tallies);
 }
 
 /// One client, and a network that is much slower than the disks.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use quorate_sim::{Campaign, Counters, Failure, Plan, Report};
 use quorate_terminal::table::{self, Align};
+use quorate_trial::Suite;
 use serde_json::{Map, Value, json};
 
 use super::Trials;
@@ -94,7 +95,7 @@ pub(super) fn as_text(trials: &Trials) -> String {
         ),
     };
     let line = |name: &str, what: String| vec![name.to_owned(), what];
-    let mut rows = vec![
+    let rows = vec![
         line("simulated", format!("{} hours of a cluster's life", hours(campaign))),
         line(
             "in",
@@ -117,11 +118,11 @@ pub(super) fn as_text(trials: &Trials) -> String {
             "judged",
             format!(
                 "{} linearizable{}",
-                match trials.linearizable {
+                match trials.coverage.linearizable {
                     1 => "1 history".to_owned(),
                     many => format!("{} histories", grouped(many)),
                 },
-                match trials.audited {
+                match trials.coverage.undecided {
                     0 => String::new(),
                     audited =>
                         format!(", {} too long to search and audited only", grouped(audited)),
@@ -130,21 +131,16 @@ pub(super) fn as_text(trials: &Trials) -> String {
         ),
     ];
     text.push_str(&listed(&rows, Align::Left));
-    for (title, counters) in [("What happened", WORK), ("What went wrong", FAULTS)] {
-        rows = counters
-            .iter()
-            .map(|(name, words)| {
-                vec![format!("  {words}"), grouped(value(&campaign.counters, name))]
-            })
-            .collect();
-        write!(text, "\n{title}\n{}", listed(&rows, Align::Right)).expect("a string takes all");
-    }
-    let Range { start, end } = trials.seeds;
+    text.push_str(&counts(trials));
+    let (Range { start, end }, command) = (&trials.seeds, trials.suite.command());
     if trials.is_drawn {
-        writeln!(text, "\nThe first seed was drawn at random. The same again: quorate simulate --seeds {start}..{end}")
-            .expect("a string takes all");
+        writeln!(
+            text,
+            "\nThe first seed was drawn at random. The same again: {command} --seeds {start}..{end}"
+        )
+        .expect("a string takes all");
     } else if trials.is_cut_short {
-        writeln!(text, "\nGo on from here: quorate simulate --seeds {end}..").expect("a string");
+        writeln!(text, "\nGo on from here: {command} --seeds {end}..").expect("a string");
     }
     if let Some(shrunk) = &trials.shrunk {
         let (left, before) = (shrunk.faults.len(), shrunk.faults_before);
@@ -152,7 +148,7 @@ pub(super) fn as_text(trials: &Trials) -> String {
             text,
             "\n{}The run: {}\nMade small in {}, with {left} of {before} scheduled faults left:\n",
             failed(&shrunk.failure),
-            quorate_trial::describe(shrunk.failure.replay.seed),
+            trials.suite.describe(shrunk.failure.replay.seed),
             counted(shrunk.runs as u64, "run"),
         )
         .expect("a string takes all");
@@ -167,6 +163,25 @@ pub(super) fn as_text(trials: &Trials) -> String {
         .expect("a string takes all");
     }
     text
+}
+
+/// The tables of a campaign's counters and tallies.
+fn counts(trials: &Trials) -> String {
+    let row = |words: &str, count| vec![format!("  {words}"), grouped(count)];
+    let of_counters = |counters: &[(&str, &str)]| -> Vec<_> {
+        counters
+            .iter()
+            .map(|(name, words)| row(words, value(&trials.campaign.counters, name)))
+            .collect()
+    };
+    let tallies = trials.coverage.tallies.iter().map(|(words, count)| row(words, *count)).collect();
+    [
+        ("What happened", of_counters(WORK)),
+        ("What went wrong", of_counters(FAULTS)),
+        ("What clients and operators saw", tallies),
+    ]
+    .map(|(title, rows)| format!("\n{title}\n{}", listed(&rows, Align::Right)))
+    .concat()
 }
 
 /// A campaign, for programs.
@@ -192,20 +207,21 @@ pub(super) fn as_json(trials: &Trials) -> String {
         "seconds": campaign.took.as_secs_f64(),
         "processor_seconds": trials.processor.as_secs_f64(),
         "threads": trials.threads,
-        "histories_linearizable": trials.linearizable,
-        "histories_audited": trials.audited,
+        "histories_linearizable": trials.coverage.linearizable,
+        "histories_audited": trials.coverage.undecided,
         "counters": counters,
+        "tallies": trials.coverage.tallies,
         "failure": failure,
     });
     format!("{object}\n")
 }
 
 /// One run, for people.
-pub(super) fn run_as_text(plan: &Plan, result: &Result<Report, Failure>) -> String {
+pub(super) fn run_as_text(suite: Suite, plan: &Plan, result: &Result<Report, Failure>) -> String {
     let what = format!(
         "seed {}: {}, {}, up to {} requests",
         plan.replay.seed,
-        quorate_trial::describe(plan.replay.seed),
+        suite.describe(plan.replay.seed),
         counted(plan.faults.len() as u64, "scheduled fault"),
         plan.bounds.operations
     );
@@ -299,6 +315,7 @@ pub fn grouped(number: u64) -> String {
 #[cfg(test)]
 mod tests {
     use quorate_sim::{Rule, Shrunk, Time};
+    use quorate_trial::Coverage;
 
     use super::*;
 
@@ -313,8 +330,12 @@ mod tests {
             threads: 2,
             processor: Duration::from_secs(5),
             campaign: Campaign { held: 1_000, judged, counters, took, ..Campaign::default() },
-            linearizable: 1_498,
-            audited: 0,
+            suite: Suite::All,
+            coverage: Coverage {
+                linearizable: 1_498,
+                undecided: 0,
+                tallies: [("Redis shards split", 7)].into(),
+            },
             shrunk: None,
         }
     }
@@ -355,6 +376,7 @@ mod tests {
             "1,498 histories linearizable\n",
             "1,234,567",
             "node crashes",
+            "Redis shards split",
         ] {
             assert!(text.contains(part), "{part} is missing in\n{text}");
         }

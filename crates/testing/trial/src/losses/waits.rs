@@ -14,7 +14,6 @@ use quorate_sim::{Clients, Cluster, Time};
 
 use super::{ends, is_whole, may_be_told};
 use crate::members;
-use crate::setting::Setting;
 
 /// What the judges know of waits.
 pub(super) struct Waits {
@@ -27,11 +26,11 @@ pub(super) struct Waits {
 }
 
 impl Waits {
-    pub(super) fn new(setting: &Setting) -> Self {
+    pub(super) fn new(heartbeat_interval: Duration) -> Self {
         Waits {
             spans: BTreeMap::new(),
             // A node that waits asks once in a heartbeat interval at most. The network may deliver each question twice.
-            patience: setting.heartbeat_interval() * ASKED_MAX / 2,
+            patience: heartbeat_interval * ASKED_MAX / 2,
             in_doubt: BTreeSet::new(),
         }
     }
@@ -66,10 +65,9 @@ impl Waits {
         !self.in_doubt.is_empty()
     }
 
-    /// Spares all disks for as long as the vote of a replica is in doubt.
-    pub(super) fn spare_disks(&mut self, clients: &mut Clients<'_, Node>) {
-        self.in_doubt.retain(|(node, group)| is_in_doubt(*node, *group, &clients.cluster()));
-        clients.spare_disks(self.is_any_in_doubt());
+    /// Forgets the replicas whose votes are sure again.
+    pub(super) fn settle(&mut self, cluster: &Cluster<'_, Node>) {
+        self.in_doubt.retain(|(node, group)| is_in_doubt(*node, *group, cluster));
     }
 }
 

@@ -14,8 +14,10 @@ use quorate_node::service::{NodeResponse, RequestBody};
 use quorate_node::{DEFAULT_GROUP, Node};
 use quorate_sim::{Bounds, Clients, Cluster, Fault, Plan, Workload};
 
+use super::ask;
 use super::requests::put;
-use super::{ask, operator, simulate};
+use crate::members;
+use crate::testbed::Testbed;
 
 const KEYS: u64 = 1024;
 /// When the keys are written, when they go into shards, and when the measurement begins.
@@ -95,7 +97,7 @@ pub fn measure(setup: Setup) -> Cost {
         cost: None,
         only: None,
     };
-    let outcome = simulate(&plan, LEVEL, false, meter, |config| {
+    let outcome = Testbed::new(&plan, 1, LEVEL).simulate(meter, &|config| {
         config.raft.append_bytes_max = 4 << 10;
         config.slot_shards_sleep_after = Some(10);
         config.placement.split_writes_per_second = setup.split_writes_per_second;
@@ -187,7 +189,7 @@ impl Workload<Node> for Meter {
                 RequestBody::Ranges(RangesRequest::Begin { shards, replicas: 3 }),
             )),
             (_, shards) => {
-                assert_eq!(operator::directory(&clients.cluster()).ranges().len(), shards as usize);
+                assert_eq!(members::directory(&clients.cluster()).ranges().len(), shards as usize);
                 if self.setup.has_bad_link {
                     self.only = Some(spoil_link(clients));
                 }
@@ -215,7 +217,7 @@ impl Workload<Node> for Meter {
                 time: Duration::from_nanos(self.time / self.sent),
                 messages_per_node: share(clients.counters().sent - self.counted.0),
                 syncs_per_node: share(clients.counters().syncs - self.counted.1),
-                shards: operator::directory(&clients.cluster()).ranges().len(),
+                shards: members::directory(&clients.cluster()).ranges().len(),
             });
         }
     }

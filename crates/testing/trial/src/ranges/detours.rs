@@ -13,7 +13,9 @@ use quorate_node::service::{NodeResponse, RequestBody};
 use quorate_node::{DEFAULT_GROUP, Node};
 use quorate_sim::{Bounds, Clients, Cluster, Failure, Fault, Plan, Workload};
 
-use super::{ask, operator, requests, simulate};
+use super::{ask, operator, requests};
+use crate::members;
+use crate::testbed::Testbed;
 
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// For how long a node hears root's leader late, and by how much.
@@ -37,7 +39,7 @@ pub fn run(detour: Detour, mutants: Mutants, seed: u64) -> Result<(), Failure> {
     let mut plan = Plan::calm(seed, &Bounds { nodes: 5, safety, liveness, ..Bounds::default() });
     plan.mix.network.in_order = true;
     let script = Script { detour, step: 0, looks: 0, cast: None, read: None, is_read: false };
-    let outcome = simulate(&plan, LEVEL, false, script, |config| {
+    let outcome = Testbed::new(&plan, 1, LEVEL).simulate(script, &|config| {
         config.raft.mutants = mutants;
         if detour == Detour::Cancelled {
             config.placement.down_after = Duration::from_secs(1);
@@ -76,7 +78,7 @@ fn slow(clients: &mut Clients<'_, Node>, one: NodeId, other: NodeId, by: Duratio
 /// The parts, once the shard has a leader and root's leader has no replica of it.
 fn cast(clients: &mut Clients<'_, Node>) -> Option<Roles> {
     let cluster = clients.cluster();
-    let shard = operator::directory(&cluster).ranges().first()?.clone();
+    let shard = members::directory(&cluster).ranges().first()?.clone();
     let (with, without): (Vec<NodeId>, Vec<NodeId>) =
         cluster.nodes().partition(|node| shard.nodes().any(|other| other == *node));
     let leads_root =

@@ -123,11 +123,11 @@ impl Judge {
 
     pub(super) fn tally(&self) -> Vec<(&'static str, u64)> {
         let names = [
-            "answered",
-            "refused",
-            "unknown",
-            "unknown that happened",
-            "ends of leases",
+            "etcd requests answered",
+            "etcd requests refused",
+            "etcd requests of unknown outcome",
+            "etcd requests of unknown outcome that happened",
+            "leases ended",
             "sums of accounts",
         ];
         names.map(|name| (name, self.tally.get(name).copied().unwrap_or(0))).to_vec()
@@ -149,11 +149,16 @@ impl Judge {
             self.newest = self.newest.max(revision);
         }
         self.count(match outcome {
-            Ok(_) => "answered",
-            Err(Error::TimedOut) => "unknown",
-            Err(_) => "refused",
+            Ok(_) => "etcd requests answered",
+            Err(Error::TimedOut) => "etcd requests of unknown outcome",
+            Err(_) => "etcd requests refused",
         });
         (self.calls[number].outcome, self.calls[number].sent_by_then) = (outcome, self.calls.len());
+    }
+
+    /// A user's request was denied, for a reason that is checked elsewhere. It must have no effect.
+    pub(super) fn deny(&mut self, number: usize) {
+        self.complete(number, Err(Error::Unsupported("denied")));
     }
 
     /// All requests so far may meet faults.
@@ -255,11 +260,11 @@ impl Judge {
             (Some(_), Some(id)) => Command::LeaseRevoke(id),
             (None, Some(id)) => {
                 ended.push(id);
-                self.count("ends of leases");
+                self.count("leases ended");
                 Command::LeaseRevoke(id)
             }
             (Some(place), None) => {
-                self.count("unknown that happened");
+                self.count("etcd requests of unknown outcome that happened");
                 // Two deletions may look the same here, and it is not known which one is left.
                 let is_put = self.events[0][&revision].iter().any(|event| !event.is_deletion);
                 if is_put { unknown.remove(place).1 } else { unknown[place].1.clone() }

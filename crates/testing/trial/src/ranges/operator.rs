@@ -13,6 +13,7 @@ use quorate_node::{DEFAULT_GROUP, Node};
 use quorate_sim::{Clients, Cluster, Fault};
 
 use super::{ask, requests};
+use crate::members::directory;
 
 /// How many splits and moves it asks for.
 const CHANGES: u32 = 8;
@@ -31,12 +32,7 @@ pub(super) struct Operator {
     /// Whether the keys went into shards while faults struck.
     began_under_faults: bool,
     is_at_rest: bool,
-}
-
-/// The newest directory that a node has.
-pub(super) fn directory(cluster: &Cluster<'_, Node>) -> Directory {
-    let directories = cluster.live().map(|(_, node)| node.directory());
-    directories.max_by_key(|directory| directory.version).cloned().unwrap_or_default()
+    pub(super) disturbs_moves: bool,
 }
 
 /// What is yet to happen by itself, if anything.
@@ -84,15 +80,16 @@ impl Operator {
             hold_back: None,
             began_under_faults: false,
             is_at_rest: false,
+            disturbs_moves: true,
         }
     }
 
     pub(super) fn tally(&self) -> [(&'static str, u64); 3] {
         let splits = (self.places.len() as u64).saturating_sub(self.first.0.into()) / 2;
         [
-            ("splits", splits),
-            ("moves", self.moves),
-            ("first shards under faults", self.began_under_faults.into()),
+            ("etcd shards split", splits),
+            ("etcd replicas moved", self.moves),
+            ("etcd keyspaces sharded under faults", self.began_under_faults.into()),
         ]
     }
 
@@ -115,7 +112,7 @@ impl Operator {
             let from = nodes.iter().find(|node| !before.contains(node));
             let to = before.iter().find(|node| !nodes.contains(node));
             if let (Some(&from), Some(&to), false) = (from, to, clients.is_healed()) {
-                let node = clients.any_node();
+                let node = clients.any_machine();
                 ask(clients, node, RequestBody::MoveReplica { group: shard.group(), from, to });
             }
         }
@@ -124,20 +121,20 @@ impl Operator {
             self.hold_back = None;
             hold_back_directory(shard, clients);
         }
-        for node in clients.cluster().nodes() {
+        for node in clients.machines() {
             ask(clients, node, RequestBody::Tick);
             if directory.ranges().is_empty() {
                 ask(clients, node, RequestBody::Status);
             }
         }
-        let (node, (shards, replicas)) = (clients.any_node(), self.first);
+        let (node, (shards, replicas)) = (clients.any_machine(), self.first);
         if directory.ranges().is_empty() {
             ask(clients, node, RequestBody::Ranges(RangesRequest::Begin { shards, replicas }));
         } else if self.changes_left > 0 && !clients.is_healed() && clients.rng().below(10) == 0 {
             self.changes_left -= 1;
             let change = draw_change(&directory, clients);
             if let RequestBody::MoveReplica { group, .. } = change {
-                self.hold_back = Some(group);
+                self.hold_back = self.disturbs_moves.then_some(group);
             }
             ask(clients, node, change);
         }
@@ -168,7 +165,7 @@ fn hold_back_directory(shard: &ShardEntry, clients: &mut Clients<'_, Node>) {
 fn draw_change(directory: &Directory, clients: &mut Clients<'_, Node>) -> RequestBody {
     let shard = clients.rng().pick(directory.ranges());
     let (with, without): (Vec<NodeId>, Vec<NodeId>) =
-        clients.cluster().nodes().partition(|node| shard.nodes().any(|other| other == *node));
+        clients.machines().into_iter().partition(|node| shard.nodes().any(|other| other == *node));
     let split = |group, at| RequestBody::Ranges(RangesRequest::Split { group, at });
     match clients.rng().below(12) {
         0..5 if !without.is_empty() => {

@@ -15,16 +15,17 @@ use quorate_check::register::PerKey;
 use quorate_check::{Verdict, check_within};
 use quorate_core::{GroupId, Mutants, NodeId, RequestId};
 use quorate_engine::Engine;
+use quorate_node::Node;
 use quorate_node::error::Error;
-use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
-use quorate_node::{DEFAULT_GROUP, Node};
+use quorate_node::service::NodeResponse;
 use quorate_redis::collection::{Collection, End, ListAction};
 use quorate_redis::command::{Expiry, UnixMillis};
 use quorate_redis::eviction::{Eviction, Policy, Settings};
 use quorate_redis::{Command, Refusal, Reply, Slot, Store};
 use quorate_sim::{Clients, Cluster, Outcome, Plan, Workload};
 
-use super::{CHECK_STEPS_MAX, SlotTrial, has_moved, run_beside};
+use super::{CHECK_STEPS_MAX, SlotTrial, ask, has_moved, run};
+use crate::ensemble::{Ensemble, Part, Tallies};
 
 /// The tokens of the wake-ups of these clients, and of their operator. The trial's own are lower.
 const CLIENTS: std::ops::Range<u64> = 100..108;
@@ -45,8 +46,8 @@ const VOLATILE: [Policy; 5] = [
 const ALL_KEYS: [Policy; 3] = [Policy::AllKeysLru, Policy::AllKeysLfu, Policy::AllKeysRandom];
 
 /// Runs one plan with a memory limit, and judges it.
-pub fn judge_cache(mutants: Mutants, plan: &Plan) -> Outcome<Cache> {
-    run_beside(mutants, plan, None, |trial| Cache {
+pub fn judge_cache(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
+    let cache = |trial| Cache {
         // It only makes the keyspace, splits shards and moves replicas.
         trial: SlotTrial { operations_left: 0, ..trial },
         policies: if plan.replay.seed % 4 < 2 { &VOLATILE } else { &ALL_KEYS },
@@ -59,11 +60,12 @@ pub fn judge_cache(mutants: Mutants, plan: &Plan) -> Outcome<Cache> {
         is_settled: false,
         is_done: false,
         tally: BTreeMap::new(),
-    })
+    };
+    run(mutants, plan, None, |_| (), |trial| Ensemble::of(cache(trial)))
 }
 
 /// The workload of one run.
-pub struct Cache {
+struct Cache {
     trial: SlotTrial,
     policies: &'static [Policy],
     /// The newest ones.
@@ -80,7 +82,7 @@ pub struct Cache {
     /// Whether the run is over. That is decided at a look, since a shard may get a leader without the settings between two.
     is_done: bool,
     /// How often each thing has happened.
-    pub tally: BTreeMap<&'static str, u64>,
+    tally: Tallies,
 }
 
 /// What a client asks of a key.
@@ -287,14 +289,10 @@ fn contents<E: Engine>(store: &Store<E>) -> Result<Vec<(Bytes, bool)>, String> {
     Ok(contents)
 }
 
-fn ask(
-    node: NodeId,
-    slot: Slot,
-    command: Command,
-    clients: &mut Clients<'_, Node>,
-) -> Option<RequestId> {
-    let at = UnixMillis(clients.now().0 / 1_000_000);
-    clients.ask(node, NodeRequest::new(DEFAULT_GROUP, RequestBody::Slot { slot, command, at }))
+impl Part for Cache {
+    fn tally(&self) -> Vec<(&'static str, u64)> {
+        self.tally.clone().into_iter().collect()
+    }
 }
 
 impl Workload<Node> for Cache {

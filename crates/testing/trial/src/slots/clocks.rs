@@ -15,15 +15,15 @@ use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
 use quorate_node::{Config, DEFAULT_GROUP, Node};
 use quorate_redis::command::{Expiry, Set, SetCondition, UnixMillis};
 use quorate_redis::{Command, Reply};
-use quorate_sim::{Clients, Cluster, Fault, Outcome, Plan, Workload};
+use quorate_sim::{Clients, Cluster, Fault, Machines, Outcome, Plan, Workload};
 
-use super::timed::ask;
-use super::{SlotTrial, run_configured};
+use super::{ask, machines, run_beside};
+use crate::ensemble::{Part, Tallies};
 
-/// The tokens of this workload's wake-ups. The trial's own are lower.
-const READ_CLOCKS: u64 = 100;
-const JUMP: u64 = 101;
-const CLIENT: u64 = 102;
+/// The tokens of this workload's wake-ups.
+const READ_CLOCKS: u64 = 0;
+const JUMP: u64 = 1;
+const CLIENT: u64 = 2;
 
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: i64 = 86_400_000;
@@ -36,8 +36,8 @@ const EXPIRY_FROM: Duration = Duration::from_secs(18);
 const SHORT_KEY: &str = "{a}short";
 
 /// The workload of one run.
-pub struct WrongClocks {
-    trial: SlotTrial,
+pub(crate) struct WrongClocks {
+    machines: Machines,
     /// The machine whose clock jumps; none if all clocks begin ahead.
     wrong: Option<NodeId>,
     ahead_ms: i64,
@@ -49,7 +49,7 @@ pub struct WrongClocks {
     has_expired: bool,
     violation: Option<String>,
     /// How often a clock has jumped.
-    pub jumps: u64,
+    jumps: u64,
 }
 
 #[derive(Clone, Copy)]
@@ -61,28 +61,31 @@ enum Action {
 }
 
 /// Runs one plan with wrong clocks, and judges it.
-pub fn judge_clocks(mutants: Mutants, plan: &Plan) -> Outcome<WrongClocks> {
-    let seed = plan.replay.seed;
+pub fn judge_clocks(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
     let configure = |config: &mut Config| config.has_clock_readings = true;
-    run_configured(mutants, plan, None, configure, |trial| WrongClocks {
-        trial,
-        wrong: (seed % 4 != 3).then_some(NodeId(1 + seed % 4)),
-        ahead_ms: 0,
-        // Rare readings let a node lead before it has compared its clock.
-        read_every: Duration::from_millis([100, 900][(seed / 4 % 2) as usize]),
-        open: BTreeMap::new(),
-        long_keys: 0,
-        is_short_key_set: false,
-        has_expired: false,
-        violation: None,
-        jumps: 0,
-    })
+    run_beside(mutants, plan, configure, WrongClocks::new(plan.replay.seed, machines(plan)))
 }
 
 impl WrongClocks {
+    pub(crate) fn new(seed: u64, machines: Machines) -> Self {
+        WrongClocks {
+            machines,
+            wrong: (seed % 4 != 3).then_some(NodeId(1 + seed % 4)),
+            ahead_ms: 0,
+            // Rare readings let a node lead before it has compared its clock.
+            read_every: Duration::from_millis([100, 900][(seed / 4 % 2) as usize]),
+            open: BTreeMap::new(),
+            long_keys: 0,
+            is_short_key_set: false,
+            has_expired: false,
+            violation: None,
+            jumps: 0,
+        }
+    }
+
     fn read_clock(&self, node: NodeId, clients: &mut Clients<'_, Node>) {
         let ahead_ms = match self.wrong {
-            Some(wrong) if wrong == self.trial.machines.machine_of(node) => self.ahead_ms,
+            Some(wrong) if wrong == self.machines.machine_of(node) => self.ahead_ms,
             None if clients.now().since_start() < SET_RIGHT_AT => DAY_MS,
             _ => 0,
         };
@@ -153,9 +156,14 @@ fn think(clients: &mut Clients<'_, Node>) {
     clients.wake_after(Duration::from_millis(50), CLIENT);
 }
 
+impl Part for WrongClocks {
+    fn tally(&self) -> Vec<(&'static str, u64)> {
+        vec![("system clocks that jumped", self.jumps)]
+    }
+}
+
 impl Workload<Node> for WrongClocks {
     fn start(&mut self, clients: &mut Clients<'_, Node>) {
-        self.trial.start(clients);
         for token in [READ_CLOCKS, JUMP, CLIENT] {
             clients.wake_after(Duration::ZERO, token);
         }
@@ -168,8 +176,7 @@ impl Workload<Node> for WrongClocks {
                 clients.wake_after(self.read_every, READ_CLOCKS);
             }
             JUMP => self.jump(clients),
-            CLIENT => self.act(clients),
-            token => self.trial.wake(token, clients),
+            _ => self.act(clients),
         }
     }
 
@@ -180,9 +187,7 @@ impl Workload<Node> for WrongClocks {
         response: NodeResponse,
         clients: &mut Clients<'_, Node>,
     ) {
-        let Some(action) = self.open.remove(&(node, id)) else {
-            return self.trial.reply(node, id, response, clients);
-        };
+        let Some(action) = self.open.remove(&(node, id)) else { return };
         if let NodeResponse::Slot(Ok(reply)) = response {
             self.check(action, &reply);
         }
@@ -198,27 +203,21 @@ impl Workload<Node> for WrongClocks {
         if orphans.iter().any(|id| self.open.remove(&(node, *id)).is_some()) {
             think(clients);
         }
-        self.trial.crashed(node, orphans, clients);
     }
 
     fn booted(&mut self, node: NodeId, clients: &mut Clients<'_, Node>) {
         self.read_clock(node, clients);
     }
 
-    fn healed(&mut self, clients: &mut Clients<'_, Node>) {
-        self.trial.healed(clients);
-    }
-
-    fn invariant(&mut self, stepped: NodeId, cluster: &Cluster<'_, Node>) -> Result<(), String> {
-        self.violation.take().map_or_else(|| self.trial.invariant(stepped, cluster), Err)
+    fn invariant(&mut self, _: NodeId, _: &Cluster<'_, Node>) -> Result<(), String> {
+        self.violation.take().map_or(Ok(()), Err)
     }
 
     fn is_done(&self) -> bool {
-        self.trial.is_done() && self.has_expired
+        self.has_expired
     }
 
-    fn verdict(&mut self, cluster: &Cluster<'_, Node>) -> Result<(), String> {
-        self.trial.verdict(cluster)?;
+    fn verdict(&mut self, _: &Cluster<'_, Node>) -> Result<(), String> {
         self.has_expired.then_some(()).ok_or("a key with 20 ms to live does not expire".into())
     }
 }

@@ -10,14 +10,14 @@ use std::time::Duration;
 use quorate_core::{GroupId, NodeId};
 use quorate_node::directory::{Directory, PlacementChange, REPLICAS, ShardEntry};
 use quorate_node::service::{MemberChange, RequestBody};
-use quorate_node::{DEFAULT_GROUP, Node, PlacementConfig};
+use quorate_node::{Config, DEFAULT_GROUP, Node, PlacementConfig};
 use quorate_raft::{Index, Membership, Raft};
 use quorate_sim::{Clients, Cluster, Machines};
 
 use crate::members;
 
 /// So impatient that all of it happens within a run.
-pub(super) const PLACEMENT: PlacementConfig = PlacementConfig {
+const PLACEMENT: PlacementConfig = PlacementConfig {
     interval: Duration::from_millis(100),
     down_after: Duration::from_millis(600),
     lost_after: Duration::from_secs(3),
@@ -40,13 +40,15 @@ enum Departure {
     Drained,
     /// It is drained only once all is well. Until then, it can be removed only while it is silent.
     DrainedLate,
+    /// It is drained, and its removal is asked for only after that. So no shard loses a replica.
+    DrainedFirst,
 }
 
 /// The operator of the members.
-pub(super) struct Growth {
+pub(crate) struct Growth {
     machines: Machines,
     /// How many nodes the cluster begins with.
-    pub(super) founders: u64,
+    pub(crate) founders: usize,
     /// How many replicas the keyspace is created with.
     pub(super) replicas: u32,
     departure: Departure,
@@ -57,24 +59,24 @@ pub(super) struct Growth {
     has_left: bool,
     /// The newest entry of root that the operator has seen committed.
     commit: Index,
-    pub(super) tally: GrowthTally,
+    tally: GrowthTally,
 }
 
 /// What became of the members in a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct GrowthTally {
+struct GrowthTally {
     /// Members that were lost while they were being given a replica.
-    pub lost_while_joining: u32,
+    lost_while_joining: u32,
     /// Members that were removed while they had replicas.
-    pub removed_with_replicas: u32,
+    removed_with_replicas: u32,
     /// Members that were removed after all their replicas had gone.
-    pub removed_empty: u32,
+    removed_empty: u32,
     /// Shards that have split by themselves.
-    pub split_by_size: u32,
+    split_by_size: u32,
 }
 
 impl Growth {
-    pub(super) fn new(seed: u64, machines: Machines) -> Self {
+    pub(crate) fn new(seed: u64, machines: Machines) -> Self {
         let (departure, replicas) = [
             (Departure::LostAndRemoved, 3),
             (Departure::LostAndRemoved, 0),
@@ -97,9 +99,24 @@ impl Growth {
         }
     }
 
-    /// Whether a node has stopped for good, or is about to.
-    pub(super) fn is_gone(&self, node: NodeId) -> bool {
-        self.leaver == Some(self.machines.machine_of(node)) && (self.has_left || self.is_loss())
+    /// With at least three members and three replicas throughout, which other hazards rely on. Where disks are lost, the member
+    /// that leaves takes no replica with it.
+    pub(crate) fn with_redundancy(self, are_disks_lost: bool) -> Self {
+        let departure = if are_disks_lost { Departure::DrainedFirst } else { self.departure };
+        Growth { founders: self.founders.max(3), replicas: 3, departure, ..self }
+    }
+
+    pub(crate) fn configure(config: &mut Config) {
+        config.placement = PLACEMENT;
+    }
+
+    pub(super) fn tally(&self) -> Vec<(&'static str, u32)> {
+        vec![
+            ("Redis shards split by size", self.tally.split_by_size),
+            ("members lost while joining", self.tally.lost_while_joining),
+            ("members removed with replicas", self.tally.removed_with_replicas),
+            ("members removed empty", self.tally.removed_empty),
+        ]
     }
 
     /// Whether all nodes have joined, and one has left.
@@ -132,9 +149,9 @@ impl Growth {
         if self.has_small_shards && placement.split_bytes != SPLIT_BYTES {
             changes.push(PlacementChange::SplitBytes(SPLIT_BYTES));
         }
-        let pinned = directory.shards().iter().find(|it| it.is_pinned() && clients.is_healed());
+        let pinned = directory.placed().find(|it| it.is_pinned() && clients.is_healed());
         changes.extend(pinned.map(|shard| PlacementChange::Unpin(shard.group())));
-        let is_drained = self.departure == Departure::Drained
+        let is_drained = matches!(self.departure, Departure::Drained | Departure::DrainedFirst)
             || (self.departure == Departure::DrainedLate && clients.is_healed());
         let leaver =
             self.leaver.filter(|it| is_drained && !self.has_left && !placement.is_draining(*it));
@@ -177,9 +194,17 @@ impl Growth {
             self.choose_leaver(directory, members, clients);
             return None;
         };
-        let has_replicas = directory.shards().iter().any(|it| it.nodes().any(|at| at == node));
+        let has_replicas = directory.placed().any(|it| it.nodes().any(|at| at == node));
         if members.get(node).is_some() {
-            let waits = self.departure == Departure::LostAndReplaced && has_replicas;
+            let mut shards = directory.placed().chain(directory.retired());
+            let waits = match self.departure {
+                Departure::LostAndReplaced => has_replicas,
+                Departure::DrainedFirst => {
+                    !directory.placement().is_some_and(|it| it.is_draining(node))
+                        || shards.any(|it| it.nodes().chain(it.leaving()).any(|at| at == node))
+                }
+                _ => false,
+            };
             return (!waits).then_some(MemberChange::Remove { node });
         }
         if !std::mem::replace(&mut self.has_left, true) {
@@ -202,7 +227,7 @@ impl Growth {
         {
             return;
         }
-        let joining = directory.shards().iter().find_map(ShardEntry::joining);
+        let joining = directory.placed().find_map(ShardEntry::joining);
         if clients.rng().below(if joining.is_some() { 4 } else { 30 }) > 0 {
             return;
         }
@@ -231,7 +256,7 @@ fn replica<'a>(
     group: GroupId,
 ) -> Option<&'a Raft> {
     let mut loops = (0..machines.loops).filter_map(|at| cluster.state(machines.node(machine, at)));
-    loops.find_map(|node| Some(node.slot_shard(group)?.raft()))
+    loops.find_map(|node| members::raft_in(node, group))
 }
 
 /// Whether each shard has three voters, and is to keep them.
@@ -246,7 +271,7 @@ fn can_lose_one(directory: &Directory, cluster: &Cluster<'_, Node>, machines: Ma
         let is_replaced = shard.leaving().len() == 1 && shard.joining().is_some();
         settled().count() + usize::from(is_replaced) >= 3 && settled().all(knows_all)
     };
-    directory.shards().iter().all(has_three)
+    directory.placed().chain(directory.retired()).all(has_three)
 }
 
 /// What is not as the balancer should leave it, if anything.
@@ -259,9 +284,10 @@ pub(super) fn unbalanced(
     let directory = directories.max_by_key(|directory| directory.version)?;
     let voters = root(cluster)?.committed_membership().voters();
     let replicas = voters.len().min(if replicas == 0 { REPLICAS } else { replicas } as usize);
-    for shard in directory.shards() {
+    for shard in directory.placed() {
         let nodes: BTreeSet<NodeId> = shard.nodes().collect();
-        let holders = cluster.live().filter(|(_, node)| node.slot_shard(shard.group()).is_some());
+        let holders =
+            cluster.live().filter(|(_, node)| members::raft_in(node, shard.group()).is_some());
         let preferred = shard.preferred_leader();
         let raft = preferred.and_then(|node| replica(cluster, machines, node, shard.group()));
         let why = if shard.is_moving() || shard.plan().is_some() {
@@ -277,7 +303,7 @@ pub(super) fn unbalanced(
         };
         return Some(format!("a shard {why}: {shard:?}"));
     }
-    let shards = || directory.shards().iter();
+    let shards = || directory.placed();
     let load = |node: &NodeId| shards().filter(|it| it.nodes().any(|at| at == *node)).count();
     let loads: Vec<usize> = voters.iter().map(load).collect();
     let is_even = loads.iter().max()? - loads.iter().min()? <= 1;

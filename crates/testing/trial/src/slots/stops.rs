@@ -7,25 +7,28 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_core::{Mutants, NodeId, RequestId};
+use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Command, LeaseId, PutRequest};
+use quorate_node::error::Error;
 use quorate_node::event_loops::LoopRequest;
 use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
 use quorate_node::{Config, DEFAULT_GROUP, Node};
 use quorate_redis::Slot;
-use quorate_sim::{Clients, Cluster, Fault, Outcome, Plan, Ppm, Workload};
+use quorate_sim::{Clients, Cluster, Fault, Machines, Outcome, Plan, Ppm, Workload};
 
-use super::timed::ask;
-use super::{KEYS, SlotTrial, outages, run_configured};
+use super::{KEYS, ask, machines, run_beside};
+use crate::ensemble::{Part, Tallies};
+use crate::{members, outages};
 
-/// The token of this workload's wake-ups. The trial's own are lower.
-const POLL: u64 = 100;
+/// The token of this workload's wake-ups.
+const POLL: u64 = 0;
 const POLL_EVERY: Duration = Duration::from_millis(10);
 /// How long a machine may drain before it is killed.
 const DRAIN_WITHIN: Duration = Duration::from_secs(3);
 
 /// The workload of one run.
-pub struct PlannedStops {
-    trial: SlotTrial,
+pub(crate) struct PlannedStops {
+    machines: Machines,
     is_calm: bool,
     /// No stop begins later, because no machine can stop once everything has healed.
     last_stop_at: Duration,
@@ -35,40 +38,63 @@ pub struct PlannedStops {
     stopping_since: Option<Duration>,
     /// The event loops that have yet to drain, or to be ready.
     awaited: BTreeSet<NodeId>,
+    sends_puts: bool,
     puts: BTreeSet<RequestId>,
     violation: Option<String>,
-    /// How many machines have drained and stopped in a run without other faults.
-    pub calm_stops: u64,
+    /// How many machines have drained and stopped.
+    stops: u64,
 }
 
 /// Runs one plan with planned stops, and judges it.
-pub fn judge_stops(mutants: Mutants, plan: &Plan) -> Outcome<PlannedStops> {
+pub fn judge_stops(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
     let seed = plan.replay.seed;
     let is_calm = seed % 7 < 5 && !outages::are_drawn(seed);
-    let mut plan = plan.clone();
-    if is_calm {
-        plan = Plan::calm(seed, &plan.bounds);
-        plan.mix.network.delay = Duration::from_micros(100)..Duration::from_millis(8);
-        (plan.mix.network.in_order, plan.mix.hints) = (true, Ppm::percent(100));
-    }
-    // A former leader that is sent a snapshot can't tell what became of its proposals. Production keeps thousands of entries.
-    let configure = |config: &mut Config| config.raft.entries_kept = 1_000;
-    run_configured(mutants, &plan, None, configure, |trial| PlannedStops {
-        trial,
-        is_calm,
-        last_stop_at: plan.bounds.safety.saturating_sub(DRAIN_WITHIN + 2 * POLL_EVERY),
-        machine: None,
-        stopping_since: None,
-        awaited: (1..=plan.bounds.nodes as u64).map(NodeId).collect(),
-        puts: BTreeSet::new(),
-        violation: None,
-        calm_stops: 0,
-    })
+    let plan = &if is_calm { PlannedStops::calm_plan(plan) } else { plan.clone() };
+    run_beside(
+        mutants,
+        plan,
+        PlannedStops::configure,
+        PlannedStops::new(plan, machines(plan), is_calm),
+    )
 }
 
 impl PlannedStops {
+    pub(crate) fn new(plan: &Plan, machines: Machines, is_calm: bool) -> Self {
+        PlannedStops {
+            machines,
+            is_calm,
+            last_stop_at: plan.bounds.safety.saturating_sub(DRAIN_WITHIN + 2 * POLL_EVERY),
+            machine: None,
+            stopping_since: None,
+            awaited: (1..=plan.bounds.nodes as u64).map(NodeId).collect(),
+            sends_puts: true,
+            puts: BTreeSet::new(),
+            violation: None,
+            stops: 0,
+        }
+    }
+
+    /// For a run in which another part has etcd clients, and must know all writes.
+    pub(crate) fn without_puts(self) -> Self {
+        PlannedStops { sends_puts: false, ..self }
+    }
+
+    /// A plan without faults, on a network like TCP.
+    pub(crate) fn calm_plan(plan: &Plan) -> Plan {
+        let mut calm =
+            Plan { replay: plan.replay.clone(), ..Plan::calm(plan.replay.seed, &plan.bounds) };
+        calm.mix.network.delay = Duration::from_micros(100)..Duration::from_millis(8);
+        (calm.mix.network.in_order, calm.mix.hints) = (true, Ppm::percent(100));
+        calm
+    }
+
+    /// A former leader that is sent a snapshot can't tell what became of its proposals. Production keeps thousands of entries.
+    pub(crate) fn configure(config: &mut Config) {
+        config.raft.entries_kept = 1_000;
+    }
+
     fn loops(&self) -> Vec<NodeId> {
-        let machines = self.trial.machines;
+        let machines = self.machines;
         (0..machines.loops)
             .filter_map(|number| Some(machines.node(self.machine?, number)))
             .collect()
@@ -86,11 +112,15 @@ impl PlannedStops {
                 (self.loops(), LoopRequest::Drain)
             }
             None if self.awaited.is_empty() && now < self.last_stop_at => {
-                self.machine = Some(self.trial.machines.machine_of(clients.any_node()));
+                self.machine = Some(clients.any_machine());
                 self.stopping_since = Some(now);
                 return self.awaited.extend(self.loops());
             }
             None => {
+                if let Some(root) = members::committed(DEFAULT_GROUP, &clients.cluster()) {
+                    let is_member = |node| root.get(self.machines.machine_of(node)).is_some();
+                    self.awaited.retain(|node| is_member(*node) && !clients.is_retired(*node));
+                }
                 let versions = clients.cluster().live().map(|(_, node)| node.directory().version);
                 let directory_version = versions.max().unwrap_or(0).max(1);
                 (self.awaited.iter().copied().collect(), LoopRequest::Votes { directory_version })
@@ -107,6 +137,9 @@ impl PlannedStops {
         let increment =
             quorate_redis::Command::Increment { key: format!("{{{tag}}}count").into(), by: 1 };
         ask(node, Slot::of(tag.as_bytes()), increment, clients);
+        if !self.sends_puts {
+            return;
+        }
         let put = Command::Put(PutRequest {
             key: tag.into(),
             value: tag.into(),
@@ -116,7 +149,7 @@ impl PlannedStops {
             ignore_lease: false,
         });
         let request = NodeRequest::new(DEFAULT_GROUP, RequestBody::Command(put));
-        self.puts.extend(clients.ask(self.trial.machines.machine_of(node), request));
+        self.puts.extend(clients.ask(self.machines.machine_of(node), request));
     }
 
     fn on_drained(&mut self, node: NodeId, clients: &mut Clients<'_, Node>) {
@@ -127,7 +160,7 @@ impl PlannedStops {
             self.complain(format!("{node} has drained, and still leads"));
         }
         if self.awaited.is_empty() {
-            self.calm_stops += u64::from(self.is_calm);
+            self.stops += 1;
             self.stop(clients);
         }
     }
@@ -148,19 +181,48 @@ impl PlannedStops {
 
 fn leads(node: &Node) -> bool {
     node.shards().any(|(_, root)| root.raft().is_leader())
+        || node.range_shards().any(|(_, shard)| shard.raft().is_leader())
         || node.slot_shards().any(|(_, shard)| shard.raft().is_leader())
+}
+
+impl Part for PlannedStops {
+    fn tally(&self) -> Vec<(&'static str, u64)> {
+        let calm = if self.is_calm { self.stops } else { 0 };
+        vec![
+            ("planned stops without faults", calm),
+            ("planned stops under faults", self.stops - calm),
+        ]
+    }
+
+    fn is_etcd_client(&self, _: NodeId, id: RequestId) -> bool {
+        self.puts.contains(&id)
+    }
+
+    fn observe(&mut self, node: NodeId, response: &NodeResponse, is_etcd_client: bool) {
+        if self.machine.is_none_or(|stopping| stopping == self.machines.machine_of(node)) {
+            return;
+        }
+        match response {
+            NodeResponse::Slot(Err(error)) => {
+                self.complain(format!("a Redis client of {node} is told: {error}"))
+            }
+            // The part that has sent the request checks the store's reason.
+            NodeResponse::Done { outcome: Err(Error::Store(reason)), .. }
+                if !self.sends_puts && *reason != StoreError::Conflict => {}
+            NodeResponse::Done { outcome: Err(error), .. } if is_etcd_client => {
+                self.complain(format!("an etcd client of {node} is told: {error}"));
+            }
+            _ => {}
+        }
+    }
 }
 
 impl Workload<Node> for PlannedStops {
     fn start(&mut self, clients: &mut Clients<'_, Node>) {
-        self.trial.start(clients);
         clients.wake_after(POLL_EVERY, POLL);
     }
 
-    fn wake(&mut self, token: u64, clients: &mut Clients<'_, Node>) {
-        if token != POLL {
-            return self.trial.wake(token, clients);
-        }
+    fn wake(&mut self, _: u64, clients: &mut Clients<'_, Node>) {
         self.poll(clients);
         clients.wake_after(POLL_EVERY, POLL);
     }
@@ -172,8 +234,7 @@ impl Workload<Node> for PlannedStops {
         response: NodeResponse,
         clients: &mut Clients<'_, Node>,
     ) {
-        let is_put = self.puts.remove(&id);
-        let is_other = self.machine.is_some_and(|it| it != self.trial.machines.machine_of(node));
+        self.puts.remove(&id);
         match &response {
             NodeResponse::Draining(remaining) if remaining.is_empty() => {
                 self.on_drained(node, clients)
@@ -183,40 +244,21 @@ impl Workload<Node> for PlannedStops {
             {
                 self.awaited.remove(&node);
             }
-            NodeResponse::Slot(Err(error)) if is_other => {
-                self.complain(format!("a Redis client of {node} is told: {error}"))
-            }
-            NodeResponse::Done { outcome: Err(error), .. } if is_other && is_put => {
-                self.complain(format!("an etcd client of {node} is told: {error}"));
-            }
             _ => {}
         }
-        self.trial.reply(node, id, response, clients);
     }
 
-    fn crashed(
-        &mut self,
-        node: NodeId,
-        orphans: &BTreeSet<RequestId>,
-        clients: &mut Clients<'_, Node>,
-    ) {
-        self.trial.crashed(node, orphans, clients);
-    }
+    fn crashed(&mut self, _: NodeId, _: &BTreeSet<RequestId>, _: &mut Clients<'_, Node>) {}
 
-    fn healed(&mut self, clients: &mut Clients<'_, Node>) {
-        self.trial.healed(clients);
-    }
-
-    fn invariant(&mut self, stepped: NodeId, cluster: &Cluster<'_, Node>) -> Result<(), String> {
-        self.violation.take().map_or_else(|| self.trial.invariant(stepped, cluster), Err)
+    fn invariant(&mut self, _: NodeId, _: &Cluster<'_, Node>) -> Result<(), String> {
+        self.violation.take().map_or(Ok(()), Err)
     }
 
     fn is_done(&self) -> bool {
-        self.trial.is_done() && self.awaited.is_empty()
+        self.awaited.is_empty()
     }
 
-    fn verdict(&mut self, cluster: &Cluster<'_, Node>) -> Result<(), String> {
-        self.trial.verdict(cluster)?;
+    fn verdict(&mut self, _: &Cluster<'_, Node>) -> Result<(), String> {
         self.awaited.first().map_or(Ok(()), |node| Err(format!("{node} never becomes ready")))
     }
 }

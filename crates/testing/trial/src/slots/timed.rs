@@ -10,23 +10,24 @@ use std::num::NonZeroU32;
 
 use bytes::Bytes;
 use quorate_core::{Mutants, NodeId, RequestId};
+use quorate_node::Node;
 use quorate_node::error::Error;
-use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
-use quorate_node::{DEFAULT_GROUP, Node};
-use quorate_redis::collection::{Collection, Named, Part};
+use quorate_node::service::NodeResponse;
+use quorate_redis::collection::{self, Collection, Named};
 use quorate_redis::command::{Expiry, Kind, Set, SetCondition, UnixMillis};
 use quorate_redis::extended::Extended;
 use quorate_redis::field_expiry::FieldExpiry;
 use quorate_redis::lock::Lock;
 use quorate_redis::rate_limit::{Algorithm, RateLimit};
-use quorate_redis::{Command, Reply, Slot};
+use quorate_redis::{Command, Reply};
 use quorate_sim::{Clients, Cluster, Outcome, Plan, Workload};
 
-use super::{SlotTrial, has_moved, run_beside};
+use super::{SlotTrial, ask, has_keyspace, has_moved, run_beside};
+use crate::ensemble::{Part, Tallies};
 use rules::{Action, LIMIT, Operation, PERIOD_MS};
 
-/// The tokens of these clients' wake-ups. The trial's own are lower.
-const CLIENTS: std::ops::Range<u64> = 100..104;
+/// The tokens of these clients' wake-ups.
+const CLIENTS: std::ops::Range<u64> = 0..4;
 const OPERATIONS: u32 = 240;
 /// In slots at which the trial splits shards.
 const LOCK: &str = "{a}lock";
@@ -35,20 +36,12 @@ const BUCKET: &str = "{c}bucket";
 const WINDOW: &str = "{c}window";
 
 /// Runs one plan with these clients, and judges it.
-pub fn judge_timed(mutants: Mutants, plan: &Plan) -> Outcome<Timed> {
-    run_beside(mutants, plan, None, |trial| Timed {
-        trial,
-        history: Vec::new(),
-        open: BTreeMap::new(),
-        tokens: BTreeMap::new(),
-        written: 0,
-        operations_left: OPERATIONS,
-    })
+pub fn judge_timed(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
+    run_beside(mutants, plan, |_| (), Timed::new())
 }
 
 /// The workload of one run.
-pub struct Timed {
-    trial: SlotTrial,
+pub(crate) struct Timed {
     history: Vec<Operation>,
     /// The place of each unanswered operation in the history.
     open: BTreeMap<(NodeId, RequestId), usize>,
@@ -60,9 +53,14 @@ pub struct Timed {
 }
 
 impl Timed {
-    /// How often each kind of answer was given; the tests demand that all of them are there.
-    pub fn tally(&self) -> [(&'static str, usize); 8] {
-        rules::tally(&self.history)
+    pub(crate) fn new() -> Self {
+        Timed {
+            history: Vec::new(),
+            open: BTreeMap::new(),
+            tokens: BTreeMap::new(),
+            written: 0,
+            operations_left: OPERATIONS,
+        }
     }
 
     fn draw(&mut self, client: u64, clients: &mut Clients<'_, Node>) -> Action {
@@ -87,7 +85,7 @@ impl Timed {
         if self.operations_left == 0 {
             return;
         }
-        if !self.trial.is_made {
+        if !has_keyspace(clients) {
             return SlotTrial::think(client, clients);
         }
         let action = self.draw(client, clients);
@@ -119,16 +117,6 @@ impl Timed {
     }
 }
 
-pub(super) fn ask(
-    node: NodeId,
-    slot: Slot,
-    command: Command,
-    clients: &mut Clients<'_, Node>,
-) -> Option<RequestId> {
-    let at = UnixMillis(clients.now().0 / 1_000_000);
-    clients.ask(node, NodeRequest::new(DEFAULT_GROUP, RequestBody::Slot { slot, command, at }))
-}
-
 fn command(client: u64, action: Action) -> Command {
     let key = Bytes::from(LOCK);
     let lock = |command| Extended::Lock(command).into();
@@ -158,7 +146,7 @@ fn command(client: u64, action: Action) -> Command {
         Action::Read { numbers } => Command::Transaction(vec![
             Command::Exists { keys: vec![HASH.into()] },
             hash(Named::Length),
-            hash(Named::All { part: Part::Values }),
+            hash(Named::All { part: collection::Part::Values }),
             Command::GetMany { keys: (0..numbers).map(numbered).collect() },
         ]),
         Action::Bucket => limit(BUCKET, Algorithm::Bucket { refill, period_ms }),
@@ -166,17 +154,19 @@ fn command(client: u64, action: Action) -> Command {
     }
 }
 
+impl Part for Timed {
+    fn tally(&self) -> Vec<(&'static str, u64)> {
+        rules::tally(&self.history).map(|(name, count)| (name, count as u64)).into()
+    }
+}
+
 impl Workload<Node> for Timed {
     fn start(&mut self, clients: &mut Clients<'_, Node>) {
-        self.trial.start(clients);
         CLIENTS.for_each(|client| SlotTrial::think(client, clients));
     }
 
     fn wake(&mut self, token: u64, clients: &mut Clients<'_, Node>) {
-        match CLIENTS.contains(&token) {
-            true => self.act(token, clients),
-            false => self.trial.wake(token, clients),
-        }
+        self.act(token, clients);
     }
 
     fn reply(
@@ -186,9 +176,7 @@ impl Workload<Node> for Timed {
         response: NodeResponse,
         clients: &mut Clients<'_, Node>,
     ) {
-        let Some(place) = self.open.remove(&(node, id)) else {
-            return self.trial.reply(node, id, response, clients);
-        };
+        let Some(place) = self.open.remove(&(node, id)) else { return };
         let operation = &mut self.history[place];
         match response {
             NodeResponse::Slot(Ok(reply)) if !has_moved(&reply) => {
@@ -213,25 +201,18 @@ impl Workload<Node> for Timed {
         for place in orphans.iter().filter_map(|id| self.open.remove(&(node, *id))) {
             SlotTrial::think(self.history[place].client, clients);
         }
-        self.trial.crashed(node, orphans, clients);
     }
 
-    fn healed(&mut self, clients: &mut Clients<'_, Node>) {
+    fn healed(&mut self, _: &mut Clients<'_, Node>) {
         self.operations_left = self.operations_left.min(20);
-        self.trial.healed(clients);
-    }
-
-    fn invariant(&mut self, stepped: NodeId, cluster: &Cluster<'_, Node>) -> Result<(), String> {
-        self.trial.invariant(stepped, cluster)
     }
 
     fn is_done(&self) -> bool {
-        self.trial.is_done() && self.open.is_empty()
+        self.open.is_empty()
     }
 
     fn verdict(&mut self, cluster: &Cluster<'_, Node>) -> Result<(), String> {
         rules::check(&self.history)?;
-        Timed::check_replicas(cluster)?;
-        self.trial.verdict(cluster)
+        Timed::check_replicas(cluster)
     }
 }

@@ -20,27 +20,25 @@ use quorate_redis::stream::{Action, GroupAction, GroupPosition, Id, NewId, Start
 use quorate_redis::{Command, Reply, Slot};
 use quorate_sim::{Clients, Cluster, Outcome, Plan, Workload};
 
-use super::{SlotTrial, has_moved, list, push, run_beside};
+use super::{has_keyspace, has_moved, list, push, run_beside};
+use crate::ensemble::{Part, Tallies};
 use history::{Audit, Fate, History, entries, id, items};
 
 /// The keys are in one slot, so that the auditor reads them at one moment.
 const STREAM: &str = "{queues}stream";
 const LIST: &str = "{queues}list";
 const GROUP: &str = "workers";
-/// The token of the first actor's wake-ups. Lower ones are the trial's.
-const FIRST_TOKEN: u64 = 1_000;
 /// How many elements the producers add at most, and how many of them once all is well.
 const ADDS: u32 = 80;
 const ADDS_WHEN_HEALED: u32 = 4;
 
 /// Runs one plan with queues, and judges it.
-pub fn judge_queues(mutants: Mutants, plan: &Plan) -> Outcome<Queues> {
-    run_beside(mutants, plan, None, Queues::new)
+pub fn judge_queues(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
+    run_beside(mutants, plan, |_| (), Queues::new())
 }
 
 /// The workload of one run.
-pub struct Queues {
-    trial: SlotTrial,
+pub(crate) struct Queues {
     /// What each actor does next, or is doing.
     actors: Vec<Step>,
     /// Which actor has made which request.
@@ -55,7 +53,7 @@ pub struct Queues {
     unfinished: &'static str,
     verdict: Option<Result<(), String>>,
     /// How often a client was told that its wait is over.
-    pub wake_ups: usize,
+    wake_ups: usize,
 }
 
 /// The three ways to take elements.
@@ -81,12 +79,11 @@ enum Step {
 }
 
 impl Queues {
-    fn new(trial: SlotTrial) -> Self {
+    pub(crate) fn new() -> Self {
         let takers =
             [Taker::Consumer, Taker::Consumer, Taker::Reader, Taker::Popper, Taker::Popper];
         let others = [Step::Produce, Step::Produce, Step::Audit(0)];
         Queues {
-            trial,
             actors: takers.map(Step::Take).into_iter().chain(others).collect(),
             open: BTreeMap::new(),
             adds_left: ADDS,
@@ -99,15 +96,10 @@ impl Queues {
         }
     }
 
-    /// How many elements were delivered to the group, read, and popped.
-    pub fn taken(&self) -> [usize; 3] {
-        self.history.taken()
-    }
-
     fn pause(actor: usize, ms_max: u64, clients: &mut Clients<'_, Node>) {
         let range = Duration::from_millis(1)..Duration::from_millis(ms_max);
         let after = clients.rng().duration_by_magnitude(&range);
-        clients.wake_after(after, FIRST_TOKEN + actor as u64);
+        clients.wake_after(after, actor as u64);
     }
 
     fn act(&mut self, actor: usize, clients: &mut Clients<'_, Node>) {
@@ -117,7 +109,7 @@ impl Queues {
             self.adds_left == 0 && clients.is_healed() && self.actors.iter().all(is_resting);
         match self.actors[actor] {
             _ if self.verdict.is_some() => return,
-            _ if !self.trial.is_made => return Queues::pause(actor, 200, clients),
+            _ if !has_keyspace(clients) => return Queues::pause(actor, 200, clients),
             Step::Produce if self.adds_left == 0 => return,
             Step::Produce => {
                 self.adds_left -= 1;
@@ -262,17 +254,26 @@ impl Queues {
     }
 }
 
+impl Part for Queues {
+    fn tally(&self) -> Vec<(&'static str, u64)> {
+        let [delivered, read, popped] = self.history.taken();
+        let counts = [
+            ("stream entries delivered", delivered),
+            ("stream entries read", read),
+            ("list elements popped", popped),
+            ("blocked clients woken", self.wake_ups),
+        ];
+        counts.map(|(name, count)| (name, count as u64)).into()
+    }
+}
+
 impl Workload<Node> for Queues {
     fn start(&mut self, clients: &mut Clients<'_, Node>) {
-        self.trial.start(clients);
         (0..self.actors.len()).for_each(|actor| Queues::pause(actor, 300, clients));
     }
 
     fn wake(&mut self, token: u64, clients: &mut Clients<'_, Node>) {
-        match token.checked_sub(FIRST_TOKEN) {
-            Some(actor) => self.act(actor as usize, clients),
-            None => self.trial.wake(token, clients),
-        }
+        self.act(token as usize, clients);
     }
 
     fn reply(
@@ -282,9 +283,7 @@ impl Workload<Node> for Queues {
         response: NodeResponse,
         clients: &mut Clients<'_, Node>,
     ) {
-        let Some(actor) = self.open.remove(&(node, id)) else {
-            return self.trial.reply(node, id, response, clients);
-        };
+        let Some(actor) = self.open.remove(&(node, id)) else { return };
         let fate = match &response {
             NodeResponse::Slot(Ok(Reply::Moved(_))) => Fate::Refused,
             NodeResponse::Slot(Ok(reply)) if !has_moved(reply) => Fate::Done(reply),
@@ -305,26 +304,22 @@ impl Workload<Node> for Queues {
                 self.settle(actor, Fate::Unknown, clients);
             }
         }
-        self.trial.crashed(node, orphans, clients);
     }
 
-    fn healed(&mut self, clients: &mut Clients<'_, Node>) {
+    fn healed(&mut self, _: &mut Clients<'_, Node>) {
         self.adds_left = self.adds_left.min(ADDS_WHEN_HEALED);
-        self.trial.healed(clients);
     }
 
-    fn invariant(&mut self, stepped: NodeId, cluster: &Cluster<'_, Node>) -> Result<(), String> {
-        self.verdict.clone().unwrap_or(Ok(()))?;
-        self.trial.invariant(stepped, cluster)
+    fn invariant(&mut self, _: NodeId, _: &Cluster<'_, Node>) -> Result<(), String> {
+        self.verdict.clone().unwrap_or(Ok(()))
     }
 
     fn is_done(&self) -> bool {
-        self.verdict.is_some() && self.trial.is_done()
+        self.verdict.is_some()
     }
 
-    fn verdict(&mut self, cluster: &Cluster<'_, Node>) -> Result<(), String> {
+    fn verdict(&mut self, _: &Cluster<'_, Node>) -> Result<(), String> {
         let unfinished = || Err(format!("all has been well for long, yet {}", self.unfinished));
-        self.verdict.clone().unwrap_or_else(unfinished)?;
-        self.trial.verdict(cluster)
+        self.verdict.clone().unwrap_or_else(unfinished)
     }
 }

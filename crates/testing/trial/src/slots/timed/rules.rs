@@ -213,16 +213,25 @@ fn check_rate(
 pub(super) fn tally(history: &[Operation]) -> [(&'static str, usize); 8] {
     let count = |is_such: fn(&Operation) -> bool| history.iter().filter(|it| is_such(it)).count();
     [
-        ("held locks", count(|it| it.held().is_some())),
-        ("busy locks", count(|it| it.reply == Some(Reply::Missing))),
-        ("reads", count(|it| matches!(it.action, Action::Read { .. }) && it.reply.is_some())),
-        ("tokens", count(|it| it.action == Action::Bucket && it.is_allowed() == Some(true))),
+        ("Redis locks held", count(|it| it.held().is_some())),
+        ("Redis locks busy", count(|it| it.reply == Some(Reply::Missing))),
         (
-            "empty buckets",
+            "reads of keys that expire",
+            count(|it| matches!(it.action, Action::Read { .. }) && it.reply.is_some()),
+        ),
+        (
+            "rate limits with a token",
+            count(|it| it.action == Action::Bucket && it.is_allowed() == Some(true)),
+        ),
+        (
+            "rate limits with an empty bucket",
             count(|it| it.action == Action::Bucket && it.is_allowed() == Some(false)),
         ),
-        ("full windows", count(|it| it.action == Action::Window && it.is_allowed() == Some(false))),
-        ("refused", count(|it| it.is_refused)),
-        ("unknown", count(|it| !it.is_refused && it.reply.is_none())),
+        (
+            "rate limits with a full window",
+            count(|it| it.action == Action::Window && it.is_allowed() == Some(false)),
+        ),
+        ("timed commands refused", count(|it| it.is_refused)),
+        ("timed commands of unknown outcome", count(|it| !it.is_refused && it.reply.is_none())),
     ]
 }

@@ -1,0 +1,157 @@
+//! The whole database in one cluster: root, etcd's shards and the Redis keyspace, with splits and moves.
+//!
+//! Every run has the clients of [`ranges`] and of [`slots`], with Pub/Sub and client tracking. A seed draws each further
+//! hazard independently, so that any two meet. Some runs have planned stops and no fault, and stricter rules apply in them.
+
+use std::time::Duration;
+
+use quorate_core::Mutants;
+use quorate_kv::request::Level;
+use quorate_node::levels::LEVEL;
+use quorate_sim::{Bounds, Outcome, Plan, Rng};
+
+use crate::ensemble::{Ensemble, Tallies};
+use crate::levels::RollingUpgrade;
+use crate::losses::LostDisks;
+use crate::ranges::{self, RangeTrial};
+use crate::slots::{self, Growth, PlannedStops, PubSub, Queues, SlotTrial, Timed, WrongClocks};
+use crate::testbed::Testbed;
+
+/// Separates these draws from all others of the seed.
+const PURPOSE: u64 = 0x0077_686f_6c65;
+const REPLICAS: u32 = 3;
+
+/// What a seed decides beside its plan.
+struct Setting {
+    machines: usize,
+    loops: usize,
+    /// No fault strikes.
+    is_calm: bool,
+    has_stops: bool,
+    has_lost_disks: bool,
+    has_member_changes: bool,
+    has_outages: bool,
+    has_wrong_clocks: bool,
+    has_users: bool,
+    has_queues: bool,
+    /// Redis locks, rate limits and expiry. Their rules need exact clocks.
+    has_timed: bool,
+    /// The feature level before a rolling upgrade, which brings the next one.
+    upgrade_from: Option<Level>,
+}
+
+impl Setting {
+    fn of(seed: u64) -> Self {
+        let mut rng = Rng::for_purpose(seed, PURPOSE);
+        let mut percent = |chance| rng.below(100) < chance;
+        let is_calm = percent(15);
+        let [has_lost_disks, has_member_changes, has_outages, has_wrong_clocks, has_upgrade] =
+            [40, 40, 20, 25, 35].map(|chance| percent(chance) && !is_calm);
+        Setting {
+            machines: if has_member_changes { 5 } else { 3 + usize::from(percent(50)) },
+            // The simulator ruins the disk of one event loop, and cannot ruin that of a machine.
+            loops: 1 + usize::from(percent(25) && !has_lost_disks),
+            is_calm,
+            has_stops: percent(30) || is_calm,
+            has_lost_disks,
+            has_member_changes,
+            has_outages,
+            has_wrong_clocks,
+            has_users: percent(40),
+            has_queues: percent(30),
+            has_timed: percent(30) && !has_wrong_clocks,
+            upgrade_from: has_upgrade.then_some(Level(LEVEL.0 - u32::from(percent(70)))),
+        }
+    }
+}
+
+/// The frame of a seed's plan.
+pub fn bounds(seed: u64, command: &str) -> Bounds {
+    let setting = Setting::of(seed);
+    Bounds {
+        nodes: setting.machines * setting.loops,
+        safety: Duration::from_secs(12),
+        liveness: Duration::from_secs(120),
+        operations: 200,
+        invariant_every: 1,
+        memory_loss: setting.has_lost_disks,
+        mixed_versions: setting.upgrade_from.is_some(),
+        command: command.to_owned(),
+    }
+}
+
+/// What a seed decides beside its plan, in words.
+pub fn describe(seed: u64) -> String {
+    let setting = Setting::of(seed);
+    let timeout = slots::election_timeout(seed).as_millis();
+    let mut text =
+        format!("{} nodes, all keyspaces, elections after {timeout} ms", setting.machines);
+    let options = [
+        (setting.loops > 1, ", two event loops"),
+        (setting.is_calm, ", no faults"),
+        (setting.has_stops, ", planned stops"),
+        (setting.has_lost_disks, ", lost disks"),
+        (setting.has_member_changes, ", member changes"),
+        (setting.has_outages, ", engine outages"),
+        (setting.has_wrong_clocks, ", wrong clocks"),
+        (setting.has_users, ", users"),
+        (setting.has_queues, ", queues"),
+        (setting.has_timed, ", locks and expiry"),
+    ];
+    text.extend(options.into_iter().filter_map(|(is_on, words)| is_on.then_some(words)));
+    text.extend(setting.upgrade_from.map(|level| format!(", an upgrade from level {}", level.0)));
+    text
+}
+
+/// Runs one plan, and checks it.
+pub fn judge(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
+    run(mutants, plan, false)
+}
+
+pub(crate) fn run(mutants: Mutants, plan: &Plan, is_traced: bool) -> Outcome<Tallies> {
+    let seed = plan.replay.seed;
+    let setting = Setting::of(seed);
+    let plan = &if setting.is_calm { PlannedStops::calm_plan(plan) } else { plan.clone() };
+    let level = setting.upgrade_from.unwrap_or(LEVEL);
+    let mut testbed = Testbed::new(plan, setting.loops, level);
+    let machines = testbed.machines;
+    let growth = setting
+        .has_member_changes
+        .then(|| Growth::new(seed, machines).with_redundancy(setting.has_lost_disks));
+    testbed.initial_members = growth.as_ref().map_or(machines.count, |growth| growth.founders);
+    testbed.is_traced = is_traced;
+    let etcd = RangeTrial::new(plan, REPLICAS);
+    let etcd = if setting.has_users { etcd.with_users(mutants) } else { etcd };
+    let heartbeat_interval = slots::election_timeout(seed) / 10;
+    let parts = Ensemble::of(SlotTrial::new(plan.bounds.operations, REPLICAS, growth, machines))
+        .with(if setting.is_calm { etcd.without_faults() } else { etcd })
+        .with(PubSub::new(plan.bounds.operations, machines, setting.is_calm))
+        .with_if(setting.has_queues, Queues::new())
+        .with_if(setting.has_timed, Timed::new())
+        .with_if(
+            setting.has_stops,
+            PlannedStops::new(plan, machines, setting.is_calm).without_puts(),
+        )
+        .with_if(setting.has_wrong_clocks, WrongClocks::new(seed, machines))
+        .with_if(setting.has_outages, testbed.outages())
+        .with_if(
+            setting.has_lost_disks,
+            LostDisks::new(seed, heartbeat_interval, testbed.word.clone()),
+        )
+        .with_if(
+            setting.upgrade_from.is_some(),
+            RollingUpgrade::new(Level(level.0 + 1), testbed.versions.clone()),
+        );
+    testbed.run(parts, &|config| {
+        ranges::configure(seed, mutants, config);
+        slots::configure(seed, mutants, config);
+        config.level = level;
+        config.has_clock_readings = setting.has_wrong_clocks;
+        if setting.has_member_changes {
+            Growth::configure(config);
+        }
+        if setting.is_calm {
+            PlannedStops::configure(config);
+        }
+    })
+}

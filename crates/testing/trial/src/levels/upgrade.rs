@@ -1,0 +1,123 @@
+//! A rolling upgrade, beside the plan's random changes of version. The cluster must reach the new feature level.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::time::Duration;
+
+use quorate_core::{NodeId, RequestId};
+use quorate_kv::request::Level;
+use quorate_node::levels::LEVEL;
+use quorate_node::service::NodeResponse;
+use quorate_node::{DEFAULT_GROUP, Node};
+use quorate_sim::{Clients, Cluster, Fault, Version, Workload};
+
+use super::{Levels, UPGRADE_TAKES};
+use crate::ensemble::Part;
+use crate::members;
+use crate::versions::Versions;
+
+/// The tokens of the wake-ups.
+const ANNOUNCE: u64 = 0;
+const UPGRADE: u64 = 1;
+
+const BEGINS_AFTER: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(8);
+const BETWEEN_NODES: Duration = Duration::from_millis(300);
+
+/// See the module.
+pub(crate) struct RollingUpgrade {
+    levels: Levels,
+    violation: Option<String>,
+    /// Whether the level rose while both keyspaces had shards and faults struck.
+    rose_under_load: bool,
+    is_done: bool,
+}
+
+impl RollingUpgrade {
+    pub(crate) fn new(to: Level, versions: Versions) -> Self {
+        let levels = Levels::new(ANNOUNCE, vec![DEFAULT_GROUP], to, versions);
+        RollingUpgrade { levels, violation: None, rose_under_load: false, is_done: false }
+    }
+
+    /// Upgrades so many of the nodes that run the old version.
+    fn upgrade(&self, count: usize, clients: &mut Clients<'_, Node>) {
+        let is_old = |node: &NodeId| {
+            self.levels.versions.of(*node) == Version::This && !clients.is_retired(*node)
+        };
+        let old: Vec<NodeId> = clients.cluster().nodes().filter(is_old).take(count).collect();
+        for node in old {
+            clients.inflict(Fault::ChangeVersion { node, to: Version::Next, down: UPGRADE_TAKES });
+        }
+    }
+}
+
+impl Part for RollingUpgrade {
+    fn tally(&self) -> Vec<(&'static str, u64)> {
+        let is_to_this_level = self.levels.next == LEVEL;
+        vec![
+            ("levels raised", self.levels.tally.raised),
+            (
+                "rises to this version's level under load",
+                (self.rose_under_load && is_to_this_level).into(),
+            ),
+            ("messages of an unknown kind beside others", self.levels.versions.tally().skipped),
+        ]
+    }
+}
+
+impl Workload<Node> for RollingUpgrade {
+    fn start(&mut self, clients: &mut Clients<'_, Node>) {
+        self.levels.pause(clients);
+        let after = clients.rng().duration(&BEGINS_AFTER);
+        clients.wake_after(after, UPGRADE);
+    }
+
+    fn wake(&mut self, token: u64, clients: &mut Clients<'_, Node>) {
+        if token == ANNOUNCE {
+            self.is_done =
+                self.levels.tally.raised > 0 && self.levels.unsettled(&clients.cluster()).is_none();
+            self.levels.act(clients);
+        } else if !clients.is_healed() {
+            self.upgrade(1, clients);
+            clients.wake_after(BETWEEN_NODES, UPGRADE);
+        }
+    }
+
+    fn reply(
+        &mut self,
+        node: NodeId,
+        id: RequestId,
+        response: NodeResponse,
+        clients: &mut Clients<'_, Node>,
+    ) {
+        self.levels.reply(node, id, &response, clients);
+    }
+
+    fn crashed(&mut self, node: NodeId, _: &BTreeSet<RequestId>, _: &mut Clients<'_, Node>) {
+        self.levels.crashed(node);
+    }
+
+    fn stepped(&mut self, node: NodeId, clients: &mut Clients<'_, Node>) {
+        let before = self.levels.tally.raised;
+        self.violation = self.levels.stepped(node, clients);
+        if self.levels.tally.raised > before && !clients.is_healed() {
+            let directory = members::directory(&clients.cluster());
+            self.rose_under_load = !directory.shards().is_empty() && !directory.ranges().is_empty();
+        }
+    }
+
+    fn healed(&mut self, clients: &mut Clients<'_, Node>) {
+        self.upgrade(usize::MAX, clients);
+    }
+
+    fn invariant(&mut self, _: NodeId, _: &Cluster<'_, Node>) -> Result<(), String> {
+        self.violation.take().map_or(Ok(()), Err)
+    }
+
+    fn is_done(&self) -> bool {
+        self.is_done
+    }
+
+    fn verdict(&mut self, cluster: &Cluster<'_, Node>) -> Result<(), String> {
+        self.levels.unsettled(cluster).map_or(Ok(()), Err)
+    }
+}

@@ -1,0 +1,140 @@
+//! One node's long polls for the events of all shards.
+//!
+//! This stands in for the asynchronous tasks of the Redis API. Both leave the protocol to [`Listen::advance`].
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorate_core::{NodeId, RequestId};
+use quorate_node::Node;
+use quorate_redis::message::{Delivery, Event, Gap, Listen, Message, Registration, Topic};
+use quorate_redis::{Reply, Slot, SlotRange};
+use quorate_sim::{Clients, Cluster, Time};
+
+use crate::slots::ask;
+
+/// After so long, a link abandons its request and registers again.
+const ANSWERED_WITHIN: Duration = Duration::from_secs(3);
+
+/// See the module.
+pub(super) struct Links {
+    node: NodeId,
+    name: u64,
+    topics: Vec<Topic>,
+    /// Rises with each subscription of a client.
+    version: u64,
+    by_first_slot: BTreeMap<Slot, Link>,
+}
+
+struct Link {
+    slots: SlotRange,
+    request: Listen,
+    /// The request in flight, with its version and its deadline.
+    in_flight: Option<(RequestId, u64, Time)>,
+    /// The newest version that the shard has confirmed.
+    confirmed: u64,
+    was_registered: bool,
+}
+
+/// What a shard has delivered.
+pub(super) struct News {
+    /// What may have been missed before the events.
+    pub(super) gap: Option<Gap>,
+    /// Whether this is the link's first delivery, as after a split.
+    pub(super) is_first: bool,
+    pub(super) events: Vec<Event>,
+}
+
+impl Links {
+    /// One link for all slots, which finds the other shards as it would after splits.
+    pub(super) fn new(node: NodeId, name: u64, topics: Vec<Topic>) -> Self {
+        let mut links = Links { node, name, topics, version: 0, by_first_slot: BTreeMap::new() };
+        links.add(SlotRange { first: Slot::FIRST, last: Slot::LAST }, None, 0);
+        links
+    }
+
+    /// A client subscribes. Returns the version that must be confirmed before it is answered.
+    pub(super) fn subscribe(&mut self) -> u64 {
+        self.version += 1;
+        self.version
+    }
+
+    /// The newest version that all shards have confirmed.
+    pub(super) fn confirmed(&self) -> u64 {
+        self.by_first_slot.values().map(|link| link.confirmed).min().unwrap_or_default()
+    }
+
+    /// The registration for a slot, if it is with the present leader and the shard was not split since.
+    pub(super) fn registration(
+        &self,
+        slot: Slot,
+        cluster: &Cluster<'_, Node>,
+    ) -> Option<(Slot, Registration)> {
+        let (first, link) = self.by_first_slot.range(..=slot).next_back()?;
+        let registration = link.request.registration?;
+        let mut replicas = cluster.live().flat_map(|(_, node)| node.slot_shards());
+        let is_current = replicas.any(|(_, it)| {
+            it.raft().is_leader()
+                && it.raft().term().0 == registration.0
+                && it.state.store.slots() == [link.slots]
+        });
+        is_current.then_some((*first, registration))
+    }
+
+    /// Sends a request for each link that has none in flight.
+    pub(super) fn poll(&mut self, clients: &mut Clients<'_, Node>) {
+        for link in self.by_first_slot.values_mut() {
+            match link.in_flight {
+                Some((.., deadline)) if clients.now() < deadline => continue,
+                Some(_) => link.request.register_again(),
+                None => {}
+            }
+            link.request.number += 1;
+            let mut request = link.request.clone();
+            if request.registration.is_none() || link.confirmed < self.version {
+                let is_here =
+                    |topic: &&Topic| topic.slot().is_none_or(|slot| link.slots.contains(slot));
+                request.topics =
+                    self.topics.iter().filter(is_here).map(|topic| (topic.clone(), 1)).collect();
+            }
+            let id = ask(self.node, request.slot, Message::Listen(request).into(), clients);
+            link.in_flight = id.map(|id| (id, self.version, clients.now() + ANSWERED_WITHIN));
+        }
+    }
+
+    /// Takes the reply to a request, or its failure.
+    pub(super) fn on_reply(&mut self, id: RequestId, reply: Option<Reply>) -> Option<News> {
+        let link = self
+            .by_first_slot
+            .values_mut()
+            .find(|link| link.in_flight.is_some_and(|it| it.0 == id))?;
+        let (_, version, _) = link.in_flight.take()?;
+        let delivery = match reply {
+            Some(Reply::Value(bytes)) => Delivery::decode(bytes).expect("a shard sends deliveries"),
+            Some(Reply::Done) => return None,
+            _ => {
+                link.request.register_again();
+                return None;
+            }
+        };
+        let complete_upto = link.request.complete_upto.map(|_| Listen::FIRST_ENTRY);
+        let gap = link.request.advance(&delivery);
+        let is_first = !std::mem::replace(&mut link.was_registered, true);
+        let confirmed = std::mem::replace(&mut link.confirmed, version);
+        if let Some(rest) =
+            delivery.last.next().and_then(|next| SlotRange::new(next, link.slots.last))
+        {
+            link.slots.last = delivery.last;
+            self.add(rest, complete_upto, confirmed);
+        }
+        Some(News { gap, is_first, events: delivery.events })
+    }
+
+    fn add(&mut self, slots: SlotRange, complete_upto: Option<u64>, confirmed: u64) {
+        let request = Listen::new(self.name, slots.first, complete_upto);
+        self.by_first_slot.insert(
+            slots.first,
+            Link { slots, request, in_flight: None, confirmed, was_registered: false },
+        );
+    }
+}

@@ -1,0 +1,110 @@
+//! A simulated cluster that can have shards: its machines, disks and versions.
+
+use std::collections::BTreeMap;
+
+use quorate_core::NodeId;
+use quorate_kv::request::Level;
+use quorate_node::event_loops::EventLoop;
+use quorate_node::{Config, DEFAULT_GROUP, Node};
+use quorate_raft as raft;
+use quorate_sim::{Machines, Outcome, Plan, Simulation, Workload};
+use quorate_storage::log::{LogId, LogOptions};
+
+use crate::disk::{NodeDisk, Word};
+use crate::engine_disks::Disks;
+use crate::ensemble::{Ensemble, Tallies};
+use crate::loops::InLoops;
+use crate::outages::Outages;
+use crate::versions::Versions;
+use crate::words;
+
+/// A cluster before its run.
+pub(crate) struct Testbed {
+    plan: Plan,
+    pub(crate) machines: Machines,
+    /// How many machines are initial members. The others know no peer until they are added, as in production.
+    pub(crate) initial_members: usize,
+    /// The length of a segment of the log. A record must fit into one.
+    pub(crate) segment_bytes: u64,
+    pub(crate) is_traced: bool,
+    pub(crate) word: Word,
+    pub(crate) versions: Versions,
+    disks: BTreeMap<NodeId, Disks>,
+}
+
+impl Testbed {
+    /// The plan's nodes as machines with so many event loops, in a cluster that begins at a feature level.
+    pub(crate) fn new(plan: &Plan, loops: usize, level: Level) -> Self {
+        let machines = Machines { count: plan.bounds.nodes / loops, loops };
+        let disks = |node| match machines.loop_of(node) {
+            0 => (node, Disks::at_level(level)),
+            _ => (node, Disks::default()),
+        };
+        Testbed {
+            plan: plan.clone(),
+            machines,
+            initial_members: machines.count,
+            segment_bytes: 64 << 10,
+            is_traced: false,
+            word: Word::default(),
+            versions: Versions::new(plan.replay.seed),
+            disks: (1..=plan.bounds.nodes as u64).map(NodeId).map(disks).collect(),
+        }
+    }
+
+    /// Outages of this cluster's engines.
+    pub(crate) fn outages(&self) -> Outages {
+        Outages::new(self.plan.replay.seed, self.disks.clone())
+    }
+
+    /// Runs some parts together.
+    pub(crate) fn run(&self, parts: Ensemble, configure: &dyn Fn(&mut Config)) -> Outcome<Tallies> {
+        let Outcome { result, trace, workload } =
+            self.simulate(InLoops::new(parts, self.machines), configure);
+        Outcome { result, trace, workload: workload.workload.tallies() }
+    }
+
+    /// Runs one workload. A node of the next version knows one feature level more than its configuration says.
+    pub(crate) fn simulate<W: Workload<Node>>(
+        &self,
+        workload: W,
+        configure: &dyn Fn(&mut Config),
+    ) -> Outcome<W> {
+        let mut configs: Vec<Config> = self.disks.keys().map(|node| self.config(*node)).collect();
+        configs.iter_mut().for_each(configure);
+        let upgrade = |config: &Config| {
+            let mut next = config.clone();
+            next.level.0 += 1;
+            next
+        };
+        let next_configs = configs.iter().map(upgrade).collect();
+        let disk = |node| {
+            let mut options = LogOptions::new(LogId(1));
+            options.segment_bytes = self.segment_bytes;
+            let engines = self.disks[&node].clone();
+            NodeDisk::new(node, options, engines, self.word.clone(), self.versions.clone())
+                .with_shards()
+        };
+        let simulation = Simulation::new(self.plan.clone(), configs, disk, workload)
+            .on(self.machines)
+            .upgraded_with(next_configs)
+            .over(self.versions.clone())
+            .stamping(|envelope, now| envelope.stamp(|| now.0 / 1_000_000));
+        if self.is_traced { simulation.tracing(words::describe()) } else { simulation }.run()
+    }
+
+    fn config(&self, node: NodeId) -> Config {
+        let me = self.machines.machine_of(node);
+        let event_loop = EventLoop(self.machines.loop_of(node) as u32);
+        let initial = 1..=self.initial_members as u64;
+        let known =
+            if initial.contains(&me.0) { initial.map(NodeId).collect() } else { Vec::new() };
+        let mut raft = raft::Config::new(me, known);
+        raft.append_bytes_max = 2 << 10;
+        raft.awaits_founders = true;
+        let mut config = Config::new(vec![DEFAULT_GROUP], raft);
+        (config.event_loop, config.event_loops) = (event_loop, self.machines.loops as u32);
+        config.groups.retain(|_| event_loop == EventLoop::FIRST);
+        config
+    }
+}
