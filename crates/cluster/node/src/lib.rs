@@ -22,8 +22,8 @@ pub use quorate_multiraft::{
     wire,
 };
 pub use quorate_redis_keyspace::{
-    CLOCK_MUTANTS, EVICTION_MUTANTS, MUTANTS as SLOT_MUTANTS, PLACEMENT_MUTANTS, SlotShard,
-    TIME_MUTANTS, WAIT_MUTANTS,
+    CLOCK_MUTANTS, EVICTION_MUTANTS, FEED_MUTANTS, MUTANTS as SLOT_MUTANTS, PLACEMENT_MUTANTS,
+    SlotShard, TIME_MUTANTS, WAIT_MUTANTS,
 };
 pub use quorate_root::{
     ENDED_PER_TICK as LEASES_ENDED_PER_TICK, PlacementConfig, Root as Shard, backup, error, levels,

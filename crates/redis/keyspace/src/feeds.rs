@@ -9,15 +9,16 @@
 //!
 //! Only answers to clients are held. The next round of scripts, and the writes behind it, do not wait for a listener.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use quorate_core::{GroupId, NodeId, RequestId};
+use quorate_core::{GroupId, Mutants, NodeId, RequestId};
 use quorate_engine::Engine;
 use quorate_multiraft::Context;
 use quorate_multiraft::host::Peers;
 use quorate_raft::Index;
 use quorate_redis::feed::{Feed, Receipt};
-use quorate_redis::message::Message;
+use quorate_redis::message::{Listen, Message, Topic};
 use quorate_redis::{Command, Reply, Slot};
 
 use crate::transfer::Transfer;
@@ -110,6 +111,7 @@ impl<E: Engine> Slots<E> {
         cx: &mut Context<'_>,
     ) -> bool {
         let Some(Message::Listen(request)) = command.as_message() else { return false };
+        let request = &*mutate(request, self.config.mutants());
         let node = self.sender_of(id);
         let Some(replica) = self.shards.get_mut(group) else { return true };
         update_feed(replica);
@@ -151,7 +153,9 @@ impl<E: Engine> Slots<E> {
         for (id, response) in answers.extract_if(.., |(id, _)| receipts.contains_key(id)) {
             let is_awaited = |receipt: &&Receipt| {
                 let listener = listeners.get(&receipt.listener);
-                receipt.has_message || listener.is_some_and(|it| it.node == senders[&id])
+                let is_senders = listener.is_some_and(|it| it.node == senders[&id]);
+                (receipt.has_message && !self.config.mutants().has("answers_before_delivery"))
+                    || (is_senders && !self.config.mutants().has("answers_before_invalidation"))
             };
             held.push((id, response, receipts[&id].iter().filter(is_awaited).copied().collect()));
         }
@@ -191,4 +195,23 @@ impl<E: Engine> Slots<E> {
     pub(crate) fn has_listeners(&self) -> bool {
         self.shards.busy().any(|(_, replica)| replica.state.store.feed().has_listeners())
     }
+}
+
+/// A request as a leader with a deliberate bug reads it.
+fn mutate(request: &Listen, mutants: Mutants) -> Cow<'_, Listen> {
+    let mut read = Cow::Borrowed(request);
+    let registers_again = request.registration.is_none() && request.complete_upto.is_some();
+    if mutants.has("hides_a_gap") && registers_again {
+        read.to_mut().complete_upto = None;
+    }
+    if mutants.has("forgets_tracking_after_failover") && registers_again {
+        read.to_mut().topics.retain(|(topic, _)| *topic != Topic::CHANGES);
+    }
+    if mutants.has("drops_undelivered_events") {
+        read.to_mut().received = u64::MAX;
+    }
+    if mutants.has("repeats_delivered_events") {
+        read.to_mut().received = request.received.saturating_sub(1);
+    }
+    read
 }

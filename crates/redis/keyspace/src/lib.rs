@@ -62,6 +62,17 @@ pub const CLOCK_MUTANTS: &[&str] =
 /// The names of the deliberate bugs that show where clients wait for elements.
 pub const WAIT_MUTANTS: &[&str] = &["waits_only_for_later_writes"];
 
+/// The names of the deliberate bugs that show in Pub/Sub and client tracking.
+pub const FEED_MUTANTS: &[&str] = &[
+    "hides_a_gap",
+    "drops_undelivered_events",
+    "repeats_delivered_events",
+    "forgets_tracking_after_failover",
+    "answers_before_delivery",
+    "answers_before_invalidation",
+    "transfers_without_listeners",
+];
+
 /// The names of the deliberate bugs that show where members come and go, and many replicas move.
 pub const PLACEMENT_MUTANTS: &[&str] =
     &["follows_old_directories", "never_cancels_a_copy", "removes_a_member_that_a_shard_needs"];

@@ -50,7 +50,9 @@ impl<E: Engine> Slots<E> {
             Some(Transfer { step: Step::Flushing { to: transferee }, .. }) => *transferee = to,
             // The caller tries again.
             Some(Transfer { step: Step::Awaiting { .. }, .. }) => return,
-            _ if !replica.state.store.feed().has_listeners() => {
+            _ if !replica.state.store.feed().has_listeners()
+                || self.config.mutants().has("transfers_without_listeners") =>
+            {
                 return self.ask_raft_to_transfer(group, to, cx);
             }
             transfer => *transfer = Transfer::at(Step::Flushing { to }),

@@ -313,6 +313,18 @@ fn the_whole_database_meets_every_hazard_and_breaks_no_rule() {
     assert_all_seen(tallies);
 }
 
+#[test]
+fn every_mutant_of_pubsub_and_tracking_is_caught() {
+    DATABASE.catch(quorate_node::FEED_MUTANTS, SEEDS_MAX);
+}
+
+#[test]
+fn the_whole_database_catches_mutants_of_its_hazards() {
+    let mutants =
+        ["votes_after_memory_loss", "goes_on_behind_newer_level", "commits_by_revoked_permissions"];
+    DATABASE.catch(&mutants, SEEDS_MAX);
+}
+
 /// One client, and a network that is much slower than the disks.
 const ALONE: Setup = Setup {
     nodes: 3,

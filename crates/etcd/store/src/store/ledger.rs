@@ -289,7 +289,9 @@ impl<E: Engine> Store<E> {
                 || self.mutants.has("commits_despite_conflicts")
         };
         // Needs were judged before, by `Store::authorize`.
-        let is_permitted = commit.auth_version == self.auth.version() || commit.needs.is_some();
+        let is_permitted = commit.auth_version == self.auth.version()
+            || commit.needs.is_some()
+            || self.mutants.has("commits_by_revoked_permissions");
         is_recent && is_routed && has_leases && may_end && is_permitted && is_unopposed()
     }
 
