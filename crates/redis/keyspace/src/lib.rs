@@ -71,6 +71,7 @@ pub const FEED_MUTANTS: &[&str] = &[
     "answers_before_delivery",
     "answers_before_invalidation",
     "transfers_without_listeners",
+    "runs_scripts_during_a_transfer",
 ];
 
 /// The names of the deliberate bugs that show where members come and go, and many replicas move.

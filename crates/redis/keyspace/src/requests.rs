@@ -95,9 +95,11 @@ impl<E: Engine> Slots<E> {
         command: Command,
         cx: &mut Context<'_>,
     ) -> Result<(RequestId, Command), Failure> {
-        let is_ready = |it: &&SlotShard<E>| {
-            self.has_time && (it.state.transfer.is_none() || command.is_read())
-        };
+        // A read-only script has an entry too, which listeners would take for a gap.
+        let is_logged = !command.is_read()
+            || (command.has_call() && !self.config.mutants().has("runs_scripts_during_a_transfer"));
+        let is_ready =
+            |it: &&SlotShard<E>| self.has_time && (it.state.transfer.is_none() || !is_logged);
         let replica = self.shards.get(group).filter(is_ready).ok_or(Failure::Unavailable)?;
         if command.takes_room() && replica.is_full() {
             return Err(Failure::NoSpace);
