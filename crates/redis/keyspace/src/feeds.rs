@@ -111,9 +111,9 @@ impl<E: Engine> Slots<E> {
         cx: &mut Context<'_>,
     ) -> bool {
         let Some(Message::Listen(request)) = command.as_message() else { return false };
-        let request = &*mutate(request, self.config.mutants());
         let node = self.sender_of(id);
         let Some(replica) = self.shards.get_mut(group) else { return true };
+        let request = &*mutate(request, replica.applied(), self.config.mutants());
         update_feed(replica);
         // A new leader may have yet to apply messages that were published before this request.
         let is_ready = replica.has_caught_up();
@@ -198,11 +198,11 @@ impl<E: Engine> Slots<E> {
 }
 
 /// A request as a leader with a deliberate bug reads it.
-fn mutate(request: &Listen, mutants: Mutants) -> Cow<'_, Listen> {
+fn mutate(request: &Listen, applied: Index, mutants: Mutants) -> Cow<'_, Listen> {
     let mut read = Cow::Borrowed(request);
     let registers_again = request.registration.is_none() && request.complete_upto.is_some();
     if mutants.has("hides_a_gap") && registers_again {
-        read.to_mut().complete_upto = None;
+        read.to_mut().complete_upto = Some(applied.0);
     }
     if mutants.has("forgets_tracking_after_failover") && registers_again {
         read.to_mut().topics.retain(|(topic, _)| *topic != Topic::CHANGES);

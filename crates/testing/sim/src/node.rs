@@ -160,6 +160,8 @@ pub(crate) struct Process<P: Protocol> {
     /// Those that were set with no delay, in that order, with their tokens. Some may have been unset since.
     pub(crate) at_end: VecDeque<(P::Timer, u64)>,
     pub(crate) outstanding: BTreeSet<RequestId>,
+    /// The messages that it has sent since its boot.
+    pub(crate) sent: u64,
     pub(crate) has_turn: bool,
     /// The number of the last record that the sync under way covers.
     pub(crate) syncing: Option<u64>,
@@ -187,6 +189,7 @@ impl<P: Protocol> Process<P> {
             expired: BTreeMap::new(),
             at_end: VecDeque::new(),
             outstanding: BTreeSet::new(),
+            sent: 0,
             has_turn: false,
             syncing: None,
             is_blocked: false,
@@ -331,6 +334,7 @@ where
         );
         let link = (from as usize, place as usize);
         shared.counters.sent += 1;
+        self.process.sent += 1;
         let carried = shared.network.carry(link, shared.now, &mut shared.rng, &mut shared.counters);
         let again = carried.is_ok() && shared.network.duplicates(&mut shared.rng);
         let node = self.process.id();

@@ -158,6 +158,11 @@ impl<P: Protocol> Clients<'_, P> {
         &self.shared.counters
     }
 
+    /// How many messages a node has sent since its boot.
+    pub fn sent_by(&self, node: NodeId) -> u64 {
+        self.processes[node.0 as usize - 1].sent
+    }
+
     /// Whether everything has healed.
     pub fn is_healed(&self) -> bool {
         self.shared.is_healed

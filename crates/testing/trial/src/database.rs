@@ -30,11 +30,13 @@ struct Setting {
     has_stops: bool,
     has_lost_disks: bool,
     has_member_changes: bool,
+    /// Also data nodes.
+    has_zones: bool,
     has_outages: bool,
     has_wrong_clocks: bool,
     has_users: bool,
     has_queues: bool,
-    /// Redis locks, rate limits and expiry. Their rules need exact clocks.
+    /// Redis locks, rate limits and expiry. Their rules need one exact clock, so nodes take no clock readings then.
     has_timed: bool,
     /// The feature level before a rolling upgrade, which brings the next one.
     upgrade_from: Option<Level>,
@@ -47,19 +49,25 @@ impl Setting {
         let is_calm = percent(15);
         let [has_lost_disks, has_member_changes, has_outages, has_wrong_clocks, has_upgrade] =
             [40, 40, 20, 25, 35].map(|chance| percent(chance) && !is_calm);
+        let has_zones = has_member_changes && percent(50);
         Setting {
-            machines: if has_member_changes { 5 } else { 3 + usize::from(percent(50)) },
+            machines: if has_member_changes {
+                5 + usize::from(has_zones)
+            } else {
+                3 + usize::from(percent(50))
+            },
             // The simulator ruins the disk of one event loop, and cannot ruin that of a machine.
             loops: 1 + usize::from(percent(25) && !has_lost_disks),
             is_calm,
             has_stops: percent(30) || is_calm,
             has_lost_disks,
             has_member_changes,
+            has_zones,
             has_outages,
             has_wrong_clocks,
             has_users: percent(40),
             has_queues: percent(30),
-            has_timed: percent(30) && !has_wrong_clocks,
+            has_timed: percent(30) && !has_wrong_clocks && !is_calm,
             upgrade_from: has_upgrade.then_some(Level(LEVEL.0 - u32::from(percent(70)))),
         }
     }
@@ -92,6 +100,7 @@ pub fn describe(seed: u64) -> String {
         (setting.has_stops, ", planned stops"),
         (setting.has_lost_disks, ", lost disks"),
         (setting.has_member_changes, ", member changes"),
+        (setting.has_zones, ", zones and data nodes"),
         (setting.has_outages, ", engine outages"),
         (setting.has_wrong_clocks, ", wrong clocks"),
         (setting.has_users, ", users"),
@@ -115,13 +124,16 @@ pub(crate) fn run(mutants: Mutants, plan: &Plan, is_traced: bool) -> Outcome<Tal
     let level = setting.upgrade_from.unwrap_or(LEVEL);
     let mut testbed = Testbed::new(plan, setting.loops, level);
     let machines = testbed.machines;
-    let growth = setting
-        .has_member_changes
-        .then(|| Growth::new(seed, machines).with_redundancy(setting.has_lost_disks));
+    let growth = setting.has_member_changes.then(|| {
+        Growth::new(seed, machines)
+            .with_redundancy(setting.has_lost_disks)
+            .with_zones(setting.has_zones)
+    });
     testbed.initial_members = growth.as_ref().map_or(machines.count, |growth| growth.founders);
     testbed.is_traced = is_traced;
     let etcd = RangeTrial::new(plan, REPLICAS);
     let etcd = if setting.has_users { etcd.with_users(mutants) } else { etcd };
+    let clocks = WrongClocks::new(seed, machines);
     let heartbeat_interval = slots::election_timeout(seed) / 10;
     let parts = Ensemble::of(SlotTrial::new(plan.bounds.operations, REPLICAS, growth, machines))
         .with(if setting.is_calm { etcd.without_faults() } else { etcd })
@@ -132,7 +144,10 @@ pub(crate) fn run(mutants: Mutants, plan: &Plan, is_traced: bool) -> Outcome<Tal
             setting.has_stops,
             PlannedStops::new(plan, machines, setting.is_calm).without_puts(),
         )
-        .with_if(setting.has_wrong_clocks, WrongClocks::new(seed, machines))
+        .with_if(
+            !setting.has_timed,
+            if setting.has_wrong_clocks { clocks } else { clocks.set_right() },
+        )
         .with_if(setting.has_outages, testbed.outages())
         .with_if(
             setting.has_lost_disks,
@@ -143,10 +158,13 @@ pub(crate) fn run(mutants: Mutants, plan: &Plan, is_traced: bool) -> Outcome<Tal
             RollingUpgrade::new(Level(level.0 + 1), testbed.versions.clone()),
         );
     testbed.run(parts, &|config| {
+        // A listener's lease is counted in ticks, and must be as long as the listener waits for an answer.
+        let tick = config.upkeep_interval;
         ranges::configure(seed, mutants, config);
+        config.upkeep_interval = tick;
         slots::configure(seed, mutants, config);
         config.level = level;
-        config.has_clock_readings = setting.has_wrong_clocks;
+        config.has_clock_readings = !setting.has_timed;
         if setting.has_member_changes {
             Growth::configure(config);
         }

@@ -73,11 +73,12 @@ impl Disks {
             .collect()
     }
 
-    /// Other disks with the same contents.
+    /// Other disks with the same contents, and without an outage.
     pub(crate) fn copy(&self) -> Self {
         let mut places = self.0.borrow().clone();
         for place in places.by_group.values_mut() {
-            place.disk = place.disk.as_ref().map(MemoryDisk::copy);
+            place.disk =
+                place.disk.as_ref().map(MemoryDisk::copy).inspect(|copy| copy.set_failing(false));
         }
         Disks(Rc::new(RefCell::new(places)))
     }

@@ -19,6 +19,7 @@
 pub mod campaign;
 pub mod database;
 pub mod ranges;
+pub mod scale;
 pub mod slots;
 pub mod workload;
 
@@ -46,6 +47,7 @@ mod users;
 mod versions;
 mod watch_workload;
 mod words;
+mod zones;
 
 pub use campaign::{Suspect, bounds, describe, judge, plan, run, run_traced};
 pub use churn::ChurnTally;

@@ -46,7 +46,11 @@ pub use stops::judge_stops;
 use texts::{Text, TextInput, TextOutput};
 pub use timed::judge_timed;
 pub(crate) use {
-    clocks::WrongClocks, growth::Growth, pubsub::PubSub, queues::Queues, stops::PlannedStops,
+    clocks::WrongClocks,
+    growth::{Growth, unbalanced},
+    pubsub::PubSub,
+    queues::Queues,
+    stops::PlannedStops,
     timed::Timed,
 };
 
@@ -387,7 +391,7 @@ impl SlotTrial {
     /// What is yet to happen to members and replicas.
     fn unsettled(&self, cluster: &Cluster<'_, Node>) -> Option<String> {
         let is_changing = self.growth.as_ref().is_some_and(|growth| !growth.is_done(cluster));
-        growth::unbalanced(cluster, self.machines, self.replicas)
+        unbalanced(cluster, self.machines, self.replicas)
             .or_else(|| is_changing.then(|| "a member has yet to join or to leave".into()))
     }
 

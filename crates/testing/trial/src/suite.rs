@@ -13,7 +13,7 @@ use crate::slots::UNDECIDED;
 /// Separates this draw from all others of the seed.
 const PURPOSE: u64 = 0x0073_7569_7465;
 /// One of so many seeds runs the whole database. These take most of a campaign's time.
-const SEEDS_PER_DATABASE_RUN: u64 = 4;
+const SEEDS_PER_DATABASE_RUN: u64 = 5;
 
 /// The kinds of runs in a campaign.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use quorate_core::{GroupId, Mutants, NodeId, RequestId};
 use quorate_kv::auth::{AuthAnswer, AuthQuery, Principal};
 use quorate_kv::error::Error as StoreError;
-use quorate_kv::request::{Query, Response, Revision};
+use quorate_kv::request::{Command, Query, Response, Revision};
 use quorate_kv::store::Portion;
 use quorate_kv::watch::{History, Hub, Limits, Notice, StreamId, Watch};
 use quorate_kv::wire;
@@ -210,6 +210,7 @@ impl Users {
         };
         let body = request.body.clone();
         if self.ask(node, on_behalf(principal, request), asked, clients)
+            && !matches!(body, RequestBody::Command(Command::Auth(_)))
             && let Some(sent) = &mut self.sent
         {
             sent.push((node, clients.last_request(), body));

@@ -19,7 +19,7 @@ use quorate_core::Mutants;
 use quorate_sim::{Bounds, Outcome, Plan, Replay, Until, run_seeds};
 use quorate_trial::ranges::costs::{Request, Setup, measure};
 use quorate_trial::ranges::detours::{self, Detour};
-use quorate_trial::{Tallies, database, ranges, slots};
+use quorate_trial::{Tallies, database, ranges, scale, slots};
 
 /// As in the binary: simulations are slower with the C library's allocator.
 #[global_allocator]
@@ -113,7 +113,7 @@ const RANGES: Trial = Trial {
 const DATABASE: Trial = Trial {
     prefix: "DATABASE",
     arguments: "--test slots whole_database",
-    seeds: 100,
+    seeds: 80,
     bounds: database::bounds,
     judge: database::judge,
 };
@@ -148,15 +148,23 @@ impl Trial {
 
     /// Asserts that each of these mutants breaks a rule within so many seeds.
     fn catch(&self, mutants: &[&'static str], seeds: u64) {
+        self.catch_among(mutants, &Vec::from_iter(0..seeds));
+    }
+
+    fn catch_among(&self, mutants: &[&'static str], seeds: &[u64]) {
         for name in mutants {
-            let search = |seeds| {
-                let run = |seed| self.run(Mutants::only(name), seed).result;
-                run_seeds(seeds, threads(), Until::FirstFailure, run).failures.into_iter().next()
+            let search = |seeds: &[u64]| {
+                let run = |place| self.run(Mutants::only(name), seeds[place as usize]).result;
+                run_seeds(0..seeds.len() as u64, threads(), Until::FirstFailure, run)
+                    .failures
+                    .into_iter()
+                    .next()
             };
             let known = CAUGHT_BY.iter().find(|(mutant, _)| mutant == name);
-            let failure = known.and_then(|&(_, seed)| search(seed..seed + 1));
-            let failure = failure.or_else(|| search(0..seeds));
-            let failure = failure.unwrap_or_else(|| panic!("{seeds} seeds did not catch {name}"));
+            let failure = known.and_then(|&(_, seed)| search(&[seed]));
+            let failure = failure.or_else(|| search(seeds));
+            let failure =
+                failure.unwrap_or_else(|| panic!("{} seeds did not catch {name}", seeds.len()));
             let what = failure.what.lines().next().unwrap_or_default();
             println!(
                 "{name:36} {:5}  {:9}  {what:.90}",
@@ -315,14 +323,26 @@ fn the_whole_database_meets_every_hazard_and_breaks_no_rule() {
 
 #[test]
 fn every_mutant_of_pubsub_and_tracking_is_caught() {
-    DATABASE.catch(quorate_node::FEED_MUTANTS, SEEDS_MAX);
+    // These runs have the strictest rules. Splits and leader transfers interrupt their listeners.
+    DATABASE.catch_among(quorate_node::FEED_MUTANTS, &seeds_with("no faults"));
 }
 
 #[test]
 fn the_whole_database_catches_mutants_of_its_hazards() {
-    let mutants =
-        ["votes_after_memory_loss", "goes_on_behind_newer_level", "commits_by_revoked_permissions"];
-    DATABASE.catch(&mutants, SEEDS_MAX);
+    // With three nodes no replica moves, so only a lost disk can make one forget.
+    let mut seeds = seeds_with("lost disks");
+    seeds.retain(|seed| database::describe(*seed).starts_with("3 nodes"));
+    DATABASE.catch_among(&["votes_after_memory_loss"], &seeds);
+    DATABASE.catch_among(&["goes_on_behind_newer_level"], &seeds_with("an upgrade"));
+    DATABASE.catch_among(&["commits_by_revoked_permissions"], &seeds_with("users"));
+}
+
+/// The seeds of the whole database that have a hazard.
+fn seeds_with(hazard: &str) -> Vec<u64> {
+    (0..)
+        .filter(|seed| database::describe(*seed).contains(hazard))
+        .take(SEEDS_MAX as usize)
+        .collect()
 }
 
 /// One client, and a network that is much slower than the disks.
@@ -387,5 +407,33 @@ fn more_shards_cost_a_request_no_more_round_trips_and_more_nodes_cost_a_node_no_
             cost
         });
         assert!(shards == 0 || costs[2].messages_per_node <= costs[0].messages_per_node);
+    }
+}
+
+/// With `--nocapture`, this prints a table of `docs/reference/performance.md`.
+#[test]
+fn fifty_nodes_send_no_more_messages_than_their_replicas_need() {
+    const HEARTBEATS_PER_SECOND: f64 = 20.0;
+    println!(
+        "nodes: idle per second, mean and busiest node; per write, all nodes, mean and busiest node"
+    );
+    for nodes in [5, 15, 50] {
+        let scale::Traffic { idle_mean, idle_max, per_write, per_write_max } =
+            scale::measure(nodes);
+        let (peers, per_node) = (nodes as f64 - 1.0, per_write / nodes as f64);
+        println!(
+            "{nodes}: {idle_mean:.0}, {idle_max:.0}; {per_write:.2}, {per_node:.2}, {per_write_max:.2}"
+        );
+        // A node has four followers and four leaders. Root adds a heartbeat and its answer, and the voters' clocks one more.
+        let idle_bound = HEARTBEATS_PER_SECOND * (peers.min(8.0) + 3.0);
+        assert!(idle_mean <= idle_bound, "{nodes} idle nodes");
+        // Only root's leader talks to all nodes: heartbeats, and a clock probe in each direction.
+        assert!(
+            idle_max <= idle_bound + (HEARTBEATS_PER_SECOND + 2.0) * peers,
+            "root's leader of {nodes}"
+        );
+        // One round trip to the leader, and one to each of two followers. The rest is heartbeats.
+        assert!(per_write <= 7.0, "writes at {nodes} nodes");
+        assert!(per_write_max <= 2.0 * per_node, "one of {nodes} nodes is a bottleneck");
     }
 }

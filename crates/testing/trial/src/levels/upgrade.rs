@@ -37,17 +37,6 @@ impl RollingUpgrade {
         let levels = Levels::new(ANNOUNCE, vec![DEFAULT_GROUP], to, versions);
         RollingUpgrade { levels, violation: None, rose_under_load: false, is_done: false }
     }
-
-    /// Upgrades so many of the nodes that run the old version.
-    fn upgrade(&self, count: usize, clients: &mut Clients<'_, Node>) {
-        let is_old = |node: &NodeId| {
-            self.levels.versions.of(*node) == Version::This && !clients.is_retired(*node)
-        };
-        let old: Vec<NodeId> = clients.cluster().nodes().filter(is_old).take(count).collect();
-        for node in old {
-            clients.inflict(Fault::ChangeVersion { node, to: Version::Next, down: UPGRADE_TAKES });
-        }
-    }
 }
 
 impl Part for RollingUpgrade {
@@ -77,7 +66,10 @@ impl Workload<Node> for RollingUpgrade {
                 self.levels.tally.raised > 0 && self.levels.unsettled(&clients.cluster()).is_none();
             self.levels.act(clients);
         } else if !clients.is_healed() {
-            self.upgrade(1, clients);
+            let is_old = |node: &NodeId| self.levels.versions.of(*node) == Version::This;
+            if let Some(node) = clients.machines().into_iter().find(is_old) {
+                upgrade(node, clients);
+            }
             clients.wake_after(BETWEEN_NODES, UPGRADE);
         }
     }
@@ -106,7 +98,8 @@ impl Workload<Node> for RollingUpgrade {
     }
 
     fn healed(&mut self, clients: &mut Clients<'_, Node>) {
-        self.upgrade(usize::MAX, clients);
+        // All of them: a node that is down may be about to start as the old version.
+        clients.machines().into_iter().for_each(|node| upgrade(node, clients));
     }
 
     fn invariant(&mut self, _: NodeId, _: &Cluster<'_, Node>) -> Result<(), String> {
@@ -120,4 +113,9 @@ impl Workload<Node> for RollingUpgrade {
     fn verdict(&mut self, cluster: &Cluster<'_, Node>) -> Result<(), String> {
         self.levels.unsettled(cluster).map_or(Ok(()), Err)
     }
+}
+
+/// Does nothing to a node of the next version.
+fn upgrade(node: NodeId, clients: &mut Clients<'_, Node>) {
+    clients.inflict(Fault::ChangeVersion { node, to: Version::Next, down: UPGRADE_TAKES });
 }

@@ -40,6 +40,8 @@ pub(crate) struct WrongClocks {
     machines: Machines,
     /// The machine whose clock jumps; none if all clocks begin ahead.
     wrong: Option<NodeId>,
+    /// Whether any clock is wrong. Otherwise the clocks are only read, as in production.
+    is_any_wrong: bool,
     ahead_ms: i64,
     read_every: Duration,
     open: BTreeMap<(NodeId, RequestId), Action>,
@@ -71,6 +73,7 @@ impl WrongClocks {
         WrongClocks {
             machines,
             wrong: (seed % 4 != 3).then_some(NodeId(1 + seed % 4)),
+            is_any_wrong: true,
             ahead_ms: 0,
             // Rare readings let a node lead before it has compared its clock.
             read_every: Duration::from_millis([100, 900][(seed / 4 % 2) as usize]),
@@ -83,10 +86,14 @@ impl WrongClocks {
         }
     }
 
+    pub(crate) fn set_right(self) -> Self {
+        WrongClocks { is_any_wrong: false, read_every: Duration::from_millis(100), ..self }
+    }
+
     fn read_clock(&self, node: NodeId, clients: &mut Clients<'_, Node>) {
         let ahead_ms = match self.wrong {
             Some(wrong) if wrong == self.machines.machine_of(node) => self.ahead_ms,
-            None if clients.now().since_start() < SET_RIGHT_AT => DAY_MS,
+            None if self.is_any_wrong && clients.now().since_start() < SET_RIGHT_AT => DAY_MS,
             _ => 0,
         };
         let steady = UnixMillis(clients.now().0 / 1_000_000);
@@ -175,6 +182,7 @@ impl Workload<Node> for WrongClocks {
                 clients.cluster().nodes().for_each(|node| self.read_clock(node, clients));
                 clients.wake_after(self.read_every, READ_CLOCKS);
             }
+            _ if !self.is_any_wrong => {}
             JUMP => self.jump(clients),
             _ => self.act(clients),
         }
@@ -214,10 +222,10 @@ impl Workload<Node> for WrongClocks {
     }
 
     fn is_done(&self) -> bool {
-        self.has_expired
+        self.has_expired || !self.is_any_wrong
     }
 
     fn verdict(&mut self, _: &Cluster<'_, Node>) -> Result<(), String> {
-        self.has_expired.then_some(()).ok_or("a key with 20 ms to live does not expire".into())
+        self.is_done().then_some(()).ok_or("a key with 20 ms to live does not expire".into())
     }
 }

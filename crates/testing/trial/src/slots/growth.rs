@@ -14,7 +14,7 @@ use quorate_node::{Config, DEFAULT_GROUP, Node, PlacementConfig};
 use quorate_raft::{Index, Membership, Raft};
 use quorate_sim::{Clients, Cluster, Machines};
 
-use crate::members;
+use crate::{members, zones};
 
 /// So impatient that all of it happens within a run.
 const PLACEMENT: PlacementConfig = PlacementConfig {
@@ -28,6 +28,9 @@ const PLACEMENT: PlacementConfig = PlacementConfig {
 };
 /// Some shards are larger than this.
 const SPLIT_BYTES: u64 = 400;
+
+/// With zones, the machines after these join as data nodes.
+const VOTERS_WITH_ZONES: usize = 4;
 
 /// How a member goes.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -52,6 +55,7 @@ pub(crate) struct Growth {
     /// How many replicas the keyspace is created with.
     pub(super) replicas: u32,
     departure: Departure,
+    has_zones: bool,
     /// Whether shards split by themselves. None is split or moved by hand then.
     pub(super) has_small_shards: bool,
     /// The member that goes, once it is chosen, and whether it has been removed.
@@ -73,6 +77,9 @@ struct GrowthTally {
     removed_empty: u32,
     /// Shards that have split by themselves.
     split_by_size: u32,
+    /// The most replicas that data nodes had at one time while faults struck.
+    on_data_nodes: u32,
+    data_nodes_removed: u32,
 }
 
 impl Growth {
@@ -92,6 +99,7 @@ impl Growth {
             replicas,
             departure,
             has_small_shards: seed.is_multiple_of(5),
+            has_zones: false,
             leaver: None,
             has_left: false,
             commit: Index(0),
@@ -106,23 +114,35 @@ impl Growth {
         Growth { founders: self.founders.max(3), replicas: 3, departure, ..self }
     }
 
+    /// Whether members get zones, and the last ones join as data nodes.
+    pub(crate) fn with_zones(self, has_zones: bool) -> Self {
+        Growth { has_zones, ..self }
+    }
+
     pub(crate) fn configure(config: &mut Config) {
         config.placement = PLACEMENT;
     }
 
     pub(super) fn tally(&self) -> Vec<(&'static str, u32)> {
-        vec![
+        let mut tally = vec![
             ("Redis shards split by size", self.tally.split_by_size),
             ("members lost while joining", self.tally.lost_while_joining),
             ("members removed with replicas", self.tally.removed_with_replicas),
             ("members removed empty", self.tally.removed_empty),
-        ]
+        ];
+        if self.has_zones {
+            tally.push(("replicas on data nodes under faults", self.tally.on_data_nodes));
+            tally.push(("data nodes removed", self.tally.data_nodes_removed));
+        }
+        tally
     }
 
     /// Whether all nodes have joined, and one has left.
     pub(super) fn is_done(&self, cluster: &Cluster<'_, Node>) -> bool {
-        let voters = root(cluster).map(|root| root.committed_membership().voters().len());
-        self.has_left && voters == Some(self.machines.count - 1)
+        let Some(root) = root(cluster).map(Raft::committed_membership) else { return false };
+        self.has_left
+            && zones::holders(root).len() == self.machines.count - 1
+            && self.zone_change(root).is_none()
     }
 
     /// What the operator asks of root's leader now, and which node that is.
@@ -159,7 +179,31 @@ impl Growth {
         bodies.extend(changes.into_iter().map(RequestBody::ChangePlacement));
         bodies.extend(self.let_go(directory, &members, clients).map(RequestBody::ChangeMembers));
         bodies.extend(self.take_in(&members, clients).map(RequestBody::ChangeMembers));
+        if clients.cluster().state(leader)?.level() >= zones::LEVEL {
+            bodies.extend(self.zone_change(&members).map(RequestBody::ChangeMembers));
+        }
+        if !clients.is_healed() {
+            let replicas = directory
+                .placed()
+                .flat_map(ShardEntry::nodes)
+                .filter(|node| self.is_data_node(*node));
+            self.tally.on_data_nodes = self.tally.on_data_nodes.max(replicas.count() as u32);
+        }
         Some((leader, bodies))
+    }
+
+    fn is_data_node(&self, node: NodeId) -> bool {
+        self.has_zones && node.0 as usize > VOTERS_WITH_ZONES
+    }
+
+    /// Adds the next data node, or names the next zone.
+    fn zone_change(&self, members: &Membership) -> Option<MemberChange> {
+        let nodes = (1..=self.machines.count as u64)
+            .map(NodeId)
+            .filter(|node| self.has_zones && self.leaver != Some(*node));
+        nodes
+            .filter(|node| self.is_data_node(*node) || members.get(*node).is_some())
+            .find_map(|node| zones::next_change(node, members))
     }
 
     fn is_loss(&self) -> bool {
@@ -171,7 +215,11 @@ impl Growth {
         members: &Membership,
         clients: &mut Clients<'_, Node>,
     ) -> Option<MemberChange> {
-        let mut nodes = clients.cluster().nodes().take(self.machines.count);
+        let mut nodes = clients
+            .cluster()
+            .nodes()
+            .take(self.machines.count)
+            .filter(|node| !self.is_data_node(*node));
         let node = nodes.find(|node| !members.is_voter(*node) && self.leaver != Some(*node))?;
         if members.get(node).is_some() {
             return Some(MemberChange::Promote { node });
@@ -209,6 +257,7 @@ impl Growth {
         }
         if !std::mem::replace(&mut self.has_left, true) {
             self.tally.removed_with_replicas += u32::from(has_replicas);
+            self.tally.data_nodes_removed += u32::from(self.is_data_node(node));
             self.tally.removed_empty += u32::from(!has_replicas);
             clients.retire(node);
         }
@@ -221,8 +270,8 @@ impl Growth {
         members: &Membership,
         clients: &mut Clients<'_, Node>,
     ) {
-        let voters: Vec<NodeId> = members.voters().into_iter().collect();
-        if voters.len() < 4
+        let holders: Vec<NodeId> = zones::holders(members).into_keys().collect();
+        if members.voters().len() < 4
             || (self.is_loss() && !can_lose_one(directory, &clients.cluster(), self.machines))
         {
             return;
@@ -231,7 +280,7 @@ impl Growth {
         if clients.rng().below(if joining.is_some() { 4 } else { 30 }) > 0 {
             return;
         }
-        let node = joining.unwrap_or_else(|| *clients.rng().pick(&voters));
+        let node = joining.unwrap_or_else(|| *clients.rng().pick(&holders));
         self.leaver = Some(node);
         if self.is_loss() {
             self.tally.lost_while_joining += u32::from(joining.is_some());
@@ -275,15 +324,16 @@ fn can_lose_one(directory: &Directory, cluster: &Cluster<'_, Node>, machines: Ma
 }
 
 /// What is not as the balancer should leave it, if anything.
-pub(super) fn unbalanced(
+pub(crate) fn unbalanced(
     cluster: &Cluster<'_, Node>,
     machines: Machines,
     replicas: u32,
 ) -> Option<String> {
     let directories = cluster.live().map(|(_, node)| node.directory());
     let directory = directories.max_by_key(|directory| directory.version)?;
-    let voters = root(cluster)?.committed_membership().voters();
-    let replicas = voters.len().min(if replicas == 0 { REPLICAS } else { replicas } as usize);
+    let zone_of = zones::holders(root(cluster)?.committed_membership());
+    let replicas = zone_of.len().min(if replicas == 0 { REPLICAS } else { replicas } as usize);
+    let zones: BTreeSet<&String> = zone_of.values().collect();
     for shard in directory.placed() {
         let nodes: BTreeSet<NodeId> = shard.nodes().collect();
         let holders =
@@ -292,8 +342,12 @@ pub(super) fn unbalanced(
         let raft = preferred.and_then(|node| replica(cluster, machines, node, shard.group()));
         let why = if shard.is_moving() || shard.plan().is_some() {
             "is still changing"
-        } else if nodes.len() != replicas || !nodes.is_subset(&voters) {
+        } else if nodes.len() != replicas || !nodes.iter().all(|node| zone_of.contains_key(node)) {
             "has the wrong replicas"
+        } else if nodes.iter().map(|node| &zone_of[node]).collect::<BTreeSet<_>>().len()
+            < zones.len().min(replicas)
+        {
+            "has two replicas in one zone"
         } else if !holders.map(|(id, _)| machines.machine_of(id)).eq(shard.nodes()) {
             "is not where the directory says"
         } else if !raft.is_some_and(|it| it.is_leader() && it.membership().voters() == nodes) {
@@ -305,8 +359,11 @@ pub(super) fn unbalanced(
     }
     let shards = || directory.placed();
     let load = |node: &NodeId| shards().filter(|it| it.nodes().any(|at| at == *node)).count();
-    let loads: Vec<usize> = voters.iter().map(load).collect();
-    let is_even = loads.iter().max()? - loads.iter().min()? <= 1;
-    (!is_even && !shards().any(ShardEntry::is_pinned))
-        .then(|| format!("the members have {loads:?} replicas"))
+    zones.into_iter().find_map(|zone| {
+        let loads: Vec<usize> =
+            zone_of.keys().filter(|node| zone_of[node] == *zone).map(load).collect();
+        let is_even = loads.iter().max()? - loads.iter().min()? <= 1;
+        (!is_even && !shards().any(ShardEntry::is_pinned))
+            .then(|| format!("the members of a zone have {loads:?} replicas"))
+    })
 }

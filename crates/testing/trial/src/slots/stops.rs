@@ -16,7 +16,7 @@ use quorate_node::{Config, DEFAULT_GROUP, Node};
 use quorate_redis::Slot;
 use quorate_sim::{Clients, Cluster, Fault, Machines, Outcome, Plan, Ppm, Workload};
 
-use super::{KEYS, ask, machines, run_beside};
+use super::{KEYS, ask, has_keyspace, machines, run_beside};
 use crate::ensemble::{Part, Tallies};
 use crate::{members, outages};
 
@@ -101,6 +101,9 @@ impl PlannedStops {
     }
 
     fn poll(&mut self, clients: &mut Clients<'_, Node>) {
+        if self.machine.is_none() && !has_keyspace(clients) {
+            return;
+        }
         let now = clients.now().since_start();
         let (loops, request) = match self.stopping_since {
             Some(since) if now > since + DRAIN_WITHIN => {
