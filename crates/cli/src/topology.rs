@@ -127,7 +127,7 @@ fn warnings_of(ZoneRisk { zone, stops_cluster, shards }: &ZoneRisk) -> Vec<Strin
         }
         lines.push(format!(
             "the loss of zone {zone} would stop these shards: {}; unless they are pinned or about to move, add members in \
-             other zones or use 3 replicas",
+             other zones, and use 3 replicas or more",
             named.join(", ")
         ));
     }

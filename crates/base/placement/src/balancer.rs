@@ -18,7 +18,8 @@
 //!
 //! *Zones* come before balance. The largest share that one zone has of a shard is as small as the members allow: one of three
 //! replicas, or two of five, in three zones. A member without a zone shares none with another. Lost members do not count, so the
-//! replicas of a lost zone are replaced in the other zones, and move back when it returns.
+//! replicas of a lost zone are replaced in the other zones, and move back when it returns. A shard has fewer replicas than
+//! it asks for if only a smaller count, of at least three, survives the loss of any zone. Lost members do count for that.
 //!
 //! Omitted: the request load of shards, the capacity of members, and zones within zones.
 
@@ -195,7 +196,7 @@ pub fn next_steps(members: &[Member], shards: &[Shard], rules: &Rules) -> Vec<(u
 }
 
 /// The nodes for `count` new shards beside `shards`: the emptiest members that are up, as far as their zones allow. A shard gets
-/// fewer than `replicas` if fewer members are up.
+/// fewer than `replicas` if fewer members are up, or if only fewer survive the loss of any zone.
 pub fn place_new(
     members: &[Member],
     shards: &[Shard],

@@ -3,6 +3,7 @@
 use quorate_core::NodeId;
 
 use super::round::{Round, is_idle, takes_replicas};
+use super::zones::Capacities;
 use super::{Health, Member, Shard, Step};
 use crate::consistent_hashing::place_of;
 
@@ -70,6 +71,9 @@ impl Round<'_> {
             return self.has_majority(rest).then_some(Step::Remove(worst));
         }
         let from = self.is_unwanted(worst).then_some(worst);
+        if from.is_none() && !self.can_grow(shard) {
+            return None;
+        }
         // A replica in a crowded zone is better than a missing one. But a drain can wait for a member in the right zone.
         let excess_max = match from {
             Some(from) if self.is_up(from) => burden(from)?.0,
@@ -77,6 +81,13 @@ impl Round<'_> {
         };
         let to = self.target(shard, from, excess_max)?;
         Some(from.map_or(Step::Add(to), |from| Step::Move { from, to }))
+    }
+
+    /// Whether the members that are up allow a larger count. Growth that stops halfway could leave one zone with half of the votes.
+    fn can_grow(&self, shard: &Shard) -> bool {
+        let usable =
+            self.members.iter().filter(|it| takes_replicas(it) || shard.nodes.contains(&it.node));
+        Capacities::of(usable).replicas(self.replicas_of(shard)) > shard.nodes.len()
     }
 
     /// The member for a new replica, among those whose zones have the most room: the first on the ring that is below the lower

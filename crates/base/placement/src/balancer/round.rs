@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use quorate_core::NodeId;
 
-use super::zones::Zones;
+use super::zones::{Capacities, Zones};
 use super::{Health, Member, Rules, Shard, Step};
 use crate::consistent_hashing;
 
@@ -19,8 +19,8 @@ pub(super) struct Round<'a> {
     pub(super) shards: Vec<Cow<'a, Shard>>,
     pub(super) ring: Vec<(u64, usize)>,
     pub(super) zones: Zones,
-    /// How many members are not draining.
-    staying: usize,
+    /// The room on the members that are not draining, the lost ones too.
+    staying: Capacities,
     /// The fewest and the most replicas that a member should have.
     pub(super) load_min: usize,
     pub(super) load_max: usize,
@@ -45,10 +45,12 @@ impl<'a> Round<'a> {
         let on_ring: Vec<_> = members.iter().map(equal).collect();
         let staying = || members.iter().filter(|member| !member.is_draining);
         let holders = staying().filter(|member| member.health != Health::Lost).count().max(1);
-        let staying = staying().count();
-        let total: usize = shards.iter().map(|shard| shard.replicas.min(staying)).sum();
-        let total_bytes: i128 =
-            shards.iter().map(|shard| shard.size() * shard.replicas.min(staying) as i128).sum();
+        let staying = Capacities::of(staying());
+        let total: usize = shards.iter().map(|shard| staying.replicas(shard.replicas)).sum();
+        let total_bytes: i128 = shards
+            .iter()
+            .map(|shard| shard.size() * staying.replicas(shard.replicas) as i128)
+            .sum();
         let slack = total * rules.epsilon as usize / (100 * holders);
         let mut round = Round {
             rules,
@@ -103,6 +105,8 @@ impl<'a> Round<'a> {
 
     /// Chooses the members of a new shard, and counts its replicas.
     pub(super) fn place_new(&mut self, replicas: usize) -> Vec<NodeId> {
+        let replicas =
+            Capacities::of(self.members.iter().filter(|it| takes_replicas(it))).replicas(replicas);
         let limit = self.zones.limit(replicas);
         let mut chosen: Vec<usize> = Vec::new();
         while chosen.len() < replicas {
@@ -137,7 +141,7 @@ impl<'a> Round<'a> {
 
     /// How many replicas a shard should have.
     pub(super) fn replicas_of(&self, shard: &Shard) -> usize {
-        shard.replicas.min(self.staying)
+        self.staying.replicas(shard.replicas)
     }
 
     /// Whether a node should have no replicas.

@@ -7,28 +7,46 @@ use super::{Health, Member, Zone};
 /// The zones of the members, which are named by their positions.
 pub(super) struct Zones {
     of_member: Vec<Option<Zone>>,
-    /// At position `n`: how many replicas of one shard fit if no zone has more than `n`.
-    capacities: Vec<usize>,
+    capacities: Capacities,
 }
 
-impl Zones {
-    pub(super) fn new(members: &[Member]) -> Self {
-        let holders = members.iter().filter(|it| !it.is_draining && it.health != Health::Lost);
-        let mut zones: Vec<_> = holders.map(|member| member.zone).collect();
+/// At position `n`: how many replicas of one shard fit on some members if no zone has more than `n`.
+pub(super) struct Capacities(Vec<usize>);
+
+impl Capacities {
+    pub(super) fn of<'a>(members: impl Iterator<Item = &'a Member>) -> Self {
+        let mut zones: Vec<_> = members.map(|member| member.zone).collect();
         zones.sort_unstable();
         let sizes: Vec<usize> =
             zones.chunk_by(|one, other| one.is_some() && one == other).map(<[_]>::len).collect();
         let largest = sizes.iter().copied().max().unwrap_or(0);
         let capacity = |limit: usize| sizes.iter().map(|size| limit.min(*size)).sum();
+        Capacities((0..=largest).map(capacity).collect())
+    }
+
+    /// The largest replica count up to `wanted` that survives the loss of any zone. If none does, the largest that fits.
+    pub(super) fn replicas(&self, wanted: usize) -> usize {
+        let most = wanted.min(self.0.last().copied().unwrap_or(0));
+        (3..=most).rfind(|count| 2 * self.limit(*count) < *count).unwrap_or(most)
+    }
+
+    fn limit(&self, replicas: usize) -> usize {
+        self.0.iter().position(|capacity| *capacity >= replicas).unwrap_or(replicas)
+    }
+}
+
+impl Zones {
+    pub(super) fn new(members: &[Member]) -> Self {
+        let holders = members.iter().filter(|it| !it.is_draining && it.health != Health::Lost);
         Zones {
             of_member: members.iter().map(|member| member.zone).collect(),
-            capacities: (0..=largest).map(capacity).collect(),
+            capacities: Capacities::of(holders),
         }
     }
 
     /// The most replicas that one zone should have of a shard with so many.
     pub(super) fn limit(&self, replicas: usize) -> usize {
-        self.capacities.iter().position(|capacity| *capacity >= replicas).unwrap_or(replicas)
+        self.capacities.limit(replicas)
     }
 
     /// How many replicas the zone of `member` has if the member and `others` have one each.

@@ -125,6 +125,29 @@ fn a_drain_waits_for_a_member_in_the_right_zone_but_a_lost_replica_does_not() {
 }
 
 #[test]
+fn a_shard_has_only_as_many_replicas_as_survive_the_loss_of_any_zone() {
+    let settles_at = |cluster: &mut Cluster, count: usize| {
+        cluster.settle();
+        assert!(cluster.shards.iter().all(|it| it.nodes.len() == count), "{:?}", cluster.shards);
+        assert!(cluster.survives_any_zone(), "{:?}", cluster.shards);
+    };
+    assert!(Cluster::in_zones(&[3, 1, 1], 12, 5).survives_any_zone());
+    let cluster = &mut Cluster::in_zones(&[1, 1, 1], 12, 5);
+    cluster.join_zone(Some(Zone(0)));
+    settles_at(cluster, 3);
+    assert!(cluster.load(4) > 0);
+    cluster.join_zone(Some(Zone(1)));
+    for (health, count) in
+        [(Health::Down, 3), (Health::Lost, 3), (Health::Up, 5), (Health::Lost, 5)]
+    {
+        cluster.member(5).health = health;
+        settles_at(cluster, count);
+    }
+    cluster.members.pop();
+    settles_at(cluster, 3);
+}
+
+#[test]
 fn a_lower_replica_count_keeps_one_in_each_zone() {
     let mut cluster = Cluster::in_zones(&[2, 2, 2], 12, 5);
     for shard in &mut cluster.shards {
@@ -205,7 +228,10 @@ fn after_any_history_each_shard_has_its_count_and_the_best_spread_that_the_zones
         }
         cluster.settle();
         for Shard { nodes, replicas, .. } in &cluster.shards {
-            assert_eq!(nodes.len(), cluster.members.len().min(*replicas), "seed {seed}");
+            let most = cluster.members.len().min(*replicas);
+            let is_safe =
+                |count: &usize| cluster.best_share(*count).is_some_and(|it| 2 * it < *count);
+            assert_eq!(nodes.len(), (1..=most).rfind(is_safe).unwrap_or(most), "seed {seed}");
             let best = cluster.best_share(nodes.len());
             assert_eq!(Some(cluster.largest_share(nodes)), best, "seed {seed}");
         }
