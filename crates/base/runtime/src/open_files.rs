@@ -5,9 +5,15 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// What the log, the engine and peers keep: the engine has up to 256 tables open, and as many files again are for merges,
-/// the log and connections of peers.
-const RESERVE: usize = 512;
+/// The engines have up to 256 tables open, and as many files again are for merges and the logs.
+const FOR_STORAGE: usize = 512;
+/// Each event loop has so many connections with each peer.
+const PER_PEER_AND_LOOP: usize = 4;
+/// The reserve is for the largest cluster, because members and event loops are added while clients hold their connections.
+pub const PEERS_RESERVED: usize = 120;
+/// See [`PEERS_RESERVED`].
+pub const EVENT_LOOPS_RESERVED: usize = 16;
+const RESERVE: usize = FOR_STORAGE + PER_PEER_AND_LOOP * PEERS_RESERVED * EVENT_LOOPS_RESERVED;
 
 /// Raises the soft limit on open files to the hard limit, and returns it. Many systems start a process with 1,024, for
 /// programs that use `select`, and let it raise the limit itself.
@@ -33,7 +39,7 @@ mod tests {
 
     #[test]
     fn clients_never_have_all_files() {
-        assert_eq!(for_clients(1_048_576), 1_048_064);
+        assert_eq!(for_clients(1_048_576), 1_040_384);
         assert_eq!(for_clients(1024), 512);
         assert_eq!(for_clients(256), 128);
     }
