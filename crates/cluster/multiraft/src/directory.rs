@@ -13,7 +13,7 @@ mod placement;
 mod ranges;
 mod records;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -71,6 +71,9 @@ pub struct Directory {
     /// The same for the range keyspace.
     #[prost(uint32, optional, tag = "9")]
     range_replicas: Option<u32>,
+    /// The voters and data nodes that root's leader last found not to be up. New shards avoid them. Since level 8.
+    #[prost(uint64, repeated, tag = "10")]
+    unavailable: Vec<u64>,
 }
 
 /// One shard.
@@ -358,10 +361,10 @@ impl Directory {
         Ok(next)
     }
 
-    /// The next directory, in which the nodes that were to join or to leave a shard have done so.
-    pub fn complete_move(&self, group: GroupId) -> Directory {
+    /// The next directory, in which the nodes that were to join or to leave these shards have done so.
+    pub fn complete_moves(&self, groups: &BTreeSet<GroupId>) -> Directory {
         let mut next = self.clone();
-        for shard in next.placed_mut().filter(|shard| shard.group == group.0) {
+        for shard in next.placed_mut().filter(|shard| groups.contains(&shard.group())) {
             shard.leaving.clear();
             shard.joining_node = None;
         }
@@ -522,7 +525,18 @@ mod tests {
         let planned = first.plan_move(group, NodeId(1), NodeId(3)).expect("it can move");
         assert_eq!(nodes(&planned), [2, 3]);
         assert!(planned.shards()[0].is_at(NodeId(1)));
-        assert!(!planned.complete_move(group).shards()[0].is_at(NodeId(1)));
+        assert!(!planned.complete_moves(&[group].into()).shards()[0].is_at(NodeId(1)));
+    }
+
+    #[test]
+    fn one_version_completes_several_moves() {
+        let mut moving = Directory::default().create_slots(3, 1, &root(&[1]));
+        for group in 1024..1027 {
+            moving = moving.plan_move(GroupId(group), NodeId(1), NodeId(2)).expect("it can move");
+        }
+        let next = moving.complete_moves(&[1024, 1026].map(GroupId).into());
+        assert!(next.placed().map(ShardEntry::is_moving).eq([false, true, false]));
+        assert_eq!(next.version, moving.version + 1);
     }
 
     #[test]

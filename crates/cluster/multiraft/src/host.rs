@@ -131,9 +131,12 @@ impl RootState {
         (!directory.is_empty()).then(|| directory.event_loops())
     }
 
-    /// Whether a node is the only voter, so that no other node has its data.
-    pub fn is_only_voter(&self, node: NodeId) -> bool {
+    /// Whether a node is the only voter, and has data in an event loop that no data node has.
+    pub fn has_only_copy(&self, node: NodeId, event_loop: crate::EventLoop) -> bool {
         self.members.voters().iter().eq([&node])
+            && Directory::read(self.directory.clone())
+                .ok()
+                .is_none_or(|it| it.has_only_replica(node, event_loop))
     }
 }
 

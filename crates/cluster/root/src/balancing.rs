@@ -18,7 +18,7 @@ use quorate_raft::{Membership, Term};
 
 use crate::Root;
 use crate::error::Error;
-use crate::levels::PLACEMENT;
+use crate::levels::{KEYSPACES, PLACEMENT};
 use crate::members::MemberInfo;
 
 /// How patient placement is.
@@ -109,9 +109,22 @@ impl<E: Engine> Root<E> {
         if self.config.mutants().has("never_cancels_a_copy") {
             steps.retain(|(_, step)| !matches!(step, balancer::Step::Cancel { .. }));
         }
-        let next = directory.begin_steps(&steps, &root);
+        let mut observed = self.with_health(directory.clone());
+        let next = observed.begin_steps(&steps, &root).or_else(|| {
+            let has_news = observed != directory;
+            observed.version += 1;
+            has_news.then_some(observed)
+        });
         self.balancing.at_rest = next.is_none().then_some(seen);
         next
+    }
+
+    /// Records which members are not up, if this replica leads. Any node can then keep new shards off them.
+    pub(crate) fn with_health(&self, directory: Directory) -> Directory {
+        if self.store().level() < KEYSPACES || !self.knows_who_is_up() {
+            return directory;
+        }
+        directory.with_health(&self.holders(self.replica.raft.committed_membership()))
     }
 
     /// Leader: why a member can't be removed for the sake of its replicas. One that answers must be drained first. One that does

@@ -76,7 +76,8 @@ impl<E: Engine> Root<E> {
     /// The next directory, with the Redis keyspace. `asked` is its replica count, or 0 for the default.
     fn with_slots(&self, shards: u32, asked: u32) -> Result<Directory, &'static str> {
         let level = self.store().level();
-        let mut directory = self.directory().with_event_loops(self.config.event_loops);
+        let mut directory =
+            self.with_health(self.directory()).with_event_loops(self.config.event_loops);
         // The shards of etcd's keyspace may have been first.
         if level >= PLACEMENT && directory.placement().is_none() {
             directory = directory.with_placement(if asked == 0 { REPLICAS } else { asked });

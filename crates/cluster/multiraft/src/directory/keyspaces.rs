@@ -197,7 +197,8 @@ mod tests {
     }
 
     #[test]
-    fn new_shards_begin_in_all_zones_on_voters_and_on_data_nodes_that_have_started() {
+    fn without_the_balancer_new_shards_begin_in_all_zones_on_voters_and_on_data_nodes_that_have_started()
+     {
         let mut root = Membership::of_voters((0..8).map(NodeId));
         for (NodeId(node), member) in &mut root.members {
             let name = if *node == 7 { String::new() } else { format!("n{node}") };
@@ -208,7 +209,10 @@ mod tests {
                 member.standing = Standing::Learner;
             }
         }
-        let directory = Directory::default().create_keyspace(LOG, 2, 3, &root).expect("it is new");
+        let off = crate::directory::PlacementChange::Balancing(false);
+        let directory = Directory::default().with_placement(3).change_placement(off, &root);
+        let directory =
+            directory.and_then(|it| it.create_keyspace(LOG, 2, 3, &root)).expect("it is new");
         let nodes: Vec<_> = directory.placed().map(|shard| shard.nodes.clone()).collect();
         assert_eq!(nodes, [[0, 2, 4], [1, 3, 5]]);
     }

@@ -10,6 +10,7 @@ use quorate_placement::balancer::{self, Health, Step};
 use quorate_raft::Membership;
 
 use super::{Directory, ShardEntry};
+use crate::EventLoop;
 use crate::member::holders;
 
 /// How many replicas a shard has, unless the operator says otherwise.
@@ -148,6 +149,10 @@ impl Directory {
     }
 
     /// The nodes for so many new shards; all that can hold a replica if `replicas` is 0.
+    ///
+    /// A shard that starts without a live majority cannot be repaired, and a member may have died a moment ago. But a majority of
+    /// root's voters is alive if this directory commits. So shards start on the voters, and the balancer spreads them later. If a
+    /// voter is draining or the balancer is off, they start on any members that are not recorded as unavailable.
     pub(super) fn place_new(
         &self,
         count: usize,
@@ -155,9 +160,34 @@ impl Directory {
         root: &Membership,
     ) -> Vec<Vec<NodeId>> {
         let mut members = holders(root);
-        members.retain(|member| self.placement().is_none_or(|it| !it.is_draining(member.node)));
+        let is_draining = |node| self.placement().is_some_and(|it| it.is_draining(node));
+        let is_unavailable = |it: &balancer::Member| self.unavailable.contains(&it.node.0);
+        let needs_data_nodes = self.placement().is_some_and(|it| !it.is_balancing)
+            && members.iter().any(|it| !root.is_voter(it.node));
+        let starts_on_voters = !needs_data_nodes
+            && !members.iter().any(|it| root.is_voter(it.node) && is_draining(it.node));
+        members.retain(|it| !is_draining(it.node) && (!starts_on_voters || root.is_voter(it.node)));
         let replicas = if replicas == 0 { members.len() } else { replicas as usize };
-        balancer::place_new(&members, &self.for_balancer(), count, replicas)
+        let shards = self.for_balancer();
+        let placed = balancer::place_new(&members, &shards, count, replicas);
+        if starts_on_voters && placed.iter().all(|nodes| nodes.len() == members.len()) {
+            return placed;
+        }
+        members.retain(|it| !is_unavailable(it));
+        balancer::place_new(&members, &shards, count, replicas)
+    }
+
+    /// This directory, with a record of which members are not up. The version stays. It needs level 8.
+    pub fn with_health(self, members: &[balancer::Member]) -> Directory {
+        let unavailable = members.iter().filter(|it| it.health != Health::Up);
+        Directory { unavailable: unavailable.map(|it| it.node.0).collect(), ..self }
+    }
+
+    /// Whether an event loop has a shard of which no node but this one is known to have a whole replica.
+    pub(crate) fn has_only_replica(&self, node: NodeId, event_loop: EventLoop) -> bool {
+        let mut own =
+            self.placed().filter(|it| it.is_at(node) && self.event_loop_of(it) == event_loop);
+        own.any(|shard| shard.nodes().all(|it| it == node || Some(it) == shard.joining()))
     }
 
     /// The next directory, with new sizes of some shards.
@@ -243,7 +273,11 @@ pub(super) fn checked_replicas(replicas: u32) -> Result<u32, &'static str> {
 
 #[cfg(test)]
 mod tests {
+    use quorate_raft::{Member, Standing};
+
     use super::*;
+    use crate::directory::Kind;
+    use crate::member::MemberInfo;
 
     const FIRST: GroupId = GroupId(1024);
 
@@ -291,5 +325,60 @@ mod tests {
         for change in [drain(2), drain(3), PlacementChange::Replicas(0)] {
             assert!(drained.change_placement(change, &root(2)).is_err(), "{change:?}");
         }
+    }
+
+    fn with_data_nodes(voters: u64, members: u64) -> Membership {
+        let info = MemberInfo { name: "n".into(), is_data_node: true, ..MemberInfo::default() };
+        let member =
+            Member { standing: Standing::Learner, incarnation: 0, context: info.encode_to_bytes() };
+        let mut root = root(voters);
+        root.members.extend((voters + 1..=members).map(|node| (NodeId(node), member.clone())));
+        root
+    }
+
+    /// Asserts where new shards of each kind start, after root's leader has found some members silent.
+    #[track_caller]
+    fn assert_starts_on(
+        directory: Directory,
+        root: &Membership,
+        silent: &[u64],
+        expected: [u64; 3],
+    ) {
+        let mut members = holders(root);
+        members
+            .iter_mut()
+            .filter(|it| silent.contains(&it.node.0))
+            .for_each(|it| it.health = Health::Silent);
+        let replicas = directory.replicas_or_default(None);
+        let next = directory.with_health(&members).create_slots(4, replicas, root);
+        let next = next.first_ranges(&["m".into()], replicas, root).expect("there is room");
+        let next = next.create_keyspace(("k", Kind(1)), 2, replicas, root).expect("there is room");
+        assert_eq!(next.placed().map(|it| &it.nodes[..]).collect::<Vec<_>>(), [expected; 8]);
+    }
+
+    #[test]
+    fn new_shards_start_on_the_voters_because_data_nodes_may_have_died_unnoticed() {
+        for (replicas, silent) in [(3, &[][..]), (5, &[]), (5, &[3])] {
+            let directory = Directory::default().with_placement(replicas);
+            assert_starts_on(directory, &with_data_nodes(3, 6), silent, [1, 2, 3]);
+        }
+    }
+
+    #[test]
+    fn new_shards_that_cannot_start_on_all_voters_avoid_silent_members() {
+        let (empty, mixed) = (Directory::default().with_placement(3), with_data_nodes(3, 6));
+        let changed = |change| empty.change_placement(change, &mixed).expect("it is valid");
+        assert_starts_on(changed(PlacementChange::Drain(NodeId(1))), &mixed, &[4, 5], [2, 3, 6]);
+        assert_starts_on(changed(PlacementChange::Balancing(false)), &mixed, &[2, 4, 5], [1, 3, 6]);
+        assert_starts_on(empty, &root(5), &[1, 2], [3, 4, 5]);
+    }
+
+    #[test]
+    fn a_replica_is_the_only_one_until_a_copy_in_its_event_loop_is_complete() {
+        let is_only = |it: &Directory| [0, 1].map(|n| it.has_only_replica(NodeId(1), EventLoop(n)));
+        let mut directory = Directory::default().with_event_loops(2).create_slots(2, 3, &root(1));
+        directory.shards[0].begin(Step::Add(NodeId(2)));
+        assert_eq!(is_only(&directory), [true, true]);
+        assert_eq!(is_only(&directory.complete_moves(&[FIRST].into())), [false, true]);
     }
 }

@@ -10,6 +10,7 @@
 //! version of the directory that it follows, in the members' contexts, and no older one counts for a replica that has the note.
 //! A move is complete only by a version that is noted, and a learner gets its vote only once it has the note.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -38,8 +39,13 @@ impl<M: Model> Shards<M> {
             self.get(shard.group())
                 .is_some_and(|it| has_moved(&self.config, &it.raft, (shard, directory.version)))
         };
-        let done = directory.placed().filter(|shard| shard.is_moving()).find(is_done);
-        done.map(|done| directory.complete_move(done.group())).or_else(|| self.due_sizes(directory))
+        let done = directory.placed().filter(|shard| shard.is_moving()).filter(is_done);
+        let done: BTreeSet<GroupId> = done.map(ShardEntry::group).collect();
+        if done.is_empty() {
+            self.due_sizes(directory)
+        } else {
+            Some(directory.complete_moves(&done))
+        }
     }
 
     /// Takes the next step towards the wanted members, if the shard is led from here. Returns whether there is more to do.
