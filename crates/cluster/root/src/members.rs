@@ -85,7 +85,7 @@ pub enum MemberChange {
         name: String,
         /// Where clients reach it.
         client_urls: Vec<String>,
-        /// Its zone; empty for none. It is left out below the level [`KEYSPACES`](crate::levels::KEYSPACES).
+        /// Its zone; empty keeps the stored one. It is left out below the level [`KEYSPACES`](crate::levels::KEYSPACES).
         zone: String,
     },
     /// The feature level that a member's node knows.
@@ -319,7 +319,10 @@ fn plan(config: &Config, raft: &Raft, change: MemberChange) -> Result<Option<Cha
         }
         MemberChange::Introduce { node, name, client_urls, zone } => {
             let introduced = update(named(node)?, |info| {
-                (info.name, info.client_urls, info.zone) = (name, client_urls, zone)
+                (info.name, info.client_urls) = (name, client_urls);
+                if !zone.is_empty() {
+                    info.zone = zone;
+                }
             });
             bounded(introduced)
         }

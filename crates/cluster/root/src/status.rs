@@ -93,6 +93,13 @@ pub struct Status {
     pub announcement: Option<Box<MemberChange>>,
 }
 
+impl Status {
+    /// Whether it has lost durable state, and waits to get its vote back. A data node has no vote to wait for.
+    pub fn awaits_readmission(&self) -> bool {
+        self.incarnation != 0 && !self.is_counted && !self.is_data_node
+    }
+}
+
 impl<E: Engine> Root<E> {
     /// How this replica is doing. What its node counts is left at 0.
     pub fn status(&self) -> Status {

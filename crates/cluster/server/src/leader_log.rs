@@ -108,8 +108,7 @@ impl LeaderLog {
         let look = Look {
             now: Instant::now(),
             leader: status.leader.map(|leader| (leader, status.term)),
-            is_waiting: !status.awaited.is_empty()
-                || (status.incarnation != 0 && !status.is_counted),
+            is_waiting: !status.awaited.is_empty() || status.awaits_readmission(),
             members,
             received,
         };

@@ -55,7 +55,7 @@ pub(crate) struct Maintenance {
     pub(crate) cluster: u64,
     /// What people call this node.
     pub(crate) name: String,
-    /// Its zone; empty if it has none.
+    /// Its zone; empty keeps the stored one.
     pub(crate) zone: String,
     /// Where clients reach it.
     pub(crate) client_urls: Vec<String>,
@@ -165,7 +165,7 @@ impl Maintenance {
         let mut compactor = self.auto_compaction.map(|how| Compactor::new(how, Duration::ZERO));
         loop {
             let Ok(status) = self.membership.status().await else { return };
-            let is_reborn = status.incarnation != 0 && !status.is_counted && !status.is_data_node;
+            let is_reborn = status.awaits_readmission();
             match (is_waiting, is_reborn) {
                 (false, true) => {
                     warn!("this node has lost its memory, and waits to be taken in again")
@@ -277,7 +277,8 @@ impl Maintenance {
     /// Has all know this node's name, its zone, and where clients reach it. Returns whether they do.
     async fn introduce(&self, status: &Status, members: &[Member]) -> bool {
         let Some(own) = members.iter().find(|member| member.node == self.me) else { return false };
-        let is_zone_known = own.info.zone == self.zone || status.level < KEYSPACES;
+        let is_zone_known =
+            self.zone.is_empty() || own.info.zone == self.zone || status.level < KEYSPACES;
         if is_zone_known && own.info.name == self.name && own.info.client_urls == self.client_urls {
             return true;
         }

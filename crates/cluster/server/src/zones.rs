@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_frontend::node_client::NodeClient;
 use quorate_node::levels::KEYSPACES;
-use quorate_node::topology::ZoneRisk;
+use quorate_node::topology::{MemberLoad, ZoneRisk};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
@@ -35,7 +35,13 @@ pub(crate) async fn log_risks(client: NodeClient, has_zone: bool) {
         );
     }
     let (mut previous, mut logged) = (Vec::new(), Vec::new());
+    let mut logged_unzoned = String::new();
     while let Ok(topology) = client.topology().await {
+        let members = unzoned(&topology.members).join(", ");
+        if !members.is_empty() && members != logged_unzoned {
+            warn!(members, "only some members have a zone; restart these with --zone");
+        }
+        logged_unzoned = members;
         if topology.risks == previous && previous != logged {
             log(&previous);
             logged = previous;
@@ -43,6 +49,14 @@ pub(crate) async fn log_risks(client: NodeClient, has_zone: bool) {
         previous = topology.risks;
         sleep(CHECK_EVERY).await;
     }
+}
+
+/// The names of the voters and data nodes without a zone, if others have one.
+fn unzoned(members: &[MemberLoad]) -> Vec<&str> {
+    let started = members.iter().map(|load| &load.member).filter(|it| !it.info.name.is_empty());
+    let holders = started.filter(|it| !it.is_learner || it.info.is_data_node);
+    let (without, with): (Vec<_>, Vec<_>) = holders.partition(|it| it.info.zone.is_empty());
+    if with.is_empty() { Vec::new() } else { without.iter().map(|it| &*it.info.name).collect() }
 }
 
 fn log(risks: &[ZoneRisk]) {
