@@ -5,6 +5,7 @@ import json
 import os
 import shutil
 import subprocess
+from pathlib import Path
 
 import pytest
 from clusters import http
@@ -145,6 +146,80 @@ def test_an_operator_is_told_of_a_zone_that_the_cluster_depends_on(cluster):
     nodes[1].environment["QUORATE_ZONE"] = "c"
     nodes[1].start()
     cluster.until("the warnings are gone", lambda: "warning" not in run(cluster, "shards", "topology"))
+
+
+def log_of(node):
+    return node.log.read_text(errors="replace")
+
+
+def await_replicas(cluster, members):
+    """Waits until each Redis shard is on exactly these nodes."""
+    ids = {node.member_id() for node in members}
+
+    def holds():
+        shards = cluster.nodes[0].shards()
+        return bool(shards) and all(set(it["members"]) == ids and not it["is_moving"] for it in shards)
+
+    cluster.until("the replicas are in place", holds)
+
+
+def test_new_shards_serve_although_most_data_nodes_have_just_died(cluster):
+    (voter,) = cluster.start(1, [], in_zone)
+    for node in [cluster.add_data_node(in_zone(index)) for index in (1, 2)]:
+        cluster.await_ready(node)
+    cluster.until("both have started", lambda: run(cluster, "member", "list").count("data node") == 2)
+    for node in cluster.nodes:
+        node.kill()
+    voter.arguments = BOTH_APIS
+    voter.start()
+    cluster.until("there are shards", lambda: bool(all_shards(voter)))
+    write(cluster, voter, b"value")
+    check(cluster, voter, b"value")
+
+
+def test_a_restart_without_the_flag_keeps_the_zone_and_a_missing_zone_is_logged(cluster):
+    (voter,) = cluster.start(1, environment=in_zone)
+    cluster.await_ready(cluster.add_data_node())
+    assert voter.stop() == 0
+    del voter.environment["QUORATE_ZONE"]
+    # A new URL makes the node introduce itself again.
+    voter.flags["--advertise-client-urls"] = url = f"http://localhost:{voter.port}"
+    voter.start()
+    cluster.until("it has introduced itself", lambda: url in run(cluster, "member", "list"))
+    assert "these members have no zone: n2;" in run(cluster, "shards", "topology")
+    cluster.until("the log warns", lambda: "only some members have a zone" in log_of(voter))
+
+
+def test_the_only_voter_recovers_a_damaged_loop_from_data_nodes(cluster):
+    (voter,) = cluster.start(1, ["--redis", "--event-loops", "2"])
+    for _ in range(2):
+        cluster.await_ready(cluster.add_data_node())
+    await_replicas(cluster, cluster.nodes)
+    PatientConnection(voter.redis_port).ask_all([("SET", key, key * 1000) for key in KEYS])
+    voter.kill()
+    loop = Path(voter.flags["--data-dir"]) / "loop-1"
+    with min((loop / "log").iterdir()).open("r+b") as segment:
+        segment.seek(8)
+        segment.write(b"\xff" * 8192)
+    voter.start()
+    cluster.await_ready(voter)
+    assert (loop / "corrupt-1").exists()
+    assert PatientConnection(voter.redis_port).ask_all([("GET", key) for key in KEYS]) == [key * 1000 for key in KEYS]
+
+
+def test_a_data_node_that_was_wiped_logs_a_missing_leader(cluster):
+    (voter,) = cluster.start(1)
+    cluster.await_ready(cluster.add_data_node())
+    node = cluster.add_data_node()
+    cluster.await_ready(node)
+    await_replicas(cluster, cluster.nodes)
+    node.kill()
+    shutil.rmtree(node.flags["--data-dir"])
+    node.start()
+    cluster.await_ready(node)
+    before = len(log_of(node))
+    voter.kill()
+    cluster.until("the log warns", lambda: "answers only serializable reads" in log_of(node)[before:])
 
 
 def test_wrong_requests_are_refused_with_a_reason(cluster):
