@@ -83,7 +83,7 @@ impl Round<'_> {
         Some(from.map_or(Step::Add(to), |from| Step::Move { from, to }))
     }
 
-    /// Whether the members that are up allow a larger count. Growth that stops halfway could leave one zone with half of the votes.
+    /// Whether the members that are up allow a larger count. Growth that stops halfway could give one zone half the votes.
     fn can_grow(&self, shard: &Shard) -> bool {
         let usable =
             self.members.iter().filter(|it| takes_replicas(it) || shard.nodes.contains(&it.node));
