@@ -3,6 +3,8 @@
 //! So what a transaction only reads can't conflict with other writes, and any replica can give the answer. An operation sees the
 //! writes before it in the same transaction. If some of its keys are written before it and some after it, neither revision
 //! shows that state, and the earlier writes are executed again in memory.
+//!
+//! Reads that name a revision come before the commit: shards keep only recent revisions after a compaction.
 
 use std::collections::BTreeMap;
 
@@ -28,16 +30,44 @@ struct Outcome<'a> {
     room: usize,
 }
 
+/// The answers of a transaction's reads that name a revision, by their places.
+pub(crate) struct Past {
+    ranges: BTreeMap<usize, RangeResponse>,
+    /// How many bytes the other answers may take.
+    room: usize,
+}
+
+pub(crate) async fn read_past(task: &Task, plan: &Plan<'_>) -> Result<Past, Error> {
+    let mut past = Past { ranges: BTreeMap::new(), room: Allowance::TXN.bytes };
+    for (place, operation) in plan.operations().into_iter().enumerate() {
+        if let Operation::Range(request) = operation
+            && let Some(at) = request.revision.filter(|at| at.0 > 0)
+        {
+            past.ranges.insert(place, read::range(task, request, at, &mut past.room).await?);
+        }
+    }
+    Ok(past)
+}
+
+/// The answer of a transaction that changes nothing at a revision.
+pub(crate) async fn at(
+    task: &Task,
+    plan: &Plan<'_>,
+    revision: Revision,
+) -> Result<TxnResponse, Error> {
+    of(task, plan, read_past(task, plan).await?, revision, None).await
+}
+
 /// The answer of a transaction that followed the revision `base`, and has made a revision unless it changed nothing.
 pub(crate) async fn of(
     task: &Task,
     plan: &Plan<'_>,
+    mut past: Past,
     base: Revision,
     made: Option<Revision>,
 ) -> Result<TxnResponse, Error> {
     let operations = plan.operations();
-    let mut outcome =
-        Outcome { operations: operations.clone(), base, made, room: Allowance::TXN.bytes };
+    let mut outcome = Outcome { operations: operations.clone(), base, made, room: past.room };
     let (mut now, end, mut answers) = (base, made.unwrap_or(base), Vec::new());
     for (place, operation) in operations.into_iter().enumerate() {
         answers.push(match operation {
@@ -66,8 +96,8 @@ pub(crate) async fn of(
                 Response::DeleteRange(DeleteRangeResponse { revision: now, deleted, prev_kvs })
             }
             Operation::Range(request) => {
-                let range = match request.revision.filter(|at| at.0 > 0) {
-                    Some(at) => read::range(task, request, at, &mut outcome.room).await?,
+                let range = match past.ranges.remove(&place) {
+                    Some(range) => range,
                     None => outcome.before(task, place, request).await?,
                 };
                 Response::Range(RangeResponse { revision: now, ..range })

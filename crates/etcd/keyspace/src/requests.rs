@@ -202,7 +202,7 @@ async fn answer_query(
         }
         Query::Txn(txn) => {
             let plan = Plan::make(task, &view, txn, &mut Commit::default()).await?;
-            Response::Txn(answer::of(task, &plan, revision, None).await?)
+            Response::Txn(answer::at(task, &plan, revision).await?)
         }
         Query::LeaseStatus { id, keys } => {
             Response::LeaseStatus(leases::status(task, &view, user, (*id, *keys)).await?)

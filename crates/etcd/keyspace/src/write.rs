@@ -230,8 +230,13 @@ async fn carry_out(
     mut commit: Commit,
 ) -> Result<TxnResponse, Error> {
     if commit.writes.is_empty() {
-        return answer::of(task, plan, view.revision, None).await;
+        return answer::at(task, plan, view.revision).await;
     }
+    let past = match answer::read_past(task, plan).await {
+        // As without shards, a transaction takes effect although its answer is too large.
+        Err(error) if error != Error::Store(StoreError::AnswerTooLarge) => return Err(error),
+        past => past,
+    };
     let stages = stages(task, view, plan);
     commit.shards = stages.keys().map(|group| group.0).collect();
     commit.id = stages.values().next().map(|stage| stage.id.clone()).unwrap_or_default();
@@ -241,7 +246,11 @@ async fn carry_out(
         reply.await?.ok_or(StoreError::Conflict)?;
     }
     let made = commit_at_root(task, user, commit).await?;
-    match answer::of(task, plan, Revision(made.0 - 1), Some(made)).await {
+    let mut answer = answer::of(task, plan, past?, Revision(made.0 - 1), Some(made)).await;
+    if task.mutants.has("reads_the_past_after_its_commit") {
+        answer = answer::read_past(task, plan).await.and(answer);
+    }
+    match answer {
         Err(error @ Error::Store(StoreError::AnswerTooLarge)) => Err(error),
         // It has happened, and must not be tried again.
         outcome => outcome.map_err(|_| StoreError::AnswerUnreadable.into()),

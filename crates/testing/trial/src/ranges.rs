@@ -7,6 +7,7 @@
 pub mod costs;
 pub mod detours;
 mod judge;
+pub mod late_compaction;
 mod operator;
 mod requests;
 

@@ -410,6 +410,14 @@ fn more_shards_cost_a_request_no_more_round_trips_and_more_nodes_cost_a_node_no_
     }
 }
 
+#[test]
+fn a_compaction_leaves_no_transaction_without_its_answer() {
+    ranges::late_compaction::run(Mutants::NONE).unwrap_or_else(|failure| panic!("{failure}"));
+    assert!(
+        ranges::late_compaction::run(Mutants::only("reads_the_past_after_its_commit")).is_err()
+    );
+}
+
 /// With `--nocapture`, this prints a table of `docs/reference/performance.md`.
 #[test]
 fn fifty_nodes_send_no_more_messages_than_their_replicas_need() {
