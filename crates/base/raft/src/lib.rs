@@ -353,6 +353,11 @@ impl Raft {
         matches!(self.role, Role::Leader(_))
     }
 
+    /// Whether this member leads, and has begun to transfer the leadership.
+    pub fn is_transferring_leadership(&self) -> bool {
+        matches!(&self.role, Role::Leader(leader) if leader.transfer_to.is_some())
+    }
+
     /// Whether this member asks for votes.
     pub fn is_candidate(&self) -> bool {
         matches!(self.role, Role::PreCandidate { .. } | Role::Candidate { .. })

@@ -115,8 +115,12 @@ impl<E: Engine> Slots<E> {
         let Some(replica) = self.shards.get_mut(group) else { return true };
         let request = &*mutate(request, replica.applied(), self.config.mutants());
         update_feed(replica);
+        // The transferee would not wait for a listener that registers now.
+        let is_late = request.registration.is_none()
+            && replica.raft.is_transferring_leadership()
+            && !self.config.mutants().has("registers_during_a_transfer");
         // A new leader may have yet to apply messages that were published before this request.
-        let is_ready = replica.has_caught_up();
+        let is_ready = replica.has_caught_up() && !is_late;
         let reply = if is_ready { replica.state.store.listen(request) } else { Some(Reply::Done) };
         if matches!(reply, None | Some(Reply::Value(_))) {
             let poll = reply.is_none().then_some(id);

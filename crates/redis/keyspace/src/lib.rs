@@ -71,6 +71,7 @@ pub const FEED_MUTANTS: &[&str] = &[
     "answers_before_delivery",
     "answers_before_invalidation",
     "transfers_without_listeners",
+    "registers_during_a_transfer",
     "runs_scripts_during_a_transfer",
 ];
 

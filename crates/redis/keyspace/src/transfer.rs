@@ -4,7 +4,7 @@
 //! shard executes no write between a listener's last delivery from the old leader and its registration at the new one:
 //!
 //! 1. The leader refuses writes, which their senders repeat, until each listener has acknowledged the whole log.
-//! 2. It names the listeners to the transferee, and has Raft transfer the leadership.
+//! 2. It names the listeners to the transferee, and has Raft transfer the leadership. From then on it registers no other.
 //! 3. The transferee refuses writes until these listeners have registered.
 //!
 //! Each step has a time limit. No guarantee depends on them: a listener that is late is told of its gap, as after a crash.
