@@ -15,7 +15,7 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
-use quorate_core::Mutants;
+use quorate_core::{Mutants, NodeId};
 use quorate_sim::{Bounds, Outcome, Plan, Replay, Until, run_seeds};
 use quorate_trial::ranges::costs::{Request, Setup, measure};
 use quorate_trial::ranges::detours::{self, Detour};
@@ -408,6 +408,14 @@ fn more_shards_cost_a_request_no_more_round_trips_and_more_nodes_cost_a_node_no_
         });
         assert!(shards == 0 || costs[2].messages_per_node <= costs[0].messages_per_node);
     }
+}
+
+#[test]
+fn sleeping_shards_replace_a_leader_that_was_wiped() {
+    let run =
+        |mutants| (1..=3).find_map(|node| ranges::wiped_leader::run(NodeId(node), mutants).err());
+    assert_eq!(run(Mutants::NONE), None);
+    assert!(run(Mutants::only("sleeps_under_a_wiped_leader")).is_some());
 }
 
 #[test]

@@ -55,6 +55,10 @@ impl<M: Model> Shards<M> {
                 self.find_leader(group, host);
                 continue;
             };
+            if replica.applied() < FIRST_INDEX && replica.leader().is_none() {
+                // The first notice may have been lost.
+                self.notify_replicas(group, Notice::Created { group }, host);
+            }
             if !replica.raft.is_leader() {
                 continue;
             }
@@ -91,6 +95,13 @@ impl<M: Model> Shards<M> {
                 self.with(group, cx, |replica, cx| {
                     replica.control(WAKING_READ, raft::Request::Read, cx)
                 });
+            }
+            // The leader has lost its disk. Its node still sends heartbeats, so a sleeping follower would never miss it.
+            Notice::Created { group }
+                if self.get(group).is_some_and(|it| it.leader() == Some(from))
+                    && !self.config.mutants().has("sleeps_under_a_wiped_leader") =>
+            {
+                self.step(group, Input::Lost { peer: from }, cx);
             }
             _ => {}
         }
