@@ -26,6 +26,7 @@ struct Kept {
     damage: Option<EngineError>,
     is_full: bool,
     is_failing: bool,
+    are_views_failing: bool,
     /// How often it is still used until that fails, if it is to.
     uses_left: Option<u64>,
 }
@@ -42,12 +43,15 @@ impl Kept {
 
     /// Why nothing can be read now, if so.
     fn trouble(&self) -> Option<EngineError> {
-        let failure = || EngineError::Io {
-            action: "open",
-            what: "the simulated engine".into(),
-            why: "too many open files".into(),
-        };
         self.damage.clone().or_else(|| self.is_failing.then(failure))
+    }
+}
+
+fn failure() -> EngineError {
+    EngineError::Io {
+        action: "open",
+        what: "the simulated engine".into(),
+        why: "too many open files".into(),
     }
 }
 
@@ -84,6 +88,11 @@ impl MemoryDisk {
     pub fn set_failing(&self, is_failing: bool) {
         let mut kept = self.kept();
         (kept.is_failing, kept.uses_left) = (is_failing, None);
+    }
+
+    /// Says whether the reads of all views fail, also of those that were taken while the disk worked.
+    pub fn set_views_failing(&self, are_failing: bool) {
+        self.kept().are_views_failing = are_failing;
     }
 
     /// Has the next `uses` reads and writes succeed, and all after them fail until [`MemoryDisk::set_failing`] ends that.
@@ -273,7 +282,8 @@ impl MemoryView {
     /// Reads once. Returns why that fails, if it does. Damage stays, and any other trouble passes when the disk's does.
     fn read(&self) -> Option<EngineError> {
         let lasts = |trouble: &EngineError| trouble.is_damage() || self.disk.is_failing();
-        self.found.meet(self.trouble.clone().filter(lasts))
+        let trouble = self.trouble.clone().filter(lasts);
+        self.found.meet(trouble.or_else(|| self.disk.kept().are_views_failing.then(failure)))
     }
 }
 

@@ -1,5 +1,7 @@
 //! A leader that reads the chunks of a snapshot a second time.
 
+use quorate_engine::{MemoryDisk, MemoryEngine};
+
 use super::*;
 
 const GROUP: GroupId = GROUPS[0];
@@ -23,21 +25,26 @@ fn chunks_sent(leader: &mut Driven) -> Vec<(u64, u64)> {
 
 #[test]
 fn a_transfer_restarts_if_the_wanted_chunk_cannot_be_found_again() {
-    let mut leader = Driven::boot_with(3, Durable::in_memory(&GROUPS), |config| {
-        config.raft.chunk_bytes_in_flight_max = usize::MAX
-    });
+    let (disk, mut durable) = (MemoryDisk::new(), Durable::in_memory(&GROUPS));
+    durable.engines.insert(GROUP, MemoryEngine::open(disk.clone()));
+    let mut leader = Driven::boot_on(3, durable);
     leader.lead_all();
-    for id in 1..=10 {
-        let large = put_of("k".into(), vec![7; 1 << 20].into());
-        leader.ask(id, NodeRequest::new(GROUP, RequestBody::Command(large)));
-    }
+    let large = put_of("k".into(), vec![7; 1 << 20].into());
+    leader.ask(1, NodeRequest::new(GROUP, RequestBody::Command(large)));
     leader.settle();
-    answer(&mut leader, NodeId(2), Outcome::Matched(Index(11)));
-    answer(&mut leader, DAMAGED, Outcome::NeedsSnapshot(Index(11)));
-    assert!(chunks_sent(&mut leader).contains(&(1, 70)));
+    answer(&mut leader, NodeId(2), Outcome::Matched(Index(2)));
+    answer(&mut leader, DAMAGED, Outcome::NeedsSnapshot(Index(2)));
+    assert!(chunks_sent(&mut leader).contains(&(1, 4)));
 
-    // The leader would have to go back further than it remembers.
+    // The leader goes back to the first chunk, and gets no further, because its disk fails for a while.
+    disk.set_views_failing(true);
     leader.step(Input::Lost { peer: DAMAGED });
-    answer(&mut leader, DAMAGED, Outcome::NeedsSnapshot(Index(11)));
+    leader.settle();
+    assert_eq!(chunks_sent(&mut leader), []);
+    disk.set_views_failing(false);
+
+    // The chunks have arrived after all.
+    answer(&mut leader, DAMAGED, Outcome::ChunksTaken { transfer: 1, next: 4 });
+    answer(&mut leader, DAMAGED, Outcome::NeedsSnapshot(Index(2)));
     assert_eq!(chunks_sent(&mut leader).first(), Some(&(2, 0)));
 }
