@@ -16,7 +16,7 @@ def script_client(connection, tag):
 
 def drain(cluster, node):
     """Leaves a node without replicas, so that it forwards every request."""
-    assert node.command("shards", "drain", node.name) is not None
+    cluster.until("the drain begins", lambda: node.command("shards", "drain", node.name) is not None)
     member = node.member_id()
     cluster.until("the node has no replica", lambda: str(member) not in json.dumps(node.shards() or member))
 

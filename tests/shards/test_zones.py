@@ -148,6 +148,13 @@ def test_an_operator_is_told_of_a_zone_that_the_cluster_depends_on(cluster):
     cluster.until("the warnings are gone", lambda: "warning" not in run(cluster, "shards", "topology"))
 
 
+def test_a_drain_that_costs_replicas_warns(cluster):
+    first, *_ = cluster.start(3)
+    command = [cluster.binary, "shards", "drain", "n3", "--endpoints", f"127.0.0.1:{first.port}"]
+    runs = (subprocess.run(command, capture_output=True, text=True, check=False) for _ in range(10))
+    assert "only 2 of their 5 replicas" in next(done for done in runs if done.returncode == 0).stderr
+
+
 def log_of(node):
     return node.log.read_text(errors="replace")
 

@@ -54,7 +54,8 @@ fn about_refusal(error: &ClientError) -> Option<&'static str> {
             "etcdserver: given member URLs are invalid" => {
                 Some("Write each URL as http://HOST:PORT or https://HOST:PORT.")
             }
-            "etcdserver: root user does not exist" => Some(
+            "etcdserver: bad leader transferee" => Some("Only a voter can lead the cluster: see `quorate member list`."),
+"etcdserver: root user does not exist" => Some(
                 "Add the user root first, and then switch authentication on:\n  quorate user add root\n  quorate auth enable",
             ),
             "etcdserver: permission denied" => Some(

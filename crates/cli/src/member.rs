@@ -311,7 +311,11 @@ fn show(
         None if output.is_json()? => {
             print_json(answer.members.iter().map(|it| as_json(it, topology)).collect())
         }
-        None => print(&format!("{said}\n\n{}", as_table(&answer.members, topology))),
+        None => print(&format!(
+            "{said}\n\n{}{}",
+            as_table(&answer.members, topology),
+            topology.warnings()
+        )),
         Some(WriteOut::Json) => output.print_json(as_etcds_json(answer, None)),
         Some(_) => print(etcds_lines),
     }

@@ -50,6 +50,16 @@ impl Topology {
         node.map(|node| node.zone.as_str())
     }
 
+    /// A warning if drains leave too few members for the replicas that are wanted.
+    pub(crate) fn drain_warning(&self, draining: &[u64]) -> Option<String> {
+        let holds = |it: &&Node| (it.is_data_node || !it.is_learner) && !draining.contains(&it.id);
+        let (left, wanted) = (
+            self.0.nodes.iter().filter(holds).count(),
+            self.keyspaces().iter().map(|it| it.replicas).max()?,
+        );
+        (left < wanted as usize).then(|| format!("warning: shards will have only {left} of their {wanted} replicas; add or undrain members\n"))
+    }
+
     pub(crate) fn has_zones(&self) -> bool {
         self.0.nodes.iter().any(|node| !node.zone.is_empty())
     }
@@ -126,7 +136,7 @@ fn warnings_of(ZoneRisk { zone, stops_cluster, shards }: &ZoneRisk) -> Vec<Strin
             named.push(format!("and {} more", shards.len() - named.len()));
         }
         lines.push(format!(
-            "the loss of zone {zone} would stop these shards: {}; unless they are pinned or about to move, add members in \
+            "the loss of zone {zone} would stop these shards: {}; unless they are pinned or about to move, add or undrain members in \
              other zones, and use 3 replicas or more",
             named.join(", ")
         ));
@@ -143,10 +153,15 @@ fn node_table(nodes: &[Node]) -> String {
             format!("{:x}", node.id),
             state(&node.name, node.is_learner, node.is_data_node).into(),
             node.replicas.to_string(),
-            bytes(i64::try_from(node.bytes).unwrap_or(i64::MAX)),
+            // Small shards report no size.
+            if node.bytes == 0 {
+                "-".into()
+            } else {
+                bytes(i64::try_from(node.bytes).unwrap_or(i64::MAX))
+            },
         ]
     };
-    let mut header = ["zone", "name", "id", "state"].map(|title| (title, Align::Left)).to_vec();
+    let mut header = ["zone", "name", "id", "role"].map(|title| (title, Align::Left)).to_vec();
     header.extend([("replicas", Align::Right), ("size", Align::Right)]);
     table::render(&header, &nodes.iter().map(row).collect::<Vec<_>>())
 }
@@ -159,7 +174,7 @@ fn keyspace_table(keyspaces: &[Keyspace]) -> String {
         ("keyspace", Align::Left),
         ("kind", Align::Left),
         ("shards", Align::Right),
-        ("replicas", Align::Right),
+        ("wanted replicas", Align::Right),
     ];
     table::render(&header, &keyspaces.iter().map(row).collect::<Vec<_>>())
 }

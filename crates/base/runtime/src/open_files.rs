@@ -5,15 +5,12 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// The engines have up to 256 tables open, and as many files again are for merges and the logs.
-const FOR_STORAGE: usize = 512;
-/// Each event loop has so many connections with each peer.
-const PER_PEER_AND_LOOP: usize = 4;
-/// The reserve is for the largest cluster, because members and event loops are added while clients hold their connections.
-pub const PEERS_RESERVED: usize = 120;
-/// See [`PEERS_RESERVED`].
-pub const EVENT_LOOPS_RESERVED: usize = 16;
-const RESERVE: usize = FOR_STORAGE + PER_PEER_AND_LOOP * PEERS_RESERVED * EVENT_LOOPS_RESERVED;
+/// What the log, the engine and peers keep: the engine has up to 256 tables open, and as many files again are for merges,
+/// the log and connections of peers.
+const RESERVE: usize = 512;
+
+/// How many connections of peers that covers. Each event loop has four with each peer.
+const PEER_CONNECTIONS_COVERED: usize = 128;
 
 /// Raises the soft limit on open files to the hard limit, and returns it. Many systems start a process with 1,024, for
 /// programs that use `select`, and let it raise the limit itself.
@@ -28,9 +25,9 @@ pub fn raise_limit() -> usize {
     limit.map_or(usize::MAX, |files| usize::try_from(files).unwrap_or(usize::MAX))
 }
 
-/// How many connections clients may have under a limit on open files.
-pub fn for_clients(limit: usize) -> usize {
-    limit - RESERVE.min(limit / 2)
+/// How many connections clients may have under a limit on open files. `links` is the number of peers times that of event loops.
+pub fn for_clients(limit: usize, links: usize) -> usize {
+    limit - (RESERVE + (4 * links).saturating_sub(PEER_CONNECTIONS_COVERED)).min(limit / 2)
 }
 
 #[cfg(test)]
@@ -39,9 +36,10 @@ mod tests {
 
     #[test]
     fn clients_never_have_all_files() {
-        assert_eq!(for_clients(1_048_576), 1_040_384);
-        assert_eq!(for_clients(1024), 512);
-        assert_eq!(for_clients(256), 128);
+        assert_eq!(for_clients(1_048_576, 4), 1_048_064);
+        assert_eq!(for_clients(1024, 4), 512);
+        assert_eq!(for_clients(256, 4), 128);
+        assert_eq!(for_clients(4096, 49 * 4), 4096 - 384 - 784);
     }
 
     #[test]

@@ -122,6 +122,12 @@ impl MemberArgs {
 fn drain(DrainArgs { named, wait }: &DrainArgs) -> Result<(), CliError> {
     let (id, name) = named.change(Change::Drain)?;
     print(&format!("{name} is being drained.\n"))?;
+    let warning = async |client: &Client| {
+        Ok(Topology::of(client).await.drain_warning(&client.placement().await?.draining))
+    };
+    if let Ok(Some(warning)) = named.endpoints.call(warning) {
+        eprint!("{warning}");
+    }
     if !wait {
         return Ok(());
     }

@@ -34,7 +34,7 @@ pub const TOO_MANY_DATA_NODES: Error =
 
 /// The refusal of a data node below the level [`KEYSPACES`](crate::levels::KEYSPACES).
 pub const DATA_NODE_TOO_EARLY: Error = Error::Unsupported(
-    "a data node before all members run this version with --redis or --shards, which takes some seconds to be known",
+    "a data node before all members are up and run this version with --redis or --shards, which takes some seconds to be known",
 );
 
 /// How much may be known of a member, in bytes. All of it is in every snapshot of a store, and in every answer about the

@@ -16,11 +16,10 @@ use std::time::Duration;
 
 use quorate_engine::LsmEngine;
 use quorate_frontend::event_loops::{EventLoops, RunningLoop};
-use quorate_node::event_loops::{EVENT_LOOPS_MAX, EventLoop, LoopRequest, RootState};
-use quorate_node::members::DATA_NODES_MAX;
+use quorate_node::event_loops::{EventLoop, LoopRequest, RootState};
 use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
 use quorate_node::{self as node, DEFAULT_GROUP, Envelope, Node};
-use quorate_runtime::open_files::{EVENT_LOOPS_RESERVED, PEERS_RESERVED};
+
 use quorate_runtime::{Driver, Metrics, NodeHandle, PeerPort};
 use quorate_storage::data_dir::{self, DataDir, Identity};
 use quorate_storage::vfs::DiskVfs;
@@ -40,11 +39,6 @@ use crate::wal_dir;
 const TELL_EVERY: Duration = Duration::from_millis(100);
 /// The file that says that the directories of all loops were made.
 const MARK: &str = "event-loops";
-
-const _: () = assert!(
-    DATA_NODES_MAX < PEERS_RESERVED && EVENT_LOOPS_MAX as usize <= EVENT_LOOPS_RESERVED,
-    "the reserve of open files covers the largest cluster"
-);
 
 /// Why an event loop cannot run.
 #[derive(Debug, Error)]

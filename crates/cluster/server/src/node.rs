@@ -121,7 +121,7 @@ pub enum ServerError {
     #[error(
         "{name} was removed from its cluster for good, and its data in {data_dir} is of no use any more; to join \
          again, remove that directory, run quorate member add {} --peer-urls {peer_url}, and start this node with \
-         --initial-cluster-state existing",
+         --initial-cluster-state existing; a data node is added with --data-node",
         shell_word(name)
     )]
     Removed {
@@ -182,9 +182,7 @@ async fn run(
     for warning in &config.warnings {
         warn!("{warning}");
     }
-    let connections_max = open_files::for_clients(open_files::raise_limit());
-    // Each API has half of them, if there are two.
-    let connections_max = connections_max / if config.listen_redis.is_empty() { 1 } else { 2 };
+    let files_max = open_files::raise_limit();
     let auth_token = tokens::kind(&config)?;
     let ports = Ports::open(&config)?;
     let dialer = ports.dialer.clone();
@@ -247,6 +245,7 @@ async fn run(
         Driver::<_, NodeCodec, _>::start(node_config.clone(), recovered, options);
     check_state(&config, driver.node())?;
     log_start(&config, &node_identity);
+    let connections_max = connections_max(&config, files_max, driver.node(), &node_identity);
 
     let loops = EventLoops::default();
     let mut threads = Threads::new(Setup {
@@ -338,6 +337,19 @@ fn log_start(config: &Config, node_identity: &NodeIdentity) {
         peers = %addresses(&config.listen_peer),
         "node started"
     );
+}
+
+/// How many connections the clients of each API may have, beside those of the members that are known at the start.
+fn connections_max(
+    config: &Config,
+    files_max: usize,
+    node: &Node<LsmEngine>,
+    identity: &NodeIdentity,
+) -> usize {
+    let peers = node.peer_urls().len().max(identity.addresses.len());
+    let loops = config.event_loops.max(node.directory().event_loops()) as usize;
+    open_files::for_clients(files_max, peers * loops)
+        / if config.listen_redis.is_empty() { 1 } else { 2 }
 }
 
 /// Refuses to serve a state that can't be read, or that was lost while no other member has it.
