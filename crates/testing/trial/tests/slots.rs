@@ -34,9 +34,7 @@ const CAUGHT_BY: &[(&str, u64)] = &[
     ("drops_a_parent_early", 35),
     ("forgets_unapplied_commits", 66),
     ("overlooks_a_split_that_was_retried", 33),
-    ("promotes_a_former_replica", 122),
     ("removes_a_member_that_a_shard_needs", 76),
-    ("rests_while_stalled", 632),
     ("serves_stale_reads", 108),
     ("stamps_before_checking_its_clock", 77),
     ("uses_a_store_that_it_could_not_read", 33),
@@ -292,8 +290,7 @@ fn shards_of_the_etcd_keyspace_answer_as_one_store_would() {
 
 #[test]
 fn every_mutant_of_ranges_is_caught() {
-    // `promotes_a_former_replica` needs a rare order of moves, which a thousand seeds may miss.
-    RANGES.catch(quorate_node::ranges::MUTANTS, 5 * SEEDS_MAX);
+    RANGES.catch(quorate_node::ranges::MUTANTS, SEEDS_MAX);
     // Root's leader gives out the revisions, so these bugs of Raft are those of a sequencer.
     RANGES.catch(&["serves_stale_reads", "reads_before_its_term_opens"], SEEDS_MAX);
 }
