@@ -31,10 +31,14 @@ const SEEDS_MAX: u64 = 1_000;
 /// For bugs that few seeds show, the seed that is tried first. If it shows the bug no longer, all seeds are searched, and
 /// the test prints the new one.
 const CAUGHT_BY: &[(&str, u64)] = &[
+    ("commits_by_revoked_permissions", 121),
     ("drops_a_parent_early", 35),
     ("forgets_unapplied_commits", 66),
+    ("hides_a_gap", 76),
     ("overlooks_a_split_that_was_retried", 33),
+    ("registers_during_a_transfer", 270),
     ("removes_a_member_that_a_shard_needs", 76),
+    ("runs_scripts_during_a_transfer", 94),
     ("serves_stale_reads", 108),
     ("stamps_before_checking_its_clock", 77),
     ("uses_a_store_that_it_could_not_read", 33),
