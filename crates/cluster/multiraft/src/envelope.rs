@@ -47,7 +47,10 @@ pub enum Notice {
     /// Answers a probe.
     ClockReply(ProbeReply),
     /// The sender is about to stop.
-    Stopping,
+    Stopping {
+        /// The run that ends; earlier versions do not say.
+        run: Option<u64>,
+    },
     /// Answers [`Notice::Stopping`]: the sender forwards no new write to the receiver.
     StopReply {
         /// Whether the sender has the outcomes of all writes that it has forwarded there.

@@ -181,6 +181,7 @@ impl<E: Engine> Slots<E> {
     }
 
     fn after_step(&mut self, group: GroupId, cx: &mut Context<'_>) {
+        self.name_listeners(group, cx);
         self.answer_waits(group);
         if self.shards.get(group).is_some_and(|it| it.state.is_retained())
             && self.parents.insert(group)

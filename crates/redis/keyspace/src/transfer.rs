@@ -28,7 +28,7 @@ pub(crate) struct Transfer {
 
 enum Step {
     Flushing { to: NodeId },
-    Transferring,
+    Transferring { to: NodeId },
     Awaiting { listeners: BTreeSet<u64> },
 }
 
@@ -62,10 +62,28 @@ impl<E: Engine> Slots<E> {
         self.continue_transfer(group, cx);
     }
 
+    /// Names the listeners to the transferee after each step in which Raft may have told it to campaign. An earlier notice may
+    /// have been lost, or the transferee may have restarted since.
+    pub(crate) fn name_listeners(&self, group: GroupId, cx: &mut Context<'_>) {
+        if let Some(replica) = self.shards.get(group)
+            && let Some(Transfer { step: Step::Transferring { to }, .. }) = replica.state.transfer
+            && replica.raft.is_transferring_leadership()
+        {
+            for (listener, _) in
+                replica.state.feeds.staying(replica.state.store.feed(), cx.host.peers())
+            {
+                cx.host.notify(to, Notice::Listener { group, listener });
+            }
+        }
+    }
+
     /// The leader has named a listener, and is about to transfer the leadership here.
     pub(crate) fn await_listener(&mut self, group: GroupId, listener: u64) {
         let Some(replica) = self.shards.get_mut(group) else { return };
         match &mut replica.state.transfer {
+            // The notice is a late copy.
+            _ if replica.raft.is_leader() && replica.state.store.feed().is_subscribed(listener) => {
+            }
             Some(Transfer { step: Step::Awaiting { listeners }, .. }) => {
                 listeners.extend([listener])
             }
@@ -97,18 +115,15 @@ impl<E: Engine> Slots<E> {
                 }
             }
             _ if !replica.raft.is_leader() => replica.state.transfer = None,
-            Step::Transferring if is_late => replica.state.transfer = None,
-            Step::Transferring => {}
+            Step::Transferring { .. } if is_late => replica.state.transfer = None,
+            Step::Transferring { .. } => {}
             Step::Flushing { to } => {
                 let staying = replica.state.feeds.staying(feed, cx.host.peers());
                 let last = replica.raft.log().last_index();
                 let is_flushed =
                     staying.iter().all(|(_, acknowledged)| *acknowledged >= last) && !is_writing;
                 if is_flushed || is_late {
-                    for (listener, _) in staying {
-                        cx.host.notify(to, Notice::Listener { group, listener });
-                    }
-                    replica.state.transfer = Transfer::at(Step::Transferring);
+                    replica.state.transfer = Transfer::at(Step::Transferring { to });
                     self.ask_raft_to_transfer(group, to, cx);
                 }
             }

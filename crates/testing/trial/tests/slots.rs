@@ -454,3 +454,12 @@ fn fifty_nodes_send_no_more_messages_than_their_replicas_need() {
         assert!(per_write_max <= 2.0 * per_node, "one of {nodes} nodes is a bottleneck");
     }
 }
+
+#[test]
+fn subscribers_stay_connected_when_a_node_restarts_around_a_leader_transfer() {
+    for (seed, restarted) in
+        [(4_199_108_287, "the transferee"), (777_327_477_503, "the node of a listener")]
+    {
+        DATABASE.run(Mutants::NONE, seed).result.unwrap_or_else(|it| panic!("{restarted}: {it}"));
+    }
+}

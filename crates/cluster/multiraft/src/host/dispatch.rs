@@ -111,6 +111,9 @@ impl Context<'_> {
             }
         }
         for relay in relays {
+            if matches!(&relay, Relay::Forward(it) if self.host.peers.on_run(from, it.run)) {
+                self.host.leaders.forget_led_by(from);
+            }
             match owners.iter_mut().find(|owner| owner.kind() == Some(relay.kind())) {
                 Some(owner) => owner.signal(Signal::Relay(from, relay), self),
                 None => self.host.unread += 1,
@@ -187,7 +190,7 @@ impl Context<'_> {
 
     fn on_notice(&mut self, owners: &mut Owners<'_>, from: NodeId, notice: Notice) {
         let host = &mut *self.host;
-        // Only these show that a peer is back. Any other message may be a late one of the run that has stopped.
+        // Only these notices show that a peer is back. Any other may be a late one of the run that has stopped.
         if matches!(
             notice,
             Notice::ClockProbe { .. } | Notice::StopReply { is_stopping: false, .. }
@@ -196,8 +199,8 @@ impl Context<'_> {
             host.leaders.forget_led_by(from);
         }
         match notice {
-            Notice::Stopping => {
-                host.peers.on_stopping(&host.config, from);
+            Notice::Stopping { run } => {
+                host.peers.on_stopping(&host.config, from, run);
                 let is_finished = !owners.iter().any(|owner| owner.has_write_in_flight_to(from));
                 host.notify(
                     from,

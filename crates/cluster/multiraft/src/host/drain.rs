@@ -73,11 +73,11 @@ impl Context<'_> {
         let config = &self.host.config.clone();
         let now = self.host.peers.now();
         let mut drain = self.host.drain.take().unwrap_or(Drain { led_at: now, ..Drain::default() });
-        self.host.peers.on_stopping(config, config.raft.me);
+        self.host.peers.on_stopping(config, config.raft.me, None);
         let mut peers = self.host.root.members.nodes();
         peers.remove(&config.raft.me);
         for peer in &peers {
-            self.host.outbox.push_notice(*peer, Notice::Stopping);
+            self.host.outbox.push_notice(*peer, Notice::Stopping { run: Some(self.host.root.run) });
         }
         let mut led = self.host.groups.clone();
         led.retain(|group| self.transfer_leadership(config, &mut drain, *group, owners));

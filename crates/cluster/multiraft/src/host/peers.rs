@@ -17,7 +17,8 @@ pub struct Peers {
     now: Duration,
     /// When each connected peer was last heard.
     heard: BTreeMap<NodeId, Duration>,
-    stopping_until: BTreeMap<NodeId, Duration>,
+    /// With the run that ends.
+    stopping_until: BTreeMap<NodeId, (Duration, Option<u64>)>,
 }
 
 impl Peers {
@@ -44,9 +45,15 @@ impl Peers {
     }
 
     /// A peer, or this node itself, is stopping.
-    pub(crate) fn on_stopping(&mut self, config: &Config, node: NodeId) {
+    pub(crate) fn on_stopping(&mut self, config: &Config, node: NodeId, run: Option<u64>) {
         self.stopping_until
-            .insert(node, self.now + config.raft.election_timeout * STOPPING_TIMEOUTS);
+            .insert(node, (self.now + config.raft.election_timeout * STOPPING_TIMEOUTS, run));
+    }
+
+    /// A peer has sent a request in this run. Returns whether that shows that it is back from a planned stop.
+    pub(crate) fn on_run(&mut self, peer: NodeId, run: u64) -> bool {
+        matches!(self.stopping_until.get(&peer), Some((_, Some(ended))) if *ended < run)
+            && self.on_back(peer)
     }
 
     /// A peer runs. Returns whether it counted as stopping.
@@ -62,7 +69,7 @@ impl Peers {
     /// Returns the peers that no longer count as stopping.
     pub(crate) fn on_tick(&mut self, config: &Config) -> Vec<NodeId> {
         self.now += config.tick_interval;
-        let over = self.stopping_until.extract_if(.., |_, until| *until < self.now);
+        let over = self.stopping_until.extract_if(.., |_, (until, _)| *until < self.now);
         over.map(|(peer, _)| peer).collect()
     }
 }

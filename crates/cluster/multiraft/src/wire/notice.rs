@@ -20,7 +20,7 @@ enum WireNoticeKind {
     #[prost(message, tag = "2")]
     ClockReply(WireProbeReply),
     #[prost(message, tag = "3")]
-    Stopping(()),
+    Stopping(WireStopping),
     #[prost(message, tag = "4")]
     StopReply(WireStopReply),
     #[prost(message, tag = "5")]
@@ -41,6 +41,12 @@ struct WireLeading {
     term: u64,
     #[prost(uint64, tag = "3")]
     commit: u64,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct WireStopping {
+    #[prost(uint64, optional, tag = "1")]
+    run: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -86,7 +92,7 @@ impl From<&Notice> for WireNotice {
             }
             Notice::WhoLeads { group } => WireNoticeKind::WhoLeads(group.0),
             Notice::Created { group } => WireNoticeKind::Created(group.0),
-            Notice::Stopping => WireNoticeKind::Stopping(()),
+            Notice::Stopping { run } => WireNoticeKind::Stopping(WireStopping { run }),
             Notice::StopReply { is_finished, is_stopping } => {
                 WireNoticeKind::StopReply(WireStopReply { is_finished, is_stopping })
             }
@@ -107,7 +113,7 @@ pub(super) fn notice(notice: WireNotice) -> Option<Notice> {
         WireNoticeKind::Listener(WireListener { group, listener }) => {
             Notice::Listener { group: GroupId(group), listener }
         }
-        WireNoticeKind::Stopping(()) => Notice::Stopping,
+        WireNoticeKind::Stopping(WireStopping { run }) => Notice::Stopping { run },
         WireNoticeKind::Leading(WireLeading { group, term, commit }) => {
             Notice::Leading { group: GroupId(group), term, commit: Index(commit) }
         }

@@ -40,7 +40,7 @@ fn a_transfer_restarts_if_the_wanted_chunk_cannot_be_found_again() {
     disk.set_views_failing(true);
     leader.step(Input::Lost { peer: DAMAGED });
     leader.settle();
-    assert_eq!(chunks_sent(&mut leader), []);
+    assert_eq!(chunks_sent(&mut leader), [(1, 0)]);
     disk.set_views_failing(false);
 
     // The chunks have arrived after all.
