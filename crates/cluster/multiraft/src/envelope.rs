@@ -79,8 +79,8 @@ pub enum Notice {
         /// The shard.
         group: GroupId,
     },
-    /// The sender has a new, empty replica.
-    Created {
+    /// The sender's replica knows no leader, and not all members: it is new, or has lost its log.
+    Leaderless {
         /// The shard.
         group: GroupId,
     },

@@ -350,7 +350,7 @@ impl Users {
                         self.watches.remove(&stream);
                         seat.hub.close(stream);
                     }
-                    Notice::Created { .. } | Notice::Progress { .. } => {}
+                    Notice::Leaderless { .. } | Notice::Progress { .. } => {}
                 }
             }
             if !seat.is_awaiting {

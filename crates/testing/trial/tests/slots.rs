@@ -456,10 +456,13 @@ fn fifty_nodes_send_no_more_messages_than_their_replicas_need() {
 }
 
 #[test]
-fn subscribers_stay_connected_when_a_node_restarts_around_a_leader_transfer() {
-    for (seed, restarted) in
-        [(4_199_108_287, "the transferee"), (777_327_477_503, "the node of a listener")]
-    {
-        DATABASE.run(Mutants::NONE, seed).result.unwrap_or_else(|it| panic!("{restarted}: {it}"));
+fn seeds_with_rare_orders_of_events_break_no_rule() {
+    for (seed, what) in [
+        (4_199_108_287, "a transferee restarts during the transfer"),
+        (777_327_477_503, "a listener's node has just restarted"),
+        (87_605_195_950, "a sleeping leader falls back to members of long ago"),
+        (702_702_199_003, "a listener is dropped with a delivery in flight"),
+    ] {
+        DATABASE.run(Mutants::NONE, seed).result.unwrap_or_else(|it| panic!("{what}: {it}"));
     }
 }

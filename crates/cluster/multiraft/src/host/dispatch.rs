@@ -216,7 +216,7 @@ impl Context<'_> {
                 host.leaders.note(group, Some(from), term);
                 host.leaders.note_commit(group, commit);
             }
-            Notice::WhoLeads { .. } | Notice::Created { .. } => {
+            Notice::WhoLeads { .. } | Notice::Leaderless { .. } => {
                 self.signal(owners, &Signal::Notice(from, notice))
             }
             Notice::ClockProbe { .. } | Notice::ClockReply(_) | Notice::Listener { .. } => {}

@@ -55,9 +55,10 @@ impl<M: Model> Shards<M> {
                 self.find_leader(group, host);
                 continue;
             };
-            if replica.applied() < FIRST_INDEX && replica.leader().is_none() {
-                // The first notice may have been lost.
-                self.notify_replicas(group, Notice::Created { group }, host);
+            // An empty or old replica cannot greet the members that it does not know.
+            let is_unknown = |node| replica.raft.membership().get(node).is_none();
+            if replica.leader().is_none() && shard.nodes().any(is_unknown) {
+                self.notify_replicas(group, Notice::Leaderless { group }, host);
             }
             if !replica.raft.is_leader() {
                 continue;
@@ -91,13 +92,15 @@ impl<M: Model> Shards<M> {
     pub(super) fn on_notice(&mut self, from: NodeId, notice: Notice, cx: &mut Context<'_>) {
         match notice {
             Notice::WhoLeads { group } => self.announce(group, from, cx.host),
-            Notice::Created { group } if self.raft(group).is_some_and(|raft| raft.is_leader()) => {
+            Notice::Leaderless { group }
+                if self.raft(group).is_some_and(|raft| raft.is_leader()) =>
+            {
                 self.with(group, cx, |replica, cx| {
                     replica.control(WAKING_READ, raft::Request::Read, cx)
                 });
             }
-            // The leader has lost its disk. Its node still sends heartbeats, so a sleeping follower would never miss it.
-            Notice::Created { group }
+            // The leader has lost its log. Its node still sends heartbeats, so a sleeping follower would never miss it.
+            Notice::Leaderless { group }
                 if self.get(group).is_some_and(|it| it.leader() == Some(from))
                     && !self.config.mutants().has("sleeps_under_a_wiped_leader") =>
             {

@@ -79,7 +79,7 @@ impl<M: Model> Shards<M> {
         self.start(group, opened, raft::Durable { memory_lost, ..raft::Durable::default() }, cx);
         if is_empty {
             // It knows no member to greet, and a sleeping leader would find it only much later.
-            self.notify_replicas(group, Notice::Created { group }, cx.host);
+            self.notify_replicas(group, Notice::Leaderless { group }, cx.host);
         }
         Ok(())
     }

@@ -30,7 +30,7 @@ enum WireNoticeKind {
     #[prost(uint32, tag = "7")]
     WhoLeads(u32),
     #[prost(uint32, tag = "8")]
-    Created(u32),
+    Leaderless(u32),
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -91,7 +91,7 @@ impl From<&Notice> for WireNotice {
                 WireNoticeKind::Leading(WireLeading { group: group.0, term, commit: commit.0 })
             }
             Notice::WhoLeads { group } => WireNoticeKind::WhoLeads(group.0),
-            Notice::Created { group } => WireNoticeKind::Created(group.0),
+            Notice::Leaderless { group } => WireNoticeKind::Leaderless(group.0),
             Notice::Stopping { run } => WireNoticeKind::Stopping(WireStopping { run }),
             Notice::StopReply { is_finished, is_stopping } => {
                 WireNoticeKind::StopReply(WireStopReply { is_finished, is_stopping })
@@ -118,7 +118,7 @@ pub(super) fn notice(notice: WireNotice) -> Option<Notice> {
             Notice::Leading { group: GroupId(group), term, commit: Index(commit) }
         }
         WireNoticeKind::WhoLeads(group) => Notice::WhoLeads { group: GroupId(group) },
-        WireNoticeKind::Created(group) => Notice::Created { group: GroupId(group) },
+        WireNoticeKind::Leaderless(group) => Notice::Leaderless { group: GroupId(group) },
         WireNoticeKind::StopReply(WireStopReply { is_finished, is_stopping }) => {
             Notice::StopReply { is_finished, is_stopping }
         }
