@@ -84,12 +84,16 @@ impl<'a> Round<'a> {
             let is_down = |node| self.member(node).is_none_or(|it| it.health >= Health::Down);
             let stays = shard.leaving.iter().copied().find(|node| self.is_up(*node));
             let is_cancelled = match shard.joining {
-                // If the node that was leaving is not up either, both go, provided that the others can do without them.
+                // If the node that was leaving is lost too, both go, provided that the others can do without them.
                 Some(joining) => {
                     let before = shard.nodes.iter().chain(&shard.leaving);
+                    let is_lost = |node: &NodeId| {
+                        self.member(*node).is_none_or(|it| it.health == Health::Lost)
+                    };
                     is_down(joining)
                         && (stays.is_some()
-                            || self.has_majority(before.filter(|it| **it != joining)))
+                            || (shard.leaving.iter().all(is_lost)
+                                && self.has_majority(before.filter(|it| **it != joining))))
                 }
                 // A node that was leaving has become necessary for a majority.
                 None => {

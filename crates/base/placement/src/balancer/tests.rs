@@ -150,6 +150,18 @@ fn a_copy_to_a_member_that_is_down_is_cancelled_and_the_old_replica_stays() {
 }
 
 #[test]
+fn a_cancelled_move_gives_up_the_old_replica_only_if_its_member_is_lost() {
+    let mut cluster = Cluster::new(3, 1, 3);
+    cluster.join(4);
+    cluster.shards[0].begin(Step::Move { from: NodeId(1), to: NodeId(4) });
+    cluster.member(4).health = Health::Down;
+    for health in [Health::Silent, Health::Down, Health::Lost] {
+        cluster.member(1).health = health;
+        assert_eq!(cluster.begin().contains(&Step::Cancel { stays: None }), health == Health::Lost);
+    }
+}
+
+#[test]
 fn the_only_replica_is_not_given_up_when_both_ends_of_its_move_are_down() {
     let mut cluster = Cluster::new(1, 1, 1);
     cluster.join(2);

@@ -72,7 +72,9 @@ impl Workload<Node> for LostDisks {
             let directory = members::directory(&cluster);
             let mut shards = directory.placed().chain(directory.retired());
             self.root.is_any_shard_in_doubt = clients.damaged().is_some()
-                || !shards.all(|shard| self.can_lose_a_replica(shard.group(), &cluster));
+                || !shards.all(|shard| {
+                    shard.nodes().len() >= 3 && self.can_lose_a_replica(shard.group(), &cluster)
+                });
         }
         clients.wake_after(CHECK_EVERY, token);
     }
