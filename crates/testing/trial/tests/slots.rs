@@ -31,17 +31,15 @@ const SEEDS_MAX: u64 = 1_000;
 /// For bugs that few seeds show, the seed that is tried first. If it shows the bug no longer, all seeds are searched, and
 /// the test prints the new one.
 const CAUGHT_BY: &[(&str, u64)] = &[
-    ("commits_by_revoked_permissions", 121),
-    ("drops_a_parent_early", 35),
-    ("forgets_unapplied_commits", 66),
-    ("hides_a_gap", 76),
+    ("commits_by_revoked_permissions", 39),
+    ("drops_a_parent_early", 21),
+    ("hides_a_gap", 62),
     ("overlooks_a_split_that_was_retried", 33),
     ("registers_during_a_transfer", 270),
-    ("removes_a_member_that_a_shard_needs", 76),
-    ("runs_scripts_during_a_transfer", 94),
+    ("runs_scripts_during_a_transfer", 97),
     ("serves_stale_reads", 108),
     ("stamps_before_checking_its_clock", 77),
-    ("uses_a_store_that_it_could_not_read", 33),
+    ("uses_a_store_that_it_could_not_read", 77),
 ];
 
 /// A workload, and how it is run.
@@ -462,6 +460,8 @@ fn seeds_with_rare_orders_of_events_break_no_rule() {
         (777_327_477_503, "a listener's node has just restarted"),
         (87_605_195_950, "a sleeping leader falls back to members of long ago"),
         (702_702_199_003, "a listener is dropped with a delivery in flight"),
+        (129_050_183_346, "a deposed leader proposes a PUBLISH"),
+        (316_121_256_557, "both ends of a move are silent, and a disk is lost"),
     ] {
         DATABASE.run(Mutants::NONE, seed).result.unwrap_or_else(|it| panic!("{what}: {it}"));
     }

@@ -70,7 +70,9 @@ impl<M: Model> Shards<M> {
         };
         let header = match replies {
             Replies::Applied => Header::of(sender(id), false),
-            Replies::LeaderOnly => Header::of(sender(id), true),
+            // Under the next leader, this node would answer from a memory that is no longer the leader's.
+            Replies::LeaderOnly => Header::of(sender(id), true)
+                .bound_to(self.leads_in(group).filter(|_| cx.host.has_level())),
             Replies::Evaluated(index, replies) => {
                 let replies = replies.iter().filter_map(|(id, reply)| Some((sender(*id)?, reply)));
                 Header::evaluated(index, replies, M::REPLY.encode)

@@ -42,6 +42,9 @@ pub(crate) struct Header {
     /// The only index at which they take effect.
     #[prost(uint64, optional, tag = "2")]
     only_at: Option<u64>,
+    /// The only term in which the entry takes effect, also if it has no forwarded write.
+    #[prost(uint64, optional, tag = "3")]
+    only_in: Option<u64>,
 }
 
 #[derive(Message)]
@@ -110,7 +113,7 @@ impl Write {
 impl Header {
     pub(super) fn of(sender: Option<Sender>, is_leaders_reply: bool) -> Self {
         let write = sender.and_then(|sender| Write::of(sender, is_leaders_reply));
-        Header { writes: write.into_iter().collect(), only_at: None }
+        Header { writes: write.into_iter().collect(), ..Header::default() }
     }
 
     pub(super) fn evaluated<'a, R: 'a>(
@@ -125,12 +128,16 @@ impl Header {
             room -= carried.as_ref().map_or(0, Vec::len);
             Some(Write { carried, ..write })
         });
-        Header { writes: writes.collect(), only_at: Some(index.0) }
+        Header { writes: writes.collect(), only_at: Some(index.0), only_in: None }
+    }
+
+    pub(super) fn bound_to(self, only_in: Option<u64>) -> Self {
+        Header { only_in, ..self }
     }
 
     /// The entry with this header and a payload.
     pub(super) fn before(&self, payload: Bytes) -> Bytes {
-        if self.writes.is_empty() && payload.first() != Some(&HEADER) {
+        if self.writes.is_empty() && self.only_in.is_none() && payload.first() != Some(&HEADER) {
             return payload;
         }
         let length = self.encoded_len();
@@ -154,7 +161,8 @@ impl Header {
 
     /// Whether the entry takes effect in a term (rule 1).
     pub(crate) fn is_for(&self, term: Term) -> bool {
-        self.writes.iter().all(|write| write.term == term.0)
+        self.only_in.is_none_or(|only| only == term.0)
+            && self.writes.iter().all(|write| write.term == term.0)
     }
 }
 
@@ -285,6 +293,13 @@ mod tests {
         sessions.record(Header::of(Some(sender(2, 1, 1)), true), Index(5), &"local".into());
         assert_eq!((sessions.look_up(NODE, 1, 4), sessions.bytes.get()), (None, 0));
         assert_eq!(sessions.look_up(NODE, 2, 1), Some(Recorded::Applied(None)));
+    }
+
+    #[test]
+    fn a_write_of_the_leader_itself_can_be_bound_to_its_term() {
+        let mut entry = Header::of(None, true).bound_to(Some(3)).before("publish".into());
+        let header = Header::take(&mut entry).expect("it was written here");
+        assert_eq!([3, 4].map(|term| header.is_for(Term(term))), [true, false]);
     }
 
     #[test]
