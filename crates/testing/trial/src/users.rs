@@ -350,7 +350,7 @@ impl Users {
                         self.watches.remove(&stream);
                         seat.hub.close(stream);
                     }
-                    Notice::Leaderless { .. } | Notice::Progress { .. } => {}
+                    Notice::Created { .. } | Notice::Progress { .. } => {}
                 }
             }
             if !seat.is_awaiting {

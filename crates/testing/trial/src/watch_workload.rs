@@ -414,7 +414,7 @@ impl WatchWorkload {
     fn hear(&mut self, stream: StreamId, notice: Notice) {
         let watcher = &mut self.watchers[stream.0 as usize];
         match notice {
-            Notice::Leaderless { .. } => {}
+            Notice::Created { .. } => {}
             Notice::Refused { why, .. } => unreachable!("a watch is refused: {why:?}"),
             Notice::Denied { why, .. } => unreachable!("a watch is denied: {why:?}"),
             Notice::Events { events, prev_kv, .. } => {
