@@ -77,6 +77,10 @@ impl Feeds {
         staying.map(|(name, listener)| (*name, listener.acknowledged)).collect()
     }
 
+    pub(crate) fn holds_any(&self) -> bool {
+        !self.held.is_empty()
+    }
+
     fn is_idle(&self) -> bool {
         self.listeners.is_empty() && self.receipts.is_empty() && self.held.is_empty()
     }

@@ -31,9 +31,9 @@ const SEEDS_MAX: u64 = 1_000;
 /// For bugs that few seeds show, the seed that is tried first. If it shows the bug no longer, all seeds are searched, and
 /// the test prints the new one.
 const CAUGHT_BY: &[(&str, u64)] = &[
-    ("commits_by_revoked_permissions", 39),
+    ("commits_by_revoked_permissions", 121),
     ("drops_a_parent_early", 21),
-    ("hides_a_gap", 62),
+    ("hides_a_gap", 42),
     ("overlooks_a_split_that_was_retried", 33),
     ("registers_during_a_transfer", 270),
     ("runs_scripts_during_a_transfer", 97),
@@ -462,6 +462,7 @@ fn seeds_with_rare_orders_of_events_break_no_rule() {
         (702_702_199_003, "a listener is dropped with a delivery in flight"),
         (129_050_183_346, "a deposed leader proposes a PUBLISH"),
         (316_121_256_557, "both ends of a move are silent, and a disk is lost"),
+        (120, "a replica leaves while it holds the answer to a PUBLISH"),
     ] {
         DATABASE.run(Mutants::NONE, seed).result.unwrap_or_else(|it| panic!("{what}: {it}"));
     }
