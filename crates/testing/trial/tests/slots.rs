@@ -36,7 +36,7 @@ const CAUGHT_BY: &[(&str, u64)] = &[
     ("hides_a_gap", 42),
     ("overlooks_a_split_that_was_retried", 33),
     ("registers_during_a_transfer", 270),
-    ("runs_scripts_during_a_transfer", 97),
+    ("runs_scripts_during_a_transfer", 290),
     ("serves_stale_reads", 108),
     ("stamps_before_checking_its_clock", 77),
     ("uses_a_store_that_it_could_not_read", 77),
@@ -165,6 +165,10 @@ impl Trial {
             let failure = failure.or_else(|| search(seeds));
             let failure =
                 failure.unwrap_or_else(|| panic!("{} seeds did not catch {name}", seeds.len()));
+            let healthy = self.run(Mutants::NONE, failure.replay.seed).result;
+            healthy.unwrap_or_else(|it| {
+                panic!("the seed that caught {name} also fails without it: {it}")
+            });
             let what = failure.what.lines().next().unwrap_or_default();
             println!(
                 "{name:36} {:5}  {:9}  {what:.90}",
@@ -463,6 +467,7 @@ fn seeds_with_rare_orders_of_events_break_no_rule() {
         (129_050_183_346, "a deposed leader proposes a PUBLISH"),
         (316_121_256_557, "both ends of a move are silent, and a disk is lost"),
         (120, "a replica leaves while it holds the answer to a PUBLISH"),
+        (340, "a leader is asked to write while it removes itself"),
     ] {
         DATABASE.run(Mutants::NONE, seed).result.unwrap_or_else(|it| panic!("{what}: {it}"));
     }

@@ -30,7 +30,12 @@ impl<M: Model> Shards<M> {
     /// Whether the replica here can execute a command now.
     pub fn can_serve(&self, group: GroupId, access: Access) -> bool {
         self.get(group).filter(|it| it.why_unusable().is_none()).is_some_and(|it| match access {
-            Access::Write => it.raft.is_leader() && !it.is_throttled,
+            // A leader that is removing itself would not learn the outcome.
+            Access::Write => {
+                it.raft.is_leader()
+                    && !it.is_throttled
+                    && it.raft.membership().members.contains_key(&self.config.raft.me)
+            }
             Access::Read => it.raft.is_leader(),
             Access::AnyReplica => it.applied() >= crate::FIRST_INDEX && !it.is_stalled(),
         })
