@@ -35,7 +35,7 @@ const CAUGHT_BY: &[(&str, u64)] = &[
     ("drops_a_parent_early", 21),
     ("hides_a_gap", 42),
     ("overlooks_a_split_that_was_retried", 33),
-    ("registers_during_a_transfer", 270),
+    ("registers_during_a_transfer", 725),
     ("runs_scripts_during_a_transfer", 290),
     ("serves_stale_reads", 108),
     ("stamps_before_checking_its_clock", 77),
