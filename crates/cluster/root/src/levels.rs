@@ -45,7 +45,8 @@ use crate::{Config, Root};
 /// | 6 | commits that say which permissions they [need](quorate_kv::ledger::Needs) |
 /// | 7 | in the Redis keyspace: bounded entries, transactions that abort whole, exact `WATCH`, and rewinding a shard's time |
 /// | 8 | named keyspaces; directory deltas; zones; data nodes; forwarded writes in the log; leader announcements |
-pub const LEVEL: Level = Level(8);
+/// | 9 | in the Redis keyspace: transactions across shards, databases, a shared memory limit, and long bitmaps |
+pub const LEVEL: Level = Level(9);
 
 /// The level from which on there may be a Redis keyspace.
 pub(crate) const HASH_KEYSPACE: Level = Level(1);
@@ -62,10 +63,17 @@ pub const NEEDS: Level = Level(6);
 /// The level that a cluster with shards rises to.
 pub const KEYSPACES: Level = Level(quorate_multiraft::LEVEL);
 
+/// The level that a cluster with a Redis keyspace rises to.
+pub const REDIS: Level = Level(9);
+
 impl<E: Engine> Root<E> {
     /// The highest level that this node knows and needs. Shards need theirs, whatever the node was told.
     fn level_wanted(&self) -> Level {
-        let of_shards = if self.store().directory_version() > 0 { KEYSPACES } else { Level(0) };
+        let of_shards = match self.store().directory_version() {
+            0 => Level(0),
+            _ if self.directory().is_empty() => KEYSPACES,
+            _ => REDIS,
+        };
         self.config.level.min(self.config.level_needed.max(of_shards))
     }
 

@@ -465,6 +465,7 @@ fn node_config(config: &Config, node_identity: &NodeIdentity) -> node::Config {
     node.learners_max = config.learners_max;
     node.event_loops = config.event_loops;
     node.level_needed = match (config.shards, config.listen_redis.is_empty()) {
+        (_, false) => levels::REDIS,
         _ if !config.zone.is_empty() => levels::KEYSPACES,
         (0, true) => Level(0),
         _ => levels::KEYSPACES,

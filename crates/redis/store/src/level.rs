@@ -40,15 +40,18 @@ pub enum StoreLevel {
     /// Scripts and the patterns of `SORT` reach all slots of their shard. The limit of a reply does not apply to elements that
     /// a command only moves, stores or removes.
     ShardWide = 8,
+    /// Transactions across shards, and databases. A batch ends at a command that needs another shard.
+    CrossShard = 9,
 }
 
 impl StoreLevel {
     /// The highest level that this version knows.
-    pub const LATEST: StoreLevel = StoreLevel::ShardWide;
+    pub const LATEST: StoreLevel = StoreLevel::CrossShard;
 
     /// The level to use in a cluster with this feature level.
     pub fn of_cluster(number: u64) -> StoreLevel {
         let levels = [
+            StoreLevel::CrossShard,
             StoreLevel::ShardWide,
             StoreLevel::Bounded,
             StoreLevel::Extended,

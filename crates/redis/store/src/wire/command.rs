@@ -50,6 +50,7 @@ variants!(StoreLevel, "feature level" {
     4 => Extended {},
     7 => Bounded {},
     8 => ShardWide {},
+    9 => CrossShard {},
 });
 
 pub(super) fn encode(command: &Command, into: &mut BytesMut) {
