@@ -126,12 +126,11 @@ def valkey(port: int, directory: Path) -> list[str]:
 
 
 def redis(port: int, directory: Path) -> list[str]:
-    """The command of a real Redis with one database that keeps its data in that directory."""
+    """The command of a real Redis that keeps its data in that directory."""
     options = {
         "port": port,
         "bind": "127.0.0.1",
         "dir": directory,
-        "databases": 1,
         "appendonly": "yes",
         "proto-max-bulk-len": STRING_BYTES_MAX,
         # On a busy machine, any command may be slow.

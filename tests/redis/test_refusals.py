@@ -25,16 +25,16 @@ def client(cluster: Cluster) -> Connection:
 
 def test_keys_are_refused_after_a_refused_select(client: Connection) -> None:
     commands = ["FLUSHDB", "FLUSHALL", "DEL k", "GET k", "SCAN 0", "DBSIZE", "BLPOP q 1", "EVAL return 0", "MULTI;DEL k;EXEC"]
-    for select in "SELECT 1", "select x", "SELECT 1 2", "MULTI;SELECT 1;EXEC", "SUBSCRIBE c;SELECT 1;UNSUBSCRIBE":
+    for select in "SELECT 16", "select x", "SELECT 1 2", "MULTI;SELECT 16;EXEC", "SUBSCRIBE c;SELECT 1;UNSUBSCRIBE":
         for command in commands:
             assert isinstance(pipeline(client, f"{select};{command}")[-1], Error), (select, command)
             assert pipeline(client, "PING;SELECT 0;GET k") == [Status("PONG"), OK, b"kept"]
-    assert pipeline(client, "SELECT 1;RESET;GET k")[-1] == b"kept"
-    assert pipeline(client, "GET k;SELECT 1")[0] == b"kept"
+    assert pipeline(client, "SELECT 16;RESET;GET k")[-1] == b"kept"
+    assert pipeline(client, "GET k;SELECT 16")[0] == b"kept"
 
 
 def test_a_script_that_ignores_a_refused_select_reaches_no_key(client: Connection) -> None:
-    select = "redis.pcall('select', 1)"
+    select = "redis.pcall('select', 16)"
     assert isinstance(client.ask("EVAL", f"{select} return redis.call('del', 'k')", 1, "k"), Error)
     assert client.ask("EVAL", f"{select} redis.call('select', 0) return redis.call('get', 'k')", 1, "k") == b"kept"
     assert client.ask("GET", "k") == b"kept"
@@ -46,7 +46,7 @@ def test_exec_aborts_after_a_refused_watch(client: Connection) -> None:
         "WATCH k;WATCH other;WATCH k;MULTI",
         "WATCH;MULTI",
         "MULTI;WATCH k",
-        "SELECT 1;WATCH k;SELECT 0;MULTI",
+        "SELECT 16;WATCH k;SELECT 0;MULTI",
         "SUBSCRIBE c;WATCH k;UNSUBSCRIBE;MULTI",
         f"WATCH {'k' * 100_000};MULTI",
     ):

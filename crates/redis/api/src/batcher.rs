@@ -84,7 +84,7 @@ impl Batcher {
 
     /// Whether a command may share a batch with those of other clients.
     pub(crate) fn takes(command: &Command) -> bool {
-        let is_simple = match command {
+        let is_simple = match command.unwrapped().1 {
             Command::Get { .. } | Command::Increment { .. } => true,
             // The old value may be long, and the reply to a write can't be left out.
             Command::Set(set) => !set.gives_old,

@@ -9,6 +9,7 @@ use std::time::Instant;
 use crate::inbox::Inbox;
 use crate::mutex::lock;
 use crate::resp::value::Resp;
+use quorate_redis::database::Database;
 
 /// A connected client.
 #[derive(Debug)]
@@ -28,6 +29,7 @@ pub(crate) struct About {
     pub(crate) library: String,
     pub(crate) library_version: String,
     pub(crate) resp: Resp,
+    pub(crate) database: Database,
     pub(crate) last_command: &'static str,
     pub(crate) last_seen: Instant,
     /// Whether it waits in a command like `BLPOP`.
@@ -57,6 +59,7 @@ impl Clients {
             library: String::new(),
             library_version: String::new(),
             resp: Resp::V2,
+            database: Database::FIRST,
             last_command: "NULL",
             last_seen: now,
             is_blocked: false,
@@ -109,12 +112,13 @@ impl Client {
         // Writing to a string does not fail.
         let _ = writeln!(
             line,
-            "id={} addr={} name={} age={} idle={} db=0 resp={} cmd={} user={} lib-name={} lib-ver={}",
+            "id={} addr={} name={} age={} idle={} db={} resp={} cmd={} user={} lib-name={} lib-ver={}",
             self.id,
             self.address,
             about.name,
             self.connected.elapsed().as_secs(),
             about.last_seen.elapsed().as_secs(),
+            about.database,
             if about.resp == Resp::V2 { 2 } else { 3 },
             about.last_command,
             escaped(&about.user),

@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_redis::database::Database;
 use quorate_redis::extended::Extended;
 use quorate_redis::lock::Lock;
 use quorate_redis::{Command, Reply, Slot};
@@ -37,12 +38,12 @@ pub(crate) struct Loads {
     queues: Arc<Queues>,
 }
 
-type Queues = Mutex<HashMap<Bytes, Weak<Queue>>>;
+type Queues = Mutex<HashMap<(Database, Bytes), Weak<Queue>>>;
 
 /// The clients that wait for one key. It ends with the last of them.
 #[derive(Debug)]
 struct Queue {
-    key: Bytes,
+    key: (Database, Bytes),
     /// How many reads have begun.
     reads: AtomicU64,
     /// The first client holds this lock, which is fair.
@@ -77,17 +78,18 @@ enum Next {
 impl Loads {
     /// A place in the queue of its key, if the command asks for a lease.
     pub(crate) fn join(&self, command: &Command) -> Option<Arc<Waiter>> {
-        let Command::Extended(extended) = command else { return None };
+        let (database, Command::Extended(extended)) = command.unwrapped() else { return None };
         let Extended::Lock(Lock::Lease { key, .. }) = &**extended else { return None };
         let mut queues = lock(&self.queues);
-        let queue = queues.get(key).and_then(Weak::upgrade).unwrap_or_else(|| {
-            // A copy, so that the buffer of the request is not kept.
-            let (key, all) = (Bytes::copy_from_slice(key), self.queues.clone());
-            let queue =
-                Arc::new(Queue { key, reads: AtomicU64::new(0), head: Arc::default(), all });
-            queues.insert(queue.key.clone(), Arc::downgrade(&queue));
-            queue
-        });
+        let queue =
+            queues.get(&(database, key.clone())).and_then(Weak::upgrade).unwrap_or_else(|| {
+                // A copy, so that the buffer of the request is not kept.
+                let (key, all) = ((database, Bytes::copy_from_slice(key)), self.queues.clone());
+                let queue =
+                    Arc::new(Queue { key, reads: AtomicU64::new(0), head: Arc::default(), all });
+                queues.insert(queue.key.clone(), Arc::downgrade(&queue));
+                queue
+            });
         let arrived = queue.reads.load(Ordering::SeqCst);
         Some(Arc::new(Waiter { queue, arrived, next: Mutex::default() }))
     }
@@ -95,7 +97,8 @@ impl Loads {
 
 impl Queue {
     fn peek(&self) -> Command {
-        Extended::Lock(Lock::Peek { key: self.key.clone() }).into()
+        let (database, key) = self.key.clone();
+        Command::from(Extended::Lock(Lock::Peek { key })).in_database(database)
     }
 }
 
@@ -120,7 +123,7 @@ impl Waiter {
                 break Next::Answer(found.reply.clone());
             }
             let read = queue.reads.fetch_add(1, Ordering::SeqCst) + 1;
-            match keyspace.ask(Slot::of(&queue.key), queue.peek()).await {
+            match keyspace.ask(Slot::of(&queue.key.1), queue.peek()).await {
                 Ok(Reply::Missing) => break Next::Lease(head),
                 Ok(Reply::Integer(_) | Reply::Moved(_)) | Err(_) => sleep(pause).await,
                 Ok(reply) => *head = Some(Found { read, reply }),

@@ -57,7 +57,10 @@ pub(crate) enum Walk {
     Keys(Bytes),
     Random,
     Count,
+    /// `FLUSHDB`
     Clear,
+    /// `FLUSHALL`
+    ClearAll,
     /// `CLUSTER COUNTKEYSINSLOT`
     CountIn(Slot),
     /// `CLUSTER GETKEYSINSLOT`

@@ -117,7 +117,7 @@ pub(crate) async fn run_whole(
     let (commands, forms): (Vec<_>, Vec<_>) =
         transaction.into_iter().map(|keyed| (keyed.command, keyed.form)).unzip();
     let is_watch = versions.is_empty()
-        && commands.iter().all(|command| matches!(command, Command::Watch { .. }));
+        && commands.iter().all(|command| matches!(command.unwrapped().1, Command::Watch { .. }));
     let command = match (versions.is_empty(), commands.is_empty()) {
         (true, true) => return Value::Array(Vec::new()),
         (true, false) if is_watch => Command::Transaction(commands),
@@ -173,7 +173,7 @@ fn told(outcome: Option<Outcome>, form: Form) -> Value {
 
 /// The outcome of a command to which its parts add; none for a command that is carried out whole.
 fn empty(keyed: &Keyed) -> Option<Outcome> {
-    let reply = match &keyed.command {
+    let reply = match keyed.command.unwrapped().1 {
         _ if !keyed.is_split => return None,
         Command::GetMany { keys } => Reply::List(vec![Reply::Missing; keys.len()]),
         Command::SetMany { .. } | Command::SetExpiring { .. } => Reply::Done,
@@ -365,7 +365,8 @@ fn split(part: Part, topology: &Topology) -> Vec<Part> {
     }
     let piece = |places: Vec<usize>| {
         let some = |keys: &[Bytes]| places.iter().map(|place| keys[*place].clone()).collect();
-        let command = match &part.command {
+        let (database, command) = part.command.unwrapped();
+        let command = match command {
             Command::GetMany { keys } => Command::GetMany { keys: some(keys) },
             Command::Delete { keys } => Command::Delete { keys: some(keys) },
             Command::Exists { keys } => Command::Exists { keys: some(keys) },
@@ -383,7 +384,7 @@ fn split(part: Part, topology: &Topology) -> Vec<Part> {
         // Places are those of the whole command, also when a part is split once more.
         let whole = |place: &usize| part.keys.as_ref().map_or(*place, |keys| keys[*place]);
         let keys = Some(places.iter().map(whole).collect());
-        Part { place: part.place, keys, command, is_split: true }
+        Part { place: part.place, keys, command: command.in_database(database), is_split: true }
     };
     shards.into_values().map(piece).collect()
 }

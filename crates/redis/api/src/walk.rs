@@ -2,9 +2,11 @@
 
 use quorate_redis::all_keys::AllKeys;
 use quorate_redis::command::{Kind, Scan};
+use quorate_redis::database::Database;
 use quorate_redis::script::Scope;
 use quorate_redis::slot::{Position, SLOTS};
 use quorate_redis::{Command, Reply, Slot, SlotRange};
+use std::collections::BTreeMap;
 
 use crate::answer::{self, CROSS_SLOT, Form, Teller};
 use crate::keyspace::{Keyspace, Unavailable};
@@ -24,8 +26,13 @@ const KEYS_BYTES_MAX: usize = 64 << 20;
 const MOVED_MAX: usize = 1000;
 
 /// Carries a command out over some slots: all of them, or those that this node leads.
-pub(crate) async fn run(keyspace: &dyn Keyspace, slots: &[SlotRange], walk: Walk) -> Value {
-    let walker = Walker { keyspace, slots };
+pub(crate) async fn run(
+    keyspace: &dyn Keyspace,
+    slots: &[SlotRange],
+    database: Database,
+    walk: Walk,
+) -> Value {
+    let walker = Walker { keyspace, slots, database };
     let told = match walk {
         Walk::Scan { from, limit, pattern, kind } => match kind {
             // No value has that type.
@@ -43,22 +50,33 @@ pub(crate) async fn run(keyspace: &dyn Keyspace, slots: &[SlotRange], walk: Walk
         },
         Walk::Keys(pattern) => walker.keys(pattern).await,
         Walk::Random => walker.random().await,
-        Walk::Count => walker.count().await,
+        Walk::Count => {
+            walker.count().await.map(|keys| Value::Integer(i64::try_from(keys).unwrap_or(i64::MAX)))
+        }
         Walk::Clear => walker.clear().await,
+        Walk::ClearAll => walker.clear_all().await,
         Walk::CountIn(slot) => {
             let reply = walker.ask(slot, Command::Count { from: slot, upto: slot }).await;
             reply.map(|reply| answer::value(reply, Form::Plain))
         }
         Walk::KeysIn(slot, limit) => {
             let slots = &[SlotRange { first: slot, last: slot }];
-            Walker { keyspace, slots }.first_keys(limit.min(PAGE_MAX)).await
+            Walker { keyspace, slots, database }.first_keys(limit.min(PAGE_MAX)).await
         }
     };
     told.unwrap_or_else(|error| answer::unavailable(&error))
 }
 
+/// The number of keys in each database that has some.
+pub(crate) async fn database_sizes(
+    keyspace: &dyn Keyspace,
+    slots: &[SlotRange],
+) -> Result<BTreeMap<Database, u64>, Unavailable> {
+    Walker { keyspace, slots, database: Database::FIRST }.sizes().await
+}
+
 /// The command as a part of a transaction or script, where one shard must execute all of it in one step.
-pub(crate) fn in_one_step(walk: Walk, scope: Scope) -> Parsed {
+pub(crate) fn in_one_step(walk: Walk, database: Database, scope: Scope) -> Parsed {
     let (command, form) = match walk {
         Walk::CountIn(_) | Walk::KeysIn(..) => return Err(CROSS_SLOT.into()),
         _ if scope == Scope::Slot => return Err(CROSS_SLOT.into()),
@@ -77,8 +95,9 @@ pub(crate) fn in_one_step(walk: Walk, scope: Scope) -> Parsed {
         }
         Walk::Count => (AllKeys::Count, Form::Plain),
         Walk::Clear => (AllKeys::Clear, Form::Plain),
+        Walk::ClearAll => (AllKeys::ClearAll, Form::Plain),
     };
-    Ok(Keyed::told(command.into(), form))
+    Ok(Keyed::told(Command::from(command).in_database(database), form))
 }
 
 fn page_of(reply: Reply) -> Value {
@@ -98,11 +117,13 @@ fn page(next: Option<Position>, keys: Vec<Value>) -> Value {
 struct Walker<'a> {
     keyspace: &'a dyn Keyspace,
     slots: &'a [SlotRange],
+    database: Database,
 }
 
 impl Walker<'_> {
     /// Asks the shard of a slot, and asks again while the slot moves.
     async fn ask(&self, slot: Slot, command: Command) -> Result<Reply, Unavailable> {
+        let command = command.in_database(self.database);
         for _ in 0..MOVED_MAX {
             match self.keyspace.ask(slot, command.clone()).await? {
                 Reply::Moved(_) => tokio::time::sleep(std::time::Duration::from_millis(5)).await,
@@ -196,7 +217,7 @@ impl Walker<'_> {
         Ok(Value::Null)
     }
 
-    async fn count(&self) -> Result<Value, Unavailable> {
+    async fn count(&self) -> Result<u64, Unavailable> {
         let mut sum = 0;
         let mut from = Position::START;
         while let Some((place, upto)) = self.enter(from) {
@@ -209,7 +230,45 @@ impl Walker<'_> {
                 None => break,
             }
         }
-        Ok(Value::Integer(i64::try_from(sum).unwrap_or(i64::MAX)))
+        Ok(sum)
+    }
+
+    /// Counts all databases with one request to each shard. Before level 9 only the walker's own is counted.
+    async fn sizes(&self) -> Result<BTreeMap<Database, u64>, Unavailable> {
+        let (mut sizes, mut from) = (BTreeMap::new(), Some(Position::START));
+        let unwrapped = Walker { database: Database::FIRST, ..*self };
+        while let Some((place, upto)) = from.take().and_then(|from| self.enter(from)) {
+            let count = |it| Command::Count { from: place.slot(), upto }.in_database(it);
+            let counts = Command::Transaction(Database::all().map(count).collect());
+            let replies = match unwrapped.ask(place.slot(), counts).await {
+                Ok(Reply::List(replies)) => replies,
+                Ok(other) => {
+                    return Err(Unavailable::NotDone(format!(
+                        "a shard answered a count with {other:?}"
+                    )));
+                }
+                Err(error) if error.is_before_upgrade() => {
+                    sizes.insert(self.database, self.count().await?);
+                    break;
+                }
+                Err(error) => return Err(error),
+            };
+            for (database, reply) in Database::all().zip(replies) {
+                if let Reply::Counted { keys, next } = reply {
+                    *sizes.entry(database).or_default() += keys;
+                    from = next.or_else(|| upto.next().map(Position::before_slot));
+                }
+            }
+        }
+        sizes.retain(|_, keys| *keys > 0);
+        Ok(sizes)
+    }
+
+    async fn clear_all(&self) -> Result<Value, Unavailable> {
+        for database in self.sizes().await?.into_keys() {
+            Walker { database, ..*self }.clear().await?;
+        }
+        Ok(Value::OK)
     }
 
     async fn clear(&self) -> Result<Value, Unavailable> {

@@ -276,6 +276,7 @@ impl<E: Engine> Model for SlotState<E> {
             Command::Batch(commands)
             | Command::Transaction(commands)
             | Command::Guarded { commands, .. } => commands.iter().any(Self::may_be_slow),
+            Command::InDatabase(_, command) => Self::may_be_slow(command),
             Command::Collection(_) | Command::Extended(_) => {
                 waits::waiter(command).is_none() && command.as_message().is_none()
             }

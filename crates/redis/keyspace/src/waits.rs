@@ -15,6 +15,7 @@ use quorate_engine::Engine;
 use quorate_multiraft::Context;
 use quorate_redis::collection::Collection;
 use quorate_redis::command::UnixMillis;
+use quorate_redis::database::Database;
 use quorate_redis::stream::Stream;
 use quorate_redis::{Command, Reply, Store};
 
@@ -62,6 +63,7 @@ enum Look {
 
 /// Since when the client of a request waits, and in which consumer group. None if it is no request that waits.
 pub(crate) fn waiter(command: &Command) -> Option<(u64, Option<&Bytes>)> {
+    let (_, command) = command.unwrapped();
     match (command, Stream::of(command)) {
         (Command::Collection(Collection::Await { since, .. }), _) => Some((*since, None)),
         (_, Some(Stream::Await { since, group, .. })) => Some((*since, group.as_ref())),
@@ -122,7 +124,7 @@ impl<E: Engine> Slots<E> {
         if written.is_empty() {
             return;
         }
-        let mut given = BTreeMap::<(Bytes, Option<&Bytes>), i64>::new();
+        let mut given = BTreeMap::<(Database, Bytes, Option<&Bytes>), i64>::new();
         let mut answered = Vec::new();
         for (place, wait) in &replica.state.waits.open {
             let mut is_due = false;
@@ -134,7 +136,8 @@ impl<E: Engine> Slots<E> {
                 Look::Nothing => None,
                 Look::Element { key, length } => {
                     let consumers = waiter(&wait.command).and_then(|(_, group)| group);
-                    let given = given.entry((key, consumers)).or_default();
+                    let given =
+                        given.entry((wait.command.unwrapped().0, key, consumers)).or_default();
                     *given += 1;
                     (*given <= length).then_some(Reply::Done)
                 }

@@ -5,6 +5,7 @@
 use bytes::Bytes;
 
 use crate::command::{Command, Kind};
+use crate::database::Database;
 use crate::extended::{Extended, Family};
 
 /// See the module.
@@ -28,8 +29,17 @@ pub enum AllKeys {
         /// Chooses the key, equally on all replicas.
         seed: u64,
     },
-    /// Deletes all keys.
+    /// Deletes all keys of the database. From [level 9](crate::StoreLevel::CrossShard) on, that takes constant time.
     Clear,
+    /// Deletes the keys of all databases, in constant time.
+    ClearAll,
+    /// Exchanges the keys of two databases.
+    Swap {
+        /// One database.
+        a: Database,
+        /// The other, which may be the same.
+        b: Database,
+    },
 }
 
 impl From<AllKeys> for Command {
@@ -40,7 +50,7 @@ impl From<AllKeys> for Command {
 
 impl Family for AllKeys {
     fn is_read(&self) -> bool {
-        *self != AllKeys::Clear
+        !matches!(self, AllKeys::Clear | AllKeys::ClearAll | AllKeys::Swap { .. })
     }
 
     fn gives_values(&self) -> bool {

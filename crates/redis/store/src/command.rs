@@ -4,6 +4,7 @@
 use bytes::Bytes;
 
 use crate::collection::Collection;
+use crate::database::Database;
 use crate::extended::Extended;
 use crate::level::StoreLevel;
 use crate::number::Decimal;
@@ -173,6 +174,26 @@ pub enum Command {
         /// Whether to write over a value that is there.
         replace: bool,
     },
+    /// As [`Command::Copy`], to a key in another database.
+    CopyTo {
+        /// The key that is read.
+        from: Bytes,
+        /// The key that is written.
+        to: Bytes,
+        /// The database of `to`.
+        database: Database,
+        /// Whether to write over a value that is there.
+        replace: bool,
+    },
+    /// Moves a key to another database, unless it exists there. Answers 1 if it did, and else 0.
+    Move {
+        /// The key.
+        key: Bytes,
+        /// Its new database.
+        database: Database,
+    },
+    /// A single command in a database other than 0. [`Command::in_database`] makes it.
+    InDatabase(Database, Box<Command>),
     /// Walks the keys.
     Scan(Scan),
     /// Counts the keys of this shard's slots from one on, up to the next slot that is another shard's.
@@ -335,6 +356,7 @@ impl Command {
             | Command::Version { .. }
             | Command::Scan(_)
             | Command::Count { .. } => true,
+            Command::InDatabase(_, command) => command.is_read(),
             Command::Collection(collection) => collection.is_read(),
             Command::Extended(extended) => extended.family().is_read(),
             Command::GetAndExpire { .. }
@@ -350,6 +372,8 @@ impl Command {
             | Command::Expire { .. }
             | Command::Rename { .. }
             | Command::Copy { .. }
+            | Command::CopyTo { .. }
+            | Command::Move { .. }
             | Command::Clear { .. }
             | Command::Watch { .. }
             | Command::RaiseLevel(_)
@@ -382,6 +406,7 @@ impl Command {
     pub fn gives_values(&self) -> bool {
         match self {
             Command::Set(set) => set.gives_old,
+            Command::InDatabase(_, command) => command.gives_values(),
             Command::Collection(collection) => collection.gives_values(),
             Command::Extended(extended) => extended.family().gives_values(),
             Command::Get { .. }
@@ -404,7 +429,9 @@ impl Command {
             | Command::SetRange { .. }
             | Command::Increment { .. }
             | Command::IncrementDecimal { .. }
+            | Command::CopyTo { .. }
             | Command::Copy { .. } => true,
+            Command::InDatabase(_, command) => command.takes_room(),
             Command::Collection(collection) => collection.takes_room(),
             Command::Extended(extended) => extended.family().takes_room(),
             Command::Batch(commands)
@@ -433,7 +460,9 @@ impl Command {
             | Command::Describe { key }
             | Command::Version { key }
             | Command::Watch { key }
+            | Command::Move { key, .. }
             | Command::ExpiryTime { key } => visit(key),
+            Command::InDatabase(_, command) => command.for_each_key(visit),
             Command::Collection(collection) => collection.for_each_key(visit),
             Command::Extended(extended) => extended.family().for_each_key(visit),
             Command::GetMany { keys } | Command::Delete { keys } | Command::Exists { keys } => {
@@ -442,7 +471,9 @@ impl Command {
             Command::SetMany { pairs, .. } | Command::SetExpiring { pairs, .. } => {
                 pairs.iter().for_each(|(key, _)| visit(key))
             }
-            Command::Rename { from, to, .. } | Command::Copy { from, to, .. } => {
+            Command::Rename { from, to, .. }
+            | Command::Copy { from, to, .. }
+            | Command::CopyTo { from, to, .. } => {
                 visit(from);
                 visit(to);
             }
@@ -466,7 +497,7 @@ impl Command {
         let mut bytes = 0;
         self.for_each_key(&mut |key| bytes += key.len());
         bytes
-            + match self {
+            + match self.unwrapped().1 {
                 Command::Set(set) => set.value.len(),
                 Command::Append { value, .. } | Command::SetRange { value, .. } => value.len(),
                 Command::SetMany { pairs, .. } | Command::SetExpiring { pairs, .. } => {
@@ -484,6 +515,7 @@ impl Command {
         match self {
             Command::Scan(Scan { from, .. }) | Command::Clear { from, .. } => visit(from.slot()),
             Command::Count { from, .. } => visit(*from),
+            Command::InDatabase(_, command) => command.for_each_slot(visit),
             Command::Batch(commands) | Command::Transaction(commands) => {
                 commands.iter().for_each(|command| command.for_each_slot(visit));
             }

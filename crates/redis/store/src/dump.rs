@@ -77,7 +77,7 @@ pub fn may_be_imported(command: &Command) -> bool {
     let mut has_key = false;
     command.for_each_key(&mut |_| has_key = true);
     has_key
-        && match command {
+        && match command.unwrapped().1 {
             Command::Batch(_) | Command::Transaction(_) | Command::Guarded { .. } => false,
             Command::Extended(extended) => {
                 !matches!(**extended, Extended::Script(_) | Extended::Dump(Dump::Import { .. }))

@@ -11,6 +11,7 @@ use crate::bitmap::Bitmap;
 use crate::cardinality::Cardinality;
 use crate::collection::{Collection, HashAction, ListAction, Named, SortedAction};
 use crate::command::{Command, Kind, ONLY_LIVE};
+use crate::database::Database;
 use crate::dump::Dump;
 use crate::eviction::Eviction;
 use crate::extended::Extended;
@@ -91,6 +92,8 @@ impl Command {
             Command::Describe { .. } | Command::Version { .. } => StoreLevel::Collections,
             Command::Watch { .. } => StoreLevel::Bounded,
             Command::SetExpiring { .. } => StoreLevel::ShardWide,
+            Command::CopyTo { .. } | Command::Move { .. } => StoreLevel::CrossShard,
+            Command::InDatabase(_, command) => StoreLevel::CrossShard.max(command.level()),
             Command::RaiseLevel(level) => StoreLevel::Bounded.max(*level),
             Command::Scan(scan) => scan.kind.map_or(StoreLevel::Strings, kind),
             Command::Collection(command) => collection(command),
@@ -107,7 +110,10 @@ impl Command {
         if level < StoreLevel::ShardWide {
             confine_scripts(self);
         }
-        if let Command::Clear { limit, .. } = self
+        if level < StoreLevel::CrossShard {
+            confine_flushes(self);
+        }
+        if let Command::Clear { limit, .. } = self.unwrapped_mut()
             && level >= StoreLevel::Collections
         {
             *limit |= ONLY_LIVE;
@@ -136,6 +142,20 @@ fn confine_scripts(command: &mut Command) {
         && call.keys.windows(2).all(|pair| Slot::of(&pair[0]) == Slot::of(&pair[1]))
     {
         call.scope = Scope::Slot;
+    }
+}
+
+/// Turns a flush of all databases into one of database 0, for a level that has no other.
+fn confine_flushes(command: &mut Command) {
+    if let Command::Batch(commands)
+    | Command::Transaction(commands)
+    | Command::Guarded { commands, .. } = command
+    {
+        commands.iter_mut().for_each(confine_flushes);
+    } else if let Command::Extended(extended) = command
+        && let Extended::AllKeys(flush @ AllKeys::ClearAll) = &mut **extended
+    {
+        *flush = AllKeys::Clear;
     }
 }
 
@@ -217,6 +237,7 @@ fn extended(command: &Extended) -> StoreLevel {
         Extended::AllKeys(
             AllKeys::Count | AllKeys::List { .. } | AllKeys::Random { .. } | AllKeys::Clear,
         ) => StoreLevel::ShardWide,
+        Extended::AllKeys(AllKeys::ClearAll | AllKeys::Swap { .. }) => StoreLevel::CrossShard,
         Extended::Bitmap(command) => bitmap(command),
         Extended::Cardinality(command) => cardinality(command),
         Extended::Dump(command) => dump(command),
@@ -319,6 +340,7 @@ fn rate_limit(command: &Algorithm) -> StoreLevel {
 
 fn script(command: &Script) -> StoreLevel {
     match command {
+        Script::Call(call) if call.database != Database::FIRST => StoreLevel::CrossShard,
         Script::Call(call) if call.scope == Scope::Shard => StoreLevel::ShardWide,
         Script::Call(_)
         | Script::Keep { .. }

@@ -14,6 +14,7 @@ pub mod bitmap;
 pub mod cardinality;
 pub mod collection;
 pub mod command;
+pub mod database;
 pub mod dump;
 pub mod eviction;
 pub mod extended;

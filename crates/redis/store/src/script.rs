@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::command::{Command, UnixMillis};
+use crate::database::Database;
 use crate::extended::{Extended, Family};
 use crate::level::StoreLevel;
 use crate::reply::Reply;
@@ -68,6 +69,8 @@ pub struct Call {
     pub is_read_only: bool,
     /// The keys that it may use, declared or not.
     pub scope: Scope,
+    /// The database in which it begins.
+    pub database: Database,
 }
 
 /// The keys that a script may use.

@@ -8,6 +8,7 @@ use std::sync::LazyLock;
 use bytes::Bytes;
 use foldhash::fast::FixedState;
 use quorate_redis::command::Expiry;
+use quorate_redis::database::Database;
 use quorate_redis::dump::{Dump, Existing, may_be_imported};
 use quorate_redis::message::TopicKind::{Channel, Pattern, ShardChannel};
 use quorate_redis::{Command, Slot, StoreLevel};
@@ -18,8 +19,8 @@ use crate::operation::{Control, Keyed, Local, Operation};
 use crate::parse::stream::{entries, groups, reads};
 use crate::parse::words::{SYNTAX, wrong_arity};
 use crate::parse::{
-    bitmap, blocking, cardinality, dump, field_expiry, geo, hashes, keys, lists, lock, message,
-    object, ranges, rate_limit, sets, sort, sorted_sets, stateless, strings, wait, walks,
+    bitmap, blocking, cardinality, databases, dump, field_expiry, geo, hashes, keys, lists, lock,
+    message, object, ranges, rate_limit, sets, sort, sorted_sets, stateless, strings, wait, walks,
 };
 use crate::resp::value::ErrorText;
 
@@ -52,8 +53,7 @@ pub(super) static SPECS: &[Spec] = table! {
         "quit" -1 [AllowBusy Fast Loading NoAuth NoScript Stale] None, Strings, Session(Local::Quit), "Closes the connection";
         "reset" 1 [AllowBusy Fast Loading NoAuth NoScript Stale] None, Strings, Session(Local::Reset),
             "Puts the connection into its first state";
-        "select" 2 [Fast Loading Stale] None, Strings, Session(Local::Select),
-            "Accepts database 0; after any other, commands on keys are refused until `SELECT 0`";
+        "select" 2 [Fast Loading Stale] None, Strings, Session(Local::Select), "Selects one of 16 databases";
     }
     String {
         "append" 3 [DenyOom Fast Write] First, Strings, Keyed(strings::append), "Appends to a string";
@@ -93,7 +93,7 @@ pub(super) static SPECS: &[Spec] = table! {
         "keys" 2 [ReadOnly] None, Strings, Walk(walks::keys), "Lists the keys that match a pattern";
         "migrate" -6 [MovableKeys Write] Range(3, 3, 1), Strings, Refused,
             "a node does not connect to other servers; use DUMP and RESTORE";
-        "move" 3 [Fast Write] First, Strings, Refused, "there is one database";
+        "move" 3 [Fast Write] First, CrossShard, Keyed(databases::move_key), "Moves a key to another database";
         "object" -2 [] OfSubcommand, Collections, Keyed(object::object),
             "ENCODING tells how Redis would keep a value, FREQ and IDLETIME how it is used; the others are refused";
         "persist" 2 [Fast Write] First, Strings, Keyed(keys::persist), "Lets a key never expire";
@@ -152,8 +152,8 @@ pub(super) static SPECS: &[Spec] = table! {
         "dbsize" 1 [Fast ReadOnly] None, Strings, Walk(walks::dbsize), "Counts the keys";
         "debug" -2 [Admin Loading NoScript Stale] None, Strings, Refused, "it concerns the inside of Redis";
         "failover" -1 [Admin NoScript Stale] None, Strings, Refused, "leaders are chosen by the cluster";
-        "flushall" -1 [Write] None, Strings, Walk(walks::flush), "Deletes all keys";
-        "flushdb" -1 [Write] None, Strings, Walk(walks::flush), "Deletes all keys";
+        "flushall" -1 [Write] None, Strings, Walk(walks::flush), "Deletes the keys of all databases";
+        "flushdb" -1 [Write] None, Strings, Walk(walks::flush), "Deletes the keys of the selected database";
         "import" -6 [DenyOom NoScript Write] None, Extended, Keyed(|request| dump::import(request, imported)),
             "Carries out commands of `quorate redis import` and `follow` exactly once; Redis does not have it";
         "info" -1 [Loading Stale] None, Strings, Session(Local::Info), "Describes the node";
@@ -176,7 +176,7 @@ pub(super) static SPECS: &[Spec] = table! {
         "shutdown" -1 [Admin AllowBusy Loading NoMulti NoScript Stale] None, Strings, Refused, "stop the process instead";
         "slaveof" 3 [Admin NoAsyncLoading NoScript Stale] None, Strings, Refused, "replicas are placed by the cluster";
         "slowlog" -2 [] None, Strings, Reply(stateless::slowlog), "GET, LEN and RESET find nothing: the slow log is off";
-        "swapdb" 3 [Fast Write] None, Strings, Refused, "there is one database";
+        "swapdb" 3 [Fast Write] None, CrossShard, Keyed(databases::swapdb), "Exchanges the keys of two databases";
         "sync" 1 [Admin NoAsyncLoading NoMulti NoScript] None, Extended, Session(Local::Sync),
             "Sends all keys as an RDB file, for `redis-cli --rdb`";
         "time" 1 [Fast Loading Stale] None, Strings, Session(Local::Time), "Tells the time of the node";
@@ -431,8 +431,19 @@ pub(crate) fn find(name: &[u8]) -> Option<&'static Spec> {
     BY_NAME.get(&*lower).copied()
 }
 
-/// A command within `IMPORT`. Only there, `EXTEND key payload` adds the next part to a large value.
+/// A command within `IMPORT`. It is in database 0, unless `DB number` comes before it.
 fn imported(request: &[Bytes]) -> Result<Command, ErrorText> {
+    let (database, request) = match request {
+        [db, number, rest @ ..] if db.eq_ignore_ascii_case(b"db") => {
+            (databases::database(number)?, rest)
+        }
+        _ => (Database::FIRST, request),
+    };
+    databases::resolve(imported_command(request)?, database)
+}
+
+/// Only within `IMPORT`, `EXTEND key payload` adds the next part to a large value.
+fn imported_command(request: &[Bytes]) -> Result<Command, ErrorText> {
     let name = request.first().ok_or(SYNTAX)?;
     if let [_, key, payload] = request
         && name.eq_ignore_ascii_case(b"extend")

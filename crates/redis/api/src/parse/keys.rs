@@ -4,8 +4,9 @@ use bytes::Bytes;
 use quorate_redis::Command;
 use quorate_redis::command::{ExpireCondition, Expiry};
 
+use super::databases::{SAME_OBJECT, database};
 use super::expiry::Unit;
-use super::words::{Parsed, Request, SYNTAX, integer};
+use super::words::{Parsed, Request, SYNTAX};
 use crate::answer::Form;
 use crate::operation::Keyed;
 use crate::resp::value::ErrorText;
@@ -90,21 +91,19 @@ pub(super) fn condition(options: &[Bytes]) -> Result<ExpireCondition, ErrorText>
 }
 
 pub(crate) fn copy(request: &Request) -> Parsed {
-    let mut replace = false;
+    let (mut replace, mut destination) = (false, None);
     let mut options = request[3..].iter();
     while let Some(option) = options.next() {
         match option.to_ascii_lowercase().as_slice() {
             b"replace" => replace = true,
-            b"db" => match integer(options.next().ok_or(SYNTAX)?)? {
-                0 => {}
-                _ => return Err("ERR DB index is out of range".into()),
-            },
+            b"db" => destination = Some(database(options.next().ok_or(SYNTAX)?)?),
             _ => return Err(SYNTAX),
         }
     }
     let (from, to) = (request[1].clone(), request[2].clone());
-    if from == to {
-        return Err("ERR source and destination objects are the same".into());
-    }
-    Ok(Keyed::plain(Command::Copy { from, to, replace }))
+    Ok(Keyed::plain(match destination {
+        Some(database) => Command::CopyTo { from, to, database, replace },
+        None if from == to => return Err(SAME_OBJECT.into()),
+        None => Command::Copy { from, to, replace },
+    }))
 }

@@ -19,7 +19,8 @@ pub(crate) fn dbsize(_: &Request) -> Parsed<Walk> {
 }
 
 pub(crate) fn flush(request: &Request) -> Parsed<Walk> {
-    if are_flush_options(&request[1..]) { Ok(Walk::Clear) } else { Err(SYNTAX) }
+    let walk = if request.name == "flushall" { Walk::ClearAll } else { Walk::Clear };
+    if are_flush_options(&request[1..]) { Ok(walk) } else { Err(SYNTAX) }
 }
 
 pub(crate) fn scan(request: &Request) -> Parsed<Walk> {

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use quorate_redis::Reply;
+use quorate_redis::database::Database;
 use quorate_redis::number::parse_integer;
 use quorate_redis::script::{Call, Scope, Script};
 
@@ -92,6 +93,7 @@ fn told(reply: Reply) -> Value {
 /// A script without keys is stopped at the first key outside its scope, and is run again where that key is.
 pub(crate) async fn call_without_keys(
     registry: &Registry,
+    database: Database,
     scope: Scope,
     name: &str,
     request: &[Bytes],
@@ -100,7 +102,7 @@ pub(crate) async fn call_without_keys(
         Reply::Keys { mut keys, .. } => Value::Bulk(keys.pop().unwrap_or_default()),
         reply => told(reply),
     };
-    let call = call(registry, scope, name, request)?;
+    let call = Call { database, ..call(registry, scope, name, request)? };
     match ask(registry, keyed(call.clone(), key_or_told)).await? {
         Value::Bulk(key) => ask(registry, keyed(Call { anchor: Some(key), ..call }, told)).await,
         value => Ok(value),

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use quorate_redis::command::VALUE_BYTES_MAX;
+use quorate_redis::database::DATABASES;
 use quorate_redis::pattern;
 
 use super::state::{Replies, Session};
@@ -118,7 +119,7 @@ pub(super) fn config(session: &Session, subcommand: &[u8], patterns: &[Bytes]) -
         ("appendfsync", "always".to_owned()),
         ("appendonly", "yes".to_owned()),
         ("cluster-enabled", is_cluster.to_owned()),
-        ("databases", "1".to_owned()),
+        ("databases", if session.port == Port::Cluster { 1 } else { DATABASES }.to_string()),
         ("latency-monitor-threshold", "0".to_owned()),
         ("maxclients", session.service.config.connections_max.to_string()),
         ("proto-max-bulk-len", VALUE_BYTES_MAX.to_string()),

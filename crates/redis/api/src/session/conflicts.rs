@@ -52,7 +52,7 @@ impl Class {
     fn contains(self, spec: &Spec, operation: &Operation) -> bool {
         match (self, operation) {
             (Class::Data, Operation::Keyed(_) | Operation::Walk(_))
-            | (Class::Writes, Operation::Walk(Walk::Clear))
+            | (Class::Writes, Operation::Walk(Walk::Clear | Walk::ClearAll))
             | (Class::Subscriptions, Operation::Local(Local::Subscribe(_))) => true,
             (Class::Writes, Operation::Keyed(keyed)) => !keyed.command.is_read(),
             (Class::Publishers, Operation::Keyed(_)) => {

@@ -129,7 +129,6 @@ impl Session {
 
     /// Refuses a request that is none that this client can make.
     fn check(&mut self, request: &[Bytes]) -> Result<&'static Spec, ErrorText> {
-        self.selection.observe(request);
         let Some(spec) = table::find(&request[0]) else { return Err(unknown(request)) };
         if !spec.takes(request.len()) {
             return Err(wrong_arity(spec.name));
@@ -140,7 +139,7 @@ impl Session {
         if !spec.is_covered() {
             return Err(spec.refusal());
         }
-        self.selection.check(spec).map(|()| spec)
+        self.next_selection().check(spec).map(|()| spec)
     }
 
     /// Parses a request, and queues it if a transaction is open.
@@ -163,6 +162,8 @@ impl Session {
                 .map(Operation::Keyed),
             false => spec.parse(request),
         };
+        let mut selection = self.next_selection();
+        let parsed = parsed.and_then(|operation| selection.bind(operation));
         match &parsed {
             Ok(Operation::Keyed(keyed)) if calls::has_no_slot(keyed) && !is_open => {
                 return Ok(Operation::Local(Local::Call));
@@ -180,12 +181,19 @@ impl Session {
         if !is_open {
             return parsed;
         }
-        self.transaction.push(spec, request, parsed)?;
+        if let Ok(Operation::Local(Local::Select)) = parsed {
+            if selection.select(&request[1]) != Value::OK {
+                self.selection.note_refused(request);
+            }
+            self.transaction.selection = Some(selection);
+        }
+        self.transaction.push(spec, request, selection.database(), parsed)?;
         Ok(Operation::Reply(Value::Simple("QUEUED")))
     }
 
     /// Answers a request with an error, and aborts the transaction that it belongs to.
     fn refuse(&mut self, request: &[Bytes], error: ErrorText) -> Operation {
+        self.selection.note_refused(request);
         if self.is_in_transaction() || request[0].eq_ignore_ascii_case(b"watch") {
             self.transaction.abort();
         }
@@ -204,7 +212,7 @@ impl Session {
             Operation::Keyed(keyed) | Operation::Blocking(Blocking { attempt: keyed, .. }) => {
                 Pipeline::new(vec![keyed]).next(self.keyspace()).await
             }
-            Operation::Walk(walk) => self.walk(walk).await,
+            Operation::Walk(walk) => self.walk(self.selection.database(), walk).await,
             Operation::Local(local) => {
                 let reply = self.execute_local(local, request, output).await?;
                 if let Local::Unsubscribe(_) = local {

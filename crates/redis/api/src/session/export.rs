@@ -1,4 +1,4 @@
-//! `SYNC`: sends all keys and libraries of functions as an RDB file, which is how `redis-cli --rdb` takes a backup.
+//! `SYNC`: sends all databases and functions as an RDB file, which is how `redis-cli --rdb` takes a backup.
 //!
 //! The keys are walked as by `SCAN`, and each value is read with a linearizable read. So the file is no snapshot of one moment.
 //! A large value is read in parts. The format wants its length first, so the parts wait in a temporary file.
@@ -15,6 +15,8 @@ use quorate_frontend::clock::now;
 use quorate_rdb::read::Payload;
 use quorate_rdb::write::{Shape, Writer};
 use quorate_rdb::{Element, Kind};
+use quorate_redis::Command;
+use quorate_redis::database::Database;
 use quorate_redis::dump::Dump;
 use quorate_redis::number::parse_integer;
 use quorate_redis::slot::Position;
@@ -24,6 +26,7 @@ use tokio::time::{Instant, sleep};
 
 use super::state::{Session, Wishes};
 use crate::access::REVOKED;
+use crate::answer;
 use crate::keyspace::Keyspace;
 use crate::operation::{Keyed, Walk};
 use crate::output::Output;
@@ -77,7 +80,12 @@ pub(crate) async fn sync(session: &mut Session, output: &mut Output) -> io::Resu
         "ERR this node is sending two RDB files already; try again later"
     } else {
         session.is_over = true;
-        let export = Export { keyspace: &*session.access, output, file: Writer::new(false) };
+        let export = Export {
+            keyspace: &*session.access,
+            output,
+            file: Writer::new(false),
+            database: Database::FIRST,
+        };
         let exported = tokio::select! {
             biased;
             () = session.access.revoked() => Err(io::Error::other(REVOKED)),
@@ -118,6 +126,8 @@ struct Export<'a> {
     keyspace: &'a dyn Keyspace,
     output: &'a mut Output,
     file: Writer,
+    /// The database that is being read.
+    database: Database,
 }
 
 impl Export<'_> {
@@ -126,16 +136,51 @@ impl Export<'_> {
         getrandom::fill(&mut random).map_err(|error| io::Error::other(error.to_string()))?;
         let mark: String = random.iter().map(|byte| format!("{byte:02x}")).collect();
         send(self.output, format!("$EOF:{mark}\r\n").into()).await?;
-        self.file = Writer::new(self.finds_field_deadline().await?);
+        let (databases, mut has_deadlines) = (self.databases().await?, false);
+        for database in &databases {
+            self.database = *database;
+            has_deadlines = has_deadlines || self.finds_field_deadline().await?;
+        }
+        self.file = Writer::new(has_deadlines);
         self.file.aux(b"ctime", (now().0 / 1000).to_string().as_bytes());
         for code in libraries(service).await? {
             self.file.library(&code);
         }
+        for database in databases {
+            self.database = database;
+            self.file.database(database.number().into());
+            self.values().await?;
+        }
+        send(self.output, [self.file.end(), mark.into()].concat()).await
+    }
+
+    /// The databases that have keys.
+    async fn databases(&self) -> io::Result<Vec<Database>> {
+        let began = Instant::now();
+        loop {
+            match walk::database_sizes(self.keyspace, &[SlotRange::ALL]).await {
+                Ok(sizes) => return Ok(sizes.into_keys().collect()),
+                Err(error) => pause(began, &answer::unavailable(&error)).await?,
+            }
+        }
+    }
+
+    fn keyed(&self, read: Dump) -> Keyed {
+        Keyed::plain(Command::from(read).in_database(self.database))
+    }
+
+    fn read(&self, key: &Bytes, from: Bytes) -> Keyed {
+        self.keyed(Dump::Part { key: key.clone(), from })
+    }
+
+    /// Writes all keys of the database.
+    async fn values(&mut self) -> io::Result<()> {
         let mut next = Some(Position::START);
         while let Some(from) = next {
             let keys;
             (keys, next) = self.keys(from, None).await?;
-            let mut reads = Pipeline::new(keys.iter().map(|key| read(key, Bytes::new())).collect());
+            let mut reads =
+                Pipeline::new(keys.iter().map(|key| self.read(key, Bytes::new())).collect());
             for key in &keys {
                 let first = match Part::of(&reads.next(self.keyspace).await) {
                     Some(first) => first,
@@ -144,12 +189,12 @@ impl Export<'_> {
                 self.value(key, first).await?;
             }
         }
-        send(self.output, [self.file.end(), mark.into()].concat()).await
+        Ok(())
     }
 
     /// Whether a hash has a field that expires. That decides on the version of the file, which is in its first bytes.
     async fn finds_field_deadline(&self) -> io::Result<bool> {
-        let ask = |key: &Bytes| Keyed::plain(Dump::HasDeadlines { key: key.clone() }.into());
+        let ask = |key: &Bytes| self.keyed(Dump::HasDeadlines { key: key.clone() });
         let mut next = Some(Position::START);
         while let Some(from) = next {
             let keys;
@@ -187,7 +232,7 @@ impl Export<'_> {
         };
         let began = Instant::now();
         loop {
-            let reply = walk::run(self.keyspace, &[SlotRange::ALL], scan()).await;
+            let reply = walk::run(self.keyspace, &[SlotRange::ALL], self.database, scan()).await;
             match page(&reply) {
                 Some(page) => return Ok(page),
                 None => pause(began, &reply).await?,
@@ -199,7 +244,7 @@ impl Export<'_> {
     async fn part(&self, key: &Bytes, from: Bytes) -> io::Result<Option<Part>> {
         let began = Instant::now();
         loop {
-            let reply = Pipeline::new(vec![read(key, from.clone())]).next(self.keyspace).await;
+            let reply = Pipeline::new(vec![self.read(key, from.clone())]).next(self.keyspace).await;
             match Part::of(&reply) {
                 Some(part) => return Ok(part),
                 None => pause(began, &reply).await?,
@@ -298,10 +343,6 @@ async fn libraries(service: &Service) -> io::Result<Vec<Bytes>> {
         }
         pause(began, &reply).await?;
     }
-}
-
-fn read(key: &Bytes, from: Bytes) -> Keyed {
-    Keyed::plain(Dump::Part { key: key.clone(), from }.into())
 }
 
 fn elements(payload: &[u8]) -> io::Result<(Kind, Vec<Element>)> {

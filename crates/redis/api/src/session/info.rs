@@ -2,29 +2,28 @@
 
 use bytes::Bytes;
 use quorate_frontend::process_stats::ProcessStats;
+use quorate_redis::database::Database;
 
 use super::memory_limit;
 use super::state::Session;
 use crate::info_text;
-use crate::operation::Walk;
 use crate::port::Port;
 use crate::resp::value::Value;
+use crate::walk;
 
 /// `INFO [section …]`
 pub(crate) async fn info(session: &Session, request: &[Bytes]) -> Value {
     let service = &session.service;
-    let keys = match session.walk(Walk::Count).await {
-        Value::Integer(keys) => keys,
-        _ => 0,
-    };
+    let sizes = walk::database_sizes(&*session.access, &session.slots()).await.unwrap_or_default();
     let is_cluster = session.port == Port::Cluster;
     let memory = ProcessStats::read().resident_bytes.unwrap_or(0);
     let limit = memory_limit::info(session, memory).await;
     let uptime = service.started.elapsed().as_secs();
-    let keyspace = match keys {
-        0 => String::new(),
-        keys => format!("db0:keys={keys},expires=0,avg_ttl=0\r\n"),
-    };
+    let keyspace = sizes
+        .into_iter()
+        .filter(|(database, _)| !is_cluster || *database == Database::FIRST)
+        .map(|(database, keys)| format!("db{database}:keys={keys},expires=0,avg_ttl=0\r\n"))
+        .collect();
     let sections = [
         ("Server", format!("uptime_in_seconds:{uptime}\r\n")),
         (

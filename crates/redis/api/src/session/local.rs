@@ -33,6 +33,7 @@ impl Session {
             Local::Call => {
                 self.with_access(calls::call_without_keys(
                     registry,
+                    self.selection.database(),
                     self.port.scope(),
                     request.name,
                     request,
@@ -45,7 +46,7 @@ impl Session {
             },
             Local::Cluster => match cluster::respond(self, request) {
                 Ok(value) => value,
-                Err(walk) => self.walk(walk).await,
+                Err(walk) => self.walk(self.selection.database(), walk).await,
             },
             Local::Command => describe::respond(request),
             Local::Config => notifications::config(self, request).await,
@@ -60,7 +61,11 @@ impl Session {
             Local::ReplConf => self.wishes.take(request),
             Local::Reset => self.reset().await,
             Local::Script => self.with_access(scripts::respond(registry, request)).await,
-            Local::Select => self.selection.select(&request[1]),
+            Local::Select => {
+                let reply = self.selection.select(&request[1]);
+                self.client.about().database = self.selection.database();
+                reply
+            }
             Local::Subscribe(kind) | Local::Unsubscribe(kind) => {
                 let command = Subscription {
                     name: request.name,
@@ -99,6 +104,7 @@ impl Session {
         }
         let mut about = self.client.about();
         (about.name, about.user, about.resp) = (String::new(), "default".into(), Resp::V2);
+        about.database = self.selection.database();
         Value::Simple("RESET")
     }
 }

@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_frontend::memory_budget::Reservation;
+use quorate_redis::database::Database;
 
 use super::conflicts::Conflicts;
+use crate::commands::selection::Selection;
 use crate::commands::spec::{Flag, Spec};
 use crate::operation::{Keyed, Local, Operation, Walk};
 use crate::parse::limits::is_limit;
@@ -19,7 +21,9 @@ pub(super) struct Transaction {
     /// None outside `MULTI`.
     pub(super) queue: Option<Vec<Queued>>,
     /// The keys that must not change, with their versions.
-    pub(super) watched: BTreeMap<Bytes, Option<Bytes>>,
+    pub(super) watched: BTreeMap<(Database, Bytes), Option<Bytes>>,
+    /// The result of the last queued `SELECT`. The connection gets it only if `EXEC` succeeds.
+    pub(super) selection: Option<Selection>,
     /// Whether a queued command or a `WATCH` was refused. The transaction must not happen without it.
     pub(super) is_aborted: bool,
     conflicts: Conflicts,
@@ -31,7 +35,7 @@ pub(super) struct Transaction {
 pub(super) enum Queued {
     /// A part of the log entry.
     Keyed(Keyed),
-    Walk(Walk),
+    Walk(Database, Walk),
     /// The reply is known already. It may be an error in the arguments.
     Reply(Value),
     /// A command that this node executes after the entry, with its name and its words.
@@ -43,6 +47,7 @@ impl Transaction {
         Transaction {
             queue: None,
             watched: BTreeMap::new(),
+            selection: None,
             is_aborted: false,
             conflicts: Conflicts::default(),
             scripts: QueuedScripts::default(),
@@ -55,6 +60,7 @@ impl Transaction {
         &mut self,
         spec: &Spec,
         words: &[Bytes],
+        database: Database,
         parsed: Parsed<Operation>,
     ) -> Result<(), ErrorText> {
         let parsed = parsed.map(Operation::without_waiting);
@@ -69,7 +75,7 @@ impl Transaction {
                 Queued::Keyed(keyed)
             }
             Ok(Operation::Reply(value)) => Queued::Reply(value),
-            Ok(Operation::Walk(walk)) => Queued::Walk(walk),
+            Ok(Operation::Walk(walk)) => Queued::Walk(database, walk),
             // It would silence the whole reply to `EXEC`.
             Ok(Operation::Local(Local::Client)) if words[1].eq_ignore_ascii_case(b"reply") => {
                 return Err("ERR Command 'client|reply' not allowed inside a transaction".into());
@@ -109,7 +115,7 @@ impl Transaction {
 
     /// Ends the transaction, and forgets the watched keys.
     pub(super) fn clear(&mut self) {
-        (self.queue, self.is_aborted) = (None, false);
+        (self.queue, self.selection, self.is_aborted) = (None, None, false);
         (self.conflicts, self.scripts) = Default::default();
         self.watched.clear();
         self.size.clear();

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use quorate_redis::SlotRange;
+use quorate_redis::database::Database;
 use tokio::time::Instant;
 
 use super::queue::Transaction;
@@ -95,7 +96,7 @@ impl Session {
             port,
             client,
             resp: Resp::V2,
-            selection: Selection::default(),
+            selection: Selection::new(Database::FIRST, port.scope()),
             wishes: Wishes::default(),
             replies: Replies::All,
             is_over: false,
@@ -137,16 +138,24 @@ impl Session {
         self.port.check(&*self.access, keyed)
     }
 
-    /// Carries out a command on the keys that this port has: all, or those of the shards that this node leads.
-    pub(crate) async fn walk(&self, walk: Walk) -> Value {
-        let keyspace = &*self.access;
-        let slots = match self.port {
+    /// The selection for the next request. In a transaction, a queued `SELECT` counts already.
+    pub(super) fn next_selection(&self) -> Selection {
+        self.transaction.selection.unwrap_or(self.selection)
+    }
+
+    /// The slots that this port has: all, or those of the shards that this node leads.
+    pub(super) fn slots(&self) -> Vec<SlotRange> {
+        match self.port {
             Port::Any => vec![SlotRange::ALL],
             Port::Cluster => {
-                let topology = keyspace.topology();
+                let topology = self.access.topology();
                 topology.led_by(topology.me())
             }
-        };
-        walk::run(keyspace, &slots, walk).await
+        }
+    }
+
+    /// Executes a command on all keys of a database in those slots.
+    pub(crate) async fn walk(&self, database: Database, walk: Walk) -> Value {
+        walk::run(&*self.access, &self.slots(), database, walk).await
     }
 }

@@ -57,14 +57,19 @@ impl Session {
         if self.transaction.queue.is_some() {
             return Value::error("ERR WATCH inside MULTI is not allowed");
         }
-        let version = |key: &Bytes| Keyed::plain(Command::Watch { key: key.clone() });
-        let all = keys.iter().chain(self.transaction.watched.keys().take(1)).cloned().collect();
+        let database = self.selection.database();
+        let version =
+            |key: &Bytes| Keyed::plain(Command::Watch { key: key.clone() }.in_database(database));
+        let earlier = self.transaction.watched.keys().take(1).map(|(_, key)| key);
+        let all = keys.iter().chain(earlier).cloned().collect();
         if let Err(error) = self.check_keys(&Keyed::plain(Command::Exists { keys: all })) {
             return Value::Error(error);
         }
         // A key that is watched again keeps its first version.
-        let new: Vec<&Bytes> =
-            keys.iter().filter(|key| !self.transaction.watched.contains_key(*key)).collect();
+        let new: Vec<&Bytes> = keys
+            .iter()
+            .filter(|key| !self.transaction.watched.contains_key(&(database, Bytes::clone(key))))
+            .collect();
         let bytes = new.iter().map(|key| key.len()).sum();
         let overhead = new.len() * 2 * size_of::<Watched>();
         if let Err(no_room) = self.transaction.size.add(bytes, overhead) {
@@ -79,7 +84,7 @@ impl Session {
                         error @ Value::Error(_) => return error,
                         _ => None,
                     };
-                    self.transaction.watched.insert(key.clone(), version);
+                    self.transaction.watched.insert((database, key.clone()), version);
                 }
                 Value::OK
             }
@@ -92,8 +97,10 @@ impl Session {
 
     async fn exec(&mut self, output: &mut Output) -> io::Result<Value> {
         let queue = self.transaction.queue.take().filter(|_| !self.transaction.is_aborted);
-        let watched: Vec<Watched> =
-            std::mem::take(&mut self.transaction.watched).into_iter().collect();
+        let watched: Vec<Watched> = std::mem::take(&mut self.transaction.watched)
+            .into_iter()
+            .map(|((_, key), version)| (key, version))
+            .collect();
         self.transaction.clear();
         let Some(queue) = queue else {
             return Ok(Value::error("EXECABORT Transaction discarded because of previous errors."));
@@ -115,7 +122,7 @@ impl Session {
                 encoded_count = replies.len();
             }
             replies.push(match queued {
-                Queued::Keyed(_) | Queued::Walk(_) => committed.next().unwrap_or(Value::Null),
+                Queued::Keyed(_) | Queued::Walk(..) => committed.next().unwrap_or(Value::Null),
                 Queued::Reply(value) => value,
                 Queued::Local(local, name, words) => {
                     let value =
@@ -142,15 +149,18 @@ impl Session {
     /// Executes the commands on data as one log entry, and returns an array of their replies.
     async fn commit(&self, queue: &[Queued], watched: Vec<Watched>) -> Value {
         let mut on_data =
-            queue.iter().filter(|it| matches!(it, Queued::Keyed(_) | Queued::Walk(_)));
+            queue.iter().filter(|it| matches!(it, Queued::Keyed(_) | Queued::Walk(..)));
         // A lone command on all keys needs no more atomicity than it has outside a transaction.
-        if let (Some(Queued::Walk(walk)), None, []) = (on_data.next(), on_data.next(), &watched[..])
+        if let (Some(Queued::Walk(database, walk)), None, []) =
+            (on_data.next(), on_data.next(), &watched[..])
         {
-            return Value::Array(vec![self.walk(walk.clone()).await]);
+            return Value::Array(vec![self.walk(*database, walk.clone()).await]);
         }
         let keyed = |queued: &Queued| match queued {
             Queued::Keyed(keyed) => Some(Ok(keyed.clone())),
-            Queued::Walk(walk) => Some(walk::in_one_step(walk.clone(), self.port.scope())),
+            Queued::Walk(database, walk) => {
+                Some(walk::in_one_step(walk.clone(), *database, self.port.scope()))
+            }
             Queued::Reply(_) | Queued::Local(..) => None,
         };
         let mut commands: Vec<Keyed> = match queue.iter().filter_map(keyed).collect() {

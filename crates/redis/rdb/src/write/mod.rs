@@ -108,7 +108,7 @@ impl Shape {
     }
 }
 
-/// Writes a file with one database. The caller takes the bytes away as they come.
+/// Writes a file. The caller takes the bytes away as they come.
 #[derive(Debug)]
 pub struct Writer {
     bytes: Vec<u8>,
@@ -130,6 +130,12 @@ impl Writer {
     /// Whether the version of the file has an encoding for a value.
     pub fn takes(&self, shape: &Shape) -> bool {
         self.has_deadlines || !shape.has_deadlines
+    }
+
+    /// Puts the keys that follow into a database. A file begins in database 0.
+    pub fn database(&mut self, number: u64) {
+        self.bytes.push(DATABASE);
+        put_number(&mut self.bytes, number);
     }
 
     /// Adds a note. Servers ignore those that they don't know.

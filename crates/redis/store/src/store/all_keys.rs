@@ -12,6 +12,9 @@ use super::elements::Outcome;
 use crate::all_keys::AllKeys;
 use crate::collection::ELEMENTS_MAX;
 use crate::command::{Kind, ONLY_LIVE, UnixMillis};
+use crate::database::Database;
+use crate::level::StoreLevel;
+use crate::message::Event;
 use crate::pattern;
 use crate::reply::{Refusal, Reply};
 use crate::slot::{Position, SLOTS, Slot, SlotRange};
@@ -23,7 +26,11 @@ impl<E: Engine> Store<E> {
     pub(super) fn read_all_keys(&self, now: UnixMillis, command: &AllKeys) -> Outcome {
         self.require_all_slots()?;
         match command {
-            AllKeys::Count => Ok(self.count(Slot::FIRST, Slot::LAST)),
+            AllKeys::Count => {
+                let counts =
+                    self.slots().iter().map(|slots| self.counts.of(self.selected_id(), *slots));
+                Ok(Reply::Counted { keys: counts.fold(0, u64::saturating_add), next: None })
+            }
             AllKeys::List { cursor, limit, pattern, kind } => {
                 let is_wanted = |key: &[u8], found| {
                     kind.is_none_or(|kind| kind == found)
@@ -43,12 +50,39 @@ impl<E: Engine> Store<E> {
                 }
                 Ok(Reply::Missing)
             }
-            AllKeys::Clear => Err(Refusal::Unsupported.into()),
+            AllKeys::Clear | AllKeys::ClearAll | AllKeys::Swap { .. } => {
+                Err(Refusal::Unsupported.into())
+            }
         }
     }
 
-    pub(super) fn clear_all_keys(&mut self) -> Outcome {
+    pub(super) fn change_all_keys(&mut self, command: &AllKeys) -> Outcome {
         self.require_all_slots()?;
+        let before = self.meta.databases;
+        match *command {
+            AllKeys::Clear if self.rules() < StoreLevel::CrossShard => {
+                return self.delete_each_key();
+            }
+            AllKeys::Clear => {
+                self.meta.databases.flush(self.selected_database().unwrap_or_default())
+            }
+            AllKeys::ClearAll => Database::all().for_each(|it| self.meta.databases.flush(it)),
+            AllKeys::Swap { a, b } if a == b => {}
+            AllKeys::Swap { a, b } => {
+                self.end_swapped_watches([a, b])?;
+                self.meta.databases.swap(a, b);
+            }
+            _ => return Err(Refusal::Unsupported.into()),
+        }
+        self.is_meta_stale = true;
+        let has_changed = |id| before.with_id(id) != self.meta.databases.with_id(id);
+        if self.feed.has_listeners() && self.counts.ids().any(has_changed) {
+            self.feed.stage(Event::Cleared);
+        }
+        Ok(Reply::Done)
+    }
+
+    fn delete_each_key(&mut self) -> Outcome {
         let mut from = Position::START;
         // This pass applies the limits: a deletion is not charged.
         self.live_keys(self.meta.now, Some(from), None, Purpose::Internal, |_, _| true)?;
@@ -64,6 +98,12 @@ impl<E: Engine> Store<E> {
         if self.slots() == [SlotRange::ALL] { Ok(()) } else { Err(Refusal::OtherShard) }
     }
 
+    /// The first position at or after another that is in the store's slots.
+    fn first_owned(&self, from: Position) -> Option<Position> {
+        let slots = self.slots().iter().find(|slots| slots.last >= from.slot())?;
+        Some(from.max(Position::before_slot(slots.first)))
+    }
+
     /// The wanted keys from a position on, and where to go on. With a limit it makes only one step.
     fn live_keys(
         &self,
@@ -75,7 +115,7 @@ impl<E: Engine> Store<E> {
     ) -> Outcome<(Vec<Bytes>, Option<Position>)> {
         let step = limit.unwrap_or(STEP_KEYS).min(STEP_KEYS);
         let (mut keys, mut bytes) = (Vec::new(), 0);
-        while let Some(from) = next {
+        while let Some(from) = next.take().and_then(|next| self.first_owned(next)) {
             next = self.walk(from, Slot::LAST, step, |key, value| {
                 if !value.is_live(now) {
                     return false;

@@ -1,12 +1,13 @@
 //! How many keys and bytes each slot has, in memory; the engine has a record for each slot with keys.
 //!
 //! The record holds the number of keys. A byte may follow that says whether there is garbage, and behind that the slot's bytes.
+//! Both numbers are those of the implicit database id. Each other id follows with three numbers: itself, its keys and its bytes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Buf;
 use quorate_engine::EngineError;
 
+use super::databases::{DatabaseId, Partition};
 use super::garbage::Garbage;
 use super::layout::{count_key, damaged};
 use super::pending::Pending;
@@ -17,34 +18,71 @@ const HAS_GARBAGE: u8 = 1;
 /// In the same byte: the slot has records that outlast its keys.
 const IS_PINNED: u8 = 2;
 
+/// The length of a record's part for the implicit id, and for each other one.
+const HEAD_BYTES: usize = 17;
+const OTHER_BYTES: usize = 24;
+
 /// The number of keys by slot. Keys that have expired count until they are removed.
 #[derive(Debug, Default)]
 pub(super) struct Counts {
-    keys: BTreeMap<Slot, u64>,
-    /// The bytes of the slots that are owned, while there is a memory limit, and their sum.
-    bytes: BTreeMap<Slot, u64>,
-    all_bytes: u64,
+    /// No entry is empty.
+    databases: BTreeMap<DatabaseId, Tally>,
+    /// The slots that have records.
+    slots: BTreeSet<Slot>,
     /// The slots that keep their record without any key.
     pinned: BTreeSet<Slot>,
     /// The slots whose record is not as it is here.
     stale: BTreeSet<Slot>,
     /// What the present command has changed, to be taken back if it fails.
-    changed: Vec<(Slot, i64)>,
+    changed: Vec<(Partition, i64)>,
+}
+
+/// The counts of one database. Neither map holds a 0.
+#[derive(Clone, Debug, Default)]
+struct Tally {
+    keys: BTreeMap<Slot, u64>,
+    /// The bytes of the slots that are owned, while there is a memory limit, and their sum.
+    bytes: BTreeMap<Slot, u64>,
+    all_bytes: u64,
+}
+
+impl Tally {
+    fn set_bytes(&mut self, slot: Slot, bytes: u64) {
+        let before =
+            if bytes > 0 { self.bytes.insert(slot, bytes) } else { self.bytes.remove(&slot) };
+        self.all_bytes = self.all_bytes.saturating_sub(before.unwrap_or(0)).saturating_add(bytes);
+    }
+
+    /// The keys and the bytes of a slot.
+    fn of(&self, slot: Slot) -> [u64; 2] {
+        [&self.keys, &self.bytes].map(|counts| counts.get(&slot).copied().unwrap_or(0))
+    }
+
+    fn is_empty(&self) -> bool {
+        self.keys.is_empty() && self.bytes.is_empty()
+    }
 }
 
 impl Counts {
     /// Takes a slot's record in. Returns whether the slot has garbage.
     pub(super) fn load(&mut self, slot: Slot, record: &[u8]) -> Result<bool, EngineError> {
-        let (count, flags) = match record.split_first_chunk::<8>() {
-            Some((count, [])) => (count, 0),
-            Some((count, [flags @ 1..=3])) => (count, *flags),
-            Some((count, [flags, bytes @ ..])) if bytes.len() == 8 => {
-                self.set_bytes(slot, (&mut &*bytes).get_u64_le());
-                (count, *flags)
-            }
-            _ => return Err(damaged("the number of a slot's keys", "it has a wrong length")),
+        if !is_count_record(record) {
+            return Err(damaged("the number of a slot's keys", "it has a wrong length"));
+        }
+        let number = |at: usize| {
+            record.get(at..).and_then(<[u8]>::first_chunk).map_or(0, |it| u64::from_le_bytes(*it))
         };
-        self.keys.insert(slot, u64::from_le_bytes(*count));
+        let others = (HEAD_BYTES..record.len())
+            .step_by(OTHER_BYTES)
+            .map(|at| [at, at + 8, at + 16].map(number));
+        for [id, keys, bytes] in others.chain([[DatabaseId::IMPLICIT.0, number(0), number(9)]]) {
+            self.change(DatabaseId(id), |tally| {
+                tally.keys.extend((keys > 0).then_some((slot, keys)));
+                tally.set_bytes(slot, bytes);
+            });
+        }
+        let flags = record.get(8).copied().unwrap_or(0);
+        self.slots.insert(slot);
         self.pinned.extend((flags & IS_PINNED != 0).then_some(slot));
         Ok(flags & HAS_GARBAGE != 0)
     }
@@ -62,7 +100,8 @@ impl Counts {
 
     /// Has the slot's record written again, because garbage came or went.
     pub(super) fn touch(&mut self, slot: Slot) {
-        self.shift(slot, 0);
+        self.slots.insert(slot);
+        self.stale.insert(slot);
     }
 
     pub(super) fn begin(&mut self) {
@@ -80,68 +119,106 @@ impl Counts {
 
     /// Takes back all but so many of them.
     pub(super) fn roll_back_to(&mut self, kept: usize) {
-        for (slot, by) in self.changed.split_off(kept).into_iter().rev() {
-            self.shift(slot, -by);
+        for (partition, by) in self.changed.split_off(kept).into_iter().rev() {
+            self.shift(partition, -by);
         }
     }
 
     /// Counts a key that was added (1) or removed (-1).
-    pub(super) fn add(&mut self, slot: Slot, by: i64) {
-        self.shift(slot, by);
-        self.changed.push((slot, by));
+    pub(super) fn add(&mut self, partition: Partition, by: i64) {
+        self.shift(partition, by);
+        self.changed.push((partition, by));
     }
 
-    fn shift(&mut self, slot: Slot, by: i64) {
-        let count = self.keys.entry(slot).or_default();
-        *count = count.saturating_add_signed(by);
+    fn shift(&mut self, (id, slot): Partition, by: i64) {
+        let mut is_new = false;
+        self.change(id, |tally| {
+            let count = tally.keys.entry(slot).or_default();
+            is_new = *count == 0;
+            *count = count.saturating_add_signed(by);
+            if *count == 0 {
+                tally.keys.remove(&slot);
+            }
+        });
+        self.slots.extend(is_new.then_some(slot));
         self.stale.insert(slot);
     }
 
-    /// The bytes of all slots that are owned.
-    pub(super) fn bytes(&self) -> u64 {
-        self.all_bytes
+    fn change(&mut self, id: DatabaseId, change: impl FnOnce(&mut Tally)) {
+        let tally = self.databases.entry(id).or_default();
+        change(tally);
+        if tally.is_empty() {
+            self.databases.remove(&id);
+        }
+    }
+
+    fn change_all(&mut self, mut change: impl FnMut(&mut Tally)) {
+        self.databases.retain(|_, tally| {
+            change(tally);
+            !tally.is_empty()
+        });
+    }
+
+    /// The bytes of a database in all slots that are owned.
+    pub(super) fn bytes(&self, id: DatabaseId) -> u64 {
+        self.databases.get(&id).map_or(0, |tally| tally.all_bytes)
     }
 
     /// Counts bytes that came or went. This is not taken back with a command.
-    pub(super) fn add_bytes(&mut self, slot: Slot, by: i64) {
-        let before = self.bytes.get(&slot).copied().unwrap_or_default();
-        self.set_bytes(slot, before.saturating_add_signed(by));
+    pub(super) fn add_bytes(&mut self, (id, slot): Partition, by: i64) {
+        self.change(id, |tally| {
+            let before = tally.bytes.get(&slot).copied().unwrap_or_default();
+            tally.set_bytes(slot, before.saturating_add_signed(by));
+        });
         self.touch(slot);
-    }
-
-    fn set_bytes(&mut self, slot: Slot, bytes: u64) {
-        let before =
-            if bytes > 0 { self.bytes.insert(slot, bytes) } else { self.bytes.remove(&slot) };
-        self.all_bytes = self.all_bytes.saturating_sub(before.unwrap_or(0)).saturating_add(bytes);
     }
 
     /// Sets the bytes of all slots to 0.
     pub(super) fn clear_bytes(&mut self) {
-        self.stale.extend(std::mem::take(&mut self.bytes).into_keys());
-        self.all_bytes = 0;
+        self.stale.extend(self.databases.values().flat_map(|tally| tally.bytes.keys()));
+        self.change_all(|tally| (tally.bytes, tally.all_bytes) = Default::default());
     }
 
     /// Has the bytes of slots that were given up stop counting.
     pub(super) fn give_up_bytes(&mut self, slots: &BTreeSet<Slot>) {
-        slots.iter().for_each(|slot| self.set_bytes(*slot, 0));
+        self.change_all(|tally| slots.iter().for_each(|slot| tally.set_bytes(*slot, 0)));
     }
 
     /// Forgets a slot of which nothing is left.
     pub(super) fn forget(&mut self, slot: Slot) {
-        self.keys.remove(&slot);
+        self.change_all(|tally| {
+            tally.keys.remove(&slot);
+        });
+        self.slots.remove(&slot);
         self.pinned.remove(&slot);
         self.stale.remove(&slot);
     }
 
-    /// The number of keys in a range of slots.
-    pub(super) fn of(&self, SlotRange { first, last }: SlotRange) -> u64 {
+    /// The number of a database's keys in a range of slots.
+    pub(super) fn of(&self, id: DatabaseId, SlotRange { first, last }: SlotRange) -> u64 {
+        let Some(tally) = self.databases.get(&id) else { return 0 };
         // A damaged state may say anything.
-        self.keys.range(first..=last).fold(0, |sum, (_, count)| sum.saturating_add(*count))
+        tally.keys.range(first..=last).fold(0, |sum, (_, count)| sum.saturating_add(*count))
+    }
+
+    /// The ids that have keys, in order. Flushed ones are included.
+    pub(super) fn ids(&self) -> impl DoubleEndedIterator<Item = DatabaseId> {
+        self.databases.iter().filter(|(_, tally)| !tally.keys.is_empty()).map(|(id, _)| *id)
+    }
+
+    /// The partitions of a database that have keys, in order from a slot on.
+    pub(super) fn partitions(
+        &self,
+        id: DatabaseId,
+        first: Slot,
+    ) -> impl Iterator<Item = Partition> {
+        let tally = self.databases.get(&id).into_iter();
+        tally.flat_map(move |tally| tally.keys.range(first..)).map(move |(slot, _)| (id, *slot))
     }
 
     /// The slots that have records, in order from one on.
     pub(super) fn slots_from(&self, first: Slot) -> impl Iterator<Item = Slot> {
-        self.keys.range(first..).map(|(slot, _)| *slot)
+        self.slots.range(first..).copied()
     }
 
     pub(super) fn is_stale(&self) -> bool {
@@ -151,22 +228,36 @@ impl Counts {
     /// Adds the records that have changed to a batch. A slot with garbage keeps its record.
     pub(super) fn write(&mut self, garbage: &Garbage, pending: &mut Pending) {
         for slot in std::mem::take(&mut self.stale) {
-            let count = self.keys.get(&slot).copied().unwrap_or_default();
-            let mut record = count.to_le_bytes().to_vec();
+            let (mut count, mut bytes, mut others) = (0, 0, Vec::new());
+            for (id, tally) in &self.databases {
+                match tally.of(slot) {
+                    counts if *id == DatabaseId::IMPLICIT => [count, bytes] = counts,
+                    [0, _] => {}
+                    [keys, bytes] => others.extend_from_slice(
+                        [id.0, keys, bytes].map(u64::to_le_bytes).as_flattened(),
+                    ),
+                }
+            }
+
             let has_garbage = if garbage.is_in(slot) { HAS_GARBAGE } else { 0 };
             let flags = has_garbage | if self.pinned.contains(&slot) { IS_PINNED } else { 0 };
-            match self.bytes.get(&slot) {
-                Some(bytes) => {
-                    record.push(flags);
-                    record.extend(bytes.to_le_bytes());
-                }
-                None => record.extend((flags != 0).then_some(flags)),
-            }
-            let is_needed = count > 0 || flags != 0;
+            let parts: [&[u8]; 4] = [&count.to_le_bytes(), &[flags], &bytes.to_le_bytes(), &others];
+            let needed = if bytes > 0 || !others.is_empty() {
+                parts.len()
+            } else {
+                1 + usize::from(flags != 0)
+            };
+            let record = parts[..needed].concat();
+            let is_needed = count > 0 || flags != 0 || !others.is_empty();
             if !is_needed {
-                self.keys.remove(&slot);
+                self.slots.remove(&slot);
             }
             pending.set(count_key(slot), is_needed.then(|| record.into()));
         }
     }
+}
+
+/// Whether a record has the form of a slot's counts.
+pub(super) fn is_count_record(record: &[u8]) -> bool {
+    matches!(record.get(8..), Some([] | [1..=3])) || record.len() % OTHER_BYTES == HEAD_BYTES
 }

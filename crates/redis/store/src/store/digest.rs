@@ -14,12 +14,14 @@ use super::layout::{self, ELEMENT_PREFIX_BYTES, RecordKind};
 use super::named::name_in;
 use super::value::Value;
 use crate::command::{Kind, UnixMillis};
+use crate::database::Database;
 use crate::slot::Slot;
 
 impl<E: Engine> Store<E> {
     /// Prepares the digest of all that is [committed](Store::commit). Computing it reads the whole store, on any thread.
     pub fn prepare_digest(&self) -> impl FnOnce() -> Result<u64, EngineError> + Send + use<E> {
         let (view, slots, now) = (self.engine.view(), self.meta.slots.clone(), self.meta.now);
+        let databases = self.meta.databases;
         move || {
             let mut walk = Walk { view: &view, now, hash: Sha256::new(), dropped: Vec::new() };
             for record in slots.iter().flat_map(|slots| view.scan(layout::slots(*slots))) {
@@ -28,9 +30,10 @@ impl<E: Engine> Store<E> {
                     RecordKind::Dropped(slot, _) if !record.is_empty() => {
                         walk.dropped.push((slot, record))
                     }
-                    RecordKind::Value(position, key) => {
+                    RecordKind::Value(id, position, key) => {
+                        let Some(database) = databases.with_id(id) else { continue };
                         walk.dropped.retain(|(slot, _)| *slot == position.slot());
-                        walk.value(&key, &Value::decode(record)?)?;
+                        walk.value(database, &key, &Value::decode(record)?)?;
                     }
                     _ => {}
                 }
@@ -56,10 +59,11 @@ impl<V: View> Walk<'_, V> {
         }
     }
 
-    fn value(&mut self, key: &[u8], value: &Value) -> Result<(), EngineError> {
+    fn value(&mut self, database: Database, key: &[u8], value: &Value) -> Result<(), EngineError> {
         if !value.is_live(self.now) {
             return Ok(());
         }
+        self.hash.update(database.suffix());
         let head = Value { data: Bytes::new(), ..*value }.encode();
         let Some(elements) = Elements::of(key, value)? else {
             self.add([key, &head, &value.data]);

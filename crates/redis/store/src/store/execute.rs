@@ -6,6 +6,7 @@
 use quorate_engine::{Engine, EngineError};
 
 use super::Store;
+use super::databases::Databases;
 use crate::collection::ELEMENTS_MAX;
 use crate::command::{Command, SHORT_BATCH_BYTES, UnixMillis};
 use crate::level::StoreLevel;
@@ -33,6 +34,7 @@ pub(super) struct Savepoint {
     events: usize,
     author: u64,
     numbers: u64,
+    databases: Databases,
     evicted_keys: u64,
 }
 
@@ -100,6 +102,7 @@ impl<E: Engine> Store<E> {
             events: self.feed.staged(),
             author: self.changes.author,
             numbers: self.meta.numbers,
+            databases: self.meta.databases,
             evicted_keys: self.meta.limit.evicted_keys,
         }
     }
@@ -114,6 +117,7 @@ impl<E: Engine> Store<E> {
         self.changes = Default::default();
         self.changes.author = savepoint.author;
         self.meta.numbers = savepoint.numbers;
+        self.meta.databases = savepoint.databases;
         self.meta.limit.evicted_keys = savepoint.evicted_keys;
     }
 

@@ -28,7 +28,7 @@ impl<E: Engine> Store<E> {
 
     pub(super) fn change_extended(&mut self, command: &Extended) -> Outcome {
         match command {
-            Extended::AllKeys(_) => self.clear_all_keys(),
+            Extended::AllKeys(command) => self.change_all_keys(command),
             Extended::Bitmap(command) => self.change_bitmap(command),
             Extended::Cardinality(command) => self.change_cardinality(command),
             Extended::Dump(command) => self.change_dump(command),

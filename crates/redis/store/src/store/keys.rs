@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use quorate_engine::{Engine, EngineError};
 
+use super::databases::DatabaseId;
 use super::elements::{Elements, Outcome};
 use super::value::Value;
 use super::{Found, Store};
@@ -54,24 +55,50 @@ impl<E: Engine> Store<E> {
                 self.rename(from, to, *only_if_missing)
             }
             Command::Copy { from, to, replace } => {
-                let Some(value) = self.find(from)?.live else { return Ok(Reply::Integer(0)) };
-                let target = self.find(to)?;
-                if target.live.is_some() && !replace {
-                    return Ok(Reply::Integer(0));
-                }
-                let value = match Elements::of(from, &value)? {
-                    Some(elements) => {
-                        let copy = self.copy_elements(&elements, Slot::of(to))?;
-                        self.keep(to, target.stored.as_ref(), value.deadline, copy)?;
-                        return Ok(Reply::Integer(1));
-                    }
-                    None => value,
-                };
-                self.write(to, target.stored.as_ref(), Some(value))?;
-                Ok(Reply::Integer(1))
+                self.copy_key(from, self.selected_id(), to, *replace)
             }
+            Command::CopyTo { from, to, database, replace } => {
+                self.copy_key(from, self.id_of(*database), to, *replace)
+            }
+            Command::Move { key, database } => self.move_key(key, self.id_of(*database)),
             _ => Ok(Reply::Refused(Refusal::Unsupported)),
         }
+    }
+
+    fn copy_key(
+        &mut self,
+        from: &Bytes,
+        database: DatabaseId,
+        to: &Bytes,
+        replace: bool,
+    ) -> Outcome {
+        let Some(value) = self.find(from)?.live else { return Ok(Reply::Integer(0)) };
+        self.change_in(database, |store| {
+            let target = store.find(to)?;
+            if target.live.is_some() && !replace {
+                return Ok(Reply::Integer(0));
+            }
+            match Elements::of(from, &value)? {
+                Some(elements) => {
+                    let copy = store.copy_elements(&elements, Slot::of(to))?;
+                    store.keep(to, target.stored.as_ref(), value.deadline, copy)?;
+                }
+                None => store.write(to, target.stored.as_ref(), Some(value))?,
+            }
+            Ok(Reply::Integer(1))
+        })
+    }
+
+    /// The elements stay where they are, since the slot is the same.
+    fn move_key(&mut self, key: &Bytes, database: DatabaseId) -> Outcome {
+        let source = self.find(key)?;
+        let target = self.read_in(database, |store| store.find(key))?;
+        if source.live.is_none() || target.live.is_some() {
+            return Ok(Reply::Integer(0));
+        }
+        self.put(key, source.stored.as_ref(), None);
+        self.change_in(database, |store| store.write(key, target.stored.as_ref(), source.live))?;
+        Ok(Reply::Integer(1))
     }
 
     fn expire(&mut self, key: &Bytes, expiry: Expiry, condition: ExpireCondition) -> Outcome {

@@ -5,7 +5,9 @@ use std::ops::Bound;
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_engine::EngineError;
 
+use super::databases::{DatabaseId, Partition};
 use crate::command::UnixMillis;
+use crate::database::Database;
 use crate::slot::{Position, Slot, SlotRange};
 
 /// The store's record about itself.
@@ -16,6 +18,8 @@ const COUNT: u8 = b'c';
 const DEADLINE: u8 = b'e';
 const IMPORT: u8 = b'i';
 const KEY: u8 = b'k';
+const DEADLINE_WITH_ID: u8 = DEADLINE + 1;
+const KEY_WITH_ID: u8 = KEY + 1;
 const DROPPED: u8 = b'd';
 const SIZE: u8 = b'u';
 const ELEMENT: u8 = b'v';
@@ -39,6 +43,28 @@ fn prefix(slot: Slot, family: u8) -> [u8; PREFIX_BYTES] {
     [SLOT, high, low, family]
 }
 
+/// Begins a key of the family `KEY` or `DEADLINE`, with room for exactly so many more bytes. An id that is spelled out selects the
+/// next family, and follows it as a varint.
+fn partition_prefix((DatabaseId(mut id), slot): Partition, family: u8, more: usize) -> BytesMut {
+    let id_bytes = (u64::BITS - id.leading_zeros()).div_ceil(7) as usize;
+    let mut raw = BytesMut::with_capacity(PREFIX_BYTES + id_bytes + more);
+    raw.put_slice(&prefix(slot, family + u8::from(id > 0)));
+    while id > 0 {
+        raw.put_u8(if id < 0x80 { id as u8 } else { id as u8 | 0x80 });
+        id >>= 7;
+    }
+    raw
+}
+
+/// The id of the database at the front of a key's rest, and the bytes after it.
+fn split_database(family: u8, rest: &[u8]) -> Option<(DatabaseId, &[u8])> {
+    if !matches!(family, KEY_WITH_ID | DEADLINE_WITH_ID) {
+        return Some((DatabaseId::IMPLICIT, rest));
+    }
+    let (id, rest) = rest.split_at(rest.iter().position(|byte| *byte < 0x80)? + 1);
+    Some((DatabaseId(id.iter().rev().fold(0, |id, byte| id << 7 | u64::from(byte & 0x7f))), rest))
+}
+
 /// Where the number of a slot's keys is.
 pub(super) fn count_key(slot: Slot) -> Bytes {
     Bytes::copy_from_slice(&prefix(slot, COUNT))
@@ -50,18 +76,16 @@ pub(super) fn import_key(slot: Slot) -> Bytes {
 }
 
 /// Where a value is.
-pub(super) fn value_key(key: &[u8]) -> Bytes {
-    let mut raw = BytesMut::with_capacity(PREFIX_BYTES + HASH_BYTES + key.len());
-    raw.put_slice(&prefix(Slot::of(key), KEY));
+pub(super) fn value_key(id: DatabaseId, key: &[u8]) -> Bytes {
+    let mut raw = partition_prefix((id, Slot::of(key)), KEY, HASH_BYTES + key.len());
     raw.put_u32(crc32c::crc32c(key));
     raw.put_slice(key);
     raw.freeze()
 }
 
 /// Where it is noted that a key expires.
-pub(super) fn deadline_key(deadline: UnixMillis, key: &[u8]) -> Bytes {
-    let mut raw = BytesMut::with_capacity(PREFIX_BYTES + DEADLINE_BYTES + key.len());
-    raw.put_slice(&prefix(Slot::of(key), DEADLINE));
+pub(super) fn deadline_key(id: DatabaseId, deadline: UnixMillis, key: &[u8]) -> Bytes {
+    let mut raw = partition_prefix((id, Slot::of(key)), DEADLINE, DEADLINE_BYTES + key.len());
     raw.put_u64(deadline.0);
     raw.put_slice(key);
     raw.freeze()
@@ -81,8 +105,10 @@ pub(super) fn size_key(slot: Slot, id: u64) -> Bytes {
 }
 
 /// Where it is noted that a key is watched.
-pub(super) fn watch_key(position: Position) -> Bytes {
-    [prefix(position.slot(), WATCH), position.hash().to_be_bytes()].concat().into()
+pub(super) fn watch_key(database: Database, position: Position) -> Bytes {
+    [&prefix(position.slot(), WATCH), &position.hash().to_be_bytes(), database.suffix()]
+        .concat()
+        .into()
 }
 
 /// The watched keys of a slot.
@@ -139,9 +165,9 @@ pub(super) enum RecordKind {
     Meta,
     Count(Slot),
     Import(Slot),
-    Watch(Position),
+    Watch(Database, Position),
     Deadline(UnixMillis, Bytes),
-    Value(Position, Bytes),
+    Value(DatabaseId, Position, Bytes),
     /// Of the value with this id, which is gone.
     Dropped(Slot, u64),
     /// Of the value with this id.
@@ -159,22 +185,24 @@ pub(super) fn place(raw: &Bytes) -> Result<RecordKind, EngineError> {
     let (head, rest) = raw.split_first_chunk::<PREFIX_BYTES>().ok_or_else(unknown)?;
     let [SLOT, high, low, family] = *head else { return Err(unknown()) };
     let slot = Slot::new(u16::from_be_bytes([high, low])).ok_or_else(unknown)?;
+    let (database, rest) = split_database(family, rest).ok_or_else(unknown)?;
     match family {
         COUNT if rest.is_empty() => Ok(RecordKind::Count(slot)),
         IMPORT if rest.is_empty() => Ok(RecordKind::Import(slot)),
-        DEADLINE => {
-            let (deadline, _) = rest.split_first_chunk::<DEADLINE_BYTES>().ok_or_else(unknown)?;
+        DEADLINE | DEADLINE_WITH_ID => {
+            let (deadline, key) = rest.split_first_chunk::<DEADLINE_BYTES>().ok_or_else(unknown)?;
             let deadline = UnixMillis(u64::from_be_bytes(*deadline));
-            Ok(RecordKind::Deadline(deadline, raw.slice(PREFIX_BYTES + DEADLINE_BYTES..)))
+            Ok(RecordKind::Deadline(deadline, raw.slice_ref(key)))
         }
-        KEY => {
-            let (hash, _) = rest.split_first_chunk::<HASH_BYTES>().ok_or_else(unknown)?;
+        KEY | KEY_WITH_ID => {
+            let (hash, key) = rest.split_first_chunk::<HASH_BYTES>().ok_or_else(unknown)?;
             let position = Position::new(slot, u32::from_be_bytes(*hash));
-            Ok(RecordKind::Value(position, raw.slice(PREFIX_BYTES + HASH_BYTES..)))
+            Ok(RecordKind::Value(database, position, raw.slice_ref(key)))
         }
         WATCH => {
-            let hash = rest.try_into().map_err(|_| unknown())?;
-            Ok(RecordKind::Watch(Position::new(slot, u32::from_be_bytes(hash))))
+            let (hash, suffix) = rest.split_first_chunk::<HASH_BYTES>().ok_or_else(unknown)?;
+            let database = Database::all().find(|it| it.suffix() == suffix).ok_or_else(unknown)?;
+            Ok(RecordKind::Watch(database, Position::new(slot, u32::from_be_bytes(*hash))))
         }
         DROPPED | SIZE | ELEMENT => {
             let (id, rest) = rest.split_first_chunk::<ID_BYTES>().ok_or_else(unknown)?;
@@ -210,22 +238,29 @@ pub(super) fn slots(slots: SlotRange) -> Bounds {
     (before(&[SLOT, high, low]), Bound::Excluded(Bytes::copy_from_slice(&prefix(slots.last, 0xff))))
 }
 
-/// The values of a slot from a place in it on.
-pub(super) fn values_from(position: Position) -> Bounds {
-    let mut start = prefix(position.slot(), KEY).to_vec();
+/// The values of a partition from a place in it on.
+pub(super) fn values_from(id: DatabaseId, position: Position) -> Bounds {
+    let mut start = partition_prefix((id, position.slot()), KEY, HASH_BYTES);
+    let end = behind(&start);
     start.put_u32(position.hash());
-    (Bound::Included(start.into()), behind(&prefix(position.slot(), KEY)))
+    (Bound::Included(start.freeze()), end)
 }
 
-/// The deadlines of a slot, the earliest first.
-pub(super) fn deadlines(slot: Slot) -> Bounds {
-    (before(&prefix(slot, DEADLINE)), behind(&prefix(slot, DEADLINE)))
+/// The values whose keys have the slot and the hash of a position.
+pub(super) fn values_at(id: DatabaseId, position: Position) -> Bounds {
+    let (start, end) = values_from(id, position);
+    let Some(next) = position.hash().checked_add(1) else { return (start, end) };
+    let mut end = partition_prefix((id, position.slot()), KEY, HASH_BYTES);
+    end.put_u32(next);
+    (start, Bound::Excluded(end.freeze()))
 }
 
-/// The same from a time on.
-pub(super) fn deadlines_from(slot: Slot, time: UnixMillis) -> Bounds {
-    let start = [&prefix(slot, DEADLINE)[..], &time.0.to_be_bytes()].concat();
-    (before(&start), behind(&prefix(slot, DEADLINE)))
+/// The deadlines of a partition from a time on, the earliest first.
+pub(super) fn deadlines_from(partition: Partition, time: UnixMillis) -> Bounds {
+    let mut start = partition_prefix(partition, DEADLINE, DEADLINE_BYTES);
+    let end = behind(&start);
+    start.put_u64(time.0);
+    (Bound::Included(start.freeze()), end)
 }
 
 #[cfg(test)]
@@ -234,6 +269,8 @@ mod tests {
 
     use super::*;
 
+    const ID: DatabaseId = DatabaseId(300);
+
     #[test]
     fn records_are_known_by_their_keys_and_lie_with_their_slot() {
         let key = Bytes::from_static(b"some\0key");
@@ -241,8 +278,8 @@ mod tests {
         let deadline = UnixMillis(1 << 40);
         let records = [
             (count_key(slot), RecordKind::Count(slot)),
-            (deadline_key(deadline, &key), RecordKind::Deadline(deadline, key.clone())),
-            (value_key(&key), RecordKind::Value(Position::before_key(&key), key.clone())),
+            (deadline_key(ID, deadline, &key), RecordKind::Deadline(deadline, key.clone())),
+            (value_key(ID, &key), RecordKind::Value(ID, Position::before_key(&key), key.clone())),
             (dropped_key(slot, 7), RecordKind::Dropped(slot, 7)),
             (size_key(slot, 7), RecordKind::Size(slot, 7)),
             (element_key(slot, 7, b'n', &[b"a", b"b"]), RecordKind::Element(slot, 7)),
@@ -260,8 +297,8 @@ mod tests {
                 .contains(&raw)
             );
         }
-        assert!(values_from(Position::before_key(&key)).contains(&value_key(&key)));
-        assert!(deadlines(slot).contains(&deadline_key(deadline, &key)));
+        assert!(values_from(ID, Position::before_key(&key)).contains(&value_key(ID, &key)));
+        assert!(deadlines_from((ID, slot), deadline).contains(&deadline_key(ID, deadline, &key)));
         let element = element_key(slot, 7, b'n', &[&[0xff; 9]]);
         assert!(family(slot, 7, b'n').contains(&element));
         assert!(elements(slot, 7, None).contains(&element));

@@ -7,10 +7,11 @@ use quorate_engine::Engine;
 
 use super::Store;
 use super::elements::Outcome;
-use super::notifications::{Change, Name};
+use super::notifications::{Change, MOVE_FROM, Name};
 use super::value::Value;
 use crate::collection::Collection;
 use crate::command::{Command, UnixMillis};
+use crate::database::Database;
 use crate::extended::Extended;
 use crate::feed::{Feed, Listened};
 use crate::message::{Event, Listen, Message, Publication, TopicKind};
@@ -127,12 +128,18 @@ impl<E: Engine> Store<E> {
         if !self.feed.has_listeners() {
             return;
         }
+        let Some(database) = self.selected_database() else { return };
         // The record of a lease stands for a key that is missing.
         let [before, after] =
             [before, after].map(|it| it.filter(|it| it.lease().is_none()).map(Value::summary));
         if before.is_some() || after.is_some() {
             // A copy, so that an event does not keep a whole entry of the log in memory.
-            self.changes.keys.push(Change { key: Bytes::copy_from_slice(key), before, after });
+            self.changes.keys.push(Change {
+                database,
+                key: Bytes::copy_from_slice(key),
+                before,
+                after,
+            });
         }
     }
 
@@ -160,7 +167,8 @@ impl<E: Engine> Store<E> {
         for change in changes {
             if self.meta.notifications.classes.is_on() {
                 for (name, key) in change.events(command, self.meta.now) {
-                    self.notify(name, key);
+                    let source = self.selected_database().filter(|_| name == MOVE_FROM);
+                    self.notify(source.unwrap_or(change.database), name, key);
                 }
             }
             // A command that only finds a key expired is not the author of that change.
@@ -172,13 +180,13 @@ impl<E: Engine> Store<E> {
     }
 
     /// Stages the keyspace notifications of an event, as far as the setting has them.
-    fn notify(&mut self, (class, name): Name, key: &[u8]) {
+    fn notify(&mut self, database: Database, (class, name): Name, key: &[u8]) {
         let (classes, name) = (self.meta.notifications.classes, name.as_bytes());
-        let channels =
-            [(b'K', b"__keyspace@0__:", key, name), (b'E', b"__keyevent@0__:", name, key)];
+        let channels = [(b'K', "keyspace", key, name), (b'E', "keyevent", name, key)];
         for (letter, prefix, subject, payload) in channels {
             if classes.has(class) && classes.has(letter) {
-                let channel = [prefix, subject].concat().into();
+                let channel =
+                    [format!("__{prefix}@{database}__:").as_bytes(), subject].concat().into();
                 let payload = Bytes::copy_from_slice(payload);
                 self.feed.stage(Event::Notified(Publication {
                     channel,

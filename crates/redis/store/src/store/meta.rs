@@ -3,6 +3,7 @@
 use bytes::{Buf, BufMut, Bytes};
 use quorate_engine::EngineError;
 
+use super::databases::Databases;
 use super::eviction::Limit;
 use super::layout::damaged;
 use crate::command::UnixMillis;
@@ -11,8 +12,10 @@ use crate::notification::{Classes, Setting};
 use crate::slot::{Slot, SlotRange};
 
 /// The version of everything that the store writes to its engine: 1 before it first held a value with elements, 2 since then,
-/// 3 once the memory limit or its policy was set, 4 once keyspace notifications were, and 5 once its level was raised.
-const FORMAT: u16 = 5;
+/// 3 once the memory limit or its policy was set, 4 once keyspace notifications were, 5 once its level was raised,
+/// and 6 once it may have other databases.
+const FORMAT: u16 = 6;
+const FORMAT_OF_LEVEL: u16 = 5;
 const FORMAT_OF_NOTIFICATIONS: u16 = 4;
 const FORMAT_OF_LIMIT: u16 = 3;
 const FORMAT_OF_ELEMENTS: u16 = 2;
@@ -33,14 +36,19 @@ pub(super) struct Meta {
     pub(super) notifications: Setting,
     /// The level whose rules it follows.
     pub(super) level: StoreLevel,
+    /// Where the keys of each database are.
+    pub(super) databases: Databases,
 }
 
 impl Meta {
     /// The record, with what the caller gave to keep at its end.
     pub(super) fn encode(&self, applied: &[u8]) -> Bytes {
-        let mut record = Vec::with_capacity(20 + 4 * self.slots.len() + applied.len());
+        let mut record = Vec::with_capacity(200 + 4 * self.slots.len() + applied.len());
         let format = match self.numbers {
-            _ if self.level > StoreLevel::default() => FORMAT,
+            _ if self.level >= StoreLevel::CrossShard || self.databases != Databases::default() => {
+                FORMAT
+            }
+            _ if self.level > StoreLevel::default() => FORMAT_OF_LEVEL,
             _ if self.notifications.version > 0 => FORMAT_OF_NOTIFICATIONS,
             _ if self.limit.is_configured() => FORMAT_OF_LIMIT,
             0 => FORMAT_OF_STRINGS,
@@ -63,8 +71,11 @@ impl Meta {
             record.put_u64_le(self.notifications.version);
             record.put_u32_le(self.notifications.classes.0);
         }
-        if format >= FORMAT {
+        if format >= FORMAT_OF_LEVEL {
             record.put_u8(self.level as u8);
+        }
+        if format >= FORMAT {
+            self.databases.encode(&mut record);
         }
         record.extend_from_slice(applied);
         record.into()
@@ -97,9 +108,11 @@ impl Meta {
                 notifications.version = rest.try_get_u64_le().ok()?;
                 notifications.classes = Classes(rest.try_get_u32_le().ok()?);
             }
-            let level = if format >= FORMAT { rest.try_get_u8().ok()? } else { 0 };
+            let level = if format >= FORMAT_OF_LEVEL { rest.try_get_u8().ok()? } else { 0 };
             let level = StoreLevel::of_cluster(level.into());
-            Some(Meta { now, slots, numbers, limit, notifications, level })
+            let databases =
+                if format < FORMAT { Databases::default() } else { Databases::decode(&mut rest)? };
+            Some(Meta { now, slots, numbers, limit, notifications, level, databases })
         };
         let meta = read().ok_or_else(|| damaged(WHAT, "it is cut short"))?;
         Ok((meta, rest))

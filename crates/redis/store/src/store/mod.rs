@@ -22,11 +22,13 @@
 //! | `s` slot `c` | number | how many keys and counted bytes the slot has, and whether there is garbage |
 //! | `s` slot `d` id | | the value with this id is gone, and has elements left (`garbage.rs`) |
 //! | `s` slot `e` deadline key | | finds keys that have expired, or have a field that has |
+//! | `s` slot `f` database deadline key | | the same for a database id other than 0 (`databases.rs`) |
 //! | `s` slot `i` | run, count | how far the latest import has come (`dump/import.rs`) |
 //! | `s` slot `k` hash key | value | the value of a key (`value.rs`) |
-//! | `s` slot `u` id | number | the bytes of a value's elements, for the memory limit (`eviction/meter.rs`) |
+//! | `s` slot `l` database hash key | value | the same for a database id other than 0 |
+//! | `s` slot `u` id | number, database | the bytes of a value's elements, for the memory limit (`eviction/meter.rs`) |
 //! | `s` slot `v` id family element | | the elements of a value (`elements.rs`) |
-//! | `s` slot `w` hash | token, age | a key is watched (`watches.rs`) |
+//! | `s` slot `w` hash number | token, age | a key is watched in the database with this number; 0 is left out (`watches.rs`) |
 //!
 //! The hash is the key's CRC-32C. It makes a cursor of `SCAN` a number that stays good however many keys come and go.
 //!
@@ -46,6 +48,7 @@ mod cardinality;
 mod collections;
 mod combine;
 mod counts;
+mod databases;
 mod digest;
 mod dump;
 mod elements;
@@ -99,6 +102,7 @@ use crate::level::StoreLevel;
 use crate::reply::{Refusal, Reply};
 use crate::slot::{Slot, SlotRange};
 use counts::Counts;
+use databases::{DatabaseId, Databases};
 use elements::{Elements, told};
 use eviction::Limit;
 use garbage::Garbage;
@@ -128,6 +132,10 @@ pub struct Store<E: Engine = MemoryEngine> {
     numbers_before: u64,
     /// The same of `meta.limit`.
     limit_before: Limit,
+    /// The same of `meta.databases`.
+    databases_before: Databases,
+    /// The database of the present command; none for database 0.
+    selected: Cell<Option<DatabaseId>>,
     /// How many elements of collections the present command or read has looked at: a batch of long commands ends early.
     passed: Cell<u64>,
     /// What the caller last gave to keep.
@@ -189,6 +197,8 @@ impl<E: Engine> Store<E> {
             meta: Meta::default(),
             numbers_before: 0,
             limit_before: Limit::default(),
+            databases_before: Databases::default(),
+            selected: Cell::new(None),
             passed: Cell::new(0),
             applied: Vec::new(),
             is_meta_stale: false,
@@ -223,8 +233,10 @@ impl<E: Engine> Store<E> {
             if self.counts.is_pinned(slot) && meta.owns(slot) {
                 self.load_watches(slot)?;
             }
-            self.deadlines.expect(slot, UnixMillis(0));
             next = slot.next();
+        }
+        for partition in self.counts.ids().flat_map(|id| self.counts.partitions(id, Slot::FIRST)) {
+            self.deadlines.expect(partition, UnixMillis(0));
         }
         (self.meta, self.applied) = (meta, applied.to_vec());
         self.find_given_up();
@@ -272,14 +284,14 @@ impl<E: Engine> Store<E> {
         &self.meta.slots
     }
 
-    /// How many keys are in its slots. Those that have expired count until they are removed.
+    /// How many keys are in its slots, in all databases. Those that have expired count until they are removed.
     pub fn keys(&self) -> u64 {
-        self.meta.slots.iter().fold(0, |sum: u64, range| sum.saturating_add(self.counts.of(*range)))
+        self.meta.slots.iter().fold(0, |sum: u64, range| sum.saturating_add(self.keys_in(*range)))
     }
 
     /// How many keys are in some slots, counted in the same way.
     pub fn keys_in(&self, slots: SlotRange) -> u64 {
-        self.counts.of(slots)
+        self.ids_in_use().map(|id| self.counts.of(id, slots)).fold(0, u64::saturating_add)
     }
 
     /// Carries out a command at a time, or at the latest time that an earlier command has brought, if that is later. A read is
@@ -325,9 +337,9 @@ impl<E: Engine> Store<E> {
     fn prefetch(&self, command: &Command) {
         let Command::Batch(commands) = command else { return };
         let first_record = |command: &Command| {
-            let mut first = None;
+            let (id, mut first) = (self.id_of(command.unwrapped().0), None);
             command.for_each_key(&mut |key| {
-                first.get_or_insert_with(|| layout::value_key(key));
+                first.get_or_insert_with(|| layout::value_key(id, key));
             });
             first
         };
@@ -348,6 +360,9 @@ impl<E: Engine> Store<E> {
             | Command::Type { .. }
             | Command::TimeLeft { .. }
             | Command::ExpiryTime { .. } => self.read_key(now, command),
+            Command::InDatabase(database, command) => {
+                self.read_in(self.id_of(*database), |store| store.answer(now, command))
+            }
             Command::Scan(scan) => self.scan(now, scan),
             Command::Count { from, upto } => Ok(self.count(*from, *upto)),
             Command::Describe { key } => self.describe(now, key),
@@ -362,6 +377,9 @@ impl<E: Engine> Store<E> {
 
     /// Carries out a single command.
     fn carry_out(&mut self, command: &Command) -> Result<Reply, EngineError> {
+        if let Command::InDatabase(database, command) = command {
+            return self.change_in(self.id_of(*database), |store| store.carry_out(command));
+        }
         if command.is_read() {
             return self.answer(self.meta.now, command);
         }
@@ -372,7 +390,9 @@ impl<E: Engine> Store<E> {
             Command::Delete { .. }
             | Command::Expire { .. }
             | Command::Rename { .. }
-            | Command::Copy { .. } => told(self.change_key(command)),
+            | Command::Copy { .. }
+            | Command::CopyTo { .. }
+            | Command::Move { .. } => told(self.change_key(command)),
             Command::Extended(extended) => told(self.change_extended(extended)),
             Command::Collection(collection) => told(self.change_collection(collection)),
             Command::Clear { from, upto, limit } => self.clear(*from, *upto, *limit),
@@ -414,6 +434,7 @@ impl<E: Engine> Store<E> {
         self.garbage.begin();
         self.watches.begin();
         self.numbers_before = self.meta.numbers;
+        self.databases_before = self.meta.databases;
         self.limit_before = self.meta.limit.clone();
     }
 
@@ -424,12 +445,14 @@ impl<E: Engine> Store<E> {
         self.garbage.roll_back();
         self.watches.roll_back_to(0);
         self.meta.numbers = self.numbers_before;
+        self.meta.databases = self.databases_before;
         self.meta.limit = self.limit_before.clone();
     }
 
     /// The record of a key, even if it has expired.
     fn load_value(&self, key: &[u8]) -> Result<Option<Value>, EngineError> {
-        let record = map::get(&self.engine, &self.pending, &layout::value_key(key))?;
+        let record =
+            map::get(&self.engine, &self.pending, &layout::value_key(self.selected_id(), key))?;
         let value = record.map(Value::decode).transpose()?;
         if let Some(live) = value.as_ref().filter(|value| value.is_live(self.meta.now)) {
             self.pending.budget.charge_work(live.cost(key));
@@ -482,31 +505,31 @@ impl<E: Engine> Store<E> {
     /// As [`Store::put`], and leaves a watch as it is.
     fn put_record(&mut self, key: &Bytes, stored: Option<&Value>, value: Option<Value>) {
         self.note_change(key, stored, value.as_ref());
-        let slot = Slot::of(key);
+        let (id, slot) = (self.selected_id(), Slot::of(key));
         let before = stored.and_then(Value::next_removal);
         let after = value.as_ref().and_then(Value::next_removal);
         if before != after {
             if let Some(deadline) = before {
-                self.pending.set_charging(layout::deadline_key(deadline, key), None, 0);
+                self.pending.set_charging(layout::deadline_key(id, deadline, key), None, 0);
             }
             if let Some(deadline) = after {
                 self.pending.set_charging(
-                    layout::deadline_key(deadline, key),
+                    layout::deadline_key(id, deadline, key),
                     Some(Bytes::new()),
                     0,
                 );
-                self.deadlines.expect(slot, deadline);
+                self.deadlines.expect((id, slot), deadline);
             }
         }
         match (stored, &value) {
-            (None, Some(_)) => self.counts.add(slot, 1),
-            (Some(_), None) => self.counts.add(slot, -1),
+            (None, Some(_)) => self.counts.add((id, slot), 1),
+            (Some(_), None) => self.counts.add((id, slot), -1),
             (None, None) => return,
             (Some(_), Some(_)) => {}
         }
         let charge = value.as_ref().map_or(0, |value| value.cost(key));
         self.pending.set_charging(
-            layout::value_key(key),
+            layout::value_key(id, key),
             value.map(|value| value.encode()),
             charge,
         );

@@ -7,6 +7,7 @@ use super::value::Value;
 use crate::bitmap::Bitmap;
 use crate::collection::{Collection, End, HashAction, How, ListAction, SortedAction, Span};
 use crate::command::{Command, Expiry, Kind, UnixMillis};
+use crate::database::Database;
 use crate::dump::{Dump, Existing};
 use crate::eviction::Eviction;
 use crate::extended::Extended;
@@ -17,6 +18,8 @@ use crate::stream::{Action, GroupAction, Stream};
 /// The letter of an event's class, and its name.
 pub(super) type Name = (u8, &'static str);
 
+/// The only event that is not in the database of its [`Change`], but in that of its command.
+pub(super) const MOVE_FROM: Name = (b'g', "move_from");
 const NEW: Name = (b'n', "new");
 const DEL: Name = (b'g', "del");
 const SET: Name = (b'$', "set");
@@ -29,6 +32,7 @@ const HEXPIRED: Name = (b'x', "hexpired");
 /// The record of a key before and after it was written.
 #[derive(Debug)]
 pub(super) struct Change {
+    pub(super) database: Database,
     pub(super) key: Bytes,
     pub(super) before: Option<Value>,
     pub(super) after: Option<Value>,
@@ -68,7 +72,9 @@ impl Change {
             Command::SetRange { .. } => vec![(b'$', "setrange")],
             Command::Increment { .. } => vec![(b'$', "incrby")],
             Command::IncrementDecimal { .. } => vec![(b'$', "incrbyfloat")],
-            Command::Copy { .. } => vec![(b'g', "copy_to")],
+            Command::Move { .. } if self.after.is_none() => Vec::new(),
+            Command::Move { .. } => vec![MOVE_FROM, (b'g', "move_to")],
+            Command::Copy { .. } | Command::CopyTo { .. } => vec![(b'g', "copy_to")],
             Command::Expire { expiry, .. } | Command::GetAndExpire { expiry, .. } => match expiry {
                 _ if self.after.is_none() => vec![EXPIRED],
                 Expiry::In(_) | Expiry::At(_) => vec![EXPIRE],

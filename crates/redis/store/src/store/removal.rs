@@ -1,4 +1,5 @@
-//! Removes what is out of reach: expired keys and fields, slots that were given up, and garbage. It is done in steps.
+//! Removes what is out of reach: expired keys and fields, slots that were given up, flushed databases, and garbage.
+//! It is done in steps.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -7,58 +8,68 @@ use bytes::Bytes;
 use quorate_engine::{Engine, EngineError};
 
 use super::budget::STEP_BYTES;
+use super::databases::{DatabaseId, Partition};
 use super::layout::{self, RecordKind};
 use super::value::Value;
 use super::{Store, map};
 use crate::command::{Command, KEY_BYTES_MAX, UnixMillis};
+use crate::database::Database;
 use crate::extended::Extended;
-use crate::slot::{Slot, SlotRange};
+use crate::slot::{Position, Slot, SlotRange};
 
 /// How many records a command removes at least beside its own work. If it has changed more, it removes as many, so that garbage
 /// never comes faster than it goes.
 pub(super) const AT_A_COMMAND: usize = 16;
 /// How many records a [`Command::Tick`] removes.
 pub(super) const AT_A_TICK: usize = 4096;
+/// How many flushed keys are removed together. Each may take some dozen elements with it.
+const FLUSHED_KEYS_MAX: usize = 128;
+
 /// After how many bytes the removal ends, however few records they were.
 const TRAFFIC_MAX: u64 = 4 * STEP_BYTES;
 
-/// For each slot a time before which none of its keys expires. It may be too early, and never too late.
+/// For each partition a time before which none of its keys expires. It may be too early, and never too late.
 #[derive(Debug, Default)]
 pub(super) struct Deadlines {
-    of_slots: BTreeMap<Slot, UnixMillis>,
-    in_order: BTreeSet<(UnixMillis, Slot)>,
+    of_partitions: BTreeMap<Partition, UnixMillis>,
+    in_order: BTreeSet<(UnixMillis, Partition)>,
     /// Slots that are no longer owned, and have records left.
     given_up: BTreeSet<Slot>,
     /// The last record that was removed from one of them. The next step need not scan the tombstones before it.
     removed_upto: Option<(Slot, Bytes)>,
+    /// Where the removal of each flushed database goes on, for the same reason.
+    flushed_upto: BTreeMap<DatabaseId, Position>,
 }
 
 impl Deadlines {
-    /// Notes that a key of the slot expires then.
-    pub(super) fn expect(&mut self, slot: Slot, deadline: UnixMillis) {
-        if self.of_slots.get(&slot).is_none_or(|known| deadline < *known) {
-            self.set(slot, Some(deadline));
+    /// Notes that a key of the partition expires then.
+    pub(super) fn expect(&mut self, partition: Partition, deadline: UnixMillis) {
+        if self.of_partitions.get(&partition).is_none_or(|known| deadline < *known) {
+            self.set(partition, Some(deadline));
         }
     }
 
-    /// The slots in which keys may have a deadline.
-    pub(super) fn slots(&self) -> impl Iterator<Item = Slot> {
-        self.of_slots.keys().copied()
+    /// The partitions in which keys may have a deadline.
+    pub(super) fn partitions(&self) -> impl Iterator<Item = Partition> {
+        self.of_partitions.keys().copied()
     }
 
-    pub(super) fn set(&mut self, slot: Slot, deadline: Option<UnixMillis>) {
-        if let Some(before) = self.of_slots.remove(&slot) {
-            self.in_order.remove(&(before, slot));
+    pub(super) fn set(&mut self, partition: Partition, deadline: Option<UnixMillis>) {
+        if let Some(before) = self.of_partitions.remove(&partition) {
+            self.in_order.remove(&(before, partition));
         }
         if let Some(deadline) = deadline {
-            self.of_slots.insert(slot, deadline);
-            self.in_order.insert((deadline, slot));
+            self.of_partitions.insert(partition, deadline);
+            self.in_order.insert((deadline, partition));
         }
     }
 
-    /// The next slot in which a key may have expired.
-    pub(super) fn due(&self, now: UnixMillis) -> Option<Slot> {
-        self.in_order.first().filter(|(deadline, _)| *deadline <= now).map(|(_, slot)| *slot)
+    /// The next partition in which a key may have expired.
+    pub(super) fn due(&self, now: UnixMillis) -> Option<Partition> {
+        self.in_order
+            .first()
+            .filter(|(deadline, _)| *deadline <= now)
+            .map(|(_, partition)| *partition)
     }
 }
 
@@ -66,7 +77,10 @@ impl<E: Engine> Store<E> {
     /// When a [`Command::Tick`] could next remove something, if ever. It may be too early. A shard that
     /// has no other commands needs ticks to get rid of expired keys.
     pub fn next_removal(&self) -> Option<UnixMillis> {
-        match self.deadlines.given_up.is_empty() && self.garbage.is_empty() {
+        match self.deadlines.given_up.is_empty()
+            && self.garbage.is_empty()
+            && self.next_flushed().is_none()
+        {
             true => self.deadlines.in_order.first().map(|(deadline, _)| *deadline),
             false => Some(self.meta.now),
         }
@@ -82,7 +96,16 @@ impl<E: Engine> Store<E> {
             Command::Scan(_) => true,
             Command::Extended(read) if matches!(**read, Extended::AllKeys(_)) => true,
             Command::Batch(reads) | Command::Transaction(reads) => any(reads),
-            Command::Guarded { commands, .. } if any(commands) => true,
+            Command::InDatabase(database, read) => {
+                self.read_in(self.id_of(*database), |store| store.may_see_expiry(at, read))
+            }
+            Command::Guarded { versions, commands } => {
+                let watched = |(key, version): &(Bytes, Option<Bytes>)| {
+                    Command::Type { key: key.clone() }
+                        .in_database(Database::of_version(version.as_ref()))
+                };
+                any(commands) || versions.iter().any(|it| self.may_see_expiry(at, &watched(it)))
+            }
             _ => {
                 let is_due = |value: Value| value.next_removal().is_some_and(|time| time <= at);
                 let mut may = false;
@@ -133,12 +156,14 @@ impl<E: Engine> Store<E> {
         let traffic = self.pending.budget.traffic();
         while records > 0 && self.pending.budget.traffic() - traffic < TRAFFIC_MAX {
             self.begin();
-            let removed = if let Some(slot) = self.deadlines.due(self.meta.now) {
-                self.remove_expired(slot, records)
+            let removed = if let Some(partition) = self.deadlines.due(self.meta.now) {
+                self.remove_expired(partition, records)
             } else if let Some(slot) = self.deadlines.given_up.first().copied() {
                 self.remove_slot(slot, records)
             } else if !self.garbage.is_empty() {
                 self.remove_garbage(records)
+            } else if let Some((id, slot)) = self.next_flushed() {
+                self.change_in(id, |store| store.remove_flushed(slot, records))
             } else {
                 return;
             };
@@ -150,16 +175,58 @@ impl<E: Engine> Store<E> {
         }
     }
 
-    /// Removes keys and fields of a slot that have expired, and returns how many.
+    /// A partition with flushed keys. The latest flush comes first, so that small ones do not pile up behind a large one.
+    fn next_flushed(&self) -> Option<Partition> {
+        let id = self.counts.ids().rfind(|id| self.is_flushed(*id))?;
+        self.counts.partitions(id, Slot::FIRST).next()
+    }
+
+    /// Removes keys of the selected id, which was flushed and has none before `first`. Returns how many records have changed.
+    fn remove_flushed(&mut self, first: Slot, limit: usize) -> Result<usize, EngineError> {
+        let (id, mut found) = (self.selected_id(), Vec::new());
+        let resumed = self.deadlines.flushed_upto.remove(&id).unwrap_or_default();
+        let from = resumed.max(Position::before_slot(first));
+        let next =
+            self.walk(from, Slot::LAST, limit.min(FLUSHED_KEYS_MAX) as u32, |key, value| {
+                found.push((Bytes::copy_from_slice(&key), value.summary()));
+                true
+            })?;
+        for (key, value) in &found {
+            self.write(key, Some(value), None)?;
+        }
+        self.meter()?;
+        if self.counts.ids().any(|left| left == id) {
+            self.deadlines.flushed_upto.extend(next.map(|next| (id, next)));
+        } else {
+            let flushed: Vec<_> =
+                self.deadlines.partitions().filter(|(id, _)| self.is_flushed(*id)).collect();
+            flushed.into_iter().for_each(|partition| self.deadlines.set(partition, None));
+        }
+        Ok(self.pending.changes())
+    }
+
+    /// Removes keys and fields of a partition that have expired, and returns how many.
     pub(super) fn remove_expired(
         &mut self,
-        slot: Slot,
+        partition: Partition,
+        limit: usize,
+    ) -> Result<usize, EngineError> {
+        if self.is_flushed(partition.0) {
+            self.deadlines.set(partition, None);
+            return Ok(0);
+        }
+        self.change_in(partition.0, |store| store.remove_expired_of_selected(partition, limit))
+    }
+
+    fn remove_expired_of_selected(
+        &mut self,
+        partition: Partition,
         limit: usize,
     ) -> Result<usize, EngineError> {
         // There are only tombstones before the earliest deadline.
-        let earliest = self.deadlines.of_slots.get(&slot).copied().unwrap_or_default();
+        let earliest = self.deadlines.of_partitions.get(&partition).copied().unwrap_or_default();
         let records =
-            map::scan(&self.engine, &self.pending, layout::deadlines_from(slot, earliest));
+            map::scan(&self.engine, &self.pending, layout::deadlines_from(partition, earliest));
         let records = records.take(limit.saturating_add(1)).collect::<Result<Vec<_>, _>>()?;
         let mut removed = 0;
         let mut next: Option<UnixMillis> = None;
@@ -181,7 +248,7 @@ impl<E: Engine> Store<E> {
             removed += 1;
         }
         self.meter()?;
-        self.deadlines.set(slot, next);
+        self.deadlines.set(partition, next);
         Ok(removed)
     }
 
@@ -203,7 +270,7 @@ impl<E: Engine> Store<E> {
         }
         if is_all {
             self.counts.forget(slot);
-            self.deadlines.set(slot, None);
+            Database::all().for_each(|it| self.deadlines.set((self.id_of(it), slot), None));
             self.deadlines.given_up.remove(&slot);
             self.garbage.forget(slot);
         }

@@ -24,9 +24,9 @@ impl<E: Engine> Store<E> {
         if self.meta.now != from {
             return Ok(());
         }
-        while let Some(slot) = self.deadlines.due(from) {
+        while let Some(partition) = self.deadlines.due(from) {
             self.begin();
-            self.remove_expired(slot, AT_A_TICK).inspect_err(|_| self.roll_back())?;
+            self.remove_expired(partition, AT_A_TICK).inspect_err(|_| self.roll_back())?;
             self.dispatch_events();
         }
         self.meta.now = to;

@@ -6,8 +6,8 @@ use sha2::{Digest, Sha256};
 
 use super::Store;
 use super::elements::{Elements, ITEMS, NAMES};
-use super::watches;
 use crate::command::{Command, DESCRIBED_MAX, Kind, UnixMillis};
+use crate::database::{Database, WATCH_VERSION_BYTES};
 use crate::level::StoreLevel;
 use crate::number::parse_integer;
 use crate::reply::Reply;
@@ -50,8 +50,11 @@ impl<E: Engine> Store<E> {
         versions: &[(Bytes, Option<Bytes>)],
     ) -> Result<Option<Reply>, EngineError> {
         for (key, version) in versions {
+            let database = Database::of_version(version.as_ref());
             let present = match version.as_ref().map(Bytes::len) {
-                Some(watches::VERSION_BYTES) => self.watched_version(now, key)?,
+                Some(length) if length == WATCH_VERSION_BYTES + database.suffix().len() => {
+                    self.read_in(self.id_of(database), |store| store.watched_version(now, key))?
+                }
                 _ => self.version(now, key)?,
             };
             if present != *version {

@@ -32,7 +32,8 @@ impl<E: Engine> Store<E> {
 
     pub(super) fn count(&self, from: Slot, upto: Slot) -> Reply {
         let last = self.last_in_a_row(from, upto);
-        let keys = SlotRange::new(from, last).map_or(0, |slots| self.counts.of(slots));
+        let keys =
+            SlotRange::new(from, last).map_or(0, |slots| self.counts.of(self.selected_id(), slots));
         Reply::Counted { keys, next: behind(last, upto) }
     }
 
@@ -72,11 +73,12 @@ impl<E: Engine> Store<E> {
         let bytes_max = if self.is_bounded() { STEP_BYTES } else { u64::MAX };
         let mut left = limit.max(1);
         let (mut previous, mut bytes) = (None, 0);
-        for slot in self.counts.slots_from(from.slot()).take_while(|slot| *slot <= last) {
+        let partitions = self.counts.partitions(self.selected_id(), from.slot());
+        for (id, slot) in partitions.take_while(|(_, slot)| *slot <= last) {
             let start = from.max(Position::before_slot(slot));
-            for record in map::scan(&self.engine, &self.pending, layout::values_from(start)) {
+            for record in map::scan(&self.engine, &self.pending, layout::values_from(id, start)) {
                 let (raw, record) = record?;
-                let RecordKind::Value(position, key) = layout::place(&raw)? else {
+                let RecordKind::Value(_, position, key) = layout::place(&raw)? else {
                     return Err(damaged("a slot", "a record is in the wrong place"));
                 };
                 // A cursor can't tell keys of one hash apart, so they come together.

@@ -4,23 +4,31 @@
 //! So a transaction that finds its token knows that the key was not written in between. Clients that watch the same key share one
 //! registration. Registrations are records of their slots, so they survive restarts, leader changes and splits.
 //!
-//! A key is registered by its slot and its 32-bit hash. A shard keeps the latest [`WATCHES_MAX`] registrations. A collision or a
-//! dropped registration fails a transaction needlessly, and never hides a write.
+//! A key is registered by its database, its slot and its 32-bit hash. A shard keeps the latest [`WATCHES_MAX`] registrations.
+//! A collision or a dropped registration fails a transaction needlessly, and never hides a write.
+//!
+//! A flush ends no registration: the version says whether the key exists, and only a write or a swap can bring it back.
 
 use std::collections::BTreeMap;
 
 use bytes::{Buf, Bytes};
 use quorate_engine::{Engine, EngineError};
 
-use super::Store;
+use super::budget::STEP_BYTES;
 use super::elements::Elements;
 use super::layout::{self, RecordKind, damaged};
+use super::value::Value;
+use super::{Store, map};
 use crate::command::{UnixMillis, WATCHES_MAX};
+use crate::database::Database;
 use crate::reply::Reply;
 use crate::slot::{Position, Slot};
 
-/// The length of the version of a watched key. A hash from [`Store::version`] is longer.
-pub(super) const VERSION_BYTES: usize = 16;
+/// How many registrations a swap examines. It drops the older ones.
+const EXAMINED_MAX: usize = 1024;
+
+/// What a key is registered by.
+type Watched = (Database, Position);
 
 /// A registration. Its record holds both numbers, which come from [`Store::next_number`].
 #[derive(Clone, Copy, Debug)]
@@ -32,10 +40,10 @@ struct Watch {
 /// All registrations in memory, so that a write needs no read to find one.
 #[derive(Debug, Default)]
 pub(super) struct Watches {
-    by_key: BTreeMap<Position, Watch>,
-    by_age: BTreeMap<u64, Position>,
+    by_key: BTreeMap<Watched, Watch>,
+    by_age: BTreeMap<u64, Watched>,
     /// What the present entry has replaced, oldest first.
-    replaced: Vec<(Position, Option<Watch>)>,
+    replaced: Vec<(Watched, Option<Watch>)>,
 }
 
 impl Watches {
@@ -50,25 +58,25 @@ impl Watches {
 
     /// Rolls back all but so many of them.
     pub(super) fn roll_back_to(&mut self, kept: usize) {
-        for (position, watch) in self.replaced.split_off(kept).into_iter().rev() {
-            self.replace(position, watch);
+        for (key, watch) in self.replaced.split_off(kept).into_iter().rev() {
+            self.replace(key, watch);
         }
     }
 
     /// Forgets the registrations of slots that were given up. Their records are removed with their slots.
     pub(super) fn retain(&mut self, is_owned: impl Fn(Slot) -> bool) {
-        self.by_key.retain(|position, _| is_owned(position.slot()));
-        self.by_age.retain(|_, position| is_owned(position.slot()));
+        self.by_key.retain(|key, _| is_owned(key.1.slot()));
+        self.by_age.retain(|_, key| is_owned(key.1.slot()));
     }
 
-    fn replace(&mut self, position: Position, watch: Option<Watch>) -> Option<Watch> {
-        let before = self.by_key.remove(&position);
+    fn replace(&mut self, key: Watched, watch: Option<Watch>) -> Option<Watch> {
+        let before = self.by_key.remove(&key);
         if let Some(before) = before {
             self.by_age.remove(&before.renewed);
         }
         if let Some(watch) = watch {
-            self.by_key.insert(position, watch);
-            self.by_age.insert(watch.renewed, position);
+            self.by_key.insert(key, watch);
+            self.by_age.insert(watch.renewed, key);
         }
         before
     }
@@ -77,10 +85,11 @@ impl Watches {
 impl<E: Engine> Store<E> {
     /// Registers a key, and answers its version.
     pub(super) fn watch(&mut self, key: &Bytes) -> Result<Reply, EngineError> {
-        let (position, renewed) = (Position::before_key(key), self.next_number());
-        let token = self.watches.by_key.get(&position).map_or(renewed, |watch| watch.token);
-        self.set_watch(position, Some(Watch { token, renewed }));
-        self.counts.pin(position.slot());
+        let watched = (self.selected_database().unwrap_or_default(), Position::before_key(key));
+        let renewed = self.next_number();
+        let token = self.registration(watched).map_or(renewed, |watch| watch.token);
+        self.set_watch(watched, Some(Watch { token, renewed }));
+        self.counts.pin(watched.1.slot());
         if self.watches.by_key.len() > WATCHES_MAX
             && let Some(oldest) = self.watches.by_age.values().next().copied()
         {
@@ -95,7 +104,8 @@ impl<E: Engine> Store<E> {
         now: UnixMillis,
         key: &[u8],
     ) -> Result<Option<Bytes>, EngineError> {
-        let Some(watch) = self.watches.by_key.get(&Position::before_key(key)) else {
+        let database = self.selected_database().unwrap_or_default();
+        let Some(watch) = self.registration((database, Position::before_key(key))) else {
             return Ok(None);
         };
         let live = match self.live(now, key)?.map(|value| Elements::of(key, &value)).transpose()? {
@@ -103,7 +113,9 @@ impl<E: Engine> Store<E> {
             Some(None) => 1,
             Some(Some(elements)) => self.seen_at(now, elements)?.length.saturating_add(1),
         };
-        Ok(Some([watch.token, live].map(u64::to_le_bytes).concat().into()))
+        Ok(Some(
+            [&watch.token.to_le_bytes(), &live.to_le_bytes(), database.suffix()].concat().into(),
+        ))
     }
 
     /// Ends the registration of a key that a command has written.
@@ -111,30 +123,71 @@ impl<E: Engine> Store<E> {
         if self.watches.by_key.is_empty() {
             return;
         }
-        let position = Position::before_key(key);
-        if self.watches.by_key.contains_key(&position) {
-            self.set_watch(position, None);
+        let Some(database) = self.selected_database() else { return };
+        let watched = (database, Position::before_key(key));
+        if self.watches.by_key.contains_key(&watched) {
+            self.set_watch(watched, None);
         }
+    }
+
+    /// Ends the registrations in two databases of the keys that exist in either. This is not charged, so it cannot fail a swap.
+    pub(super) fn end_swapped_watches(
+        &mut self,
+        swapped: [Database; 2],
+    ) -> Result<(), EngineError> {
+        let was_charging = self.pending.budget.suspend();
+        let valid =
+            self.watches.by_age.range(self.meta.databases.watches_dropped_upto.saturating_add(1)..);
+        let affected = valid.rev().filter(|(_, (database, _))| swapped.contains(database));
+        let (mut ended, mut bytes) = (Vec::new(), 0);
+        for (examined, (renewed, watched)) in affected.enumerate() {
+            if examined == EXAMINED_MAX || bytes > STEP_BYTES {
+                self.meta.databases.watches_dropped_upto = *renewed;
+                break;
+            }
+            let ranges = swapped.map(|it| layout::values_at(self.id_of(it), watched.1));
+            for record in
+                ranges.into_iter().flat_map(|it| map::scan(&self.engine, &self.pending, it))
+            {
+                let (key, record) = record?;
+                let value = Value::decode(record)?;
+                if value.is_live(self.meta.now) {
+                    bytes += value.cost(&key);
+                    ended.push(*watched);
+                    break;
+                }
+            }
+        }
+        ended.into_iter().for_each(|watched| self.set_watch(watched, None));
+        self.pending.budget.set_charging(was_charging);
+        Ok(())
+    }
+
+    fn registration(&self, watched: Watched) -> Option<&Watch> {
+        self.watches
+            .by_key
+            .get(&watched)
+            .filter(|watch| watch.renewed > self.meta.databases.watches_dropped_upto)
     }
 
     /// Reads the registrations of a slot.
     pub(super) fn load_watches(&mut self, slot: Slot) -> Result<(), EngineError> {
         for record in self.engine.scan(layout::watches(slot)) {
             let (key, mut record) = record?;
-            let (RecordKind::Watch(position), Ok(token), Ok(renewed)) =
+            let (RecordKind::Watch(database, position), Ok(token), Ok(renewed)) =
                 (layout::place(&key)?, record.try_get_u64_le(), record.try_get_u64_le())
             else {
                 return Err(damaged("a watched key", "its record is cut short"));
             };
-            self.watches.replace(position, Some(Watch { token, renewed }));
+            self.watches.replace((database, position), Some(Watch { token, renewed }));
         }
         Ok(())
     }
 
-    fn set_watch(&mut self, position: Position, watch: Option<Watch>) {
-        let before = self.watches.replace(position, watch);
-        self.watches.replaced.push((position, before));
+    fn set_watch(&mut self, watched: Watched, watch: Option<Watch>) {
+        let before = self.watches.replace(watched, watch);
+        self.watches.replaced.push((watched, before));
         let record = watch.map(|it| [it.token, it.renewed].map(u64::to_le_bytes).concat().into());
-        self.pending.set(layout::watch_key(position), record);
+        self.pending.set(layout::watch_key(watched.0, watched.1), record);
     }
 }

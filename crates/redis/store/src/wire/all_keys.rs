@@ -12,4 +12,6 @@ variants!(AllKeys, "kind of command on all keys" {
     2 => List { cursor, limit, pattern, kind },
     3 => Random { seed },
     4 => Clear {},
+    5 => ClearAll {},
+    6 => Swap { a, b },
 });

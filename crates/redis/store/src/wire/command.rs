@@ -6,6 +6,7 @@ use super::WireError;
 use super::collection::{Field, variants};
 use super::token::{Reader, put_all, put_bytes, put_number, put_signed};
 use crate::command::{Command, ExpireCondition, Expiry, Kind, Scan, Set, SetCondition, UnixMillis};
+use crate::database::Database;
 use crate::level::StoreLevel;
 use crate::number::Decimal;
 
@@ -43,6 +44,9 @@ const EXTENDED: u8 = 31;
 const WATCH: u8 = 32;
 const RAISE_LEVEL: u8 = 33;
 const SET_EXPIRING: u8 = 34;
+const IN_DATABASE: u8 = 35;
+const MOVE: u8 = 36;
+const COPY_TO: u8 = 37;
 
 variants!(StoreLevel, "feature level" {
     1 => Strings {},
@@ -52,6 +56,17 @@ variants!(StoreLevel, "feature level" {
     8 => ShardWide {},
     9 => CrossShard {},
 });
+
+impl Field for Database {
+    fn put(&self, into: &mut BytesMut) {
+        into.put_u8(self.number());
+    }
+
+    fn take(reader: &mut Reader) -> Result<Self, WireError> {
+        let value = reader.byte("database")?.into();
+        Database::new(value).ok_or(WireError::Unknown { field: "database", value })
+    }
+}
 
 pub(super) fn encode(command: &Command, into: &mut BytesMut) {
     let mut one = |kind: u8, key: &Bytes| {
@@ -113,6 +128,15 @@ pub(super) fn encode(command: &Command, into: &mut BytesMut) {
             put_expiry(into, *expiry);
             put_condition(into, *condition);
         }
+        Command::Move { key, database } => {
+            one(MOVE, key);
+            database.put(into);
+        }
+        Command::CopyTo { from, to, database, replace } => {
+            one(COPY_TO, from);
+            to.put(into);
+            (*database, *replace).put(into);
+        }
         _ => encode_many(command, into),
     }
 }
@@ -173,6 +197,10 @@ fn encode_many(command: &Command, into: &mut BytesMut) {
             put_number(into, (*limit).into());
         }
         Command::Tick => into.put_u8(TICK),
+        Command::InDatabase(database, command) => {
+            into.put_slice(&[IN_DATABASE, database.number()]);
+            encode(command, into);
+        }
         Command::Batch(commands) | Command::Transaction(commands) => {
             let is_batch = matches!(command, Command::Batch(_));
             into.put_u8(if is_batch { BATCH } else { TRANSACTION });
@@ -231,6 +259,18 @@ fn put_condition(into: &mut BytesMut, condition: ExpireCondition) {
 
 pub(super) fn decode(reader: &mut Reader, may_be_batch: bool) -> Result<Command, WireError> {
     let kind = reader.byte("kind of command")?;
+    if kind != IN_DATABASE {
+        return decode_fields(kind, reader, may_be_batch);
+    }
+    let (database, kind) = (Database::take(reader)?, reader.byte("kind of command")?);
+    let command = decode_fields(kind, reader, false)?;
+    if database == Database::FIRST || !command.may_be_wrapped() {
+        return Err(WireError::Unknown { field: "command in a database", value: kind.into() });
+    }
+    Ok(Command::InDatabase(database, Box::new(command)))
+}
+
+fn decode_fields(kind: u8, reader: &mut Reader, may_be_batch: bool) -> Result<Command, WireError> {
     let key = |reader: &mut Reader| reader.bytes("key");
     Ok(match kind {
         GET => Command::Get { key: key(reader)? },
@@ -278,6 +318,11 @@ pub(super) fn decode(reader: &mut Reader, may_be_batch: bool) -> Result<Command,
                 _ => Command::Copy { from, to, replace: flag },
             }
         }
+        MOVE => Command::Move { key: key(reader)?, database: Field::take(reader)? },
+        COPY_TO => {
+            let ((from, to), (database, replace)) = Field::take(reader)?;
+            Command::CopyTo { from, to, database, replace }
+        }
         SCAN => Command::Scan(scan(reader)?),
         COUNT => Command::Count { from: reader.slot()?, upto: reader.slot()? },
         CLEAR => Command::Clear {
@@ -297,6 +342,17 @@ pub(super) fn decode(reader: &mut Reader, may_be_batch: bool) -> Result<Command,
             condition: Field::take(reader)?,
         },
         RAISE_LEVEL => Command::RaiseLevel(Field::take(reader)?),
+        _ => decode_container(kind, reader, may_be_batch)?,
+    })
+}
+
+/// Commands that hold other commands.
+fn decode_container(
+    kind: u8,
+    reader: &mut Reader,
+    may_be_batch: bool,
+) -> Result<Command, WireError> {
+    Ok(match kind {
         BATCH | TRANSACTION | GUARDED if !may_be_batch => return Err(WireError::TooDeep),
         GUARDED => Command::Guarded {
             versions: Field::take(reader)?,

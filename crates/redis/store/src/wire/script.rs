@@ -5,6 +5,7 @@ use bytes::{BufMut, BytesMut};
 use super::WireError;
 use super::collection::{Field, variants};
 use super::token::Reader;
+use crate::database::Database;
 use crate::script::{Call, Scope, Script};
 
 variants!(Script, "kind of command on scripts" {
@@ -19,6 +20,8 @@ variants!(Script, "kind of command on scripts" {
 /// The bits in the last byte of a call.
 const READ_ONLY: u8 = 1;
 const SHARD_SCOPE: u8 = 2;
+/// The high four bits are the number of its database.
+const DATABASE_SHIFT: u8 = 4;
 
 impl Field for Call {
     fn put(&self, into: &mut BytesMut) {
@@ -29,7 +32,8 @@ impl Field for Call {
         self.anchor.put(into);
         self.arguments.put(into);
         let scope = if self.scope == Scope::Shard { SHARD_SCOPE } else { 0 };
-        into.put_u8(if self.is_read_only { scope | READ_ONLY } else { scope });
+        let flags = scope | self.database.number() << DATABASE_SHIFT;
+        into.put_u8(if self.is_read_only { flags | READ_ONLY } else { flags });
     }
 
     fn take(reader: &mut Reader) -> Result<Self, WireError> {
@@ -44,10 +48,11 @@ impl Field for Call {
         };
         let field = "flags of a call";
         let flags = reader.byte(field)?;
-        if flags & !(READ_ONLY | SHARD_SCOPE) != 0 {
+        if flags & !(READ_ONLY | SHARD_SCOPE | u8::MAX << DATABASE_SHIFT) != 0 {
             return Err(WireError::Unknown { field, value: flags.into() });
         }
         let scope = if flags & SHARD_SCOPE == 0 { Scope::Slot } else { Scope::Shard };
-        Ok(Call { is_read_only: flags & READ_ONLY != 0, scope, ..call })
+        let database = Database::new(flags >> DATABASE_SHIFT).unwrap_or_default();
+        Ok(Call { is_read_only: flags & READ_ONLY != 0, scope, database, ..call })
     }
 }

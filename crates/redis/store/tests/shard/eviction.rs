@@ -46,7 +46,7 @@ impl Shard {
     }
 }
 
-fn configure(bytes_max: u64, policy: Policy) -> Command {
+pub(crate) fn configure(bytes_max: u64, policy: Policy) -> Command {
     Eviction::Configure { bytes_max: Some(bytes_max), policy: Some(policy) }.into()
 }
 
@@ -59,14 +59,14 @@ fn set(key: Bytes, expiry: Expiry) -> Command {
     Command::Set(Set { key, value, expiry, condition, gives_old: false })
 }
 
-fn set_fields(key: Bytes, fields: u64, bytes: u64) -> Command {
+pub(crate) fn set_fields(key: Bytes, fields: u64, bytes: u64) -> Command {
     let field = |number: u64| (number.to_string().into(), vec![0; bytes as usize].into());
     let action =
         HashAction::Set { fields: (0..fields).map(field).collect(), only_if_missing: false };
     Command::Collection(Collection::Hash { key, action })
 }
 
-fn copy_of(store: &mut Store, slots: SlotRange) -> Store {
+pub(crate) fn copy_of(store: &mut Store, slots: SlotRange) -> Store {
     let mut reader = store.copy(&[slots], b"note", 1 << 16).unwrap();
     let mut copy = Store::open(MemoryEngine::default()).unwrap();
     let mut writer = copy.import().unwrap();
@@ -78,7 +78,7 @@ fn copy_of(store: &mut Store, slots: SlotRange) -> Store {
 }
 
 /// The used bytes, once all are counted.
-fn counted(store: &mut Store) -> u64 {
+pub(crate) fn counted(store: &mut Store) -> u64 {
     while store.usage().is_counting {
         store.apply(UnixMillis(0), Command::Tick).unwrap();
     }
@@ -86,7 +86,7 @@ fn counted(store: &mut Store) -> u64 {
 }
 
 /// A write that depends on a number as if by chance.
-fn any_write(number: u64) -> Command {
+pub(crate) fn any_write(number: u64) -> Command {
     let mixed = number.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29).wrapping_mul(number | 1);
     let (one, other) = (key("key", mixed >> 8 & 15), key("key", mixed >> 12 & 15));
     match (mixed >> 20) % 8 {

@@ -2,6 +2,7 @@
 
 mod bitmap;
 mod collections;
+mod databases;
 mod dump;
 mod eviction;
 mod field_expiry;

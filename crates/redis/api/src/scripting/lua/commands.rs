@@ -36,7 +36,13 @@ pub(super) struct Commands<'a> {
 
 impl<'a> Commands<'a> {
     pub(super) fn new(call: &'a Call, data: &'a mut dyn Data, meter: &'a Meter) -> Self {
-        Commands { call, data, meter, resp: Resp::V2, selection: Selection::default() }
+        Commands {
+            call,
+            data,
+            meter,
+            resp: Resp::V2,
+            selection: Selection::new(call.database, call.scope),
+        }
     }
 
     pub(super) fn resp(&self) -> Resp {
@@ -97,21 +103,26 @@ impl<'a> Commands<'a> {
     }
 
     fn carry_out(&mut self, request: &[Bytes]) -> mlua::Result<Value> {
-        self.selection.observe(request);
         let spec = match self.check(request) {
             Ok(spec) => spec,
-            Err(error) => return Ok(Value::Error(error)),
+            Err(error) => {
+                self.selection.note_refused(request);
+                return Ok(Value::Error(error));
+            }
         };
         if spec.level > self.data.level() {
             return Err(self.meter.abort(Abort::BeforeUpgrade));
         }
-        match spec.parse(request).map(Operation::without_waiting) {
+        let parsed = spec.parse(request).and_then(|operation| self.selection.bind(operation));
+        match parsed.map(Operation::without_waiting) {
             Ok(Operation::Keyed(keyed)) => self.execute(keyed),
             Ok(Operation::Reply(value)) if !spec.is(Flag::NoScript) => Ok(value),
-            Ok(Operation::Walk(walk)) => match walk::in_one_step(walk, self.call.scope) {
-                Ok(keyed) => self.execute(keyed),
-                Err(_) => Ok(Value::Error(NOT_ALLOWED)),
-            },
+            Ok(Operation::Walk(walk)) => {
+                match walk::in_one_step(walk, self.selection.database(), self.call.scope) {
+                    Ok(keyed) => self.execute(keyed),
+                    Err(_) => Ok(Value::Error(NOT_ALLOWED)),
+                }
+            }
             Ok(Operation::Local(local)) => self.execute_local(local, request),
             Ok(_) => Ok(Value::Error(NOT_ALLOWED)),
             Err(error) if is_limit(&error, request) => Err(self.meter.abort(Abort::Data)),
@@ -173,7 +184,11 @@ impl<'a> Commands<'a> {
         }
     }
 
-    fn execute(&mut self, Keyed { command, form, .. }: Keyed) -> mlua::Result<Value> {
+    fn execute(&mut self, Keyed { mut command, form, .. }: Keyed) -> mlua::Result<Value> {
+        command.adapt_to(self.data.level());
+        if command.names_database() && command.level() > self.data.level() {
+            return Err(self.meter.abort(Abort::BeforeUpgrade));
+        }
         if self.call.is_read_only && !command.is_read() {
             return Ok(Value::Error(READ_ONLY));
         }

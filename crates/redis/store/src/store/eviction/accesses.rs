@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 
 use crate::command::UnixMillis;
 use crate::slot::Position;
+use crate::store::databases::DatabaseId;
 use crate::store::random::Random;
 
 /// The fewest and the most keys of a generation. Between them, it has twice as many as the shard.
@@ -63,18 +64,24 @@ impl Accesses {
         }
     }
 
-    pub(super) fn of(&self, key: &[u8]) -> Access {
-        self.known(Position::before_key(key)).unwrap_or_default()
+    pub(super) fn of(&self, id: DatabaseId, key: &[u8]) -> Access {
+        self.known(position_of(id, key)).unwrap_or_default()
     }
 
     /// For how many seconds a key has not been used, at least.
-    pub(super) fn idle_seconds(&self, now: UnixMillis, key: &[u8]) -> u64 {
-        now.0.saturating_sub(self.of(key).last.max(self.since).0) / 1000
+    pub(super) fn idle_seconds(&self, now: UnixMillis, id: DatabaseId, key: &[u8]) -> u64 {
+        now.0.saturating_sub(self.of(id, key).last.max(self.since).0) / 1000
     }
 
     /// Notes an access. `keys` tells how many keys the shard has.
-    pub(super) fn note(&mut self, now: UnixMillis, key: &[u8], keys: impl FnOnce() -> u64) {
-        let position = Position::before_key(key);
+    pub(super) fn note(
+        &mut self,
+        now: UnixMillis,
+        id: DatabaseId,
+        key: &[u8],
+        keys: impl FnOnce() -> u64,
+    ) {
+        let position = position_of(id, key);
         let counter = self.known(position).map_or(COUNTER_AT_FIRST, |access| {
             let counter = access.frequency(now);
             let odds = u64::from(counter.saturating_sub(COUNTER_AT_FIRST)) * ACCESSES_PER_STEP + 1;
@@ -94,4 +101,10 @@ impl Accesses {
     fn known(&self, position: Position) -> Option<Access> {
         self.young.get(&position).or_else(|| self.old.get(&position)).copied()
     }
+}
+
+/// What a key is known by. Its hash differs from one database to another.
+fn position_of(id: DatabaseId, key: &[u8]) -> Position {
+    let position = Position::before_key(key);
+    Position::new(position.slot(), position.hash() ^ id.0 as u32)
 }

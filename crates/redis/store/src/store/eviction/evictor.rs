@@ -10,17 +10,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
 use quorate_engine::{Engine, EngineError};
 
 use super::accesses::Accesses;
-use super::victims::{Sampler, Search, Victims};
+use super::victims::{Key, Sampler, Search, Victims};
 use crate::collection::Collection;
 use crate::command::{Command, UnixMillis};
 use crate::eviction::{Eviction, Measure, Policy};
 use crate::extended::Extended;
 use crate::reply::{Refusal, Reply};
 use crate::store::Store;
+use crate::store::databases::DatabaseId;
 
 /// The most keys that one entry evicts.
 const VICTIMS_MAX: usize = 1024;
@@ -43,7 +43,7 @@ pub struct Evictor {
     added_bytes: u64,
     freed_bytes: u64,
     /// The keys that they evict.
-    chosen: BTreeSet<Bytes>,
+    chosen: BTreeSet<Key>,
     /// The number of the tick that is under way.
     tick: Option<u64>,
 }
@@ -53,7 +53,7 @@ pub struct Evictor {
 struct Effect {
     added_bytes: u64,
     freed_bytes: u64,
-    victims: Vec<Bytes>,
+    victims: Vec<Key>,
 }
 
 /// A command that the leader is to carry out. [`Evictor::begin`] gives it.
@@ -193,7 +193,7 @@ impl Evictor {
 
     /// The used bytes that no eviction under way frees.
     fn kept_bytes<E: Engine>(&self, store: &Store<E>) -> u64 {
-        store.counts.bytes().saturating_sub(self.freed_bytes)
+        store.used_bytes().saturating_sub(self.freed_bytes)
     }
 
     /// By how much those are beyond the share.
@@ -217,7 +217,8 @@ impl Evictor {
 
     /// Notes the keys that a command uses, and answers the questions about them.
     fn observe<E: Engine>(&mut self, store: &Store<E>, now: UnixMillis, command: &mut Command) {
-        match command {
+        let id = store.id_of(command.unwrapped().0);
+        match command.unwrapped_mut() {
             Command::Batch(commands)
             | Command::Transaction(commands)
             | Command::Guarded { commands, .. } => {
@@ -234,29 +235,35 @@ impl Evictor {
                 if let Command::Extended(extended) = command
                     && let Extended::Eviction(eviction) = &mut **extended
                 {
-                    return self.fill_in(now, eviction);
+                    return self.fill_in(now, id, eviction);
                 }
-                command.for_each_key(&mut |key| self.accesses.note(now, key, || store.keys()));
+                if let Command::Move { key, database } | Command::CopyTo { to: key, database, .. } =
+                    command
+                {
+                    self.accesses.note(now, store.id_of(*database), key, || store.keys());
+                }
+                command.for_each_key(&mut |key| self.accesses.note(now, id, key, || store.keys()));
             }
         }
     }
 
-    fn fill_in(&self, now: UnixMillis, command: &mut Eviction) {
+    fn fill_in(&self, now: UnixMillis, id: DatabaseId, command: &mut Eviction) {
         if let Eviction::Access { key, measure, known } = command {
             *known = Some(match measure {
-                Measure::IdleSeconds => self.accesses.idle_seconds(now, key),
-                Measure::Frequency => self.accesses.of(key).frequency(now).into(),
+                Measure::IdleSeconds => self.accesses.idle_seconds(now, id, key),
+                Measure::Frequency => self.accesses.of(id, key).frequency(now).into(),
             });
         }
     }
 }
 
 impl Step {
-    fn evicting(Victims { keys, bytes, .. }: Victims) -> Option<Step> {
-        let victims = keys.iter().map(|(key, _)| key.clone()).collect();
-        let effect = Effect { added_bytes: 0, freed_bytes: bytes, victims };
-        (!keys.is_empty())
-            .then(|| Step { command: Eviction::Evict { victims: keys }.into(), effect })
+    fn evicting(Victims { keys, versions, bytes, .. }: Victims) -> Option<Step> {
+        let evict =
+            |(database, victims)| Command::from(Eviction::Evict { victims }).in_database(database);
+        let mut commands: Vec<_> = versions.into_iter().map(evict).collect();
+        let command = if commands.len() > 1 { Command::Batch(commands) } else { commands.pop()? };
+        Some(Step { command, effect: Effect { added_bytes: 0, freed_bytes: bytes, victims: keys } })
     }
 }
 
@@ -270,7 +277,7 @@ fn parts(command: &mut Command) -> &mut [Command] {
 
 /// About how many bytes a command brings; 0 if it needs no room.
 fn growth(command: &Command) -> u64 {
-    match command {
+    match command.unwrapped().1 {
         Command::Transaction(commands) | Command::Guarded { commands, .. } => {
             commands.iter().map(growth).sum()
         }

@@ -4,10 +4,11 @@
 //! type. A record counts with the bytes of its key and its value in the engine's map.
 //!
 //! The elements of a value are summed up in its *size record*, and the slot counts that sum. A large value that is deleted thus
-//! stops counting immediately, although its elements are removed later.
+//! stops counting immediately, although its elements are removed later. The size record also names the value's database,
+//! since elements do not.
 //!
 //! What was stored before the limit was set is counted in steps, in the order of the map. A record counts once that scan has
-//! passed it. Size records come before elements, so the scan first drops those that are left from an earlier limit.
+//! passed it. Size records come before elements, so the scan first resets those that are left from an earlier limit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -16,6 +17,7 @@ use bytes::Bytes;
 use quorate_engine::{Engine, EngineError};
 
 use crate::slot::Slot;
+use crate::store::databases::{DatabaseId, Partition};
 use crate::store::elements::Elements;
 use crate::store::layout::{self, RecordKind, damaged};
 use crate::store::value::Value;
@@ -31,9 +33,28 @@ const FIRST_ID: u64 = 1;
 #[derive(Default)]
 struct Growth {
     /// Without the elements.
-    slots: BTreeMap<Slot, i64>,
+    partitions: BTreeMap<Partition, i64>,
     /// By slot and id.
     values: BTreeMap<(Slot, u64), i64>,
+    /// The databases of those values whose own records were seen.
+    owners: BTreeMap<(Slot, u64), DatabaseId>,
+}
+
+impl Growth {
+    /// Notes the database of a value's elements, if it has any.
+    fn note_owner(
+        &mut self,
+        owner: DatabaseId,
+        key: &[u8],
+        record: &Bytes,
+    ) -> Result<(), EngineError> {
+        if let Some(Elements { slot, id, .. }) = Elements::of(key, &Value::decode(record.clone())?)?
+        {
+            self.owners.insert((slot, id), owner);
+            self.values.entry((slot, id)).or_default();
+        }
+        Ok(())
+    }
 }
 
 impl<E: Engine> Store<E> {
@@ -45,7 +66,7 @@ impl<E: Engine> Store<E> {
         let mut growth = Growth::default();
         let mut dropped = BTreeSet::new();
         for (key, pending_before) in self.pending.written() {
-            if self.meta.limit.uncounted.as_ref().is_some_and(|uncounted| key >= uncounted) {
+            if !self.is_counted(key) {
                 continue;
             }
             let before = || pending_before.clone().map_or_else(|| self.engine.get(key), Ok);
@@ -54,13 +75,18 @@ impl<E: Engine> Store<E> {
                 Ok::<_, EngineError>(weight(key, after) - weight(key, before()?.as_ref()))
             };
             match layout::place(key)? {
-                RecordKind::Value(position, _) => {
-                    *growth.slots.entry(position.slot()).or_default() += difference()?;
+                RecordKind::Value(owner, position, name) => {
+                    *growth.partitions.entry((owner, position.slot())).or_default() +=
+                        difference()?;
+                    if let Some(Some(record)) = self.pending.get(key) {
+                        growth.note_owner(owner, &name, record)?;
+                    }
                 }
                 RecordKind::Size(slot, id) => {
                     dropped.insert((slot, id));
-                    let bytes = growth.slots.entry(slot).or_default();
-                    *bytes = bytes.saturating_sub_unsigned(size_in(before()?)?);
+                    let (size, owner) = size_in(before()?)?;
+                    let bytes = growth.partitions.entry((owner, slot)).or_default();
+                    *bytes = bytes.saturating_sub_unsigned(size);
                 }
                 RecordKind::Element(slot, id) if !dropped.contains(&(slot, id)) => {
                     *growth.values.entry((slot, id)).or_default() += difference()?;
@@ -90,7 +116,7 @@ impl<E: Engine> Store<E> {
 
     fn count_from(&mut self, from: Bytes, records: usize) -> Result<(), EngineError> {
         let mut growth = Growth::default();
-        let (mut old_sizes, mut next, mut passed_bytes) = (Vec::new(), None, 0);
+        let (mut next, mut passed_bytes) = (None, 0);
         let bounds = (Bound::Included(from), Bound::Unbounded);
         for (passed, record) in map::scan(&self.engine, &self.pending, bounds).enumerate() {
             let (key, record) = record?;
@@ -101,17 +127,19 @@ impl<E: Engine> Store<E> {
             let bytes = weight(&key, Some(&record));
             passed_bytes += bytes;
             match layout::place(&key)? {
-                RecordKind::Value(position, _) => {
-                    *growth.slots.entry(position.slot()).or_default() += bytes;
+                RecordKind::Value(owner, position, name) => {
+                    *growth.partitions.entry((owner, position.slot())).or_default() += bytes;
+                    growth.note_owner(owner, &name, &record)?;
                 }
-                RecordKind::Size(..) => old_sizes.push(key),
+                RecordKind::Size(slot, id) => {
+                    growth.values.entry((slot, id)).or_default();
+                }
                 RecordKind::Element(slot, id) if !self.garbage.has(slot, id) => {
                     *growth.values.entry((slot, id)).or_default() += bytes;
                 }
                 _ => {}
             }
         }
-        old_sizes.into_iter().for_each(|key| self.pending.set(key, None));
         self.book(growth)?;
         self.meta.limit.uncounted = next;
         self.is_meta_stale = true;
@@ -119,20 +147,30 @@ impl<E: Engine> Store<E> {
     }
 
     /// Adds growth to the size records and to the slots. The slots are changed last, when nothing can fail any more.
-    fn book(&mut self, Growth { mut slots, values }: Growth) -> Result<(), EngineError> {
+    fn book(
+        &mut self,
+        Growth { mut partitions, values, owners }: Growth,
+    ) -> Result<(), EngineError> {
         for ((slot, id), by) in values {
-            if by == 0 || id < FIRST_ID || !self.meta.owns(slot) {
+            if id < FIRST_ID || !self.meta.owns(slot) {
                 continue;
             }
-            let size = self.size_of(slot, id)?.saturating_add_signed(by);
-            let record = (size > 0).then(|| Bytes::copy_from_slice(&size.to_le_bytes()));
-            self.pending.set(layout::size_key(slot, id), record);
-            let bytes = slots.entry(slot).or_default();
-            *bytes = bytes.saturating_add(by);
+            let key = layout::size_key(slot, id);
+            let (stored, old_owner) = self.size_at(&key)?;
+            let old_size = if self.is_counted(&key) { stored } else { 0 };
+            let size = old_size.saturating_add_signed(by);
+            let owner = owners.get(&(slot, id)).copied().unwrap_or(old_owner);
+            if (size, owner) != (stored, old_owner) {
+                self.pending.set(key, size_record(size, owner));
+            }
+            let bytes = partitions.entry((old_owner, slot)).or_default();
+            *bytes = bytes.saturating_sub_unsigned(old_size);
+            let bytes = partitions.entry((owner, slot)).or_default();
+            *bytes = bytes.saturating_add_unsigned(size);
         }
-        for (slot, by) in slots {
-            if by != 0 && self.meta.owns(slot) {
-                self.counts.add_bytes(slot, by);
+        for (partition, by) in partitions {
+            if by != 0 && self.meta.owns(partition.1) {
+                self.counts.add_bytes(partition, by);
             }
         }
         Ok(())
@@ -140,15 +178,23 @@ impl<E: Engine> Store<E> {
 
     /// By how much the used bytes fall if a key is deleted.
     pub(super) fn bytes_of(&self, key: &[u8], value: &Value) -> Result<u64, EngineError> {
-        let own = (layout::value_key(key).len() + value.encoded_bytes()) as u64;
+        let own = (layout::value_key(self.selected_id(), key).len() + value.encoded_bytes()) as u64;
         match Elements::of(key, value)? {
-            Some(elements) => Ok(own.saturating_add(self.size_of(elements.slot, elements.id)?)),
+            Some(elements) => {
+                Ok(own
+                    .saturating_add(self.size_at(&layout::size_key(elements.slot, elements.id))?.0))
+            }
             None => Ok(own),
         }
     }
 
-    fn size_of(&self, slot: Slot, id: u64) -> Result<u64, EngineError> {
-        size_in(map::get(&self.engine, &self.pending, &layout::size_key(slot, id))?)
+    fn size_at(&self, key: &[u8]) -> Result<(u64, DatabaseId), EngineError> {
+        size_in(map::get(&self.engine, &self.pending, key)?)
+    }
+
+    /// Whether the scan has passed a record.
+    fn is_counted(&self, key: &Bytes) -> bool {
+        self.meta.limit.uncounted.as_ref().is_none_or(|uncounted| key < uncounted)
     }
 }
 
@@ -157,9 +203,20 @@ fn weight(key: &[u8], record: Option<&Bytes>) -> i64 {
     record.map_or(0, |record| (key.len() + record.len()) as i64)
 }
 
-/// The number in a size record; 0 if there is none.
-fn size_in(record: Option<Bytes>) -> Result<u64, EngineError> {
-    let Some(record) = record else { return Ok(0) };
-    let size = record[..].try_into().map(u64::from_le_bytes);
-    size.map_err(|_| damaged("the size of a value", "it has a wrong length"))
+fn size_record(size: u64, owner: DatabaseId) -> Option<Bytes> {
+    match owner {
+        DatabaseId::IMPLICIT => (size > 0).then(|| Bytes::copy_from_slice(&size.to_le_bytes())),
+        _ => Some([size, owner.0].map(u64::to_le_bytes).concat().into()),
+    }
+}
+
+/// The size and the database in a size record. Both are 0 if they are left out.
+fn size_in(record: Option<Bytes>) -> Result<(u64, DatabaseId), EngineError> {
+    match record.as_deref().unwrap_or(&[0; 8]).as_chunks() {
+        ([size], []) => Ok((u64::from_le_bytes(*size), DatabaseId::IMPLICIT)),
+        ([size, owner], []) => {
+            Ok((u64::from_le_bytes(*size), DatabaseId(u64::from_le_bytes(*owner))))
+        }
+        _ => Err(damaged("the size of a value", "it has a wrong length")),
+    }
 }

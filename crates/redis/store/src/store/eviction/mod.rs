@@ -92,11 +92,16 @@ impl<E: Engine> Store<E> {
         Usage {
             settings: limit.settings,
             share_bytes: u64::try_from(share).unwrap_or(u64::MAX),
-            used_bytes: self.counts.bytes(),
+            used_bytes: self.used_bytes(),
             is_counting: limit.uncounted.is_some(),
             evicted_keys: limit.evicted_keys,
             last: self.meta.slots.last().map_or(Slot::FIRST, |range| range.last),
         }
+    }
+
+    /// The counted bytes of all databases. Flushed keys do not count.
+    fn used_bytes(&self) -> u64 {
+        self.ids_in_use().map(|id| self.counts.bytes(id)).fold(0, u64::saturating_add)
     }
 
     pub(super) fn read_eviction(&self, now: UnixMillis, command: &Eviction) -> Outcome {

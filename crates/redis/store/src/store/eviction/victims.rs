@@ -5,6 +5,7 @@
 //! An ordered map can't give a random key. So a sample takes two steps. A slot is drawn, with a chance that follows its number of
 //! keys. Then the slot's *hand* moves on to its next key, like that of a clock. Every key thus has the same chance, also if one
 //! `{tag}` holds most of them. The volatile policies move the hand over the slot's deadlines instead.
+//! Each database's part of a slot is drawn separately, and has its own hand.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -14,8 +15,10 @@ use quorate_engine::{Engine, EngineError};
 
 use super::accesses::Accesses;
 use crate::command::UnixMillis;
+use crate::database::Database;
 use crate::eviction::Policy;
 use crate::slot::{Position, Slot, SlotRange};
+use crate::store::databases::{DatabaseId, Partition};
 use crate::store::layout::{self, RecordKind};
 use crate::store::random::Random;
 use crate::store::value::Value;
@@ -25,7 +28,7 @@ use crate::store::{Store, map};
 const SAMPLES: usize = 5;
 /// How many candidates are kept.
 const POOL: usize = 16;
-/// How many slots are drawn together, since that takes a look at all slots.
+/// How many partitions are drawn together, since that takes a look at all partitions.
 const DECK: u64 = 1024;
 /// After how many bytes of records a search ends.
 const SEARCH_BYTES: usize = 32 << 20;
@@ -42,16 +45,19 @@ const HANDS_BYTES: usize = 4 << 20;
 /// How warm a key is. The lowest is evicted first.
 type Rank = (u8, UnixMillis);
 
+/// A key with its database.
+pub(super) type Key = (DatabaseId, Bytes);
+
 /// What is kept between two searches.
 pub(super) struct Sampler {
     /// The policy that all else is of.
     policy: Policy,
-    /// Slots that were drawn and not sampled yet.
-    deck: Vec<Slot>,
-    /// The record of each slot that was sampled last.
-    hands: BTreeMap<Slot, Bytes>,
+    /// Partitions that were drawn and not sampled yet.
+    deck: Vec<Partition>,
+    /// The record of each partition that was sampled last.
+    hands: BTreeMap<Partition, Bytes>,
     hands_bytes: usize,
-    pool: BTreeSet<(Rank, Bytes)>,
+    pool: BTreeSet<(Rank, Key)>,
     paused_until: UnixMillis,
     random: Random,
 }
@@ -59,8 +65,9 @@ pub(super) struct Sampler {
 /// The keys that a search has chosen.
 #[derive(Default)]
 pub(super) struct Victims {
-    /// With their versions.
-    pub(super) keys: Vec<(Bytes, Option<Bytes>)>,
+    pub(super) keys: Vec<Key>,
+    /// The same by database, with their versions.
+    pub(super) versions: BTreeMap<Database, Vec<(Bytes, Option<Bytes>)>>,
     /// What they count together.
     pub(super) bytes: u64,
     /// Whether no other key was found that may be evicted.
@@ -73,10 +80,10 @@ pub(super) struct Search<'a, E: Engine> {
     sampler: &'a mut Sampler,
     accesses: &'a Accesses,
     /// Keys that are being evicted. The search adds its own.
-    chosen: &'a mut BTreeSet<Bytes>,
+    chosen: &'a mut BTreeSet<Key>,
     now: UnixMillis,
-    /// Slots in which no other key may be evicted.
-    spent: BTreeSet<Slot>,
+    /// Partitions in which no other key may be evicted.
+    spent: BTreeSet<Partition>,
     passed_bytes: usize,
     misses: usize,
 }
@@ -94,26 +101,26 @@ impl Sampler {
         }
     }
 
-    /// Draws slots by their weights: at equal distances along the sum of the weights, from a random start.
-    fn deal(&mut self, weights: &[(Slot, u64)]) {
+    /// Draws partitions by their weights: at equal distances along the sum of the weights, from a random start.
+    fn deal(&mut self, weights: &[(Partition, u64)]) {
         let total: u128 = weights.iter().map(|(_, weight)| u128::from(*weight)).sum();
         let cards = total.min(DECK.into());
         let mut next = u128::from(self.random.next()) % total.max(1);
         let mut passed = 0;
-        for (slot, weight) in weights {
+        for (partition, weight) in weights {
             passed += u128::from(*weight) * cards;
             while next < passed {
-                self.deck.push(*slot);
+                self.deck.push(*partition);
                 next += total;
             }
         }
     }
 
-    fn move_hand(&mut self, slot: Slot, to: &[u8]) {
+    fn move_hand(&mut self, partition: Partition, to: &[u8]) {
         if self.hands_bytes > HANDS_BYTES {
             self.reset_hands();
         }
-        let before = self.hands.insert(slot, Bytes::copy_from_slice(to));
+        let before = self.hands.insert(partition, Bytes::copy_from_slice(to));
         self.hands_bytes = self.hands_bytes + to.len() - before.map_or(0, |hand| hand.len());
     }
 
@@ -128,7 +135,7 @@ impl<'a, E: Engine> Search<'a, E> {
         store: &'a mut Store<E>,
         sampler: &'a mut Sampler,
         accesses: &'a Accesses,
-        chosen: &'a mut BTreeSet<Bytes>,
+        chosen: &'a mut BTreeSet<Key>,
         now: UnixMillis,
     ) -> Self {
         let policy = store.meta.limit.settings.policy;
@@ -136,7 +143,7 @@ impl<'a, E: Engine> Search<'a, E> {
             *sampler = Sampler::new(policy, now.0);
         }
         if policy == Policy::VolatileTtl {
-            // The first deadline of a slot is its best candidate.
+            // The first deadline of a partition is its best candidate.
             sampler.reset_hands();
         }
         let now = now.max(store.meta.now);
@@ -187,11 +194,15 @@ impl<'a, E: Engine> Search<'a, E> {
         if self.rank(&key, &value) > rank {
             return Ok(0);
         }
-        let bytes = self.store.bytes_of(&key, &value)?;
-        victims.keys.push((key.clone(), self.store.version(self.now, &key)?));
+        let (id, name) = &key;
+        let bytes = self.store.read_in(*id, |store| store.bytes_of(name, &value))?;
+        let version = self.store.read_in(*id, |store| store.version(self.now, name))?;
+        let Some(database) = self.store.meta.databases.with_id(*id) else { return Ok(0) };
+        victims.versions.entry(database).or_default().push((name.clone(), version));
+        victims.keys.push(key.clone());
         victims.bytes = victims.bytes.saturating_add(bytes);
         self.chosen.insert(key.clone());
-        Ok(key.len())
+        Ok(name.len())
     }
 
     fn fill_pool(&mut self) -> Result<(), EngineError> {
@@ -201,7 +212,7 @@ impl<'a, E: Engine> Search<'a, E> {
             let Some((key, value)) = self.sample()? else { break };
             let rank = self.rank(&key, &value);
             // A copy does not keep the engine's block in memory.
-            self.sampler.pool.insert((rank, Bytes::copy_from_slice(&key)));
+            self.sampler.pool.insert((rank, (key.0, Bytes::copy_from_slice(&key.1))));
             if self.sampler.pool.len() > POOL {
                 self.sampler.pool.pop_last();
             }
@@ -209,12 +220,12 @@ impl<'a, E: Engine> Search<'a, E> {
         Ok(())
     }
 
-    fn rank(&self, key: &[u8], value: &Value) -> Rank {
+    fn rank(&self, (id, key): &Key, value: &Value) -> Rank {
         match self.sampler.policy {
             _ if !value.is_live(self.now) => Rank::default(),
-            Policy::AllKeysLru | Policy::VolatileLru => (0, self.accesses.of(key).last),
+            Policy::AllKeysLru | Policy::VolatileLru => (0, self.accesses.of(*id, key).last),
             Policy::AllKeysLfu | Policy::VolatileLfu => {
-                let access = self.accesses.of(key);
+                let access = self.accesses.of(*id, key);
                 (access.frequency(self.now), access.last)
             }
             Policy::VolatileTtl => (0, value.deadline.unwrap_or_default()),
@@ -223,53 +234,64 @@ impl<'a, E: Engine> Search<'a, E> {
     }
 
     /// The value of a key, if it may be evicted and is not being evicted.
-    fn candidate(&self, key: &Bytes) -> Result<Option<Value>, EngineError> {
-        if self.chosen.contains(key) || !self.store.meta.owns(Slot::of(key)) {
+    fn candidate(&self, key: &Key) -> Result<Option<Value>, EngineError> {
+        let (id, name) = key;
+        if self.chosen.contains(key) || !self.store.meta.owns(Slot::of(name)) {
             return Ok(None);
         }
-        let Some(value) = self.store.load_value(key)? else { return Ok(None) };
-        Ok(self.store.may_evict(key, &value)?.then_some(value))
+        self.store.read_in(*id, |store| {
+            let Some(value) = store.load_value(name)? else { return Ok(None) };
+            Ok(store.may_evict(name, &value)?.then_some(value))
+        })
     }
 
     /// A candidate by chance; none if there is none.
-    fn sample(&mut self) -> Result<Option<(Bytes, Value)>, EngineError> {
+    fn sample(&mut self) -> Result<Option<(Key, Value)>, EngineError> {
         while self.misses < MISSES_MAX
-            && let Some(slot) = self.draw_slot()
+            && let Some(partition) = self.draw_partition()
         {
-            if !self.spent.contains(&slot)
-                && let Some(found) = self.next_in(slot)?
+            if !self.spent.contains(&partition)
+                && !self.store.is_flushed(partition.0)
+                && let Some(found) = self.next_in(partition)?
             {
                 return Ok(Some(found));
             }
-            self.spent.insert(slot);
+            self.spent.insert(partition);
         }
         Ok(None)
     }
 
-    fn draw_slot(&mut self) -> Option<Slot> {
+    fn draw_partition(&mut self) -> Option<Partition> {
         if self.sampler.deck.is_empty() {
             let store = &*self.store;
-            let slots: Vec<Slot> = match self.sampler.policy.is_volatile() {
-                true => store.deadlines.slots().collect(),
-                false => store.counts.slots_from(Slot::FIRST).collect(),
+            let partitions: Vec<Partition> = match self.sampler.policy.is_volatile() {
+                true => store.deadlines.partitions().collect(),
+                false => store
+                    .ids_in_use()
+                    .flat_map(|id| store.counts.partitions(id, Slot::FIRST))
+                    .collect(),
             };
-            let is_left = |slot: &Slot| store.meta.owns(*slot) && !self.spent.contains(slot);
-            let weigh = |slot| (slot, store.counts.of(SlotRange { first: slot, last: slot }));
-            let weights: Vec<_> = slots.into_iter().filter(is_left).map(weigh).collect();
+            let is_left = |it: &Partition| {
+                store.meta.owns(it.1) && !store.is_flushed(it.0) && !self.spent.contains(it)
+            };
+            let weigh = |(id, slot)| {
+                ((id, slot), store.counts.of(id, SlotRange { first: slot, last: slot }))
+            };
+            let weights: Vec<_> = partitions.into_iter().filter(is_left).map(weigh).collect();
             self.sampler.deal(&weights);
         }
         let Sampler { deck, random, .. } = &mut *self.sampler;
         (!deck.is_empty()).then(|| deck.swap_remove(random.below(deck.len() as u64) as usize))
     }
 
-    /// Moves the hand of a slot to its next candidate, at most once around.
-    fn next_in(&mut self, slot: Slot) -> Result<Option<(Bytes, Value)>, EngineError> {
+    /// Moves the hand of a partition to its next candidate, at most once around.
+    fn next_in(&mut self, partition: Partition) -> Result<Option<(Key, Value)>, EngineError> {
         let is_volatile = self.sampler.policy.is_volatile();
         let (start, end) = match is_volatile {
-            true => layout::deadlines(slot),
-            false => layout::values_from(Position::before_slot(slot)),
+            true => layout::deadlines_from(partition, UnixMillis(0)),
+            false => layout::values_from(partition.0, Position::before_slot(partition.1)),
         };
-        let turn = match self.sampler.hands.get(&slot).cloned() {
+        let turn = match self.sampler.hands.get(&partition).cloned() {
             Some(hand) => {
                 vec![(Bound::Excluded(hand.clone()), end), (start, Bound::Included(hand))]
             }
@@ -282,23 +304,25 @@ impl<'a, E: Engine> Search<'a, E> {
         for record in records {
             let (raw, _) = record?;
             is_empty = false;
-            let (RecordKind::Value(_, key) | RecordKind::Deadline(_, key)) = layout::place(&raw)?
+            let (RecordKind::Value(_, _, key) | RecordKind::Deadline(_, key)) =
+                layout::place(&raw)?
             else {
                 continue;
             };
+            let key = (partition.0, key);
             if let Some(value) = self.candidate(&key)? {
                 self.passed_bytes += raw.len() + value.data.len();
-                self.sampler.move_hand(slot, &raw);
+                self.sampler.move_hand(partition, &raw);
                 return Ok(Some((key, value)));
             }
             self.misses += usize::from(!self.chosen.contains(&key));
             if self.misses >= MISSES_MAX {
-                self.sampler.move_hand(slot, &raw);
+                self.sampler.move_hand(partition, &raw);
                 break;
             }
         }
         if is_empty && is_volatile {
-            self.store.deadlines.set(slot, None);
+            self.store.deadlines.set(partition, None);
         }
         Ok(None)
     }

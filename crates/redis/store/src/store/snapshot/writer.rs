@@ -5,6 +5,7 @@ use quorate_engine::{Engine, Import, KEY_BYTES_MAX};
 
 use super::{CHECKSUM_BYTES, HEAD_BYTES, SNAPSHOT_FORMAT, SnapshotError, SnapshotInfo};
 use crate::command::VALUE_BYTES_MAX;
+use crate::store::counts::is_count_record;
 use crate::store::layout::{META_KEY, RecordKind, place};
 use crate::store::meta::Meta;
 use crate::store::value::Value;
@@ -160,13 +161,13 @@ impl<E: Engine> SnapshotWriter<E> {
             return Err(self.inconsistent("its records are not in order"));
         }
         let slot = match place(key)? {
-            RecordKind::Count(slot) if matches!(value.len(), 8 | 9 | 17) => slot,
-            RecordKind::Size(slot, _) if value.len() == 8 => slot,
+            RecordKind::Count(slot) if is_count_record(value) => slot,
+            RecordKind::Size(slot, _) if matches!(value.len(), 8 | 16) => slot,
             RecordKind::Dropped(slot, _) | RecordKind::Element(slot, _) => slot,
             RecordKind::Import(slot) => slot,
-            RecordKind::Watch(position) if value.len() == 16 => position.slot(),
+            RecordKind::Watch(_, position) if value.len() == 16 => position.slot(),
             RecordKind::Deadline(_, key) => crate::Slot::of(&key),
-            RecordKind::Value(position, _) => {
+            RecordKind::Value(_, position, _) => {
                 Value::decode(value.clone())?;
                 position.slot()
             }
