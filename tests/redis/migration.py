@@ -150,17 +150,17 @@ def a_file_is_imported_and_exported(setup: Setup) -> None:
 
 def a_wrong_file_writes_nothing(setup: Setup) -> None:
     here, file = setup.cluster(), setup.directory / "wrong.rdb"
-    with setup.source(file.name) as source:
-        send(source, [("SET", "a", 1), ("SELECT", 2), ("SET", "b", 2), ("SAVE",)])
+    with setup.source(file.name, "--databases", "32") as source:
+        send(source, [("SET", "a", 1), ("SELECT", 20), ("SET", "b", 2), ("SAVE",)])
     damaged = setup.directory / "damaged.rdb"
     damaged.write_bytes(file.read_bytes()[:-1])
-    for words, why in (([str(file)], "database 2"), ([str(damaged), "--db", "0"], "cut short")):
+    for words, why in (([str(file)], "database 20"), ([str(damaged), "--db", "0"], "cut short")):
         code, said = setup.run("import", *words)
         assert code == 1 and why in said and here.ask("DBSIZE") == 0, said
     here.ask("SET", "c", 3)
-    code, said = setup.run("import", str(file), "--db", "2")
+    code, said = setup.run("import", str(file), "--db", "20")
     assert code == 1 and "--replace" in said, said
-    assert setup.run("import", str(file), "--db", "2", "--replace")[0] == 0
+    assert setup.run("import", str(file), "--db", "20", "--replace")[0] == 0
     assert here.ask("MGET", "a", "b", "c") == [None, b"2", b"3"]
 
 

@@ -7,12 +7,13 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use quorate_rdb::read::{Key, Payload};
+use quorate_redis::database::Database;
 use quorate_redis::number::parse_integer;
 
 use crate::deadlines::Held;
 use crate::error::MigrateError;
 use crate::link::Words;
-use crate::snapshot::{Choice, Loader, STRING_BYTES_MAX, load_library, other_database};
+use crate::snapshot::{Choice, Loader, STRING_BYTES_MAX, load_library};
 use crate::target::{Target, refused};
 
 /// Applies the commands of a source.
@@ -65,24 +66,30 @@ impl<'a> Changes<'a> {
     fn apply(&mut self, command: Words) -> Result<(), MigrateError> {
         let name = String::from_utf8_lossy(&command[0]).to_ascii_lowercase();
         let names_database = |word: &Bytes| word.eq_ignore_ascii_case(b"db");
+        let spans_databases = matches!(name.as_str(), "move" | "swapdb")
+            || name == "copy" && command.iter().skip(3).any(names_database);
         match name.as_str() {
             "ping" | "replconf" => {}
             "select" => self.selected = number_at(&command, 1)?,
             "publish" | "spublish" => self.counts.messages += 1,
             "script" => self.counts.scripts += 1,
             "function" if self.choice.skip_functions => self.counts.scripts += 1,
-            "move" | "swapdb" => return Err(refused(&command, "there is one database")),
-            "copy" if command.iter().skip(3).any(names_database) => {
-                return Err(refused(&command, "there is one database"));
+            _ if spans_databases && self.choice.db.is_some() => {
+                return Err(refused(&command, "with --db, only one database is copied"));
             }
-            _ if self.selected == self.choice.database()
-                || matches!(name.as_str(), "function" | "flushall") =>
-            {
+            _ => {
+                let database = match name.as_str() {
+                    "function" | "flushall" | "swapdb" => Some(Database::FIRST),
+                    _ => self.choice.destination(self.selected)?,
+                };
+                let Some(database) = database else {
+                    self.counts.other_databases += 1;
+                    return Ok(());
+                };
+                self.target.database = database;
                 self.change(&name, command)?;
                 self.counts.applied += 1;
             }
-            _ if self.choice.db.is_some() => self.counts.other_databases += 1,
-            _ => return Err(other_database(self.selected)),
         }
         Ok(())
     }
@@ -103,16 +110,28 @@ impl<'a> Changes<'a> {
                 self.set_each(pairs, &options.iter().filter(is_kept).cloned().collect::<Words>())
             }
             "restore" | "restore-asking" => self.restore(&command),
-            "flushall" | "flushdb" if self.choice.replace => {
-                Err(refused(&command, "with --replace, it would delete keys of other origins"))
+            "flushall" | "flushdb" | "swapdb" if self.choice.replace => {
+                Err(refused(&command, "with --replace, it would affect keys of other origins"))
             }
-            // FLUSHALL itself can't be repeated safely: a late copy would delete what was written after it.
-            "flushall" | "flushdb" => self.target.walk(&[], &mut |target, keys| {
-                keys.into_iter().try_for_each(|key| target.write(vec!["DEL".into(), key]))
-            }),
+            "flushdb" => self.delete_keys(self.target.database),
+            "flushall" => {
+                self.target.flush()?;
+                let mut databases =
+                    self.target.sizes()?.into_keys().filter(|it| self.choice.writes_to(*it));
+                databases.try_for_each(|database| self.delete_keys(database))
+            }
+            "swapdb" => self.target.ask_once(&command),
             "function" => self.function(command),
             _ => self.push(name, command),
         }
+    }
+
+    /// A flush can't be repeated safely: a late copy would delete what was written after it.
+    fn delete_keys(&mut self, database: Database) -> Result<(), MigrateError> {
+        self.target.database = database;
+        self.target.walk(&[], &mut |target, keys| {
+            keys.into_iter().try_for_each(|key| target.write(vec!["DEL".into(), key]))
+        })
     }
 
     fn push(&mut self, name: &str, mut command: Words) -> Result<(), MigrateError> {

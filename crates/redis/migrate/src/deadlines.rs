@@ -77,11 +77,17 @@ impl Held {
 
     /// Gives all keys and fields their true deadlines. Those that are past are deleted by it.
     pub(crate) fn release(&self, target: &mut Target) -> Result<(), MigrateError> {
-        if self.has_fields {
-            target.walk(&["TYPE", "hash"], &mut release_fields)?;
+        if !self.has_fields && !self.has_keys {
+            return Ok(());
         }
-        if self.has_keys {
-            target.walk(&[], &mut release_keys)?;
+        for database in target.sizes()?.into_keys() {
+            target.database = database;
+            if self.has_fields {
+                target.walk(&["TYPE", "hash"], &mut release_fields)?;
+            }
+            if self.has_keys {
+                target.walk(&[], &mut release_keys)?;
+            }
         }
         Ok(())
     }

@@ -38,8 +38,9 @@ pub use target::Target;
 /// Connects to a cluster. Refuses one that has keys, unless they may be replaced.
 pub fn connect(servers: Vec<Server>, choice: &Choice) -> Result<Target, MigrateError> {
     let mut target = Target::connect(servers.into())?;
-    match target.ask(link::words(&["DBSIZE"]))?.integer() {
-        Some(keys) if keys > 0 && !choice.replace => Err(MigrateError::NotDone(format!(
+    let sizes = target.sizes()?.into_iter().filter(|(database, _)| choice.writes_to(*database));
+    match sizes.map(|(_, keys)| keys).fold(0, i64::saturating_add) {
+        keys if keys > 0 && !choice.replace => Err(MigrateError::NotDone(format!(
             "the cluster has {keys} keys already, and nothing was written. With --replace, \
                  keys of the same name are replaced and the others stay"
         ))),

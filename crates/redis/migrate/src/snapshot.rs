@@ -11,6 +11,7 @@ use quorate_api_redis::CHANGED_KEY_NOTE;
 use quorate_rdb::read::{Key, Reader, Record, Visit};
 use quorate_rdb::{Element, Kind, write};
 use quorate_redis::command::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use quorate_redis::database::Database;
 use quorate_redis::number::parse_integer;
 
 use crate::deadlines::Held;
@@ -37,7 +38,7 @@ pub struct Choice {
     #[arg(long)]
     pub(crate) replace: bool,
 
-    /// Take the keys of this database, and skip all others [default: 0, and there must be no other]
+    /// Put the keys of this database into database 0, and skip all others [default: each database keeps its number]
     #[arg(long, value_name = "NUMBER")]
     pub(crate) db: Option<u64>,
 
@@ -49,7 +50,7 @@ pub struct Choice {
 /// What a file holds.
 #[derive(Default)]
 pub struct Contents {
-    /// How many keys of each type the chosen database has.
+    /// How many keys of each type the chosen databases have.
     keys: BTreeMap<Kind, u64>,
     /// How many the others have.
     other_keys: u64,
@@ -87,8 +88,17 @@ struct Part {
 }
 
 impl Choice {
-    pub(crate) fn database(&self) -> u64 {
-        self.db.unwrap_or(0)
+    /// The database of the cluster for one of the source; none if that is skipped.
+    pub(crate) fn destination(&self, source: u64) -> Result<Option<Database>, MigrateError> {
+        match self.db {
+            Some(chosen) => Ok((chosen == source).then_some(Database::FIRST)),
+            None => Database::new(source).map(Some).ok_or_else(|| no_such_database(source)),
+        }
+    }
+
+    /// Whether a database of the cluster may get keys.
+    pub(crate) fn writes_to(&self, database: Database) -> bool {
+        self.db.is_none() || database == Database::FIRST
     }
 }
 
@@ -121,15 +131,14 @@ impl Contents {
         choice: &Choice,
     ) -> Result<(), MigrateError> {
         match record {
-            Record::Key(key) if key.database == choice.database() => {
+            Record::Key(key) if choice.destination(key.database)?.is_some() => {
                 let checked = check_name(&key.name).and_then(|()| reader.elements(&mut check_size));
                 let name = || shown(&key.name);
                 checked
                     .map_err(|error| MigrateError::NotDone(format!("key `{}`: {error}", name())))?;
                 *self.keys.entry(key.kind).or_default() += 1;
             }
-            Record::Key(_) if choice.db.is_some() => self.other_keys += 1,
-            Record::Key(key) => return Err(other_database(key.database)),
+            Record::Key(_) => self.other_keys += 1,
             Record::Library(_) => self.libraries += 1,
             Record::ModuleData(module) => {
                 self.note(format!("The data of the module {module} is skipped. It has no key."));
@@ -152,9 +161,9 @@ impl Contents {
     }
 }
 
-pub(crate) fn other_database(number: u64) -> MigrateError {
+fn no_such_database(number: u64) -> MigrateError {
     MigrateError::NotDone(format!(
-        "database {number} is in use, and Quorate has one database. \
+        "database {number} is in use, and Quorate has the databases 0 to 15. \
          With --db NUMBER that one is taken, and the others are skipped"
     ))
 }
@@ -195,11 +204,13 @@ impl<'a> Loader<'a> {
         let gone_at = self.held.is_none().then(|| self.target.began_ms());
         while let Some(record) = reader.record()? {
             match record {
-                Record::Key(key) if key.database != choice.database() => {}
-                Record::Key(key) if key.deadline.is_some_and(|it| Some(it) <= gone_at) => {
-                    loaded.expired += 1;
-                }
                 Record::Key(key) => {
+                    let Some(database) = choice.destination(key.database)? else { continue };
+                    if key.deadline.is_some_and(|it| Some(it) <= gone_at) {
+                        loaded.expired += 1;
+                        continue;
+                    }
+                    self.target.database = database;
                     self.value(&key, &mut |visit| reader.elements(visit))?;
                     loaded.keys += 1;
                 }

@@ -11,6 +11,8 @@ use quorate_api_redis::slot_of_imported;
 use quorate_quoting as quoting;
 use quorate_redis::Slot;
 use quorate_redis::command::VALUE_BYTES_MAX;
+use quorate_redis::database::Database;
+use quorate_redis::extended::BEFORE_UPGRADE;
 
 use crate::error::MigrateError;
 use crate::link::{Frame, Link, Server, Words, number, words};
@@ -38,7 +40,9 @@ pub struct Target {
     /// How many commands each slot has carried out.
     counts: BTreeMap<Slot, u64>,
     /// The commands that follow those.
-    queues: BTreeMap<Slot, VecDeque<Words>>,
+    queues: BTreeMap<Slot, VecDeque<(Database, Words)>>,
+    /// The database of the commands and requests that are given next.
+    pub(crate) database: Database,
     queued_bytes: usize,
     queued_commands: usize,
     /// How many requests were sent again.
@@ -60,6 +64,7 @@ impl Target {
                         run,
                         counts: BTreeMap::new(),
                         queues: BTreeMap::new(),
+                        database: Database::FIRST,
                         queued_bytes: 0,
                         queued_commands: 0,
                         repeated: 0,
@@ -86,8 +91,9 @@ impl Target {
         {
             return Err(refused(&command, "it is longer than a request may be"));
         }
-        let slot = slot_of_imported(&command).map_err(|why| refused(&command, &why))?;
-        self.queues.entry(slot).or_default().push_back(command);
+        let slot = slot_of_imported(&qualified(self.database, &command))
+            .map_err(|why| refused(&command, &why))?;
+        self.queues.entry(slot).or_default().push_back((self.database, command));
         self.queued_bytes += bytes;
         self.queued_commands += 1;
         Ok(())
@@ -109,7 +115,7 @@ impl Target {
         while !self.queues.is_empty() {
             let slots: Vec<Slot> = self.queues.keys().copied().collect();
             let requests = slots.iter().map(|slot| self.request(*slot)).collect();
-            for (slot, reply) in slots.into_iter().zip(self.ask_all(requests)?) {
+            for (slot, reply) in slots.into_iter().zip(self.ask_in(Database::FIRST, requests)?) {
                 self.take_count(slot, &reply)?;
             }
         }
@@ -138,12 +144,50 @@ impl Target {
     }
 
     /// The replies to requests that may be repeated in any order. Each is repeated until it has an answer.
-    pub(crate) fn ask_all(&mut self, mut requests: Vec<Words>) -> Result<Vec<Frame>, MigrateError> {
+    pub(crate) fn ask_all(&mut self, requests: Vec<Words>) -> Result<Vec<Frame>, MigrateError> {
+        self.ask_in(self.database, requests)
+    }
+
+    /// The number of keys in each database that has some.
+    pub(crate) fn sizes(&mut self) -> Result<BTreeMap<Database, i64>, MigrateError> {
+        let (mut sizes, request) = (BTreeMap::new(), words(&["DBSIZE"]));
+        for database in Database::all() {
+            match self.ask_in(database, vec![request.clone()])?.remove(0) {
+                Frame::Integer(keys) => sizes.extend((keys > 0).then_some((database, keys))),
+                Frame::Error(why) if is_without_databases(&why) => break,
+                Frame::Error(why) => return Err(refused(&request, &why)),
+                _ => return Err(unexpected()),
+            }
+        }
+        Ok(sizes)
+    }
+
+    /// Sends a request that must not be repeated, after all commands that wait. Any failure is final.
+    pub(crate) fn ask_once(&mut self, request: &Words) -> Result<(), MigrateError> {
+        self.flush()?;
+        // This replaces a connection that has failed unnoticed.
+        self.ask(words(&["DBSIZE"]))?;
+        let replies = self.try_once(Database::FIRST, std::slice::from_ref(request));
+        match replies.as_deref() {
+            Ok([Frame::Error(why)]) => Err(refused(request, why)),
+            Ok(_) => Ok(()),
+            Err(error) => {
+                self.link = None;
+                Err(refused(request, &format!("{error}; it may have happened")))
+            }
+        }
+    }
+
+    fn ask_in(
+        &mut self,
+        database: Database,
+        mut requests: Vec<Words>,
+    ) -> Result<Vec<Frame>, MigrateError> {
         let mut replies = vec![Frame::Null; requests.len()];
         let mut places: Vec<usize> = (0..requests.len()).collect();
         let mut last_success = Instant::now();
         while !requests.is_empty() {
-            let told = self.try_once(&requests).unwrap_or_else(|error| {
+            let told = self.try_once(database, &requests).unwrap_or_else(|error| {
                 let address = &self.servers[0].address;
                 vec![Frame::Error(format!("TRYAGAIN {address}: {error}")); requests.len()]
             });
@@ -151,7 +195,7 @@ impl Target {
             let asked = std::mem::take(&mut places).into_iter().zip(std::mem::take(&mut requests));
             for ((place, request), reply) in asked.zip(told) {
                 match reply {
-                    Frame::Error(why) if is_passing(&why) => {
+                    Frame::Error(why) if is_passing(&why) && !is_without_databases(&why) => {
                         fault = Some(why);
                         places.push(place);
                         requests.push(request);
@@ -185,12 +229,21 @@ impl Target {
         self.flush()
     }
 
-    fn try_once(&mut self, requests: &[Words]) -> std::io::Result<Vec<Frame>> {
+    fn try_once(&mut self, database: Database, requests: &[Words]) -> std::io::Result<Vec<Frame>> {
         let link = match self.link.take() {
             Some(link) => link,
             None => self.servers[0].connect()?,
         };
-        self.link.insert(link).ask_all(requests)
+        let link = self.link.insert(link);
+        if database == Database::FIRST {
+            return link.ask_all(requests);
+        }
+        let replies = match link.ask_all(&[vec!["SELECT".into(), number(database)]])?.remove(0) {
+            refusal @ Frame::Error(_) => vec![refusal; requests.len()],
+            _ => link.ask_all(requests)?,
+        };
+        link.ask(&["SELECT", "0"])?;
+        Ok(replies)
     }
 
     /// Turns to the next server, or gives up.
@@ -212,13 +265,14 @@ impl Target {
         let before = *self.counts.entry(slot).or_default();
         let mut request = vec!["IMPORT".into(), number(self.run), number(before)];
         let mut bytes = 0;
-        for (place, command) in self.queues[&slot].iter().enumerate() {
-            bytes += size(command);
+        for (place, (database, command)) in self.queues[&slot].iter().enumerate() {
+            let command = qualified(*database, command);
+            bytes += size(&command);
             if place > 0 && bytes > REQUEST_BYTES {
                 break;
             }
             request.push(number(command.len()));
-            request.extend_from_slice(command);
+            request.extend(command);
         }
         request
     }
@@ -231,7 +285,7 @@ impl Target {
                 [Frame::Integer(count), Frame::Error(why)] => (*count, Some(why)),
                 _ => return Err(unexpected()),
             },
-            Frame::Error(why) => return Err(refused(&self.queues[&slot][0], why)),
+            Frame::Error(why) => return Err(refused(&self.queues[&slot][0].1, why)),
             _ => return Err(unexpected()),
         };
         let (queue, known) =
@@ -247,7 +301,7 @@ impl Target {
         queue.drain(..done as usize);
         *known += done;
         match (queue.front(), refusal) {
-            (Some(command), Some(why)) => return Err(refused(command, why)),
+            (Some((_, command)), Some(why)) => return Err(refused(command, why)),
             (Some(_), None) => {}
             (None, _) => drop(self.queues.remove(&slot)),
         }
@@ -275,6 +329,19 @@ pub(crate) fn page(reply: Frame) -> Result<(Option<Bytes>, Words), MigrateError>
         (Some(found), Some(Frame::Text(cursor))) => Ok(((cursor != "0").then_some(cursor), found)),
         _ => Err(unexpected()),
     }
+}
+
+/// A command as `IMPORT` takes it.
+fn qualified(database: Database, command: &[Bytes]) -> Words {
+    match database {
+        Database::FIRST => command.to_vec(),
+        _ => [&["DB".into(), number(database)], command].concat(),
+    }
+}
+
+/// Whether an error says that the cluster has only database 0, as before feature level 9.
+fn is_without_databases(error: &str) -> bool {
+    error.contains("DB index is out of range") || error.contains(BEFORE_UPGRADE)
 }
 
 /// About how many bytes a command takes in a request.
