@@ -33,6 +33,7 @@ install_for_main_cases() {
     call tests/page/lab_page.py 'chromium(); driver()' &&
     call tests/redis/servers.py 'redis_program(); valkey_program()' &&
     call tests/redis/clients.py 'from local_cluster import python_with; python_with("redis-py", PACKAGE)' &&
+    call tests/redis/libraries.py 'install_libraries(); install_sidekiq()' &&
     call tests/deploy/check.py 'promtool(); python_with("deploy-checkers", *PACKAGES)' &&
     call tests/interop/certificates.py 'python_with("certificates", *PACKAGES)' &&
     call tests/interop/python_clients.py '[python_with(f"client-{name}", *pins) for name, pins in PACKAGES.items()]' &&
@@ -42,7 +43,6 @@ install_for_main_cases() {
 
 install_for_other_cases() {
   call tests/interop/patroni.py 'postgres_binaries()' &&
-    call tests/redis/libraries.py 'python_with("redis-libraries", *FROM_PYPI)' &&
     dependencies restore tests/redis/rust-client "$target/redis-clients" &&
     call tests/redis/other_clients.py 'install_phpredis(); build_rust_client((TARGET / "redis-clients").resolve())' &&
     dependencies save tests/redis/rust-client "$target/redis-clients"

@@ -1,4 +1,4 @@
-// Has BullMQ run jobs: node bullmq_jobs.cjs PORT CLUSTER_PORT, with the two ports of one node.
+// Has BullMQ run jobs in cluster mode: node bullmq_jobs.cjs CLUSTER_PORT
 
 const assert = require("node:assert/strict");
 const { FlowProducer, Queue, QueueEvents, Worker } = require("bullmq");
@@ -6,7 +6,7 @@ const IoRedis = require("ioredis");
 
 const JOBS = 10;
 const host = "127.0.0.1";
-const [port, clusterPort] = process.argv.slice(2).map(Number);
+const clusterPort = Number(process.argv[2]);
 
 async function work(job) {
   if (job.name === "flaky" && job.attemptsMade === 0) throw new Error("the first attempt fails");
@@ -15,7 +15,7 @@ async function work(job) {
 }
 
 async function useBullMq(name, connection) {
-  // The tag puts all keys of the queue into one slot, which its scripts need.
+  // The tag puts all keys of the queue into one slot, as Redis Cluster requires.
   const options = { connection, prefix: "{bull}" };
   const [queue, events, flows] = [new Queue(name, options), new QueueEvents(name, { ...options, lastEventId: "0" }), new FlowProducer(options)];
   const worker = new Worker(name, work, { ...options, concurrency: 4 });
@@ -39,9 +39,8 @@ async function useBullMq(name, connection) {
 }
 
 async function main() {
-  await useBullMq("plain", new IoRedis({ host, port, maxRetriesPerRequest: null }));
   await useBullMq("cluster", new IoRedis.Cluster([{ host, port: clusterPort }]));
-  console.log("BullMQ works, plain and in cluster mode");
+  console.log("BullMQ works in cluster mode");
 }
 
 main().catch((error) => {

@@ -21,7 +21,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools"))
 
 from local_cluster import TARGET, node_modules_with
 from nodes import WITHIN_S, Node, ask, cluster, wait_until
-from servers import ELECTION_TIMEOUT
+from servers import ELECTION_TIMEOUT, install_from_debian
 from wire import Status
 
 NODES = 3
@@ -47,10 +47,8 @@ def has_phpredis() -> bool:
 
 
 def install_phpredis() -> None:
-    if not has_phpredis() and os.geteuid() == 0 and shutil.which("apt-get"):
-        environment = os.environ | {"DEBIAN_FRONTEND": "noninteractive"}
-        for words in (["update"], ["install", "-y", "--no-install-recommends", "php-cli", "php-redis"]):
-            subprocess.run(["apt-get", "-qq", *words], env=environment, check=True, stdout=subprocess.DEVNULL)
+    if not has_phpredis():
+        install_from_debian("php-cli", "php-redis")
     if not has_phpredis():
         sys.exit("there is no PHP with phpredis; install them, for instance with `apt-get install php-cli php-redis`")
 

@@ -92,13 +92,19 @@ def await_ready(process: subprocess.Popen[bytes], port: int, log: Path) -> None:
     raise ServerError(f"nothing listened on port {port} within {READY_WITHIN_S} s")
 
 
+def install_from_debian(*packages: str) -> None:
+    """Does nothing unless root runs it on a system with apt-get."""
+    if os.geteuid() == 0 and shutil.which("apt-get"):
+        environment = os.environ | {"DEBIAN_FRONTEND": "noninteractive"}
+        for words in (["update"], ["install", "-y", "--no-install-recommends", *packages]):
+            subprocess.run(["apt-get", "-qq", *words], env=environment, check=True, stdout=subprocess.DEVNULL)
+
+
 def redis_program() -> str:
     """The program of a real Redis. Debian has it in the package of the tools, under the name of one; its package of the server
     would start a service."""
-    if not shutil.which(REDIS_AS_TOOL) and not shutil.which(REDIS) and os.geteuid() == 0 and shutil.which("apt-get"):
-        environment = os.environ | {"DEBIAN_FRONTEND": "noninteractive"}
-        for words in (["update"], ["install", "-y", "--no-install-recommends", "redis-tools"]):
-            subprocess.run(["apt-get", "-qq", *words], env=environment, check=True, stdout=subprocess.DEVNULL)
+    if not shutil.which(REDIS_AS_TOOL) and not shutil.which(REDIS):
+        install_from_debian("redis-tools")
     program = shutil.which(REDIS) or shutil.which(REDIS_AS_TOOL)
     if program is None:
         raise ServerError("there is no redis-server; install it, for instance with `apt-get install redis-server`")
