@@ -28,7 +28,7 @@ def increment_in_etcd(node, key):
 @pytest.mark.parametrize("replicas", [3, 5])
 def test_no_acknowledged_write_is_lost_or_repeated(cluster, replicas):
     newer, cluster.binary = cluster.binary, EARLIER
-    nodes = cluster.start(5, ["--redis", "--shards", "2"])
+    nodes = cluster.start(5, ["--redis", "--redis-shards", "4", "--shards", "2"])
     cluster.until("the replicas are set", lambda: nodes[0].command("shards", "placement", "--replicas", str(replicas)) is not None)
     serving, acknowledged, failed = list(nodes), Counter(), Counter()
 

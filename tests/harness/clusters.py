@@ -14,6 +14,7 @@ from servers import running, valkey
 from wire import Connection
 
 LOG_TAIL_CHARACTERS = 4000
+FOUR_SHARDS = ("--redis", "--redis-shards", "4")
 
 
 class Cluster:

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 
 from clusters import http
 
-# One in each of the four shards.
+# One in each shard of `clusters.FOUR_SHARDS`.
 TAGS = "abcd"
 
 

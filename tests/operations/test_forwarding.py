@@ -3,6 +3,7 @@
 import json
 
 import pytest
+from clusters import FOUR_SHARDS
 from nodes import PatientConnection, leader_of
 from steady_load import TAGS, load, redis_client
 
@@ -24,7 +25,7 @@ def drain(cluster, node):
 @pytest.mark.parametrize("kills", [3, pytest.param(20, marks=pytest.mark.full)])
 @pytest.mark.parametrize("has_replicas", [True, False])
 def test_killed_leaders_cause_no_unknown_outcome(cluster, kills, has_replicas):
-    first, *others = cluster.start(3 if has_replicas else 4)
+    first, *others = cluster.start(3 if has_replicas else 4, FOUR_SHARDS)
     if not has_replicas:
         drain(cluster, first)
     steps = [client(cluster.connect(), tag) for client in (redis_client, script_client) for tag in TAGS]
@@ -40,7 +41,7 @@ def test_killed_leaders_cause_no_unknown_outcome(cluster, kills, has_replicas):
 
 
 def test_a_node_without_replicas_learns_each_leader_without_a_request(cluster):
-    first, second, *others = cluster.start(4)
+    first, second, *others = cluster.start(4, FOUR_SHARDS)
     drain(cluster, first)
     cluster.until("the victim leads", lambda: second.metric("quorate_shards_led") > 0)
     second.kill()

@@ -4,11 +4,12 @@ import signal
 from contextlib import closing, suppress
 
 import pytest
+from clusters import FOUR_SHARDS
 from steady_load import TAGS, etcd_client, load, redis_client
 
 MODES = [
-    pytest.param(["--redis"], id="default"),
-    pytest.param(["--redis", "--shards", "2", "--event-loops", "2"], id="shards-and-loops", marks=pytest.mark.full),
+    pytest.param(FOUR_SHARDS, id="four-shards"),
+    pytest.param([*FOUR_SHARDS, "--shards", "2", "--event-loops", "2"], id="shards-and-loops", marks=pytest.mark.full),
 ]
 
 
@@ -32,7 +33,7 @@ def test_a_rolling_restart_gives_no_error_on_either_api(cluster, arguments):
 
 
 def test_subscribers_stay_connected_and_miss_nothing(cluster):
-    cluster.start(3)
+    cluster.start(3, FOUR_SHARDS)
     # A stall of the machine can cause an election, which rightly disconnects subscribers. A faulty transfer does so every time.
     for _ in range(4):
         with suppress(ConnectionError):
@@ -61,7 +62,7 @@ def restart_under_subscribers(cluster):
 
 @pytest.mark.parametrize("how", [signal.SIGTERM, signal.SIGKILL, signal.SIGSTOP], ids=lambda how: how.name)
 def test_a_node_without_a_live_transferee_does_not_wait_for_one(cluster, how):
-    first, *others = cluster.start(3)
+    first, *others = cluster.start(3, FOUR_SHARDS)
     cluster.until("it leads a shard", lambda: first.metric("quorate_shards_led") > 0)
     for node in others:
         node.process.send_signal(how)

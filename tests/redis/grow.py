@@ -66,6 +66,7 @@ class Cluster:
             "initial-cluster": ",".join(f"n{other}={self.url(other, 1)}" for other in range(members)),
             "initial-cluster-state": state,
             "redis-port-offset": 2,
+            "redis-shards": 4,
         }
         command = [self.program, "serve", "--redis", *(f"--{name}={value}" for name, value in flags.items())]
         with (self.directory / f"n{node}.log").open("wb") as log:

@@ -26,7 +26,7 @@ def add_user(cluster: Cluster, name: str, role: str = "redis") -> None:
 
 
 def start(cluster: Cluster, count: int = 1, *flags: str, with_auth: bool = True) -> list[Node]:
-    nodes = cluster.start(count, ["--redis", *flags])
+    nodes = cluster.start(count, ["--redis", "--redis-shards", "4", *flags])
     add_user(cluster, "root", "root")
     administer(cluster, "role", "add", "redis")
     add_user(cluster, "ann")

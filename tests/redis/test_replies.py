@@ -6,6 +6,7 @@ import itertools
 from contextlib import closing
 
 import pytest
+from clusters import FOUR_SHARDS
 from servers import ELECTION_TIMEOUT
 from wire import Connection, encode
 
@@ -14,7 +15,7 @@ from wire import Connection, encode
 def agreed(cluster):
     """Sends commands to Quorate and to Valkey, and returns their replies, which must be the same."""
     # The election timeout gives the time limit of scripts.
-    cluster.start(environment=lambda _: ELECTION_TIMEOUT)
+    cluster.start(1, FOUR_SHARDS, environment=lambda _: ELECTION_TIMEOUT)
     with closing(Connection(cluster.start_valkey())) as valkey:
         clients = cluster.connect(), valkey
 

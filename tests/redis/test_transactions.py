@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from clusters import FOUR_SHARDS
 from wire import Error, Push, Status, encode
 
 LONG = b"x" * 7_000_000
@@ -19,7 +20,7 @@ def is_aborted(reply):
 
 @pytest.fixture
 def client(cluster):
-    cluster.start()
+    cluster.start(1, FOUR_SHARDS)
     return cluster.connect()
 
 
@@ -103,7 +104,7 @@ def test_a_watch_holds_across_a_split_and_restarts(cluster):
     cluster.until("the slot has a new shard", is_split)
     for node in others:
         node.stop()
-        node.start()
+        node.start(1, FOUR_SHARDS)
         cluster.await_ready(node)
     cluster.until("the shard takes writes", lambda: writer.ask("SET", "{w}a", 1) == Status("OK"))
     assert writer.ask("DEL", "{w}a") == 1

@@ -8,11 +8,11 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from clusters import http
+from clusters import FOUR_SHARDS, http
 from nodes import WITHIN_S, PatientConnection
 from wire import Status
 
-BOTH_APIS = ["--redis", "--shards", "3"]
+BOTH_APIS = [*FOUR_SHARDS, "--shards", "3"]
 # Their first bytes differ, so that they lie in different shards of etcd's keyspace too.
 KEYS = [bytes([first]) + b"key" for first in range(1, 256, 8)]
 

@@ -14,6 +14,7 @@ use tokio::net::TcpStream;
 use crate::error::CliError;
 use crate::quoting;
 use crate::up::layout::{Layout, Member};
+use crate::up::redis;
 
 /// How many of its last lines a dead node is quoted with.
 const LAST_LINES: usize = 5;
@@ -64,6 +65,7 @@ impl Node {
         let mut child = Command::new(binary)
             .args(arguments(layout, member, cluster))
             .args(shards.map(|shards| format!("--shards={shards}")))
+            .args(redis::shards_argument())
             // What a file or a variable says about one node cannot hold for all of them.
             .env_remove("QUORATE_CONFIG")
             .env_remove("QUORATE_CONFIG_FILE")

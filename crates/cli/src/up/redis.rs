@@ -15,6 +15,8 @@ use crate::serve::numbers;
 use crate::up::layout::Layout;
 
 const REPLY_BYTES_MAX: u64 = 1024;
+/// More than `serve` begins with, so that a local cluster shows how shards and their leaders spread.
+const SHARDS: usize = 4;
 
 #[derive(Debug, Args)]
 pub(super) struct RedisFlags {
@@ -62,6 +64,13 @@ impl RedisFlags {
              To go back, give --redis-port-offset {wanted}.\n"
         )))
     }
+}
+
+/// The argument that gives a node its first number of shards. There is none if the node inherits a variable for that.
+pub(super) fn shards_argument() -> Option<String> {
+    let is_set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+    let is_inherited = is_set("QUORATE_REDIS_SHARDS") || is_set("ETCD_REDIS_SHARDS");
+    (!is_inherited).then(|| format!("--redis-shards={SHARDS}"))
 }
 
 /// The value of a flag, or else of its variable, as `serve` would read it.

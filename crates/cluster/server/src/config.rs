@@ -192,7 +192,7 @@ impl Default for Settings {
             listen_metrics_urls: Vec::new(),
             redis: false,
             redis_port_offset: 4000,
-            redis_shards: 4,
+            redis_shards: 1,
             redis_cache_bytes: None,
             shards: 0,
             event_loops: 1,
