@@ -7,13 +7,13 @@ from collections.abc import Callable
 
 Words = list[str]
 
-# Each type has its own keys, all in one slot, so that commands find what others have left.
-HASHES = ["{tag}hash1", "{tag}hash2"]
-LISTS = ["{tag}list1", "{tag}list2"]
-SETS = ["{tag}set1", "{tag}set2", "{tag}set3"]
-SORTED = ["{tag}sorted1", "{tag}sorted2", "{tag}sorted3"]
+# Each type has its own keys, so that commands find what others have left.
+HASHES = ["k:hash1", "k:hash2"]
+LISTS = ["k:list1", "k:list2"]
+SETS = ["k:set1", "k:set2", "k:set3"]
+SORTED = ["k:sorted1", "k:sorted2", "k:sorted3"]
 # All members have the same score: what a range by name means is not defined else. So no other command may write to it.
-NAMED = "{tag}named"
+NAMED = "k:named"
 ALL = [*HASHES, *LISTS, *SETS, *SORTED]
 
 NAMES = ["a", "b", "c", "d", "e", "10", "-3", "", "a longer name", "x" * 70]
@@ -48,7 +48,7 @@ class CollectionsGrammar:
     def draw(self) -> Words:
         words = self.random.choice(self.rules)()
         if self.random.random() < 0.04:
-            return words[:-1] if self.random.random() < 0.5 else [*words, self.pick(["{tag}x", "{tag}set1"])]
+            return words[:-1] if self.random.random() < 0.5 else [*words, self.pick(["k:x", "k:set1"])]
         return words
 
     def pick(self, choices: list[str]) -> str:
@@ -159,6 +159,7 @@ class CollectionsGrammar:
                 ["ZCARD", key],
                 [self.pick(["ZPOPMIN", "ZPOPMAX"]), key, *self.maybe(self.pick(COUNTS))],
                 ["ZMPOP", self.pick(["1", "1", "0"]), key, self.pick(["MIN", "max", "x"]), *self.maybe("COUNT", "2")],
+                ["ZMPOP", "2", key, self.key(SORTED), "MIN"],
                 ["ZWALK", key, *self.maybe("MATCH", self.pick(["a*", "?", "*"])), *self.maybe("COUNT", "3")],
                 ["ZRANDMEMBER", key, *self.maybe(self.pick(SAMPLES)), *self.maybe("WITHSCORES")],
             ]

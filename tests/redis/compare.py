@@ -3,9 +3,15 @@
 
     tests/redis/compare.py target/release/quorate
 
-The program is `quorate`, of which one node is started, or `standalone`, which has the API only. First come the cases of
-`cases.txt`, and then random commands of `grammar.py`, both in RESP2 and in RESP3. Differences that are meant are in
-`differences.py` with their reason; any other one fails.
+The program is `quorate`, or `valkey-server` to test the comparison itself. Each part runs in RESP2 and in RESP3:
+
+    cases         `cases.txt`, with and without its hash tags
+    commands      random commands of `grammar.py`, in several databases
+    batches       the same in pipelines, transactions and scripts (`batches.py`)
+    waiters       blocked clients with one key each (`waiters.py`)
+    wide-waiters  blocked clients with several keys, or with a destination
+
+Differences that are meant are in `differences.py` with their reason; any other one fails.
 
 Each module in `families/` adds more commands. It has `CASES` and `draw(random)`. It may have `normal(words, reply)`, which
 drops what may differ from a reply, and `reason(words, valkey, quorate)`.
@@ -16,6 +22,7 @@ from __future__ import annotations
 import argparse
 import importlib
 import os
+import re
 import shlex
 import sys
 import tempfile
@@ -23,20 +30,32 @@ import time
 from ast import literal_eval
 from collections import Counter
 from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from itertools import islice
 from pathlib import Path
 from types import ModuleType
 
 sys.dont_write_bytecode = True
 
+from batches import Batch, draw_batch
 from differences import reason
-from grammar import KEYS, PRICES, Grammar
-from servers import ELECTION_TIMEOUT, quorate, running, valkey
+from grammar import KEYS, PRICES, Grammar, Words
+from nodes import cluster
+from servers import ELECTION_TIMEOUT, VALKEY, await_ready, running, valkey
+from waiters import Scenario, first_difference
 from wire import Connection, Error, Reply, Unordered
 
 # Replies that are times: they may differ by as much as passes between the two servers.
 TIMES_MS = {"PTTL", "PEXPIRETIME"}
 TIMES_S = {"TTL", "EXPIRETIME"}
 SHOWN_MAX = 20
+PARTS = ["cases", "commands", "batches", "waiters", "wide-waiters"]
+# How --commands translates into the size of the other parts.
+COMMANDS_PER_BATCH = 8
+COMMANDS_PER_SCENARIO = 100
+# A waiter that is not served costs a timeout.
+FAILED_SCENARIOS_MAX = 3
+HASH_TAG = re.compile(r"\{([a-z]|day)\}")
 SHARE_OF_TRANSACTIONS = 0.01
 # Replies whose elements are in no order. RESP3 says so itself of some.
 UNORDERED = {"KEYS", "HKEYS", "HVALS", "SMEMBERS", "SINTER", "SUNION", "SDIFF"}
@@ -48,27 +67,61 @@ WALKS = {"WALK": "SCAN", "HWALK": "HSCAN", "SWALK": "SSCAN", "ZWALK": "ZSCAN"}
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program", help="the server that is compared with Valkey")
-    parser.add_argument("--port", type=int, default=23_100, help="the first of ten ports")
+    parser.add_argument("--port", type=int, default=23_100, help="the first port; each node takes ten")
     parser.add_argument("--commands", type=int, default=10_000, help="how many random commands to send")
     parser.add_argument("--seed", type=int, default=1, help="chooses the random commands")
     names = sorted(path.stem for path in Path(__file__).with_name("families").glob("*.py"))
     parser.add_argument("--family", choices=names, help="sends mostly the commands of this module of families/")
+    parser.add_argument("--parts", nargs="+", choices=PARTS, help="default: all, or with --family the first two")
+    parser.add_argument("--nodes", type=int, default=1, help="how many nodes to start")
+    parser.add_argument("--shards", type=int, default=8, help="how many shards they have")
+    parser.add_argument("--databases", nargs="+", default=["0", "1", "15"], help="the databases of random commands")
     options = parser.parse_args()
     families = [importlib.import_module(f"families.{name}") for name in names if options.family in (None, name)]
     os.environ.update(ELECTION_TIMEOUT)
-    with tempfile.TemporaryDirectory() as name:
-        directory, port = Path(name), options.port
-        with (
-            running(valkey(port, directory), port, directory / "valkey.log"),
-            quorate(options.program, port + 1, directory) as (quorate_port, _),
-        ):
-            comparison = Comparison(port, quorate_port, families)
-            if options.family is None:
-                comparison.run_cases(Path(__file__).with_name("cases.txt").read_text())
-            for family in families:
-                comparison.run_cases(family.CASES)
-            comparison.run_random(options.seed, options.commands, 0.5 if options.family is None else 0.9)
-    sys.exit(comparison.report())
+    with (
+        tempfile.TemporaryDirectory() as name,
+        running(valkey(options.port, Path(name)), options.port, Path(name) / "valkey.log") as valkey_port,
+        candidate(options, Path(name) / "candidate") as port,
+    ):
+        comparison = Comparison(valkey_port, port, families)
+        try:
+            for part in options.parts or (PARTS[:2] if options.family else PARTS):
+                before = len(comparison.differences)
+                run_part(comparison, part, options)
+                print(f"{part}: {len(comparison.differences) - before} differences", flush=True)
+        finally:
+            status = comparison.report()
+    sys.exit(status)
+
+
+@contextmanager
+def candidate(options: argparse.Namespace, directory: Path) -> Iterator[int]:
+    """The port of the server that is compared with Valkey."""
+    directory.mkdir()
+    port = options.port + 1
+    if Path(options.program).name == VALKEY:
+        with running(valkey(port, directory), port, directory / "valkey.log"):
+            yield port
+    else:
+        with cluster(options.program, port, directory, options.nodes, options.shards) as nodes:
+            await_ready(nodes[0].process, nodes[0].redis_port, nodes[0].log)
+            yield nodes[0].redis_port
+
+
+def run_part(comparison: Comparison, part: str, options: argparse.Namespace) -> None:
+    grammar = Grammar(options.seed, options.databases)
+    if part == "cases":
+        if options.family is None:
+            comparison.run_cases(Path(__file__).with_name("cases.txt").read_text())
+        for family in comparison.families:
+            comparison.run_cases(family.CASES)
+    elif part == "commands":
+        comparison.run_random(grammar, options.commands, 0.5 if options.family is None else 0.9)
+    elif part == "batches":
+        comparison.run_batches(grammar, options.commands // COMMANDS_PER_BATCH)
+    else:
+        comparison.run_waiters(grammar, options.commands // COMMANDS_PER_SCENARIO, part == "wide-waiters")
 
 
 class Comparison:
@@ -87,9 +140,7 @@ class Comparison:
             for block in blocks(text):
                 self.run(block, version)
 
-    def run_random(self, seed: int, count: int, share_of_families: float) -> None:
-        grammar = Grammar(seed)
-
+    def run_random(self, grammar: Grammar, count: int, share_of_families: float) -> None:
         def draw(count: int) -> Iterator[list[str]]:
             for _ in range(count):
                 if grammar.random.random() < SHARE_OF_TRANSACTIONS:
@@ -103,35 +154,58 @@ class Comparison:
         self.run(draw(half), "2")
         self.run(draw(count - half), "3")
 
-    def ask(self, connection: Connection, words: list[str]) -> Reply:
-        reply = ask(connection, words)
-        for family in self.families:
-            if hasattr(family, "normal"):
-                reply = family.normal(words, reply)
-        return reply
+    def run_batches(self, grammar: Grammar, count: int) -> None:
+        for version in ("2", "3"):
+            with self.connections(version) as (valkey, quorate):
+                for _ in range(count // 2):
+                    batch = draw_batch(grammar)
+                    if not self.judge_batch(batch, batch.send(valkey), batch.send(quorate)):
+                        # The data may differ now, which would cause further differences.
+                        for connection in (valkey, quorate):
+                            connection.pipeline([["SELECT", "0"], ["FLUSHALL"]])
 
-    def run(self, commands: Iterator[list[str]], version: str) -> None:
-        """Sends commands to both, on new connections to empty databases."""
-        valkey, quorate = (Connection(port) for port in self.ports)
-        for connection in (valkey, quorate):
-            connection.ask("HELLO", version)
-            connection.ask("FLUSHALL")
-        for words in commands:
-            if words[0] == "PAUSE":
-                time.sleep(int(words[1]) / 1000)
-                continue
-            expected, found = self.ask(valkey, words), self.ask(quorate, words)
-            self.asked += 1
-            if is_same(words[0].upper(), expected, found):
-                continue
-            why = next(filter(None, (each(words, expected, found) for each in self.reasons)), None)
-            if why is None:
-                line = shlex.join(words)
-                self.differences.append(f"{line}\n    Valkey:  {expected!r:.200}\n    Quorate: {found!r:.200}")
-            else:
-                self.meant[why] += 1
-        valkey.close()
-        quorate.close()
+    def run_waiters(self, grammar: Grammar, count: int, has_several_keys: bool) -> None:
+        scenarios = (Scenario(grammar.random, grammar.databases, has_several_keys) for _ in range(count))
+        found = (first_difference(scenario, self.ports, grammar.random.choice("23")) for scenario in scenarios)
+        self.differences.extend(islice(filter(None, found), FAILED_SCENARIOS_MAX))
+
+    def run(self, commands: Iterator[Words], version: str) -> None:
+        with self.connections(version) as (valkey, quorate):
+            for words in commands:
+                if words[0] == "PAUSE":
+                    time.sleep(int(words[1]) / 1000)
+                else:
+                    self.judge(words, ask(valkey, words), ask(quorate, words))
+
+    @contextmanager
+    def connections(self, version: str) -> Iterator[tuple[Connection, Connection]]:
+        """New connections to both servers, which are emptied."""
+        with closing(Connection(self.ports[0])) as valkey, closing(Connection(self.ports[1])) as quorate:
+            for connection in (valkey, quorate):
+                connection.ask("HELLO", version)
+                connection.ask("FLUSHALL")
+            yield valkey, quorate
+
+    def judge_batch(self, batch: Batch, expected: list[tuple[Words, Reply]], found: list[tuple[Words, Reply]]) -> bool:
+        context = "\n    in: " + "; ".join(map(shlex.join, batch.requests))
+        if len(expected) != len(found):
+            self.differences.append(f"the last reply{context}\n    Valkey:  {expected[-1][1]}\n    Quorate: {found[-1][1]}")
+            return False
+        return all(self.judge(words, theirs, ours, context) for (words, theirs), (_, ours) in zip(expected, found, strict=True))
+
+    def judge(self, words: Words, expected: Reply, found: Reply, context: str = "") -> bool:
+        """Records how two replies differ. Returns whether that is acceptable."""
+        self.asked += 1
+        for each in [normal, *(family.normal for family in self.families if hasattr(family, "normal"))]:
+            expected, found = each(words, expected), each(words, found)
+        if is_same(words[0].upper(), expected, found):
+            return True
+        why = next(filter(None, (each(words, expected, found) for each in self.reasons)), None)
+        if why is None:
+            self.differences.append(f"{shlex.join(words)}{context}\n    Valkey:  {expected!r:.200}\n    Quorate: {found!r:.200}")
+        else:
+            self.meant[why] += 1
+        return why is not None
 
     def report(self) -> int:
         for why, count in self.meant.items():
@@ -144,13 +218,14 @@ class Comparison:
 
 def blocks(text: str) -> Iterator[Iterator[list[str]]]:
     for block in text.split("\n\n"):
-        lines = [line for line in block.splitlines() if line and not line.startswith("#")]
-        if lines:
-            yield (shlex.split(line) for line in lines)
+        for variant in dict.fromkeys([block, HASH_TAG.sub(r"<\1>", block)]):
+            lines = [line for line in variant.splitlines() if line and not line.startswith("#")]
+            if lines:
+                yield map(shlex.split, lines)
 
 
 def ask(connection: Connection, words: list[str]) -> Reply:
-    """The reply to a command, without what may differ from one server to another: the order of keys, and what chance decides."""
+    """The reply to a command. Some commands take further requests to keep both servers alike."""
     name = words[0].upper()
     if name in WALKS:
         return walk(connection, WALKS[name], words[1:])
@@ -158,12 +233,18 @@ def ask(connection: Connection, words: list[str]) -> Reply:
         # Valkey counts keys that have expired until somebody asks for them.
         connection.ask("EXISTS", *KEYS, *PRICES)
     reply = connection.ask(*words)
+    if name == "SPOP" and not isinstance(reply, Error):
+        return put_back(connection, words[1], reply)
+    return reply
+
+
+def normal(words: Words, reply: Reply) -> Reply:
+    """A reply without what may differ from one server to another: the order of keys, and what chance decides."""
+    name = words[0].upper()
     if name in UNORDERED and isinstance(reply, list):
         return sorted(reply, key=repr)
     if name == "HGETALL" and isinstance(reply, list):
         return sorted(map(repr, zip(reply[::2], reply[1::2], strict=True)))  # type: ignore[return-value]
-    if name == "SPOP" and not isinstance(reply, Error):
-        return put_back(connection, words[1], reply)
     if name in RANDOM and reply is not None and not isinstance(reply, Error):
         return len(reply) if isinstance(reply, list) else b"something"
     return reply

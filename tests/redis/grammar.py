@@ -5,13 +5,13 @@ from __future__ import annotations
 import random
 from collections.abc import Callable
 
-from collections_grammar import CollectionsGrammar
+from collections_grammar import ALL, CollectionsGrammar
 
 Words = list[str]
 
-# Keys of one slot and of many. There are few, so that commands find what others have left.
-ONE_SLOT = [f"{{tag}}{name}" for name in "abcd"]
-KEYS = [*ONE_SLOT, *(f"key:{number}" for number in range(8))]
+# There are few keys, so that commands find what others have left. All families use the shared ones. No key has a hash tag.
+SHARED = [f"k:{name}" for name in "abcd"]
+KEYS = [*SHARED, *(f"key:{number}" for number in range(8))]
 PRICES = ["price:1", "price:2"]
 VALUES = [
     "",
@@ -40,7 +40,8 @@ TIMES_MS = ["4000000000000", "5000000000000", "1", "-1", "9223372036854775807"]
 class Grammar:
     """Draws commands. The same seed gives the same commands."""
 
-    def __init__(self, seed: int) -> None:
+    def __init__(self, seed: int, databases: list[str]) -> None:
+        self.databases = databases
         self.random = random.Random(seed)
         self.collections = CollectionsGrammar(self.random)
         self.rules: list[Callable[[], Words]] = [
@@ -57,6 +58,7 @@ class Grammar:
             self.several,
             self.two_keys,
             self.all_keys,
+            self.database,
             self.wrong,
         ]
 
@@ -66,12 +68,12 @@ class Grammar:
         return self.random.choice(self.rules)()
 
     def transaction(self) -> list[Words]:
-        """A transaction in one slot. It may watch a key, which may be changed before it begins."""
+        """A transaction. It may watch a key, which may be changed before it begins."""
         pick = self.random.choice
-        key = pick(ONE_SLOT)
+        key = pick(SHARED)
         change = ["SET", key, f"watched {round(self.random.random())}"]
         before = pick([[], [["WATCH", key]], [["WATCH", key], change], [["WATCH", key], change, ["UNWATCH"]]])
-        inside = [["INCR", key], ["GET", pick(ONE_SLOT)], ["SET", key, pick(VALUES)], ["DEL", key], ["GET"]]
+        inside = [["INCR", key], ["GET", pick(SHARED)], ["SET", key, pick(VALUES)], ["DEL", key], ["GET"]]
         return [*before, ["MULTI"], *self.random.choices(inside, k=3), [pick(["EXEC", "EXEC", "DISCARD"])]]
 
     def key(self) -> str:
@@ -144,25 +146,35 @@ class Grammar:
 
     def two_keys(self) -> Words:
         pick = self.random.choice
-        first, second = pick(ONE_SLOT), pick(ONE_SLOT)
+        first, second = pick(SHARED), pick(SHARED)
         return pick(
             [
                 ["RENAME", first, second],
                 ["RENAMENX", first, second],
-                ["COPY", first, second, *self.maybe("REPLACE"), *self.maybe("DB", "0")],
+                ["COPY", first, second, *self.maybe("REPLACE"), *self.maybe("DB", pick(self.databases))],
                 ["MSETNX", first, self.value(), second, self.value()],
             ]
         )
 
     def all_keys(self) -> Words:
         pick = self.random.choice
-        patterns = ["*", "key:*", "key:[0-3]", "key:?", r"\{tag\}*", "*[^a-c]", "nothing"]
+        patterns = ["*", "key:*", "key:[0-3]", "key:?", r"k\:*", "*[^a-c]", "nothing"]
         draws = [
             ["KEYS", pick(patterns)],
             ["WALK", "MATCH", pick(patterns)],
             ["WALK", "TYPE", pick(["string", "hash"])],
         ]
         return pick([*draws, ["DBSIZE"], ["RANDOMKEY"], ["FLUSHALL"] if self.random.random() < 0.1 else ["DBSIZE"]])
+
+    def database(self) -> Words:
+        """Most commands stay in the first database, so that its values grow."""
+        pick = self.random.choice
+        key, database = pick([*KEYS, *ALL]), pick(self.databases)
+        weights = {f"SELECT {pick([self.databases[0], database])}": 12, "FLUSHDB": 0.3}
+        if len(self.databases) > 1:
+            weights |= {f"MOVE {key} {database}": 6, f"COPY {key} {key} DB {database} REPLACE": 4}
+            weights[f"SWAPDB {database} {pick(self.databases)}"] = 2
+        return self.random.choices(list(weights), list(weights.values()))[0].split()
 
     def wrong(self) -> Words:
         words = self.random.choice([self.set, self.on_key, self.counter, self.part, self.expire, self.getex])()

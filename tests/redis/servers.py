@@ -24,7 +24,7 @@ VALKEY_VERSION = "9.1.0"
 READY_WITHIN_S = 60
 # As long as in Quorate, so that both refuse the same strings.
 STRING_BYTES_MAX = 16 << 20
-# A script may take a part of the election timeout. With this one, a busy machine stops no script and causes no election.
+# With this timeout, a busy machine causes no election.
 ELECTION_TIMEOUT = {"QUORATE_ELECTION_TIMEOUT": "5000"}
 
 

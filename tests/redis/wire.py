@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 WITHIN_S = 30
@@ -56,6 +57,10 @@ class Connection:
     def ask(self, *words: str | bytes | int) -> Reply:
         self.send(*words)
         return self.read()
+
+    def pipeline(self, commands: Sequence[Sequence[str | bytes | int]]) -> list[Reply]:
+        self.socket.sendall(b"".join(encode(*words) for words in commands))
+        return [self.read() for _ in commands]
 
     def read(self) -> Reply:
         line = self.file.readline()

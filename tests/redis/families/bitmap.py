@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from random import Random
 
-from grammar import NUMBERS, ONE_SLOT
+from grammar import NUMBERS, SHARED
 
 CASES = """
 # Which users came on which day.
@@ -60,7 +60,7 @@ SET {p}a short GET
 GET {p}a
 """
 
-LONG = ["{tag}bits1", "{tag}bits2", "{tag}bits3"]
+LONG = ["k:bits1", "k:bits2", "k:bits3"]
 TYPES = ["u1", "i1", "u2", "i5", "u8", "i8", "u13", "i32", "u63", "i64"]
 PAGE_BYTES = 4096
 
@@ -68,7 +68,7 @@ PAGE_BYTES = 4096
 def draw(random: Random) -> list[str]:
     choose = random.choice
     is_long = random.random() < 0.5
-    keys = LONG if is_long else ONE_SLOT
+    keys = LONG if is_long else SHARED
     key = choose(keys)
 
     def place(per_byte: int) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from random import Random
 
-from grammar import ONE_SLOT
+from grammar import SHARED
 from wire import Reply
 
 
@@ -44,13 +44,13 @@ PFCOUNT other
 """
 
 # Other commands stay away from these, since Valkey caches a count in their strings.
-SKETCHES = ["{tag}sketch1", "{tag}sketch2", "{tag}sketch3"]
+SKETCHES = ["k:sketch1", "k:sketch2", "k:sketch3"]
 CACHED_COUNT = slice(8, 16)
 
 
 def draw(random: Random) -> list[str]:
     key = random.choice(SKETCHES)
-    others = random.choices([*SKETCHES, random.choice(ONE_SLOT)], k=random.randrange(3))
+    others = random.choices([*SKETCHES, random.choice(SHARED)], k=random.randrange(3))
     count, among = random.choice([0, 1, 1, 5, 400]), random.choice([10, 10**12])
     added = ["PFADD", key, *(str(random.randrange(among)) for _ in range(count))]
     return random.choices([added, ["PFCOUNT", key, *others], ["PFMERGE", key, *others], ["DEL", key]], [8, 8, 2, 1])[0]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import cache
 from random import Random
 
-from grammar import ONE_SLOT
+from grammar import SHARED
 from wire import Reply
 
 CASES = """
@@ -34,7 +34,7 @@ OPTIONS = [[], ["REPLACE"], ["replace", "ABSTTL"], ["REPLACE", "IDLETIME", "5"],
 
 
 def draw(random: Random) -> list[str]:
-    key = random.choice(ONE_SLOT)
+    key = random.choice(SHARED)
     if random.random() < 0.2:
         return [random.choice(["DUMP", "TYPE", "DEL"]), key]
     options = random.choice(OPTIONS)

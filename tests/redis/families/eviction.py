@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from random import Random
 
-from grammar import ONE_SLOT
+from grammar import SHARED
 from wire import Error, Reply
 
 CASES = """
@@ -51,8 +51,8 @@ def draw(random: Random) -> list[str]:
             ["CONFIG", "SET", "maxmemory", random.choice(LIMITS)],
             ["CONFIG", "SET", "maxmemory-policy", random.choice(POLICIES)],
             ["CONFIG", "GET", random.choice(["maxmemory", "maxmemory-policy"])],
-            ["OBJECT", random.choice(["FREQ", "IDLETIME"]), random.choice(ONE_SLOT)],
-            ["SET", random.choice(ONE_SLOT), "1"],
+            ["OBJECT", random.choice(["FREQ", "IDLETIME"]), random.choice(SHARED)],
+            ["SET", random.choice(SHARED), "1"],
         ]
     )
 

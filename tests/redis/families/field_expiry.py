@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from random import Random
 
-from grammar import ONE_SLOT
+from grammar import SHARED
 from wire import Reply
 
 # Valkey counts an expired field until its background task has removed it. The pauses leave time for that.
@@ -65,7 +65,7 @@ HTTL h FIELDS 1 a
 EXEC
 """
 
-KEYS = [*ONE_SLOT, "{tag}fields", "{tag}fields", "{tag}more"]
+KEYS = [*SHARED, "k:fields", "k:fields", "k:more"]
 NAMES = ["a", "b", "c", "d", "e"]
 # Far in the future, over, or wrong.
 TIMES = {

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from random import Random
 
-from grammar import ONE_SLOT
+from grammar import SHARED
 from wire import Error, Reply
 
 CASES = """
@@ -59,10 +59,10 @@ GEOSEARCHSTORE g g FROMMEMBER a BYBOX 1 1 km WITHHASH
 """
 
 # A key for each region, with its longitude, its latitude, and how many degrees it reaches to each side.
-REGIONS = {"{tag}town": (13.4, 52.5, 0.05), "{tag}date-line": (180.0, -17.0, 3.0), "{tag}north": (0.0, 78.0, 6.0)}
+REGIONS = {"k:town": (13.4, 52.5, 0.05), "k:date-line": (180.0, -17.0, 3.0), "k:north": (0.0, 78.0, 6.0)}
 METRES = {"m": 1.0, "KM": 1000.0, "ft": 0.3048, "mi": 1609.34}
 METRES_PER_DEGREE = 111_000
-FOUND = "{tag}found"
+FOUND = "k:found"
 
 
 def draw(random: Random) -> list[str]:
@@ -85,16 +85,16 @@ def draw(random: Random) -> list[str]:
     options = order + random.sample(["WITHDIST", "WITHHASH", "WITHCOORD"], random.randrange(4))
     centre = choose([["FROMMEMBER", member()], ["FROMLONLAT", *point()]])
     areas = [[*centre, "BYRADIUS", length(), unit], [*centre, "BYBOX", length(), length(), unit]]
-    if key == "{tag}town":
+    if key == "k:town":
         areas.append(["BYPOLYGON", "4", *point(), *point(), *point(), *point()])
     commands = [
         ["GEOADD", key, *choose([[], ["NX"], ["XX", "CH"], ["CH"]]), *point(), member(), *point(), member()],
         ["GEOADD", key, *point(), member()],
         [choose(["GEOPOS", "GEOHASH"]), key, member(), member()],
-        ["GEODIST", choose([key, key, choose(ONE_SLOT)]), member(), member(), *choose([[], [unit], ["yd"]])],
+        ["GEODIST", choose([key, key, choose(SHARED)]), member(), member(), *choose([[], [unit], ["yd"]])],
         [choose(["GEORADIUS", "GEORADIUS_RO"]), key, *point(), length(), unit, *options],
         [choose(["GEORADIUSBYMEMBER", "GEORADIUSBYMEMBER_RO"]), key, member(), length(), unit, *options],
-        ["GEOSEARCH", choose([key, key, key, choose(ONE_SLOT)]), *choose(areas), *options],
+        ["GEOSEARCH", choose([key, key, key, choose(SHARED)]), *choose(areas), *options],
         ["GEOSEARCHSTORE", FOUND, key, *choose(areas), *order],
         ["GEORADIUS", key, *point(), length(), unit, *order, "STORE", FOUND],
         ["ZRANGE", FOUND, "0", "-1", "WITHSCORES"],

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from random import Random
 
-from grammar import ONE_SLOT
+from grammar import SHARED
 
 CASES = """
 SET lock me NX PX 100000
@@ -32,7 +32,7 @@ OPTIONS = [["GET"], ["GET"], ["KEEPTTL"], ["EX", "10000"], ["PXAT", "1"], ["EX",
 
 
 def draw(random: Random) -> list[str]:
-    key, value, expected = random.choice(ONE_SLOT), random.choice(VALUES), random.choice(VALUES)
+    key, value, expected = random.choice(SHARED), random.choice(VALUES), random.choice(VALUES)
     options = [["IFEQ", expected], *random.choices(OPTIONS, k=random.randrange(3))]
     random.shuffle(options)
     conditional = ["SET", key, value, *(word for option in options for word in option)]

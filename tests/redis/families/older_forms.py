@@ -6,7 +6,7 @@ from hashlib import sha1
 from random import Random
 
 from collections_grammar import LISTS, SORTED
-from grammar import KEYS, MILLISECONDS, ONE_SLOT, SECONDS, VALUES
+from grammar import KEYS, MILLISECONDS, SHARED, SECONDS, VALUES
 
 SCRIPTS = ["return redis.call('TYPE', KEYS[1])", "return redis.call('SET', KEYS[1], ARGV[1])"]
 LIBRARY = """#!lua name=older
@@ -41,7 +41,7 @@ def string(random: Random) -> list[str]:
 def by_name(random: Random) -> list[str]:
     script = random.choice(SCRIPTS)
     digest = sha1(script.encode(), usedforsecurity=False).hexdigest()
-    arguments = ["1", random.choice(ONE_SLOT), random.choice(VALUES)]
+    arguments = ["1", random.choice(SHARED), random.choice(VALUES)]
     return random.choice(
         [
             ["SCRIPT", "LOAD", script],

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from random import Random
 
-from grammar import ONE_SLOT
+from grammar import SHARED
 
 CASES = r"""
 # Values of Lua as replies.
@@ -112,7 +112,7 @@ def draw(random: Random) -> list[str]:
     calls = []
     for _ in range(random.randint(1, 3)):
         name, *arguments = random.choice(COMMANDS).split()
-        words = [repr(name), f"KEYS[{random.randint(1, 2)}]", *map(repr, arguments)]
+        words = [repr(name), random.choice(["KEYS[1]", "KEYS[2]", repr(random.choice(SHARED))]), *map(repr, arguments)]
         calls.append(f"redis.{random.choice(['call', 'pcall'])}({', '.join(words)})")
     name = random.choice(["EVAL", "EVAL", "EVAL_RO"])
-    return [name, f"return {{{', '.join(calls)}}}", "2", *random.choices(ONE_SLOT, k=2)]
+    return [name, f"return {{{', '.join(calls)}}}", "2", *random.choices(SHARED, k=2)]

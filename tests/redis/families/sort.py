@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from random import Random
 
-from grammar import ONE_SLOT
+from grammar import SHARED
 from wire import Error, Reply
 
 CASES = """
@@ -56,16 +56,16 @@ APPEND {s}a y
 LCS {s}a {s}b LEN
 """
 
-ORDERED = ["{tag}sort-list", "{tag}sort-ranked"]
-TEXTS = ["{tag}text1", "{tag}text2"]
-SORTED = "{tag}sorted"
-PATTERNS = ["{tag}weight:*", "{tag}record:*->field"]
+ORDERED = ["k:sort-list", "k:sort-ranked"]
+TEXTS = ["k:text1", "k:text2"]
+SORTED = "k:sorted"
+PATTERNS = ["k:weight:*", "k:record:*->field"]
 
 
 def draw(random: Random) -> list[str]:
     choose = random.choice
     element, number = str(random.randrange(12)), choose(["1", "2", "-3.5", "1e1", "10", "inf"])
-    key = choose([*ORDERED, *ORDERED, choose(ONE_SLOT)])
+    key = choose([*ORDERED, *ORDERED, choose(SHARED)])
     limit = ["LIMIT", choose(["0", "1", "3", "-1", "100", "x"]), choose(["0", "2", "5", "-1", "9223372036854775807"])]
     # Valkey has no order for equal texts of BY, or for a set that is not sorted.
     how = choose([[], ["ALPHA"], ["BY", choose(PATTERNS)], ["BY", "nosort"] if key in ORDERED else []])
@@ -74,12 +74,12 @@ def draw(random: Random) -> list[str]:
     told = random.sample([["LEN"], ["IDX"], ["IDX"], ["WITHMATCHLEN"], ["MINMATCHLEN", choose("023x")]], random.randrange(4))
     commands = [
         choose([["RPUSH", ORDERED[0], element], ["LTRIM", ORDERED[0], "-9", "-1"], ["ZADD", ORDERED[1], number, element]]),
-        choose([["SET", f"{{tag}}weight:{element}", number], ["HSET", f"{{tag}}record:{element}", "field", number]]),
+        choose([["SET", f"k:weight:{element}", number], ["HSET", f"k:record:{element}", "field", number]]),
         ["SORT", key, *options],
         ["SORT_RO", key, *options],
         choose([["SORT", key, *options, "STORE", SORTED], ["LRANGE", SORTED, "0", "-1"]]),
         ["SET", choose(TEXTS), "".join(random.choices("abc", k=random.randrange(20)))],
-        ["LCS", TEXTS[0], choose([TEXTS[1], TEXTS[1], choose(ONE_SLOT)]), *(word for words in told for word in words)],
+        ["LCS", TEXTS[0], choose([TEXTS[1], TEXTS[1], choose(SHARED)]), *(word for words in told for word in words)],
     ]
     return choose(commands)
 
@@ -87,8 +87,6 @@ def draw(random: Random) -> list[str]:
 def reason(words: list[str], valkey: Reply, quorate: Reply) -> str | None:
     if not isinstance(quorate, Error):
         return None
-    if words[0] == "SORT" and "CROSSSLOT" in quorate.text:
-        return "the patterns of SORT must name keys in the shard of its key"
     if words[0] == "LCS" and isinstance(valkey, Error) and "must contain string values" in valkey.text:
         return "LCS judges its options before it looks for its keys"
     return None

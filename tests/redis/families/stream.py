@@ -7,7 +7,7 @@ import re
 from collections.abc import Callable
 from random import Random
 
-from grammar import ONE_SLOT
+from grammar import SHARED
 from wire import Error, Reply
 
 Words = list[str]
@@ -107,7 +107,7 @@ COMMAND GETKEYS XINFO STREAM again
 """
 
 # Mostly keys that no other family uses, so that streams grow.
-KEYS = [*(f"{{tag}}stream{number}" for number in (1, 1, 1, 1, 1, 1, 2, 2, 2)), *ONE_SLOT[:2]]
+KEYS = [*(f"k:stream{number}" for number in (1, 1, 1, 1, 1, 1, 2, 2, 2)), *SHARED[:2]]
 GROUPS = ["g", "g", "g", "h", ""]
 CONSUMERS = ["ann", "bob", ""]
 COUNTS = ["1", "1", "2", "3", "10", "0", "-1"]
