@@ -12,7 +12,6 @@ filled. At the end, a node that does not lead etcd's keyspace is stopped and sta
 from __future__ import annotations
 
 import argparse
-import os
 import sys
 import tempfile
 import time
@@ -31,9 +30,8 @@ SETTLE_S = 20
 
 def counters(node: Node) -> dict[str, float]:
     """What only rises."""
-    fields = Path(f"/proc/{node.process.pid}/stat").read_text().rpartition(")")[2].split()
     return {
-        "CPU, % of a core": (int(fields[11]) + int(fields[12])) * 100 / os.sysconf("SC_CLK_TCK"),
+        "CPU, % of a core": 100 * node.cpu_s(),
         "messages sent a second": node.metric("quorate_peer_messages_sent"),
         "bytes sent a second": node.metric("quorate_peer_sent_bytes"),
     }

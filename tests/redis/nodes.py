@@ -89,6 +89,10 @@ class Node:
         with urllib.request.urlopen(url, data=b"{}", timeout=WITHIN_S) as answer:
             return int(json.load(answer)["header"]["member_id"])
 
+    def cpu_s(self) -> float:
+        fields = Path(f"/proc/{self.process.pid}/stat").read_text().rpartition(")")[2].split()
+        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
     def metric(self, name: str) -> float:
         with urllib.request.urlopen(f"http://127.0.0.1:{self.port}/metrics", timeout=WITHIN_S) as answer:
             lines = answer.read().decode().splitlines()
