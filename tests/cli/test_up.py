@@ -130,3 +130,10 @@ def test_two_clusters_side_by_side_have_their_own_keys(cluster):
     second.start()
     assert first.redis("set k v") == "OK"
     assert second.redis("exists k") == "0"
+
+
+@pytest.mark.parametrize(("variables", "shards"), [({}, 4), ({"QUORATE_REDIS_SHARDS": "2"}, 2)])
+def test_redis_begins_with_four_shards_unless_a_variable_says_otherwise(cluster, variables, shards):
+    up = Up(cluster)
+    up.start(**variables)
+    assert len(json.loads(shell(f"{cluster.binary} shards list --json --endpoints 127.0.0.1:{up.port}"))) == shards

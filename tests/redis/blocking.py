@@ -59,23 +59,23 @@ def is_first_served_first(ports: list[int]) -> bool:
     waiting = [Connection(ports[number % len(ports)]) for number in range(CLIENTS)]
     for client in waiting:
         # A node may not serve its clients yet.
-        client.ask("LLEN", "{q}jobs")
+        client.ask("LLEN", "jobs")
     for client in waiting:
-        client.send("BLPOP", "{q}none", "{q}jobs", 0)
+        client.send("BLPOP", "none", "jobs", 0)
         # Those who come later wait behind.
         time.sleep(0.01)
     time.sleep(0.1)
     producer = Connection(ports[0])
-    producer.ask("RPUSH", "{q}jobs", 0)
+    producer.ask("RPUSH", "jobs", 0)
     began = time.monotonic()
-    while producer.ask("LLEN", "{q}jobs") != 0:
+    while producer.ask("LLEN", "jobs") != 0:
         assert time.monotonic() - began < TOLD_WITHIN_S, "no client takes the element"
     print(f"the first element was taken after {(time.monotonic() - began) * 1000:.0f} ms")
     for job in range(1, CLIENTS):
-        producer.ask("RPUSH", "{q}jobs", job)
+        producer.ask("RPUSH", "jobs", job)
     found = [int(reply[1]) for reply in map(Connection.read, waiting) if isinstance(reply, list)]  # type: ignore[arg-type]
     assert sorted(found) == list(range(CLIENTS)), found
-    assert producer.ask("LLEN", "{q}jobs") == 0
+    assert producer.ask("LLEN", "jobs") == 0
     for client in (*waiting, producer):
         client.close()
     return found[0] == 0

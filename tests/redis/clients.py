@@ -135,11 +135,11 @@ def use_many_keys(client: Any) -> None:
     assert client.unlink(*names) == 50
     assert client.dbsize() == 100
     with client.pipeline() as transaction:
-        transaction.set("{user:1}:name", "ann")
-        transaction.incr("{user:1}:visits")
+        transaction.set("user:1:name", "ann")
+        transaction.incr("user:1:visits")
         assert transaction.execute() == [True, 1]
-    client.transaction(lambda pipe: pipe.multi() or pipe.incr("{user:1}:visits"), "{user:1}:visits")
-    assert client.get("{user:1}:visits") == "2"
+    client.transaction(lambda pipe: pipe.multi() or pipe.incr("user:1:visits"), "user:1:visits")
+    assert client.get("user:1:visits") == "2"
     lock = client.info("server")
     assert lock["quorate_version"], lock
     # `redis-cli --stat` shows these two.

@@ -7,6 +7,7 @@ tests/redis/scripts.py target/release/quorate
 from __future__ import annotations
 
 import argparse
+import select
 import sys
 import tempfile
 from concurrent.futures import ThreadPoolExecutor
@@ -15,9 +16,8 @@ from pathlib import Path
 
 sys.dont_write_bytecode = True
 
-from nodes import Node, PatientConnection, await_leaders, cluster, leader_of, wait_until
-from nodes import ask as ask_once
-from wire import Connection, Error, Reply
+from nodes import Node, PatientConnection, ask, await_leaders, cluster, leader_of, wait_until
+from wire import Connection, Error, Reply, Status
 
 # It loses a token unless nothing comes between its read and its write.
 APPEND = "redis.call('set', KEYS[1], (redis.call('get', KEYS[1]) or '') .. ARGV[1] .. ' ') return 1"
@@ -27,10 +27,13 @@ redis.register_function('add', function(keys) calls = calls + %d return redis.ca
 redis.register_function{function_name='peek', flags={'no-writes'}, callback=function(keys)
   return redis.call('get', keys[1])
 end}"""
-BEYOND_LIMITS = [
+KILLED = "ERR Script killed by user with SCRIPT KILL"
+ENDLESS = [
     "while true do pcall(function() while true do end end) end",
     "xpcall(function() while true do end end, function() while true do end end)",
     "string.find(string.rep('a', 100), string.rep('a*', 50) .. 'b')",
+]
+BEYOND_LIMITS = [
     "pcall(function() local text = string.rep('x', 2^24) while true do text = text .. text end end)",
     "local t = {} for i = 1, 60 do t = {t, t} end pcall(cjson.encode, t)",
     "local t = {} t[1] = t return t",
@@ -71,14 +74,14 @@ def main() -> None:
     print("scripts and functions kept their limits, and lost nothing")
 
 
-def ask(node: Node, *words: str | int) -> Reply:
-    """Repeats a script once if it has used up its time, as any may on a busy machine. It has had no effect then."""
-    reply = ask_once(node, *words)
-    return ask_once(node, *words) if is_out_of_time(reply) else reply
+def has_reply(connection: Connection) -> bool:
+    return bool(select.select([connection.socket], [], [], 0)[0])
 
 
-def is_out_of_time(reply: Reply) -> bool:
-    return isinstance(reply, Error) and "ran for longer than its limit" in reply.text
+def kill_until_reply(node: Node, connection: Connection) -> Reply:
+    """Kills the script that this connection has sent, and returns its reply."""
+    wait_until([node], "the script is killed", lambda: has_reply(connection) or ask(node, "SCRIPT", "KILL") == Status("OK"))
+    return connection.read()
 
 
 def await_scripts(node: Node) -> None:
@@ -102,6 +105,10 @@ def functions_are_the_same_everywhere(nodes: list[Node]) -> None:
 def a_script_stays_in_its_sandbox(node: Node) -> None:
     # On a busy machine, one copy of a long string can hold the leader up until the request times out.
     with closing(PatientConnection(node.redis_port)) as connection:
+        for script in ENDLESS:
+            connection.send("EVAL", f"redis.call('set', KEYS[1], 1) {script}", 1, "untouched")
+            reply = kill_until_reply(node, connection)
+            assert isinstance(reply, Error) and reply.text.startswith(KILLED), (script, reply)
         for script in BEYOND_LIMITS:
             reply = connection.ask("EVAL", f"redis.call('set', KEYS[1], 1) {script}", 1, "untouched")
             assert isinstance(reply, Error) and reply.text.endswith("it had no effect"), (script, reply)
@@ -110,21 +117,20 @@ def a_script_stays_in_its_sandbox(node: Node) -> None:
             reply = connection.ask("EVAL", script, 1, "a")
             assert isinstance(reply, Error) and "may have happened" not in reply.text, (script, reply)
         for script, expected in (("table.insert(math, 'left') return math[1]", b"left"), ("return math[1]", None)):
-            reply = connection.ask("EVAL", script, 0)
-            expect(connection.ask("EVAL", script, 0) if is_out_of_time(reply) else reply, expected)
+            expect(connection.ask("EVAL", script, 0), expected)
 
 
 def effects_are_what_the_script_saw(node: Node) -> None:
     script = """
-        for member = 1, 100 do redis.call('sadd', '{e}set', member) end
-        redis.call('set', '{e}key', 1, 'px', 1e6)
-        return {redis.call('spop', '{e}set'), redis.call('pexpiretime', '{e}key'),
-            redis.call('xadd', '{e}stream', '*', 'f', 'v')}"""
+        for member = 1, 100 do redis.call('sadd', 'set', member) end
+        redis.call('set', 'key', 1, 'px', 1e6)
+        return {redis.call('spop', 'set'), redis.call('pexpiretime', 'key'),
+            redis.call('xadd', 'stream', '*', 'f', 'v')}"""
     seen = ask(node, "EVAL", script, 0)
     assert isinstance(seen, list) and isinstance(seen[0], bytes), seen
-    expect([ask(node, "SCARD", "{e}set"), ask(node, "SISMEMBER", "{e}set", seen[0].decode())], [99, 0])
-    expect(ask(node, "PEXPIRETIME", "{e}key"), seen[1])
-    expect(ask(node, "XRANGE", "{e}stream", "-", "+"), [[seen[2], [b"f", b"v"]]])
+    expect([ask(node, "SCARD", "set"), ask(node, "SISMEMBER", "set", seen[0].decode())], [99, 0])
+    expect(ask(node, "PEXPIRETIME", "key"), seen[1])
+    expect(ask(node, "XRANGE", "stream", "-", "+"), [[seen[2], [b"f", b"v"]]])
 
 
 def no_update_is_lost_with_the_leader(nodes: list[Node], digest: str) -> None:

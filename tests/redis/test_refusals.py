@@ -42,8 +42,7 @@ def test_a_script_that_ignores_a_refused_select_reaches_no_key(client: Connectio
 
 def test_exec_aborts_after_a_refused_watch(client: Connection) -> None:
     for start in (
-        "WATCH k other;MULTI",
-        "WATCH k;WATCH other;WATCH k;MULTI",
+        "WATCH k;WATCH;WATCH k;MULTI",
         "WATCH;MULTI",
         "MULTI;WATCH k",
         "SELECT 16;WATCH k;SELECT 0;MULTI",
@@ -53,7 +52,7 @@ def test_exec_aborts_after_a_refused_watch(client: Connection) -> None:
         assert "EXECABORT" in str(pipeline(client, f"{start};DEL k;EXEC")[-1]), start[:50]
         assert pipeline(client, "MULTI;GET k;EXEC")[-1] == [b"kept"]
     for end in "UNWATCH", "MULTI;DISCARD", "RESET":
-        assert pipeline(client, f"WATCH k other;{end};MULTI;GET k;EXEC")[-1] == [b"kept"]
+        assert pipeline(client, f"WATCH;{end};MULTI;GET k;EXEC")[-1] == [b"kept"]
 
 
 def test_lastsave_reports_no_save(client: Connection) -> None:

@@ -24,7 +24,8 @@ def client(cluster):
     return cluster.connect()
 
 
-def test_a_limit_aborts_the_whole_transaction(client):
+@pytest.mark.parametrize(("before", "after"), [("{t}a", "{t}b"), ("a", "b")], ids=["one-shard", "several-shards"])
+def test_a_limit_aborts_the_whole_transaction(client, before, after):
     for _ in range(5):
         client.ask("RPUSH", "{t}list", LONG)
     cases = {
@@ -37,13 +38,12 @@ def test_a_limit_aborts_the_whole_transaction(client):
         "a far bit": [("SETBIT", "{t}string", 200_000_000, 1)],
         "a long script": [("EVAL", " " * 600_000, 1, "{t}")],
         "a long condition": [("EVAL", "return 1" + " or 1" * 6000, 1, "{t}")],
-        "an endless script": [("EVAL", "while true do end", 1, "{t}")],
         "a long reply in a script": [("EVAL", "redis.pcall('LRANGE', KEYS[1], 0, -1)", 1, "{t}list")],
     }
     partial = []
     for name, commands in cases.items():
-        reply = transact(client, [("INCR", "{t}before"), *commands, ("INCR", "{t}after")])
-        if client.ask("DEL", "{t}before", "{t}after") != 0 or not is_aborted(reply):
+        reply = transact(client, [("INCR", before), *commands, ("INCR", after)])
+        if client.ask("DEL", before, after) != 0 or not is_aborted(reply):
             partial.append(name)
     assert partial == []
 
@@ -69,23 +69,23 @@ def test_the_errors_of_redis_leave_the_other_commands_alone(client):
 
 def test_watch_sees_exactly_the_writes_to_its_keys(client):
     aborts = {
-        "SET {w}missing 1; DEL {w}missing": True,
-        "RPUSH {w}missing 1; LPOP {w}missing": True,
-        "SET {w}missing 1; FLUSHALL; SET {w}n 1": True,
-        "INCR {w}n; DECR {w}n": True,
-        "SET {w}n 1": True,
-        "EXPIRE {w}n 1000; PERSIST {w}n": True,
-        "RENAME {w}n {w}other; RENAME {w}other {w}n": True,
-        "SET {w}other 1; DEL {w}other": False,
-        "DEL {w}missing; SETNX {w}n 2; PERSIST {w}n; GETEX {w}n; GETEX {w}n PERSIST; LPOP {w}n": False,
+        "SET missing 1; DEL missing": True,
+        "RPUSH missing 1; LPOP missing": True,
+        "SET missing 1; FLUSHALL; SET n 1": True,
+        "INCR n; DECR n": True,
+        "SET n 1": True,
+        "EXPIRE n 1000; PERSIST n": True,
+        "RENAME n other; RENAME other n": True,
+        "SET other 1; DEL other": False,
+        "DEL missing; SETNX n 2; PERSIST n; GETEX n; GETEX n PERSIST; LPOP n": False,
     }
     found = {}
     for commands in aborts:
-        client.ask("SET", "{w}n", 1)
-        assert client.ask("WATCH", "{w}n", "{w}missing") == Status("OK")
+        client.ask("SET", "n", 1)
+        assert client.ask("WATCH", "n", "missing") == Status("OK")
         for command in commands.split(";"):
             client.ask(*command.split())
-        found[commands] = transact(client, [("INCR", "{w}done")]) is None
+        found[commands] = transact(client, [("INCR", "done")]) is None
     assert found == aborts
 
 
