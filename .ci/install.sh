@@ -33,7 +33,7 @@ install_for_main_cases() {
     call tests/page/lab_page.py 'chromium(); driver()' &&
     call tests/redis/servers.py 'redis_program(); valkey_program()' &&
     call tests/redis/clients.py 'from local_cluster import python_with; python_with("redis-py", PACKAGE)' &&
-    call tests/redis/libraries.py 'install_libraries(); install_sidekiq()' &&
+    call tests/redis/libraries.py 'install_libraries(); install_channels(); install_sidekiq()' &&
     call tests/deploy/check.py 'promtool(); python_with("deploy-checkers", *PACKAGES)' &&
     call tests/interop/certificates.py 'python_with("certificates", *PACKAGES)' &&
     call tests/interop/python_clients.py '[python_with(f"client-{name}", *pins) for name, pins in PACKAGES.items()]' &&

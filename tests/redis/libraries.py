@@ -33,9 +33,9 @@ FROM_PYPI = [
     "rq==3.1.0",
     "dramatiq==2.2.1",
     "Django==5.2.20",
-    "channels==4.3.2",
-    "channels-redis==4.3.0",
 ]
+# With redis-py 8, an idle Channels worker fails on any server: it blocks for 5 s, which is also the default socket timeout.
+FOR_CHANNELS = ["redis==7.4.1", "Django==5.2.20", "channels==4.3.2", "channels-redis==4.3.0"]
 FROM_NPM = ["bullmq@6.9.0", "ioredis@6.2.0"]
 HOST = "127.0.0.1"
 ROUNDS = 10
@@ -45,6 +45,11 @@ def install_libraries() -> dict[str, str]:
     """Returns the environment in which `python` and `node` find the libraries."""
     python = python_with("redis-libraries", *FROM_PYPI)
     return install_from_npm("redis-libraries-npm", FROM_NPM) | {"PATH": f"{python.parent}{os.pathsep}{os.environ['PATH']}"}
+
+
+def install_channels() -> str:
+    """Returns the interpreter that has Channels."""
+    return str(python_with("redis-channels", *FOR_CHANNELS))
 
 
 def install_sidekiq() -> None:

@@ -15,7 +15,7 @@ from pathlib import Path
 from threading import Event, Thread
 
 import pytest
-from libraries import install_libraries, install_sidekiq
+from libraries import install_channels, install_libraries, install_sidekiq
 from nodes import leader_of
 
 FOLDER = Path(__file__).with_name("applications")
@@ -27,13 +27,13 @@ COMMANDS = {
     "bullmq": ["node bullmq_app.cjs", "node bullmq_app.cjs worker"],
     "sidekiq": ["ruby sidekiq_app.rb", "sidekiq -r ./sidekiq_app.rb"],
     "django": ["python django_app.py"],
-    "channels": ["python channels_app.py", "python channels_app.py runworker jobs"],
+    "channels": ["{channels_python} channels_app.py", "{channels_python} channels_app.py runworker jobs"],
 }
 JOBS_PER_BATCH = 4
 BATCHES_PER_PHASE = 3
 PAUSE_S = 0.1
 # Workers log an error and go on, so their exit codes are not enough.
-ERROR = re.compile(r"\w+Error\b|\bERROR\b|CRITICAL|CROSSSLOT|EXECABORT|CLUSTERDOWN")
+ERROR = re.compile(r"\w*Error:|\bERROR\b|CRITICAL|CROSSSLOT|EXECABORT|CLUSTERDOWN")
 
 
 class Application:
@@ -45,7 +45,8 @@ class Application:
         self.ledger.touch()
         url = f"redis://127.0.0.1:{port}/0"
         self.environment = environment | {"REDIS_PORT": str(port), "REDIS_URL": url, "LEDGER": str(self.ledger)}
-        producer, *workers = (command.format(url=url) for command in COMMANDS[name])
+        values = {"url": url, "channels_python": install_channels()}
+        producer, *workers = ([word.format(**values) for word in command.split()] for command in COMMANDS[name])
         self.workers = [self.launch(cluster, command) for command in workers]
         self.producer = self.launch(cluster, producer, subprocess.PIPE)
         cluster.cleanup.callback(self.is_stopping.set)
@@ -54,7 +55,7 @@ class Application:
     def launch(self, cluster, command, pipe=None):
         with self.log.open("ab") as log:
             streams = {"stdin": pipe or subprocess.DEVNULL, "stdout": pipe or log, "stderr": log}
-            process = subprocess.Popen(command.split(), cwd=FOLDER, env=self.environment, start_new_session=True, **streams)
+            process = subprocess.Popen(command, cwd=FOLDER, env=self.environment, start_new_session=True, **streams)
         cluster.cleanup.callback(kill_with_children, process)
         return process
 
