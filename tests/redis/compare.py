@@ -189,7 +189,7 @@ class Comparison:
     def judge_batch(self, batch: Batch, expected: list[tuple[Words, Reply]], found: list[tuple[Words, Reply]]) -> bool:
         context = "\n    in: " + "; ".join(map(shlex.join, batch.requests))
         if len(expected) != len(found):
-            self.differences.append(f"the last reply{context}\n    Valkey:  {expected[-1][1]}\n    Quorate: {found[-1][1]}")
+            self.differences.append(f"the last reply{context}\n    Valkey:  {expected[-1][1]!r}\n    Quorate: {found[-1][1]!r}")
             return False
         return all(self.judge(words, theirs, ours, context) for (words, theirs), (_, ours) in zip(expected, found, strict=True))
 

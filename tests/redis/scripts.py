@@ -35,7 +35,7 @@ ENDLESS = [
 ]
 BEYOND_LIMITS = [
     "pcall(function() local text = string.rep('x', 2^24) while true do text = text .. text end end)",
-    "local t = {} for i = 1, 60 do t = {t, t} end pcall(cjson.encode, t)",
+    "local t = {string.rep('x', 100)} for i = 1, 60 do t = {t, t} end pcall(cjson.encode, t)",
     "local t = {} t[1] = t return t",
 ]
 REFUSED = [

@@ -6,7 +6,7 @@ from hashlib import sha1
 from random import Random
 
 from collections_grammar import LISTS, SORTED
-from grammar import KEYS, MILLISECONDS, SHARED, SECONDS, VALUES
+from grammar import KEYS, MILLISECONDS, SECONDS, SHARED, VALUES
 
 SCRIPTS = ["return redis.call('TYPE', KEYS[1])", "return redis.call('SET', KEYS[1], ARGV[1])"]
 LIBRARY = """#!lua name=older
