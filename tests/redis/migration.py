@@ -173,10 +173,8 @@ def a_command_that_is_refused_ends_following(setup: Setup) -> None:
             send(source, [("FLUSHALL",), ("SET", "a", 1, "PXAT", FAR_MS)])
             wait_until(setup.nodes, "all is acknowledged", lambda: source.ask("WAIT", 1, 1000) == 1)
             source.ask("RENAME", "a", "b")
-            wait_until(setup.nodes, "the key is in its new shard", lambda: here.ask("EXISTS", "b") == 1)
-            source.ask("HSET", "h", "f" * 40_000, "the field is too long")
-            assert follower.wait(WITHIN_S) == 1 and "`HSET h` is refused" in log.read_text(), log.read_text()
-        assert here.ask("KEYS", "*") == [b"b"] and here.ask("PEXPIRETIME", "b") == FAR_MS
+            assert follower.wait(WITHIN_S) == 1 and "`RENAME a` is refused: CROSSSLOT" in log.read_text(), log.read_text()
+        assert here.ask("KEYS", "*") == [b"a"] and here.ask("PEXPIRETIME", "a") == FAR_MS
 
 
 def a_source_is_followed_through_failures(setup: Setup) -> None:
