@@ -60,6 +60,11 @@ pub trait StateMachine: Storage {
     /// Passes over an entry that has no command to apply.
     fn skip(&mut self, _index: Index) {}
 
+    /// Whether an entry has no effect unless it is [bound to its term](Model::BINDS_TO_TERM).
+    fn requires_term(&self) -> bool {
+        false
+    }
+
     /// Whether a read must also wait for the entries that are in the log and not committed yet.
     fn awaits_log(&self, _query: &Self::Query) -> bool {
         false
@@ -160,6 +165,9 @@ impl<T: prost::Message + Default> Codec<T> {
 pub trait Model: StateMachine + Sized {
     /// The kind of the keyspaces that have this model.
     const KIND: Kind;
+    /// Whether an entry takes effect only in the term of the leader that proposed it. A model needs that if its leader checks
+    /// requests against its memory, because Raft submits the proposals of a deposed leader to the next one.
+    const BINDS_TO_TERM: bool = false;
     /// The encoding of forwarded commands.
     const COMMAND: Codec<Self::Command>;
     /// The encoding of their replies.

@@ -53,6 +53,8 @@ pub struct Config {
     pub placement: PlacementConfig,
     /// What runs the scripts of the hash keyspace. Without one they are refused.
     pub evaluator: Option<&'static dyn Evaluator>,
+    /// Runs long Redis reads and scripts. By default they run on the calling thread, which is deterministic.
+    pub spawn: quorate_redis_keyspace::Spawn,
     /// Whether the process sends [clock readings](crate::event_loops::LoopRequest::Clock). Then no Redis command is executed
     /// before the clocks were compared. Otherwise the times of requests and envelopes count as they are.
     pub has_clock_readings: bool,
@@ -81,6 +83,7 @@ impl Config {
             collected_at_once: 500,
             placement: PlacementConfig::default(),
             evaluator: None,
+            spawn: |work| work(),
             has_clock_readings: false,
         }
     }
@@ -123,6 +126,7 @@ impl Config {
     pub(crate) fn of_redis(&self) -> quorate_redis_keyspace::Options {
         quorate_redis_keyspace::Options {
             evaluator: self.evaluator,
+            spawn: self.spawn,
             has_clock_readings: self.has_clock_readings,
             split_after: self.placement.split_after,
             shards_max: self.placement.shards_max,

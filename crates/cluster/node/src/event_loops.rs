@@ -32,6 +32,8 @@ pub enum LoopRequest {
     Propose(Directory),
     /// To every loop, several times a second: the process's clocks. The answer is [`NodeResponse::Clock`].
     Clock(Reading),
+    /// To every loop, several times a second: which Redis transactions need recovery? The answer is [`NodeResponse::Orphans`].
+    Orphans,
     /// To every loop, until the node is [ready](crate::readiness). The answer is [`NodeResponse::Votes`].
     Votes {
         /// The version that the first loop has answered with; 0 for the first loop.

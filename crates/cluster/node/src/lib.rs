@@ -23,7 +23,7 @@ pub use quorate_multiraft::{
 };
 pub use quorate_redis_keyspace::{
     CLOCK_MUTANTS, EVICTION_MUTANTS, FEED_MUTANTS, MUTANTS as SLOT_MUTANTS, PLACEMENT_MUTANTS,
-    SlotShard, TIME_MUTANTS, WAIT_MUTANTS,
+    SlotShard, TIME_MUTANTS, TRANSACTION_MUTANTS, WAIT_MUTANTS,
 };
 pub use quorate_root::{
     ENDED_PER_TICK as LEASES_ENDED_PER_TICK, PlacementConfig, Root as Shard, backup, error, levels,

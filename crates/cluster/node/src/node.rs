@@ -259,6 +259,7 @@ impl<E: Engine> Protocol for Node<E> {
             Input::Synced { upto } => cx.on_synced(&mut models.owners(), upto),
             Input::Lost { peer } => {
                 models.slots.drop_listeners_of(peer);
+                models.slots.expire_locks_of(peer);
                 cx.on_lost(&mut models.owners(), peer);
             }
         }

@@ -146,6 +146,7 @@ impl<E: Engine> Models<E> {
             (LoopRequest::Votes { directory_version }, _) => {
                 NodeResponse::Votes(cx.check_votes(&mut self.owners(), directory_version))
             }
+            (LoopRequest::Orphans, _) => NodeResponse::Orphans(self.slots.orphans()),
             (LoopRequest::Drain, _) => NodeResponse::Draining(cx.drain(&mut self.owners())),
             (request, _) => unreachable!("the process has sent {request:?} to the wrong loop"),
         })

@@ -188,6 +188,8 @@ pub enum NodeResponse {
     DueDirectory(Option<Directory>),
     /// To [`LoopRequest::Clock`].
     Clock(ClockStatus),
+    /// To [`LoopRequest::Orphans`].
+    Orphans(Vec<quorate_redis::cross_shard::Orphan>),
     /// To [`LoopRequest::Votes`].
     Votes(Votes),
     /// To [`LoopRequest::Drain`].

@@ -18,6 +18,7 @@
 pub mod config;
 pub mod node;
 pub mod node_identity;
+mod orphans;
 pub mod restore;
 
 mod address_check;

@@ -266,6 +266,7 @@ async fn run(
     let client =
         NodeClient::new(handle.clone(), DEFAULT_GROUP, StoreReaders::default(), metrics.clone())
             .with_event_loops(loops.clone());
+    tokio::spawn(crate::orphans::run(handle.clone(), client.clone()));
     let (me, auth) =
         (node_identity.node(), AuthCache::new(client.clone(), config.election_timeout));
     let membership = MembershipService::new(client.clone(), me, cluster, dialer, auth.clone());
@@ -455,6 +456,7 @@ fn node_config(config: &Config, node_identity: &NodeIdentity) -> node::Config {
     let mut node = node::Config::new(vec![DEFAULT_GROUP], raft);
     node.slot_shards_sleep_after = Some(SLEEPS_AFTER);
     node.evaluator = Some(&quorate_api_redis::LuaEvaluator);
+    node.spawn = |work| drop(tokio::task::spawn_blocking(work));
     node.has_clock_readings = true;
     node.flush_entries = config.snapshot_count;
     node.quota_bytes = config.quota_bytes;

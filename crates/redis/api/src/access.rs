@@ -4,17 +4,19 @@
 //! command or an export may run for long after it has arrived. While the users do not change, a check takes no lock.
 
 use std::future::pending;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use quorate_redis::{Command, Reply, Slot};
+use quorate_redis_transaction::ScriptSite;
 use tokio::time::timeout;
 
 use crate::keyspace::{Asking, Keyspace, Login, Topology, Unavailable, Users};
 
 pub(crate) const NO_AUTH: &str = "NOAUTH Authentication required.";
 pub(crate) const REVOKED: &str = "the connection's access was revoked";
+const BROKEN: &str = "an earlier write of this pipeline has failed";
 const NO_LEASE: &str = "this node cannot confirm access with a majority of the members";
 /// How long a request waits for the node's lease on the users.
 const LEASE_WITHIN: Duration = Duration::from_secs(5);
@@ -28,11 +30,19 @@ pub(crate) struct Access {
     login: Mutex<Option<Login>>,
     /// The version of the users that last permitted the login.
     permitted_at: AtomicU64,
+    /// See [`Keyspace::break_pipeline`].
+    is_broken: AtomicBool,
 }
 
 impl Access {
     pub(crate) fn new(keyspace: Arc<dyn Keyspace>, users: Option<Arc<dyn Users>>) -> Self {
-        Access { keyspace, users, login: Mutex::new(None), permitted_at: AtomicU64::new(UNCHECKED) }
+        Access {
+            keyspace,
+            users,
+            login: Mutex::new(None),
+            permitted_at: AtomicU64::new(UNCHECKED),
+            is_broken: AtomicBool::new(false),
+        }
     }
 
     pub(crate) fn set_login(&self, login: Option<Login>) {
@@ -57,7 +67,23 @@ impl Access {
     /// Whether the connection may read and write data now.
     pub(crate) fn is_confirmed(&self) -> bool {
         // The lease comes first: a renewal between the two checks may bring other users.
-        self.users.as_ref().is_none_or(|users| users.has_lease()) && self.is_permitted()
+        self.users.as_ref().is_none_or(|users| users.has_lease())
+            && self.is_permitted()
+            && !self.is_broken.load(Ordering::Relaxed)
+    }
+
+    /// All requests that have arrived are answered.
+    pub(crate) fn end_pipeline(&self) {
+        self.is_broken.store(false, Ordering::Relaxed);
+    }
+
+    async fn admit(&self, request: &Command) -> Result<(), Unavailable> {
+        self.confirm().await?;
+        if self.is_broken.load(Ordering::Relaxed) && !request.is_read() {
+            Err(Unavailable::NotDone(BROKEN.into()))
+        } else {
+            Ok(())
+        }
     }
 
     /// Fails unless the connection may read and write data. Waits for the node's lease if that has expired.
@@ -102,9 +128,20 @@ impl Keyspace for Access {
             return self.keyspace.ask(slot, command);
         }
         Box::pin(async move {
-            self.confirm().await?;
+            self.admit(&command).await?;
             self.keyspace.ask(slot, command).await
         })
+    }
+
+    fn transact(&self, request: Command, site: ScriptSite) -> Asking<'_, Reply> {
+        Box::pin(async move {
+            self.admit(&request).await?;
+            self.keyspace.transact(request, site).await
+        })
+    }
+
+    fn break_pipeline(&self) {
+        self.is_broken.store(true, Ordering::Relaxed);
     }
 
     fn topology(&self) -> Arc<Topology> {

@@ -270,6 +270,10 @@ fn refused(refusal: Refusal, form: Form) -> &'static str {
             "ERR a script passed a limit, or needs a declared key to find its shard"
         }
         Refusal::OtherShard => CROSS_SLOT,
+        Refusal::Slow | Refusal::Locked | Refusal::LockLost => {
+            "TRYAGAIN a transaction has the keys; the command did not happen"
+        }
+        Refusal::Killed => "ERR Script killed by user with SCRIPT KILL; it had no effect",
         Refusal::Unsupported => "ERR the command can't be carried out in this way",
     }
 }

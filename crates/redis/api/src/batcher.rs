@@ -23,7 +23,7 @@ use std::thread::{self, ThreadId};
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use quorate_redis::{Command, Reply, Slot};
+use quorate_redis::{Command, Refusal, Reply, Slot};
 use tokio::sync::oneshot;
 
 use crate::keyspace::{Keyspace, Unavailable};
@@ -177,7 +177,10 @@ impl Batch {
         let mut replies = replies.map(Vec::into_iter);
         for outcome in self.outcomes {
             let told = match &mut replies {
-                Ok(replies) => replies.next().filter(|it| !matches!(it, Reply::Moved(_))).map(Ok),
+                Ok(replies) => replies
+                    .next()
+                    .filter(|it| !matches!(it, Reply::Moved(_) | Reply::Refused(Refusal::Locked)))
+                    .map(Ok),
                 Err(error) => Some(Err(error.clone())),
             };
             // Its connection may have ended.

@@ -198,6 +198,9 @@ impl Connection {
 
     /// Reads more, and meanwhile writes what the client takes.
     async fn read(&mut self) -> io::Result<()> {
+        if self.input.is_empty() && self.requests.memory() == 0 {
+            self.session.access.end_pipeline();
+        }
         let is_busy = self.last_reads.iter().any(|read| *read >= READ_BYTES);
         let room = if is_busy { READ_BYTES_BUSY } else { READ_BYTES };
         if self.input.is_empty() && self.input.capacity() > room {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use quorate_redis::extended::BEFORE_UPGRADE;
 use quorate_redis::{Command, Reply, Slot, SlotRange};
+use quorate_redis_transaction::ScriptSite;
 use thiserror::Error;
 
 /// A future that may be sent to another thread.
@@ -22,6 +23,14 @@ pub trait Keyspace: Send + Sync + 'static {
     /// Reads are linearizable. Of two commands for one slot, the second must see the first if it is asked after the reply to
     /// the first.
     fn ask(&self, slot: Slot, command: Command) -> Asking<'_, Reply>;
+
+    /// Executes a request atomically, in whichever shards its keys are. A [`Service`](crate::Service) adds this to its keyspace.
+    fn transact(&self, _request: Command, _site: ScriptSite) -> Asking<'_, Reply> {
+        Box::pin(async { Err(Unavailable::NotDone(BEFORE_UPGRADE.into())) })
+    }
+
+    /// Notes that a write got no reply. A connection's keyspace refuses the writes that were pipelined behind it.
+    fn break_pipeline(&self) {}
 
     /// The shards and members, as far as this node knows. It may be old.
     fn topology(&self) -> Arc<Topology>;
@@ -150,6 +159,11 @@ impl Topology {
         &self.shards
     }
 
+    /// The slots of the shards, in order.
+    pub(crate) fn slot_ranges(&self) -> Vec<SlotRange> {
+        self.ranges.iter().map(|(slots, _)| *slots).collect()
+    }
+
     /// A member by its number.
     pub fn member(&self, id: MemberId) -> Option<&Member> {
         self.members.iter().find(|member| member.id == id)
@@ -169,6 +183,11 @@ impl Topology {
 
     /// Whether a command has keys of several shards. Shards never merge, so a newer topology would say so too.
     pub(crate) fn spans_shards(&self, command: &Command) -> bool {
+        let mut keys = 0;
+        command.for_each_key(&mut |_| keys += 1);
+        if keys < 2 {
+            return false;
+        }
         let (mut first, mut spans) = (None, false);
         command.for_each_slot(&mut |slot| {
             if let Some(shard) = self.place_of(slot) {

@@ -10,6 +10,7 @@
 //! | `serve.rs`, `connection.rs` | accept clients, and read their requests |
 //! | `session/` | executes one connection's commands |
 //! | `service.rs`, `memory.rs` | hold what all connections share; shards in memory, for tests and examples |
+//! | `coordination/` | runs transactions across shards |
 //! | `scripting/`, `messages/` | run Lua; bring messages and invalidations to this node's clients |
 //! | `router.rs`, `walk.rs`, `batcher.rs`, `loads.rs` | ask the shards: for some keys, for all keys, and for many clients together |
 //! | `port.rs`, `access.rs` | decide which keys a command may combine, and whether a connection may use data |
@@ -31,6 +32,7 @@ mod batcher;
 mod clients;
 mod commands;
 mod connection;
+mod coordination;
 mod inbox;
 mod info_text;
 pub mod keyspace;

@@ -1,10 +1,12 @@
 //! A keyspace in memory, for tests and for trying the API out: some shards in one process, and nothing is durable.
+//! They have no locks, so they refuse transactions across shards as a cluster below feature level 9 does.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use quorate_engine::MemoryEngine;
 use quorate_frontend::clock::now;
+use quorate_redis::extended::BEFORE_UPGRADE;
 use quorate_redis::feed::Receipt;
 use quorate_redis::message::{Listen, Message};
 use quorate_redis::slot::SLOTS;
@@ -102,6 +104,9 @@ impl MemoryKeyspace {
 
     /// Carries out a command, and answers once the listeners have received its events.
     async fn answer(&self, slot: Slot, command: Command) -> Result<Reply, Unavailable> {
+        if command.as_cross_shard().is_some() {
+            return Err(Unavailable::NotDone(BEFORE_UPGRADE.into()));
+        }
         if let Some(Message::Listen(request)) = command.as_message() {
             return self.listen(request).await;
         }

@@ -28,7 +28,7 @@ pub(crate) enum Operation {
 pub(crate) struct Keyed {
     pub(crate) command: Command,
     pub(crate) form: Form,
-    /// Whether each shard may do its part of it.
+    /// Whether each shard may do its part of it alone, while the cluster has no transactions across shards.
     pub(crate) is_split: bool,
 }
 

@@ -12,7 +12,7 @@ use crate::resp::value::ErrorText;
 /// What a port is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Port {
-    /// Takes any command and has the right shard execute it. Keys of one shard can be combined, whatever their slots are.
+    /// Behaves as one Redis server, however many shards there are.
     Any,
     /// Sends clients to the node that leads a key's shard, as Redis Cluster does.
     Cluster,
@@ -27,27 +27,17 @@ impl Port {
         }
     }
 
-    /// Refuses a command or transaction whose keys cannot share a log entry. A split may still separate them: see the router.
-    pub(crate) fn check_together(
-        self,
-        keyspace: &dyn Keyspace,
-        command: &Command,
-    ) -> Result<(), ErrorText> {
-        let is_together = command.is_in_one_slot()
-            || (self == Port::Any && !keyspace.topology().spans_shards(command));
-        if is_together { Ok(()) } else { Err(CROSS_SLOT.into()) }
+    /// Refuses a command or transaction with keys of several slots, where Redis Cluster's rules hold.
+    pub(crate) fn check_together(self, command: &Command) -> Result<(), ErrorText> {
+        if self == Port::Any || command.is_in_one_slot() { Ok(()) } else { Err(CROSS_SLOT.into()) }
     }
 
-    /// The same for a command that may be split. Also sends a cluster client to the right node.
+    /// The same for a single command. Also sends a cluster client to the right node.
     pub(crate) fn check(self, keyspace: &dyn Keyspace, keyed: &Keyed) -> Result<(), ErrorText> {
-        let mut keys = 0;
-        keyed.command.for_each_key(&mut |_| keys += 1);
-        if keys > 1 && (self == Port::Cluster || !keyed.is_split) {
-            self.check_together(keyspace, &keyed.command)?;
-        }
         if self == Port::Any {
             return Ok(());
         }
+        self.check_together(&keyed.command)?;
         sort::check_patterns(&keyed.command)?;
         keyed
             .command

@@ -1,23 +1,23 @@
-//! Has the shards carry out the commands of a pipeline.
+//! Has the shards execute the commands of a pipeline.
 //!
-//! All commands that have arrived together are under way together: each shard gets its part as one batch, in the order of the
-//! pipeline. So two commands on one key take effect in their order, and commands on different shards do not wait for each other.
+//! On the first port a client's commands take effect in their order. Those in a row for one shard are one batch. A pipeline that
+//! changes its shard often runs as one transaction, as does a command with keys in several shards.
 //!
-//! The client is told of a command as soon as it and all before it are done. Replies that can't be told yet are limited: while
-//! they are long, only the shards that the client waits for are asked.
+//! Where the order between shards does not matter, each shard gets its part at the same time (`parallel.rs`).
 //!
-//! A command without a key, such as `PUBLISH`, goes to the shard of the first slot.
-//!
-//! A command whose slot has moved did not happen, and is sent again by the new routes. Nothing else is repeated but `WATCH`.
-//! If a split has separated keys that must share a log entry, the command ends with [`Refusal::OtherShard`], as a script does
-//! that meets a key of another shard. Nothing of it has happened then.
+//! A command without a key, such as `PUBLISH`, goes to the shard of the first slot. A command is sent again only if it certainly
+//! did not happen: its slot has moved, its key is locked, or its shard has left it to a transaction.
 
-use std::collections::{BTreeMap, VecDeque};
+mod parallel;
+mod whole;
+
+use std::collections::VecDeque;
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures_util::future::join_all;
+use quorate_redis::dump::Dump;
+use quorate_redis::extended::Extended;
 use quorate_redis::{Command, Refusal, Reply, Slot};
+use quorate_redis_transaction::ScriptSite;
 use tokio::time::{Instant, sleep};
 
 use crate::answer::{self, Form};
@@ -25,7 +25,7 @@ use crate::keyspace::{Keyspace, Topology, Unavailable};
 use crate::operation::Keyed;
 use crate::port::Port;
 use crate::resp::value::Value;
-use crate::transaction_size;
+pub(crate) use whole::{Watched, run_whole, watch};
 
 /// For how long a command follows a slot that moves.
 const MOVED_FOR: Duration = Duration::from_secs(5);
@@ -33,10 +33,9 @@ const PAUSE: Duration = Duration::from_millis(5);
 /// The most commands and bytes of one batch, so that it fits into an entry of the log with its longest command.
 const BATCH_COMMANDS: usize = 1024;
 const BATCH_BYTES: usize = 8 << 20;
-/// How many shards are asked together before it is known how long their replies are.
-const SHARDS_AT_FIRST: usize = 16;
-/// After so many bytes of replies, no more shards are asked until the client was told.
-const REPLIES_BYTES: usize = 32 << 20;
+
+/// Up to so many batches, one after the other, cost less than a transaction.
+const BATCHES_MAX: usize = 3;
 
 /// A command of the pipeline, or what one shard does of it.
 struct Part {
@@ -46,6 +45,19 @@ struct Part {
     keys: Option<Vec<usize>>,
     command: Command,
     is_split: bool,
+    /// Set once its shard has left it to a transaction.
+    site: Option<ScriptSite>,
+    /// Whether a transaction has executed it, so that its reply counts, whatever that is.
+    is_final: bool,
+}
+
+/// How the next commands are sent.
+enum Route {
+    /// So many go to the shard of a slot.
+    Shard(Slot, usize),
+    /// So many are one transaction.
+    Transaction(usize),
+    Parallel,
 }
 
 /// What is known of the reply to a command.
@@ -64,23 +76,41 @@ pub(crate) struct Pipeline {
     parts: Vec<Part>,
     /// The most commands of one batch.
     batch_max: usize,
-    began: Instant,
+    is_ordered: bool,
+    /// False below feature level 9.
+    has_transactions: bool,
+    /// Since when a slot has been moving.
+    moved_at: Option<Instant>,
 }
 
 impl Pipeline {
+    /// Commands whose order matters only within a shard.
     pub(crate) fn new(commands: Vec<Keyed>) -> Self {
         let part = |(place, Keyed { command, is_split, .. })| Part {
             place,
             keys: None,
             command,
             is_split,
+            site: None,
+            is_final: false,
         };
         Pipeline {
             commands: commands.iter().map(|keyed| (keyed.form, empty(keyed))).collect(),
             parts: commands.into_iter().enumerate().map(part).collect(),
             told: 0,
             batch_max: BATCH_COMMANDS,
-            began: Instant::now(),
+            is_ordered: false,
+            has_transactions: true,
+            moved_at: None,
+        }
+    }
+
+    /// The pipeline of a client. An import numbers its commands, and needs no other order.
+    pub(crate) fn of_client(port: Port, commands: Vec<Keyed>) -> Self {
+        let is_import = |keyed: &Keyed| matches!(keyed.command.unwrapped().1, Command::Extended(it) if matches!(**it, Extended::Dump(Dump::Import { .. })));
+        Pipeline {
+            is_ordered: port == Port::Any && !commands.iter().all(is_import),
+            ..Pipeline::new(commands)
         }
     }
 
@@ -100,66 +130,6 @@ impl Pipeline {
 
     fn outcome(&mut self, place: usize) -> &mut Option<Outcome> {
         &mut self.commands[place - self.told].1
-    }
-}
-
-/// A key with the version of its value.
-pub(crate) type Watched = (Bytes, Option<Bytes>);
-
-/// Carries out commands of one shard with nothing between them, and returns what the client is told of each. If a value has not
-/// the version any more that was watched, nothing happens.
-pub(crate) async fn run_whole(
-    port: Port,
-    keyspace: &dyn Keyspace,
-    versions: Vec<Watched>,
-    transaction: Vec<Keyed>,
-) -> Value {
-    let (commands, forms): (Vec<_>, Vec<_>) =
-        transaction.into_iter().map(|keyed| (keyed.command, keyed.form)).unzip();
-    let is_watch = versions.is_empty()
-        && commands.iter().all(|command| matches!(command.unwrapped().1, Command::Watch { .. }));
-    let command = match (versions.is_empty(), commands.is_empty()) {
-        (true, true) => return Value::Array(Vec::new()),
-        (true, false) if is_watch => Command::Transaction(commands),
-        (true, false) => unwatched(commands),
-        (false, _) => Command::Guarded { versions, commands },
-    };
-    if let Err(error) =
-        port.check_together(keyspace, &command).and_then(|()| transaction_size::check(&command))
-    {
-        return Value::Error(error);
-    }
-    let run = |command| async move {
-        Pipeline::new(vec![Keyed::plain(command)]).next_outcome(keyspace).await.1
-    };
-    // A watch is a log entry, but it is as safe to repeat as a read.
-    let repeatable = is_watch.then(|| command.clone());
-    let outcome = match (run(command).await, repeatable) {
-        (Some(Outcome::Failed(Unavailable::Unknown(_))), Some(command)) => run(command).await,
-        (outcome, _) => outcome,
-    };
-    match outcome {
-        Some(Outcome::Reply(Reply::Refused(refusal))) if refusal.is_limit() && !is_watch => {
-            answer::aborted(refusal)
-        }
-        Some(Outcome::Reply(Reply::Missing)) => Value::NullArray,
-        Some(Outcome::Reply(Reply::List(replies))) => {
-            let replies = replies.into_iter().zip(forms);
-            Value::Array(replies.map(|(reply, form)| answer::value(reply, form)).collect())
-        }
-        outcome => told(outcome, Form::Plain),
-    }
-}
-
-/// A transaction without watched keys, in a form that no split can cut in two.
-fn unwatched(commands: Vec<Command>) -> Command {
-    let transaction = Command::Transaction(commands);
-    let is_in_one_slot = transaction.is_in_one_slot();
-    match transaction {
-        Command::Transaction(commands) if !is_in_one_slot => {
-            Command::Guarded { versions: Vec::new(), commands }
-        }
-        transaction => transaction,
     }
 }
 
@@ -183,78 +153,89 @@ fn empty(keyed: &Keyed) -> Option<Outcome> {
 }
 
 impl Pipeline {
-    /// Has the shards carry out some of the parts, and takes the replies in.
+    /// Has the shards execute some of the parts, and takes the replies in.
     async fn advance(&mut self, keyspace: &dyn Keyspace) {
         let topology = keyspace.topology();
-        let parts = std::mem::take(&mut self.parts);
-        let moved = match lone_slot(&parts, &topology) {
-            // Most clients send one command at a time. There is nothing to sort or to join then.
-            Some(slot) => {
-                let reply = keyspace.ask(slot, batch(&parts)).await;
-                self.take(parts, reply)
+        let moved = match self.route(&topology) {
+            Route::Shard(slot, count) => {
+                let reply = keyspace.ask(slot, batch(&self.parts[..count])).await;
+                self.take_first(count, reply, keyspace)
             }
             // Boxed here and below, because a future is as large as its largest branch, and is copied for every command.
-            None => Box::pin(self.ask_shards(parts, &topology, keyspace)).await,
+            Route::Transaction(count) => Box::pin(self.transact(count, keyspace)).await,
+            Route::Parallel => Box::pin(self.ask_shards(&topology, keyspace)).await,
         };
-        if let Some(slot) = moved {
-            Box::pin(self.follow(slot, &keyspace.topology())).await;
+        match moved {
+            Some(slot) => Box::pin(self.follow(slot)).await,
+            None => self.moved_at = None,
         }
     }
 
-    /// Sends each shard as many of its parts as fit into one batch. The others are left. Returns a slot that has moved.
-    async fn ask_shards(
+    fn route(&self, topology: &Topology) -> Route {
+        let slot_of = |part: &Part| part.command.slot().unwrap_or(Slot::FIRST);
+        let needs_transaction =
+            |part: &Part| part.site.is_some() || topology.spans_shards(&part.command);
+        let (first, slot) = (&self.parts[0], slot_of(&self.parts[0]));
+        let Some(shard) = topology.place_of(slot).filter(|_| self.has_transactions) else {
+            return Route::Parallel;
+        };
+        if self.parts.len() == 1 || !self.is_ordered || first.site == Some(ScriptSite::Leader) {
+            return match self.parts.len() {
+                _ if needs_transaction(first) => Route::Transaction(1),
+                1 => Route::Shard(slot, 1),
+                _ => Route::Parallel,
+            };
+        }
+        let next = &self.parts[..batch_length(&self.parts, self.batch_max)];
+        let shards = next
+            .iter()
+            .map(|part| topology.place_of(slot_of(part)).filter(|_| !needs_transaction(part)));
+        let in_a_row = shards.clone().take_while(|it| *it == Some(shard)).count();
+        let mut rest: Vec<Option<usize>> = shards.skip(in_a_row).collect();
+        rest.dedup();
+        if rest.len() < BATCHES_MAX && !rest.contains(&None) {
+            Route::Shard(slot, in_a_row)
+        } else {
+            Route::Transaction(next.len())
+        }
+    }
+
+    /// Executes the first parts as one transaction.
+    async fn transact(&mut self, count: usize, keyspace: &dyn Keyspace) -> Option<Slot> {
+        let site = self.parts[0].site.unwrap_or(ScriptSite::Coordinator);
+        match keyspace.transact(batch(&self.parts[..count]), site).await {
+            Err(error) if error.is_before_upgrade() => self.has_transactions = false,
+            // A limit of one command, or of all together, must not fail the others.
+            Ok(Reply::Refused(_)) if count > 1 => self.batch_max = count / 2,
+            reply => {
+                self.parts[..count].iter_mut().for_each(|part| part.is_final = true);
+                return self.take_first(count, reply, keyspace);
+            }
+        }
+        None
+    }
+
+    /// As [`Pipeline::take`], for the first parts.
+    fn take_first(
         &mut self,
-        parts: Vec<Part>,
-        topology: &Topology,
+        count: usize,
+        reply: Result<Reply, Unavailable>,
         keyspace: &dyn Keyspace,
     ) -> Option<Slot> {
-        let mut by_shard = BTreeMap::<usize, (Slot, Vec<Part>)>::new();
-        let mut moved = None;
-        let mut assign = |part: Part| {
-            let slot = part.command.slot().unwrap_or(Slot::FIRST);
-            match topology.place_of(slot) {
-                Some(shard) => by_shard.entry(shard).or_insert((slot, Vec::new())).1.push(part),
-                None => {
-                    moved = Some(slot);
-                    self.parts.push(part);
-                }
-            }
-        };
-        for part in parts {
-            match part.is_split {
-                true => split(part, topology).into_iter().for_each(&mut assign),
-                false => assign(part),
-            }
+        let rest = self.parts.split_off(count);
+        let parts = std::mem::take(&mut self.parts);
+        let has_failed = reply.as_ref().is_err_and(|error| !error.is_before_upgrade());
+        if has_failed && self.is_ordered && parts.iter().any(|part| !part.command.is_read()) {
+            keyspace.break_pipeline();
         }
-        // The client waits for the first part first.
-        let mut shards: Vec<(Slot, Vec<Part>)> = by_shard.into_values().collect();
-        shards.sort_by_key(|(_, parts)| parts[0].place);
-        let mut shards = shards.into_iter();
-        let (mut together, mut bytes) = (SHARDS_AT_FIRST, 0);
-        while bytes < REPLIES_BYTES && shards.len() > 0 {
-            let asked = shards.by_ref().take(together).map(|(slot, mut parts)| {
-                self.parts.extend(parts.split_off(batch_length(&parts, self.batch_max)));
-                async move { (keyspace.ask(slot, batch(&parts)).await, parts) }
-            });
-            let asked: Vec<_> = asked.collect();
-            for (reply, parts) in join_all(asked).await {
-                bytes += reply.as_ref().map_or(0, Reply::bytes);
-                moved = self.take(parts, reply).or(moved);
-            }
-            together *= 4;
-        }
-        self.parts.extend(shards.flat_map(|(_, parts)| parts));
-        self.parts.sort_by_key(|part| part.place);
+        let moved = self.take(parts, reply);
+        self.parts.extend(rest);
         moved
     }
 
-    /// Refuses the commands whose keys a split has separated. Then waits a moment for a slot that moves, or gives up the rest.
-    async fn follow(&mut self, slot: Slot, topology: &Topology) {
-        let is_separated = |part: &mut Part| !part.is_split && topology.spans_shards(&part.command);
-        for part in self.parts.extract_if(.., is_separated).collect::<Vec<_>>() {
-            *self.outcome(part.place) = Some(Outcome::Reply(Reply::Refused(Refusal::OtherShard)));
-        }
-        if self.began.elapsed() < MOVED_FOR {
+    /// Waits a moment for a slot that moves, or gives up the rest.
+    async fn follow(&mut self, slot: Slot) {
+        if self.moved_at.get_or_insert_with(Instant::now).elapsed() < MOVED_FOR {
             return sleep(PAUSE).await;
         }
         let error = Unavailable::NotDone(format!("no shard takes slot {slot}"));
@@ -277,6 +258,11 @@ impl Pipeline {
                 }
                 return None;
             }
+            // A shorter batch needs fewer keys to be free at one time.
+            Ok(Reply::Refused(Refusal::Locked)) => {
+                self.batch_max = parts.len().div_ceil(2);
+                (None, Vec::new())
+            }
             Ok(Reply::List(replies)) if parts.len() > 1 => (None, replies),
             Ok(reply) => (Some(reply), Vec::new()),
         };
@@ -285,6 +271,16 @@ impl Pipeline {
         for part in parts {
             match replies.next() {
                 None => self.parts.push(part),
+                Some(Reply::Refused(refusal @ (Refusal::OtherShard | Refusal::Slow)))
+                    if !part.is_final =>
+                {
+                    let site = if refusal == Refusal::Slow {
+                        ScriptSite::Leader
+                    } else {
+                        ScriptSite::Coordinator
+                    };
+                    self.parts.push(Part { site: Some(site), ..part });
+                }
                 Some(reply) => match slot_moved(&reply, &part.command) {
                     Some(slot) => {
                         moved = Some(slot);
@@ -296,12 +292,6 @@ impl Pipeline {
         }
         moved
     }
-}
-
-/// The slot to ask, if there is only one part, and one shard does all of it.
-fn lone_slot(parts: &[Part], topology: &Topology) -> Option<Slot> {
-    let [Part { command, is_split: false, .. }] = parts else { return None };
-    Some(command.slot().unwrap_or(Slot::FIRST)).filter(|slot| topology.place_of(*slot).is_some())
 }
 
 /// How many of a shard's parts go into its next batch. A transaction is sent by itself.
@@ -326,7 +316,7 @@ fn batch(parts: &[Part]) -> Command {
 fn slot_moved(reply: &Reply, command: &Command) -> Option<Slot> {
     match (reply, command) {
         (Reply::Moved(slot), _) => Some(*slot),
-        // It has one slot, so all of its commands have moved; or it only reads versions for `WATCH`.
+        // It has one slot, so all of its commands have moved.
         (Reply::List(replies), Command::Transaction(_)) => {
             replies.iter().find_map(|reply| match reply {
                 Reply::Moved(slot) => Some(*slot),
@@ -350,41 +340,4 @@ fn add(outcome: &mut Option<Outcome>, part: Part, reply: Reply) {
         (Some(Outcome::Reply(Reply::Integer(sum))), Reply::Integer(more)) => *sum += more,
         (outcome, reply) => *outcome = Some(Outcome::Reply(reply)),
     }
-}
-
-/// The parts of a command, one for each shard that has keys of it.
-fn split(part: Part, topology: &Topology) -> Vec<Part> {
-    let mut shards = BTreeMap::<Option<usize>, Vec<usize>>::new();
-    let mut place = 0;
-    part.command.for_each_key(&mut |key| {
-        shards.entry(topology.place_of(Slot::of(key))).or_default().push(place);
-        place += 1;
-    });
-    if shards.len() < 2 {
-        return vec![part];
-    }
-    let piece = |places: Vec<usize>| {
-        let some = |keys: &[Bytes]| places.iter().map(|place| keys[*place].clone()).collect();
-        let (database, command) = part.command.unwrapped();
-        let command = match command {
-            Command::GetMany { keys } => Command::GetMany { keys: some(keys) },
-            Command::Delete { keys } => Command::Delete { keys: some(keys) },
-            Command::Exists { keys } => Command::Exists { keys: some(keys) },
-            Command::SetMany { pairs, only_if_none_exists } => Command::SetMany {
-                pairs: places.iter().map(|place| pairs[*place].clone()).collect(),
-                only_if_none_exists: *only_if_none_exists,
-            },
-            Command::SetExpiring { pairs, expiry, condition } => Command::SetExpiring {
-                pairs: places.iter().map(|place| pairs[*place].clone()).collect(),
-                expiry: *expiry,
-                condition: *condition,
-            },
-            other => other.clone(),
-        };
-        // Places are those of the whole command, also when a part is split once more.
-        let whole = |place: &usize| part.keys.as_ref().map_or(*place, |keys| keys[*place]);
-        let keys = Some(places.iter().map(whole).collect());
-        Part { place: part.place, keys, command: command.in_database(database), is_split: true }
-    };
-    shards.into_values().map(piece).collect()
 }

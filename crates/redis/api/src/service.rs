@@ -12,6 +12,7 @@ use tokio::sync::Semaphore;
 
 use crate::batcher::Batchers;
 use crate::clients::{Client, Clients};
+use crate::coordination::Coordinated;
 use crate::keyspace::{Keyspace, Users};
 use crate::loads::Loads;
 use crate::messages::hub::Hub;
@@ -80,6 +81,7 @@ pub struct Service {
 impl Service {
     /// Serves a keyspace. Without `users`, no client needs to log in.
     pub fn new(keyspace: Arc<dyn Keyspace>, users: Option<Arc<dyn Users>>, config: Config) -> Self {
+        let keyspace: Arc<dyn Keyspace> = Arc::new(Coordinated::new(keyspace));
         let reply_memory = Arc::new(MemoryBudget::new(config.reply_memory_bytes));
         Service {
             hub: Arc::new(Hub::new(

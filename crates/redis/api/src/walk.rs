@@ -5,7 +5,8 @@ use quorate_redis::command::{Kind, Scan};
 use quorate_redis::database::Database;
 use quorate_redis::script::Scope;
 use quorate_redis::slot::{Position, SLOTS};
-use quorate_redis::{Command, Reply, Slot, SlotRange};
+use quorate_redis::{Command, Refusal, Reply, Slot, SlotRange};
+use quorate_redis_transaction::ScriptSite;
 use std::collections::BTreeMap;
 
 use crate::answer::{self, CROSS_SLOT, Form, Teller};
@@ -67,6 +68,30 @@ pub(crate) async fn run(
     told.unwrap_or_else(|error| answer::unavailable(&error))
 }
 
+/// Executes a flush as a transaction of all shards. None if it is no flush, or the cluster has no such transactions yet.
+pub(crate) async fn flush_atomically(
+    keyspace: &dyn Keyspace,
+    database: Database,
+    walk: &Walk,
+) -> Option<Value> {
+    let flush = match walk {
+        Walk::Clear => AllKeys::Clear,
+        Walk::ClearAll => AllKeys::ClearAll,
+        _ => return None,
+    };
+    match keyspace
+        .transact(Command::from(flush).in_database(database), ScriptSite::Coordinator)
+        .await
+    {
+        Ok(reply) => Some(answer::value(reply, Form::Plain)),
+        Err(error) if error.is_before_upgrade() => None,
+        Err(error) => {
+            keyspace.break_pipeline();
+            Some(answer::unavailable(&error))
+        }
+    }
+}
+
 /// The number of keys in each database that has some.
 pub(crate) async fn database_sizes(
     keyspace: &dyn Keyspace,
@@ -75,7 +100,7 @@ pub(crate) async fn database_sizes(
     Walker { keyspace, slots, database: Database::FIRST }.sizes().await
 }
 
-/// The command as a part of a transaction or script, where one shard must execute all of it in one step.
+/// The command as a part of a transaction or script, which executes all of it in one step.
 pub(crate) fn in_one_step(walk: Walk, database: Database, scope: Scope) -> Parsed {
     let (command, form) = match walk {
         Walk::CountIn(_) | Walk::KeysIn(..) => return Err(CROSS_SLOT.into()),
@@ -126,7 +151,9 @@ impl Walker<'_> {
         let command = command.in_database(self.database);
         for _ in 0..MOVED_MAX {
             match self.keyspace.ask(slot, command.clone()).await? {
-                Reply::Moved(_) => tokio::time::sleep(std::time::Duration::from_millis(5)).await,
+                Reply::Moved(_) | Reply::Refused(Refusal::Locked) => {
+                    tokio::time::sleep(std::time::Duration::from_millis(5)).await
+                }
                 reply => return Ok(reply),
             }
         }

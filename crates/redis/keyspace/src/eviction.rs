@@ -3,15 +3,20 @@
 //! A leader has an [`Evictor`] while its store has a limit. That evaluates each command before it is proposed, and names the
 //! entries that evict. It is asked for more whenever a command was executed, and at the ticks.
 
-use quorate_core::{GroupId, RequestId};
+use quorate_core::{GroupId, RequestId, UnixMillis};
 use quorate_engine::Engine;
 use quorate_multiraft::Context;
 use quorate_multiraft::router::Origin;
 use quorate_redis::Command;
+use quorate_redis::eviction::Eviction;
+use quorate_redis::extended::Extended;
 use quorate_redis::store::eviction::{Admission, Evictor, Step};
 
+use crate::participant::knows_locks;
 use crate::requests::{BACKGROUND, Purpose};
 use crate::{Answer, SlotShard, Slots};
+
+const OLD_LOCK_MS: u64 = 100;
 
 impl<E: Engine> Slots<E> {
     /// What the leader here executes for a command, and the name of that request; none if the command is to be sent again
@@ -68,8 +73,25 @@ impl<E: Engine> Slots<E> {
         }
     }
 
+    /// Ends a step that is not proposed.
+    pub(crate) fn cancel_step(&mut self, group: GroupId, id: RequestId) {
+        self.shards.reopen(id);
+        if let Some(evictor) =
+            self.shards.get_mut(group).and_then(|replica| replica.state.evictor.as_mut())
+        {
+            evictor.end(id.0);
+        }
+    }
+
     fn propose_step(&mut self, group: GroupId, step: Step, cx: &mut Context<'_>) {
         let Some((id, mut command)) = self.begin_step(group, BACKGROUND, step) else { return };
+        if !self
+            .shards
+            .get_mut(group)
+            .is_some_and(|replica| spare_locked(replica, &mut command, self.now))
+        {
+            return self.cancel_step(group, id);
+        }
         if self.level_for(group, BACKGROUND, &command, cx.host).is_none() {
             // The evictor waits for an answer to each step.
             command = Command::Tick;
@@ -87,6 +109,30 @@ impl<E: Engine> Slots<E> {
         // If the step fails, the next tick makes another.
         self.shards.wake(group);
     }
+}
+
+/// Takes locked keys out of an eviction. Returns whether the step has anything left to do.
+fn spare_locked<E: Engine>(
+    replica: &mut SlotShard<E>,
+    step: &mut Command,
+    now: UnixMillis,
+) -> bool {
+    let is_known = knows_locks(replica);
+    let locks = &mut replica.state.locks;
+    if let Command::Extended(extended) = step.unwrapped_mut()
+        && let Extended::Eviction(Eviction::Evict { victims }) = &mut **extended
+    {
+        victims.retain(|(key, _)| {
+            is_known && locks.try_use(&Command::Delete { keys: vec![key.clone()] })
+        });
+        return !victims.is_empty();
+    }
+    if let Command::Batch(steps) | Command::Transaction(steps) = step {
+        steps.retain_mut(|step| spare_locked(replica, step, now));
+        return !steps.is_empty();
+    }
+    // An old lock keeps expired keys from being removed, and ticks would follow each other in vain.
+    *step != Command::Tick || locks.since().is_none_or(|since| now < since.after(OLD_LOCK_MS))
 }
 
 /// Tells a replica's evictor of answers. Returns whether a command was executed under a limit.

@@ -1,7 +1,7 @@
 //! The Redis keyspace, as a data model of `quorate-multiraft`: shards that each own a range of hash slots.
 //!
 //! What lives here: what a shard's leader does beside its store. It stamps commands with cluster time, evaluates scripts, keeps
-//! blocked clients and Pub/Sub listeners, evicts, and splits the shard.
+//! blocked clients and Pub/Sub listeners, takes part in transactions across shards, evicts, and splits the shard.
 //!
 //! What must never live here: what a command does to data (`quorate-redis`), how replicas are hosted and requests routed
 //! (`quorate-multiraft`), and reading a clock, a socket, a file or randomness.
@@ -10,8 +10,12 @@
 
 mod eviction;
 mod feeds;
+mod jobs;
 mod levels;
+mod locks;
 mod machine;
+mod participant;
+mod reads;
 mod requests;
 mod scripts;
 mod size;
@@ -36,6 +40,7 @@ use quorate_multiraft::{
 use quorate_redis::script::Evaluator;
 use quorate_redis::{Reply, Slot};
 
+pub use jobs::Spawn;
 pub use machine::{SlotShard, SlotState};
 use scripts::Pace;
 pub use status::ShardStatus;
@@ -82,6 +87,20 @@ pub const PLACEMENT_MUTANTS: &[&str] =
 /// The names of the deliberate bugs that show under a memory limit.
 pub const EVICTION_MUTANTS: &[&str] = &["evicts_without_the_log"];
 
+/// The names of the deliberate bugs in a participant of transactions across shards.
+pub const TRANSACTION_MUTANTS: &[&str] = &[
+    "reads_past_locks",
+    "writes_past_locks",
+    "runs_scripts_past_locks",
+    "forgets_logged_locks",
+    "grants_before_earlier_writes",
+    "reads_without_confirming",
+    "extends_a_lock_to_used_keys",
+    "ignores_watches_across_shards",
+    "splits_under_locks",
+    "removes_locked_keys",
+];
+
 type Answer = Result<Reply, Failure>;
 
 /// The settings of the keyspace.
@@ -89,6 +108,8 @@ type Answer = Result<Reply, Failure>;
 pub struct Options {
     /// What runs scripts. Without one they are refused.
     pub evaluator: Option<&'static dyn Evaluator>,
+    /// Runs long reads and long scripts.
+    pub spawn: Spawn,
     /// Whether the node gets clock readings. Then no command is executed before the clocks were compared.
     pub has_clock_readings: bool,
     /// How long a shard is too large until it splits.
@@ -109,6 +130,8 @@ pub struct Slots<E: Engine> {
     /// The latest cluster time. Small corrections do not move it back.
     now: UnixMillis,
     pace: Pace,
+    /// The replicas that wait for a job.
+    working: BTreeSet<GroupId>,
     /// The replicas that were split, while their upper slots are being copied.
     parents: BTreeSet<GroupId>,
 }
@@ -126,6 +149,7 @@ impl<E: Engine> Slots<E> {
             has_time: !options.has_clock_readings,
             now: UnixMillis(0),
             pace: Pace::default(),
+            working: BTreeSet::new(),
             parents: BTreeSet::new(),
         }
     }
@@ -189,13 +213,18 @@ impl<E: Engine> Slots<E> {
             self.create_children(cx);
         }
         self.take_answers(group, cx);
+        self.advance_long_reads(group, cx);
+        self.advance_transactions(group, cx);
         self.begin_round(group, cx);
+        self.take_answers(group, cx);
     }
 
     fn tick_replica(&mut self, group: GroupId, cx: &mut Context<'_>) {
         let is_splitting = !self.parents.contains(&group) && self.propose_split(group, cx);
-        let has_waits =
-            self.age_waits(group) | self.age_held(group, cx) | self.tick_transfer(group, cx);
+        let has_waits = self.age_waits(group)
+            | self.age_held(group, cx)
+            | self.tick_transfer(group, cx)
+            | self.tick_transactions(group, cx);
         self.make_room(group, cx);
         if self.age_feeds(group) || is_splitting || has_waits {
             self.shards.wake(group);

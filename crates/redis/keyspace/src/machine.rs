@@ -1,6 +1,8 @@
 //! The data model of a Redis keyspace: a replica whose state is a Redis store. Each entry of its log is a command with the time
 //! at which the leader took it.
 
+use std::collections::BTreeMap;
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message as _;
 use quorate_core::{GroupId, Mutants, RequestId, UnixMillis};
@@ -12,11 +14,16 @@ use quorate_multiraft::model::{
 use quorate_multiraft::router::Access;
 use quorate_multiraft::{FIRST_INDEX, Model, Opened, Replica, Shards};
 use quorate_raft::{Index, Raft};
+use quorate_redis::cross_shard::Record;
 use quorate_redis::store::eviction::Evictor;
 use quorate_redis::store::snapshot::{SnapshotError, SnapshotMark, SnapshotReader, SnapshotWriter};
-use quorate_redis::{Command, Reply, Store, wire};
+use quorate_redis::{Command, Reply, Store, StoreLevel, wire};
 
+use crate::Answer;
 use crate::feeds::Feeds;
+use crate::locks::Locks;
+use crate::participant::Participant;
+use crate::reads::{LongReads, Read};
 use crate::requests::{Client, Purpose};
 use crate::scripts::Scripts;
 use crate::size::Growth;
@@ -35,6 +42,10 @@ pub(crate) const SPLIT: u8 = 2;
 const ROUND: u8 = 3;
 /// An entry that moves the shard's time back (`time.rs`). It needs level 7.
 const REWIND: u8 = 4;
+/// An entry with a record of a transaction across shards (`participant.rs`). It needs level 9.
+const RECORD: u8 = 5;
+/// Comes before an entry of another kind while the leader holds locks, with the time of the oldest. It needs level 9.
+const LOCKED: u8 = 6;
 
 /// The state of such a replica.
 pub struct SlotState<E: Engine> {
@@ -62,6 +73,13 @@ pub struct SlotState<E: Engine> {
     pub(crate) transfer: Option<Transfer>,
     /// Whether it is to split.
     pub(crate) growth: Growth,
+    pub(crate) locks: Locks,
+    pub(crate) participant: Participant,
+    pub(crate) long_reads: LongReads,
+    /// The last of its own proposals that it has applied. No earlier one can follow.
+    pub(crate) applied_write: Option<RequestId>,
+    /// What some requests are answered instead of the store's reply; none if the answer comes later.
+    pub(crate) replacements: BTreeMap<RequestId, Option<Answer>>,
 }
 
 /// The entry for a command that the leader took at a time.
@@ -89,10 +107,29 @@ pub(crate) fn rewind_entry(from: UnixMillis, to: UnixMillis) -> Bytes {
     [&[REWIND][..], &from.0.to_le_bytes(), &to.0.to_le_bytes()].concat().into()
 }
 
+pub(crate) fn record_entry(at: UnixMillis, record: &Record) -> Bytes {
+    [&[RECORD][..], &at.0.to_le_bytes(), &wire::encode_record(record)].concat().into()
+}
+
+/// An entry as a leader with locks proposes it.
+pub(crate) fn locked_entry(since: UnixMillis, entry: &[u8]) -> Bytes {
+    [&[LOCKED][..], &since.0.to_le_bytes(), entry].concat().into()
+}
+
+/// Removes that time from an entry.
+fn take_locked_since(entry: &mut Bytes) -> Option<UnixMillis> {
+    if entry.first() != Some(&LOCKED) {
+        return Some(UnixMillis(u64::MAX));
+    }
+    entry.advance(1);
+    entry.try_get_u64_le().ok().map(UnixMillis)
+}
+
 /// What an entry holds.
 enum Entry {
     /// A command, which may be meant only for the state after an index.
     Command(UnixMillis, Command, Option<Index>),
+    Record(UnixMillis, Record),
     Split(Split),
     Rewind {
         from: UnixMillis,
@@ -105,6 +142,7 @@ fn read_entry(mut entry: Bytes) -> Option<Entry> {
     let seen = match entry.try_get_u8().ok()? {
         COMMAND => None,
         ROUND => Some(Index(entry.try_get_u64_le().ok()?)),
+        RECORD => return Some(Entry::Record(time(&mut entry)?, wire::decode_record(entry).ok()?)),
         SPLIT => return Split::decode(entry).ok().map(Entry::Split),
         REWIND => return Some(Entry::Rewind { from: time(&mut entry)?, to: time(&mut entry)? }),
         _ => return None,
@@ -113,22 +151,26 @@ fn read_entry(mut entry: Bytes) -> Option<Entry> {
 }
 
 impl<E: Engine> StateMachine for SlotState<E> {
-    /// A read, and the time at which it is answered.
-    type Query = (UnixMillis, Command);
+    type Query = Read;
     type Reply = Reply;
 
     fn apply(
         &mut self,
-        Committed { index, payload, id, raft, .. }: Committed<'_>,
+        Committed { index, mut payload, id, raft, .. }: Committed<'_>,
     ) -> Result<Reply, Stop> {
         self.store.feed_mut().begin_entry(index.0);
         let unknown = || {
             Stop::Unknown("this version does not know its Redis command; upgrade the node".into())
         };
+        let locked_since = take_locked_since(&mut payload).ok_or_else(unknown)?;
         let entry = read_entry(payload).ok_or_else(unknown)?;
         let is_round = matches!(entry, Entry::Command(_, _, Some(_)));
         let is_batch = matches!(entry, Entry::Command(_, Command::Batch(_), _));
-        let is_raise = matches!(entry, Entry::Command(_, Command::RaiseLevel(_), _));
+        let is_internal = matches!(
+            entry,
+            Entry::Command(_, Command::RaiseLevel(_), _)
+                | Entry::Record(_, Record::Prepare(_) | Record::Abort { .. } | Record::Forget(_))
+        );
         let reply = match entry {
             Entry::Command(_, _, Some(seen))
                 if seen != index.previous() && !self.mutants.has("applies_stale_scripts") =>
@@ -137,13 +179,23 @@ impl<E: Engine> StateMachine for SlotState<E> {
             }
             Entry::Command(at, command, _) => {
                 self.waits.note(&command);
-                self.store.apply(at, command)?
+                self.store.apply_locked(at, locked_since, command)?
+            }
+            Entry::Record(at, record) => {
+                let applied = match &record {
+                    Record::Decide { last, .. } => Some(last),
+                    Record::Commit(id) => self.store.journal().write_set(*id),
+                    _ => None,
+                };
+                applied.iter().flat_map(|set| &set.writes).for_each(|write| self.waits.note(write));
+                self.store.apply_record(at, locked_since, record)?
             }
             Entry::Rewind { from, to } => self.store.rewind(from, to).map(|_| Reply::Done)?,
             Entry::Split(split) => split.apply(self, raft, index).map(|()| Reply::Done)?,
         };
-        self.commands += if is_batch { executed(&reply) } else { u64::from(!is_raise) };
+        self.commands += if is_batch { executed(&reply) } else { u64::from(!is_internal) };
         if let Some(id) = id {
+            self.applied_write = Some(id);
             let receipts = self.store.feed_mut().take_receipts();
             if is_round {
                 self.feeds.of_round = receipts;
@@ -154,8 +206,8 @@ impl<E: Engine> StateMachine for SlotState<E> {
         Ok(reply)
     }
 
-    fn query(&mut self, (at, command): &Self::Query, _: &Raft) -> Result<Reply, EngineError> {
-        let reply = self.store.read(*at, command)?;
+    fn query(&mut self, read: &Read, raft: &Raft) -> Result<Reply, EngineError> {
+        let (reply, command) = (self.read(read, raft)?.unwrap_or(Reply::Missing), &read.command);
         self.commands += match command {
             Command::Batch(_) => executed(&reply).saturating_sub(command.is_short_batch().into()),
             _ => 1,
@@ -169,8 +221,12 @@ impl<E: Engine> StateMachine for SlotState<E> {
 
     /// An entry that is not committed yet has an earlier time than the read. It may extend a deadline that has passed for the
     /// read, and the key would be gone and then come back. So a read that may find something expired waits for the log.
-    fn awaits_log(&self, (at, command): &Self::Query) -> bool {
-        self.store.may_see_expiry(*at, command)
+    fn awaits_log(&self, read: &Read) -> bool {
+        self.store.may_see_expiry(read.at, &read.command)
+    }
+
+    fn requires_term(&self) -> bool {
+        self.store.rules() >= StoreLevel::CrossShard
     }
 }
 
@@ -233,6 +289,7 @@ impl<E: Engine> Storage for SlotState<E> {
 
 impl<E: Engine> Model for SlotState<E> {
     const KIND: Kind = Kind::SLOTS;
+    const BINDS_TO_TERM: bool = true;
     const COMMAND: Codec<Command> =
         Codec { encode: wire::encode_command, decode: |bytes| wire::decode_command(bytes).ok() };
     const REPLY: Codec<Reply> =
@@ -259,6 +316,11 @@ impl<E: Engine> Model for SlotState<E> {
             feeds: Feeds::default(),
             transfer: None,
             growth: Growth::default(),
+            locks: Locks::default(),
+            participant: Participant::default(),
+            long_reads: LongReads::default(),
+            applied_write: None,
+            replacements: BTreeMap::new(),
         };
         Opened { state, stop: failed.map(Stop::Storage) }
     }
@@ -278,7 +340,9 @@ impl<E: Engine> Model for SlotState<E> {
             | Command::Guarded { commands, .. } => commands.iter().any(Self::may_be_slow),
             Command::InDatabase(_, command) => Self::may_be_slow(command),
             Command::Collection(_) | Command::Extended(_) => {
-                waits::waiter(command).is_none() && command.as_message().is_none()
+                waits::waiter(command).is_none()
+                    && command.as_message().is_none()
+                    && command.as_cross_shard().is_none()
             }
             _ => false,
         }

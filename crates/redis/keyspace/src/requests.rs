@@ -29,7 +29,7 @@ pub enum Purpose {
     Split,
     /// For what a round of scripts has written.
     Scripts,
-    /// To remove expired keys, to evict, to rewind the shard's time, or to raise the store's level.
+    /// To remove expired keys or decisions, to evict, to rewind the shard's time, or to raise the store's level.
     Background,
 }
 
@@ -69,6 +69,21 @@ impl<E: Engine> Slots<E> {
         command: Command,
         cx: &mut Context<'_>,
     ) {
+        if let Some(command) = command.as_cross_shard() {
+            self.serve_cross_shard(group, origin, command.clone(), cx);
+        } else if let Some(command) = self.pass_locks(group, origin, command, cx) {
+            self.execute(group, origin, command, cx);
+        }
+    }
+
+    /// Executes a command whose keys are not locked.
+    pub(crate) fn execute(
+        &mut self,
+        group: GroupId,
+        origin: Origin<Purpose>,
+        command: Command,
+        cx: &mut Context<'_>,
+    ) {
         let (id, command) = match self.accept(group, origin, command, cx) {
             Ok(accepted) => accepted,
             Err(failure) => return self.shards.answer(group, origin, Err(failure), cx),
@@ -80,9 +95,7 @@ impl<E: Engine> Slots<E> {
             return;
         }
         if command.is_read() {
-            let is_timeless = self.config.mutants().has("reads_at_the_time_of_the_last_write");
-            let at = if is_timeless { UnixMillis(0) } else { self.now };
-            self.shards.read(group, id, (at, command), cx);
+            self.read(group, id, command, cx);
         } else {
             self.propose_command(group, id, &command, cx);
         }
@@ -129,12 +142,17 @@ impl<E: Engine> Slots<E> {
         &mut self,
         group: GroupId,
         id: RequestId,
-        entry: Bytes,
+        mut entry: Bytes,
         replies: Replies<'_, Reply>,
         cx: &mut Context<'_>,
     ) {
         if let Some(replica) = self.shards.get_mut(group) {
             replica.state.scripts.last_write = Some(id);
+            if let Some(since) = replica.state.locks.since()
+                && !self.config.mutants().has("removes_locked_keys")
+            {
+                entry = machine::locked_entry(since, &entry);
+            }
         }
         self.shards.propose(group, id, entry, replies, cx);
     }
@@ -152,6 +170,7 @@ impl<E: Engine> Slots<E> {
 
     /// Passes on the answers of a replica, except those that wait for listeners.
     pub(crate) fn take_answers(&mut self, group: GroupId, cx: &mut Context<'_>) {
+        self.shards.get_mut(group).into_iter().for_each(replace_answers);
         self.answer_feeds(group);
         let Some(replica) = self.shards.get_mut(group) else { return };
         let answers = std::mem::take(&mut replica.answers);
@@ -180,6 +199,17 @@ impl<E: Engine> Slots<E> {
             Origin::Own(_) => None,
         }
     }
+}
+
+/// Puts the [replacements](crate::SlotState::replacements) in the place of successful answers.
+fn replace_answers<E: Engine>(replica: &mut SlotShard<E>) {
+    replica.answers.retain_mut(|(id, answer)| match replica.state.replacements.remove(id) {
+        Some(Some(replacement)) if answer.is_ok() => {
+            *answer = replacement;
+            true
+        }
+        replacement => replacement != Some(None),
+    });
 }
 
 /// Whether the reply to a command depends on the subscriptions, which only the leader knows.

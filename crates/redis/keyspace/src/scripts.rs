@@ -8,7 +8,8 @@
 //!
 //! A round that wrote nothing has an entry too. It proves that the state was the newest one.
 //!
-//! Scripts run on the event loop. Their time is limited, and after a long round the loop sends its heartbeats before the next.
+//! Rounds run on the event loop, which sends its heartbeats between two long ones. A script that is slow, or meets a lock or a key
+//! of another shard, is taken back. Its client's node then runs it as a transaction (`participant.rs`).
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -19,10 +20,10 @@ use quorate_engine::Engine;
 use quorate_multiraft::directory::Kind;
 use quorate_multiraft::router::{Origin, Replies};
 use quorate_multiraft::{Context, Failure, Timer};
-use quorate_redis::{Command, Reply};
+use quorate_redis::{Command, Reply, StoreLevel};
 
 use crate::requests::Purpose;
-use crate::{Answer, Slots, machine};
+use crate::{Answer, Slots, machine, participant};
 
 /// For how many ticks a request is held. Then its sender looks for another way.
 const TICKS_MAX: u32 = 20;
@@ -40,6 +41,14 @@ pub(crate) struct Scripts {
     proposed: Option<Proposed>,
     /// The write that was proposed last. Raft may not have put it into the log yet.
     pub(crate) last_write: Option<RequestId>,
+    has_had_round: bool,
+}
+
+impl Scripts {
+    /// Whether new locks may come into force: no write waits here, and the scripts that wait have had their turn.
+    pub(crate) fn take_turn(&mut self) -> bool {
+        (std::mem::take(&mut self.has_had_round) || self.calls.is_empty()) && self.writes.is_empty()
+    }
 }
 
 struct Held {
@@ -103,6 +112,7 @@ impl<E: Engine> Slots<E> {
 
     /// Evaluates the scripts that wait, if the store has caught up with the log.
     pub(crate) fn begin_round(&mut self, group: GroupId, cx: &mut Context<'_>) {
+        let knows_locks = self.shards.get_mut(group).is_some_and(participant::knows_locks);
         let Some(replica) = self.shards.get(group) else { return };
         let scripts = &replica.state.scripts;
         if scripts.calls.is_empty() && scripts.writes.is_empty() {
@@ -114,7 +124,8 @@ impl<E: Engine> Slots<E> {
         let is_in_flight = |id| self.is_in_flight(id) && !replica.state.feeds.holds(id);
         let is_behind = scripts.last_write.is_some_and(is_in_flight)
             || replica.applied() != replica.raft().log().last_index();
-        if scripts.proposed.is_some()
+        if !knows_locks
+            || scripts.proposed.is_some()
             || (is_behind && !self.config.mutants().has("applies_stale_scripts"))
         {
             return;
@@ -128,6 +139,7 @@ impl<E: Engine> Slots<E> {
         }
         let round = self.evaluate(group);
         let Some(replica) = self.shards.get_mut(group) else { return };
+        replica.state.scripts.has_had_round = true;
         let writes = std::mem::take(&mut replica.state.scripts.writes);
         if let Some((entry, proposed)) = round {
             // Scripts that wrote nothing can be evaluated again, so their replies need not outlive this leader.
@@ -161,11 +173,15 @@ impl<E: Engine> Slots<E> {
         // With a full disk each request has a round of its own, so that those which only remove data go through.
         let count = if is_full { 1 } else { calls.len() };
         let requests = calls.iter().take(count).map(|held| &held.command);
+        let ignores_locks = self.config.mutants().has("runs_scripts_past_locks");
+        let is_free: &mut dyn FnMut(&Command) -> bool =
+            &mut |command| replica.state.locks.try_use(command) || ignores_locks;
+        let is_free = (replica.state.store.rules() >= StoreLevel::CrossShard).then_some(is_free);
         let round = match self.options.evaluator {
             Some(evaluator) => replica
                 .state
                 .store
-                .evaluate(self.now, requests, evaluator, time_max)
+                .evaluate_beside_locks(self.now, requests, evaluator, time_max, is_free)
                 .map_err(Failure::Storage),
             None => Err(Failure::Unsupported("this node runs no scripts")),
         };
@@ -223,8 +239,9 @@ impl<E: Engine> Slots<E> {
         self.take_answers(group, cx);
     }
 
-    /// The pause is over.
+    /// The pause is over, and jobs may have ended.
     pub fn on_timer(&mut self, cx: &mut Context<'_>) {
+        self.poll_jobs(cx);
         for group in std::mem::take(&mut self.pace).paused {
             self.begin_round(group, cx);
         }

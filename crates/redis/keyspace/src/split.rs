@@ -5,6 +5,8 @@
 //!    slots up, and each replica has a copy of them put into an engine in the background, as the first state of the new shard.
 //! 3. The leader has root complete the directory.
 //!
+//! The entry is proposed only while no transaction holds a lock in the shard.
+//!
 //! Every step can be done again. A node that missed the entry, since it was sent a later state of the old shard, begins with
 //! an empty replica of the new one, and is sent its state too.
 //!
@@ -146,6 +148,9 @@ impl<E: Engine> Slots<E> {
         let members =
             members.map(|node| InitialMember { node: node.0, incarnation: incarnation_of(*node) });
         let split = Split { at: plan.at, group: plan.group, members: members.collect() };
+        if !self.quiesce(group) {
+            return true;
+        }
         let id = self.shards.accept(group, Origin::Own(Purpose::Split));
         if let Some(replica) = self.shards.get_mut(group) {
             replica.state.split = Some(id);

@@ -116,6 +116,9 @@ impl<E: Engine> Slots<E> {
             })
         };
         for (group, entry) in self.shards.iter().filter_map(entry).collect::<Vec<_>>() {
+            if !self.quiesce(group) {
+                continue;
+            }
             let id = self.shards.accept(group, BACKGROUND);
             if let Some(replica) = self.shards.get_mut(group) {
                 replica.state.rewind = Some(id);

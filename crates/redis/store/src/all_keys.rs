@@ -1,6 +1,7 @@
 //! Commands on all keys that run in one step, as a transaction or script needs them.
 //!
-//! Only a shard with all slots executes them. Any other answers [`Refusal::OtherShard`](crate::Refusal::OtherShard).
+//! A shard without all slots executes them only as its part of a transaction across shards.
+//! Otherwise it answers [`Refusal::OtherShard`](crate::Refusal::OtherShard).
 
 use bytes::Bytes;
 

@@ -8,6 +8,7 @@ use crate::database::Database;
 use crate::extended::Extended;
 use crate::level::StoreLevel;
 use crate::number::Decimal;
+use crate::reply::Reply;
 use crate::slot::{Position, Slot};
 
 pub use quorate_core::UnixMillis;
@@ -399,6 +400,24 @@ impl Command {
         match self {
             Command::Batch(commands) => commands,
             command => std::slice::from_ref(command),
+        }
+    }
+
+    /// The commands of a batch or a transaction, or else the command itself.
+    pub fn commands(&self) -> &[Command] {
+        match self {
+            Command::Transaction(commands) | Command::Guarded { commands, .. } => commands,
+            _ => self.parts(),
+        }
+    }
+
+    /// Its reply, from those of its [commands](Command::commands).
+    pub fn reply_of(&self, mut replies: Vec<Reply>) -> Reply {
+        match self {
+            Command::Batch(_) | Command::Transaction(_) | Command::Guarded { .. } => {
+                Reply::List(replies)
+            }
+            _ => replies.pop().unwrap_or(Reply::Missing),
         }
     }
 

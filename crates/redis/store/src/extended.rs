@@ -5,6 +5,7 @@ use bytes::Bytes;
 use crate::all_keys::AllKeys;
 use crate::bitmap::Bitmap;
 use crate::cardinality::Cardinality;
+use crate::cross_shard::CrossShard;
 use crate::dump::Dump;
 use crate::eviction::Eviction;
 use crate::field_expiry::FieldExpiry;
@@ -46,6 +47,8 @@ pub enum Extended {
     Bitmap(Bitmap),
     /// On HyperLogLogs.
     Cardinality(Cardinality),
+    /// Of transactions across shards.
+    CrossShard(CrossShard),
     /// On whole values, to export and import them.
     Dump(Dump),
     /// On the memory limit.
@@ -75,6 +78,7 @@ impl Extended {
             Extended::AllKeys(command) => command,
             Extended::Bitmap(command) => command,
             Extended::Cardinality(command) => command,
+            Extended::CrossShard(command) => command,
             Extended::Dump(command) => command,
             Extended::Eviction(command) => command,
             Extended::FieldExpiry(command) => command,

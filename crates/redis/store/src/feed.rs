@@ -10,6 +10,7 @@
 //! A listener that leaves too much unreceived is dropped. It finds that out in the same way.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use crate::message::{
     Delivery, Event, Listen, Publication, Registration, TOPICS_BYTES_MAX, Topic, TopicKind,
@@ -51,7 +52,7 @@ struct Listener {
     /// That of its newest request.
     number: u64,
     /// How many of its clients subscribe to each.
-    topics: BTreeMap<Topic, u64>,
+    topics: Arc<BTreeMap<Topic, u64>>,
     topics_bytes: usize,
     received: u64,
     /// The events that follow those that it has received.
@@ -200,6 +201,14 @@ impl Feed {
         Some(Delivery { registration, last, has_missed, notifies, complete_upto, events })
     }
 
+    /// A feed with the same subscriptions, and no events.
+    pub(crate) fn subscriptions(&self) -> Feed {
+        let copy = |(name, listener): (&u64, &Listener)| {
+            (*name, Listener { topics: listener.topics.clone(), ..Listener::default() })
+        };
+        Feed { listeners: self.listeners.iter().map(copy).collect(), ..Feed::default() }
+    }
+
     /// How many subscriptions get a message.
     pub(crate) fn receivers(&self, message: &Publication) -> u64 {
         let tables = self.listeners.values().map(|listener| &listener.topics);
@@ -275,13 +284,13 @@ impl Listener {
             self.queue_bytes -= event.bytes();
         }
         for (topic, count) in &request.topics {
-            if self.topics.remove(topic).is_some() {
+            if Arc::make_mut(&mut self.topics).remove(topic).is_some() {
                 self.topics_bytes -= topic.bytes();
             }
             if *count > 0 {
                 // A copy, so that the name does not keep the whole request in memory.
                 let name = bytes::Bytes::copy_from_slice(&topic.name);
-                self.topics.insert(Topic { kind: topic.kind, name }, *count);
+                Arc::make_mut(&mut self.topics).insert(Topic { kind: topic.kind, name }, *count);
                 self.topics_bytes += topic.bytes();
             }
         }

@@ -11,6 +11,7 @@ use crate::bitmap::Bitmap;
 use crate::cardinality::Cardinality;
 use crate::collection::{Collection, HashAction, ListAction, Named, SortedAction};
 use crate::command::{Command, Kind, ONLY_LIVE};
+use crate::cross_shard::{CrossShard, Step};
 use crate::database::Database;
 use crate::dump::Dump;
 use crate::eviction::Eviction;
@@ -118,14 +119,8 @@ impl Command {
         {
             *limit |= ONLY_LIVE;
         }
-        if let Command::Transaction(commands) = self
-            && level < StoreLevel::Bounded
-        {
-            for command in commands {
-                if let Command::Watch { key } = command {
-                    *command = Command::Version { key: key.clone() };
-                }
-            }
+        if level < StoreLevel::Bounded {
+            watch_by_version(self);
         }
     }
 }
@@ -156,6 +151,15 @@ fn confine_flushes(command: &mut Command) {
         && let Extended::AllKeys(flush @ AllKeys::ClearAll) = &mut **extended
     {
         *flush = AllKeys::Clear;
+    }
+}
+
+/// Turns each watch into a read of the key's version, for a level that registers no watches.
+fn watch_by_version(command: &mut Command) {
+    if let Command::Batch(commands) | Command::Transaction(commands) = command {
+        commands.iter_mut().for_each(watch_by_version);
+    } else if let Command::Watch { key } = command {
+        *command = Command::Version { key: key.clone() };
     }
 }
 
@@ -240,6 +244,12 @@ fn extended(command: &Extended) -> StoreLevel {
         Extended::AllKeys(AllKeys::ClearAll | AllKeys::Swap { .. }) => StoreLevel::CrossShard,
         Extended::Bitmap(command) => bitmap(command),
         Extended::Cardinality(command) => cardinality(command),
+        Extended::CrossShard(CrossShard::Step { step: Step::Run(run), .. }) => {
+            highest(StoreLevel::CrossShard, &run.commands)
+        }
+        Extended::CrossShard(
+            CrossShard::Step { .. } | CrossShard::Kill | CrossShard::Install(_),
+        ) => StoreLevel::CrossShard,
         Extended::Dump(command) => dump(command),
         Extended::Eviction(command) => eviction(command),
         Extended::FieldExpiry(command) => field_expiry(command),

@@ -142,9 +142,21 @@ pub enum Refusal {
     /// A script in a transaction was stopped.
     #[error("a script in the transaction was stopped")]
     ScriptAborted,
-    /// It needs keys of this shard and of another one.
+    /// It needs keys of another shard, or a script has met a locked key. A transaction across shards can execute it.
     #[error("the keys are in several shards")]
     OtherShard,
+    /// A script would hold up the event loop. A transaction across shards can execute it.
+    #[error("the script is too long for a round")]
+    Slow,
+    /// A transaction has its keys. It can be sent again.
+    #[error("a key is locked")]
+    Locked,
+    /// The leader does not have the transaction's lock.
+    #[error("the lock is lost")]
+    LockLost,
+    /// A client has killed the script.
+    #[error("the script was killed")]
+    Killed,
 }
 
 /// The most bytes of values that one command can read: a reply fits into a message between nodes.
@@ -168,6 +180,7 @@ impl Refusal {
             | Refusal::OverBudget
             | Refusal::TransactionTooLong
             | Refusal::OtherShard
+            | Refusal::Slow
             | Refusal::ScriptAborted => true,
             Refusal::Stream(refusal) => refusal == StreamRefusal::EntryTooLong,
             Refusal::WrongType
@@ -186,6 +199,9 @@ impl Refusal {
             | Refusal::ImportOvertaken
             | Refusal::NoSuchIndex
             | Refusal::NotAScore
+            | Refusal::Locked
+            | Refusal::LockLost
+            | Refusal::Killed
             | Refusal::Unsupported => false,
         }
     }
@@ -195,6 +211,11 @@ impl Reply {
     /// Whether it is a refusal for a [limit](Refusal::is_limit).
     pub fn is_beyond_limit(&self) -> bool {
         matches!(self, Reply::Refused(refusal) if refusal.is_limit())
+    }
+
+    /// Whether the command must be sent again in another way.
+    pub fn is_redirect(&self) -> bool {
+        matches!(self, Reply::Moved(_) | Reply::Refused(Refusal::OtherShard | Refusal::Slow))
     }
 
     /// The bytes of all values and keys in it.

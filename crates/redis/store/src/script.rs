@@ -4,6 +4,8 @@
 //! it has written. So a script may read a clock or draw random numbers, and replicas stay equal.
 
 use std::fmt::Debug;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,6 +15,12 @@ use crate::database::Database;
 use crate::extended::{Extended, Family};
 use crate::level::StoreLevel;
 use crate::reply::Reply;
+
+/// How long a script may run off the event loop.
+pub const TIME_MAX: Duration = Duration::from_secs(30);
+
+/// The most bytes of commands that a script or a round writes at its leader: they fit into an entry of the log.
+pub(crate) const WRITTEN_BYTES_MAX: usize = 24 << 20;
 
 /// The key by which commands without a key are routed. It is in the first slot, where the registry is.
 static NO_KEY: Bytes = Bytes::new();
@@ -100,9 +108,35 @@ pub trait Data {
     /// Takes back all writes of the script, so that it can start again.
     fn restart(&mut self);
 
+    /// Whether an earlier evaluation has ended at [`Data::restart`], so that this is the second start.
+    fn has_restarted(&self) -> bool {
+        false
+    }
+
+    /// What may stop the script from another thread.
+    fn cancellation(&self) -> Option<Cancellation> {
+        None
+    }
+
     /// Carries out a single command. None if the script has read or written too much, or the store has failed: then the script
     /// must be aborted. It must also be aborted after `Moved` or [`Refusal::OtherShard`](crate::Refusal::OtherShard).
     fn carry_out(&mut self, command: Command) -> Option<Reply>;
+}
+
+/// A request to stop a script, which all clones share.
+#[derive(Clone, Debug, Default)]
+pub struct Cancellation(Arc<AtomicBool>);
+
+impl Cancellation {
+    /// Makes the request.
+    pub fn cancel(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether it was made.
+    pub fn is_cancelled(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
 }
 
 /// What came of a script.

@@ -55,6 +55,11 @@ impl<M: Model> Shards<M> {
         Some(self.accept(group, origin))
     }
 
+    /// Undoes [`Shards::accept`]. The request must be accepted again, or [answered](Shards::answer).
+    pub fn reopen(&mut self, id: RequestId) -> Option<Origin<M::Purpose>> {
+        self.router.accepted.remove(&id).map(|(_, origin)| origin)
+    }
+
     /// For whom an accepted request is; none once it is finished.
     pub fn origin(&self, id: RequestId) -> Option<Origin<M::Purpose>> {
         self.router.accepted.get(&id).map(|(_, origin)| *origin)
@@ -73,17 +78,24 @@ impl<M: Model> Shards<M> {
             Origin::Router(sender) => Some(sender),
             Origin::Own(_) => None,
         };
+        // Under the next leader, this node would answer from a memory that is no longer the leader's.
+        let binds =
+            cx.host.has_level() && (M::BINDS_TO_TERM || matches!(replies, Replies::LeaderOnly));
+        let term = self
+            .get(group)
+            .filter(|it| binds || it.state.requires_term())
+            .map(|_| self.leads_in(group).unwrap_or(0));
         let header = match replies {
             Replies::Applied => Header::of(sender(id), false),
-            // Under the next leader, this node would answer from a memory that is no longer the leader's.
-            Replies::LeaderOnly => Header::of(sender(id), true)
-                .bound_to(self.leads_in(group).filter(|_| cx.host.has_level())),
+            Replies::LeaderOnly => Header::of(sender(id), true),
             Replies::Evaluated(index, replies) => {
                 let replies = replies.iter().filter_map(|(id, reply)| Some((sender(*id)?, reply)));
                 Header::evaluated(index, replies, M::REPLY.encode)
             }
         };
-        self.with(group, cx, |replica, cx| replica.propose(id, header.before(payload), cx));
+        self.with(group, cx, |replica, cx| {
+            replica.propose(id, header.bound_to(term).before(payload), cx)
+        });
     }
 
     /// Begins a linearizable read for an accepted request.

@@ -159,6 +159,10 @@ impl Header {
         Header::decode_length_delimited(entry).map_err(|error| Stop::Unknown(error.to_string()))
     }
 
+    pub(crate) fn is_bound(&self) -> bool {
+        self.only_in.is_some() || !self.writes.is_empty()
+    }
+
     /// Whether the entry takes effect in a term (rule 1).
     pub(crate) fn is_for(&self, term: Term) -> bool {
         self.only_in.is_none_or(|only| only == term.0)

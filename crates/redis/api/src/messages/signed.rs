@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use quorate_redis::message::Message;
 use quorate_redis::{Command, Reply, Slot};
+use quorate_redis_transaction::ScriptSite;
 
 use crate::keyspace::{Asking, Keyspace, Topology};
 
@@ -13,10 +14,14 @@ pub(crate) struct Signed {
     pub(crate) author: u64,
 }
 
-impl Keyspace for Signed {
-    fn ask(&self, slot: Slot, mut command: Command) -> Asking<'_, Reply> {
+impl Signed {
+    fn sign<'a>(
+        &self,
+        mut command: Command,
+        send: impl FnOnce(Command) -> Asking<'a, Reply>,
+    ) -> Asking<'a, Reply> {
         if command.is_read() {
-            return self.keyspace.ask(slot, command);
+            return send(command);
         }
         let sign = Message::Sign { author: self.author }.into();
         let is_single = match &mut command {
@@ -31,14 +36,29 @@ impl Keyspace for Signed {
                 true
             }
         };
+        let sent = send(command);
         Box::pin(async move {
-            let mut replies = match self.keyspace.ask(slot, command).await? {
+            let mut replies = match sent.await? {
                 Reply::List(replies) => replies.into_iter().skip(1),
                 whole => return Ok(whole),
             };
             let only = if is_single { replies.next() } else { None };
             Ok(only.unwrap_or_else(|| Reply::List(replies.collect())))
         })
+    }
+}
+
+impl Keyspace for Signed {
+    fn ask(&self, slot: Slot, command: Command) -> Asking<'_, Reply> {
+        self.sign(command, |command| self.keyspace.ask(slot, command))
+    }
+
+    fn transact(&self, request: Command, site: ScriptSite) -> Asking<'_, Reply> {
+        self.sign(request, |request| self.keyspace.transact(request, site))
+    }
+
+    fn break_pipeline(&self) {
+        self.keyspace.break_pipeline();
     }
 
     fn topology(&self) -> Arc<Topology> {

@@ -11,7 +11,7 @@ use quorate_redis::{Reply, pattern, wire};
 
 use super::catalog::{Catalog, Declared, Library, decode};
 use super::lua;
-use super::registry::{NOT_BUSY, Registry, ask_registry, check};
+use super::registry::{Registry, ask_registry, check, kill};
 use super::source::{self, quoted};
 use crate::mutex::lock;
 use crate::parse::words::{are_flush_options, wrong_arity};
@@ -90,7 +90,7 @@ pub(crate) async fn respond(registry: &Registry, request: &[Bytes]) -> Result<Va
             change(registry, flush).await
         }
         ("flush", _) => Err("ERR FUNCTION FLUSH only supports SYNC|ASYNC option".into()),
-        ("kill", []) => Err(NOT_BUSY),
+        ("kill", []) => kill(registry).await,
         ("load" | "delete" | "kill", _) => Err(wrong_arity(&format!("function|{subcommand}"))),
         ("dump" | "restore" | "stats", _) => {
             let name = subcommand.to_uppercase();

@@ -2,18 +2,18 @@
 
 use std::sync::{Arc, Mutex};
 
+use futures_util::future::join_all;
+use quorate_redis::Reply;
+use quorate_redis::cross_shard::CrossShard;
 use quorate_redis::script::Script;
 
 use super::cache::Cache;
 use super::catalog::Catalog;
+use crate::answer;
 use crate::keyspace::Keyspace;
 use crate::operation::Keyed;
 use crate::resp::value::{ErrorText, Value};
 use crate::router::Pipeline;
-
-/// The answer to `SCRIPT KILL` and `FUNCTION KILL`: a script ends by itself within a fraction of a second.
-pub(super) const NOT_BUSY: ErrorText =
-    ErrorText::Borrowed("NOTBUSY No scripts in execution right now.");
 
 /// The way to the registry, and this node's copy of it.
 pub(crate) struct Registry {
@@ -45,6 +45,23 @@ pub(super) async fn ask(registry: &Registry, keyed: Keyed) -> Result<Value, Erro
 
 pub(super) async fn ask_registry(registry: &Registry, command: Script) -> Result<Value, ErrorText> {
     ask(registry, Keyed::plain(command.into())).await
+}
+
+/// `SCRIPT KILL` and `FUNCTION KILL`: stops the scripts that have been running for a while, in all shards.
+pub(super) async fn kill(registry: &Registry) -> Result<Value, ErrorText> {
+    let shards = registry.keyspace.topology().slot_ranges();
+    let replies = join_all(
+        shards.iter().map(|slots| registry.keyspace.ask(slots.first, CrossShard::Kill.into())),
+    )
+    .await;
+    if replies.iter().any(|reply| matches!(reply, Ok(Reply::Integer(1..)))) {
+        return Ok(Value::OK);
+    }
+    let failure =
+        replies.into_iter().filter_map(Result::err).find(|error| !error.is_before_upgrade());
+    failure
+        .map(|error| answer::unavailable(&error))
+        .ok_or("NOTBUSY No scripts in execution right now.".into())
 }
 
 /// Runs a check of a text on another thread than an event loop's.

@@ -7,7 +7,7 @@ use quorate_redis::script::Script;
 
 use super::cache::{Cache, DIGEST_BYTES};
 use super::lua;
-use super::registry::{NOT_BUSY, Registry, ask_registry, check};
+use super::registry::{Registry, ask_registry, check, kill};
 use super::source::{self, quoted};
 use crate::mutex::lock;
 use crate::parse::words::{are_flush_options, wrong_arity};
@@ -75,7 +75,7 @@ pub(crate) async fn respond(registry: &Registry, request: &[Bytes]) -> Result<Va
             Ok(done)
         }
         ("flush", _) => Err("ERR SCRIPT FLUSH only support SYNC|ASYNC option".into()),
-        ("kill", []) => Err(NOT_BUSY),
+        ("kill", []) => kill(registry).await,
         ("load" | "exists" | "show" | "kill", _) => {
             Err(wrong_arity(&format!("script|{subcommand}")))
         }

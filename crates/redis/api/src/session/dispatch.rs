@@ -12,9 +12,11 @@ use crate::answer;
 use crate::batcher::Batcher;
 use crate::commands::spec::{Flag, Spec};
 use crate::commands::table;
+use crate::keyspace::Keyspace;
 use crate::operation::{Blocking, Keyed, Local, Operation};
 use crate::output::Output;
 use crate::parse::words::{Parsed, Request, wrong_arity};
+use crate::port::Port;
 use crate::resp::value::{ErrorText, Value};
 use crate::router::Pipeline;
 use crate::scripting::calls;
@@ -102,7 +104,12 @@ impl Session {
         }
         Some(match self.batcher.ask(keyed.command.clone()).await? {
             Ok(reply) => answer::value(reply, keyed.form),
-            Err(error) => answer::unavailable(&error),
+            Err(error) => {
+                if self.port == Port::Any && !keyed.command.is_read() {
+                    self.access.break_pipeline();
+                }
+                answer::unavailable(&error)
+            }
         })
     }
 
@@ -113,7 +120,7 @@ impl Session {
         pipeline: &mut Vec<Keyed>,
         output: &mut Output,
     ) -> io::Result<()> {
-        let mut pipeline = Pipeline::new(std::mem::take(pipeline));
+        let mut pipeline = Pipeline::of_client(self.port, std::mem::take(pipeline));
         self.service.commands.fetch_add(awaited.len() as u64, Ordering::Relaxed);
         for Awaited { value, is_silent } in awaited.drain(..) {
             let value = match value {

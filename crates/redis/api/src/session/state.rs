@@ -156,6 +156,11 @@ impl Session {
 
     /// Executes a command on all keys of a database in those slots.
     pub(crate) async fn walk(&self, database: Database, walk: Walk) -> Value {
+        if self.port == Port::Any
+            && let Some(reply) = walk::flush_atomically(&*self.access, database, &walk).await
+        {
+            return reply;
+        }
         walk::run(&*self.access, &self.slots(), database, walk).await
     }
 }

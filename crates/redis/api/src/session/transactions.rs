@@ -1,6 +1,6 @@
 //! `MULTI`, `EXEC`, `DISCARD` and `WATCH`.
 //!
-//! The commands on data are one log entry. The commands on the connection or the node run after it, and only if it took effect.
+//! The commands on data are one atomic step. The commands on the connection or the node run after it, and only if it took effect.
 //! `conflicts.rs` refuses the transactions in which that order would show.
 
 use std::io;
@@ -76,12 +76,12 @@ impl Session {
             return Value::Error(no_room);
         }
         let asked = new.iter().copied().map(version).collect();
-        match router::run_whole(self.port, &*self.access, Vec::new(), asked).await {
+        match router::watch(&*self.access, asked).await {
             Value::Array(versions) => {
                 for (key, version) in new.into_iter().zip(versions) {
                     let version = match version {
                         Value::Bulk(version) => Some(version),
-                        error @ Value::Error(_) => return error,
+
                         _ => None,
                     };
                     self.transaction.watched.insert((database, key.clone()), version);
@@ -146,7 +146,7 @@ impl Session {
         Ok(Value::Array(replies))
     }
 
-    /// Executes the commands on data as one log entry, and returns an array of their replies.
+    /// Executes the commands on data atomically, and returns an array of their replies.
     async fn commit(&self, queue: &[Queued], watched: Vec<Watched>) -> Value {
         let mut on_data =
             queue.iter().filter(|it| matches!(it, Queued::Keyed(_) | Queued::Walk(..)));

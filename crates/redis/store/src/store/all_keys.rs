@@ -95,7 +95,11 @@ impl<E: Engine> Store<E> {
     }
 
     fn require_all_slots(&self) -> Result<(), Refusal> {
-        if self.slots() == [SlotRange::ALL] { Ok(()) } else { Err(Refusal::OtherShard) }
+        if self.slots() == [SlotRange::ALL] || self.participation.is_some() {
+            Ok(())
+        } else {
+            Err(Refusal::OtherShard)
+        }
     }
 
     /// The first position at or after another that is in the store's slots.

@@ -17,6 +17,10 @@ use crate::reply::{ANSWER_BYTES_MAX, Refusal, Reply};
 
 /// After this many bytes, work that can continue in another entry ends: a batch, a walk, an import or a round of scripts.
 pub(super) const STEP_BYTES: u64 = 32 << 20;
+/// How many records a read or a script may pass on the event loop, and how many bytes count as one more.
+const SLICE_RECORDS: u64 = 30_000;
+const SLICE_RECORD_BYTES: u64 = 1 << 10;
+
 /// What a record counts beside its key and value.
 const RECORD_OVERHEAD_BYTES: u64 = 48;
 
@@ -33,6 +37,8 @@ pub(super) struct Budget {
     /// See [`Budget::traffic`].
     traffic: Cell<u64>,
     traffic_at_reset: Cell<u64>,
+    /// What is left of a [slice](Budget::begin_slice).
+    slice: Cell<Option<u64>>,
 }
 
 /// Why a command collects elements in memory.
@@ -70,6 +76,22 @@ impl Budget {
         self.written.set(0);
     }
 
+    /// Makes reads of the map fail after a short while. This is only for work that no other replica repeats.
+    pub(super) fn begin_slice(&self) {
+        self.slice.set(Some(SLICE_RECORDS));
+    }
+
+    /// Returns whether the slice was used up. Then the result of its work means nothing.
+    pub(super) fn end_slice(&self) -> bool {
+        self.slice.take() == Some(0)
+    }
+
+    /// Counts a record, or some work on bytes in memory.
+    pub(super) fn spend_slice(&self, bytes: u64) {
+        self.slice
+            .update(|left| left.map(|left| left.saturating_sub(1 + bytes / SLICE_RECORD_BYTES)));
+    }
+
     /// Stops charging. Returns the argument for [`Budget::set_charging`] that resumes it.
     pub(super) fn suspend(&self) -> bool {
         self.is_charging.replace(false)
@@ -97,7 +119,7 @@ impl Budget {
     pub(super) fn check(&self) -> Result<(), EngineError> {
         let is_exceeded =
             self.written.get() > WRITTEN_BYTES_MAX || self.work.get() > WORK_BYTES_MAX;
-        if is_exceeded && self.is_charging() {
+        if (is_exceeded && self.is_charging()) || self.slice.get() == Some(0) {
             let why = Refusal::OverBudget.to_string();
             return Err(EngineError::Io { action: "read", what: "a record".into(), why });
         }
@@ -135,6 +157,7 @@ impl Budget {
 
     pub(super) fn add_traffic(&self, bytes: u64) {
         add(&self.traffic, bytes);
+        self.spend_slice(bytes);
     }
 }
 

@@ -23,7 +23,7 @@ const HEAD_BYTES: usize = 17;
 const OTHER_BYTES: usize = 24;
 
 /// The number of keys by slot. Keys that have expired count until they are removed.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Counts {
     /// No entry is empty.
     databases: BTreeMap<DatabaseId, Tally>,

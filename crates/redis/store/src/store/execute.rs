@@ -134,11 +134,13 @@ impl<E: Engine> Store<E> {
     }
 
     fn executed(&self, reply: Reply) -> Executed {
-        Executed {
-            reply,
-            passed: self.passed.get(),
-            ends_batch: self.pending.budget.is_step_spent(),
-        }
+        let ends_batch = self.pending.budget.is_step_spent() || self.must_not_be_overtaken(&reply);
+        Executed { reply, passed: self.passed.get(), ends_batch }
+    }
+
+    /// Whether the command with this reply will be sent again, so that the later commands of its batch must wait for it.
+    pub(super) fn must_not_be_overtaken(&self, reply: &Reply) -> bool {
+        reply.is_redirect() && self.rules() >= StoreLevel::CrossShard
     }
 }
 

@@ -21,7 +21,7 @@ pub(super) enum Gap {
 }
 
 /// The hints by the key prefix of their family.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Gaps(RefCell<BTreeMap<[u8; ELEMENT_PREFIX_BYTES], Gap>>);
 
 impl Gaps {

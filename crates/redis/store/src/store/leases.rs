@@ -53,7 +53,7 @@ impl<E: Engine> Store<E> {
         }
         let stored = self.load_value(key)?;
         self.write(key, stored.as_ref(), None)?;
-        let (token, until) = (self.next_number(), self.meta.now.after(ms.into()));
+        let (token, until) = (self.next_token(), self.meta.now.after(ms.into()));
         let data = [token.to_le_bytes(), until.0.to_le_bytes()].concat();
         self.put(key, None, Some(Value::string(data.into(), MARK)));
         Ok(Reply::List(vec![Reply::Integer(token as i64)]))

@@ -114,7 +114,7 @@ impl<E: Engine> Store<E> {
         let held = match self.held(now, key)? {
             Some(held) if held.owner == *owner => held,
             Some(_) => return Ok(Reply::Missing),
-            None => Held { token: self.next_number(), owner: owner.clone(), until: Some(now) },
+            None => Held { token: self.next_token(), owner: owner.clone(), until: Some(now) },
         };
         let token = held.token;
         self.hold(key, held, ms)?;

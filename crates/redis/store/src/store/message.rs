@@ -7,10 +7,11 @@ use quorate_engine::Engine;
 
 use super::Store;
 use super::elements::Outcome;
-use super::notifications::{Change, MOVE_FROM, Name};
+use super::notifications::{Change, MOVE_FROM};
 use super::value::Value;
 use crate::collection::Collection;
 use crate::command::{Command, UnixMillis};
+use crate::cross_shard::CrossShard;
 use crate::database::Database;
 use crate::extended::Extended;
 use crate::feed::{Feed, Listened};
@@ -157,7 +158,9 @@ impl<E: Engine> Store<E> {
             // Redis tells of the push first.
             Command::Collection(Collection::MoveItem { .. }) => changes.reverse(),
             // A value is restored in several steps, which are one change for clients.
-            Command::Extended(command) if matches!(**command, Extended::Dump(_)) => {
+            Command::Extended(command)
+                if matches!(**command, Extended::Dump(_) | Extended::CrossShard(_)) =>
+            {
                 if let Some(last) = changes.split_off(1).pop() {
                     changes[0].after = last.after;
                 }
@@ -170,6 +173,15 @@ impl<E: Engine> Store<E> {
                     let source = self.selected_database().filter(|_| name == MOVE_FROM);
                     self.notify(source.unwrap_or(change.database), name, key);
                 }
+                if let Some(CrossShard::Install(install)) = command.as_cross_shard()
+                    && let [class, name @ ..] = &install.event[..]
+                {
+                    self.notify(
+                        change.database,
+                        (*class, &String::from_utf8_lossy(name)),
+                        &change.key,
+                    );
+                }
             }
             // A command that only finds a key expired is not the author of that change.
             let has_expired = change.after.is_none()
@@ -180,7 +192,7 @@ impl<E: Engine> Store<E> {
     }
 
     /// Stages the keyspace notifications of an event, as far as the setting has them.
-    fn notify(&mut self, database: Database, (class, name): Name, key: &[u8]) {
+    fn notify(&mut self, database: Database, (class, name): (u8, &str), key: &[u8]) {
         let (classes, name) = (self.meta.notifications.classes, name.as_bytes());
         let channels = [(b'K', "keyspace", key, name), (b'E', "keyevent", name, key)];
         for (letter, prefix, subject, payload) in channels {

@@ -48,6 +48,7 @@ mod cardinality;
 mod collections;
 mod combine;
 mod counts;
+mod cross_shard;
 mod databases;
 mod digest;
 mod dump;
@@ -102,6 +103,7 @@ use crate::level::StoreLevel;
 use crate::reply::{Refusal, Reply};
 use crate::slot::{Slot, SlotRange};
 use counts::Counts;
+pub use cross_shard::{Fork, Journal, Scripting};
 use databases::{DatabaseId, Databases};
 use elements::{Elements, told};
 use eviction::Limit;
@@ -109,6 +111,7 @@ use garbage::Garbage;
 use layout::{META_KEY, RecordKind, damaged};
 use message::Changes;
 use meta::Meta;
+pub use notifications::stored_event;
 use pending::Pending;
 use removal::Deadlines;
 use snapshot::{SnapshotError, SnapshotInfo, SnapshotReader, SnapshotWriter};
@@ -127,6 +130,9 @@ pub struct Store<E: Engine = MemoryEngine> {
     changes: Changes,
     garbage: Garbage,
     watches: Watches,
+    journal: Journal,
+    /// Set while it executes its part of a transaction across shards: by how much its counter has risen since the evaluation.
+    participation: Option<u64>,
     meta: Meta,
     /// `meta.numbers` before the present command.
     numbers_before: u64,
@@ -185,7 +191,14 @@ impl<E: Engine> Store<E> {
     /// As [`Store::open`]; but if the engine could not be read, says why, and gives a store that must not be used until
     /// another one was taken in.
     pub fn open_anyway(engine: E) -> (Self, Option<EngineError>) {
-        let mut store = Store {
+        let mut store = Store::unloaded(engine);
+        let failed = store.load().err();
+        store.is_unread = failed.is_some();
+        (store, failed)
+    }
+
+    fn unloaded(engine: E) -> Self {
+        Store {
             engine,
             pending: Pending::default(),
             counts: Counts::default(),
@@ -194,6 +207,8 @@ impl<E: Engine> Store<E> {
             changes: Changes::default(),
             garbage: Garbage::default(),
             watches: Watches::default(),
+            journal: Journal::default(),
+            participation: None,
             meta: Meta::default(),
             numbers_before: 0,
             limit_before: Limit::default(),
@@ -206,10 +221,7 @@ impl<E: Engine> Store<E> {
             written: BatchNumber(0),
             uncommitted_traffic: 0,
             unflushed_bytes: 0,
-        };
-        let failed = store.load().err();
-        store.is_unread = failed.is_some();
-        (store, failed)
+        }
     }
 
     /// Reads what is held in memory too.
@@ -240,7 +252,7 @@ impl<E: Engine> Store<E> {
         }
         (self.meta, self.applied) = (meta, applied.to_vec());
         self.find_given_up();
-        Ok(())
+        self.load_journal()
     }
 
     /// The engine it lies in.
@@ -301,23 +313,61 @@ impl<E: Engine> Store<E> {
     /// If the engine could not be read. Then nothing has happened, and the same command must be applied again before any other:
     /// an error here is no reply, since the other replicas may have none.
     pub fn apply(&mut self, at: UnixMillis, command: Command) -> Result<Reply, EngineError> {
+        self.apply_locked(at, UnixMillis(u64::MAX), command)
+    }
+
+    /// As [`Store::apply`], while the leader holds locks. Keys that have expired after `locked_since` are not removed: a
+    /// transaction may yet write them at its own, earlier time.
+    ///
+    /// # Errors
+    /// As [`Store::apply`].
+    pub fn apply_locked(
+        &mut self,
+        at: UnixMillis,
+        locked_since: UnixMillis,
+        command: Command,
+    ) -> Result<Reply, EngineError> {
+        self.prefetch(&command);
+        let removals = if let Command::Tick = command { removal::AT_A_TICK } else { 0 };
+        self.apply_entry(at, locked_since, removals, |store| {
+            store.execute(&command).and_then(|reply| store.meter().map(|()| reply))
+        })
+    }
+
+    /// Lets the store act at another time than its own.
+    fn at_time<T>(&mut self, time: UnixMillis, act: impl FnOnce(&mut Self) -> T) -> T {
+        let now = std::mem::replace(&mut self.meta.now, time);
+        let result = act(self);
+        self.meta.now = now;
+        result
+    }
+
+    /// Executes an entry, and then at least so many steps of background work.
+    fn apply_entry(
+        &mut self,
+        at: UnixMillis,
+        locked_since: UnixMillis,
+        steps: usize,
+        execute: impl FnOnce(&mut Self) -> Result<Reply, EngineError>,
+    ) -> Result<Reply, EngineError> {
         if at > self.meta.now {
             self.meta.now = at;
             self.is_meta_stale = true;
         }
-        self.prefetch(&command);
         self.begin();
         let traffic = self.pending.budget.traffic();
-        let reply = self.execute(&command).and_then(|reply| self.meter().map(|()| reply));
+        let reply = execute(self);
         if reply.is_err() {
             self.roll_back();
             return reply;
         }
-        let steps = match command {
-            Command::Tick => removal::AT_A_TICK,
-            _ => self.pending.changes().max(removal::AT_A_COMMAND),
-        };
-        self.remove_some(steps);
+        let steps = steps.max(self.pending.changes()).max(removal::AT_A_COMMAND);
+        let horizon = self
+            .journal
+            .prepared()
+            .map(|set| set.at)
+            .fold(self.meta.now.min(locked_since), UnixMillis::min);
+        self.at_time(horizon, |store| store.remove_some(steps));
         self.count_some(steps);
         self.dispatch_events();
         self.uncommitted_traffic += self.pending.budget.traffic() - traffic;

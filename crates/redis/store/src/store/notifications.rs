@@ -178,6 +178,7 @@ impl Change {
             }
             // A script's writes come as commands of their own.
             Extended::AllKeys(_)
+            | Extended::CrossShard(_)
             | Extended::Eviction(_)
             | Extended::Message(_)
             | Extended::Script(_) => Vec::new(),
@@ -230,6 +231,16 @@ impl Change {
             (false, Some(true)) => &[HEXPIRED],
         })
     }
+}
+
+/// The [event](crate::cross_shard::Install::event) of a command that stores its result under a key.
+pub fn stored_event(command: &Command) -> Bytes {
+    let after = Some(Value::string(Bytes::new(), None));
+    let change = Change { database: Database::FIRST, key: Bytes::new(), before: None, after };
+    change
+        .names(command, UnixMillis(0))
+        .first()
+        .map_or(Bytes::new(), |(class, name)| [&[*class], name.as_bytes()].concat().into())
 }
 
 /// Whether a command deletes its key and creates it again.

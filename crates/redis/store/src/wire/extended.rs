@@ -20,6 +20,7 @@ const SCRIPT: u8 = 10;
 const SORT: u8 = 11;
 const STREAM: u8 = 12;
 const ALL_KEYS: u8 = 13;
+const CROSS_SHARD: u8 = 14;
 
 fn put_in_family(family: u8, command: &impl Field, into: &mut BytesMut) {
     into.put_u8(family);
@@ -32,6 +33,7 @@ impl Field for Extended {
             Extended::AllKeys(command) => put_in_family(ALL_KEYS, command, into),
             Extended::Bitmap(command) => put_in_family(BITMAP, command, into),
             Extended::Cardinality(command) => put_in_family(CARDINALITY, command, into),
+            Extended::CrossShard(command) => put_in_family(CROSS_SHARD, command, into),
             Extended::Dump(command) => put_in_family(DUMP, command, into),
             Extended::Eviction(command) => put_in_family(EVICTION, command, into),
             Extended::FieldExpiry(command) => put_in_family(FIELD_EXPIRY, command, into),
@@ -50,6 +52,7 @@ impl Field for Extended {
             ALL_KEYS => Field::take(reader).map(Extended::AllKeys),
             BITMAP => Field::take(reader).map(Extended::Bitmap),
             CARDINALITY => Field::take(reader).map(Extended::Cardinality),
+            CROSS_SHARD => Field::take(reader).map(Extended::CrossShard),
             DUMP => Field::take(reader).map(Extended::Dump),
             EVICTION => Field::take(reader).map(Extended::Eviction),
             FIELD_EXPIRY => Field::take(reader).map(Extended::FieldExpiry),

@@ -12,6 +12,7 @@ mod bitmap;
 mod cardinality;
 mod collection;
 mod command;
+mod cross_shard;
 mod dump;
 mod eviction;
 mod extended;
@@ -32,7 +33,9 @@ use bytes::{Bytes, BytesMut};
 use thiserror::Error;
 
 use crate::command::Command;
+use crate::cross_shard::Record;
 use crate::reply::Reply;
+use collection::Field;
 use token::Reader;
 
 /// Why bytes are no command or reply. They were damaged, or written by a later version.
@@ -76,6 +79,24 @@ pub fn decode_command(bytes: Bytes) -> Result<Command, WireError> {
     let command = command::decode(&mut reader, true)?;
     reader.end()?;
     Ok(command)
+}
+
+/// The bytes of a transaction's record.
+pub fn encode_record(record: &Record) -> Bytes {
+    let mut bytes = BytesMut::new();
+    record.put(&mut bytes);
+    bytes.freeze()
+}
+
+/// The record in some bytes.
+///
+/// # Errors
+/// See [`WireError`]. No input makes it panic.
+pub fn decode_record(bytes: Bytes) -> Result<Record, WireError> {
+    let mut reader = Reader::new(bytes);
+    let record = Record::take(&mut reader)?;
+    reader.end()?;
+    Ok(record)
 }
 
 /// The bytes of a reply.

@@ -66,6 +66,10 @@ const REFUSALS: &[Refusal] = &[
     Refusal::TransactionTooLong,
     Refusal::ScriptAborted,
     Refusal::OtherShard,
+    Refusal::Slow,
+    Refusal::Locked,
+    Refusal::LockLost,
+    Refusal::Killed,
 ];
 
 pub(super) fn encode(reply: &Reply, into: &mut BytesMut) {

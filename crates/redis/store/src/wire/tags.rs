@@ -13,7 +13,7 @@ use crate::{StoreLevel, bitmap, collection, eviction, geo, message, rate_limit, 
 const RELEASED: (u8, u32) = (6, 2_528_244_553);
 
 /// The bytes before the tag of each kind of command. A zero is an empty key or name.
-const COMMANDS: [(&str, &[u8]); 21] = [
+const COMMANDS: [(&str, &[u8]); 23] = [
     ("command", &[]),
     ("collection", &[27]),
     ("named", &[27, 1, 2, 0]),
@@ -24,6 +24,8 @@ const COMMANDS: [(&str, &[u8]); 21] = [
     ("all-keys", &[31, 13]),
     ("bitmap", &[31, 1]),
     ("cardinality", &[31, 2]),
+    ("cross-shard", &[31, 14]),
+    ("step", &[31, 14, 1, 0]),
     ("dump", &[31, 3]),
     ("eviction", &[31, 4]),
     ("field-expiry", &[31, 5]),
@@ -45,6 +47,8 @@ const OPTIONS: &[(&str, Accepts)] = &[
     ("expiry", accepts::<crate::command::Expiry>),
     ("set-condition", accepts::<crate::command::SetCondition>),
     ("level", accepts::<StoreLevel>),
+    ("after-run", accepts::<crate::cross_shard::AfterRun>),
+    ("record", accepts::<crate::cross_shard::Record>),
     ("part", accepts::<collection::Part>),
     ("span", accepts::<collection::Span>),
     ("combination", accepts::<collection::How>),

@@ -39,11 +39,13 @@ pub(super) struct Reader {
     rest: Bytes,
     /// Whether it is within the commands of another command.
     is_nested: bool,
+    /// Whether it is within the commands of a transaction across shards.
+    is_in_step: bool,
 }
 
 impl Reader {
     pub(super) fn new(bytes: Bytes) -> Self {
-        Reader { rest: bytes, is_nested: false }
+        Reader { rest: bytes, is_nested: false, is_in_step: false }
     }
 
     /// Reads the commands within a command. These may hold no others, so that the stack is bounded.
@@ -57,6 +59,17 @@ impl Reader {
         let inner = read(self);
         self.is_nested = false;
         inner
+    }
+
+    /// Reads a command of a transaction across shards, which may hold no such transaction.
+    pub(super) fn in_step<T>(
+        &mut self,
+        read: impl FnOnce(&mut Self) -> Result<T, WireError>,
+    ) -> Result<T, WireError> {
+        if std::mem::replace(&mut self.is_in_step, true) {
+            return Err(WireError::TooDeep);
+        }
+        read(self).inspect(|_| self.is_in_step = false)
     }
 
     /// Refuses what is left over.

@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use quorate_redis::script::Cancellation;
 use thiserror::Error;
 
 /// How many small steps of a library are made between two looks at the clock.
@@ -48,6 +49,7 @@ pub(super) enum Width {
 pub(super) struct Meter {
     began: Cell<Instant>,
     time_max: Cell<Duration>,
+    cancellation: RefCell<Option<Cancellation>>,
     steps: Cell<usize>,
     width: Cell<Width>,
     abort: RefCell<Option<Abort>>,
@@ -58,6 +60,7 @@ impl Meter {
         Meter {
             began: Cell::new(Instant::now()),
             time_max: Cell::new(Duration::MAX),
+            cancellation: RefCell::new(None),
             steps: Cell::new(0),
             width: Cell::new(Width::Narrow),
             abort: RefCell::new(None),
@@ -65,7 +68,13 @@ impl Meter {
     }
 
     /// A script begins.
-    pub(super) fn start(&self, time_max: Duration, width: Width) {
+    pub(super) fn start(
+        &self,
+        time_max: Duration,
+        width: Width,
+        cancellation: Option<Cancellation>,
+    ) {
+        self.cancellation.replace(cancellation);
         self.width.set(width);
         self.began.set(Instant::now());
         self.time_max.set(time_max);
@@ -99,7 +108,8 @@ impl Meter {
 
     /// Fails if the script is stopped, or has used its time.
     pub(super) fn check(&self) -> mlua::Result<()> {
-        let is_late = self.began.get().elapsed() > self.time_max.get();
+        let is_late = self.began.get().elapsed() > self.time_max.get()
+            || self.cancellation.borrow().as_ref().is_some_and(Cancellation::is_cancelled);
         if is_late || self.abort.borrow().is_some() { Err(self.abort(Abort::Time)) } else { Ok(()) }
     }
 

@@ -120,7 +120,7 @@ impl Sandbox {
         time_max: Duration,
     ) -> Result<Vec<Declared>, ErrorText> {
         let library = self.compile(source, true)?;
-        self.meter.start(time_max, Width::Wide);
+        self.meter.start(time_max, Width::Wide, None);
         let registered = self.register(&library);
         if let Some(abort) = self.meter.aborted() {
             return Err(format!("ERR Error registering functions: {abort}").into());
@@ -135,7 +135,8 @@ impl Sandbox {
         data: &mut dyn Data,
         time_max: Duration,
     ) -> Result<Bytes, Abort> {
-        self.meter.start(time_max, Width::Narrow);
+        let width = if data.has_restarted() { Width::Wide } else { Width::Narrow };
+        self.meter.start(time_max, width, data.cancellation());
         let mut reply = self.reply(call, data);
         if self.meter.aborted() == Some(Abort::Narrow) {
             data.restart();

@@ -13,21 +13,27 @@ use crate::eviction::Policy;
 use crate::level::StoreLevel;
 use crate::message::Message;
 use crate::reply::{Refusal, Reply};
-use crate::script::{Call, Data, Evaluator, Round};
+use crate::script::{Call, Data, Evaluator, Round, WRITTEN_BYTES_MAX};
 use crate::store::Store;
 use crate::store::execute::{BATCH_BYTES, Executed, Savepoint, each};
 use crate::wire;
 
-/// The most bytes of commands that a round writes: they fit into an entry of the log.
-const WRITTEN_BYTES_MAX: usize = 24 << 20;
 /// A round takes no further request once it has used this part of a limit. The last request has all the rest.
 const SHARE: u32 = 16;
+
+/// The part of a round's time after which a script is left to a transaction, which runs it off the event loop.
+const SLICE_SHARE: u32 = 8;
+
+/// Says whether the keys of a command are free of locks.
+type IsFree<'a> = &'a mut dyn FnMut(&Command) -> bool;
 
 /// A round that is being evaluated.
 struct Evaluating<'a, E: Engine> {
     store: &'a mut Store<E>,
     evaluator: &'a dyn Evaluator,
     time_max: Duration,
+    /// None where no transaction can take a script over.
+    is_free: Option<IsFree<'a>>,
     round: Round,
     /// The bytes of the writes.
     written_bytes: usize,
@@ -56,12 +62,39 @@ impl<E: Engine> Store<E> {
         evaluator: &dyn Evaluator,
         time_max: Duration,
     ) -> Result<Round, EngineError> {
+        self.evaluate_beside_locks(at, requests, evaluator, time_max, None)
+    }
+
+    /// Keys are evicted after a round. A shard that is far beyond its share has none to evict, or can't keep up.
+    pub fn is_out_of_memory(&self) -> bool {
+        if !self.is_limited() {
+            return false;
+        }
+        let usage = self.usage();
+        let evicts = usage.settings.policy != Policy::NoEviction;
+        let slack = if evicts { usage.share_bytes / 2 } else { 0 };
+        usage.used_bytes > usage.share_bytes.saturating_add(slack)
+    }
+
+    /// As [`Store::evaluate`]. With `is_free`, a script that is slow or meets a lock gets a [redirect](Reply::is_redirect).
+    ///
+    /// # Errors
+    /// If the engine could not be read.
+    pub fn evaluate_beside_locks<'a>(
+        &mut self,
+        at: UnixMillis,
+        requests: impl IntoIterator<Item = &'a Command>,
+        evaluator: &dyn Evaluator,
+        time_max: Duration,
+        is_free: Option<IsFree<'_>>,
+    ) -> Result<Round, EngineError> {
         let before = self.meta.now;
         self.meta.now = before.max(at);
         self.begin();
         let evaluating = Evaluating {
             round: Round { at: self.meta.now, ..Round::default() },
             before_script: self.savepoint(),
+            is_free: is_free.map(|is_free| is_free as IsFree<'_>),
             store: self,
             evaluator,
             time_max,
@@ -102,18 +135,10 @@ impl<E: Engine> Evaluating<'_, E> {
             || self.store.pending.budget.is_step_spent()
     }
 
-    /// Keys are evicted after a round. A shard that is far beyond its share has none to evict, or can't keep up.
-    fn is_out_of_memory(&self) -> bool {
-        if !self.store.is_limited() {
-            return false;
-        }
-        let usage = self.store.usage();
-        let evicts = usage.settings.policy != Policy::NoEviction;
-        let slack = if evicts { usage.share_bytes / 2 } else { 0 };
-        usage.used_bytes > usage.share_bytes.saturating_add(slack)
-    }
-
     fn request(&mut self, request: &Command) -> Result<Reply, EngineError> {
+        if matches!(request, Command::Guarded { .. }) && self.is_locked(request) {
+            return Ok(Reply::Refused(Refusal::OtherShard));
+        }
         if let Some(reply) = self.store.guard(self.round.at, request)? {
             return Ok(reply);
         }
@@ -130,11 +155,15 @@ impl<E: Engine> Evaluating<'_, E> {
     fn transaction(&mut self, request: &Command) -> Result<(Reply, bool), EngineError> {
         let reply = each(request, true, |command| {
             let (reply, is_aborted) = self.command(command)?;
-            let is_stopped = is_aborted && !reply.is_beyond_limit();
-            Ok(self.executed(if is_stopped {
-                Reply::Refused(Refusal::ScriptAborted)
-            } else {
-                reply
+            Ok(self.executed(match reply {
+                // A script without keys has found that they are elsewhere.
+                Reply::Keys { .. } if is_aborted && self.is_free.is_some() => {
+                    Reply::Refused(Refusal::OtherShard)
+                }
+                _ if is_aborted && !reply.is_beyond_limit() => {
+                    Reply::Refused(Refusal::ScriptAborted)
+                }
+                reply => reply,
             }))
         })?;
         Ok(self.with_verdict(reply))
@@ -155,10 +184,20 @@ impl<E: Engine> Evaluating<'_, E> {
     fn call(&mut self, call: &Call) -> Result<(Reply, bool), EngineError> {
         self.writes_before_script = self.round.writes.len();
         self.before_script = self.store.savepoint();
-        let (evaluator, time_left) =
+        let (evaluator, mut time_left) =
             (self.evaluator, self.time_max.saturating_sub(self.round.spent));
+        if self.is_free.is_some() {
+            time_left = time_left.min(self.time_max / SLICE_SHARE);
+            self.store.pending.budget.begin_slice();
+        }
         let evaluation = evaluator.evaluate(call, self, time_left);
         self.round.spent += evaluation.spent;
+        let is_late =
+            self.is_free.is_some() && evaluation.is_aborted && evaluation.spent >= time_left;
+        if self.store.pending.budget.end_slice() || is_late {
+            self.failure = None;
+            return Ok((Reply::Refused(Refusal::Slow), true));
+        }
         self.failure.take().map_or(Ok((evaluation.reply, evaluation.is_aborted)), Err)
     }
 
@@ -187,13 +226,21 @@ impl<E: Engine> Evaluating<'_, E> {
     }
 
     fn executed(&self, reply: Reply) -> Executed {
-        Executed { reply, passed: self.store.passed.get(), ends_batch: self.is_full() }
+        let ends_batch = self.is_full() || self.store.must_not_be_overtaken(&reply);
+        Executed { reply, passed: self.store.passed.get(), ends_batch }
+    }
+
+    fn is_locked(&mut self, command: &Command) -> bool {
+        self.is_free.as_mut().is_some_and(|is_free| !is_free(command))
     }
 
     /// Carries out a command that is no call. It is refused where the transaction of all writes would refuse it.
     fn single(&mut self, command: Command) -> Result<Result<Reply, Refusal>, EngineError> {
         if self.store.passed.get() > ELEMENTS_MAX {
             return Ok(Err(Refusal::TooManyElements));
+        }
+        if self.is_locked(&command) {
+            return Ok(Ok(Reply::Refused(Refusal::OtherShard)));
         }
         if command.is_read() {
             return self.store.execute_single(&command).map(Ok);
@@ -239,7 +286,7 @@ impl<E: Engine> Data for Evaluating<'_, E> {
     fn carry_out(&mut self, command: Command) -> Option<Reply> {
         // As in Redis, a script that has begun to write may go on.
         let has_written = self.round.writes.len() > self.writes_before_script;
-        if command.takes_room() && !has_written && self.is_out_of_memory() {
+        if command.takes_room() && !has_written && self.store.is_out_of_memory() {
             return Some(Reply::Refused(Refusal::OutOfMemory));
         }
         let reply = self.single(command).map_err(|error| self.failure = Some(error)).ok()?;

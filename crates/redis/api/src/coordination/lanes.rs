@@ -1,0 +1,150 @@
+//! Group commit for hot keys.
+//!
+//! A lock is held for several commits, so one key could take only some hundred transactions a second. A transaction that wants a key
+//! of one in flight from this node joins that one's *lane*. All that have gathered there run next, one after the other, as a single
+//! transaction. If that is refused, each runs alone.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::{Arc, Mutex};
+
+use quorate_redis::footprint::Footprint;
+use quorate_redis::message::Message;
+use quorate_redis::slot::Position;
+use quorate_redis::{Command, Reply};
+use quorate_redis_transaction::ScriptSite;
+use tokio::sync::oneshot;
+
+use super::cluster::Coordinator;
+use crate::keyspace::{Keyspace, Unavailable};
+use crate::mutex::lock;
+
+/// The most commands and bytes of a transaction that joins a lane, and the most transactions that run together.
+const COMMANDS_MAX: usize = 128;
+const BYTES_MAX: usize = 64 << 10;
+const GROUP_MAX: usize = 64;
+
+pub(super) struct Lanes {
+    coordinator: Arc<Coordinator>,
+    table: Mutex<Table>,
+}
+
+#[derive(Default)]
+struct Table {
+    /// The lane that has each key in flight.
+    by_key: HashMap<Position, u64>,
+    waiting: HashMap<u64, VecDeque<Waiting>>,
+    last_lane: u64,
+}
+
+struct Waiting {
+    request: Command,
+    footprint: Footprint,
+    outcome: oneshot::Sender<Result<Reply, Unavailable>>,
+}
+
+impl Lanes {
+    pub(super) fn new(shards: Arc<dyn Keyspace>) -> Self {
+        Lanes { coordinator: Arc::new(Coordinator::new(shards)), table: Mutex::default() }
+    }
+
+    pub(super) async fn execute(
+        self: &Arc<Self>,
+        request: Command,
+        site: ScriptSite,
+    ) -> Result<Reply, Unavailable> {
+        let footprint = (site == ScriptSite::Coordinator && can_share(&request))
+            .then(|| Footprint::of(&request));
+        let Some(footprint) = footprint.filter(|footprint| !footprint.is_whole) else {
+            return self.coordinator.execute(&request, site).await;
+        };
+        let (outcome, awaited) = oneshot::channel();
+        if let Some(lane) = lock(&self.table).join(Waiting { request, footprint, outcome }) {
+            tokio::spawn(self.clone().run(lane));
+        }
+        awaited.await.unwrap_or_else(|_| Err(Unavailable::Unknown("the node has stopped".into())))
+    }
+
+    async fn run(self: Arc<Self>, lane: u64) {
+        let mut keys = Vec::new();
+        loop {
+            let Some(group) = lock(&self.table).next_group(lane, &mut keys) else { return };
+            match <[Waiting; 1]>::try_from(group) {
+                Ok([only]) => run_alone(self.coordinator.clone(), only).await,
+                Err(group) => self.run_together(group).await,
+            }
+        }
+    }
+
+    async fn run_together(&self, group: Vec<Waiting>) {
+        let all = Command::Batch(
+            group.iter().flat_map(|waiting| waiting.request.commands()).cloned().collect(),
+        );
+        match self.coordinator.execute(&all, ScriptSite::Coordinator).await {
+            Ok(Reply::List(replies)) => {
+                let mut replies = replies.into_iter();
+                for Waiting { request, outcome, .. } in group {
+                    let reply =
+                        request.reply_of(replies.by_ref().take(request.commands().len()).collect());
+                    outcome.send(Ok(reply)).ok();
+                }
+            }
+            Err(unknown @ Unavailable::Unknown(_)) => {
+                for waiting in group {
+                    waiting.outcome.send(Err(unknown.clone())).ok();
+                }
+            }
+            _ => {
+                for waiting in group {
+                    tokio::spawn(run_alone(self.coordinator.clone(), waiting));
+                }
+            }
+        }
+    }
+}
+
+impl Table {
+    /// Adds a transaction to a lane. Returns the lane if it is a new one, which the caller must run.
+    fn join(&mut self, waiting: Waiting) -> Option<u64> {
+        let known = waiting.footprint.keys.iter().find_map(|key| self.by_key.get(key));
+        if let Some(lane) = known.and_then(|lane| self.waiting.get_mut(lane)) {
+            lane.push_back(waiting);
+            return None;
+        }
+        self.last_lane += 1;
+        self.by_key.extend(waiting.footprint.keys.iter().map(|key| (*key, self.last_lane)));
+        self.waiting.insert(self.last_lane, [waiting].into());
+        Some(self.last_lane)
+    }
+
+    /// The transactions that a lane runs next, or none if it ends. `keys` are those that it has in flight.
+    fn next_group(&mut self, lane: u64, keys: &mut Vec<Position>) -> Option<Vec<Waiting>> {
+        for key in keys.drain(..) {
+            self.by_key.remove(&key);
+        }
+        let mut waiting = self.waiting.remove(&lane).filter(|waiting| !waiting.is_empty())?;
+        let group: Vec<Waiting> = waiting.drain(..waiting.len().min(GROUP_MAX)).collect();
+        self.waiting.insert(lane, waiting);
+        let wanted = group.iter().flat_map(|waiting| &waiting.footprint.keys);
+        keys.extend(wanted.filter(|key| *self.by_key.entry(**key).or_insert(lane) == lane));
+        Some(group)
+    }
+}
+
+async fn run_alone(coordinator: Arc<Coordinator>, Waiting { request, outcome, .. }: Waiting) {
+    outcome.send(coordinator.execute(&request, ScriptSite::Coordinator).await).ok();
+}
+
+/// Whether a request means the same as a part of a batch, and is a short write. Reads share their locks anyway.
+fn can_share(request: &Command) -> bool {
+    let commands = request.commands();
+    let is_conditional = match request {
+        Command::Guarded { versions, .. } if !versions.is_empty() => true,
+        Command::Guarded { .. } | Command::Transaction(_) => request.has_call(),
+        _ => false,
+    };
+    !is_conditional
+        && !request.is_read()
+        && !matches!(commands.first().and_then(Command::as_message), Some(Message::Sign { .. }))
+        && commands.len() <= COMMANDS_MAX
+        && commands.iter().map(Command::bytes).sum::<usize>() <= BYTES_MAX
+}

@@ -1,0 +1,323 @@
+//! The lock table of a shard's leader: which transaction has which keys, and who waits for them.
+//!
+//! A transaction gets all its keys of a shard in one step, and never before an earlier transaction that wants one of them. An
+//! ordinary request holds no lock: it waits only until its keys are free, and then goes ahead of the queue. If it has waited for
+//! a tick, no further lock on its keys is granted. So neither kind starves the other.
+//!
+//! A script finds some of its keys only while it runs. Its lock is *open*: a key can be added if no request has used it since the
+//! lock was taken. That is as good as if it had been locked from the start.
+
+mod claims;
+
+use std::collections::{BTreeMap, VecDeque};
+
+use quorate_core::{RequestId, UnixMillis};
+use quorate_redis::Command;
+use quorate_redis::cross_shard::TransactionId;
+use quorate_redis::footprint::Footprint;
+use quorate_redis::slot::Position;
+
+use claims::Claims;
+
+/// After how many ticks without a request a lock's lease ends.
+pub(crate) const LEASE_TICKS: u32 = 12;
+/// After how many ticks recovery has failed too, because the decider is unavailable.
+const STUCK_TICKS: u32 = 2 * LEASE_TICKS;
+/// How many used keys are remembered for open locks.
+const USED_MAX: usize = 1 << 16;
+
+#[derive(Default)]
+pub(crate) struct Locks {
+    locks: BTreeMap<TransactionId, Lock>,
+    queue: VecDeque<TransactionId>,
+    /// The ordinary requests that wait.
+    pub(crate) parked: Vec<Parked>,
+    held: Claims,
+    /// The keys that are promised to those who wait.
+    promised: Claims,
+    /// Whether [`Locks::schedule`] may find something to do.
+    is_dirty: bool,
+    /// For how many more ticks no lock is granted.
+    closed_ticks: u32,
+    open_locks: usize,
+    /// The [number](Lock::number) of the newest lock when each key was last used, and when all were.
+    used: BTreeMap<Position, u64>,
+    all_used: u64,
+    last_number: u64,
+}
+
+pub(crate) struct Lock {
+    footprint: Footprint,
+    waits: bool,
+    is_open: bool,
+    pub(crate) stage: Stage,
+    pub(crate) idle_ticks: u32,
+    /// Rises with each lock that begins to [drain](Stage::Draining).
+    pub(crate) number: u64,
+    /// The time at that moment. Keys that expire later are not removed until the lock ends.
+    pub(crate) since: UnixMillis,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stage {
+    Queued,
+    /// No new request gets its keys. Earlier ones may still wait for a round of scripts.
+    Reserved,
+    /// All earlier writes are proposed, and this is the last.
+    Draining(Option<RequestId>),
+    Granted,
+    /// It is in the log, and ends only there. This is its last proposal.
+    Logged(Option<RequestId>),
+}
+
+pub(crate) struct Parked {
+    pub(crate) id: RequestId,
+    pub(crate) command: Command,
+    pub(crate) footprint: Footprint,
+    pub(crate) ticks: u32,
+}
+
+impl Lock {
+    pub(crate) fn new(footprint: Footprint, waits: bool, is_open: bool) -> Self {
+        Lock {
+            footprint,
+            waits,
+            is_open,
+            stage: Stage::Queued,
+            idle_ticks: 0,
+            number: 0,
+            since: UnixMillis(0),
+        }
+    }
+
+    pub(crate) fn footprint(&self) -> &Footprint {
+        &self.footprint
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        self.is_open
+    }
+
+    pub(crate) fn is_logged(&self) -> bool {
+        matches!(self.stage, Stage::Logged(_))
+    }
+
+    /// Whether no write to its keys may be proposed any more.
+    fn is_in_force(&self) -> bool {
+        !matches!(self.stage, Stage::Queued | Stage::Reserved)
+    }
+}
+
+impl Locks {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.locks.is_empty()
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.locks.len() + self.parked.len()
+    }
+
+    pub(crate) fn get(&self, id: TransactionId) -> Option<&Lock> {
+        self.locks.get(&id)
+    }
+
+    pub(crate) fn get_mut(&mut self, id: TransactionId) -> Option<&mut Lock> {
+        self.locks.get_mut(&id)
+    }
+
+    pub(crate) fn ids(
+        &self,
+        is_wanted: impl Fn(TransactionId, &Lock) -> bool,
+    ) -> Vec<TransactionId> {
+        self.locks.iter().filter(|(id, lock)| is_wanted(**id, lock)).map(|(id, _)| *id).collect()
+    }
+
+    /// Whether an ordinary request must wait.
+    pub(crate) fn exclude(&self, footprint: &Footprint) -> bool {
+        self.held.exclude(footprint)
+    }
+
+    /// Whether it would wait for a shard that is unavailable.
+    pub(crate) fn is_stuck(&self, footprint: &Footprint) -> bool {
+        self.locks
+            .values()
+            .any(|lock| lock.idle_ticks > STUCK_TICKS && lock.footprint.conflicts_with(footprint))
+    }
+
+    /// The time up to which expired keys may be removed, if locks limit that.
+    pub(crate) fn since(&self) -> Option<UnixMillis> {
+        self.locks.values().filter(|lock| lock.is_in_force()).map(|lock| lock.since).min()
+    }
+
+    /// Reserves the keys of a new lock, queues it, or drops it if it may not wait.
+    pub(crate) fn request(&mut self, id: TransactionId, lock: Lock) {
+        if self.len() == 0 {
+            self.promised = Claims::default();
+        }
+        self.open_locks += usize::from(lock.is_open);
+        self.locks.insert(id, lock);
+        self.consider(id);
+    }
+
+    /// Takes over a lock that an earlier leader has logged.
+    pub(crate) fn inherit(&mut self, id: TransactionId, footprint: Footprint, since: UnixMillis) {
+        self.held.add(&footprint);
+        self.locks.insert(
+            id,
+            Lock { stage: Stage::Logged(None), since, ..Lock::new(footprint, true, false) },
+        );
+    }
+
+    pub(crate) fn release(&mut self, id: TransactionId) {
+        let Some(lock) = self.locks.remove(&id) else { return };
+        self.open_locks -= usize::from(lock.is_open);
+        if lock.stage == Stage::Queued {
+            self.queue.retain(|queued| *queued != id);
+        } else {
+            self.held.remove(&lock.footprint);
+            self.note_use(&lock.footprint);
+        }
+        self.is_dirty = true;
+    }
+
+    /// Drops all locks. Ordinary requests go on waiting.
+    pub(crate) fn clear(&mut self) {
+        let parked = std::mem::take(&mut self.parked);
+        *self = Locks { parked, last_number: self.last_number, is_dirty: true, ..Locks::default() };
+    }
+
+    pub(crate) fn park(&mut self, id: RequestId, command: Command, footprint: Footprint) {
+        if footprint.is_whole {
+            self.promised.add(&footprint);
+        }
+        self.parked.push(Parked { id, command, footprint, ticks: 0 });
+    }
+
+    /// Returns the ordinary requests that can go on, and then reserves keys for the queue. The caller executes those requests before
+    /// it lets the new locks [drain](Locks::drain).
+    pub(crate) fn schedule(&mut self) -> Vec<Parked> {
+        if !std::mem::take(&mut self.is_dirty) {
+            return Vec::new();
+        }
+        let free =
+            self.parked.extract_if(.., |parked| !self.held.exclude(&parked.footprint)).collect();
+        self.promised = Claims::default();
+        for parked in
+            self.parked.iter().filter(|parked| parked.ticks > 0 || parked.footprint.is_whole)
+        {
+            self.promised.add(&parked.footprint);
+        }
+        std::mem::take(&mut self.queue).into_iter().for_each(|id| self.consider(id));
+        free
+    }
+
+    fn consider(&mut self, id: TransactionId) {
+        let Some(Lock { footprint, waits, .. }) = self.locks.get(&id) else { return };
+        let is_promised = self.closed_ticks > 0 || self.promised.exclude(footprint);
+        if !is_promised && !self.held.exclude(footprint) {
+            self.held.add(footprint);
+            self.locks.entry(id).and_modify(|lock| lock.stage = Stage::Reserved);
+            return;
+        }
+        // A logged transaction has all its locks, so waiting for it closes no cycle.
+        let may_wait = |other: &Lock| {
+            other.stage != Stage::Queued
+                && !other.is_logged()
+                && other.footprint.conflicts_with(footprint)
+        };
+        if *waits || !(is_promised || self.locks.values().any(may_wait)) {
+            self.promised.add(footprint);
+            self.queue.push_back(id);
+        } else {
+            self.release(id);
+        }
+    }
+
+    /// All writes that came before the reserved locks are proposed now.
+    pub(crate) fn drain(&mut self, last_write: Option<RequestId>, now: UnixMillis) {
+        for lock in self.locks.values_mut().filter(|lock| lock.stage == Stage::Reserved) {
+            self.last_number += 1;
+            (lock.stage, lock.number, lock.since) =
+                (Stage::Draining(last_write), self.last_number, now);
+        }
+    }
+
+    /// Whether a script of a round, or an eviction, may use keys now. If so, they count as used.
+    pub(crate) fn try_use(&mut self, command: &Command) -> bool {
+        if self.locks.is_empty() {
+            return true;
+        }
+        let footprint = Footprint::of(command);
+        let is_free = !self.held.exclude(&footprint)
+            || !self
+                .locks
+                .values()
+                .any(|lock| lock.is_in_force() && lock.footprint.conflicts_with(&footprint));
+        if is_free {
+            self.note_use(&footprint);
+        }
+        is_free
+    }
+
+    pub(crate) fn note_use(&mut self, footprint: &Footprint) {
+        if self.open_locks == 0 || footprint.is_whole || self.used.len() > USED_MAX {
+            self.used.clear();
+            self.all_used = self.last_number;
+        } else {
+            self.used.extend(footprint.keys.iter().map(|key| (*key, self.last_number)));
+        }
+    }
+
+    /// Adds keys to an open lock, if that is safe.
+    pub(crate) fn extend(
+        &mut self,
+        id: TransactionId,
+        mut more: Footprint,
+        ignores_uses: bool,
+    ) -> bool {
+        let Some(lock) = self.locks.get_mut(&id) else { return false };
+        if lock.footprint.covers(&more) {
+            return true;
+        }
+        more.keys.retain(|key| !lock.footprint.keys.contains(key));
+        more.writes = lock.footprint.writes;
+        let last_use = more
+            .keys
+            .iter()
+            .filter_map(|key| self.used.get(key).copied())
+            .fold(self.all_used, u64::max);
+        if more.is_whole
+            || (last_use >= lock.number && !ignores_uses)
+            || self.held.exclude(&more)
+            || self.promised.exclude(&more)
+        {
+            return false;
+        }
+        self.held.grow(&lock.footprint, &more);
+        lock.footprint.keys.extend(more.keys);
+        true
+    }
+
+    /// Whether no lock is held, as a split or a rewind needs it. Otherwise none is granted for a moment, unless that is in vain.
+    pub(crate) fn quiesce(&mut self) -> bool {
+        let is_quiet = self.locks.len() == self.queue.len();
+        let is_stuck = self.locks.values().any(|lock| lock.idle_ticks > STUCK_TICKS);
+        (self.closed_ticks, self.is_dirty) = (if is_quiet || is_stuck { 0 } else { 3 }, true);
+        is_quiet
+    }
+
+    pub(crate) fn tick(&mut self) {
+        self.locks
+            .values_mut()
+            .for_each(|lock| lock.idle_ticks = lock.idle_ticks.saturating_add(1));
+        self.parked.iter_mut().for_each(|parked| parked.ticks += 1);
+        (self.closed_ticks, self.is_dirty) = (self.closed_ticks.saturating_sub(1), true);
+        let oldest = self
+            .locks
+            .values()
+            .filter(|lock| lock.is_open && lock.is_in_force())
+            .map(|lock| lock.number)
+            .min();
+        self.used.retain(|_, number| oldest.is_some_and(|oldest| *number >= oldest));
+    }
+}

@@ -1,0 +1,302 @@
+//! A shard's leader as a participant of transactions across shards. `docs/internals/redis-transactions.md` has the protocol.
+//!
+//! This file keeps the [lock table](crate::locks) in step with the log, the term and the time. `steps.rs` answers the coordinator,
+//! and `runs.rs` evaluates its commands.
+
+mod runs;
+mod steps;
+
+use std::collections::BTreeMap;
+
+use quorate_core::{GroupId, NodeId, RequestId};
+use quorate_engine::Engine;
+use quorate_multiraft::router::{Access, Origin};
+use quorate_multiraft::{Context, Failure};
+use quorate_raft::Term;
+use quorate_redis::cross_shard::{Orphan, Record, Step, TransactionId};
+use quorate_redis::footprint::Footprint;
+use quorate_redis::{Command, Refusal, Reply};
+
+use crate::locks::{LEASE_TICKS, Lock, Parked, Stage};
+use crate::requests::{BACKGROUND, Purpose};
+use crate::{Answer, SlotShard, Slots, waits};
+use runs::Workspace;
+
+/// For how many ticks a coordinator's request is held. That is less than the time after which its sender takes it for late.
+const POLL_TICKS: u32 = 2;
+/// The same for an ordinary request, and for a batch, which may have the commands of other clients.
+const PARKED_TICKS: u32 = 15;
+const PARKED_BATCH_TICKS: u32 = 3;
+/// For how many ticks a decision waits for its coordinator's acknowledgement.
+const DECISION_TICKS: u32 = 200;
+
+const IN_PROGRESS: Answer = Ok(Reply::Refused(Refusal::Locked));
+const LOCK_LOST: Answer = Ok(Reply::Refused(Refusal::LockLost));
+
+/// What a leader has for transactions, beside their locks.
+#[derive(Default)]
+pub(crate) struct Participant {
+    /// The term in which this replica leads, once its lock table has the locks of the log.
+    term: Option<Term>,
+    workspaces: BTreeMap<TransactionId, Workspace>,
+    /// The requests that wait for a lock, a job or an entry.
+    polls: BTreeMap<TransactionId, HeldStep>,
+    decision_ticks: BTreeMap<TransactionId, u32>,
+    /// The decisions that the next tick drops, all in one entry.
+    to_forget: Vec<(TransactionId, bool)>,
+}
+
+struct HeldStep {
+    id: RequestId,
+    step: Step,
+    ticks: u32,
+}
+
+/// Drops the locks of an earlier term, and takes over those in the log. Returns whether the table is complete.
+pub(crate) fn knows_locks<E: Engine>(replica: &mut SlotShard<E>) -> bool {
+    let term = replica.raft.is_leader().then(|| replica.raft.term());
+    if replica.state.participant.term == term {
+        return term.is_some();
+    }
+    let term = term.filter(|_| replica.has_caught_up());
+    let state = &mut replica.state;
+    let before =
+        std::mem::replace(&mut state.participant, Participant { term, ..Participant::default() });
+    replica
+        .answers
+        .extend(before.polls.into_values().map(|poll| (poll.id, Err(Failure::Unavailable))));
+    state.locks.clear();
+    if term.is_some() && !state.mutants.has("forgets_logged_locks") {
+        state
+            .store
+            .journal()
+            .prepared()
+            .for_each(|set| state.locks.inherit(set.id, set.footprint.clone(), set.at));
+    }
+    term.is_some()
+}
+
+/// Ends the locks whose transactions have ended in the log.
+fn release_ended<E: Engine>(replica: &mut SlotShard<E>) {
+    let state = &mut replica.state;
+    let has_ended = |id, lock: &Lock| {
+        matches!(lock.stage, Stage::Logged(last) if last <= state.applied_write)
+            && state.store.journal().write_set(id).is_none()
+    };
+    state.locks.ids(has_ended).into_iter().for_each(|id| state.locks.release(id));
+    state.participant.workspaces.retain(|id, _| state.locks.get(*id).is_some());
+}
+
+impl<E: Engine> Slots<E> {
+    /// The transactions in the shards that are led from here which need [recovery](Orphan). The process asks regularly.
+    pub fn orphans(&self) -> Vec<Orphan> {
+        let mut orphans = Vec::new();
+        for (_, SlotShard { state, .. }) in self.shards.busy() {
+            let (shard, journal) = (state.store.first_slot(), state.store.journal());
+            for set in journal.prepared().filter(|set| {
+                state.locks.get(set.id).is_some_and(|it| it.idle_ticks >= LEASE_TICKS)
+            }) {
+                orphans.push(Orphan {
+                    id: set.id,
+                    decider: set.decider,
+                    participants: vec![shard],
+                    is_decided: false,
+                });
+            }
+            for (id, peers) in journal
+                .decisions()
+                .filter(|(id, _)| state.participant.decision_ticks.get(id) > Some(&DECISION_TICKS))
+            {
+                orphans.push(Orphan {
+                    id,
+                    decider: shard,
+                    participants: [&[shard], peers].concat(),
+                    is_decided: true,
+                });
+            }
+        }
+        orphans
+    }
+
+    /// The connection with a peer has broken, so the leases of its locks end at the next tick.
+    pub fn expire_locks_of(&mut self, peer: NodeId) {
+        for group in self.shards.busy().map(|(group, _)| group).collect::<Vec<_>>() {
+            let Some(SlotShard { state, .. }) = self.shards.get_mut(group) else { continue };
+            for (id, _) in
+                state.participant.workspaces.iter().filter(|(_, it)| it.coordinator == Some(peer))
+            {
+                state
+                    .locks
+                    .get_mut(*id)
+                    .into_iter()
+                    .for_each(|lock| lock.idle_ticks = lock.idle_ticks.max(LEASE_TICKS));
+            }
+        }
+    }
+
+    /// Gives an ordinary request back, unless it must wait for a lock.
+    pub(crate) fn pass_locks(
+        &mut self,
+        group: GroupId,
+        origin: Origin<Purpose>,
+        command: Command,
+        cx: &mut Context<'_>,
+    ) -> Option<Command> {
+        let Some(replica) = self.shards.get_mut(group) else { return Some(command) };
+        let is_known = knows_locks(replica);
+        let locks = &mut replica.state.locks;
+        if (is_known && locks.is_empty()) || waits::waiter(&command).is_some() {
+            return Some(command);
+        }
+        let footprint = Footprint::of(&command);
+        let ignores_locks = self.config.mutants().has(if footprint.writes {
+            "writes_past_locks"
+        } else {
+            "reads_past_locks"
+        });
+        if footprint.is_empty() || (is_known && !locks.exclude(&footprint)) || ignores_locks {
+            locks.note_use(&footprint);
+            return Some(command);
+        }
+        if locks.is_stuck(&footprint) || locks.len() >= self.config.raft.requests_max {
+            self.shards.answer(group, origin, Err(Failure::Unavailable), cx);
+            return None;
+        }
+        let id = self.shards.accept(group, origin);
+        self.shards.get_mut(group)?.state.locks.park(id, command, footprint);
+        self.shards.wake(group);
+        None
+    }
+
+    /// Whether an entry may be proposed that no transaction must span. If not, the caller asks again at the next tick.
+    pub(crate) fn quiesce(&mut self, group: GroupId) -> bool {
+        self.config.mutants().has("splits_under_locks")
+            || self
+                .shards
+                .get_mut(group)
+                .is_some_and(|replica| knows_locks(replica) && replica.state.locks.quiesce())
+    }
+
+    /// Lets all that waits for a lock, a job or an entry go on as far as it can.
+    pub(crate) fn advance_transactions(&mut self, group: GroupId, cx: &mut Context<'_>) {
+        let Some(replica) = self.shards.get_mut(group) else { return };
+        if !knows_locks(replica) {
+            if !replica.raft.is_leader() {
+                replica.answers.extend(
+                    replica
+                        .state
+                        .locks
+                        .parked
+                        .drain(..)
+                        .map(|it| (it.id, Err(Failure::Unavailable))),
+                );
+            }
+            return;
+        }
+        if replica.state.locks.len() == 0 && replica.state.participant.workspaces.is_empty() {
+            return;
+        }
+        release_ended(replica);
+        for Parked { id, command, footprint, .. } in replica.state.locks.schedule() {
+            let Some(origin) = self.shards.reopen(id) else { continue };
+            self.shards
+                .get_mut(group)
+                .into_iter()
+                .for_each(|replica| replica.state.locks.note_use(&footprint));
+            match self
+                .shards
+                .can_serve(group, if footprint.writes { Access::Write } else { Access::Read })
+            {
+                true => self.execute(group, origin, command, cx),
+                false => self.shards.answer(group, origin, Err(Failure::Unavailable), cx),
+            }
+        }
+        self.begin_round(group, cx);
+        let Some(SlotShard { state, .. }) = self.shards.get_mut(group) else { return };
+        // A lock lets the scripts before it have one round. Those that are left must respect it.
+        if state.scripts.take_turn() {
+            state.locks.drain(state.scripts.last_write, self.now);
+        }
+        let is_due = |id: &TransactionId, _: &mut HeldStep| {
+            state.locks.get(*id).is_none_or(|lock| lock.stage != Stage::Queued)
+        };
+        for (transaction, poll) in
+            state.participant.polls.extract_if(.., is_due).collect::<Vec<_>>()
+        {
+            self.continue_step(group, transaction, poll, cx);
+        }
+    }
+
+    /// Ends leases, and answers requests that were held for long. Returns whether the next tick has more to do.
+    pub(crate) fn tick_transactions(&mut self, group: GroupId, cx: &mut Context<'_>) -> bool {
+        let Some(replica) = self.shards.get_mut(group).filter(|it| it.raft.is_leader()) else {
+            return false;
+        };
+        let is_known = knows_locks(replica);
+        let SlotShard { state, answers, .. } = replica;
+        let (locks, participant) = (&mut state.locks, &mut state.participant);
+        locks.tick();
+        if locks.len() == 0 && state.store.journal().is_empty() {
+            return false;
+        }
+        let is_over = |_, lock: &Lock| {
+            !lock.is_logged()
+                && (lock.idle_ticks > LEASE_TICKS
+                    || (lock.stage == Stage::Queued && locks.is_stuck(lock.footprint())))
+        };
+        locks.ids(is_over).into_iter().for_each(|id| locks.release(id));
+        participant.polls.values_mut().for_each(|poll| poll.ticks += 1);
+        answers.extend(
+            participant
+                .polls
+                .extract_if(.., |_, poll| poll.ticks > POLL_TICKS)
+                .map(|(_, poll)| (poll.id, IN_PROGRESS)),
+        );
+        for parked in std::mem::take(&mut locks.parked) {
+            let is_late = parked.ticks
+                > if parked.command.parts().len() > 1 { PARKED_BATCH_TICKS } else { PARKED_TICKS };
+            match (is_late, is_known) {
+                _ if locks.is_stuck(&parked.footprint) => {
+                    answers.push((parked.id, Err(Failure::Unavailable)))
+                }
+                (true, true) => answers.push((parked.id, IN_PROGRESS)),
+                (true, false) => answers.push((parked.id, Err(Failure::Unavailable))),
+                (false, _) => locks.parked.push(parked),
+            }
+        }
+        let age = |(id, _)| {
+            (id, participant.decision_ticks.get(&id).map_or(1, |ticks| ticks.saturating_add(1)))
+        };
+        participant.decision_ticks = state.store.journal().decisions().map(age).collect();
+        self.propose_forgetting(group, cx);
+        self.advance_transactions(group, cx);
+        true
+    }
+
+    /// Drops finished decisions. The entry also ends the wait of locks for a proposal that Raft has given up: no earlier proposal
+    /// can follow it.
+    fn propose_forgetting(&mut self, group: GroupId, cx: &mut Context<'_>) {
+        let Some(SlotShard { state, .. }) = self.shards.get(group).filter(|_| self.can_log(group))
+        else {
+            return;
+        };
+        let is_lost = |id| {
+            Some(id) > state.applied_write && !self.is_in_flight(id) && !state.locks.is_empty()
+        };
+        if state.participant.to_forget.is_empty() && !state.scripts.last_write.is_some_and(is_lost)
+        {
+            return;
+        }
+        let ids = self
+            .shards
+            .get_mut(group)
+            .map(|it| std::mem::take(&mut it.state.participant.to_forget));
+        let id = self.shards.accept(group, BACKGROUND);
+        self.propose_record(group, id, &Record::Forget(ids.unwrap_or_default()), cx);
+    }
+
+    fn can_log(&self, group: GroupId) -> bool {
+        self.shards.can_serve(group, Access::Write)
+            && self.shards.get(group).is_some_and(|it| it.state.transfer.is_none())
+    }
+}

@@ -1,0 +1,188 @@
+//! Evaluates the commands of a transaction on its fork: on the event loop if they are short, and else on another thread.
+
+use std::task::Poll;
+
+use quorate_core::{GroupId, NodeId};
+use quorate_engine::{Engine, EngineError};
+use quorate_multiraft::clock::TOLERANCE_MS;
+use quorate_multiraft::{Context, Failure};
+use quorate_redis::cross_shard::{Run, TransactionId};
+use quorate_redis::footprint::Footprint;
+use quorate_redis::script::{self, Cancellation};
+use quorate_redis::store::{Fork, Scripting};
+use quorate_redis::{Command, Refusal, Reply};
+
+use super::steps::Next;
+use crate::jobs::Job;
+use crate::locks::Stage;
+use crate::requests::BACKGROUND;
+use crate::{SlotState, Slots};
+
+/// A transaction's tentative state in one shard. Dropping it stops its script.
+#[derive(Default)]
+pub(super) struct Workspace {
+    pub(super) coordinator: Option<NodeId>,
+    pub(super) author: u64,
+    /// None before the grant, during a job, and after a run has failed.
+    pub(super) fork: Option<Fork>,
+    job: Option<Job<(Fork, Result<Reply, EngineError>)>>,
+    /// The number of the last run, and its reply, for a repeated request.
+    runs: u64,
+    reply: Option<Reply>,
+    has_long_script: bool,
+    cancellation: Cancellation,
+}
+
+impl Workspace {
+    pub(super) fn of(coordinator: Option<NodeId>) -> Self {
+        let mut workspace = Workspace::default();
+        workspace.coordinator = coordinator;
+        workspace
+    }
+
+    /// See [`Step::Running`](quorate_redis::cross_shard::Step::Running).
+    pub(super) fn note_running(&mut self) -> Reply {
+        self.has_long_script = true;
+        if self.cancellation.is_cancelled() { Reply::Refused(Refusal::Killed) } else { Reply::Done }
+    }
+
+    /// Returns whether it has a script to kill.
+    pub(super) fn kill(&mut self) -> bool {
+        if self.has_long_script {
+            self.cancellation.cancel();
+        }
+        self.has_long_script
+    }
+
+    /// A fork that could not be read is dropped, and the coordinator starts again. The engine reports damage by itself.
+    fn end_run(&mut self, fork: Fork, result: Result<Reply, EngineError>) {
+        self.reply = result.ok();
+        self.fork = matches!(self.reply, Some(Reply::List(_))).then_some(fork);
+    }
+}
+
+impl Drop for Workspace {
+    fn drop(&mut self) {
+        self.cancellation.cancel();
+    }
+}
+
+impl<E: Engine> Slots<E> {
+    /// The reply to a run, which is evaluated only once. None if the transaction must start again.
+    pub(super) fn evaluate_run(
+        &mut self,
+        group: GroupId,
+        id: TransactionId,
+        run: &Run,
+        cx: &mut Context<'_>,
+    ) -> Option<Next> {
+        let state = &self.shards.get(group)?.state;
+        if run.number == state.participant.workspaces.get(&id)?.runs + 1
+            && state.locks.get(id)?.stage == Stage::Granted
+        {
+            match self.has_room_for(group, run, cx) {
+                Some(true) => self.start_run(group, id, run)?,
+                Some(false) => return Some(Next::Answer(Ok(Reply::Refused(Refusal::OutOfMemory)))),
+                None => return Some(Next::Answer(Err(Failure::Unavailable))),
+            }
+        }
+        let workspace = self
+            .shards
+            .get_mut(group)?
+            .state
+            .participant
+            .workspaces
+            .get_mut(&id)
+            .filter(|it| it.runs == run.number)?;
+        if let Some(job) = &workspace.job {
+            let Poll::Ready(ended) = job.poll() else {
+                self.await_job(group, cx);
+                return Some(Next::Wait);
+            };
+            let (fork, result) = ended?;
+            workspace.job = None;
+            workspace.end_run(fork, result);
+        }
+        let killed =
+            workspace.cancellation.is_cancelled().then_some(Reply::Refused(Refusal::Killed));
+        killed.or_else(|| workspace.reply.clone()).map(|reply| Next::Answer(Ok(reply)))
+    }
+
+    /// What the memory limit says to a run; none for "later".
+    fn has_room_for(&mut self, group: GroupId, run: &Run, cx: &mut Context<'_>) -> Option<bool> {
+        if !self.shards.get(group)?.state.store.is_limited() {
+            return Some(true);
+        }
+        let admitted =
+            self.admit(group, BACKGROUND, Command::Transaction(run.commands.clone()), cx);
+        if let Some((id, _)) = admitted {
+            self.cancel_step(group, id);
+        }
+        if run.has_written {
+            Some(true)
+        } else {
+            admitted.map(|(_, command)| matches!(command, Command::Transaction(_)))
+        }
+    }
+
+    fn start_run(&mut self, group: GroupId, id: TransactionId, run: &Run) -> Option<()> {
+        // A key that the transaction finds expired must stay so for later reads.
+        if run.at <= self.now.after(TOLERANCE_MS) {
+            self.now = self.now.max(run.at);
+        }
+        let state = &mut self.shards.get_mut(group)?.state;
+        let mut fork = state.participant.workspaces.get_mut(&id)?.fork.take()?;
+        fork.advance(run.at);
+        fork.see_subscribers(state.store.feed());
+        let result = match refuse(state, id, run, &fork) {
+            Ok(None) => fork.run_briefly(&run.commands),
+            refused => refused,
+        };
+        let workspace = state.participant.workspaces.get_mut(&id)?;
+        (workspace.runs, workspace.author, workspace.reply) = (run.number, run.author, None);
+        if let Some(result) = result.transpose() {
+            workspace.end_run(fork, result);
+            return Some(());
+        }
+        let (commands, locked) = (run.commands.clone(), state.locks.get(id)?.footprint());
+        let scripting = self.options.evaluator.map(|evaluator| Scripting {
+            evaluator,
+            time_max: script::TIME_MAX,
+            locked: locked.clone(),
+            is_out_of_memory: !run.has_written && state.store.is_out_of_memory(),
+            cancellation: workspace.cancellation.clone(),
+        });
+        workspace.job = Some(Job::start(self.options.spawn, move || {
+            let result = fork.run(&commands, scripting.as_ref());
+            (fork, result)
+        }));
+        Some(())
+    }
+}
+
+/// The reply to a run whose keys cannot be added to its lock, or whose watched keys have changed.
+fn refuse<E: Engine>(
+    state: &mut SlotState<E>,
+    id: TransactionId,
+    run: &Run,
+    fork: &Fork,
+) -> Result<Option<Reply>, EngineError> {
+    if state.locks.get(id).is_some_and(|lock| lock.is_open()) {
+        let mut needed = Footprint::default();
+        run.commands.iter().for_each(|command| needed.add(command));
+        if !state.locks.extend(id, needed, state.mutants.has("extends_a_lock_to_used_keys")) {
+            let mut keys = Vec::new();
+            run.commands
+                .iter()
+                .for_each(|command| command.for_each_key(&mut |key| keys.push(key.clone())));
+            return Ok(Some(Reply::Keys { keys, next: None }));
+        }
+    }
+    if run.versions.is_empty() || state.mutants.has("ignores_watches_across_shards") {
+        return Ok(None);
+    }
+    state.store.check_watches(
+        fork.now(),
+        &Command::Guarded { versions: run.versions.clone(), commands: Vec::new() },
+    )
+}

@@ -1,0 +1,304 @@
+//! Answers the requests of coordinators and of recovery. Each may be repeated, so what it does follows from the lock's stage.
+
+use quorate_core::{GroupId, RequestId};
+use quorate_engine::Engine;
+use quorate_multiraft::router::{Origin, Replies};
+use quorate_multiraft::{Context, Failure};
+use quorate_redis::cross_shard::{
+    AfterRun, CrossShard, Grant, Granted, Record, Step, TransactionId, WriteSet,
+};
+use quorate_redis::{Command, Refusal, Reply, Slot, SlotRange, StoreLevel};
+
+use super::runs::Workspace;
+use super::{HeldStep, IN_PROGRESS, LOCK_LOST, knows_locks};
+use crate::locks::{Lock, Stage};
+use crate::requests::Purpose;
+use crate::{Answer, SlotShard, Slots, machine};
+
+/// What a request needs next.
+pub(super) enum Next {
+    Wait,
+    Answer(Answer),
+    /// An entry. If it is applied, this answer replaces the store's reply.
+    Log(Record, Option<Answer>),
+    /// A read index in the present term, and then this reply.
+    Confirm(Reply),
+}
+
+impl<E: Engine> Slots<E> {
+    pub(crate) fn serve_cross_shard(
+        &mut self,
+        group: GroupId,
+        origin: Origin<Purpose>,
+        command: CrossShard,
+        cx: &mut Context<'_>,
+    ) {
+        let is_ready = self.has_time && self.shards.get_mut(group).is_some_and(knows_locks);
+        let (transaction, step) = match command {
+            _ if !is_ready => {
+                return self.shards.answer(group, origin, Err(Failure::Unavailable), cx);
+            }
+            CrossShard::Step { id, step } => (id, step),
+            CrossShard::Kill => {
+                let workspaces = self
+                    .shards
+                    .get_mut(group)
+                    .into_iter()
+                    .flat_map(|it| it.state.participant.workspaces.values_mut());
+                let killed = workspaces.map(|workspace| i64::from(workspace.kill())).sum();
+                return self.shards.answer(group, origin, Ok(Reply::Integer(killed)), cx);
+            }
+            CrossShard::Install(_) => {
+                return self.shards.answer(
+                    group,
+                    origin,
+                    Ok(Reply::Refused(Refusal::Unsupported)),
+                    cx,
+                );
+            }
+        };
+        if let Err(failure) = self.note_step(group, origin, transaction, &step, cx) {
+            return self.shards.answer(group, origin, Err(failure), cx);
+        }
+        let id = self.shards.accept(group, origin);
+        self.continue_step(group, transaction, HeldStep { id, step, ticks: 0 }, cx);
+        self.advance_transactions(group, cx);
+        self.shards.wake(group);
+        self.take_answers(group, cx);
+    }
+
+    /// Renews the lease of a lock, or requests a new one.
+    fn note_step(
+        &mut self,
+        group: GroupId,
+        origin: Origin<Purpose>,
+        transaction: TransactionId,
+        step: &Step,
+        cx: &mut Context<'_>,
+    ) -> Result<(), Failure> {
+        let can_log = self.can_log(group);
+        let state = &mut self.shards.get_mut(group).ok_or(Failure::Unavailable)?.state;
+        if let Some(lock) = state.locks.get_mut(transaction) {
+            lock.idle_ticks = 0;
+        } else if let Step::Lock { footprint, waits, is_open, .. } = step {
+            if !can_log
+                || state.locks.is_stuck(footprint)
+                || state.locks.len() >= self.config.raft.requests_max
+            {
+                return Err(Failure::Unavailable);
+            }
+            state.locks.request(transaction, Lock::new(footprint.clone(), *waits, *is_open));
+            let coordinator =
+                if let Origin::Router(sender) = origin { Some(sender.node) } else { None };
+            state.participant.workspaces.insert(transaction, Workspace::of(coordinator));
+            self.raise_store(group, StoreLevel::CrossShard, false, cx);
+        }
+        Ok(())
+    }
+
+    pub(super) fn continue_step(
+        &mut self,
+        group: GroupId,
+        transaction: TransactionId,
+        poll: HeldStep,
+        cx: &mut Context<'_>,
+    ) {
+        let next = match self
+            .next(group, transaction, &poll.step, cx)
+            .unwrap_or(Next::Answer(LOCK_LOST))
+        {
+            Next::Log(..) if !self.can_log(group) => Next::Answer(Err(Failure::Unavailable)),
+            next => next,
+        };
+        // Raft takes requests only in the order of their ids.
+        let id = if let Next::Log(..) | Next::Confirm(_) = next {
+            self.shards.accept_again(poll.id)
+        } else {
+            Some(poll.id)
+        };
+        let (Some(id), Some(SlotShard { state, answers, .. })) = (id, self.shards.get_mut(group))
+        else {
+            return;
+        };
+        match next {
+            Next::Wait => answers.extend(
+                state
+                    .participant
+                    .polls
+                    .insert(transaction, poll)
+                    .map(|older| (older.id, IN_PROGRESS)),
+            ),
+            Next::Answer(answer) => answers.push((id, answer)),
+            Next::Log(record, answer) => {
+                state.replacements.extend(answer.map(|answer| (id, Some(answer))));
+                match state.locks.get_mut(transaction) {
+                    Some(lock @ Lock { stage: Stage::Granted | Stage::Logged(_), .. }) => {
+                        lock.stage = Stage::Logged(Some(id))
+                    }
+                    _ => state.locks.release(transaction),
+                }
+                self.propose_record(group, id, &record, cx);
+            }
+            Next::Confirm(reply) if state.mutants.has("reads_without_confirming") => {
+                answers.push((id, Ok(reply)))
+            }
+            Next::Confirm(reply) => {
+                state.replacements.insert(id, Some(Ok(reply)));
+                self.read(group, id, Command::Exists { keys: Vec::new() }, cx);
+            }
+        }
+    }
+
+    pub(super) fn propose_record(
+        &mut self,
+        group: GroupId,
+        id: RequestId,
+        record: &Record,
+        cx: &mut Context<'_>,
+    ) {
+        let at = match record {
+            Record::Prepare(set) | Record::Decide { last: set, .. } => self.now.max(set.at),
+            _ => self.now,
+        };
+        self.propose(group, id, machine::record_entry(at, record), Replies::Applied, cx);
+    }
+
+    /// None if the request needs a lock that is lost.
+    fn next(
+        &mut self,
+        group: GroupId,
+        id: TransactionId,
+        step: &Step,
+        cx: &mut Context<'_>,
+    ) -> Option<Next> {
+        let replica = self.shards.get_mut(group)?;
+        let state = &mut replica.state;
+        let done = Next::Answer(Ok(Reply::Done));
+        Some(match step {
+            Step::Lock { slots, .. } => self.grant(group, id, *slots)?,
+            Step::Run(run) => {
+                check_grant(replica, id, run.grant)?;
+                let evaluated = self.evaluate_run(group, id, run, cx)?;
+                after_run(self.shards.get_mut(group)?, id, run.then, evaluated)?
+            }
+            Step::Decide { grant, peers } => {
+                check_grant(replica, id, *grant)
+                    .filter(|()| !replica.state.store.journal().is_decided(id))?;
+                log_writes(replica, id, replica.state.store.first_slot(), |last| {
+                    Next::Log(Record::Decide { last, peers: peers.clone() }, None)
+                })?
+            }
+            Step::Commit => Next::Log(Record::Commit(id), None),
+            Step::Abort { at } => Next::Log(Record::Abort { id, at: *at }, None),
+            Step::Release if state.locks.get(id)?.is_logged() => {
+                Next::Log(Record::Abort { id, at: self.now }, None)
+            }
+            Step::Release => {
+                state.locks.release(id);
+                done
+            }
+            Step::Renew => done,
+            Step::Running => {
+                Next::Answer(Ok(state.participant.workspaces.get_mut(&id)?.note_running()))
+            }
+            Step::Forget { is_acknowledged } => {
+                state
+                    .participant
+                    .to_forget
+                    .extend(state.store.journal().is_decided(id).then_some((id, *is_acknowledged)));
+                done
+            }
+        })
+    }
+
+    /// Grants a lock once all earlier writes are applied, and forks the store for it.
+    fn grant(&mut self, group: GroupId, id: TransactionId, slots: SlotRange) -> Option<Next> {
+        let SlotShard { state, raft, .. } = self.shards.get_mut(group)?;
+        let lock = state.locks.get_mut(id)?;
+        match lock.stage {
+            Stage::Draining(last)
+                if last <= state.applied_write
+                    || state.mutants.has("grants_before_earlier_writes") =>
+            {
+                let last = if lock.footprint().is_whole {
+                    Some(slots.last)
+                } else {
+                    lock.footprint().keys.last().map(|it| it.slot())
+                };
+                let moved =
+                    last.filter(|last| !state.store.slots().iter().any(|own| own.contains(*last)));
+                if moved.is_some() || state.store.rules() < StoreLevel::CrossShard {
+                    state.locks.release(id);
+                    return moved.map(|slot| Next::Answer(Ok(Reply::Moved(slot))));
+                }
+                let fork = state.store.fork(self.now.max(lock.since), lock.footprint().is_whole);
+                state.participant.workspaces.get_mut(&id)?.fork = Some(fork);
+                lock.stage = Stage::Granted;
+            }
+            Stage::Queued | Stage::Reserved | Stage::Draining(_) => return Some(Next::Wait),
+            Stage::Granted => {}
+            Stage::Logged(_) => return None,
+        }
+        let grant = Grant { term: raft.term().0, number: lock.number };
+        Some(Next::Answer(Ok(Granted {
+            grant,
+            now: self.now,
+            has_listeners: state.store.feed().has_listeners(),
+        }
+        .to_reply())))
+    }
+}
+
+/// None unless the lock has been held since this grant.
+fn check_grant<E: Engine>(replica: &SlotShard<E>, id: TransactionId, grant: Grant) -> Option<()> {
+    (grant == Grant { term: replica.raft.term().0, number: replica.state.locks.get(id)?.number })
+        .then_some(())
+}
+
+fn after_run<E: Engine>(
+    replica: &mut SlotShard<E>,
+    id: TransactionId,
+    then: AfterRun,
+    evaluated: Next,
+) -> Option<Next> {
+    let Next::Answer(Ok(reply @ Reply::List(_))) = evaluated else { return Some(evaluated) };
+    match then {
+        AfterRun::Stay => Some(Next::Answer(Ok(reply))),
+        AfterRun::Release => {
+            replica.state.locks.release(id);
+            Some(Next::Confirm(reply))
+        }
+        AfterRun::Prepare { decider } => log_writes(replica, id, decider, |last| {
+            Next::Log(Record::Prepare(last), Some(Ok(reply)))
+        }),
+    }
+}
+
+/// Logs the next writes of a transaction, one entry at a time. `with_last` makes the entry for the last of them.
+fn log_writes<E: Engine>(
+    replica: &SlotShard<E>,
+    id: TransactionId,
+    decider: Slot,
+    with_last: impl FnOnce(WriteSet) -> Next,
+) -> Option<Next> {
+    let state = &replica.state;
+    let (lock, workspace) = (state.locks.get(id)?, state.participant.workspaces.get(&id)?);
+    let fork = workspace.fork.as_ref()?;
+    let logged = match lock.stage {
+        Stage::Logged(last) if last > state.applied_write => return Some(Next::Wait),
+        // Without writes in the journal, the transaction was aborted.
+        Stage::Logged(_) => state.store.journal().write_set(id)?.writes.len(),
+        _ if replica.is_full() && fork.grows_data() => {
+            return Some(Next::Answer(Err(Failure::NoSpace)));
+        }
+        _ => 0,
+    };
+    let mut set = WriteSet { id, decider, author: workspace.author, ..fork.write_set(logged) };
+    if logged == 0 {
+        set.footprint = lock.footprint().clone();
+    }
+    Some(match logged + set.writes.len() < fork.writes() {
+        true => Next::Log(Record::Prepare(set), Some(IN_PROGRESS)),
+        false => with_last(set),
+    })
+}

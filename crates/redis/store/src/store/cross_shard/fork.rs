@@ -1,0 +1,286 @@
+//! A private copy of a store, which costs only what is written to it.
+
+use std::time::Duration;
+
+use quorate_engine::{Engine, EngineError};
+
+use super::frozen::Frozen;
+use crate::command::{Command, UnixMillis, WRITTEN_BYTES_MAX};
+use crate::cross_shard::WriteSet;
+use crate::feed::Feed;
+use crate::footprint::Footprint;
+use crate::level::StoreLevel;
+use crate::reply::{ANSWER_BYTES_MAX, Refusal, Reply};
+use crate::script::{self, Call, Cancellation, Data, Evaluator};
+use crate::store::Store;
+use crate::store::execute::{BATCH_BYTES, Savepoint};
+use crate::wire;
+
+/// After how many bytes of commands the rest is left for another log entry.
+const ENTRY_BYTES: usize = 1 << 20;
+
+/// The state of a store at one moment, with tentative writes on top. It may be sent to another thread.
+pub struct Fork {
+    store: Box<Store<Frozen>>,
+    numbers: u64,
+    /// The commands that have written, each with the encoded bytes of all up to it.
+    writes: Vec<(Command, usize)>,
+}
+
+/// What a fork needs to run a script.
+pub struct Scripting {
+    /// The interpreter.
+    pub evaluator: &'static dyn Evaluator,
+    /// The time limit.
+    pub time_max: Duration,
+    /// The keys that the script may use.
+    pub locked: Footprint,
+    /// Whether the script may not begin with a write that adds data.
+    pub is_out_of_memory: bool,
+    /// Stops the script from outside.
+    pub cancellation: Cancellation,
+}
+
+/// A script that runs on a fork.
+struct Running<'a> {
+    fork: &'a mut Fork,
+    scripting: &'a Scripting,
+    before: (usize, Savepoint),
+    written_bytes_max: usize,
+    needs_more_keys: bool,
+    failure: Option<EngineError>,
+}
+
+impl<E: Engine> Store<E> {
+    /// A fork of all that is applied, at `at` or at the store's time. Only a whole one can walk and count keys.
+    pub fn fork(&mut self, at: UnixMillis, is_whole: bool) -> Fork {
+        self.commit();
+        let mut store = Box::new(Store::unloaded(Frozen::of(&self.engine)));
+        store.meta = self.meta.clone();
+        store.meta.now = at.max(self.meta.now);
+        store.pending.gaps = self.pending.gaps.clone();
+        if is_whole {
+            store.counts = self.counts.clone();
+        }
+        store.begin();
+        Fork { store, numbers: self.meta.numbers, writes: Vec::new() }
+    }
+
+    /// As [`Store::read`], unless the read would hold up the event loop. Then it must be repeated on a fork.
+    ///
+    /// # Errors
+    /// If the engine could not be read.
+    pub fn read_briefly(
+        &self,
+        at: UnixMillis,
+        command: &Command,
+    ) -> Result<Option<Reply>, EngineError> {
+        self.pending.budget.begin_slice();
+        let reply = self.read(at, command);
+        (!self.pending.budget.end_slice()).then_some(reply).transpose()
+    }
+
+    /// The reply to a [`Command::Guarded`] whose watched keys have changed. `at` may be before the store's time if they have been
+    /// locked since.
+    ///
+    /// # Errors
+    /// If the engine could not be read.
+    pub fn check_watches(
+        &self,
+        at: UnixMillis,
+        request: &Command,
+    ) -> Result<Option<Reply>, EngineError> {
+        self.pending.budget.reset();
+        self.guard(at, request)
+    }
+}
+
+impl Fork {
+    /// A fork without keys, which owns all slots.
+    pub fn empty(at: UnixMillis) -> Fork {
+        Store::in_memory().fork(at, true)
+    }
+
+    /// Its time.
+    pub fn now(&self) -> UnixMillis {
+        self.store.meta.now
+    }
+
+    /// Moves its time forward. To be called before the first command.
+    pub fn advance(&mut self, at: UnixMillis) {
+        self.store.meta.now = at.max(self.now());
+    }
+
+    /// Lets its commands count the subscribers that a shard has now.
+    pub fn see_subscribers(&mut self, feed: &Feed) {
+        self.store.feed = feed.subscriptions();
+    }
+
+    /// As [`Store::read`].
+    ///
+    /// # Errors
+    /// If the engine could not be read.
+    pub fn read(&self, command: &Command) -> Result<Reply, EngineError> {
+        self.store.read(self.now(), command)
+    }
+
+    /// Evaluates single commands, and answers as a [`Run`](crate::cross_shard::Run).
+    ///
+    /// # Errors
+    /// If the engine could not be read. The fork must not be used after that, nor after a reply that is no list.
+    pub fn run(
+        &mut self,
+        commands: &[Command],
+        scripting: Option<&Scripting>,
+    ) -> Result<Reply, EngineError> {
+        self.store.participation = Some(0);
+        let (mut replies, mut bytes) = (Vec::with_capacity(commands.len()), 0);
+        for command in commands {
+            let (reply, is_aborted) = match command.as_call().zip(scripting) {
+                Some((call, scripting)) => self.call(call, scripting)?,
+                None => (self.single(command)?, false),
+            };
+            if is_aborted || reply.is_beyond_limit() || matches!(reply, Reply::Moved(_)) {
+                return Ok(reply);
+            }
+            bytes += reply.bytes();
+            if bytes > BATCH_BYTES + ANSWER_BYTES_MAX {
+                return Ok(Reply::Refused(Refusal::AnswerTooLong));
+            }
+            replies.push(reply);
+        }
+        Ok(Reply::List(replies))
+    }
+
+    /// As [`Fork::run`], unless that would hold up the event loop. Then the fork is as it was.
+    ///
+    /// # Errors
+    /// As [`Fork::run`].
+    pub fn run_briefly(&mut self, commands: &[Command]) -> Result<Option<Reply>, EngineError> {
+        if commands.iter().any(Command::has_call) {
+            return Ok(None);
+        }
+        let before = self.savepoint();
+        self.store.pending.budget.begin_slice();
+        let reply = self.run(commands, None);
+        if self.store.pending.budget.end_slice() {
+            self.roll_back_to(before);
+            return Ok(None);
+        }
+        reply.map(Some)
+    }
+
+    /// How many commands have written.
+    pub fn writes(&self) -> usize {
+        self.writes.len()
+    }
+
+    /// Whether one of them adds data.
+    pub fn grows_data(&self) -> bool {
+        self.writes.iter().any(|(command, _)| command.takes_room())
+    }
+
+    /// The writes after the first so many that fit into one log entry. The caller fills in what a fork does not know.
+    pub fn write_set(&self, skipped: usize) -> WriteSet {
+        let rest = self.writes.get(skipped..).unwrap_or_default();
+        let end = rest.first().map_or(0, |(_, bytes)| bytes + ENTRY_BYTES);
+        let writes =
+            rest.iter().take_while(|(_, bytes)| *bytes <= end).map(|(command, _)| command.clone());
+        WriteSet {
+            at: self.now(),
+            numbers: self.numbers,
+            writes: writes.collect(),
+            ..WriteSet::default()
+        }
+    }
+
+    fn written_bytes(&self) -> usize {
+        self.writes.last().map_or(0, |(_, bytes)| *bytes)
+    }
+
+    fn savepoint(&mut self) -> (usize, Savepoint) {
+        (self.writes.len(), self.store.savepoint())
+    }
+
+    fn roll_back_to(&mut self, (writes, savepoint): (usize, Savepoint)) {
+        self.writes.truncate(writes);
+        self.store.roll_back_to(savepoint);
+    }
+
+    fn single(&mut self, command: &Command) -> Result<Reply, EngineError> {
+        if command.level() > self.store.rules() {
+            return Ok(Reply::Refused(Refusal::Unsupported));
+        }
+        self.store.passed.set(0);
+        let reply = self.store.execute_single(command)?;
+        self.store.feed.roll_back_to(0);
+        if !command.is_read() {
+            let bytes = self.written_bytes() + wire::encode_command(command).len();
+            if (bytes + size_of_val(&self.writes[..])) as u64 > WRITTEN_BYTES_MAX {
+                return Ok(Reply::Refused(Refusal::OverBudget));
+            }
+            self.writes.push((command.clone(), bytes));
+        }
+        Ok(reply)
+    }
+
+    /// Returns the reply, and whether the script is aborted.
+    fn call(&mut self, call: &Call, scripting: &Scripting) -> Result<(Reply, bool), EngineError> {
+        let mut running = Running {
+            before: self.savepoint(),
+            written_bytes_max: self.written_bytes() + script::WRITTEN_BYTES_MAX,
+            fork: self,
+            scripting,
+            needs_more_keys: false,
+            failure: None,
+        };
+        let evaluation = scripting.evaluator.evaluate(call, &mut running, scripting.time_max);
+        let reply = match evaluation.reply {
+            _ if running.needs_more_keys => Reply::Keys { keys: Vec::new(), next: None },
+            Reply::Keys { .. } => Reply::Refused(Refusal::OtherShard),
+            reply => reply,
+        };
+        running.failure.map_or(Ok((reply, evaluation.is_aborted)), Err)
+    }
+}
+
+impl Data for Running<'_> {
+    fn now(&self) -> UnixMillis {
+        self.fork.now()
+    }
+
+    fn level(&self) -> StoreLevel {
+        self.fork.store.rules()
+    }
+
+    fn cancellation(&self) -> Option<Cancellation> {
+        Some(self.scripting.cancellation.clone())
+    }
+
+    fn restart(&mut self) {
+        self.fork.roll_back_to(self.before);
+    }
+
+    fn carry_out(&mut self, command: Command) -> Option<Reply> {
+        if let Some(moved @ Reply::Moved(_)) = self.fork.store.refuse(&command) {
+            return Some(moved);
+        }
+        if !self.scripting.locked.is_whole
+            && !self.scripting.locked.covers(&Footprint::of(&command))
+        {
+            self.needs_more_keys = true;
+            return None;
+        }
+        if self.scripting.is_out_of_memory && command.takes_room() && self.fork.writes.is_empty() {
+            return Some(Reply::Refused(Refusal::OutOfMemory));
+        }
+        // No coordinator adds the other shards to a command on all keys.
+        let participation = self.fork.store.participation.take();
+        let reply = self.fork.single(&command);
+        self.fork.store.participation = participation;
+        let reply = reply.map_err(|error| self.failure = Some(error)).ok()?;
+        let is_within_limits =
+            !reply.is_beyond_limit() && self.fork.written_bytes() <= self.written_bytes_max;
+        (is_within_limits || reply == Reply::Refused(Refusal::OtherShard)).then_some(reply)
+    }
+}

@@ -1,0 +1,41 @@
+//! The store's part in transactions across shards.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `fork.rs`, `frozen.rs` | evaluate commands beside the store, without changing it |
+//! | `journal.rs` | keeps prepared writes and decisions, and applies the writes |
+
+mod fork;
+mod frozen;
+mod journal;
+
+use quorate_engine::Engine;
+
+use super::Store;
+use super::elements::Outcome;
+use crate::command::Command;
+use crate::cross_shard::{CrossShard, Install};
+use crate::dump::{Dump, Existing};
+use crate::reply::Refusal;
+pub use fork::{Fork, Scripting};
+pub use journal::Journal;
+
+impl<E: Engine> Store<E> {
+    pub(super) fn change_cross_shard(&mut self, command: &CrossShard) -> Outcome {
+        let CrossShard::Install(Install { key, payload, extends, expiry, .. }) = command.clone()
+        else {
+            return Err(Refusal::Unsupported.into());
+        };
+        let existing = if extends { Existing::Extend } else { Existing::Replace };
+        match payload {
+            Some(payload) => self.change_dump(&Dump::Restore { key, payload, expiry, existing }),
+            None => self.change_key(&Command::Delete { keys: vec![key] }),
+        }
+    }
+
+    /// A fencing token. A prepared write gets the one that it got when it was evaluated. Its key was locked since, so that token
+    /// is still above all earlier ones of the key.
+    pub(super) fn next_token(&mut self) -> u64 {
+        self.next_number().saturating_sub(self.participation.unwrap_or(0))
+    }
+}

@@ -1,0 +1,360 @@
+//! One attempt at a transaction: lock, evaluate, prepare, decide.
+
+use std::collections::BTreeMap;
+use std::mem::take;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_core::UnixMillis;
+use quorate_redis::cross_shard::{AfterRun, Grant, Granted, Run, Step, TransactionId, Verdict};
+use quorate_redis::footprint::Footprint;
+use quorate_redis::{Command, Refusal, Reply, Slot, SlotRange};
+
+use crate::concurrency::join_all;
+use crate::coordinator::Plan;
+use crate::{Cluster, Completion, Failure};
+
+/// For how long, and how often, the decider is asked about a decision whose reply was lost.
+const INQUIRE_FOR: Duration = Duration::from_secs(4);
+const INQUIRE_EVERY: Duration = Duration::from_millis(50);
+
+/// How the locks are acquired. A transaction waits only while it holds no lock in a later shard, so there is no deadlock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Locking {
+    /// All in one round trip, without waiting.
+    Together,
+    /// It waits for this shard, and then tries the others together.
+    After(Slot),
+    /// It waits for one shard after the other. This cannot fail, so no transaction starves.
+    InOrder,
+}
+
+/// Why an attempt ends early. Unless the failure says otherwise, it has no effect.
+#[derive(Debug)]
+pub(crate) enum Stop {
+    /// The lock in this shard was not free.
+    Busy(Slot),
+    LockLost,
+    Moved,
+    /// A script uses keys that others have used since it began; none if it needs its shard whole.
+    NeedsKeys(Vec<Bytes>),
+    /// A script uses a shard that takes no part.
+    NeedsShards(Footprint),
+    /// A script that ran at a leader uses another shard.
+    NeedsCoordinator,
+    Restart,
+    /// The script at this place of the request is aborted with this reply.
+    Script(usize, Reply),
+    /// The reply to the whole request.
+    Reply(Reply),
+    Failed(Failure),
+}
+
+/// Names the reply to a queued command.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Ticket(u64);
+
+pub(crate) struct Attempt<'a, C> {
+    pub(crate) cluster: &'a C,
+    pub(crate) plan: &'a Plan,
+    pub(crate) id: TransactionId,
+    pub(crate) at: UnixMillis,
+    pub(crate) has_listeners: bool,
+    participants: Vec<Participant>,
+    knows_all_slots: bool,
+    has_written: bool,
+    /// The participant that publishes. One shard keeps the messages in order.
+    publisher: Option<usize>,
+    last_ticket: Ticket,
+    replies: BTreeMap<Ticket, Reply>,
+}
+
+struct Participant {
+    slots: SlotRange,
+    footprint: Footprint,
+    /// Whether the attempt must release a lock there when it ends.
+    needs_release: bool,
+    writes: bool,
+    grant: Grant,
+    runs: u64,
+    versions: Vec<(Bytes, Option<Bytes>)>,
+    queued: Vec<(Ticket, Command)>,
+}
+
+impl<'a, C: Cluster> Attempt<'a, C> {
+    pub(crate) fn new(cluster: &'a C, plan: &'a Plan) -> Self {
+        let participant = |slots: &SlotRange| {
+            Some(Participant {
+                slots: *slots,
+                footprint: plan.lock_in(*slots)?,
+                needs_release: false,
+                writes: false,
+                grant: Grant::default(),
+                runs: 0,
+                versions: Vec::new(),
+                queued: Vec::new(),
+            })
+        };
+        let shards = cluster.shards();
+        let end = shards.iter().try_fold(Some(Slot::FIRST), |next, slots| {
+            (next == Some(slots.first)).then(|| slots.last.next())
+        });
+        Attempt {
+            cluster,
+            plan,
+            id: TransactionId(cluster.random()),
+            at: UnixMillis(0),
+            has_listeners: false,
+            participants: shards.iter().filter_map(participant).collect(),
+            knows_all_slots: end == Some(None),
+            has_written: false,
+            publisher: None,
+            last_ticket: Ticket::default(),
+            replies: BTreeMap::new(),
+        }
+    }
+
+    /// The participants, in order.
+    pub(crate) fn shards(&self) -> Vec<Slot> {
+        self.participants.iter().map(|participant| participant.slots.first).collect()
+    }
+
+    /// The place of a slot's shard among the participants.
+    pub(crate) fn place_of(&self, slot: Slot) -> Option<usize> {
+        let place = self.participants.partition_point(|participant| participant.slots.last < slot);
+        self.participants.get(place)?.slots.contains(slot).then_some(place)
+    }
+
+    /// Acquires the locks, and chooses the transaction's time.
+    pub(crate) async fn lock(&mut self) -> Result<(), Stop> {
+        if !self.knows_all_slots {
+            return Err(Stop::Moved);
+        }
+        let (mut awaited, tried): (Vec<usize>, Vec<usize>) = (0..self.participants.len())
+            .partition(|place| match self.plan.locking {
+                Locking::Together => self.participants.len() == 1,
+                Locking::After(shard) => self.participants[*place].slots.first == shard,
+                Locking::InOrder => true,
+            });
+        if self.cluster.mutants().has("locks_in_any_order") && self.id.0.is_multiple_of(2) {
+            awaited.reverse();
+        }
+        for place in awaited {
+            self.lock_some(&[place], true).await?;
+        }
+        self.lock_some(&tried, false).await
+    }
+
+    async fn lock_some(&mut self, places: &[usize], waits: bool) -> Result<(), Stop> {
+        let mut steps = Vec::new();
+        for place in places {
+            let Participant { slots, footprint, needs_release, .. } =
+                &mut self.participants[*place];
+            *needs_release = true;
+            steps.push((
+                *place,
+                Step::Lock {
+                    slots: *slots,
+                    footprint: take(footprint),
+                    waits,
+                    is_open: self.plan.has_script,
+                },
+            ));
+        }
+        let mut stop = None;
+        for (place, reply) in self.ask_all(steps).await? {
+            let participant = &mut self.participants[place];
+            if let Some(granted) = Granted::from_reply(&reply) {
+                participant.grant = granted.grant;
+                self.at = self.at.max(granted.now);
+                self.has_listeners |= granted.has_listeners;
+                continue;
+            }
+            participant.needs_release = false;
+            stop.get_or_insert(match stop_for(reply) {
+                Stop::LockLost if !waits => Stop::Busy(participant.slots.first),
+                stop => stop,
+            });
+        }
+        stop.map_or(Ok(()), Err)
+    }
+
+    /// Has the first runs check watched keys.
+    pub(crate) fn watch(&mut self, versions: &[(Bytes, Option<Bytes>)]) -> Result<(), Stop> {
+        for version in versions {
+            let place = self.place_of(Slot::of(&version.0)).ok_or(Stop::Moved)?;
+            self.participants[place].versions.push(version.clone());
+        }
+        Ok(())
+    }
+
+    /// Adds a command to the next run of its shard.
+    pub(crate) fn queue(&mut self, command: Command) -> Result<Ticket, Stop> {
+        let place = match command
+            .slot()
+            .filter(|_| command.as_call().is_none_or(|call| call.home().is_some()))
+        {
+            Some(slot) => {
+                self.place_of(slot).ok_or_else(|| Stop::NeedsShards(Footprint::of(&command)))?
+            }
+            None => *self
+                .publisher
+                .get_or_insert(self.participants.iter().position(|it| it.writes).unwrap_or(0)),
+        };
+        Ok(self.queue_at(place, command))
+    }
+
+    pub(crate) fn queue_at(&mut self, place: usize, command: Command) -> Ticket {
+        self.last_ticket.0 += 1;
+        self.has_listeners |= command.as_message().is_some();
+        self.participants[place].writes |= !command.is_read();
+        self.participants[place].queued.push((self.last_ticket, command));
+        self.last_ticket
+    }
+
+    /// The reply to a command that was queued before the last [`Attempt::flush`] or [`Attempt::commit`].
+    pub(crate) fn take(&mut self, ticket: Ticket) -> Reply {
+        self.replies.remove(&ticket).expect("a run has a reply for each command")
+    }
+
+    /// Evaluates all queued commands.
+    pub(crate) async fn flush(&mut self) -> Result<(), Stop> {
+        let runs =
+            self.participants.iter().map(|it| it.has_work().then_some(AfterRun::Stay)).collect();
+        self.run(runs).await
+    }
+
+    /// Evaluates the last commands and commits. There is nothing to complete if no command has written.
+    pub(crate) async fn commit(&mut self) -> Result<Option<Completion>, Stop> {
+        let writers: Vec<Slot> =
+            self.participants.iter().filter(|it| it.writes).map(|it| it.slots.first).collect();
+        let last_run = |it: &Participant| match writers.first() {
+            Some(decider) if *decider == it.slots.first => it.has_work().then_some(AfterRun::Stay),
+            Some(decider) if it.writes => Some(AfterRun::Prepare { decider: *decider }),
+            _ => (it.has_work() || it.runs > 0).then_some(AfterRun::Release),
+        };
+        let runs = self.participants.iter().map(last_run).collect();
+        self.run(runs).await?;
+        let Some(decider) = self.participants.iter().find(|it| it.writes) else { return Ok(None) };
+        let outcome = self.decide(decider.grant, writers).await;
+        if !matches!(outcome, Err(Stop::LockLost | Stop::Failed(Failure::NotDone(_)))) {
+            // It may be committed, and a release would drop prepared writes.
+            self.participants.iter_mut().for_each(|it| it.needs_release &= !it.writes);
+        }
+        outcome.map(Some)
+    }
+
+    /// Logs the decision in the first of the shards with writes.
+    async fn decide(&self, grant: Grant, writers: Vec<Slot>) -> Result<Completion, Stop> {
+        let (id, decider, peers) = (self.id, writers[0], writers[1..].to_vec());
+        let if_aborted = match self.ask(decider, Step::Decide { grant, peers: peers.clone() }).await
+        {
+            Ok(Reply::Integer(0)) => return Ok(Completion { id, decider, participants: peers }),
+            Ok(Reply::Integer(_)) => return Ok(Completion { id, decider, participants: writers }),
+            Ok(_) => Stop::LockLost,
+            Err(stop) => stop,
+        };
+        if self.cluster.mutants().has("presumes_a_lost_decision_aborted") {
+            return Err(if_aborted);
+        }
+        // An earlier leader may have logged the decision.
+        let until = self.cluster.uptime() + INQUIRE_FOR;
+        while self.cluster.uptime() < until {
+            match self
+                .ask(decider, Step::Abort { at: self.at })
+                .await
+                .ok()
+                .as_ref()
+                .and_then(Verdict::from_reply)
+            {
+                Some(Verdict::Committed) => {
+                    return Ok(Completion { id, decider, participants: writers });
+                }
+                Some(Verdict::Aborted) => return Err(if_aborted),
+                Some(Verdict::Forgotten) => break,
+                None => self.cluster.sleep(INQUIRE_EVERY).await,
+            }
+        }
+        Err(Stop::Failed(Failure::Unknown(
+            "the shard that decides the transaction has not answered in time".into(),
+        )))
+    }
+
+    /// Releases the locks that no decision needs.
+    pub(crate) fn release(self) {
+        for participant in self.participants.iter().filter(|it| it.needs_release) {
+            self.cluster.tell(participant.slots.first, Step::Release.of(self.id));
+        }
+    }
+
+    /// Sends a run to each participant for which `runs` has one.
+    async fn run(&mut self, runs: Vec<Option<AfterRun>>) -> Result<(), Stop> {
+        let (mut steps, mut tickets) = (Vec::new(), Vec::new());
+        for (place, (participant, then)) in self.participants.iter_mut().zip(&runs).enumerate() {
+            let Some(then) = *then else { continue };
+            let (of_run, commands): (Vec<_>, _) = take(&mut participant.queued).into_iter().unzip();
+            participant.runs += 1;
+            let run = Run {
+                grant: participant.grant,
+                number: participant.runs,
+                at: self.at,
+                author: self.plan.author,
+                versions: take(&mut participant.versions),
+                commands,
+                has_written: self.has_written,
+                then,
+            };
+            steps.push((place, Step::Run(run)));
+            tickets.push(of_run);
+        }
+        self.has_written = self.participants.iter().any(|participant| participant.writes);
+        for ((place, reply), tickets) in self.ask_all(steps).await?.into_iter().zip(tickets) {
+            match reply {
+                Reply::List(replies) if replies.len() == tickets.len() => {
+                    self.replies.extend(tickets.into_iter().zip(replies))
+                }
+                reply => return Err(stop_for(reply)),
+            }
+            self.participants[place].needs_release = runs[place] != Some(AfterRun::Release);
+        }
+        Ok(())
+    }
+
+    async fn ask_all(&self, steps: Vec<(usize, Step)>) -> Result<Vec<(usize, Reply)>, Stop> {
+        let ask = |(place, step): (usize, Step)| async move {
+            Ok((place, self.ask(self.participants[place].slots.first, step).await?))
+        };
+        let asked = steps.into_iter().map(ask).collect();
+        join_all(asked).await.into_iter().collect()
+    }
+
+    /// Repeats a request while it is in progress. The leader holds each for a while, so this does not spin.
+    async fn ask(&self, shard: Slot, step: Step) -> Result<Reply, Stop> {
+        let not_done = |why| Stop::Failed(Failure::NotDone(why));
+        loop {
+            match self.cluster.ask(shard, step.clone().of(self.id)).await.map_err(not_done)? {
+                Reply::Refused(Refusal::Locked) if self.cluster.uptime() > self.plan.deadline => {
+                    return Err(not_done("the transaction has taken too long".into()));
+                }
+                Reply::Refused(Refusal::Locked) => {}
+                reply => return Ok(reply),
+            }
+        }
+    }
+}
+
+impl Participant {
+    fn has_work(&self) -> bool {
+        !self.queued.is_empty() || !self.versions.is_empty()
+    }
+}
+
+/// The meaning of a reply that is no success.
+fn stop_for(reply: Reply) -> Stop {
+    match reply {
+        Reply::Refused(Refusal::LockLost) => Stop::LockLost,
+        Reply::Moved(_) => Stop::Moved,
+        Reply::Keys { keys, .. } => Stop::NeedsKeys(keys),
+        reply => Stop::Reply(reply),
+    }
+}

@@ -1,0 +1,184 @@
+//! Makes attempts at a transaction until one ends it. Each failed attempt makes the next one more careful.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_redis::cross_shard::{Step, TransactionId};
+use quorate_redis::footprint::Footprint;
+use quorate_redis::message::Message;
+use quorate_redis::{Command, Refusal, Reply, Slot, SlotRange};
+
+use crate::attempt::{Attempt, Locking, Stop};
+use crate::commands::Pending;
+use crate::concurrency::race;
+use crate::{Cluster, Completion, Failure};
+
+/// How long a transaction may wait for locks and start again. Several scripts at their time limit fit into this.
+const TIME_MAX: Duration = Duration::from_secs(120);
+/// How long it waits for the directory to show a split.
+const MOVED_MAX: Duration = Duration::from_secs(5);
+const PAUSE: Duration = Duration::from_millis(5);
+const RENEW_EVERY: Duration = Duration::from_millis(250);
+
+/// After so many attempts that lacked a key, a script locks its shards whole.
+const MISSES_BEFORE_WHOLE: u32 = 3;
+/// After so many attempts that lacked a shard, all shards take part.
+const MISSES_BEFORE_ALL: u32 = 2;
+
+/// Where the scripts of a transaction run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ScriptSite {
+    /// Here. Each of their commands is a round trip.
+    Coordinator,
+    /// At the leader of their keys, unless they need another shard. This is for scripts that have turned out to be slow.
+    Leader,
+}
+
+/// A transaction that has ended.
+#[derive(Debug)]
+pub struct Executed {
+    /// The reply that a shard with all keys would give.
+    pub reply: Reply,
+    /// What is left to do. The client need not wait for it.
+    pub completion: Option<Completion>,
+}
+
+/// What the attempts so far have shown.
+pub(crate) struct Plan {
+    pub(crate) footprint: Footprint,
+    pub(crate) locking: Locking,
+    pub(crate) site: ScriptSite,
+    pub(crate) has_script: bool,
+    pub(crate) has_restarted: bool,
+    pub(crate) author: u64,
+    pub(crate) deadline: Duration,
+    key_misses: u32,
+    shard_misses: u32,
+    /// The replies to the aborted scripts of a batch, which go without effect.
+    aborted: BTreeMap<usize, Reply>,
+}
+
+/// Executes a command, a transaction or a batch atomically, in whichever shards its keys are.
+///
+/// A batch that passes a limit is refused whole, as a transaction is. But an aborted script does not abort a batch.
+///
+/// # Errors
+/// If a shard gives no answer.
+pub async fn execute(
+    cluster: &impl Cluster,
+    request: &Command,
+    site: ScriptSite,
+) -> Result<Executed, Failure> {
+    let mut plan = Plan::new(request, site, cluster.uptime() + TIME_MAX);
+    let mut moved_for = Duration::ZERO;
+    let reply = loop {
+        if cluster.uptime() > plan.deadline || moved_for > MOVED_MAX {
+            return Err(Failure::NotDone("the keys could not be locked in time".into()));
+        }
+        let mut attempt = Attempt::new(cluster, &plan);
+        let renewals = renew(cluster, attempt.id, attempt.shards());
+        let outcome = race(Box::pin(run(&mut attempt, request)), renewals).await;
+        attempt.release();
+        match outcome {
+            Ok(executed) => return Ok(executed),
+            Err(Stop::Failed(failure)) => return Err(failure),
+            Err(Stop::Reply(reply)) => break reply,
+            Err(Stop::Script(place, reply)) => match request {
+                Command::Batch(_) => plan.aborted.extend([(place, reply)]),
+                _ if request.as_call().is_some() || matches!(reply, Reply::Refused(_)) => {
+                    break reply;
+                }
+                _ => break Reply::Refused(Refusal::ScriptAborted),
+            },
+            Err(Stop::Moved) => {
+                moved_for += PAUSE;
+                cluster.sleep(PAUSE).await;
+            }
+            Err(Stop::LockLost) => cluster.sleep(PAUSE).await,
+            Err(Stop::Busy(shard)) if plan.locking == Locking::Together => {
+                plan.locking = Locking::After(shard)
+            }
+            Err(Stop::Busy(_)) => plan.locking = Locking::InOrder,
+            Err(Stop::NeedsKeys(keys)) => {
+                plan.key_misses += if keys.is_empty() { MISSES_BEFORE_WHOLE } else { 1 };
+                plan.footprint.add(&Command::Exists { keys });
+            }
+            Err(Stop::NeedsShards(footprint)) => {
+                plan.shard_misses += 1;
+                plan.footprint.keys.extend(footprint.keys);
+                plan.footprint.is_whole |= footprint.is_whole;
+            }
+            Err(Stop::NeedsCoordinator) => plan.site = ScriptSite::Coordinator,
+            Err(Stop::Restart) => plan.has_restarted = true,
+        }
+    };
+    Ok(Executed { reply, completion: None })
+}
+
+impl Plan {
+    fn new(request: &Command, site: ScriptSite, deadline: Duration) -> Self {
+        let author = match request.commands().first().and_then(Command::as_message) {
+            Some(Message::Sign { author }) => *author,
+            _ => 0,
+        };
+        Plan {
+            footprint: Footprint::of(request),
+            locking: Locking::Together,
+            site,
+            has_script: request.has_call(),
+            has_restarted: false,
+            author,
+            deadline,
+            key_misses: 0,
+            shard_misses: 0,
+            aborted: BTreeMap::new(),
+        }
+    }
+
+    /// What is locked in a shard; none if the shard takes no part.
+    pub(crate) fn lock_in(&self, slots: SlotRange) -> Option<Footprint> {
+        let mut footprint = self.footprint.within(slots);
+        let takes_part = !footprint.is_empty()
+            || self.shard_misses >= MISSES_BEFORE_ALL
+            || (self.footprint.is_empty() && slots.first == Slot::FIRST);
+        footprint.is_whole |= self.key_misses >= MISSES_BEFORE_WHOLE;
+        takes_part.then_some(footprint)
+    }
+}
+
+async fn run(attempt: &mut Attempt<'_, impl Cluster>, request: &Command) -> Result<Executed, Stop> {
+    attempt.lock().await?;
+    if let Command::Guarded { versions, .. } = request {
+        attempt.watch(versions)?;
+    }
+    let mut pending = Vec::new();
+    for (place, command) in request.commands().iter().enumerate() {
+        pending.push(match (attempt.plan.aborted.get(&place), command.as_call()) {
+            (Some(reply), _) => Pending::Ready(reply.clone()),
+            (None, Some(call)) => Pending::Ready(attempt.call(place, call).await?),
+            (None, None) => attempt.start(command).await?,
+        });
+    }
+    let mut completion = attempt.commit().await?;
+    // A client's node has the messages and invalidations of a write before the client has the reply.
+    if let Some(completion) = completion.take_if(|_| attempt.has_listeners) {
+        completion.run(attempt.cluster).await;
+    }
+    let replies = pending.into_iter().map(|pending| attempt.finish(pending)).collect();
+    Ok(Executed { reply: request.reply_of(replies), completion })
+}
+
+async fn renew<T>(cluster: &impl Cluster, id: TransactionId, shards: Vec<Slot>) -> T {
+    loop {
+        cluster.sleep(RENEW_EVERY).await;
+        shards.iter().for_each(|shard| cluster.tell(*shard, Step::Renew.of(id)));
+    }
+}
+
+/// The keys of a command, in its order.
+pub(crate) fn keys_of(command: &Command) -> Vec<Bytes> {
+    let mut keys = Vec::new();
+    command.for_each_key(&mut |key| keys.push(key.clone()));
+    keys
+}

@@ -1,0 +1,112 @@
+//! Redis transactions across shards: two-phase locking, and two-phase commit with the decision in a participant's log.
+//!
+//! Source: Gray, "Notes on data base operating systems", 1978; Corbett et al., "Spanner", 2012, section 4.2.1.
+//! Model: asynchronous; any node may crash; each shard is a Raft group.
+//! Safety: transactions are atomic, and strictly serializable together with single commands.
+//! Liveness: every transaction ends. Needs: its shards keep their leaders for long enough.
+//! Departures: locks are leases in the leaders' memory. A participant that only reads logs nothing. Aborts are presumed.
+//! Omitted: snapshot reads without locks.
+//! Cost: three round trips before the reply, two of them with a commit. A read has two, and no log entry.
+//! Read next: `docs/internals/redis-transactions.md`.
+//!
+//! What lives here: the coordinator, and the recovery of the transactions that a coordinator has left. Both are `async` functions
+//! that need no particular executor, so the server and the simulator run the same code.
+//!
+//! What must never live here: the participant (`quorate-redis-keyspace`), and a clock, a socket, a thread or randomness.
+//!
+//! Open first: `coordinator.rs`, `attempt.rs`, `commands.rs`.
+
+mod attempt;
+mod commands;
+mod completion;
+mod concurrency;
+mod coordinator;
+mod scripts;
+mod values;
+
+use std::time::Duration;
+
+use quorate_core::{Mutants, UnixMillis};
+use quorate_redis::script::{Call, Evaluation};
+use quorate_redis::{Command, Reply, Slot, SlotRange};
+
+pub use completion::{Completion, recover};
+pub use coordinator::{Executed, ScriptSite, execute};
+
+/// The names of the deliberate bugs in the coordinator and in recovery.
+pub const MUTANTS: &[&str] = &[
+    "locks_in_any_order",
+    "presumes_a_lost_decision_aborted",
+    "forgets_before_all_have_committed",
+    "recovers_without_asking",
+];
+
+/// The way to the shards' leaders.
+pub trait Transport {
+    /// Sends a command to the shard of a slot, and follows its leader for some seconds. The error says why there is no reply.
+    fn ask(&self, slot: Slot, command: Command) -> impl Future<Output = Result<Reply, String>>;
+
+    /// The deliberate bugs that are switched on.
+    fn mutants(&self) -> Mutants {
+        Mutants::default()
+    }
+}
+
+/// All that a coordinator needs from its world.
+pub trait Cluster: Transport {
+    /// A running script. Dropping it stops the script.
+    type Script: Script;
+
+    /// The slots of each shard, in order. The list may be old; it must become current some time after a `Moved`.
+    fn shards(&self) -> Vec<SlotRange>;
+
+    /// As [`Transport::ask`], in the background.
+    fn tell(&self, slot: Slot, command: Command);
+
+    /// Ends after some time.
+    fn sleep(&self, time: Duration) -> impl Future<Output = ()>;
+
+    /// A monotonic time.
+    fn uptime(&self) -> Duration;
+
+    /// A number that no other coordinator draws.
+    fn random(&self) -> u64;
+
+    /// Computes something that may take seconds. None if the process stops.
+    fn compute<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = Option<T>>;
+
+    /// Starts a script at a time. `has_restarted` says whether an earlier run ended with [`ScriptEvent::Restart`].
+    fn start(&self, call: &Call, now: UnixMillis, has_restarted: bool) -> Self::Script;
+}
+
+/// A script as a coroutine.
+pub trait Script {
+    /// Runs the script up to its next event.
+    fn next(&mut self) -> impl Future<Output = ScriptEvent>;
+
+    /// Gives it the reply to its command; none to abort it at a limit.
+    fn reply(&mut self, reply: Option<Reply>);
+}
+
+/// Why a script has paused.
+#[derive(Debug)]
+pub enum ScriptEvent {
+    /// It waits for the reply to a command.
+    Command(Command),
+    /// It must start again, without its writes.
+    Restart,
+    /// It has ended.
+    Done(Evaluation),
+}
+
+/// Why a transaction has no reply.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Failure {
+    /// It did not happen.
+    NotDone(String),
+    /// It may have happened.
+    Unknown(String),
+}

@@ -1,0 +1,458 @@
+//! Commands that need whole values of several shards, such as `RENAME`, `SUNIONSTORE`, `BITOP` and `SORT … BY`.
+//!
+//! The coordinator copies the sources into an empty store of its own, executes the command there, and installs the result in the
+//! destination's shard. So the store's code decides every reply.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use quorate_core::UnixMillis;
+use quorate_redis::bitmap::Bitmap;
+use quorate_redis::cardinality::Cardinality;
+use quorate_redis::collection::{
+    AddCondition, Collection, Combine, How, Named, Part, Range, SortedAction, Span, Then,
+};
+use quorate_redis::command::{Expiry, KEY_BYTES_MAX, Kind, WRITTEN_BYTES_MAX};
+use quorate_redis::cross_shard::{CrossShard, Install};
+use quorate_redis::database::Database;
+use quorate_redis::dump::Dump;
+use quorate_redis::extended::Extended;
+use quorate_redis::geo::{Geo, Output, Search};
+use quorate_redis::score::Score;
+use quorate_redis::sort::{Lookup, Sort, Sorting};
+use quorate_redis::store::{Fork, stored_event};
+use quorate_redis::{Command, Refusal, Reply};
+
+use crate::attempt::{Attempt, Stop};
+use crate::commands::{length, named};
+use crate::coordinator::keys_of;
+use crate::{Cluster, Failure};
+
+/// How many keys are read in one round trip: of a command, and of the patterns of `SORT`, whose values are usually short.
+const SOURCES_AT_ONCE: usize = 2;
+const LOOKUPS_AT_ONCE: usize = 256;
+
+/// Up to how many members of one set are looked up in the others, instead of copying those.
+const PROBES_MAX: i64 = 1 << 16;
+
+/// A value in parts, while it is read and after.
+struct Export {
+    key: Bytes,
+    payloads: Vec<Bytes>,
+    expiry: Expiry,
+    next: Option<Bytes>,
+}
+
+impl Export {
+    fn of(key: Bytes) -> Self {
+        Export { key, payloads: Vec::new(), expiry: Expiry::Never, next: Some(Bytes::new()) }
+    }
+
+    /// The read of the next part, unless the value is complete.
+    fn read(&self) -> Option<Command> {
+        self.next.clone().map(|from| Dump::Part { key: self.key.clone(), from }.into())
+    }
+
+    fn add(&mut self, reply: Reply) -> Result<(), Stop> {
+        self.next = None;
+        match &reply {
+            Reply::Missing => Ok(()),
+            Reply::List(part) => {
+                let [Reply::Integer(deadline), _, _, Reply::Value(payload), next] = &part[..]
+                else {
+                    return Err(unsupported());
+                };
+                self.expiry = u64::try_from(*deadline)
+                    .map_or(Expiry::Never, |time| Expiry::At(UnixMillis(time)));
+                self.payloads.push(payload.clone());
+                if let Reply::Value(next) = next {
+                    self.next = Some(next.clone());
+                }
+                Ok(())
+            }
+            _ => Err(Stop::Reply(reply)),
+        }
+    }
+
+    /// The commands that give the key this value, or delete it.
+    fn installs(self, event: &Bytes) -> Vec<Command> {
+        let (Export { key, expiry, .. }, count) = (&self, self.payloads.len());
+        let install = |(place, payload): (usize, &Bytes)| {
+            let (expiry, event) = if place + 1 == count {
+                (*expiry, event.clone())
+            } else {
+                (Expiry::Never, Bytes::new())
+            };
+            CrossShard::Install(Install {
+                key: key.clone(),
+                payload: Some(payload.clone()),
+                extends: place > 0,
+                expiry,
+                event,
+            })
+            .into()
+        };
+        match count {
+            0 => vec![Command::Delete { keys: vec![key.clone()] }],
+            _ => self.payloads.iter().enumerate().map(install).collect(),
+        }
+    }
+}
+
+impl<C: Cluster> Attempt<'_, C> {
+    pub(crate) async fn on_values(
+        &mut self,
+        database: Database,
+        command: &Command,
+    ) -> Result<Reply, Stop> {
+        match command {
+            Command::Rename { from, to, only_if_missing } => {
+                self.rename(database, from, to, *only_if_missing).await
+            }
+            Command::Copy { from, to, replace } => {
+                self.copy((database, from), (database, to), *replace).await
+            }
+            Command::CopyTo { from, to, database: other, replace } => {
+                self.copy((database, from), (*other, to), *replace).await
+            }
+            Command::Collection(Collection::KeepRange { from, to, range }) => {
+                self.keep_range(database, from, to, range).await
+            }
+            _ => {
+                let sources = self.sources(database, command).await?;
+                self.compute(database, sources, command.clone()).await
+            }
+        }
+    }
+
+    async fn rename(
+        &mut self,
+        database: Database,
+        from: &Bytes,
+        to: &Bytes,
+        only_if_missing: bool,
+    ) -> Result<Reply, Stop> {
+        Ok(
+            match self
+                .transfer((database, from), (database, to), !only_if_missing, "grename_to")
+                .await?
+            {
+                None => Reply::Refused(Refusal::NoSuchKey),
+                Some(false) => Reply::Integer(0),
+                Some(true) => {
+                    let event = "grename_from".into();
+                    let delete = Install {
+                        key: from.clone(),
+                        payload: None,
+                        extends: false,
+                        expiry: Expiry::Never,
+                        event,
+                    };
+                    self.queue(Command::from(CrossShard::Install(delete)).in_database(database))?;
+                    if only_if_missing { Reply::Integer(1) } else { Reply::Done }
+                }
+            },
+        )
+    }
+
+    async fn copy(
+        &mut self,
+        from: (Database, &Bytes),
+        to: (Database, &Bytes),
+        replaces: bool,
+    ) -> Result<Reply, Stop> {
+        Ok(Reply::Integer(
+            (self.transfer(from, to, replaces, "gcopy_to").await? == Some(true)).into(),
+        ))
+    }
+
+    /// Copies a value. Returns whether it did; none if there is no value.
+    async fn transfer(
+        &mut self,
+        from: (Database, &Bytes),
+        to: (Database, &Bytes),
+        replaces: bool,
+        event: &'static str,
+    ) -> Result<Option<bool>, Stop> {
+        let exists = self.queue(Command::Exists { keys: vec![to.1.clone()] }.in_database(to.0))?;
+        let mut values = self.export(from.0, [from.1.clone()].into(), 1).await?;
+        let is_free = self.take(exists) == Reply::Integer(0) || replaces;
+        let Some(value) = values.pop() else { return Ok(None) };
+        if is_free {
+            self.install(to.0, Export { key: to.1.clone(), ..value }, event.into()).await?;
+        }
+        Ok(Some(is_free))
+    }
+
+    /// Copies only the range, however large the sorted set is.
+    async fn keep_range(
+        &mut self,
+        database: Database,
+        from: &Bytes,
+        to: &Bytes,
+        range: &Range,
+    ) -> Result<Reply, Stop> {
+        let read =
+            Collection::Sorted { key: from.clone(), action: SortedAction::Range(range.clone()) };
+        let members = match self.fetch([Command::Collection(read).in_database(database)]).await? {
+            [Reply::List(members)] => members,
+            [refused] => return Ok(refused),
+        };
+        let source = add_members(
+            Kind::SortedSet,
+            from,
+            members.chunks_exact(2).map(|pair| (&pair[0], &pair[1])),
+        );
+        let span = Span::Ranks { start: 0, end: -1 };
+        let range = Range { span, reversed: false, offset: 0, limit: u64::MAX };
+        let keep = Collection::KeepRange { from: from.clone(), to: to.clone(), range };
+        self.compute(database, vec![source], Command::Collection(keep)).await
+    }
+
+    /// The commands that give an empty store all that a command reads.
+    async fn sources(
+        &mut self,
+        database: Database,
+        command: &Command,
+    ) -> Result<Vec<Command>, Stop> {
+        if let Command::Collection(Collection::Combine(combine)) = command
+            && let Some(sources) = self.probe(database, combine).await?
+        {
+            return Ok(sources);
+        }
+        let mut keys = keys_of(command);
+        if let Some((to, false)) = destination(command)
+            && let Some(place) = keys.iter().position(|key| key == to)
+        {
+            keys.remove(place);
+        }
+        let mut values = self.export(database, keys.into_iter().collect(), SOURCES_AT_ONCE).await?;
+        if let Command::Extended(extended) = command
+            && let Extended::Sort(Sort::Elements(sorting)) = &**extended
+        {
+            let keys = self.looked_up(database, sorting).await?;
+            values.extend(self.export(database, keys, LOOKUPS_AT_ONCE).await?);
+        }
+        Ok(values.into_iter().flat_map(|value| value.installs(&Bytes::new())).collect())
+    }
+
+    /// An intersection or a difference needs only the members of one set. None if the sets are to be copied whole.
+    async fn probe(
+        &mut self,
+        database: Database,
+        combine: &Combine,
+    ) -> Result<Option<Vec<Command>>, Stop> {
+        if combine.how == How::Union {
+            return Ok(None);
+        }
+        let lengths = |key| {
+            [length(Kind::Set, key), length(combine.kind, key)]
+                .map(|read| read.in_database(database))
+        };
+        let reads = combine.keys.iter().flat_map(lengths).collect();
+        let mut sets = Vec::new();
+        for (key, lengths) in combine.keys.iter().zip(self.fetch_all(reads).await?.chunks(2)) {
+            sets.push(match lengths {
+                [Reply::Integer(length), _] => (*length, Kind::Set, key),
+                [_, Reply::Integer(length)] => (*length, combine.kind, key),
+                _ => return Ok(None),
+            });
+        }
+        let base = if combine.how == How::Difference { sets.first() } else { sets.iter().min() };
+        let total: i64 = sets.iter().map(|(length, ..)| length).sum();
+        let is_cheaper =
+            |length: i64| length <= PROBES_MAX && 2 * length * (sets.len() as i64) < total;
+        let Some((_, kind, key)) = base.filter(|(length, ..)| is_cheaper(*length)) else {
+            return Ok(None);
+        };
+        let read = named(*kind, key, Named::All { part: Part::Names }).in_database(database);
+        let [Reply::List(members)] = self.fetch([read]).await? else { return Err(unsupported()) };
+        let mut sources = Vec::new();
+        for (_, kind, key) in sets {
+            let read =
+                named(kind, key, Named::Get { names: strings(&members) }).in_database(database);
+            let [Reply::List(found)] = self.fetch([read]).await? else { return Err(unsupported()) };
+            sources.push(add_members(kind, key, members.iter().zip(&found)));
+        }
+        Ok(Some(sources))
+    }
+
+    /// The keys that the patterns of a sorting name.
+    async fn looked_up(
+        &mut self,
+        database: Database,
+        sorting: &Sorting,
+    ) -> Result<BTreeSet<Bytes>, Stop> {
+        let mut elements = Sorting { get: vec![Lookup::Element], to: None, ..sorting.clone() };
+        if let Some(Lookup::Key { .. }) = sorting.by {
+            (elements.by, elements.offset, elements.limit) = (None, 0, u64::MAX);
+        }
+        let read = Command::from(Extended::Sort(Sort::Elements(elements))).in_database(database);
+        let (mut keys, mut bytes) = (BTreeSet::new(), 0);
+        let [Reply::List(elements)] = self.fetch([read]).await? else { return Ok(keys) };
+        for lookup in sorting.by.iter().chain(&sorting.get) {
+            let Lookup::Key { prefix, suffix, .. } = lookup else { continue };
+            for element in strings(&elements) {
+                let key = [&prefix[..], &element, suffix].concat();
+                spend(&mut bytes, key.len() + size_of::<Export>())?;
+                keys.extend((key.len() <= KEY_BYTES_MAX).then(|| key.into()));
+            }
+        }
+        Ok(keys)
+    }
+
+    /// The values of those keys that have one.
+    async fn export(
+        &mut self,
+        database: Database,
+        keys: BTreeSet<Bytes>,
+        at_once: usize,
+    ) -> Result<Vec<Export>, Stop> {
+        let (mut values, mut bytes) = (Vec::from_iter(keys.into_iter().map(Export::of)), 0);
+        for some in values.chunks_mut(at_once) {
+            while some.iter().any(|value| value.next.is_some()) {
+                let reads = some
+                    .iter()
+                    .filter_map(Export::read)
+                    .map(|read| read.in_database(database))
+                    .collect();
+                let replies = self.fetch_all(reads).await?;
+                for (value, reply) in
+                    some.iter_mut().filter(|value| value.next.is_some()).zip(replies)
+                {
+                    spend(&mut bytes, reply.bytes())?;
+                    value.add(reply)?;
+                }
+            }
+        }
+        values.retain(|value| !value.payloads.is_empty());
+        Ok(values)
+    }
+
+    /// Sends one part at a time, so that each fits into a message.
+    async fn install(
+        &mut self,
+        database: Database,
+        value: Export,
+        event: Bytes,
+    ) -> Result<(), Stop> {
+        for command in value.installs(&event) {
+            if let [refused @ Reply::Refused(_)] =
+                self.fetch([command.in_database(database)]).await?
+            {
+                return Err(Stop::Reply(refused));
+            }
+        }
+        Ok(())
+    }
+
+    /// Executes a command on copies of its sources, and installs its result.
+    async fn compute(
+        &mut self,
+        database: Database,
+        sources: Vec<Command>,
+        command: Command,
+    ) -> Result<Reply, Stop> {
+        let (at, event) = (self.at, stored_event(&command));
+        let computed = self.cluster.compute(move || execute_on_copies(at, sources, command)).await;
+        let (reply, result) = computed
+            .ok_or_else(|| Stop::Failed(Failure::NotDone("the node has stopped".into())))??;
+        if let Some(result) = result {
+            self.install(database, result, event).await?;
+        }
+        Ok(reply)
+    }
+}
+
+/// Returns the reply, and the new value of the command's destination.
+fn execute_on_copies(
+    at: UnixMillis,
+    mut commands: Vec<Command>,
+    command: Command,
+) -> Result<(Reply, Option<Export>), Stop> {
+    let (mut store, mut result) =
+        (Fork::empty(at), destination(&command).map(|(key, _)| Export::of(key.clone())));
+    commands.push(command);
+    let mut replies = match store.run(&commands, None).map_err(|_| unsupported())? {
+        Reply::List(replies) => replies,
+        limit => return Err(Stop::Reply(limit)),
+    };
+    let reply = replies.pop().unwrap_or(Reply::Missing);
+    if let Some(refused) = replies.into_iter().find(|reply| matches!(reply, Reply::Refused(_))) {
+        return Err(Stop::Reply(refused));
+    }
+    result.take_if(|_| matches!(reply, Reply::Refused(_)));
+    while let Some(value) = &mut result
+        && let Some(read) = value.read()
+    {
+        value.add(store.read(&read).map_err(|_| unsupported())?)?;
+    }
+    Ok((reply, result))
+}
+
+/// The key that a command writes, and whether its old value counts.
+fn destination(command: &Command) -> Option<(&Bytes, bool)> {
+    match command {
+        Command::Collection(
+            Collection::Combine(Combine { then: Then::Keep { to }, .. })
+            | Collection::KeepRange { to, .. },
+        ) => Some((to, false)),
+        Command::Extended(extended) => match &**extended {
+            Extended::Cardinality(Cardinality::Merge { to, .. }) => Some((to, true)),
+            Extended::Bitmap(Bitmap::Combine { to, .. })
+            | Extended::Geo(Geo::Search(Search { output: Output::Keep { to, .. }, .. }))
+            | Extended::Sort(Sort::Elements(Sorting { to: Some(to), .. })) => Some((to, false)),
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
+/// The command that adds members, each with its score, or with `Done` in a set. Those with `Missing` are left out.
+fn add_members<'a>(
+    kind: Kind,
+    key: &Bytes,
+    members: impl Iterator<Item = (&'a Reply, &'a Reply)>,
+) -> Command {
+    let members = members.filter_map(|member| match member {
+        (Reply::Value(name), Reply::Score(score)) => Some((*score, name.clone())),
+        (Reply::Value(name), Reply::Done) => Some((Score::default(), name.clone())),
+        _ => None,
+    });
+    Command::Collection(match kind {
+        Kind::Set => {
+            Collection::Add { key: key.clone(), members: members.map(|(_, name)| name).collect() }
+        }
+        _ => {
+            let action = SortedAction::Add {
+                members: members.collect(),
+                condition: AddCondition::default(),
+                counts_changed: false,
+            };
+            Collection::Sorted { key: key.clone(), action }
+        }
+    })
+}
+
+fn strings(replies: &[Reply]) -> Vec<Bytes> {
+    replies
+        .iter()
+        .filter_map(
+            |reply| if let Reply::Value(string) = reply { Some(string.clone()) } else { None },
+        )
+        .collect()
+}
+
+/// Counts bytes that the coordinator holds.
+fn spend(total: &mut u64, bytes: usize) -> Result<(), Stop> {
+    *total += bytes as u64;
+    if *total > WRITTEN_BYTES_MAX {
+        Err(Stop::Reply(Reply::Refused(Refusal::OverBudget)))
+    } else {
+        Ok(())
+    }
+}
+
+fn unsupported() -> Stop {
+    Stop::Reply(Reply::Refused(Refusal::Unsupported))
+}
