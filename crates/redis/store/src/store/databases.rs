@@ -1,7 +1,7 @@
 //! Maps the number of a database to the *id* under which its keys are stored.
 //!
 //! A swap exchanges two ids, and a flush gives a database a new one. So neither touches a key. The keys of an id that no database
-//! has are out of reach, and are removed in steps (`removal.rs`). Elements are stored by the id of their value, without a database.
+//! has are out of reach, and are removed in steps (`removal.rs`). Elements are stored by the id of their value alone.
 
 use bytes::{Buf, BufMut, Bytes};
 use quorate_engine::Engine;

@@ -43,7 +43,7 @@ fn prefix(slot: Slot, family: u8) -> [u8; PREFIX_BYTES] {
     [SLOT, high, low, family]
 }
 
-/// Begins a key of the family `KEY` or `DEADLINE`, with room for exactly so many more bytes. An id that is spelled out selects the
+/// Begins a key of the family `KEY` or `DEADLINE`, with room for so many more bytes. An id that is spelled out selects the
 /// next family, and follows it as a varint.
 fn partition_prefix((DatabaseId(mut id), slot): Partition, family: u8, more: usize) -> BytesMut {
     let id_bytes = (u64::BITS - id.leading_zeros()).div_ceil(7) as usize;
