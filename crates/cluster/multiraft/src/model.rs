@@ -210,11 +210,6 @@ pub trait Model: StateMachine + Sized {
         false
     }
 
-    /// Whether the model holds answers back for a short time. The replica is not removed meanwhile.
-    fn holds_answers(&self) -> bool {
-        false
-    }
-
     /// Whether the model is busy with an [`Event::Transfer`](crate::Event::Transfer). Changes of members wait meanwhile.
     fn is_transferring(&self) -> bool {
         false

@@ -336,6 +336,57 @@ async fn a_command_that_needs_an_upgrade_fails_alone_in_its_pipeline() {
     );
 }
 
+#[tokio::test]
+async fn a_message_that_a_later_one_of_its_publisher_has_overtaken_closes_its_subscribers() {
+    let forms = [
+        "PUBLISH news TEXT\n",
+        "SPUBLISH news TEXT\n",
+        "MULTI\nINCR a\nPUBLISH news TEXT\nEXEC\n",
+        "EVAL \"redis.call('publish', 'news', 'TEXT')\" 1 a\n",
+        "EVAL \"redis.call('publish', 'news', 'TEXT')\" 0\n",
+    ];
+    for (first, second) in forms.iter().flat_map(|first| forms.map(|second| (first, second))) {
+        let shards = MemoryKeyspace::new(SHARDS, vec![member(1)]);
+        let keyspace = Arc::new(Swapping { shards, delayed: Mutex::default() });
+        let service = Arc::new(Service::new(keyspace, None, Config::default()));
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback works");
+        let address = listener.local_addr().expect("loopback works");
+        tokio::spawn(serve(listener, Port::Any, service, std::future::pending()));
+        let [first, second] = [first.replace("TEXT", "first"), second.replace("TEXT", "second")];
+        let requests = format!("HELLO 3\nSUBSCRIBE news\nSSUBSCRIBE news\n{first}PING\n{second}");
+        let mut client = TcpStream::connect(address).await.expect("loopback works");
+        client.write_all(requests.as_bytes()).await.expect("loopback works");
+        let mut heard = String::new();
+        let read = timeout(WITHIN, client.read_to_string(&mut heard)).await;
+        read.expect("the server hangs up").expect("loopback works");
+        assert!(heard.contains("second") && !heard.contains("first"), "{requests}{heard}");
+    }
+}
+
+/// Answers the first write early, and executes it after the second.
+struct Swapping {
+    shards: MemoryKeyspace,
+    delayed: Mutex<Option<(Slot, Command)>>,
+}
+
+impl Keyspace for Swapping {
+    fn ask(&self, slot: Slot, command: Command) -> Asking<'_, Reply> {
+        if command.is_read() {
+            return self.shards.ask(slot, command);
+        }
+        let first = self.delayed.lock().unwrap().replace((slot, command.clone()));
+        Box::pin(async move {
+            let Some(first) = first else { return Ok(Reply::Done) };
+            let reply = self.shards.ask(slot, command).await;
+            self.shards.ask(first.0, first.1).await.and(reply)
+        })
+    }
+
+    fn topology(&self) -> Arc<Topology> {
+        self.shards.topology()
+    }
+}
+
 /// Two shards at a feature level, which record the keys of all requests in order.
 struct Recording {
     shards: MemoryKeyspace,
@@ -354,7 +405,8 @@ impl Recording {
 }
 
 impl Keyspace for Recording {
-    fn ask(&self, slot: Slot, command: Command) -> Asking<'_, Reply> {
+    fn ask(&self, slot: Slot, mut command: Command) -> Asking<'_, Reply> {
+        command.adapt_to(self.level);
         if command.level() > self.level {
             return Box::pin(async { Err(Unavailable::NotDone(BEFORE_UPGRADE.into())) });
         }

@@ -4,8 +4,11 @@
 //! can sleep. A leader need not prove that it still leads: the next one tells the listener whether it has missed a message.
 //!
 //! The answer to a command that has published is held until the listeners have received the message. So the publisher's next
-//! message comes later, even through another shard. The answer to any other write waits only for the listeners of the node that
-//! sent it. A client's own node then knows of the change when the client does, and a dead node holds up no such write.
+//! message comes later, even through another shard. No answer waits for a dropped listener, whose node
+//! [checks the order](quorate_redis::publish_order) itself.
+//!
+//! The answer to any other write waits only for the listeners of the node that sent it. A client's own node then knows of the
+//! change when the client does, and a dead node holds up no such write.
 //!
 //! Only answers to clients are held. The next round of scripts, and the writes behind it, do not wait for a listener.
 
@@ -29,10 +32,6 @@ const POLL_TICKS: u32 = 2;
 /// After how many ticks without a request a listener is dropped.
 const LEASE_TICKS: u32 = 30;
 
-/// For how many ticks a publisher still waits for a listener that was dropped. A delivery may be in flight, which the publisher's
-/// next message must not overtake.
-const GRACE_TICKS: u32 = 5;
-
 /// What a leader has for its listeners, beside the feed in its store.
 #[derive(Default)]
 pub(crate) struct Feeds {
@@ -41,8 +40,8 @@ pub(crate) struct Feeds {
     receipts: BTreeMap<RequestId, Vec<Receipt>>,
     /// The same of the last round of scripts, until its clients are answered.
     pub(crate) of_round: Vec<Receipt>,
-    /// The answers that wait for listeners, each with the ticks since one of those was dropped.
-    held: Vec<(RequestId, Answer, Vec<Receipt>, u32)>,
+    /// The answers that wait for listeners.
+    held: Vec<(RequestId, Answer, Vec<Receipt>)>,
 }
 
 struct Listener {
@@ -75,10 +74,6 @@ impl Feeds {
             feed.is_subscribed(**name) && listener.node.is_some_and(|node| !peers.is_stopping(node))
         });
         staying.map(|(name, listener)| (*name, listener.acknowledged)).collect()
-    }
-
-    pub(crate) fn holds_any(&self) -> bool {
-        !self.held.is_empty()
     }
 
     fn is_idle(&self) -> bool {
@@ -169,12 +164,7 @@ impl<E: Engine> Slots<E> {
                 (receipt.has_message && !self.config.mutants().has("answers_before_delivery"))
                     || (is_senders && !self.config.mutants().has("answers_before_invalidation"))
             };
-            held.push((
-                id,
-                response,
-                receipts[&id].iter().filter(is_awaited).copied().collect(),
-                0,
-            ));
+            held.push((id, response, receipts[&id].iter().filter(is_awaited).copied().collect()));
         }
         let is_flushing = replica.state.transfer.as_ref().is_some_and(Transfer::is_flushing);
         for (name, listener) in listeners {
@@ -186,14 +176,9 @@ impl<E: Engine> Slots<E> {
                 answers.push((id, Ok(reply)));
             }
         }
-        let released = held.extract_if(.., |(_, _, receipts, ticks)| {
-            let may_arrive = |it: &Receipt| {
-                it.has_message && *ticks < GRACE_TICKS && store.feed().is_dropped(it.listener)
-            };
-            receipts.retain(|it| !store.feed().is_received(it) || may_arrive(it));
-            receipts.is_empty()
-        });
-        answers.extend(released.map(|(id, response, ..)| (id, response)));
+        let is_received = |receipt: &Receipt| store.feed().is_received(receipt);
+        let released = held.extract_if(.., |(_, _, receipts)| receipts.iter().all(is_received));
+        answers.extend(released.map(|(id, response, _)| (id, response)));
     }
 
     /// Drops the listeners that have not asked for long. Returns whether there are others.
@@ -201,10 +186,6 @@ impl<E: Engine> Slots<E> {
         let Some(replica) = self.shards.get_mut(group) else { return false };
         replica.state.feeds.listeners.values_mut().for_each(|listener| listener.ticks += 1);
         drop_listeners(replica, |listener| listener.ticks > LEASE_TICKS);
-        let feed = replica.state.store.feed();
-        for (.., receipts, ticks) in &mut replica.state.feeds.held {
-            *ticks += u32::from(receipts.iter().any(|it| feed.is_dropped(it.listener)));
-        }
         !replica.state.feeds.is_idle()
     }
 

@@ -368,10 +368,6 @@ impl<E: Engine> Model for SlotState<E> {
         has_moved
     }
 
-    fn holds_answers(&self) -> bool {
-        self.feeds.holds_any()
-    }
-
     fn is_transferring(&self) -> bool {
         self.transfer.is_some()
     }

@@ -46,6 +46,9 @@ impl<E: Engine> Slots<E> {
             return Err(Failure::Unsupported("there is no hash keyspace; create it first"));
         }
         command.adapt_to(store_level(cx.host));
+        if self.config.mutants().has("publishes_without_a_stamp") {
+            command.for_each_stamp(&mut |stamp| *stamp = None);
+        }
         if command.level() > store_level(cx.host) {
             return Err(Failure::Unsupported(quorate_redis::extended::BEFORE_UPGRADE));
         }

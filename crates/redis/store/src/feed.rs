@@ -120,11 +120,6 @@ impl Feed {
         self.listeners.remove(&listener);
     }
 
-    /// Whether a listener is not registered any more.
-    pub fn is_dropped(&self, listener: u64) -> bool {
-        !self.listeners.contains_key(&listener)
-    }
-
     /// Whether a listener has topics. One without topics asks no more.
     pub fn is_subscribed(&self, listener: u64) -> bool {
         self.listeners.get(&listener).is_some_and(|listener| !listener.topics.is_empty())

@@ -113,6 +113,7 @@ impl Command {
         }
         if level < StoreLevel::CrossShard {
             confine_flushes(self);
+            self.for_each_stamp(&mut |stamp| *stamp = None);
         }
         if let Command::Clear { limit, .. } = self.unwrapped_mut()
             && level >= StoreLevel::Collections
@@ -333,6 +334,7 @@ fn lock(command: &Lock) -> StoreLevel {
 
 fn message(command: &Message) -> StoreLevel {
     match command {
+        Message::Publish(message) if message.stamp.is_some() => StoreLevel::CrossShard,
         Message::Count { .. }
         | Message::List { .. }
         | Message::Sign { .. }
@@ -351,6 +353,7 @@ fn rate_limit(command: &Algorithm) -> StoreLevel {
 fn script(command: &Script) -> StoreLevel {
     match command {
         Script::Call(call) if call.database != Database::FIRST => StoreLevel::CrossShard,
+        Script::Call(call) if call.stamp.is_some() => StoreLevel::CrossShard,
         Script::Call(call) if call.scope == Scope::Shard => StoreLevel::ShardWide,
         Script::Call(_)
         | Script::Keep { .. }

@@ -29,6 +29,7 @@ pub mod message;
 pub mod notification;
 pub mod number;
 pub mod pattern;
+pub mod publish_order;
 pub mod rate_limit;
 pub mod reply;
 pub mod score;

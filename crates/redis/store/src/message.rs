@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use crate::extended::{Extended, Family};
 use crate::notification::Setting;
+use crate::publish_order::Stamp;
 use crate::slot::Slot;
 
 /// The most bytes of topics that the clients of one node subscribe to, as [`Topic::bytes`] counts them. They fit into a request.
@@ -56,6 +57,8 @@ pub struct Publication {
     pub payload: Bytes,
     /// Whether the channel is in a slot, like a key. Any shard takes a message on another channel.
     pub is_sharded: bool,
+    /// Its place among its publisher's messages. None for a notification, and below feature level 9.
+    pub stamp: Option<Stamp>,
 }
 
 /// Something that a client subscribes to.

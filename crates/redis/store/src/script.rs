@@ -14,6 +14,7 @@ use crate::command::{Command, UnixMillis};
 use crate::database::Database;
 use crate::extended::{Extended, Family};
 use crate::level::StoreLevel;
+use crate::publish_order::Stamp;
 use crate::reply::Reply;
 
 /// How long a script may run off the event loop.
@@ -73,6 +74,8 @@ pub struct Call {
     pub anchor: Option<Bytes>,
     /// The other arguments.
     pub arguments: Vec<Bytes>,
+    /// The stamp of the messages that it publishes.
+    pub stamp: Option<Stamp>,
     /// Whether it may not write.
     pub is_read_only: bool,
     /// The keys that it may use, declared or not.

@@ -137,7 +137,7 @@ pub(crate) fn run(mutants: Mutants, plan: &Plan, is_traced: bool) -> Outcome<Tal
     let heartbeat_interval = slots::election_timeout(seed) / 10;
     let parts = Ensemble::of(SlotTrial::new(plan.bounds.operations, REPLICAS, growth, machines))
         .with(if setting.is_calm { etcd.without_faults() } else { etcd })
-        .with(PubSub::new(plan.bounds.operations, machines, setting.is_calm))
+        .with(PubSub::new(plan.bounds.operations, machines, setting.is_calm).starting_at(level))
         .with_if(setting.has_queues, Queues::new())
         .with_if(setting.has_timed, Timed::new())
         .with_if(

@@ -331,6 +331,14 @@ fn every_mutant_of_pubsub_and_tracking_is_caught() {
 }
 
 #[test]
+fn a_delivery_to_a_dropped_listener_is_not_passed_on_behind_a_later_message() {
+    let run = |mutants| (0..10).find_map(|seed| slots::judge_slow_link(mutants, seed).result.err());
+    assert_eq!(run(Mutants::NONE), None);
+    let caught = run(Mutants::only("publishes_without_a_stamp")).expect("the mutant is caught");
+    assert!(caught.what.contains("of the same publisher"), "{caught}");
+}
+
+#[test]
 fn the_whole_database_catches_mutants_of_its_hazards() {
     // With three nodes no replica moves, so only a lost disk can make one forget.
     let mut seeds = seeds_with("lost disks");
@@ -463,7 +471,6 @@ fn seeds_with_rare_orders_of_events_break_no_rule() {
         (4_199_108_287, "a transferee restarts during the transfer"),
         (777_327_477_503, "a listener's node has just restarted"),
         (87_605_195_950, "a sleeping leader falls back to members of long ago"),
-        (702_702_199_003, "a listener is dropped with a delivery in flight"),
         (129_050_183_346, "a deposed leader proposes a PUBLISH"),
         (316_121_256_557, "both ends of a move are silent, and a disk is lost"),
         (120, "a replica leaves while it holds the answer to a PUBLISH"),

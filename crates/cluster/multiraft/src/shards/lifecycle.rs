@@ -178,10 +178,9 @@ impl<M: Model> Shards<M> {
                 Some(shard) => !shard.is_at(self.config.raft.me),
                 None => directory.was_dropped(*group),
             };
-            let is_needed = replica.state.is_retained() || replica.state.holds_answers();
-            self.has_pending |= is_unwanted && is_needed;
+            self.has_pending |= is_unwanted && replica.state.is_retained();
             is_unwanted
-                && !is_needed
+                && !replica.state.is_retained()
                 && !members::is_outdated(&self.config, &replica.raft, directory.version)
         };
         let former = self.replicas.extract_if(.., is_former);

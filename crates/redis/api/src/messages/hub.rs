@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_frontend::memory_budget::MemoryBudget;
 use quorate_redis::message::{Event, Gap, Listen, Publication, TOPICS_BYTES_MAX, Topic, TopicKind};
+use quorate_redis::publish_order::PublishOrder;
 use quorate_redis::{Slot, SlotRange};
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
@@ -40,10 +41,12 @@ pub(crate) struct Hub {
     pub(crate) keyspace: Arc<dyn Keyspace>,
     pub(crate) limits: Limits,
     pub(crate) readers: Mutex<Readers>,
-    /// A random number, by which the shards know this node's links.
+    /// A random number, by which the shards know this node's links. Its stamps have it too.
     pub(crate) name: u64,
     /// How many requests the links have sent.
     pub(crate) requests: AtomicU64,
+    /// The sequence number of the next stamp.
+    pub(crate) stamps: AtomicU64,
     spawn_link: SpawnLink,
     table: Mutex<Table>,
     /// The newest version that is confirmed, with all before it.
@@ -62,6 +65,7 @@ struct Table {
     version: u64,
     /// By their first slots. Together they have all slots, once there are any.
     links: BTreeMap<Slot, Link>,
+    order: PublishOrder,
 }
 
 struct Link {
@@ -78,6 +82,8 @@ struct Link {
 pub(crate) struct Update {
     pub(crate) version: u64,
     pub(crate) topics: Vec<(Topic, u64)>,
+    /// Whether the link has a topic left.
+    pub(crate) is_subscribed: bool,
 }
 
 impl Link {
@@ -104,6 +110,7 @@ impl Hub {
             readers: Mutex::default(),
             name: getrandom::u64().unwrap_or_default(),
             requests: AtomicU64::new(1),
+            stamps: AtomicU64::new(0),
             spawn_link,
             table: Mutex::default(),
             confirmed: watch::Sender::new(0),
@@ -212,7 +219,8 @@ impl Hub {
         let Table { topics, links, version, .. } = &mut *guard;
         let link = links.get_mut(&first)?;
         let changed = std::mem::take(&mut link.changed);
-        if (registers || changed.is_empty()) && !topics.keys().any(|topic| link.has(topic)) {
+        let is_subscribed = topics.keys().any(|topic| link.has(topic));
+        if (registers || changed.is_empty()) && !is_subscribed {
             *link = Link::new(link.slots);
             self.note_confirmed(&guard);
             return None;
@@ -226,7 +234,7 @@ impl Hub {
         } else {
             changed.into_iter().map(count).collect()
         };
-        Some(Update { version: *version, topics })
+        Some(Update { version: *version, topics, is_subscribed })
     }
 
     /// A link's shard has confirmed a version, and ends with the slot `last`. If it was split, the rest gets another link.
@@ -275,9 +283,16 @@ impl Hub {
             [&message.channel, &message.payload].map(|bytes| Bytes::copy_from_slice(bytes));
         let mut reservation = self.limits.memory.reservation();
         let is_scarce = reservation.grow_to(channel.len() + payload.len()).is_err();
-        let copy = Publication { channel, payload, is_sharded: message.is_sharded };
+        let copy = Publication { channel, payload, ..*message };
         let shared = Arc::new(Shared { message: copy, _reservation: reservation });
-        for (topic, clients) in message.receivers(&lock(&self.table).topics) {
+        // One lock covers the check and the pushes, so that no other link comes between them.
+        let mut table = lock(&self.table);
+        let is_in_order = table.order.admit(message);
+        for (topic, clients) in message.receivers(&table.topics) {
+            if !is_in_order {
+                clients.values().for_each(|client| client.inbox.end_with_gap());
+                continue;
+            }
             let pattern = (topic.kind == TopicKind::Pattern).then_some(&topic.name);
             for client in clients.values() {
                 let push = Push::Message(shared.clone(), pattern.cloned());

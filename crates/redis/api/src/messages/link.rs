@@ -29,7 +29,9 @@ pub(crate) fn spawn(hub: Arc<Hub>, first: Slot, changes: Arc<Notify>, complete_u
 async fn run(hub: Arc<Hub>, first: Slot, changes: Arc<Notify>, complete_upto: Option<u64>) {
     let mut request = Listen::new(hub.name, first, complete_upto);
     let (mut heard, mut flushed) = (Instant::now(), Instant::now());
-    while let Some(Update { version, topics }) = hub.update(first, request.registration.is_none()) {
+    while let Some(Update { version, topics, is_subscribed }) =
+        hub.update(first, request.registration.is_none())
+    {
         request.number = hub.requests.fetch_add(1, Ordering::Relaxed);
         let is_poll = request.registration.is_some() && topics.is_empty();
         let command = Message::Listen(Listen { topics, ..request.clone() }).into();
@@ -46,7 +48,7 @@ async fn run(hub: Arc<Hub>, first: Slot, changes: Arc<Notify>, complete_upto: Op
             _ => None,
         };
         if let Some(delivery) = delivery {
-            take(&hub, &mut request, version, delivery);
+            take(&hub, &mut request, version, is_subscribed, delivery);
             (heard, flushed) = (Instant::now(), Instant::now());
             continue;
         }
@@ -61,11 +63,20 @@ async fn run(hub: Arc<Hub>, first: Slot, changes: Arc<Notify>, complete_upto: Op
 }
 
 /// Passes on what the shard has answered to a request with a version of the subscriptions, and prepares the next request.
-fn take(hub: &Arc<Hub>, request: &mut Listen, version: u64, delivery: Delivery) {
+fn take(
+    hub: &Arc<Hub>,
+    request: &mut Listen,
+    version: u64,
+    is_subscribed: bool,
+    delivery: Delivery,
+) {
     let has_listened = request.complete_upto.is_some();
     if let Some(gap) = request.advance(&delivery) {
         hub.report(request.slot, gap);
     }
-    hub.fan_out(delivery.events);
+    // Publishers do not wait for a link without topics. Its last messages may be overtaken, which is no gap for a new subscriber.
+    if is_subscribed {
+        hub.fan_out(delivery.events);
+    }
     hub.confirm(request.slot, version, delivery.last, has_listened);
 }

@@ -27,7 +27,8 @@ pub(crate) fn publish(request: &Request) -> Parsed {
         return Err(CHANNEL_TOO_LONG.into());
     }
     let is_sharded = request.name == "spublish";
-    Ok(Keyed::plain(Message::Publish(Publication { channel, payload, is_sharded }).into()))
+    let message = Publication { channel, payload, is_sharded, stamp: None };
+    Ok(Keyed::plain(Message::Publish(message).into()))
 }
 
 pub(crate) fn query(request: &[Bytes]) -> Parsed<Query<'_>> {

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use quorate_redis::Reply;
 use quorate_redis::database::Database;
 use quorate_redis::number::parse_integer;
+use quorate_redis::publish_order::Stamp;
 use quorate_redis::script::{Call, Scope, Script};
 
 use super::registry::{Registry, ask};
@@ -94,6 +95,7 @@ fn told(reply: Reply) -> Value {
 pub(crate) async fn call_without_keys(
     registry: &Registry,
     database: Database,
+    stamp: Stamp,
     scope: Scope,
     name: &str,
     request: &[Bytes],
@@ -102,7 +104,7 @@ pub(crate) async fn call_without_keys(
         Reply::Keys { mut keys, .. } => Value::Bulk(keys.pop().unwrap_or_default()),
         reply => told(reply),
     };
-    let call = Call { database, ..call(registry, scope, name, request)? };
+    let call = Call { database, stamp: Some(stamp), ..call(registry, scope, name, request)? };
     match ask(registry, keyed(call.clone(), key_or_told)).await? {
         Value::Bulk(key) => ask(registry, keyed(Call { anchor: Some(key), ..call }, told)).await,
         value => Ok(value),

@@ -120,6 +120,7 @@ impl Session {
         pipeline: &mut Vec<Keyed>,
         output: &mut Output,
     ) -> io::Result<()> {
+        self.stamp_pipeline(pipeline);
         let mut pipeline = Pipeline::of_client(self.port, std::mem::take(pipeline));
         self.service.commands.fetch_add(awaited.len() as u64, Ordering::Relaxed);
         for Awaited { value, is_silent } in awaited.drain(..) {

@@ -34,6 +34,7 @@ impl Session {
                 self.with_access(calls::call_without_keys(
                     registry,
                     self.selection.database(),
+                    self.next_stamp(),
                     self.port.scope(),
                     request.name,
                     request,

@@ -6,6 +6,7 @@
 //! | `transactions.rs`, `blocked.rs` | execute transactions, and commands that wait |
 //! | `local.rs` | chooses the handler of a command on the connection or the node |
 //! | the other files | are those handlers |
+//! | `stamps.rs` | numbers the connection's messages |
 //! | `state.rs`, `queue.rs`, `conflicts.rs` | hold the connection's state and its open transaction |
 
 mod about_node;
@@ -20,6 +21,7 @@ mod login;
 mod memory_limit;
 mod notifications;
 mod queue;
+mod stamps;
 pub(crate) mod state;
 mod subscriptions;
 mod tracking;

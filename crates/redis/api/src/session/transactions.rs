@@ -168,7 +168,7 @@ impl Session {
             Err(error) => return Value::Error(error),
         };
         calls::anchor(&mut commands, watched.first().map(|(key, _)| key));
-
+        self.stamp_together(&mut commands);
         router::run_whole(self.port, self.keyspace(), watched, commands).await
     }
 }

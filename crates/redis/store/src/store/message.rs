@@ -204,6 +204,7 @@ impl<E: Engine> Store<E> {
                     channel,
                     payload,
                     is_sharded: false,
+                    stamp: None,
                 }));
             }
         }

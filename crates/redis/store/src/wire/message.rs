@@ -7,7 +7,33 @@ use super::collection::{Field, fields, variants};
 use super::token::{Reader, put_number};
 use crate::message::{Delivery, Event, Listen, Message, Publication, Topic, TopicKind};
 use crate::notification::{Classes, Setting};
+use crate::publish_order::Stamp;
 use crate::slot::Slot;
+
+/// The flags of a message. A stamp follows them.
+const SHARDED: u8 = 1;
+const STAMPED: u8 = 2;
+
+impl Field for Publication {
+    fn put(&self, into: &mut BytesMut) {
+        self.channel.put(into);
+        self.payload.put(into);
+        let sharded = if self.is_sharded { SHARDED } else { 0 };
+        into.put_u8(sharded | self.stamp.map_or(0, |_| STAMPED));
+        self.stamp.iter().for_each(|stamp| stamp.put(into));
+    }
+
+    fn take(reader: &mut Reader) -> Result<Self, WireError> {
+        let (channel, payload) = Field::take(reader)?;
+        let field = "flags of a message";
+        let flags = reader.byte(field)?;
+        if flags & !(SHARDED | STAMPED) != 0 {
+            return Err(WireError::Unknown { field, value: flags.into() });
+        }
+        let stamp = (flags & STAMPED != 0).then(|| Field::take(reader)).transpose()?;
+        Ok(Publication { channel, payload, is_sharded: flags & SHARDED != 0, stamp })
+    }
+}
 
 impl Field for Slot {
     fn put(&self, into: &mut BytesMut) {
@@ -52,7 +78,7 @@ variants!(Event, "kind of event" {
     = 4 => Notified(message),
 });
 
-fields!(Publication { channel, payload, is_sharded });
+fields!(Stamp { node, connection, sequence });
 fields!(Setting { version, classes });
 fields!(Topic { kind, name });
 fields!(Listen { slot, listener, number, registration, complete_upto, received, topics });

@@ -17,9 +17,10 @@ variants!(Script, "kind of command on scripts" {
     = 6 => Call(call),
 });
 
-/// The bits in the last byte of a call.
+/// The flags of a call. A stamp follows them.
 const READ_ONLY: u8 = 1;
 const SHARD_SCOPE: u8 = 2;
+const STAMPED: u8 = 4;
 /// The high four bits are the number of its database.
 const DATABASE_SHIFT: u8 = 4;
 
@@ -32,8 +33,10 @@ impl Field for Call {
         self.anchor.put(into);
         self.arguments.put(into);
         let scope = if self.scope == Scope::Shard { SHARD_SCOPE } else { 0 };
-        let flags = scope | self.database.number() << DATABASE_SHIFT;
+        let flags =
+            scope | self.stamp.map_or(0, |_| STAMPED) | self.database.number() << DATABASE_SHIFT;
         into.put_u8(if self.is_read_only { flags | READ_ONLY } else { flags });
+        self.stamp.iter().for_each(|stamp| stamp.put(into));
     }
 
     fn take(reader: &mut Reader) -> Result<Self, WireError> {
@@ -48,11 +51,12 @@ impl Field for Call {
         };
         let field = "flags of a call";
         let flags = reader.byte(field)?;
-        if flags & !(READ_ONLY | SHARD_SCOPE | u8::MAX << DATABASE_SHIFT) != 0 {
+        if flags & !(READ_ONLY | SHARD_SCOPE | STAMPED | u8::MAX << DATABASE_SHIFT) != 0 {
             return Err(WireError::Unknown { field, value: flags.into() });
         }
         let scope = if flags & SHARD_SCOPE == 0 { Scope::Slot } else { Scope::Shard };
         let database = Database::new(flags >> DATABASE_SHIFT).unwrap_or_default();
-        Ok(Call { is_read_only: flags & READ_ONLY != 0, scope, database, ..call })
+        let stamp = (flags & STAMPED != 0).then(|| Field::take(reader)).transpose()?;
+        Ok(Call { is_read_only: flags & READ_ONLY != 0, scope, database, stamp, ..call })
     }
 }

@@ -9,7 +9,7 @@ use quorate_redis::notification::{Classes, Setting};
 use quorate_redis::{Command, Reply, Slot, SlotRange, Store, wire};
 
 fn news(payload: impl Into<Bytes>) -> Publication {
-    Publication { channel: "news".into(), payload: payload.into(), is_sharded: false }
+    Publication { channel: "news".into(), payload: payload.into(), is_sharded: false, stamp: None }
 }
 
 /// Applies a command as an entry of the log.

@@ -5,7 +5,7 @@ use mlua::Lua;
 use quorate_redis::command::VALUE_BYTES_MAX;
 use quorate_redis::message::{Message, Topic, TopicKind};
 use quorate_redis::script::{Call, Data, Scope};
-use quorate_redis::{Command, Refusal, Reply, Slot};
+use quorate_redis::{Command, Refusal, Reply, Slot, StoreLevel};
 
 use super::errors::coded;
 use super::meter::{Abort, Meter};
@@ -206,7 +206,10 @@ impl<'a> Commands<'a> {
     }
 
     /// The shard's reply to a command. Stops the script if the command needs another shard.
-    fn ask(&mut self, command: Command) -> mlua::Result<Reply> {
+    fn ask(&mut self, mut command: Command) -> mlua::Result<Reply> {
+        if self.data.level() >= StoreLevel::CrossShard {
+            command.for_each_stamp(&mut |stamp| *stamp = self.call.stamp);
+        }
         let mut new_home = None;
         if self.call.home().is_none() {
             command.for_each_key(&mut |key| new_home = Some(key.clone()));

@@ -6,19 +6,22 @@
 
 mod links;
 mod rules;
+pub(super) mod slow_link;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{NodeId, RequestId};
+use quorate_kv::request::Level;
 use quorate_node::Node;
 use quorate_node::error::Error;
 use quorate_node::service::NodeResponse;
 use quorate_redis::command::{Expiry, Set, SetCondition};
 use quorate_redis::message::{Event, Gap, Message, Publication, Registration, Topic, TopicKind};
 use quorate_redis::notification::{Classes, Setting};
-use quorate_redis::{Command, Reply, Slot};
+use quorate_redis::publish_order::{PublishOrder, Stamp};
+use quorate_redis::{Command, Reply, Slot, StoreLevel};
 use quorate_sim::{Clients, Cluster, Machines, Workload};
 
 use super::{KEYS, ask, has_keyspace, has_moved};
@@ -38,6 +41,8 @@ const CHANNEL: &str = "news";
 pub(crate) struct PubSub {
     machines: Machines,
     is_calm: bool,
+    /// Whether the cluster begins at a level without stamps. Faults may reorder the messages that have none.
+    may_lack_stamps: bool,
     writes_left: u32,
     history: Vec<Write>,
     /// The number of each write in flight, and the listeners' registrations for its slot when it was sent.
@@ -56,6 +61,7 @@ type Registrations = BTreeSet<(NodeId, (Slot, Registration))>;
 /// The clients of one node, until it crashes.
 struct Listener {
     links: Links,
+    order: PublishOrder,
     subscribers: [Subscriber; 2],
     cache: ClientCache,
     read: Option<(RequestId, &'static str)>,
@@ -72,6 +78,7 @@ impl Listener {
             [Kind::Publish, Kind::Notify].map(|kind| Subscriber::new(kind, links.subscribe()));
         Listener {
             links,
+            order: PublishOrder::default(),
             subscribers,
             cache: ClientCache::default(),
             read: None,
@@ -121,6 +128,7 @@ impl PubSub {
         PubSub {
             machines,
             is_calm,
+            may_lack_stamps: false,
             writes_left: writes,
             history: Vec::new(),
             open: BTreeMap::new(),
@@ -131,6 +139,12 @@ impl PubSub {
             disconnects: 0,
             seamless_registrations: 0,
         }
+    }
+
+    /// Sets the feature level at which the cluster begins.
+    pub(crate) fn starting_at(self, level: Level) -> Self {
+        let may_lack_stamps = StoreLevel::of_cluster(level.0.into()) < StoreLevel::CrossShard;
+        PubSub { may_lack_stamps, ..self }
     }
 
     fn tick(&mut self, clients: &mut Clients<'_, Node>) {
@@ -217,12 +231,27 @@ impl PubSub {
                 news.gap
             ));
         }
-        for number in news.events.iter().filter_map(number_in) {
-            let Write { kind, tag, .. } = self.history[number];
+        for event in &news.events {
+            let Some(number) = number_in(event) else { continue };
+            let Write { kind, tag, fate, .. } = self.history[number];
+            if let Event::Published(message) = event
+                && !listener.order.admit(message)
+            {
+                if self.is_calm && fate != Fate::Unknown && !listener.is_stopping {
+                    return Err(format!(
+                        "at {node}, message {number} is overtaken without a fault"
+                    ));
+                }
+                let [messages, _] = &mut listener.subscribers;
+                self.disconnects += u64::from(messages.since.is_some());
+                *messages = Subscriber::new(kind, listener.links.subscribe());
+                continue;
+            }
+            let is_ordered = matches!(event, Event::Published(it) if it.stamp.is_some() || !self.may_lack_stamps);
             let mut invalidated = None;
             match listener.subscribers.iter_mut().find(|subscriber| subscriber.kind == kind) {
                 Some(subscriber) => subscriber
-                    .receive(number, &self.history)
+                    .receive(number, is_ordered, &self.history)
                     .map_err(|why| format!("at {node}, {why}"))?,
                 None => invalidated = tag.and_then(|tag| listener.cache.values.remove(tag)?),
             }
@@ -380,8 +409,14 @@ fn command(write: &Write, number: usize) -> Command {
     match write.kind {
         Kind::Publish => {
             let (channel, payload) = (name.into(), number.to_string().into());
-            Message::Publish(Publication { channel, payload, is_sharded: write.tag.is_some() })
-                .into()
+            let stamp = Some(Stamp { node: 0, connection: write.client, sequence: number as u64 });
+            Message::Publish(Publication {
+                channel,
+                payload,
+                is_sharded: write.tag.is_some(),
+                stamp,
+            })
+            .into()
         }
         Kind::Notify => {
             let offer = Classes::parse(b"E$").map(|classes| Setting { version: 1, classes });

@@ -37,6 +37,8 @@ pub(super) struct Subscriber {
     /// The number of the first write after `SUBSCRIBE` was answered.
     pub(super) since: Option<usize>,
     received: BTreeSet<usize>,
+    /// The received messages that must keep their order across shards.
+    ordered: BTreeSet<usize>,
 }
 
 /// The cache of a tracking client, by the tags of the counters.
@@ -48,14 +50,26 @@ pub(super) struct ClientCache {
 
 impl Subscriber {
     pub(super) fn new(kind: Kind, version: u64) -> Self {
-        Subscriber { kind, version, since: None, received: BTreeSet::new() }
+        Subscriber {
+            kind,
+            version,
+            since: None,
+            received: BTreeSet::new(),
+            ordered: BTreeSet::new(),
+        }
     }
 
     /// An event arrives once, in its publisher's order, and behind all earlier ones of that publisher on its channel.
-    pub(super) fn receive(&mut self, number: usize, history: &[Write]) -> Result<(), String> {
+    pub(super) fn receive(
+        &mut self,
+        number: usize,
+        is_ordered: bool,
+        history: &[Write],
+    ) -> Result<(), String> {
         if !self.received.insert(number) {
             return Err(format!("a subscriber gets message {number} twice"));
         }
+        self.ordered.extend(is_ordered.then_some(number));
         let write = history[number];
         let is_same_client = |other: &usize| history[*other].client == write.client;
         let is_same_channel = |other: &usize| history[*other].tag == write.tag;
@@ -65,8 +79,7 @@ impl Subscriber {
                 "a subscriber gets message {number} without {skipped}, and stays connected"
             ));
         }
-        let is_ordered = write.kind == Kind::Publish && self.is_owed(number, history);
-        match self.received.range(number + 1..).copied().find(is_same_client) {
+        match self.ordered.range(number + 1..).copied().find(is_same_client) {
             Some(later) if is_ordered => Err(format!(
                 "a subscriber gets message {number} after {later} of the same publisher"
             )),
