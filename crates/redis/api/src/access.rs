@@ -69,7 +69,11 @@ impl Access {
         // The lease comes first: a renewal between the two checks may bring other users.
         self.users.as_ref().is_none_or(|users| users.has_lease())
             && self.is_permitted()
-            && !self.is_broken.load(Ordering::Relaxed)
+            && !self.is_broken()
+    }
+
+    pub(crate) fn is_broken(&self) -> bool {
+        self.is_broken.load(Ordering::Relaxed)
     }
 
     /// All requests that have arrived are answered.
@@ -79,7 +83,7 @@ impl Access {
 
     async fn admit(&self, request: &Command) -> Result<(), Unavailable> {
         self.confirm().await?;
-        if self.is_broken.load(Ordering::Relaxed) && !request.is_read() {
+        if self.is_broken() && !request.is_read() {
             Err(Unavailable::NotDone(BROKEN.into()))
         } else {
             Ok(())

@@ -181,6 +181,8 @@ impl Batch {
                     .next()
                     .filter(|it| !matches!(it, Reply::Moved(_) | Reply::Refused(Refusal::Locked)))
                     .map(Ok),
+                // One command that is too new for the cluster must not fail the others.
+                Err(error) if error.is_before_upgrade() => None,
                 Err(error) => Some(Err(error.clone())),
             };
             // Its connection may have ended.

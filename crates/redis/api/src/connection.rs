@@ -18,6 +18,7 @@ use quorate_redis::command::VALUE_BYTES_MAX;
 use quorate_tls::Stream;
 use tokio::io::{AsyncReadExt, ReadHalf};
 use tokio::sync::watch;
+use tokio::task::coop::unconstrained;
 
 use crate::output::Output;
 use crate::resp::request::{Limits, ProtocolError, RequestReader};
@@ -198,15 +199,23 @@ impl Connection {
 
     /// Reads more, and meanwhile writes what the client takes.
     async fn read(&mut self) -> io::Result<()> {
-        if self.input.is_empty() && self.requests.memory() == 0 {
-            self.session.access.end_pipeline();
-        }
         let is_busy = self.last_reads.iter().any(|read| *read >= READ_BYTES);
         let room = if is_busy { READ_BYTES_BUSY } else { READ_BYTES };
         if self.input.is_empty() && self.input.capacity() > room {
             self.input = BytesMut::new();
         }
         self.input.reserve(room);
+        if self.session.access.is_broken()
+            && self.input.is_empty()
+            && self.postponed.is_empty()
+            && self.requests.memory() == 0
+        {
+            // All that has arrived before the error is sent belongs to the same pipeline.
+            match unconstrained(self.reader.read_buf(&mut self.input)).now_or_never().transpose()? {
+                Some(1..) => return Ok(()),
+                _ => self.session.access.end_pipeline(),
+            }
+        }
         let is_writing = !self.output.is_done();
         let read = tokio::select! {
             biased;

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use quorate_redis::database::Database;
 use quorate_redis::extended::Extended;
 use quorate_redis::lock::Lock;
-use quorate_redis::{Command, Reply, Slot};
+use quorate_redis::{Command, Refusal, Reply, Slot};
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::sleep;
 
@@ -125,7 +125,8 @@ impl Waiter {
             let read = queue.reads.fetch_add(1, Ordering::SeqCst) + 1;
             match keyspace.ask(Slot::of(&queue.key.1), queue.peek()).await {
                 Ok(Reply::Missing) => break Next::Lease(head),
-                Ok(Reply::Integer(_) | Reply::Moved(_)) | Err(_) => sleep(pause).await,
+                Ok(Reply::Integer(_) | Reply::Moved(_) | Reply::Refused(Refusal::Locked))
+                | Err(_) => sleep(pause).await,
                 Ok(reply) => *head = Some(Found { read, reply }),
             }
             pause = PAUSE_MAX.min(pause * 2);

@@ -77,6 +77,7 @@ pub(crate) struct Pipeline {
     /// The most commands of one batch.
     batch_max: usize,
     is_ordered: bool,
+    has_failed_write: bool,
     /// False below feature level 9.
     has_transactions: bool,
     /// Since when a slot has been moving.
@@ -100,6 +101,7 @@ impl Pipeline {
             told: 0,
             batch_max: BATCH_COMMANDS,
             is_ordered: false,
+            has_failed_write: false,
             has_transactions: true,
             moved_at: None,
         }
@@ -159,7 +161,7 @@ impl Pipeline {
         let moved = match self.route(&topology) {
             Route::Shard(slot, count) => {
                 let reply = keyspace.ask(slot, batch(&self.parts[..count])).await;
-                self.take_first(count, reply, keyspace)
+                self.take_first(count, reply)
             }
             // Boxed here and below, because a future is as large as its largest branch, and is copied for every command.
             Route::Transaction(count) => Box::pin(self.transact(count, keyspace)).await,
@@ -168,6 +170,9 @@ impl Pipeline {
         match moved {
             Some(slot) => Box::pin(self.follow(slot)).await,
             None => self.moved_at = None,
+        }
+        if self.has_failed_write && self.is_ordered {
+            keyspace.break_pipeline();
         }
     }
 
@@ -206,28 +211,20 @@ impl Pipeline {
         match keyspace.transact(batch(&self.parts[..count]), site).await {
             Err(error) if error.is_before_upgrade() => self.has_transactions = false,
             // A limit of one command, or of all together, must not fail the others.
-            Ok(Reply::Refused(_)) if count > 1 => self.batch_max = count / 2,
+            Ok(Reply::Refused(_)) if count > 1 => self.batch_max = count.div_ceil(4),
             reply => {
                 self.parts[..count].iter_mut().for_each(|part| part.is_final = true);
-                return self.take_first(count, reply, keyspace);
+                return self.take_first(count, reply);
             }
         }
         None
     }
 
     /// As [`Pipeline::take`], for the first parts.
-    fn take_first(
-        &mut self,
-        count: usize,
-        reply: Result<Reply, Unavailable>,
-        keyspace: &dyn Keyspace,
-    ) -> Option<Slot> {
+    fn take_first(&mut self, count: usize, reply: Result<Reply, Unavailable>) -> Option<Slot> {
         let rest = self.parts.split_off(count);
         let parts = std::mem::take(&mut self.parts);
-        let has_failed = reply.as_ref().is_err_and(|error| !error.is_before_upgrade());
-        if has_failed && self.is_ordered && parts.iter().any(|part| !part.command.is_read()) {
-            keyspace.break_pipeline();
-        }
+
         let moved = self.take(parts, reply);
         self.parts.extend(rest);
         moved
@@ -240,8 +237,13 @@ impl Pipeline {
         }
         let error = Unavailable::NotDone(format!("no shard takes slot {slot}"));
         for part in std::mem::take(&mut self.parts) {
-            *self.outcome(part.place) = Some(Outcome::Failed(error.clone()));
+            self.fail(&part, &error);
         }
+    }
+
+    fn fail(&mut self, part: &Part, error: &Unavailable) {
+        self.has_failed_write |= !part.command.is_read() && !error.is_before_upgrade();
+        *self.outcome(part.place) = Some(Outcome::Failed(error.clone()));
     }
 
     /// Takes the reply to a batch in. What has no reply did not happen, and is left. Returns a slot that has moved.
@@ -254,7 +256,7 @@ impl Pipeline {
             }
             Err(error) => {
                 for part in parts {
-                    *self.outcome(part.place) = Some(Outcome::Failed(error.clone()));
+                    self.fail(&part, &error);
                 }
                 return None;
             }

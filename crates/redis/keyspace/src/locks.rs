@@ -9,7 +9,7 @@
 
 mod claims;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use quorate_core::{RequestId, UnixMillis};
 use quorate_redis::Command;
@@ -29,7 +29,13 @@ const USED_MAX: usize = 1 << 16;
 #[derive(Default)]
 pub(crate) struct Locks {
     locks: BTreeMap<TransactionId, Lock>,
+    /// Each lock is in one of these two.
     queue: VecDeque<TransactionId>,
+    holders: BTreeSet<TransactionId>,
+    /// The holders that wait for an unavailable shard, as of the last tick.
+    stuck: Vec<TransactionId>,
+    /// The locks that were released, for the participant to take.
+    pub(crate) ended: Vec<TransactionId>,
     /// The ordinary requests that wait.
     pub(crate) parked: Vec<Parked>,
     held: Claims,
@@ -77,6 +83,14 @@ pub(crate) struct Parked {
     pub(crate) ticks: u32,
 }
 
+impl Parked {
+    /// Whether its keys are promised to it. A whole shard, or a key with overlapping readers, would hardly ever be free by
+    /// chance.
+    fn is_urgent(&self, held: &Claims) -> bool {
+        self.ticks > 0 || self.footprint.is_whole || !held.exclude_as(&self.footprint, false)
+    }
+}
+
 impl Lock {
     pub(crate) fn new(footprint: Footprint, waits: bool, is_open: bool) -> Self {
         Lock {
@@ -100,11 +114,6 @@ impl Lock {
 
     pub(crate) fn is_logged(&self) -> bool {
         matches!(self.stage, Stage::Logged(_))
-    }
-
-    /// Whether no write to its keys may be proposed any more.
-    fn is_in_force(&self) -> bool {
-        !matches!(self.stage, Stage::Queued | Stage::Reserved)
     }
 }
 
@@ -132,6 +141,15 @@ impl Locks {
         self.locks.iter().filter(|(id, lock)| is_wanted(**id, lock)).map(|(id, _)| *id).collect()
     }
 
+    /// The locks that are not queued.
+    pub(crate) fn holders(&self) -> impl Iterator<Item = (TransactionId, &Lock)> {
+        self.holders.iter().filter_map(|id| Some((*id, self.locks.get(id)?)))
+    }
+
+    fn in_force(&self) -> impl Iterator<Item = &Lock> {
+        self.holders().map(|(_, lock)| lock).filter(|lock| lock.stage != Stage::Reserved)
+    }
+
     /// Whether an ordinary request must wait.
     pub(crate) fn exclude(&self, footprint: &Footprint) -> bool {
         self.held.exclude(footprint)
@@ -139,14 +157,15 @@ impl Locks {
 
     /// Whether it would wait for a shard that is unavailable.
     pub(crate) fn is_stuck(&self, footprint: &Footprint) -> bool {
-        self.locks
-            .values()
-            .any(|lock| lock.idle_ticks > STUCK_TICKS && lock.footprint.conflicts_with(footprint))
+        self.stuck
+            .iter()
+            .filter_map(|id| self.get(*id))
+            .any(|lock| lock.footprint.conflicts_with(footprint))
     }
 
     /// The time up to which expired keys may be removed, if locks limit that.
     pub(crate) fn since(&self) -> Option<UnixMillis> {
-        self.locks.values().filter(|lock| lock.is_in_force()).map(|lock| lock.since).min()
+        self.in_force().map(|lock| lock.since).min()
     }
 
     /// Reserves the keys of a new lock, queues it, or drops it if it may not wait.
@@ -162,6 +181,7 @@ impl Locks {
     /// Takes over a lock that an earlier leader has logged.
     pub(crate) fn inherit(&mut self, id: TransactionId, footprint: Footprint, since: UnixMillis) {
         self.held.add(&footprint);
+        self.holders.insert(id);
         self.locks.insert(
             id,
             Lock { stage: Stage::Logged(None), since, ..Lock::new(footprint, true, false) },
@@ -171,7 +191,8 @@ impl Locks {
     pub(crate) fn release(&mut self, id: TransactionId) {
         let Some(lock) = self.locks.remove(&id) else { return };
         self.open_locks -= usize::from(lock.is_open);
-        if lock.stage == Stage::Queued {
+        self.ended.push(id);
+        if !self.holders.remove(&id) {
             self.queue.retain(|queued| *queued != id);
         } else {
             self.held.remove(&lock.footprint);
@@ -187,14 +208,15 @@ impl Locks {
     }
 
     pub(crate) fn park(&mut self, id: RequestId, command: Command, footprint: Footprint) {
-        if footprint.is_whole {
-            self.promised.add(&footprint);
+        let parked = Parked { id, command, footprint, ticks: 0 };
+        if parked.is_urgent(&self.held) {
+            self.promised.add(&parked.footprint);
         }
-        self.parked.push(Parked { id, command, footprint, ticks: 0 });
+        self.parked.push(parked);
     }
 
-    /// Returns the ordinary requests that can go on, and then reserves keys for the queue. The caller executes those requests before
-    /// it lets the new locks [drain](Locks::drain).
+    /// Returns the ordinary requests that can go on, and then reserves keys for the queue. The caller executes those requests
+    /// before it lets the new locks [drain](Locks::drain).
     pub(crate) fn schedule(&mut self) -> Vec<Parked> {
         if !std::mem::take(&mut self.is_dirty) {
             return Vec::new();
@@ -202,9 +224,7 @@ impl Locks {
         let free =
             self.parked.extract_if(.., |parked| !self.held.exclude(&parked.footprint)).collect();
         self.promised = Claims::default();
-        for parked in
-            self.parked.iter().filter(|parked| parked.ticks > 0 || parked.footprint.is_whole)
-        {
+        for parked in self.parked.iter().filter(|parked| parked.is_urgent(&self.held)) {
             self.promised.add(&parked.footprint);
         }
         std::mem::take(&mut self.queue).into_iter().for_each(|id| self.consider(id));
@@ -216,16 +236,15 @@ impl Locks {
         let is_promised = self.closed_ticks > 0 || self.promised.exclude(footprint);
         if !is_promised && !self.held.exclude(footprint) {
             self.held.add(footprint);
+            self.holders.insert(id);
             self.locks.entry(id).and_modify(|lock| lock.stage = Stage::Reserved);
             return;
         }
         // A logged transaction has all its locks, so waiting for it closes no cycle.
-        let may_wait = |other: &Lock| {
-            other.stage != Stage::Queued
-                && !other.is_logged()
-                && other.footprint.conflicts_with(footprint)
+        let may_wait = |(_, other): (_, &Lock)| {
+            !other.is_logged() && other.footprint.conflicts_with(footprint)
         };
-        if *waits || !(is_promised || self.locks.values().any(may_wait)) {
+        if *waits || !(is_promised || self.holders().any(may_wait)) {
             self.promised.add(footprint);
             self.queue.push_back(id);
         } else {
@@ -235,7 +254,11 @@ impl Locks {
 
     /// All writes that came before the reserved locks are proposed now.
     pub(crate) fn drain(&mut self, last_write: Option<RequestId>, now: UnixMillis) {
-        for lock in self.locks.values_mut().filter(|lock| lock.stage == Stage::Reserved) {
+        for id in &self.holders {
+            let Some(lock) = self.locks.get_mut(id).filter(|lock| lock.stage == Stage::Reserved)
+            else {
+                continue;
+            };
             self.last_number += 1;
             (lock.stage, lock.number, lock.since) =
                 (Stage::Draining(last_write), self.last_number, now);
@@ -249,10 +272,7 @@ impl Locks {
         }
         let footprint = Footprint::of(command);
         let is_free = !self.held.exclude(&footprint)
-            || !self
-                .locks
-                .values()
-                .any(|lock| lock.is_in_force() && lock.footprint.conflicts_with(&footprint));
+            || !self.in_force().any(|lock| lock.footprint.conflicts_with(&footprint));
         if is_free {
             self.note_use(&footprint);
         }
@@ -300,8 +320,7 @@ impl Locks {
 
     /// Whether no lock is held, as a split or a rewind needs it. Otherwise none is granted for a moment, unless that is in vain.
     pub(crate) fn quiesce(&mut self) -> bool {
-        let is_quiet = self.locks.len() == self.queue.len();
-        let is_stuck = self.locks.values().any(|lock| lock.idle_ticks > STUCK_TICKS);
+        let (is_quiet, is_stuck) = (self.holders.is_empty(), !self.stuck.is_empty());
         (self.closed_ticks, self.is_dirty) = (if is_quiet || is_stuck { 0 } else { 3 }, true);
         is_quiet
     }
@@ -310,14 +329,54 @@ impl Locks {
         self.locks
             .values_mut()
             .for_each(|lock| lock.idle_ticks = lock.idle_ticks.saturating_add(1));
+        self.stuck = self.ids(|_, lock| lock.idle_ticks > STUCK_TICKS);
         self.parked.iter_mut().for_each(|parked| parked.ticks += 1);
         (self.closed_ticks, self.is_dirty) = (self.closed_ticks.saturating_sub(1), true);
-        let oldest = self
-            .locks
-            .values()
-            .filter(|lock| lock.is_open && lock.is_in_force())
-            .map(|lock| lock.number)
-            .min();
+        let oldest = self.in_force().filter(|lock| lock.is_open).map(|lock| lock.number).min();
         self.used.retain(|_, number| oldest.is_some_and(|oldest| *number >= oldest));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn keys(names: &str, writes: bool) -> Footprint {
+        Footprint {
+            keys: names.bytes().map(|name| Position::before_key(&[name])).collect(),
+            is_whole: false,
+            writes,
+        }
+    }
+
+    fn request(locks: &mut Locks, id: u64, footprint: Footprint) {
+        locks.request(TransactionId(id), Lock::new(footprint, true, false));
+    }
+
+    fn holders(locks: &Locks) -> Vec<u64> {
+        locks.holders().map(|(id, _)| id.0).collect()
+    }
+
+    #[test]
+    fn no_lock_overtakes_an_earlier_one_that_wants_its_key() {
+        let mut locks = Locks::default();
+        (1..)
+            .zip(["a", "ab", "b", "c"])
+            .for_each(|(id, names)| request(&mut locks, id, keys(names, true)));
+        assert_eq!(holders(&locks), [1, 4]);
+        locks.release(TransactionId(1));
+        locks.schedule();
+        assert_eq!(holders(&locks), [2, 4]);
+    }
+
+    #[test]
+    fn overlapping_readers_let_an_ordinary_write_through() {
+        let mut locks = Locks::default();
+        request(&mut locks, 1, keys("a", false));
+        locks.park(RequestId(1), Command::Tick, keys("a", true));
+        request(&mut locks, 2, keys("a", false));
+        locks.release(TransactionId(1));
+        assert_eq!(locks.schedule().len(), 1);
+        assert_eq!(holders(&locks), [2]);
     }
 }

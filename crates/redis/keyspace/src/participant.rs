@@ -1,7 +1,7 @@
 //! A shard's leader as a participant of transactions across shards. `docs/internals/redis-transactions.md` has the protocol.
 //!
-//! This file keeps the [lock table](crate::locks) in step with the log, the term and the time. `steps.rs` answers the coordinator,
-//! and `runs.rs` evaluates its commands.
+//! This file keeps the [lock table](crate::locks) in step with the log, the term and the time. `steps.rs` answers the
+//! coordinator, and `runs.rs` evaluates its commands.
 
 mod runs;
 mod steps;
@@ -15,6 +15,7 @@ use quorate_multiraft::{Context, Failure};
 use quorate_raft::Term;
 use quorate_redis::cross_shard::{Orphan, Record, Step, TransactionId};
 use quorate_redis::footprint::Footprint;
+use quorate_redis::store::Journal;
 use quorate_redis::{Command, Refusal, Reply};
 
 use crate::locks::{LEASE_TICKS, Lock, Parked, Stage};
@@ -76,15 +77,24 @@ pub(crate) fn knows_locks<E: Engine>(replica: &mut SlotShard<E>) -> bool {
     term.is_some()
 }
 
+/// A read of the keys of all prepared transactions. Only those may be acknowledged and not applied.
+fn prepared_keys(journal: &Journal) -> Footprint {
+    Footprint {
+        keys: journal.prepared().flat_map(|set| &set.footprint.keys).copied().collect(),
+        is_whole: journal.prepared().any(|set| set.footprint.is_whole),
+        writes: false,
+    }
+}
+
 /// Ends the locks whose transactions have ended in the log.
 fn release_ended<E: Engine>(replica: &mut SlotShard<E>) {
     let state = &mut replica.state;
-    let has_ended = |id, lock: &Lock| {
+    let has_ended = |&(id, lock): &(_, &Lock)| {
         matches!(lock.stage, Stage::Logged(last) if last <= state.applied_write)
             && state.store.journal().write_set(id).is_none()
     };
-    state.locks.ids(has_ended).into_iter().for_each(|id| state.locks.release(id));
-    state.participant.workspaces.retain(|id, _| state.locks.get(*id).is_some());
+    let ended: Vec<_> = state.locks.holders().filter(has_ended).map(|(id, _)| id).collect();
+    ended.into_iter().for_each(|id| state.locks.release(id));
 }
 
 impl<E: Engine> Slots<E> {
@@ -148,7 +158,11 @@ impl<E: Engine> Slots<E> {
         if (is_known && locks.is_empty()) || waits::waiter(&command).is_some() {
             return Some(command);
         }
-        let footprint = Footprint::of(&command);
+        let footprint = if is_known && command.is_walk() {
+            prepared_keys(replica.state.store.journal())
+        } else {
+            Footprint::of(&command)
+        };
         let ignores_locks = self.config.mutants().has(if footprint.writes {
             "writes_past_locks"
         } else {
@@ -193,7 +207,7 @@ impl<E: Engine> Slots<E> {
             }
             return;
         }
-        if replica.state.locks.len() == 0 && replica.state.participant.workspaces.is_empty() {
+        if replica.state.locks.len() == 0 && replica.state.locks.ended.is_empty() {
             return;
         }
         release_ended(replica);
@@ -217,11 +231,13 @@ impl<E: Engine> Slots<E> {
         if state.scripts.take_turn() {
             state.locks.drain(state.scripts.last_write, self.now);
         }
-        let is_due = |id: &TransactionId, _: &mut HeldStep| {
-            state.locks.get(*id).is_none_or(|lock| lock.stage != Stage::Queued)
-        };
+        let mut due = std::mem::take(&mut state.locks.ended);
+        for id in due.iter().filter(|id| state.locks.get(**id).is_none()) {
+            state.participant.workspaces.remove(id);
+        }
+        due.extend(state.locks.holders().map(|(id, _)| id));
         for (transaction, poll) in
-            state.participant.polls.extract_if(.., is_due).collect::<Vec<_>>()
+            due.iter().filter_map(|id| state.participant.polls.remove_entry(id)).collect::<Vec<_>>()
         {
             self.continue_step(group, transaction, poll, cx);
         }
@@ -236,7 +252,7 @@ impl<E: Engine> Slots<E> {
         let SlotShard { state, answers, .. } = replica;
         let (locks, participant) = (&mut state.locks, &mut state.participant);
         locks.tick();
-        if locks.len() == 0 && state.store.journal().is_empty() {
+        if locks.len() == 0 && locks.ended.is_empty() && state.store.journal().is_empty() {
             return false;
         }
         let is_over = |_, lock: &Lock| {

@@ -63,14 +63,20 @@ impl<E: Engine> SlotState<E> {
     }
 
     /// Whether a read may concern keys that were locked while it waited for its index, here or by a later leader.
-    fn has_missed_a_lock(&self, read: &Read, raft: &Raft) -> bool {
+    fn has_missed_a_lock(&mut self, read: &Read, raft: &Raft) -> bool {
         if self.store.rules() < StoreLevel::CrossShard || self.mutants.has("reads_past_locks") {
             return false;
         }
-        let mut prepared = self.store.journal().prepared().peekable();
-        let footprint = prepared.peek().map(|_| Footprint::of(&read.command));
-        read.term != raft.term()
-            || footprint.is_some_and(|read| prepared.any(|set| set.footprint.conflicts_with(&read)))
+        if read.term != raft.term() || !raft.is_leader() {
+            return true;
+        }
+        if self.locks.is_empty() || read.command.is_walk() {
+            return false;
+        }
+        let footprint = Footprint::of(&read.command);
+        // A transaction with an earlier time may yet extend a deadline that has passed for this read.
+        self.store.journal().prepared().any(|set| set.footprint.conflicts_with(&footprint))
+            || (self.locks.exclude(&footprint) && self.store.may_see_stored_expiry(&read.command))
     }
 }
 

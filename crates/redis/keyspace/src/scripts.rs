@@ -8,8 +8,8 @@
 //!
 //! A round that wrote nothing has an entry too. It proves that the state was the newest one.
 //!
-//! Rounds run on the event loop, which sends its heartbeats between two long ones. A script that is slow, or meets a lock or a key
-//! of another shard, is taken back. Its client's node then runs it as a transaction (`participant.rs`).
+//! Rounds run on the event loop, which sends its heartbeats between two long ones. A script that is slow, or meets a lock or a
+//! key of another shard, is taken back. Its client's node then runs it as a transaction (`participant.rs`).
 
 use std::collections::VecDeque;
 use std::time::Duration;

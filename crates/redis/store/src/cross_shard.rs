@@ -28,6 +28,8 @@ pub struct Grant {
 pub enum CrossShard {
     /// A request to a participant's leader. It never reaches the store.
     Step {
+        /// The participant. An old directory leads to the shard that it was split off, which must not answer for it.
+        shard: Slot,
         /// The transaction.
         id: TransactionId,
         /// The request.
@@ -43,6 +45,7 @@ pub enum CrossShard {
 ///
 /// [`Refusal::Locked`](crate::Refusal::Locked) means "in progress: repeat the request".
 /// [`Refusal::LockLost`](crate::Refusal::LockLost) means that the leader has no such lock.
+/// To a run or a decision, `Done` means that some writes are logged: the request is repeated, without its commands.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Locks keys. The reply is [`Granted`], or `Moved` if the shard has lost some of them.
@@ -219,9 +222,9 @@ pub struct Orphan {
 }
 
 impl Step {
-    /// The command with this request for a transaction.
-    pub fn of(self, id: TransactionId) -> Command {
-        CrossShard::Step { id, step: self }.into()
+    /// The command with this request for a participant of a transaction.
+    pub fn to(self, shard: Slot, id: TransactionId) -> Command {
+        CrossShard::Step { shard, id, step: self }.into()
     }
 }
 

@@ -88,3 +88,13 @@ impl Footprint {
         Footprint { keys: keys.copied().collect(), ..*self }
     }
 }
+
+impl Command {
+    /// Whether it is one step of `SCAN`, `KEYS` or `DBSIZE`. Those are not atomic, and need only see the acknowledged writes.
+    pub fn is_walk(&self) -> bool {
+        let is_step = |command: &Command| {
+            matches!(command.unwrapped().1, Command::Scan(_) | Command::Count { .. })
+        };
+        !self.commands().is_empty() && self.commands().iter().all(is_step)
+    }
+}

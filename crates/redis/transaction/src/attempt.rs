@@ -18,6 +18,9 @@ use crate::{Cluster, Completion, Failure};
 const INQUIRE_FOR: Duration = Duration::from_secs(4);
 const INQUIRE_EVERY: Duration = Duration::from_millis(50);
 
+/// The most memory for the replies of all shards together.
+const HELD_BYTES_MAX: usize = 256 << 20;
+
 /// How the locks are acquired. A transaction waits only while it holds no lock in a later shard, so there is no deadlock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Locking {
@@ -40,8 +43,10 @@ pub(crate) enum Stop {
     NeedsKeys(Vec<Bytes>),
     /// A script uses a shard that takes no part.
     NeedsShards(Footprint),
-    /// A script that ran at a leader uses another shard.
-    NeedsCoordinator,
+    /// The script at this place of the request ran at a leader, and uses another shard.
+    NeedsCoordinator(usize),
+    /// A script sends many commands, all to one shard.
+    NeedsLeader,
     Restart,
     /// The script at this place of the request is aborted with this reply.
     Script(usize, Reply),
@@ -62,7 +67,10 @@ pub(crate) struct Attempt<'a, C> {
     pub(crate) has_listeners: bool,
     participants: Vec<Participant>,
     knows_all_slots: bool,
-    has_written: bool,
+    /// Whether the present script or command has begun to write. Then the memory limit does not stop it.
+    pub(crate) has_written: bool,
+    /// The memory of the replies that are kept.
+    held_bytes: usize,
     /// The participant that publishes. One shard keeps the messages in order.
     publisher: Option<usize>,
     last_ticket: Ticket,
@@ -108,6 +116,7 @@ impl<'a, C: Cluster> Attempt<'a, C> {
             participants: shards.iter().filter_map(participant).collect(),
             knows_all_slots: end == Some(None),
             has_written: false,
+            held_bytes: 0,
             publisher: None,
             last_ticket: Ticket::default(),
             replies: BTreeMap::new(),
@@ -214,7 +223,25 @@ impl<'a, C: Cluster> Attempt<'a, C> {
 
     /// The reply to a command that was queued before the last [`Attempt::flush`] or [`Attempt::commit`].
     pub(crate) fn take(&mut self, ticket: Ticket) -> Reply {
-        self.replies.remove(&ticket).expect("a run has a reply for each command")
+        let reply = self.replies.remove(&ticket).expect("a run has a reply for each command");
+        self.held_bytes -= memory_of(&reply);
+        reply
+    }
+
+    /// Counts a reply that is kept.
+    pub(crate) fn hold(&mut self, reply: &Reply) -> Result<(), Stop> {
+        self.held_bytes += memory_of(reply);
+        if self.held_bytes > HELD_BYTES_MAX {
+            Err(Stop::Reply(Reply::Refused(Refusal::AnswerTooLong)))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// As [`Attempt::flush`], for writes that only move data. The memory limit does not stop them.
+    pub(crate) async fn flush_moves(&mut self) -> Result<(), Stop> {
+        let before = std::mem::replace(&mut self.has_written, true);
+        self.flush().await.inspect(|()| self.has_written = before)
     }
 
     /// Evaluates all queued commands.
@@ -283,7 +310,8 @@ impl<'a, C: Cluster> Attempt<'a, C> {
     /// Releases the locks that no decision needs.
     pub(crate) fn release(self) {
         for participant in self.participants.iter().filter(|it| it.needs_release) {
-            self.cluster.tell(participant.slots.first, Step::Release.of(self.id));
+            self.cluster
+                .tell(participant.slots.first, Step::Release.to(participant.slots.first, self.id));
         }
     }
 
@@ -307,10 +335,11 @@ impl<'a, C: Cluster> Attempt<'a, C> {
             steps.push((place, Step::Run(run)));
             tickets.push(of_run);
         }
-        self.has_written = self.participants.iter().any(|participant| participant.writes);
+
         for ((place, reply), tickets) in self.ask_all(steps).await?.into_iter().zip(tickets) {
             match reply {
                 Reply::List(replies) if replies.len() == tickets.len() => {
+                    replies.iter().try_for_each(|reply| self.hold(reply))?;
                     self.replies.extend(tickets.into_iter().zip(replies))
                 }
                 reply => return Err(stop_for(reply)),
@@ -329,14 +358,24 @@ impl<'a, C: Cluster> Attempt<'a, C> {
     }
 
     /// Repeats a request while it is in progress. The leader holds each for a while, so this does not spin.
-    async fn ask(&self, shard: Slot, step: Step) -> Result<Reply, Stop> {
+    async fn ask(&self, shard: Slot, mut step: Step) -> Result<Reply, Stop> {
         let not_done = |why| Stop::Failed(Failure::NotDone(why));
         loop {
-            match self.cluster.ask(shard, step.clone().of(self.id)).await.map_err(not_done)? {
+            match self
+                .cluster
+                .ask(shard, step.clone().to(shard, self.id))
+                .await
+                .map_err(not_done)?
+            {
                 Reply::Refused(Refusal::Locked) if self.cluster.uptime() > self.plan.deadline => {
                     return Err(not_done("the transaction has taken too long".into()));
                 }
                 Reply::Refused(Refusal::Locked) => {}
+                Reply::Done => {
+                    if let Step::Run(run) = &mut step {
+                        (run.commands, run.versions) = Default::default();
+                    }
+                }
                 reply => return Ok(reply),
             }
         }
@@ -347,6 +386,15 @@ impl Participant {
     fn has_work(&self) -> bool {
         !self.queued.is_empty() || !self.versions.is_empty()
     }
+}
+
+pub(crate) fn memory_of(reply: &Reply) -> usize {
+    size_of::<Reply>()
+        + if let Reply::List(replies) = reply {
+            replies.iter().map(memory_of).sum()
+        } else {
+            reply.bytes()
+        }
 }
 
 /// The meaning of a reply that is no success.

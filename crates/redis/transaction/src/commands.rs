@@ -260,6 +260,7 @@ impl<C: Cluster> Attempt<'_, C> {
                     members: names.clone(),
                 });
                 self.queue_all(database, [named(Kind::Set, from, Named::Remove { names }), add])?;
+                self.flush_moves().await?;
                 Reply::Integer(1)
             }
             _ => Reply::Integer(0),

@@ -1,4 +1,4 @@
-//! What follows a decision: the participants apply their writes, and the decider forgets. Any node can do this, any number of times.
+//! What follows a decision: the participants apply their writes, and the decider forgets. Any node can repeat this.
 
 use quorate_core::UnixMillis;
 use quorate_redis::cross_shard::{Orphan, Step, TransactionId, Verdict};
@@ -23,7 +23,7 @@ impl Completion {
     }
 
     async fn finish(self, transport: &impl Transport, is_acknowledged: bool) {
-        let forget = Step::Forget { is_acknowledged }.of(self.id);
+        let forget = Step::Forget { is_acknowledged }.to(self.decider, self.id);
         if transport.mutants().has("forgets_before_all_have_committed") {
             transport.ask(self.decider, forget.clone()).await.ok();
         }
@@ -49,12 +49,10 @@ pub async fn recover(
     if is_decided {
         return completion.finish(transport, false).await;
     }
-    let abort = Step::Abort { at: UnixMillis(0) }.of(id);
+    let abort = |shard| transport.ask(shard, Step::Abort { at: UnixMillis(0) }.to(shard, id));
     let verdict = match transport.mutants().has("recovers_without_asking") {
         true => Some(Verdict::Aborted),
-        false => {
-            transport.ask(decider, abort.clone()).await.ok().as_ref().and_then(Verdict::from_reply)
-        }
+        false => abort(decider).await.ok().as_ref().and_then(Verdict::from_reply),
     };
     match verdict {
         Some(Verdict::Committed) => {
@@ -63,7 +61,7 @@ pub async fn recover(
         // A decision is kept while any participant has writes of it.
         Some(Verdict::Aborted | Verdict::Forgotten) => {
             for shard in completion.participants {
-                transport.ask(shard, abort.clone()).await.ok();
+                abort(shard).await.ok();
             }
         }
         None => {}
@@ -72,7 +70,7 @@ pub async fn recover(
 
 async fn commit(transport: &impl Transport, shard: Slot, id: TransactionId) -> bool {
     loop {
-        match transport.ask(shard, Step::Commit.of(id)).await {
+        match transport.ask(shard, Step::Commit.to(shard, id)).await {
             Ok(Reply::Integer(1..)) => {}
             reply => return reply == Ok(Reply::Integer(0)),
         }

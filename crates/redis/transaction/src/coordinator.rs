@@ -1,6 +1,6 @@
 //! Makes attempts at a transaction until one ends it. Each failed attempt makes the next one more careful.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -49,6 +49,8 @@ pub(crate) struct Plan {
     pub(crate) footprint: Footprint,
     pub(crate) locking: Locking,
     pub(crate) site: ScriptSite,
+    /// The places of the scripts that have turned out to need several shards.
+    pub(crate) spanning: BTreeSet<usize>,
     pub(crate) has_script: bool,
     pub(crate) has_restarted: bool,
     pub(crate) author: u64,
@@ -109,7 +111,8 @@ pub async fn execute(
                 plan.footprint.keys.extend(footprint.keys);
                 plan.footprint.is_whole |= footprint.is_whole;
             }
-            Err(Stop::NeedsCoordinator) => plan.site = ScriptSite::Coordinator,
+            Err(Stop::NeedsCoordinator(place)) => plan.spanning.extend([place]),
+            Err(Stop::NeedsLeader) => plan.site = ScriptSite::Leader,
             Err(Stop::Restart) => plan.has_restarted = true,
         }
     };
@@ -126,6 +129,7 @@ impl Plan {
             footprint: Footprint::of(request),
             locking: Locking::Together,
             site,
+            spanning: BTreeSet::new(),
             has_script: request.has_call(),
             has_restarted: false,
             author,
@@ -154,11 +158,15 @@ async fn run(attempt: &mut Attempt<'_, impl Cluster>, request: &Command) -> Resu
     }
     let mut pending = Vec::new();
     for (place, command) in request.commands().iter().enumerate() {
-        pending.push(match (attempt.plan.aborted.get(&place), command.as_call()) {
+        let started = match (attempt.plan.aborted.get(&place), command.as_call()) {
             (Some(reply), _) => Pending::Ready(reply.clone()),
             (None, Some(call)) => Pending::Ready(attempt.call(place, call).await?),
             (None, None) => attempt.start(command).await?,
-        });
+        };
+        if let Pending::Ready(reply) = &started {
+            attempt.hold(reply)?;
+        }
+        pending.push(started);
     }
     let mut completion = attempt.commit().await?;
     // A client's node has the messages and invalidations of a write before the client has the reply.
@@ -172,7 +180,7 @@ async fn run(attempt: &mut Attempt<'_, impl Cluster>, request: &Command) -> Resu
 async fn renew<T>(cluster: &impl Cluster, id: TransactionId, shards: Vec<Slot>) -> T {
     loop {
         cluster.sleep(RENEW_EVERY).await;
-        shards.iter().for_each(|shard| cluster.tell(*shard, Step::Renew.of(id)));
+        shards.iter().for_each(|shard| cluster.tell(*shard, Step::Renew.to(*shard, id)));
     }
 }
 

@@ -23,7 +23,7 @@ use quorate_redis::sort::{Lookup, Sort, Sorting};
 use quorate_redis::store::{Fork, stored_event};
 use quorate_redis::{Command, Refusal, Reply};
 
-use crate::attempt::{Attempt, Stop};
+use crate::attempt::{Attempt, Stop, memory_of};
 use crate::commands::{length, named};
 use crate::coordinator::keys_of;
 use crate::{Cluster, Failure};
@@ -34,6 +34,11 @@ const LOOKUPS_AT_ONCE: usize = 256;
 
 /// Up to how many members of one set are looked up in the others, instead of copying those.
 const PROBES_MAX: i64 = 1 << 16;
+
+/// See [`Install::event`].
+const RENAME_FROM: &str = "grename_from";
+const RENAME_TO: &str = "grename_to";
+const COPY_TO: &str = "gcopy_to";
 
 /// A value in parts, while it is read and after.
 struct Export {
@@ -134,13 +139,13 @@ impl<C: Cluster> Attempt<'_, C> {
     ) -> Result<Reply, Stop> {
         Ok(
             match self
-                .transfer((database, from), (database, to), !only_if_missing, "grename_to")
+                .transfer((database, from), (database, to), !only_if_missing, RENAME_TO)
                 .await?
             {
                 None => Reply::Refused(Refusal::NoSuchKey),
                 Some(false) => Reply::Integer(0),
                 Some(true) => {
-                    let event = "grename_from".into();
+                    let event = RENAME_FROM.into();
                     let delete = Install {
                         key: from.clone(),
                         payload: None,
@@ -161,9 +166,7 @@ impl<C: Cluster> Attempt<'_, C> {
         to: (Database, &Bytes),
         replaces: bool,
     ) -> Result<Reply, Stop> {
-        Ok(Reply::Integer(
-            (self.transfer(from, to, replaces, "gcopy_to").await? == Some(true)).into(),
-        ))
+        Ok(Reply::Integer((self.transfer(from, to, replaces, COPY_TO).await? == Some(true)).into()))
     }
 
     /// Copies a value. Returns whether it did; none if there is no value.
@@ -242,7 +245,11 @@ impl<C: Cluster> Attempt<'_, C> {
         database: Database,
         combine: &Combine,
     ) -> Result<Option<Vec<Command>>, Stop> {
-        if combine.how == How::Union {
+        // Scores are added in the order of the sets' sizes, and the rounding of a sum of three depends on that.
+        let adds_many = combine.how == How::Intersection
+            && combine.kind == Kind::SortedSet
+            && combine.keys.len() > 2;
+        if combine.how == How::Union || adds_many {
             return Ok(None);
         }
         let lengths = |key| {
@@ -267,11 +274,12 @@ impl<C: Cluster> Attempt<'_, C> {
         };
         let read = named(*kind, key, Named::All { part: Part::Names }).in_database(database);
         let [Reply::List(members)] = self.fetch([read]).await? else { return Err(unsupported()) };
-        let mut sources = Vec::new();
+        let (mut sources, mut bytes) = (Vec::new(), 0);
         for (_, kind, key) in sets {
             let read =
                 named(kind, key, Named::Get { names: strings(&members) }).in_database(database);
             let [Reply::List(found)] = self.fetch([read]).await? else { return Err(unsupported()) };
+            spend(&mut bytes, members.iter().map(memory_of).sum())?;
             sources.push(add_members(kind, key, members.iter().zip(&found)));
         }
         Ok(Some(sources))
@@ -336,10 +344,14 @@ impl<C: Cluster> Attempt<'_, C> {
         value: Export,
         event: Bytes,
     ) -> Result<(), Stop> {
-        for command in value.installs(&event) {
-            if let [refused @ Reply::Refused(_)] =
-                self.fetch([command.in_database(database)]).await?
-            {
+        for (place, command) in value.installs(&event).into_iter().enumerate() {
+            let ticket = self.queue(command.in_database(database))?;
+            if place > 0 || event == RENAME_TO {
+                self.flush_moves().await?
+            } else {
+                self.flush().await?
+            }
+            if let refused @ Reply::Refused(_) = self.take(ticket) {
                 return Err(Stop::Reply(refused));
             }
         }

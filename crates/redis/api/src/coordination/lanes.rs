@@ -1,8 +1,8 @@
 //! Group commit for hot keys.
 //!
-//! A lock is held for several commits, so one key could take only some hundred transactions a second. A transaction that wants a key
-//! of one in flight from this node joins that one's *lane*. All that have gathered there run next, one after the other, as a single
-//! transaction. If that is refused, each runs alone.
+//! A lock is held for several commits, so one key could take only some hundred transactions a second. A transaction that wants a
+//! key of one in flight from this node joins that one's *lane*. All that have gathered there run next, one after the other, as a
+//! single transaction. If that is refused, each runs alone.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex};

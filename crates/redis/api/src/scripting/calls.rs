@@ -7,14 +7,17 @@ use quorate_redis::number::parse_integer;
 use quorate_redis::publish_order::Stamp;
 use quorate_redis::script::{Call, Scope, Script};
 
-use super::registry::{Registry, ask};
+use super::registry::Registry;
 use super::scripts::{self, NO_SCRIPT};
 use super::{functions, source};
 use crate::answer::{self, Form, Teller};
+use crate::keyspace::Keyspace;
 use crate::mutex::lock;
 use crate::operation::Keyed;
 use crate::parse::words::{NOT_AN_INTEGER, Parsed};
+use crate::port::Port;
 use crate::resp::value::{ErrorText, Value};
+use crate::router::Pipeline;
 
 /// Gets from the registry what [`parse`] needs for a call. `has_catalog` tells whether the catalog was read since the request
 /// arrived.
@@ -96,7 +99,8 @@ pub(crate) async fn call_without_keys(
     registry: &Registry,
     database: Database,
     stamp: Stamp,
-    scope: Scope,
+    port: Port,
+    keyspace: &dyn Keyspace,
     name: &str,
     request: &[Bytes],
 ) -> Result<Value, ErrorText> {
@@ -104,11 +108,13 @@ pub(crate) async fn call_without_keys(
         Reply::Keys { mut keys, .. } => Value::Bulk(keys.pop().unwrap_or_default()),
         reply => told(reply),
     };
-    let call = Call { database, stamp: Some(stamp), ..call(registry, scope, name, request)? };
-    match ask(registry, keyed(call.clone(), key_or_told)).await? {
-        Value::Bulk(key) => ask(registry, keyed(Call { anchor: Some(key), ..call }, told)).await,
-        value => Ok(value),
-    }
+    let call =
+        Call { database, stamp: Some(stamp), ..call(registry, port.scope(), name, request)? };
+    let ask = |keyed| async move { Pipeline::of_client(port, vec![keyed]).next(keyspace).await };
+    Ok(match ask(keyed(call.clone(), key_or_told)).await {
+        Value::Bulk(key) => ask(keyed(Call { anchor: Some(key), ..call }, told)).await,
+        value => value,
+    })
 }
 
 /// Whether it calls a script without keys.

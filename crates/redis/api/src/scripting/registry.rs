@@ -35,16 +35,11 @@ impl Registry {
     }
 }
 
-/// Has a shard carry out one command.
-pub(super) async fn ask(registry: &Registry, keyed: Keyed) -> Result<Value, ErrorText> {
-    match Pipeline::new(vec![keyed]).next(&*registry.keyspace).await {
+pub(super) async fn ask_registry(registry: &Registry, command: Script) -> Result<Value, ErrorText> {
+    match Pipeline::new(vec![Keyed::plain(command.into())]).next(&*registry.keyspace).await {
         Value::Error(error) => Err(error),
         value => Ok(value),
     }
-}
-
-pub(super) async fn ask_registry(registry: &Registry, command: Script) -> Result<Value, ErrorText> {
-    ask(registry, Keyed::plain(command.into())).await
 }
 
 /// `SCRIPT KILL` and `FUNCTION KILL`: stops the scripts that have been running for a while, in all shards.

@@ -14,7 +14,10 @@ use crate::walk;
 /// `INFO [section …]`
 pub(crate) async fn info(session: &Session, request: &[Bytes]) -> Value {
     let service = &session.service;
-    let sizes = walk::database_sizes(&*session.access, &session.slots()).await.unwrap_or_default();
+    let sizes = match info_text::asks_for(request, "keyspace") {
+        true => walk::database_sizes(&*session.access, &session.slots()).await.unwrap_or_default(),
+        false => Default::default(),
+    };
     let is_cluster = session.port == Port::Cluster;
     let memory = ProcessStats::read().resident_bytes.unwrap_or(0);
     let limit = memory_limit::info(session, memory).await;

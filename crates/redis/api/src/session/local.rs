@@ -35,7 +35,8 @@ impl Session {
                     registry,
                     self.selection.database(),
                     self.next_stamp(),
-                    self.port.scope(),
+                    self.port,
+                    self.keyspace(),
                     request.name,
                     request,
                 ))

@@ -39,7 +39,12 @@ impl Claims {
 
     /// Whether a footprint [conflicts](Footprint::conflicts_with) with one of them.
     pub(super) fn exclude(&self, footprint: &Footprint) -> bool {
-        let excludes = |count: &Count| count.writers > 0 || (footprint.writes && count.readers > 0);
+        self.exclude_as(footprint, footprint.writes)
+    }
+
+    /// The same if it wrote its keys, or only read them.
+    pub(super) fn exclude_as(&self, footprint: &Footprint, writes: bool) -> bool {
+        let excludes = |count: &Count| count.writers > 0 || (writes && count.readers > 0);
         !footprint.is_empty()
             && excludes(&self.any)
             && (footprint.is_whole

@@ -57,7 +57,9 @@ impl Workspace {
     /// A fork that could not be read is dropped, and the coordinator starts again. The engine reports damage by itself.
     fn end_run(&mut self, fork: Fork, result: Result<Reply, EngineError>) {
         self.reply = result.ok();
-        self.fork = matches!(self.reply, Some(Reply::List(_))).then_some(fork);
+        self.fork =
+            matches!(self.reply, Some(Reply::List(_) | Reply::Refused(Refusal::OutOfMemory)))
+                .then_some(fork);
     }
 }
 
@@ -80,11 +82,10 @@ impl<E: Engine> Slots<E> {
         if run.number == state.participant.workspaces.get(&id)?.runs + 1
             && state.locks.get(id)?.stage == Stage::Granted
         {
-            match self.has_room_for(group, run, cx) {
-                Some(true) => self.start_run(group, id, run)?,
-                Some(false) => return Some(Next::Answer(Ok(Reply::Refused(Refusal::OutOfMemory)))),
-                None => return Some(Next::Answer(Err(Failure::Unavailable))),
-            }
+            let Some(admitted) = self.admit_run(group, run, cx) else {
+                return Some(Next::Answer(Err(Failure::Unavailable)));
+            };
+            self.start_run(group, id, run, admitted)?;
         }
         let workspace = self
             .shards
@@ -108,24 +109,26 @@ impl<E: Engine> Slots<E> {
         killed.or_else(|| workspace.reply.clone()).map(|reply| Next::Answer(Ok(reply)))
     }
 
-    /// What the memory limit says to a run; none for "later".
-    fn has_room_for(&mut self, group: GroupId, run: &Run, cx: &mut Context<'_>) -> Option<bool> {
-        if !self.shards.get(group)?.state.store.is_limited() {
-            return Some(true);
-        }
-        let admitted =
-            self.admit(group, BACKGROUND, Command::Transaction(run.commands.clone()), cx);
-        if let Some((id, _)) = admitted {
-            self.cancel_step(group, id);
-        }
-        if run.has_written {
-            Some(true)
-        } else {
-            admitted.map(|(_, command)| matches!(command, Command::Transaction(_)))
+    /// What the memory limit makes of a run: a transaction of its commands, or else a refusal. None for "later".
+    fn admit_run(&mut self, group: GroupId, run: &Run, cx: &mut Context<'_>) -> Option<Command> {
+        let all = || Command::Transaction(run.commands.clone());
+        let admitted = self
+            .admit(group, BACKGROUND, all(), cx)
+            .inspect(|(id, _)| self.cancel_step(group, *id));
+        match admitted.map(|(_, command)| command) {
+            admitted @ Some(Command::Transaction(_)) => admitted,
+            _ if run.has_written => Some(all()),
+            refused => refused,
         }
     }
 
-    fn start_run(&mut self, group: GroupId, id: TransactionId, run: &Run) -> Option<()> {
+    fn start_run(
+        &mut self,
+        group: GroupId,
+        id: TransactionId,
+        run: &Run,
+        admitted: Command,
+    ) -> Option<()> {
         // A key that the transaction finds expired must stay so for later reads.
         if run.at <= self.now.after(TOLERANCE_MS) {
             self.now = self.now.max(run.at);
@@ -135,7 +138,10 @@ impl<E: Engine> Slots<E> {
         fork.advance(run.at);
         fork.see_subscribers(state.store.feed());
         let result = match refuse(state, id, run, &fork) {
-            Ok(None) => fork.run_briefly(&run.commands),
+            Ok(None) if matches!(admitted, Command::Transaction(_)) => {
+                fork.run_briefly(admitted.commands())
+            }
+            Ok(None) => Ok(Some(Reply::Refused(Refusal::OutOfMemory))),
             refused => refused,
         };
         let workspace = state.participant.workspaces.get_mut(&id)?;
@@ -144,7 +150,7 @@ impl<E: Engine> Slots<E> {
             workspace.end_run(fork, result);
             return Some(());
         }
-        let (commands, locked) = (run.commands.clone(), state.locks.get(id)?.footprint());
+        let locked = state.locks.get(id)?.footprint();
         let scripting = self.options.evaluator.map(|evaluator| Scripting {
             evaluator,
             time_max: script::TIME_MAX,
@@ -153,7 +159,7 @@ impl<E: Engine> Slots<E> {
             cancellation: workspace.cancellation.clone(),
         });
         workspace.job = Some(Job::start(self.options.spawn, move || {
-            let result = fork.run(&commands, scripting.as_ref());
+            let result = fork.run(admitted.commands(), scripting.as_ref());
             (fork, result)
         }));
         Some(())

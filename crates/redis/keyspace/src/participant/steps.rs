@@ -2,6 +2,7 @@
 
 use quorate_core::{GroupId, RequestId};
 use quorate_engine::Engine;
+use quorate_multiraft::clock::TOLERANCE_MS;
 use quorate_multiraft::router::{Origin, Replies};
 use quorate_multiraft::{Context, Failure};
 use quorate_redis::cross_shard::{
@@ -38,7 +39,12 @@ impl<E: Engine> Slots<E> {
             _ if !is_ready => {
                 return self.shards.answer(group, origin, Err(Failure::Unavailable), cx);
             }
-            CrossShard::Step { id, step } => (id, step),
+            CrossShard::Step { shard, .. }
+                if self.shards.get(group).is_none_or(|it| it.state.store.first_slot() != shard) =>
+            {
+                return self.shards.answer(group, origin, Ok(Reply::Moved(shard)), cx);
+            }
+            CrossShard::Step { id, step, .. } => (id, step),
             CrossShard::Kill => {
                 let workspaces = self
                     .shards
@@ -239,10 +245,16 @@ impl<E: Engine> Slots<E> {
             Stage::Granted => {}
             Stage::Logged(_) => return None,
         }
+        // An earlier leader's clock may have been a little ahead. A time far in the future must not spread to other shards.
+        let now = if state.store.now() <= self.now.after(TOLERANCE_MS) {
+            self.now.max(state.store.now())
+        } else {
+            self.now
+        };
         let grant = Grant { term: raft.term().0, number: lock.number };
         Some(Next::Answer(Ok(Granted {
             grant,
-            now: self.now,
+            now,
             has_listeners: state.store.feed().has_listeners(),
         }
         .to_reply())))
@@ -298,7 +310,7 @@ fn log_writes<E: Engine>(
         set.footprint = lock.footprint().clone();
     }
     Some(match logged + set.writes.len() < fork.writes() {
-        true => Next::Log(Record::Prepare(set), Some(IN_PROGRESS)),
+        true => Next::Log(Record::Prepare(set), None),
         false => with_last(set),
     })
 }

@@ -119,6 +119,12 @@ impl<E: Engine> Store<E> {
         }
     }
 
+    /// Whether a read may find something expired at the store's time that is still stored.
+    pub fn may_see_stored_expiry(&mut self, read: &Command) -> bool {
+        let now = self.meta.now;
+        self.at_time(UnixMillis(0), |store| store.may_see_expiry(now, read))
+    }
+
     /// Makes these the slots of this store. All keys of other slots are given up: they are out of reach when this returns, and
     /// are removed in steps. Slots that are new here are empty.
     ///

@@ -15,7 +15,7 @@ use crate::footprint::Footprint;
 use crate::slot::{Position, SlotRange};
 
 variants!(CrossShard, "kind of command across shards" {
-    1 => Step { id, step },
+    1 => Step { shard, id, step },
     2 => Kill {},
     = 3 => Install(install),
 });

@@ -25,7 +25,7 @@ const COMMANDS: [(&str, &[u8]); 23] = [
     ("bitmap", &[31, 1]),
     ("cardinality", &[31, 2]),
     ("cross-shard", &[31, 14]),
-    ("step", &[31, 14, 1, 0]),
+    ("step", &[31, 14, 1, 0, 0]),
     ("dump", &[31, 3]),
     ("eviction", &[31, 4]),
     ("field-expiry", &[31, 5]),

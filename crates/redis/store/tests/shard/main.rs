@@ -6,6 +6,7 @@ mod databases;
 mod dump;
 mod eviction;
 mod field_expiry;
+mod journal;
 mod limits;
 mod lock;
 mod message;
