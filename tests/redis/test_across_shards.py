@@ -1,133 +1,100 @@
-"""Transactions, scripts and pipelines whose keys are in several shards, with real crashes."""
+"""On the first port, keys work together whatever their slots and shards are."""
 
 from __future__ import annotations
 
-import random
-import threading
+import shlex
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 
 import pytest
-from test_one_shard import pipeline, start
-from wire import Error, Status
+from local_cluster import free_base_port
+from wire import Connection, Error, Status
 
-# Of eight shards, a, b, c and d are in four.
-OK = Status("OK")
-ACCOUNTS = [f"account{number}" for number in range(12)]
-TRANSFER = "redis.call('decr', KEYS[1]) redis.call('incr', ARGV[1]) return redis.call('incr', ARGV[2])"
-
-
-def transfer(client, draw, counter):
-    """Moves one unit, and returns the client's count of its transfers."""
-    source, target = draw.sample(ACCOUNTS, 2)
-    if draw.random() < 0.5:
-        return client.ask("EVAL", TRANSFER, 1, source, target, counter)
-    reply = pipeline(client, f"MULTI; DECR {source}; INCR {target}; INCR {counter}; EXEC")[-1]
-    return reply[-1] if isinstance(reply, list) else reply
+CROSSSLOT = Error("CROSSSLOT Keys in request don't hash to the same slot")
+# The slots of a, b, d and f are 15495, 3300, 11298 and 3168. Of two shards, one has b and f, and the other a and d.
+BOTH = "redis.call('incr', ARGV[1]) return redis.pcall('incr', ARGV[2])"
 
 
-@pytest.mark.parametrize("event_loops", [1, 2])
-def test_transfers_are_whole_although_their_coordinator_dies(cluster, event_loops):
-    nodes = cluster.start(3, ["--redis", "--redis-shards", "8", "--event-loops", str(event_loops)])
-    done, stop, auditor = [0] * 9, threading.Event(), cluster.connect()
-
-    def work(number, client):
-        draw, unknown = random.Random(number), 0
-        while not stop.is_set():
-            try:
-                reply = transfer(client, draw, f"count{number}")
-            except OSError:
-                assert number % 3 == 2
-                return
-            if isinstance(reply, Error):
-                assert reply.text.endswith(("did not happen", "may have happened"))
-                unknown += reply.text.endswith("may have happened")
-                continue
-            assert done[number] < reply <= done[number] + 1 + unknown
-            done[number], unknown = reply, 0
-
-    def audited_until(count):
-        balances = auditor.ask("MGET", *ACCOUNTS)
-        assert isinstance(balances, Error) or sum(int(balance or 0) for balance in balances) == 0
-        return isinstance(balances, list) and sum(done) >= count
-
-    with ThreadPoolExecutor(len(done)) as pool:
-        workers = [pool.submit(work, number, cluster.connect(nodes[number % 3])) for number in range(len(done))]
-        try:
-            cluster.until("transfers succeed", lambda: audited_until(100))
-            nodes[2].kill()
-            before = sum(done)
-            cluster.until("transfers go on", lambda: audited_until(before + 100))
-        finally:
-            stop.set()
-        for worker in workers:
-            worker.result()
-    counts = auditor.ask("MGET", *(f"count{number}" for number in range(len(done))))
-    assert all(int(count or 0) >= acknowledged for count, acknowledged in zip(counts, done, strict=True))
-    assert auditor.ask("FLUSHALL") == OK, "a lock is left"
+def start(cluster, shards, nodes=1):
+    return cluster.start(nodes, environment=lambda _: {"QUORATE_REDIS_SHARDS": str(shards)})
 
 
-@pytest.mark.parametrize("keys", ["a", "ab", "abcdabcd"])
-def test_no_reader_sees_a_later_write_of_a_pipeline_without_an_earlier_one(cluster, keys):
-    nodes = start(cluster, 8, nodes=3)
-    writer, reader = cluster.connect(nodes[0]), cluster.connect(nodes[1])
-    commands = ";".join(f"INCR {key}" for key in ["job", *keys, "queue"])
+def pipeline(client, commands):
+    return client.pipeline([shlex.split(command) for command in commands.split(";")])
+
+
+@pytest.mark.parametrize(("shards", "nodes"), [(1, 1), pytest.param(8, 3, marks=pytest.mark.full)])
+def test_other_layouts_answer_as_valkey_does(script, shards, nodes):
+    script("compare.py", f"--port={free_base_port(nodes)}", f"--shards={shards}", f"--nodes={nodes}", "--commands=3000")
+
+
+def test_scripts_and_transactions_reach_all_shards_from_every_node(cluster):
+    for node in start(cluster, 2, nodes=3):
+        client = cluster.connect(node)
+        for one, other in ("ad", "bf", "ab", "ba"):
+            client.ask("FLUSHALL")
+            for count, keys in enumerate([[], [one], [one, other]], 1):
+                assert client.ask("EVAL", BOTH, len(keys), *keys, one, other) == count
+            assert pipeline(client, f'MULTI;INCR {one};EVAL "{BOTH}" 0 {one} {other};EXEC')[-1] == [4, 4]
+            assert pipeline(client, f"WATCH {one} {other};MULTI;INCR {one};INCR {other};EXEC")[-1] == [6, 5]
+            assert pipeline(client, f"WATCH {one} {other};INCR {other};MULTI;INCR {one};EXEC")[-1] is None
+            assert client.ask("MGET", one, other) == [b"6", b"6"]
+
+
+def test_a_reader_sees_whole_writes_in_the_order_of_their_connection(cluster):
+    writer, reader, _ = map(cluster.connect, start(cluster, 2, nodes=3))
+
+    def write():
+        for number in range(1, 200):
+            assert pipeline(writer, f"MSET a {number} b {number};SET d {number};SET f {number}") == [Status("OK")] * 3
+
     with ThreadPoolExecutor(1) as pool:
-        writing = pool.submit(lambda: [pipeline(writer, commands) for _ in range(150)])
+        writing = pool.submit(write)
         while not writing.done():
-            queue, job = (int(value or 0) for value in pipeline(reader, "GET queue; GET job"))
-            assert queue <= job
-    assert writing.result()[-1][-1] == 150
+            a, b, d, f = (int(value or 0) for value in reader.ask("MGET", *"abdf"))
+            assert a == b >= d >= f
+        writing.result()
 
 
-def test_a_long_script_holds_up_only_its_own_keys_and_can_be_killed(cluster):
-    start(cluster, 8)
-    client, runner, waiter = cluster.connect(), cluster.connect(), cluster.connect()
-    for keys in (["a"], ["a", "b"]):
-        runner.send("EVAL", "for _, key in ipairs(KEYS) do redis.call('set', key, 1) end while true do end", len(keys), *keys)
-        for _ in range(100):
-            assert pipeline(client, "MSET {a}other 1 c 1; DBSIZE") == [OK, 2]
-        waiter.send("MGET", "a", "b")
-        cluster.until("the script is killed", lambda: client.ask("SCRIPT", "KILL") == OK)
-        assert runner.read().text.startswith("ERR Script killed")
-        assert waiter.read() == [None, None]
+def test_open_transactions_and_blocked_clients_outlast_a_split(cluster):
+    (node,) = start(cluster, 1)
+    client, apart, together, waits_apart, waits_together = (cluster.connect() for _ in range(5))
+    pipeline(apart, "WATCH {a}1 {b}1;MULTI;INCR {a}1;INCR {b}1")
+    pipeline(together, "WATCH {a}2 {d}2;MULTI;INCR {a}2;INCR {d}2")
+    waits_apart.send("BLPOP", "b", "a", 0)
+    waits_together.send("BLPOP", "a", "d", 0)
+    cluster.until("both clients wait", lambda: b"blocked_clients:2" in client.ask("INFO", "clients"))
+    assert node.command("shards", "split", str(node.shards()[0]["id"]), "--at", "8192") is not None
+    cluster.until("the shard is split", lambda: len(node.shards()) == 2)
+    assert apart.ask("EXEC") == together.ask("EXEC") == [1, 1]
+    client.ask("RPUSH", "d", "job")
+    assert waits_together.read() == [b"d", b"job"]
+    client.ask("RPUSH", "a", "job")
+    assert waits_apart.read() == [b"a", b"job"]
 
 
-def test_large_writes_and_values_cross_shards_whole(cluster):
-    start(cluster, 8)
-    client = cluster.connect()
-    fill = "for i = 1, 40000 do redis.call('rpush', KEYS[1], string.rep('x', 100) .. i) end return 7"
-    assert pipeline(client, f'GET b; GET c; GET d; EVAL "{fill}" 1 a; EXPIREAT a 99999999999')[-2:] == [7, 1]
-    assert pipeline(client, "RENAME a b; RENAME b d; EXISTS a b; EXPIRETIME d") == [OK, OK, 0, 99999999999]
-    assert client.ask("LRANGE", "d", 0, -1) == [b"x" * 100 + b"%d" % number for number in range(1, 40001)]
+def test_the_second_port_keeps_to_one_slot(cluster):
+    (node,) = start(cluster, 1)
+    with closing(Connection(node.redis_port + 1)) as client:
+        for commands in "RENAME a b", "MGET a b", "BLPOP a b 0", "MULTI;INCR a;INCR b;EXEC", "EVAL return 2 a b", "WATCH a;WATCH b":
+            assert pipeline(client, commands)[-1] == CROSSSLOT
+        assert "same slot" in client.ask("EVAL", BOTH, 1, "a", "a", "b").text
+        assert "denied in Cluster mode" in client.ask("SORT", "list", "BY", "weight:*").text
 
 
-def test_the_replies_of_a_transaction_are_bounded(cluster):
-    start(cluster, 8)
-    client = cluster.connect()
-    long_replies = ";".join(["""EVAL "return string.rep('x', 15000000)" 1 a"""] * 40)
-    assert pipeline(client, f"MULTI; SET b 1; {long_replies}; EXEC")[-1].text.startswith("EXECABORT")
-    assert client.ask("GET", "b") is None
-
-
-def test_the_memory_limit_holds_as_in_one_shard(cluster):
-    start(cluster, 8)
-    client = cluster.connect()
-    assert pipeline(client, "MSET a 1 b 1 c 1 d 1; SADD {a}set m; CONFIG SET maxmemory 1") == [OK, 1, OK]
-    cluster.until("the limit is in force", lambda: all(isinstance(client.ask("APPEND", key, "x"), Error) for key in "abcd"))
-    replies = pipeline(client, 'DEL a; EVAL "return 1" 1 b; APPEND c x; APPEND d x')
-    assert replies[:2] == [1, 1] and all(reply.text.startswith("OOM") for reply in replies[2:])
-    assert pipeline(client, "RENAME b a; SMOVE {a}set b m") == [OK, 1]
-    caught = "if redis.pcall('append', KEYS[1], 'x').err then return redis.call('del', KEYS[2]) end"
-    assert client.ask("EVAL", caught, 2, "c", "d") == 1
-    assert pipeline(client, "CONFIG SET maxmemory 1gb maxmemory-policy allkeys-lfu; MSET a 1 b 1 c 1 d 1") == [OK, OK]
-    assert all(isinstance(reply, int) for reply in pipeline(client, ";".join(f"OBJECT FREQ {key}" for key in "abcd")))
-
-
-def test_a_sum_of_scores_rounds_as_in_one_shard(cluster):
-    start(cluster, 8)
-    client, sums = cluster.connect(), []
-    for tag in ("", "{tag}"):
-        for key, score, others in (("a", "0.1", 19), ("b", "0.2", 9), ("c", "0.3", 0)):
-            client.ask("ZADD", tag + key, score, "m", *(word for number in range(others) for word in (1, number)))
-        sums.append(client.ask("ZINTER", 3, *(tag + key for key in "abc"), "WITHSCORES"))
-    assert sums == [[b"m", b"0.6"]] * 2
+@pytest.mark.parametrize("shards", [1, 8])
+def test_commands_on_all_keys_run_at_their_place_as_in_valkey(cluster, shards):
+    start(cluster, shards)
+    sweep = (
+        "local at = '0' repeat local page = redis.call('scan', at, 'match', 'k*', 'count', 7) at = page[1] "
+        "for _, key in ipairs(page[2]) do redis.call('del', key) end until at == '0' return redis.call('keys', '*')"
+    )
+    commands = (
+        "MULTI;RANDOMKEY;SET a 1;DBSIZE;RANDOMKEY;RPUSH b x;KEYS a*;SCAN 0 TYPE list;FLUSHDB;SET c 1;KEYS *;EXEC;"
+        f'MSET {" ".join(f"k{number} 1" for number in range(100))};EVAL "{sweep}" 0;'
+        """WATCH c;EVAL "redis.call('flushall') return redis.call('dbsize')" 0;MULTI;SET d 1;EXEC;"""
+        f"MSET {' '.join(f'k{number} 1' for number in range(11_000))};MULTI;KEYS k10999;FLUSHALL;DBSIZE;EXEC"
+    )
+    with closing(Connection(cluster.start_valkey())) as valkey:
+        valkey.ask("FLUSHALL")
+        assert pipeline(cluster.connect(), commands) == pipeline(valkey, commands)

@@ -16,6 +16,7 @@ mod locks;
 mod machine;
 mod participant;
 mod reads;
+mod receivers;
 mod requests;
 mod scripts;
 mod size;

@@ -24,6 +24,7 @@ use crate::feeds::Feeds;
 use crate::locks::Locks;
 use crate::participant::Participant;
 use crate::reads::{LongReads, Read};
+use crate::receivers::Receivers;
 use crate::requests::{Client, Purpose};
 use crate::scripts::Scripts;
 use crate::size::Growth;
@@ -46,6 +47,8 @@ const REWIND: u8 = 4;
 const RECORD: u8 = 5;
 /// Comes before an entry of another kind while the leader holds locks, with the time of the oldest. It needs level 9.
 const LOCKED: u8 = 6;
+/// Comes before a command that publishes (`receivers.rs`). It needs level 9.
+pub(crate) const RECEIVERS: u8 = 7;
 
 /// The state of such a replica.
 pub struct SlotState<E: Engine> {
@@ -163,6 +166,7 @@ impl<E: Engine> StateMachine for SlotState<E> {
             Stop::Unknown("this version does not know its Redis command; upgrade the node".into())
         };
         let locked_since = take_locked_since(&mut payload).ok_or_else(unknown)?;
+        let receivers = Receivers::take(&mut payload).ok_or_else(unknown)?;
         let entry = read_entry(payload).ok_or_else(unknown)?;
         let is_round = matches!(entry, Entry::Command(_, _, Some(_)));
         let is_batch = matches!(entry, Entry::Command(_, Command::Batch(_), _));
@@ -171,7 +175,7 @@ impl<E: Engine> StateMachine for SlotState<E> {
             Entry::Command(_, Command::RaiseLevel(_), _)
                 | Entry::Record(_, Record::Prepare(_) | Record::Abort { .. } | Record::Forget(_))
         );
-        let reply = match entry {
+        let mut reply = match entry {
             Entry::Command(_, _, Some(seen))
                 if seen != index.previous() && !self.mutants.has("applies_stale_scripts") =>
             {
@@ -193,6 +197,9 @@ impl<E: Engine> StateMachine for SlotState<E> {
             Entry::Rewind { from, to } => self.store.rewind(from, to).map(|_| Reply::Done)?,
             Entry::Split(split) => split.apply(self, raft, index).map(|()| Reply::Done)?,
         };
+        if id.is_none() || !raft.is_leader() {
+            receivers.fill_in(&mut reply);
+        }
         self.commands += if is_batch { executed(&reply) } else { u64::from(!is_internal) };
         if let Some(id) = id {
             self.applied_write = Some(id);

@@ -5,10 +5,11 @@ use quorate_core::{GroupId, NodeId, RequestId, UnixMillis};
 use quorate_engine::Engine;
 use quorate_multiraft::router::{Access, Origin, Replies};
 use quorate_multiraft::{Context, Failure};
-use quorate_redis::message::Message;
-use quorate_redis::{Command, Reply, Slot};
+
+use quorate_redis::{Command, Reply, Slot, StoreLevel};
 
 use crate::levels::store_level;
+use crate::receivers::Receivers;
 use crate::{SlotShard, Slots, eviction, machine};
 
 /// The origin of an entry whose answer changes nothing.
@@ -136,9 +137,19 @@ impl<E: Engine> Slots<E> {
         let is_timeless = self.config.mutants().has("writes_at_the_time_of_the_last_tick")
             && *command != Command::Tick;
         let at = if is_timeless { UnixMillis(0) } else { self.now };
-        let replies =
-            if counts_subscribers(command) { Replies::LeaderOnly } else { Replies::Applied };
-        self.propose(group, id, machine::entry(at, command), replies, cx);
+        let Some(store) = self.shards.get(group).map(|replica| &replica.state.store) else {
+            return;
+        };
+        let (entry, receivers) =
+            (machine::entry(at, command), Receivers::of(command, store.feed()));
+        let (entry, replies) = match store.rules() {
+            _ if receivers.is_empty() => (entry, Replies::Applied),
+            level if level >= StoreLevel::CrossShard => {
+                (receivers.before(&entry), Replies::Applied)
+            }
+            _ => (entry, Replies::LeaderOnly),
+        };
+        self.propose(group, id, entry, replies, cx);
     }
 
     pub(crate) fn propose(
@@ -213,17 +224,4 @@ fn replace_answers<E: Engine>(replica: &mut SlotShard<E>) {
         }
         replacement => replacement != Some(None),
     });
-}
-
-/// Whether the reply to a command depends on the subscriptions, which only the leader knows.
-fn counts_subscribers(command: &Command) -> bool {
-    match command {
-        Command::Batch(commands)
-        | Command::Transaction(commands)
-        | Command::Guarded { commands, .. } => commands.iter().any(counts_subscribers),
-        _ => matches!(
-            command.as_message(),
-            Some(Message::Publish(_) | Message::Count { .. } | Message::List { .. })
-        ),
-    }
 }

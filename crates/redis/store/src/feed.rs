@@ -205,7 +205,7 @@ impl Feed {
     }
 
     /// How many subscriptions get a message.
-    pub(crate) fn receivers(&self, message: &Publication) -> u64 {
+    pub fn receivers(&self, message: &Publication) -> u64 {
         let tables = self.listeners.values().map(|listener| &listener.topics);
         let counts = tables.flat_map(|topics| message.receivers(topics));
         counts.fold(0, |sum, (_, count)| sum.saturating_add(*count))
