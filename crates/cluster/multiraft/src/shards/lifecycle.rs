@@ -152,6 +152,7 @@ impl<M: Model> Shards<M> {
             opened.state.marker(),
             self.config.raft.me,
             cx.host.root().incarnation,
+            cx.host.root().run,
             &mut durable,
         );
         if !cx.host.groups.contains(&group) {
@@ -215,7 +216,13 @@ fn check_readable<M>(opened: &Opened<M>) -> Result<(), EngineError> {
 
 /// A member with an empty log takes the node's incarnation in root. If the marker of its state names another, the node has lost
 /// durable state since then, and perhaps what it promised in this shard.
-fn set_incarnation(marker: &[u8], me: NodeId, incarnation: u64, durable: &mut raft::Durable) {
+fn set_incarnation(
+    marker: &[u8],
+    me: NodeId,
+    incarnation: u64,
+    root_boot: u64,
+    durable: &mut raft::Durable,
+) {
     if durable.log != Log::default() || durable.memory_lost || durable.incarnation > 0 {
         return;
     }
@@ -223,7 +230,29 @@ fn set_incarnation(marker: &[u8], me: NodeId, incarnation: u64, durable: &mut ra
     let member = state.and_then(|state| state.membership.get(me).cloned());
     if member.is_none_or(|member| member.incarnation == incarnation) {
         durable.incarnation = incarnation;
+        // A forgotten replica may have named its proposals and reads by boot 1, and no reachable peer need remember that.
+        // Root's boot has leapt with the incarnation.
+        if incarnation > 0 {
+            durable.boot = durable.boot.max(root_boot);
+        }
     } else {
         durable.memory_lost = true;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replica_that_is_created_after_a_lost_disk_reuses_no_boot() {
+        let boots_before = |incarnation, root_boot, boot| {
+            let mut durable = raft::Durable { boot, ..raft::Durable::default() };
+            set_incarnation(&[], NodeId(1), incarnation, root_boot, &mut durable);
+            durable.boot
+        };
+        assert_eq!(boots_before(0, 3, 0), 0, "nothing was lost");
+        assert_eq!(boots_before(7, 5_000, 0), 5_000);
+        assert_eq!(boots_before(7, 5_000, 9_000), 9_000, "boots never go back");
     }
 }
