@@ -5,7 +5,7 @@
 //! arrive first, through another shard.
 //!
 //! So the publisher's node puts a [`Stamp`] on each message, and the receiving node checks it with [`PublishOrder`]. A message
-//! that message is not passed on, and its subscribers are told of a gap. The rule depends neither on time nor on who
+//! that was overtaken is not passed on, and its subscribers are told of a gap. The rule depends neither on time nor on who
 //! answers.
 
 use std::collections::BTreeMap;
