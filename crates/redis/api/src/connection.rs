@@ -136,24 +136,24 @@ impl Connection {
         let (client, access) = (self.session.client.clone(), self.session.access.clone());
         while !self.is_read && !self.session.is_over {
             let may_read = self.input.len() < READ_BYTES_BUSY;
-            let is_due = tokio::select! {
+            let due = tokio::select! {
                 // If the client has gone, an element that is there now is for another.
                 biased;
                 read = self.read(), if may_read => {
                     read?;
-                    false
+                    None
                 }
-                () = access.revoked(), if !may_read => false,
-                () = &mut chance => true,
-                () = client.inbox.news() => false,
+                () = access.revoked(), if !may_read => None,
+                chance = &mut chance => Some(chance),
+                () = client.inbox.news() => None,
             };
             if !self.session.may_ask() {
                 return Ok(());
             }
-            if is_due {
+            if let Some(due) = due {
                 drop(chance);
                 self.session.track_again();
-                return self.session.try_again(&mut self.output).await;
+                return self.session.try_again(due, &mut self.output).await;
             }
             if !self.session.is_over && client.inbox.has_news() {
                 self.session.push(&mut self.output).await?;

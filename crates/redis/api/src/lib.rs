@@ -44,6 +44,7 @@ mod operation;
 mod output;
 mod parse;
 mod port;
+mod registration;
 mod resp;
 mod router;
 mod scripting;

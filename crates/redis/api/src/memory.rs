@@ -104,7 +104,7 @@ impl MemoryKeyspace {
 
     /// Carries out a command, and answers once the listeners have received its events.
     async fn answer(&self, slot: Slot, command: Command) -> Result<Reply, Unavailable> {
-        if command.as_cross_shard().is_some() {
+        if command.as_cross_shard().is_some() || command.as_block().is_some() {
             return Err(Unavailable::NotDone(BEFORE_UPGRADE.into()));
         }
         if let Some(Message::Listen(request)) = command.as_message() {

@@ -8,6 +8,7 @@
 //!
 //! Open first: [`Slots::run`], `requests.rs`, `machine.rs`.
 
+mod blocking;
 mod eviction;
 mod feeds;
 mod jobs;
@@ -66,7 +67,7 @@ pub const CLOCK_MUTANTS: &[&str] =
     &["trusts_its_own_clock", "stamps_before_checking_its_clock", "never_rewinds"];
 
 /// The names of the deliberate bugs that show where clients wait for elements.
-pub const WAIT_MUTANTS: &[&str] = &["waits_only_for_later_writes"];
+pub const WAIT_MUTANTS: &[&str] = &["waits_only_for_later_writes", "overtakes_blocked_clients"];
 
 /// The names of the deliberate bugs that show in Pub/Sub and client tracking.
 pub const FEED_MUTANTS: &[&str] = &[
@@ -216,6 +217,7 @@ impl<E: Engine> Slots<E> {
         self.take_answers(group, cx);
         self.advance_long_reads(group, cx);
         self.advance_transactions(group, cx);
+        self.advance_waiters(group, cx);
         self.begin_round(group, cx);
         self.take_answers(group, cx);
     }
@@ -225,7 +227,8 @@ impl<E: Engine> Slots<E> {
         let has_waits = self.age_waits(group)
             | self.age_held(group, cx)
             | self.tick_transfer(group, cx)
-            | self.tick_transactions(group, cx);
+            | self.tick_transactions(group, cx)
+            | self.tick_waiters(group, cx);
         self.make_room(group, cx);
         if self.age_feeds(group) || is_splitting || has_waits {
             self.shards.wake(group);

@@ -265,6 +265,27 @@ impl Locks {
         }
     }
 
+    /// Whether a transaction may have seen one of these keys. Any other lock can still be [overtaken](Locks::drain_again).
+    pub(crate) fn has_granted(&self, footprint: &Footprint) -> bool {
+        let is_granted = |lock: &&Lock| lock.stage == Stage::Granted || lock.is_logged();
+        self.held.exclude(footprint)
+            && self
+                .in_force()
+                .filter(is_granted)
+                .any(|lock| lock.footprint.conflicts_with(footprint))
+    }
+
+    /// A write goes ahead of the locks that are not granted yet, so they wait for it too.
+    pub(crate) fn drain_again(&mut self, footprint: &Footprint, write: RequestId) {
+        for lock in self.locks.values_mut() {
+            if let Stage::Draining(last) = &mut lock.stage
+                && lock.footprint.conflicts_with(footprint)
+            {
+                *last = Some(write);
+            }
+        }
+    }
+
     /// Whether a script of a round, or an eviction, may use keys now. If so, they count as used.
     pub(crate) fn try_use(&mut self, command: &Command) -> bool {
         if self.locks.is_empty() {

@@ -20,6 +20,7 @@ use quorate_redis::store::snapshot::{SnapshotError, SnapshotMark, SnapshotReader
 use quorate_redis::{Command, Reply, Store, StoreLevel, wire};
 
 use crate::Answer;
+use crate::blocking::Blocking;
 use crate::feeds::Feeds;
 use crate::locks::Locks;
 use crate::participant::Participant;
@@ -66,6 +67,7 @@ pub struct SlotState<E: Engine> {
     pub(crate) commands: u64,
     /// Requests that wait for an element.
     pub(crate) waits: Waits,
+    pub(crate) blocking: Blocking,
     /// Requests with scripts, and the writes behind them.
     pub(crate) scripts: Scripts,
     /// What it has for eviction, while it leads and there is a memory limit.
@@ -153,6 +155,30 @@ fn read_entry(mut entry: Bytes) -> Option<Entry> {
     Some(Entry::Command(time(&mut entry)?, wire::decode_command(entry).ok()?, seen))
 }
 
+impl<E: Engine> SlotState<E> {
+    /// Applies a command, and notes what it means for blocked clients. `id` is the request that gets the reply, if that is here.
+    fn apply_command(
+        &mut self,
+        at: UnixMillis,
+        locked_since: UnixMillis,
+        command: Command,
+        id: Option<RequestId>,
+    ) -> Result<Reply, Stop> {
+        self.waits.note(&command);
+        let waiters = &mut self.blocking.waiters;
+        waiters.note_applied(command.commands(), !matches!(command, Command::Batch(_)), id);
+        let request =
+            id.filter(|_| waiters.may_share_fence(&command)).map(|id| (id, command.clone()));
+        let reply = self.store.apply_locked(at, locked_since, command)?;
+        if let Some((id, request)) = request
+            && let Some(corrected) = waiters.correct_lengths(&request, &reply, Some(id))
+        {
+            self.replacements.insert(id, Some(Ok(corrected)));
+        }
+        Ok(reply)
+    }
+}
+
 impl<E: Engine> StateMachine for SlotState<E> {
     type Query = Read;
     type Reply = Reply;
@@ -182,8 +208,7 @@ impl<E: Engine> StateMachine for SlotState<E> {
                 Reply::Missing
             }
             Entry::Command(at, command, _) => {
-                self.waits.note(&command);
-                self.store.apply_locked(at, locked_since, command)?
+                self.apply_command(at, locked_since, command, id.filter(|_| !is_round))?
             }
             Entry::Record(at, record) => {
                 let applied = match &record {
@@ -192,6 +217,9 @@ impl<E: Engine> StateMachine for SlotState<E> {
                     _ => None,
                 };
                 applied.iter().flat_map(|set| &set.writes).for_each(|write| self.waits.note(write));
+                if let Some(set) = applied {
+                    self.blocking.waiters.note_applied(&set.writes, false, None);
+                }
                 self.store.apply_record(at, locked_since, record)?
             }
             Entry::Rewind { from, to } => self.store.rewind(from, to).map(|_| Reply::Done)?,
@@ -318,6 +346,7 @@ impl<E: Engine> Model for SlotState<E> {
             split: None,
             commands: 0,
             waits: Waits::default(),
+            blocking: Blocking::default(),
             scripts: Scripts::default(),
             evictor: None,
             feeds: Feeds::default(),
@@ -350,6 +379,7 @@ impl<E: Engine> Model for SlotState<E> {
                 waits::waiter(command).is_none()
                     && command.as_message().is_none()
                     && command.as_cross_shard().is_none()
+                    && (command.as_block().is_none() || command.gives_values())
             }
             _ => false,
         }

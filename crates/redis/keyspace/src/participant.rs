@@ -128,10 +128,11 @@ impl<E: Engine> Slots<E> {
         orphans
     }
 
-    /// The connection with a peer has broken, so the leases of its locks end at the next tick.
+    /// The connection with a peer has broken, so the leases of its locks and waiters end at the next tick.
     pub fn expire_locks_of(&mut self, peer: NodeId) {
         for group in self.shards.busy().map(|(group, _)| group).collect::<Vec<_>>() {
             let Some(SlotShard { state, .. }) = self.shards.get_mut(group) else { continue };
+            state.blocking.waiters.expire_those_of(peer);
             for (id, _) in
                 state.participant.workspaces.iter().filter(|(_, it)| it.coordinator == Some(peer))
             {

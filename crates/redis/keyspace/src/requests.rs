@@ -75,6 +75,9 @@ impl<E: Engine> Slots<E> {
     ) {
         if let Some(command) = command.as_cross_shard() {
             self.serve_cross_shard(group, origin, command.clone(), cx);
+            self.advance_waiters(group, cx);
+        } else if let Some(request) = command.as_block() {
+            self.serve_blocked(group, origin, request.clone(), cx);
         } else if let Some(command) = self.pass_locks(group, origin, command, cx) {
             self.execute(group, origin, command, cx);
         }
@@ -85,9 +88,14 @@ impl<E: Engine> Slots<E> {
         &mut self,
         group: GroupId,
         origin: Origin<Purpose>,
-        command: Command,
+        mut command: Command,
         cx: &mut Context<'_>,
     ) {
+        if self.shards.get(group).is_some_and(|it| !it.state.blocking.admits(&mut command))
+            && !self.config.mutants().has("overtakes_blocked_clients")
+        {
+            return self.park_at_fence(group, origin, command);
+        }
         let (id, command) = match self.accept(group, origin, command, cx) {
             Ok(accepted) => accepted,
             Err(failure) => return self.shards.answer(group, origin, Err(failure), cx),
@@ -105,7 +113,7 @@ impl<E: Engine> Slots<E> {
         }
     }
 
-    fn accept(
+    pub(crate) fn accept(
         &mut self,
         group: GroupId,
         origin: Origin<Purpose>,
@@ -137,9 +145,9 @@ impl<E: Engine> Slots<E> {
         let is_timeless = self.config.mutants().has("writes_at_the_time_of_the_last_tick")
             && *command != Command::Tick;
         let at = if is_timeless { UnixMillis(0) } else { self.now };
-        let Some(store) = self.shards.get(group).map(|replica| &replica.state.store) else {
-            return;
-        };
+        let Some(SlotShard { state, .. }) = self.shards.get_mut(group) else { return };
+        state.blocking.note_proposal(id, command);
+        let store = &state.store;
         let (entry, receivers) =
             (machine::entry(at, command), Receivers::of(command, store.feed()));
         let (entry, replies) = match store.rules() {
@@ -187,8 +195,9 @@ impl<E: Engine> Slots<E> {
         self.shards.get_mut(group).into_iter().for_each(replace_answers);
         self.answer_feeds(group);
         let Some(replica) = self.shards.get_mut(group) else { return };
-        let answers = std::mem::take(&mut replica.answers);
+        let mut answers = std::mem::take(&mut replica.answers);
         let may_need_room = eviction::note_answers(replica, &answers);
+        self.withhold_answers(group, &mut answers);
         for (id, answer) in answers {
             match self.shards.finish(id, answer, cx) {
                 Some((Purpose::Scripts, answer)) => self.end_round(group, answer, cx),

@@ -11,6 +11,7 @@
 //! Rounds run on the event loop, which sends its heartbeats between two long ones. A script that is slow, or meets a lock or a
 //! key of another shard, is taken back. Its client's node then runs it as a transaction (`participant.rs`).
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -20,6 +21,8 @@ use quorate_engine::Engine;
 use quorate_multiraft::directory::Kind;
 use quorate_multiraft::router::{Origin, Replies};
 use quorate_multiraft::{Context, Failure, Timer};
+use quorate_redis::footprint::Footprint;
+use quorate_redis::slot::Position;
 use quorate_redis::{Command, Reply, StoreLevel};
 
 use crate::requests::Purpose;
@@ -63,6 +66,8 @@ struct Proposed {
     replies: Vec<(RequestId, Reply)>,
     /// What the scripts were answered to their writes.
     written: Vec<Option<Reply>>,
+    /// The keys with blocked clients that the last call may have fed.
+    fed: Vec<Position>,
 }
 
 /// How an event loop shares its time between scripts and everything else.
@@ -137,6 +142,7 @@ impl<E: Engine> Slots<E> {
             }
             return;
         }
+        self.park_fenced_calls(group);
         let round = self.evaluate(group);
         let Some(replica) = self.shards.get_mut(group) else { return };
         replica.state.scripts.has_had_round = true;
@@ -148,19 +154,44 @@ impl<E: Engine> Slots<E> {
             let id = self.shards.accept(group, Origin::Own(Purpose::Scripts));
             self.propose(group, id, entry, replies, cx);
             if let Some(replica) = self.shards.get_mut(group) {
+                if let Some(call) = proposed.calls.last() {
+                    replica.state.blocking.note_round(id, call.id, &proposed.fed);
+                }
                 replica.state.scripts.proposed = Some(proposed);
             }
         }
-        for Held { id, command, .. } in writes {
-            // Raft takes proposals only in the order of their names.
-            let Some(renamed) = self.shards.accept_again(id) else { continue };
-            let replica = self.shards.get_mut(group);
-            if let Some(evictor) = replica.and_then(|replica| replica.state.evictor.as_mut()) {
-                evictor.end(id.0);
-            }
-            self.propose_command(group, renamed, &command, cx);
-        }
+        writes.into_iter().for_each(|write| self.propose_held(group, write, cx));
         self.take_answers(group, cx);
+    }
+
+    fn propose_held(&mut self, group: GroupId, mut write: Held, cx: &mut Context<'_>) {
+        let Some(origin) = self.shards.origin(write.id) else { return };
+        self.cancel_step(group, write.id);
+        if self.shards.get(group).is_some_and(|it| !it.state.blocking.admits(&mut write.command)) {
+            return self.park_at_fence(group, origin, write.command);
+        }
+        // Raft takes proposals only in the order of their names.
+        let renamed = self.shards.accept(group, origin);
+        self.propose_command(group, renamed, &write.command, cx);
+    }
+
+    /// Takes the calls out of the next round whose keys were fenced while they waited.
+    fn park_fenced_calls(&mut self, group: GroupId) {
+        let Some(state) = self.shards.get_mut(group).map(|replica| &mut replica.state) else {
+            return;
+        };
+        let waiters = &state.blocking.waiters;
+        if waiters.is_empty() {
+            return;
+        }
+        let is_fenced = |call: &Held| waiters.is_fenced(&Footprint::of(&call.command));
+        let (fenced, free) = state.scripts.calls.drain(..).partition(is_fenced);
+        state.scripts.calls = free;
+        for Held { id, command, .. } in fenced {
+            let Some(origin) = self.shards.origin(id) else { continue };
+            self.cancel_step(group, id);
+            self.park_at_fence(group, origin, command);
+        }
     }
 
     /// Evaluates a round, and returns its entry. None if no script waits, or if they were refused.
@@ -174,14 +205,18 @@ impl<E: Engine> Slots<E> {
         let count = if is_full { 1 } else { calls.len() };
         let requests = calls.iter().take(count).map(|held| &held.command);
         let ignores_locks = self.config.mutants().has("runs_scripts_past_locks");
-        let is_free: &mut dyn FnMut(&Command) -> bool =
-            &mut |command| replica.state.locks.try_use(command) || ignores_locks;
+        let (waiters, has_fed) = (&replica.state.blocking.waiters, Cell::new(false));
+        let is_free: &mut dyn FnMut(&Command) -> bool = &mut |command| {
+            has_fed.set(has_fed.get() || !waiters.fed_keys(command.commands()).is_empty());
+            (waiters.is_empty() || !waiters.is_fenced(&Footprint::of(command)))
+                && (replica.state.locks.try_use(command) || ignores_locks)
+        };
         let is_free = (replica.state.store.rules() >= StoreLevel::CrossShard).then_some(is_free);
         let round = match self.options.evaluator {
             Some(evaluator) => replica
                 .state
                 .store
-                .evaluate_beside_locks(self.now, requests, evaluator, time_max, is_free)
+                .evaluate_beside_locks(self.now, requests, evaluator, time_max, is_free, &has_fed)
                 .map_err(Failure::Storage),
             None => Err(Failure::Unsupported("this node runs no scripts")),
         };
@@ -193,9 +228,10 @@ impl<E: Engine> Slots<E> {
             Ok(round) => {
                 let calls: Vec<Held> = calls.drain(..round.replies.len()).collect();
                 let replies = calls.iter().map(|held| held.id).zip(round.replies).collect();
+                let fed = waiters.fed_keys(&round.writes);
                 let writes = Command::Transaction(round.writes);
                 let entry = machine::round_entry(replica.applied(), round.at, &writes);
-                return Some((entry, Proposed { calls, replies, written: round.written }));
+                return Some((entry, Proposed { calls, replies, written: round.written, fed }));
             }
             Err(error) => error,
         };
@@ -209,7 +245,7 @@ impl<E: Engine> Slots<E> {
     pub(crate) fn end_round(&mut self, group: GroupId, response: Answer, cx: &mut Context<'_>) {
         let Some(replica) = self.shards.get_mut(group) else { return };
         let receipts = std::mem::take(&mut replica.state.feeds.of_round);
-        let Some(Proposed { calls, replies, written }) = replica.state.scripts.proposed.take()
+        let Some(Proposed { calls, replies, written, .. }) = replica.state.scripts.proposed.take()
         else {
             return;
         };
@@ -222,6 +258,7 @@ impl<E: Engine> Slots<E> {
             Ok(Reply::List(replies)) if is_as_seen(&replies) => None,
             Ok(Reply::Missing) => {
                 for held in calls.into_iter().rev() {
+                    replica.state.blocking.forget_call(held.id);
                     replica.state.scripts.calls.push_front(held);
                 }
                 self.shards.wake(group);

@@ -1,4 +1,4 @@
-//! Requests that wait until a list or a sorted set has an element, or a stream an entry: for `BLPOP`, `XREAD` and the like.
+//! Blocked clients below feature level 9, and those of nodes that have not learned of it yet. `blocking.rs` has all others.
 //!
 //! The leader of the shard keeps them, and answers as many as there are elements, the longest waiting first. The answer is only a
 //! hint: the client's node then tries to take the element by a command of the log, and waits again if another was faster. So a
@@ -94,12 +94,10 @@ impl<E: Engine> Slots<E> {
         cx: &mut Context<'_>,
     ) -> bool {
         let Some((since, _)) = waiter(command) else { return false };
-        let skips_look = self.config.mutants().has("waits_only_for_later_writes");
         let now = self.now;
         if let Some(replica) = self.shards.get_mut(group) {
             let reply = match look(&replica.state.store, now, command) {
                 Look::Nothing => None,
-                Look::Element { .. } if skips_look => None,
                 Look::Element { .. } => Some(Reply::Done),
                 Look::ForAll(reply) => Some(reply),
             };

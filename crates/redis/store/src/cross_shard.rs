@@ -4,11 +4,12 @@
 
 use bytes::Bytes;
 
+use crate::blocking::Demand;
 use crate::command::{Command, Expiry, UnixMillis};
 use crate::extended::{Extended, Family};
 use crate::footprint::Footprint;
 use crate::reply::Reply;
-use crate::slot::{Slot, SlotRange};
+use crate::slot::{Position, Slot, SlotRange};
 
 /// Names one attempt at a transaction. The coordinator draws it at random.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,6 +59,8 @@ pub enum Step {
         waits: bool,
         /// Whether a script may add keys later.
         is_open: bool,
+        /// Whether it is the attempt of a blocked client with an offer, which passes fences.
+        has_offer: bool,
     },
     /// Evaluates commands under the lock.
     Run(Run),
@@ -108,6 +111,8 @@ pub struct Run {
     pub commands: Vec<Command>,
     /// Whether the transaction has written before. Then the memory limit does not stop it.
     pub has_written: bool,
+    /// Whether the transaction may feed several keys that have blocked clients.
+    pub feeds_several: bool,
     /// What follows the evaluation.
     pub then: AfterRun,
 }
@@ -128,7 +133,7 @@ pub enum AfterRun {
 }
 
 /// The reply to [`Step::Lock`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Granted {
     /// The lock.
     pub grant: Grant,
@@ -136,6 +141,8 @@ pub struct Granted {
     pub now: UnixMillis,
     /// Whether a node listens for the shard's messages or changes.
     pub has_listeners: bool,
+    /// The keys of an exclusive lock that have blocked clients.
+    pub awaited: Vec<(Position, Demand)>,
 }
 
 /// The reply to [`Step::Abort`].
@@ -230,23 +237,32 @@ impl Step {
 
 impl Granted {
     /// Its form as a reply.
-    pub fn to_reply(self) -> Reply {
+    pub fn to_reply(&self) -> Reply {
         let numbers = [self.grant.term, self.grant.number, self.now.0, self.has_listeners.into()];
-        Reply::List(numbers.map(|number| Reply::Integer(number.cast_signed())).into())
+        let awaited = self.awaited.iter().flat_map(|(key, demand)| [key.number(), demand.0.into()]);
+        let numbers = numbers.into_iter().chain(awaited);
+        Reply::List(numbers.map(|number| Reply::Integer(number.cast_signed())).collect())
     }
 
     /// Reads such a reply.
     pub fn from_reply(reply: &Reply) -> Option<Self> {
         use Reply::Integer;
         let Reply::List(numbers) = reply else { return None };
-        let [Integer(term), Integer(number), Integer(now), Integer(listeners)] = numbers[..] else {
+        let [Integer(term), Integer(number), Integer(now), Integer(listeners), ref awaited @ ..] =
+            numbers[..]
+        else {
             return None;
         };
         let [term, number, now] = [term, number, now].map(i64::cast_unsigned);
+        let awaited = awaited.chunks(2).map(|pair| {
+            let [Integer(key), Integer(demand)] = *pair else { return None };
+            Some((Position::from_number(key.cast_unsigned())?, Demand(demand.try_into().ok()?)))
+        });
         Some(Granted {
             grant: Grant { term, number },
             now: UnixMillis(now),
             has_listeners: listeners != 0,
+            awaited: awaited.collect::<Option<_>>()?,
         })
     }
 }

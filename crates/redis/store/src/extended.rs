@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use crate::all_keys::AllKeys;
 use crate::bitmap::Bitmap;
+use crate::blocking::Block;
 use crate::cardinality::Cardinality;
 use crate::cross_shard::CrossShard;
 use crate::dump::Dump;
@@ -45,6 +46,8 @@ pub enum Extended {
     AllKeys(AllKeys),
     /// On strings as arrays of bits.
     Bitmap(Bitmap),
+    /// Of blocked clients.
+    Block(Box<Block>),
     /// On HyperLogLogs.
     Cardinality(Cardinality),
     /// Of transactions across shards.
@@ -77,6 +80,7 @@ impl Extended {
         match self {
             Extended::AllKeys(command) => command,
             Extended::Bitmap(command) => command,
+            Extended::Block(command) => &**command,
             Extended::Cardinality(command) => command,
             Extended::CrossShard(command) => command,
             Extended::Dump(command) => command,

@@ -244,6 +244,7 @@ fn extended(command: &Extended) -> StoreLevel {
         ) => StoreLevel::ShardWide,
         Extended::AllKeys(AllKeys::ClearAll | AllKeys::Swap { .. }) => StoreLevel::CrossShard,
         Extended::Bitmap(command) => bitmap(command),
+        Extended::Block(_) => StoreLevel::CrossShard,
         Extended::Cardinality(command) => cardinality(command),
         Extended::CrossShard(CrossShard::Step { step: Step::Run(run), .. }) => {
             highest(StoreLevel::CrossShard, &run.commands)

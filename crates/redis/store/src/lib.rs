@@ -11,6 +11,7 @@
 
 pub mod all_keys;
 pub mod bitmap;
+pub mod blocking;
 pub mod cardinality;
 pub mod collection;
 pub mod command;

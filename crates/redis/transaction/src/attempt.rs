@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::UnixMillis;
+use quorate_redis::blocking::Demand;
 use quorate_redis::cross_shard::{AfterRun, Grant, Granted, Run, Step, TransactionId, Verdict};
 use quorate_redis::footprint::Footprint;
+use quorate_redis::slot::Position;
 use quorate_redis::{Command, Refusal, Reply, Slot, SlotRange};
 
 use crate::concurrency::join_all;
@@ -65,6 +67,9 @@ pub(crate) struct Attempt<'a, C> {
     pub(crate) id: TransactionId,
     pub(crate) at: UnixMillis,
     pub(crate) has_listeners: bool,
+    /// The locked keys that have blocked clients.
+    pub(crate) awaited: BTreeMap<Position, Demand>,
+    pub(crate) feeds_several: bool,
     participants: Vec<Participant>,
     knows_all_slots: bool,
     /// Whether the present script or command has begun to write. Then the memory limit does not stop it.
@@ -113,6 +118,8 @@ impl<'a, C: Cluster> Attempt<'a, C> {
             id: TransactionId(cluster.random()),
             at: UnixMillis(0),
             has_listeners: false,
+            awaited: BTreeMap::new(),
+            feeds_several: false,
             participants: shards.iter().filter_map(participant).collect(),
             knows_all_slots: end == Some(None),
             has_written: false,
@@ -167,6 +174,7 @@ impl<'a, C: Cluster> Attempt<'a, C> {
                     footprint: take(footprint),
                     waits,
                     is_open: self.plan.has_script,
+                    has_offer: self.plan.has_offer,
                 },
             ));
         }
@@ -177,6 +185,7 @@ impl<'a, C: Cluster> Attempt<'a, C> {
                 participant.grant = granted.grant;
                 self.at = self.at.max(granted.now);
                 self.has_listeners |= granted.has_listeners;
+                self.awaited.extend(granted.awaited);
                 continue;
             }
             participant.needs_release = false;
@@ -330,6 +339,7 @@ impl<'a, C: Cluster> Attempt<'a, C> {
                 versions: take(&mut participant.versions),
                 commands,
                 has_written: self.has_written,
+                feeds_several: self.feeds_several,
                 then,
             };
             steps.push((place, Step::Run(run)));

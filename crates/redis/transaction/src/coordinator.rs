@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_redis::blocking::Block;
 use quorate_redis::cross_shard::{Step, TransactionId};
 use quorate_redis::footprint::Footprint;
 use quorate_redis::message::Message;
@@ -52,6 +53,7 @@ pub(crate) struct Plan {
     /// The places of the scripts that have turned out to need several shards.
     pub(crate) spanning: BTreeSet<usize>,
     pub(crate) has_script: bool,
+    pub(crate) has_offer: bool,
     pub(crate) has_restarted: bool,
     pub(crate) author: u64,
     pub(crate) deadline: Duration,
@@ -73,6 +75,10 @@ pub async fn execute(
     site: ScriptSite,
 ) -> Result<Executed, Failure> {
     let mut plan = Plan::new(request, site, cluster.uptime() + TIME_MAX);
+    let request = match request.as_block() {
+        Some(Block::Take { attempt, .. }) => attempt,
+        _ => request,
+    };
     let mut moved_for = Duration::ZERO;
     let reply = loop {
         if cluster.uptime() > plan.deadline || moved_for > MOVED_MAX {
@@ -131,6 +137,7 @@ impl Plan {
             site,
             spanning: BTreeSet::new(),
             has_script: request.has_call(),
+            has_offer: request.as_block().is_some(),
             has_restarted: false,
             author,
             deadline,
@@ -153,6 +160,7 @@ impl Plan {
 
 async fn run(attempt: &mut Attempt<'_, impl Cluster>, request: &Command) -> Result<Executed, Stop> {
     attempt.lock().await?;
+    attempt.consider_waiters(request)?;
     if let Command::Guarded { versions, .. } = request {
         attempt.watch(versions)?;
     }
@@ -169,9 +177,12 @@ async fn run(attempt: &mut Attempt<'_, impl Cluster>, request: &Command) -> Resu
         pending.push(started);
     }
     let mut completion = attempt.commit().await?;
+    let unsettled = attempt.unsettled();
     // A client's node has the messages and invalidations of a write before the client has the reply.
-    if let Some(completion) = completion.take_if(|_| attempt.has_listeners) {
+    if let Some(completion) = completion.take_if(|_| attempt.has_listeners || !unsettled.is_empty())
+    {
         completion.run(attempt.cluster).await;
+        attempt.settle(&unsettled).await;
     }
     let replies = pending.into_iter().map(|pending| attempt.finish(pending)).collect();
     Ok(Executed { reply: request.reply_of(replies), completion })

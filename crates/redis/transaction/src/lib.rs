@@ -23,6 +23,7 @@ mod concurrency;
 mod coordinator;
 mod scripts;
 mod values;
+mod waiters;
 
 use std::time::Duration;
 

@@ -144,6 +144,7 @@ fn can_share(request: &Command) -> bool {
     };
     !is_conditional
         && !request.is_read()
+        && request.as_block().is_none()
         && !matches!(commands.first().and_then(Command::as_message), Some(Message::Sign { .. }))
         && commands.len() <= COMMANDS_MAX
         && commands.iter().map(Command::bytes).sum::<usize>() <= BYTES_MAX

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use quorate_redis::Command;
 use quorate_redis::collection::{Collection, End};
 use quorate_redis::command::Kind;
 
@@ -15,19 +14,6 @@ use crate::operation::Blocking;
 use crate::resp::value::{ErrorText, Value};
 
 impl Blocking {
-    /// Asks the shard whether there is an element to be taken. The longest waiting client is told first.
-    pub(crate) fn question(&self, since: u64) -> Option<Command> {
-        let (database, attempt) = self.attempt.command.unwrapped();
-        let (kind, keys) = match attempt {
-            Command::Collection(Collection::Pop { kind, keys, .. }) => (*kind, keys.clone()),
-            Command::Collection(Collection::MoveItem { from, .. }) => {
-                (Kind::List, vec![from.clone()])
-            }
-            command => return Some(reads::question(command, since)?.in_database(database)),
-        };
-        Some(Command::Collection(Collection::Await { kind, keys, since }).in_database(database))
-    }
-
     /// Takes note of what an attempt has come to. Returns whether it has found nothing.
     pub(crate) fn is_in_vain(&mut self, told: &Value) -> bool {
         matches!(told, Value::Null | Value::NullArray)

@@ -1,25 +1,23 @@
 //! A client that waits for an element (`BLPOP`, `XREAD` and the like). Meanwhile none of its other commands is carried out.
 //!
-//! The shard says when there is an element, and the client's command is tried again then. Another client may have been faster, so
-//! it may take several tries.
+//! The client [registers](crate::registration) with its shards. When one offers an element, the command is tried again.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_frontend::clock::now;
-use quorate_redis::{Reply, Slot};
-use tokio::time::{Instant, sleep, timeout_at};
+use quorate_redis::{Refusal, Reply};
+use tokio::time::{Instant, timeout_at};
 
-use super::state::{Blocked, Session};
+use super::state::{Blocked, Chance, Session};
 use crate::keyspace::Keyspace;
-use crate::operation::Blocking;
+use crate::operation::{Blocking, Keyed};
 use crate::output::Output;
+use crate::registration::{Reservation, Seniority};
 use crate::resp::value::Value;
 use crate::router::Pipeline;
 use crate::{answer, loads};
 
-/// How long to wait before the shard is asked again that has no element, or no answer.
-const PAUSE: Duration = Duration::from_millis(5);
 /// A time that is not reached.
 const NEVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
@@ -34,26 +32,42 @@ impl Session {
         let until = Instant::now() + blocking.timeout.unwrap_or(NEVER).min(NEVER);
         let waiter = self.service.loads.join(&blocking.attempt.command);
         let is_queued = waiter.is_some() && Instant::now() < until;
-        self.blocked = Some(Blocked { blocking, since: now().0, until, is_silent, waiter });
-        self.client.about().is_blocked = true;
-        if is_queued { Ok(()) } else { self.try_again(output).await }
+        self.client.about().is_blocked = waiter.is_some();
+        let seniority = Arc::new(Seniority::new());
+        self.blocked =
+            Some(Blocked { blocking, seniority, postponed: None, until, is_silent, waiter });
+        if is_queued { Ok(()) } else { self.try_again(Chance::Attempt, output).await }
     }
 
     /// Tries the command again that the client waits for, and tells it what came of that. If there is nothing, it goes on
     /// waiting, unless its time is over.
-    pub(crate) async fn try_again(&mut self, output: &mut Output) -> io::Result<()> {
+    pub(crate) async fn try_again(
+        &mut self,
+        mut chance: Chance,
+        output: &mut Output,
+    ) -> io::Result<()> {
         let Some(blocked) = &mut self.blocked else { return Ok(()) };
         let (attempt, keyspace) = (blocked.blocking.attempt.clone(), &*self.access);
-        let value = match &blocked.waiter {
+        let value = match (&blocked.waiter, &mut chance) {
             // A waiter may take its value from another client's read.
-            Some(waiter) => match keyspace.confirm().await {
+            (Some(waiter), _) => Some(match keyspace.confirm().await {
                 Ok(()) => waiter.attempt(attempt, keyspace).await,
                 Err(error) => answer::unavailable(&error),
-            },
-            None => Pipeline::new(vec![attempt]).next(keyspace).await,
+            }),
+            (None, Chance::Attempt) => execute(keyspace, attempt, None).await,
+            (None, Chance::Reserved(reservation)) => {
+                let take = Keyed { command: reservation.take.clone(), ..attempt };
+                execute(keyspace, take, Some(reservation)).await
+            }
+            (None, Chance::TimedOut) => Some(Value::NullArray),
+        };
+        let Some(value) = value else {
+            blocked.postponed = Some(chance);
+            return Ok(());
         };
         let is_in_vain = blocked.blocking.is_in_vain(&value);
         if (is_in_vain || loads::is_busy(&value)) && Instant::now() < blocked.until {
+            self.client.about().is_blocked = blocked.waiter.is_some();
             return Ok(());
         }
         let value = if is_in_vain { Value::NullArray } else { value };
@@ -64,22 +78,49 @@ impl Session {
     }
 
     /// Waits until it is worth while to try again. The future can be dropped.
-    pub(crate) fn chance(&self) -> impl Future<Output = ()> + Send + use<> {
-        let (keyspace, blocked) = (self.access.clone(), self.blocked.clone());
+    pub(crate) fn chance(&mut self) -> impl Future<Output = Chance> + Send + use<> {
+        // Polls read no data, and a client must leave its queues even after its access is revoked.
+        let (shards, access, client) =
+            (self.service.keyspace.clone(), self.access.clone(), self.client.clone());
+        let postponed = self.blocked.as_mut().and_then(|blocked| blocked.postponed.take());
+        let wait = self.blocked.as_ref().filter(|_| postponed.is_none()).map(|it| {
+            (it.blocking.attempt.command.clone(), it.seniority.clone(), it.until, it.waiter.clone())
+        });
         async move {
-            let Some(Blocked { blocking, since, until, waiter, .. }) = blocked else { return };
+            let Some((attempt, seniority, until, waiter)) = wait else {
+                return postponed.unwrap_or(Chance::Attempt);
+            };
             if let Some(waiter) = waiter {
-                return timeout_at(until, waiter.wait(&*keyspace)).await.unwrap_or_default();
+                timeout_at(until, waiter.wait(&*access)).await.unwrap_or_default();
+                return Chance::Attempt;
             }
-            let Some(question) = blocking.question(since) else { return };
-            let slot = question.slot().unwrap_or(Slot::FIRST);
-            while Instant::now() < until {
-                match timeout_at(until, keyspace.ask(slot, question.clone())).await {
-                    // After a split, the attempt finds out whether the keys are still in one shard.
-                    Ok(Ok(Reply::Done | Reply::List(_) | Reply::Moved(_))) | Err(_) => return,
-                    Ok(_) => sleep(PAUSE).await,
-                }
+            let on_blocked = || client.about().is_blocked = true;
+            match timeout_at(until, seniority.wait(&shards, &attempt, on_blocked)).await {
+                Ok(Some(reservation)) => Chance::Reserved(reservation),
+                Err(_) if seniority.was_registered() => Chance::TimedOut,
+                Ok(None) | Err(_) => Chance::Attempt,
             }
         }
     }
+}
+
+/// Executes an attempt. None if its shard has put it off: it is repeated only if the client is still there.
+async fn execute(
+    keyspace: &dyn Keyspace,
+    attempt: Keyed,
+    reservation: Option<&mut Reservation>,
+) -> Option<Value> {
+    let command = &attempt.command;
+    if let Some(slot) = command.slot().filter(|_| !keyspace.topology().spans_shards(command)) {
+        match keyspace.ask(slot, command.clone()).await {
+            Ok(Reply::Refused(Refusal::Locked)) => return None,
+            Ok(reply) if reply.is_redirect() => {}
+            Ok(reply) => {
+                reservation.into_iter().for_each(Reservation::note_taken);
+                return Some(answer::value(reply, attempt.form));
+            }
+            Err(error) => return Some(answer::unavailable(&error)),
+        }
+    }
+    Some(Pipeline::new(vec![attempt]).next(keyspace).await)
 }

@@ -16,6 +16,7 @@ use crate::loads::Waiter;
 use crate::messages::subscriber::Subscriber;
 use crate::operation::{Blocking, Keyed, Walk};
 use crate::port::Port;
+use crate::registration::{Reservation, Seniority};
 use crate::resp::value::{ErrorText, Resp, Value};
 use crate::service::Service;
 use crate::walk;
@@ -53,16 +54,25 @@ pub(crate) enum Replies {
 }
 
 /// What a client waits for.
-#[derive(Clone, Debug)]
 pub(crate) struct Blocked {
     pub(crate) blocking: Blocking,
-    /// Since when, in milliseconds since 1970.
-    pub(crate) since: u64,
+    pub(crate) seniority: Arc<Seniority>,
+    /// An attempt that its shard has put off.
+    pub(crate) postponed: Option<Chance>,
     pub(crate) until: Instant,
     /// Whether the client wants no reply.
     pub(crate) is_silent: bool,
     /// Its place among the clients that wait for a key to be loaded.
     pub(crate) waiter: Option<Arc<Waiter>>,
+}
+
+/// Why a blocked client stops waiting.
+pub(crate) enum Chance {
+    /// Its command may find something.
+    Attempt,
+    Reserved(Reservation),
+    /// Its time is over, and its shards had nothing.
+    TimedOut,
 }
 
 /// What a client has said with `REPLCONF`.

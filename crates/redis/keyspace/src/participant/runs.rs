@@ -144,6 +144,9 @@ impl<E: Engine> Slots<E> {
             Ok(None) => Ok(Some(Reply::Refused(Refusal::OutOfMemory))),
             refused => refused,
         };
+        if run.feeds_several {
+            state.blocking.waiters.expect_several(state.locks.get(id)?.footprint());
+        }
         let workspace = state.participant.workspaces.get_mut(&id)?;
         (workspace.runs, workspace.author, workspace.reply) = (run.number, run.author, None);
         if let Some(result) = result.transpose() {
@@ -176,7 +179,11 @@ fn refuse<E: Engine>(
     if state.locks.get(id).is_some_and(|lock| lock.is_open()) {
         let mut needed = Footprint::default();
         run.commands.iter().for_each(|command| needed.add(command));
-        if !state.locks.extend(id, needed, state.mutants.has("extends_a_lock_to_used_keys")) {
+        // The coordinator learns of waiters only with a grant.
+        let is_new = state.locks.get(id).is_some_and(|lock| !lock.footprint().covers(&needed));
+        if (is_new && state.blocking.waiters.awaits_any(&needed))
+            || !state.locks.extend(id, needed, state.mutants.has("extends_a_lock_to_used_keys"))
+        {
             let mut keys = Vec::new();
             run.commands
                 .iter()

@@ -181,7 +181,7 @@ impl<E: Engine> Slots<E> {
         let state = &mut replica.state;
         let done = Next::Answer(Ok(Reply::Done));
         Some(match step {
-            Step::Lock { slots, .. } => self.grant(group, id, *slots)?,
+            Step::Lock { slots, has_offer, .. } => self.grant(group, id, *slots, *has_offer)?,
             Step::Run(run) => {
                 check_grant(replica, id, run.grant)?;
                 let evaluated = self.evaluate_run(group, id, run, cx)?;
@@ -217,11 +217,25 @@ impl<E: Engine> Slots<E> {
         })
     }
 
-    /// Grants a lock once all earlier writes are applied, and forks the store for it.
-    fn grant(&mut self, group: GroupId, id: TransactionId, slots: SlotRange) -> Option<Next> {
+    /// Grants a lock once all earlier writes are applied and their waiters served, and forks the store for it.
+    fn grant(
+        &mut self,
+        group: GroupId,
+        id: TransactionId,
+        slots: SlotRange,
+        has_offer: bool,
+    ) -> Option<Next> {
         let SlotShard { state, raft, .. } = self.shards.get_mut(group)?;
         let lock = state.locks.get_mut(id)?;
+        let waiters = &state.blocking.waiters;
         match lock.stage {
+            Stage::Draining(_) if !has_offer && waiters.may_need_locks(lock.footprint()) => {
+                state.locks.release(id);
+                return None;
+            }
+            Stage::Draining(_) if !has_offer && waiters.is_fenced(lock.footprint()) => {
+                return Some(Next::Wait);
+            }
             Stage::Draining(last)
                 if last <= state.applied_write
                     || state.mutants.has("grants_before_earlier_writes") =>
@@ -256,6 +270,7 @@ impl<E: Engine> Slots<E> {
             grant,
             now,
             has_listeners: state.store.feed().has_listeners(),
+            awaited: waiters.demands(lock.footprint()),
         }
         .to_reply())))
     }

@@ -14,7 +14,7 @@ impl<E: Engine> Store<E> {
             Extended::AllKeys(command) => self.read_all_keys(now, command),
             Extended::Bitmap(command) => self.read_bitmap(now, command),
             Extended::Cardinality(command) => self.read_cardinality(now, command),
-            Extended::CrossShard(_) => Err(Refusal::Unsupported.into()),
+            Extended::Block(_) | Extended::CrossShard(_) => Err(Refusal::Unsupported.into()),
             Extended::Dump(command) => self.read_dump(now, command),
             Extended::Eviction(command) => self.read_eviction(now, command),
             Extended::FieldExpiry(command) => self.read_field_expiry(now, command),
@@ -32,6 +32,7 @@ impl<E: Engine> Store<E> {
         match command {
             Extended::AllKeys(command) => self.change_all_keys(command),
             Extended::Bitmap(command) => self.change_bitmap(command),
+            Extended::Block(_) => Err(Refusal::Unsupported.into()),
             Extended::Cardinality(command) => self.change_cardinality(command),
             Extended::CrossShard(command) => self.change_cross_shard(command),
             Extended::Dump(command) => self.change_dump(command),

@@ -178,6 +178,7 @@ impl Change {
             }
             // A script's writes come as commands of their own.
             Extended::AllKeys(_)
+            | Extended::Block(_)
             | Extended::CrossShard(_)
             | Extended::Eviction(_)
             | Extended::Message(_)

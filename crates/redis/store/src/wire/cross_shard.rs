@@ -21,7 +21,7 @@ variants!(CrossShard, "kind of command across shards" {
 });
 
 variants!(Step, "step of a transaction" {
-    1 => Lock { slots, footprint, waits, is_open },
+    1 => Lock { slots, footprint, waits, is_open, has_offer },
     2 => Decide { grant, peers },
     3 => Commit {},
     4 => Abort { at },
@@ -49,7 +49,7 @@ variants!(Record, "record of a transaction" {
 fields!(Footprint { keys, is_whole, writes });
 fields!(Grant { term, number });
 fields!(Install { key, payload, extends, expiry, event });
-fields!(Run { grant, number, at, author, versions, commands, has_written, then });
+fields!(Run { grant, number, at, author, versions, commands, has_written, feeds_several, then });
 fields!(SlotRange { first, last });
 fields!(WriteSet { id, decider, at, numbers, author, footprint, writes });
 

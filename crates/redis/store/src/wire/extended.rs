@@ -21,6 +21,7 @@ const SORT: u8 = 11;
 const STREAM: u8 = 12;
 const ALL_KEYS: u8 = 13;
 const CROSS_SHARD: u8 = 14;
+const BLOCK: u8 = 15;
 
 fn put_in_family(family: u8, command: &impl Field, into: &mut BytesMut) {
     into.put_u8(family);
@@ -32,6 +33,7 @@ impl Field for Extended {
         match self {
             Extended::AllKeys(command) => put_in_family(ALL_KEYS, command, into),
             Extended::Bitmap(command) => put_in_family(BITMAP, command, into),
+            Extended::Block(command) => put_in_family(BLOCK, &**command, into),
             Extended::Cardinality(command) => put_in_family(CARDINALITY, command, into),
             Extended::CrossShard(command) => put_in_family(CROSS_SHARD, command, into),
             Extended::Dump(command) => put_in_family(DUMP, command, into),
@@ -51,6 +53,7 @@ impl Field for Extended {
         match reader.byte("family of commands")? {
             ALL_KEYS => Field::take(reader).map(Extended::AllKeys),
             BITMAP => Field::take(reader).map(Extended::Bitmap),
+            BLOCK => Field::take(reader).map(Box::new).map(Extended::Block),
             CARDINALITY => Field::take(reader).map(Extended::Cardinality),
             CROSS_SHARD => Field::take(reader).map(Extended::CrossShard),
             DUMP => Field::take(reader).map(Extended::Dump),

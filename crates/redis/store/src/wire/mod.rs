@@ -9,6 +9,7 @@
 
 mod all_keys;
 mod bitmap;
+mod blocking;
 mod cardinality;
 mod collection;
 mod command;

@@ -23,6 +23,7 @@ const COMMANDS: [(&str, &[u8]); 23] = [
     ("family", &[31]),
     ("all-keys", &[31, 13]),
     ("bitmap", &[31, 1]),
+    ("block", &[31, 15]),
     ("cardinality", &[31, 2]),
     ("cross-shard", &[31, 14]),
     ("step", &[31, 14, 1, 0, 0]),

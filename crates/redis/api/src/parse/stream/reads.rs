@@ -63,7 +63,10 @@ pub(crate) fn keys_in<'a>(name: &str, request: &'a [Bytes]) -> &'a [Bytes] {
 /// find all that was added meanwhile, whichever node leads by then.
 pub(in crate::parse) fn pin(command: &mut Command, told: &Value) -> bool {
     let (Some(read), Value::Array(ids)) = (Stream::of(command), told) else { return false };
-    if let Stream::Read { streams, count } = read {
+    // An attempt on only one of the keys comes after the ids are pinned.
+    if let Stream::Read { streams, count } = read
+        && streams.len() == ids.len()
+    {
         let pinned = streams.iter().zip(ids).map(|((key, start), id)| {
             let id = if let Value::Bulk(id) = id { Id::parse(id, 0) } else { None };
             (key.clone(), id.map_or(*start, Start::After))
@@ -71,21 +74,6 @@ pub(in crate::parse) fn pin(command: &mut Command, told: &Value) -> bool {
         *command = Stream::Read { streams: pinned.collect(), count: *count }.into();
     }
     true
-}
-
-/// Asks the shard whether a read that has found nothing would find something now.
-pub(in crate::parse) fn question(command: &Command, since: u64) -> Option<Command> {
-    let (group, streams) = match Stream::of(command)? {
-        Stream::Read { streams, .. } => {
-            let after = |start| if let Start::After(id) = start { id } else { Id::ZERO };
-            (None, streams.iter().map(|(key, start)| (key.clone(), after(*start))).collect())
-        }
-        Stream::ReadGroup { group, streams, .. } => {
-            (Some(group.clone()), streams.iter().map(|(key, _)| (key.clone(), Id::ZERO)).collect())
-        }
-        _ => return None,
-    };
-    Some(Stream::Await { group, streams, since }.into())
 }
 
 /// The options, the keys and the ids of a request.

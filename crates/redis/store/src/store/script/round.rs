@@ -3,6 +3,7 @@
 //! The store is a function of its commands and their times. So the writes, applied to the same state at the same time, do exactly
 //! what the scripts saw them do. A command that chooses by chance brings its seed.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use quorate_engine::{Engine, EngineError};
@@ -34,6 +35,7 @@ struct Evaluating<'a, E: Engine> {
     time_max: Duration,
     /// None where no transaction can take a script over.
     is_free: Option<IsFree<'a>>,
+    must_end: &'a Cell<bool>,
     round: Round,
     /// The bytes of the writes.
     written_bytes: usize,
@@ -62,7 +64,7 @@ impl<E: Engine> Store<E> {
         evaluator: &dyn Evaluator,
         time_max: Duration,
     ) -> Result<Round, EngineError> {
-        self.evaluate_beside_locks(at, requests, evaluator, time_max, None)
+        self.evaluate_beside_locks(at, requests, evaluator, time_max, None, &Cell::new(false))
     }
 
     /// Keys are evicted after a round. A shard that is far beyond its share has none to evict, or can't keep up.
@@ -77,6 +79,7 @@ impl<E: Engine> Store<E> {
     }
 
     /// As [`Store::evaluate`]. With `is_free`, a script that is slow or meets a lock gets a [redirect](Reply::is_redirect).
+    /// Once `must_end` is set, the round ends with the present script, command or transaction.
     ///
     /// # Errors
     /// If the engine could not be read.
@@ -87,6 +90,7 @@ impl<E: Engine> Store<E> {
         evaluator: &dyn Evaluator,
         time_max: Duration,
         is_free: Option<IsFree<'_>>,
+        must_end: &Cell<bool>,
     ) -> Result<Round, EngineError> {
         let before = self.meta.now;
         self.meta.now = before.max(at);
@@ -95,6 +99,7 @@ impl<E: Engine> Store<E> {
             round: Round { at: self.meta.now, ..Round::default() },
             before_script: self.savepoint(),
             is_free: is_free.map(|is_free| is_free as IsFree<'_>),
+            must_end,
             store: self,
             evaluator,
             time_max,
@@ -129,7 +134,8 @@ impl<E: Engine> Evaluating<'_, E> {
     }
 
     fn is_full(&self) -> bool {
-        self.round.spent > self.time_max / SHARE
+        self.must_end.get()
+            || self.round.spent > self.time_max / SHARE
             || self.written_bytes.max(self.replied_bytes) > BATCH_BYTES / SHARE as usize
             || self.store.passed.get() > ELEMENTS_MAX / u64::from(SHARE)
             || self.store.pending.budget.is_step_spent()

@@ -1,0 +1,409 @@
+//! The blocked clients that a leader knows, in their order for each key, and the offers that they have.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::mem::take;
+
+use bytes::Bytes;
+use quorate_core::{NodeId, RequestId, UnixMillis};
+use quorate_redis::blocking::{Demand, Offer, Poll, Status, WaiterId, elements_max, questions};
+use quorate_redis::footprint::Footprint;
+use quorate_redis::slot::Position;
+use quorate_redis::{Command, Refusal, Reply, wire};
+
+use super::ATTEMPT_TICKS;
+
+/// For how many ticks a poll is held. That is less than the time after which its sender takes it for late.
+const POLL_TICKS: u32 = 2;
+/// After how many ticks without a request a waiter is dropped, with its offer.
+const LEASE_TICKS: u32 = 10;
+/// Tickets follow the time, so those of a later leader are higher.
+const TICKETS_PER_MS: u64 = 1 << 10;
+
+/// Answers a [question](quorate_redis::blocking::question) from the store.
+pub(super) type Ask<'a> = &'a dyn Fn(&Command) -> Reply;
+
+#[derive(Default)]
+pub(crate) struct Waiters {
+    by_id: BTreeMap<WaiterId, Waiter>,
+    pub(super) queues: BTreeMap<Position, Queue>,
+    /// The keys whose waiters are being served, in the order in which they were fed.
+    ready: Vec<Position>,
+    /// The waiters that have left lately, with their ages in ticks. A late poll must not bring one back.
+    departed: BTreeMap<WaiterId, u32>,
+    last_ticket: u64,
+    /// Replies to be sent.
+    pub(super) replies: Vec<(RequestId, Reply)>,
+    /// Whether a request that waits for a fence may be able to go on.
+    pub(super) has_changed: bool,
+}
+
+struct Waiter {
+    ticket: u64,
+    node: Option<NodeId>,
+    demand: Demand,
+    elements_max: u64,
+    /// Its keys in this shard: the queue, the line, and the key's place in its attempt.
+    keys: Vec<(Position, Bytes, usize)>,
+    idle_ticks: u32,
+    offer: Option<Offer>,
+    request: Option<Request>,
+}
+
+enum Request {
+    Poll(RequestId),
+    /// Its attempt waits for those of earlier waiters, or for a lock.
+    Take(RequestId, Command),
+    /// Its attempt is proposed, or is being read.
+    Taking {
+        id: RequestId,
+        is_read: bool,
+    },
+}
+
+/// The waiters of a key's name, in all databases.
+#[derive(Default)]
+pub(super) struct Queue {
+    /// By their encoded question.
+    lines: BTreeMap<Bytes, Line>,
+    /// How many waiters have each demand.
+    demands: BTreeMap<Demand, usize>,
+    /// The waiters whose offers are unused, in order, and those whose attempts are in flight.
+    offered: VecDeque<WaiterId>,
+    taking: Vec<WaiterId>,
+    /// For how many ticks the key has been [ready](Waiters::ready).
+    pub(super) ready_ticks: Option<u32>,
+    /// The last proposal in flight that may feed the key, and whether all such proposals only add elements.
+    pub(super) feed: Option<(RequestId, bool)>,
+    /// Whether the write that feeds the key may feed others too.
+    pub(super) is_one_of_several: bool,
+}
+
+/// The waiters that compete for the same elements.
+struct Line {
+    question: Command,
+    /// Each with its ticket before it, and the key's place in its attempt.
+    waiters: BTreeSet<(u64, WaiterId, usize)>,
+}
+
+impl Queue {
+    pub(super) fn demand(&self) -> Demand {
+        self.demands.keys().fold(Demand::default(), |all, demand| all.with(*demand, true))
+    }
+}
+
+impl Waiter {
+    fn status(&self) -> Reply {
+        Status { ticket: self.ticket, offer: self.offer }.to_reply()
+    }
+
+    /// Whether its attempt is a write that is applied.
+    fn has_taken(&self, applied: Option<RequestId>) -> bool {
+        matches!(self.request, Some(Request::Taking { id, is_read: false }) if Some(id) <= applied)
+    }
+
+    /// Ends the request that is held, and returns its reply.
+    fn release(&mut self) -> Option<(RequestId, Reply)> {
+        match self.request.take_if(|it| !matches!(it, Request::Taking { .. }))? {
+            Request::Poll(id) => Some((id, self.status())),
+            Request::Take(id, _) | Request::Taking { id, .. } => {
+                Some((id, Reply::Refused(Refusal::Locked)))
+            }
+        }
+    }
+}
+
+impl Waiters {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.by_id.is_empty()
+    }
+
+    /// The connection with a peer has broken, so the leases of its waiters end at the next tick.
+    pub(crate) fn expire_those_of(&mut self, peer: NodeId) {
+        let of_peer = self.by_id.values_mut().filter(|waiter| waiter.node == Some(peer));
+        of_peer.for_each(|waiter| waiter.idle_ticks = LEASE_TICKS);
+    }
+
+    /// Registers a waiter, unless it is known or has left. Returns whether it is new.
+    pub(super) fn join(&mut self, poll: &Poll, node: Option<NodeId>, now: UnixMillis) -> bool {
+        if self.by_id.contains_key(&poll.id) || self.departed.contains_key(&poll.id) {
+            return false;
+        }
+        self.last_ticket =
+            now.0.saturating_mul(TICKETS_PER_MS).max(self.last_ticket.saturating_add(1));
+        let ticket = poll.ticket.unwrap_or(self.last_ticket);
+        let mut demand = Demand::of(&poll.attempt);
+        poll.attempt.for_each_slot(&mut |slot| {
+            demand = demand.with(Demand::SPANS_SHARDS, !poll.slots.contains(slot))
+        });
+        let mut keys = Vec::new();
+        for (place, question) in questions(&poll.attempt).enumerate() {
+            let Some(key) = Footprint::of(&question).within(poll.slots).keys.pop_first() else {
+                continue;
+            };
+            let (queue, name) =
+                (self.queues.entry(key).or_default(), wire::encode_command(&question));
+            *queue.demands.entry(demand).or_default() += 1;
+            let line = queue
+                .lines
+                .entry(name.clone())
+                .or_insert(Line { question, waiters: BTreeSet::new() });
+            line.waiters.insert((ticket, poll.id, place));
+            keys.push((key, name, place));
+        }
+        let elements_max = elements_max(&poll.attempt);
+        self.by_id.insert(
+            poll.id,
+            Waiter {
+                ticket,
+                node,
+                demand,
+                elements_max,
+                keys,
+                idle_ticks: 0,
+                offer: None,
+                request: None,
+            },
+        );
+        true
+    }
+
+    /// Holds a poll. It also finds what no write has announced: an older element, an expired stream, or a split.
+    pub(super) fn poll(&mut self, id: WaiterId, request: RequestId, ask: Ask<'_>) {
+        self.release(id);
+        let Some(waiter) = self.by_id.get_mut(&id) else {
+            return self.replies.push((request, Reply::Missing));
+        };
+        if waiter.offer.is_some() {
+            return self.replies.push((request, waiter.status()));
+        }
+        let found = waiter
+            .keys
+            .iter()
+            .map(|(key, line, _)| (*key, ask(&self.queues[key].lines[line].question)));
+        let found: Vec<_> = found.filter(|(_, reply)| *reply != Reply::Missing).collect();
+        if let Some((_, moved)) = found.iter().find(|(_, reply)| matches!(reply, Reply::Moved(_))) {
+            self.replies.push((request, moved.clone()));
+            return self.remove(id);
+        }
+        (waiter.request, waiter.idle_ticks) = (Some(Request::Poll(request)), 0);
+        found.into_iter().for_each(|(key, _)| self.mark_ready(key));
+    }
+
+    /// Answers the request that is held for a waiter.
+    pub(super) fn release(&mut self, id: WaiterId) {
+        self.replies.extend(self.by_id.get_mut(&id).and_then(Waiter::release));
+    }
+
+    pub(super) fn has_offer(&self, id: WaiterId) -> bool {
+        self.by_id.get(&id).is_some_and(|waiter| waiter.offer.is_some() && waiter.request.is_none())
+    }
+
+    /// Holds the attempt of a waiter that [has an offer](Waiters::has_offer), until it is [due](Waiters::due_attempts).
+    pub(super) fn hold_attempt(&mut self, id: WaiterId, request: RequestId, attempt: Command) {
+        if let Some(waiter) = self.by_id.get_mut(&id) {
+            (waiter.request, waiter.idle_ticks) = (Some(Request::Take(request, attempt)), 0);
+        }
+    }
+
+    /// The attempts that are next in their queues. The caller executes them in this order, and [says so](Waiters::note_attempt).
+    pub(super) fn due_attempts(
+        &mut self,
+        is_locked: impl Fn(&Footprint) -> bool,
+    ) -> Vec<(WaiterId, RequestId, Command)> {
+        let is_free = |it: &mut Request| matches!(it, Request::Take(_, attempt) if !is_locked(&Footprint::of(attempt)));
+        let mut due = Vec::new();
+        for key in &self.ready {
+            let Some(queue) = self.queues.get_mut(key) else { continue };
+            while let Some(&id) = queue.offered.front() {
+                if let Some(waiter) = self.by_id.get_mut(&id).filter(|it| it.offer.is_some()) {
+                    let Some(Request::Take(request, attempt)) = waiter.request.take_if(is_free)
+                    else {
+                        break;
+                    };
+                    due.push((id, request, attempt));
+                    queue.taking.push(id);
+                }
+                queue.offered.pop_front();
+            }
+        }
+        due
+    }
+
+    /// An attempt is in flight under a request's id, or was refused.
+    pub(super) fn note_attempt(&mut self, id: WaiterId, request: Option<RequestId>, is_read: bool) {
+        match (self.by_id.get_mut(&id), request) {
+            (Some(waiter), Some(id)) => waiter.request = Some(Request::Taking { id, is_read }),
+            _ => self.leave(id),
+        }
+    }
+
+    /// Drops the waiters whose attempts have ended.
+    pub(super) fn end_attempts(
+        &mut self,
+        applied: Option<RequestId>,
+        answered: &dyn Fn(RequestId) -> bool,
+    ) {
+        let has_ended = |id: &mut WaiterId| {
+            self.by_id.get(id).is_some_and(|waiter| {
+                waiter.has_taken(applied)
+                    || matches!(waiter.request, Some(Request::Taking { id, .. }) if answered(id))
+            })
+        };
+        let mut ended = Vec::new();
+        for key in &self.ready {
+            let Some(queue) = self.queues.get_mut(key) else { continue };
+            queue.taking.retain(|id| self.by_id.contains_key(id));
+            ended.extend(queue.taking.extract_if(.., has_ended));
+        }
+        ended.into_iter().for_each(|id| self.leave(id));
+    }
+
+    pub(super) fn leave(&mut self, id: WaiterId) {
+        self.departed.insert(id, 0);
+        self.remove(id);
+    }
+
+    fn remove(&mut self, id: WaiterId) {
+        let Some(mut waiter) = self.by_id.remove(&id) else { return };
+        self.replies.extend(waiter.release());
+        for (key, name, place) in waiter.keys {
+            let Some(queue) = self.queues.get_mut(&key) else { continue };
+            queue.demands.entry(waiter.demand).and_modify(|count| *count -= 1);
+            queue.demands.retain(|_, count| *count > 0);
+            if let Some(line) = queue.lines.get_mut(&name)
+                && line.waiters.remove(&(waiter.ticket, id, place))
+                && line.waiters.is_empty()
+            {
+                queue.lines.remove(&name);
+            }
+            if queue.lines.is_empty() {
+                self.queues.remove(&key);
+                self.ready.retain(|ready| *ready != key);
+                self.has_changed = true;
+            }
+        }
+    }
+
+    pub(super) fn remove_all(&mut self) {
+        while let Some((&id, _)) = self.by_id.first_key_value() {
+            self.remove(id);
+        }
+    }
+
+    pub(super) fn mark_ready(&mut self, key: Position) {
+        if let Some(queue) = self.queues.get_mut(&key).filter(|it| it.ready_ticks.is_none()) {
+            queue.ready_ticks = Some(0);
+            self.ready.push(key);
+        }
+    }
+
+    /// Makes the next offers for each ready key whose earlier offers have ended. A key without any is no longer ready.
+    pub(super) fn make_offers(&mut self, ask: Ask<'_>, is_locked: impl Fn(&Footprint) -> bool) {
+        let mut is_choosing = false;
+        for key in take(&mut self.ready) {
+            let Some(queue) = self.queues.get_mut(&key) else { continue };
+            // The keys of one write take turns, because a waiter of the first may choose the second.
+            let must_wait = !queue.offered.is_empty()
+                || !queue.taking.is_empty()
+                || (is_choosing && queue.is_one_of_several)
+                || is_locked(&Footprint { keys: [key].into(), is_whole: false, writes: true });
+            if !must_wait {
+                offer(queue, &mut self.by_id, ask);
+                self.replies.extend(
+                    queue.offered.iter().filter_map(|id| self.by_id.get_mut(id)?.release()),
+                );
+            }
+            if must_wait || !queue.offered.is_empty() {
+                is_choosing |= queue.is_one_of_several && queue.demand().has(Demand::CHOOSES);
+                self.ready.push(key);
+            } else {
+                (queue.ready_ticks, queue.is_one_of_several) = (None, false);
+                self.has_changed = true;
+            }
+        }
+    }
+
+    /// How many of so many elements belong to the waiters with a question.
+    pub(super) fn share_of(
+        &self,
+        key: Position,
+        question: &Command,
+        elements: u64,
+        applied: Option<RequestId>,
+    ) -> u64 {
+        let Some(queue) = self.queues.get(&key) else { return 0 };
+        let line = queue.lines.values().find(|line| line.question == *question);
+        let mut left = elements;
+        for (_, id, place) in line.into_iter().flat_map(|line| &line.waiters) {
+            let is_for_this_key = |it: &&Waiter| {
+                !it.has_taken(applied) && it.offer.is_none_or(|offer| offer == Offer::Key(*place))
+            };
+            left -= self
+                .by_id
+                .get(id)
+                .filter(is_for_this_key)
+                .map_or(0, |it| it.elements_max.min(left));
+            if left == 0 {
+                break;
+            }
+        }
+        elements - left
+    }
+
+    /// Ends leases, and answers requests that were held for long. Returns whether the next tick has more to do.
+    pub(super) fn tick(&mut self) -> bool {
+        let mut expired = Vec::new();
+        for (id, waiter) in &mut self.by_id {
+            waiter.idle_ticks = waiter.idle_ticks.saturating_add(1);
+            match waiter.request {
+                Some(Request::Taking { .. }) => {}
+                _ if waiter.idle_ticks > LEASE_TICKS => expired.push(*id),
+                Some(Request::Poll(_)) if waiter.idle_ticks <= POLL_TICKS => {}
+                Some(Request::Take(..)) if waiter.idle_ticks <= ATTEMPT_TICKS => {}
+                _ => self.replies.extend(waiter.release()),
+            }
+        }
+        expired.into_iter().for_each(|id| self.remove(id));
+        for key in &self.ready {
+            self.queues.entry(*key).and_modify(|it| {
+                it.ready_ticks = it.ready_ticks.map(|ticks| ticks.saturating_add(1))
+            });
+        }
+        self.departed.retain(|_, ticks| {
+            *ticks += 1;
+            *ticks <= POLL_TICKS
+        });
+        !self.is_empty() || !self.departed.is_empty()
+    }
+}
+
+/// Makes offers to the first waiters of each line, as far as the elements go.
+fn offer(queue: &mut Queue, waiters: &mut BTreeMap<WaiterId, Waiter>, ask: Ask<'_>) {
+    for line in queue.lines.values() {
+        // None if the reply is for all: an entry that is only read, or an error.
+        let mut left = match ask(&line.question) {
+            Reply::Missing | Reply::Moved(_) => continue,
+            Reply::List(found) => match found[..] {
+                [_, Reply::Integer(length)] => Some(length.unsigned_abs()),
+                _ => continue,
+            },
+            _ => None,
+        };
+        for (_, id, place) in &line.waiters {
+            let Some(waiter) = waiters.get_mut(id).filter(|it| it.offer.is_none()) else {
+                continue;
+            };
+            let (demand, is_one_of_several) = (waiter.demand, queue.is_one_of_several);
+            // A transaction does not wait for the attempts before it, so it must be the first.
+            let is_transaction =
+                demand.has(Demand::SPANS_SHARDS) && demand.reaches_other_keys(is_one_of_several);
+            if left.is_some_and(|left| left == 0 || (is_transaction && !queue.offered.is_empty())) {
+                break;
+            }
+            let chooses = is_one_of_several && demand.has(Demand::CHOOSES);
+            waiter.offer = Some(if chooses { Offer::AnyKey } else { Offer::Key(*place) });
+            queue.offered.push_back(*id);
+            left = left.map(|left| left.saturating_sub(waiter.elements_max));
+        }
+    }
+}

@@ -1,0 +1,212 @@
+//! What a blocked client's node and a shard's leader tell each other. `docs/internals/redis-blocking.md` has the protocol.
+//!
+//! A client's *attempt* is its command without the waiting: `LPOP` for `BLPOP`.
+
+mod demand;
+
+use bytes::Bytes;
+
+use crate::collection::Collection;
+use crate::command::{Command, Kind};
+use crate::extended::{Extended, Family};
+use crate::footprint::Footprint;
+use crate::reply::Reply;
+use crate::slot::SlotRange;
+use crate::stream::{Id, Start, Stream};
+pub use demand::{Demand, fed_by, is_addition, uninterrupted_length};
+
+/// Names one registration of a blocked client. Its node draws it at random.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct WaiterId(pub u64);
+
+/// A request to a shard's leader. It never reaches the store.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Block {
+    /// Registers a waiter, or renews its lease. The reply is a [`Status`] or `Moved`. A renewal is held for a while.
+    Poll(Poll),
+    /// Executes an attempt ahead of all other requests. Without an offer, the attempt is an ordinary request.
+    Take {
+        /// The waiter.
+        id: WaiterId,
+        /// See [`Offer::attempt`].
+        attempt: Command,
+    },
+    /// Ends a registration.
+    Leave(WaiterId),
+    /// Is answered when the waiters of some keys are served, if that concerns other keys.
+    Settle(Footprint),
+}
+
+/// See [`Block::Poll`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Poll {
+    /// The waiter.
+    pub id: WaiterId,
+    /// The [ticket](Status::ticket) that it got earlier for these keys, from whichever leader.
+    pub ticket: Option<u64>,
+    /// The shard's slots, as the sender knows them.
+    pub slots: SlotRange,
+    /// The attempt, with its keys of all shards.
+    pub attempt: Command,
+}
+
+/// The reply to [`Block::Poll`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Status {
+    /// Waiters are served in the order of their tickets.
+    pub ticket: u64,
+    /// What is reserved for the waiter.
+    pub offer: Option<Offer>,
+}
+
+/// Says where a waiter finds an element. Of two offers, the lower one is better.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Offer {
+    /// One write may have fed several of its keys, so the whole attempt must choose.
+    AnyKey,
+    /// Under the key at this place of the attempt.
+    Key(usize),
+}
+
+impl Offer {
+    /// The part of an attempt that takes the element.
+    pub fn attempt(self, whole: &Command) -> Command {
+        match self {
+            Offer::Key(place) => attempt_on_key(whole, place).unwrap_or_else(|| whole.clone()),
+            Offer::AnyKey => whole.clone(),
+        }
+    }
+}
+
+impl Status {
+    /// Its form as a reply.
+    pub fn to_reply(self) -> Reply {
+        let offer = match self.offer {
+            None => Reply::Missing,
+            Some(Offer::AnyKey) => Reply::Done,
+            Some(Offer::Key(place)) => Reply::Integer(place as i64),
+        };
+        Reply::List(vec![Reply::Integer(self.ticket.cast_signed()), offer])
+    }
+
+    /// Reads such a reply.
+    pub fn from_reply(reply: &Reply) -> Option<Self> {
+        let Reply::List(items) = reply else { return None };
+        let [Reply::Integer(ticket), offer] = &items[..] else { return None };
+        let offer = match offer {
+            Reply::Done => Some(Offer::AnyKey),
+            Reply::Integer(place) => Some(Offer::Key(usize::try_from(*place).ok()?)),
+            _ => None,
+        };
+        Some(Status { ticket: ticket.cast_unsigned(), offer })
+    }
+}
+
+impl From<Block> for Command {
+    fn from(command: Block) -> Self {
+        Extended::Block(Box::new(command)).into()
+    }
+}
+
+impl Command {
+    /// The command of this family that it is, if it is one.
+    pub fn as_block(&self) -> Option<&Block> {
+        let Command::Extended(extended) = self else { return None };
+        if let Extended::Block(command) = &**extended { Some(command) } else { None }
+    }
+}
+
+impl Family for Block {
+    fn is_read(&self) -> bool {
+        !matches!(self, Block::Take { attempt, .. } if !attempt.is_read())
+    }
+
+    fn gives_values(&self) -> bool {
+        matches!(self, Block::Take { .. })
+    }
+
+    fn takes_room(&self) -> bool {
+        matches!(self, Block::Take { attempt, .. } if attempt.takes_room())
+    }
+
+    fn for_each_key(&self, visit: &mut dyn FnMut(&Bytes)) {
+        if let Block::Take { attempt, .. } = self {
+            attempt.for_each_key(visit);
+        }
+    }
+
+    fn bytes(&self) -> usize {
+        if let Block::Poll(poll) = self { poll.attempt.bytes() } else { 0 }
+    }
+}
+
+/// The read that says whether an attempt would find something. None if the command is no attempt.
+pub fn question(attempt: &Command, since: u64) -> Option<Command> {
+    let (database, attempt) = attempt.unwrapped();
+    let question = match (attempt, Stream::of(attempt)) {
+        (Command::Collection(Collection::Pop { kind, keys, .. }), _) => {
+            Command::Collection(Collection::Await { kind: *kind, keys: keys.clone(), since })
+        }
+        (Command::Collection(Collection::MoveItem { from, .. }), _) => {
+            Command::Collection(Collection::Await {
+                kind: Kind::List,
+                keys: vec![from.clone()],
+                since,
+            })
+        }
+        (_, Some(Stream::Read { streams, .. })) => {
+            let after = |start| if let Start::After(id) = start { id } else { Id::ZERO };
+            let streams = streams.iter().map(|(key, start)| (key.clone(), after(*start))).collect();
+            Stream::Await { group: None, streams, since }.into()
+        }
+        (_, Some(Stream::ReadGroup { group, streams, .. })) => {
+            let streams = streams.iter().map(|(key, _)| (key.clone(), Id::ZERO)).collect();
+            Stream::Await { group: Some(group.clone()), streams, since }.into()
+        }
+        _ => return None,
+    };
+    Some(question.in_database(database))
+}
+
+/// A [`question`] for each key that an attempt takes from.
+pub fn questions(attempt: &Command) -> impl Iterator<Item = Command> {
+    (0..).map_while(|place| question(&attempt_on_key(attempt, place)?, 0))
+}
+
+/// How many elements an attempt takes from one key at most.
+pub fn elements_max(attempt: &Command) -> u64 {
+    let (_, attempt) = attempt.unwrapped();
+    match (attempt, Stream::of(attempt)) {
+        (Command::Collection(Collection::Pop { count, .. }), _)
+        | (_, Some(Stream::ReadGroup { count, .. } | Stream::Read { count, .. })) => *count,
+        _ => 1,
+    }
+}
+
+fn attempt_on_key(attempt: &Command, place: usize) -> Option<Command> {
+    let (database, attempt) = attempt.unwrapped();
+    let narrowed = match (attempt, Stream::of(attempt)) {
+        (&Command::Collection(Collection::Pop { kind, ref keys, from, count }), _) => {
+            Command::Collection(Collection::Pop {
+                kind,
+                keys: vec![keys.get(place)?.clone()],
+                from,
+                count,
+            })
+        }
+        (Command::Collection(Collection::MoveItem { .. }), _) if place == 0 => attempt.clone(),
+        (_, Some(Stream::Read { streams, count })) => {
+            Stream::Read { streams: vec![streams.get(place)?.clone()], count: *count }.into()
+        }
+        (
+            _,
+            Some(&Stream::ReadGroup { ref group, ref consumer, ref streams, count, needs_ack }),
+        ) => {
+            let (group, consumer) = (group.clone(), consumer.clone());
+            let streams = vec![streams.get(place)?.clone()];
+            Stream::ReadGroup { group, consumer, streams, count, needs_ack }.into()
+        }
+        _ => return None,
+    };
+    Some(narrowed.in_database(database))
+}

@@ -1,0 +1,27 @@
+//! The bytes of the requests of blocked clients.
+
+use bytes::{BufMut, BytesMut};
+
+use super::WireError;
+use super::collection::{Field, fields, variants};
+use super::token::Reader;
+use crate::blocking::{Block, Poll, WaiterId};
+
+variants!(Block, "request of a blocked client" {
+    1 => Take { id, attempt },
+    = 2 => Poll(poll),
+    = 3 => Leave(id),
+    = 4 => Settle(keys),
+});
+
+fields!(Poll { id, ticket, slots, attempt });
+
+impl Field for WaiterId {
+    fn put(&self, into: &mut BytesMut) {
+        self.0.put(into);
+    }
+
+    fn take(reader: &mut Reader) -> Result<Self, WireError> {
+        Field::take(reader).map(WaiterId)
+    }
+}
