@@ -45,7 +45,7 @@ def main() -> None:
 
 
 def each_element_comes_to_one_client(ports: list[int]) -> None:
-    """The order is not promised: a client that asks just then may be faster. On a busy machine that happens now and then."""
+    """On a busy machine, a client that asks a moment later may block first."""
     fair = 0
     for _ in range(ROUNDS_MAX):
         fair += is_first_served_first(ports)
