@@ -36,7 +36,7 @@ GET grown
 
 # The longest string, and a paged one under the commands on strings and keys.
 SETBIT {p}a 134217727 1
-SETBIT {p}a 134217728 1
+SETBIT {p}a 4294967296 1
 APPEND {p}a x
 STRLEN {p}a
 GETRANGE {p}a -2 -1

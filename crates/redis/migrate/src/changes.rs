@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use quorate_rdb::read::{Key, Payload};
+use quorate_redis::command::VALUE_BYTES_MAX;
 use quorate_redis::database::Database;
 use quorate_redis::number::parse_integer;
 
@@ -154,6 +155,7 @@ impl<'a> Changes<'a> {
         let (time, since) = (number_at(command, 2)?, if is_time { 0 } else { self.now_ms() });
         let deadline = (time > 0).then(|| time.saturating_add(since));
         let payload = Payload::open(payload).map_err(|why| refused(command, &why.to_string()))?;
+        let payload = payload.with_spans_above(VALUE_BYTES_MAX);
         let key =
             Key { database: self.selected, name: name.clone(), kind: payload.kind(), deadline };
         let mut loader = Loader::new(&mut self.target, Some(&mut self.held));

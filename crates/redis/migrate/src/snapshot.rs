@@ -10,7 +10,7 @@ use clap::Args;
 use quorate_api_redis::CHANGED_KEY_NOTE;
 use quorate_rdb::read::{Key, Reader, Record, Visit};
 use quorate_rdb::{Element, Kind, write};
-use quorate_redis::command::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use quorate_redis::command::{BITMAP_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use quorate_redis::database::Database;
 use quorate_redis::number::parse_integer;
 
@@ -81,7 +81,7 @@ pub(crate) struct Loader<'a> {
 struct Part {
     elements: Vec<Element>,
     bytes: usize,
-    /// What each further part of a stream must begin with: its counters, and the present group and consumer.
+    /// What each further part must begin with: a string's length, or a stream's counters and its present group and consumer.
     heads: Vec<Element>,
     /// Whether a part was sent before.
     is_later: bool,
@@ -121,6 +121,7 @@ pub fn check(file: &File, name: &str, choice: &Choice) -> Result<Contents, Migra
 fn open(mut file: &File) -> Result<Reader<'_>, quorate_rdb::Error> {
     file.rewind().map_err(quorate_rdb::Error::Io)?;
     Reader::open(BufReader::with_capacity(256 << 10, file), STRING_BYTES_MAX)
+        .map(|reader| reader.with_spans_above(VALUE_BYTES_MAX))
 }
 
 impl Contents {
@@ -176,6 +177,11 @@ fn check_size(element: Element) -> Result<(), MigrateError> {
     element.name().map_or(Ok(()), check_name)?;
     match &element {
         Element::String(text) => check_length("a string", text.len(), VALUE_BYTES_MAX),
+        Element::Length(bytes) => check_length(
+            "a string",
+            usize::try_from(*bytes).unwrap_or(usize::MAX),
+            BITMAP_BYTES_MAX,
+        ),
         // In a listpack, each name and value has up to 10 bytes beside it.
         Element::Entry { fields, .. } => {
             check_length("an entry", element.bytes() + 16 * fields.len(), ELEMENT_BYTES_MAX)
@@ -260,7 +266,7 @@ impl<'a> Loader<'a> {
     ) -> Result<(), MigrateError> {
         let (name, is_later) = (key.name.clone(), part.is_later);
         let elements = part.take();
-        let payload = || Bytes::from(write::payload(key.kind, &elements));
+        let payload = || Bytes::from(write::part(key.kind, &elements));
         match &elements[..] {
             [] => self.target.write(vec!["DEL".into(), name]),
             [Element::String(text)] => {
@@ -298,7 +304,7 @@ impl Part {
 
     fn push(&mut self, element: Element) {
         let depth = match element {
-            Element::Counters { .. } => Some(0),
+            Element::Counters { .. } | Element::Length(_) => Some(0),
             Element::Group { .. } => Some(1),
             Element::Consumer { .. } => Some(2),
             _ => None,

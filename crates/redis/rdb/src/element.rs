@@ -5,7 +5,7 @@ use bytes::Bytes;
 /// The type of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// One [`Element::String`].
+    /// One [`Element::String`]; or an [`Element::Length`], and [`Element::Span`]s in order.
     String,
     /// [`Element::Item`]s in order.
     List,
@@ -47,6 +47,15 @@ impl Id {
 pub enum Element {
     /// A whole string.
     String(Bytes),
+    /// The length in bytes of a string that comes as spans.
+    Length(u64),
+    /// Some bytes of a string. All bytes outside its spans are zeros.
+    Span {
+        /// Where the bytes begin.
+        offset: u64,
+        /// The bytes.
+        bytes: Bytes,
+    },
     /// An element of a list.
     Item(Bytes),
     /// A member of a set.
@@ -109,13 +118,34 @@ pub enum Element {
 
 /// What [`Element::bytes`] counts for the numbers and lengths of an element.
 const OVERHEAD_BYTES: usize = 16;
+/// A block of zeros that ends a span.
+const GAP: [u8; 64] = [0; 64];
 
 impl Element {
+    /// The spans of the bytes that a string has from an offset on.
+    pub fn spans(offset: u64, bytes: &[u8]) -> impl Iterator<Item = Element> {
+        let mut blocks = bytes.chunks(GAP.len()).enumerate();
+        let is_gap = |block: &[u8]| *block == GAP[..block.len()];
+        std::iter::from_fn(move || {
+            let (first, block) = blocks.find(|(_, block)| !is_gap(block))?;
+            let start = first * GAP.len() + block.iter().position(|byte| *byte != 0)?;
+            let gap = blocks.find(|(_, block)| is_gap(block));
+            let span = &bytes[start..gap.map_or(bytes.len(), |(place, _)| place * GAP.len())];
+            let span = &span[..=span.iter().rposition(|byte| *byte != 0)?];
+            Some(Element::Span {
+                offset: offset + start as u64,
+                bytes: Bytes::copy_from_slice(span),
+            })
+        })
+    }
+
     /// About how many bytes it has when it is written.
     pub fn bytes(&self) -> usize {
         OVERHEAD_BYTES
             + match self {
+                Element::Length(_) => 0,
                 Element::String(text)
+                | Element::Span { bytes: text, .. }
                 | Element::Item(text)
                 | Element::Member(text)
                 | Element::Scored(text, _)

@@ -32,6 +32,8 @@ pub(crate) const REDIS_HASH_EXPIRING: u8 = 24;
 pub(crate) const REDIS_HASH_EXPIRING_LISTPACK: u8 = 25;
 pub(crate) const REDIS_STREAM_4: u8 = 26;
 pub(crate) const REDIS_STREAM_5: u8 = 27;
+/// Some spans of a string. Only Quorate knows this encoding, and only in payloads.
+pub(crate) const STRING_SPANS: u8 = 200;
 
 /// In Valkey: a slot that is being moved here. In Redis: what modules know of a key.
 pub(crate) const SLOT_IMPORT_OR_KEY_META: u8 = 243;

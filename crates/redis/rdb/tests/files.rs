@@ -49,6 +49,8 @@ fn text(bytes: &Bytes) -> String {
 fn line(kind: Kind, elements: &[Element]) -> String {
     let word = |element: &Element| match element {
         Element::String(it) | Element::Item(it) | Element::Member(it) => text(it),
+        Element::Length(length) => length.to_string(),
+        Element::Span { offset, bytes } => format!("{offset}:{}", text(bytes)),
         Element::Scored(name, score) => format!("{}={score}", text(name)),
         Element::Field { name, value, deadline } => {
             let deadline = deadline.map(|time| format!("@{time}")).unwrap_or_default();
@@ -199,4 +201,38 @@ fn the_compressed_strings_of_a_payload_are_limited_together() {
     let read = |bytes_max| payload.elements_within(bytes_max, &mut |_| Ok::<(), Error>(()));
     assert!(matches!(read(300), (Ok(()), 300)));
     assert!(matches!(read(299), (Err(Error::TooLong(299)), 200)));
+}
+
+#[test]
+fn a_string_in_spans_comes_back_whatever_its_gaps_are() {
+    let read = |payload: Payload| {
+        let mut string = Vec::new();
+        let read = payload.elements(STRING_BYTES_MAX, &mut |element| {
+            match element {
+                Element::String(bytes) => string = bytes.into(),
+                Element::Length(length) => string = vec![0; length as usize],
+                Element::Span { offset, bytes } => {
+                    string[offset as usize..][..bytes.len()].copy_from_slice(&bytes)
+                }
+                other => panic!("a string has {other:?}"),
+            }
+            Ok::<(), Error>(())
+        });
+        read.map(|()| string).unwrap()
+    };
+    let short = (0..600).map(|gap| (gap, 40));
+    for (gap, run) in short.chain([(8191, 1), (9000, 0), (30_000, 70_000), (200, 70_000)]) {
+        let (zeros, run) = (vec![0; gap], (1..=run).map(|it| it as u8).collect::<Vec<_>>());
+        let string = [&zeros[..], &run, &zeros, &run, &zeros].concat();
+        let mut elements = vec![Element::Length(string.len() as u64)];
+        elements.extend(Element::spans(0, &string));
+        for write in [write::payload, write::part] {
+            let bytes = write(Kind::String, &elements);
+            let payload = Payload::open(&bytes).unwrap();
+            assert!(
+                read(payload) == string && read(payload.with_spans_above(0)) == string,
+                "{gap}"
+            );
+        }
+    }
 }

@@ -4,6 +4,9 @@ use bytes::Bytes;
 
 use crate::extended::Family;
 
+/// The highest offset of a bit.
+pub const OFFSET_MAX: u64 = u32::MAX as u64;
+
 /// A command on strings as arrays of bits. A key without a value counts as an empty string.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Bitmap {

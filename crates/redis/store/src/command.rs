@@ -20,6 +20,8 @@ pub const ONLY_LIVE: u32 = 1 << 31;
 pub const KEY_BYTES_MAX: usize = 32 << 10;
 /// The longest value, in bytes. A command with it fits into an entry of the log.
 pub const VALUE_BYTES_MAX: usize = 16 << 20;
+/// The longest paged string, in bytes. As in Redis, an integer of 64 bits may begin at the highest bit offset.
+pub const BITMAP_BYTES_MAX: usize = (512 << 20) + 8;
 /// The most bytes of strings that one command reads to combine or to compare them: other clients wait for it.
 pub const STRINGS_BYTES_MAX: usize = 256 << 20;
 /// The most bytes of records that one command, transaction or script writes: every replica holds them in memory.

@@ -25,6 +25,8 @@ pub enum Dump {
     },
     /// Answers `Missing`, or a list: when the key expires or -1, a number that is another for each new value under the key, one
     /// that is another after each change, the payload of some elements, and where to go on or `Missing`.
+    ///
+    /// From feature level 9 on, a paged string comes as spans: see [`quorate_rdb::write::part`].
     Part {
         /// Its key.
         key: Bytes,

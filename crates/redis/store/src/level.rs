@@ -7,7 +7,7 @@
 #![deny(clippy::wildcard_enum_match_arm)]
 
 use crate::all_keys::AllKeys;
-use crate::bitmap::Bitmap;
+use crate::bitmap::{Access, Bitmap};
 use crate::cardinality::Cardinality;
 use crate::collection::{Collection, HashAction, ListAction, Named, SortedAction};
 use crate::command::{Command, Kind, ONLY_LIVE};
@@ -266,7 +266,9 @@ fn extended(command: &Extended) -> StoreLevel {
 }
 
 fn bitmap(command: &Bitmap) -> StoreLevel {
+    let is_far = |access: &Access| access.offset / 8 >= crate::command::VALUE_BYTES_MAX as u64;
     match command {
+        Bitmap::Fields { accesses, .. } if accesses.iter().any(is_far) => StoreLevel::CrossShard,
         Bitmap::Fields { .. }
         | Bitmap::Count { .. }
         | Bitmap::Find { .. }

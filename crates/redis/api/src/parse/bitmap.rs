@@ -1,8 +1,9 @@
 //! Commands on strings as arrays of bits.
 
 use bytes::Bytes;
-use quorate_redis::bitmap::{Access, Action, BitRange, Bitmap, IntegerType, Operator, Overflow};
-use quorate_redis::command::VALUE_BYTES_MAX;
+use quorate_redis::bitmap::{
+    Access, Action, BitRange, Bitmap, IntegerType, OFFSET_MAX, Operator, Overflow,
+};
 use quorate_redis::extended::{Extended, Family};
 use quorate_redis::number::parse_integer;
 
@@ -110,17 +111,8 @@ fn access(of_type: &[u8], place: &[u8]) -> Result<Access, ErrorText> {
 fn offset(text: &[u8], unit: u32) -> Result<u64, ErrorText> {
     let offset =
         parse_integer(text).and_then(|it| u64::try_from(it).ok()?.checked_mul(unit.into()));
-    let offset = offset.filter(|offset| offset / 8 < VALUE_BYTES_MAX as u64);
+    let offset = offset.filter(|offset| *offset <= OFFSET_MAX);
     offset.ok_or(BAD_OFFSET.into())
-}
-
-/// Whether a request was refused for an offset that is a number, but lies beyond the longest string.
-pub(super) fn is_too_far(error: &str, request: &[Bytes]) -> bool {
-    // An offset with `#` counts in fields of up to 8 bytes.
-    let is_far = |word: &Bytes| {
-        parse_integer(word.strip_prefix(b"#").unwrap_or(word)) >= Some(VALUE_BYTES_MAX as i64 / 8)
-    };
-    error == BAD_OFFSET && request.iter().skip(2).any(is_far)
 }
 
 /// `BITCOUNT key [start [end [BYTE | BIT]]]`

@@ -90,7 +90,7 @@ impl Transaction {
                 )
                 .into());
             }
-            Err(error) if is_limit(&error, words) => return Err(error),
+            Err(error) if is_limit(&error) => return Err(error),
             Err(error) => Queued::Reply(Value::Error(error)),
         };
         if let Some(queue) = &mut self.queue

@@ -9,12 +9,14 @@ use crate::Error;
 use crate::checksum::crc64;
 
 /// By how much a string grows before its next bytes have arrived.
-const STEP_BYTES: usize = 64 << 10;
+pub(super) const STEP_BYTES: usize = 64 << 10;
 
 /// Bytes of unknown origin.
 pub(super) struct Input<'a> {
     source: Box<dyn Read + 'a>,
     pub(super) string_bytes_max: usize,
+    /// A value that is a longer string is read as spans.
+    pub(super) spans_above: u64,
     /// How many more bytes the compressed strings may have together, once they are expanded.
     pub(super) expansion_left: u64,
     /// How many bytes were read.
@@ -30,11 +32,19 @@ enum Head {
     Special(u8),
 }
 
+/// How the bytes of a string follow its head.
+pub(super) enum StringForm {
+    Plain { length: u64 },
+    Compressed { stored: u64, length: u64 },
+    Integer(i32),
+}
+
 impl<'a> Input<'a> {
     pub(super) fn new(source: impl Read + 'a, string_bytes_max: usize) -> Self {
         Input {
             source: Box::new(source),
             string_bytes_max,
+            spans_above: u64::MAX,
             expansion_left: u64::MAX,
             offset: 0,
             checksum: None,
@@ -91,19 +101,34 @@ impl<'a> Input<'a> {
     }
 
     pub(super) fn string(&mut self) -> Result<Bytes, Error> {
-        let bytes = match self.head()? {
-            Head::Length(length) => self.bytes(length)?,
-            Head::Special(0) => i8::from_le_bytes(self.array()?).to_string().into(),
-            Head::Special(1) => i16::from_le_bytes(self.array()?).to_string().into(),
-            Head::Special(2) => i32::from_le_bytes(self.array()?).to_string().into(),
+        let form = self.string_form()?;
+        self.string_in(form)
+    }
+
+    pub(super) fn string_form(&mut self) -> Result<StringForm, Error> {
+        Ok(match self.head()? {
+            Head::Length(length) => StringForm::Plain { length },
+            Head::Special(0) => StringForm::Integer(i8::from_le_bytes(self.array()?).into()),
+            Head::Special(1) => StringForm::Integer(i16::from_le_bytes(self.array()?).into()),
+            Head::Special(2) => StringForm::Integer(i32::from_le_bytes(self.array()?)),
             Head::Special(3) => {
-                let (compressed, plain) = (self.number()?, self.number()?);
-                let plain = self.allowed(plain)?;
-                let left = self.expansion_left.checked_sub(plain as u64);
-                self.expansion_left = left.ok_or(Error::TooLong(self.string_bytes_max))?;
-                lzf::expand(&self.bytes(compressed)?, plain)?
+                StringForm::Compressed { stored: self.number()?, length: self.number()? }
             }
             Head::Special(_) => return Err(Error::Damaged("a string has an unknown form")),
+        })
+    }
+
+    /// The string whose form was just read.
+    pub(super) fn string_in(&mut self, form: StringForm) -> Result<Bytes, Error> {
+        let bytes = match form {
+            StringForm::Plain { length } => self.bytes(length)?,
+            StringForm::Integer(number) => number.to_string().into(),
+            StringForm::Compressed { stored, length } => {
+                let plain = self.allowed(length)?;
+                let left = self.expansion_left.checked_sub(length);
+                self.expansion_left = left.ok_or(Error::TooLong(self.string_bytes_max))?;
+                lzf::expand(&self.bytes(stored)?, plain)?
+            }
         };
         Ok(bytes.into())
     }

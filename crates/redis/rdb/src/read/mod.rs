@@ -3,6 +3,7 @@
 mod input;
 mod lzf;
 mod packed;
+mod spans;
 mod stream;
 mod value;
 
@@ -75,6 +76,12 @@ impl<'a> Reader<'a> {
         let version = digits.and_then(|digits| str::from_utf8(digits).ok()?.parse().ok());
         let version = version.ok_or(Error::Damaged("it does not begin as an RDB file does"))?;
         Ok(Reader { input, version: known(version)?, database: 0, unread: None })
+    }
+
+    /// Reads each value that is a string of more than `bytes` as spans. Such a string may have any length.
+    pub fn with_spans_above(mut self, bytes: usize) -> Self {
+        self.input.spans_above = bytes as u64;
+        self
     }
 
     /// How many bytes were read.
@@ -151,6 +158,7 @@ impl<'a> Reader<'a> {
 pub struct Payload<'a> {
     encoding: Encoding,
     value: &'a [u8],
+    spans_above: u64,
 }
 
 impl<'a> Payload<'a> {
@@ -169,7 +177,19 @@ impl<'a> Payload<'a> {
         if let MODULE_1 | MODULE_2 = number {
             return Err(Error::Module(module_name(Input::new(value, 0).number()?)));
         }
-        Ok(Payload { encoding: Encoding::of(number, version)?, value })
+        let encoding =
+            if number == STRING_SPANS { Encoding::SPANS } else { Encoding::of(number, version)? };
+        Ok(Payload { encoding, value, spans_above: u64::MAX })
+    }
+
+    /// As [`Reader::with_spans_above`].
+    pub fn with_spans_above(self, bytes: usize) -> Self {
+        Payload { spans_above: bytes as u64, ..self }
+    }
+
+    /// Whether it has Quorate's own encoding for a [part](crate::write::part) of a string.
+    pub fn lists_spans(&self) -> bool {
+        self.encoding == Encoding::SPANS
     }
 
     /// The type of its value.
@@ -186,7 +206,7 @@ impl<'a> Payload<'a> {
         string_bytes_max: usize,
         visit: Visit<E>,
     ) -> Result<(), E> {
-        self.encoding.read(&mut Input::new(self.value, string_bytes_max), visit)
+        self.encoding.read(&mut self.input(string_bytes_max), visit)
     }
 
     /// As [`Payload::elements`], but all compressed strings together may expand to at most `bytes_max`. That bounds the work also
@@ -196,10 +216,16 @@ impl<'a> Payload<'a> {
         bytes_max: usize,
         visit: Visit<E>,
     ) -> (Result<(), E>, u64) {
-        let mut input = Input::new(self.value, bytes_max);
+        let mut input = self.input(bytes_max);
         input.expansion_left = bytes_max as u64;
         let read = self.encoding.read(&mut input, visit);
         (read, bytes_max as u64 - input.expansion_left)
+    }
+
+    fn input(&self, string_bytes_max: usize) -> Input<'a> {
+        let mut input = Input::new(self.value, string_bytes_max);
+        input.spans_above = self.spans_above;
+        input
     }
 }
 

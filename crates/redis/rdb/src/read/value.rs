@@ -1,8 +1,8 @@
 //! The encodings of values.
 
-use super::input::Input;
+use super::input::{Input, StringForm};
 use super::packed::{Form, Packed};
-use super::{Visit, stream};
+use super::{Visit, spans, stream};
 use crate::format::*;
 use crate::{Element, Error, Kind};
 
@@ -11,13 +11,15 @@ const NODE_PLAIN: u64 = 1;
 const NODE_PACKED: u64 = 2;
 
 /// How a value is stored.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Encoding {
     number: u8,
     pub(super) kind: Kind,
 }
 
 impl Encoding {
+    pub(super) const SPANS: Encoding = Encoding { number: STRING_SPANS, kind: Kind::String };
+
     /// The encoding with a number in a version of the format.
     pub(super) fn of(number: u8, version: u16) -> Result<Encoding, Error> {
         let is_redis = VERSIONS_REDIS_ONLY.contains(&version);
@@ -39,7 +41,8 @@ impl Encoding {
     /// Reads a value, and visits each of its elements.
     pub(super) fn read<E: From<Error>>(self, input: &mut Input, visit: Visit<E>) -> Result<(), E> {
         let form = match self.number {
-            STRING => return visit(Element::String(input.string()?)),
+            STRING => return read_string(input, visit),
+            STRING_SPANS => return spans::listed(input, visit),
             QUICKLIST_1 | QUICKLIST_2 => return self.read_quicklist(input, visit),
             _ if self.kind == Kind::Stream => return stream::read(self.number, input, visit),
             LIST_ZIPLIST | SORTED_ZIPLIST | HASH_ZIPLIST => Form::Ziplist,
@@ -118,6 +121,18 @@ impl Encoding {
                 Element::Field { name, value, deadline }
             }
         })
+    }
+}
+
+fn read_string<E: From<Error>>(input: &mut Input, visit: Visit<E>) -> Result<(), E> {
+    match input.string_form()? {
+        StringForm::Plain { length } if length > input.spans_above => {
+            spans::plain(input, length, visit)
+        }
+        StringForm::Compressed { stored, length } if length > input.spans_above => {
+            spans::compressed(input, stored, length, visit)
+        }
+        form => visit(Element::String(input.string_in(form)?)),
     }
 }
 

@@ -3,11 +3,13 @@
 //! That version has no fields that expire, and Redis and Valkey have each added their own encoding. A hash with such fields is
 //! written as Valkey 9 does. Other servers refuse it.
 
+mod spans;
 mod stream;
 
 use crate::checksum::crc64;
 use crate::format::*;
 use crate::{Element, Id, Kind};
+use spans::Spans;
 
 /// The payload of a value, or of some of its elements. They must be in the order that [`Kind`] describes.
 pub fn payload(kind: Kind, elements: &[Element]) -> Vec<u8> {
@@ -15,9 +17,20 @@ pub fn payload(kind: Kind, elements: &[Element]) -> Vec<u8> {
     shape.add(elements);
     let mut bytes = vec![shape.encoding()];
     shape.put_head(&mut bytes);
-    shape.put_part(elements, &mut bytes);
+    shape.put_part(elements, &mut 0, &mut bytes);
     shape.put_tail(elements, &mut bytes);
-    let version = if shape.has_deadlines { VERSION_VALKEY } else { VERSION_PLAIN };
+    seal(bytes, if shape.has_deadlines { VERSION_VALKEY } else { VERSION_PLAIN })
+}
+
+/// As [`payload`], for Quorate only: the spans of a string are written without the zeros around them.
+pub fn part(kind: Kind, elements: &[Element]) -> Vec<u8> {
+    let [Element::Length(length), spans @ ..] = elements else { return payload(kind, elements) };
+    let mut bytes = vec![STRING_SPANS];
+    spans::put_listed(*length, spans, &mut bytes);
+    seal(bytes, VERSION_PLAIN)
+}
+
+fn seal(mut bytes: Vec<u8>, version: u16) -> Vec<u8> {
     bytes.extend(version.to_le_bytes());
     bytes.extend(crc64(0, &bytes).to_le_bytes());
     bytes
@@ -33,16 +46,20 @@ pub struct Shape {
     /// Of a stream: how many nodes its entries are written in, and the ids at its ends.
     nodes: u64,
     ends: Option<(Id, Id)>,
+    spans: Option<Spans>,
 }
 
 impl Shape {
     /// That of a value without elements.
     pub fn new(kind: Kind) -> Shape {
-        Shape { kind, length: 0, has_deadlines: false, nodes: 0, ends: None }
+        Shape { kind, length: 0, has_deadlines: false, nodes: 0, ends: None, spans: None }
     }
 
     /// Takes note of the next part of the value. It must be written in the same parts.
     pub fn add(&mut self, part: &[Element]) {
+        if let [Element::Length(_), ..] = part {
+            self.spans.get_or_insert_default().add(part);
+        }
         let entries = stream::entries(part);
         self.nodes += stream::nodes(&entries).count() as u64;
         if let (Some((first, _)), Some((last, _))) = (entries.first(), entries.last()) {
@@ -72,13 +89,16 @@ impl Shape {
 
     fn put_head(&self, into: &mut Vec<u8>) {
         match self.kind {
-            Kind::String => {}
+            Kind::String => self.spans.iter().for_each(|spans| spans.put_head(into)),
             Kind::Stream => put_number(into, self.nodes),
             _ => put_number(into, self.length),
         }
     }
 
-    fn put_part(&self, part: &[Element], into: &mut Vec<u8>) {
+    fn put_part(&self, part: &[Element], string_offset: &mut u64, into: &mut Vec<u8>) {
+        if let Some(spans) = &self.spans {
+            return spans.put_part(part, string_offset, into);
+        }
         for element in part {
             match element {
                 Element::String(text) | Element::Item(text) | Element::Member(text) => {
@@ -102,7 +122,9 @@ impl Shape {
     }
 
     fn put_tail(&self, last_part: &[Element], into: &mut Vec<u8>) {
-        if self.kind == Kind::Stream {
+        if let Some(spans) = &self.spans {
+            spans.put_tail(into);
+        } else if self.kind == Kind::Stream {
             stream::put_tail(into, self.length, self.ends.unwrap_or_default(), last_part);
         }
     }
@@ -114,6 +136,8 @@ pub struct Writer {
     bytes: Vec<u8>,
     /// The checksum of those that were taken.
     checksum: u64,
+    /// How far the present value is written, if it comes as spans.
+    string_offset: u64,
     has_deadlines: bool,
 }
 
@@ -124,7 +148,12 @@ impl Writer {
             true => format!("VALKEY{VERSION_VALKEY:03}"),
             false => format!("REDIS{VERSION_PLAIN:04}"),
         };
-        Writer { bytes: [header.as_bytes(), &[DATABASE, 0]].concat(), checksum: 0, has_deadlines }
+        Writer {
+            bytes: [header.as_bytes(), &[DATABASE, 0]].concat(),
+            checksum: 0,
+            string_offset: 0,
+            has_deadlines,
+        }
     }
 
     /// Whether the version of the file has an encoding for a value.
@@ -161,11 +190,12 @@ impl Writer {
         self.bytes.push(shape.encoding());
         put_string(&mut self.bytes, name);
         shape.put_head(&mut self.bytes);
+        self.string_offset = 0;
     }
 
     /// Adds a part of a value. The last part of a stream has its counters and all its groups.
     pub fn part(&mut self, shape: &Shape, part: &[Element], is_last: bool) {
-        shape.put_part(part, &mut self.bytes);
+        shape.put_part(part, &mut self.string_offset, &mut self.bytes);
         if is_last {
             shape.put_tail(part, &mut self.bytes);
         }

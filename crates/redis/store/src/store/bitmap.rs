@@ -1,5 +1,6 @@
 //! Carries out commands on strings as arrays of bits. Each reads and writes only the pages that it concerns (`pages.rs`).
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -7,13 +8,19 @@ use quorate_engine::Engine;
 
 use super::Store;
 use super::elements::Outcome;
+use super::page_record::{self, PAGE_BYTES};
 use super::pages::StoredString;
-use crate::bitmap::{Access, Action, BitRange, Bitmap, Operator};
-use crate::command::{UnixMillis, VALUE_BYTES_MAX};
+use crate::bitmap::{Access, Action, BitRange, Bitmap, OFFSET_MAX, Operator};
+use crate::command::{UnixMillis, WRITTEN_BYTES_MAX};
 use crate::reply::{Refusal, Reply};
 
 /// How many bytes a search or a count reads in one step.
 const STEP_BYTES: usize = 64 << 10;
+/// The least that a page counts when it is combined, however short its record is.
+const COMBINED_PAGE_BYTES_MIN: usize = 512;
+
+/// Pieces of a string in order, each with its offset. The bytes between them are zeros.
+type Pieces<'a> = Box<dyn Iterator<Item = Outcome<(usize, Bytes)>> + 'a>;
 
 impl<E: Engine> Store<E> {
     pub(super) fn read_bitmap(&self, now: UnixMillis, command: &Bitmap) -> Outcome {
@@ -89,83 +96,126 @@ impl<E: Engine> Store<E> {
             return Ok(0);
         }
         let (bits, mut count) = (range.bits(string.length()), 0);
-        for step in steps(&bits) {
-            let bytes = self.masked(string, step, &bits, true)?;
-            count += bytes.iter().map(|byte| byte.count_ones()).sum::<u32>();
+        for piece in self.pieces(string, &bits) {
+            let (offset, bytes) = piece?;
+            count += count_ones(&masked(offset, bytes, &bits, true));
         }
-        Ok(count.into())
+        Ok(count)
     }
 
     fn find_bit(&self, string: &StoredString, bit: bool, range: BitRange) -> Outcome<i64> {
         let bits = range.bits(string.length());
-        for step in steps(&bits) {
-            let bytes = self.masked(string, step.clone(), &bits, bit)?;
-            if let Some(at) = bytes.iter().position(|byte| *byte != 0) {
-                return Ok(8 * (step.start + at) as i64 + i64::from(bytes[at].leading_zeros()));
+        let mut next = bits.start;
+        for piece in self.pieces(string, &bits) {
+            let (offset, bytes) = piece?;
+            if !bit && 8 * offset > next {
+                break;
             }
+            let bytes = masked(offset, bytes, &bits, bit);
+            if let Some(at) = bytes.iter().position(|byte| *byte != 0) {
+                return Ok(8 * (offset + at) as i64 + i64::from(bytes[at].leading_zeros()));
+            }
+            next = next.max(8 * (offset + bytes.len()));
         }
-        let is_behind_end = !bit && range.end.is_none() && !bits.is_empty();
-        Ok(if is_behind_end { bits.end as i64 } else { -1 })
+        let is_in_range = next < bits.end || (range.end.is_none() && !bits.is_empty());
+        Ok(if !bit && is_in_range { next as i64 } else { -1 })
     }
 
-    /// Some bytes of a string, in which exactly those bits are set that are among `bits` and have the value `bit`.
-    fn masked(
-        &self,
-        string: &StoredString,
-        step: Range<usize>,
-        bits: &Range<usize>,
-        bit: bool,
-    ) -> Outcome<Vec<u8>> {
-        self.count_bytes(step.len());
-        let mut bytes = Vec::from(self.bytes_in(string, step.clone())?);
-        if !bit {
-            invert(&mut bytes);
+    /// The bytes of a string that have some bits.
+    fn pieces<'a>(&'a self, string: &'a StoredString, bits: &Range<usize>) -> Pieces<'a> {
+        let (start, end) = (bits.start / 8, bits.end.div_ceil(8));
+        match string {
+            StoredString::Paged(pages) if self.has_long_bitmaps() => {
+                Box::new(self.page_records(pages, &(start..end)).map(move |stored| {
+                    let (offset, record) = stored?;
+                    self.count_bytes(record.len());
+                    let page = page_record::decode(record)?;
+                    let within = |at: usize| at.saturating_sub(offset).min(page.len());
+                    Ok((offset.max(start), page.slice(within(start)..within(end))))
+                }))
+            }
+            _ => Box::new((start..end).step_by(STEP_BYTES).map(move |offset| {
+                let step = offset..end.min(offset + STEP_BYTES);
+                self.count_bytes(step.len());
+                Ok((offset, self.bytes_in(string, step)?))
+            })),
         }
-        if let Some(first) = bytes.first_mut() {
-            *first &= u8::MAX >> bits.start.saturating_sub(8 * step.start);
-        }
-        if let Some(last) = bytes.last_mut() {
-            *last &= u8::MAX << (8 * step.end).saturating_sub(bits.end);
-        }
-        Ok(bytes)
     }
 
     fn combine_bits(&mut self, operator: Operator, to: &Bytes, from: &[Bytes]) -> Outcome {
         let (mut strings, mut total) = (Vec::with_capacity(from.len()), 0);
         for key in from {
             let string = self.look_string(self.meta.now, key)?.unwrap_or_default();
-            self.spend_bytes(&mut total, string.length())?;
+            self.spend_on_source(&mut total, &string)?;
             strings.push(string);
         }
-        let mut result = Vec::new();
-        // Behind the shortest string, an intersection has only zeros.
-        let mut shortest = usize::MAX;
-        for (place, string) in strings.into_iter().enumerate() {
-            let bytes = self.all_bytes(&string)?;
-            shortest = shortest.min(bytes.len());
-            result.resize(result.len().max(bytes.len()), 0);
-            let pairs = result.iter_mut().zip(&bytes[..]);
-            match operator {
-                Operator::And if place > 0 => pairs.for_each(|(into, byte)| *into &= byte),
-                Operator::Xor => pairs.for_each(|(into, byte)| *into ^= byte),
-                _ => pairs.for_each(|(into, byte)| *into |= byte),
+        let length = strings.iter().map(StoredString::length).max().unwrap_or(0);
+        let mut result = if operator == Operator::Not { ones(length)? } else { BTreeMap::new() };
+        for (place, string) in strings.iter().enumerate() {
+            // An intersection keeps only the pages that this string has too.
+            let mut intersected =
+                (operator == Operator::And && place > 0).then(|| std::mem::take(&mut result));
+            for source in self.source_records(string)? {
+                let (offset, record) = source?;
+                let combined = match intersected.as_mut().unwrap_or(&mut result).remove(&offset) {
+                    Some(before) => {
+                        page_record::encode(&operator.combine(before, record)?, self.rules())
+                    }
+                    None => intersected.is_none().then(|| Bytes::copy_from_slice(&record)),
+                };
+                result.extend(combined.map(|record| (offset, record)));
             }
         }
-        match operator {
-            Operator::And => result.iter_mut().skip(shortest).for_each(|byte| *byte = 0),
-            Operator::Not => invert(&mut result),
-            Operator::Or | Operator::Xor => {}
-        }
-        let length = result.len();
-        self.keep_bits(to, result.into())?;
+        self.keep_bits(to, length, result)?;
         Ok(Reply::Integer(length as i64))
+    }
+
+    /// Refuses a combination of too many bytes before any is held in memory.
+    fn spend_on_source(&self, total: &mut usize, string: &StoredString) -> Outcome<()> {
+        match string {
+            StoredString::Paged(pages) if self.has_long_bitmaps() => {
+                for stored in self.page_records(pages, &(0..string.length())) {
+                    self.spend_bytes(total, stored?.1.len().max(COMBINED_PAGE_BYTES_MIN))?;
+                }
+            }
+            _ => self.spend_bytes(total, string.length())?,
+        }
+        Ok(())
+    }
+
+    /// A string as the records of its pages, also if it is stored whole.
+    fn source_records(&self, string: &StoredString) -> Outcome<Pieces<'_>> {
+        if let StoredString::Paged(pages) = string
+            && self.has_long_bitmaps()
+        {
+            return Ok(Box::new(self.page_records(pages, &(0..string.length())).map(|it| Ok(it?))));
+        }
+        let bytes = self.all_bytes(string)?;
+        Ok(Box::new((0..bytes.len()).step_by(PAGE_BYTES).filter_map(move |offset| {
+            let page = &bytes[offset..bytes.len().min(offset + PAGE_BYTES)];
+            Some(Ok((offset, page_record::encode(page, self.rules())?)))
+        })))
+    }
+}
+
+impl Operator {
+    /// The page that two records give. For `Not`, the first has only ones.
+    fn combine(self, one: Bytes, other: Bytes) -> Outcome<Vec<u8>> {
+        let mut page = page_record::decode_full(Some(one))?;
+        let pairs = page.iter_mut().zip(page_record::decode_full(Some(other))?);
+        match self {
+            Operator::And => pairs.for_each(|(into, byte)| *into &= byte),
+            Operator::Or => pairs.for_each(|(into, byte)| *into |= byte),
+            Operator::Xor | Operator::Not => pairs.for_each(|(into, byte)| *into ^= byte),
+        }
+        Ok(page)
     }
 }
 
 impl Access {
     /// The bytes in which the integer is: at most nine.
     fn bytes(&self) -> Result<Range<usize>, Refusal> {
-        if self.offset / 8 >= VALUE_BYTES_MAX as u64 {
+        if self.offset > OFFSET_MAX {
             return Err(Refusal::ValueTooLong);
         }
         let offset = self.offset as usize;
@@ -202,16 +252,37 @@ impl BitRange {
     }
 }
 
-/// The bytes that have some bits, in steps.
-fn steps(bits: &Range<usize>) -> impl Iterator<Item = Range<usize>> {
-    let end = bits.end.div_ceil(8);
-    (bits.start / 8..end).step_by(STEP_BYTES).map(move |start| start..end.min(start + STEP_BYTES))
+/// A piece of a string, in which exactly those bits are set that are among `bits` and have the value `bit`.
+fn masked(offset: usize, bytes: Bytes, bits: &Range<usize>, bit: bool) -> Vec<u8> {
+    let (end, mut bytes) = (offset + bytes.len(), Vec::from(bytes));
+    if !bit {
+        bytes.iter_mut().for_each(|byte| *byte = !*byte);
+    }
+    if let Some(first) = bytes.first_mut() {
+        *first &= u8::MAX >> bits.start.saturating_sub(8 * offset);
+    }
+    if let Some(last) = bytes.last_mut() {
+        *last &= u8::MAX << (8 * end).saturating_sub(bits.end);
+    }
+    bytes
+}
+
+fn count_ones(bytes: &[u8]) -> i64 {
+    let (words, rest) = bytes.as_chunks();
+    let words = words.iter().map(|word| u64::from_ne_bytes(*word).count_ones());
+    words.chain(rest.iter().map(|byte| byte.count_ones())).sum::<u32>().into()
+}
+
+/// The page records of a string in which all bits are set, by their offsets.
+fn ones(length: usize) -> Result<BTreeMap<usize, Bytes>, Refusal> {
+    if length as u64 > WRITTEN_BYTES_MAX {
+        return Err(Refusal::OverBudget);
+    }
+    let page = Bytes::from_static(&[u8::MAX; PAGE_BYTES]);
+    let record = |offset| (offset, page.slice(..PAGE_BYTES.min(length - offset)));
+    Ok((0..length).step_by(PAGE_BYTES).map(record).collect())
 }
 
 fn big_endian(bytes: &[u8]) -> i128 {
     bytes.iter().fold(0, |number, byte| number << 8 | i128::from(*byte))
-}
-
-fn invert(bytes: &mut [u8]) {
-    bytes.iter_mut().for_each(|byte| *byte = !*byte);
 }

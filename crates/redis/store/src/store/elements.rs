@@ -31,7 +31,7 @@ use super::budget::cost;
 use super::layout::{self, Bounds, damaged};
 use super::value::Value;
 use super::{Found, Store, map};
-use crate::command::{Kind, UnixMillis, VALUE_BYTES_MAX};
+use crate::command::{BITMAP_BYTES_MAX, Kind, UnixMillis};
 use crate::reply::{Refusal, Reply};
 use crate::score::Score;
 use crate::slot::Slot;
@@ -138,7 +138,7 @@ impl Elements {
             match value.kind {
                 Kind::String => {
                     let bytes = rest.try_get_u32_le().ok();
-                    elements.string_bytes = bytes.filter(|it| *it as usize <= VALUE_BYTES_MAX)?;
+                    elements.string_bytes = bytes.filter(|it| *it as usize <= BITMAP_BYTES_MAX)?;
                 }
                 Kind::List => elements.first = rest.try_get_i64_le().ok()?,
                 kind if kind == Kind::SortedSet || elements.expiring > 0 => {

@@ -72,6 +72,7 @@ mod message;
 mod meta;
 mod named;
 mod notifications;
+mod page_record;
 mod pages;
 mod pending;
 mod random;

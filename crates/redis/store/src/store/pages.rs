@@ -1,10 +1,13 @@
 //! Strings that are stored in pages, so that a change of one bit writes one small record.
 //!
 //! A string is *whole*, with its bytes in the record of its value, or *paged*. A paged string has an id as a hash has
-//! (`elements.rs`), and a record for each page. The zeros at the end of a page are not stored, and a page of zeros has no record.
+//! (`elements.rs`), and a record for each page that has more than zeros (`page_record.rs`).
 //!
 //! A string becomes paged when a command on bits leaves it longer than [`WHOLE_BYTES_MAX`], and stays so until it is replaced.
 //! `APPEND` and `SETRANGE` do the same from feature level 7 on.
+//!
+//! From level 9 on, commands on bits take a string beyond [`VALUE_BYTES_MAX`], and skip the pages that have no record. Below it
+//! they read and are charged for every byte, since old replicas end a batch by that count.
 //!
 //! Code that needs the bytes of a string calls [`Store::string_bytes`], and never reads [`Value::data`].
 
@@ -16,17 +19,18 @@ use quorate_engine::{Engine, EngineError};
 
 use super::elements::{Elements, Outcome};
 use super::layout::damaged;
+use super::page_record::{self, PAGE_BYTES};
 use super::value::Value;
 use super::{Found, Store};
-use crate::command::{Kind, STRINGS_BYTES_MAX, UnixMillis, VALUE_BYTES_MAX};
-use crate::reply::Refusal;
+use crate::command::{BITMAP_BYTES_MAX, Kind, STRINGS_BYTES_MAX, UnixMillis, VALUE_BYTES_MAX};
+use crate::level::StoreLevel;
+use crate::reply::{ANSWER_BYTES_MAX, Refusal};
 use crate::slot::Slot;
 
 /// The family of the records of pages. Their keys end with the number of the page.
 const PAGES: u8 = b'p';
-const PAGE_BYTES: usize = 4096;
 /// The longest string that a command on bits leaves whole.
-const WHOLE_BYTES_MAX: usize = 4 * PAGE_BYTES;
+pub(super) const WHOLE_BYTES_MAX: usize = 4 * PAGE_BYTES;
 /// Work on so many bytes counts as much as a look at one element: see [`Store::passed`].
 const BYTES_PER_ELEMENT: usize = 256;
 
@@ -43,6 +47,7 @@ pub(super) struct OpenString {
     deadline: Option<UnixMillis>,
     before: StoredString,
     length: usize,
+    length_max: usize,
     /// The pages that have changed, by their numbers, each of full length.
     changed: BTreeMap<usize, Vec<u8>>,
 }
@@ -82,7 +87,7 @@ impl OpenString {
 
     /// Adds zeros until it has at least so many bytes.
     pub(super) fn grow(&mut self, length: usize) -> Result<(), Refusal> {
-        if length > VALUE_BYTES_MAX {
+        if length > self.length_max {
             return Err(Refusal::ValueTooLong);
         }
         self.length = self.length.max(length);
@@ -91,7 +96,7 @@ impl OpenString {
 }
 
 impl Elements {
-    fn page_key(&self, page: usize) -> Bytes {
+    pub(super) fn page_key(&self, page: usize) -> Bytes {
         self.key(PAGES, &[&(page as u32).to_be_bytes()])
     }
 }
@@ -104,11 +109,28 @@ impl<E: Engine> Store<E> {
 
     /// All bytes of the string in a value, whole or paged. A value of another type is refused.
     pub(super) fn string_bytes(&self, key: &[u8], value: &Value) -> Outcome<Bytes> {
-        Ok(self.all_bytes(&StoredString::of(key, value)?)?)
+        self.all_bytes(&StoredString::of(key, value)?)
     }
 
-    pub(super) fn all_bytes(&self, string: &StoredString) -> Result<Bytes, EngineError> {
-        self.bytes_in(string, 0..string.length())
+    pub(super) fn all_bytes(&self, string: &StoredString) -> Outcome<Bytes> {
+        self.checked_bytes_in(string, 0..string.length())
+    }
+
+    /// As [`Store::bytes_in`], but refuses more bytes than a reply may have.
+    pub(super) fn checked_bytes_in(
+        &self,
+        string: &StoredString,
+        range: Range<usize>,
+    ) -> Outcome<Bytes> {
+        if range.len() > ANSWER_BYTES_MAX {
+            return Err(Refusal::AnswerTooLong.into());
+        }
+        Ok(self.bytes_in(string, range)?)
+    }
+
+    /// Whether the rules of level 9 hold: see the module.
+    pub(super) fn has_long_bitmaps(&self) -> bool {
+        self.rules() >= StoreLevel::CrossShard
     }
 
     /// Some bytes of a string. Zeros follow its end.
@@ -133,18 +155,32 @@ impl<E: Engine> Store<E> {
         let mut part = vec![0; range.len()];
         let (first, last) = (range.start / PAGE_BYTES, (range.end - 1) / PAGE_BYTES);
         if first == last {
-            let page = self.get(&pages.page_key(first))?.unwrap_or_default();
+            let page = page_record::decode(self.get(&pages.page_key(first))?.unwrap_or_default())?;
             copy_overlap(&page, first * PAGE_BYTES, &mut part, range.start);
             return Ok(part.into());
         }
-        let bounds = [first, last].map(|page| Bound::Included(pages.page_key(page)));
-        for record in self.records(bounds.into()) {
-            let (key, page) = record?;
-            let number = key.last_chunk().map(|number| u32::from_be_bytes(*number) as usize);
-            let number = number.ok_or_else(|| damaged("a page", "its key is cut short"))?;
-            copy_overlap(&page, number * PAGE_BYTES, &mut part, range.start);
+        for stored in self.page_records(pages, &range) {
+            let (offset, record) = stored?;
+            copy_overlap(&page_record::decode(record)?, offset, &mut part, range.start);
         }
         Ok(part.into())
+    }
+
+    /// The records of the pages that have some bytes, each with the offset of its page.
+    pub(super) fn page_records(
+        &self,
+        pages: &Elements,
+        range: &Range<usize>,
+    ) -> impl Iterator<Item = Result<(usize, Bytes), EngineError>> + use<'_, E> {
+        let bound = |offset| Bound::Included(pages.page_key(offset / PAGE_BYTES));
+        let records =
+            (!range.is_empty()).then(|| self.records((bound(range.start), bound(range.end - 1))));
+        records.into_iter().flatten().map(|record| {
+            let (key, record) = record?;
+            let number =
+                key.last_chunk().ok_or_else(|| damaged("a page", "its key is cut short"))?;
+            Ok((u32::from_be_bytes(*number) as usize * PAGE_BYTES, record))
+        })
     }
 
     /// Notes work on so many bytes, so that a batch of long commands ends early.
@@ -165,7 +201,16 @@ impl<E: Engine> Store<E> {
         let before = live.as_ref().map(|value| StoredString::of(key, value)).transpose()?;
         let (before, deadline) = (before.unwrap_or_default(), live.and_then(|it| it.deadline));
         let (key, length) = (key.clone(), before.length());
-        Ok(OpenString { key, stored, deadline, before, length, changed: BTreeMap::new() })
+        let length_max = if self.has_long_bitmaps() { BITMAP_BYTES_MAX } else { VALUE_BYTES_MAX };
+        Ok(OpenString {
+            key,
+            stored,
+            deadline,
+            before,
+            length,
+            length_max,
+            changed: BTreeMap::new(),
+        })
     }
 
     /// Some bytes of a string as it is now.
@@ -212,7 +257,7 @@ impl<E: Engine> Store<E> {
             StoredString::Paged(pages) => pages.clone(),
         };
         for (number, page) in &open.changed {
-            self.pending.set(pages.page_key(*number), page_record(page));
+            self.pending.set(pages.page_key(*number), page_record::encode(page, self.rules()));
         }
         self.keep(&open.key, open.stored.as_ref(), open.deadline, with_length(pages, open.length))
     }
@@ -224,6 +269,10 @@ impl<E: Engine> Store<E> {
         at: usize,
         part: &[u8],
     ) -> Outcome<usize> {
+        // An ordinary string must stay short enough for `GET` and `SET`.
+        if open.length <= VALUE_BYTES_MAX {
+            open.length_max = VALUE_BYTES_MAX;
+        }
         open.grow(at.saturating_add(part.len()))?;
         let length = open.length;
         let stays_whole = length <= WHOLE_BYTES_MAX || !self.is_bounded();
@@ -243,21 +292,39 @@ impl<E: Engine> Store<E> {
     }
 
     /// Writes a new string over a key, which then never expires. A long one is paged, and an empty one deletes the key.
-    pub(super) fn keep_bits(&mut self, key: &Bytes, bytes: Bytes) -> Result<(), EngineError> {
+    /// `records` are those of its pages, by their offsets.
+    pub(super) fn keep_bits(
+        &mut self,
+        key: &Bytes,
+        length: usize,
+        records: BTreeMap<usize, Bytes>,
+    ) -> Result<(), EngineError> {
         let stored = self.load_value(key)?;
-        if bytes.len() <= WHOLE_BYTES_MAX {
-            let value = (!bytes.is_empty()).then(|| Value::string(bytes, None));
+        if length <= WHOLE_BYTES_MAX {
+            let mut bytes = vec![0; length];
+            for (offset, record) in records {
+                copy_overlap(&page_record::decode(record)?, offset, &mut bytes, 0);
+            }
+            let value = (length > 0).then(|| Value::string(bytes.into(), None));
             return self.write(key, stored.as_ref(), value);
         }
-        let pages = self.new_pages(key, &bytes);
-        self.keep(key, stored.as_ref(), None, with_length(pages, bytes.len()))
+        let pages = self.new_elements(Kind::String, Slot::of(key));
+        self.count_bytes(if self.has_long_bitmaps() {
+            records.values().map(Bytes::len).sum()
+        } else {
+            length
+        });
+        for (offset, record) in records {
+            self.pending.set(pages.page_key(offset / PAGE_BYTES), Some(record));
+        }
+        self.keep(key, stored.as_ref(), None, with_length(pages, length))
     }
 
     /// Writes some bytes as the pages of a new string.
     fn new_pages(&mut self, key: &[u8], bytes: &[u8]) -> Elements {
         let pages = self.new_elements(Kind::String, Slot::of(key));
         for (number, page) in bytes.chunks(PAGE_BYTES).enumerate() {
-            if let Some(record) = page_record(page) {
+            if let Some(record) = page_record::encode(page, self.rules()) {
                 self.pending.set(pages.page_key(number), Some(record));
             }
         }
@@ -267,23 +334,17 @@ impl<E: Engine> Store<E> {
 }
 
 /// The same pages as those of a string of so many bytes.
-fn with_length(pages: Elements, bytes: usize) -> Elements {
+pub(super) fn with_length(pages: Elements, bytes: usize) -> Elements {
     Elements { length: bytes.div_ceil(PAGE_BYTES) as u64, string_bytes: bytes as u32, ..pages }
 }
 
 /// The numbers of the pages that have some bytes.
-fn pages_of(bytes: &Range<usize>) -> Range<usize> {
+pub(super) fn pages_of(bytes: &Range<usize>) -> Range<usize> {
     bytes.start / PAGE_BYTES..bytes.end.div_ceil(PAGE_BYTES)
 }
 
-/// The record of a page; none if it has only zeros.
-fn page_record(page: &[u8]) -> Option<Bytes> {
-    let last = page.iter().rposition(|byte| *byte != 0)?;
-    Some(Bytes::copy_from_slice(&page[..=last]))
-}
-
 /// Copies the bytes that two parts of one string have in common. Each comes with the place of its first byte.
-fn copy_overlap(from: &[u8], from_at: usize, to: &mut [u8], to_at: usize) {
+pub(super) fn copy_overlap(from: &[u8], from_at: usize, to: &mut [u8], to_at: usize) {
     let (start, end) = (from_at.max(to_at), (from_at + from.len()).min(to_at + to.len()));
     if start < end {
         to[start - to_at..end - to_at].copy_from_slice(&from[start - from_at..end - from_at]);

@@ -52,7 +52,7 @@ impl<E: Engine> Store<E> {
             }
             Command::GetRange { key, start, end } => {
                 let string = self.look_string(now, key)?.unwrap_or_default();
-                let part = self.bytes_in(&string, part(string.length(), *start, *end))?;
+                let part = self.checked_bytes_in(&string, part(string.length(), *start, *end))?;
                 // A slice would keep the whole string in memory.
                 Reply::Value(Bytes::copy_from_slice(&part))
             }

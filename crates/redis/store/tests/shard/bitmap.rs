@@ -2,15 +2,16 @@
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use quorate_engine::{Engine, View};
+use quorate_engine::{Engine, MemoryEngine, View};
 use quorate_redis::bitmap::{Access, Action, BitRange, Bitmap, IntegerType, Operator, Overflow};
-use quorate_redis::command::{UnixMillis, VALUE_BYTES_MAX};
+use quorate_redis::command::{Expiry, UnixMillis, VALUE_BYTES_MAX};
+use quorate_redis::dump::{Dump, Existing};
 use quorate_redis::extended::Extended;
 use quorate_redis::wire::{decode_command, encode_command};
-use quorate_redis::{Command, Refusal, Reply, Store};
+use quorate_redis::{Command, Refusal, Reply, SlotRange, Store, StoreLevel};
 
 const PAGE_BYTES: usize = 4096;
-const LAST_BIT: usize = 8 * VALUE_BYTES_MAX - 1;
+const LAST_BIT: usize = u32::MAX as usize;
 
 /// Applies a command as a replica gets it.
 #[track_caller]
@@ -54,7 +55,7 @@ proptest! {
     ) {
         let (mut store, mut model) = (Store::in_memory(), Vec::<u8>::new());
         for (kind, at, other, byte) in steps {
-            let part = Bytes::from(vec![byte % 3; other % 5000 + 1]);
+            let part = Bytes::from(vec![(byte % 3).wrapping_neg(); other % 5000 + 1]);
             let command = match kind {
                 0 => {
                     model.extend_from_slice(&part);
@@ -76,6 +77,14 @@ proptest! {
             let read = Command::GetRange { key: key(), start: other as i64, end: -1 };
             let expected = Bytes::copy_from_slice(model.get(other..).unwrap_or_default());
             prop_assert!(apply(&mut store, read) == Reply::Value(expected));
+            let (start, end) = (8 * at.min(other) + 3, 8 * at.max(other) + 5);
+            let range = BitRange { start: start as i64, end: Some(end as i64), is_in_bits: true };
+            for bit in [false, true] {
+                let mut offsets = start..=end.min(8 * model.len() - 1);
+                let first = offsets.find(|at| (model[at / 8] & 0x80 >> (at % 8) != 0) == bit);
+                let find = Extended::Bitmap(Bitmap::Find { key: key(), bit, range }).into();
+                prop_assert_eq!(apply(&mut store, find), Reply::Integer(first.map_or(-1, |at| at as i64)));
+            }
         }
         let ones = model.iter().map(|byte| i64::from(byte.count_ones())).sum();
         prop_assert_eq!(apply(&mut store, count(key())), Reply::Integer(ones));
@@ -91,8 +100,8 @@ fn the_last_bit_of_the_longest_string_takes_one_page() {
     let beyond = apply(&mut store, set_bit(LAST_BIT + 1, true));
     assert_eq!(beyond, Reply::Refused(Refusal::ValueTooLong));
     let length = apply(&mut store, Command::Length { key: key() });
-    assert_eq!(length, Reply::Integer(VALUE_BYTES_MAX as i64));
-    assert!(records(store).iter().sum::<usize>() < 2 * PAGE_BYTES);
+    assert_eq!(length, Reply::Integer(1 << 29));
+    assert!(records(store).iter().sum::<usize>() < 200);
 }
 
 #[test]
@@ -131,12 +140,95 @@ fn pages_go_with_their_key_and_into_snapshots() {
     assert_eq!(records(other).len(), records(Store::in_memory()).len());
 }
 
+fn combine(operator: Operator, to: &'static str, from: Vec<Bytes>) -> Command {
+    Extended::Bitmap(Bitmap::Combine { operator, to: to.into(), from }).into()
+}
+
+fn restore(payload: &Bytes, existing: Existing) -> Command {
+    Dump::Restore { key: key(), payload: payload.clone(), expiry: Expiry::Never, existing }.into()
+}
+
+/// The payloads of all parts of the bitmap.
+fn parts(store: &mut Store) -> Vec<Bytes> {
+    let (mut payloads, mut next) = (Vec::new(), Reply::Value(Bytes::new()));
+    while let Reply::Value(from) = next {
+        let Reply::List(part) = apply(store, Dump::Part { key: key(), from }.into()) else {
+            panic!("the bitmap is there")
+        };
+        let [.., Reply::Value(payload), rest] = &part[..] else { panic!("{part:?}") };
+        payloads.push(payload.clone());
+        next = rest.clone();
+    }
+    payloads
+}
+
 #[test]
-fn a_combination_of_too_many_bytes_is_refused_and_changes_nothing() {
+fn the_old_limits_and_records_hold_until_the_level_is_raised() {
+    let mut store = Store::open(MemoryEngine::default()).unwrap();
+    store.own(&[SlotRange::ALL]).unwrap();
+    apply(&mut store, Command::RaiseLevel(StoreLevel::ShardWide));
+    apply(&mut store, set_bit(8 * VALUE_BYTES_MAX - 1, true));
+    let mut newer = Store::in_memory();
+    apply(&mut newer, set_bit(1 << 20, true));
+    let cases = [
+        (combine(Operator::Xor, "to", vec![key(); 17]), Refusal::TooManyBytes),
+        (set_bit(8 * VALUE_BYTES_MAX, true), Refusal::ValueTooLong),
+        (restore(&parts(&mut newer)[0], Existing::Extend), Refusal::PayloadFormat),
+    ];
+    for (command, refusal) in cases.clone() {
+        assert_eq!(apply(&mut store, command), Reply::Refused(refusal));
+    }
+    apply(&mut store, Command::RaiseLevel(StoreLevel::CrossShard));
+    for (command, _) in cases {
+        assert!(!matches!(apply(&mut store, command), Reply::Refused(_)));
+    }
+    assert_eq!(apply(&mut store, count(key())), Reply::Integer(3));
+    assert!(records(store).contains(&PAGE_BYTES));
+}
+
+#[test]
+fn the_longest_bitmaps_cost_only_their_stored_pages() {
     let mut store = Store::in_memory();
-    apply(&mut store, set_bit(LAST_BIT, true));
-    let combine = Bitmap::Combine { operator: Operator::Xor, to: key(), from: vec![key(); 17] };
-    let reply = apply(&mut store, Extended::Bitmap(combine).into());
-    assert_eq!(reply, Reply::Refused(Refusal::TooManyBytes));
-    assert_eq!(apply(&mut store, Command::Length { key: key() }), Reply::Integer(1 << 24));
+    apply(&mut store, Command::Batch(vec![set_bit(LAST_BIT, true), set_bit(7, true)]));
+    apply(&mut store, Command::Rename { from: key(), to: "other".into(), only_if_missing: false });
+    apply(&mut store, Command::Batch(vec![set_bit(LAST_BIT, true), set_bit(1 << 31, true)]));
+    for (operator, ones) in [(Operator::And, 1), (Operator::Or, 3), (Operator::Xor, 2)] {
+        let mut commands = vec![count("to".into()); 100];
+        commands[0] = combine(operator, "to", vec![key(), "other".into()]);
+        let mut replies = vec![Reply::Integer(ones); 100];
+        replies[0] = Reply::Integer(1 << 29);
+        assert_eq!(apply(&mut store, Command::Transaction(commands)), Reply::List(replies));
+    }
+    for (command, refusal) in [
+        (combine(Operator::Not, "bits", vec![key()]), Refusal::OverBudget),
+        (Command::GetAndDelete { key: key() }, Refusal::AnswerTooLong),
+        (Command::GetRange { key: key(), start: 0, end: -1 }, Refusal::AnswerTooLong),
+    ] {
+        assert_eq!(apply(&mut store, command), Reply::Refused(refusal));
+    }
+    assert_eq!(apply(&mut store, count(key())), Reply::Integer(2));
+}
+
+#[test]
+fn a_long_bitmap_is_put_together_from_its_parts() {
+    let (mut store, mut other) = (Store::in_memory(), Store::in_memory());
+    apply(&mut store, Command::Batch(vec![set_bit(LAST_BIT, false), set_bit(1 << 31, true)]));
+    assert!(parts(&mut store).concat().len() < 40);
+    apply(
+        &mut store,
+        Command::SetRange { key: key(), offset: 99_999_999, value: vec![1; 5 << 20].into() },
+    );
+    apply(&mut other, set_bit(3, true));
+    let payloads = parts(&mut store);
+    let [first, second] = &payloads[..] else { panic!("{} parts", payloads.len()) };
+    apply(
+        &mut other,
+        Command::Transaction(vec![
+            restore(first, Existing::Replace),
+            restore(second, Existing::Extend),
+        ]),
+    );
+    assert_eq!(apply(&mut other, count(key())), Reply::Integer((5 << 20) + 1));
+    assert_eq!(apply(&mut other, Command::Length { key: key() }), Reply::Integer(1 << 29));
+    assert!(parts(&mut other) == payloads);
 }

@@ -125,7 +125,7 @@ impl<'a> Commands<'a> {
             }
             Ok(Operation::Local(local)) => self.execute_local(local, request),
             Ok(_) => Ok(Value::Error(NOT_ALLOWED)),
-            Err(error) if is_limit(&error, request) => Err(self.meter.abort(Abort::Data)),
+            Err(error) if is_limit(&error) => Err(self.meter.abort(Abort::Data)),
             Err(error) => Ok(Value::Error(error)),
         }
     }

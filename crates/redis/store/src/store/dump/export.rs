@@ -7,7 +7,7 @@ use quorate_engine::{Engine, EngineError};
 use quorate_rdb::{self as rdb, Element};
 
 use crate::collection::ELEMENTS_MAX;
-use crate::command::{Command, Kind, UnixMillis};
+use crate::command::{Command, Kind, UnixMillis, VALUE_BYTES_MAX};
 use crate::dump::{PART_BYTES, PART_ELEMENTS};
 use crate::reply::{ANSWER_BYTES_MAX, Refusal, Reply};
 use crate::store::Store;
@@ -38,8 +38,8 @@ impl PageLimit {
 }
 
 impl Page {
-    fn payload(&self) -> Outcome {
-        let payload = rdb::write::payload(self.kind, &self.elements);
+    fn payload(&self, write: fn(rdb::Kind, &[Element]) -> Vec<u8>) -> Outcome {
+        let payload = write(self.kind, &self.elements);
         if payload.len() > ANSWER_BYTES_MAX {
             return Err(Refusal::AnswerTooLong.into());
         }
@@ -55,9 +55,17 @@ impl<E: Engine> Store<E> {
             return Err(Refusal::TooManyElements.into());
         }
         let room = PageLimit { elements: usize::MAX, bytes: ANSWER_BYTES_MAX };
-        match self.export_page(now, key, elements.as_ref(), &[], room)? {
+        let page = match &elements {
+            Some(pages) if pages.string_bytes as usize > VALUE_BYTES_MAX => self.export_spans(
+                pages,
+                &[],
+                PageLimit { elements: ELEMENTS_MAX as usize, ..room },
+            )?,
+            elements => self.export_page(now, key, elements.as_ref(), &[], room)?,
+        };
+        match page {
             Page { next: Some(_), .. } => Err(Refusal::AnswerTooLong.into()),
-            page => page.payload(),
+            page => page.payload(rdb::write::payload),
         }
     }
 
@@ -65,13 +73,18 @@ impl<E: Engine> Store<E> {
         let Some(value) = self.live(now, key)? else { return Ok(Reply::Missing) };
         let elements = Elements::of(key, &value)?.map(|it| self.seen_at(now, it)).transpose()?;
         let room = PageLimit { elements: PART_ELEMENTS, bytes: PART_BYTES };
-        let page = self.export_page(now, key, elements.as_ref(), from, room)?;
+        let page = match &elements {
+            Some(pages) if value.is_paged && self.has_long_bitmaps() => {
+                self.export_spans(pages, from, room)?
+            }
+            elements => self.export_page(now, key, elements.as_ref(), from, room)?,
+        };
         let (id, version) = elements.map_or((0, 0), |elements| (elements.id, elements.version));
         Ok(Reply::List(vec![
             Reply::Integer(value.deadline.map_or(-1, |time| time.0.min(i64::MAX as u64) as i64)),
             Reply::Integer(id as i64),
             Reply::Integer(version as i64),
-            page.payload()?,
+            page.payload(rdb::write::part)?,
             page.next.map_or(Reply::Missing, Reply::Value),
         ]))
     }

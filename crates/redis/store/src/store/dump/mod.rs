@@ -3,6 +3,7 @@
 mod export;
 mod import;
 mod restore;
+mod spans;
 
 use quorate_engine::Engine;
 

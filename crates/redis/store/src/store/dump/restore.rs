@@ -9,13 +9,15 @@ use quorate_rdb::{self as rdb, Element};
 
 use crate::collection::{AddCondition, ELEMENTS_MAX, End, ListAction, SortedAction};
 use crate::command::{
-    Command, ExpireCondition, Expiry, Kind, Set, SetCondition, UnixMillis, VALUE_BYTES_MAX,
+    BITMAP_BYTES_MAX, Command, ExpireCondition, Expiry, Kind, Set, SetCondition, UnixMillis,
+    VALUE_BYTES_MAX,
 };
 use crate::dump::{EXPANDED_BYTES_MAX, Existing};
 use crate::reply::{Refusal, Reply};
 use crate::score::Score;
 use crate::store::elements::Outcome;
 use crate::store::named::check_names;
+use crate::store::pages::WHOLE_BYTES_MAX;
 use crate::store::{Found, Store};
 use crate::stream::StreamRefusal;
 
@@ -42,20 +44,22 @@ impl<E: Engine> Store<E> {
         if live.is_some() && existing == Existing::Refuse {
             return Err(Refusal::KeyExists.into());
         }
-        let payload = Payload::open(payload).map_err(Refusal::from)?;
-        let elements = self.expand(&payload)?;
+        let (kind, elements) = self.expand(payload)?;
         check_unique(&elements)?;
         match existing {
             // All fields so far may have expired. Any other value that is gone has lost its first parts.
-            Existing::Extend if live.is_none() && payload.kind() != rdb::Kind::Hash => {
+            Existing::Extend if live.is_none() && kind != rdb::Kind::Hash => {
                 return Err(Refusal::NoSuchKey.into());
             }
             Existing::Extend => {}
             Existing::Refuse | Existing::Replace => self.write(key, stored.as_ref(), None)?,
         }
-        match payload.kind() {
-            rdb::Kind::Stream => self.extend_stream(key, &elements)?,
-            kind => self.add_elements(key, kind, elements)?,
+        match (kind, &elements[..]) {
+            (rdb::Kind::Stream, _) => self.extend_stream(key, &elements)?,
+            (_, [Element::Length(length), spans @ ..]) => {
+                self.restore_spans(key, *length as usize, spans)?
+            }
+            _ => self.add_elements(key, kind, elements)?,
         };
         if matches!(expiry, Expiry::In(_) | Expiry::At(_)) {
             let condition = ExpireCondition::default();
@@ -64,8 +68,13 @@ impl<E: Engine> Store<E> {
         Ok(Reply::Done)
     }
 
-    /// The elements of a payload, if all are within the limits.
-    fn expand(&self, payload: &Payload) -> Result<Vec<Element>, Refusal> {
+    /// The type and the elements of a payload, if all are within the limits.
+    fn expand(&self, encoded: &[u8]) -> Result<(rdb::Kind, Vec<Element>), Refusal> {
+        let payload = match Payload::open(encoded)? {
+            payload if self.has_long_bitmaps() => payload.with_spans_above(VALUE_BYTES_MAX),
+            payload if payload.lists_spans() => return Err(Refusal::PayloadFormat),
+            payload => payload,
+        };
         let (mut elements, mut bytes, mut consumer_bytes) = (Vec::new(), 0, 0);
         let (read, expanded) = payload.elements_within(EXPANDED_BYTES_MAX, &mut |element| {
             // A pending entry is stored with the name of its consumer.
@@ -83,10 +92,19 @@ impl<E: Engine> Store<E> {
             Ok(())
         });
         // A short payload may be much work, and a batch of those must end early.
-        let work = (elements.len().max(bytes / 64) as u64).max(expanded / 64);
+        let work = match elements.first() {
+            _ if payload.lists_spans() => bytes / 256,
+            Some(Element::Length(_)) => (encoded.len() / 8).max(bytes / 64),
+            _ => elements.len().max(bytes / 64),
+        };
+        let work = (work as u64).max(expanded / 64);
         self.passed.set(self.passed.get() + work);
         read?;
-        if elements.is_empty() { Err(Refusal::PayloadFormat) } else { Ok(elements) }
+        if elements.is_empty() {
+            Err(Refusal::PayloadFormat)
+        } else {
+            Ok((payload.kind(), elements))
+        }
     }
 
     fn add_elements(&mut self, key: &Bytes, kind: rdb::Kind, elements: Vec<Element>) -> Outcome {
@@ -144,6 +162,8 @@ fn check_limits(element: &Element) -> Result<(), Refusal> {
         {
             Err(Refusal::ValueTooLong)
         }
+        Element::Length(length) if *length > BITMAP_BYTES_MAX as u64 => Err(Refusal::ValueTooLong),
+        Element::Length(length) if *length <= WHOLE_BYTES_MAX as u64 => Err(Refusal::PayloadFormat),
         Element::Entry { id, .. } if *id == rdb::Id::default() => Err(Refusal::PayloadFormat),
         Element::Counters { added, .. } if i64::try_from(*added).is_err() => {
             Err(Refusal::PayloadFormat)
