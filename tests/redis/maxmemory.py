@@ -204,7 +204,7 @@ def the_limit_outlives_leaders_splits_and_restarts(nodes: Sequence[Node]) -> Non
         node.start()
     wait_until(nodes, "the nodes answer again", lambda: all(setting(node) == b"400000" for node in nodes))
     after = await_limit(nodes, LIMIT)
-    # A new shard may still have been beyond its share, while the sum was within the limit.
+    # An eviction may still have been in flight.
     evicted, freed = after["evicted_keys"] - before["evicted_keys"], before["used_memory"] - after["used_memory"]
     assert 0 <= evicted * len(VALUE) <= freed <= evicted * 2 * len(VALUE), (before, after)
     assert PatientConnection(nodes[0].redis_port).ask("EXISTS", *kept) == len(kept), "a key without expiry was evicted"

@@ -52,9 +52,10 @@ def test_the_highest_offsets_work_as_in_valkey_and_through_a_split(cluster):
     (node,) = cluster.nodes
     assert node.command("shards", "split", str(node.shards()[0]["id"])) is not None
     cluster.until("the shard is split", lambda: len(node.shards()) == 2)
-    compare(ours, theirs, [*reads("a"), ("DEL", "a"), *scattered("a", 2**27 + 99), *scattered("d", 2**28), ("COPY", "a", "{a}2")])
+    compare(ours, theirs, [("RENAME", "a", "b"), *reads("b"), ("DEL", "b")])
+    compare(ours, theirs, [*scattered("a", 2**27 + 99), *scattered("d", 2**28), ("COPY", "a", "{a}2")])
     for operator, *keys in [("AND", "a", "d"), ("AND", "a", "{a}2"), ("OR", "a", "d"), ("XOR", "a", "d", "{a}2"), ("NOT", "a")]:
-        compare(ours, theirs, [("BITOP", operator, "{a}to", *keys), *reads("{a}to")])
+        compare(ours, theirs, [("BITOP", operator, "b", *keys), *reads("b")])
 
 
 @pytest.mark.parametrize(("last", "dense_mib"), [(2**28, 5), pytest.param(LAST, 70, marks=pytest.mark.full)])

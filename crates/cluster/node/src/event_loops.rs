@@ -15,6 +15,7 @@
 //! safe. The state must be of the present run of the process, because requests to other nodes are named by that run.
 
 pub use quorate_multiraft::{EVENT_LOOPS_MAX, EventLoop, RootState};
+use quorate_redis::{Reply, Slot};
 
 use crate::clock::Reading;
 use crate::directory::Directory;
@@ -41,4 +42,14 @@ pub enum LoopRequest {
     },
     /// To every loop, repeatedly: the process is about to [stop](crate::drain). The answer is [`NodeResponse::Draining`].
     Drain,
+    /// To every loop, one at a time: wait until the loop has questions about the Redis memory limit. The answer is
+    /// [`NodeResponse::Census`].
+    Census,
+    /// To that loop, once for each question. The answer is an empty [`NodeResponse::Census`].
+    Report {
+        /// The slot that was asked.
+        slot: Slot,
+        /// Its shard's reply; none if the request has failed.
+        reply: Option<Reply>,
+    },
 }

@@ -199,8 +199,12 @@ impl<E: Engine> Models<E> {
                 }
             }
         }
-        while let Some((id, result)) = self.slots.run(cx) {
-            self.answers.push((id, NodeResponse::Slot(result.map_err(Into::into))));
+        loop {
+            while let Some((id, result)) = self.slots.run(cx) {
+                self.answers.push((id, NodeResponse::Slot(result.map_err(Into::into))));
+            }
+            let Some((id, questions)) = self.slots.begin_census(cx) else { break };
+            self.answers.push((id, NodeResponse::Census(questions)));
         }
     }
 }

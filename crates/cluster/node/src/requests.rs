@@ -147,6 +147,14 @@ impl<E: Engine> Models<E> {
                 NodeResponse::Votes(cx.check_votes(&mut self.owners(), directory_version))
             }
             (LoopRequest::Orphans, _) => NodeResponse::Orphans(self.slots.orphans()),
+            (LoopRequest::Census, _) => {
+                self.slots.poll_census(id);
+                return None;
+            }
+            (LoopRequest::Report { slot, reply }, _) => {
+                self.slots.on_report(slot, reply.as_ref(), cx);
+                NodeResponse::Census(Vec::new())
+            }
             (LoopRequest::Drain, _) => NodeResponse::Draining(cx.drain(&mut self.owners())),
             (request, _) => unreachable!("the process has sent {request:?} to the wrong loop"),
         })

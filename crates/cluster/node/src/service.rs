@@ -190,6 +190,8 @@ pub enum NodeResponse {
     Clock(ClockStatus),
     /// To [`LoopRequest::Orphans`].
     Orphans(Vec<quorate_redis::cross_shard::Orphan>),
+    /// To [`LoopRequest::Census`]: the commands that the process is to send to the shards of these slots.
+    Census(Vec<(Slot, quorate_redis::Command)>),
     /// To [`LoopRequest::Votes`].
     Votes(Votes),
     /// To [`LoopRequest::Drain`].

@@ -26,6 +26,7 @@ mod auth_barrier;
 mod auth_cache;
 mod cache_size;
 mod callers;
+mod census;
 mod change_tickets;
 mod clocks;
 mod codec;

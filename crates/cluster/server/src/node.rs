@@ -45,7 +45,7 @@ use crate::redis;
 use crate::service_manager::ServiceManager;
 use crate::tokens::{self, TokenError};
 use crate::wal_dir::{self, WalDirError};
-use crate::{clocks, drain, founders, memory_size, readiness, zones};
+use crate::{census, clocks, drain, founders, memory_size, readiness, zones};
 
 /// How long one that is no member any more may still be told so.
 const HANG_UP_AFTER: Duration = Duration::from_secs(5);
@@ -267,6 +267,7 @@ async fn run(
         NodeClient::new(handle.clone(), DEFAULT_GROUP, StoreReaders::default(), metrics.clone())
             .with_event_loops(loops.clone());
     tokio::spawn(crate::orphans::run(handle.clone(), client.clone()));
+    tokio::spawn(census::run(handle.clone(), client.clone()));
     let (me, auth) =
         (node_identity.node(), AuthCache::new(client.clone(), config.election_timeout));
     let membership = MembershipService::new(client.clone(), me, cluster, dialer, auth.clone());

@@ -5,13 +5,14 @@
 
 use quorate_core::{GroupId, RequestId, UnixMillis};
 use quorate_engine::Engine;
-use quorate_multiraft::Context;
 use quorate_multiraft::router::Origin;
-use quorate_redis::Command;
+use quorate_multiraft::{Context, Host};
 use quorate_redis::eviction::Eviction;
 use quorate_redis::extended::Extended;
 use quorate_redis::store::eviction::{Admission, Evictor, Step};
+use quorate_redis::{Command, SlotRange, Store, StoreLevel};
 
+use crate::levels::store_level;
 use crate::participant::knows_locks;
 use crate::requests::{BACKGROUND, Purpose};
 use crate::{Answer, SlotShard, Slots};
@@ -28,20 +29,35 @@ impl<E: Engine> Slots<E> {
         command: Command,
         cx: &mut Context<'_>,
     ) -> Option<(RequestId, Command)> {
-        let (replica, now) = (self.shards.get_mut(group)?, self.now);
+        let (replica, now) = (self.shards.get(group)?, self.now);
         if !replica.state.store.is_limited() {
             return Some((self.shards.accept(group, origin), command));
         }
         if command.takes_room() && !replica.has_caught_up() {
             return None;
         }
-        let evictor = replica.state.evictor.get_or_insert_with(|| Box::new(Evictor::new(now)));
-        let Admission { eviction, request } = evictor.admit(&mut replica.state.store, now, command);
+        let (evictor, store) = self.evictor(group, cx.host)?;
+        let Admission { eviction, request } = evictor.admit(store, now, command);
+        self.census.urgency = evictor.urgency(store).max(self.census.urgency);
         if let Some(step) = eviction {
             self.propose_step(group, step, cx);
         }
         // Only now, since Raft takes requests in the order of their names.
         self.begin_step(group, origin, request?)
+    }
+
+    /// The evictor and the store of a leader here; none without a limit.
+    pub(crate) fn evictor(
+        &mut self,
+        group: GroupId,
+        host: &Host,
+    ) -> Option<(&mut Evictor, &mut Store<E>)> {
+        let state = &mut self.shards.get_mut(group).filter(|it| it.state.store.is_limited())?.state;
+        let evictor = state.evictor.get_or_insert_with(|| Box::new(Evictor::new(self.now)));
+        if shares_limit(&state.store, host) {
+            evictor.share_limit(&state.store);
+        }
+        Some((evictor, &mut state.store))
     }
 
     /// Names the request for a step, unless the evictor is gone.
@@ -67,8 +83,10 @@ impl<E: Engine> Slots<E> {
         if !replica.has_caught_up() || replica.why_unusable().is_some() {
             return;
         }
-        let evictor = replica.state.evictor.get_or_insert_with(|| Box::new(Evictor::new(now)));
-        if let Some(step) = evictor.next_step(&mut replica.state.store, now) {
+        let Some((evictor, store)) = self.evictor(group, cx.host) else { return };
+        let step = evictor.next_step(store, now);
+        self.census.urgency = evictor.urgency(store).max(self.census.urgency);
+        if let Some(step) = step {
             self.propose_step(group, step, cx);
         }
     }
@@ -133,6 +151,13 @@ fn spare_locked<E: Engine>(
     }
     // An old lock keeps expired keys from being removed, and ticks would follow each other in vain.
     *step != Command::Tick || locks.since().is_none_or(|since| now < since.after(OLD_LOCK_MS))
+}
+
+/// Whether a shard has a limit that it divides with others by a census.
+pub(crate) fn shares_limit<E: Engine>(store: &Store<E>, host: &Host) -> bool {
+    store.is_limited()
+        && store.slots() != [SlotRange::ALL]
+        && store.rules().max(store_level(host)) >= StoreLevel::CrossShard
 }
 
 /// Tells a replica's evictor of answers. Returns whether a command was executed under a limit.

@@ -9,6 +9,7 @@
 //! Open first: [`Slots::run`], `requests.rs`, `machine.rs`.
 
 mod blocking;
+mod census;
 mod eviction;
 mod feeds;
 mod jobs;
@@ -42,6 +43,7 @@ use quorate_multiraft::{
 use quorate_redis::script::Evaluator;
 use quorate_redis::{Reply, Slot};
 
+use census::Censuses;
 pub use jobs::Spawn;
 pub use machine::{SlotShard, SlotState};
 use scripts::Pace;
@@ -136,6 +138,7 @@ pub struct Slots<E: Engine> {
     working: BTreeSet<GroupId>,
     /// The replicas that were split, while their upper slots are being copied.
     parents: BTreeSet<GroupId>,
+    census: Censuses,
 }
 
 impl<E: Engine> Slots<E> {
@@ -153,6 +156,7 @@ impl<E: Engine> Slots<E> {
             pace: Pace::default(),
             working: BTreeSet::new(),
             parents: BTreeSet::new(),
+            census: Censuses::default(),
         }
     }
 
@@ -187,6 +191,7 @@ impl<E: Engine> Slots<E> {
     /// Does the regular work that concerns all shards.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         self.create_children(cx);
+        self.tick_census(cx);
         let is_survey = self.shards.ticks().is_multiple_of(SURVEY_TICKS);
         if is_survey || self.has_listeners() {
             self.propose_removals(cx);

@@ -73,6 +73,19 @@ impl<E: Engine> Slots<E> {
         command: Command,
         cx: &mut Context<'_>,
     ) {
+        if let Some(command) = self.pass_census(group, origin, command, cx) {
+            self.dispatch(group, origin, command, cx);
+        }
+    }
+
+    /// Goes on with a command that need not wait for a census.
+    pub(crate) fn dispatch(
+        &mut self,
+        group: GroupId,
+        origin: Origin<Purpose>,
+        command: Command,
+        cx: &mut Context<'_>,
+    ) {
         if let Some(command) = command.as_cross_shard() {
             self.serve_cross_shard(group, origin, command.clone(), cx);
             self.advance_waiters(group, cx);

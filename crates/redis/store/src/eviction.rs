@@ -18,6 +18,13 @@ pub enum Eviction {
         /// A slot of the shard.
         slot: Slot,
     },
+    /// Asks a leader for its [`Report`](crate::store::eviction::Report). The leader answers, and not the store.
+    Report {
+        /// A slot of the shard.
+        slot: Slot,
+        /// Whether the sender has found the keyspace beyond its limit. The receiver may have to evict then.
+        is_beyond: bool,
+    },
     /// Makes the next version of the settings, and answers the [`Usage`]. Only the shard of the first slot does that, so that
     /// all versions are in one order.
     Configure {
@@ -101,7 +108,7 @@ pub struct Settings {
 pub struct Usage {
     /// Its copy of the settings.
     pub settings: Settings,
-    /// Its part of the limit.
+    /// Its part of the limit by its slots. Only below feature level 9 does that bind it.
     pub share_bytes: u64,
     /// The bytes of its keys and values. They are counted only while there is a limit.
     pub used_bytes: u64,
@@ -193,7 +200,13 @@ impl From<Eviction> for Command {
 
 impl Family for Eviction {
     fn is_read(&self) -> bool {
-        matches!(self, Eviction::Usage { .. } | Eviction::Refuse { .. } | Eviction::Access { .. })
+        matches!(
+            self,
+            Eviction::Usage { .. }
+                | Eviction::Report { .. }
+                | Eviction::Refuse { .. }
+                | Eviction::Access { .. }
+        )
     }
 
     fn gives_values(&self) -> bool {
@@ -206,7 +219,10 @@ impl Family for Eviction {
 
     fn for_each_key(&self, visit: &mut dyn FnMut(&Bytes)) {
         match self {
-            Eviction::Usage { .. } | Eviction::Configure { .. } | Eviction::Adopt { .. } => {}
+            Eviction::Usage { .. }
+            | Eviction::Report { .. }
+            | Eviction::Configure { .. }
+            | Eviction::Adopt { .. } => {}
             Eviction::Evict { victims } => victims.iter().for_each(|(key, _)| visit(key)),
             Eviction::Refuse { keys } => keys.iter().for_each(visit),
             Eviction::Access { key, .. } => visit(key),

@@ -296,6 +296,7 @@ fn dump(command: &Dump) -> StoreLevel {
 
 fn eviction(command: &Eviction) -> StoreLevel {
     match command {
+        Eviction::Report { .. } => StoreLevel::CrossShard,
         Eviction::Usage { .. }
         | Eviction::Configure { .. }
         | Eviction::Adopt { .. }

@@ -99,7 +99,7 @@ pub enum Refusal {
     /// The value has more bytes than one command copies.
     #[error("the value is too long to be copied")]
     TooLongToCopy,
-    /// The shard is beyond its share of the memory limit, and can't evict.
+    /// The memory limit is reached, and nothing can be evicted.
     #[error("the memory limit is reached")]
     OutOfMemory,
     /// There is a value already that is not to be replaced.

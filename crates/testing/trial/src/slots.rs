@@ -6,6 +6,7 @@
 //! drawn from by chance: all replicas must have drawn the same. The balancer runs, and must leave replicas and leaders spread.
 
 mod cache;
+mod census;
 mod clocks;
 mod growth;
 mod pubsub;

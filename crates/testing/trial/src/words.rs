@@ -147,6 +147,7 @@ fn response(response: &NodeResponse) -> Label {
         NodeResponse::OtherLoop(_) => "another event loop".into(),
         NodeResponse::Ranges(_) => "ranges".into(),
         NodeResponse::Clock(_)
+        | NodeResponse::Census(_)
         | NodeResponse::Votes(_)
         | NodeResponse::Draining(_)
         | NodeResponse::Root(_)

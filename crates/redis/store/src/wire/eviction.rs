@@ -14,6 +14,7 @@ const EVICT: u8 = 4;
 const REFUSE: u8 = 5;
 const IDLE_SECONDS: u8 = 6;
 const FREQUENCY: u8 = 7;
+const REPORT: u8 = 8;
 
 impl Field for Policy {
     fn put(&self, into: &mut BytesMut) {
@@ -45,6 +46,11 @@ impl Field for Eviction {
             Eviction::Usage { slot } => {
                 into.put_u8(USAGE);
                 put_number(into, slot.number().into());
+            }
+            Eviction::Report { slot, is_beyond } => {
+                into.put_u8(REPORT);
+                put_number(into, slot.number().into());
+                is_beyond.put(into);
             }
             Eviction::Configure { bytes_max, policy } => {
                 into.put_u8(CONFIGURE);
@@ -78,6 +84,7 @@ impl Field for Eviction {
         let field = "kind of command on the memory limit";
         Ok(match reader.byte(field)? {
             USAGE => Eviction::Usage { slot: reader.slot()? },
+            REPORT => Eviction::Report { slot: reader.slot()?, is_beyond: Field::take(reader)? },
             CONFIGURE => {
                 let (bytes_max, policy) = Field::take(reader)?;
                 Eviction::Configure { bytes_max, policy }

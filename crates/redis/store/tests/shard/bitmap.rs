@@ -101,7 +101,7 @@ fn the_last_bit_of_the_longest_string_takes_one_page() {
     assert_eq!(beyond, Reply::Refused(Refusal::ValueTooLong));
     let length = apply(&mut store, Command::Length { key: key() });
     assert_eq!(length, Reply::Integer(1 << 29));
-    assert!(records(store).iter().sum::<usize>() < 200);
+    assert!(records(store).iter().sum::<usize>() < PAGE_BYTES / 8);
 }
 
 #[test]

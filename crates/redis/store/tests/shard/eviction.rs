@@ -7,7 +7,7 @@ use quorate_redis::command::{Expiry, Kind, Set, SetCondition, UnixMillis};
 use quorate_redis::eviction::{Eviction, Policy};
 use quorate_redis::extended::Extended;
 use quorate_redis::lock::Lock;
-use quorate_redis::store::eviction::Evictor;
+use quorate_redis::store::eviction::{Census, Evictor};
 use quorate_redis::{Command, Refusal, Reply, Slot, SlotRange, Store, wire};
 
 const OUT_OF_MEMORY: Reply = Reply::Refused(Refusal::OutOfMemory);
@@ -225,4 +225,93 @@ fn a_victim_stays_if_it_has_changed_or_the_settings_spare_it() {
     shard.ask(set(key.clone(), Expiry::Never));
     assert_eq!(shard.ask(evict), Reply::Integer(1));
     assert!(!shard.has(key));
+}
+
+/// Two shards with a limit of 200 keys. The tag `{b}` is in the first, and `{a}` in the second.
+struct Pair {
+    shards: [Shard; 2],
+    census: Census,
+}
+
+impl Pair {
+    /// Splits a shard that the census knows.
+    fn split(mut whole: Shard) -> Self {
+        let mut census = Census::default();
+        census.add(whole.evictor.report(&mut whole.store, whole.now));
+        let shards = [(0, 8191), (8192, 16_383)].map(|(first, last)| {
+            let slots =
+                SlotRange { first: Slot::new(first).unwrap(), last: Slot::new(last).unwrap() };
+            let (store, mut evictor) = (copy_of(&mut whole.store, slots), Evictor::new(whole.now));
+            evictor.share_limit(&store);
+            Shard { store, evictor, now: whole.now }
+        });
+        Pair { shards, census }
+    }
+
+    fn new(policy: Policy) -> Self {
+        Pair::split(Shard::new(200 * KEY_BYTES, policy))
+    }
+
+    /// Takes a census of the first `answering` shards, and lets them evict.
+    fn take_census(&mut self, answering: usize) {
+        for Shard { store, evictor, now } in &mut self.shards[..answering] {
+            self.census.add(evictor.report(store, *now));
+        }
+        for shard in &mut self.shards[..answering] {
+            shard.evictor.end_census(&mut shard.store, &self.census);
+            shard.ask(Command::Tick);
+            shard.evictor.share_limit(&shard.store);
+        }
+    }
+
+    /// Sets 300 keys of a tag, and returns how many were accepted.
+    fn fill(&mut self, tag: &str, expiry: Expiry, answering: usize) -> usize {
+        let place = usize::from(tag == "{a}");
+        let is_accepted = |number: &u64| {
+            let command = set(key(tag, *number), expiry);
+            for censuses in 0..100 {
+                let now = self.shards[0].now.max(self.shards[1].now);
+                self.shards.iter_mut().for_each(|shard| shard.now = now);
+                assert!(self.shards.iter().map(Shard::used).sum::<u64>() < 215 * KEY_BYTES);
+                let shard = &mut self.shards[place];
+                if !shard.evictor.defers(&shard.store, &command, censuses > 0) {
+                    return shard.ask(command) == Reply::Done;
+                }
+                self.take_census(answering);
+            }
+            panic!("a write is deferred without end")
+        };
+        (0..300).filter(is_accepted).count()
+    }
+}
+
+#[test]
+fn one_shard_may_use_the_whole_limit_and_another_what_it_frees() {
+    let mut pair = Pair::new(Policy::NoEviction);
+    assert_eq!(pair.fill("{a}", Expiry::Never, 2), 201);
+    assert_eq!(pair.fill("{b}", Expiry::Never, 2), 0);
+    pair.shards[1].ask(Command::Delete { keys: (0..150).map(|it| key("{a}", it)).collect() });
+    assert_eq!(pair.fill("{b}", Expiry::Never, 2), 150);
+    assert!(pair.shards[0].has(key("{b}", 0)), "the first write was refused by an old census");
+}
+
+#[test]
+fn a_full_shard_evicts_for_an_empty_one() {
+    use Policy::{AllKeysLfu, AllKeysLru, AllKeysRandom, VolatileTtl};
+    for (policy, keys_min) in
+        [(AllKeysLru, 120), (AllKeysLfu, 120), (AllKeysRandom, 90), (VolatileTtl, 200)]
+    {
+        let mut pair = Pair::new(policy);
+        assert_eq!(pair.fill("{a}", Expiry::In(100_000), 2), 300);
+        assert!(pair.shards[1].used() > 195 * KEY_BYTES);
+        pair.fill("{b}", Expiry::Never, 2);
+        assert!(pair.shards[0].store.keys() >= keys_min, "{policy:?}");
+    }
+}
+
+#[test]
+fn a_shard_that_was_split_off_counts_before_it_answers() {
+    let mut whole = Shard::new(200 * KEY_BYTES, Policy::NoEviction);
+    (0..150).for_each(|number| _ = whole.ask(set(key("{a}", number), Expiry::Never)));
+    assert_eq!(Pair::split(whole).fill("{b}", Expiry::Never, 1), 51);
 }

@@ -3,7 +3,7 @@
 //!
 //! The history of each key must be linearizable, where a key may vanish at any moment if it expires or the policy may evict it.
 //! So a read gives the last value or nothing, a key that was seen missing does not come back, and under volatile policies a key
-//! without expiry is never lost. Once all is well, replicas are equal and each shard is within its share.
+//! without expiry is never lost. Once all is well, replicas are equal and the keyspace is within its limit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,6 +24,7 @@ use quorate_redis::eviction::{Eviction, Policy, Settings};
 use quorate_redis::{Command, Refusal, Reply, Slot, Store};
 use quorate_sim::{Clients, Cluster, Outcome, Plan, Workload};
 
+use super::census::CensusCarrier;
 use super::{CHECK_STEPS_MAX, SlotTrial, ask, has_moved, run};
 use crate::ensemble::{Ensemble, Part, Tallies};
 
@@ -61,7 +62,13 @@ pub fn judge_cache(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
         is_done: false,
         tally: BTreeMap::new(),
     };
-    run(mutants, plan, None, |_| (), |trial| Ensemble::of(cache(trial)))
+    run(
+        mutants,
+        plan,
+        None,
+        |_| (),
+        |trial| Ensemble::of(cache(trial)).with(CensusCarrier::default()),
+    )
 }
 
 /// The workload of one run.
@@ -213,12 +220,15 @@ impl Cache {
 
     /// Replicas that have applied the same hold and count the same, and each shard keeps to the last settings.
     fn check_shards(&self, cluster: &Cluster<'_, Node>) -> Result<(), String> {
+        let shards = cluster.live().flat_map(|(_, node)| node.slot_shards());
+        let leaders = shards.filter(|(_, shard)| shard.raft().is_leader());
+        let used_bytes = leaders.map(|(_, shard)| shard.state.store.usage().used_bytes).sum();
         let mut states = BTreeMap::new();
         for (id, node) in cluster.live() {
             for (group, shard) in node.slot_shards() {
                 let state = (shard.state.store.usage(), contents(&shard.state.store)?);
                 if shard.raft().is_leader() {
-                    self.check_limit(group, &shard.state.store)?;
+                    self.check_limit(group, &shard.state.store, used_bytes)?;
                 }
                 let (first, known) =
                     states.entry((group, shard.applied())).or_insert_with(|| (id, state.clone()));
@@ -232,7 +242,12 @@ impl Cache {
         Ok(())
     }
 
-    fn check_limit<E: Engine>(&self, group: GroupId, store: &Store<E>) -> Result<(), String> {
+    fn check_limit<E: Engine>(
+        &self,
+        group: GroupId,
+        store: &Store<E>,
+        total_bytes: u64,
+    ) -> Result<(), String> {
         let (usage, contents) = (store.usage(), contents(store)?);
         let policy = self.settings.policy;
         let can_evict = policy != Policy::NoEviction
@@ -242,8 +257,8 @@ impl Cache {
             "has yet to follow the settings"
         } else if usage.used_bytes < bytes as u64 || (bytes == 0 && usage.used_bytes > 0) {
             "has miscounted its bytes"
-        } else if usage.used_bytes > usage.share_bytes && can_evict {
-            "stays beyond its share"
+        } else if total_bytes > self.settings.bytes_max && can_evict {
+            "does not evict, though the keyspace is beyond its limit"
         } else {
             return Ok(());
         };

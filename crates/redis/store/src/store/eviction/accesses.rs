@@ -70,7 +70,12 @@ impl Accesses {
 
     /// For how many seconds a key has not been used, at least.
     pub(super) fn idle_seconds(&self, now: UnixMillis, id: DatabaseId, key: &[u8]) -> u64 {
-        now.0.saturating_sub(self.of(id, key).last.max(self.since).0) / 1000
+        self.idle_ms(now, self.of(id, key).last) / 1000
+    }
+
+    /// The same in milliseconds, for a key with this [last](Access::last) access.
+    pub(super) fn idle_ms(&self, now: UnixMillis, last: UnixMillis) -> u64 {
+        now.0.saturating_sub(last.max(self.since).0)
     }
 
     /// Notes an access. `keys` tells how many keys the shard has.

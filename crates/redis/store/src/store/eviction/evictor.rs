@@ -7,18 +7,23 @@
 //! 2. A write that finds the shard beyond its share has keys evicted first. If it can't free as much as it brings while the
 //!    shard is far beyond, it waits.
 //! 3. If nothing can be evicted, the write is refused.
+//!
+//! A shard that [shares the limit](Evictor::share_limit) follows the same rules by its grant (`census.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_engine::{Engine, EngineError};
 
 use super::accesses::Accesses;
+use super::account::{Account, Urgency};
+use super::census::{Census, Pressure, Report, SLACK_DIVISOR};
+use super::growth::{RECORD_BYTES, fitting, growth, parts, refuse, refuse_all};
 use super::victims::{Key, Sampler, Search, Victims};
-use crate::collection::Collection;
 use crate::command::{Command, UnixMillis};
 use crate::eviction::{Eviction, Measure, Policy};
 use crate::extended::Extended;
 use crate::reply::{Refusal, Reply};
+use crate::slot::SlotRange;
 use crate::store::Store;
 use crate::store::databases::DatabaseId;
 
@@ -28,10 +33,6 @@ const VICTIMS_MAX: usize = 1024;
 const EVICTED_BYTES_MAX: u64 = 64 << 20;
 /// How many keys a write may have evicted, however small it is.
 const VICTIMS_MIN: usize = 16;
-/// About what the smallest record counts.
-const RECORD_BYTES: u64 = 16;
-/// A batch may always bring this part of the share, so that a shard at its limit still takes batches.
-const SLACK_DIVISOR: u64 = 32;
 
 /// The leader's part of eviction. All of it is in memory: a new leader begins with a new one.
 pub struct Evictor {
@@ -46,6 +47,8 @@ pub struct Evictor {
     chosen: BTreeSet<Key>,
     /// The number of the tick that is under way.
     tick: Option<u64>,
+    /// None while the shard has a fixed share.
+    account: Option<Account>,
 }
 
 /// What an entry is expected to do.
@@ -81,7 +84,68 @@ impl Evictor {
             freed_bytes: 0,
             chosen: BTreeSet::new(),
             tick: None,
+            account: None,
         }
+    }
+
+    /// Has the shard share the limit with others. To be called before each use, since the settings may have changed.
+    pub fn share_limit<E: Engine>(&mut self, store: &Store<E>) {
+        let version = store.meta.limit.settings.version;
+        self.account.take_if(|account| account.version != version);
+        self.account.get_or_insert_with(|| Account::new(version)).note_used(store.used_bytes());
+    }
+
+    /// Whether a command must wait for the next census before it is [admitted](Evictor::admit). `has_waited` says that the last
+    /// census began after the command arrived.
+    pub fn defers<E: Engine>(
+        &mut self,
+        store: &Store<E>,
+        command: &Command,
+        has_waited: bool,
+    ) -> bool {
+        let Some(account) = &mut self.account else { return false };
+        let expected = store.used_bytes().saturating_add(self.added_bytes);
+        let first = command.parts().iter().map(growth).find(|bytes| *bytes > 0);
+        first.is_some_and(|bytes| account.defers(expected, bytes, has_waited))
+    }
+
+    /// How soon the shard needs a census.
+    pub fn urgency<E: Engine>(&self, store: &Store<E>) -> Urgency {
+        let bytes_max = store.meta.limit.settings.bytes_max;
+        self.account
+            .as_ref()
+            .map_or(Urgency::Regular, |it| it.urgency(store.used_bytes(), bytes_max))
+    }
+
+    /// Whether the last census has found the keyspace beyond its limit.
+    pub fn is_keyspace_beyond(&self) -> bool {
+        self.account.as_ref().and_then(Account::pressure).is_some_and(|it| it != Pressure::Within)
+    }
+
+    /// What the shard tells a census.
+    pub fn report<E: Engine>(&mut self, store: &mut Store<E>, now: UnixMillis) -> Report {
+        let coldness = match store.meta.limit.settings.policy {
+            Policy::NoEviction => 0,
+            _ => Search::new(store, &mut self.sampler, &self.accesses, &mut self.chosen, now)
+                .probe()
+                .unwrap_or(0),
+        };
+        Report {
+            slots: slots_of(store),
+            used_bytes: store.used_bytes(),
+            freed_bytes: self.freed_bytes,
+            coldness,
+        }
+    }
+
+    /// Takes the shard's grant from a census that has its present report.
+    pub fn end_census<E: Engine>(&mut self, store: &mut Store<E>, census: &Census) {
+        let Some(account) = &mut self.account else { return };
+        let total_before = account.grant.map_or(0, |grant| grant.total_bytes);
+        let grant =
+            census.grant(slots_of(store).first, store.meta.limit.settings.bytes_max, total_before);
+        account.renew(grant, store.used_bytes());
+        store.meta.limit.is_keyspace_full = Some(grant.pressure == Pressure::Full);
     }
 
     /// Judges a command for a store with a limit.
@@ -92,7 +156,11 @@ impl Evictor {
         mut command: Command,
     ) -> Admission {
         let (mut eviction, mut effect) = (None, Effect::default());
-        if command.takes_room() {
+        if let Some(account) = &self.account {
+            let room = account.room(store.used_bytes().saturating_add(self.added_bytes));
+            effect.added_bytes =
+                fit_to_grant(&mut command, account, room, store.meta.limit.settings.bytes_max);
+        } else if command.takes_room() {
             let share = store.usage().share_bytes;
             let slack = share / SLACK_DIVISOR;
             let expected = self.kept_bytes(store).saturating_add(self.added_bytes);
@@ -122,7 +190,8 @@ impl Evictor {
     /// What the leader is to propose now, if anything: a tick that counts or removes records, or an eviction.
     pub fn next_step<E: Engine>(&mut self, store: &mut Store<E>, now: UnixMillis) -> Option<Step> {
         let is_beyond = self.excess(store) > 0;
-        let has_expired = is_beyond && store.next_removal().is_some_and(|due| due <= now);
+        let has_expired = (is_beyond || self.is_keyspace_beyond())
+            && store.next_removal().is_some_and(|due| due <= now);
         if self.tick.is_none() && (store.usage().is_counting || has_expired) {
             return Some(Step { command: Command::Tick, effect: Effect::default() });
         }
@@ -196,9 +265,12 @@ impl Evictor {
         store.used_bytes().saturating_sub(self.freed_bytes)
     }
 
-    /// By how much those are beyond the share.
+    /// By how much those are beyond the share, or the shard's debt.
     fn excess<E: Engine>(&self, store: &Store<E>) -> u64 {
-        self.kept_bytes(store).saturating_sub(store.usage().share_bytes)
+        match &self.account {
+            Some(account) => account.grant.map_or(0, |grant| grant.debt_bytes),
+            None => self.kept_bytes(store).saturating_sub(store.usage().share_bytes),
+        }
     }
 
     fn choose<E: Engine>(
@@ -211,8 +283,15 @@ impl Evictor {
             return Victims { are_all: true, ..Victims::default() };
         }
         let excess = self.excess(store);
-        Search::new(store, &mut self.sampler, &self.accesses, &mut self.chosen, now)
-            .choose(excess.min(EVICTED_BYTES_MAX), keys_max)
+        let grant = self.account.as_mut().and_then(|account| account.grant.as_mut());
+        let coldness_min = grant.as_ref().map_or(0, |grant| grant.coldness_min);
+        let victims = Search::new(store, &mut self.sampler, &self.accesses, &mut self.chosen, now)
+            .choose(excess.min(EVICTED_BYTES_MAX), keys_max, coldness_min);
+        if let Some(grant) = grant {
+            let is_done = victims.are_all || victims.has_spared;
+            grant.debt_bytes = if is_done { 0 } else { excess.saturating_sub(victims.bytes) };
+        }
+        victims
     }
 
     /// Notes the keys that a command uses, and answers the questions about them.
@@ -267,54 +346,27 @@ impl Step {
     }
 }
 
-/// What is let in or refused on its own: each command of a batch, and a transaction as a whole.
-fn parts(command: &mut Command) -> &mut [Command] {
-    match command {
-        Command::Batch(commands) => commands,
-        command => std::slice::from_mut(command),
+/// Cuts a batch where the credit ends, and refuses what has no room. Returns the bytes that the rest brings.
+fn fit_to_grant(command: &mut Command, account: &Account, room: u64, bytes_max: u64) -> u64 {
+    let parts = parts(command);
+    if parts.iter().all(|part| growth(part) == 0) {
+        return 0;
     }
-}
-
-/// About how many bytes a command brings; 0 if it needs no room.
-fn growth(command: &Command) -> u64 {
-    match command.unwrapped().1 {
-        Command::Transaction(commands) | Command::Guarded { commands, .. } => {
-            commands.iter().map(growth).sum()
+    parts.iter_mut().filter(|part| growth(part) > bytes_max).for_each(refuse);
+    let (length, bytes) = match (account.pressure(), fitting(parts, room)) {
+        (Some(Pressure::Full), _) => (refuse_all(parts), 0),
+        (Some(Pressure::Behind), (length @ 2.., bytes)) if bytes > room => {
+            fitting(&parts[..length - 1], room)
         }
-        Command::Collection(Collection::MoveMember { .. }) => 0,
-        command if command.takes_room() => command.bytes() as u64 + RECORD_BYTES,
-        _ => 0,
+        (_, fitted) => fitted,
+    };
+    if let Command::Batch(commands) = command {
+        commands.truncate(length);
     }
+    bytes
 }
 
-/// How many commands it takes to fill some room, or all of them, and the bytes that those bring.
-fn fitting(commands: &[Command], room: u64) -> (usize, u64) {
-    let mut bytes = 0;
-    for (place, command) in commands.iter().enumerate() {
-        bytes += growth(command);
-        if bytes > room {
-            return (place + 1, bytes);
-        }
-    }
-    (commands.len(), bytes)
-}
-
-/// Refuses the commands that need room, up to one that follows a deletion, which may make room for it. Returns how many commands
-/// come before that one.
-fn refuse_all(commands: &mut [Command]) -> usize {
-    let mut may_have_room = false;
-    for (place, command) in commands.iter_mut().enumerate() {
-        match growth(command) {
-            0 => may_have_room |= !command.is_read(),
-            _ if may_have_room => return place,
-            _ => refuse(command),
-        }
-    }
-    commands.len()
-}
-
-fn refuse(command: &mut Command) {
-    let mut keys = Vec::new();
-    command.for_each_key(&mut |key| keys.push(key.clone()));
-    *command = Eviction::Refuse { keys }.into();
+/// A shard has one range of slots.
+fn slots_of<E: Engine>(store: &Store<E>) -> SlotRange {
+    store.slots().first().copied().unwrap_or(SlotRange::ALL)
 }

@@ -1,7 +1,7 @@
-//! Keeps a shard within its share of the memory limit.
+//! Keeps the keyspace within its memory limit.
 //!
-//! *Share.* Each shard has a copy of the settings, and may use the same part of the limit as it has of the slots. So shards need
-//! not talk to each other, and a split divides the share.
+//! Each shard has a copy of the settings. Several shards divide the limit by a [`Census`]. A single shard needs none, and below
+//! feature level 9 there is none: then a shard has a fixed *share*, the same part of the limit as it has of the slots.
 //!
 //! *The leader decides.* Reads are not in the log, so only the leader knows which keys are used. And replicas remove expired keys
 //! at different times, so their used bytes may differ for a while. Therefore no entry's effect depends on either: the leader's
@@ -11,11 +11,16 @@
 //! |---|---|
 //! | `meter.rs` | counts the bytes, on every replica |
 //! | `evictor.rs` | decides which writes are let in, and when to evict |
+//! | `growth.rs` | estimates what a command adds |
+//! | `census.rs`, `account.rs` | divide the limit among shards; track one leader's part |
 //! | `victims.rs` | samples keys, and chooses the coldest |
 //! | `accesses.rs` | remembers when and how often keys were used |
 
 mod accesses;
+mod account;
+mod census;
 mod evictor;
+mod growth;
 mod meter;
 mod victims;
 
@@ -30,6 +35,8 @@ use crate::eviction::{Eviction, NOT_TRACKED, OTHER_MEASURE, Policy, Settings, Us
 use crate::lock::Lock;
 use crate::reply::{Refusal, Reply};
 use crate::slot::{SLOTS, Slot, SlotRange};
+pub use account::Urgency;
+pub use census::{Census, Report};
 pub use evictor::{Admission, Evictor, Step};
 
 /// What a store keeps of the limit, in its record about itself.
@@ -39,6 +46,8 @@ pub(super) struct Limit {
     pub(super) evicted_keys: u64,
     /// The key of the map from which on no record is counted yet; none if all are.
     uncounted: Option<Bytes>,
+    /// What the leader's last census says to scripts. It is not stored, and no entry's effect depends on it.
+    pub(super) is_keyspace_full: Option<bool>,
 }
 
 impl Limit {
@@ -73,6 +82,7 @@ impl Limit {
             settings: Settings { version, bytes_max, policy },
             evicted_keys,
             uncounted: Some(uncounted).filter(|key| !key.is_empty()),
+            is_keyspace_full: None,
         })
     }
 }

@@ -72,6 +72,8 @@ pub(super) struct Victims {
     pub(super) bytes: u64,
     /// Whether no other key was found that may be evicted.
     pub(super) are_all: bool,
+    /// Whether the search ended at a large key, because another shard has colder ones.
+    pub(super) has_spared: bool,
 }
 
 /// One search for victims.
@@ -142,6 +144,10 @@ impl<'a, E: Engine> Search<'a, E> {
         if sampler.policy != policy {
             *sampler = Sampler::new(policy, now.0);
         }
+        if matches!(policy, Policy::AllKeysRandom | Policy::VolatileRandom) {
+            // Probes leave candidates behind, and the pool would order those by name.
+            sampler.pool.clear();
+        }
         if policy == Policy::VolatileTtl {
             // The first deadline of a partition is its best candidate.
             sampler.reset_hands();
@@ -160,7 +166,8 @@ impl<'a, E: Engine> Search<'a, E> {
     }
 
     /// Chooses keys until they count so many bytes, and at most so many keys. Keys that can't be read end the search.
-    pub(super) fn choose(mut self, bytes: u64, keys_max: usize) -> Victims {
+    /// So does a key that alone has more bytes and is warmer than `coldness_min`.
+    pub(super) fn choose(mut self, bytes: u64, keys_max: usize, coldness_min: u64) -> Victims {
         if self.now < self.sampler.paused_until {
             return Victims { are_all: true, ..Victims::default() };
         }
@@ -172,8 +179,8 @@ impl<'a, E: Engine> Search<'a, E> {
             if victims.bytes >= bytes || victims.keys.len() >= keys_max || is_long {
                 break;
             }
-            match self.choose_one(&mut victims) {
-                Ok(added) if !victims.are_all => key_bytes += added,
+            match self.choose_one(&mut victims, bytes, coldness_min) {
+                Ok(added) if !victims.are_all && !victims.has_spared => key_bytes += added,
                 _ => break,
             }
         }
@@ -183,8 +190,43 @@ impl<'a, E: Engine> Search<'a, E> {
         victims
     }
 
+    /// The coldness of the next victim; 0 if there is none.
+    pub(super) fn probe(mut self) -> Result<u64, EngineError> {
+        while self.now >= self.sampler.paused_until {
+            self.fill_pool()?;
+            let Some((rank, key)) = self.sampler.pool.first() else {
+                if self.misses >= MISSES_OF_PAUSE {
+                    self.sampler.paused_until = self.now.after(PAUSE_MS);
+                }
+                break;
+            };
+            if self.candidate(key)?.is_some_and(|value| self.rank(key, &value) <= *rank) {
+                return Ok(self.coldness(*rank));
+            }
+            self.sampler.pool.pop_first();
+        }
+        Ok(0)
+    }
+
+    /// A rank as a number above 0 that shards can compare by ratio. Each step of the LFU counter halves it.
+    fn coldness(&self, (frequency, time): Rank) -> u64 {
+        match self.sampler.policy {
+            Policy::AllKeysRandom | Policy::VolatileRandom | Policy::NoEviction => 1,
+            Policy::VolatileTtl => u64::MAX / time.0.saturating_sub(self.now.0).max(1),
+            _ => {
+                let idle = self.accesses.idle_ms(self.now, time).max(1).saturating_mul(1 << 24);
+                idle.unbounded_shr(frequency.into()).max(1)
+            }
+        }
+    }
+
     /// Makes the coldest candidate a victim, if it still is as cold. Returns the length of its key then, and else 0.
-    fn choose_one(&mut self, victims: &mut Victims) -> Result<usize, EngineError> {
+    fn choose_one(
+        &mut self,
+        victims: &mut Victims,
+        wanted_bytes: u64,
+        coldness_min: u64,
+    ) -> Result<usize, EngineError> {
         self.fill_pool()?;
         let Some((rank, key)) = self.sampler.pool.pop_first() else {
             victims.are_all = true;
@@ -196,6 +238,10 @@ impl<'a, E: Engine> Search<'a, E> {
         }
         let (id, name) = &key;
         let bytes = self.store.read_in(*id, |store| store.bytes_of(name, &value))?;
+        if bytes > wanted_bytes && self.coldness(rank) < coldness_min {
+            victims.has_spared = true;
+            return Ok(0);
+        }
         let version = self.store.read_in(*id, |store| store.version(self.now, name))?;
         let Some(database) = self.store.meta.databases.with_id(*id) else { return Ok(0) };
         victims.versions.entry(database).or_default().push((name.clone(), version));

@@ -72,6 +72,9 @@ impl<E: Engine> Store<E> {
         if !self.is_limited() {
             return false;
         }
+        if let Some(is_full) = self.meta.limit.is_keyspace_full {
+            return is_full;
+        }
         let usage = self.usage();
         let evicts = usage.settings.policy != Policy::NoEviction;
         let slack = if evicts { usage.share_bytes / 2 } else { 0 };

@@ -1,0 +1,113 @@
+"""`maxmemory` limits the whole keyspace, wherever its shards are led."""
+
+from __future__ import annotations
+
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+
+import pytest
+from maxmemory import OK, OOM, await_limit, info
+from nodes import PatientConnection
+from wire import Error
+
+LIMIT = 2 << 20
+JOB = "x" * 5_000
+JOBS = LIMIT // len(JOB)
+OTHER_POLICIES = ["allkeys-lfu", "allkeys-random", "volatile-ttl"]
+# The slots of a, b, c and d are 15495, 3300, 7365 and 11298: one in each quarter.
+PUSHES = {
+    "d": [("MULTI",), ("RPUSH", "d", JOB), ("INCR", "{b}jobs"), ("EXEC",)],
+    "a": [("RPUSH", "a", JOB)],
+    "b": [("MULTI",), ("RPUSH", "b", JOB), ("EXEC",)],
+    "c": [("EVAL", "return redis.call('RPUSH', KEYS[1], ARGV[1])", 1, "c", JOB)],
+}
+
+
+def start(cluster, policy, shards=8, nodes=3):
+    cluster.start(nodes, environment=lambda _: {"QUORATE_REDIS_SHARDS": str(shards), "QUORATE_EVENT_LOOPS": "2"})
+    client = connect(cluster, cluster.nodes[0])
+    assert client.ask("CONFIG", "SET", "maxmemory", LIMIT, "maxmemory-policy", policy) == OK
+    return client
+
+
+def connect(cluster, node):
+    return cluster.cleanup.enter_context(closing(PatientConnection(node.redis_port)))
+
+
+def errors(client, commands):
+    return [reply for reply in client.ask_all(commands) if isinstance(reply, Error)]
+
+
+def sets(prefix, part, *options):
+    """Writes for a part of the limit."""
+    return [("SET", f"{prefix}{number}", JOB, *options) for number in range(int(JOBS * part))]
+
+
+def test_one_queue_after_another_takes_the_whole_limit(cluster):
+    client = start(cluster, "noeviction")
+    for queue, push in PUSHES.items():
+        assert not errors(client, push * int(JOBS * 0.95))
+        refused = errors(client, push * (JOBS // 10))
+        assert refused and all("OOM" in error.text for error in refused)
+        assert LIMIT < info(client)["used_memory"] < 1.05 * LIMIT
+        for other in PUSHES:
+            cluster.until("the other shards refuse too", lambda tag=other: client.ask("SET", f"{{{tag}}}", 1) == OOM)
+        assert client.ask("DEL", queue) == 1
+
+
+@pytest.mark.parametrize("policy", ["allkeys-lru", *(pytest.param(it, marks=pytest.mark.full) for it in OTHER_POLICIES)])
+def test_an_idle_shard_evicts_for_the_others_and_only_at_the_limit(cluster, policy):
+    client = start(cluster, policy)
+    assert not errors(client, sets("{a}", 0.98, "EX", 3600))
+    assert info(client)["evicted_keys"] == 0
+    newer = sets("{b}", 0.25, "EX", 36_000)
+    assert not errors(client, newer)
+    assert await_limit(cluster.nodes, LIMIT)["used_memory"] > 0.9 * LIMIT
+    assert client.ask("EXISTS", *(words[1] for words in newer)) > len(newer) / 2
+
+
+def test_writers_on_all_nodes_stay_near_the_limit_beside_a_queue_that_may_not_be_evicted(cluster):
+    client = start(cluster, "volatile-lru")
+    assert not errors(client, PUSHES["a"] * (JOBS * 3 // 4))
+
+    def write(node):
+        writer = connect(cluster, node)
+        for turn in range(5):
+            assert not errors(writer, sets(f"{node.name}:{turn}:", 0.1, "EX", 3600))
+            assert info(writer)["used_memory"] < 1.2 * LIMIT
+
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(write, cluster.nodes))
+    assert not errors(client, PUSHES["a"] * (JOBS // 8))
+    assert await_limit(cluster.nodes, LIMIT)["used_memory"] > 0.9 * LIMIT
+
+
+def test_a_split_and_a_restart_evict_nothing(cluster):
+    client = start(cluster, "allkeys-lru", shards=2, nodes=1)
+    (node,) = cluster.nodes
+    assert not errors(client, sets("{a}", 0.7))
+    assert node.command("shards", "split", str(node.shards()[1]["id"])) is not None
+    assert not errors(client, sets("{d}", 0.1))
+    cluster.until("the shard is split", lambda: len(node.shards()) == 3)
+    node.kill()
+    node.start()
+    cluster.await_ready(node)
+    client = connect(cluster, node)
+    assert not errors(client, sets("{a}more", 0.15))
+    assert info(client)["evicted_keys"] == 0
+
+
+def test_shards_that_are_down_hold_up_no_other(cluster):
+    client = start(cluster, "noeviction", shards=4)
+    first = cluster.nodes[0]
+    cluster.until("one replica is asked for", lambda: first.command("shards", "placement", "--replicas", "1") is not None)
+    cluster.until("each shard has one replica", lambda: [len(it["members"]) for it in first.shards() if not it["is_moving"]] == [1] * 4)
+    by_id = {node.member_id(): node for node in cluster.nodes}
+    homes = {tag: by_id[shard["members"][0]] for tag, shard in zip("bcda", first.shards(), strict=True)}
+    tag = next(tag for tag, node in homes.items() if node is not homes["a"])
+    client = connect(cluster, homes[tag])
+    assert not errors(client, sets("{a}", 0.5))
+    assert not errors(client, sets(f"{{{tag}}}before", 0.1))
+    homes["a"].kill()
+    replies = client.ask_all(sets(f"{{{tag}}}", 0.6))
+    assert 0.35 * JOBS < replies.count(OK) < 0.45 * JOBS and replies[-1] == OOM
