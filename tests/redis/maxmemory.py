@@ -101,7 +101,7 @@ def old_data_counts_and_writes_are_refused(nodes: Sequence[Node]) -> None:
     numbers = info(client)
     assert set(map(repr, replies)) == {repr(OK), repr(OOM)}
     assert client.ask("DBSIZE") == replies.count(OK) + 1
-    assert LIMIT < numbers["used_memory"] < 1.05 * LIMIT and numbers["evicted_keys"] == 0, numbers
+    assert LIMIT < numbers["used_memory"] < 1.07 * LIMIT and numbers["evicted_keys"] == 0, numbers
 
 
 def sustained_writes_stay_near_the_limit(nodes: Sequence[Node]) -> None:

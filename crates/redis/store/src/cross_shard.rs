@@ -113,6 +113,8 @@ pub struct Run {
     pub has_written: bool,
     /// Whether the transaction may feed several keys that have blocked clients.
     pub feeds_several: bool,
+    /// Whether the transaction is a batch that is sent again in smaller parts if it is refused.
+    pub is_divisible: bool,
     /// What follows the evaluation.
     pub then: AfterRun,
 }

@@ -340,6 +340,7 @@ impl<'a, C: Cluster> Attempt<'a, C> {
                 commands,
                 has_written: self.has_written,
                 feeds_several: self.feeds_several,
+                is_divisible: self.plan.is_divisible,
                 then,
             };
             steps.push((place, Step::Run(run)));

@@ -54,6 +54,8 @@ pub(crate) struct Plan {
     pub(crate) spanning: BTreeSet<usize>,
     pub(crate) has_script: bool,
     pub(crate) has_offer: bool,
+    /// A batch with a script is not, since the script would see the refusal.
+    pub(crate) is_divisible: bool,
     pub(crate) has_restarted: bool,
     pub(crate) author: u64,
     pub(crate) deadline: Duration,
@@ -138,6 +140,7 @@ impl Plan {
             spanning: BTreeSet::new(),
             has_script: request.has_call(),
             has_offer: request.as_block().is_some(),
+            is_divisible: request.parts().len() > 1 && !request.has_call(),
             has_restarted: false,
             author,
             deadline,

@@ -7,6 +7,7 @@ use quorate_engine::{Engine, EngineError};
 use quorate_multiraft::clock::TOLERANCE_MS;
 use quorate_multiraft::{Context, Failure};
 use quorate_redis::cross_shard::{Run, TransactionId};
+use quorate_redis::eviction::Eviction;
 use quorate_redis::footprint::Footprint;
 use quorate_redis::script::{self, Cancellation};
 use quorate_redis::store::{Fork, Scripting};
@@ -111,6 +112,13 @@ impl<E: Engine> Slots<E> {
 
     /// What the memory limit makes of a run: a transaction of its commands, or else a refusal. None for "later".
     fn admit_run(&mut self, group: GroupId, run: &Run, cx: &mut Context<'_>) -> Option<Command> {
+        if run.is_divisible
+            && self
+                .evictor(group, cx.host)
+                .is_some_and(|(evictor, store)| evictor.is_too_much(store, &run.commands))
+        {
+            return Some(Eviction::Refuse { keys: Vec::new() }.into());
+        }
         let all = || Command::Transaction(run.commands.clone());
         let admitted = self
             .admit(group, BACKGROUND, all(), cx)

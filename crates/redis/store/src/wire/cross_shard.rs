@@ -49,7 +49,18 @@ variants!(Record, "record of a transaction" {
 fields!(Footprint { keys, is_whole, writes });
 fields!(Grant { term, number });
 fields!(Install { key, payload, extends, expiry, event });
-fields!(Run { grant, number, at, author, versions, commands, has_written, feeds_several, then });
+fields!(Run {
+    grant,
+    number,
+    at,
+    author,
+    versions,
+    commands,
+    has_written,
+    feeds_several,
+    is_divisible,
+    then
+});
 fields!(SlotRange { first, last });
 fields!(WriteSet { id, decider, at, numbers, author, footprint, writes });
 

@@ -109,6 +109,15 @@ impl Evictor {
         first.is_some_and(|bytes| account.defers(expected, bytes, has_waited))
     }
 
+    /// Whether commands that cannot be cut here should come in smaller parts, because they may take the keyspace far beyond.
+    pub fn is_too_much<E: Engine>(&self, store: &Store<E>, commands: &[Command]) -> bool {
+        let Some(grant) = self.account.as_ref().and_then(|account| account.grant) else {
+            return false;
+        };
+        let room = grant.burst_bytes.max(store.usage().share_bytes / SLACK_DIVISOR);
+        commands[fitting(commands, room).0..].iter().any(|command| growth(command) > 0)
+    }
+
     /// How soon the shard needs a census.
     pub fn urgency<E: Engine>(&self, store: &Store<E>) -> Urgency {
         let bytes_max = store.meta.limit.settings.bytes_max;
