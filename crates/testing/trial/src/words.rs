@@ -148,6 +148,7 @@ fn response(response: &NodeResponse) -> Label {
         NodeResponse::Ranges(_) => "ranges".into(),
         NodeResponse::Clock(_)
         | NodeResponse::Census(_)
+        | NodeResponse::Orphans(_)
         | NodeResponse::Votes(_)
         | NodeResponse::Draining(_)
         | NodeResponse::Root(_)
