@@ -3,7 +3,7 @@
 //! A leader has an [`Evictor`] while its store has a limit. That evaluates each command before it is proposed, and names the
 //! entries that evict. It is asked for more whenever a command was executed, and at the ticks.
 
-use quorate_core::{GroupId, RequestId, UnixMillis};
+use quorate_core::{GroupId, RequestId};
 use quorate_engine::Engine;
 use quorate_multiraft::router::Origin;
 use quorate_multiraft::{Context, Host};
@@ -16,8 +16,6 @@ use crate::levels::store_level;
 use crate::participant::knows_locks;
 use crate::requests::{BACKGROUND, Purpose};
 use crate::{Answer, SlotShard, Slots};
-
-const OLD_LOCK_MS: u64 = 100;
 
 impl<E: Engine> Slots<E> {
     /// What the leader here executes for a command, and the name of that request; none if the command is to be sent again
@@ -83,8 +81,9 @@ impl<E: Engine> Slots<E> {
         if !replica.has_caught_up() || replica.why_unusable().is_some() {
             return;
         }
+        let locked_since = replica.state.locks.since();
         let Some((evictor, store)) = self.evictor(group, cx.host) else { return };
-        let step = evictor.next_step(store, now);
+        let step = evictor.next_step(store, now, locked_since);
         self.census.urgency = evictor.urgency(store).max(self.census.urgency);
         if let Some(step) = step {
             self.propose_step(group, step, cx);
@@ -103,11 +102,7 @@ impl<E: Engine> Slots<E> {
 
     fn propose_step(&mut self, group: GroupId, step: Step, cx: &mut Context<'_>) {
         let Some((id, mut command)) = self.begin_step(group, BACKGROUND, step) else { return };
-        if !self
-            .shards
-            .get_mut(group)
-            .is_some_and(|replica| spare_locked(replica, &mut command, self.now))
-        {
+        if !self.shards.get_mut(group).is_some_and(|replica| spare_locked(replica, &mut command)) {
             return self.cancel_step(group, id);
         }
         if self.level_for(group, BACKGROUND, &command, cx.host).is_none() {
@@ -130,11 +125,7 @@ impl<E: Engine> Slots<E> {
 }
 
 /// Takes locked keys out of an eviction. Returns whether the step has anything left to do.
-fn spare_locked<E: Engine>(
-    replica: &mut SlotShard<E>,
-    step: &mut Command,
-    now: UnixMillis,
-) -> bool {
+fn spare_locked<E: Engine>(replica: &mut SlotShard<E>, step: &mut Command) -> bool {
     let is_known = knows_locks(replica);
     let locks = &mut replica.state.locks;
     if let Command::Extended(extended) = step.unwrapped_mut()
@@ -146,11 +137,10 @@ fn spare_locked<E: Engine>(
         return !victims.is_empty();
     }
     if let Command::Batch(steps) | Command::Transaction(steps) = step {
-        steps.retain_mut(|step| spare_locked(replica, step, now));
+        steps.retain_mut(|step| spare_locked(replica, step));
         return !steps.is_empty();
     }
-    // An old lock keeps expired keys from being removed, and ticks would follow each other in vain.
-    *step != Command::Tick || locks.since().is_none_or(|since| now < since.after(OLD_LOCK_MS))
+    true
 }
 
 /// Whether a shard has a limit that it divides with others by a census.

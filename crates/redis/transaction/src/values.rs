@@ -393,7 +393,8 @@ fn execute_on_copies(
     if let Some(refused) = replies.into_iter().find(|reply| matches!(reply, Reply::Refused(_))) {
         return Err(Stop::Reply(refused));
     }
-    result.take_if(|_| matches!(reply, Reply::Refused(_)));
+    // Any other reply is an error, which leaves the destination as it is.
+    result.take_if(|_| !matches!(reply, Reply::Integer(_) | Reply::Done));
     while let Some(value) = &mut result
         && let Some(read) = value.read()
     {

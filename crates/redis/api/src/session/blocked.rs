@@ -13,6 +13,7 @@ use super::state::{Blocked, Chance, Session};
 use crate::keyspace::Keyspace;
 use crate::operation::{Blocking, Keyed};
 use crate::output::Output;
+use crate::port::Port;
 use crate::registration::{Reservation, Seniority};
 use crate::resp::value::Value;
 use crate::router::Pipeline;
@@ -54,10 +55,10 @@ impl Session {
                 Ok(()) => waiter.attempt(attempt, keyspace).await,
                 Err(error) => answer::unavailable(&error),
             }),
-            (None, Chance::Attempt) => execute(keyspace, attempt, None).await,
+            (None, Chance::Attempt) => execute(self.port, keyspace, attempt, None).await,
             (None, Chance::Reserved(reservation)) => {
                 let take = Keyed { command: reservation.take.clone(), ..attempt };
-                execute(keyspace, take, Some(reservation)).await
+                execute(self.port, keyspace, take, Some(reservation)).await
             }
             (None, Chance::TimedOut) => Some(Value::NullArray),
         };
@@ -106,6 +107,7 @@ impl Session {
 
 /// Executes an attempt. None if its shard has put it off: it is repeated only if the client is still there.
 async fn execute(
+    port: Port,
     keyspace: &dyn Keyspace,
     attempt: Keyed,
     reservation: Option<&mut Reservation>,
@@ -119,8 +121,13 @@ async fn execute(
                 reservation.into_iter().for_each(Reservation::note_taken);
                 return Some(answer::value(reply, attempt.form));
             }
-            Err(error) => return Some(answer::unavailable(&error)),
+            Err(error) => {
+                if port == Port::Any && !command.is_read() {
+                    keyspace.break_pipeline();
+                }
+                return Some(answer::unavailable(&error));
+            }
         }
     }
-    Some(Pipeline::new(vec![attempt]).next(keyspace).await)
+    Some(Pipeline::of_client(port, vec![attempt]).next(keyspace).await)
 }

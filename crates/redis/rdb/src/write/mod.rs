@@ -13,7 +13,10 @@ use spans::Spans;
 
 /// The payload of a value, or of some of its elements. They must be in the order that [`Kind`] describes.
 pub fn payload(kind: Kind, elements: &[Element]) -> Vec<u8> {
-    let mut shape = Shape::new(kind);
+    payload_in(Shape::new(kind), elements)
+}
+
+fn payload_in(mut shape: Shape, elements: &[Element]) -> Vec<u8> {
     shape.add(elements);
     let mut bytes = vec![shape.encoding()];
     shape.put_head(&mut bytes);
@@ -22,9 +25,12 @@ pub fn payload(kind: Kind, elements: &[Element]) -> Vec<u8> {
     seal(bytes, if shape.has_deadlines { VERSION_VALKEY } else { VERSION_PLAIN })
 }
 
-/// As [`payload`], for Quorate only: the spans of a string are written without the zeros around them.
+/// As [`payload`], for Quorate only: the spans of a string are written without the zeros around them, and a stream
+/// keeps the active times of its consumers.
 pub fn part(kind: Kind, elements: &[Element]) -> Vec<u8> {
-    let [Element::Length(length), spans @ ..] = elements else { return payload(kind, elements) };
+    let [Element::Length(length), spans @ ..] = elements else {
+        return payload_in(Shape { has_active_times: true, ..Shape::new(kind) }, elements);
+    };
     let mut bytes = vec![STRING_SPANS];
     spans::put_listed(*length, spans, &mut bytes);
     seal(bytes, VERSION_PLAIN)
@@ -43,6 +49,8 @@ pub struct Shape {
     /// How many elements it has; of a stream, how many entries.
     length: u64,
     has_deadlines: bool,
+    /// Whether a stream is written in the encoding that Redis 7.0 does not read.
+    has_active_times: bool,
     /// Of a stream: how many nodes its entries are written in, and the ids at its ends.
     nodes: u64,
     ends: Option<(Id, Id)>,
@@ -52,7 +60,15 @@ pub struct Shape {
 impl Shape {
     /// That of a value without elements.
     pub fn new(kind: Kind) -> Shape {
-        Shape { kind, length: 0, has_deadlines: false, nodes: 0, ends: None, spans: None }
+        Shape {
+            kind,
+            length: 0,
+            has_deadlines: false,
+            has_active_times: false,
+            nodes: 0,
+            ends: None,
+            spans: None,
+        }
     }
 
     /// Takes note of the next part of the value. It must be written in the same parts.
@@ -83,6 +99,7 @@ impl Shape {
             Kind::SortedSet => SORTED,
             Kind::Hash if self.has_deadlines => VALKEY_HASH_EXPIRING,
             Kind::Hash => HASH,
+            Kind::Stream if self.has_active_times => STREAM_3,
             Kind::Stream => STREAM_2,
         }
     }
@@ -125,7 +142,13 @@ impl Shape {
         if let Some(spans) = &self.spans {
             spans.put_tail(into);
         } else if self.kind == Kind::Stream {
-            stream::put_tail(into, self.length, self.ends.unwrap_or_default(), last_part);
+            stream::put_tail(
+                into,
+                self.length,
+                self.ends.unwrap_or_default(),
+                last_part,
+                self.has_active_times,
+            );
         }
     }
 }

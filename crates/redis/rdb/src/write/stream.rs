@@ -55,7 +55,13 @@ pub(super) fn put_node(into: &mut Vec<u8>, entries: &[Entry]) {
 }
 
 /// Writes the counters and the groups that are among some elements. Without counters, nothing was ever deleted.
-pub(super) fn put_tail(into: &mut Vec<u8>, length: u64, ends: (Id, Id), elements: &[Element]) {
+pub(super) fn put_tail(
+    into: &mut Vec<u8>,
+    length: u64,
+    ends: (Id, Id),
+    elements: &[Element],
+    has_active_times: bool,
+) {
     let counters = elements.iter().find_map(|element| match element {
         Element::Counters { last_id, last_deleted_id, added } => {
             Some((*last_id, *last_deleted_id, *added))
@@ -68,10 +74,10 @@ pub(super) fn put_tail(into: &mut Vec<u8>, length: u64, ends: (Id, Id), elements
     put_number(into, added.max(length));
     let groups = sections(elements, |element| matches!(element, Element::Group { .. }));
     put_number(into, groups.len() as u64);
-    groups.into_iter().for_each(|group| put_group(into, group));
+    groups.into_iter().for_each(|group| put_group(into, group, has_active_times));
 }
 
-fn put_group(into: &mut Vec<u8>, group: &[Element]) {
+fn put_group(into: &mut Vec<u8>, group: &[Element], has_active_times: bool) {
     let Some(Element::Group { name, last_id, read }) = group.first() else { return };
     put_string(into, name);
     put_id(into, *last_id);
@@ -86,9 +92,14 @@ fn put_group(into: &mut Vec<u8>, group: &[Element]) {
     let consumers = sections(group, |element| matches!(element, Element::Consumer { .. }));
     put_number(into, consumers.len() as u64);
     for consumer in consumers {
-        let Some(Element::Consumer { name, seen_at, .. }) = consumer.first() else { continue };
+        let Some(Element::Consumer { name, seen_at, active_at }) = consumer.first() else {
+            continue;
+        };
         put_string(into, name);
         into.extend(seen_at.to_le_bytes());
+        if has_active_times {
+            into.extend(active_at.unwrap_or(NONE).to_le_bytes());
+        }
         let own = pending(consumer);
         put_number(into, own.len() as u64);
         own.into_iter().for_each(|(id, ..)| into.extend(id.to_be_bytes()));

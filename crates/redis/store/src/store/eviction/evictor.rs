@@ -197,10 +197,16 @@ impl Evictor {
     }
 
     /// What the leader is to propose now, if anything: a tick that counts or removes records, or an eviction.
-    pub fn next_step<E: Engine>(&mut self, store: &mut Store<E>, now: UnixMillis) -> Option<Step> {
+    /// A tick removes no key that has expired after `locked_since`.
+    pub fn next_step<E: Engine>(
+        &mut self,
+        store: &mut Store<E>,
+        now: UnixMillis,
+        locked_since: Option<UnixMillis>,
+    ) -> Option<Step> {
         let is_beyond = self.excess(store) > 0;
         let has_expired = (is_beyond || self.is_keyspace_beyond())
-            && store.next_removal().is_some_and(|due| due <= now);
+            && store.next_removal().is_some_and(|due| due <= locked_since.unwrap_or(now));
         if self.tick.is_none() && (store.usage().is_counting || has_expired) {
             return Some(Step { command: Command::Tick, effect: Effect::default() });
         }
@@ -252,7 +258,7 @@ impl Evictor {
         };
         eviction.map(|step| self.run(store, now, step)).transpose()?;
         let reply = request.map(|step| self.run(store, now, step)).transpose()?;
-        while let Some(step) = self.next_step(store, now) {
+        while let Some(step) = self.next_step(store, now, None) {
             self.run(store, now, step)?;
         }
         Ok(reply.unwrap_or(Reply::Refused(Refusal::OutOfMemory)))
