@@ -1,10 +1,12 @@
 //! A stream and a list as queues, beside the clients of the usual trial and under its faults, splits and moves.
 //!
 //! Producers add to both. Two consumers of a group read the stream and acknowledge, a plain reader follows it from `$`, and two
-//! clients pop the list. All of them wait as the Redis API does: after an attempt that finds nothing, they only ask the shard
-//! whether there is something, until it says so. Once all is well, an auditor reads both queues, and `history.rs` judges.
+//! clients pop the list. All of them wait as the Redis API does: after an attempt that finds nothing, they poll the shard
+//! until it makes an offer. Once all is well, an auditor reads both queues, and `history.rs` judges.
+//! `race.rs` checks that no later command overtakes a blocked client.
 
 mod history;
+mod race;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,15 +16,17 @@ use quorate_core::{Mutants, NodeId, RequestId};
 use quorate_node::error::Error;
 use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
 use quorate_node::{DEFAULT_GROUP, Node};
+use quorate_redis::blocking::{Block, Poll, Status, WaiterId, question};
 use quorate_redis::collection::{Collection, End, ListAction};
 use quorate_redis::command::{Kind, UnixMillis};
 use quorate_redis::stream::{Action, GroupAction, GroupPosition, Id, NewId, Start, Stream};
-use quorate_redis::{Command, Reply, Slot};
+use quorate_redis::{Command, Refusal, Reply, Slot, SlotRange};
 use quorate_sim::{Clients, Cluster, Outcome, Plan, Workload};
 
 use super::{has_keyspace, has_moved, list, push, run_beside};
 use crate::ensemble::{Part, Tallies};
 use history::{Audit, Fate, History, entries, id, items};
+use race::Races;
 
 /// The keys are in one slot, so that the auditor reads them at one moment.
 const STREAM: &str = "{queues}stream";
@@ -54,6 +58,7 @@ pub(crate) struct Queues {
     verdict: Option<Result<(), String>>,
     /// How often a client was told that its wait is over.
     wake_ups: usize,
+    races: Races,
 }
 
 /// The three ways to take elements.
@@ -71,18 +76,32 @@ enum Step {
     Add(Bytes),
     Push(Bytes),
     Take(Taker),
-    Await(Taker),
+    Poll(Taker, WaiterId),
+    TakeOffered(Taker, WaiterId),
+    /// It waits as below feature level 9, because its poll was refused.
+    Await(Taker, WaiterId),
+    Race,
     CreateGroup,
     Acknowledge(Vec<Id>),
     /// With the number of events before it.
     Audit(u64),
 }
 
+impl Step {
+    /// Whether it leaves the history as it is.
+    fn is_resting(&self) -> bool {
+        matches!(
+            self,
+            Step::Produce | Step::Poll(..) | Step::Await(..) | Step::Audit(_) | Step::Race
+        )
+    }
+}
+
 impl Queues {
     pub(crate) fn new() -> Self {
         let takers =
             [Taker::Consumer, Taker::Consumer, Taker::Reader, Taker::Popper, Taker::Popper];
-        let others = [Step::Produce, Step::Produce, Step::Audit(0)];
+        let others = [Step::Produce, Step::Produce, Step::Audit(0), Step::Race];
         Queues {
             actors: takers.map(Step::Take).into_iter().chain(others).collect(),
             open: BTreeMap::new(),
@@ -93,6 +112,7 @@ impl Queues {
             unfinished: "no audit was made",
             verdict: None,
             wake_ups: 0,
+            races: Races::default(),
         }
     }
 
@@ -103,14 +123,12 @@ impl Queues {
     }
 
     fn act(&mut self, actor: usize, clients: &mut Clients<'_, Node>) {
-        let is_resting =
-            |step: &Step| matches!(step, Step::Produce | Step::Await(_) | Step::Audit(_));
         let is_quiet =
-            self.adds_left == 0 && clients.is_healed() && self.actors.iter().all(is_resting);
+            self.adds_left == 0 && clients.is_healed() && self.actors.iter().all(Step::is_resting);
         match self.actors[actor] {
             _ if self.verdict.is_some() => return,
             _ if !has_keyspace(clients) => return Queues::pause(actor, 200, clients),
-            Step::Produce if self.adds_left == 0 => return,
+            Step::Produce | Step::Race if self.adds_left == 0 => return,
             Step::Produce => {
                 self.adds_left -= 1;
                 let element = self.history.offer(clients.now().0);
@@ -122,9 +140,10 @@ impl Queues {
             Step::Audit(_) => self.actors[actor] = Step::Audit(self.events),
             _ => {}
         }
-        self.events += u64::from(!is_resting(&self.actors[actor]));
+        self.events += u64::from(!self.actors[actor].is_resting());
         let (node, at) = (clients.any_node(), UnixMillis(clients.now().0 / 1_000_000));
-        let (slot, command) = (Slot::of(STREAM.as_bytes()), self.command(actor));
+        let (slot, command) =
+            (Slot::of(STREAM.as_bytes()), self.command(actor, &self.actors[actor]));
         let request = NodeRequest::new(DEFAULT_GROUP, RequestBody::Slot { slot, command, at });
         match clients.ask(node, request) {
             Some(request) => {
@@ -134,14 +153,15 @@ impl Queues {
         }
     }
 
-    fn command(&self, actor: usize) -> Command {
+    fn command(&self, actor: usize, step: &Step) -> Command {
         let key = Bytes::from_static(STREAM.as_bytes());
         let on_stream = |action| Stream::Entries { key: key.clone(), action }.into();
         let on_group =
             |action| Stream::Group { key: key.clone(), group: GROUP.into(), action }.into();
         let (kind, keys, since) = (Kind::List, vec![LIST.into()], actor as u64);
         let (from, to, count) = (Id::ZERO, Id::MAX, u64::MAX);
-        match &self.actors[actor] {
+        let attempt = |taker: &Taker| self.command(actor, &Step::Take(*taker));
+        match step {
             Step::Produce => unreachable!("a producer draws its element first"),
             Step::Add(element) => {
                 let fields = vec![("element".into(), element.clone())];
@@ -159,14 +179,16 @@ impl Queues {
             Step::Take(Taker::Popper) => {
                 Command::Collection(Collection::Pop { kind, keys, from: End::First, count: 1 })
             }
-            Step::Await(Taker::Popper) => {
-                Command::Collection(Collection::Await { kind, keys, since })
-            }
-            Step::Await(taker) => {
-                let after = if let Start::After(id) = self.read_from { id } else { Id::ZERO };
-                let group = (*taker == Taker::Consumer).then(|| GROUP.into());
-                Stream::Await { group, streams: vec![(key, after)], since }.into()
-            }
+            Step::Poll(taker, id) => Block::Poll(Poll {
+                id: *id,
+                ticket: None,
+                slots: SlotRange::ALL,
+                attempt: attempt(taker),
+            })
+            .into(),
+            Step::TakeOffered(taker, id) => Block::Take { id: *id, attempt: attempt(taker) }.into(),
+            Step::Await(taker, _) => question(&attempt(taker), since).expect("it is an attempt"),
+            Step::Race => self.races.command(),
             Step::CreateGroup => {
                 let position = GroupPosition { id: Some(Id::ZERO), entries_read: None };
                 on_group(GroupAction::Create { position, creates_stream: true })
@@ -184,7 +206,7 @@ impl Queues {
     /// Takes note of what became of an actor's request, and lets it go on.
     fn settle(&mut self, actor: usize, fate: Fate<&Reply>, clients: &mut Clients<'_, Node>) {
         let (step, now) = (self.actors[actor].clone(), clients.now().0);
-        self.events += u64::from(!matches!(step, Step::Await(_) | Step::Audit(_)));
+        self.events += u64::from(!step.is_resting());
         self.actors[actor] = match (step, fate) {
             (Step::Add(element), fate) => {
                 self.history.added(&element, fate.map(|reply| Some(id(reply))), now);
@@ -194,15 +216,31 @@ impl Queues {
                 self.history.added(&element, fate.map(|_| None), now);
                 Step::Produce
             }
-            (Step::Take(taker), Fate::Done(reply)) => self.take(taker, reply),
-            (Step::Take(taker), Fate::Unknown) => {
+            (Step::Take(taker) | Step::TakeOffered(taker, _), Fate::Done(reply)) => {
+                self.take(taker, reply)
+            }
+            (Step::Take(taker) | Step::TakeOffered(taker, _), Fate::Unknown) => {
                 self.history.unknown_pops += usize::from(taker == Taker::Popper);
                 self.history.unknown_deliveries += 2 * usize::from(taker == Taker::Consumer);
                 Step::Take(taker)
             }
-            (Step::Await(taker), Fate::Done(Reply::Done | Reply::List(_))) => {
+            (Step::Poll(taker, id), Fate::Done(reply))
+                if Status::from_reply(reply).is_some_and(|it| it.offer.is_some()) =>
+            {
+                self.wake_ups += 1;
+                Step::TakeOffered(taker, id)
+            }
+            (Step::Poll(taker, id), Fate::Refused) => Step::Await(taker, id),
+            (Step::Await(taker, _), Fate::Done(Reply::Done | Reply::List(_))) => {
                 self.wake_ups += 1;
                 Step::Take(taker)
+            }
+            (Step::Await(taker, id), _) => Step::Poll(taker, id),
+            (Step::Race, fate) => {
+                if let Err(violation) = self.races.settle(fate) {
+                    self.verdict = Some(Err(violation));
+                }
+                Step::Race
             }
             (Step::CreateGroup, Fate::Done(_)) => Step::Take(Taker::Consumer),
             (Step::Acknowledge(ids), Fate::Done(_)) => {
@@ -226,6 +264,7 @@ impl Queues {
 
     /// Takes note of what an attempt has found, and returns the next step.
     fn take(&mut self, taker: Taker, reply: &Reply) -> Step {
+        let wait = Step::Poll(taker, WaiterId(self.events));
         match (taker, items(reply)) {
             (Taker::Popper, [_, popped]) => self.history.popped(&items(popped)[0]),
             (Taker::Consumer, [Reply::Refused(_), ..]) => return Step::CreateGroup,
@@ -244,11 +283,11 @@ impl Queues {
                 (Taker::Reader, None, [start]) => {
                     self.history.read_after.get_or_insert(id(start));
                     self.read_from = Start::After(id(start));
-                    return Step::Await(taker);
+                    return wait;
                 }
-                _ => return Step::Await(taker),
+                _ => return wait,
             },
-            _ => return Step::Await(taker),
+            _ => return wait,
         }
         Step::Take(taker)
     }
@@ -262,6 +301,7 @@ impl Part for Queues {
             ("stream entries read", read),
             ("list elements popped", popped),
             ("blocked clients woken", self.wake_ups),
+            ("races won by a blocked client", self.races.judged),
         ];
         counts.map(|(name, count)| (name, count as u64)).into()
     }
@@ -285,7 +325,9 @@ impl Workload<Node> for Queues {
     ) {
         let Some(actor) = self.open.remove(&(node, id)) else { return };
         let fate = match &response {
-            NodeResponse::Slot(Ok(Reply::Moved(_))) => Fate::Refused,
+            NodeResponse::Slot(Ok(Reply::Moved(_) | Reply::Refused(Refusal::Locked))) => {
+                Fate::Refused
+            }
             NodeResponse::Slot(Ok(reply)) if !has_moved(reply) => Fate::Done(reply),
             NodeResponse::Slot(Err(Error::TimedOut)) => Fate::Unknown,
             _ => Fate::Refused,
