@@ -8,6 +8,7 @@ import shlex
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
+from itertools import pairwise
 from random import Random
 
 from batches import in_script, in_transaction
@@ -35,18 +36,25 @@ SHOWS = {"list": ["LRANGE {} 0 -1"], "zset": ["ZRANGE {} 0 -1 WITHSCORES"], "str
 
 
 class Scenario:
-    """Draws the steps of one scenario. Its keys have new names, so they lie in other shards each time."""
+    """Draws the steps of one scenario. Its keys have new names, so they lie in other shards each time.
+
+    Keys that are fed together serve their waiters in any order, so no result may depend on that. With several keys, all waiters
+    have the `same` keys; or they have `any` keys, or form a `chain` of moves, and each write feeds one key.
+    """
 
     def __init__(self, random: Random, databases: list[str], has_several_keys: bool) -> None:
-        self.random, self.databases, self.has_several_keys = random, databases[:2], has_several_keys
+        self.random, self.databases = random, databases[:2]
         self.type = random.choice(["list", "list", "zset", "stream"])
         self.keys = [f"q{number}" for number in random.sample(range(1_000_000), 3)]
         self.serial = 0
+        shapes = ["same", "any", "chain"] if self.type == "list" else ["same", "any"]
+        self.shape = random.choice(shapes) if has_several_keys else "one"
+        self.links = list(pairwise(self.keys)) if self.shape == "chain" else []
 
     def fill(self, template: str, key: str) -> Words:
         self.serial += 1
         others = self.random.sample([other for other in self.keys if other != key], 2)
-        keys = [key, *others[: self.random.randrange(3) if self.has_several_keys else 0]]
+        keys = [key, *others[: {"same": 2, "any": self.random.randrange(3)}.get(self.shape, 0)]]
         lists = {"keys": " ".join(keys), "count": len(keys), "last": "$ " * len(keys), "new": "> " * len(keys)}
         return template.format(key=key, other=others[0], n=self.serial, **lists).split()
 
@@ -61,8 +69,10 @@ class Scenario:
         return [words for database in self.databases for words in [["SELECT", database], *commands]]
 
     def wait(self) -> Words:
-        moves = MOVING_WAITS if self.has_several_keys and self.type == "list" else []
-        return self.fill(self.random.choice([*WAITS[self.type], *moves]), self.key())
+        if self.links and self.random.random() < 0.7:
+            key, other = self.links.pop(0)
+            return self.random.choice(MOVING_WAITS).format(key=key, other=other).split()
+        return self.fill(self.random.choice(WAITS[self.type]), self.key())
 
     def feed(self) -> list[Words]:
         pick, key = self.random.choice, self.key()
@@ -73,6 +83,9 @@ class Scenario:
         for _ in range(self.random.randrange(3)):
             adds = self.random.random() < 0.3
             commands.append(self.fill(pick(ADDS[self.type]), self.key()) if adds else self.fill(pick(afterwards), key))
+        if self.shape in ("any", "chain"):
+            first, *rest = (words for words in commands if words[0] != "SWAPDB")
+            return [self.select(), *pick([[first], in_transaction([first]), [in_script([first], [])]]), *rest]
         return [self.select(), *pick([commands, commands, in_transaction(commands), [in_script(commands, pick([[], [key]]))]])]
 
 
