@@ -6,6 +6,7 @@ import re
 import shlex
 import signal
 from concurrent.futures import ThreadPoolExecutor
+from itertools import pairwise
 
 import pytest
 from clusters import FOUR_SHARDS
@@ -62,6 +63,15 @@ def test_a_waiter_is_served_before_the_next_command(cluster):
         commands = [shlex.split(command) for command in f"SELECT 1;{feed}".split(";")]
         assert cluster.connect().pipeline(commands)[-1] == last_reply, (wait, feed)
         assert text(waiter.read()) == served, (wait, feed)
+
+
+def test_a_chain_of_moves_ends_before_the_next_command(cluster):
+    (node,) = cluster.start(1, FOUR_SHARDS)
+    for chain in "abcd", "bfac", "abfc", "abca":
+        for source, destination in pairwise(chain):
+            block(cluster, node, f"BRPOPLPUSH {source} {destination} 0")
+        assert cluster.connect().pipeline([["RPUSH", chain[0], "x"], ["LPOP", chain[-1]]]) == [1, b"x"], chain
+        cluster.until("all have their replies", lambda: blocked(node) == 0)
 
 
 def test_waiters_of_all_nodes_are_served_in_their_order(cluster):

@@ -13,7 +13,7 @@ use quorate_core::{GroupId, RequestId, UnixMillis};
 use quorate_engine::Engine;
 use quorate_multiraft::router::{Access, Origin};
 use quorate_multiraft::{Context, Failure};
-use quorate_redis::blocking::{Block, question};
+use quorate_redis::blocking::{Block, fed_by, question};
 use quorate_redis::footprint::Footprint;
 use quorate_redis::slot::Position;
 use quorate_redis::{Command, Refusal, Reply, Store};
@@ -85,6 +85,17 @@ impl Blocking {
 
     fn feeds(&self, request: &Command) -> bool {
         !self.waiters.fed_keys(request.commands()).is_empty()
+    }
+
+    /// The replies that wait for an attempt also wait for the waiters that it feeds.
+    fn follow_move(&mut self, attempt: &Command) {
+        let fed = self.waiters.demands(&fed_by(attempt));
+        for (destination, _) in fed {
+            let used = Footprint::of(attempt).keys;
+            let waiting =
+                self.withheld.iter_mut().filter(|it| it.keys.iter().any(|key| used.contains(key)));
+            waiting.for_each(|reply| reply.keys.push(destination));
+        }
     }
 
     /// Raises the fences for a write that is being proposed.
@@ -190,6 +201,10 @@ impl<E: Engine> Slots<E> {
             state.blocking.waiters.due_attempts(|keys| state.locks.has_granted(keys))
         {
             let is_read = attempt.is_read();
+            self.shards
+                .get_mut(group)
+                .into_iter()
+                .for_each(|it| it.state.blocking.follow_move(&attempt));
             let id = self.overtake_locks(group, id, attempt, cx);
             let Some(replica) = self.shards.get_mut(group) else { return };
             replica.state.blocking.waiters.note_attempt(waiter, id, is_read);

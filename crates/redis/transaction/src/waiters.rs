@@ -26,10 +26,8 @@ impl<C: Cluster> Attempt<'_, C> {
 
     /// The keys whose waiters must be served before the client gets its reply, because they use other keys.
     pub(crate) fn unsettled(&self) -> Footprint {
-        // Waiters may feed each other, so one never waits for the next.
-        let awaited = self.awaited.iter().filter(|(_, demand)| {
-            !self.plan.has_offer && demand.reaches_other_keys(self.feeds_several)
-        });
+        let awaited =
+            self.awaited.iter().filter(|(_, demand)| demand.reaches_other_keys(self.feeds_several));
         Footprint { keys: awaited.map(|(key, _)| *key).collect(), ..Footprint::default() }
     }
 

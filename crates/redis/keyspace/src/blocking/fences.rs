@@ -43,15 +43,20 @@ impl Waiters {
         })
     }
 
-    /// The keys with waiters that a transaction may write.
+    /// The keys with waiters that a transaction may write. Only an attempt meets a fenced one, and must not wait for its
+    /// waiters: they may be waiting for that attempt.
     pub(crate) fn demands(&self, footprint: &Footprint) -> Vec<(Position, Demand)> {
         let written = self.queues_in(footprint).take_while(|_| footprint.writes);
-        written.map(|(key, queue)| (*key, queue.demand())).collect()
+        written
+            .filter(|(_, queue)| !queue.is_fenced())
+            .map(|(key, queue)| (*key, queue.demand()))
+            .collect()
     }
 
     /// Notes that the transaction with this lock may feed several keys, in whichever shards.
     pub(crate) fn expect_several(&mut self, footprint: &Footprint) {
-        for (key, _) in self.demands(footprint) {
+        let written = self.queues_in(footprint).take_while(|_| footprint.writes);
+        for key in written.map(|(key, _)| *key).collect::<Vec<_>>() {
             self.queues.entry(key).and_modify(|queue| queue.is_one_of_several = true);
         }
     }
