@@ -161,7 +161,6 @@ fn response(response: &NodeResponse) -> Label {
         NodeResponse::Digest(Ok(digest)) => format!("digest up to {}", digest.upto.0).into(),
         NodeResponse::Transfer(Ok(())) => "begun".into(),
         NodeResponse::Status(status) => format!("{status:?}").into(),
-        NodeResponse::Orphans(orphans) => format!("{orphans:?}").into(),
     }
 }
 

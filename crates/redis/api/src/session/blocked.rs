@@ -97,7 +97,7 @@ impl Session {
             }
             let on_blocked = || client.about().is_blocked = true;
             match timeout_at(until, seniority.wait(&shards, &attempt, on_blocked)).await {
-                Ok(Some(reservation)) => Chance::Reserved(reservation),
+                Ok(Some(reservation)) => Chance::Reserved(Box::new(reservation)),
                 Err(_) if seniority.was_registered() => Chance::TimedOut,
                 Ok(None) | Err(_) => Chance::Attempt,
             }

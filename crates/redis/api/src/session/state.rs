@@ -70,7 +70,7 @@ pub(crate) struct Blocked {
 pub(crate) enum Chance {
     /// Its command may find something.
     Attempt,
-    Reserved(Reservation),
+    Reserved(Box<Reservation>),
     /// Its time is over, and its shards had nothing.
     TimedOut,
 }

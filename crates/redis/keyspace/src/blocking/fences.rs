@@ -155,7 +155,7 @@ impl Waiters {
                 || !self.only_adds(request))
     }
 
-    /// Whether a request only appends to keys with waiters, so that these get the same elements before it and after it. That would
+    /// Whether a request only appends to keys with waiters, so that these get the same elements either way. That would
     /// keep a fence up indefinitely, so it ends at the next tick.
     pub(super) fn only_appends(&self, request: &Command) -> bool {
         request.commands().iter().all(|command| {

@@ -13,7 +13,7 @@ use crate::{StoreLevel, bitmap, collection, eviction, geo, message, rate_limit, 
 const RELEASED: (u8, u32) = (6, 2_528_244_553);
 
 /// The bytes before the tag of each kind of command. A zero is an empty key or name.
-const COMMANDS: [(&str, &[u8]); 23] = [
+const COMMANDS: [(&str, &[u8]); 24] = [
     ("command", &[]),
     ("collection", &[27]),
     ("named", &[27, 1, 2, 0]),

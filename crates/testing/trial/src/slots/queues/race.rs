@@ -1,7 +1,7 @@
 //! A client blocks on an empty list, and a rival pushes two elements and pops one. The rival must not come first.
 //!
-//! A fault may end the registration, and then the rival may win. So the waiter never presents its ticket. If it gets an offer with
-//! its first ticket, one leader has known it from before the push until after the rival's pop.
+//! A fault may end the registration, and then the rival may win. So the waiter never presents its ticket. If it gets an offer
+//! with its first ticket, one leader has known it from before the push until after the rival's pop.
 
 use bytes::Bytes;
 use quorate_redis::blocking::{Block, Poll, Status, WaiterId};
