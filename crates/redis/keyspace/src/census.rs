@@ -44,6 +44,8 @@ pub(crate) struct Censuses {
     /// The writes that wait for the present census, and those that wait for the next.
     covered: Vec<Deferred>,
     deferred: Vec<Deferred>,
+    /// The shards of all those writes.
+    queued: BTreeSet<GroupId>,
 }
 
 struct Deferred {
@@ -132,8 +134,8 @@ impl<E: Engine> Slots<E> {
             self.shards.answer(group, origin, answer, cx);
             return None;
         }
-        let Censuses { covered, deferred, .. } = &self.census;
-        let has_queue = covered.iter().chain(deferred).any(|it| it.group == group);
+        let Censuses { covered, deferred, queued, .. } = &self.census;
+        let has_queue = queued.contains(&group);
         let is_overloaded = covered.len() + deferred.len() >= self.config.raft.requests_max;
         let overtakes =
             has_queue && !command.is_read() && (command.takes_room() || command.has_call());
@@ -147,6 +149,7 @@ impl<E: Engine> Slots<E> {
         let Some(replica) = self.shards.get(group) else { return Some(command) };
         let (term, since_tick) = (replica.raft().term(), self.shards.ticks());
         self.census.deferred.push(Deferred { group, term, since_tick, origin, command });
+        self.census.queued.insert(group);
         None
     }
 
@@ -217,18 +220,26 @@ impl<E: Engine> Slots<E> {
         self.release_deferred(cx);
     }
 
+    /// Dispatches the writes that have credit now. Those that arrived during the census follow in order, so that a queue ends.
     fn release_deferred(&mut self, cx: &mut Context<'_>) {
+        let covered = std::mem::take(&mut self.census.covered).into_iter().map(|it| (it, true));
+        let later = std::mem::take(&mut self.census.deferred).into_iter().map(|it| (it, false));
+        self.census.queued.clear();
         let mut left = Vec::new();
-        for write in std::mem::take(&mut self.census.covered) {
+        for (write, is_covered) in covered.chain(later) {
             let Deferred { group, origin, .. } = write;
             let is_current = self.shards.can_serve(group, Access::Write)
                 && self.shards.get(group).is_some_and(|it| it.raft().term() == write.term)
                 && self.shards.ticks() <= write.since_tick + DEFERRED_TICKS_MAX;
             let may_wait = write.command.as_cross_shard().is_none()
                 || self.shards.ticks() <= write.since_tick + LOCKED_TICKS_MAX;
+            let overtakes = !is_covered && self.census.queued.contains(&group);
             if !is_current {
                 self.shards.answer(group, origin, Err(Failure::Unavailable), cx);
-            } else if may_wait && self.defers(group, &write.command, true, cx.host) {
+            } else if may_wait
+                && (overtakes || self.defers(group, &write.command, is_covered, cx.host))
+            {
+                self.census.queued.insert(group);
                 left.push(write);
             } else {
                 self.dispatch(group, origin, write.command, cx);
