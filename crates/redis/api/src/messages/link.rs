@@ -47,8 +47,14 @@ async fn run(hub: Arc<Hub>, first: Slot, changes: Arc<Notify>, complete_upto: Op
             Ok(Ok(Reply::Done)) if is_poll && Instant::now() < deadline => continue,
             _ => None,
         };
+        if !is_subscribed {
+            // Publishers do not wait for a link without topics, so its queued messages may be overtaken. A new subscriber must
+            // not get them, and has missed nothing: it gets a new registration.
+            request = Listen::new(hub.name, first, None);
+            continue;
+        }
         if let Some(delivery) = delivery {
-            take(&hub, &mut request, version, is_subscribed, delivery);
+            take(&hub, &mut request, version, delivery);
             (heard, flushed) = (Instant::now(), Instant::now());
             continue;
         }
@@ -63,20 +69,11 @@ async fn run(hub: Arc<Hub>, first: Slot, changes: Arc<Notify>, complete_upto: Op
 }
 
 /// Passes on what the shard has answered to a request with a version of the subscriptions, and prepares the next request.
-fn take(
-    hub: &Arc<Hub>,
-    request: &mut Listen,
-    version: u64,
-    is_subscribed: bool,
-    delivery: Delivery,
-) {
+fn take(hub: &Arc<Hub>, request: &mut Listen, version: u64, delivery: Delivery) {
     let has_listened = request.complete_upto.is_some();
     if let Some(gap) = request.advance(&delivery) {
         hub.report(request.slot, gap);
     }
-    // Publishers do not wait for a link without topics. Its last messages may be overtaken, which is no gap for a new subscriber.
-    if is_subscribed {
-        hub.fan_out(delivery.events);
-    }
+    hub.fan_out(delivery.events);
     hub.confirm(request.slot, version, delivery.last, has_listened);
 }
