@@ -111,3 +111,12 @@ def test_shards_that_are_down_hold_up_no_other(cluster):
     homes["a"].kill()
     replies = client.ask_all(sets(f"{{{tag}}}", 0.6))
     assert 0.35 * JOBS < replies.count(OK) < 0.45 * JOBS and replies[-1] == OOM
+
+
+def test_a_client_with_noloop_meets_the_limit_as_any_other(cluster):
+    client = start(cluster, "noeviction", nodes=1)
+    assert client.ask("CLIENT", "TRACKING", "ON", "NOLOOP") == OK
+    assert client.ask("MSET", *(word for words in sets("key", 0.8) for word in words[1:])) == OK
+    refused = errors(client, sets("{a}", 0.5))
+    assert refused and all(error == OOM for error in refused)
+    assert client.ask("SET", "{a}", 1) == OOM

@@ -283,4 +283,9 @@ impl crate::Command {
         let crate::Command::Extended(extended) = self else { return None };
         if let Extended::Message(message) = &**extended { Some(message) } else { None }
     }
+
+    /// Whether it is a [`Message::Sign`]. That belongs to the command after it, so no batch may end with it.
+    pub fn is_signature(&self) -> bool {
+        matches!(self.as_message(), Some(Message::Sign { .. }))
+    }
 }

@@ -140,7 +140,8 @@ impl Plan {
             spanning: BTreeSet::new(),
             has_script: request.has_call(),
             has_offer: request.as_block().is_some(),
-            is_divisible: request.parts().len() > 1 && !request.has_call(),
+            is_divisible: request.parts().iter().filter(|it| !it.is_signature()).count() > 1
+                && !request.has_call(),
             has_restarted: false,
             author,
             deadline,

@@ -8,7 +8,6 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex};
 
 use quorate_redis::footprint::Footprint;
-use quorate_redis::message::Message;
 use quorate_redis::slot::Position;
 use quorate_redis::{Command, Reply};
 use quorate_redis_transaction::ScriptSite;
@@ -145,7 +144,7 @@ fn can_share(request: &Command) -> bool {
     !is_conditional
         && !request.is_read()
         && request.as_block().is_none()
-        && !matches!(commands.first().and_then(Command::as_message), Some(Message::Sign { .. }))
+        && !commands.first().is_some_and(Command::is_signature)
         && commands.len() <= COMMANDS_MAX
         && commands.iter().map(Command::bytes).sum::<usize>() <= BYTES_MAX
 }

@@ -6,7 +6,7 @@ use quorate_redis::message::Message;
 use quorate_redis::{Command, Reply, Slot};
 use quorate_redis_transaction::ScriptSite;
 
-use crate::keyspace::{Asking, Keyspace, Topology};
+use crate::keyspace::{Asking, Keyspace, Topology, Unavailable};
 
 /// Puts a [`Message::Sign`] before the commands of each write, and takes its reply off again.
 pub(crate) struct Signed {
@@ -38,12 +38,15 @@ impl Signed {
         };
         let sent = send(command);
         Box::pin(async move {
-            let mut replies = match sent.await? {
-                Reply::List(replies) => replies.into_iter().skip(1),
-                whole => return Ok(whole),
-            };
-            let only = if is_single { replies.next() } else { None };
-            Ok(only.unwrap_or_else(|| Reply::List(replies.collect())))
+            match sent.await? {
+                // A leader of an older version ends a batch after its signature when it is out of memory.
+                Reply::List(replies) if replies.len() < 2 => {
+                    Err(Unavailable::NotDone("the shard has not executed the command".into()))
+                }
+                Reply::List(mut replies) if is_single => Ok(replies.swap_remove(1)),
+                Reply::List(mut replies) => Ok(Reply::List(replies.split_off(1))),
+                whole => Ok(whole),
+            }
         })
     }
 }

@@ -7,6 +7,7 @@ use quorate_redis::command::{Expiry, Kind, Set, SetCondition, UnixMillis};
 use quorate_redis::eviction::{Eviction, Policy};
 use quorate_redis::extended::Extended;
 use quorate_redis::lock::Lock;
+use quorate_redis::message::Message;
 use quorate_redis::store::eviction::{Census, Evictor};
 use quorate_redis::{Command, Refusal, Reply, Slot, SlotRange, Store, wire};
 
@@ -314,4 +315,17 @@ fn a_shard_that_was_split_off_counts_before_it_answers() {
     let mut whole = Shard::new(200 * KEY_BYTES, Policy::NoEviction);
     (0..150).for_each(|number| _ = whole.ask(set(key("{a}", number), Expiry::Never)));
     assert_eq!(Pair::split(whole).fill("{b}", Expiry::Never, 1), 51);
+}
+
+#[test]
+fn a_signed_batch_is_cut_and_refused_as_an_unsigned_one() {
+    let mut shard = Shard::new(KEY_BYTES * 3 / 2, Policy::NoEviction);
+    let writes = (0..3).map(|number| set(key("{a}", number), Expiry::Never));
+    let batch =
+        Command::Batch([Message::Sign { author: 1 }.into()].into_iter().chain(writes).collect());
+    assert_eq!(shard.ask(batch.clone()), Reply::List(vec![Reply::Done; 3]));
+    assert_eq!(
+        shard.ask(batch),
+        Reply::List(vec![Reply::Done, OUT_OF_MEMORY, OUT_OF_MEMORY, OUT_OF_MEMORY])
+    );
 }

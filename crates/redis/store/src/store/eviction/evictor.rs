@@ -17,7 +17,7 @@ use quorate_engine::{Engine, EngineError};
 use super::accesses::Accesses;
 use super::account::{Account, Urgency};
 use super::census::{Census, Pressure, Report, SLACK_DIVISOR};
-use super::growth::{RECORD_BYTES, fitting, growth, parts, refuse, refuse_all};
+use super::growth::{RECORD_BYTES, cut, fitting, growth, parts, refuse, refuse_all};
 use super::victims::{Key, Sampler, Search, Victims};
 use crate::command::{Command, UnixMillis};
 use crate::eviction::{Eviction, Measure, Policy};
@@ -187,9 +187,7 @@ impl Evictor {
                 }
                 eviction = Step::evicting(victims);
             }
-            if let Command::Batch(commands) = &mut command {
-                commands.truncate(length);
-            }
+            cut(&mut command, length);
             effect.added_bytes = bytes;
         }
         self.observe(store, now, &mut command);
@@ -375,9 +373,7 @@ fn fit_to_grant(command: &mut Command, account: &Account, room: u64, bytes_max: 
         }
         (_, fitted) => fitted,
     };
-    if let Command::Batch(commands) = command {
-        commands.truncate(length);
-    }
+    cut(command, length);
     bytes
 }
 

@@ -8,12 +8,26 @@ use crate::eviction::Eviction;
 /// About what the smallest record counts.
 pub(super) const RECORD_BYTES: u64 = 16;
 
-/// What is let in or refused on its own: each command of a batch, and a transaction as a whole.
+/// What is let in or refused on its own: each command of a batch after its signature, and a transaction as a whole.
 pub(super) fn parts(command: &mut Command) -> &mut [Command] {
     match command {
-        Command::Batch(commands) => commands,
+        Command::Batch(commands) => {
+            let first = first_part(commands);
+            &mut commands[first..]
+        }
         command => std::slice::from_mut(command),
     }
+}
+
+/// Ends a batch after so many of its [`parts`].
+pub(super) fn cut(command: &mut Command, length: usize) {
+    if let Command::Batch(commands) = command {
+        commands.truncate(first_part(commands) + length);
+    }
+}
+
+fn first_part(commands: &[Command]) -> usize {
+    commands.first().is_some_and(Command::is_signature).into()
 }
 
 /// About how many bytes a command brings; 0 if it needs no room. A script is taken to store its arguments.
