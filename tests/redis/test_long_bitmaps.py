@@ -76,3 +76,12 @@ def test_long_bitmaps_move_to_and_from_valkey(cluster, last, dense_mib):
         assert ours.ask("FLUSHALL") == OK
         subprocess.run([cluster.binary, "redis", "import", file, "--to", f"127.0.0.1:{node.redis_port}"], check=True, timeout=WITHIN_S)
         compare(ours, theirs, reads("sparse") + reads("dense"))
+
+
+def test_a_long_count_beside_writes_keeps_its_place(cluster):
+    ours, theirs, _ = start(cluster)
+    pages = [("SETBIT", "b", 8 * 4096 * page - 1, 1) for page in range(1, 8000)]
+    mixed = [("INCR", "n"), ("SETBIT", "b", 0, 1), ("BITCOUNT", "b"), ("SETBIT", "b", 0, 0), ("BITCOUNT", "b")]
+    script = ("EVAL", "return redis.call('INCR', KEYS[1])", 1, "n")
+    for commands in (pages, mixed, [script, *mixed], [("WATCH", "b"), ("MULTI",), *mixed, ("EXEC",)]):
+        assert ours.ask_all(commands) == theirs.ask_all(commands)

@@ -1,5 +1,6 @@
 //! A keyspace in memory, for tests and for trying the API out: some shards in one process, and nothing is durable.
 //! They have no locks, so they refuse transactions across shards as a cluster below feature level 9 does.
+//! That includes a long read in a pipeline or `MULTI` that also writes.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;

@@ -145,8 +145,8 @@ pub enum Refusal {
     /// It needs keys of another shard, or a script has met a locked key. A transaction across shards can execute it.
     #[error("the keys are in several shards")]
     OtherShard,
-    /// A script would hold up the event loop. A transaction across shards can execute it.
-    #[error("the script is too long for a round")]
+    /// A script, or a read beside a write, would hold up the event loop. A transaction across shards can execute it.
+    #[error("the command is too long for the event loop")]
     Slow,
     /// A transaction has its keys. It can be sent again.
     #[error("a key is locked")]

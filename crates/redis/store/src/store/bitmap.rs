@@ -16,8 +16,6 @@ use crate::reply::{Refusal, Reply};
 
 /// How many bytes a search or a count reads in one step.
 const STEP_BYTES: usize = 64 << 10;
-/// The least that a page counts when it is combined, however short its record is.
-const COMBINED_PAGE_BYTES_MIN: usize = 512;
 
 /// Pieces of a string in order, each with its offset. The bytes between them are zeros.
 type Pieces<'a> = Box<dyn Iterator<Item = Outcome<(usize, Bytes)>> + 'a>;
@@ -128,8 +126,7 @@ impl<E: Engine> Store<E> {
             StoredString::Paged(pages) if self.has_long_bitmaps() => {
                 Box::new(self.page_records(pages, &(start..end)).map(move |stored| {
                     let (offset, record) = stored?;
-                    self.count_bytes(record.len());
-                    let page = page_record::decode(record)?;
+                    let page = self.decode_page(record)?;
                     let within = |at: usize| at.saturating_sub(offset).min(page.len());
                     Ok((offset.max(start), page.slice(within(start)..within(end))))
                 }))
@@ -175,7 +172,8 @@ impl<E: Engine> Store<E> {
         match string {
             StoredString::Paged(pages) if self.has_long_bitmaps() => {
                 for stored in self.page_records(pages, &(0..string.length())) {
-                    self.spend_bytes(total, stored?.1.len().max(COMBINED_PAGE_BYTES_MIN))?;
+                    stored?;
+                    self.spend_bytes(total, PAGE_BYTES)?;
                 }
             }
             _ => self.spend_bytes(total, string.length())?,

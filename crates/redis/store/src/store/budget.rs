@@ -39,6 +39,11 @@ pub(super) struct Budget {
     traffic_at_reset: Cell<u64>,
     /// What is left of a [slice](Budget::begin_slice).
     slice: Cell<Option<u64>>,
+    /// Whether a [logged read](Budget::begin_logged_read) runs.
+    is_reading: Cell<bool>,
+    /// What logged reads were charged, in the records of a slice, and the same for the earlier commands of a batch.
+    read_records: Cell<u64>,
+    earlier_read_records: Cell<u64>,
 }
 
 /// Why a command collects elements in memory.
@@ -67,12 +72,14 @@ impl Budget {
     pub(super) fn reset(&self) {
         self.renew();
         self.earlier_work.set(0);
+        self.earlier_read_records.set(0);
         self.traffic_at_reset.set(self.traffic());
     }
 
     /// Gives the next command of a batch the budget that it would have alone.
     pub(super) fn renew(&self) {
         add(&self.earlier_work, self.work.take());
+        add(&self.earlier_read_records, self.read_records.take());
         self.written.set(0);
     }
 
@@ -86,10 +93,35 @@ impl Budget {
         self.slice.take() == Some(0)
     }
 
-    /// Counts a record, or some work on bytes in memory.
-    pub(super) fn spend_slice(&self, bytes: u64) {
-        self.slice
-            .update(|left| left.map(|left| left.saturating_sub(1 + bytes / SLICE_RECORD_BYTES)));
+    /// As [`Budget::begin_slice`], for a read in a log entry. Only charged work counts, so all replicas give up the same read.
+    pub(super) fn begin_logged_read(&self) {
+        self.is_reading.set(true);
+    }
+
+    /// Returns whether the read is too long for the event loop. Then its result means nothing.
+    pub(super) fn end_logged_read(&self) -> bool {
+        self.is_reading.set(false);
+        self.is_read_slow()
+    }
+
+    fn is_read_slow(&self) -> bool {
+        self.read_records.get() > SLICE_RECORDS
+    }
+
+    /// Counts work on bytes in memory against a slice or a logged read. It must be the same on all replicas.
+    pub(super) fn count_computation(&self, bytes: u64) {
+        self.spend_slice(bytes);
+        self.charge_read(bytes);
+    }
+
+    fn charge_read(&self, bytes: u64) {
+        if self.is_reading.get() && self.is_charging() {
+            add(&self.read_records, slice_records(bytes));
+        }
+    }
+
+    fn spend_slice(&self, bytes: u64) {
+        self.slice.update(|left| left.map(|left| left.saturating_sub(slice_records(bytes))));
     }
 
     /// Stops charging. Returns the argument for [`Budget::set_charging`] that resumes it.
@@ -117,8 +149,9 @@ impl Budget {
 
     /// Fails if the present command has exceeded the budget.
     pub(super) fn check(&self) -> Result<(), EngineError> {
-        let is_exceeded =
-            self.written.get() > WRITTEN_BYTES_MAX || self.work.get() > WORK_BYTES_MAX;
+        let is_exceeded = self.written.get() > WRITTEN_BYTES_MAX
+            || self.work.get() > WORK_BYTES_MAX
+            || self.is_read_slow();
         if (is_exceeded && self.is_charging()) || self.slice.get() == Some(0) {
             let why = Refusal::OverBudget.to_string();
             return Err(EngineError::Io { action: "read", what: "a record".into(), why });
@@ -127,6 +160,7 @@ impl Budget {
     }
 
     pub(super) fn charge_work(&self, bytes: u64) {
+        self.charge_read(bytes);
         if self.is_charging() {
             add(&self.work, bytes);
         }
@@ -140,9 +174,10 @@ impl Budget {
         }
     }
 
-    /// Whether the entry has done more than [`STEP_BYTES`] of work.
+    /// Whether the entry has done more than [`STEP_BYTES`] of work, or more than a slice of logged reads.
     pub(super) fn is_step_spent(&self) -> bool {
         self.earlier_work.get() + self.work.get() > STEP_BYTES
+            || self.earlier_read_records.get() + self.read_records.get() > SLICE_RECORDS
     }
 
     /// All bytes that this replica has read and written, charged or not. Replicas differ in it, so no reply may depend on it.
@@ -164,6 +199,10 @@ impl Budget {
 /// What a record counts.
 pub(super) fn cost(key: &[u8], value: &[u8]) -> u64 {
     (key.len() + value.len()) as u64 + RECORD_OVERHEAD_BYTES
+}
+
+fn slice_records(bytes: u64) -> u64 {
+    1 + bytes / SLICE_RECORD_BYTES
 }
 
 fn add(counter: &Cell<u64>, bytes: u64) {

@@ -45,18 +45,35 @@ impl<E: Engine> Store<E> {
             return Ok(reply);
         }
         let is_bounded = self.is_bounded();
+        let bounds_reads = self.rules() >= StoreLevel::CrossShard && !request.is_read();
+        let execute = |store: &mut Self, command: &Command| match bounds_reads && command.is_read()
+        {
+            true => store.execute_logged_read(command),
+            false => store.execute_single(command),
+        };
         if let Command::Batch(_) = request {
             return each(request, is_bounded, |command| {
                 self.pending.budget.renew();
-                let reply = self.atomically(|store| store.execute_single(command))?;
+                let reply = self.atomically(|store| execute(store, command))?;
                 Ok(self.executed(reply))
             });
         }
         self.atomically(|store| {
             each(request, is_bounded, |command| {
-                store.execute_single(command).map(|reply| store.executed(reply))
+                execute(store, command).map(|reply| store.executed(reply))
             })
         })
+    }
+
+    /// Executes a read that shares its entry with a write. A long one is left to a transaction, which logs only the writes.
+    fn execute_logged_read(&mut self, command: &Command) -> Result<Reply, EngineError> {
+        self.pending.budget.begin_logged_read();
+        let reply = self.execute_single(command);
+        if self.pending.budget.end_logged_read() {
+            Ok(Reply::Refused(Refusal::Slow))
+        } else {
+            reply
+        }
     }
 
     /// Executes a request that only reads.
@@ -173,7 +190,7 @@ fn batch(
             break;
         }
         replies.push(reply);
-        if ends_batch || bytes > BATCH_BYTES || passed > ELEMENTS_MAX {
+        if (ends_batch || bytes > BATCH_BYTES || passed > ELEMENTS_MAX) && !command.is_signature() {
             break;
         }
     }

@@ -183,6 +183,18 @@ impl<E: Engine> Store<E> {
         })
     }
 
+    /// The page in a record that a scan has charged. A sparse record counts as the bytes that it decodes to.
+    pub(super) fn decode_page(&self, record: Bytes) -> Result<Bytes, EngineError> {
+        let (stored_bytes, page) = (record.len(), page_record::decode(record)?);
+        self.count_bytes(page.len());
+        if page.len() > stored_bytes {
+            let added = (page.len() - stored_bytes) as u64;
+            self.pending.budget.add_traffic(added);
+            self.pending.budget.charge_work(added);
+        }
+        Ok(page)
+    }
+
     /// Notes work on so many bytes, so that a batch of long commands ends early.
     pub(super) fn count_bytes(&self, bytes: usize) {
         self.passed.set(self.passed.get() + (bytes / BYTES_PER_ELEMENT) as u64);

@@ -207,7 +207,7 @@ impl<E: Engine> Store<E> {
         }
         // A cell takes about as long as eight bytes of a bitmap.
         self.count_bytes(8 * cells);
-        self.pending.budget.spend_slice(8 * cells as u64);
+        self.pending.budget.count_computation(8 * cells as u64);
         self.pending.budget.check()?;
         let (one, other) = (self.all_bytes(&one)?, self.all_bytes(&other)?);
         let runs = subsequence::runs(&one, &other);

@@ -232,3 +232,27 @@ fn a_long_bitmap_is_put_together_from_its_parts() {
     assert_eq!(apply(&mut other, Command::Length { key: key() }), Reply::Integer(1 << 29));
     assert!(parts(&mut other) == payloads);
 }
+
+/// A store whose bitmap has one bit at the end of each of so many pages.
+fn with_sparse_pages(pages: usize) -> Store {
+    let mut store = Store::in_memory();
+    for page in 1..=pages {
+        apply(&mut store, set_bit(8 * PAGE_BYTES * page - 1, true));
+    }
+    store
+}
+
+#[test]
+fn sparse_pages_count_as_the_bytes_that_they_decode_to() {
+    let mut store = with_sparse_pages(8000);
+    assert_eq!(store.read_briefly(UnixMillis(1), &count(key())), Ok(None));
+    assert_eq!(
+        apply(&mut store, Command::Transaction(vec![set_bit(0, true), count(key())])),
+        Reply::Refused(Refusal::Slow)
+    );
+    let union = Bitmap::Combine { operator: Operator::Or, to: key(), from: vec![key(); 9] };
+    assert_eq!(
+        apply(&mut store, Extended::Bitmap(union).into()),
+        Reply::Refused(Refusal::TooManyBytes)
+    );
+}

@@ -173,3 +173,32 @@ fn a_store_that_must_not_flush_does_not_wait_for_a_flush() {
     store.postpone_flush();
     assert!(!store.is_saturated());
 }
+
+#[test]
+fn a_long_read_beside_a_write_is_left_to_a_transaction_only_at_the_latest_level() {
+    let read = |times| Command::Exists { keys: vec![key(0); times] };
+    let write = |number| set(number, 1, Expiry::Never);
+    let (slow, long) = (Reply::Refused(Refusal::Slow), vec![write(0), read(40_000), write(1)]);
+    let halves = vec![write(0), read(20_000), read(20_000), write(1)];
+    let mut store = Store::in_memory();
+    for commands in [&long, &halves] {
+        assert_eq!(apply(&mut store, Command::Transaction(commands.clone())), slow);
+        assert_eq!(store.keys(), 0);
+    }
+    assert_eq!(
+        apply(&mut store, Command::Batch(long.clone())),
+        Reply::List(vec![Reply::Done, slow])
+    );
+    let half = Reply::Integer(20_000);
+    assert_eq!(
+        apply(&mut store, Command::Batch(halves)),
+        Reply::List(vec![Reply::Done, half.clone(), half])
+    );
+    assert_eq!(store.keys(), 1);
+
+    let all = Reply::List(vec![Reply::Done, Reply::Integer(40_000), Reply::Done]);
+    assert_eq!(store.fork(UnixMillis(1), false).run(&long, None).unwrap(), all);
+    let mut old = old_store();
+    apply(&mut old, Command::RaiseLevel(StoreLevel::ShardWide));
+    assert_eq!(apply(&mut old, Command::Batch(long)), all);
+}

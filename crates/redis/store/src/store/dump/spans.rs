@@ -29,8 +29,7 @@ impl<E: Engine> Store<E> {
                 part.next = Some(Bytes::copy_from_slice(&(offset as u32).to_be_bytes()));
                 break;
             }
-            self.count_bytes(record.len());
-            for span in Element::spans(offset as u64, &page_record::decode(record)?) {
+            for span in Element::spans(offset as u64, &self.decode_page(record)?) {
                 bytes += span.bytes();
                 part.elements.push(span);
             }

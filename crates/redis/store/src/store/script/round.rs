@@ -12,7 +12,6 @@ use crate::collection::ELEMENTS_MAX;
 use crate::command::{Command, UnixMillis};
 use crate::eviction::Policy;
 use crate::level::StoreLevel;
-use crate::message::Message;
 use crate::reply::{Refusal, Reply};
 use crate::script::{Call, Data, Evaluator, Round, WRITTEN_BYTES_MAX};
 use crate::store::Store;
@@ -181,8 +180,13 @@ impl<E: Engine> Evaluating<'_, E> {
     /// Returns the reply to a call or another single command, and whether it is aborted.
     fn command(&mut self, command: &Command) -> Result<(Reply, bool), EngineError> {
         let Some(call) = command.as_call() else {
-            let reply = self.single(command.clone())?.unwrap_or_else(Reply::Refused);
-            return Ok(self.with_verdict(reply));
+            if self.is_free.is_some() && command.is_read() {
+                self.store.pending.budget.begin_slice();
+            }
+            let reply = self.single(command.clone());
+            let reply =
+                if self.store.pending.budget.end_slice() { Err(Refusal::Slow) } else { reply? };
+            return Ok(self.with_verdict(reply.unwrap_or_else(Reply::Refused)));
         };
         match self.store.refuse(command) {
             Some(refused) => Ok(self.with_verdict(refused)),
@@ -272,7 +276,7 @@ impl<E: Engine> Evaluating<'_, E> {
         let reply = self.store.execute_single(&command)?;
         self.replied_bytes += reply.bytes();
         let is_of_state = command.as_message().is_none();
-        self.is_signed |= matches!(command.as_message(), Some(Message::Sign { .. }));
+        self.is_signed |= command.is_signature();
         self.round.writes.push(command);
         self.round.written.push(is_of_state.then(|| reply.clone()));
         Ok(Ok(reply))
