@@ -103,6 +103,7 @@ pub const TRANSACTION_MUTANTS: &[&str] = &[
     "ignores_watches_across_shards",
     "splits_under_locks",
     "removes_locked_keys",
+    "binds_no_entry_to_its_term",
 ];
 
 type Answer = Result<Reply, Failure>;

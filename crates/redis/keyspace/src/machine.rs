@@ -262,6 +262,7 @@ impl<E: Engine> StateMachine for SlotState<E> {
 
     fn requires_term(&self) -> bool {
         self.store.rules() >= StoreLevel::CrossShard
+            && !self.mutants.has("binds_no_entry_to_its_term")
     }
 }
 

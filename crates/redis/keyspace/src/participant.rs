@@ -20,7 +20,7 @@ use quorate_redis::{Command, Refusal, Reply};
 
 use crate::locks::{LEASE_TICKS, Lock, Parked, Stage};
 use crate::requests::{BACKGROUND, Purpose};
-use crate::{Answer, SlotShard, Slots, waits};
+use crate::{Answer, SlotShard, SlotState, Slots, waits};
 use runs::Workspace;
 
 /// For how many ticks a coordinator's request is held. That is less than the time after which its sender takes it for late.
@@ -95,6 +95,13 @@ fn release_ended<E: Engine>(replica: &mut SlotShard<E>) {
     };
     let ended: Vec<_> = state.locks.holders().filter(has_ended).map(|(id, _)| id).collect();
     ended.into_iter().for_each(|id| state.locks.release(id));
+}
+
+impl<E: Engine> SlotState<E> {
+    /// Whether this replica has a lock, a fork, or a request that waits for one.
+    pub fn has_locks(&self) -> bool {
+        self.locks.len() + self.participant.workspaces.len() + self.participant.polls.len() > 0
+    }
 }
 
 impl<E: Engine> Slots<E> {

@@ -14,7 +14,10 @@ use crate::ensemble::{Ensemble, Tallies};
 use crate::levels::RollingUpgrade;
 use crate::losses::LostDisks;
 use crate::ranges::{self, RangeTrial};
-use crate::slots::{self, Growth, PlannedStops, PubSub, Queues, SlotTrial, Timed, WrongClocks};
+use crate::slots::transactions::Profile;
+use crate::slots::{
+    self, Growth, PlannedStops, PubSub, Queues, SlotTrial, Timed, Transactions, WrongClocks,
+};
 use crate::testbed::Testbed;
 
 /// Separates these draws from all others of the seed.
@@ -40,6 +43,8 @@ struct Setting {
     has_timed: bool,
     /// The feature level before a rolling upgrade, which brings the next one.
     upgrade_from: Option<Level>,
+    /// Redis transactions across shards.
+    has_transactions: bool,
 }
 
 impl Setting {
@@ -69,6 +74,15 @@ impl Setting {
             has_queues: percent(30),
             has_timed: percent(30) && !has_wrong_clocks && !is_calm,
             upgrade_from: has_upgrade.then_some(Level(LEVEL.0 - u32::from(percent(70)))),
+            has_transactions: percent(40),
+        }
+    }
+
+    fn transactions(&self, plan: &Plan) -> Profile {
+        Profile {
+            has_mishaps: !self.is_calm,
+            has_exact_clocks: self.has_timed,
+            ..Profile::of(plan)
         }
     }
 }
@@ -106,6 +120,7 @@ pub fn describe(seed: u64) -> String {
         (setting.has_users, ", users"),
         (setting.has_queues, ", queues"),
         (setting.has_timed, ", locks and expiry"),
+        (setting.has_transactions, ", transactions"),
     ];
     text.extend(options.into_iter().filter_map(|(is_on, words)| is_on.then_some(words)));
     text.extend(setting.upgrade_from.map(|level| format!(", an upgrade from level {}", level.0)));
@@ -140,6 +155,7 @@ pub(crate) fn run(mutants: Mutants, plan: &Plan, is_traced: bool) -> Outcome<Tal
         .with(PubSub::new(plan.bounds.operations, machines, setting.is_calm).starting_at(level))
         .with_if(setting.has_queues, Queues::new())
         .with_if(setting.has_timed, Timed::new())
+        .with_if(setting.has_transactions, Transactions::new(setting.transactions(plan), mutants))
         .with_if(
             setting.has_stops,
             PlannedStops::new(plan, machines, setting.is_calm).without_puts(),

@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{NodeId, RequestId};
+use quorate_node::error::Error;
 use quorate_node::service::NodeResponse;
 use quorate_node::{Envelope, Node};
+use quorate_redis::{Refusal, Reply};
 use quorate_sim::{Clients, Cluster, Loss, Workload};
 
 /// The tokens of a part's wake-ups are below this.
@@ -20,6 +22,11 @@ pub(crate) trait Part: Workload<Node> {
 
     /// Whether an unanswered request of this part is an etcd client's, and not an operator's.
     fn is_etcd_client(&self, _node: NodeId, _id: RequestId) -> bool {
+        false
+    }
+
+    /// Whether it repeats a Redis command that has met a lock, as the API does. Other parts are told that theirs did not happen.
+    fn handles_locks(&self) -> bool {
         false
     }
 
@@ -50,7 +57,11 @@ impl Ensemble {
     }
 
     pub(crate) fn tallies(&self) -> Tallies {
-        self.parts.iter().flat_map(|part| part.tally()).collect()
+        let mut tallies = Tallies::new();
+        for (name, count) in self.parts.iter().flat_map(|part| part.tally()) {
+            *tallies.entry(name).or_default() += count;
+        }
+        tallies
     }
 
     fn call(
@@ -92,6 +103,14 @@ impl Workload<Node> for Ensemble {
         let owner = self.owners[id.0 as usize];
         let is_etcd_client = self.parts[owner].is_etcd_client(node, id);
         self.parts.iter_mut().for_each(|part| part.observe(node, &response, is_etcd_client));
+        let response = match response {
+            NodeResponse::Slot(Ok(Reply::Refused(Refusal::Locked | Refusal::OtherShard)))
+                if !self.parts[owner].handles_locks() =>
+            {
+                NodeResponse::Slot(Err(Error::NoLeader))
+            }
+            response => response,
+        };
         self.call(owner, clients, |part, clients| part.reply(node, id, response, clients));
     }
 

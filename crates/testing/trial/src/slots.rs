@@ -15,6 +15,7 @@ mod scripts;
 mod stops;
 mod texts;
 mod timed;
+pub mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -54,6 +55,7 @@ pub(crate) use {
     queues::Queues,
     stops::PlannedStops,
     timed::Timed,
+    transactions::Transactions,
 };
 
 /// The name under which histories are tallied that were too hard to search.

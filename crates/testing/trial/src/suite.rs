@@ -89,7 +89,7 @@ impl Suite {
         if self.is_database(plan.replay.seed) {
             let Outcome { result, trace, workload: mut tallies } =
                 database::run(Mutants::NONE, plan, is_traced);
-            let undecided = tallies.remove(UNDECIDED).unwrap_or_default();
+            let undecided = tallies.remove(UNDECIDED).unwrap_or_default().min(1);
             // One history for each keyspace.
             return Outcome { result, trace, workload: coverage(2, undecided, tallies) };
         }

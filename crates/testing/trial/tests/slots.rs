@@ -6,6 +6,8 @@
 //! | [`CACHE`] | `CACHE_REPLAY` | `CACHE_SEEDS` |
 //! | [`TIMED`] | `TIMED_REPLAY` | `TIMED_SEEDS` |
 //! | [`QUEUES`] | `QUEUES_REPLAY` | `QUEUES_SEEDS` |
+//! | [`TRANSACTIONS`] | `TRANSACTIONS_REPLAY` | `TRANSACTIONS_SEEDS` |
+//! | [`HOT_KEY`] | `HOT_KEY_REPLAY` | `HOT_KEY_SEEDS` |
 //! | [`CLOCKS`] | `CLOCKS_REPLAY` | `CLOCKS_SEEDS` |
 //! | [`STOPS`] | `STOPS_REPLAY` | `STOPS_SEEDS` |
 //! | [`GROWTH`] | `GROWTH_REPLAY` | `GROWTH_SEEDS` |
@@ -19,6 +21,7 @@ use quorate_core::{Mutants, NodeId};
 use quorate_sim::{Bounds, Outcome, Plan, Replay, Until, run_seeds};
 use quorate_trial::ranges::costs::{Request, Setup, measure};
 use quorate_trial::ranges::detours::{self, Detour};
+use quorate_trial::slots::transactions::{self, scenarios};
 use quorate_trial::{Tallies, database, ranges, scale, slots};
 
 /// As in the binary: simulations are slower with the C library's allocator.
@@ -82,6 +85,22 @@ const QUEUES: Trial = Trial {
     bounds: slots::bounds,
     judge: slots::judge_queues,
 };
+const TRANSACTIONS: Trial = Trial {
+    prefix: "TRANSACTIONS",
+    arguments: "--test slots strictly_serializable",
+    seeds: 80,
+    bounds: transactions::bounds,
+    judge: transactions::judge,
+};
+
+const HOT_KEY: Trial = Trial {
+    prefix: "HOT_KEY",
+    arguments: "--test slots hot_key",
+    seeds: 8,
+    bounds: transactions::bounds,
+    judge: transactions::judge_hot_key,
+};
+
 const CLOCKS: Trial = Trial {
     prefix: "CLOCKS",
     arguments: "--test slots wrong_clocks",
@@ -275,6 +294,34 @@ fn queues_lose_nothing_give_nothing_twice_and_wake_their_clients() {
 fn the_judge_of_queues_catches_lost_wake_ups_and_repeated_writes() {
     QUEUES.catch(quorate_node::WAIT_MUTANTS, SEEDS_MAX);
     QUEUES.catch(&["takes_repeated_requests"], SEEDS_MAX);
+}
+
+#[test]
+fn redis_transactions_are_strictly_serializable_and_leave_nothing_behind() {
+    let Some(tallies) = TRANSACTIONS.stand() else { return };
+    assert_all_seen(tallies);
+}
+
+#[test]
+fn all_redis_transactions_on_a_hot_key_end() {
+    HOT_KEY.stand();
+}
+
+#[test]
+fn every_mutant_of_redis_transactions_is_caught() {
+    let mut missed =
+        [quorate_node::TRANSACTION_MUTANTS, quorate_redis_transaction::MUTANTS].concat();
+    for (mutant, scenario) in scenarios::all() {
+        scenario.run(Mutants::NONE).unwrap_or_else(|it| panic!("the scenario of {mutant}: {it}"));
+        if let Err(failure) = scenario.run(Mutants::only(mutant)) {
+            println!("{mutant:36} {:.90}", failure.what.lines().next().unwrap_or_default());
+            missed.retain(|name| *name != mutant);
+        }
+    }
+    assert_eq!(missed, ["locks_in_any_order"]);
+    HOT_KEY.catch(&missed, HOT_KEY.seeds);
+    // The random clients find bugs too.
+    TRANSACTIONS.catch(&["writes_past_locks", "recovers_without_asking"], TRANSACTIONS.seeds);
 }
 
 #[test]

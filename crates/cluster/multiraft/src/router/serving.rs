@@ -79,8 +79,9 @@ impl<M: Model> Shards<M> {
             Origin::Own(_) => None,
         };
         // Under the next leader, this node would answer from a memory that is no longer the leader's.
-        let binds =
-            cx.host.has_level() && (M::BINDS_TO_TERM || matches!(replies, Replies::LeaderOnly));
+        let binds = cx.host.has_level()
+            && (M::BINDS_TO_TERM || matches!(replies, Replies::LeaderOnly))
+            && !self.config().mutants().has("binds_no_entry_to_its_term");
         let term = self
             .get(group)
             .filter(|it| binds || it.state.requires_term())

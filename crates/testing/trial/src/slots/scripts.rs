@@ -8,9 +8,10 @@ use quorate_redis::script::{Call, Data, Evaluation, Evaluator, Script};
 use quorate_redis::{Command, Reply};
 
 use super::texts::TextInput;
+use super::transactions::script;
 use super::{KEYS, LISTS, command};
 
-/// Stands for Lua. Its one script reads a key, and appends its argument if it has one.
+/// Stands for Lua. Beside the scripts of transactions, it has one that reads a key, and appends its argument if it has one.
 #[derive(Debug)]
 pub(super) struct Interpreter;
 
@@ -29,6 +30,9 @@ pub(super) fn sometimes(number: u32, key: &'static str, input: &TextInput) -> Op
 
 impl Evaluator for Interpreter {
     fn evaluate(&self, call: &Call, data: &mut dyn Data, time_max: Duration) -> Evaluation {
+        if call.source == script::SOURCE {
+            return script::evaluate(call, data, time_max);
+        }
         // The script is within the limits, so there is no reply only while the engine fails.
         let reply = run(call, data);
         let is_aborted = reply.is_none();

@@ -1,0 +1,243 @@
+//! One request as a task of a node's process. It is routed as the API routes it, and runs the production coordinator.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+use quorate_core::{Mutants, UnixMillis};
+use quorate_multiraft::tasks::Mailbox;
+use quorate_node::error::Error;
+use quorate_redis::cross_shard::{CrossShard, Step};
+use quorate_redis::{Command, Refusal, Reply, Slot, SlotRange, script};
+use quorate_redis_transaction::{Cluster, Executed, Failure, ScriptSite, Transport, execute};
+use quorate_sim::Rng;
+
+use super::model::{Action, balance};
+use super::requests::{Form, Request, database, name, numbers};
+use super::script::Replayed;
+
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// What a task asks of the simulator.
+pub(super) enum Call {
+    Ask(Slot, Command),
+    Sleep(Duration),
+    /// Crashes the leader of a slot.
+    Crash(Slot),
+    /// The client of this number sends its request, and has its outcome.
+    Invoke(u64, Request),
+    Return(u64, Result<Reply, Failure>),
+}
+
+pub(super) type Answer = Result<Reply, Error>;
+
+/// What the task that is polled sees of its process.
+#[derive(Default)]
+pub(super) struct Process {
+    pub(super) mutants: Mutants,
+    pub(super) now: Cell<Duration>,
+    pub(super) shards: RefCell<Vec<SlotRange>>,
+    pub(super) last_id: Cell<u64>,
+}
+
+/// A kind of step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Phase {
+    Lock,
+    Run,
+    Decide,
+    Commit,
+}
+
+/// A fault that strikes a coordinator's first step of some phase.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Mishap {
+    /// The step is delayed, while leases are renewed.
+    Delay(Duration),
+    /// They are not renewed either.
+    Freeze(Duration),
+    /// The step is sent, and its reply is lost.
+    LostReply,
+    /// The step is sent, and its leader crashes after this time.
+    LeaderCrash(Duration),
+    /// The coordinator sends nothing more.
+    Death,
+}
+
+pub(super) struct Client {
+    mailbox: Mailbox<Call, Answer>,
+    process: Rc<Process>,
+    mishap: Cell<Option<(Phase, Mishap)>>,
+    is_frozen: Cell<bool>,
+    is_dead: Cell<bool>,
+}
+
+impl Mishap {
+    pub(super) fn draw(rng: &mut Rng) -> (Phase, Mishap) {
+        let time = rng.duration_by_magnitude(&(Duration::from_millis(30)..Duration::from_secs(3)));
+        let all = [
+            Mishap::Delay(time),
+            Mishap::Freeze(time),
+            Mishap::LostReply,
+            Mishap::LeaderCrash(time / 100),
+            Mishap::Death,
+        ];
+        (*rng.pick(&[Phase::Lock, Phase::Run, Phase::Decide, Phase::Commit]), *rng.pick(&all))
+    }
+}
+
+impl Phase {
+    pub(super) fn of(command: &Command) -> Option<Phase> {
+        let CrossShard::Step { step, .. } = command.as_cross_shard()? else { return None };
+        match step {
+            Step::Lock { .. } => Some(Phase::Lock),
+            Step::Run(_) => Some(Phase::Run),
+            Step::Decide { .. } => Some(Phase::Decide),
+            Step::Commit => Some(Phase::Commit),
+            _ => None,
+        }
+    }
+}
+
+impl Client {
+    pub(super) fn new(
+        mailbox: Mailbox<Call, Answer>,
+        process: Rc<Process>,
+        mishap: Option<(Phase, Mishap)>,
+    ) -> Self {
+        Client {
+            mailbox,
+            process,
+            mishap: Cell::new(mishap),
+            is_frozen: Cell::new(false),
+            is_dead: Cell::new(false),
+        }
+    }
+
+    pub(super) async fn run(&self, number: u64, request: Request) {
+        let (outcome, completion) = match self.request(number, request).await {
+            Ok(Executed { reply, completion }) => (Ok(reply), completion),
+            Err(failure) => (Err(failure), None),
+        };
+        self.mailbox.call(Call::Return(number, outcome)).await.ok();
+        if let Some(completion) = completion {
+            completion.run(self).await;
+        }
+    }
+
+    async fn request(&self, number: u64, mut request: Request) -> Result<Executed, Failure> {
+        let mut versions = Vec::new();
+        for action in request.actions.iter_mut().filter(|_| request.form == Form::Watched) {
+            let Action::Add(key, by) = *action else { continue };
+            let [watch, get] = [Command::Watch { key: name(key) }, Command::Get { key: name(key) }]
+                .map(|command| command.in_database(database(key)));
+            let replies = (self.route(&watch).await?.reply, self.route(&get).await?.reply);
+            let (Reply::Value(version), Some(old)) = (&replies.0, numbers(&replies.1)) else {
+                return Err(Failure::NotDone(format!("WATCH and GET have answered {replies:?}")));
+            };
+            versions.push((name(key), Some(version.clone())));
+            *action = Action::Replace { key, old: balance(&old), new: balance(&old) + by };
+        }
+        let (command, form) = (request.command(versions), request.form);
+        self.mailbox.call(Call::Invoke(number, request)).await.ok();
+        match form {
+            Form::Coordinated => execute(self, &command, ScriptSite::Coordinator).await,
+            _ => self.route(&command).await,
+        }
+    }
+
+    async fn route(&self, command: &Command) -> Result<Executed, Failure> {
+        let slot = command.slot().expect("each request has a key");
+        let site = loop {
+            let shard = self.shards().into_iter().find(|shard| shard.contains(slot));
+            let mut spans_shards = false;
+            command.for_each_slot(&mut |slot| {
+                spans_shards |= shard.is_some_and(|it| !it.contains(slot))
+            });
+            if spans_shards {
+                break ScriptSite::Coordinator;
+            }
+            match self.mailbox.call(Call::Ask(slot, command.clone())).await {
+                Ok(Reply::Refused(Refusal::OtherShard)) => break ScriptSite::Coordinator,
+                Ok(Reply::Refused(Refusal::Slow)) => break ScriptSite::Leader,
+                Ok(Reply::Refused(Refusal::Locked) | Reply::Moved(_)) => self.sleep(PAUSE).await,
+                Ok(reply) => return Ok(Executed { reply, completion: None }),
+                Err(error @ Error::TimedOut) => return Err(Failure::Unknown(error.to_string())),
+                Err(error) => return Err(Failure::NotDone(error.to_string())),
+            }
+        };
+        execute(self, command, site).await
+    }
+}
+
+impl Transport for Client {
+    async fn ask(&self, slot: Slot, command: Command) -> Result<Reply, String> {
+        let is_due = self.mishap.get().is_some_and(|(phase, _)| Phase::of(&command) == Some(phase));
+        let mishap = if is_due { self.mishap.take().map(|(_, mishap)| mishap) } else { None };
+        match mishap {
+            Some(Mishap::Delay(time)) => self.sleep(time).await,
+            Some(Mishap::Freeze(time)) => {
+                self.is_frozen.set(true);
+                self.sleep(time).await;
+                self.is_frozen.set(false);
+            }
+            Some(Mishap::Death) => self.is_dead.set(true),
+            _ => {}
+        }
+        if self.is_dead.get() {
+            return Err("the coordinator has died".into());
+        }
+        let answer = self.mailbox.call(Call::Ask(slot, command));
+        match mishap {
+            Some(Mishap::LostReply) => return Err("the reply is lost".into()),
+            Some(Mishap::LeaderCrash(after)) => {
+                self.sleep(after).await;
+                self.mailbox.call(Call::Crash(slot)).await.ok();
+            }
+            _ => {}
+        }
+        answer.await.map_err(|error| error.to_string())
+    }
+
+    fn mutants(&self) -> Mutants {
+        self.process.mutants
+    }
+}
+
+impl Cluster for Client {
+    type Script = Replayed;
+
+    fn shards(&self) -> Vec<SlotRange> {
+        self.process.shards.borrow().clone()
+    }
+
+    fn tell(&self, slot: Slot, command: Command) {
+        if !self.is_frozen.get() && !self.is_dead.get() {
+            drop(self.mailbox.call(Call::Ask(slot, command)));
+        }
+    }
+
+    async fn sleep(&self, time: Duration) {
+        self.mailbox.call(Call::Sleep(time)).await.ok();
+    }
+
+    fn uptime(&self) -> Duration {
+        self.process.now.get()
+    }
+
+    fn random(&self) -> u64 {
+        self.process.last_id.set(self.process.last_id.get() + 1);
+        self.process.last_id.get()
+    }
+
+    async fn compute<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        Some(work())
+    }
+
+    fn start(&self, call: &script::Call, _: UnixMillis, _: bool) -> Replayed {
+        Replayed { call: call.clone(), replies: Vec::new() }
+    }
+}
