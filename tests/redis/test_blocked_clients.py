@@ -11,6 +11,7 @@ from itertools import pairwise
 import pytest
 from clusters import FOUR_SHARDS
 from nodes import ask
+from scripts import has_reply, kill_until_reply
 
 # Of four shards, each has one of a, b, c and d. The key f is beside b.
 PUSH_TWICE = "redis.call('lpush', ARGV[1], 'x') return redis.call('lpush', ARGV[1], 'y')"
@@ -119,3 +120,68 @@ def test_moves_in_a_circle_and_transactions_do_not_deadlock(cluster):
             assert sum(client.pipeline(audit)[-1]) == 2
         for mover in movers:
             mover.result()
+
+
+def lock(cluster, node, key):
+    """Starts a script that has a key until it is killed."""
+    runner, before = cluster.connect(node), node.cpu_s()
+    runner.send("EVAL", "redis.call('del', KEYS[1]) while true do end", 1, key)
+    cluster.until("the script has run for a second", lambda: node.cpu_s() > before + 1)
+    return runner
+
+
+@pytest.mark.parametrize("destination", ["f", "a"], ids=["one shard", "two shards"])
+def test_a_move_to_a_locked_key_lets_others_pass_and_times_out(cluster, destination):
+    (node,) = cluster.start(1, FOUR_SHARDS)
+    mover = block(cluster, node, f"BLMOVE b {destination} LEFT LEFT 8")
+    second = block(cluster, node, "BLPOP b 0")
+    runner = lock(cluster, node, destination)
+    ask(node, "RPUSH", "b", "x", "y")
+    assert second.read() == [b"b", b"x"]
+    assert ask(node, "LLEN", "b") == 1
+    cluster.until("the move times out", lambda: has_reply(mover))
+    assert mover.read() is None
+    assert not has_reply(runner)
+    kill_until_reply(node, runner)
+    assert ask(node, "LRANGE", "b", 0, -1) == [b"y"]
+
+
+@pytest.mark.parametrize("locked", ["f", "a"], ids=["one shard", "two shards"])
+def test_an_attempt_behind_a_lock_takes_only_for_a_client_that_stays(cluster, locked):
+    (node,) = cluster.start(1, FOUR_SHARDS)
+    ask(node, "RPUSH", "b", "x", "y")
+    runner, leaves, stays = lock(cluster, node, locked), cluster.connect(), cluster.connect()
+    leaves.ask("CLIENT", "SETNAME", "leaves")
+    leaves.send("BLPOP", locked, "b", 0)
+    leaves.close()
+    cluster.until("the client has left", lambda: b"name=leaves" not in ask(node, "CLIENT", "LIST"))
+    stays.send("BLPOP", locked, "b", "0.01")
+    before = node.cpu_s()
+    cluster.until("the attempt has outlasted its timeout", lambda: node.cpu_s() > before + 0.5)
+    assert not has_reply(runner)
+    kill_until_reply(node, runner)
+    assert stays.read() == [b"b", b"x"]
+    assert ask(node, "LRANGE", "b", 0, -1) == [b"y"]
+
+
+def test_a_push_after_an_empty_pop_across_shards_needs_only_its_own_key(cluster):
+    (node,) = cluster.start(1, FOUR_SHARDS)
+    first, _ = (block(cluster, node, "BRPOP a b 0") for _ in range(2))
+    runner = lock(cluster, node, "a")
+    ask(node, "LPUSH", "b", "x")
+    assert first.read() == [b"b", b"x"]
+    assert not has_reply(runner)
+    kill_until_reply(node, runner)
+
+
+def test_a_count_of_keys_follows_the_waiters_of_an_earlier_push(cluster):
+    (node,) = cluster.start(1, FOUR_SHARDS)
+
+    def count():
+        waiter = block(cluster, node, "BLPOP b 0")
+        _, keys = cluster.connect().pipeline([["RPUSH", "b", "x"], ["DBSIZE"]])
+        waiter.read()
+        return keys
+
+    # A count does not wait for a waiter that stalls.
+    assert sum(count() for _ in range(20)) <= 2

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use quorate_redis::script::Cancellation;
 use quorate_redis::{Command, Reply, Slot};
 use quorate_redis_transaction::ScriptSite;
 use tokio::time::timeout;
@@ -141,6 +142,13 @@ impl Keyspace for Access {
         Box::pin(async move {
             self.admit(&request).await?;
             self.keyspace.transact(request, site).await
+        })
+    }
+
+    fn transact_unless(&self, request: Command, cancellation: Cancellation) -> Asking<'_, Reply> {
+        Box::pin(async move {
+            self.admit(&request).await?;
+            self.keyspace.transact_unless(request, cancellation).await
         })
     }
 

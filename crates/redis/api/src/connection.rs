@@ -159,9 +159,8 @@ impl Connection {
                 self.session.push(&mut self.output).await?;
             }
         }
-        self.session.blocked = None;
         self.session.is_over = true;
-        Ok(())
+        self.session.stop_waiting(&mut self.output).await
     }
 
     /// The requests that are there, up to the limits of what is carried out together.

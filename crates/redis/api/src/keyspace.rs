@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use quorate_redis::extended::BEFORE_UPGRADE;
+use quorate_redis::script::Cancellation;
 use quorate_redis::{Command, Reply, Slot, SlotRange};
 use quorate_redis_transaction::ScriptSite;
 use thiserror::Error;
@@ -27,6 +28,11 @@ pub trait Keyspace: Send + Sync + 'static {
     /// Executes a request atomically, in whichever shards its keys are. A [`Service`](crate::Service) adds this to its keyspace.
     fn transact(&self, _request: Command, _site: ScriptSite) -> Asking<'_, Reply> {
         Box::pin(async { Err(Unavailable::NotDone(BEFORE_UPGRADE.into())) })
+    }
+
+    /// As [`Keyspace::transact`]. A cancellation ends its wait for locks, and the request is then refused as locked.
+    fn transact_unless(&self, request: Command, _cancellation: Cancellation) -> Asking<'_, Reply> {
+        self.transact(request, ScriptSite::Coordinator)
     }
 
     /// Notes that a write got no reply. A connection's keyspace refuses the writes that were pipelined behind it.

@@ -12,7 +12,7 @@
 //! | `service.rs`, `memory.rs` | hold what all connections share; shards in memory, for tests and examples |
 //! | `coordination/` | runs transactions across shards |
 //! | `scripting/`, `messages/` | run Lua; bring messages and invalidations to this node's clients |
-//! | `router.rs`, `walk.rs`, `batcher.rs`, `loads.rs` | ask the shards: for some keys, for all keys, and for many clients together |
+//! | `router.rs`, `walk.rs`, `batcher.rs`, `loads.rs` | ask the shards: for some keys, all keys, or many clients together |
 //! | `port.rs`, `access.rs` | decide which keys a command may combine, and whether a connection may use data |
 //! | `commands/` | the command table: name, arity, flags, keys, category, feature level and parser |
 //! | `parse/`, `operation.rs` | turn a request into an operation |

@@ -16,8 +16,9 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::keyspace::Keyspace;
 use crate::mutex::lock;
 
-/// How long to wait before a shard is asked again that gave no answer.
+/// How long to wait before a shard is asked again that gave no answer. The pause doubles with each further failure.
 const PAUSE: Duration = Duration::from_millis(5);
+const PAUSE_MAX: Duration = Duration::from_millis(320);
 /// How long an offer waits for the first replies of the other shards, which may have a better one.
 const CHOOSE_WITHIN: Duration = Duration::from_millis(100);
 
@@ -112,9 +113,9 @@ impl Seniority {
         attempt: &Command,
         on_blocked: &impl Fn(),
     ) -> Interruption {
-        let ask = |slots: SlotRange, slot: Slot, pauses: bool| async move {
-            if pauses {
-                sleep(PAUSE).await;
+        let ask = |slots: SlotRange, slot: Slot, pause: Duration| async move {
+            if !pause.is_zero() {
+                sleep(pause).await;
             }
             // Both halves of a split shard inherit the ticket.
             let ticket = lock(&self.tickets)
@@ -122,10 +123,10 @@ impl Seniority {
                 .find(|(known, _)| known.contains(slot))
                 .map(|(_, ticket)| *ticket);
             let poll = Poll { id: registration.id, ticket, slots, attempt: attempt.clone() };
-            (slots, slot, registration.keyspace.ask(slot, Block::Poll(poll).into()).await)
+            (slots, slot, pause, registration.keyspace.ask(slot, Block::Poll(poll).into()).await)
         };
         let mut polls: FuturesUnordered<_> =
-            shards.into_iter().map(|(slots, slot)| ask(slots, slot, false)).collect();
+            shards.into_iter().map(|(slots, slot)| ask(slots, slot, Duration::ZERO)).collect();
         let (mut silent, mut offers) = (registration.shards.clone(), BTreeSet::new());
         let choose_at = Instant::now() + CHOOSE_WITHIN;
         loop {
@@ -134,7 +135,7 @@ impl Seniority {
                 false if silent.is_empty() => None,
                 false => timeout_at(choose_at, polls.next()).await.ok().flatten(),
             };
-            let Some((slots, slot, reply)) = next else {
+            let Some((slots, slot, pause, reply)) = next else {
                 return offers.pop_first().map_or(Interruption::Moved, |(offer, shard)| {
                     Interruption::Offer(offer, shard)
                 });
@@ -146,7 +147,8 @@ impl Seniority {
             };
             match status.and_then(|status| status.offer) {
                 Some(offer) => offers.extend([(offer, slot)]),
-                None => polls.push(ask(slots, slot, status.is_none())),
+                None if status.is_some() => polls.push(ask(slots, slot, Duration::ZERO)),
+                None => polls.push(ask(slots, slot, (pause * 2).clamp(PAUSE, PAUSE_MAX))),
             }
             if let Some(status) = status
                 && silent.remove(&slot)

@@ -40,6 +40,8 @@ pub(crate) struct Blocking {
     /// The unanswered attempts. Waiters may feed each other, so these replies are never withheld.
     attempts: BTreeSet<RequestId>,
     withheld: Vec<Withheld>,
+    /// The locks that were refused for the sake of waiters, with their ages in ticks. Their keys get no new fence.
+    refused: Vec<(Footprint, u32)>,
 }
 
 /// A reply that waits while its keys are [unsettled](Waiters::is_unsettled).
@@ -70,9 +72,12 @@ impl Blocking {
 
     /// A request on several busy keys would starve, so after a tick no new fence is raised before it.
     fn is_open_to(&self, request: &Command, footprint: &Footprint) -> bool {
-        let is_in_the_way = |oldest: &Parked| {
-            oldest.ticks > 1 && oldest.footprint.conflicts_with(footprint) && self.feeds(request)
-        };
+        if request.is_walk() {
+            return self.waiters.awaited_by_walk(footprint).is_empty();
+        }
+        let oldest = self.parked.iter().find(|it| !it.command.is_walk()).filter(|it| it.ticks > 1);
+        let mut promised =
+            self.refused.iter().map(|(keys, _)| keys).chain(oldest.map(|it| &it.footprint));
         // While earlier clients wait, a further attempt loses nothing by waiting too.
         let is_urgent = |it: &Parked| {
             it.footprint.conflicts_with(footprint)
@@ -80,7 +85,18 @@ impl Blocking {
         };
         let may_pass = || self.waiters.only_appends(request) && !self.parked.iter().any(is_urgent);
         (!self.waiters.excludes(request, footprint) || may_pass())
-            && !self.parked.first().is_some_and(is_in_the_way)
+            && !(promised.any(|keys| keys.conflicts_with(footprint)) && self.feeds(request))
+    }
+
+    /// Keeps new fences off the keys of a lock, until its retry is granted or a whole tick has passed.
+    pub(crate) fn note_refusal(&mut self, lock: &Footprint) {
+        self.refused.retain(|(keys, _)| keys != lock);
+        self.refused.push((lock.clone(), 0));
+    }
+
+    pub(crate) fn note_grant(&mut self, lock: &Footprint) {
+        let retried = self.refused.extract_if(.., |(keys, _)| lock.covers(keys)).count();
+        self.waiters.has_changed |= retried > 0;
     }
 
     fn feeds(&self, request: &Command) -> bool {
@@ -181,7 +197,10 @@ impl<E: Engine> Slots<E> {
     ) {
         let id = self.shards.accept(group, origin);
         let Some(replica) = self.shards.get_mut(group) else { return };
-        let footprint = Footprint::of(&command);
+        let mut footprint = Footprint::of(&command);
+        if command.is_walk() {
+            footprint = replica.state.blocking.waiters.awaited_by_walk(&footprint);
+        }
         replica.state.blocking.parked.push(Parked { id, command, footprint, ticks: 0 });
     }
 
@@ -231,6 +250,10 @@ impl<E: Engine> Slots<E> {
             for mut parked in take(&mut replica.state.blocking.parked) {
                 let Some(SlotShard { state, .. }) = self.shards.get_mut(group) else { return };
                 let blocking = &mut state.blocking;
+                if parked.command.is_walk() {
+                    // It waits for each key only once.
+                    parked.footprint = blocking.waiters.awaited_by_walk(&parked.footprint);
+                }
                 if !blocking.is_open_to(&parked.command, &parked.footprint)
                     || (!may_feed && blocking.feeds(&parked.command))
                 {
@@ -264,7 +287,9 @@ impl<E: Engine> Slots<E> {
         let (id, command) =
             accepted.map_err(|failure| self.shards.answer(group, origin, Err(failure), cx)).ok()?;
         let locks = &mut self.shards.get_mut(group)?.state.locks;
-        locks.note_use(&footprint);
+        if !command.is_walk() {
+            locks.note_use(&footprint);
+        }
         if command.has_call() {
             // Its round respects the locks.
             self.hold(group, id, &command, cx);
@@ -308,8 +333,13 @@ impl<E: Engine> Slots<E> {
         let Some(SlotShard { state, answers, .. }) = self.shards.get_mut(group) else {
             return false;
         };
-        let Blocking { waiters, parked, withheld, .. } = &mut state.blocking;
-        let is_busy = waiters.tick() || !parked.is_empty() || !withheld.is_empty();
+        let Blocking { waiters, parked, withheld, refused, .. } = &mut state.blocking;
+        refused.retain_mut(|(_, ticks)| {
+            *ticks += 1;
+            *ticks <= 1
+        });
+        let is_busy =
+            waiters.tick() || !parked.is_empty() || !withheld.is_empty() || !refused.is_empty();
         waiters.has_changed |= !parked.is_empty();
         withheld.iter_mut().for_each(|reply| reply.ticks += 1);
         let is_late = |it: &mut Parked| {

@@ -140,6 +140,8 @@ pub struct Slots<E: Engine> {
     /// The replicas that were split, while their upper slots are being copied.
     parents: BTreeSet<GroupId>,
     census: Censuses,
+    /// How many of the requests in flight are polls of blocked clients.
+    polls: usize,
 }
 
 impl<E: Engine> Slots<E> {
@@ -158,6 +160,7 @@ impl<E: Engine> Slots<E> {
             working: BTreeSet::new(),
             parents: BTreeSet::new(),
             census: Censuses::default(),
+            polls: 0,
         }
     }
 
@@ -182,7 +185,10 @@ impl<E: Engine> Slots<E> {
                 Event::Wanted { group, initial_members } => self.create(group, initial_members, cx),
                 Event::Request { group, origin, command } => self.serve(group, origin, command, cx),
                 Event::Stepped(group) => self.after_step(group, cx),
-                Event::Finished(client, result) => return Some((client.id, result)),
+                Event::Finished(client, result) => {
+                    self.polls -= usize::from(client.is_poll);
+                    return Some((client.id, result));
+                }
                 Event::Tick(group) => self.tick_replica(group, cx),
                 Event::Transfer(group, to) => self.transfer_leadership(group, to, cx),
             }

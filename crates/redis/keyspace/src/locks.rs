@@ -38,6 +38,8 @@ pub(crate) struct Locks {
     pub(crate) ended: Vec<TransactionId>,
     /// The ordinary requests that wait.
     pub(crate) parked: Vec<Parked>,
+    /// Those that were [sent back](Locks::keep_place) at the last tick.
+    returning: Vec<Parked>,
     held: Claims,
     /// The keys that are promised to those who wait.
     promised: Claims,
@@ -122,7 +124,8 @@ impl Locks {
         self.locks.is_empty()
     }
 
-    pub(crate) fn len(&self) -> usize {
+    /// How many locks and waiting requests it has.
+    pub(crate) fn load(&self) -> usize {
         self.locks.len() + self.parked.len()
     }
 
@@ -170,8 +173,9 @@ impl Locks {
 
     /// Reserves the keys of a new lock, queues it, or drops it if it may not wait.
     pub(crate) fn request(&mut self, id: TransactionId, lock: Lock) {
-        if self.len() == 0 {
+        if self.load() == 0 {
             self.promised = Claims::default();
+            self.returning.clear();
         }
         self.open_locks += usize::from(lock.is_open);
         self.locks.insert(id, lock);
@@ -208,11 +212,18 @@ impl Locks {
     }
 
     pub(crate) fn park(&mut self, id: RequestId, command: Command, footprint: Footprint) {
-        let parked = Parked { id, command, footprint, ticks: 0 };
+        let earlier = self.returning.iter().position(|it| it.footprint == footprint);
+        let ticks = earlier.map_or(0, |place| self.returning.swap_remove(place).ticks);
+        let parked = Parked { id, command, footprint, ticks };
         if parked.is_urgent(&self.held) {
             self.promised.add(&parked.footprint);
         }
         self.parked.push(parked);
+    }
+
+    /// A request goes back to its node. Its keys stay promised until the next tick, and its repetition inherits its age.
+    pub(crate) fn keep_place(&mut self, parked: Parked) {
+        self.returning.push(parked);
     }
 
     /// Returns the ordinary requests that can go on, and then reserves keys for the queue. The caller executes those requests
@@ -224,7 +235,9 @@ impl Locks {
         let free =
             self.parked.extract_if(.., |parked| !self.held.exclude(&parked.footprint)).collect();
         self.promised = Claims::default();
-        for parked in self.parked.iter().filter(|parked| parked.is_urgent(&self.held)) {
+        for parked in
+            self.parked.iter().chain(&self.returning).filter(|parked| parked.is_urgent(&self.held))
+        {
             self.promised.add(&parked.footprint);
         }
         std::mem::take(&mut self.queue).into_iter().for_each(|id| self.consider(id));
@@ -351,6 +364,7 @@ impl Locks {
             .values_mut()
             .for_each(|lock| lock.idle_ticks = lock.idle_ticks.saturating_add(1));
         self.stuck = self.ids(|_, lock| lock.idle_ticks > STUCK_TICKS);
+        self.returning.clear();
         self.parked.iter_mut().for_each(|parked| parked.ticks += 1);
         (self.closed_ticks, self.is_dirty) = (self.closed_ticks.saturating_sub(1), true);
         let oldest = self.in_force().filter(|lock| lock.is_open).map(|lock| lock.number).min();
@@ -388,6 +402,21 @@ mod tests {
         locks.release(TransactionId(1));
         locks.schedule();
         assert_eq!(holders(&locks), [2, 4]);
+    }
+
+    #[test]
+    fn a_request_that_is_sent_back_keeps_its_promise() {
+        let mut locks = Locks::default();
+        request(&mut locks, 1, keys("a", true));
+        locks.park(RequestId(1), Command::Tick, keys("ab", true));
+        locks.tick();
+        let parked = locks.parked.remove(0);
+        locks.keep_place(parked);
+        locks.schedule();
+        request(&mut locks, 2, keys("b", true));
+        assert_eq!(holders(&locks), [1]);
+        locks.park(RequestId(2), Command::Tick, keys("ab", true));
+        assert_eq!(locks.parked[0].ticks, 1);
     }
 
     #[test]

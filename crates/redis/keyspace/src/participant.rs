@@ -13,6 +13,7 @@ use quorate_engine::Engine;
 use quorate_multiraft::router::{Access, Origin};
 use quorate_multiraft::{Context, Failure};
 use quorate_raft::Term;
+use quorate_redis::blocking::question;
 use quorate_redis::cross_shard::{Orphan, Record, Step, TransactionId};
 use quorate_redis::footprint::Footprint;
 use quorate_redis::store::Journal;
@@ -28,6 +29,8 @@ const POLL_TICKS: u32 = 2;
 /// The same for an ordinary request, and for a batch, which may have the commands of other clients.
 const PARKED_TICKS: u32 = 15;
 const PARKED_BATCH_TICKS: u32 = 3;
+/// How often a request that may be a blocked client's attempt goes back to its node, which checks that the client is still there.
+const PARKED_ATTEMPT_TICKS: u32 = 2;
 /// For how many ticks a decision waits for its coordinator's acknowledgement.
 const DECISION_TICKS: u32 = 200;
 
@@ -100,7 +103,7 @@ fn release_ended<E: Engine>(replica: &mut SlotShard<E>) {
 impl<E: Engine> SlotState<E> {
     /// Whether this replica has a lock, a fork, or a request that waits for one.
     pub fn has_locks(&self) -> bool {
-        self.locks.len() + self.participant.workspaces.len() + self.participant.polls.len() > 0
+        self.locks.load() + self.participant.workspaces.len() + self.participant.polls.len() > 0
     }
 }
 
@@ -180,7 +183,7 @@ impl<E: Engine> Slots<E> {
             locks.note_use(&footprint);
             return Some(command);
         }
-        if locks.is_stuck(&footprint) || locks.len() >= self.config.raft.requests_max {
+        if locks.is_stuck(&footprint) || locks.load() >= self.config.raft.requests_max {
             self.shards.answer(group, origin, Err(Failure::Unavailable), cx);
             return None;
         }
@@ -215,7 +218,7 @@ impl<E: Engine> Slots<E> {
             }
             return;
         }
-        if replica.state.locks.len() == 0 && replica.state.locks.ended.is_empty() {
+        if replica.state.locks.load() == 0 && replica.state.locks.ended.is_empty() {
             return;
         }
         release_ended(replica);
@@ -260,7 +263,7 @@ impl<E: Engine> Slots<E> {
         let SlotShard { state, answers, .. } = replica;
         let (locks, participant) = (&mut state.locks, &mut state.participant);
         locks.tick();
-        if locks.len() == 0 && locks.ended.is_empty() && state.store.journal().is_empty() {
+        if locks.load() == 0 && locks.ended.is_empty() && state.store.journal().is_empty() {
             return false;
         }
         let is_over = |_, lock: &Lock| {
@@ -279,12 +282,18 @@ impl<E: Engine> Slots<E> {
         for parked in std::mem::take(&mut locks.parked) {
             let is_late = parked.ticks
                 > if parked.command.parts().len() > 1 { PARKED_BATCH_TICKS } else { PARKED_TICKS };
+            let needs_check = parked.ticks.is_multiple_of(PARKED_ATTEMPT_TICKS)
+                && question(&parked.command, 0).is_some();
             match (is_late, is_known) {
                 _ if locks.is_stuck(&parked.footprint) => {
                     answers.push((parked.id, Err(Failure::Unavailable)))
                 }
                 (true, true) => answers.push((parked.id, IN_PROGRESS)),
                 (true, false) => answers.push((parked.id, Err(Failure::Unavailable))),
+                (false, true) if needs_check => {
+                    answers.push((parked.id, IN_PROGRESS));
+                    locks.keep_place(parked);
+                }
                 (false, _) => locks.parked.push(parked),
             }
         }

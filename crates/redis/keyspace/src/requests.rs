@@ -6,6 +6,7 @@ use quorate_engine::Engine;
 use quorate_multiraft::router::{Access, Origin, Replies};
 use quorate_multiraft::{Context, Failure};
 
+use quorate_redis::blocking::Block;
 use quorate_redis::{Command, Reply, Slot, StoreLevel};
 
 use crate::levels::store_level;
@@ -15,12 +16,17 @@ use crate::{SlotShard, Slots, eviction, machine};
 /// The origin of an entry whose answer changes nothing.
 pub(crate) const BACKGROUND: Origin<Purpose> = Origin::Own(Purpose::Background);
 
+/// A blocked client keeps a poll open at each of its shards, so polls have their own limit: this multiple of that for requests.
+const POLLS_PER_REQUEST: usize = 8;
+
 /// A client's request, as its node keeps it.
 pub struct Client {
     pub(crate) id: RequestId,
     pub(crate) slot: Slot,
     /// Whether the shard that was to own the slot has said that it does not.
     pub(crate) has_moved: bool,
+    /// Whether it only renews or ends the registration of a blocked client.
+    pub(crate) is_poll: bool,
 }
 
 /// Why a leader proposes an entry by itself.
@@ -53,11 +59,17 @@ impl<E: Engine> Slots<E> {
         if command.level() > store_level(cx.host) {
             return Err(Failure::Unsupported(quorate_redis::extended::BEFORE_UPGRADE));
         }
-        if self.shards.in_flight() >= self.config.raft.requests_max {
+        let is_poll = matches!(command.as_block(), Some(Block::Poll(_) | Block::Leave(_)));
+        let load = match is_poll {
+            true => self.polls / POLLS_PER_REQUEST,
+            false => self.shards.in_flight().saturating_sub(self.polls),
+        };
+        if load >= self.config.raft.requests_max {
             return Err(Failure::Overloaded);
         }
+        self.polls += usize::from(is_poll);
         self.shards.send(
-            Client { id, slot, has_moved: false },
+            Client { id, slot, has_moved: false, is_poll },
             command,
             self.config.raft.request_timeout,
             cx,

@@ -67,7 +67,7 @@ pub(crate) struct Attempt<'a, C> {
     pub(crate) id: TransactionId,
     pub(crate) at: UnixMillis,
     pub(crate) has_listeners: bool,
-    /// The locked keys that have blocked clients.
+    /// The locked keys that have blocked clients. Once evaluation begins, only those that may be fed.
     pub(crate) awaited: BTreeMap<Position, Demand>,
     pub(crate) feeds_several: bool,
     participants: Vec<Participant>,
@@ -143,6 +143,7 @@ impl<'a, C: Cluster> Attempt<'a, C> {
 
     /// Acquires the locks, and chooses the transaction's time.
     pub(crate) async fn lock(&mut self) -> Result<(), Stop> {
+        self.plan.check_cancellations()?;
         if !self.knows_all_slots {
             return Err(Stop::Moved);
         }
@@ -158,7 +159,8 @@ impl<'a, C: Cluster> Attempt<'a, C> {
         for place in awaited {
             self.lock_some(&[place], true).await?;
         }
-        self.lock_some(&tried, false).await
+        self.lock_some(&tried, false).await?;
+        self.plan.check_cancellations()
     }
 
     async fn lock_some(&mut self, places: &[usize], waits: bool) -> Result<(), Stop> {
@@ -380,6 +382,9 @@ impl<'a, C: Cluster> Attempt<'a, C> {
             {
                 Reply::Refused(Refusal::Locked) if self.cluster.uptime() > self.plan.deadline => {
                     return Err(not_done("the transaction has taken too long".into()));
+                }
+                Reply::Refused(Refusal::Locked) if matches!(step, Step::Lock { .. }) => {
+                    self.plan.check_cancellations()?
                 }
                 Reply::Refused(Refusal::Locked) => {}
                 Reply::Done => {

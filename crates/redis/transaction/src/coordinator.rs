@@ -8,6 +8,7 @@ use quorate_redis::blocking::Block;
 use quorate_redis::cross_shard::{Step, TransactionId};
 use quorate_redis::footprint::Footprint;
 use quorate_redis::message::Message;
+use quorate_redis::script::Cancellation;
 use quorate_redis::{Command, Refusal, Reply, Slot, SlotRange};
 
 use crate::attempt::{Attempt, Locking, Stop};
@@ -59,6 +60,7 @@ pub(crate) struct Plan {
     pub(crate) has_restarted: bool,
     pub(crate) author: u64,
     pub(crate) deadline: Duration,
+    cancellations: Vec<Cancellation>,
     key_misses: u32,
     shard_misses: u32,
     /// The replies to the aborted scripts of a batch, which go without effect.
@@ -76,7 +78,20 @@ pub async fn execute(
     request: &Command,
     site: ScriptSite,
 ) -> Result<Executed, Failure> {
-    let mut plan = Plan::new(request, site, cluster.uptime() + TIME_MAX);
+    execute_unless(cluster, request, site, Vec::new()).await
+}
+
+/// As [`execute`]. If one of `cancellations` comes before it has all its locks, the request is refused with [`Refusal::Locked`].
+///
+/// # Errors
+/// If a shard gives no answer.
+pub async fn execute_unless(
+    cluster: &impl Cluster,
+    request: &Command,
+    site: ScriptSite,
+    cancellations: Vec<Cancellation>,
+) -> Result<Executed, Failure> {
+    let mut plan = Plan { cancellations, ..Plan::new(request, site, cluster.uptime() + TIME_MAX) };
     let request = match request.as_block() {
         Some(Block::Take { attempt, .. }) => attempt,
         _ => request,
@@ -145,9 +160,17 @@ impl Plan {
             has_restarted: false,
             author,
             deadline,
+            cancellations: Vec::new(),
             key_misses: 0,
             shard_misses: 0,
             aborted: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn check_cancellations(&self) -> Result<(), Stop> {
+        match self.cancellations.iter().any(Cancellation::is_cancelled) {
+            true => Err(Stop::Reply(Reply::Refused(Refusal::Locked))),
+            false => Ok(()),
         }
     }
 

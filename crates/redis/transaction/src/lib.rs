@@ -32,7 +32,7 @@ use quorate_redis::script::{Call, Evaluation};
 use quorate_redis::{Command, Reply, Slot, SlotRange};
 
 pub use completion::{Completion, recover};
-pub use coordinator::{Executed, ScriptSite, execute};
+pub use coordinator::{Executed, ScriptSite, execute, execute_unless};
 
 /// The names of the deliberate bugs in the coordinator and in recovery.
 pub const MUTANTS: &[&str] = &[

@@ -1,6 +1,6 @@
 //! What a transaction does for the blocked clients of its keys. `docs/internals/redis-blocking.md` has the protocol.
 
-use quorate_redis::blocking::{Block, uninterrupted_length};
+use quorate_redis::blocking::{Block, fed_by, uninterrupted_length};
 use quorate_redis::footprint::Footprint;
 use quorate_redis::{Command, Refusal, Reply};
 
@@ -14,13 +14,20 @@ impl<C: Cluster> Attempt<'_, C> {
         let parts = request.parts();
         // A signature is no command of its own.
         let parts = &parts[usize::from(self.plan.author != 0 && parts.len() > 1)..];
-        self.feeds_several = self.plan.has_script
-            || (self.awaited.len() > 1 && parts.len() == 1 && !self.plan.has_offer);
         if !self.awaited.is_empty()
             && uninterrupted_length(parts, |key| self.awaited.get(&key).copied()) < parts.len()
         {
             return Err(Stop::Reply(Reply::Refused(Refusal::Locked)));
         }
+        if !self.plan.has_script && !self.awaited.is_empty() {
+            let mut fed = Footprint::default();
+            for more in request.commands().iter().map(fed_by) {
+                fed.is_whole |= more.is_whole;
+                fed.keys.extend(more.keys);
+            }
+            self.awaited.retain(|key, _| fed.is_whole || fed.keys.contains(key));
+        }
+        self.feeds_several = self.plan.has_script || (self.awaited.len() > 1 && parts.len() == 1);
         Ok(())
     }
 

@@ -7,9 +7,11 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::OptionFuture;
 use quorate_redis::command::UnixMillis;
-use quorate_redis::script::Call;
+use quorate_redis::script::{Call, Cancellation};
 use quorate_redis::{Command, Reply, Slot, SlotRange};
-use quorate_redis_transaction::{Cluster, Executed, Failure, ScriptSite, Transport, execute};
+use quorate_redis_transaction::{
+    Cluster, Executed, Failure, ScriptSite, Transport, execute_unless,
+};
 use tokio::sync::Semaphore;
 
 use super::script_thread::ScriptThread;
@@ -44,10 +46,12 @@ impl Coordinator {
         self: &Arc<Self>,
         request: &Command,
         site: ScriptSite,
+        cancellations: Vec<Cancellation>,
     ) -> Result<Reply, Unavailable> {
         let _permit = OptionFuture::from(request.has_call().then(|| self.scripts.acquire())).await;
-        let Executed { reply, completion } =
-            execute(&**self, request, site).await.map_err(|failure| match failure {
+        let Executed { reply, completion } = execute_unless(&**self, request, site, cancellations)
+            .await
+            .map_err(|failure| match failure {
                 Failure::NotDone(why) => Unavailable::NotDone(why),
                 Failure::Unknown(why) => Unavailable::Unknown(why),
             })?;

@@ -8,6 +8,7 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex};
 
 use quorate_redis::footprint::Footprint;
+use quorate_redis::script::Cancellation;
 use quorate_redis::slot::Position;
 use quorate_redis::{Command, Reply};
 use quorate_redis_transaction::ScriptSite;
@@ -38,6 +39,7 @@ struct Table {
 struct Waiting {
     request: Command,
     footprint: Footprint,
+    cancellation: Option<Cancellation>,
     outcome: oneshot::Sender<Result<Reply, Unavailable>>,
 }
 
@@ -50,14 +52,17 @@ impl Lanes {
         self: &Arc<Self>,
         request: Command,
         site: ScriptSite,
+        cancellation: Option<Cancellation>,
     ) -> Result<Reply, Unavailable> {
         let footprint = (site == ScriptSite::Coordinator && can_share(&request))
             .then(|| Footprint::of(&request));
         let Some(footprint) = footprint.filter(|footprint| !footprint.is_whole) else {
-            return self.coordinator.execute(&request, site).await;
+            return self.coordinator.execute(&request, site, Vec::from_iter(cancellation)).await;
         };
         let (outcome, awaited) = oneshot::channel();
-        if let Some(lane) = lock(&self.table).join(Waiting { request, footprint, outcome }) {
+        if let Some(lane) =
+            lock(&self.table).join(Waiting { request, footprint, cancellation, outcome })
+        {
             tokio::spawn(self.clone().run(lane));
         }
         awaited.await.unwrap_or_else(|_| Err(Unavailable::Unknown("the node has stopped".into())))
@@ -78,7 +83,8 @@ impl Lanes {
         let all = Command::Batch(
             group.iter().flat_map(|waiting| waiting.request.commands()).cloned().collect(),
         );
-        match self.coordinator.execute(&all, ScriptSite::Coordinator).await {
+        let cancellations = group.iter().filter_map(|it| it.cancellation.clone()).collect();
+        match self.coordinator.execute(&all, ScriptSite::Coordinator, cancellations).await {
             Ok(Reply::List(replies)) => {
                 let mut replies = replies.into_iter();
                 for Waiting { request, outcome, .. } in group {
@@ -129,8 +135,12 @@ impl Table {
     }
 }
 
-async fn run_alone(coordinator: Arc<Coordinator>, Waiting { request, outcome, .. }: Waiting) {
-    outcome.send(coordinator.execute(&request, ScriptSite::Coordinator).await).ok();
+async fn run_alone(
+    coordinator: Arc<Coordinator>,
+    Waiting { request, cancellation, outcome, .. }: Waiting,
+) {
+    let cancellations = Vec::from_iter(cancellation);
+    outcome.send(coordinator.execute(&request, ScriptSite::Coordinator, cancellations).await).ok();
 }
 
 /// Whether a request means the same as a part of a batch, and is a short write. Reads share their locks anyway.

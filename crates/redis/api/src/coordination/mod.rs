@@ -12,6 +12,7 @@ mod script_thread;
 
 use std::sync::Arc;
 
+use quorate_redis::script::Cancellation;
 use quorate_redis::{Command, Reply, Slot};
 use quorate_redis_transaction::ScriptSite;
 
@@ -36,7 +37,11 @@ impl Keyspace for Coordinated {
     }
 
     fn transact(&self, request: Command, site: ScriptSite) -> Asking<'_, Reply> {
-        Box::pin(self.lanes.execute(request, site))
+        Box::pin(self.lanes.execute(request, site, None))
+    }
+
+    fn transact_unless(&self, request: Command, cancellation: Cancellation) -> Asking<'_, Reply> {
+        Box::pin(self.lanes.execute(request, ScriptSite::Coordinator, Some(cancellation)))
     }
 
     fn topology(&self) -> Arc<Topology> {

@@ -6,21 +6,25 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_redis::{Refusal, Reply};
 use tokio::time::{Instant, timeout_at};
 
+use super::attempt::{Transaction, execute};
 use super::state::{Blocked, Chance, Session};
-use crate::keyspace::Keyspace;
 use crate::operation::{Blocking, Keyed};
 use crate::output::Output;
-use crate::port::Port;
-use crate::registration::{Reservation, Seniority};
+use crate::registration::Seniority;
 use crate::resp::value::Value;
-use crate::router::Pipeline;
 use crate::{answer, loads};
 
 /// A time that is not reached.
 const NEVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
+
+impl Blocked {
+    /// When a postponed attempt ends. The first does not: no shard has said yet that there is nothing.
+    fn gives_up_at(&self) -> Instant {
+        if self.seniority.was_registered() { self.until } else { Instant::now() + NEVER }
+    }
+}
 
 impl Session {
     /// Carries out a command that may have to wait. If it has, the session is blocked when this returns.
@@ -35,8 +39,15 @@ impl Session {
         let is_queued = waiter.is_some() && Instant::now() < until;
         self.client.about().is_blocked = waiter.is_some();
         let seniority = Arc::new(Seniority::new());
-        self.blocked =
-            Some(Blocked { blocking, seniority, postponed: None, until, is_silent, waiter });
+        self.blocked = Some(Blocked {
+            blocking,
+            seniority,
+            postponed: None,
+            transaction: None,
+            until,
+            is_silent,
+            waiter,
+        });
         if is_queued { Ok(()) } else { self.try_again(Chance::Attempt, output).await }
     }
 
@@ -48,21 +59,25 @@ impl Session {
         output: &mut Output,
     ) -> io::Result<()> {
         let Some(blocked) = &mut self.blocked else { return Ok(()) };
-        let (attempt, keyspace) = (blocked.blocking.attempt.clone(), &*self.access);
+        let (attempt, keyspace) = (blocked.blocking.attempt.clone(), &self.access);
+        let transaction = &mut blocked.transaction;
         let value = match (&blocked.waiter, &mut chance) {
             // A waiter may take its value from another client's read.
             (Some(waiter), _) => Some(match keyspace.confirm().await {
-                Ok(()) => waiter.attempt(attempt, keyspace).await,
+                Ok(()) => waiter.attempt(attempt, &**keyspace).await,
                 Err(error) => answer::unavailable(&error),
             }),
-            (None, Chance::Attempt) => execute(self.port, keyspace, attempt, None).await,
+            (None, Chance::Attempt) => {
+                execute(self.port, keyspace, attempt, None, transaction).await
+            }
             (None, Chance::Reserved(reservation)) => {
                 let take = Keyed { command: reservation.take.clone(), ..attempt };
-                execute(self.port, keyspace, take, Some(reservation)).await
+                execute(self.port, keyspace, take, Some(reservation), transaction).await
             }
             (None, Chance::TimedOut) => Some(Value::NullArray),
         };
-        let Some(value) = value else {
+        let is_late = blocked.transaction.is_none() && blocked.gives_up_at() <= Instant::now();
+        let Some(value) = value.or(is_late.then_some(Value::NullArray)) else {
             blocked.postponed = Some(chance);
             return Ok(());
         };
@@ -78,16 +93,42 @@ impl Session {
         if is_silent { Ok(()) } else { output.put(&value, self.resp).await }
     }
 
+    /// The connection ends. If it is too late to cancel an attempt, the client still gets the reply.
+    pub(crate) async fn stop_waiting(&mut self, output: &mut Output) -> io::Result<()> {
+        let transaction = self.blocked.as_ref().and_then(|it| it.transaction.as_ref());
+        if let Some(ended) = transaction.map(Transaction::cancel) {
+            ended.await;
+            self.try_again(Chance::Attempt, output).await?;
+        }
+        self.blocked = None;
+        Ok(())
+    }
+
     /// Waits until it is worth while to try again. The future can be dropped.
     pub(crate) fn chance(&mut self) -> impl Future<Output = Chance> + Send + use<> {
         // Polls read no data, and a client must leave its queues even after its access is revoked.
         let (shards, access, client) =
             (self.service.keyspace.clone(), self.access.clone(), self.client.clone());
         let postponed = self.blocked.as_mut().and_then(|blocked| blocked.postponed.take());
-        let wait = self.blocked.as_ref().filter(|_| postponed.is_none()).map(|it| {
-            (it.blocking.attempt.command.clone(), it.seniority.clone(), it.until, it.waiter.clone())
-        });
+        let wait =
+            self.blocked.as_ref().filter(|it| postponed.is_none() && it.transaction.is_none()).map(
+                |it| {
+                    (
+                        it.blocking.attempt.command.clone(),
+                        it.seniority.clone(),
+                        it.until,
+                        it.waiter.clone(),
+                    )
+                },
+            );
+        let transaction = self
+            .blocked
+            .as_ref()
+            .and_then(|it| Some(it.transaction.as_ref()?.wait(it.gives_up_at())));
         async move {
+            if let Some(transaction) = transaction {
+                transaction.await;
+            }
             let Some((attempt, seniority, until, waiter)) = wait else {
                 return postponed.unwrap_or(Chance::Attempt);
             };
@@ -103,31 +144,4 @@ impl Session {
             }
         }
     }
-}
-
-/// Executes an attempt. None if its shard has put it off: it is repeated only if the client is still there.
-async fn execute(
-    port: Port,
-    keyspace: &dyn Keyspace,
-    attempt: Keyed,
-    reservation: Option<&mut Reservation>,
-) -> Option<Value> {
-    let command = &attempt.command;
-    if let Some(slot) = command.slot().filter(|_| !keyspace.topology().spans_shards(command)) {
-        match keyspace.ask(slot, command.clone()).await {
-            Ok(Reply::Refused(Refusal::Locked)) => return None,
-            Ok(reply) if reply.is_redirect() => {}
-            Ok(reply) => {
-                reservation.into_iter().for_each(Reservation::note_taken);
-                return Some(answer::value(reply, attempt.form));
-            }
-            Err(error) => {
-                if port == Port::Any && !command.is_read() {
-                    keyspace.break_pipeline();
-                }
-                return Some(answer::unavailable(&error));
-            }
-        }
-    }
-    Some(Pipeline::of_client(port, vec![attempt]).next(keyspace).await)
 }

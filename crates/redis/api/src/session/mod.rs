@@ -8,8 +8,10 @@
 //! | the other files | are those handlers |
 //! | `stamps.rs` | numbers the connection's messages |
 //! | `state.rs`, `queue.rs`, `conflicts.rs` | hold the connection's state and its open transaction |
+//! | `attempt.rs` | executes one attempt of a command that waits |
 
 mod about_node;
+mod attempt;
 mod blocked;
 mod cluster;
 mod conflicts;

@@ -6,6 +6,7 @@ use quorate_redis::SlotRange;
 use quorate_redis::database::Database;
 use tokio::time::Instant;
 
+use super::attempt;
 use super::queue::Transaction;
 use crate::access::Access;
 use crate::batcher::Batcher;
@@ -59,6 +60,8 @@ pub(crate) struct Blocked {
     pub(crate) seniority: Arc<Seniority>,
     /// An attempt that its shard has put off.
     pub(crate) postponed: Option<Chance>,
+    /// The transaction of that attempt, if it is still under way.
+    pub(super) transaction: Option<attempt::Transaction>,
     pub(crate) until: Instant,
     /// Whether the client wants no reply.
     pub(crate) is_silent: bool,

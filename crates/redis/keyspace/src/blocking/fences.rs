@@ -14,6 +14,8 @@ use super::waiters::{Queue, Waiters};
 
 /// For how many ticks a transaction keeps its locks while a key's waiters are served. One of them may need such a lock.
 const PATIENCE_TICKS: u32 = 1;
+/// For how many ticks a key whose waiters are being served holds up [walks](Command::is_walk).
+const WALK_TICKS: u32 = 5;
 
 impl Queue {
     fn is_fenced(&self) -> bool {
@@ -35,6 +37,14 @@ impl Waiters {
         self.queues_in(footprint).any(|(_, queue)| queue.is_fenced())
     }
 
+    /// The keys among these that a walk waits for: an acknowledged write may have fed them.
+    pub(super) fn awaited_by_walk(&self, among: &Footprint) -> Footprint {
+        let ready = self
+            .queues_in(among)
+            .filter(|(_, queue)| matches!(queue.ready_ticks, Some(..=WALK_TICKS)));
+        Footprint { keys: ready.map(|(key, _)| *key).collect(), ..Footprint::default() }
+    }
+
     /// Whether a transaction that waits for these keys may be in the way of their waiters.
     pub(crate) fn may_need_locks(&self, footprint: &Footprint) -> bool {
         self.queues_in(footprint).any(|(_, queue)| {
@@ -53,7 +63,7 @@ impl Waiters {
             .collect()
     }
 
-    /// Notes that the transaction with this lock may feed several keys, in whichever shards.
+    /// Notes that the transaction that may feed these keys may feed several, in whichever shards.
     pub(crate) fn expect_several(&mut self, footprint: &Footprint) {
         let written = self.queues_in(footprint).take_while(|_| footprint.writes);
         for key in written.map(|(key, _)| *key).collect::<Vec<_>>() {

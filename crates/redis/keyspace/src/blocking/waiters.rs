@@ -16,6 +16,8 @@ use super::ATTEMPT_TICKS;
 const POLL_TICKS: u32 = 2;
 /// After how many ticks without a request a waiter is dropped, with its offer.
 const LEASE_TICKS: u32 = 10;
+/// For how many ticks a key's waiters wait for an attempt that needs a locked key.
+const LOCKED_TICKS: u32 = 4;
 /// Tickets follow the time, so those of a later leader are higher.
 const TICKETS_PER_MS: u64 = 1 << 10;
 
@@ -72,6 +74,8 @@ pub(super) struct Queue {
     taking: Vec<WaiterId>,
     /// For how many ticks the key has been [ready](Waiters::ready).
     pub(super) ready_ticks: Option<u32>,
+    /// For how many ticks locks have let no attempt go on.
+    locked_ticks: u32,
     /// The last proposal in flight that may feed the key, and whether all such proposals only add elements.
     pub(super) feed: Option<(RequestId, bool)>,
     /// Whether the write that feeds the key may feed others too.
@@ -94,6 +98,10 @@ impl Queue {
 impl Waiter {
     fn status(&self) -> Reply {
         Status { ticket: self.ticket, offer: self.offer }.to_reply()
+    }
+
+    fn has_held_attempt(&self) -> bool {
+        matches!(self.request, Some(Request::Take(..)))
     }
 
     /// Whether its attempt is a write that is applied.
@@ -206,26 +214,32 @@ impl Waiters {
     }
 
     /// The attempts that are next in their queues. The caller executes them in this order, and [says so](Waiters::note_attempt).
+    ///
+    /// A waiter that a lock holds up for long leaves. Its node repeats the attempt, which is then an ordinary request.
     pub(super) fn due_attempts(
         &mut self,
         is_locked: impl Fn(&Footprint) -> bool,
     ) -> Vec<(WaiterId, RequestId, Command)> {
         let is_free = |it: &mut Request| matches!(it, Request::Take(_, attempt) if !is_locked(&Footprint::of(attempt)));
-        let mut due = Vec::new();
+        let (mut due, mut stalled) = (Vec::new(), Vec::new());
         for key in &self.ready {
             let Some(queue) = self.queues.get_mut(key) else { continue };
             while let Some(&id) = queue.offered.front() {
                 if let Some(waiter) = self.by_id.get_mut(&id).filter(|it| it.offer.is_some()) {
-                    let Some(Request::Take(request, attempt)) = waiter.request.take_if(is_free)
-                    else {
+                    if let Some(Request::Take(request, attempt)) = waiter.request.take_if(is_free) {
+                        due.push((id, request, attempt));
+                        queue.taking.push(id);
+                        queue.locked_ticks = 0;
+                    } else if waiter.has_held_attempt() && queue.locked_ticks > LOCKED_TICKS {
+                        stalled.push(id);
+                    } else {
                         break;
-                    };
-                    due.push((id, request, attempt));
-                    queue.taking.push(id);
+                    }
                 }
                 queue.offered.pop_front();
             }
         }
+        stalled.into_iter().for_each(|id| self.leave(id));
         due
     }
 
@@ -317,7 +331,7 @@ impl Waiters {
                 is_choosing |= queue.is_one_of_several && queue.demand().has(Demand::CHOOSES);
                 self.ready.push(key);
             } else {
-                (queue.ready_ticks, queue.is_one_of_several) = (None, false);
+                (queue.ready_ticks, queue.locked_ticks, queue.is_one_of_several) = (None, 0, false);
                 self.has_changed = true;
             }
         }
@@ -352,6 +366,12 @@ impl Waiters {
 
     /// Ends leases, and answers requests that were held for long. Returns whether the next tick has more to do.
     pub(super) fn tick(&mut self) -> bool {
+        for key in &self.ready {
+            let Some(queue) = self.queues.get_mut(key) else { continue };
+            queue.ready_ticks = queue.ready_ticks.map(|ticks| ticks.saturating_add(1));
+            let first = queue.offered.front().and_then(|id| self.by_id.get(id));
+            queue.locked_ticks += u32::from(first.is_some_and(Waiter::has_held_attempt));
+        }
         let mut expired = Vec::new();
         for (id, waiter) in &mut self.by_id {
             waiter.idle_ticks = waiter.idle_ticks.saturating_add(1);
@@ -364,11 +384,6 @@ impl Waiters {
             }
         }
         expired.into_iter().for_each(|id| self.remove(id));
-        for key in &self.ready {
-            self.queues.entry(*key).and_modify(|it| {
-                it.ready_ticks = it.ready_ticks.map(|ticks| ticks.saturating_add(1))
-            });
-        }
         self.departed.retain(|_, ticks| {
             *ticks += 1;
             *ticks <= POLL_TICKS

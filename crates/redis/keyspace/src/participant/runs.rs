@@ -6,6 +6,7 @@ use quorate_core::{GroupId, NodeId};
 use quorate_engine::{Engine, EngineError};
 use quorate_multiraft::clock::TOLERANCE_MS;
 use quorate_multiraft::{Context, Failure};
+use quorate_redis::blocking::fed_by;
 use quorate_redis::cross_shard::{Run, TransactionId};
 use quorate_redis::eviction::Eviction;
 use quorate_redis::footprint::Footprint;
@@ -153,7 +154,13 @@ impl<E: Engine> Slots<E> {
             refused => refused,
         };
         if run.feeds_several {
-            state.blocking.waiters.expect_several(state.locks.get(id)?.footprint());
+            let (lock, waiters) = (state.locks.get(id)?, &mut state.blocking.waiters);
+            for command in &run.commands {
+                match command.has_call() {
+                    true => waiters.expect_several(lock.footprint()),
+                    false => waiters.expect_several(&fed_by(command)),
+                }
+            }
         }
         let workspace = state.participant.workspaces.get_mut(&id)?;
         (workspace.runs, workspace.author, workspace.reply) = (run.number, run.author, None);

@@ -89,7 +89,7 @@ impl<E: Engine> Slots<E> {
         } else if let Step::Lock { footprint, waits, is_open, .. } = step {
             if !can_log
                 || state.locks.is_stuck(footprint)
-                || state.locks.len() >= self.config.raft.requests_max
+                || state.locks.load() >= self.config.raft.requests_max
             {
                 return Err(Failure::Unavailable);
             }
@@ -230,6 +230,7 @@ impl<E: Engine> Slots<E> {
         let waiters = &state.blocking.waiters;
         match lock.stage {
             Stage::Draining(_) if !has_offer && waiters.may_need_locks(lock.footprint()) => {
+                state.blocking.note_refusal(lock.footprint());
                 state.locks.release(id);
                 return None;
             }
@@ -254,6 +255,9 @@ impl<E: Engine> Slots<E> {
                 let fork = state.store.fork(self.now.max(lock.since), lock.footprint().is_whole);
                 state.participant.workspaces.get_mut(&id)?.fork = Some(fork);
                 lock.stage = Stage::Granted;
+                if !has_offer {
+                    state.blocking.note_grant(lock.footprint());
+                }
             }
             Stage::Queued | Stage::Reserved | Stage::Draining(_) => return Some(Next::Wait),
             Stage::Granted => {}
@@ -270,7 +274,7 @@ impl<E: Engine> Slots<E> {
             grant,
             now,
             has_listeners: state.store.feed().has_listeners(),
-            awaited: waiters.demands(lock.footprint()),
+            awaited: state.blocking.waiters.demands(lock.footprint()),
         }
         .to_reply())))
     }

@@ -3,7 +3,7 @@
 //! | algorithm | state | cost of a command |
 //! |---|---|---|
 //! | token bucket | a string `bucket:TIME:MISSING:PERIOD`: at `TIME`, the bucket lacked `MISSING / PERIOD` tokens | constant |
-//! | sliding window | a list of `window:TIME:BEFORE:AFTER`: at `TIME`, the sum of all costs rose from `BEFORE` to `AFTER` | logarithmic |
+//! | sliding window | a list of `window:TIME:BEFORE:AFTER`: at `TIME`, the total rose from `BEFORE` to `AFTER` | logarithmic |
 //!
 //! A request that is denied changes nothing.
 
