@@ -275,13 +275,13 @@ async fn a_command_follows_a_slot_that_has_moved() {
 }
 
 #[tokio::test]
-async fn a_request_that_a_split_has_overtaken_is_refused_whole() {
+async fn without_transactions_a_request_that_a_split_has_overtaken_is_refused_whole() {
     let cross = "-CROSSSLOT Keys in request don't hash to the same slot\r\n";
     for (requests, before) in [
         ("MULTI\nINCR a\nINCR b\nEXEC\n", "+OK\r\n+QUEUED\r\n+QUEUED\r\n"),
         ("MSETNX a 1 b 1\n", ""),
         ("BLPOP a b 0\n", ""),
-        ("WATCH a b\n", ""),
+        ("WATCH a b\nMULTI\nINCR a\nEXEC\n", "+OK\r\n+OK\r\n+QUEUED\r\n"),
         ("EVAL \"redis.call('incr', 'a') redis.pcall('incr', 'b')\" 2 a b\n", ""),
         ("EVAL \"redis.call('incr', 'a') redis.pcall('incr', 'b')\" 0\n", ""),
     ] {

@@ -140,6 +140,6 @@ impl<E: Engine> Store<E> {
                 break;
             }
         }
-        Ok((keys, next))
+        Ok((keys, next.and_then(|next| self.first_owned(next))))
     }
 }
