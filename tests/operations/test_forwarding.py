@@ -15,6 +15,19 @@ def script_client(connection, tag):
     return step
 
 
+def transaction_client(connection, tag):
+    """Publishes within one shard, and then writes to several."""
+
+    def step(number):
+        for commands, replies in (
+            ([("INCR", f"{{{tag}}}result"), ("PUBLISH", "results", tag)], [number, 0]),
+            ([("INCR", f"{{{other}}}{tag}") for other in TAGS], [number] * len(TAGS)),
+        ):
+            assert [connection.ask(*words) for words in [("MULTI",), *commands, ("EXEC",)]][-1] == replies
+
+    return step
+
+
 def drain(cluster, node):
     """Leaves a node without replicas, so that it forwards every request."""
     cluster.until("the drain begins", lambda: node.command("shards", "drain", node.name) is not None)
@@ -28,7 +41,7 @@ def test_killed_leaders_cause_no_unknown_outcome(cluster, kills, has_replicas):
     first, *others = cluster.start(3 if has_replicas else 4, FOUR_SHARDS)
     if not has_replicas:
         drain(cluster, first)
-    steps = [client(cluster.connect(), tag) for client in (redis_client, script_client) for tag in TAGS]
+    steps = [client(cluster.connect(), tag) for client in (redis_client, script_client, transaction_client) for tag in TAGS]
     with load(cluster, steps) as await_progress:
         for _ in range(kills):
             cluster.until("another node leads", lambda: any(it.metric("quorate_shards_led") for it in others))

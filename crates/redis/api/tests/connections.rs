@@ -419,6 +419,41 @@ impl Keyspace for Recording {
     }
 }
 
+#[tokio::test]
+async fn no_write_takes_effect_behind_a_failed_one_of_its_pipeline() {
+    for (failing, later) in [
+        ("SET a x", "RPUSH b a"),
+        ("SET a x", "PING\nMULTI\nRPUSH b a\nEXEC"),
+        ("SET a x", "EVAL \"redis.call('rpush', 'b', 'a')\" 0"),
+        ("BLPOP a 0", "RPUSH b a"),
+    ] {
+        let keyspace = Arc::new(HalfDown(MemoryKeyspace::new(2, vec![member(1)])));
+        let replies = exchange(keyspace.clone(), &format!("{failing}\n{later}\n")).await;
+        assert_eq!(replies.matches("-CLUSTERDOWN").count(), 2, "{later}: {replies}");
+        assert_eq!(
+            exchange(keyspace, "GET a\nRPUSH b a\n").await.lines().nth(1),
+            Some(":1"),
+            "{later}"
+        );
+    }
+}
+
+/// Two shards, of which that of the key `a` is unavailable.
+struct HalfDown(MemoryKeyspace);
+
+impl Keyspace for HalfDown {
+    fn ask(&self, slot: Slot, command: Command) -> Asking<'_, Reply> {
+        if slot == Slot::of(b"a") {
+            return Box::pin(async { Err(Unavailable::NotDone("there is no leader".into())) });
+        }
+        self.0.ask(slot, command)
+    }
+
+    fn topology(&self) -> Arc<Topology> {
+        self.0.topology()
+    }
+}
+
 /// The replies of a new server to some requests and a final `QUIT`.
 async fn exchange(keyspace: Arc<dyn Keyspace>, requests: &str) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback works");
