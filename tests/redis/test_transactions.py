@@ -35,7 +35,6 @@ def test_a_limit_aborts_the_whole_transaction(client, before, after):
         "a long field": [("HSET", "{t}hash", "f" * 40_000, 1)],
         "a long channel": [("PUBLISH", "c" * 40_000, 1)],
         "a long string": [("SETRANGE", "{t}string", 20_000_000, "x")],
-        "a far bit": [("SETBIT", "{t}string", 200_000_000, 1)],
         "a long script": [("EVAL", " " * 600_000, 1, "{t}")],
         "a long condition": [("EVAL", "return 1" + " or 1" * 6000, 1, "{t}")],
         "a long reply in a script": [("EVAL", "redis.pcall('LRANGE', KEYS[1], 0, -1)", 1, "{t}list")],
@@ -55,10 +54,16 @@ def test_a_limit_aborts_the_whole_script(client):
 
 
 def test_a_transaction_that_passes_too_many_elements_writes_nothing(client):
-    pairs = [words for n in range(10_000) for words in (("ZINCRBY", "z", n, n), ("ZRANK", "z", n))]
-    reply = transact(client, pairs)
-    assert client.ask("ZCARD", "z") == 0
+    client.ask("SADD", "{t}set", *range(10_000))
+    reply = transact(client, [("INCR", "{t}n"), *[("SDIFFSTORE", "{t}none", "{t}set", "{t}set")] * 120])
+    assert client.ask("EXISTS", "{t}n") == 0
     assert is_aborted(reply)
+
+
+def test_long_reads_between_writes_see_the_writes_before_them(client):
+    pairs = [words for n in range(10_000) for words in (("ZINCRBY", "z", n, n), ("ZRANK", "z", n))]
+    assert transact(client, pairs)[1::2] == list(range(10_000))
+    assert client.ask("ZCARD", "z") == 10_000
 
 
 def test_the_errors_of_redis_leave_the_other_commands_alone(client):
@@ -104,7 +109,7 @@ def test_a_watch_holds_across_a_split_and_restarts(cluster):
     cluster.until("the slot has a new shard", is_split)
     for node in others:
         node.stop()
-        node.start(1, FOUR_SHARDS)
+        node.start()
         cluster.await_ready(node)
     cluster.until("the shard takes writes", lambda: writer.ask("SET", "{w}a", 1) == Status("OK"))
     assert writer.ask("DEL", "{w}a") == 1

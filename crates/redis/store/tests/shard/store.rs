@@ -101,8 +101,12 @@ fn a_command_for_another_slot_does_not_happen() {
     };
     assert_eq!(apply(&mut store, 0, both), moved);
     assert_eq!(read(&store, 0, &get(here.clone())), Reply::Missing);
-    let batch = Command::Batch(vec![set(there, "1", Expiry::Never), set(here, "1", Expiry::Never)]);
-    assert_eq!(apply(&mut store, 0, batch), Reply::List(vec![moved, Reply::Done]));
+    // The command will be sent again, so the one behind it must not overtake it.
+    let batch = [(&here, "1"), (&there, "2"), (&here, "3")];
+    let batch = batch.map(|(key, value)| set(key.clone(), value, Expiry::Never));
+    let replies = apply(&mut store, 0, Command::Batch(batch.into()));
+    assert_eq!(replies, Reply::List(vec![Reply::Done, moved]));
+    assert_eq!(read(&store, 0, &get(here)), Reply::Value("1".into()));
 }
 
 #[test]
