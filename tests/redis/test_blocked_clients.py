@@ -38,6 +38,17 @@ FEEDS = [
     ("BRPOPLPUSH b a 0", "MULTI;RPUSH b x;INCR c;EXEC;LPOP a", b"x", "x"),
     ("XREAD BLOCK 0 STREAMS a b $ $", "XADD b 1-1 f v;DEL b", 1, "b 1-1 f v"),
 ]
+# The same, where a second write races with the waiter.
+RACES = [
+    ("BLPOP b 0", "MULTI;RPUSH b x;EXPIRE b 100;EXEC;RPUSH b y;TTL b", -1, "b x"),
+    ("BLPOP b 0", "RPUSH b x;XADD b 1-1 f v", b"1-1", "b x"),
+    ("BZPOPMIN b 0", "ZADD b 1 x;XADD b 1-1 f v", b"1-1", "b x 1"),
+    ("BLPOP b b 0", "RPUSH b x y;RPUSH b z", 2, "b x"),
+    ("BRPOP a b 0", "MULTI;LPUSH a x;INCR c;EXEC;LPUSH b y;LLEN a", 0, "a x"),
+    ("BRPOP a b 0", "LPUSH b y;LPUSH a x;LLEN a", 1, "b y"),
+    ("BRPOP b f 0", "SELECT 2;LPUSH b x;LPUSH f y;SWAPDB 1 2;LLEN b", 0, "b x"),
+    ("BRPOP f b 0", "SELECT 2;LPUSH b x;LPUSH f y;SWAPDB 1 2;LLEN b", 0, "f y"),
+]
 
 
 def blocked(node):
@@ -56,9 +67,10 @@ def text(reply):
     return " ".join(map(text, reply)) if isinstance(reply, list) else reply.decode()
 
 
-def test_a_waiter_is_served_before_the_next_command(cluster):
-    (node,) = cluster.start(1, FOUR_SHARDS)
-    for wait, feed, last_reply, served in FEEDS:
+@pytest.mark.parametrize("shards", ["1", "4"])
+def test_a_waiter_is_served_before_the_next_command(cluster, shards):
+    (node,) = cluster.start(1, ["--redis", "--redis-shards", shards])
+    for wait, feed, last_reply, served in FEEDS + RACES * 5:
         ask(node, "FLUSHALL")
         waiter = block(cluster, node, wait, database=1)
         commands = [shlex.split(command) for command in f"SELECT 1;{feed}".split(";")]

@@ -19,15 +19,16 @@ impl<C: Cluster> Attempt<'_, C> {
         {
             return Err(Stop::Reply(Reply::Refused(Refusal::Locked)));
         }
+        let mut fed = Footprint::default();
         if !self.plan.has_script && !self.awaited.is_empty() {
-            let mut fed = Footprint::default();
             for more in request.commands().iter().map(fed_by) {
                 fed.is_whole |= more.is_whole;
                 fed.keys.extend(more.keys);
             }
             self.awaited.retain(|key, _| fed.is_whole || fed.keys.contains(key));
         }
-        self.feeds_several = self.plan.has_script || (self.awaited.len() > 1 && parts.len() == 1);
+        let is_one_write = parts.len() == 1 || fed.is_whole;
+        self.feeds_several = self.plan.has_script || (self.awaited.len() > 1 && is_one_write);
         Ok(())
     }
 

@@ -89,11 +89,17 @@ impl Waiters {
         id: Option<RequestId>,
     ) {
         let keys = self.fed_keys(writes);
+        // Waiters are served between the commands of a batch, but `SWAPDB` feeds several keys by itself.
+        let feeds_several =
+            keys.len() > 1 && (is_atomic || writes.iter().any(|write| fed_by(write).is_whole));
         for key in &keys {
             self.mark_ready(*key);
-            self.queues
-                .entry(*key)
-                .and_modify(|queue| queue.is_one_of_several |= is_atomic && keys.len() > 1);
+            self.queues.entry(*key).and_modify(|queue| queue.is_one_of_several |= feeds_several);
+        }
+        for write in writes.iter().filter(|write| !keys.is_empty() && !is_addition(write)) {
+            for key in self.fed_keys(std::slice::from_ref(write)) {
+                self.queues.entry(key).and_modify(|queue| queue.was_only_added_to = false);
+            }
         }
         id.into_iter().for_each(|id| self.end_feed(id, &keys));
     }
@@ -172,6 +178,8 @@ impl Waiters {
             !command.has_call()
                 && self.queues_in(&Footprint::of(command)).all(|(_, queue)| {
                     queue.ready_ticks <= Some(0)
+                        && (queue.ready_ticks.is_none() || queue.was_only_added_to)
+                        && !matches!(queue.feed, Some((_, false)))
                         && !queue.is_one_of_several
                         && queue.demand().is_append(command, false)
                 })

@@ -43,6 +43,8 @@ struct Waiter {
     ticket: u64,
     node: Option<NodeId>,
     demand: Demand,
+    /// The place of its first key that is in another shard.
+    first_elsewhere: Option<usize>,
     elements_max: u64,
     /// Its keys in this shard: the queue, the line, and the key's place in its attempt.
     keys: Vec<(Position, Bytes, usize)>,
@@ -74,6 +76,8 @@ pub(super) struct Queue {
     taking: Vec<WaiterId>,
     /// For how many ticks the key has been [ready](Waiters::ready).
     pub(super) ready_ticks: Option<u32>,
+    /// Whether the writes that have made it ready only added elements. Any other may have set a deadline.
+    pub(super) was_only_added_to: bool,
     /// For how many ticks locks have let no attempt go on.
     locked_ticks: u32,
     /// The last proposal in flight that may feed the key, and whether all such proposals only add elements.
@@ -96,6 +100,12 @@ impl Queue {
 }
 
 impl Waiter {
+    /// Its demand on the key at a place of its attempt.
+    fn demand_at(&self, place: usize) -> Demand {
+        let is_behind = self.first_elsewhere.is_some_and(|first| first < place);
+        self.demand.with(Demand::PREFERS_ELSEWHERE, is_behind && self.demand.pops())
+    }
+
     fn status(&self) -> Reply {
         Status { ticket: self.ticket, offer: self.offer }.to_reply()
     }
@@ -143,35 +153,37 @@ impl Waiters {
         poll.attempt.for_each_slot(&mut |slot| {
             demand = demand.with(Demand::SPANS_SHARDS, !poll.slots.contains(slot))
         });
-        let mut keys = Vec::new();
+        let mut waiter = Waiter {
+            ticket,
+            node,
+            demand,
+            first_elsewhere: None,
+            elements_max: elements_max(&poll.attempt),
+            keys: Vec::new(),
+            idle_ticks: 0,
+            offer: None,
+            request: None,
+        };
         for (place, question) in questions(&poll.attempt).enumerate() {
             let Some(key) = Footprint::of(&question).within(poll.slots).keys.pop_first() else {
+                waiter.first_elsewhere.get_or_insert(place);
                 continue;
             };
             let (queue, name) =
                 (self.queues.entry(key).or_default(), wire::encode_command(&question));
-            *queue.demands.entry(demand).or_default() += 1;
             let line = queue
                 .lines
                 .entry(name.clone())
                 .or_insert(Line { question, waiters: BTreeSet::new() });
+            // A key that is named twice counts once.
+            if line.waiters.range((ticket, poll.id, 0)..(ticket, poll.id, place)).next().is_some() {
+                continue;
+            }
             line.waiters.insert((ticket, poll.id, place));
-            keys.push((key, name, place));
+            *queue.demands.entry(waiter.demand_at(place)).or_default() += 1;
+            waiter.keys.push((key, name, place));
         }
-        let elements_max = elements_max(&poll.attempt);
-        self.by_id.insert(
-            poll.id,
-            Waiter {
-                ticket,
-                node,
-                demand,
-                elements_max,
-                keys,
-                idle_ticks: 0,
-                offer: None,
-                request: None,
-            },
-        );
+        self.by_id.insert(poll.id, waiter);
         true
     }
 
@@ -280,9 +292,9 @@ impl Waiters {
     fn remove(&mut self, id: WaiterId) {
         let Some(mut waiter) = self.by_id.remove(&id) else { return };
         self.replies.extend(waiter.release());
-        for (key, name, place) in waiter.keys {
+        for (key, name, place) in take(&mut waiter.keys) {
             let Some(queue) = self.queues.get_mut(&key) else { continue };
-            queue.demands.entry(waiter.demand).and_modify(|count| *count -= 1);
+            queue.demands.entry(waiter.demand_at(place)).and_modify(|count| *count -= 1);
             queue.demands.retain(|_, count| *count > 0);
             if let Some(line) = queue.lines.get_mut(&name)
                 && line.waiters.remove(&(waiter.ticket, id, place))
@@ -306,7 +318,7 @@ impl Waiters {
 
     pub(super) fn mark_ready(&mut self, key: Position) {
         if let Some(queue) = self.queues.get_mut(&key).filter(|it| it.ready_ticks.is_none()) {
-            queue.ready_ticks = Some(0);
+            (queue.ready_ticks, queue.was_only_added_to) = (Some(0), true);
             self.ready.push(key);
         }
     }
@@ -408,14 +420,14 @@ fn offer(queue: &mut Queue, waiters: &mut BTreeMap<WaiterId, Waiter>, ask: Ask<'
             let Some(waiter) = waiters.get_mut(id).filter(|it| it.offer.is_none()) else {
                 continue;
             };
-            let (demand, is_one_of_several) = (waiter.demand, queue.is_one_of_several);
+            let (demand, is_one_of_several) = (waiter.demand_at(*place), queue.is_one_of_several);
             // A transaction does not wait for the attempts before it, so it must be the first.
             let is_transaction =
                 demand.has(Demand::SPANS_SHARDS) && demand.reaches_other_keys(is_one_of_several);
             if left.is_some_and(|left| left == 0 || (is_transaction && !queue.offered.is_empty())) {
                 break;
             }
-            let chooses = is_one_of_several && demand.has(Demand::CHOOSES);
+            let chooses = demand.needs_whole_attempt(is_one_of_several);
             waiter.offer = Some(if chooses { Offer::AnyKey } else { Offer::Key(*place) });
             queue.offered.push_back(*id);
             left = left.map(|left| left.saturating_sub(waiter.elements_max));

@@ -19,6 +19,8 @@ pub struct Demand(pub(crate) u8);
 impl Demand {
     const TAKES_FIRST: Demand = Demand(1);
     const TAKES_LAST: Demand = Demand(2);
+    /// The first member of a sorted set can be any that is added.
+    const TAKES_ANY: Demand = Demand(Demand::TAKES_FIRST.0 | Demand::TAKES_LAST.0);
     const TAKES_SEVERAL: Demand = Demand(4);
     /// A waiter waits for another key too.
     pub const CHOOSES: Demand = Demand(8);
@@ -26,13 +28,16 @@ impl Demand {
     pub const MOVES: Demand = Demand(16);
     /// A waiter has a key in another shard.
     pub const SPANS_SHARDS: Demand = Demand(32);
+    /// A waiter would rather pop from a key in another shard, whose offer may be in flight.
+    pub const PREFERS_ELSEWHERE: Demand = Demand(64);
 
-    /// The demand of one attempt, without [`Demand::SPANS_SHARDS`].
+    /// The demand of one attempt, without the flags that depend on shards.
     pub fn of(attempt: &Command) -> Demand {
         let (end, moves) = match attempt.unwrapped().1 {
             Command::Collection(Collection::Pop { kind: Kind::List, from, .. }) => {
                 (Demand::at(*from), false)
             }
+            Command::Collection(Collection::Pop { .. }) => (Demand::TAKES_ANY, false),
             Command::Collection(Collection::MoveItem { taken, .. }) => (Demand::at(*taken), true),
             _ => (Demand::default(), false),
         };
@@ -56,9 +61,19 @@ impl Demand {
         self.0 & flag.0 != 0
     }
 
-    /// Whether serving the waiters uses other keys, after a write that has fed one key or several.
+    /// Whether a waiter takes from a list or a sorted set. Its keys then have an order of priority.
+    pub fn pops(self) -> bool {
+        self.has(Demand::TAKES_ANY)
+    }
+
+    /// Whether a waiter must look at all its keys, after a write that has fed one key or several.
+    pub fn needs_whole_attempt(self, has_fed_several: bool) -> bool {
+        self.has(Demand::PREFERS_ELSEWHERE) || (has_fed_several && self.has(Demand::CHOOSES))
+    }
+
+    /// Whether serving the waiters uses other keys, after such a write.
     pub fn reaches_other_keys(self, has_fed_several: bool) -> bool {
-        self.has(Demand::MOVES) || (has_fed_several && self.has(Demand::CHOOSES))
+        self.has(Demand::MOVES) || self.needs_whole_attempt(has_fed_several)
     }
 
     /// Whether a command only adds elements behind those that the waiters get.
@@ -67,12 +82,12 @@ impl Demand {
         let is_behind = match command {
             Command::Collection(Collection::List {
                 action: ListAction::Push { to, .. }, ..
-            }) => !self.has(Demand::at(*to)),
-            command => Stream::of(command).is_some(),
+            }) => self.pops() && !self.has(Demand::at(*to)),
+            command => !self.pops() && Stream::of(command).is_some(),
         };
         is_behind
             && is_addition(command)
-            && (is_bulk || !(self.has(Demand::TAKES_SEVERAL) || self.has(Demand::MOVES)))
+            && (is_bulk || !(self.has(Demand::TAKES_SEVERAL) || self.reaches_other_keys(false)))
     }
 }
 

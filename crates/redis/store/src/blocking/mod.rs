@@ -62,7 +62,7 @@ pub struct Status {
 /// Says where a waiter finds an element. Of two offers, the lower one is better.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Offer {
-    /// One write may have fed several of its keys, so the whole attempt must choose.
+    /// Another of its keys may have been fed too, so the whole attempt must choose.
     AnyKey,
     /// Under the key at this place of the attempt.
     Key(usize),
