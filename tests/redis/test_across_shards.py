@@ -98,3 +98,14 @@ def test_commands_on_all_keys_run_at_their_place_as_in_valkey(cluster, shards):
     with closing(Connection(cluster.start_valkey())) as valkey:
         valkey.ask("FLUSHALL")
         assert pipeline(cluster.connect(), commands) == pipeline(valkey, commands)
+
+
+def test_a_script_does_not_overtake_a_message_of_its_pipeline(cluster):
+    start(cluster, 4)
+    listener, client = cluster.connect(), cluster.connect()
+    for words in ("HELLO", 3), ("SUBSCRIBE", "news"), ("SSUBSCRIBE", "d"):
+        listener.ask(*words)
+    script = ("EVAL", "redis.call('publish', 'news', 'second')", 2, "a", "b")
+    for _ in range(20):
+        client.pipeline([("SPUBLISH", "d", "first"), *(("INCR", key) for key in "abcd"), script])
+        assert [listener.read().words[-1] for _ in range(2)] == [b"first", b"second"]

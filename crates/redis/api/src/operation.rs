@@ -155,10 +155,15 @@ impl Keyed {
         Keyed { command, form: Form::Plain, is_split: true }
     }
 
-    /// Whether the commands before it in a pipeline, of which `last` is the last, must be done before it is sent. A message is
-    /// not sent before the writes that it may announce, nor before earlier messages that go through another shard.
-    pub(crate) fn waits_for(&self, last: &Keyed) -> bool {
-        self.command.as_message().is_some()
-            && (last.command.as_message().is_none() || last.command.slot() != self.command.slot())
+    /// Whether the commands before it in a pipeline must be done before it is sent. A message is not sent before the writes that
+    /// it may announce, nor before earlier messages that go through another shard. So messages come first in a pipeline. A script
+    /// may publish too, and waits for them.
+    pub(crate) fn waits_for(&self, earlier: &[Keyed]) -> bool {
+        let is_message = |keyed: &Keyed| keyed.command.as_message().is_some();
+        let Some((first, last)) = earlier.first().zip(earlier.last()) else { return false };
+        match is_message(self) {
+            true => !is_message(last) || last.command.slot() != self.command.slot(),
+            false => is_message(first) && self.command.has_call(),
+        }
     }
 }

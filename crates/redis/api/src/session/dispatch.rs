@@ -63,7 +63,7 @@ impl Session {
                         }
                         return Ok(Vec::new());
                     }
-                    if pipeline.last().is_some_and(|last| keyed.waits_for(last)) {
+                    if keyed.waits_for(&pipeline) {
                         self.tell(&mut awaited, &mut pipeline, output).await?;
                     }
                     pipeline.push(keyed);
