@@ -183,14 +183,28 @@ impl<E: Engine> Slots<E> {
             locks.note_use(&footprint);
             return Some(command);
         }
-        if locks.is_stuck(&footprint) || locks.load() >= self.config.raft.requests_max {
-            self.shards.answer(group, origin, Err(Failure::Unavailable), cx);
-            return None;
+        self.park_at_lock(group, origin, command, footprint, cx);
+        None
+    }
+
+    /// Has an ordinary request wait until some keys are free, or refuses it if they will not be soon.
+    pub(crate) fn park_at_lock(
+        &mut self,
+        group: GroupId,
+        origin: Origin<Purpose>,
+        command: Command,
+        keys: Footprint,
+        cx: &mut Context<'_>,
+    ) {
+        let Some(locks) = self.shards.get(group).map(|it| &it.state.locks) else { return };
+        if locks.is_stuck(&keys) || locks.load() >= self.config.raft.requests_max {
+            return self.shards.answer(group, origin, Err(Failure::Unavailable), cx);
         }
         let id = self.shards.accept(group, origin);
-        self.shards.get_mut(group)?.state.locks.park(id, command, footprint);
+        if let Some(replica) = self.shards.get_mut(group) {
+            replica.state.locks.park(id, command, keys);
+        }
         self.shards.wake(group);
-        None
     }
 
     /// Whether an entry may be proposed that no transaction must span. If not, the caller asks again at the next tick.

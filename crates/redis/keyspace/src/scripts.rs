@@ -8,8 +8,11 @@
 //!
 //! A round that wrote nothing has an entry too. It proves that the state was the newest one.
 //!
-//! Rounds run on the event loop, which sends its heartbeats between two long ones. A script that is slow, or meets a lock or a
-//! key of another shard, is taken back. Its client's node then runs it as a transaction (`participant.rs`).
+//! Rounds run on the event loop, which sends its heartbeats between two long ones. A script that is slow, or meets a key of
+//! another shard, is taken back. Its client's node then runs it as a transaction (`participant.rs`). A script that meets a lock
+//! is taken back too, and waits for a later round (`conflicts.rs`).
+
+mod conflicts;
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -27,6 +30,7 @@ use quorate_redis::{Command, Reply, StoreLevel};
 
 use crate::requests::Purpose;
 use crate::{Answer, Slots, machine, participant};
+use conflicts::Uses;
 
 /// For how many ticks a request is held. Then its sender looks for another way.
 const TICKS_MAX: u32 = 20;
@@ -40,6 +44,8 @@ pub(crate) struct Scripts {
     calls: VecDeque<Held>,
     /// Other writes that wait behind them.
     writes: VecDeque<Held>,
+    /// The calls of the last round that have met a lock, with the keys that they need.
+    locked_out: Vec<(Held, Footprint)>,
     /// The round whose entry is proposed.
     proposed: Option<Proposed>,
     /// The write that was proposed last. Raft may not have put it into the log yet.
@@ -144,6 +150,7 @@ impl<E: Engine> Slots<E> {
         }
         self.park_fenced_calls(group);
         let round = self.evaluate(group);
+        self.park_locked_calls(group, cx);
         let Some(replica) = self.shards.get_mut(group) else { return };
         replica.state.scripts.has_had_round = true;
         let writes = std::mem::take(&mut replica.state.scripts.writes);
@@ -203,13 +210,15 @@ impl<E: Engine> Slots<E> {
         calls.front()?;
         // With a full disk each request has a round of its own, so that those which only remove data go through.
         let count = if is_full { 1 } else { calls.len() };
-        let requests = calls.iter().take(count).map(|held| &held.command);
+        let uses = Uses::default();
+        let requests =
+            calls.iter().take(count).map(|held| &held.command).inspect(|_| uses.begin_request());
         let ignores_locks = self.config.mutants().has("runs_scripts_past_locks");
         let (waiters, has_fed) = (&replica.state.blocking.waiters, Cell::new(false));
         let is_free: &mut dyn FnMut(&Command) -> bool = &mut |command| {
             has_fed.set(has_fed.get() || !waiters.fed_keys(command.commands()).is_empty());
             (waiters.is_empty() || !waiters.is_fenced(&Footprint::of(command)))
-                && (replica.state.locks.try_use(command) || ignores_locks)
+                && (ignores_locks || uses.try_use(&mut replica.state.locks, command))
         };
         let is_free = (replica.state.store.rules() >= StoreLevel::CrossShard).then_some(is_free);
         let round = match self.options.evaluator {
@@ -226,8 +235,9 @@ impl<E: Engine> Slots<E> {
                 Failure::NoSpace
             }
             Ok(round) => {
-                let calls: Vec<Held> = calls.drain(..round.replies.len()).collect();
-                let replies = calls.iter().map(|held| held.id).zip(round.replies).collect();
+                let evaluated = calls.drain(..round.replies.len()).zip(round.replies);
+                let (calls, replies) =
+                    uses.separate(evaluated, &mut replica.state.scripts.locked_out);
                 let fed = waiters.fed_keys(&round.writes);
                 let writes = Command::Transaction(round.writes);
                 let entry = machine::round_entry(replica.applied(), round.at, &writes);
