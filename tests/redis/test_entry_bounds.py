@@ -7,6 +7,7 @@ import re
 from pathlib import Path
 
 import pytest
+from clusters import FOUR_SHARDS
 from nodes import PatientConnection
 from wire import Error, Status, encode
 
@@ -111,3 +112,32 @@ def test_removing_members_costs_about_as_much_as_adding_them(cluster, how, ratio
     assert client.ask("ZCARD", "z") == 1
     adding, removing = added - began, cpu_ticks(node) - added
     assert removing < ratio_max * adding
+
+
+def test_a_bitfield_on_many_pages_is_refused_before_it_holds_them_all(cluster):
+    cluster.start()
+    client = cluster.connect()
+    fields = (word for page in range(16_385) for word in ("SET", "u1", 8 * 4096 * page, 1))
+    assert "too many elements" in client.ask("BITFIELD", "b", *fields).text
+    assert client.ask("EXISTS", "b") == 0
+
+
+def test_replies_of_many_empty_elements_across_shards_are_bounded(cluster):
+    (node,) = cluster.start(1, FOUR_SHARDS)
+    client = cluster.connect()
+    assert client.ask("SADD", "a", "") == 1
+    reply = pipeline(client, [("MULTI",), ("GET", "b"), *[("SRANDMEMBER", "a", -1_000_000)] * 14, ("EXEC",)])[-1]
+    assert reply.text.startswith("EXECABORT")
+    assert peak_mib(node) < 600
+
+
+def test_commands_on_copies_share_a_limit_of_memory(cluster):
+    (node,) = cluster.start(1, FOUR_SHARDS)
+    clients, draw = [cluster.connect() for _ in range(60)], random.Random(1)
+    for key in "ab" * 8:
+        clients[0].ask("SADD", key, *(draw.randbytes(8000) for _ in range(125)))
+    before = peak_mib(node)
+    for client in clients:
+        client.send("SINTERCARD", 2, "a", "b")
+    assert [client.read() for client in clients] == [0] * len(clients)
+    assert peak_mib(node) - before < 500

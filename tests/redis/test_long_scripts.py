@@ -1,10 +1,12 @@
 """A long script holds up only its own shard, until it is killed or reaches its limit."""
 
+import re
 import time
 
 import pytest
+from clusters import FOUR_SHARDS
 from scripts import KILLED, has_reply, kill_until_reply
-from wire import Error, Status
+from wire import Error, Status, encode
 
 TWO_SHARDS = ["--redis", "--redis-shards", "2"]
 # The keys a and d are in one shard, and b is in the other.
@@ -14,6 +16,18 @@ LIMIT_S = 30
 
 def is_error(reply, start):
     return isinstance(reply, Error) and reply.text.startswith(start)
+
+
+def attempts(client):
+    return int(re.findall(rb"transaction_attempts:(\d+)", client.ask("INFO", "stats"))[0])
+
+
+def lock_a(cluster, node):
+    """Starts an endless script on the key a, and returns its connection."""
+    runner, before = cluster.connect(), node.cpu_s()
+    runner.send("EVAL", ENDLESS, 1, "a")
+    cluster.until("the script has run for a second", lambda: node.cpu_s() > before + 1)
+    return runner
 
 
 @pytest.mark.parametrize("kind", ["SCRIPT", "FUNCTION"])
@@ -50,6 +64,40 @@ def test_killing_a_script_aborts_its_whole_transaction(cluster):
         client.send("EXEC")
         assert is_error(kill_until_reply(node, client), ("EXECABORT", KILLED))
         assert client.ask("DBSIZE") == 0
+
+
+def test_scripts_that_meet_a_lock_wait_for_it_and_take_none(cluster):
+    (node,) = cluster.start()
+    runner, other, clients = lock_a(cluster, node), cluster.connect(), [cluster.connect() for _ in range(40)]
+    script = "redis.call('incr', KEYS[1]) return redis.call('incr', 'a')"
+    for number, client in enumerate(clients):
+        own = f"own{number}"
+        client.socket.sendall(encode("INCR", own) * (number % 2) + encode("EVAL", script, 1, own))
+        assert other.ask("INCR", "b") == number + 1
+    assert is_error(kill_until_reply(node, runner), KILLED)
+    assert [client.read() for client in clients[1::2]] == [1] * 20
+    assert sorted(client.read() for client in clients) == list(range(1, 41))
+    assert other.ask("MGET", *(f"own{number}" for number in range(40))) == [b"1", b"2"] * 20
+    assert attempts(other) < 15
+
+
+def test_scripts_that_wait_for_a_key_hold_up_no_script_of_other_shards(cluster):
+    (node,) = cluster.start(1, FOUR_SHARDS)
+    runner, client = lock_a(cluster, node), cluster.connect()
+    for _ in range(40):
+        cluster.connect().send("EVAL_RO", "return redis.call('mget', KEYS[1], KEYS[2])", 2, "a", "b")
+    cluster.until("they wait", lambda: attempts(client) > 64)
+    assert client.ask("EVAL", "return redis.call('mset', KEYS[1], 1, KEYS[2], 1)", 2, "c", "d") == Status("OK")
+    assert is_error(kill_until_reply(node, runner), KILLED)
+
+
+def test_one_busy_script_does_not_restart_its_pipeline_for_each_other_script(cluster):
+    cluster.start(1, FOUR_SHARDS)
+    client = cluster.connect()
+    busy = ["EVAL", "for i = 1, 101 do redis.call('incr', KEYS[1]) end", 1, "c"]
+    spanning = ["EVAL", "redis.call('incr', KEYS[1]) return redis.call('incr', ARGV[1])", 1, "a", "b"]
+    assert client.pipeline([["MGET", "a", "b"], busy, *[spanning] * 40])[2:] == list(range(1, 41))
+    assert attempts(client) < 20
 
 
 @pytest.mark.full

@@ -61,6 +61,7 @@ impl Default for Config {
 /// The Redis API of one node.
 pub struct Service {
     pub(crate) keyspace: Arc<dyn Keyspace>,
+    pub(crate) coordinated: Arc<Coordinated>,
     pub(crate) batchers: Batchers,
     pub(crate) users: Option<Arc<dyn Users>>,
     pub(crate) config: Config,
@@ -81,7 +82,8 @@ pub struct Service {
 impl Service {
     /// Serves a keyspace. Without `users`, no client needs to log in.
     pub fn new(keyspace: Arc<dyn Keyspace>, users: Option<Arc<dyn Users>>, config: Config) -> Self {
-        let keyspace: Arc<dyn Keyspace> = Arc::new(Coordinated::new(keyspace));
+        let coordinated = Arc::new(Coordinated::new(keyspace));
+        let keyspace: Arc<dyn Keyspace> = coordinated.clone();
         let reply_memory = Arc::new(MemoryBudget::new(config.reply_memory_bytes));
         Service {
             hub: Arc::new(Hub::new(
@@ -93,6 +95,7 @@ impl Service {
             batchers: Batchers::default(),
             scripts: Registry::new(keyspace.clone()),
             keyspace,
+            coordinated,
             users,
             clients: Clients::default(),
             loads: Loads::default(),

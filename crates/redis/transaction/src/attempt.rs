@@ -14,7 +14,7 @@ use quorate_redis::{Command, Refusal, Reply, Slot, SlotRange};
 
 use crate::concurrency::join_all;
 use crate::coordinator::Plan;
-use crate::{Cluster, Completion, Failure};
+use crate::{Cluster, Completion, Failure, Permit};
 
 /// For how long, and how often, the decider is asked about a decision whose reply was lost.
 const INQUIRE_FOR: Duration = Duration::from_secs(4);
@@ -74,6 +74,8 @@ pub(crate) struct Attempt<'a, C> {
     knows_all_slots: bool,
     /// Whether the present script or command has begun to write. Then the memory limit does not stop it.
     pub(crate) has_written: bool,
+    /// Held while the present command has copies of large values.
+    pub(crate) copies: Option<Permit>,
     /// The memory of the replies that are kept.
     held_bytes: usize,
     /// The participant that publishes. One shard keeps the messages in order.
@@ -123,6 +125,7 @@ impl<'a, C: Cluster> Attempt<'a, C> {
             participants: shards.iter().filter_map(participant).collect(),
             knows_all_slots: end == Some(None),
             has_written: false,
+            copies: None,
             held_bytes: 0,
             publisher: None,
             last_ticket: Ticket::default(),

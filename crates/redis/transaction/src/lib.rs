@@ -79,9 +79,26 @@ pub trait Cluster: Transport {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> impl Future<Output = Option<T>>;
 
+    /// Waits for something scarce. Only a transaction that has all its locks asks.
+    fn reserve(&self, _: Resource) -> impl Future<Output = Option<Permit>> {
+        async { None }
+    }
+
     /// Starts a script at a time. `has_restarted` says whether an earlier run ended with [`ScriptEvent::Restart`].
     fn start(&self, call: &Call, now: UnixMillis, has_restarted: bool) -> Self::Script;
 }
+
+/// What only some transactions of a node have at one time. None waits for an interpreter while it has copies.
+#[derive(Clone, Copy, Debug)]
+pub enum Resource {
+    /// A thread with an interpreter, here or at a leader.
+    Interpreter,
+    /// Memory for copies of large values.
+    Copies,
+}
+
+/// Gives a [`Resource`] back when it is dropped.
+pub type Permit = Box<dyn Send + Sync>;
 
 /// A script as a coroutine.
 pub trait Script {

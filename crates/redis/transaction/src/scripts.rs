@@ -8,18 +8,21 @@ use quorate_redis::{Command, Refusal, Reply, Slot};
 
 use crate::attempt::{Attempt, Stop};
 use crate::concurrency::race;
-use crate::{Cluster, Script, ScriptEvent, ScriptSite};
+use crate::{Cluster, Resource, Script, ScriptEvent, ScriptSite};
 
 /// How often a script's first shard is asked whether a client has killed it.
 const POLL_EVERY: Duration = Duration::from_millis(100);
 
 /// After so many commands for its own shard alone, a script starts again at that shard's leader.
 const ROUND_TRIPS_MAX: u32 = 100;
+/// After so many scripts have come back from a leader, all run here. Each of them starts the whole request again.
+const SPANNING_MAX: usize = 3;
 
 impl<C: Cluster> Attempt<'_, C> {
     /// The reply to the script at a place of the request.
     pub(crate) async fn call(&mut self, place: usize, call: &Call) -> Result<Reply, Stop> {
         self.flush().await?;
+        let _permit = self.cluster.reserve(Resource::Interpreter).await;
         let killed = killed(self.cluster, self.shards()[0], self.id);
         let outcome = race(Box::pin(self.evaluate(place, call)), killed).await;
         self.has_written = false;
@@ -30,8 +33,9 @@ impl<C: Cluster> Attempt<'_, C> {
     }
 
     async fn evaluate(&mut self, place: usize, call: &Call) -> Result<Reply, Stop> {
-        let mut may_run_at_leader =
-            self.is_in_one_shard(&call.keys) && !self.plan.spanning.contains(&place);
+        let mut may_run_at_leader = self.is_in_one_shard(&call.keys)
+            && !self.plan.spanning.contains(&place)
+            && self.plan.spanning.len() < SPANNING_MAX;
         if self.plan.site == ScriptSite::Leader && may_run_at_leader {
             return match self.fetch([script::Script::Call(call.clone()).into()]).await {
                 Err(Stop::Reply(Reply::Refused(Refusal::OtherShard))) => {

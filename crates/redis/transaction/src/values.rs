@@ -26,11 +26,14 @@ use quorate_redis::{Command, Refusal, Reply};
 use crate::attempt::{Attempt, Stop, memory_of};
 use crate::commands::{length, named};
 use crate::coordinator::keys_of;
-use crate::{Cluster, Failure};
+use crate::{Cluster, Failure, Resource};
 
 /// How many keys are read in one round trip: of a command, and of the patterns of `SORT`, whose values are usually short.
 const SOURCES_AT_ONCE: usize = 2;
 const LOOKUPS_AT_ONCE: usize = 256;
+
+/// How many bytes a command may copy without [`Resource::Copies`].
+const FREE_BYTES: u64 = 1 << 20;
 
 /// Up to how many members of one set are looked up in the others, instead of copying those.
 const PROBES_MAX: i64 = 1 << 16;
@@ -110,6 +113,12 @@ impl<C: Cluster> Attempt<'_, C> {
         database: Database,
         command: &Command,
     ) -> Result<Reply, Stop> {
+        let reply = self.on_copies(database, command).await;
+        self.copies = None;
+        reply
+    }
+
+    async fn on_copies(&mut self, database: Database, command: &Command) -> Result<Reply, Stop> {
         match command {
             Command::Rename { from, to, only_if_missing } => {
                 self.rename(database, from, to, *only_if_missing).await
@@ -319,6 +328,9 @@ impl<C: Cluster> Attempt<'_, C> {
         let (mut values, mut bytes) = (Vec::from_iter(keys.into_iter().map(Export::of)), 0);
         for some in values.chunks_mut(at_once) {
             while some.iter().any(|value| value.next.is_some()) {
+                if bytes > FREE_BYTES && self.copies.is_none() {
+                    self.copies = self.cluster.reserve(Resource::Copies).await;
+                }
                 let reads = some
                     .iter()
                     .filter_map(Export::read)

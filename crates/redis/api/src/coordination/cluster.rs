@@ -5,28 +5,32 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use futures_util::future::OptionFuture;
 use quorate_redis::command::UnixMillis;
 use quorate_redis::script::{Call, Cancellation};
 use quorate_redis::{Command, Reply, Slot, SlotRange};
 use quorate_redis_transaction::{
-    Cluster, Executed, Failure, ScriptSite, Transport, execute_unless,
+    Cluster, Executed, Failure, Permit, Resource, ScriptSite, Transport, execute_unless,
 };
 use tokio::sync::Semaphore;
 
 use super::script_thread::ScriptThread;
 use crate::keyspace::{Keyspace, Unavailable};
 
-/// How many transactions with scripts a node coordinates at one time. Each takes a thread and an interpreter.
+/// How many scripts of transactions a node runs at one time. Each takes a thread and an interpreter.
 const SCRIPTS_MAX: usize = 32;
 /// How many commands it executes on copies of values at one time.
 const COMPUTATIONS_MAX: usize = 2;
+/// How many commands hold copies of large values at one time.
+const COPIES_MAX: usize = 4;
 
 pub(super) struct Coordinator {
     shards: Arc<dyn Keyspace>,
     started: Instant,
-    next_id: AtomicU64,
-    scripts: Semaphore,
+    /// The id of the first attempt. The others count up from it.
+    first_id: u64,
+    attempts: AtomicU64,
+    scripts: Arc<Semaphore>,
+    copies: Arc<Semaphore>,
     computations: Semaphore,
 }
 
@@ -35,10 +39,16 @@ impl Coordinator {
         Coordinator {
             shards,
             started: Instant::now(),
-            next_id: AtomicU64::new(RandomState::new().hash_one(())),
-            scripts: Semaphore::new(SCRIPTS_MAX),
+            first_id: RandomState::new().hash_one(()),
+            attempts: AtomicU64::new(0),
+            scripts: Arc::new(Semaphore::new(SCRIPTS_MAX)),
+            copies: Arc::new(Semaphore::new(COPIES_MAX)),
             computations: Semaphore::new(COMPUTATIONS_MAX),
         }
+    }
+
+    pub(super) fn attempts(&self) -> u64 {
+        self.attempts.load(Ordering::Relaxed)
     }
 
     /// Executes a transaction up to its decision, and leaves the rest to a task.
@@ -48,7 +58,6 @@ impl Coordinator {
         site: ScriptSite,
         cancellations: Vec<Cancellation>,
     ) -> Result<Reply, Unavailable> {
-        let _permit = OptionFuture::from(request.has_call().then(|| self.scripts.acquire())).await;
         let Executed { reply, completion } = execute_unless(&**self, request, site, cancellations)
             .await
             .map_err(|failure| match failure {
@@ -90,7 +99,7 @@ impl Cluster for Coordinator {
     }
 
     fn random(&self) -> u64 {
-        self.next_id.fetch_add(1, Ordering::Relaxed)
+        self.first_id.wrapping_add(self.attempts.fetch_add(1, Ordering::Relaxed))
     }
 
     async fn compute<T: Send + 'static>(
@@ -99,6 +108,15 @@ impl Cluster for Coordinator {
     ) -> Option<T> {
         let _permit = self.computations.acquire().await;
         tokio::task::spawn_blocking(work).await.ok()
+    }
+
+    async fn reserve(&self, resource: Resource) -> Option<Permit> {
+        let semaphore = match resource {
+            Resource::Interpreter => &self.scripts,
+            Resource::Copies => &self.copies,
+        };
+        let permit = semaphore.clone().acquire_owned().await.ok()?;
+        Some(Box::new(permit))
     }
 
     fn start(&self, call: &Call, now: UnixMillis, has_restarted: bool) -> ScriptThread {

@@ -24,7 +24,7 @@ const BYTES_MAX: usize = 64 << 10;
 const GROUP_MAX: usize = 64;
 
 pub(super) struct Lanes {
-    coordinator: Arc<Coordinator>,
+    pub(super) coordinator: Arc<Coordinator>,
     table: Mutex<Table>,
 }
 

@@ -29,6 +29,11 @@ impl Coordinated {
     pub(crate) fn new(shards: Arc<dyn Keyspace>) -> Self {
         Coordinated { lanes: Arc::new(Lanes::new(shards.clone())), shards }
     }
+
+    /// How often this node has begun to lock the keys of a transaction.
+    pub(crate) fn attempts(&self) -> u64 {
+        self.lanes.coordinator.attempts()
+    }
 }
 
 impl Keyspace for Coordinated {

@@ -42,9 +42,10 @@ pub(crate) async fn info(session: &Session, request: &[Bytes]) -> Value {
         (
             "Stats",
             format!(
-                "total_connections_received:{}\r\ntotal_commands_processed:{}\r\n{}",
+                "total_connections_received:{}\r\ntotal_commands_processed:{}\r\ntransaction_attempts:{}\r\n{}",
                 service.clients.total(),
                 service.commands(),
+                service.coordinated.attempts(),
                 limit.stats
             ),
         ),

@@ -33,6 +33,8 @@ const PAGES: u8 = b'p';
 pub(super) const WHOLE_BYTES_MAX: usize = 4 * PAGE_BYTES;
 /// Work on so many bytes counts as much as a look at one element: see [`Store::passed`].
 const BYTES_PER_ELEMENT: usize = 256;
+/// How many pages one command changes at most. Each is in memory at its full length.
+const CHANGED_PAGES_MAX: usize = (64 << 20) / PAGE_BYTES;
 
 /// A string as it is stored.
 pub(super) enum StoredString {
@@ -250,6 +252,9 @@ impl<E: Engine> Store<E> {
             };
             copy_overlap(bytes, at, &mut page, start);
             open.changed.insert(number, page);
+        }
+        if open.changed.len() > CHANGED_PAGES_MAX {
+            return Err(Refusal::TooManyElements.into());
         }
         Ok(())
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use quorate_engine::{Engine, EngineError};
 
 use super::frozen::Frozen;
+use crate::collection::ELEMENTS_MAX;
 use crate::command::{Command, UnixMillis, WRITTEN_BYTES_MAX};
 use crate::cross_shard::WriteSet;
 use crate::feed::Feed;
@@ -135,7 +136,12 @@ impl Fork {
     ) -> Result<Reply, EngineError> {
         self.store.participation = Some(0);
         let (mut replies, mut bytes) = (Vec::with_capacity(commands.len()), 0);
+        let mut elements = 0;
         for command in commands {
+            // An element takes memory even if it has no bytes.
+            if elements > 2 * ELEMENTS_MAX {
+                return Ok(Reply::Refused(Refusal::AnswerTooLong));
+            }
             let (reply, is_aborted) = match command.as_call().zip(scripting) {
                 Some((call, scripting)) => self.call(call, scripting)?,
                 None => (self.single(command)?, false),
@@ -144,6 +150,7 @@ impl Fork {
                 return Ok(reply);
             }
             bytes += reply.bytes();
+            elements += elements_in(&reply);
             if bytes > BATCH_BYTES + ANSWER_BYTES_MAX {
                 return Ok(Reply::Refused(Refusal::AnswerTooLong));
             }
@@ -242,6 +249,11 @@ impl Fork {
         };
         running.failure.map_or(Ok((reply, evaluation.is_aborted)), Err)
     }
+}
+
+fn elements_in(reply: &Reply) -> u64 {
+    let Reply::List(replies) = reply else { return 0 };
+    replies.iter().map(|reply| 1 + elements_in(reply)).sum()
 }
 
 impl Data for Running<'_> {
