@@ -155,7 +155,7 @@ impl<E: Engine> Slots<E> {
             Block::Poll(poll) => {
                 joined = waiters.join(&poll, node, now).then_some(poll.id);
                 match state.mutants.has("waits_only_for_later_writes") {
-                    true => waiters.poll(poll.id, id, &|_| Reply::Missing),
+                    true => waiters.poll(poll.id, id, &|_| Some(Reply::Missing)),
                     false => waiters.poll(poll.id, id, &reader(&state.store, now)),
                 }
             }
@@ -363,7 +363,7 @@ fn pass_replies<E: Engine>(replica: &mut SlotShard<E>) {
     replica.answers.extend(withheld.extract_if(.., is_due).map(|it| (it.id, it.answer)));
 }
 
-/// The engine reports damage by itself, so a question that fails has found nothing.
-fn reader<E: Engine>(store: &Store<E>, now: UnixMillis) -> impl Fn(&Command) -> Reply {
-    move |question| store.read(now, question).unwrap_or(Reply::Missing)
+/// The engine reports damage by itself.
+fn reader<E: Engine>(store: &Store<E>, now: UnixMillis) -> impl Fn(&Command) -> Option<Reply> {
+    move |question| store.read(now, question).ok()
 }

@@ -21,8 +21,8 @@ const LOCKED_TICKS: u32 = 4;
 /// Tickets follow the time, so those of a later leader are higher.
 const TICKETS_PER_MS: u64 = 1 << 10;
 
-/// Answers a [question](quorate_redis::blocking::question) from the store.
-pub(super) type Ask<'a> = &'a dyn Fn(&Command) -> Reply;
+/// Answers a [question](quorate_redis::blocking::question) from the store. None if the store cannot be read now.
+pub(super) type Ask<'a> = &'a dyn Fn(&Command) -> Option<Reply>;
 
 #[derive(Default)]
 pub(crate) struct Waiters {
@@ -196,10 +196,9 @@ impl Waiters {
         if waiter.offer.is_some() {
             return self.replies.push((request, waiter.status()));
         }
-        let found = waiter
-            .keys
-            .iter()
-            .map(|(key, line, _)| (*key, ask(&self.queues[key].lines[line].question)));
+        let found = waiter.keys.iter().filter_map(|(key, line, _)| {
+            Some((*key, ask(&self.queues[key].lines[line].question)?))
+        });
         let found: Vec<_> = found.filter(|(_, reply)| *reply != Reply::Missing).collect();
         if let Some((_, moved)) = found.iter().find(|(_, reply)| matches!(reply, Reply::Moved(_))) {
             self.replies.push((request, moved.clone()));
@@ -329,12 +328,13 @@ impl Waiters {
         for key in take(&mut self.ready) {
             let Some(queue) = self.queues.get_mut(&key) else { continue };
             // The keys of one write take turns, because a waiter of the first may choose the second.
-            let must_wait = !queue.offered.is_empty()
+            let mut must_wait = !queue.offered.is_empty()
                 || !queue.taking.is_empty()
                 || (is_choosing && queue.is_one_of_several)
                 || is_locked(&Footprint { keys: [key].into(), is_whole: false, writes: true });
             if !must_wait {
-                offer(queue, &mut self.by_id, ask);
+                // A store that cannot be read may have an element, so the key stays closed.
+                must_wait = offer(queue, &mut self.by_id, ask).is_none();
                 self.replies.extend(
                     queue.offered.iter().filter_map(|id| self.by_id.get_mut(id)?.release()),
                 );
@@ -404,11 +404,11 @@ impl Waiters {
     }
 }
 
-/// Makes offers to the first waiters of each line, as far as the elements go.
-fn offer(queue: &mut Queue, waiters: &mut BTreeMap<WaiterId, Waiter>, ask: Ask<'_>) {
+/// Makes offers to the first waiters of each line, as far as the elements go. None if a question has no answer.
+fn offer(queue: &mut Queue, waiters: &mut BTreeMap<WaiterId, Waiter>, ask: Ask<'_>) -> Option<()> {
     for line in queue.lines.values() {
         // None if the reply is for all: an entry that is only read, or an error.
-        let mut left = match ask(&line.question) {
+        let mut left = match ask(&line.question)? {
             Reply::Missing | Reply::Moved(_) => continue,
             Reply::List(found) => match found[..] {
                 [_, Reply::Integer(length)] => Some(length.unsigned_abs()),
@@ -432,5 +432,32 @@ fn offer(queue: &mut Queue, waiters: &mut BTreeMap<WaiterId, Waiter>, ask: Ask<'
             queue.offered.push_back(*id);
             left = left.map(|left| left.saturating_sub(waiter.elements_max));
         }
+    }
+    Some(())
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_redis::SlotRange;
+    use quorate_redis::collection::{Collection, End};
+    use quorate_redis::command::Kind;
+
+    use super::*;
+
+    #[test]
+    fn a_fed_key_stays_closed_while_the_store_cannot_be_read() {
+        let keys = vec![Bytes::from("queue")];
+        let pop = Collection::Pop { kind: Kind::List, keys, from: End::First, count: 1 };
+        let (id, attempt) = (WaiterId(1), Command::Collection(pop));
+        let (key, mut waiters) = (Footprint::of(&attempt), Waiters::default());
+        let poll = Poll { id, ticket: None, slots: SlotRange::ALL, attempt };
+        assert!(waiters.join(&poll, None, UnixMillis(0)));
+        waiters.mark_ready(Position::before_key(b"queue"));
+
+        waiters.make_offers(&|_| None, |_| false);
+        assert!(waiters.is_fenced(&key) && !waiters.has_offer(id));
+        let found = Reply::List(vec![Reply::Value("queue".into()), Reply::Integer(1)]);
+        waiters.make_offers(&|_| Some(found.clone()), |_| false);
+        assert!(waiters.has_offer(id));
     }
 }
