@@ -34,7 +34,7 @@ mod zones;
 use quorate_core::NodeId;
 
 use round::Round;
-pub use zones::critical_zones;
+pub use zones::{critical_zones, replica_count};
 
 /// Larger shards count as this size, so that no product of sizes overflows.
 const SHARD_BYTES_MAX: u64 = 1 << 48;

@@ -6,6 +6,7 @@
 //! | [`Replica`] | one Raft member with its state: applies entries, sends and installs snapshots, compacts the log |
 //! | [`Shards`] | the replicas of one model: creates, moves and removes them as the [`directory`] says |
 //! | [`router`] | carries a request to its shard, and finds out what became of it |
+//! | [`health`] | says which shards are unavailable or under-replicated |
 //! | [`tasks`] | a deterministic executor, for requests that take several steps |
 //!
 //! What must never live here: a store, a command of any data model, or reading a clock, a socket, a file or randomness.
@@ -17,6 +18,7 @@ mod config;
 pub mod directory;
 mod envelope;
 mod failure;
+pub mod health;
 pub mod host;
 pub mod member;
 pub mod model;

@@ -19,6 +19,7 @@ use quorate_engine::EngineError;
 use quorate_raft::{Membership, Raft};
 
 use crate::directory::Kind;
+use crate::health::ReplicaReport;
 use crate::host::Signal;
 use crate::host::readiness::Vote;
 use crate::router::{Origin, Router};
@@ -268,6 +269,10 @@ impl<M: Model> Groups for Shards<M> {
 
     fn kind(&self) -> Option<Kind> {
         Some(M::KIND)
+    }
+
+    fn report_replicas(&self) -> Vec<ReplicaReport> {
+        self.iter().map(|(group, replica)| replica.report(group)).collect()
     }
 
     fn has_write_in_flight_to(&self, peer: NodeId) -> bool {

@@ -40,6 +40,8 @@ pub enum LoopRequest {
         /// The version that the first loop has answered with; 0 for the first loop.
         directory_version: u64,
     },
+    /// To every loop, about once a second: the state of its replicas. The answer is [`NodeResponse::Replicas`].
+    Replicas,
     /// To every loop, repeatedly: the process is about to [stop](crate::drain). The answer is [`NodeResponse::Draining`].
     Drain,
     /// To every loop, one at a time: wait until the loop has questions about the Redis memory limit. The answer is

@@ -146,6 +146,9 @@ impl<E: Engine> Models<E> {
             (LoopRequest::Votes { directory_version }, _) => {
                 NodeResponse::Votes(cx.check_votes(&mut self.owners(), directory_version))
             }
+            (LoopRequest::Replicas, _) => {
+                NodeResponse::Replicas(cx.report_replicas(&self.owners()))
+            }
             (LoopRequest::Orphans, _) => NodeResponse::Orphans(self.slots.orphans()),
             (LoopRequest::Census, _) => {
                 self.slots.poll_census(id);

@@ -16,6 +16,7 @@ use crate::directory::{Directory, Placement, PlacementChange};
 use crate::drain::Remaining;
 use crate::error::Error;
 use crate::event_loops::{LoopRequest, RootState};
+use crate::health::LoopReport;
 use crate::long_read::{LongAnswer, LongDigest, LongRead, LongWork};
 use crate::ranges::{RangesReply, RangesRequest};
 use crate::readiness::Votes;
@@ -194,6 +195,8 @@ pub enum NodeResponse {
     Census(Vec<(Slot, quorate_redis::Command)>),
     /// To [`LoopRequest::Votes`].
     Votes(Votes),
+    /// To [`LoopRequest::Replicas`].
+    Replicas(LoopReport),
     /// To [`LoopRequest::Drain`].
     Draining(Remaining),
     /// To a question about their placement; none without a hash keyspace, or until all members know the balancer.

@@ -150,6 +150,7 @@ fn response(response: &NodeResponse) -> Label {
         | NodeResponse::Census(_)
         | NodeResponse::Orphans(_)
         | NodeResponse::Votes(_)
+        | NodeResponse::Replicas(_)
         | NodeResponse::Draining(_)
         | NodeResponse::Root(_)
         | NodeResponse::DueDirectory(_) => "event loops".into(),

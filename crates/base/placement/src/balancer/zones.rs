@@ -35,6 +35,11 @@ impl Capacities {
     }
 }
 
+/// How many replicas the balancer gives a shard that asks for `wanted`, while all members are up.
+pub fn replica_count(members: &[Member], wanted: usize) -> usize {
+    Capacities::of(members.iter().filter(|member| !member.is_draining)).replicas(wanted)
+}
+
 impl Zones {
     pub(super) fn new(members: &[Member]) -> Self {
         let holders = members.iter().filter(|it| !it.is_draining && it.health != Health::Lost);

@@ -8,6 +8,7 @@ use quorate_raft::{self as raft, Raft};
 use super::readiness::Vote;
 use super::{Context, RootState, Timer};
 use crate::directory::{Directory, Kind};
+use crate::health::ReplicaReport;
 use crate::router::Relay;
 use crate::{Envelope, Notice};
 
@@ -37,6 +38,11 @@ pub trait Groups {
     /// The kind of the requests that this owner routes.
     fn kind(&self) -> Option<Kind> {
         None
+    }
+
+    /// The state of the replicas, if they are of shards.
+    fn report_replicas(&self) -> Vec<ReplicaReport> {
+        Vec::new()
     }
 
     /// Whether a write that was forwarded to a peer awaits its outcome.

@@ -1,0 +1,285 @@
+//! Which shards are unavailable or under-replicated, in the keyspaces of all data models.
+//!
+//! Each node [reports](Context::report_replicas) the Raft state of its replicas, and an [`Assessor`] compares the reports with
+//! the directory. A report sends no message in any group, so it wakes none. A sleeping group's state is still current: the loss
+//! of a node wakes the groups that it takes part in (`host/sleepers.rs`), and a leader without a majority then steps down.
+//!
+//! The process collects the reports. They and the result travel between nodes, so fields are never renumbered.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_core::{GroupId, NodeId};
+use quorate_placement::balancer;
+use quorate_raft::Membership;
+
+use crate::directory::{Directory, ShardEntry};
+use crate::host::Owners;
+use crate::model::StateMachine;
+use crate::{Context, Replica, member};
+
+/// The state of one replica.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct ReplicaReport {
+    #[prost(uint32, tag = "1")]
+    group: u32,
+    #[prost(uint64, tag = "2")]
+    term: u64,
+    /// Whether its vote counts, and its state can be read and written.
+    #[prost(bool, tag = "3")]
+    is_sound: bool,
+    /// Whether it leads, and can answer from its state.
+    #[prost(bool, tag = "4")]
+    is_serving: bool,
+    /// The leader that it knows.
+    #[prost(fixed64, optional, tag = "5")]
+    leader: Option<u64>,
+    /// If it leads: the voters that it has heard lately.
+    #[prost(fixed64, repeated, tag = "6")]
+    followers: Vec<u64>,
+}
+
+/// The replicas of one event loop, and what the loop knows of the cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LoopReport {
+    /// The replicas of all data models.
+    pub replicas: Vec<ReplicaReport>,
+    /// The shards.
+    pub directory: Arc<Directory>,
+    /// The members of root.
+    pub members: Arc<Membership>,
+}
+
+/// The outcome of asking a node for its replicas.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum NodeReport {
+    /// It has answered.
+    Replicas(Vec<ReplicaReport>),
+    /// It runs a version without reports.
+    EarlierVersion,
+    /// It has not answered in time.
+    Late,
+    /// It cannot be reached.
+    Down,
+}
+
+/// The health of all shards.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Health {
+    /// All keyspaces that have shards.
+    #[prost(message, repeated, tag = "1")]
+    pub keyspaces: Vec<KeyspaceHealth>,
+}
+
+/// The health of one keyspace. A shard is in at most one of the two lists.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct KeyspaceHealth {
+    /// Its name.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// The number of its shards.
+    #[prost(uint32, tag = "2")]
+    pub shards: u32,
+    /// The shards without a leader that serves.
+    #[prost(message, repeated, tag = "3")]
+    pub unavailable: Vec<ShardHealth>,
+    /// The other shards with fewer working replicas than they should have.
+    #[prost(message, repeated, tag = "4")]
+    pub under_replicated: Vec<ShardHealth>,
+}
+
+/// The replicas of a shard that needs attention.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct ShardHealth {
+    /// The shard.
+    #[prost(uint32, tag = "1")]
+    pub group: u32,
+    /// How many replicas work.
+    #[prost(uint32, tag = "2")]
+    pub working: u32,
+    /// How many it should have.
+    #[prost(uint32, tag = "3")]
+    pub wanted: u32,
+    /// The nodes that should have a working replica, and do not.
+    #[prost(fixed64, repeated, tag = "4")]
+    pub missing: Vec<u64>,
+}
+
+/// Turns reports into a [`Health`]. It remembers since when shards have had no leader, so that an election is no outage.
+#[derive(Debug)]
+pub struct Assessor {
+    election_time: Duration,
+    leaderless_since: BTreeMap<GroupId, Duration>,
+}
+
+/// All that is known of one shard.
+struct Evidence<'a> {
+    shard: &'a ShardEntry,
+    nodes: &'a BTreeMap<NodeId, NodeReport>,
+    replicas: BTreeMap<NodeId, &'a ReplicaReport>,
+}
+
+impl<S: StateMachine> Replica<S> {
+    pub(crate) fn report(&self, group: GroupId) -> ReplicaReport {
+        let (raft, config) = (&self.raft, &self.config.raft);
+        let is_usable = self.why_unusable().is_none() && !self.is_stalled();
+        let followers = raft.membership().voters().into_iter();
+        ReplicaReport {
+            group: group.0,
+            term: raft.term().0,
+            is_sound: is_usable
+                && raft.counts(config)
+                && self.storage_trouble().is_none()
+                && !self.is_receiving_snapshot(),
+            is_serving: is_usable && raft.is_leader(),
+            leader: self.leader().map(|node| node.0),
+            followers: followers
+                .filter(|it| raft.is_following(config, *it))
+                .map(|it| it.0)
+                .collect(),
+        }
+    }
+}
+
+impl Context<'_> {
+    /// Reports the replicas of this event loop.
+    pub fn report_replicas(&self, owners: &Owners<'_>) -> LoopReport {
+        LoopReport {
+            replicas: owners.iter().flat_map(|owner| owner.report_replicas()).collect(),
+            directory: self.host.directory().clone(),
+            members: self.host.root().members.clone(),
+        }
+    }
+}
+
+impl Health {
+    /// The unavailable shards of all keyspaces.
+    pub fn unavailable(&self) -> BTreeSet<GroupId> {
+        self.keyspaces.iter().flat_map(|it| &it.unavailable).map(|it| GroupId(it.group)).collect()
+    }
+
+    /// The under-replicated shards of all keyspaces.
+    pub fn under_replicated(&self) -> BTreeSet<GroupId> {
+        let shards = self.keyspaces.iter().flat_map(|it| &it.under_replicated);
+        shards.map(|it| GroupId(it.group)).collect()
+    }
+}
+
+impl Assessor {
+    /// A shard that could still elect a leader counts as available for `election_time`.
+    pub fn new(election_time: Duration) -> Self {
+        Assessor { election_time, leaderless_since: BTreeMap::new() }
+    }
+
+    /// Assesses all shards. A node without an entry in `nodes` is down. `previous` may come from another node's assessor.
+    pub fn assess(
+        &mut self,
+        (directory, members): (&Directory, &Membership),
+        nodes: &BTreeMap<NodeId, NodeReport>,
+        previous: &Health,
+        now: Duration,
+    ) -> Health {
+        let mut reports = by_group(nodes);
+        let (was_unavailable, before) =
+            (previous.unavailable(), std::mem::take(&mut self.leaderless_since));
+        let mut health = Health::default();
+        for keyspace in directory.keyspaces() {
+            let wanted = replica_count(directory, members, keyspace.replicas);
+            let (mut unavailable, mut under_replicated) = (Vec::new(), Vec::new());
+            for shard in keyspace.shards {
+                let group = shard.group();
+                let replicas = reports.remove(&group).unwrap_or_default();
+                let evidence = Evidence { shard, nodes, replicas };
+                let replicas = evidence.count_replicas(wanted.unwrap_or(shard.nodes().len()));
+                let is_unavailable = !evidence.has_leader() && {
+                    let since = before.get(&group).copied().unwrap_or(now);
+                    self.leaderless_since.insert(group, since);
+                    now >= since + self.election_time
+                        || was_unavailable.contains(&group)
+                        || !evidence.has_majority(|node| *node != NodeReport::Down)
+                };
+                if is_unavailable {
+                    unavailable.push(replicas);
+                } else if replicas.working < replicas.wanted {
+                    under_replicated.push(replicas);
+                }
+            }
+            let (name, shards) = (keyspace.name.to_owned(), keyspace.shards.len() as u32);
+            health.keyspaces.push(KeyspaceHealth { name, shards, unavailable, under_replicated });
+        }
+        health
+    }
+}
+
+impl Evidence<'_> {
+    fn node(&self, node: NodeId) -> &NodeReport {
+        self.nodes.get(&node).unwrap_or(&NodeReport::Down)
+    }
+
+    fn leader(&self) -> Option<&ReplicaReport> {
+        self.replicas.values().copied().filter(|it| it.is_serving).max_by_key(|it| it.term)
+    }
+
+    fn has_leader(&self) -> bool {
+        // A voter forgets a silent leader after an election timeout, so its word stands for a leader that has not reported.
+        let is_unreported = |node| !matches!(self.node(NodeId(node)), NodeReport::Replicas(_));
+        self.leader().is_some()
+            || self.replicas.values().any(|it| it.is_sound && it.leader.is_some_and(is_unreported))
+            || (self.replicas.is_empty()
+                && self.has_majority(|node| *node == NodeReport::EarlierVersion))
+    }
+
+    /// Whether a majority is so: of the wanted nodes, or of those that a change of the replicas began with.
+    fn has_majority(&self, is_so: impl Fn(&NodeReport) -> bool) -> bool {
+        let nodes = self.shard.nodes().chain(self.shard.leaving());
+        let count = nodes.filter(|node| is_so(self.node(*node))).count();
+        2 * count + usize::from(self.shard.is_moving()) > self.shard.nodes().len()
+    }
+
+    fn works(&self, node: NodeId) -> bool {
+        let is_heard = self.leader().map(|leader| leader.followers.contains(&node.0));
+        match self.node(node) {
+            NodeReport::Replicas(_) => {
+                self.replicas.get(&node).is_some_and(|it| it.is_sound) && is_heard != Some(false)
+            }
+            NodeReport::EarlierVersion => is_heard != Some(false),
+            NodeReport::Late | NodeReport::Down => is_heard == Some(true),
+        }
+    }
+
+    /// A replica that is leaving counts while it works, so a move leaves no shard under-replicated.
+    fn count_replicas(&self, wanted: usize) -> ShardHealth {
+        let nodes = self.shard.nodes().chain(self.shard.leaving());
+        ShardHealth {
+            group: self.shard.group().0,
+            working: nodes.filter(|node| self.works(*node)).count() as u32,
+            wanted: wanted as u32,
+            missing: self.shard.nodes().filter(|it| !self.works(*it)).map(|it| it.0).collect(),
+        }
+    }
+}
+
+fn by_group(
+    nodes: &BTreeMap<NodeId, NodeReport>,
+) -> BTreeMap<GroupId, BTreeMap<NodeId, &ReplicaReport>> {
+    let mut groups: BTreeMap<_, BTreeMap<_, _>> = BTreeMap::new();
+    for (node, report) in nodes {
+        let NodeReport::Replicas(replicas) = report else { continue };
+        for replica in replicas {
+            groups.entry(GroupId(replica.group)).or_default().insert(*node, replica);
+        }
+    }
+    groups
+}
+
+/// How many of the replicas that a keyspace asks for fit on the members; none in a cluster without the balancer.
+fn replica_count(directory: &Directory, members: &Membership, asked: u32) -> Option<usize> {
+    let placement = directory.placement()?;
+    let mut holders = member::holders(members);
+    holders.iter_mut().for_each(|it| it.is_draining = placement.is_draining(it.node));
+    Some(balancer::replica_count(&holders, asked as usize))
+}
