@@ -10,8 +10,8 @@ x-node: &node
   # A stopping node may take ten seconds to transfer its leaderships, and then closes its files.
   stop_grace_period: 30s
   healthcheck:
-    # A linearizable read: it needs a leader.
-    test: [CMD, quorate, get, health, --endpoints, "127.0.0.1:2379"]
+    # A linearizable read that needs the cluster's leader, and no shard.
+    test: [CMD, quorate, member, list, --endpoints, "127.0.0.1:2379"]
     interval: 10s
     timeout: 6s
     start_period: 30s

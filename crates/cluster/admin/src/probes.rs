@@ -3,9 +3,11 @@
 use bytes::Bytes;
 use http::{Response, StatusCode};
 use quorate_frontend::plain_http::{TEXT, text};
+use quorate_kv::auth::AuthQuery;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{KeyRange, Query, RangeRequest};
 use quorate_node::DEFAULT_GROUP;
+use quorate_node::directory::Kind;
 use quorate_node::error::Error;
 use quorate_node::service::Alarm;
 
@@ -171,12 +173,18 @@ fn name_of(alarm: Alarm) -> &'static str {
     }
 }
 
-/// Reads a key that need not be there.
+/// Reads from root, and from no shard: a probe that failed with a shard would have all nodes restarted, or taken out of service.
 pub(crate) async fn read(endpoints: &Endpoints, serializable: bool) -> Result<(), Error> {
-    let key = KeyRange::only(&Bytes::from_static(b"health"));
-    let query =
-        Query::Range(RangeRequest { serializable, keys_only: true, ..RangeRequest::of(key) });
-    let read = endpoints.node.query(query, serializable);
+    let read = async {
+        let keyspaces = endpoints.node.topology().await.map(|it| it.keyspaces).unwrap_or_default();
+        let query = if keyspaces.iter().any(|keyspace| keyspace.kind == Kind::RANGES) {
+            Query::Auth(AuthQuery::TokenKey)
+        } else {
+            let key = KeyRange::only(&Bytes::from_static(b"health"));
+            Query::Range(RangeRequest { serializable, keys_only: true, ..RangeRequest::of(key) })
+        };
+        endpoints.node.query(query, serializable).await
+    };
     match tokio::time::timeout(endpoints.health_timeout, read).await {
         // A node that refuses a request without a user is healthy.
         Ok(Err(Error::Store(StoreError::UserEmpty))) => Ok(()),
