@@ -61,6 +61,8 @@ async function losesItsLeader(page) {
   await says(page, `${name} does not answer here.`);
   await says(page, "None of the others may fail");
   holds(`${name} is killed: the page says so, and who leads now`, true);
+  await says(page, "under-replicated");
+  holds("the shards that lack a replica are named", (await page.locator("#troubles").innerText()).includes(`No working replica on ${name}.`));
   await picture(page, "after-a-crash");
 }
 

@@ -1,5 +1,6 @@
 //! `quorate endpoint` and `quorate health`: each node by itself, printed as etcdctl does.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
@@ -15,6 +16,7 @@ use crate::error::CliError;
 use crate::fields::Fields;
 use crate::output::{OutputArgs, WriteOut, print_json, with_header};
 use crate::quoting::printable;
+use crate::shard_health::ShardReport;
 use crate::{diagnosis, print, table};
 
 /// Ask each endpoint by itself, with etcdctl's output
@@ -43,11 +45,11 @@ enum EndpointCommand {
     },
 }
 
-/// Check that the nodes serve
+/// Check that the nodes and all shards serve
 #[derive(Debug, Args)]
 #[command(
     after_help = "Reads a key through each endpoint, which needs a majority. The exit code is 1 if one of them \
-does not serve."
+does not serve, or if a shard is unavailable. Under-replicated shards get a warning."
 )]
 pub(crate) struct HealthArgs {
     #[command(flatten)]
@@ -70,7 +72,10 @@ struct EachArgs {
 /// `quorate endpoint`
 pub(crate) fn run(args: EndpointCommandArgs) -> Result<(), CliError> {
     match args.command {
-        EndpointCommand::Health(each) => check(&each),
+        EndpointCommand::Health(each) => {
+            let checked = each.ask(healthy)?;
+            show_health(&each, &checked, checked.iter().map(health_as_json).collect())
+        }
         EndpointCommand::Status(each) => show_status(&each),
         EndpointCommand::Hashkv { rev, each } => show_hashes(rev, &each),
     }
@@ -78,19 +83,40 @@ pub(crate) fn run(args: EndpointCommandArgs) -> Result<(), CliError> {
 
 /// `quorate health`
 pub(crate) fn health(args: HealthArgs) -> Result<(), CliError> {
-    check(&args.each)
+    let asked = args.each.ask(async |client| {
+        let shards = ShardReport::of(client).await?;
+        // The shards come first: the key that `healthy` reads may be in an unavailable one.
+        let health = match shards.outages() {
+            outages if outages.is_empty() => match healthy(client).await {
+                // This is explained by the caller.
+                Err(CliError::Client(error)) => return Err(error.into()),
+                health => health,
+            },
+            outages => Err(CliError::NotDone(outages.join("; "))),
+        };
+        Ok((health, shards))
+    })?;
+    let (mut checked, mut json, mut warnings) = (Vec::new(), Vec::new(), BTreeSet::new());
+    for (endpoint, answer) in asked {
+        let (health, shards) = answer.unwrap_or_else(|error| (Err(error), ShardReport::default()));
+        let node = (endpoint, health);
+        json.push(shards.add_to(health_as_json(&node)));
+        warnings.extend(shards.warnings());
+        checked.push(node);
+    }
+    let outcome = show_health(&args.each, &checked, json.into());
+    warnings.iter().for_each(|warning| eprintln!("{warning}"));
+    outcome
 }
 
 /// The answer of each endpoint.
 type Answers<T> = Vec<(String, Result<T, CliError>)>;
 
-fn check(args: &EachArgs) -> Result<(), CliError> {
-    let checked = args.ask(healthy)?;
+/// Prints the results. Then fails if an endpoint is unhealthy.
+fn show_health(args: &EachArgs, checked: &Answers<Duration>, json: Value) -> Result<(), CliError> {
     let is_healthy = checked.iter().all(|(_, health)| health.is_ok());
     match args.output.write_out()? {
-        _ if args.output.is_json()? => {
-            print_json(checked.iter().map(health_as_json).collect())?;
-        }
+        _ if args.output.is_json()? => print_json(json)?,
         Some(WriteOut::Table) => {
             let rows: Vec<Vec<String>> = checked.iter().map(health_row).collect();
             print(&table::with_borders(&["ENDPOINT", "HEALTH", "TOOK", "ERROR"], &rows))?;
@@ -107,7 +133,7 @@ fn check(args: &EachArgs) -> Result<(), CliError> {
             fields.print()?;
         }
         Some(WriteOut::Simple | WriteOut::Json) | None => {
-            for (endpoint, health) in &checked {
+            for (endpoint, health) in checked {
                 match health {
                     Ok(took) => print(&format!(
                         "{endpoint} is healthy: successfully committed proposal: took = {took:?}\n"

@@ -39,6 +39,7 @@ mod password;
 mod redis;
 mod role;
 mod serve;
+mod shard_health;
 mod shards;
 mod snapshot;
 mod status;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use quorate_client::ClientError;
 use quorate_client::proto::etcdserverpb::StatusResponse;
+use quorate_client::{Client, ClientError};
 use serde_json::{Value, json};
 
 use crate::endpoints::{EndpointArgs, Nodes};
@@ -12,11 +12,12 @@ use crate::error::CliError;
 use crate::output::print_json;
 use crate::print;
 use crate::quoting::printable;
+use crate::shard_health::ShardReport;
 use crate::survey::{Seen, survey};
 use crate::table::{self, Align};
 use crate::topology::Topology;
 
-/// Show the role, term, revision and size of each member
+/// Show the role, term, revision and size of each member, and the shards that need attention
 #[derive(Debug, Args)]
 #[command(
     after_help = "The members are those that the nodes behind --endpoints know. The ones that do not answer are listed too, \
@@ -70,12 +71,30 @@ impl Role {
 pub(crate) fn run(args: StatusArgs) -> Result<(), CliError> {
     args.endpoints.ask(async |nodes| {
         let seen = survey(nodes).await?;
+        let client = answering_client(nodes, &seen);
+        let shards = match &client {
+            Some(client) => ShardReport::of(client).await,
+            None => Ok(ShardReport::default()),
+        };
+        let shards = shards.unwrap_or_else(|error| {
+            eprintln!(
+                "warning: the health of the shards is not known: {}",
+                printable(&error.to_string())
+            );
+            ShardReport::default()
+        });
         if args.json {
-            print_json(seen.iter().map(as_json).collect())?;
+            print_json(seen.iter().map(|seen| shards.add_to(as_json(seen))).collect())?;
         } else {
-            let topology = topology(nodes, &seen).await;
+            let topology = match &client {
+                Some(client) => Topology::of(client).await,
+                None => Topology::default(),
+            };
             print(&as_table(&seen, &topology))?;
             print(&(complaints(&seen) + &topology.warnings()))?;
+            for line in [shards.outages(), shards.warnings()].concat() {
+                print(&(line + "\n"))?;
+            }
         }
         if seen.iter().any(|seen| seen.status.is_ok()) {
             return Ok(());
@@ -91,14 +110,11 @@ pub(crate) fn run(args: StatusArgs) -> Result<(), CliError> {
     })
 }
 
-/// Asks only a node that has answered, so that a silent one is not waited for twice.
-async fn topology(nodes: &Nodes, seen: &[Seen]) -> Topology {
+/// A client of a node that has answered, so that a silent one is not waited for twice.
+fn answering_client(nodes: &Nodes, seen: &[Seen]) -> Option<Client> {
     let answering = seen.iter().find(|seen| seen.status.is_ok());
     let endpoints = answering.and_then(|seen| nodes.at(std::slice::from_ref(&seen.endpoint)).ok());
-    match endpoints.and_then(|endpoints| nodes.client_of_found(&endpoints, nodes.options).ok()) {
-        Some(client) => Topology::of(&client).await,
-        None => Topology::default(),
-    }
+    endpoints.and_then(|endpoints| nodes.client_of_found(&endpoints, nodes.options).ok())
 }
 
 /// The text instead of a role for a node whose answer has none.

@@ -7,9 +7,9 @@ use crate::error::ClientError;
 use crate::proto::shards::configure_request::Change;
 use crate::proto::shards::shards_client::ShardsClient;
 use crate::proto::shards::{
-    AddDataNodeRequest, ConfigureRequest, CreateRequest, ListRequest, MoveRequest,
-    PlacementRequest, PlacementResponse, Range, RangesRequest, SetReplicasRequest, Shard,
-    SplitRangeRequest, SplitRequest, TopologyRequest, TopologyResponse,
+    AddDataNodeRequest, ConfigureRequest, CreateRequest, HealthRequest, KeyspaceHealth,
+    ListRequest, MoveRequest, PlacementRequest, PlacementResponse, Range, RangesRequest,
+    SetReplicasRequest, Shard, SplitRangeRequest, SplitRequest, TopologyRequest, TopologyResponse,
 };
 
 impl Client {
@@ -109,6 +109,20 @@ impl Client {
                 ShardsClient::new(connection).topology(TopologyRequest {}).await
             };
             self.ask(call).await
+        })
+    }
+
+    /// Lists the keyspaces with their unavailable and under-replicated shards. There are none if no keyspace has shards, or
+    /// the node is of a version without this call.
+    pub fn shard_health(&self) -> BoxFuture<'_, Result<Vec<KeyspaceHealth>, ClientError>> {
+        Box::pin(async move {
+            let call = |connection| async move {
+                ShardsClient::new(connection).health(HealthRequest {}).await
+            };
+            match self.ask(call).await {
+                Err(ClientError::Refused { code: Code::Unimplemented, .. }) => Ok(Vec::new()),
+                answer => Ok(answer?.keyspaces),
+            }
         })
     }
 

@@ -7,10 +7,11 @@ use prost::Message;
 use quorate_etcd_proto::shards::{self as wire, configure_request::Change};
 use quorate_frontend::access::OpenTo;
 use quorate_frontend::node_client::NodeClient;
+use quorate_frontend::vitals::Vitals;
 use quorate_node::error::Error as NodeError;
 
 use crate::audit::{member, part};
-use crate::{shards, topology};
+use crate::{health, shards, topology};
 
 /// An administration command. It takes one message and returns one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +38,8 @@ pub enum Command {
     ReplicasSet,
     /// Adds a data node.
     DataNodeAdd,
+    /// Names the unavailable and the under-replicated shards.
+    Health,
 }
 
 /// Why a command failed.
@@ -67,6 +70,7 @@ impl Command {
         Command::Topology,
         Command::ReplicasSet,
         Command::DataNodeAdd,
+        Command::Health,
     ];
 
     /// The command's name in its service.
@@ -83,6 +87,7 @@ impl Command {
             Command::Topology => "Topology",
             Command::ReplicasSet => "SetReplicas",
             Command::DataNodeAdd => "AddDataNode",
+            Command::Health => "Health",
         }
     }
 
@@ -100,6 +105,7 @@ impl Command {
             Command::Topology => "shards/topology",
             Command::ReplicasSet => "shards/setreplicas",
             Command::DataNodeAdd => "shards/adddatanode",
+            Command::Health => "shards/health",
         }
     }
 
@@ -107,7 +113,11 @@ impl Command {
     pub fn is_change(self) -> bool {
         !matches!(
             self,
-            Command::ShardList | Command::Placement | Command::RangeList | Command::Topology
+            Command::ShardList
+                | Command::Placement
+                | Command::RangeList
+                | Command::Topology
+                | Command::Health
         )
     }
 
@@ -152,7 +162,11 @@ impl Command {
                 Change::Undrain(id) => format!("undrain {}", member(id)),
                 Change::Unpin(shard) => format!("unpin shard {shard}"),
             },
-            Command::ShardList | Command::Placement | Command::RangeList | Command::Topology => {
+            Command::ShardList
+            | Command::Placement
+            | Command::RangeList
+            | Command::Topology
+            | Command::Health => {
                 return None;
             }
         })
@@ -167,6 +181,7 @@ impl Command {
         self,
         node: &NodeClient,
         leader: &NodeClient,
+        vitals: &Vitals,
         message: Bytes,
     ) -> Result<Vec<u8>, CommandError> {
         match self {
@@ -176,11 +191,12 @@ impl Command {
             Command::ReplicaMove => run(message, |it| shards::replica_move(node, it)).await,
             Command::Placement => run(message, |it| shards::placement(node, it)).await,
             Command::PlacementChange => run(message, |it| shards::placement_change(node, it)).await,
-            Command::RangeList => run(message, |it| shards::range_list(node, it)).await,
+            Command::RangeList => run(message, |it| shards::range_list(node, vitals, it)).await,
             Command::RangeSplit => run(message, |it| shards::range_split(node, it)).await,
             Command::Topology => run(message, |it| topology::topology(node, it)).await,
             Command::ReplicasSet => run(message, |it| topology::set_replicas(node, it)).await,
             Command::DataNodeAdd => run(message, |it| topology::add_data_node(leader, it)).await,
+            Command::Health => run(message, |it| health::health(vitals, it)).await,
         }
     }
 }

@@ -17,6 +17,7 @@ pub mod audit;
 pub mod command;
 mod console;
 pub mod endpoints;
+mod health;
 pub mod metrics;
 mod probes;
 mod shards;

@@ -6,6 +6,7 @@
 
 mod encode;
 pub mod grpc;
+mod health;
 mod process;
 mod scrape;
 mod shards;
@@ -89,7 +90,7 @@ pub(crate) async fn open_metrics(endpoints: &Endpoints) -> Result<String, Error>
         _ => node.shards().await.unwrap_or_default(),
     };
     let ranges = match status.level >= quorate_node::levels::RANGES {
-        true => node.ranges().await.unwrap_or_default(),
+        true => crate::health::ranges(node, vitals).await.unwrap_or_default(),
         false => Vec::new(),
     };
     let critical_zones = match status.level >= quorate_node::levels::KEYSPACES {
@@ -101,6 +102,8 @@ pub(crate) async fn open_metrics(endpoints: &Endpoints) -> Result<String, Error>
     registry.register_collector(Box::new(shards::Shards { member: *member, shards }));
     registry.register_collector(Box::new(shards::Ranges(ranges)));
     registry.register_collector(Box::new(shards::CriticalZones(critical_zones)));
+    registry
+        .register_collector(Box::new(health::HealthMetrics(vitals.survey.borrow().health.clone())));
     registry.register_collector(Box::new(vitals::VitalsMetrics(vitals.clone())));
     let mut text = String::with_capacity(16 * 1024);
     text::encode(&mut text, &registry).expect("a string takes what is written to it");
@@ -115,7 +118,11 @@ fn with_bound_last(line: &str) -> Cow<'_, str> {
         let (labels, count) = labels.rsplit_once('}')?;
         Some(format!("{name}_bucket{{{labels},le={bound}}}{count}"))
     };
-    bucket().map_or(Cow::Borrowed(line), Cow::Owned)
+    is_bucket(line).then(bucket).flatten().map_or(Cow::Borrowed(line), Cow::Owned)
+}
+
+fn is_bucket(line: &str) -> bool {
+    line.split_once('{').is_some_and(|(name, _)| name.ends_with("_bucket"))
 }
 
 /// Converts OpenMetrics to Prometheus' older text format, which is the default, as in etcd. There, the `HELP` and `TYPE`
@@ -134,7 +141,8 @@ pub(crate) fn plain_text(open_metrics: &str) -> String {
         match named {
             Some((what, name, rest)) => text.push_str(&format!("{what}{name}_total {rest}")),
             // In the older format, whole numbers have no decimal point.
-            None => text.push_str(&line.replace(".0\"}", "\"}")),
+            None if is_bucket(line) => text.push_str(&line.replace(".0\"}", "\"}")),
+            None => text.push_str(line),
         }
         text.push('\n');
     }

@@ -4,12 +4,15 @@ use quorate_core::{GroupId, NodeId};
 use quorate_etcd_proto::shards as wire;
 use quorate_frontend::access::OpenTo;
 use quorate_frontend::node_client::NodeClient;
+use quorate_frontend::vitals::Vitals;
 use quorate_kv::request::RangeEnd;
 use quorate_node::directory::PlacementChange;
 use quorate_node::error::Error;
 use quorate_node::ranges::RangeStatus;
 use quorate_node::service::ShardStatus;
 use quorate_redis::Slot;
+
+use crate::health;
 
 pub(crate) async fn shard_list(
     node: &NodeClient,
@@ -43,10 +46,11 @@ pub(crate) async fn shard_split(
 /// Shard boundaries reveal keys, so only root sees them.
 pub(crate) async fn range_list(
     node: &NodeClient,
+    vitals: &Vitals,
     _: wire::RangesRequest,
 ) -> Result<wire::RangesResponse, Error> {
     let is_root = OpenTo::Root.check(node).await.is_ok();
-    let shards = node.ranges().await?;
+    let shards = health::ranges(node, vitals).await?;
     Ok(wire::RangesResponse { ranges: shards.into_iter().map(|it| range(it, is_root)).collect() })
 }
 

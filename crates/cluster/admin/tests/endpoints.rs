@@ -12,6 +12,7 @@ use quorate_frontend::watch_server::WatchServer;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::Revision;
 use quorate_node::error::Error;
+use quorate_node::health::{KeyspaceHealth, ShardHealth};
 use quorate_node::service::{Members, NodeRequest, NodeResponse, RequestBody, Role, Status};
 use quorate_node::stats::Stats;
 use quorate_runtime::Handle;
@@ -168,6 +169,20 @@ async fn what_the_replica_has_done_is_shown_by_kind() {
     for line in expected {
         assert!(text.lines().any(|found| found == line), "no line {line:?} in:\n{text}");
     }
+}
+
+#[tokio::test]
+async fn the_name_of_a_keyspace_stays_one_label() {
+    let endpoints = FakeNode::default().start();
+    let keyspace = KeyspaceHealth {
+        name: "a\"} 1\n\\_bucket{le=1,v1.0".into(),
+        unavailable: vec![ShardHealth::default()],
+        ..KeyspaceHealth::default()
+    };
+    endpoints.vitals.survey.send_modify(|survey| survey.health.keyspaces.push(keyspace));
+    let (_, text) = ask(&endpoints, "GET /metrics").await;
+    let line = r#"quorate_keyspace_shards_unavailable{keyspace="a\"} 1\n\\_bucket{le=1,v1.0"} 1"#;
+    assert!(text.lines().any(|found| found == line), "no line {line:?} in:\n{text}");
 }
 
 #[tokio::test]

@@ -16,7 +16,7 @@
 //! | [`store_readers`] | reads long answers from the store, on other threads than the event loop |
 //! | [`watch_server`], [`subscription`] | serve all watches of the node |
 //! | [`clock`] | reads steady time and cluster time |
-//! | [`vitals`] | the votes and clocks of the node, for probes and metrics |
+//! | [`vitals`] | the node's votes, the members' clocks and the health of shards, for probes and metrics |
 //! | [`process_stats`] | memory, files and processor time of this process |
 //!
 //! What must never live here: the bytes, codes or texts of one protocol, a rule about data (`quorate-kv`, `quorate-node`), and

@@ -4,6 +4,7 @@
 //! full disk refuses is decided here too, since the node's state machine does not see the log's disk: the rule itself is
 //! [`quorate_node::takes_room`].
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -351,12 +352,13 @@ impl NodeClient {
         self.change_directory(RequestBody::SplitShard { group, at }).await
     }
 
-    /// The shards of etcd's keyspace, in the order of their keys; none while the keys are in root.
+    /// The shards of etcd's keyspace, in the order of their keys; none while the keys are in root. The `skipped` shards are
+    /// listed without being asked for their leader and size.
     ///
     /// # Errors
     /// See [`NodeClient`].
-    pub async fn ranges(&self) -> Result<Vec<RangeStatus>, Error> {
-        match self.ask_ranges(RangesRequest::List).await? {
+    pub async fn ranges(&self, skipped: BTreeSet<GroupId>) -> Result<Vec<RangeStatus>, Error> {
+        match self.ask_ranges(RangesRequest::List { skipped }).await? {
             RangesReply::List(shards) => Ok(shards),
             other => unreachable!("the node answered a question about shards with {other:?}"),
         }

@@ -53,6 +53,7 @@ mod redis_users;
 mod removal_check;
 mod service_manager;
 mod shard_log;
+mod survey;
 mod tokens;
 mod wal_dir;
 mod zones;

@@ -1,6 +1,6 @@
 //! Reads and changes the membership, for this node's API and for other nodes. It also answers other nodes that ask for this
-//! node's data fingerprint or clock. Only the leader changes the membership, so every other node forwards changes to it over the
-//! peer port.
+//! node's data fingerprint, clock or replicas. Only the leader changes the membership, so every other node forwards changes to it
+//! over the peer port.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -27,6 +27,7 @@ use crate::config::HttpUrl;
 use crate::fingerprint::{Fingerprint, Fingerprints};
 use crate::peer_rpc::{self, ChangeTicket, Failure, PeerRequest, Reply};
 use crate::removal_check::check_shards_of;
+use crate::survey::Surveyor;
 
 /// How long a change is tried again that certainly did not happen: while there is no leader, or another is under way.
 const CHANGE_WITHIN: Duration = Duration::from_secs(5);
@@ -45,6 +46,7 @@ pub(crate) struct MembershipService {
     /// The tokens that this node issues expire by this clock.
     pub(crate) clock: RunClock,
     pub(crate) auth: Arc<AuthCache>,
+    surveyor: Surveyor,
 }
 
 impl MembershipService {
@@ -54,6 +56,7 @@ impl MembershipService {
         cluster: u64,
         dialer: Option<Dialer>,
         auth: Arc<AuthCache>,
+        surveyor: Surveyor,
     ) -> Self {
         MembershipService {
             node,
@@ -64,6 +67,7 @@ impl MembershipService {
             tickets: ChangeTickets::default(),
             clock: RunClock::start(),
             auth,
+            surveyor,
         }
     }
 
@@ -196,6 +200,8 @@ impl MembershipService {
             PeerRequest::Confirm(number) => Reply::Confirmed(self.tickets.has(number)),
             PeerRequest::Fingerprint(upto) => Reply::Fingerprint(self.fingerprint(upto).await?),
             PeerRequest::Clock => Reply::Clock(self.clock.read()),
+            PeerRequest::Replicas => Reply::Replicas(self.surveyor.own_replicas().await?),
+            PeerRequest::Survey => Reply::Survey(self.surveyor.last_survey()),
         })
     }
 

@@ -43,6 +43,7 @@ use crate::ranges;
 use crate::recovery::{self, draw_log_id};
 use crate::redis;
 use crate::service_manager::ServiceManager;
+use crate::survey::Surveyor;
 use crate::tokens::{self, TokenError};
 use crate::wal_dir::{self, WalDirError};
 use crate::{census, clocks, drain, founders, memory_size, readiness, zones};
@@ -270,7 +271,17 @@ async fn run(
     tokio::spawn(census::run(handle.clone(), client.clone()));
     let (me, auth) =
         (node_identity.node(), AuthCache::new(client.clone(), config.election_timeout));
-    let membership = MembershipService::new(client.clone(), me, cluster, dialer, auth.clone());
+    let surveyor = Surveyor {
+        node: client.clone(),
+        me,
+        cluster,
+        dialer: dialer.clone(),
+        vitals: vitals.clone(),
+        election_timeout: config.election_timeout,
+    };
+    surveyor.start();
+    let membership =
+        MembershipService::new(client.clone(), me, cluster, dialer, auth.clone(), surveyor);
     let barrier = auth_barrier::start(membership.clone(), client.clone(), !ports.redis.is_empty());
     membership.clone().serve(enquired, changes);
     tokio::spawn(self::callers(&config, &node_identity, membership.clone()).serve(called));
@@ -283,11 +294,19 @@ async fn run(
     let (stop, stopped) = watch::channel(());
     let face_config = face_config(&config, &node_identity, auth_token, connections_max);
     let face = Face::new(face_config, handle.clone(), leader, metrics).with_clocks(clock, clocks);
-    let face = face.with_event_loops(loops.clone()).with_auth_barrier(barrier).with_vitals(vitals);
+    let face =
+        face.with_event_loops(loops.clone()).with_auth_barrier(barrier).with_vitals(vitals.clone());
     let mut faces = serve_clients(ports.clients, ports.metrics, face, &stopped);
     tokio::spawn(ranges::keep(client.clone(), config.shards, !config.zone.is_empty()));
     tokio::spawn(zones::log_risks(client.clone(), !config.zone.is_empty()));
-    redis::serve(ports.redis, &config, connections_max, (client, me, auth), &stopped, &mut faces);
+    redis::serve(
+        ports.redis,
+        &config,
+        connections_max,
+        (client, me, auth, vitals),
+        &stopped,
+        &mut faces,
+    );
     let mut end = End::Asked;
     let run = driver.run(async {
         tokio::select! {

@@ -1,5 +1,5 @@
 //! Requests between nodes on the peer port: to list the members, to have the leader change them, and to read a node's data
-//! fingerprint or its clock. Nodes that are about to join a cluster use them too.
+//! fingerprint, clock or replicas. Nodes that are about to join a cluster use them too.
 //!
 //! A question and its answer are protocol buffers: fields may be added under new numbers. Both name the cluster.
 //!
@@ -22,6 +22,7 @@ use quorate_runtime::{RpcError, enquire_timed};
 use quorate_tls::Dialer;
 
 use crate::fingerprint::Fingerprint;
+use crate::survey::{WireReplicas, WireSurvey};
 
 /// How long an answer may take. A change of membership takes a node that is asked for it a few seconds at most.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
@@ -46,6 +47,10 @@ pub(crate) enum PeerRequest {
     Clock,
     /// That the other node refreshes its copy of the users.
     RefreshAuth,
+    /// The state of the other node's replicas.
+    Replicas,
+    /// The result of its last survey of all shards.
+    Survey,
 }
 
 /// Which member asks for a change, and the number under which it does.
@@ -69,6 +74,16 @@ pub(crate) enum Reply {
     Clock(ClockReading),
     /// This node has refreshed its copy of the users.
     AuthRefreshed(NodeId),
+    /// To a request for the replicas.
+    Replicas(WireReplicas),
+    /// To a request for the survey.
+    Survey(WireSurvey),
+}
+
+/// The answer to [`PeerRequest::Replicas`] or [`PeerRequest::Survey`]. Earlier versions give neither.
+pub(crate) struct SurveyAnswer {
+    pub(crate) replicas: Option<WireReplicas>,
+    pub(crate) survey: Option<WireSurvey>,
 }
 
 /// Why a request failed.
@@ -161,6 +176,17 @@ pub(crate) async fn refresh_auth(
     Ok(answer.auth_refreshed_by.map(NodeId))
 }
 
+/// Sends one of the two requests of a survey to the node whose peer port is at `address`.
+pub(crate) async fn ask_survey(
+    address: &str,
+    dialer: Option<&Dialer>,
+    cluster: u64,
+    peer_request: &PeerRequest,
+) -> Result<SurveyAnswer, Failure> {
+    let answer = converse(address, dialer, Some(cluster), peer_request).await?;
+    Ok(SurveyAnswer { replicas: answer.replicas, survey: answer.survey })
+}
+
 async fn converse(
     address: &str,
     dialer: Option<&Dialer>,
@@ -188,6 +214,9 @@ async fn converse_timed(
         PeerRequest::Confirm(number) => question.confirm = Some(*number),
         PeerRequest::Clock => question.clock = true,
         PeerRequest::RefreshAuth => question.refresh_auth = true,
+        // An earlier version answers with its clock. It would otherwise list the members, which needs a leader.
+        PeerRequest::Replicas => (question.replicas, question.clock) = (true, true),
+        PeerRequest::Survey => (question.survey, question.clock) = (true, true),
     }
     let asked = enquire_timed(address, dialer, &question.encode_to_vec(), ANSWER_WITHIN).await;
     let (answer, took) = asked.map_err(Failure::Transport)?;
@@ -213,9 +242,13 @@ pub(crate) fn read(cluster: u64, question: Bytes) -> Option<PeerRequest> {
         confirm,
         clock,
         refresh_auth,
+        replicas,
+        survey,
     } = question;
     match (change, fingerprint_upto, confirm) {
         _ if theirs != 0 && theirs != cluster => None,
+        (None, None, None) if replicas && theirs != 0 => Some(PeerRequest::Replicas),
+        (None, None, None) if survey && theirs != 0 => Some(PeerRequest::Survey),
         (None, None, None) if clock && theirs != 0 => Some(PeerRequest::Clock),
         (None, None, None) if refresh_auth && theirs != 0 => Some(PeerRequest::RefreshAuth),
         (None, None, None) => Some(PeerRequest::Roll),
@@ -245,6 +278,8 @@ pub(crate) fn answer(cluster: u64, outcome: Result<Reply, Error>) -> Bytes {
         Ok(Reply::Confirmed(is_confirmed)) => answer.is_confirmed = Some(is_confirmed),
         Ok(Reply::Clock(ClockReading { run, ms })) => answer.clock = Some(WireClock { run, ms }),
         Ok(Reply::AuthRefreshed(node)) => answer.auth_refreshed_by = Some(node.0),
+        Ok(Reply::Replicas(replicas)) => answer.replicas = Some(replicas),
+        Ok(Reply::Survey(survey)) => answer.survey = Some(survey),
         Ok(Reply::Members(Members { term, members })) => {
             answer.term = term;
             answer.members = members
@@ -320,6 +355,12 @@ struct WireQuestion {
     /// Whether it asks the receiver to refresh its copy of the users.
     #[prost(bool, tag = "8")]
     refresh_auth: bool,
+    /// Whether it asks for the state of the receiver's replicas.
+    #[prost(bool, tag = "9")]
+    replicas: bool,
+    /// Whether it asks for the receiver's last survey.
+    #[prost(bool, tag = "10")]
+    survey: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -341,6 +382,10 @@ struct WireAnswer {
     clock: Option<WireClock>,
     #[prost(uint64, optional, tag = "8")]
     auth_refreshed_by: Option<u64>,
+    #[prost(message, optional, tag = "9")]
+    replicas: Option<WireReplicas>,
+    #[prost(message, optional, tag = "10")]
+    survey: Option<WireSurvey>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

@@ -1,6 +1,6 @@
 //! Puts etcd's keyspace into shards if `--shards` asks for that, and logs how they change, and which have no leader.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_core::GroupId;
@@ -24,7 +24,7 @@ const PATIENCE: u32 = 100;
 pub(crate) async fn keep(client: NodeClient, wanted: u32, has_zone: bool) {
     let (mut known, throttle) = (BTreeMap::new(), LogThrottle::default());
     for looks in 1.. {
-        let shards = match client.ranges().await {
+        let shards = match client.ranges(BTreeSet::new()).await {
             Err(Error::Stopped) => return,
             Err(_) => None,
             Ok(shards) => Some(shards),

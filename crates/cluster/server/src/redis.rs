@@ -3,17 +3,19 @@
 //! The directory of shards and the members are read again every second, and when a command has met a shard that has moved. They
 //! are only hints: a shard itself knows which slots it owns. If there is no hash keyspace yet, it is created then.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use quorate_api_redis::keyspace::{
-    Asking, Keyspace, Member, MemberId, Shard, Topology, Unavailable,
+    Asking, Keyspace, Member, MemberId, Shard, ShardHealth, Topology, Unavailable,
 };
 use quorate_api_redis::{Config as ApiConfig, Port, Service};
-use quorate_core::NodeId;
+use quorate_core::{GroupId, NodeId};
 use quorate_frontend::listener::{ClientListener, KeepAlive};
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::password::Passwords;
+use quorate_frontend::vitals::Vitals;
 use quorate_node::error::Error;
 use quorate_redis::{Command, Reply, Slot};
 use tokio::sync::{Notify, watch};
@@ -33,7 +35,7 @@ pub(crate) fn serve(
     listeners: Vec<(Port, ClientListener)>,
     config: &Config,
     connections_max: usize,
-    (client, me, auth): (NodeClient, NodeId, Arc<AuthCache>),
+    (client, me, auth, vitals): (NodeClient, NodeId, Arc<AuthCache>, Vitals),
     stopped: &watch::Receiver<()>,
     serving: &mut JoinSet<Result<(), quorate_api_etcd::Error>>,
 ) {
@@ -48,6 +50,7 @@ pub(crate) fn serve(
         client: client.clone(),
         topology: Mutex::new(Arc::new(Topology::new(MemberId(me.0), Vec::new(), Vec::new()))),
         is_old: Notify::new(),
+        vitals,
         port_offset: config.redis_port_offset,
         first_shards: config.redis_shards,
         has_zone: !config.zone.is_empty(),
@@ -82,7 +85,8 @@ async fn keep_up(
     me: NodeId,
     looks: watch::Sender<()>,
 ) {
-    let mut log = ShardLog::default();
+    let (mut log, mut surveys) = (ShardLog::default(), keyspace.vitals.survey.subscribe());
+    keyspace.vitals.await_survey(|survey| !survey.is_pending).await;
     loop {
         if let Err(Error::Stopped) = keyspace.look(me, &mut log).await {
             return;
@@ -90,8 +94,11 @@ async fn keep_up(
         // The ports open once the users are known too.
         auth.changed(0).await;
         looks.send_replace(());
-        // Either ends the wait.
-        let _ = tokio::time::timeout(LOOK_EVERY, keyspace.is_old.notified()).await;
+        tokio::select! {
+            () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = keyspace.is_old.notified() => {}
+            _ = surveys.changed() => {}
+        }
     }
 }
 
@@ -101,6 +108,7 @@ struct NodeKeyspace {
     topology: Mutex<Arc<Topology>>,
     /// Told when a shard was not where the topology says.
     is_old: Notify,
+    vitals: Vitals,
     port_offset: u16,
     /// With how many shards the hash keyspace begins.
     first_shards: u32,
@@ -122,6 +130,7 @@ impl NodeKeyspace {
         }
         let members = self.client.members(false).await?;
         log.tell(&shards, &members.members);
+        let survey = self.vitals.survey.borrow().clone();
         let id = |node: NodeId| MemberId(node.0);
         let shard = |(number, status): (u64, quorate_node::service::ShardStatus)| Shard {
             id: number,
@@ -142,7 +151,13 @@ impl NodeKeyspace {
             Some(Member { id: id(member.node), host: url.host, port, cluster_port })
         };
         let members = members.members.into_iter().filter_map(member).collect();
-        let topology = Arc::new(Topology::new(id(me), members, shards.collect()));
+        let numbers = |groups: BTreeSet<GroupId>| groups.iter().map(|it| u64::from(it.0)).collect();
+        let health = ShardHealth {
+            unavailable: numbers(survey.health.unavailable()),
+            under_replicated: numbers(survey.health.under_replicated()),
+        };
+        let topology =
+            Arc::new(Topology::new(id(me), members, shards.collect()).with_health(health));
         *self.topology.lock().unwrap_or_else(PoisonError::into_inner) = topology;
         Ok(())
     }

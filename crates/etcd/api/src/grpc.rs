@@ -378,7 +378,8 @@ async fn carry_out_rare(
         }
         Method::Downgrade => unary(message, |request| face.downgrade(request)).await,
         Method::Admin(command) => {
-            frame_encoded(&command.execute(&face.node, &face.leading_node, message).await?)
+            let vitals = &face.admin.vitals;
+            frame_encoded(&command.execute(&face.node, &face.leading_node, vitals, message).await?)
         }
     };
     Ok(answered(Payload::unary(framed?)))

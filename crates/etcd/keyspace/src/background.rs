@@ -139,8 +139,13 @@ impl<E: Engine> Ranges<E> {
 }
 
 /// What a replica of each shard says of itself, as far as one answers.
-async fn states(task: &Task, directory: &Directory) -> BTreeMap<GroupId, ReplicaState> {
-    let groups = directory.ranges().iter().map(|shard| shard.group());
+async fn states(
+    task: &Task,
+    directory: &Directory,
+    skipped: &BTreeSet<GroupId>,
+) -> BTreeMap<GroupId, ReplicaState> {
+    let groups =
+        directory.ranges().iter().map(|shard| shard.group()).filter(|it| !skipped.contains(it));
     let asked: Vec<_> = groups.map(|group| (group, task.ask(group, Kind::Status(())))).collect();
     let mut states = BTreeMap::new();
     for (group, reply) in asked {
@@ -159,7 +164,7 @@ async fn round(
     busiest: Option<Bytes>,
     declined: Declined,
 ) -> Result<(), Error> {
-    let states = states(task, &task.directory()).await;
+    let states = states(task, &task.directory(), &BTreeSet::new()).await;
     if let Some(floor) = floor {
         let applied =
             states.iter().map(|(group, it)| Position { shard: group.0, revision: it.settled });
@@ -199,9 +204,12 @@ async fn round(
 }
 
 /// The shards.
-pub(crate) async fn list(task: &Task) -> Result<Vec<RangeStatus>, Error> {
+pub(crate) async fn list(
+    task: &Task,
+    skipped: &BTreeSet<GroupId>,
+) -> Result<Vec<RangeStatus>, Error> {
     let directory = task.view(false, Some(Vec::new())).await?.directory;
-    let states = states(task, &directory).await;
+    let states = states(task, &directory, skipped).await;
     let keys = KeyRange::all();
     let all = directory.ranges_over(&keys).zip(directory.ranges());
     let all = all.map(|((group, range), shard)| {

@@ -1,5 +1,7 @@
 //! The requests that a node coordinates: each becomes a task.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use quorate_core::{GroupId, NodeId, RequestId};
 use quorate_engine::Engine;
@@ -24,7 +26,10 @@ use crate::{Ranges, answer, background, changes, splits};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RangesRequest {
     /// List the shards; there are none while the keys are in root.
-    List,
+    List {
+        /// The shards that are not asked for their state, because they would not answer.
+        skipped: BTreeSet<GroupId>,
+    },
     /// Put the keys of root into shards. The directory has them when the answer comes.
     Begin {
         /// How many.
@@ -226,7 +231,9 @@ fn readable(view: &View, at: Revision) -> Result<Revision, StoreError> {
 
 async fn answer_request(task: &Task, request: RangesRequest) -> Result<RangesReply, Error> {
     let outcome = match request {
-        RangesRequest::List => return background::list(task).await.map(RangesReply::List),
+        RangesRequest::List { skipped } => {
+            return background::list(task, &skipped).await.map(RangesReply::List);
+        }
         RangesRequest::Begin { shards, replicas } => {
             return splits::begin(task, shards, replicas).await.map(|()| RangesReply::Done);
         }

@@ -1,5 +1,6 @@
 //! What this crate asks of the database: shards that carry out commands, where they are, and who may log in.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -129,6 +130,15 @@ pub struct Shard {
     pub is_moving: bool,
 }
 
+/// The shards that need attention, by their numbers. They may be of any keyspace.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ShardHealth {
+    /// Those without a leader that serves.
+    pub unavailable: BTreeSet<u64>,
+    /// The others with too few working replicas.
+    pub under_replicated: BTreeSet<u64>,
+}
+
 /// Where everything is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topology {
@@ -137,6 +147,7 @@ pub struct Topology {
     shards: Vec<Shard>,
     /// The slots of all shards in order, each range with the place of its shard among `shards`.
     ranges: Vec<(SlotRange, usize)>,
+    health: ShardHealth,
 }
 
 impl Topology {
@@ -147,7 +158,22 @@ impl Topology {
             ranges.extend(shard.slots.iter().map(|range| (*range, place)));
         }
         ranges.sort();
-        Topology { me, members, shards, ranges }
+        Topology { me, members, shards, ranges, health: ShardHealth::default() }
+    }
+
+    /// The same, with shards that need attention.
+    pub fn with_health(self, health: ShardHealth) -> Self {
+        Topology { health, ..self }
+    }
+
+    /// The shards that need attention.
+    pub(crate) fn health(&self) -> &ShardHealth {
+        &self.health
+    }
+
+    /// Whether a shard is expected to answer.
+    pub(crate) fn is_available(&self, shard: &Shard) -> bool {
+        shard.leader.is_some() && !self.health.unavailable.contains(&shard.id)
     }
 
     /// The member that knows this.

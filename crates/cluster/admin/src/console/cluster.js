@@ -24,6 +24,39 @@ const NUMBERS = ["None", "One", "Two", "Three", "Four"];
 
 /** How the cluster is, in a sentence or two, and whether that is well. A shard may be on fewer members than there are. */
 export function verdict(members, shards) {
+  const said = verdictOnMembers(members, shards);
+  const keyspaces = healthOf(members);
+  const sentences = SHARD_STATES.flatMap(([field, state]) => {
+    const number = keyspaces.flatMap((keyspace) => keyspace[field] ?? []).length;
+    return number ? [`${count(number)} ${number === 1 ? "shard is" : "shards are"} ${state}.`] : [];
+  });
+  if (sentences.length === 0) return said;
+  // If all members answer, their verdict would say how many of them may fail.
+  return { isWell: false, text: [...sentences, ...(said.isWell ? [] : [said.text])].join(" ") };
+}
+
+const SHARD_STATES = [["unavailable", "unavailable"], ["under_replicated", "under-replicated"]];
+/** How many shards one line names. */
+const SHARDS_NAMED_MAX = 12;
+
+/** The keyspaces with their unhealthy shards, as the leader reports them, or else any member. */
+function healthOf(members) {
+  return [leaderOf(members), ...members].find((member) => member?.now?.health)?.now.health ?? [];
+}
+
+/** A line for each keyspace and state, with the shards and the members that they lack. */
+export function shardTroubles(members) {
+  const nameOf = (id) => members.find((member) => member.id === id)?.name ?? BigInt(id).toString(16);
+  return SHARD_STATES.flatMap(([field, state]) => healthOf(members).filter((keyspace) => keyspace[field]?.length).map((keyspace) => {
+    const shards = keyspace[field];
+    const more = shards.length > SHARDS_NAMED_MAX ? ` and ${count(shards.length - SHARDS_NAMED_MAX)} more` : "";
+    const named = shards.slice(0, SHARDS_NAMED_MAX).map((shard) => shard.id).join(", ") + more;
+    const missing = [...new Set(shards.flatMap((shard) => shard.missing ?? []))].map(nameOf).sort().join(", ");
+    return `Shards of ${keyspace.name} that are ${state}: ${named}.${missing && ` No working replica on ${missing}.`}`;
+  }));
+}
+
+function verdictOnMembers(members, shards) {
   const voters = members.filter((member) => !member.isLearner);
   const hasReplica = (member) => shards.some((shard) => shard.members.includes(member.id));
   const serving = members.filter((member) => !member.isLearner || member.isDataNode || hasReplica(member));

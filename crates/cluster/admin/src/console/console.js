@@ -1,5 +1,5 @@
 // The console: asks each member how it is, every two seconds, through the same API as every client.
-import { leaderOf, mergeShards, rate, reachable, readMetrics, verdict } from "./cluster.js";
+import { leaderOf, mergeShards, rate, reachable, readMetrics, shardTroubles, verdict } from "./cluster.js";
 import { drawLoad, drawMembers, drawRanges, drawRing, drawShards, drawStrip } from "./draw.js";
 
 const EVERY_MS = 2000;
@@ -58,11 +58,13 @@ async function look(member) {
   if (!member.isStarted) problem = "It was added and has yet to start.";
   for (const origin of origins) {
     try {
-      const [status, alarms, shards, metrics] = await Promise.all([
+      const [status, alarms, shards, metrics, health] = await Promise.all([
         call(origin, "maintenance/status"), call(origin, "maintenance/alarm", { action: "GET" }), call(origin, "shards/list"),
         fetchFrom(origin, "/metrics").then((answer) => answer.text()),
+        // Earlier versions do not have this call.
+        call(origin, "shards/health").then((said) => said.keyspaces ?? [], () => undefined),
       ]);
-      const now = { at: performance.now(), status, alarms: alarms.alarms ?? [], shards: (shards.shards ?? []).map(plain), metrics: readMetrics(metrics) };
+      const now = { at: performance.now(), status, health, alarms: alarms.alarms ?? [], shards: (shards.shards ?? []).map(plain), metrics: readMetrics(metrics) };
       return { ...member, origin, before: member.now, now, isDataNode: now.metrics.get("quorate_member_is_data_node") === 1 };
     } catch (error) {
       if (error instanceof Refusal) problem = error.message;
@@ -157,7 +159,7 @@ function troubles() {
   const nameOf = (id) => members.find((member) => member.id === id)?.name ?? id;
   const alarms = members.flatMap((member) => member.now?.alarms ?? []).map((alarm) => `${nameOf(alarm.memberID)} ${ALARMS[alarm.alarm] ?? alarm.alarm}.`);
   const errors = members.flatMap((member) => (member.now?.status.errors ?? []).map((error) => `${member.name}: ${error}`));
-  return [...new Set([...alarms, ...errors])];
+  return [...new Set([...shardTroubles(members), ...alarms, ...errors])];
 }
 
 function draw() {

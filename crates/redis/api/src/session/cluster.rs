@@ -8,6 +8,7 @@ use std::fmt::Write;
 use bytes::Bytes;
 use quorate_redis::{Slot, SlotRange};
 
+use super::info::health_lines;
 use super::state::Session;
 use crate::keyspace::{Member, MemberId, Shard, Topology};
 use crate::operation::Walk;
@@ -58,18 +59,19 @@ fn count(slots: &[SlotRange]) -> usize {
 }
 
 fn info(topology: &Topology) -> String {
-    let led = topology.shards().iter().filter(|shard| shard.leader.is_some());
-    let served: usize = led.map(|shard| count(&shard.slots)).sum();
+    let available = topology.shards().iter().filter(|shard| topology.is_available(shard));
+    let served: usize = available.map(|shard| count(&shard.slots)).sum();
     let assigned: usize = topology.shards().iter().map(|shard| count(&shard.slots)).sum();
     let is_whole = served == SlotRange::ALL.iter().count();
     let leaders = leaders(topology).count();
     format!(
         "cluster_enabled:1\r\ncluster_state:{}\r\ncluster_slots_assigned:{assigned}\r\ncluster_slots_ok:{served}\r\n\
          cluster_slots_pfail:0\r\ncluster_slots_fail:{}\r\ncluster_known_nodes:{}\r\ncluster_size:{leaders}\r\n\
-         cluster_current_epoch:1\r\ncluster_my_epoch:1\r\n",
+         cluster_current_epoch:1\r\ncluster_my_epoch:1\r\n{}",
         if is_whole { "ok" } else { "fail" },
         assigned - served,
         topology.members().len(),
+        health_lines(topology),
     )
 }
 

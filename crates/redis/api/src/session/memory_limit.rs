@@ -61,16 +61,18 @@ pub(crate) async fn config(session: &mut Session, request: &[Bytes]) -> Value {
     outcome.unwrap_or_else(|error| answer::unavailable(&error))
 }
 
-/// What the shards of a port tell together. If one does not answer, the lines that need it are left out.
-pub(crate) async fn info(session: &Session, resident_bytes: i64) -> Info {
-    let keyspace = &*session.access;
-    let topology = keyspace.topology();
-    let slots = match session.port {
-        Port::Any => vec![SlotRange::ALL],
-        Port::Cluster => topology.led_by(topology.me()),
+/// What the shards of some slots tell together. Without slots or an answer, the lines that need them are left out.
+pub(crate) async fn info(
+    session: &Session,
+    slots: Option<&[SlotRange]>,
+    resident_bytes: i64,
+) -> Info {
+    let shards = match slots {
+        Some(slots) => survey(&*session.access, slots).await.ok(),
+        None => None,
     };
     let resident = format!("used_memory_rss:{resident_bytes}\r\n");
-    let Ok(shards) = survey(keyspace, &slots).await else {
+    let Some(shards) = shards else {
         let memory = format!("used_memory:{resident_bytes}\r\n{resident}");
         return Info { memory, stats: String::new() };
     };

@@ -1,0 +1,101 @@
+//! The unavailable and under-replicated shards, in the output of `quorate health` and `quorate status`.
+
+use std::collections::BTreeSet;
+
+use quorate_client::proto::etcdserverpb::{Member, MemberListRequest};
+use quorate_client::proto::shards::{KeyspaceHealth, ShardHealth};
+use quorate_client::{Client, ClientError};
+use serde_json::{Value, json};
+
+use crate::quoting::printable;
+
+/// How many shards one line names. JSON has all.
+const SHARDS_NAMED_MAX: usize = 12;
+
+/// The health of a cluster's shards, as one node knows it.
+#[derive(Debug, Default)]
+pub(crate) struct ShardReport {
+    keyspaces: Vec<KeyspaceHealth>,
+    members: Vec<Member>,
+}
+
+/// Selects the shards of a keyspace that are in one state.
+type InState = fn(&KeyspaceHealth) -> &Vec<ShardHealth>;
+
+const UNAVAILABLE: InState = |keyspace| &keyspace.unavailable;
+const UNDER_REPLICATED: InState = |keyspace| &keyspace.under_replicated;
+
+impl ShardReport {
+    /// Empty if the node refuses: it may be an etcd, or ask for a user.
+    pub(crate) async fn of(client: &Client) -> Result<Self, ClientError> {
+        let keyspaces = match client.shard_health().await {
+            Err(ClientError::Refused { .. }) => Vec::new(),
+            answer => answer?,
+        };
+        let mut members = Vec::new();
+        if keyspaces.iter().any(|it| it.unavailable.len() + it.under_replicated.len() > 0) {
+            // Without the list, members are named by their ids.
+            let list = client.member_list(MemberListRequest { linearizable: false }).await;
+            members = list.map(|list| list.members).unwrap_or_default();
+        }
+        Ok(ShardReport { keyspaces, members })
+    }
+
+    /// A line for each keyspace that has unavailable shards.
+    pub(crate) fn outages(&self) -> Vec<String> {
+        self.lines("unavailable", UNAVAILABLE)
+    }
+
+    /// A line for each keyspace that has under-replicated shards.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        self.lines("warning: under-replicated", UNDER_REPLICATED)
+    }
+
+    /// Adds both lists to a node's JSON object, if the cluster has shards.
+    pub(crate) fn add_to(&self, mut node: Value) -> Value {
+        if !self.keyspaces.is_empty() {
+            node["unavailable_shards"] = self.as_json(UNAVAILABLE);
+            node["under_replicated_shards"] = self.as_json(UNDER_REPLICATED);
+        }
+        node
+    }
+
+    fn lines(&self, state: &str, in_state: InState) -> Vec<String> {
+        let line = |keyspace: &KeyspaceHealth| {
+            let (name, shards) = (&keyspace.name, in_state(keyspace));
+            let ids: Vec<_> =
+                shards.iter().take(SHARDS_NAMED_MAX).map(|it| it.id.to_string()).collect();
+            let mut line = format!("{state} shards of {name}: {}", ids.join(", "));
+            if shards.len() > ids.len() {
+                line += &format!(" and {} more", shards.len() - ids.len());
+            }
+            let missing: BTreeSet<_> =
+                shards.iter().flat_map(|it| &it.missing).map(|id| self.name_of(*id)).collect();
+            if !missing.is_empty() {
+                line += &format!(" (no working replica on {})", Vec::from_iter(missing).join(", "));
+            }
+            printable(&line)
+        };
+        self.keyspaces.iter().filter(|it| !in_state(it).is_empty()).map(line).collect()
+    }
+
+    fn as_json(&self, in_state: InState) -> Value {
+        let shards = self.keyspaces.iter().flat_map(|keyspace| {
+            in_state(keyspace).iter().map(|shard| {
+                json!({
+                    "keyspace": keyspace.name,
+                    "id": shard.id,
+                    "working_replicas": shard.working_replicas,
+                    "wanted_replicas": shard.wanted_replicas,
+                    "missing": shard.missing,
+                })
+            })
+        });
+        shards.collect()
+    }
+
+    fn name_of(&self, id: u64) -> String {
+        let member = self.members.iter().find(|it| it.id == id && !it.name.is_empty());
+        member.map_or_else(|| format!("{id:x}"), |member| member.name.clone())
+    }
+}

@@ -1,0 +1,209 @@
+//! Finds out the [health of all shards](quorate_node::health), and keeps it in the node's [`Vitals`].
+//!
+//! Root's leader asks every member for its replicas, and the other nodes fetch its result. So the traffic grows only with the
+//! number of members. A node that cannot reach a leader asks all members itself. A cluster without shards has no such traffic.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use quorate_core::NodeId;
+use quorate_frontend::node_client::NodeClient;
+use quorate_frontend::vitals::{Survey, Vitals};
+use quorate_node::error::Error;
+use quorate_node::event_loops::LoopRequest;
+use quorate_node::health::{Assessor, Health, LoopReport, NodeReport, ReplicaReport};
+use quorate_node::service::{Member, NodeResponse};
+use quorate_runtime::RpcError;
+use quorate_tls::Dialer;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use tracing::{info, warn};
+
+use crate::config::HttpUrl;
+use crate::event_loops::request;
+use crate::peer_rpc::{self, Failure, PeerRequest};
+
+const PAUSE: Duration = Duration::from_secs(1);
+/// The pause while a shard is unavailable. Some requests skip such a shard, so its return must be noticed soon.
+const PAUSE_IN_OUTAGE: Duration = Duration::from_millis(250);
+/// The least time that a member gets for its answer, however short the election timeout is.
+const ANSWER_TIME_MIN: Duration = Duration::from_secs(1);
+/// How many shards a log line names.
+const SHARDS_NAMED_MAX: usize = 16;
+
+/// Runs one node's surveys, and answers those of other nodes.
+#[derive(Clone, Debug)]
+pub(crate) struct Surveyor {
+    pub(crate) node: NodeClient,
+    pub(crate) me: NodeId,
+    pub(crate) cluster: u64,
+    pub(crate) dialer: Option<Dialer>,
+    pub(crate) vitals: Vitals,
+    pub(crate) election_timeout: Duration,
+}
+
+/// The answer to [`PeerRequest::Replicas`].
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct WireReplicas {
+    /// The node that answers.
+    #[prost(fixed64, tag = "1")]
+    node: u64,
+    #[prost(message, repeated, tag = "2")]
+    replicas: Vec<ReplicaReport>,
+}
+
+/// The answer to [`PeerRequest::Survey`].
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct WireSurvey {
+    /// None if the node has no result yet.
+    #[prost(message, optional, tag = "1")]
+    health: Option<Health>,
+}
+
+impl Surveyor {
+    /// Begins the surveys. They end when the node stops.
+    pub(crate) fn start(&self) {
+        self.vitals.survey.send_modify(|survey| survey.is_pending = true);
+        let surveyor = self.clone();
+        tokio::spawn(async move {
+            if surveyor.run().await.is_err() {
+                surveyor.vitals.survey.send_modify(|survey| survey.is_pending = false);
+            }
+        });
+    }
+
+    /// The replicas in all event loops of this node.
+    pub(crate) async fn own_replicas(&self) -> Result<WireReplicas, Error> {
+        let mut replicas = self.first_loop().await?.replicas;
+        for other in self.node.event_loops().running() {
+            let answer = other.node.ask(request(LoopRequest::Replicas)).await;
+            replicas.extend(loop_report(answer.map_err(|_| Error::Stopped)?).replicas);
+        }
+        Ok(WireReplicas { node: self.me.0, replicas })
+    }
+
+    /// The result of the last survey, for another node.
+    pub(crate) fn last_survey(&self) -> WireSurvey {
+        let Survey { is_pending, health } = self.vitals.survey.borrow().clone();
+        let is_known = !is_pending && !health.keyspaces.is_empty();
+        WireSurvey { health: is_known.then_some(health) }
+    }
+
+    async fn run(&self) -> Result<(), Error> {
+        let (started, mut assessor) = (Instant::now(), None);
+        loop {
+            let LoopReport { directory, members: root, .. } = self.first_loop().await?;
+            let members = match self.node.members(false).await {
+                Ok(members) => members.members,
+                Err(Error::Stopped) => return Err(Error::Stopped),
+                Err(_) => Vec::new(),
+            };
+            let previous = self.vitals.survey.borrow().clone();
+            let survey = if directory.keyspaces().next().is_none() || members.is_empty() {
+                Survey::default()
+            } else if let Some(survey) = self.fetch_from_leader(&members).await {
+                assessor = None;
+                survey
+            } else {
+                let nodes = self.ask_all(members).await;
+                // A lost leader is noticed within two election timeouts, and the election follows.
+                let new = || Assessor::new(3 * self.election_timeout);
+                let (known, now) = ((&*directory, &*root), started.elapsed());
+                let health =
+                    assessor.get_or_insert_with(new).assess(known, &nodes, &previous.health, now);
+                Survey { is_pending: false, health }
+            };
+            let pause =
+                if survey.health.unavailable().is_empty() { PAUSE } else { PAUSE_IN_OUTAGE };
+            if survey != previous {
+                log_change(&previous.health, &survey.health);
+                self.vitals.survey.send_replace(survey);
+            }
+            sleep(pause).await;
+        }
+    }
+
+    async fn first_loop(&self) -> Result<LoopReport, Error> {
+        self.node.pass_on(request(LoopRequest::Replicas)).await.map(loop_report)
+    }
+
+    async fn fetch_from_leader(&self, members: &[Member]) -> Option<Survey> {
+        let leader = self.node.status().await.ok()?.leader.filter(|leader| *leader != self.me)?;
+        let leader = members.iter().find(|member| member.node == leader)?;
+        let answer = timeout(self.answer_time(), self.ask(leader, &PeerRequest::Survey)).await;
+        let WireSurvey { health } = answer.ok()?.ok()?.survey?;
+        Some(Survey { is_pending: false, health: health? })
+    }
+
+    async fn ask_all(&self, members: Vec<Member>) -> BTreeMap<NodeId, NodeReport> {
+        let mut asked = JoinSet::new();
+        for member in members {
+            let surveyor = self.clone();
+            asked.spawn(async move {
+                let report = timeout(surveyor.answer_time(), surveyor.ask_member(&member)).await;
+                (member.node, report.unwrap_or(NodeReport::Late))
+            });
+        }
+        let mut reports = BTreeMap::new();
+        while let Some(answer) = asked.join_next().await {
+            reports.extend(answer.ok());
+        }
+        reports
+    }
+
+    async fn ask_member(&self, member: &Member) -> NodeReport {
+        let answer = match member.node == self.me {
+            true => self.own_replicas().await.map(Some).map_err(|_| NodeReport::Late),
+            false => self.ask(member, &PeerRequest::Replicas).await.map(|it| it.replicas),
+        };
+        match answer {
+            Ok(Some(it)) if it.node == member.node.0 => NodeReport::Replicas(it.replicas),
+            // Another member has its address now.
+            Ok(Some(_)) => NodeReport::Down,
+            Ok(None) => NodeReport::EarlierVersion,
+            Err(report) => report,
+        }
+    }
+
+    /// Tries the member's peer URLs in turn.
+    async fn ask(
+        &self,
+        member: &Member,
+        request: &PeerRequest,
+    ) -> Result<peer_rpc::SurveyAnswer, NodeReport> {
+        let dialer = self.dialer.as_ref();
+        for url in member.info.peer_urls.iter().filter_map(|url| url.parse::<HttpUrl>().ok()) {
+            match peer_rpc::ask_survey(&url.address(), dialer, self.cluster, request).await {
+                Ok(answer) => return Ok(answer),
+                Err(Failure::Transport(RpcError::Unreachable(_)) | Failure::OtherCluster(_)) => {}
+                Err(_) => return Err(NodeReport::Late),
+            }
+        }
+        Err(NodeReport::Down)
+    }
+
+    fn answer_time(&self) -> Duration {
+        self.election_timeout.max(ANSWER_TIME_MIN)
+    }
+}
+
+fn loop_report(answer: NodeResponse) -> LoopReport {
+    match answer {
+        NodeResponse::Replicas(report) => report,
+        other => unreachable!("a loop was asked for its replicas, and answered {other:?}"),
+    }
+}
+
+fn log_change(before: &Health, now: &Health) {
+    let (before, now) = (before.unavailable(), now.unavailable());
+    let new: Vec<u32> = now.difference(&before).take(SHARDS_NAMED_MAX).map(|it| it.0).collect();
+    if !new.is_empty() {
+        warn!(
+            ?new,
+            count = now.len(),
+            "shards are unavailable; quorate status names the members that they need"
+        );
+    } else if now.is_empty() && !before.is_empty() {
+        info!("all shards are available again");
+    }
+}
