@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_core::GroupId;
+use quorate_core::{GroupId, NodeId};
 use quorate_node::clock::ClockStatus;
 use quorate_node::health::Health;
 use tokio::sync::watch;
@@ -25,6 +25,8 @@ pub struct Survey {
     pub is_pending: bool,
     /// The shards that need attention.
     pub health: Health,
+    /// The members that are down, or run without the Redis API.
+    pub without_redis: BTreeSet<NodeId>,
 }
 
 impl Vitals {

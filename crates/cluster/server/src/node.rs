@@ -278,6 +278,7 @@ async fn run(
         dialer: dialer.clone(),
         vitals: vitals.clone(),
         election_timeout: config.election_timeout,
+        serves_redis: !ports.redis.is_empty(),
     };
     surveyor.start();
     let membership =

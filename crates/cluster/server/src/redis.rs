@@ -17,6 +17,7 @@ use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::password::Passwords;
 use quorate_frontend::vitals::Vitals;
 use quorate_node::error::Error;
+use quorate_node::service::ShardStatus;
 use quorate_redis::{Command, Reply, Slot};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
@@ -132,32 +133,28 @@ impl NodeKeyspace {
         log.tell(&shards, &members.members);
         let survey = self.vitals.survey.borrow().clone();
         let id = |node: NodeId| MemberId(node.0);
-        let shard = |(number, status): (u64, quorate_node::service::ShardStatus)| Shard {
-            id: number,
-            slots: vec![status.slots],
-            // Where the leader is not known, any replica tells cluster clients.
-            leader: status
-                .leader
-                .or(status.preferred_leader)
-                .or(status.nodes.first().copied())
-                .map(id),
-            replicas: status.nodes.into_iter().map(id).collect(),
-            is_moving: status.is_moving,
-        };
-        let shards = shards.into_iter().map(|status| shard((status.group.0.into(), status)));
         let member = |member: quorate_node::service::Member| {
             let url: HttpUrl = member.info.client_urls.first()?.parse().ok()?;
             let [port, cluster_port] = redis_ports(url.port, self.port_offset)?;
             Some(Member { id: id(member.node), host: url.host, port, cluster_port })
         };
-        let members = members.members.into_iter().filter_map(member).collect();
+        let is_open = |node: NodeId| node == me || !survey.without_redis.contains(&node);
+        let members: Vec<Member> =
+            members.members.into_iter().filter(|it| is_open(it.node)).filter_map(member).collect();
+        let shard = |status: ShardStatus| Shard {
+            id: status.group.0.into(),
+            slots: vec![status.slots],
+            leader: contact(&status, &members),
+            replicas: status.nodes.into_iter().map(id).collect(),
+            is_moving: status.is_moving,
+        };
+        let shards = shards.into_iter().map(shard).collect();
         let numbers = |groups: BTreeSet<GroupId>| groups.iter().map(|it| u64::from(it.0)).collect();
         let health = ShardHealth {
             unavailable: numbers(survey.health.unavailable()),
             under_replicated: numbers(survey.health.under_replicated()),
         };
-        let topology =
-            Arc::new(Topology::new(id(me), members, shards.collect()).with_health(health));
+        let topology = Arc::new(Topology::new(id(me), members, shards).with_health(health));
         *self.topology.lock().unwrap_or_else(PoisonError::into_inner) = topology;
         Ok(())
     }
@@ -177,6 +174,14 @@ impl Keyspace for NodeKeyspace {
     fn topology(&self) -> Arc<Topology> {
         self.topology.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
+}
+
+/// The member that cluster clients ask for a shard: its leader, or one that forwards to the leader. `open` are the members
+/// that serve Redis clients. Nodes that know the same choose the same, so they do not redirect a client in a circle.
+fn contact(shard: &ShardStatus, open: &[Member]) -> Option<MemberId> {
+    let holders = shard.leader.iter().chain(&shard.preferred_leader).chain(&shard.nodes);
+    let holder = holders.map(|node| MemberId(node.0)).find(|id| open.iter().any(|it| it.id == *id));
+    holder.or_else(|| Some(open[(shard.group.0 as usize).checked_rem(open.len())?].id))
 }
 
 /// Which of the two an error is: only these leave it open whether the command has happened.

@@ -2,8 +2,10 @@
 //!
 //! Root's leader asks every member for its replicas, and the other nodes fetch its result. So the traffic grows only with the
 //! number of members. A node that cannot reach a leader asks all members itself. A cluster without shards has no such traffic.
+//!
+//! The same answers say which members serve the Redis API, so that no cluster client is sent to a closed port.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use quorate_core::NodeId;
@@ -40,6 +42,7 @@ pub(crate) struct Surveyor {
     pub(crate) dialer: Option<Dialer>,
     pub(crate) vitals: Vitals,
     pub(crate) election_timeout: Duration,
+    pub(crate) serves_redis: bool,
 }
 
 /// The answer to [`PeerRequest::Replicas`].
@@ -50,6 +53,8 @@ pub(crate) struct WireReplicas {
     node: u64,
     #[prost(message, repeated, tag = "2")]
     replicas: Vec<ReplicaReport>,
+    #[prost(bool, tag = "3")]
+    serves_redis: bool,
 }
 
 /// The answer to [`PeerRequest::Survey`].
@@ -58,6 +63,8 @@ pub(crate) struct WireSurvey {
     /// None if the node has no result yet.
     #[prost(message, optional, tag = "1")]
     health: Option<Health>,
+    #[prost(fixed64, repeated, tag = "2")]
+    without_redis: Vec<u64>,
 }
 
 impl Surveyor {
@@ -79,14 +86,15 @@ impl Surveyor {
             let answer = other.node.ask(request(LoopRequest::Replicas)).await;
             replicas.extend(loop_report(answer.map_err(|_| Error::Stopped)?).replicas);
         }
-        Ok(WireReplicas { node: self.me.0, replicas })
+        Ok(WireReplicas { node: self.me.0, replicas, serves_redis: self.serves_redis })
     }
 
     /// The result of the last survey, for another node.
     pub(crate) fn last_survey(&self) -> WireSurvey {
-        let Survey { is_pending, health } = self.vitals.survey.borrow().clone();
+        let Survey { is_pending, health, without_redis } = self.vitals.survey.borrow().clone();
         let is_known = !is_pending && !health.keyspaces.is_empty();
-        WireSurvey { health: is_known.then_some(health) }
+        let without_redis = without_redis.iter().map(|node| node.0).collect();
+        WireSurvey { health: is_known.then_some(health), without_redis }
     }
 
     async fn run(&self) -> Result<(), Error> {
@@ -105,13 +113,13 @@ impl Surveyor {
                 assessor = None;
                 survey
             } else {
-                let nodes = self.ask_all(members).await;
+                let (nodes, without_redis) = self.ask_all(members, &previous).await;
                 // A lost leader is noticed within two election timeouts, and the election follows.
                 let new = || Assessor::new(3 * self.election_timeout);
                 let (known, now) = ((&*directory, &*root), started.elapsed());
                 let health =
                     assessor.get_or_insert_with(new).assess(known, &nodes, &previous.health, now);
-                Survey { is_pending: false, health }
+                Survey { is_pending: false, health, without_redis }
             };
             let pause =
                 if survey.health.unavailable().is_empty() { PAUSE } else { PAUSE_IN_OUTAGE };
@@ -131,37 +139,51 @@ impl Surveyor {
         let leader = self.node.status().await.ok()?.leader.filter(|leader| *leader != self.me)?;
         let leader = members.iter().find(|member| member.node == leader)?;
         let answer = timeout(self.answer_time(), self.ask(leader, &PeerRequest::Survey)).await;
-        let WireSurvey { health } = answer.ok()?.ok()?.survey?;
-        Some(Survey { is_pending: false, health: health? })
+        let WireSurvey { health, without_redis } = answer.ok()?.ok()?.survey?;
+        let without_redis = without_redis.into_iter().map(NodeId).collect();
+        Some(Survey { is_pending: false, health: health?, without_redis })
     }
 
-    async fn ask_all(&self, members: Vec<Member>) -> BTreeMap<NodeId, NodeReport> {
+    /// The report of each member, and the members that serve no Redis clients.
+    async fn ask_all(
+        &self,
+        members: Vec<Member>,
+        previous: &Survey,
+    ) -> (BTreeMap<NodeId, NodeReport>, BTreeSet<NodeId>) {
         let mut asked = JoinSet::new();
         for member in members {
             let surveyor = self.clone();
             asked.spawn(async move {
-                let report = timeout(surveyor.answer_time(), surveyor.ask_member(&member)).await;
-                (member.node, report.unwrap_or(NodeReport::Late))
+                let answer = timeout(surveyor.answer_time(), surveyor.ask_member(&member)).await;
+                (member.node, answer.unwrap_or(Err(NodeReport::Late)))
             });
         }
-        let mut reports = BTreeMap::new();
+        let (mut reports, mut without_redis) = (BTreeMap::new(), BTreeSet::new());
         while let Some(answer) = asked.join_next().await {
-            reports.extend(answer.ok());
+            let Ok((node, answer)) = answer else { continue };
+            let serves_redis = match &answer {
+                Ok(answer) => answer.serves_redis,
+                // A busy member keeps its clients.
+                Err(NodeReport::Late) => !previous.without_redis.contains(&node),
+                Err(report) => *report == NodeReport::EarlierVersion,
+            };
+            without_redis.extend((!serves_redis).then_some(node));
+            reports
+                .insert(node, answer.map_or_else(|it| it, |it| NodeReport::Replicas(it.replicas)));
         }
-        reports
+        (reports, without_redis)
     }
 
-    async fn ask_member(&self, member: &Member) -> NodeReport {
-        let answer = match member.node == self.me {
-            true => self.own_replicas().await.map(Some).map_err(|_| NodeReport::Late),
-            false => self.ask(member, &PeerRequest::Replicas).await.map(|it| it.replicas),
-        };
-        match answer {
-            Ok(Some(it)) if it.node == member.node.0 => NodeReport::Replicas(it.replicas),
+    /// The error says why the member has given no replicas.
+    async fn ask_member(&self, member: &Member) -> Result<WireReplicas, NodeReport> {
+        if member.node == self.me {
+            return self.own_replicas().await.map_err(|_| NodeReport::Late);
+        }
+        match self.ask(member, &PeerRequest::Replicas).await?.replicas {
+            Some(answer) if answer.node == member.node.0 => Ok(answer),
             // Another member has its address now.
-            Ok(Some(_)) => NodeReport::Down,
-            Ok(None) => NodeReport::EarlierVersion,
-            Err(report) => report,
+            Some(_) => Err(NodeReport::Down),
+            None => Err(NodeReport::EarlierVersion),
         }
     }
 

@@ -122,9 +122,9 @@ pub struct Shard {
     pub id: u64,
     /// Its slots, in order.
     pub slots: Vec<SlotRange>,
-    /// The member that leads it, if one does.
+    /// The member that cluster clients take for its leader. It forwards their commands if it is not.
     pub leader: Option<MemberId>,
-    /// All members that have it, the leader included.
+    /// All members that have it.
     pub replicas: Vec<MemberId>,
     /// Whether a replica is being added, removed or moved. One of `replicas` may have no vote then.
     pub is_moving: bool,
@@ -181,7 +181,7 @@ impl Topology {
         self.me
     }
 
-    /// All members.
+    /// All members that serve clients.
     pub fn members(&self) -> &[Member] {
         &self.members
     }

@@ -113,7 +113,8 @@ fn slots(topology: &Topology) -> Vec<Value> {
 fn shard(topology: &Topology, shard: &Shard) -> Value {
     let bounds = shard.slots.iter().flat_map(|range| [range.first, range.last]);
     let bounds = bounds.map(|slot| Value::Integer(slot.number().into())).collect();
-    let replicas = shard.replicas.iter().filter_map(|id| topology.member(*id));
+    let forwarder = shard.leader.iter().filter(|id| !shard.replicas.contains(id));
+    let replicas = forwarder.chain(&shard.replicas).filter_map(|id| topology.member(*id));
     let nodes = replicas.map(|member| {
         let role = if shard.leader == Some(member.id) { "master" } else { "replica" };
         let pairs = [
