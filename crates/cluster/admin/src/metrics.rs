@@ -8,6 +8,7 @@ mod encode;
 pub mod grpc;
 mod health;
 mod process;
+pub mod requests;
 mod scrape;
 mod shards;
 mod vitals;

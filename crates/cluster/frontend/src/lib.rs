@@ -17,6 +17,7 @@
 //! | [`watch_server`], [`subscription`] | serve all watches of the node |
 //! | [`clock`] | reads steady time and cluster time |
 //! | [`vitals`] | the node's votes, the members' clocks and the health of shards, for probes and metrics |
+//! | [`request_stats`] | counts the commands, errors and latencies of a protocol |
 //! | [`process_stats`] | memory, files and processor time of this process |
 //!
 //! What must never live here: the bytes, codes or texts of one protocol, a rule about data (`quorate-kv`, `quorate-node`), and
@@ -35,6 +36,7 @@ pub mod node_client;
 pub mod password;
 pub mod plain_http;
 pub mod process_stats;
+pub mod request_stats;
 pub mod store_readers;
 pub mod subscription;
 pub mod vitals;

@@ -297,17 +297,11 @@ async fn run(
     let face = Face::new(face_config, handle.clone(), leader, metrics).with_clocks(clock, clocks);
     let face =
         face.with_event_loops(loops.clone()).with_auth_barrier(barrier).with_vitals(vitals.clone());
-    let mut faces = serve_clients(ports.clients, ports.metrics, face, &stopped);
     tokio::spawn(ranges::keep(client.clone(), config.shards, !config.zone.is_empty()));
     tokio::spawn(zones::log_risks(client.clone(), !config.zone.is_empty()));
-    redis::serve(
-        ports.redis,
-        &config,
-        connections_max,
-        (client, me, auth, vitals),
-        &stopped,
-        &mut faces,
-    );
+    let (mut faces, node) = (JoinSet::new(), (client, me, auth, vitals));
+    let redis = redis::serve(ports.redis, &config, connections_max, node, &stopped, &mut faces);
+    serve_clients(ports.clients, ports.metrics, face.with_api_metrics(redis), &stopped, &mut faces);
     let mut end = End::Asked;
     let run = driver.run(async {
         tokio::select! {
@@ -395,7 +389,8 @@ fn serve_clients(
     metrics: Vec<ClientListener>,
     face: Face,
     stopped: &watch::Receiver<()>,
-) -> JoinSet<FaceOutcome> {
+    faces: &mut JoinSet<FaceOutcome>,
+) {
     let face = Arc::new(face);
     let stop = || {
         let mut stopped = stopped.clone();
@@ -403,14 +398,12 @@ fn serve_clients(
             let _ = stopped.changed().await;
         }
     };
-    let mut faces = JoinSet::new();
     for listener in clients {
         faces.spawn(quorate_api_etcd::serve(listener, face.clone(), stop()));
     }
     for listener in metrics {
         faces.spawn(quorate_api_etcd::serve_metrics(listener, face.clone(), stop()));
     }
-    faces
 }
 
 /// Why a node stops in good order.

@@ -7,6 +7,8 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use quorate_admin::metrics::ApiMetrics;
+use quorate_admin::metrics::requests::RequestMetrics;
 use quorate_api_redis::keyspace::{
     Asking, Keyspace, Member, MemberId, Shard, ShardHealth, Topology, Unavailable,
 };
@@ -31,7 +33,7 @@ use crate::zones;
 /// How often the directory and the members are read.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Serves the Redis API at its listeners until `stopped` changes or its sender is gone.
+/// Serves the Redis API at its listeners until `stopped` changes or its sender is gone. Returns its metrics, if it has listeners.
 pub(crate) fn serve(
     listeners: Vec<(Port, ClientListener)>,
     config: &Config,
@@ -39,9 +41,9 @@ pub(crate) fn serve(
     (client, me, auth, vitals): (NodeClient, NodeId, Arc<AuthCache>, Vitals),
     stopped: &watch::Receiver<()>,
     serving: &mut JoinSet<Result<(), quorate_api_etcd::Error>>,
-) {
+) -> Option<Arc<dyn ApiMetrics>> {
     if listeners.is_empty() {
-        return;
+        return None;
     }
     let keep_alive = config.keep_alive_interval;
     let keep_alive =
@@ -78,6 +80,7 @@ pub(crate) fn serve(
             served.await.map_err(quorate_api_etcd::Error::Accept)
         });
     }
+    Some(Arc::new(RequestMetrics { api: "redis", stats: service.stats().clone() }))
 }
 
 async fn keep_up(

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_admin::endpoints::Endpoints;
+use quorate_admin::metrics::ApiMetrics;
 use quorate_admin::metrics::grpc::GrpcMetrics;
 use quorate_admin::spans::{SpanConfig, Spans};
 use quorate_core::{GroupId, NodeId};
@@ -219,6 +220,15 @@ impl Face {
     /// The same, with the state that `/readyz` and `/metrics` report.
     pub fn with_vitals(mut self, vitals: Vitals) -> Self {
         Arc::make_mut(&mut self.admin).vitals = vitals;
+        self
+    }
+
+    /// The same, with the metrics of other client APIs in `/metrics`.
+    pub fn with_api_metrics(
+        mut self,
+        others: impl IntoIterator<Item = Arc<dyn ApiMetrics>>,
+    ) -> Self {
+        Arc::make_mut(&mut self.admin).api_metrics.extend(others);
         self
     }
 

@@ -4,6 +4,7 @@ use quorate_redis::command::{Kind, UnixMillis};
 use quorate_redis::stream::StreamRefusal;
 use quorate_redis::{Refusal, Reply};
 
+use crate::error_code::MAY_HAVE_HAPPENED;
 use crate::keyspace::Unavailable;
 use crate::resp::value::Value;
 
@@ -293,9 +294,7 @@ pub(crate) fn unavailable(error: &Unavailable) -> Value {
         Unavailable::NotDone(why) => {
             Value::error(format!("CLUSTERDOWN {why}; the command did not happen"))
         }
-        Unavailable::Unknown(why) => {
-            Value::error(format!("ERR {why}; the command may have happened"))
-        }
+        Unavailable::Unknown(why) => Value::error(format!("ERR {why}; {MAY_HAVE_HAPPENED}")),
     }
 }
 

@@ -9,6 +9,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
@@ -88,6 +89,7 @@ impl Connection {
                 config.unread_bytes_max,
                 config.unread_timeout,
                 service.reply_memory.reservation(),
+                service.stats.open_connection(),
             ),
             is_read: false,
             stopped,
@@ -113,7 +115,9 @@ impl Connection {
                     postponed => postponed,
                 };
                 if !requests.is_empty() {
+                    let began = Instant::now();
                     self.postponed = self.session.serve(requests, &mut self.output).await?;
+                    self.session.service.stats.durations.add(began.elapsed());
                     continue;
                 }
             }

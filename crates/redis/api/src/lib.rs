@@ -33,6 +33,7 @@ mod clients;
 mod commands;
 mod connection;
 mod coordination;
+mod error_code;
 mod inbox;
 mod info_text;
 pub mod keyspace;

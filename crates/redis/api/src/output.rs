@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use quorate_frontend::memory_budget::Reservation;
+use quorate_frontend::request_stats::OpenConnection;
 use quorate_tls::Stream;
 use tokio::io::{AsyncWriteExt, WriteHalf};
 use tokio::time::timeout;
 
+use crate::error_code;
 use crate::resp::value::{Resp, Value};
 
 /// How much each client may leave unread without a share of the common memory.
@@ -28,6 +30,7 @@ pub(crate) struct Output {
     reservation: Reservation,
     /// Whether they have taken all of it.
     is_scarce: bool,
+    stats: OpenConnection,
 }
 
 impl Output {
@@ -38,9 +41,10 @@ impl Output {
         bytes_max: usize,
         patience: Duration,
         reservation: Reservation,
+        stats: OpenConnection,
     ) -> Self {
         let (buffer, is_flushed, is_scarce) = (BytesMut::new(), true, false);
-        Output { writer, buffer, is_flushed, bytes_max, patience, reservation, is_scarce }
+        Output { writer, buffer, is_flushed, bytes_max, patience, reservation, is_scarce, stats }
     }
 
     pub(crate) fn is_full(&self) -> bool {
@@ -56,6 +60,9 @@ impl Output {
     pub(crate) async fn put(&mut self, value: &Value, resp: Resp) -> io::Result<()> {
         if self.buffer.is_empty() {
             self.buffer.reserve(FIRST_BYTES);
+        }
+        if let Some(code) = error_code::of(value) {
+            self.stats.count_error(code);
         }
         value.encode(resp, &mut self.buffer);
         if self.buffer.len() > FREE_BYTES {

@@ -1,18 +1,20 @@
 //! What all connections of a node share.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use quorate_frontend::event_loops::EventLoops;
 use quorate_frontend::listener::KeepAlive;
 use quorate_frontend::memory_budget::MemoryBudget;
+use quorate_frontend::request_stats::RequestStats;
 use quorate_tls::LogThrottle;
 use tokio::sync::Semaphore;
 
 use crate::batcher::Batchers;
 use crate::clients::{Client, Clients};
 use crate::coordination::Coordinated;
+use crate::error_code;
 use crate::keyspace::{Keyspace, Users};
 use crate::loads::Loads;
 use crate::messages::hub::Hub;
@@ -73,7 +75,7 @@ pub struct Service {
     pub(crate) exports: Semaphore,
     pub(crate) request_memory: Arc<MemoryBudget>,
     pub(crate) reply_memory: Arc<MemoryBudget>,
-    pub(crate) commands: AtomicU64,
+    pub(crate) stats: Arc<RequestStats>,
     log_throttle: LogThrottle,
     pub(crate) started: Instant,
 }
@@ -103,7 +105,7 @@ impl Service {
             request_memory: Arc::new(MemoryBudget::new(config.request_memory_bytes)),
             reply_memory,
             config,
-            commands: AtomicU64::new(0),
+            stats: Arc::new(RequestStats::new(error_code::all())),
             log_throttle: LogThrottle::default(),
             started: Instant::now(),
         }
@@ -123,7 +125,12 @@ impl Service {
 
     /// How many commands have been answered.
     pub fn commands(&self) -> u64 {
-        self.commands.load(Ordering::Relaxed)
+        self.stats.commands.load(Ordering::Relaxed)
+    }
+
+    /// The counters for metrics.
+    pub fn stats(&self) -> &Arc<RequestStats> {
+        &self.stats
     }
 
     /// How many clients are connected.

@@ -57,7 +57,7 @@ impl Session {
                 Operation::Reply(value) if pipeline.is_empty() => Some(value),
                 Operation::Keyed(keyed) => {
                     if is_alone && let Some(value) = self.ask_with_others(&keyed).await {
-                        self.service.commands.fetch_add(1, Ordering::Relaxed);
+                        self.service.stats.commands.fetch_add(1, Ordering::Relaxed);
                         if self.replies == Replies::All {
                             output.put(&value, self.resp).await?;
                         }
@@ -122,7 +122,7 @@ impl Session {
     ) -> io::Result<()> {
         self.stamp_pipeline(pipeline);
         let mut pipeline = Pipeline::of_client(self.port, std::mem::take(pipeline));
-        self.service.commands.fetch_add(awaited.len() as u64, Ordering::Relaxed);
+        self.service.stats.commands.fetch_add(awaited.len() as u64, Ordering::Relaxed);
         for Awaited { value, is_silent } in awaited.drain(..) {
             let value = match value {
                 Some(value) => value,
