@@ -49,6 +49,7 @@ mod ranges;
 mod readiness;
 mod recovery;
 mod redis;
+mod redis_audit;
 mod redis_users;
 mod removal_check;
 mod service_manager;

@@ -28,7 +28,7 @@ use crate::auth_cache::AuthCache;
 use crate::config::{Config, HttpUrl, redis_ports};
 use crate::redis_users::NodeUsers;
 use crate::shard_log::ShardLog;
-use crate::zones;
+use crate::{redis_audit, zones};
 
 /// How often the directory and the members are read.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -64,7 +64,8 @@ pub(crate) fn serve(
     tokio::spawn(auth.clone().keep_fresh());
     let (looks, looked) = watch::channel(());
     tokio::spawn(keep_up(keyspace.clone(), auth, me, looks));
-    let service = Arc::new(Service::new(keyspace, Some(users), limits).with_event_loops(loops));
+    let service = Service::new(keyspace, Some(users), limits).with_event_loops(loops);
+    let service = Arc::new(service.with_audit(config.audit.then_some(redis_audit::log)));
     for (port, listener) in listeners {
         let (mut stopped, mut looked, service) = (stopped.clone(), looked.clone(), service.clone());
         serving.spawn(async move {

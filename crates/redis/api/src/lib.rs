@@ -14,6 +14,7 @@
 //! | `scripting/`, `messages/` | run Lua; bring messages and invalidations to this node's clients |
 //! | `router.rs`, `walk.rs`, `batcher.rs`, `loads.rs` | ask the shards: for some keys, all keys, or many clients together |
 //! | `port.rs`, `access.rs` | decide which keys a command may combine, and whether a connection may use data |
+//! | `audit.rs`, `error_code.rs` | describe changes and errors, for the audit log and for metrics |
 //! | `commands/` | the command table: name, arity, flags, keys, category, feature level and parser |
 //! | `parse/`, `operation.rs` | turn a request into an operation |
 //! | `answer.rs`, `output.rs`, `clients.rs`, `inbox.rs` | turn a shard's reply into RESP, and hold what waits for a client |
@@ -28,6 +29,7 @@
 
 mod access;
 mod answer;
+pub mod audit;
 mod batcher;
 mod clients;
 mod commands;

@@ -11,6 +11,7 @@ use quorate_frontend::request_stats::RequestStats;
 use quorate_tls::LogThrottle;
 use tokio::sync::Semaphore;
 
+use crate::audit::AuditLog;
 use crate::batcher::Batchers;
 use crate::clients::{Client, Clients};
 use crate::coordination::Coordinated;
@@ -76,6 +77,7 @@ pub struct Service {
     pub(crate) request_memory: Arc<MemoryBudget>,
     pub(crate) reply_memory: Arc<MemoryBudget>,
     pub(crate) stats: Arc<RequestStats>,
+    pub(crate) audit: Option<AuditLog>,
     log_throttle: LogThrottle,
     pub(crate) started: Instant,
 }
@@ -106,6 +108,7 @@ impl Service {
             reply_memory,
             config,
             stats: Arc::new(RequestStats::new(error_code::all())),
+            audit: None,
             log_throttle: LogThrottle::default(),
             started: Instant::now(),
         }
@@ -121,6 +124,11 @@ impl Service {
     /// The same, with its connections spread over the threads of these event loops.
     pub fn with_event_loops(self, loops: EventLoops) -> Self {
         Service { loops, ..self }
+    }
+
+    /// The same, with an audit log or without.
+    pub fn with_audit(self, audit: Option<AuditLog>) -> Self {
+        Service { audit, ..self }
     }
 
     /// How many commands have been answered.

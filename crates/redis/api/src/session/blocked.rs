@@ -90,6 +90,7 @@ impl Session {
         let is_silent = blocked.is_silent;
         self.blocked = None;
         self.client.about().is_blocked = false;
+        std::mem::take(&mut self.trail.blocked).finish(&value);
         if is_silent { Ok(()) } else { output.put(&value, self.resp).await }
     }
 

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use super::state::{Replies, Session};
 use crate::access::NO_AUTH;
 use crate::answer;
+use crate::audit::Pending;
 use crate::batcher::Batcher;
 use crate::commands::spec::{Flag, Spec};
 use crate::commands::table;
@@ -25,6 +26,7 @@ use crate::scripting::calls;
 struct Awaited {
     value: Option<Value>,
     is_silent: bool,
+    audit: Pending,
 }
 
 impl Session {
@@ -46,6 +48,7 @@ impl Session {
                 break;
             }
             self.replies = self.replies.advance();
+            let audit = self.begin_audit(&request);
             let mut spec = self.check(&request);
             if spec.as_ref().is_ok_and(|spec| spec.is_call()) {
                 let found = calls::look_up(&self.service.scripts, &request, &mut has_catalog);
@@ -58,6 +61,7 @@ impl Session {
                 Operation::Keyed(keyed) => {
                     if is_alone && let Some(value) = self.ask_with_others(&keyed).await {
                         self.service.stats.commands.fetch_add(1, Ordering::Relaxed);
+                        audit.finish(&value);
                         if self.replies == Replies::All {
                             output.put(&value, self.resp).await?;
                         }
@@ -72,6 +76,7 @@ impl Session {
                 Operation::Blocking(blocking) => {
                     self.tell(&mut awaited, &mut pipeline, output).await?;
                     let is_silent = self.replies != Replies::All;
+                    self.trail.blocked = audit;
                     Box::pin(self.block(blocking, is_silent, output)).await?;
                     if self.blocked.is_some() {
                         return Ok(requests.collect());
@@ -88,7 +93,7 @@ impl Session {
             };
             // Confirmations of subscriptions are pushes, which `CLIENT REPLY` does not silence.
             let is_silent = self.replies != Replies::All && !matches!(value, Some(Value::Raw(_)));
-            awaited.push(Awaited { value, is_silent });
+            awaited.push(Awaited { value, is_silent, audit });
             if self.is_over {
                 break;
             }
@@ -123,11 +128,12 @@ impl Session {
         self.stamp_pipeline(pipeline);
         let mut pipeline = Pipeline::of_client(self.port, std::mem::take(pipeline));
         self.service.stats.commands.fetch_add(awaited.len() as u64, Ordering::Relaxed);
-        for Awaited { value, is_silent } in awaited.drain(..) {
+        for Awaited { value, is_silent, audit } in awaited.drain(..) {
             let value = match value {
                 Some(value) => value,
                 None => pipeline.next(self.keyspace()).await,
             };
+            audit.finish(&value);
             if !is_silent {
                 output.put(&value, self.resp).await?;
             }

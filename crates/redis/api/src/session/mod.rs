@@ -12,6 +12,7 @@
 
 mod about_node;
 mod attempt;
+mod audit;
 mod blocked;
 mod cluster;
 mod conflicts;

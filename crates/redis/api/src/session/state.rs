@@ -7,6 +7,7 @@ use quorate_redis::database::Database;
 use tokio::time::Instant;
 
 use super::attempt;
+use super::audit::Trail;
 use super::queue::Transaction;
 use crate::access::Access;
 use crate::batcher::Batcher;
@@ -37,6 +38,7 @@ pub(crate) struct Session {
     pub(crate) is_over: bool,
     pub(super) batcher: Arc<Batcher>,
     pub(super) transaction: Transaction,
+    pub(super) trail: Trail,
     /// What the client waits for.
     pub(crate) blocked: Option<Blocked>,
 }
@@ -105,6 +107,7 @@ impl Session {
             access: Arc::new(Access::new(service.keyspace.clone(), service.users.clone())),
             batcher: service.batchers.of_this_thread(&service.keyspace),
             transaction: Transaction::new(service.request_memory.reservation()),
+            trail: Trail::default(),
             service,
             port,
             client,
