@@ -1,5 +1,5 @@
 # Three members, each with a disk of its own: kubectl apply -f deploy/kubernetes/quorate.yaml
-# Clients connect to http://quorate:2379.
+# Clients connect to http://quorate:2379. With QUORATE_REDIS, Redis clients connect to quorate:6379, and cluster clients to quorate:6380.
 apiVersion: v1
 kind: Service
 metadata:
@@ -9,6 +9,8 @@ spec:
   selector: {app.kubernetes.io/name: quorate}
   ports:
     - {name: client, port: 2379}
+    - {name: redis, port: 6379}
+    - {name: redis-cluster, port: 6380}
 ---
 # Gives each member a DNS name, also before it is ready: members need each other to start.
 apiVersion: v1
@@ -85,6 +87,7 @@ spec:
             - {name: QUORATE_ADVERTISE_CLIENT_URLS, value: "http://$(QUORATE_NAME).quorate-peers:2379"}
             - {name: QUORATE_LISTEN_PEER_URLS, value: "http://0.0.0.0:2380"}
             - {name: QUORATE_LISTEN_METRICS_URLS, value: "http://0.0.0.0:2381"}
+            - {name: QUORATE_REDIS, value: "false"}
             - {name: QUORATE_INITIAL_CLUSTER_TOKEN, value: quorate}
             - {name: QUORATE_INITIAL_CLUSTER_STATE, value: new}
             - name: QUORATE_INITIAL_CLUSTER
@@ -94,6 +97,8 @@ spec:
             - {name: client, containerPort: 2379}
             - {name: peer, containerPort: 2380}
             - {name: metrics, containerPort: 2381}
+            - {name: redis, containerPort: 6379}
+            - {name: redis-cluster, containerPort: 6380}
           readinessProbe:
             httpGet: {path: /readyz, port: metrics}
             periodSeconds: 5

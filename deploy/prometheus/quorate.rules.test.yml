@@ -81,3 +81,50 @@ tests:
             exp_annotations:
               summary: The clock of member b2 is off by 30s
               description: Redis keys expire by the majority's time. Repair this member's time service before a second clock fails.
+  - name: all members report the same shards, and a restart is no reason for an alert
+    interval: 1m
+    input_series:
+      - {series: 'quorate_keyspace_shards_unavailable{job="quorate", instance="n1", keyspace="redis"}', values: "0x4 2x25"}
+      - {series: 'quorate_keyspace_shards_unavailable{job="quorate", instance="n2", keyspace="redis"}', values: "0x4 2x25"}
+      - {series: 'quorate_keyspace_shards_under_replicated{job="quorate", instance="n1", keyspace="etcd"}', values: "3x30"}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: QuorateShardsUnavailable, exp_alerts: []}
+      - {eval_time: 10m, alertname: QuorateShardsUnderReplicated, exp_alerts: []}
+      - eval_time: 7m
+        alertname: QuorateShardsUnavailable
+        exp_alerts:
+          - exp_labels: {severity: critical, job: quorate, keyspace: redis}
+            exp_annotations:
+              summary: 2 shards of redis are unavailable
+              description: Their keys cannot be used. quorate status names the shards, and the members to start.
+      - eval_time: 20m
+        alertname: QuorateShardsUnderReplicated
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, keyspace: etcd}
+            exp_annotations:
+              summary: 3 shards of etcd lack replicas
+              description: They survive fewer failures than they should. quorate status names the shards, and the members to start or replace.
+  - name: one member fails Redis commands and is slow, and another only redirects
+    interval: 1m
+    input_series:
+      - {series: 'quorate_redis_commands_total{job="quorate", instance="n1"}', values: "0+1000x20"}
+      - {series: 'quorate_redis_errors_total{job="quorate", instance="n1", code="CLUSTERDOWN"}', values: "0+100x20"}
+      - {series: 'quorate_redis_commands_total{job="quorate", instance="n2"}', values: "0+1000x20"}
+      - {series: 'quorate_redis_errors_total{job="quorate", instance="n2", code="MOVED"}', values: "0+500x20"}
+      - {series: 'quorate_redis_request_duration_seconds_bucket{job="quorate", instance="n1", le="1"}', values: "0+900x20"}
+      - {series: 'quorate_redis_request_duration_seconds_bucket{job="quorate", instance="n1", le="+Inf"}', values: "0+1000x20"}
+    alert_rule_test:
+      - eval_time: 18m
+        alertname: QuorateRedisCommandsFail
+        exp_alerts:
+          - exp_labels: {severity: critical, job: quorate, instance: n1}
+            exp_annotations:
+              summary: n1 fails 10% of its Redis commands
+              description: Errors that clients cause do not count. Look for unavailable shards, a full disk, or the memory limit.
+      - eval_time: 18m
+        alertname: QuorateRedisSlow
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: n1}
+            exp_annotations:
+              summary: n1 needs 1s for one Redis request in a hundred
+              description: Look at the disks, and for long scripts, pipelines or commands on large keys.

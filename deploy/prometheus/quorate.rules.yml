@@ -73,3 +73,35 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has used {{ $value | humanizePercentage }} of its quota"
           description: "Above the quota, only requests that free space succeed. Delete keys and compact, or raise --quota-backend-bytes."
+      - alert: QuorateShardsUnavailable
+        expr: max by (job, keyspace) (quorate_keyspace_shards_unavailable{job="quorate"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} shards of {{ $labels.keyspace }} are unavailable"
+          description: "Their keys cannot be used. quorate status names the shards, and the members to start."
+      - alert: QuorateShardsUnderReplicated
+        expr: max by (job, keyspace) (quorate_keyspace_shards_under_replicated{job="quorate"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} shards of {{ $labels.keyspace }} lack replicas"
+          description: "They survive fewer failures than they should. quorate status names the shards, and the members to start or replace."
+      - alert: QuorateRedisCommandsFail
+        expr: >-
+          sum by (job, instance) (rate(quorate_redis_errors_total{job="quorate", code=~"CLUSTERDOWN|UNCERTAIN|OOM"}[5m]))
+          / sum by (job, instance) (rate(quorate_redis_commands_total{job="quorate"}[5m])) > 0.01
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} fails {{ $value | humanizePercentage }} of its Redis commands"
+          description: "Errors that clients cause do not count. Look for unavailable shards, a full disk, or the memory limit."
+      - alert: QuorateRedisSlow
+        expr: >-
+          histogram_quantile(0.99, sum by (job, instance, le) (rate(quorate_redis_request_duration_seconds_bucket{job="quorate"}[5m])))
+          > 0.5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} needs {{ $value | humanizeDuration }} for one Redis request in a hundred"
+          description: "Look at the disks, and for long scripts, pipelines or commands on large keys."

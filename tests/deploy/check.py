@@ -121,7 +121,8 @@ def compose_nodes():
     import yaml
 
     services = yaml.safe_load((DEPLOY / "docker" / "compose.yaml").read_text())["services"]
-    return {name: service["environment"] for name, service in services.items()}
+    redis = yaml.safe_load((DEPLOY / "docker" / "compose.redis.yaml").read_text())["services"]
+    return {name: service["environment"] | redis[name]["environment"] for name, service in services.items()}
 
 
 def stateful_set_nodes():
@@ -161,6 +162,11 @@ def on_loopback(nodes, base):
     return rewritten, [f"127.0.0.1:{port}" for port in first_ports.values()]
 
 
+def series_of(endpoints):
+    answers = [urllib.request.urlopen(f"http://{endpoint}/metrics").read().decode() for endpoint in endpoints]
+    return {name for text in answers for name in re.findall(r"^(\w+)[ {]", text, re.MULTILINE)}
+
+
 def check_nodes(checks, binary, directory, what, nodes, series=()):
     """Starts the members that a file describes, and checks that they serve."""
     nodes, endpoints = on_loopback(nodes, free_base_port(len(nodes)))
@@ -172,6 +178,9 @@ def check_nodes(checks, binary, directory, what, nodes, series=()):
         for name, settings in nodes.items():
             # Without a quota, its series is missing.
             settings = settings | {"QUORATE_DATA_DIR": str(directory / name), "QUORATE_QUOTA_BACKEND_BYTES": "1000000000"}
+            settings["QUORATE_REDIS_PORT_OFFSET"] = "3"
+            if series:
+                settings["QUORATE_REDIS"] = "true"
             log = (directory / f"{name}.log").open("w")
             command = [str(binary), "serve"]
             processes.append(subprocess.Popen(command, env=inherited | settings, stdin=subprocess.DEVNULL, stderr=log))
@@ -183,9 +192,10 @@ def check_nodes(checks, binary, directory, what, nodes, series=()):
         if series:
             put = [str(binary), "put", "k", "v", "--endpoints", endpoints[0]]
             subprocess.run(put, check=True, stdout=subprocess.DEVNULL)
-            answers = [urllib.request.urlopen(f"http://{endpoint}/metrics").read().decode() for endpoint in endpoints]
-            there = {name for text in answers for name in re.findall(r"^(\w+)[ {]", text, re.MULTILINE)}
-            missing = set(series) - there
+            # The series of shards appear after the first survey.
+            deadline = time.monotonic() + READY_WITHIN_S
+            while (missing := set(series) - series_of(endpoints)) and time.monotonic() < deadline:
+                time.sleep(0.1)
             checks.holds("each series of the alerts and the dashboard is there", not missing, sorted(missing))
     finally:
         for process in processes:
@@ -206,9 +216,9 @@ def main():
         check_unit(checks, binary, directory)
         kubernetes = DEPLOY / "kubernetes" / "quorate.yaml"
         checks.run("Kubernetes knows each resource", tools / "kubernetes-validate", "--strict", kubernetes)
-        compose = DEPLOY / "docker" / "compose.yaml"
+        compose = (DEPLOY / "docker").glob("compose*.yaml")
         checks.run(
-            "the compose file is one", tools / "check-jsonschema", "--builtin-schema", "vendor.compose-spec", compose
+            "the compose files are valid", tools / "check-jsonschema", "--builtin-schema", "vendor.compose-spec", *compose
         )
         checks.run("the Dockerfile has no known faults", tools / "hadolint", DEPLOY / "docker" / "Dockerfile")
         check_queries(checks, directory)
