@@ -30,7 +30,7 @@ impl ApiMetrics for RequestMetrics {
         gauge(encoder, &connections, "Open connections of this API", stats.connections() as i64)?;
         counter(encoder, &commands, "Commands that were answered", stats.commands.load(Relaxed))?;
 
-        let help = "Error replies that clients were sent";
+        let help = "Error replies, by their first word";
         let mut family = encoder.encode_descriptor(&errors, help, None, MetricType::Counter)?;
         for (code, count) in stats.errors() {
             ConstCounter::new(count).encode(family.encode_family(&[("code", code)])?)?;

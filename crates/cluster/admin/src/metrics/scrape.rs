@@ -215,7 +215,7 @@ fn replica_gauges(status: &Status) -> Vec<Sample<i64>> {
         ("etcd_server_is_learner", "Whether the node has no vote", i64::from(status.is_learner)),
         (
             "quorate_member_is_data_node",
-            "Whether it is a data node",
+            "Whether the node is a data node",
             i64::from(status.is_data_node),
         ),
         (
@@ -244,7 +244,11 @@ fn replica_gauges(status: &Status) -> Vec<Sample<i64>> {
             saturate(status.applied_index),
         ),
         ("quorate_feature_level", "The cluster's feature level", status.level.0.into()),
-        ("quorate_feature_level_known", "The highest that this version knows", LEVEL.0.into()),
+        (
+            "quorate_feature_level_known",
+            "The highest feature level that this version knows",
+            LEVEL.0.into(),
+        ),
         ("quorate_raft_term", "The term of the node's replica", saturate(status.term)),
     ]
 }
@@ -263,7 +267,7 @@ fn store_gauges(status: &Status) -> Vec<Sample<i64>> {
         ),
         (
             "etcd_debugging_mvcc_db_total_size_in_bytes",
-            "The same, under the name that older dashboards have",
+            "What the store occupies, under the name that older dashboards have",
             saturate(status.occupied_bytes),
         ),
         (
@@ -314,7 +318,7 @@ fn client_gauges(endpoints: &Endpoints) -> Vec<Sample<i64>> {
         ),
         (
             "quorate_client_connections",
-            "Open connections of clients",
+            "Open connections on the ports of the etcd API",
             counters.connections.load(Relaxed),
         ),
     ]

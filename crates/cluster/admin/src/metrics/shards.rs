@@ -34,20 +34,38 @@ impl Collector for Shards {
         let changing = all().filter(|shard| shard.is_moving || shard.is_being_split);
         let leaderless = here().filter(|shard| shard.leader.is_none());
         for (name, help, count) in [
-            ("quorate_shards", "Shards of the hash keyspace", all().count()),
-            ("quorate_shards_changing", "Shards that split or change a replica", changing.count()),
-            ("quorate_shards_here", "Shards with a replica on this node", here().count()),
-            ("quorate_shards_led", "Those that it leads", here().filter(|it| leads(it)).count()),
-            ("quorate_shards_leaderless", "Those of which it knows no leader", leaderless.count()),
+            ("quorate_shards", "Shards of the Redis keyspace", all().count()),
+            (
+                "quorate_shards_changing",
+                "Redis shards that split or change a replica",
+                changing.count(),
+            ),
+            ("quorate_shards_here", "Redis shards with a replica on this node", here().count()),
+            (
+                "quorate_shards_led",
+                "Redis shards that this node leads",
+                here().filter(|it| leads(it)).count(),
+            ),
+            (
+                "quorate_shards_leaderless",
+                "Redis shards with a replica on this node that knows no leader",
+                leaderless.count(),
+            ),
         ] {
             gauge(&mut encoder, name, help, count as i64)?;
         }
         let shown = || here().take(SHOWN_MAX).map(|shard| (shard, [("shard", shard.group.0)]));
         let keys: &dyn Fn(&ShardStatus) -> u64 = &|shard| shard.keys;
         for (name, help, value) in [
-            ("quorate_shard_keys", "Keys in this node's replica", keys),
-            ("quorate_shard_size_bytes", "What that replica occupies", &|shard| shard.bytes),
-            ("quorate_shard_is_leader", "Whether it leads", &|shard| leads(shard).into()),
+            ("quorate_shard_keys", "Keys in this node's replica of a Redis shard", keys),
+            (
+                "quorate_shard_size_bytes",
+                "The size of this node's replica of a Redis shard",
+                &|shard| shard.bytes,
+            ),
+            ("quorate_shard_is_leader", "Whether this node leads a Redis shard", &|shard| {
+                leads(shard).into()
+            }),
         ] {
             let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
             for (shard, labels) in shown() {
@@ -55,7 +73,10 @@ impl Collector for Shards {
                 ConstGauge::new(value).encode(family.encode_family(&labels)?)?;
             }
         }
-        let (name, help) = ("quorate_shard_commands", "Commands that it has carried out");
+        let (name, help) = (
+            "quorate_shard_commands",
+            "Commands that this node's replica of a Redis shard has executed",
+        );
         let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
         for (shard, labels) in shown() {
             ConstCounter::new(shard.commands).encode(family.encode_family(&labels)?)?;
@@ -79,10 +100,14 @@ impl Collector for Ranges {
             ("quorate_etcd_shards", "Shards of etcd's keyspace", self.0.len()),
             (
                 "quorate_etcd_shards_changing",
-                "Those that begin, or change a replica",
+                "etcd shards that begin, or change a replica",
                 changing.count(),
             ),
-            ("quorate_etcd_shards_leaderless", "Those that name no leader", leaderless.count()),
+            (
+                "quorate_etcd_shards_leaderless",
+                "etcd shards that are unavailable or name no leader",
+                leaderless.count(),
+            ),
         ] {
             gauge(&mut encoder, name, help, count as i64)?;
         }

@@ -1,0 +1,48 @@
+"""docs/reference/metrics.md lists every metric. `QUORATE_RECORD=1` writes the list again."""
+
+import os
+import re
+from pathlib import Path
+
+from clusters import http
+
+ROOT = Path(__file__).resolve().parents[2]
+PAGE = ROOT / "docs" / "reference" / "metrics.md"
+HEADER = "| metric | type | labels | meaning |\n|---|---|---|---|\n"
+
+
+def families(text):
+    """The type, help text and labels of each family that has a sample."""
+    found = {}
+    for block in text.split("# HELP ")[1:]:
+        help_line, type_line, *samples = block.splitlines()
+        name, meaning = help_line.split(" ", 1)
+        if samples:
+            labels = sorted(set(re.findall(r'[{,](\w+)="', samples[0])) - {"le"})
+            found[name] = (type_line.split()[-1], ", ".join(f"`{label}`" for label in labels), meaning)
+    return found
+
+
+def names_in_source():
+    """These include the metrics that need a setting which this test lacks."""
+    sources = (ROOT / "crates" / "cluster" / "admin" / "src" / "metrics").rglob("*.rs")
+    pattern = r'"((?:etcd|quorate|process|grpc_server)_[a-z_]+)"'
+    return {name for path in sources for name in re.findall(pattern, path.read_text())}
+
+
+def test_the_page_lists_all_metrics(cluster):
+    node, _, lost = cluster.start(3, ["--redis", "--shards", "1", "--quota-backend-bytes", "1000000000"])
+    cluster.until("a key is written", lambda: node.command("put", "key", "value"))
+    cluster.until("the keys are in shards", lambda: node.metric("quorate_etcd_shards ") > 0)
+    lost.kill()
+    cluster.until("a shard is unhealthy", lambda: node.metric("quorate_shard_unhealthy") > 0)
+    text = http(node, "/metrics")[1]
+    found = families(text)
+    assert sorted(found) == sorted(re.findall(r"^# HELP (\w+)", text, re.MULTILINE)), "each family has a sample"
+    assert [name for name in names_in_source() if not {name, f"{name}_total"} & set(found)] == []
+
+    table = HEADER + "".join(f"| `{name}` | {' | '.join(row)} |\n" for name, row in sorted(found.items()))
+    page = PAGE.read_text().partition(HEADER)[0] + table
+    if os.environ.get("QUORATE_RECORD"):
+        PAGE.write_text(page)
+    assert PAGE.read_text() == page, "run this test with QUORATE_RECORD=1, and review the difference"
