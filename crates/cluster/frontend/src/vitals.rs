@@ -23,6 +23,8 @@ pub struct Vitals {
 pub struct Survey {
     /// Whether the node's first survey is still running. Nothing is known then.
     pub is_pending: bool,
+    /// Whether this node has asked the members itself, and has not fetched the result from root's leader.
+    pub is_own: bool,
     /// The shards that need attention.
     pub health: Health,
     /// The members that are down, or run without the Redis API.

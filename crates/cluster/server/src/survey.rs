@@ -60,7 +60,7 @@ pub(crate) struct WireReplicas {
 /// The answer to [`PeerRequest::Survey`].
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(crate) struct WireSurvey {
-    /// None if the node has no result yet.
+    /// None if the node has no result of its own.
     #[prost(message, optional, tag = "1")]
     health: Option<Health>,
     #[prost(fixed64, repeated, tag = "2")]
@@ -89,12 +89,12 @@ impl Surveyor {
         Ok(WireReplicas { node: self.me.0, replicas, serves_redis: self.serves_redis })
     }
 
-    /// The result of the last survey, for another node.
+    /// The result of the last survey, for another node. A new leader passes on none of its predecessor's, which would not show
+    /// that the predecessor has died.
     pub(crate) fn last_survey(&self) -> WireSurvey {
-        let Survey { is_pending, health, without_redis } = self.vitals.survey.borrow().clone();
-        let is_known = !is_pending && !health.keyspaces.is_empty();
+        let Survey { is_own, health, without_redis, .. } = self.vitals.survey.borrow().clone();
         let without_redis = without_redis.iter().map(|node| node.0).collect();
-        WireSurvey { health: is_known.then_some(health), without_redis }
+        WireSurvey { health: is_own.then_some(health), without_redis }
     }
 
     async fn run(&self) -> Result<(), Error> {
@@ -119,7 +119,7 @@ impl Surveyor {
                 let (known, now) = ((&*directory, &*root), started.elapsed());
                 let health =
                     assessor.get_or_insert_with(new).assess(known, &nodes, &previous.health, now);
-                Survey { is_pending: false, health, without_redis }
+                Survey { is_pending: false, is_own: true, health, without_redis }
             };
             let pause =
                 if survey.health.unavailable().is_empty() { PAUSE } else { PAUSE_IN_OUTAGE };
@@ -141,7 +141,7 @@ impl Surveyor {
         let answer = timeout(self.answer_time(), self.ask(leader, &PeerRequest::Survey)).await;
         let WireSurvey { health, without_redis } = answer.ok()?.ok()?.survey?;
         let without_redis = without_redis.into_iter().map(NodeId).collect();
-        Some(Survey { is_pending: false, health: health?, without_redis })
+        Some(Survey { is_pending: false, is_own: false, health: health?, without_redis })
     }
 
     /// The report of each member, and the members that serve no Redis clients.
