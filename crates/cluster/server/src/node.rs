@@ -43,6 +43,7 @@ use crate::ranges;
 use crate::recovery::{self, draw_log_id};
 use crate::redis;
 use crate::service_manager::ServiceManager;
+use crate::survey::Surveyor;
 use crate::tokens::{self, TokenError};
 use crate::wal_dir::{self, WalDirError};
 use crate::{census, clocks, drain, founders, memory_size, readiness, zones};
@@ -270,7 +271,18 @@ async fn run(
     tokio::spawn(census::run(handle.clone(), client.clone()));
     let (me, auth) =
         (node_identity.node(), AuthCache::new(client.clone(), config.election_timeout));
-    let membership = MembershipService::new(client.clone(), me, cluster, dialer, auth.clone());
+    let surveyor = Surveyor {
+        node: client.clone(),
+        me,
+        cluster,
+        dialer: dialer.clone(),
+        vitals: vitals.clone(),
+        election_timeout: config.election_timeout,
+        serves_redis: !ports.redis.is_empty(),
+    };
+    surveyor.start();
+    let membership =
+        MembershipService::new(client.clone(), me, cluster, dialer, auth.clone(), surveyor);
     let barrier = auth_barrier::start(membership.clone(), client.clone(), !ports.redis.is_empty());
     membership.clone().serve(enquired, changes);
     tokio::spawn(self::callers(&config, &node_identity, membership.clone()).serve(called));
@@ -283,11 +295,13 @@ async fn run(
     let (stop, stopped) = watch::channel(());
     let face_config = face_config(&config, &node_identity, auth_token, connections_max);
     let face = Face::new(face_config, handle.clone(), leader, metrics).with_clocks(clock, clocks);
-    let face = face.with_event_loops(loops.clone()).with_auth_barrier(barrier).with_vitals(vitals);
-    let mut faces = serve_clients(ports.clients, ports.metrics, face, &stopped);
+    let face =
+        face.with_event_loops(loops.clone()).with_auth_barrier(barrier).with_vitals(vitals.clone());
     tokio::spawn(ranges::keep(client.clone(), config.shards, !config.zone.is_empty()));
     tokio::spawn(zones::log_risks(client.clone(), !config.zone.is_empty()));
-    redis::serve(ports.redis, &config, connections_max, (client, me, auth), &stopped, &mut faces);
+    let (mut faces, node) = (JoinSet::new(), (client, me, auth, vitals));
+    let redis = redis::serve(ports.redis, &config, connections_max, node, &stopped, &mut faces);
+    serve_clients(ports.clients, ports.metrics, face.with_api_metrics(redis), &stopped, &mut faces);
     let mut end = End::Asked;
     let run = driver.run(async {
         tokio::select! {
@@ -375,7 +389,8 @@ fn serve_clients(
     metrics: Vec<ClientListener>,
     face: Face,
     stopped: &watch::Receiver<()>,
-) -> JoinSet<FaceOutcome> {
+    faces: &mut JoinSet<FaceOutcome>,
+) {
     let face = Arc::new(face);
     let stop = || {
         let mut stopped = stopped.clone();
@@ -383,14 +398,12 @@ fn serve_clients(
             let _ = stopped.changed().await;
         }
     };
-    let mut faces = JoinSet::new();
     for listener in clients {
         faces.spawn(quorate_api_etcd::serve(listener, face.clone(), stop()));
     }
     for listener in metrics {
         faces.spawn(quorate_api_etcd::serve_metrics(listener, face.clone(), stop()));
     }
-    faces
 }
 
 /// Why a node stops in good order.

@@ -3,18 +3,23 @@
 //! The directory of shards and the members are read again every second, and when a command has met a shard that has moved. They
 //! are only hints: a shard itself knows which slots it owns. If there is no hash keyspace yet, it is created then.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use quorate_admin::metrics::ApiMetrics;
+use quorate_admin::metrics::requests::RequestMetrics;
 use quorate_api_redis::keyspace::{
-    Asking, Keyspace, Member, MemberId, Shard, Topology, Unavailable,
+    Asking, Keyspace, Member, MemberId, Shard, ShardHealth, Topology, Unavailable,
 };
 use quorate_api_redis::{Config as ApiConfig, Port, Service};
-use quorate_core::NodeId;
+use quorate_core::{GroupId, NodeId};
 use quorate_frontend::listener::{ClientListener, KeepAlive};
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::password::Passwords;
+use quorate_frontend::vitals::Vitals;
 use quorate_node::error::Error;
+use quorate_node::service::ShardStatus;
 use quorate_redis::{Command, Reply, Slot};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
@@ -23,22 +28,22 @@ use crate::auth_cache::AuthCache;
 use crate::config::{Config, HttpUrl, redis_ports};
 use crate::redis_users::NodeUsers;
 use crate::shard_log::ShardLog;
-use crate::zones;
+use crate::{redis_audit, zones};
 
 /// How often the directory and the members are read.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Serves the Redis API at its listeners until `stopped` changes or its sender is gone.
+/// Serves the Redis API at its listeners until `stopped` changes or its sender is gone. Returns its metrics, if it has listeners.
 pub(crate) fn serve(
     listeners: Vec<(Port, ClientListener)>,
     config: &Config,
     connections_max: usize,
-    (client, me, auth): (NodeClient, NodeId, Arc<AuthCache>),
+    (client, me, auth, vitals): (NodeClient, NodeId, Arc<AuthCache>, Vitals),
     stopped: &watch::Receiver<()>,
     serving: &mut JoinSet<Result<(), quorate_api_etcd::Error>>,
-) {
+) -> Option<Arc<dyn ApiMetrics>> {
     if listeners.is_empty() {
-        return;
+        return None;
     }
     let keep_alive = config.keep_alive_interval;
     let keep_alive =
@@ -48,6 +53,7 @@ pub(crate) fn serve(
         client: client.clone(),
         topology: Mutex::new(Arc::new(Topology::new(MemberId(me.0), Vec::new(), Vec::new()))),
         is_old: Notify::new(),
+        vitals,
         port_offset: config.redis_port_offset,
         first_shards: config.redis_shards,
         has_zone: !config.zone.is_empty(),
@@ -58,7 +64,8 @@ pub(crate) fn serve(
     tokio::spawn(auth.clone().keep_fresh());
     let (looks, looked) = watch::channel(());
     tokio::spawn(keep_up(keyspace.clone(), auth, me, looks));
-    let service = Arc::new(Service::new(keyspace, Some(users), limits).with_event_loops(loops));
+    let service = Service::new(keyspace, Some(users), limits).with_event_loops(loops);
+    let service = Arc::new(service.with_audit(config.audit.then_some(redis_audit::log)));
     for (port, listener) in listeners {
         let (mut stopped, mut looked, service) = (stopped.clone(), looked.clone(), service.clone());
         serving.spawn(async move {
@@ -74,6 +81,7 @@ pub(crate) fn serve(
             served.await.map_err(quorate_api_etcd::Error::Accept)
         });
     }
+    Some(Arc::new(RequestMetrics { api: "redis", stats: service.stats().clone() }))
 }
 
 async fn keep_up(
@@ -82,7 +90,8 @@ async fn keep_up(
     me: NodeId,
     looks: watch::Sender<()>,
 ) {
-    let mut log = ShardLog::default();
+    let (mut log, mut surveys) = (ShardLog::default(), keyspace.vitals.survey.subscribe());
+    keyspace.vitals.await_survey(|survey| !survey.is_pending).await;
     loop {
         if let Err(Error::Stopped) = keyspace.look(me, &mut log).await {
             return;
@@ -90,8 +99,11 @@ async fn keep_up(
         // The ports open once the users are known too.
         auth.changed(0).await;
         looks.send_replace(());
-        // Either ends the wait.
-        let _ = tokio::time::timeout(LOOK_EVERY, keyspace.is_old.notified()).await;
+        tokio::select! {
+            () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = keyspace.is_old.notified() => {}
+            _ = surveys.changed() => {}
+        }
     }
 }
 
@@ -101,6 +113,7 @@ struct NodeKeyspace {
     topology: Mutex<Arc<Topology>>,
     /// Told when a shard was not where the topology says.
     is_old: Notify,
+    vitals: Vitals,
     port_offset: u16,
     /// With how many shards the hash keyspace begins.
     first_shards: u32,
@@ -122,27 +135,30 @@ impl NodeKeyspace {
         }
         let members = self.client.members(false).await?;
         log.tell(&shards, &members.members);
+        let survey = self.vitals.survey.borrow().clone();
         let id = |node: NodeId| MemberId(node.0);
-        let shard = |(number, status): (u64, quorate_node::service::ShardStatus)| Shard {
-            id: number,
-            slots: vec![status.slots],
-            // Where the leader is not known, any replica tells cluster clients.
-            leader: status
-                .leader
-                .or(status.preferred_leader)
-                .or(status.nodes.first().copied())
-                .map(id),
-            replicas: status.nodes.into_iter().map(id).collect(),
-            is_moving: status.is_moving,
-        };
-        let shards = shards.into_iter().map(|status| shard((status.group.0.into(), status)));
         let member = |member: quorate_node::service::Member| {
             let url: HttpUrl = member.info.client_urls.first()?.parse().ok()?;
             let [port, cluster_port] = redis_ports(url.port, self.port_offset)?;
             Some(Member { id: id(member.node), host: url.host, port, cluster_port })
         };
-        let members = members.members.into_iter().filter_map(member).collect();
-        let topology = Arc::new(Topology::new(id(me), members, shards.collect()));
+        let is_open = |node: NodeId| node == me || !survey.without_redis.contains(&node);
+        let members: Vec<Member> =
+            members.members.into_iter().filter(|it| is_open(it.node)).filter_map(member).collect();
+        let shard = |status: ShardStatus| Shard {
+            id: status.group.0.into(),
+            slots: vec![status.slots],
+            leader: contact(&status, &members),
+            replicas: status.nodes.into_iter().map(id).collect(),
+            is_moving: status.is_moving,
+        };
+        let shards = shards.into_iter().map(shard).collect();
+        let numbers = |groups: BTreeSet<GroupId>| groups.iter().map(|it| u64::from(it.0)).collect();
+        let health = ShardHealth {
+            unavailable: numbers(survey.health.unavailable()),
+            under_replicated: numbers(survey.health.under_replicated()),
+        };
+        let topology = Arc::new(Topology::new(id(me), members, shards).with_health(health));
         *self.topology.lock().unwrap_or_else(PoisonError::into_inner) = topology;
         Ok(())
     }
@@ -162,6 +178,14 @@ impl Keyspace for NodeKeyspace {
     fn topology(&self) -> Arc<Topology> {
         self.topology.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
+}
+
+/// The member that cluster clients ask for a shard: its leader, or one that forwards to the leader. `open` are the members
+/// that serve Redis clients. Nodes that know the same choose the same, so they do not redirect a client in a circle.
+fn contact(shard: &ShardStatus, open: &[Member]) -> Option<MemberId> {
+    let holders = shard.leader.iter().chain(&shard.preferred_leader).chain(&shard.nodes);
+    let holder = holders.map(|node| MemberId(node.0)).find(|id| open.iter().any(|it| it.id == *id));
+    holder.or_else(|| Some(open[(shard.group.0 as usize).checked_rem(open.len())?].id))
 }
 
 /// Which of the two an error is: only these leave it open whether the command has happened.
