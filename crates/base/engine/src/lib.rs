@@ -18,16 +18,20 @@
 //!
 //! Open first: this file, then [`memory`], then [`lsm`].
 
+mod disk;
 pub mod lsm;
 pub mod memory;
+mod reclaim;
 
 use std::ops::{Bound, RangeBounds};
 
 use bytes::Bytes;
 use thiserror::Error;
 
+pub use disk::DiskSpace;
 pub use lsm::{EngineOptions, FlushObserver, Limits, LsmEngine, Resources};
 pub use memory::{MemoryDisk, MemoryEngine};
+pub use reclaim::{Effort, Reclaim};
 
 /// The longest key; the shortest has one byte. What a client names a thing is checked before it comes here.
 pub const KEY_BYTES_MAX: usize = 65_535;
@@ -173,6 +177,12 @@ pub trait Engine: View + Sized + 'static {
 
     /// How much it holds.
     fn size(&self) -> Size;
+
+    /// Flushes, and begins to free the space of deleted and overwritten values. The engine must be polled until it
+    /// [merges](Size::is_merging) no more. An engine that keeps no such values has nothing to do.
+    fn reclaim(&mut self, _effort: Effort) -> Reclaim {
+        Reclaim::done()
+    }
 
     /// Begins to fill another map. One that was begun before and not adopted is dropped.
     fn import(&mut self) -> Result<Self::Import>;

@@ -2,7 +2,7 @@
 //! can see.
 
 use bytes::Bytes;
-use quorate_engine::{Batch, Engine, EngineOptions, Import, LsmEngine, View};
+use quorate_engine::{Batch, Effort, Engine, EngineOptions, Import, LsmEngine, View};
 
 const KEYS: u32 = 5000;
 const VALUE_BYTES: usize = 1000;
@@ -91,6 +91,73 @@ fn an_engine_that_is_polled_until_it_merges_no_more_gives_the_space_back() {
         std::thread::yield_now();
     }
     assert!(engine.size().disk_bytes <= LIVE_BYTES / 100);
+}
+
+const LONG_KEYS: u32 = 50;
+
+fn long_key(number: u32) -> Bytes {
+    [&key(number * (KEYS / LONG_KEYS))[..], b"long"].concat().into()
+}
+
+/// Many short values, and among them a few long ones that take as much space. No merge is left to do.
+fn open_with_long_values(dir: &tempfile::TempDir) -> LsmEngine {
+    let mut engine = LsmEngine::open(dir.path(), EngineOptions::default()).expect("it opens");
+    let mut batch = Batch::default();
+    for number in 0..LONG_KEYS {
+        let parts: Vec<Bytes> = (0..KEYS / LONG_KEYS).map(|part| value(2 + part, number)).collect();
+        batch.put(long_key(number), parts.concat());
+    }
+    engine.write(&mut batch);
+    write_all(&mut engine, |number| Some(value(1, number)));
+    // The second run makes the rewrite certain, and a rewritten table has a partitioned index.
+    write_all(&mut engine, |number| Some(value(1, number)));
+    reclaim(&mut engine, Effort::Full);
+    assert!(engine.size().disk_bytes > 2 * LIVE_BYTES);
+    engine
+}
+
+fn reclaim(engine: &mut LsmEngine, effort: Effort) {
+    let reclaim = engine.reclaim(effort);
+    while reclaim.outcome().is_none() || engine.size().is_merging {
+        engine.poll().expect("the disk is well");
+        std::thread::yield_now();
+    }
+    assert_eq!(reclaim.outcome(), Some(Ok(())));
+}
+
+#[test]
+fn a_few_long_values_give_their_space_back_without_a_flush() {
+    for shorter in [None, Some("short")] {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut engine = open_with_long_values(&dir);
+        let mut batch = Batch::default();
+        for key in (0..LONG_KEYS).map(long_key) {
+            match shorter {
+                Some(value) => batch.put(key, value),
+                None => batch.delete(key),
+            }
+        }
+        engine.write(&mut batch);
+        wait_until_at_most(&mut engine, &dir, LIVE_BYTES * 11 / 10);
+        assert_eq!(engine.get(&key(7)), Ok(Some(value(1, 7))));
+    }
+}
+
+#[test]
+fn a_reclaim_ends_once_the_files_are_smaller_and_does_the_work_that_it_may() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut engine = open_with_long_values(&dir);
+    let long_bytes = LIVE_BYTES / u64::from(LONG_KEYS);
+    let mut frees = |numbers: std::ops::Range<u32>, effort| {
+        let (before, mut batch) = (disk_bytes(dir.path()), Batch::default());
+        numbers.for_each(|number| batch.delete(long_key(number)));
+        engine.write(&mut batch);
+        reclaim(&mut engine, effort);
+        (before + long_bytes / 2).saturating_sub(disk_bytes(dir.path())) / long_bytes
+    };
+    assert_eq!(frees(0..1, Effort::IfWorthwhile), 0);
+    assert_eq!(frees(1..1, Effort::Full), 1);
+    assert_eq!(frees(1..11, Effort::IfWorthwhile), 10);
 }
 
 #[test]

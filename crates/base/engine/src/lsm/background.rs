@@ -15,13 +15,15 @@ use lsm_tree::compaction::Leveled;
 use lsm_tree::{AbstractTree, AnyTree, InternalValue, SeqNo, Table, ValueType};
 
 use super::fault;
+use super::garbage::Garbage;
 use super::memtable::Memtable;
 use super::scan::Merge;
 use super::steps::{Orders, Steps, stopped};
 use super::tables::Tables;
 use super::tree_dir::{self, TreeDir};
 use super::{FlushObserver, Resources};
-use crate::{BatchNumber, EngineError, Result};
+use crate::reclaim::Completion;
+use crate::{BatchNumber, DiskSpace, Effort, EngineError, Reclaim, Result};
 
 /// How large a table becomes before the next is begun.
 pub(super) const TABLE_BYTES: u64 = 64 << 20;
@@ -60,6 +62,16 @@ pub(super) struct Progress {
     pub(super) durable: BatchNumber,
     pub(super) is_merging: bool,
     pub(super) error: Option<EngineError>,
+    /// The reclaims that end once the tables before these are removed.
+    pub(super) reclaimed: Vec<Completion>,
+}
+
+/// A reclaim that waits for a merge.
+struct Wanted {
+    /// The batch that must be durable first.
+    upto: BatchNumber,
+    effort: Effort,
+    completion: Completion,
 }
 
 /// The jobs of a tree, and what they share with the engine. When it is dropped, they have ended.
@@ -81,12 +93,21 @@ enum Job {
     Merge,
 }
 
+/// How a merge has ended without an error of the tree.
+enum Merged {
+    /// It is done, or was not due.
+    Done,
+    /// A rewrite was due, and was not begun.
+    LacksSpace(EngineError),
+}
+
 /// What the engine reads no more. It takes a while to free a memtable, or to remove the files of tables, so the thread that
 /// flushes does it, and not the one that writes.
 #[derive(Default)]
 pub(super) struct Retired {
     pub(super) memtables: Vec<Arc<Memtable>>,
     pub(super) tables: Vec<Arc<Tables>>,
+    pub(super) reclaimed: Vec<Completion>,
 }
 
 struct State {
@@ -104,6 +125,10 @@ struct State {
     retired: Retired,
     /// Whether a failed attempt may have left files. Until they are removed, no table is begun.
     has_strays: bool,
+    /// The last estimate. It is renewed whenever the merges have come to rest.
+    garbage: Arc<Garbage>,
+    wanted: Vec<Wanted>,
+    reclaimed: Vec<Completion>,
 }
 
 /// How a job fares with its work.
@@ -146,7 +171,8 @@ impl State {
     }
 
     fn may_merge(&self) -> bool {
-        self.has_new_tables && !self.merging.is_held() && !self.has_strays
+        let is_wanted = self.wanted.iter().any(|wanted| wanted.upto <= self.durable);
+        (self.has_new_tables || is_wanted) && !self.merging.is_held() && !self.has_strays
     }
 }
 
@@ -165,6 +191,9 @@ impl Background {
             merging: Attempts::default(),
             retired: Retired::default(),
             has_strays: false,
+            garbage: Arc::default(),
+            wanted: Vec::new(),
+            reclaimed: Vec::new(),
         };
         let shared = Arc::new(Shared { tree, state: Mutex::new(state), changed: Condvar::new() });
         shared.schedule(&mut shared.state());
@@ -183,6 +212,20 @@ impl Background {
         self.shared.schedule(&mut state);
     }
 
+    /// Has the garbage dropped once a batch is durable.
+    pub(super) fn reclaim(&self, upto: BatchNumber, effort: Effort) -> Reclaim {
+        let (reclaim, completion) = Reclaim::begin();
+        let mut state = self.shared.state();
+        state.wanted.push(Wanted { upto, effort, completion });
+        self.shared.tree.orders.set_reclaiming(true);
+        self.shared.schedule(&mut state);
+        reclaim
+    }
+
+    pub(super) fn garbage(&self) -> Arc<Garbage> {
+        self.shared.state().garbage.clone()
+    }
+
     /// What was done. What failed is tried again from here on, and stays an error until it succeeds.
     pub(super) fn progress(&self) -> Progress {
         let mut state = self.shared.state();
@@ -192,8 +235,15 @@ impl Background {
         let State { flushing, merging, .. } = &*state;
         let found = self.tree_dir().damage();
         let error = found.or(flushing.error.as_ref()).or(merging.error.as_ref()).cloned();
-        let is_merging = state.has_new_tables || merging.is_under_way;
-        Progress { tables: state.tables.clone(), durable: state.durable, is_merging, error }
+        let is_merging = state.has_new_tables || merging.is_under_way || !state.wanted.is_empty();
+        let reclaimed = std::mem::take(&mut state.reclaimed);
+        Progress {
+            tables: state.tables.clone(),
+            durable: state.durable,
+            is_merging,
+            error,
+            reclaimed,
+        }
     }
 
     /// Frees what is read no more, elsewhere.
@@ -201,6 +251,7 @@ impl Background {
         let mut state = self.shared.state();
         state.retired.memtables.extend(retired.memtables);
         state.retired.tables.extend(retired.tables);
+        state.retired.reclaimed.extend(retired.reclaimed);
         self.shared.schedule(&mut state);
     }
 
@@ -252,7 +303,8 @@ impl Shared {
 
     /// Queues the jobs that have work.
     fn schedule(self: &Arc<Self>, state: &mut State) {
-        let has_retired = !state.retired.memtables.is_empty() || !state.retired.tables.is_empty();
+        let Retired { memtables, tables, reclaimed } = &state.retired;
+        let has_retired = !(memtables.is_empty() && tables.is_empty() && reclaimed.is_empty());
         let is_flush_due = match self.is_stopped() {
             true => !state.sealed.is_empty(),
             false => state.may_flush(),
@@ -293,6 +345,10 @@ impl Shared {
         if let Err(error) = outcome
             && !self.is_stopped()
         {
+            if let Job::Flush = job {
+                state.wanted.drain(..).for_each(|wanted| wanted.completion.fail(&error));
+                self.tree.orders.set_reclaiming(false);
+            }
             state.attempts(job).fail(error);
             state.has_strays = true;
         }
@@ -315,6 +371,7 @@ impl Shared {
     fn free_retired_and_flush(&self) -> Result<()> {
         let retired = std::mem::take(&mut self.state().retired);
         drop(retired.tables);
+        drop(retired.reclaimed);
         retired.memtables.into_iter().for_each(|memtable| self.free(memtable));
         let mut state = self.state();
         if self.is_stopped() {
@@ -355,6 +412,7 @@ impl Shared {
             steps.take(key.len() + value.as_ref().map_or(0, Bytes::len), || {
                 let state = self.state();
                 state.is_awaited
+                    || orders.is_reclaiming()
                     || state.sealed.len() > sealed.len()
                     || resources.flushers.is_crowded()
                     || resources.budget.is_exceeded()
@@ -386,17 +444,33 @@ impl Shared {
             return Ok(());
         }
         state.has_new_tables = false;
+        let durable = state.durable;
+        let due: Vec<Wanted> = state.wanted.extract_if(.., |it| it.upto <= durable).collect();
         drop(state);
-        let outcome = self.merge_or_rewrite();
+        let is_full = due.iter().any(|wanted| wanted.effort == Effort::Full);
+        let outcome = match due.first() {
+            None => self.merge_or_rewrite(),
+            Some(_) if is_full => self.rewrite(Some(Effort::Full)),
+            Some(wanted) => self.rewrite(Some(wanted.effort)),
+        };
         let mut state = self.state();
+        for Wanted { completion, .. } in due {
+            // The levels were not looked at.
+            state.has_new_tables = true;
+            match &outcome {
+                Ok(Merged::Done) => state.reclaimed.push(completion),
+                Ok(Merged::LacksSpace(error)) | Err(error) => completion.fail(error),
+            }
+        }
+        self.tree.orders.set_reclaiming(!state.wanted.is_empty());
         match outcome {
-            Ok(()) => state.merging.error = None,
+            Ok(_) => state.merging.error = None,
             Err(_) => state.has_new_tables = true,
         }
-        outcome
+        outcome.map(drop)
     }
 
-    fn merge_or_rewrite(&self) -> Result<()> {
+    fn merge_or_rewrite(&self) -> Result<Merged> {
         let OpenTree { tree, tree_dir, orders, .. } = &self.tree;
         let strategy = Arc::new(Leveled::default().with_table_target_size(TABLE_BYTES));
         let before = tree.current_version().id();
@@ -404,17 +478,38 @@ impl Shared {
         fault::guarded("merge tables of", tree_dir.path(), || {
             tree.compact(strategy, KEEP_NO_OLD_VERSIONS)
         })?;
-        let tables = self.publish().tables.clone();
+        let version = self.publish().tables.version();
         // If nothing presses: deletions, and what overwrites, sink to the level of what they are about only as more is written
         // above them, which may be never.
-        if tables.version() == before && tables.is_worth_rewriting() {
-            orders.merge_from(tree.next_table_id());
-            fault::guarded("rewrite", tree_dir.path(), || {
-                tree.major_compact(TABLE_BYTES, KEEP_NO_OLD_VERSIONS)
-            })?;
-            drop(self.publish());
+        if version == before { self.rewrite(None) } else { Ok(Merged::Done) }
+    }
+
+    /// Rewrites all tables without their garbage, if that is worth the effort. There is none unless a caller has asked.
+    fn rewrite(&self, effort: Option<Effort>) -> Result<Merged> {
+        let OpenTree { tree, tree_dir, orders, .. } = &self.tree;
+        let tables = self.state().tables.clone();
+        let garbage = Arc::new(Garbage::of(&tables)?);
+        self.state().garbage = garbage.clone();
+        let is_due = tables.is_worth_rewriting()
+            || garbage.is_worth_rewriting(effort)
+            || (effort == Some(Effort::Full) && tables.may_have_garbage());
+        drop(tables);
+        if !is_due {
+            return Ok(Merged::Done);
         }
-        Ok(())
+        // An attempt that cannot succeed would fill the disk again and again, and stop the writes of the node.
+        let needed = garbage.bytes_to_rewrite();
+        if DiskSpace::at(tree_dir.path()).is_some_and(|disk| disk.free_bytes < needed) {
+            let (path, mib) = (tree_dir.path().display(), needed.div_ceil(1 << 20));
+            let what = format!("{path}, whose rewrite needs {mib} MiB");
+            return Ok(Merged::LacksSpace(EngineError::Full { what }));
+        }
+        orders.merge_from(tree.next_table_id());
+        fault::guarded("rewrite", tree_dir.path(), || {
+            tree.major_compact(TABLE_BYTES, KEEP_NO_OLD_VERSIONS)
+        })?;
+        drop(self.publish());
+        Ok(Merged::Done)
     }
 
     /// Makes the tables that the tree has now visible. The state is returned for what goes with them.

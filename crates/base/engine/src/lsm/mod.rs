@@ -17,8 +17,9 @@
 //! single keys (`rows`). An idle engine has no thread.
 //!
 //! *Space.* Tables are levelled, so overwritten values cost about a tenth of a large tree, and no more than the whole of a
-//! small one. Deletions take space until they reach the last level. If they are a quarter of all entries and there is no
-//! other work, the whole tree is rewritten without them.
+//! small one. Deleted values take space until their tombstones reach the last level. If they are a quarter of all bytes
+//! (`garbage`), or tombstones are a quarter of all entries, the whole tree is rewritten without them. That waits until there is
+//! no other work, and the disk has room for what remains. A memtable whose deletions free so much is flushed early.
 //!
 //! *Damage.* Every block of a table carries a checksum, the list of tables another, the pointer to the tree a third. The
 //! library that reads tables panics on some inconsistencies. These panics are caught and reported as damage.
@@ -28,7 +29,9 @@
 mod background;
 mod budget;
 mod fault;
+mod garbage;
 mod import;
+mod index;
 mod memtable;
 mod resources;
 mod rows;
@@ -49,7 +52,7 @@ use bytes::Bytes;
 use lsm_tree::config::{CompressionPolicy, PartitioningPolicy};
 use lsm_tree::{CompressionType, Config, SequenceNumberCounter};
 
-use crate::{Batch, BatchNumber, Engine, Result, Size, View};
+use crate::{Batch, BatchNumber, Effort, Engine, Reclaim, Result, Size, View};
 use background::{Background, OpenTree, Retired, Sealed};
 use budget::Account;
 use memtable::Memtable;
@@ -61,6 +64,12 @@ use tree_dir::TreeDir;
 
 pub use import::LsmImport;
 pub use resources::{Limits, Resources};
+
+/// How often an engine that is written to checks whether a flush would free much space.
+const CHECK_GARBAGE_EVERY: Duration = Duration::from_secs(3);
+
+/// Up to how many sealed memtables a reclaim that is only tried adds one. They pile up on a full disk, and reads look into each.
+const SEALED_MAX: usize = 64;
 
 /// How values are kept in files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -133,6 +142,7 @@ pub struct LsmEngine {
     sealed_upto: Vec<BatchNumber>,
     /// Since when the first memtable is written to.
     filled_since: Instant,
+    garbage_checked_at: Instant,
     written: BatchNumber,
     durable: BatchNumber,
     is_merging: bool,
@@ -163,6 +173,7 @@ impl LsmEngine {
             now,
             sealed_upto: Vec::new(),
             filled_since: Instant::now(),
+            garbage_checked_at: Instant::now(),
             written: BatchNumber(0),
             durable: BatchNumber(0),
             is_merging: false,
@@ -193,7 +204,14 @@ impl LsmEngine {
         if !Arc::ptr_eq(&self.now.tables, &progress.tables) {
             let memtables = self.now.memtables.split_off(kept + 1);
             let tables = std::mem::replace(&mut self.now.tables, progress.tables);
-            self.background.retire(Retired { memtables, tables: vec![tables] });
+            self.background.retire(Retired {
+                memtables,
+                tables: vec![tables],
+                ..Retired::default()
+            });
+        }
+        if !progress.reclaimed.is_empty() {
+            self.background.retire(Retired { reclaimed: progress.reclaimed, ..Retired::default() });
         }
         self.leaving.retain(|background| !background.has_stopped());
         progress.error.map_or(Ok(()), Err)
@@ -212,6 +230,15 @@ impl LsmEngine {
     fn report(&mut self) {
         let sealed = self.now.memtables[1..].iter().map(|memtable| memtable.footprint()).sum();
         self.account.report(self.active().footprint(), sealed);
+    }
+
+    /// Whether the memtable deletes so much of the tables that it should not wait until it is full.
+    fn frees_much(&mut self) -> bool {
+        if self.active().bytes() == 0 || self.garbage_checked_at.elapsed() < CHECK_GARBAGE_EVERY {
+            return false;
+        }
+        self.garbage_checked_at = Instant::now();
+        self.background.garbage().is_worth_flushing(self.active())
     }
 
     fn active(&self) -> &Memtable {
@@ -290,7 +317,10 @@ impl Engine for LsmEngine {
     fn poll(&mut self) -> Result<BatchNumber> {
         let picked_up = self.pick_up();
         self.report();
-        if self.active().footprint() >= self.options.memtable_bytes || self.account.is_due() {
+        if self.active().footprint() >= self.options.memtable_bytes
+            || self.account.is_due()
+            || self.frees_much()
+        {
             self.flush();
         }
         picked_up?;
@@ -305,6 +335,14 @@ impl Engine for LsmEngine {
             fresh_bytes: self.active().footprint(),
             is_merging: self.is_merging,
         }
+    }
+
+    fn reclaim(&mut self, effort: Effort) -> Reclaim {
+        if effort == Effort::Full || self.sealed_upto.len() < SEALED_MAX {
+            self.flush();
+        }
+        self.is_merging = true;
+        self.background.reclaim(self.sealed_upto.first().copied().unwrap_or(self.durable), effort)
     }
 
     fn import(&mut self) -> Result<LsmImport> {
@@ -329,7 +367,11 @@ impl Engine for LsmEngine {
         let now = std::mem::replace(&mut self.now, new);
         self.rows = self.options.resources.open_rows();
         old.tree_dir().give_up(true);
-        old.retire(Retired { memtables: now.memtables, tables: vec![now.tables] });
+        old.retire(Retired {
+            memtables: now.memtables,
+            tables: vec![now.tables],
+            ..Retired::default()
+        });
         old.stop();
         self.leaving.push(old);
         self.sealed_upto.clear();

@@ -34,6 +34,8 @@ pub(super) struct Orders {
     is_stopped: AtomicBool,
     /// Whether merges have fallen behind.
     is_late: AtomicBool,
+    /// Whether a caller waits for a [`Reclaim`](crate::Reclaim).
+    is_reclaiming: AtomicBool,
     /// How fast memtables were filled of late, in bytes a second.
     filled: AtomicU64,
     /// The table that the next merge begins with, or an earlier one.
@@ -52,6 +54,15 @@ impl Orders {
     /// Says whether merges are to go as fast as they can.
     pub(super) fn hurry_merges(&self, is_late: bool) {
         self.is_late.store(is_late, Ordering::Relaxed);
+    }
+
+    /// Says whether a caller waits for space. Then flushes and merges take no pauses.
+    pub(super) fn set_reclaiming(&self, is_reclaiming: bool) {
+        self.is_reclaiming.store(is_reclaiming, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_reclaiming(&self) -> bool {
+        self.is_reclaiming.load(Ordering::Relaxed)
     }
 
     /// Says which table comes next, before a merge begins.
@@ -203,7 +214,9 @@ impl CompactionFilter for Merging {
         }
         let bytes = item.key().len() + item.value()?.len();
         self.steps.take(bytes, || {
-            self.orders.is_late.load(Ordering::Relaxed) || self.mergers.is_crowded()
+            self.orders.is_late.load(Ordering::Relaxed)
+                || self.orders.is_reclaiming()
+                || self.mergers.is_crowded()
         })?;
         Ok(Verdict::Keep)
     }

@@ -13,6 +13,7 @@ use lsm_tree::{AbstractTree, InternalValue, Slice, Table, TableId};
 
 use super::background::OpenTree;
 use super::fault;
+use super::index::{self, DataBlock};
 use super::memtable::Change;
 use super::tree_dir::TreeDir;
 use crate::Result;
@@ -72,6 +73,31 @@ impl Tables {
         is_mostly_gone || is_mostly_new
     }
 
+    /// Whether a rewrite could drop anything.
+    pub(super) fn may_have_garbage(&self) -> bool {
+        self.runs.len() > 1 || self.tombstones > 0
+    }
+
+    /// About so many data blocks, at even distances through all files, each with the place of its run.
+    pub(super) fn sample(&self, count: u64) -> Result<Vec<(usize, DataBlock)>> {
+        let mut points =
+            (0..count).map(|it| (2 * it + 1) * self.disk_bytes / (2 * count)).peekable();
+        let (mut samples, mut start) = (Vec::new(), 0);
+        for (place, run) in self.runs.iter().enumerate() {
+            for table in run {
+                let end = start + table.metadata.file_size;
+                let inside = std::iter::from_fn(|| points.next_if(|point| *point < end));
+                let offsets: Vec<u64> = inside.map(|point| point - start).collect();
+                if !offsets.is_empty() {
+                    let blocks = self.read(table, || index::blocks_at(table, &offsets))?;
+                    samples.extend(blocks.into_iter().map(|block| (place, block)));
+                }
+                start = end;
+            }
+        }
+        Ok(samples)
+    }
+
     /// The ids of the tables.
     pub(super) fn ids(&self) -> impl Iterator<Item = TableId> + '_ {
         self.runs.iter().flatten().map(|table| table.id())
@@ -79,8 +105,13 @@ impl Tables {
 
     /// The newest change to a key, if there is one.
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Option<Bytes>>> {
+        self.get_above(self.runs.len(), key)
+    }
+
+    /// The same, in the runs that are newer than the one at a place.
+    pub(super) fn get_above(&self, run: usize, key: &[u8]) -> Result<Option<Option<Bytes>>> {
         let hash = standard_bloom::Builder::get_hash(key);
-        for run in &self.runs {
+        for run in &self.runs[..run] {
             let place =
                 run.partition_point(|table| *table.metadata.key_range.max().as_ref() < *key);
             let Some(table) = run.get(place) else { continue };

@@ -1,0 +1,83 @@
+//! Estimates which share of a tree's bytes belongs to deleted and overwritten values.
+//!
+//! A tombstone does not say how long its value was, so counting tombstones misses a few long values among many short ones.
+//! Instead, blocks are sampled at even distances through all files, and each block's key is looked up in the newer runs.
+
+use bytes::Bytes;
+
+use super::index::DataBlock;
+use super::memtable::Memtable;
+use super::tables::Tables;
+use crate::{Effort, Result};
+
+const SAMPLES: u64 = 128;
+/// A block of this size is mostly one value.
+const LONG_BLOCK_BYTES: u64 = 16 << 10;
+/// A flush for the sake of space is expected to free at least this.
+const FREED_BYTES_MIN: u64 = 1 << 20;
+/// What a rewrite needs beside the estimated size of its tables.
+const MARGIN_BYTES: u64 = 1 << 20;
+
+/// What the samples of one set of tables have shown.
+#[derive(Default)]
+pub(super) struct Garbage {
+    disk_bytes: u64,
+    /// The samples whose keys no newer table changes.
+    live: Vec<DataBlock>,
+    /// How many were deleted, or replaced by a much shorter value.
+    freed: u64,
+    /// How many were replaced by a value of about their size.
+    replaced: u64,
+}
+
+impl Garbage {
+    /// Samples tables. It reads from the disk.
+    pub(super) fn of(tables: &Tables) -> Result<Self> {
+        let mut garbage = Garbage { disk_bytes: tables.disk_bytes(), ..Garbage::default() };
+        for (run, block) in tables.sample(SAMPLES)? {
+            match tables.get_above(run, &block.last_key)? {
+                None => garbage.live.push(block),
+                Some(newer) if frees(&block, newer.as_ref()) => garbage.freed += 1,
+                Some(_) => garbage.replaced += 1,
+            }
+        }
+        Ok(garbage)
+    }
+
+    /// Whether a rewrite is worth its work. Unasked, it is once a quarter is freed or a half is replaced: steady overwriting
+    /// causes merges anyway.
+    pub(super) fn is_worth_rewriting(&self, effort: Option<Effort>) -> bool {
+        match effort {
+            None => self.is_much(0),
+            Some(_) => (self.freed + self.replaced) * 50 >= SAMPLES,
+        }
+    }
+
+    /// Whether a flush of this memtable would make a rewrite worth its work.
+    pub(super) fn is_worth_flushing(&self, memtable: &Memtable) -> bool {
+        let is_freed = |block: &&DataBlock| {
+            memtable.get(&block.last_key).is_some_and(|newer| frees(block, newer.as_ref()))
+        };
+        let more = self.live.iter().filter(is_freed).count() as u64;
+        self.bytes_of(more) >= FREED_BYTES_MIN && self.is_much(more)
+    }
+
+    /// The free space that a rewrite needs: the old files stay until the new ones are complete.
+    pub(super) fn bytes_to_rewrite(&self) -> u64 {
+        let kept = SAMPLES.saturating_sub(self.freed + self.replaced);
+        self.bytes_of(kept + 1) + MARGIN_BYTES
+    }
+
+    fn is_much(&self, more_freed: u64) -> bool {
+        4 * (self.freed + more_freed) + 2 * self.replaced >= SAMPLES
+    }
+
+    fn bytes_of(&self, samples: u64) -> u64 {
+        self.disk_bytes / SAMPLES * samples
+    }
+}
+
+/// Whether a newer change to a block's key gives most of the block's space up.
+fn frees(block: &DataBlock, newer: Option<&Bytes>) -> bool {
+    newer.is_none_or(|value| block.bytes >= LONG_BLOCK_BYTES.max(4 * value.len() as u64))
+}
