@@ -364,11 +364,15 @@ impl EndpointArgs {
         Ok(nodes)
     }
 
+    /// The timeout, if a flag or a variable names one.
+    pub(crate) fn given_timeout(&self) -> Option<Duration> {
+        let given = self.timeout.map(Duration::from_secs_f64).or(self.command_timeout);
+        given.or_else(|| time_variable("ETCDCTL_COMMAND_TIMEOUT"))
+    }
+
     fn options(&self) -> Options {
         let default = Options::default();
-        let given = self.timeout.map(Duration::from_secs_f64).or(self.command_timeout);
-        let timeout = given.or_else(|| time_variable("ETCDCTL_COMMAND_TIMEOUT"));
-        let timeout = timeout.unwrap_or(default.timeout);
+        let timeout = self.given_timeout().unwrap_or(default.timeout);
         let connect_timeout = self.dial_timeout.or_else(|| time_variable("ETCDCTL_DIAL_TIMEOUT"));
         let connect_timeout = connect_timeout.unwrap_or(default.connect_timeout);
         Options { connect_timeout: connect_timeout.min(timeout), timeout }

@@ -1,6 +1,9 @@
 //! `quorate alarm`, `compact` and `defrag`: commands for when disk space runs short.
 
+use std::time::Duration;
+
 use clap::{Args, Subcommand};
+use quorate_client::Options;
 use quorate_client::proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_client::proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmType, CompactionRequest, DefragmentRequest,
@@ -11,6 +14,9 @@ use crate::endpoints::EndpointArgs;
 use crate::error::CliError;
 use crate::output::CallArgs;
 use crate::print;
+
+/// A node rewrites all its data.
+const DEFRAGMENTED_WITHIN: Duration = Duration::from_secs(3600);
 
 /// List and clear alarms
 #[derive(Debug, Args)]
@@ -47,9 +53,12 @@ pub(crate) struct CompactArgs {
     flags: CallArgs,
 }
 
-/// Do nothing: a node frees disk space by itself
+/// Free the disk space of deleted data now
 #[derive(Debug, Args)]
-#[command(after_help = "For scripts that were written for etcd.")]
+#[command(
+    after_help = "A node also does this by itself, later. It covers all keyspaces, and serves requests meanwhile. Old revisions of etcd \
+keys stay until `quorate compact`. Without --timeout, the command waits an hour for each node."
+)]
 pub(crate) struct DefragArgs {
     /// Ask every member, not the endpoints alone
     #[arg(long)]
@@ -95,8 +104,12 @@ pub(crate) fn compact(args: CompactArgs) -> Result<(), CliError> {
 /// `quorate defrag`
 pub(crate) fn defrag(args: DefragArgs) -> Result<(), CliError> {
     args.endpoints.ask(async |nodes| {
+        let timeout = args.endpoints.given_timeout().unwrap_or(DEFRAGMENTED_WITHIN);
         for (name, endpoint) in nodes.each(args.cluster).await? {
-            nodes.client_of(&[endpoint], nodes.options)?.defragment(DefragmentRequest {}).await?;
+            nodes
+                .client_of(&[endpoint], Options { timeout, ..nodes.options })?
+                .defragment(DefragmentRequest {})
+                .await?;
             print(&format!("Finished defragmenting etcd member[{name}]\n"))?;
         }
         Ok(())

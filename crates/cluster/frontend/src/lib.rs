@@ -35,6 +35,7 @@ pub mod node_client;
 pub mod password;
 pub mod plain_http;
 pub mod process_stats;
+pub mod replicas;
 pub mod store_readers;
 pub mod subscription;
 pub mod vitals;

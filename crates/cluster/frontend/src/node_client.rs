@@ -492,7 +492,7 @@ impl NodeClient {
     }
 
     /// Asks the loop at a place of [`EventLoops::running`], or the first.
-    async fn send_to(
+    pub(crate) async fn send_to(
         &self,
         place: Option<usize>,
         body: RequestBody,
@@ -530,7 +530,7 @@ impl NodeClient {
 }
 
 /// The error in an answer of another kind than the request: a node refuses a shard that it does not have in this way.
-fn refusal(answer: NodeResponse) -> Error {
+pub(crate) fn refusal(answer: NodeResponse) -> Error {
     match answer {
         NodeResponse::Done { outcome: Err(error), .. } => error,
         other => unreachable!("the node answered another request than it was asked: {other:?}"),

@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 use quorate_core::{GroupId, RequestId};
-pub use quorate_engine::{BatchNumber, EngineError, Size};
+pub use quorate_engine::{BatchNumber, Effort, EngineError, Reclaim, Size};
 use quorate_raft::{Index, Raft, Term};
 
 use crate::directory::{Directory, Kind};
@@ -109,6 +109,16 @@ pub trait Storage {
     /// Replaces the state with a complete import, durably. Returns false if the state is as it was, and an error if the old
     /// state is gone and the new one could not be read.
     fn install(&mut self, import: Self::Import) -> Result<bool, EngineError>;
+
+    /// Whether the model is still removing what is out of reach, in steps of its own. A defragmentation waits for that.
+    fn has_garbage(&self) -> bool {
+        false
+    }
+
+    /// Flushes, and begins to free the space of deleted data. The state is polled while it [merges](Size::is_merging).
+    fn reclaim(&mut self, _effort: Effort) -> Reclaim {
+        Reclaim::done()
+    }
 
     /// Whether further entries must wait for a later step, to bound the memory and the time of this one.
     fn is_saturated(&self) -> bool {

@@ -42,6 +42,9 @@ pub enum LoopRequest {
     },
     /// To every loop, repeatedly: the process is about to [stop](crate::drain). The answer is [`NodeResponse::Draining`].
     Drain,
+    /// To any loop: look after the disk of its replicas. The answer is [`NodeResponse::Care`], or a [`NodeResponse::Slot`] if a
+    /// Redis shard has taken a step towards [`Collect`](crate::care::Task::Collect).
+    Care(crate::care::Request),
     /// To every loop, one at a time: wait until the loop has questions about the Redis memory limit. The answer is
     /// [`NodeResponse::Census`].
     Census,

@@ -7,6 +7,7 @@
 //!
 //! Open first: `service.rs`, `node.rs`, `requests.rs`.
 
+mod care_requests;
 mod config;
 mod durable;
 pub mod event_loops;
@@ -14,12 +15,13 @@ mod node;
 mod requests;
 pub mod service;
 
+pub use quorate_engine::{Effort, EngineError, Reclaim};
 pub use quorate_etcd_keyspace as ranges;
 pub use quorate_multiraft::host::{drain, readiness};
 pub use quorate_multiraft::router::{Forward, Outcome, Relay};
 pub use quorate_multiraft::{
-    Envelope, Fill, Notice, ROOT as DEFAULT_GROUP, Record, Timer, VolumeFactory, clock, directory,
-    wire,
+    Envelope, Fill, Notice, ROOT as DEFAULT_GROUP, Record, Timer, VolumeFactory, care, clock,
+    directory, wire,
 };
 pub use quorate_redis_keyspace::{
     CLOCK_MUTANTS, EVICTION_MUTANTS, FEED_MUTANTS, MUTANTS as SLOT_MUTANTS, PLACEMENT_MUTANTS,

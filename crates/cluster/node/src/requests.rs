@@ -155,6 +155,7 @@ impl<E: Engine> Models<E> {
                 self.slots.on_report(slot, reply.as_ref(), cx);
                 NodeResponse::Census(Vec::new())
             }
+            (LoopRequest::Care(request), _) => return self.care(id, request, cx),
             (LoopRequest::Drain, _) => NodeResponse::Draining(cx.drain(&mut self.owners())),
             (request, _) => unreachable!("the process has sent {request:?} to the wrong loop"),
         })

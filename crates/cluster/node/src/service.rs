@@ -192,6 +192,8 @@ pub enum NodeResponse {
     Orphans(Vec<quorate_redis::cross_shard::Orphan>),
     /// To [`LoopRequest::Census`]: the commands that the process is to send to the shards of these slots.
     Census(Vec<(Slot, quorate_redis::Command)>),
+    /// To [`LoopRequest::Care`].
+    Care(crate::care::Answer),
     /// To [`LoopRequest::Votes`].
     Votes(Votes),
     /// To [`LoopRequest::Drain`].

@@ -9,7 +9,7 @@ use quorate_kv::store::Store;
 use quorate_kv::watch::{History, Known};
 use quorate_multiraft::host::Signal;
 use quorate_multiraft::host::readiness::Vote;
-use quorate_multiraft::{self as multiraft, Context, Failure, Groups, Replica, RootState};
+use quorate_multiraft::{self as multiraft, Context, Failure, Groups, Replica, RootState, care};
 use quorate_raft::{self as raft, Index, Raft, Refusal};
 
 use crate::balancing::Balancing;
@@ -122,6 +122,16 @@ impl<E: Engine> Root<E> {
     /// See [`Replica::spread_commit`].
     pub fn spread_commit(&mut self, cx: &mut Context<'_>) {
         self.replica.spread_commit(cx);
+    }
+
+    /// See [`Replica::info`].
+    pub fn info(&self) -> care::ReplicaInfo {
+        self.replica.info(None)
+    }
+
+    /// See [`Replica::care`].
+    pub fn care(&mut self, task: care::Task) -> care::Answer {
+        self.replica.care(task)
     }
 
     /// Whether an alarm says that the members' data differ, so that nothing may change.

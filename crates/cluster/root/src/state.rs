@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use quorate_core::RequestId;
-use quorate_engine::{BatchNumber, Engine, EngineError, Size};
+use quorate_engine::{BatchNumber, Effort, Engine, EngineError, Reclaim, Size};
 use quorate_kv::auth::Principal;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Command, Query, Response, Revision};
@@ -210,6 +210,14 @@ impl<E: Engine> Storage for State<E> {
 
     fn size(&self) -> Size {
         self.store.size()
+    }
+
+    fn has_garbage(&self) -> bool {
+        self.store.has_garbage()
+    }
+
+    fn reclaim(&mut self, effort: Effort) -> Reclaim {
+        self.store.reclaim(effort)
     }
 
     fn digest(&mut self) -> Digest {

@@ -127,11 +127,12 @@ impl Face {
         })
     }
 
-    /// Nothing is left fragmented here: what is superseded is dropped as the store goes along. etcd's answer is empty.
+    /// It covers all keyspaces on this node. etcd's answer is empty.
     pub(crate) async fn defragment(
         &self,
         _: wire::DefragmentRequest,
     ) -> Result<wire::DefragmentResponse, Error> {
+        self.node.defragment().await?;
         Ok(wire::DefragmentResponse { header: None })
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::{Message, Oneof};
 use quorate_core::GroupId;
-use quorate_engine::{BatchNumber, Engine, EngineError, MemoryEngine, Size};
+use quorate_engine::{BatchNumber, Effort, Engine, EngineError, MemoryEngine, Reclaim, Size};
 use quorate_kv::ledger::{Advance, Stage};
 use quorate_kv::request::Revision;
 use quorate_kv::store::Store;
@@ -112,6 +112,14 @@ impl<E: Engine> Storage for RangeState<E> {
 
     fn size(&self) -> Size {
         self.store.size()
+    }
+
+    fn has_garbage(&self) -> bool {
+        self.store.has_garbage()
+    }
+
+    fn reclaim(&mut self, effort: Effort) -> Reclaim {
+        self.store.reclaim(effort)
     }
 
     fn digest(&mut self) -> Digest {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message as _;
 use quorate_core::{GroupId, Mutants, RequestId, UnixMillis};
-use quorate_engine::{BatchNumber, Engine, EngineError, Size, View};
+use quorate_engine::{BatchNumber, Effort, Engine, EngineError, Reclaim, Size, View};
 use quorate_multiraft::directory::{Directory, Kind};
 use quorate_multiraft::model::{
     Codec, Committed, Digest, Export, Import, StateMachine, Stop, Storage,
@@ -291,6 +291,14 @@ impl<E: Engine> Storage for SlotState<E> {
 
     fn size(&self) -> Size {
         self.store.size()
+    }
+
+    fn has_garbage(&self) -> bool {
+        self.store.next_removal().is_some_and(|due| due <= self.store.now())
+    }
+
+    fn reclaim(&mut self, effort: Effort) -> Reclaim {
+        self.store.reclaim(effort)
     }
 
     fn digest(&mut self) -> Digest {

@@ -147,6 +147,7 @@ fn response(response: &NodeResponse) -> Label {
         NodeResponse::OtherLoop(_) => "another event loop".into(),
         NodeResponse::Ranges(_) => "ranges".into(),
         NodeResponse::Clock(_)
+        | NodeResponse::Care(_)
         | NodeResponse::Census(_)
         | NodeResponse::Orphans(_)
         | NodeResponse::Votes(_)

@@ -103,8 +103,6 @@ impl<S: StateMachine> Replica<S> {
             self.maintenance.notes.push_back((batch, applied));
         }
         let size = self.state.size();
-        let bytes = size.disk_bytes + size.unflushed_bytes;
-        self.maintenance.is_over_quota = self.config.quota_bytes.is_some_and(|quota| bytes > quota);
         let is_due = size.fresh_bytes >= self.flush_bytes()
             || applied.0 - self.maintenance.flushed.0 >= self.config.flush_entries
             // What was removed makes room only once that is durable.
@@ -131,6 +129,9 @@ impl<S: StateMachine> Replica<S> {
             }
             Err(error) => self.maintenance.unwritten = Some(error),
         }
+        // After the poll, so that a write that follows a defragmentation finds the new size.
+        self.maintenance.is_over_quota =
+            self.config.quota_bytes.is_some_and(|quota| self.occupied_bytes() > quota);
     }
 
     /// This replica needs one of the oldest records of a log that is too long: writes what it needs again, in at most so many

@@ -117,7 +117,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_core::Mutants;
-use quorate_engine::{Batch, BatchNumber, Engine, EngineError, MemoryEngine, Size};
+use quorate_engine::{
+    Batch, BatchNumber, Effort, Engine, EngineError, MemoryEngine, Reclaim, Size,
+};
 
 use crate::request::{Level, Revision};
 pub use answer::{Answered, Applied, PreparedAnswer};
@@ -296,6 +298,11 @@ impl<E: Engine> Store<E> {
     /// As [`Engine::poll`].
     pub fn poll(&mut self) -> Result<BatchNumber, EngineError> {
         self.engine.poll()
+    }
+
+    /// See [`Engine::reclaim`].
+    pub fn reclaim(&mut self, effort: Effort) -> Reclaim {
+        self.engine.reclaim(effort)
     }
 
     /// How much the engine holds.

@@ -96,7 +96,9 @@ mod watches;
 use std::cell::Cell;
 
 use bytes::Bytes;
-use quorate_engine::{Batch, BatchNumber, Engine, EngineError, MemoryEngine, Size};
+use quorate_engine::{
+    Batch, BatchNumber, Effort, Engine, EngineError, MemoryEngine, Reclaim, Size,
+};
 
 use crate::command::{Command, KEY_BYTES_MAX, UnixMillis};
 use crate::feed::Feed;
@@ -623,6 +625,11 @@ impl<E: Engine> Store<E> {
         // Waiting does not help an engine that cannot flush, and deletions must go on while its disk is full.
         self.unflushed_bytes = if durable.is_ok() { self.size().unflushed_bytes } else { 0 };
         durable
+    }
+
+    /// See [`Engine::reclaim`].
+    pub fn reclaim(&mut self, effort: Effort) -> Reclaim {
+        self.engine.reclaim(effort)
     }
 
     /// How much the engine holds.

@@ -1,0 +1,46 @@
+//! Gives the [requests about disk space and integrity](quorate_multiraft::care) to the replicas of all data models.
+
+use quorate_core::RequestId;
+use quorate_engine::Engine;
+use quorate_multiraft::Context;
+use quorate_multiraft::care::{Answer, Request, Task};
+use quorate_redis::Command;
+use quorate_root::Root;
+
+use crate::node::Models;
+use crate::service::NodeResponse;
+
+impl<E: Engine> Models<E> {
+    /// Returns the answer if it is known now.
+    pub(crate) fn care(
+        &mut self,
+        id: RequestId,
+        request: Request,
+        cx: &mut Context<'_>,
+    ) -> Option<NodeResponse> {
+        let Models { roots, slots, ranges, .. } = self;
+        let answer = match request {
+            Request::List => {
+                let roots = roots.0.values().map(Root::info);
+                let all = roots.chain(slots.shards.infos()).chain(ranges.shards.infos());
+                Answer::Replicas(all.collect())
+            }
+            Request::Replica(group, task) => {
+                let answer = roots.0.get_mut(&group).map(|root| root.care(task));
+                let answer = answer
+                    .or_else(|| slots.shards.care(group, task))
+                    .or_else(|| ranges.shards.care(group, task));
+                // A Redis shard removes its garbage only through its log, and slowly while it is idle.
+                if (task, &answer) == (Task::Collect, &Some(Answer::NotYet))
+                    && let Some(own) =
+                        slots.shards.get(group).and_then(|it| it.state.store.slots().first())
+                {
+                    let refusal = slots.ask(id, own.first, Command::Tick, cx).err()?;
+                    return Some(NodeResponse::Slot(Err(refusal.into())));
+                }
+                answer.unwrap_or(Answer::Unusable)
+            }
+        };
+        Some(NodeResponse::Care(answer))
+    }
+}

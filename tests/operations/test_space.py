@@ -1,0 +1,104 @@
+"""The space of deleted data comes back in every keyspace."""
+
+import base64
+import json
+import random
+
+import pytest
+from clusters import FOUR_SHARDS, http
+from wire import Status
+
+VALUE_BYTES = 100_000
+LONG_VALUES = 60
+LONG_BYTES = LONG_VALUES * VALUE_BYTES
+SHORT_VALUES = 1000
+
+
+def b64(data):
+    return base64.b64encode(data).decode()
+
+
+def etcd(node, path, **request):
+    status, body = http(node, f"/v3/{path}", json.dumps(request).encode())
+    assert status == 200, body
+    return json.loads(body)
+
+
+def table_bytes(cluster, node):
+    """What the engines' files occupy. Files come and go meanwhile."""
+    try:
+        return sum(table.stat().st_size for table in (cluster.directory / node.name).glob("**/tables/*"))
+    except FileNotFoundError:
+        return table_bytes(cluster, node)
+
+
+class RedisKeys:
+    def __init__(self, cluster):
+        (self.node,) = cluster.start(1, (*FOUR_SHARDS, "--event-loops", "2"))
+        self.connection = cluster.connect()
+
+    def write(self, pairs):
+        for key, value in pairs:
+            assert self.connection.ask("SET", key, value) == Status("OK")
+
+    def delete(self, keys):
+        assert self.connection.ask("DEL", *keys) == len(keys)
+
+
+class EtcdKeys:
+    arguments = ()
+
+    def __init__(self, cluster):
+        (self.node,) = cluster.start(1, self.arguments)
+        if self.arguments:
+            cluster.until("the keys have shards", lambda: self.node.metric("quorate_etcd_shards ") == 2)
+
+    def write(self, pairs):
+        for first in range(0, len(pairs), 10):
+            puts = [{"request_put": {"key": b64(key), "value": b64(value)}} for key, value in pairs[first : first + 10]]
+            etcd(self.node, "kv/txn", success=puts)
+
+    def delete(self, keys):
+        deletions = [{"request_delete_range": {"key": b64(key)}} for key in keys]
+        etcd(self.node, "kv/compaction", revision=etcd(self.node, "kv/txn", success=deletions)["header"]["revision"])
+
+
+class ShardedEtcdKeys(EtcdKeys):
+    arguments = ("--shards", "2")
+
+
+def long_keys(count):
+    return [b"long %d" % number for number in range(count)]
+
+
+def fill(cluster, keys):
+    """Writes a few long values and many short ones. Returns the size of their files."""
+    keys.write([(b"short %d" % number, b"v") for number in range(SHORT_VALUES)])
+    keys.write([(key, random.randbytes(VALUE_BYTES)) for key in long_keys(LONG_VALUES)])
+    assert keys.node.command("defrag") is not None
+    size = table_bytes(cluster, keys.node)
+    assert size > LONG_BYTES
+    return size
+
+
+KEYSPACES = pytest.mark.parametrize("keyspace", [RedisKeys, EtcdKeys, ShardedEtcdKeys])
+
+
+@KEYSPACES
+def test_space_comes_back_with_defrag_and_by_itself(cluster, keyspace):
+    keys = keyspace(cluster)
+    before = fill(cluster, keys)
+    # Too little for the node to act by itself.
+    keys.delete(long_keys(3))
+    assert "Finished" in keys.node.command("defrag")
+    assert table_bytes(cluster, keys.node) < before - 2.5 * VALUE_BYTES
+    keys.delete(long_keys(LONG_VALUES)[3:])
+    cluster.until("the space is back", lambda: table_bytes(cluster, keys.node) < LONG_BYTES / 4)
+
+
+def test_defrag_waits_until_flushed_redis_keys_are_removed(cluster):
+    keys = RedisKeys(cluster)
+    fill(cluster, keys)
+    assert keys.connection.ask("FLUSHALL") == Status("OK")
+    etcd(keys.node, "maintenance/defragment")
+    assert table_bytes(cluster, keys.node) < VALUE_BYTES
