@@ -134,9 +134,13 @@ pub(crate) struct ServeArgs {
     #[arg(default_value_t = Settings::default().snapshot_count)]
     snapshot_count: u64,
 
-    /// The largest size of the store on the disk; beyond it, only requests that free space are accepted; 0 or less: no limit
+    /// The largest size of the etcd keys on the disk; beyond it, only requests that free space are accepted; 0 or less: no limit
     #[arg(long, value_name = "BYTES", env = "QUORATE_QUOTA_BACKEND_BYTES", default_value_t = 0)]
     quota_backend_bytes: i64,
+
+    /// The largest size of this node's Redis data on the disk; beyond it, the cluster refuses commands that grow it; 0: no limit
+    #[arg(long, value_name = "BYTES", env = "QUORATE_REDIS_QUOTA_BYTES", default_value_t = 0)]
+    redis_quota_bytes: u64,
 
     /// Where to be asked for metrics and health, and for nothing else, by address
     #[arg(long, value_name = "URLS", value_delimiter = ',', env = "QUORATE_LISTEN_METRICS_URLS")]
@@ -304,6 +308,7 @@ impl ServeArgs {
             max_request_bytes: self.max_request_bytes,
             snapshot_count: self.snapshot_count,
             quota_backend_bytes: u64::try_from(self.quota_backend_bytes).unwrap_or_default(),
+            redis_quota_bytes: self.redis_quota_bytes,
             client_tls: self.tls.client(),
             peer_tls: self.tls.peer(),
             tls_min_version: self.tls.tls_min_version.clone(),

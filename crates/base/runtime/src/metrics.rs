@@ -99,7 +99,7 @@ pub struct Metrics {
     pub syncs_put_off: AtomicU64,
     /// Locked once for each connection, and when the metrics are read.
     peers: Mutex<BTreeMap<NodeId, Arc<PeerBytes>>>,
-    /// How many logs have no room.
+    /// How many logs have no room. The stores count as one more.
     full_logs: AtomicU32,
     /// The syncs of the log.
     pub syncs: Durations,
@@ -123,14 +123,14 @@ impl Metrics {
         peers.entry(peer).or_default().clone()
     }
 
-    /// Whether there is no room for more of the log than what is under way: the moment to take no more writes from
+    /// Whether there is no room on the disk for more than what is under way: the moment to take no more writes from
     /// clients.
     pub fn is_disk_full(&self) -> bool {
         self.full_logs.load(Ordering::Relaxed) > 0
     }
 
-    /// A log has run out of room, or has room again.
-    pub(crate) fn note_disk_full(&self, is_full: bool) {
+    /// A log or the stores have run out of room, or have room again. Each of them reports only changes.
+    pub fn note_disk_full(&self, is_full: bool) {
         if is_full {
             self.full_logs.fetch_add(1, Ordering::Relaxed);
         } else {

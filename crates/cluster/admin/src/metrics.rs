@@ -9,6 +9,7 @@ pub mod grpc;
 mod process;
 mod scrape;
 mod shards;
+mod storage;
 mod vitals;
 
 use std::borrow::Cow;
@@ -102,6 +103,7 @@ pub(crate) async fn open_metrics(endpoints: &Endpoints) -> Result<String, Error>
     registry.register_collector(Box::new(shards::Ranges(ranges)));
     registry.register_collector(Box::new(shards::CriticalZones(critical_zones)));
     registry.register_collector(Box::new(vitals::VitalsMetrics(vitals.clone())));
+    registry.register_collector(Box::new(storage::StorageMetrics(vitals.clone())));
     let mut text = String::with_capacity(16 * 1024);
     text::encode(&mut text, &registry).expect("a string takes what is written to it");
     Ok(text.lines().flat_map(|line| [with_bound_last(line), "\n".into()]).collect())

@@ -150,7 +150,7 @@ pub(crate) async fn probe(
 }
 
 /// The first alarm that concerns this node and is of a kind, as far as the node knows. Alarms of other members
-/// concern it too, except for their full disks.
+/// concern it too, except for their full disks. The alarms of single keyspaces leave the node healthy.
 async fn raised(
     endpoints: &Endpoints,
     is_of_kind: impl Fn(Alarm) -> bool,
@@ -158,7 +158,10 @@ async fn raised(
     let members = endpoints.node.members(false).await?.members;
     let mut raised = members.iter().flat_map(|member| {
         let is_own = member.node == endpoints.member;
-        member.info.alarms().filter(move |alarm| is_own || *alarm != Alarm::DiskFull)
+        member
+            .info
+            .alarms()
+            .filter(move |alarm| alarm.as_etcd() == *alarm || (is_own && *alarm == Alarm::DiskFull))
     });
     Ok(raised.find(|alarm| is_of_kind(*alarm)))
 }
@@ -166,7 +169,7 @@ async fn raised(
 /// etcd's name for an alarm.
 fn name_of(alarm: Alarm) -> &'static str {
     match alarm {
-        Alarm::NoSpace | Alarm::DiskFull => "NOSPACE",
+        Alarm::NoSpace | Alarm::DiskFull | Alarm::OverQuota(_) => "NOSPACE",
         Alarm::Corrupt => "CORRUPT",
     }
 }

@@ -101,6 +101,11 @@ impl NodeClient {
         self.user.as_ref()
     }
 
+    /// Whether this node's own disk is full.
+    pub fn is_disk_full(&self) -> bool {
+        self.runtime.is_disk_full()
+    }
+
     /// The limits for reading long answers.
     pub fn readers(&self) -> &StoreReaders {
         &self.readers

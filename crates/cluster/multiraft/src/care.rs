@@ -5,7 +5,7 @@
 use quorate_core::GroupId;
 
 use crate::directory::Kind;
-use crate::model::{Effort, Reclaim, StateMachine};
+use crate::model::{Effort, Reclaim, Size, StateMachine};
 use crate::{Model, Replica, Shards};
 
 /// A request to an event loop.
@@ -50,12 +50,21 @@ pub struct ReplicaInfo {
     pub group: GroupId,
     /// Its data model; none for root.
     pub kind: Option<Kind>,
+    /// The space that its state occupies.
+    pub size: Size,
+    /// Whether its last flush or merge has failed for lack of space.
+    pub is_disk_full: bool,
 }
 
 impl<S: StateMachine> Replica<S> {
     /// Describes the replica.
     pub fn info(&self, kind: Option<Kind>) -> ReplicaInfo {
-        ReplicaInfo { group: self.group, kind }
+        ReplicaInfo {
+            group: self.group,
+            kind,
+            size: self.state.size(),
+            is_disk_full: self.is_disk_full(),
+        }
     }
 
     /// Does a task.

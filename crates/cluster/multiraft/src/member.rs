@@ -8,6 +8,8 @@ use quorate_core::NodeId;
 use quorate_placement::balancer::{self, Health, Zone};
 use quorate_raft::{Membership, Standing};
 
+use crate::directory::Kind;
+
 /// What is known of a member beside its vote.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct MemberInfo {
@@ -76,7 +78,12 @@ pub enum Alarm {
     Corrupt,
     /// Its disk is full. To clients this is [`Alarm::NoSpace`]; other members have room, and go on.
     DiskFull,
+    /// Its replicas of a data model exceed their quota. To clients this is [`Alarm::NoSpace`]; other keyspaces go on.
+    OverQuota(Kind),
 }
+
+/// The number of [`Alarm::OverQuota`] is this plus the kind.
+const OVER_QUOTA: i32 = 2000;
 
 impl Alarm {
     /// Its number in what is kept of a member, and for those that etcd has in its protocol.
@@ -86,15 +93,32 @@ impl Alarm {
             Alarm::Corrupt => 2,
             // Far from those that etcd may yet give.
             Alarm::DiskFull => 1001,
+            Alarm::OverQuota(kind) => OVER_QUOTA + i32::from(kind.0),
+        }
+    }
+
+    /// The alarm of etcd that clients see in its place.
+    pub fn as_etcd(self) -> Alarm {
+        match self {
+            Alarm::NoSpace | Alarm::DiskFull | Alarm::OverQuota(_) => Alarm::NoSpace,
+            Alarm::Corrupt => Alarm::Corrupt,
         }
     }
 
     /// The alarm with this number.
     pub fn from_number(number: i32) -> Option<Alarm> {
+        let kind = number.checked_sub(OVER_QUOTA).and_then(|kind| u8::try_from(kind).ok());
         [Alarm::NoSpace, Alarm::Corrupt, Alarm::DiskFull]
             .into_iter()
+            .chain(kind.map(|kind| Alarm::OverQuota(Kind(kind))))
             .find(|alarm| alarm.number() == number)
     }
+}
+
+/// Whether any member of root has raised an alarm.
+pub(crate) fn is_raised(root: &Membership, alarm: Alarm) -> bool {
+    let mut infos = root.members.values().map(|it| MemberInfo::decode_or_default(&it.context));
+    infos.any(|info| info.alarm_numbers.contains(&alarm.number()))
 }
 
 /// Where peers reach the members of root.

@@ -74,6 +74,8 @@ pub struct Replica<S: StateMachine> {
     stalled: Option<EngineError>,
     /// Whether committed entries wait because the storage was saturated.
     pub(crate) is_throttled: bool,
+    /// Whether some member exceeds the quota of the keyspace.
+    pub(crate) is_keyspace_full: bool,
     /// The entry that this version cannot apply, and why. A replica that skipped it would differ from the others.
     halted: Option<(Index, String)>,
     transfers: Transfers<S>,
@@ -127,6 +129,7 @@ impl<S: StateMachine> Replica<S> {
             failed: None,
             stalled: None,
             is_throttled: false,
+            is_keyspace_full: false,
             halted: None,
             transfers: Transfers::default(),
             maintenance: Maintenance::beginning(applied.index),

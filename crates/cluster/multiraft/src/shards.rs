@@ -9,6 +9,7 @@
 mod leadership;
 mod lifecycle;
 pub(crate) mod members;
+mod quota;
 mod sizes;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -73,6 +74,7 @@ pub struct Shards<M: Model> {
     has_pending: bool,
     unread: Option<EngineError>,
     halted: Option<String>,
+    quota: quota::Quota,
     ticks: u64,
 }
 
@@ -94,6 +96,7 @@ impl<M: Model> Shards<M> {
             has_pending: false,
             unread: None,
             halted: None,
+            quota: quota::Quota::default(),
             ticks: 0,
         }
     }
@@ -151,6 +154,7 @@ impl<M: Model> Shards<M> {
 
     /// The next thing for the model to handle.
     pub fn next_event(&mut self, cx: &mut Context<'_>) -> Option<Event<M>> {
+        self.follow_quota(cx.host);
         loop {
             match self.events.pop_front()? {
                 Event::Request { group, origin, ref command }

@@ -36,7 +36,7 @@ const TRY_EVERY: Duration = Duration::from_millis(50);
 #[derive(Clone, Debug)]
 pub(crate) struct MembershipService {
     node: NodeClient,
-    me: NodeId,
+    pub(crate) me: NodeId,
     cluster: u64,
     /// Reaches nodes that speak TLS.
     pub(crate) dialer: Option<Dialer>,

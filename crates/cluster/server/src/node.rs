@@ -274,6 +274,7 @@ async fn run(
     let barrier = auth_barrier::start(membership.clone(), client.clone(), !ports.redis.is_empty());
     membership.clone().serve(enquired, changes);
     tokio::spawn(self::callers(&config, &node_identity, membership.clone()).serve(called));
+    crate::space::start(&config, &client, &membership, &metrics, &vitals);
     let manager = ServiceManager::start(&membership, &vitals);
     let (clock, clocks) = (membership.clock, membership.clone().tell_clocks());
     let maintenance =

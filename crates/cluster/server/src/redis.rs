@@ -7,14 +7,16 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use quorate_api_redis::keyspace::{
-    Asking, Keyspace, Member, MemberId, Shard, Topology, Unavailable,
+    Asking, DISK_FULL, Keyspace, Member, MemberId, OVER_QUOTA, Shard, Topology, Unavailable,
 };
 use quorate_api_redis::{Config as ApiConfig, Port, Service};
 use quorate_core::NodeId;
 use quorate_frontend::listener::{ClientListener, KeepAlive};
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::password::Passwords;
+use quorate_node::directory::Kind;
 use quorate_node::error::Error;
+use quorate_node::service::Alarm;
 use quorate_redis::{Command, Reply, Slot};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
@@ -108,6 +110,19 @@ struct NodeKeyspace {
 }
 
 impl NodeKeyspace {
+    /// Whether the quota or a disk is used up. The leader that has refused may have known of the alarm before this node.
+    async fn why_no_space(&self) -> Unavailable {
+        let is_over_quota = async |is_linearizable| {
+            let members = self.client.members(is_linearizable).await;
+            let mut members = members.iter().flat_map(|it| &it.members);
+            members.any(|member| member.info.alarms().any(|it| it == Alarm::OverQuota(Kind::SLOTS)))
+        };
+        let is_quota = !self.client.is_disk_full()
+            && (is_over_quota(false).await || is_over_quota(true).await);
+        let why = if is_quota { OVER_QUOTA } else { DISK_FULL };
+        Unavailable::NotDone(format!("{why}, and only reads and deletions are accepted"))
+    }
+
     async fn look(&self, me: NodeId, log: &mut ShardLog) -> Result<(), Error> {
         let mut shards = self.client.shards().await?;
         if shards.is_empty() {
@@ -151,7 +166,11 @@ impl NodeKeyspace {
 impl Keyspace for NodeKeyspace {
     fn ask(&self, slot: Slot, command: Command) -> Asking<'_, Reply> {
         Box::pin(async move {
-            let reply = self.client.command_slot(slot, command).await.map_err(unavailable)?;
+            let reply = match self.client.command_slot(slot, command).await {
+                // Boxed, so that the future of every other command stays small.
+                Err(Error::NoSpace) => return Err(Box::pin(self.why_no_space()).await),
+                outcome => outcome.map_err(unavailable)?,
+            };
             if let Reply::Moved(_) = reply {
                 self.is_old.notify_one();
             }

@@ -35,7 +35,7 @@ impl Face {
         }
         let before = self.node.members(true).await?.members;
         // Of no alarm, or of one that etcd has not, there is none.
-        let named = Alarm::from_number(request.alarm).filter(|alarm| *alarm != Alarm::DiskFull);
+        let named = Alarm::from_number(request.alarm).filter(|alarm| alarm.as_etcd() == *alarm);
         let is_of_all = request.member_id == ALL_MEMBERS;
         let is_meant = |member: u64| is_of_all || member == request.member_id;
         let of_kind = |alarm: &wire::AlarmMember| named.is_none_or(|of| alarm.alarm == of.number());
@@ -52,11 +52,11 @@ impl Face {
                     false => vec![request.member_id],
                 };
                 let alarm = |member_id| wire::AlarmMember { member_id, alarm: alarm.number() };
-                self.set_alarms(meant.into_iter().map(alarm).collect(), true).await?
+                self.set_alarms(meant.into_iter().map(alarm).collect(), true, &before).await?
             }
             (AlarmAction::Deactivate, _) => {
                 let meant = raised.filter(|alarm| is_meant(alarm.member_id)).collect();
-                self.set_alarms(meant, false).await?
+                self.set_alarms(meant, false, &before).await?
             }
         };
         let status = self.node.status().await?;
@@ -67,12 +67,16 @@ impl Face {
         &self,
         alarms: Vec<wire::AlarmMember>,
         is_raised: bool,
+        members: &[Member],
     ) -> Result<Vec<wire::AlarmMember>, Error> {
         for wire::AlarmMember { member_id, alarm } in &alarms {
             let alarm = Alarm::from_number(*alarm);
-            // Clients see the alarm for a full disk as NOSPACE.
-            let hidden =
-                Some(Alarm::DiskFull).filter(|_| alarm == Some(Alarm::NoSpace) && !is_raised);
+            // An alarm is cleared with all others that clients see under its name.
+            let own = members.iter().filter(|member| member.node.0 == *member_id && !is_raised);
+            let hidden: Vec<Alarm> = own
+                .flat_map(|member| member.info.alarms())
+                .filter(|it| Some(it.as_etcd()) == alarm && Some(*it) != alarm)
+                .collect();
             for alarm in alarm.into_iter().chain(hidden) {
                 let change = MemberChange::SetAlarm { node: NodeId(*member_id), alarm, is_raised };
                 self.leading_node.change_members(change).await?;
@@ -205,7 +209,7 @@ fn alarms(members: &[Member]) -> Vec<wire::AlarmMember> {
     let mut all = Vec::new();
     for member in members {
         for alarm in member.info.alarms() {
-            let known = if alarm == Alarm::DiskFull { Alarm::NoSpace } else { alarm };
+            let known = alarm.as_etcd();
             let alarm = wire::AlarmMember { member_id: member.node.0, alarm: known.number() };
             if !all.contains(&alarm) {
                 all.push(alarm);

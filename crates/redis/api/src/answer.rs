@@ -291,7 +291,8 @@ pub(crate) fn aborted(refusal: Refusal) -> Value {
 pub(crate) fn unavailable(error: &Unavailable) -> Value {
     match error {
         Unavailable::NotDone(why) => {
-            Value::error(format!("CLUSTERDOWN {why}; the command did not happen"))
+            let code = error.lasting_code().unwrap_or("CLUSTERDOWN");
+            Value::error(format!("{code} {why}; the command did not happen"))
         }
         Unavailable::Unknown(why) => {
             Value::error(format!("ERR {why}; the command may have happened"))

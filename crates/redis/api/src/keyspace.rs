@@ -83,7 +83,22 @@ pub enum Unavailable {
     Unknown(String),
 }
 
+/// The reason of an [`Unavailable::NotDone`] if a node's disk is full.
+pub const DISK_FULL: &str = "the disk is full";
+/// The reason if a node exceeds the keyspace's quota.
+pub const OVER_QUOTA: &str = "the keyspace has reached its quota";
+
+/// The reasons that last until an operator acts, each with the error code that Redis has for such a state. A reason is known by
+/// its text, because the coordinator of a transaction passes on only that.
+const LASTING: [(&str, &str); 2] = [(DISK_FULL, "MISCONF"), (OVER_QUOTA, "OOM")];
+
 impl Unavailable {
+    /// The error code, if it is of no use to send the command again soon. Other commands may succeed meanwhile.
+    pub(crate) fn lasting_code(&self) -> Option<&'static str> {
+        let Unavailable::NotDone(why) = self else { return None };
+        LASTING.iter().find(|(reason, _)| why.contains(reason)).map(|(_, code)| *code)
+    }
+
     /// Whether the command was refused because some member does not know it yet. Then no such command has ever happened.
     pub(crate) fn is_before_upgrade(&self) -> bool {
         matches!(self, Unavailable::NotDone(why) if why.contains(BEFORE_UPGRADE))

@@ -210,6 +210,7 @@ impl Pipeline {
         let site = self.parts[0].site.unwrap_or(ScriptSite::Coordinator);
         match keyspace.transact(batch(&self.parts[..count]), site).await {
             Err(error) if error.is_before_upgrade() => self.has_transactions = false,
+            Err(error) if error.lasting_code().is_some() && count > 1 => self.batch_max = 1,
             // A limit of one command, or of all together, must not fail the others.
             Ok(Reply::Refused(_)) if count > 1 => self.batch_max = count.div_ceil(4),
             reply => {
@@ -242,15 +243,19 @@ impl Pipeline {
     }
 
     fn fail(&mut self, part: &Part, error: &Unavailable) {
-        self.has_failed_write |= !part.command.is_read() && !error.is_before_upgrade();
+        self.has_failed_write |=
+            !part.command.is_read() && !error.is_before_upgrade() && error.lasting_code().is_none();
         *self.outcome(part.place) = Some(Outcome::Failed(error.clone()));
     }
 
     /// Takes the reply to a batch in. What has no reply did not happen, and is left. Returns a slot that has moved.
     fn take(&mut self, parts: Vec<Part>, reply: Result<Reply, Unavailable>) -> Option<Slot> {
         let (only, several) = match reply {
-            // One command that is too new for the cluster must not fail the others.
-            Err(error) if error.is_before_upgrade() && parts.len() > 1 => {
+            // One command that is too new for the cluster, or needs space, must not fail the others.
+            Err(error)
+                if (error.is_before_upgrade() || error.lasting_code().is_some())
+                    && parts.len() > 1 =>
+            {
                 self.batch_max = 1;
                 (None, Vec::new())
             }

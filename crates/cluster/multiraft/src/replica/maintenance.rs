@@ -69,9 +69,14 @@ impl Maintenance {
 }
 
 impl<S: StateMachine> Replica<S> {
-    /// Whether, at the last tick, the disk had no space left or the state was larger than its quota.
+    /// Whether the disk has no space left, or the state or its keyspace exceeds a quota. A model then refuses what grows data.
     pub fn is_full(&self) -> bool {
-        self.maintenance.is_full || self.maintenance.is_over_quota
+        self.is_disk_full() || self.is_over_quota() || self.is_keyspace_full
+    }
+
+    /// Whether the disk had no space left at the last tick.
+    pub(crate) fn is_disk_full(&self) -> bool {
+        self.maintenance.is_full
     }
 
     /// Whether the state was larger than its quota at the last tick.

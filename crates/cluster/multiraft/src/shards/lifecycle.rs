@@ -158,7 +158,7 @@ impl<M: Model> Shards<M> {
         if !cx.host.groups.contains(&group) {
             cx.host.groups.push(group);
         }
-        let replica = Replica::recover(
+        let mut replica = Replica::recover(
             group,
             self.config.clone(),
             durable,
@@ -166,6 +166,7 @@ impl<M: Model> Shards<M> {
             Some(M::REPLY.encode),
             cx,
         );
+        replica.is_keyspace_full = self.quota.is_exceeded;
         self.replicas.insert(group, replica);
         self.volumes.inventory().factory.note_kind(group, M::KIND);
         self.leadership.insert(group, Leadership::new(self.ticks));

@@ -1,0 +1,42 @@
+//! The metrics of the data on a node's disk.
+
+use std::fmt;
+
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::gauge::ConstGauge;
+use quorate_frontend::vitals::{KeyspaceSize, Vitals};
+
+#[derive(Debug)]
+pub(super) struct StorageMetrics(pub(super) Vitals);
+
+impl StorageMetrics {
+    fn by_keyspace(
+        &self,
+        encoder: &mut DescriptorEncoder,
+        name: &str,
+        help: &str,
+        bytes_of: fn(&KeyspaceSize) -> Option<u64>,
+    ) -> fmt::Result {
+        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        for (keyspace, size) in self.0.keyspaces.borrow().iter() {
+            if let Some(bytes) = bytes_of(size) {
+                let gauge = ConstGauge::new(i64::try_from(bytes).unwrap_or(i64::MAX));
+                gauge.encode(family.encode_family(&[("keyspace", *keyspace)])?)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Collector for StorageMetrics {
+    fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
+        let help = "What this node's replicas of a keyspace occupy: what its quota limits";
+        self.by_keyspace(&mut encoder, "quorate_keyspace_size_bytes", help, |it| {
+            Some(it.used_bytes)
+        })?;
+        let help = "What this node's replicas of a keyspace may occupy";
+        self.by_keyspace(&mut encoder, "quorate_keyspace_quota_bytes", help, |it| it.quota_bytes)
+    }
+}

@@ -1,0 +1,120 @@
+"""A quota or a full disk gives a clear error, and deleting data ends it."""
+
+import os
+import random
+import re
+import subprocess
+from pathlib import Path
+
+import pytest
+from clusters import FOUR_SHARDS, http
+from nodes import WITHIN_S
+from wire import Error, Status
+
+RUNBOOK = Path(__file__).parents[2] / "docs/operate/space.md"
+VALUE_BYTES = 100_000
+QUOTA_BYTES = 2_000_000
+OK = Status("OK")
+# Two files of the log, the reserve, and about 15 MiB of data.
+DISK_MIB = 192
+
+
+def write_until_refused(cluster, connection):
+    """Returns the error, and the keys that were written."""
+    keys, replies = [], [OK]
+
+    def is_refused():
+        for _ in range(5):
+            key = f"cache:{len(keys)}"
+            replies.append(connection.ask("SET", key, random.randbytes(VALUE_BYTES)))
+            if replies[-1] != OK:
+                return True
+            keys.append(key)
+        return False
+
+    cluster.until("a write is refused", is_refused)
+    return replies[-1].text, keys
+
+
+def check_that_only_growth_is_refused(connection, keys, refusal):
+    others = [f"other:{number}" for number in range(8)]
+    for command in [
+        ("MSET", *(word for key in others for word in (key, "v"))),
+        ("EVAL", "return redis.call('SET', KEYS[1], 'v')", 1, "other:0"),
+        ("LPUSH", "other:0", "v"),
+    ]:
+        reply = connection.ask(*command)
+        assert isinstance(reply, Error) and reply.text.startswith(refusal), (command, reply)
+    assert connection.ask("EXISTS", *others) == 0
+    # One pipeline, within a shard and across shards. It frees nothing, so that the state lasts.
+    commands = [("SET", "{a}new", "v"), ("DEL", "{a}small"), ("SET", "{b}new", "v"), ("DEL", "{b}small"), ("STRLEN", keys[0])]
+    replies = [reply.text[: len(refusal)] if isinstance(reply, Error) else reply for reply in connection.pipeline(commands)]
+    assert replies == [refusal, 1, refusal, 1, VALUE_BYTES]
+
+
+def test_the_redis_quota_of_one_member_stops_only_redis_writes_until_keys_are_deleted(cluster):
+    quota = {"QUORATE_REDIS_QUOTA_BYTES": str(QUOTA_BYTES)}
+    first, second, third = cluster.start(3, (*FOUR_SHARDS, "--event-loops", "2"), lambda index: quota if index == 2 else {})
+    connection = cluster.connect(first)
+    assert connection.ask("MSET", "{a}small", "v", "{b}small", "v") == OK
+    error, keys = write_until_refused(cluster, connection)
+    refusal = "OOM the keyspace has reached its quota"
+    assert error.startswith(refusal)
+    assert len(keys) * VALUE_BYTES > QUOTA_BYTES * 0.8
+    assert second.command("alarm", "list") == f"memberID:{third.member_id()} alarm:NOSPACE \n"
+    assert third.metric("quorate_keyspace_size_bytes") > third.metric("quorate_keyspace_quota_bytes") == QUOTA_BYTES
+
+    def is_refused_by_all_shards():
+        return all(isinstance(connection.ask("SET", f"probe:{number}", "v"), Error) for number in range(32))
+
+    cluster.until("all leaders know of the alarm", is_refused_by_all_shards)
+    check_that_only_growth_is_refused(connection, keys, refusal)
+    assert third.command("put", "etcd key", "v") is not None
+    assert http(third, "/health")[0] == 200
+
+    assert connection.ask("DEL", *keys[10:]) == len(keys) - 10
+    cluster.until("the alarm ends by itself", lambda: second.command("alarm", "list") == "")
+    cluster.until("writes are accepted", lambda: connection.ask("SET", "again", "v") == OK)
+
+
+def on_a_small_disk(cluster):
+    """Has the first node mount a small disk as its data directory. The mount is its own, and ends with it."""
+    if subprocess.run(["unshare", "-rm", "true"], check=False).returncode != 0:
+        pytest.skip("this user may not mount a small disk")
+    data, program = cluster.directory / "n1", cluster.directory / "on-a-small-disk"
+    data.mkdir()
+    program.write_text(f"""#!/bin/sh
+[ "$1" = serve ] || exec '{cluster.binary}' "$@"
+exec unshare -rm sh -c 'mount -t tmpfs -o size={DISK_MIB}m small "$0" && exec "$@"' '{data}' '{cluster.binary}' "$@"
+""")
+    program.chmod(0o755)
+    cluster.binary = str(program)
+
+
+def test_the_runbook_for_a_full_disk(cluster, binary):
+    on_a_small_disk(cluster)
+    (node,) = cluster.start(1, FOUR_SHARDS)
+    log = Path(f"/proc/{node.process.pid}/root{cluster.directory}/n1/log")
+    cluster.until("the log has its next file", lambda: any(log.glob("next*")))
+    connection = cluster.connect()
+    assert connection.ask("MSET", "{a}small", "v", "{b}small", "v", "kept", "v") == OK
+    assert node.command("put", "old/key", "v") and node.command("put", "kept", "v")
+    error, keys = write_until_refused(cluster, connection)
+    refusal = "MISCONF the disk is full"
+    assert error.startswith(refusal)
+    check_that_only_growth_is_refused(connection, keys, refusal)
+    assert node.command("put", "new", "v") is None
+    cluster.until("the alarm is raised", lambda: "NOSPACE" in node.command("alarm", "list"))
+
+    (tools := cluster.directory / "bin").mkdir()
+    (tools / "quorate").symlink_to(binary)
+    environment = os.environ | {"PATH": f"{tools}:{os.environ['PATH']}", "QUORATE_ENDPOINTS": f"127.0.0.1:{node.port}"}
+    commands = re.search(r"## A full disk.*?```sh\n(.*?)```", RUNBOOK.read_text(), re.DOTALL)[1]
+    for command in commands.replace("6379", str(node.redis_port)).splitlines():
+        subprocess.run(["bash", "-o", "pipefail", "-c", command], env=environment, check=True, timeout=WITHIN_S)
+
+    assert node.command("alarm", "list") == ""
+    assert connection.ask("KEYS", "*") == [b"kept"]
+    assert node.command("get", "", "--prefix", "--keys-only").split() == ["kept"]
+    for key in keys[: len(keys) // 2]:
+        assert connection.ask("SET", key, random.randbytes(VALUE_BYTES)) == OK
