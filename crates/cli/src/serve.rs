@@ -216,11 +216,11 @@ pub(crate) struct ServeArgs {
     #[arg(default_value_t = Settings::default().auto_compaction_retention)]
     auto_compaction_retention: String,
 
-    /// How often the leader compares the members' data; 0: never
+    /// How often replicas are compared, and their files checked; 0: never
     ///
-    /// Each member reads all of its data for that, in the background. If a member's data differs from that of the majority,
-    /// the leader raises the alarm CORRUPT for it, and the cluster refuses changes until the alarm is cleared. In etcd this
-    /// check is off by default; here it is on, because corruption is otherwise never noticed.
+    /// Each member reads all of its data for that, in the background. A damaged replica is replaced. If a member's etcd keys
+    /// differ from those of the majority, the leader raises the alarm CORRUPT for it, and the cluster refuses changes until the
+    /// alarm is cleared. In etcd this check is off by default; here it is on, because corruption is otherwise never noticed.
     #[arg(long, value_name = "TIME", env = "QUORATE_CORRUPT_CHECK_TIME")]
     #[arg(default_value_t = Settings::default().corrupt_check_time)]
     corrupt_check_time: String,

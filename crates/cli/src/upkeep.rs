@@ -21,7 +21,7 @@ const DEFRAGMENTED_WITHIN: Duration = Duration::from_secs(3600);
 /// List and clear alarms
 #[derive(Debug, Args)]
 #[command(
-    after_help = "A node raises NOSPACE when it has no room, and the leader CORRUPT when a member's data differs. Most \
+    after_help = "A node raises NOSPACE when it has no room, and CORRUPT when its data is damaged or differs. Most \
 alarms end by themselves."
 )]
 pub(crate) struct AlarmArgs {

@@ -29,7 +29,7 @@ use bytes::Bytes;
 use thiserror::Error;
 
 pub use disk::DiskSpace;
-pub use lsm::{EngineOptions, FlushObserver, Limits, LsmEngine, Resources};
+pub use lsm::{EngineOptions, FlushObserver, Limits, LsmEngine, Resources, Scrub};
 pub use memory::{MemoryDisk, MemoryEngine};
 pub use reclaim::{Effort, Reclaim};
 
@@ -182,6 +182,12 @@ pub trait Engine: View + Sized + 'static {
     /// [merges](Size::is_merging) no more. An engine that keeps no such values has nothing to do.
     fn reclaim(&mut self, _effort: Effort) -> Reclaim {
         Reclaim::done()
+    }
+
+    /// The check of the file with the highest number below this one, if there is such a file. New files get higher numbers, so a
+    /// walk down from [`u64::MAX`] ends however much is written.
+    fn scrub(&self, _below: u64) -> Option<Scrub> {
+        None
     }
 
     /// Begins to fill another map. One that was begun before and not adopted is dropped.

@@ -150,7 +150,7 @@ pub(crate) async fn probe(
 }
 
 /// The first alarm that concerns this node and is of a kind, as far as the node knows. Alarms of other members
-/// concern it too, except for their full disks. The alarms of single keyspaces leave the node healthy.
+/// concern it too, except for their full disks. The alarms of single keyspaces and replicas leave the node healthy.
 async fn raised(
     endpoints: &Endpoints,
     is_of_kind: impl Fn(Alarm) -> bool,
@@ -170,7 +170,7 @@ async fn raised(
 fn name_of(alarm: Alarm) -> &'static str {
     match alarm {
         Alarm::NoSpace | Alarm::DiskFull | Alarm::OverQuota(_) => "NOSPACE",
-        Alarm::Corrupt => "CORRUPT",
+        Alarm::Corrupt | Alarm::Damaged => "CORRUPT",
     }
 }
 

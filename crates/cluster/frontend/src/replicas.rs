@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use quorate_node::care::{Answer, ReplicaInfo, Request, Task};
+use quorate_node::care::{Answer, Position, ReplicaInfo, Request, Task};
 use quorate_node::error::Error;
 use quorate_node::event_loops::LoopRequest;
 use quorate_node::service::{NodeResponse, RequestBody};
@@ -69,6 +69,14 @@ impl NodeClient {
 }
 
 impl LocalReplica {
+    /// Where the replica stands in its group; none if it is unusable.
+    pub async fn position(&self) -> Option<Position> {
+        match self.ask(Task::Position).await {
+            Answer::Position(position) => Some(position),
+            _ => None,
+        }
+    }
+
     /// Has the replica do a task. It counts as unusable if the node cannot be asked.
     pub async fn ask(&self, task: Task) -> Answer {
         let request = Request::Replica(self.info.group, task);

@@ -2,11 +2,15 @@
 //!
 //! The process has the clock, the threads and all event loops, so it decides when. A replica answers each [`Task`] immediately.
 
-use quorate_core::GroupId;
+mod parcel;
+
+use quorate_core::{GroupId, NodeId};
+use quorate_raft::Index;
 
 use crate::directory::Kind;
-use crate::model::{Effort, Reclaim, Size, StateMachine};
-use crate::{Model, Replica, Shards};
+use crate::model::{Digest, Effort, EngineError, Reclaim, Scrub, Size, StateMachine};
+use crate::{Context, Model, Replica, Shards};
+pub use parcel::Parcel;
 
 /// A request to an event loop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,7 +21,7 @@ pub enum Request {
     Replica(GroupId, Task),
 }
 
-/// What one replica is asked. Each task also has the next tick visit it.
+/// What one replica is asked. A task that may change it has the next tick visit it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Task {
     /// Say whether the state is usable, with [`Answer::Done`].
@@ -26,6 +30,17 @@ pub enum Task {
     Collect,
     /// Free the space of deleted data. The answer is [`Answer::Reclaiming`].
     Reclaim(Effort),
+    /// Give the [check](Answer::Scrub) of the file with the highest number below this one, or say [`Answer::Done`].
+    Scrub(u64),
+    /// Say how far the replica is, with [`Answer::Position`].
+    Position,
+    /// Give the [digest](Answer::Digest) of the state after an entry. After [`Answer::NotYet`] the task must be repeated, or
+    /// ended with [`Task::ForgetDigest`].
+    DigestAt(Index),
+    /// The digest is no longer wanted.
+    ForgetDigest(Index),
+    /// Give the state up and fetch another, because a majority of the voters has another digest.
+    Replace,
 }
 
 /// The answer to a [`Request`].
@@ -41,6 +56,36 @@ pub enum Answer {
     NotYet,
     /// A reclaim has begun.
     Reclaiming(Reclaim),
+    /// The check of one file, for the process to run.
+    Scrub(Parcel<Scrub>),
+    /// How far the replica is.
+    Position(Position),
+    /// A digest, for the process to compute.
+    Digest(Parcel<Digest>),
+    /// The replica has applied later entries.
+    Passed,
+}
+
+/// Where a replica stands in its group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Position {
+    /// The newest entry whose effect is in its state.
+    pub applied: Index,
+    /// Whether it leads.
+    pub is_leader: bool,
+    /// The voters of its group.
+    pub voters: Vec<NodeId>,
+}
+
+/// The last time that a replica has found its state damaged.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Damage {
+    /// How often that has happened since the replica started.
+    pub count: u64,
+    /// What it has found.
+    pub error: EngineError,
+    /// Whether a snapshot has replaced the state.
+    pub is_repaired: bool,
 }
 
 /// One replica.
@@ -54,6 +99,8 @@ pub struct ReplicaInfo {
     pub size: Size,
     /// Whether its last flush or merge has failed for lack of space.
     pub is_disk_full: bool,
+    /// Its last damage.
+    pub damage: Option<Damage>,
 }
 
 impl<S: StateMachine> Replica<S> {
@@ -64,20 +111,37 @@ impl<S: StateMachine> Replica<S> {
             kind,
             size: self.state.size(),
             is_disk_full: self.is_disk_full(),
+            damage: self.damage(),
         }
     }
 
     /// Does a task.
-    pub fn care(&mut self, task: Task) -> Answer {
-        if self.why_unusable().is_some() || self.state.is_retained() {
-            return Answer::Unusable;
-        }
+    pub fn care(&mut self, task: Task, cx: &mut Context<'_>) -> Answer {
         match task {
+            Task::ForgetDigest(index) => {
+                self.forget_digest(index);
+                Answer::Done
+            }
+            _ if self.why_unusable().is_some() || self.state.is_retained() => Answer::Unusable,
             Task::Collect if self.state.has_garbage() => Answer::NotYet,
             Task::Wake | Task::Collect => Answer::Done,
             Task::Reclaim(effort) => {
                 self.state.commit(None);
                 Answer::Reclaiming(self.state.reclaim(effort))
+            }
+            Task::Scrub(below) => {
+                self.state.scrub(below).map_or(Answer::Done, |it| Answer::Scrub(Parcel::new(it)))
+            }
+            Task::Position => Answer::Position(Position {
+                applied: self.applied(),
+                is_leader: self.raft.is_leader(),
+                voters: self.raft.membership().voters().iter().copied().collect(),
+            }),
+            Task::DigestAt(index) => self.digest_at(index),
+            Task::Replace => {
+                let why = "its data differs from that of the majority".into();
+                self.fail(EngineError::Corrupt { what: "the replica".into(), why }, cx);
+                Answer::Done
             }
         }
     }
@@ -90,8 +154,11 @@ impl<M: Model> Shards<M> {
     }
 
     /// Has a replica do a task. None if it is not one of these.
-    pub fn care(&mut self, group: GroupId, task: Task) -> Option<Answer> {
-        let answer = self.get_mut(group)?.care(task);
+    pub fn care(&mut self, group: GroupId, task: Task, cx: &mut Context<'_>) -> Option<Answer> {
+        if let Task::Scrub(_) | Task::Position | Task::DigestAt(_) | Task::ForgetDigest(_) = task {
+            return Some(self.get_mut(group)?.care(task, cx));
+        }
+        let answer = self.with(group, cx, |replica, cx| replica.care(task, cx))?;
         self.wake(group);
         Some(answer)
     }

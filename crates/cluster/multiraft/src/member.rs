@@ -80,6 +80,8 @@ pub enum Alarm {
     DiskFull,
     /// Its replicas of a data model exceed their quota. To clients this is [`Alarm::NoSpace`]; other keyspaces go on.
     OverQuota(Kind),
+    /// One of its replicas is damaged, or was a moment ago. To clients this is [`Alarm::Corrupt`]; no request is refused for it.
+    Damaged,
 }
 
 /// The number of [`Alarm::OverQuota`] is this plus the kind.
@@ -93,6 +95,7 @@ impl Alarm {
             Alarm::Corrupt => 2,
             // Far from those that etcd may yet give.
             Alarm::DiskFull => 1001,
+            Alarm::Damaged => 1002,
             Alarm::OverQuota(kind) => OVER_QUOTA + i32::from(kind.0),
         }
     }
@@ -101,14 +104,14 @@ impl Alarm {
     pub fn as_etcd(self) -> Alarm {
         match self {
             Alarm::NoSpace | Alarm::DiskFull | Alarm::OverQuota(_) => Alarm::NoSpace,
-            Alarm::Corrupt => Alarm::Corrupt,
+            Alarm::Corrupt | Alarm::Damaged => Alarm::Corrupt,
         }
     }
 
     /// The alarm with this number.
     pub fn from_number(number: i32) -> Option<Alarm> {
         let kind = number.checked_sub(OVER_QUOTA).and_then(|kind| u8::try_from(kind).ok());
-        [Alarm::NoSpace, Alarm::Corrupt, Alarm::DiskFull]
+        [Alarm::NoSpace, Alarm::Corrupt, Alarm::DiskFull, Alarm::Damaged]
             .into_iter()
             .chain(kind.map(|kind| Alarm::OverQuota(Kind(kind))))
             .find(|alarm| alarm.number() == number)

@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 use quorate_core::{GroupId, RequestId};
-pub use quorate_engine::{BatchNumber, Effort, EngineError, Reclaim, Size};
+pub use quorate_engine::{BatchNumber, Effort, EngineError, Reclaim, Scrub, Size};
 use quorate_raft::{Index, Raft, Term};
 
 use crate::directory::{Directory, Kind};
@@ -97,7 +97,8 @@ pub trait Storage {
     /// The space that the state occupies: for quotas, placement and the timing of flushes.
     fn size(&self) -> Size;
 
-    /// A hash of the contents, which is equal on all replicas that have applied the same entries.
+    /// A hash of the contents, which is equal on all replicas that have applied the same entries, in all versions that can
+    /// run together. A replica that differs from the majority is replaced.
     fn digest(&mut self) -> Digest;
 
     /// The state as it is now, with its marker: for snapshots and backups. Later entries must not change it.
@@ -118,6 +119,11 @@ pub trait Storage {
     /// Flushes, and begins to free the space of deleted data. The state is polled while it [merges](Size::is_merging).
     fn reclaim(&mut self, _effort: Effort) -> Reclaim {
         Reclaim::done()
+    }
+
+    /// The check of the state's next file, as [`Engine::scrub`](quorate_engine::Engine::scrub).
+    fn scrub(&self, _below: u64) -> Option<Scrub> {
+        None
     }
 
     /// Whether further entries must wait for a later step, to bound the memory and the time of this one.

@@ -4,6 +4,7 @@
 //! everything that was acknowledged before the query was sent.
 
 mod apply;
+mod integrity;
 mod maintenance;
 mod transfers;
 
@@ -19,6 +20,7 @@ use crate::model::{StateMachine, Stop};
 use crate::router::sessions::Sessions;
 use crate::wire::decode_snapshot;
 use crate::{Config, Context, Failure};
+use integrity::Integrity;
 use maintenance::Maintenance;
 use transfers::Transfers;
 
@@ -80,6 +82,7 @@ pub struct Replica<S: StateMachine> {
     halted: Option<(Index, String)>,
     transfers: Transfers<S>,
     maintenance: Maintenance,
+    integrity: Integrity,
     /// The answer to [`CATCH_UP_READ`].
     pub(crate) catch_up: Option<Index>,
     last_leader: Option<NodeId>,
@@ -133,6 +136,7 @@ impl<S: StateMachine> Replica<S> {
             halted: None,
             transfers: Transfers::default(),
             maintenance: Maintenance::beginning(applied.index),
+            integrity: Integrity::default(),
             catch_up: None,
             last_leader: None,
             leader_changes: 0,
@@ -140,7 +144,8 @@ impl<S: StateMachine> Replica<S> {
         match stop {
             Some(Stop::Storage(error)) => replica.give_up_state(error, cx),
             Some(Stop::Unknown(why)) => replica.halt(why),
-            None => {}
+            // A state that was moved aside at the start ends before its log.
+            None => replica.note_damage(),
         }
         replica.apply_committed(cx);
         if replica.config.mutants().has("applies_twice_after_restart") {
@@ -390,6 +395,7 @@ impl<S: StateMachine> Replica<S> {
     fn give_up_state(&mut self, error: EngineError, cx: &mut Context<'_>) {
         if self.failed.is_none() {
             self.failed = Some(error);
+            self.note_damage();
             self.with_raft(cx, |raft, config, out| raft.request_snapshot(config, out));
         }
     }

@@ -26,10 +26,10 @@ impl<E: Engine> Models<E> {
                 Answer::Replicas(all.collect())
             }
             Request::Replica(group, task) => {
-                let answer = roots.0.get_mut(&group).map(|root| root.care(task));
+                let answer = roots.0.get_mut(&group).map(|root| root.care(task, cx));
                 let answer = answer
-                    .or_else(|| slots.shards.care(group, task))
-                    .or_else(|| ranges.shards.care(group, task));
+                    .or_else(|| slots.shards.care(group, task, cx))
+                    .or_else(|| ranges.shards.care(group, task, cx));
                 // A Redis shard removes its garbage only through its log, and slowly while it is idle.
                 if (task, &answer) == (Task::Collect, &Some(Answer::NotYet))
                     && let Some(own) =

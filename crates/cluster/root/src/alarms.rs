@@ -30,7 +30,7 @@ impl Alarms {
                 match alarm {
                     Alarm::Corrupt => alarms.is_corrupt = true,
                     Alarm::NoSpace => alarms.is_out_of_space = true,
-                    Alarm::DiskFull | Alarm::OverQuota(_) => {}
+                    Alarm::DiskFull | Alarm::OverQuota(_) | Alarm::Damaged => {}
                 }
             }
         }

@@ -130,8 +130,8 @@ impl<E: Engine> Root<E> {
     }
 
     /// See [`Replica::care`].
-    pub fn care(&mut self, task: care::Task) -> care::Answer {
-        self.replica.care(task)
+    pub fn care(&mut self, task: care::Task, cx: &mut Context<'_>) -> care::Answer {
+        self.replica.care(task, cx)
     }
 
     /// Whether an alarm says that the members' data differ, so that nothing may change.

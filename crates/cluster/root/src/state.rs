@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use quorate_core::RequestId;
-use quorate_engine::{BatchNumber, Effort, Engine, EngineError, Reclaim, Size};
+use quorate_engine::{BatchNumber, Effort, Engine, EngineError, Reclaim, Scrub, Size};
 use quorate_kv::auth::Principal;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Command, Query, Response, Revision};
@@ -218,6 +218,10 @@ impl<E: Engine> Storage for State<E> {
 
     fn reclaim(&mut self, effort: Effort) -> Reclaim {
         self.store.reclaim(effort)
+    }
+
+    fn scrub(&self, below: u64) -> Option<Scrub> {
+        self.store.scrub(below)
     }
 
     fn digest(&mut self) -> Digest {

@@ -33,10 +33,14 @@ pub fn open<E: Engine, S>(
     Opened { stop: failed.map(Stop::Storage).or(is_newer), state: state(store) }
 }
 
-/// The digest of all revisions that can be read.
+/// The digest of the newest revision. Replicas of a new shard differ in how much history they have copied from their parents.
 pub fn digest<E: Engine>(store: &mut Store<E>) -> Digest {
     let digest = store.prepare_digest(None).map_err(storage_error);
-    Box::new(move || digest?.compute())
+    Box::new(move || {
+        let mut digest = digest?;
+        digest.compacted = digest.upto;
+        digest.compute()
+    })
 }
 
 impl<V: View> StoreExport<V> {

@@ -38,6 +38,7 @@ mod event_loops;
 mod fingerprint;
 mod founders;
 mod founding;
+mod integrity;
 mod leader_log;
 mod maintenance;
 mod membership;

@@ -25,6 +25,7 @@ use crate::auth_cache::AuthCache;
 use crate::change_tickets::{ChangeTickets, Inquirer};
 use crate::config::HttpUrl;
 use crate::fingerprint::{Fingerprint, Fingerprints};
+use crate::integrity::digests::{ShardDigest, ShardDigests, ShardQuestion};
 use crate::peer_rpc::{self, ChangeTicket, Failure, PeerRequest, Reply};
 use crate::removal_check::check_shards_of;
 
@@ -41,6 +42,7 @@ pub(crate) struct MembershipService {
     /// Reaches nodes that speak TLS.
     pub(crate) dialer: Option<Dialer>,
     fingerprints: Fingerprints,
+    pub(crate) digests: ShardDigests,
     tickets: ChangeTickets,
     /// The tokens that this node issues expire by this clock.
     pub(crate) clock: RunClock,
@@ -56,6 +58,7 @@ impl MembershipService {
         auth: Arc<AuthCache>,
     ) -> Self {
         MembershipService {
+            digests: ShardDigests::new(node.clone()),
             node,
             me,
             cluster,
@@ -115,6 +118,30 @@ impl MembershipService {
             }
         }
         false
+    }
+
+    /// Asks a member, which may be this node, about its replica of a shard.
+    pub(crate) async fn ask_about_shard(
+        &self,
+        node: NodeId,
+        question: ShardQuestion,
+    ) -> ShardDigest {
+        if node == self.me {
+            return self.digests.answer(question);
+        }
+        let members = self.members(false).await.map(|it| it.members).unwrap_or_default();
+        let member = members.into_iter().find(|member| member.node == node);
+        for url in member.map(|member| member.info.peer_urls).unwrap_or_default() {
+            let (Ok(url), dialer) = (url.parse::<HttpUrl>(), self.dialer.as_ref()) else {
+                continue;
+            };
+            if let Ok(digest) =
+                peer_rpc::ask_about_shard(&url.address(), dialer, self.cluster, question).await
+            {
+                return digest;
+            }
+        }
+        ShardDigest::Unavailable
     }
 
     /// Whether this very node answers at one of these peer URLs.
@@ -195,6 +222,7 @@ impl MembershipService {
             }
             PeerRequest::Confirm(number) => Reply::Confirmed(self.tickets.has(number)),
             PeerRequest::Fingerprint(upto) => Reply::Fingerprint(self.fingerprint(upto).await?),
+            PeerRequest::Shard(question) => Reply::Shard(self.digests.answer(question)),
             PeerRequest::Clock => Reply::Clock(self.clock.read()),
         })
     }

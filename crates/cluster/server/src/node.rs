@@ -275,6 +275,7 @@ async fn run(
     membership.clone().serve(enquired, changes);
     tokio::spawn(self::callers(&config, &node_identity, membership.clone()).serve(called));
     crate::space::start(&config, &client, &membership, &metrics, &vitals);
+    crate::integrity::start(config.corrupt_check_time, &client, &membership, &vitals);
     let manager = ServiceManager::start(&membership, &vitals);
     let (clock, clocks) = (membership.clock, membership.clone().tell_clocks());
     let maintenance =

@@ -12,16 +12,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_api_etcd::ClockReading;
-use quorate_core::NodeId;
+use quorate_core::{GroupId, NodeId};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Level, Revision};
 use quorate_node::error::Error;
 use quorate_node::members::{DATA_NODE_TOO_EARLY, MemberInfo, TOO_MANY_DATA_NODES};
 use quorate_node::service::{Alarm, Member, MemberChange, Members};
+use quorate_raft::Index;
 use quorate_runtime::{RpcError, enquire_timed};
 use quorate_tls::Dialer;
 
 use crate::fingerprint::Fingerprint;
+use crate::integrity::digests::{ShardDigest, ShardQuestion};
 
 /// How long an answer may take. A change of membership takes a node that is asked for it a few seconds at most.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
@@ -46,6 +48,8 @@ pub(crate) enum PeerRequest {
     Clock,
     /// That the other node refreshes its copy of the users.
     RefreshAuth,
+    /// A part of the comparison of a shard's replicas.
+    Shard(ShardQuestion),
 }
 
 /// Which member asks for a change, and the number under which it does.
@@ -69,6 +73,8 @@ pub(crate) enum Reply {
     Clock(ClockReading),
     /// This node has refreshed its copy of the users.
     AuthRefreshed(NodeId),
+    /// To a question about a shard.
+    Shard(ShardDigest),
 }
 
 /// Why a request failed.
@@ -161,6 +167,21 @@ pub(crate) async fn refresh_auth(
     Ok(answer.auth_refreshed_by.map(NodeId))
 }
 
+/// Asks the node whose peer port is at `address` about its replica of a shard. Earlier versions have no digests.
+pub(crate) async fn ask_about_shard(
+    address: &str,
+    dialer: Option<&Dialer>,
+    cluster: u64,
+    question: ShardQuestion,
+) -> Result<ShardDigest, Failure> {
+    Ok(match converse(address, dialer, Some(cluster), &PeerRequest::Shard(question)).await?.shard {
+        Some(WireShardDigest { hash: Some(hash), .. }) => ShardDigest::Hash(hash),
+        Some(WireShardDigest { is_pending: true, .. }) => ShardDigest::Pending,
+        Some(WireShardDigest { is_missed: true, .. }) => ShardDigest::Missed,
+        _ => ShardDigest::Unavailable,
+    })
+}
+
 async fn converse(
     address: &str,
     dialer: Option<&Dialer>,
@@ -188,6 +209,10 @@ async fn converse_timed(
         PeerRequest::Confirm(number) => question.confirm = Some(*number),
         PeerRequest::Clock => question.clock = true,
         PeerRequest::RefreshAuth => question.refresh_auth = true,
+        PeerRequest::Shard(ShardQuestion::Compare(group)) => question.shard = Some(group.0),
+        PeerRequest::Shard(ShardQuestion::Digest(group, index)) => {
+            (question.shard, question.digest_at) = (Some(group.0), Some(index.0));
+        }
     }
     let asked = enquire_timed(address, dialer, &question.encode_to_vec(), ANSWER_WITHIN).await;
     let (answer, took) = asked.map_err(Failure::Transport)?;
@@ -213,7 +238,14 @@ pub(crate) fn read(cluster: u64, question: Bytes) -> Option<PeerRequest> {
         confirm,
         clock,
         refresh_auth,
+        shard,
+        digest_at,
     } = question;
+    if let Some(group) = shard.map(GroupId) {
+        let question = digest_at
+            .map_or(ShardQuestion::Compare(group), |at| ShardQuestion::Digest(group, Index(at)));
+        return (theirs == cluster).then_some(PeerRequest::Shard(question));
+    }
     match (change, fingerprint_upto, confirm) {
         _ if theirs != 0 && theirs != cluster => None,
         (None, None, None) if clock && theirs != 0 => Some(PeerRequest::Clock),
@@ -245,6 +277,13 @@ pub(crate) fn answer(cluster: u64, outcome: Result<Reply, Error>) -> Bytes {
         Ok(Reply::Confirmed(is_confirmed)) => answer.is_confirmed = Some(is_confirmed),
         Ok(Reply::Clock(ClockReading { run, ms })) => answer.clock = Some(WireClock { run, ms }),
         Ok(Reply::AuthRefreshed(node)) => answer.auth_refreshed_by = Some(node.0),
+        Ok(Reply::Shard(digest)) => {
+            answer.shard = Some(WireShardDigest {
+                hash: if let ShardDigest::Hash(hash) = digest { Some(hash) } else { None },
+                is_pending: digest == ShardDigest::Pending,
+                is_missed: digest == ShardDigest::Missed,
+            });
+        }
         Ok(Reply::Members(Members { term, members })) => {
             answer.term = term;
             answer.members = members
@@ -320,6 +359,12 @@ struct WireQuestion {
     /// Whether it asks the receiver to refresh its copy of the users.
     #[prost(bool, tag = "8")]
     refresh_auth: bool,
+    /// If there is one, it asks the receiver to compare its replica of this shard with the others.
+    #[prost(uint32, optional, tag = "20")]
+    shard: Option<u32>,
+    /// With this, it asks for that replica's digest after an entry instead.
+    #[prost(uint64, optional, tag = "21")]
+    digest_at: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -341,6 +386,18 @@ struct WireAnswer {
     clock: Option<WireClock>,
     #[prost(uint64, optional, tag = "8")]
     auth_refreshed_by: Option<u64>,
+    #[prost(message, optional, tag = "20")]
+    shard: Option<WireShardDigest>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct WireShardDigest {
+    #[prost(fixed64, optional, tag = "1")]
+    hash: Option<u64>,
+    #[prost(bool, tag = "2")]
+    is_pending: bool,
+    #[prost(bool, tag = "3")]
+    is_missed: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

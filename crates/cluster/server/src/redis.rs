@@ -7,13 +7,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use quorate_api_redis::keyspace::{
-    Asking, DISK_FULL, Keyspace, Member, MemberId, OVER_QUOTA, Shard, Topology, Unavailable,
+    Asking, DAMAGED, DISK_FULL, Keyspace, Member, MemberId, OVER_QUOTA, Shard, Topology,
+    Unavailable,
 };
 use quorate_api_redis::{Config as ApiConfig, Port, Service};
 use quorate_core::NodeId;
 use quorate_frontend::listener::{ClientListener, KeepAlive};
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::password::Passwords;
+use quorate_kv::error::Error as StoreError;
 use quorate_node::directory::Kind;
 use quorate_node::error::Error;
 use quorate_node::service::Alarm;
@@ -187,6 +189,9 @@ impl Keyspace for NodeKeyspace {
 fn unavailable(error: Error) -> Unavailable {
     match error {
         Error::TimedOut | Error::Stopped => Unavailable::Unknown(error.to_string()),
+        Error::Store(StoreError::Storage(damage)) if damage.is_damage() => {
+            Unavailable::NotDone(format!("{DAMAGED}, so restore a backup ({damage})"))
+        }
         _ => Unavailable::NotDone(error.to_string()),
     }
 }

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::{Message, Oneof};
 use quorate_core::GroupId;
-use quorate_engine::{BatchNumber, Effort, Engine, EngineError, MemoryEngine, Reclaim, Size};
+use quorate_engine::{
+    BatchNumber, Effort, Engine, EngineError, MemoryEngine, Reclaim, Scrub, Size,
+};
 use quorate_kv::ledger::{Advance, Stage};
 use quorate_kv::request::Revision;
 use quorate_kv::store::Store;
@@ -120,6 +122,10 @@ impl<E: Engine> Storage for RangeState<E> {
 
     fn reclaim(&mut self, effort: Effort) -> Reclaim {
         self.store.reclaim(effort)
+    }
+
+    fn scrub(&self, below: u64) -> Option<Scrub> {
+        self.store.scrub(below)
     }
 
     fn digest(&mut self) -> Digest {

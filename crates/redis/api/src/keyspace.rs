@@ -87,10 +87,12 @@ pub enum Unavailable {
 pub const DISK_FULL: &str = "the disk is full";
 /// The reason if a node exceeds the keyspace's quota.
 pub const OVER_QUOTA: &str = "the keyspace has reached its quota";
+/// The reason if a shard has no sound replica.
+pub const DAMAGED: &str = "data is damaged and has no other copy";
 
 /// The reasons that last until an operator acts, each with the error code that Redis has for such a state. A reason is known by
 /// its text, because the coordinator of a transaction passes on only that.
-const LASTING: [(&str, &str); 2] = [(DISK_FULL, "MISCONF"), (OVER_QUOTA, "OOM")];
+const LASTING: [(&str, &str); 3] = [(DISK_FULL, "MISCONF"), (OVER_QUOTA, "OOM"), (DAMAGED, "ERR")];
 
 impl Unavailable {
     /// The error code, if it is of no use to send the command again soon. Other commands may succeed meanwhile.

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message as _;
 use quorate_core::{GroupId, Mutants, RequestId, UnixMillis};
-use quorate_engine::{BatchNumber, Effort, Engine, EngineError, Reclaim, Size, View};
+use quorate_engine::{BatchNumber, Effort, Engine, EngineError, Reclaim, Scrub, Size, View};
 use quorate_multiraft::directory::{Directory, Kind};
 use quorate_multiraft::model::{
     Codec, Committed, Digest, Export, Import, StateMachine, Stop, Storage,
@@ -299,6 +299,10 @@ impl<E: Engine> Storage for SlotState<E> {
 
     fn reclaim(&mut self, effort: Effort) -> Reclaim {
         self.store.reclaim(effort)
+    }
+
+    fn scrub(&self, below: u64) -> Option<Scrub> {
+        self.store.scrub(below)
     }
 
     fn digest(&mut self) -> Digest {

@@ -15,6 +15,7 @@ use super::background::OpenTree;
 use super::fault;
 use super::index::{self, DataBlock};
 use super::memtable::Change;
+use super::scrub::Scrub;
 use super::tree_dir::TreeDir;
 use crate::Result;
 
@@ -96,6 +97,12 @@ impl Tables {
             }
         }
         Ok(samples)
+    }
+
+    /// The check of the table with the highest id below this one.
+    pub(super) fn scrub(&self, below: TableId) -> Option<Scrub> {
+        let older = self.runs.iter().flatten().filter(|table| table.id() < below);
+        Some(Scrub::new(older.max_by_key(|table| table.id())?.clone(), self.tree_dir.clone()))
     }
 
     /// The ids of the tables.

@@ -7,7 +7,7 @@ const PATIENCE_MS = 3000;
 /** Five minutes. */
 const HISTORY = 150;
 const NEEDS_USER = /user name is empty|invalid auth token/;
-const ALARMS = { NOSPACE: "is out of space: writes are refused", CORRUPT: "holds other data than the others" };
+const ALARMS = { NOSPACE: "is out of space: writes are refused", CORRUPT: "has damaged data, or other data than the others" };
 
 const $ = (id) => document.getElementById(id);
 const histories = [{ name: "writes", values: [] }, { name: "reads", values: [] }, { name: "commands of Redis", values: [] }];

@@ -8,6 +8,8 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 use quorate_frontend::vitals::{KeyspaceSize, Vitals};
 
+use super::encode::{counter, gauge};
+
 #[derive(Debug)]
 pub(super) struct StorageMetrics(pub(super) Vitals);
 
@@ -32,6 +34,16 @@ impl StorageMetrics {
 
 impl Collector for StorageMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
+        let integrity = self.0.integrity.borrow().clone();
+        let help = "Replicas on this node that are damaged, or differ from the others";
+        gauge(&mut encoder, "quorate_replicas_damaged", help, integrity.damaged() as i64)?;
+        let help = "Times that a replica on this node was found damaged";
+        counter(&mut encoder, "quorate_damage_found", help, integrity.damage_found)?;
+        let help = "Bytes that the scrub has checked";
+        counter(&mut encoder, "quorate_scrubbed_bytes", help, integrity.scrubbed_bytes)?;
+        let help = "Times that this node has compared the replicas of a shard";
+        counter(&mut encoder, "quorate_shard_comparisons", help, integrity.comparisons)?;
+
         let help = "What this node's replicas of a keyspace occupy: what its quota limits";
         self.by_keyspace(&mut encoder, "quorate_keyspace_size_bytes", help, |it| {
             Some(it.used_bytes)

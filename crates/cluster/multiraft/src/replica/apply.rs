@@ -26,6 +26,7 @@ impl<S: StateMachine> Replica<S> {
             match self.apply(index, id) {
                 Ok(reply) => {
                     self.applied = index;
+                    self.take_wanted_digest();
                     if let Some(id) = id {
                         self.committed.pop_front();
                         self.answers.push((id, reply.ok_or(Failure::Unavailable)));

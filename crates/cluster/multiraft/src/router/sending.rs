@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_core::{GroupId, NodeId};
+use quorate_engine::EngineError;
 use quorate_raft::Index;
 
 use super::{Access, Forward, Inquiry, Origin, Outcome, Relay, Router, Sender};
@@ -142,6 +143,11 @@ impl<M: Model> Shards<M> {
                 is_recorded.then(|| self.commit_of(group).max(cx.host.leaders.commit(group)));
             Attempt { group, to, ticks: 0, recorded_after, is_in_doubt: false }
         });
+        if open.attempt.is_none()
+            && let Some(failure) = self.why_lost(group, cx.host)
+        {
+            return self.events.push_back(Event::Finished(open.caller, Err(failure)));
+        }
         let is_local = open.is_at(me);
         if is_local {
             let sender = Sender { node: me, run: 0, id, settled_below: 0, recorded_in: None };
@@ -152,6 +158,15 @@ impl<M: Model> Shards<M> {
         if !is_local {
             self.forward(id, cx.host);
         }
+    }
+
+    /// Why it is of no use to wait for a shard: its only replica is here, and is damaged.
+    fn why_lost(&self, group: GroupId, host: &Host) -> Option<Failure> {
+        let replica = self.get(group).filter(|it| it.why_unusable().is_some())?;
+        let why = replica.why_unservable()?;
+        let what = format!("the only replica of shard {}", group.0);
+        (host.directory().replicas_of(group) == [self.config.raft.me])
+            .then_some(Failure::Storage(EngineError::Corrupt { what, why }))
     }
 
     /// The node for the next attempt; none if the request is to wait.

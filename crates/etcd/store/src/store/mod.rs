@@ -118,7 +118,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_core::Mutants;
 use quorate_engine::{
-    Batch, BatchNumber, Effort, Engine, EngineError, MemoryEngine, Reclaim, Size,
+    Batch, BatchNumber, Effort, Engine, EngineError, MemoryEngine, Reclaim, Scrub, Size,
 };
 
 use crate::request::{Level, Revision};
@@ -303,6 +303,11 @@ impl<E: Engine> Store<E> {
     /// See [`Engine::reclaim`].
     pub fn reclaim(&mut self, effort: Effort) -> Reclaim {
         self.engine.reclaim(effort)
+    }
+
+    /// See [`Engine::scrub`].
+    pub fn scrub(&self, below: u64) -> Option<Scrub> {
+        self.engine.scrub(below)
     }
 
     /// How much the engine holds.

@@ -97,7 +97,7 @@ use std::cell::Cell;
 
 use bytes::Bytes;
 use quorate_engine::{
-    Batch, BatchNumber, Effort, Engine, EngineError, MemoryEngine, Reclaim, Size,
+    Batch, BatchNumber, Effort, Engine, EngineError, MemoryEngine, Reclaim, Scrub, Size,
 };
 
 use crate::command::{Command, KEY_BYTES_MAX, UnixMillis};
@@ -630,6 +630,11 @@ impl<E: Engine> Store<E> {
     /// See [`Engine::reclaim`].
     pub fn reclaim(&mut self, effort: Effort) -> Reclaim {
         self.engine.reclaim(effort)
+    }
+
+    /// See [`Engine::scrub`].
+    pub fn scrub(&self, below: u64) -> Option<Scrub> {
+        self.engine.scrub(below)
     }
 
     /// How much the engine holds.

@@ -1,0 +1,43 @@
+//! Hands work from an event loop to the process.
+
+#![allow(
+    clippy::disallowed_types,
+    reason = "a replica only fills a parcel, and never looks at it again"
+)]
+
+use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// Carries work that cannot be cloned or compared in an answer. Only the first [`Parcel::take`] gets it.
+pub struct Parcel<T>(Arc<Mutex<Option<T>>>);
+
+impl<T> Parcel<T> {
+    pub(crate) fn new(work: T) -> Self {
+        Parcel(Arc::new(Mutex::new(Some(work))))
+    }
+
+    /// Takes the work out.
+    pub fn take(&self) -> Option<T> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+}
+
+impl<T> Clone for Parcel<T> {
+    fn clone(&self) -> Self {
+        Parcel(self.0.clone())
+    }
+}
+
+impl<T> PartialEq for Parcel<T> {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl<T> Eq for Parcel<T> {}
+
+impl<T> fmt::Debug for Parcel<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Parcel")
+    }
+}

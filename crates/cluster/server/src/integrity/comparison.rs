@@ -1,0 +1,201 @@
+//! The corruption check of shards: each leader regularly compares the digests of its shard's voters at one entry.
+//!
+//! A node gives up only its own replica, and only after its own comparison has shown a majority with another digest. So a leader
+//! merely asks an outvoted node to compare, and no message can destroy data.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use quorate_core::{GroupId, NodeId};
+use quorate_frontend::node_client::NodeClient;
+use quorate_frontend::replicas::LocalReplica;
+use quorate_frontend::vitals::Vitals;
+use quorate_node::care::{Position, Task};
+use quorate_node::error::Error;
+use quorate_raft::Index;
+use tokio::task::JoinSet;
+use tracing::{error, info, warn};
+
+use super::digests::{ShardDigest, ShardQuestion};
+use crate::membership::MembershipService;
+
+/// For how long a shard's progress is observed, to choose an entry that its replicas will come to soon.
+const OBSERVED_FOR: Duration = Duration::from_millis(250);
+const ASK_EVERY: Duration = Duration::from_millis(100);
+const COMPUTED_WITHIN: Duration = Duration::from_secs(30 * 60);
+/// How many entries are tried, if replicas miss them.
+const ATTEMPTS: u64 = 4;
+
+/// What the digests of a shard show.
+#[derive(Debug, PartialEq, Eq)]
+enum Verdict {
+    /// All are equal.
+    Agreed,
+    /// A majority of the voters has one digest, and these have others.
+    Outvoted(Vec<NodeId>),
+    /// They differ, and it is unknown which is right.
+    Disputed,
+}
+
+struct ShardCheck {
+    membership: MembershipService,
+    vitals: Vitals,
+}
+
+/// Compares the shards that are led here with a pause of `period`, and those that a leader suspects.
+/// Ends when the node has stopped.
+pub(super) async fn run(
+    period: Option<Duration>,
+    client: NodeClient,
+    membership: MembershipService,
+    vitals: Vitals,
+) -> Result<(), Error> {
+    let check = ShardCheck { membership, vitals };
+    let suspected = async {
+        loop {
+            let suspects = check.membership.digests.suspects().await;
+            check.compare_all(&client, &suspects, false).await?;
+        }
+    };
+    let regular = async {
+        let Some(period) = period else { return std::future::pending().await };
+        loop {
+            tokio::time::sleep(period).await;
+            // Only a comparison ends a dispute, also after the leadership has moved.
+            let disputed = check.vitals.integrity.borrow().disputed.clone();
+            check.compare_all(&client, &disputed, true).await?;
+        }
+    };
+    tokio::select! {
+        stopped = suspected => stopped,
+        stopped = regular => stopped,
+    }
+}
+
+impl ShardCheck {
+    async fn compare_all(
+        &self,
+        client: &NodeClient,
+        named: &BTreeSet<GroupId>,
+        includes_led: bool,
+    ) -> Result<(), Error> {
+        for replica in client.replicas().await?.iter().filter(|it| it.info.kind.is_some()) {
+            let is_led = |it: Position| it.is_leader && it.voters.len() > 1;
+            if named.contains(&replica.info.group)
+                || (includes_led && replica.position().await.is_some_and(is_led))
+            {
+                self.compare(replica).await;
+            }
+        }
+        Ok(())
+    }
+
+    async fn compare(&self, replica: &LocalReplica) {
+        let group = replica.info.group;
+        let Some((hashes, voters)) = self.gather(replica).await else {
+            return info!(shard = group.0, "the replicas of a shard are not compared this time");
+        };
+        let verdict = verdict(&hashes, voters);
+        self.vitals.integrity.send_modify(|integrity| {
+            integrity.comparisons += 1;
+            if verdict == Verdict::Disputed {
+                integrity.damage_found += u64::from(integrity.disputed.insert(group));
+            } else {
+                integrity.disputed.remove(&group);
+            }
+        });
+        match verdict {
+            Verdict::Agreed => {}
+            Verdict::Disputed => error!(
+                shard = group.0,
+                ?hashes,
+                "the replicas of a shard differ, and no majority says which is right"
+            ),
+            Verdict::Outvoted(nodes) => {
+                for node in nodes {
+                    warn!(shard = group.0, %node, "a replica's data differs from that of the majority");
+                    if node == self.membership.me {
+                        replica.ask(Task::Replace).await;
+                    } else {
+                        self.membership.ask_about_shard(node, ShardQuestion::Compare(group)).await;
+                    }
+                }
+            }
+        }
+    }
+
+    /// The digests at one entry, and the number of voters. None unless at least two are there, or all.
+    async fn gather(&self, replica: &LocalReplica) -> Option<(BTreeMap<NodeId, u64>, usize)> {
+        let mut found = None;
+        for attempt in 1..=ATTEMPTS {
+            let before = replica.position().await?.applied;
+            tokio::time::sleep(OBSERVED_FOR).await;
+            let Position { applied, voters, .. } = replica.position().await?;
+            let index = Index(applied.0 + attempt * applied.0.saturating_sub(before.0));
+            let (question, mut asked) =
+                (ShardQuestion::Digest(replica.info.group, index), JoinSet::new());
+            for &node in &voters {
+                let membership = self.membership.clone();
+                asked.spawn(async move { (node, await_digest(&membership, node, question).await) });
+            }
+            let answers = asked.join_all().await;
+            let hash = |(node, digest): &(NodeId, ShardDigest)| match digest {
+                ShardDigest::Hash(hash) => Some((*node, *hash)),
+                _ => None,
+            };
+            let hashes: BTreeMap<_, _> = answers.iter().filter_map(hash).collect();
+            if hashes.len() >= voters.len().min(2) {
+                found = Some((hashes, voters.len()));
+            }
+            if answers.iter().all(|(_, digest)| *digest != ShardDigest::Missed) {
+                break;
+            }
+        }
+        found
+    }
+}
+
+async fn await_digest(
+    membership: &MembershipService,
+    node: NodeId,
+    question: ShardQuestion,
+) -> ShardDigest {
+    let began = Instant::now();
+    loop {
+        let digest = membership.ask_about_shard(node, question).await;
+        if digest != ShardDigest::Pending || began.elapsed() >= COMPUTED_WITHIN {
+            return digest;
+        }
+        tokio::time::sleep(ASK_EVERY).await;
+    }
+}
+
+fn verdict(hashes: &BTreeMap<NodeId, u64>, voters: usize) -> Verdict {
+    let holders = |hash: &u64| hashes.values().filter(|other| *other == hash).count();
+    if hashes.values().all(|hash| holders(hash) == hashes.len()) {
+        return Verdict::Agreed;
+    }
+    match hashes.values().find(|hash| holders(hash) * 2 > voters) {
+        Some(right) => Verdict::Outvoted(
+            hashes.iter().filter(|(_, it)| *it != right).map(|(node, _)| *node).collect(),
+        ),
+        None => Verdict::Disputed,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_majority_of_all_voters_outvotes_a_replica() {
+        let of = |hashes: &[u64], voters| {
+            verdict(&(1..).map(NodeId).zip(hashes.iter().copied()).collect(), voters)
+        };
+        assert_eq!(of(&[7, 7], 3), Verdict::Agreed);
+        assert_eq!(of(&[8, 7, 7], 3), Verdict::Outvoted(vec![NodeId(1)]));
+        assert_eq!(of(&[8, 7, 7], 5), Verdict::Disputed);
+        assert_eq!(of(&[8, 7], 2), Verdict::Disputed);
+        assert_eq!(of(&[8, 7, 9], 3), Verdict::Disputed);
+    }
+}
