@@ -38,8 +38,8 @@ class RedisKeys:
         self.connection = cluster.connect()
 
     def write(self, pairs):
-        for key, value in pairs:
-            assert self.connection.ask("SET", key, value) == Status("OK")
+        for first in range(0, len(pairs), 10):
+            assert self.connection.pipeline([("SET", *pair) for pair in pairs[first : first + 10]]) == [Status("OK")] * 10
 
     def delete(self, keys):
         assert self.connection.ask("DEL", *keys) == len(keys)
@@ -72,27 +72,22 @@ def long_keys(count):
 
 
 def fill(cluster, keys):
-    """Writes a few long values and many short ones. Returns the size of their files."""
+    """Writes a few long values and many short ones to the files."""
     keys.write([(b"short %d" % number, b"v") for number in range(SHORT_VALUES)])
     keys.write([(key, random.randbytes(VALUE_BYTES)) for key in long_keys(LONG_VALUES)])
     assert keys.node.command("defrag") is not None
-    size = table_bytes(cluster, keys.node)
-    assert size > LONG_BYTES
-    return size
+    assert table_bytes(cluster, keys.node) > LONG_BYTES
 
 
-KEYSPACES = pytest.mark.parametrize("keyspace", [RedisKeys, EtcdKeys, ShardedEtcdKeys])
-
-
-@KEYSPACES
+@pytest.mark.parametrize("keyspace", [RedisKeys, EtcdKeys, ShardedEtcdKeys])
 def test_space_comes_back_with_defrag_and_by_itself(cluster, keyspace):
     keys = keyspace(cluster)
-    before = fill(cluster, keys)
+    fill(cluster, keys)
     # Too little for the node to act by itself.
-    keys.delete(long_keys(3))
+    keys.delete(long_keys(4))
     assert "Finished" in keys.node.command("defrag")
-    assert table_bytes(cluster, keys.node) < before - 2.5 * VALUE_BYTES
-    keys.delete(long_keys(LONG_VALUES)[3:])
+    assert table_bytes(cluster, keys.node) < LONG_BYTES - 2 * VALUE_BYTES
+    keys.delete(long_keys(LONG_VALUES)[4:])
     cluster.until("the space is back", lambda: table_bytes(cluster, keys.node) < LONG_BYTES / 4)
 
 

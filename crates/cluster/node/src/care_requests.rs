@@ -2,8 +2,8 @@
 
 use quorate_core::RequestId;
 use quorate_engine::Engine;
-use quorate_multiraft::Context;
 use quorate_multiraft::care::{Answer, Request, Task};
+use quorate_multiraft::{Context, ROOT};
 use quorate_redis::Command;
 use quorate_root::Root;
 
@@ -24,6 +24,11 @@ impl<E: Engine> Models<E> {
                 let roots = roots.0.values().map(Root::info);
                 let all = roots.chain(slots.shards.infos()).chain(ranges.shards.infos());
                 Answer::Replicas(all.collect())
+            }
+            Request::Replica(group, Task::Collect)
+                if roots.0.get(&ROOT).is_some_and(|root| ranges.awaits_compaction(group, root)) =>
+            {
+                Answer::NotYet
             }
             Request::Replica(group, task) => {
                 let answer = roots.0.get_mut(&group).map(|root| root.care(task, cx));

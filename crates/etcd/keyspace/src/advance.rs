@@ -7,8 +7,8 @@ use quorate_multiraft::router::{Origin, Replies};
 use quorate_multiraft::{Context, FIRST_INDEX};
 use quorate_root::Root;
 
-use crate::Ranges;
 use crate::machine::Entry;
+use crate::{RangeShard, Ranges};
 
 /// How many commits one entry names at most.
 const COMMITS_MAX: usize = 2048;
@@ -33,6 +33,15 @@ impl<E: Engine> Ranges<E> {
                 replica.state.last_commits = [last, replica.state.last_commits[0]];
             }
         }
+    }
+
+    /// Whether a replica has yet to learn of root's last compaction, which reaches the shards at the pace of the floor.
+    pub fn awaits_compaction(&self, group: GroupId, root: &Root<E>) -> bool {
+        let is_behind = |it: &RangeShard<E>| {
+            it.state.store.compact_revision() < root.store().compact_revision()
+        };
+        root.store().ledger().is_some_and(|ledger| ledger.is_live(group.0))
+            && self.shards.get(group).is_some_and(is_behind)
     }
 
     /// The proposal has ended. After a refusal the next tick tries again.
