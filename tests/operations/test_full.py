@@ -102,9 +102,9 @@ def test_the_runbook_for_a_full_disk(cluster, binary):
     error, keys = write_until_refused(cluster, connection)
     refusal = "MISCONF the disk is full"
     assert error.startswith(refusal)
+    cluster.until("the alarm is raised", lambda: "NOSPACE" in node.command("alarm", "list"))
     check_that_only_growth_is_refused(connection, keys, refusal)
     assert node.command("put", "new", "v") is None
-    cluster.until("the alarm is raised", lambda: "NOSPACE" in node.command("alarm", "list"))
 
     (tools := cluster.directory / "bin").mkdir()
     (tools / "quorate").symlink_to(binary)

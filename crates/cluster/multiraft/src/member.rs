@@ -1,6 +1,6 @@
 //! What is known of a member beside its vote. It travels in root's membership, so every node has all of it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -118,10 +118,14 @@ impl Alarm {
     }
 }
 
-/// Whether any member of root has raised an alarm.
-pub(crate) fn is_raised(root: &Membership, alarm: Alarm) -> bool {
-    let mut infos = root.members.values().map(|it| MemberInfo::decode_or_default(&it.context));
-    infos.any(|info| info.alarm_numbers.contains(&alarm.number()))
+/// The members of root that have raised an alarm.
+pub(crate) fn with_alarm(root: &Membership, alarm: Alarm) -> BTreeSet<NodeId> {
+    let has_it = |context| MemberInfo::decode_or_default(context).alarms().any(|it| it == alarm);
+    root.members
+        .iter()
+        .filter(|(_, member)| has_it(&member.context))
+        .map(|(node, _)| *node)
+        .collect()
 }
 
 /// Where peers reach the members of root.

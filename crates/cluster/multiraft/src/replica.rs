@@ -76,8 +76,8 @@ pub struct Replica<S: StateMachine> {
     stalled: Option<EngineError>,
     /// Whether committed entries wait because the storage was saturated.
     pub(crate) is_throttled: bool,
-    /// Whether some member exceeds the quota of the keyspace.
-    pub(crate) is_keyspace_full: bool,
+    /// Whether the members' alarms say that the shard must not grow.
+    pub(crate) has_space_alarm: bool,
     /// The entry that this version cannot apply, and why. A replica that skipped it would differ from the others.
     halted: Option<(Index, String)>,
     transfers: Transfers<S>,
@@ -132,7 +132,7 @@ impl<S: StateMachine> Replica<S> {
             failed: None,
             stalled: None,
             is_throttled: false,
-            is_keyspace_full: false,
+            has_space_alarm: false,
             halted: None,
             transfers: Transfers::default(),
             maintenance: Maintenance::beginning(applied.index),

@@ -9,8 +9,8 @@
 mod leadership;
 mod lifecycle;
 pub(crate) mod members;
-mod quota;
 mod sizes;
+mod space;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -74,7 +74,7 @@ pub struct Shards<M: Model> {
     has_pending: bool,
     unread: Option<EngineError>,
     halted: Option<String>,
-    quota: quota::Quota,
+    space: space::Space,
     ticks: u64,
 }
 
@@ -96,7 +96,7 @@ impl<M: Model> Shards<M> {
             has_pending: false,
             unread: None,
             halted: None,
-            quota: quota::Quota::default(),
+            space: space::Space::default(),
             ticks: 0,
         }
     }
@@ -154,7 +154,7 @@ impl<M: Model> Shards<M> {
 
     /// The next thing for the model to handle.
     pub fn next_event(&mut self, cx: &mut Context<'_>) -> Option<Event<M>> {
-        self.follow_quota(cx.host);
+        self.follow_alarms(cx.host);
         loop {
             match self.events.pop_front()? {
                 Event::Request { group, origin, ref command }
@@ -202,6 +202,7 @@ impl<M: Model> Shards<M> {
         if self.ticks.is_multiple_of(SURVEY_TICKS) {
             self.survey(cx.host);
             self.survey_sizes(cx.host);
+            self.survey_space();
         }
         for group in std::mem::take(&mut self.busy) {
             let Some(is_at_rest) = self.with(group, cx, Self::maintain) else { continue };

@@ -147,7 +147,7 @@ impl<E: Engine> Ranges<E> {
             bytes: root.bytes + replicas().map(|it| it.state.store.bytes()).sum::<u64>(),
             occupied_bytes,
             is_over_quota,
-            is_full: root.is_full || is_over_quota || replicas().any(|it| it.is_full()),
+            is_full: root.is_full || is_over_quota || replicas().any(Replica::is_disk_full),
             store_trouble: root.store_trouble.clone().or_else(trouble),
             ..root
         }

@@ -69,13 +69,13 @@ impl Maintenance {
 }
 
 impl<S: StateMachine> Replica<S> {
-    /// Whether the disk has no space left, or the state or its keyspace exceeds a quota. A model then refuses what grows data.
+    /// Whether disks have no space left, or the state or its keyspace exceeds a quota. A model then refuses what grows data.
     pub fn is_full(&self) -> bool {
-        self.is_disk_full() || self.is_over_quota() || self.is_keyspace_full
+        self.is_disk_full() || self.is_over_quota() || self.has_space_alarm
     }
 
     /// Whether the disk had no space left at the last tick.
-    pub(crate) fn is_disk_full(&self) -> bool {
+    pub fn is_disk_full(&self) -> bool {
         self.maintenance.is_full
     }
 

@@ -166,7 +166,7 @@ impl<M: Model> Shards<M> {
             Some(M::REPLY.encode),
             cx,
         );
-        replica.is_keyspace_full = self.quota.is_exceeded;
+        replica.has_space_alarm = self.space.is_used_up(&replica.raft);
         self.replicas.insert(group, replica);
         self.volumes.inventory().factory.note_kind(group, M::KIND);
         self.leadership.insert(group, Leadership::new(self.ticks));
