@@ -102,6 +102,11 @@ impl NodeClient {
         self.user.as_ref()
     }
 
+    /// Whether this node's own disk is full.
+    pub fn is_disk_full(&self) -> bool {
+        self.runtime.is_disk_full()
+    }
+
     /// The limits for reading long answers.
     pub fn readers(&self) -> &StoreReaders {
         &self.readers
@@ -494,7 +499,7 @@ impl NodeClient {
     }
 
     /// Asks the loop at a place of [`EventLoops::running`], or the first.
-    async fn send_to(
+    pub(crate) async fn send_to(
         &self,
         place: Option<usize>,
         body: RequestBody,
@@ -532,7 +537,7 @@ impl NodeClient {
 }
 
 /// The error in an answer of another kind than the request: a node refuses a shard that it does not have in this way.
-fn refusal(answer: NodeResponse) -> Error {
+pub(crate) fn refusal(answer: NodeResponse) -> Error {
     match answer {
         NodeResponse::Done { outcome: Err(error), .. } => error,
         other => unreachable!("the node answered another request than it was asked: {other:?}"),

@@ -1,12 +1,14 @@
 //! What is known of a member beside its vote. It travels in root's membership, so every node has all of it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_core::NodeId;
 use quorate_placement::balancer::{self, Health, Zone};
 use quorate_raft::{Membership, Standing};
+
+use crate::directory::Kind;
 
 /// What is known of a member beside its vote.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
@@ -76,7 +78,14 @@ pub enum Alarm {
     Corrupt,
     /// Its disk is full. To clients this is [`Alarm::NoSpace`]; other members have room, and go on.
     DiskFull,
+    /// Its replicas of a data model exceed their quota. To clients this is [`Alarm::NoSpace`]; other keyspaces go on.
+    OverQuota(Kind),
+    /// One of its replicas is damaged, or was a moment ago. To clients this is [`Alarm::Corrupt`]; no request is refused for it.
+    Damaged,
 }
+
+/// The number of [`Alarm::OverQuota`] is this plus the kind.
+const OVER_QUOTA: i32 = 2000;
 
 impl Alarm {
     /// Its number in what is kept of a member, and for those that etcd has in its protocol.
@@ -86,15 +95,37 @@ impl Alarm {
             Alarm::Corrupt => 2,
             // Far from those that etcd may yet give.
             Alarm::DiskFull => 1001,
+            Alarm::Damaged => 1002,
+            Alarm::OverQuota(kind) => OVER_QUOTA + i32::from(kind.0),
+        }
+    }
+
+    /// The alarm of etcd that clients see in its place.
+    pub fn as_etcd(self) -> Alarm {
+        match self {
+            Alarm::NoSpace | Alarm::DiskFull | Alarm::OverQuota(_) => Alarm::NoSpace,
+            Alarm::Corrupt | Alarm::Damaged => Alarm::Corrupt,
         }
     }
 
     /// The alarm with this number.
     pub fn from_number(number: i32) -> Option<Alarm> {
-        [Alarm::NoSpace, Alarm::Corrupt, Alarm::DiskFull]
+        let kind = number.checked_sub(OVER_QUOTA).and_then(|kind| u8::try_from(kind).ok());
+        [Alarm::NoSpace, Alarm::Corrupt, Alarm::DiskFull, Alarm::Damaged]
             .into_iter()
+            .chain(kind.map(|kind| Alarm::OverQuota(Kind(kind))))
             .find(|alarm| alarm.number() == number)
     }
+}
+
+/// The members of root that have raised an alarm.
+pub(crate) fn with_alarm(root: &Membership, alarm: Alarm) -> BTreeSet<NodeId> {
+    let has_it = |context| MemberInfo::decode_or_default(context).alarms().any(|it| it == alarm);
+    root.members
+        .iter()
+        .filter(|(_, member)| has_it(&member.context))
+        .map(|(node, _)| *node)
+        .collect()
 }
 
 /// Where peers reach the members of root.

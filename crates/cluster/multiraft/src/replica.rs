@@ -4,6 +4,7 @@
 //! everything that was acknowledged before the query was sent.
 
 mod apply;
+mod integrity;
 mod maintenance;
 mod transfers;
 
@@ -19,6 +20,7 @@ use crate::model::{StateMachine, Stop};
 use crate::router::sessions::Sessions;
 use crate::wire::decode_snapshot;
 use crate::{Config, Context, Failure};
+use integrity::Integrity;
 use maintenance::Maintenance;
 use transfers::Transfers;
 
@@ -74,10 +76,13 @@ pub struct Replica<S: StateMachine> {
     stalled: Option<EngineError>,
     /// Whether committed entries wait because the storage was saturated.
     pub(crate) is_throttled: bool,
+    /// Whether the members' alarms say that the shard must not grow.
+    pub(crate) has_space_alarm: bool,
     /// The entry that this version cannot apply, and why. A replica that skipped it would differ from the others.
     halted: Option<(Index, String)>,
     transfers: Transfers<S>,
     maintenance: Maintenance,
+    integrity: Integrity,
     /// The answer to [`CATCH_UP_READ`].
     pub(crate) catch_up: Option<Index>,
     last_leader: Option<NodeId>,
@@ -127,9 +132,11 @@ impl<S: StateMachine> Replica<S> {
             failed: None,
             stalled: None,
             is_throttled: false,
+            has_space_alarm: false,
             halted: None,
             transfers: Transfers::default(),
             maintenance: Maintenance::beginning(applied.index),
+            integrity: Integrity::default(),
             catch_up: None,
             last_leader: None,
             leader_changes: 0,
@@ -137,7 +144,8 @@ impl<S: StateMachine> Replica<S> {
         match stop {
             Some(Stop::Storage(error)) => replica.give_up_state(error, cx),
             Some(Stop::Unknown(why)) => replica.halt(why),
-            None => {}
+            // A state that was moved aside at the start ends before its log.
+            None => replica.note_damage(),
         }
         replica.apply_committed(cx);
         if replica.config.mutants().has("applies_twice_after_restart") {
@@ -387,6 +395,7 @@ impl<S: StateMachine> Replica<S> {
     fn give_up_state(&mut self, error: EngineError, cx: &mut Context<'_>) {
         if self.failed.is_none() {
             self.failed = Some(error);
+            self.note_damage();
             self.with_raft(cx, |raft, config, out| raft.request_snapshot(config, out));
         }
     }

@@ -10,7 +10,8 @@ use std::time::Duration;
 use quorate_admin::metrics::ApiMetrics;
 use quorate_admin::metrics::requests::RequestMetrics;
 use quorate_api_redis::keyspace::{
-    Asking, Keyspace, Member, MemberId, Shard, ShardHealth, Topology, Unavailable,
+    Asking, DAMAGED, DISK_FULL, Keyspace, Member, MemberId, OVER_QUOTA, Shard, ShardHealth,
+    Topology, Unavailable,
 };
 use quorate_api_redis::{Config as ApiConfig, Port, Service};
 use quorate_core::{GroupId, NodeId};
@@ -18,8 +19,10 @@ use quorate_frontend::listener::{ClientListener, KeepAlive};
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::password::Passwords;
 use quorate_frontend::vitals::Vitals;
+use quorate_kv::error::Error as StoreError;
+use quorate_node::directory::Kind;
 use quorate_node::error::Error;
-use quorate_node::service::ShardStatus;
+use quorate_node::service::{Alarm, ShardStatus};
 use quorate_redis::{Command, Reply, Slot};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
@@ -121,6 +124,19 @@ struct NodeKeyspace {
 }
 
 impl NodeKeyspace {
+    /// Whether the quota or a disk is used up. The leader that has refused may have known of the alarm before this node.
+    async fn why_no_space(&self) -> Unavailable {
+        let is_over_quota = async |is_linearizable| {
+            let members = self.client.members(is_linearizable).await;
+            let mut members = members.iter().flat_map(|it| &it.members);
+            members.any(|member| member.info.alarms().any(|it| it == Alarm::OverQuota(Kind::SLOTS)))
+        };
+        let is_quota = !self.client.is_disk_full()
+            && (is_over_quota(false).await || is_over_quota(true).await);
+        let why = if is_quota { OVER_QUOTA } else { DISK_FULL };
+        Unavailable::NotDone(format!("{why}, and only reads and deletions are accepted"))
+    }
+
     async fn look(&self, me: NodeId, log: &mut ShardLog) -> Result<(), Error> {
         let mut shards = self.client.shards().await?;
         if shards.is_empty() {
@@ -167,7 +183,11 @@ impl NodeKeyspace {
 impl Keyspace for NodeKeyspace {
     fn ask(&self, slot: Slot, command: Command) -> Asking<'_, Reply> {
         Box::pin(async move {
-            let reply = self.client.command_slot(slot, command).await.map_err(unavailable)?;
+            let reply = match self.client.command_slot(slot, command).await {
+                // Boxed, so that the future of every other command stays small.
+                Err(Error::NoSpace) => return Err(Box::pin(self.why_no_space()).await),
+                outcome => outcome.map_err(unavailable)?,
+            };
             if let Reply::Moved(_) = reply {
                 self.is_old.notify_one();
             }
@@ -192,6 +212,9 @@ fn contact(shard: &ShardStatus, open: &[Member]) -> Option<MemberId> {
 fn unavailable(error: Error) -> Unavailable {
     match error {
         Error::TimedOut | Error::Stopped => Unavailable::Unknown(error.to_string()),
+        Error::Store(StoreError::Storage(damage)) if damage.is_damage() => {
+            Unavailable::NotDone(format!("{DAMAGED}, so restore a backup ({damage})"))
+        }
         _ => Unavailable::NotDone(error.to_string()),
     }
 }
