@@ -12,6 +12,7 @@ mod keyspaces;
 mod placement;
 mod ranges;
 mod records;
+mod restored;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -28,6 +29,7 @@ use crate::{EVENT_LOOPS_MAX, EventLoop};
 pub use keyspaces::{Keyspace, KeyspaceRef, Kind, RANGE_KEYSPACE, SLOT_KEYSPACE};
 pub use placement::{Placement, PlacementChange, REPLICAS};
 pub use ranges::{RANGE_GROUPS, RANGES_MAX};
+pub use restored::RestoredShard;
 
 /// The number of hash slots.
 pub const SLOTS: u16 = 16_384;

@@ -6,12 +6,14 @@
 //! | [`Replica`] | one Raft member with its state: applies entries, sends and installs snapshots, compacts the log |
 //! | [`Shards`] | the replicas of one model: creates, moves and removes them as the [`directory`] says |
 //! | [`router`] | carries a request to its shard, and finds out what became of it |
+//! | [`backup`] | takes views of replicas, and makes them the first states of a new cluster |
 //! | [`tasks`] | a deterministic executor, for requests that take several steps |
 //!
 //! What must never live here: a store, a command of any data model, or reading a clock, a socket, a file or randomness.
 //!
 //! Open first: `model.rs`, `shards.rs`, and the counters in `tests/counter/model.rs`.
 
+pub mod backup;
 pub mod clock;
 mod config;
 pub mod directory;

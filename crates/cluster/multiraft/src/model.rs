@@ -11,7 +11,8 @@ use quorate_core::{GroupId, RequestId};
 pub use quorate_engine::{BatchNumber, EngineError, Size};
 use quorate_raft::{Index, Raft, Term};
 
-use crate::directory::{Directory, Kind};
+use crate::backup::Description;
+use crate::directory::{Directory, Kind, ShardEntry};
 use crate::router::Access;
 use crate::{Opened, Shards};
 
@@ -208,6 +209,17 @@ pub trait Model: StateMachine + Sized {
     /// Whether a reply says that the request is for another shard, and did not happen.
     fn is_redirect(_caller: &mut Self::Caller, _reply: &Self::Reply) -> bool {
         false
+    }
+
+    /// What a [backup](crate::backup) notes about the state.
+    fn describe(&self) -> Description {
+        Description::default()
+    }
+
+    /// Adapts a state from a backup, or an empty one, to a shard of a new cluster. Later fencing tokens must be above
+    /// `last_token`.
+    fn restored(&mut self, _shard: &ShardEntry, _last_token: u64) -> Result<(), EngineError> {
+        Ok(())
     }
 
     /// Whether the model is busy with an [`Event::Transfer`](crate::Event::Transfer). Changes of members wait meanwhile.

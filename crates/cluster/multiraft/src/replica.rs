@@ -78,6 +78,8 @@ pub struct Replica<S: StateMachine> {
     halted: Option<(Index, String)>,
     transfers: Transfers<S>,
     maintenance: Maintenance,
+    /// Each view for a [backup](crate::backup) holds a clone.
+    pub(crate) pins: Arc<()>,
     /// The answer to [`CATCH_UP_READ`].
     pub(crate) catch_up: Option<Index>,
     last_leader: Option<NodeId>,
@@ -130,6 +132,7 @@ impl<S: StateMachine> Replica<S> {
             halted: None,
             transfers: Transfers::default(),
             maintenance: Maintenance::beginning(applied.index),
+            pins: Arc::default(),
             catch_up: None,
             last_leader: None,
             leader_changes: 0,

@@ -7,7 +7,8 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message as _;
 use quorate_core::{GroupId, Mutants, RequestId, UnixMillis};
 use quorate_engine::{BatchNumber, Engine, EngineError, Size, View};
-use quorate_multiraft::directory::{Directory, Kind};
+use quorate_multiraft::backup::Description;
+use quorate_multiraft::directory::{Directory, Kind, ShardEntry};
 use quorate_multiraft::model::{
     Codec, Committed, Digest, Export, Import, StateMachine, Stop, Storage,
 };
@@ -29,7 +30,7 @@ use crate::receivers::Receivers;
 use crate::requests::{Client, Purpose};
 use crate::scripts::Scripts;
 use crate::size::Growth;
-use crate::split::{Child, Split};
+use crate::split::{Child, Split, slot_range};
 use crate::transfer::Transfer;
 use crate::waits::{self, Waits};
 
@@ -404,6 +405,22 @@ impl<E: Engine> Model for SlotState<E> {
         let has_moved = matches!(reply, Reply::Moved(slot) if *slot == client.slot);
         client.has_moved ^= has_moved;
         has_moved
+    }
+
+    fn describe(&self) -> Description {
+        Description {
+            first_slot: self.store.first_slot().number().into(),
+            last_slot: self.store.slots().last().map_or(0, |slots| slots.last.number().into()),
+            keys: self.store.keys(),
+            last_token: self.store.last_token(),
+            prepared: self.store.journal().prepared().count() as u64,
+        }
+    }
+
+    /// Prepared transactions stay. The new leader takes over their locks, and recovery ends them as after a crash.
+    fn restored(&mut self, shard: &ShardEntry, last_token: u64) -> Result<(), EngineError> {
+        self.store.skip_tokens(last_token);
+        self.store.own(&[slot_range(shard.slots())])
     }
 
     fn is_transferring(&self) -> bool {

@@ -179,9 +179,11 @@ impl<M: Model> Shards<M> {
                 Some(shard) => !shard.is_at(self.config.raft.me),
                 None => directory.was_dropped(*group),
             };
-            self.has_pending |= is_unwanted && replica.state.is_retained();
+            // The view of a backup reads the volume's files.
+            let is_needed = replica.state.is_retained() || Arc::strong_count(&replica.pins) > 1;
+            self.has_pending |= is_unwanted && is_needed;
             is_unwanted
-                && !replica.state.is_retained()
+                && !is_needed
                 && !members::is_outdated(&self.config, &replica.raft, directory.version)
         };
         let former = self.replicas.extract_if(.., is_former);

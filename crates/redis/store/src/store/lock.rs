@@ -45,6 +45,17 @@ impl Held {
 }
 
 impl<E: Engine> Store<E> {
+    /// No fencing token that it has given out is above this one.
+    pub fn last_token(&self) -> u64 {
+        self.meta.numbers
+    }
+
+    /// Has all later fencing tokens be above this one.
+    pub fn skip_tokens(&mut self, upto: u64) {
+        self.meta.numbers = self.meta.numbers.max(upto);
+        self.is_meta_stale = true;
+    }
+
     pub(super) fn read_lock(&self, now: UnixMillis, command: &Lock) -> Outcome {
         match command {
             Lock::Holder { key } => Ok(self.held(now, key)?.map_or(Reply::Missing, |held| {

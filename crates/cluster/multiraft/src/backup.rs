@@ -1,0 +1,228 @@
+//! The states of shards in a backup, for any data model.
+//!
+//! [`Shards::export`] takes views of the replicas on one node, and [`restore`] makes one of them the first state of a shard in a
+//! new cluster. [`Directory::restored`](crate::directory::Directory::restored) says which shards that cluster has. A model whose
+//! requests span shards must keep them from running while the views are taken.
+
+#![expect(
+    clippy::disallowed_types,
+    reason = "a view leaves the state machine, and other threads read it"
+)]
+
+use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use bytes::Bytes;
+use quorate_core::GroupId;
+use quorate_engine::EngineError;
+
+use crate::directory::{InitialMember, ShardEntry, membership_of};
+use crate::model::{Export, Import};
+use crate::{FIRST_INDEX, Host, Model, Opened, Replica, Shards, first_marker};
+
+/// The size of a chunk. One fits into the answer to a peer's request.
+const CHUNK_BYTES: usize = 768 << 10;
+
+/// What a data model says about one of its states.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct Description {
+    /// The first slot that it owns, in a keyspace of slots.
+    #[prost(uint32, tag = "1")]
+    pub first_slot: u32,
+    /// The last one.
+    #[prost(uint32, tag = "2")]
+    pub last_slot: u32,
+    /// How many keys it has.
+    #[prost(uint64, tag = "3")]
+    pub keys: u64,
+    /// The highest fencing token that it may have given out.
+    #[prost(uint64, tag = "4")]
+    pub last_token: u64,
+    /// How many transactions it has prepared, and not ended.
+    #[prost(uint64, tag = "5")]
+    pub prepared: u64,
+}
+
+/// The state of one replica at one moment.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct StateInfo {
+    /// The shard.
+    #[prost(uint32, tag = "1")]
+    pub group: u32,
+    /// The number of its model's [`Kind`](crate::directory::Kind).
+    #[prost(uint32, tag = "2")]
+    pub kind: u32,
+    /// The replica's term.
+    #[prost(uint64, tag = "3")]
+    pub term: u64,
+    /// The last entry that it had applied.
+    #[prost(uint64, tag = "4")]
+    pub applied: u64,
+    /// The space that it occupied.
+    #[prost(uint64, tag = "5")]
+    pub bytes: u64,
+    /// What the model says.
+    #[prost(message, required, tag = "6")]
+    pub description: Description,
+}
+
+/// Which replicas are exported.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Selection {
+    /// Those that lead, and have applied all entries of earlier terms.
+    Leaders,
+    /// All that have a state, however old.
+    All,
+}
+
+/// A view of a replica's state. The replica's volume is not removed while a clone of this exists.
+#[derive(Clone)]
+pub struct Exported {
+    /// What it is a view of.
+    pub info: StateInfo,
+    reader: Arc<Mutex<dyn Chunks>>,
+}
+
+/// The chunks of a state, in order.
+pub type ChunkStream<'a> = Box<dyn Iterator<Item = Result<Bytes, EngineError>> + 'a>;
+
+trait Chunks: Send {
+    fn chunk(&mut self, number: u64) -> Result<Option<Bytes>, EngineError>;
+}
+
+struct Reader<X: Export> {
+    export: X,
+    start: X::Position,
+    /// The position before the last chunk that was read.
+    previous: X::Position,
+    next: u64,
+    _pin: Arc<()>,
+}
+
+impl Exported {
+    /// The first chunk, the next one, or the last one again; none after the end. It reads from the disk, so don't call it in an
+    /// event loop.
+    ///
+    /// # Errors
+    /// If the storage could not be read, or the number is any other.
+    pub fn chunk(&self, number: u64) -> Result<Option<Bytes>, EngineError> {
+        self.reader.lock().unwrap_or_else(PoisonError::into_inner).chunk(number)
+    }
+
+    /// All chunks, from the first on.
+    pub fn chunks(&self) -> ChunkStream<'_> {
+        Box::new((0..).map_while(|number| self.chunk(number).transpose()))
+    }
+}
+
+impl<X: Export<Position: Send> + Send> Chunks for Reader<X> {
+    fn chunk(&mut self, number: u64) -> Result<Option<Bytes>, EngineError> {
+        match self.next.checked_sub(number) {
+            _ if number == 0 => self.export.rewind(self.start.clone()),
+            Some(0) => {}
+            Some(1) => self.export.rewind(self.previous.clone()),
+            _ => return Err(failed("read", format!("chunk {number} is out of order"))),
+        }
+        (self.next, self.previous) = (number, self.export.position());
+        let chunk = self.export.read()?;
+        self.next += 1;
+        Ok(chunk.map(|(chunk, _)| chunk))
+    }
+}
+
+impl<M: Model<Export: Export<Position: Send> + Send + 'static>> Shards<M> {
+    /// Takes views of some replicas. One that cannot be read is left out.
+    pub fn export(&mut self, selection: Selection, host: &Host) -> Vec<Exported> {
+        let is_selected = |group: GroupId, replica: &Replica<M>| {
+            // Such a replica may stand in for one that was lost with its disk.
+            let began_empty =
+                host.directory().shard(group).is_some_and(|it| it.bootstrap().is_some());
+            let has_state = replica.applied() > FIRST_INDEX
+                || (replica.applied() == FIRST_INDEX && !began_empty);
+            let leads = replica.raft.is_leader() && replica.has_caught_up();
+            has_state && replica.why_unusable().is_none() && (leads || selection == Selection::All)
+        };
+        let selected = self.replicas.iter_mut().filter(|(group, it)| is_selected(**group, it));
+        selected.filter_map(|(_, replica)| export(replica).ok()).collect()
+    }
+}
+
+impl<M: Model> Shards<M> {
+    /// How many committed entries the usable replicas have yet to apply. One that must retain its data counts as one more.
+    pub fn backlog(&self) -> u64 {
+        let usable = self.replicas.values().filter(|it| it.why_unusable().is_none());
+        let backlog = |it: &Replica<M>| {
+            it.raft.commit().0.saturating_sub(it.applied().0) + u64::from(it.state.is_retained())
+        };
+        usable.map(backlog).sum()
+    }
+}
+
+fn export<M>(replica: &mut Replica<M>) -> Result<Exported, EngineError>
+where
+    M: Model<Export: Export<Position: Send> + Send + 'static>,
+{
+    let export = replica.state.export(CHUNK_BYTES)?;
+    let info = StateInfo {
+        group: replica.group.0,
+        kind: M::KIND.0.into(),
+        term: replica.raft.term().0,
+        applied: replica.applied().0,
+        bytes: replica.occupied_bytes(),
+        description: replica.state.describe(),
+    };
+    let (start, previous) = (export.position(), export.position());
+    let reader = Reader { export, start, previous, next: 0, _pin: replica.pins.clone() };
+    Ok(Exported { info, reader: Arc::new(Mutex::new(reader)) })
+}
+
+/// Fills an empty volume with the first state of a shard in a new cluster: an exported one, or an empty one if that was lost. All
+/// later fencing tokens are above `last_token`. The volume is being flushed when this returns.
+///
+/// # Errors
+/// If the chunks cannot be read, are no state of this model, or cannot be written.
+pub fn restore<M: Model>(
+    volume: M::Volume,
+    options: &M::Options,
+    shard: &ShardEntry,
+    chunks: Option<ChunkStream<'_>>,
+    last_token: u64,
+) -> Result<M::Volume, EngineError> {
+    let Opened { mut state, .. } = M::open(volume, options);
+    if let Some(chunks) = chunks {
+        let refused = || failed("restore", "it is damaged, or the disk has no room for it".into());
+        let mut import = state.import().ok_or_else(refused)?;
+        for chunk in chunks {
+            if !import.add(&chunk?).map_err(|why| failed("restore", why))? {
+                return Err(refused());
+            }
+        }
+        if !state.install(import)? {
+            return Err(refused());
+        }
+    }
+    state.restored(shard, last_token)?;
+    let members = shard.nodes().map(|node| InitialMember { node: node.0, incarnation: 0 });
+    state.commit(Some(&first_marker(Arc::new(membership_of(&members.collect::<Vec<_>>())))));
+    state.flush();
+    Ok(state.close())
+}
+
+fn failed(action: &'static str, why: String) -> EngineError {
+    EngineError::Io { action, what: "the state of a shard".into(), why }
+}
+
+impl fmt::Debug for Exported {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Exported").field("info", &self.info).finish_non_exhaustive()
+    }
+}
+
+/// Two views are equal if one is a clone of the other.
+impl PartialEq for Exported {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.reader, &other.reader)
+    }
+}
+
+impl Eq for Exported {}

@@ -1,0 +1,163 @@
+//! The directory of a cluster that begins with a backup.
+//!
+//! The states of a backup may be older or newer than its directory, and a state knows best which slots it has. So a new shard
+//! begins wherever the directory or a state has a boundary. It gets the state that covers it and was split off last.
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+
+use quorate_raft::Membership;
+
+use super::{Directory, Keyspace, Kind, Placement, SLOT_KEYSPACE, SLOTS, ShardEntry};
+use crate::backup::StateInfo;
+
+/// A shard of a restored cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RestoredShard {
+    /// Its data model.
+    pub kind: Kind,
+    /// Its entry in the new directory.
+    pub entry: ShardEntry,
+    /// The place of its state among those of the backup; none if it is lost.
+    pub state: Option<usize>,
+}
+
+impl Directory {
+    /// The first directory of a cluster with these members, and its shards. It has the keyspaces and the settings of this one,
+    /// except for the range keyspace: a backup has those keys in root.
+    pub fn restored(
+        &self,
+        states: &[StateInfo],
+        root: &Membership,
+    ) -> (Directory, Vec<RestoredShard>) {
+        let mut next = Directory {
+            version: 1,
+            event_loops: self.event_loops,
+            placement: self.placement.clone().map(|it| Placement { draining: Vec::new(), ..it }),
+            slot_replicas: self.slot_replicas,
+            range_replicas: self.range_replicas,
+            ..Directory::default()
+        };
+        let mut restored = Vec::new();
+        let pieces = self.pieces(states);
+        let replicas = self.replicas_or_default(self.slot_replicas);
+        let entries = next.new_shards(pieces.len() as u32, replicas, root);
+        for (entry, (slots, state)) in entries.into_iter().zip(pieces) {
+            let (first_slot, last_slot) = slots.into_inner();
+            let entry = ShardEntry { first_slot, last_slot, bootstrap: None, ..entry };
+            next.shards.push(entry.clone());
+            restored.push(RestoredShard { kind: Kind::SLOTS, entry, state });
+        }
+        for old in &self.keyspaces {
+            let mut shards = next.new_shards(old.shards.len() as u32, old.replicas, root);
+            for (entry, before) in shards.iter_mut().zip(&old.shards) {
+                entry.bootstrap = None;
+                let (kind, state) = (Kind(old.kind as u8), state_of(before, states));
+                restored.push(RestoredShard { kind, entry: entry.clone(), state });
+            }
+            next.keyspaces.push(Keyspace { shards, ..old.clone() });
+        }
+        (next, restored)
+    }
+
+    /// The slots and partitions that none of the states has, in words.
+    pub fn lost(&self, states: &[StateInfo]) -> Vec<String> {
+        let slots = self.pieces(states).into_iter().filter(|(_, state)| state.is_none());
+        let slots = slots.map(|(slots, _)| {
+            format!("slots {}-{} of {SLOT_KEYSPACE}", slots.start(), slots.end())
+        });
+        let partitions = self.keyspaces.iter().flat_map(|keyspace| {
+            let shards = keyspace.shards.iter().enumerate();
+            let lost = shards.filter(|(_, shard)| state_of(shard, states).is_none());
+            lost.map(|(number, _)| format!("partition {number} of {:?}", keyspace.name))
+        });
+        slots.chain(partitions).collect()
+    }
+
+    /// The slots of each new shard, and the place of its state.
+    fn pieces(&self, states: &[StateInfo]) -> Vec<(RangeInclusive<u32>, Option<usize>)> {
+        if self.shards.is_empty() {
+            return Vec::new();
+        }
+        let of_slots =
+            states.iter().enumerate().filter(|(_, it)| it.kind == u32::from(Kind::SLOTS.0));
+        let owned =
+            of_slots.map(|(at, it)| (it.description.first_slot, it.description.last_slot, at));
+        // A transaction names its decider by the first slot, so each shard that may have existed must begin one again.
+        let planned = self.shards.iter().filter_map(|shard| Some(shard.plan?.at));
+        let starts: BTreeSet<u32> = (self.shards.iter().map(|shard| shard.first_slot))
+            .chain(planned)
+            .chain(owned.clone().flat_map(|(first, last, _)| [first, last.saturating_add(1)]))
+            .filter(|slot| *slot < u32::from(SLOTS))
+            .collect();
+        let ends = starts.iter().copied().skip(1).chain([SLOTS.into()]);
+        let piece = |(start, end): (&u32, u32)| {
+            let covering =
+                owned.clone().filter(|(first, last, _)| (*first..=*last).contains(start));
+            (*start..=end - 1, covering.max().map(|(.., at)| at))
+        };
+        starts.iter().zip(ends).map(piece).collect()
+    }
+}
+
+fn state_of(shard: &ShardEntry, states: &[StateInfo]) -> Option<usize> {
+    states.iter().position(|state| state.group == shard.group)
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::{GroupId, NodeId};
+
+    use super::*;
+    use crate::backup::Description;
+
+    fn members(nodes: RangeInclusive<u64>) -> Membership {
+        Membership::of_voters(nodes.map(NodeId))
+    }
+
+    fn two_shards() -> Directory {
+        Directory::default().with_placement(5).create_slots(2, 5, &members(1..=5))
+    }
+
+    fn state(first_slot: u32, last_slot: u32) -> StateInfo {
+        let description = Description { first_slot, last_slot, ..Description::default() };
+        StateInfo { description, ..StateInfo::default() }
+    }
+
+    #[test]
+    fn a_state_that_was_split_off_replaces_the_slots_of_a_parent_that_is_behind() {
+        let states = [state(0, 8191), state(100, 199), state(8192, 16383)];
+        let expected = [
+            (0..=99, Some(0)),
+            (100..=199, Some(1)),
+            (200..=8191, Some(0)),
+            (8192..=16383, Some(2)),
+        ];
+        assert_eq!(two_shards().pieces(&states), expected);
+    }
+
+    #[test]
+    fn lost_shards_keep_their_boundaries() -> Result<(), &'static str> {
+        let directory = two_shards().plan_split(GroupId(1025), Some(9000))?;
+        let lost = ["100-8191", "8192-8999", "9000-16383"].map(|it| format!("slots {it} of redis"));
+        assert_eq!(directory.lost(&[state(0, 99)]), lost);
+        assert!(directory.lost(&[state(0, u32::MAX)]).is_empty());
+        Ok(())
+    }
+
+    #[test]
+    fn all_keyspaces_go_to_the_new_members_with_their_settings() -> Result<(), &'static str> {
+        let old = two_shards().create_keyspace(("log", Kind(1)), 2, 2, &members(1..=5))?;
+        let old = old.first_ranges(&["m".into()], 0, &members(1..=5))?;
+        let states = [state(0, 16383), StateInfo { group: 1027, kind: 1, ..StateInfo::default() }];
+        assert_eq!(old.lost(&states), ["partition 0 of \"log\""]);
+        let (new, shards) = old.restored(&states, &members(7..=9));
+        let found = shards.iter().map(|it| (it.kind.0, it.entry.nodes().len(), it.state));
+        assert!(found.eq([(0, 3, Some(0)), (0, 3, Some(0)), (1, 2, None), (1, 2, Some(1))]));
+        assert!(new.placed().eq(shards.iter().map(|it| &it.entry)));
+        assert!(new.all().all(|it| it.bootstrap().is_none() && it.nodes().all(|it| it.0 >= 7)));
+        assert_eq!(new.placement(), old.placement());
+        assert_eq!(Directory::read(new.to_bytes()), Ok(new));
+        Ok(())
+    }
+}
