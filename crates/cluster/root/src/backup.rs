@@ -3,10 +3,11 @@
 use std::fmt;
 use std::sync::Arc;
 
-use quorate_engine::{EngineError, View};
-use quorate_kv::request::{Event, LeaseId, Revision};
-use quorate_kv::store::AuthDump;
+use bytes::Bytes;
+use quorate_engine::{Engine, EngineError, View};
+use quorate_kv::request::{Event, KeyRange, LeaseId, Level, Revision};
 use quorate_kv::store::dump::{Dump, Dumped};
+use quorate_kv::store::{AuthDump, Store};
 
 /// Adds the keys in shards to the contents of root.
 type AddShards = Arc<dyn Fn(Box<dyn Contents>) -> Box<dyn Contents> + Send + Sync>;
@@ -16,6 +17,10 @@ type AddShards = Arc<dyn Fn(Box<dyn Contents>) -> Box<dyn Contents> + Send + Syn
 pub struct Backup {
     term: u64,
     revision: Revision,
+    compact_revision: Revision,
+    level: Level,
+    directory: Bytes,
+    lost: Vec<KeyRange>,
     store: Arc<dyn Source>,
     is_sharded: bool,
     /// What reads the keys of root's shards.
@@ -91,12 +96,25 @@ impl<V: View + Send> Contents for Dump<V> {
 }
 
 impl Backup {
-    /// Makes a backup of a dump, at a replica in this term.
-    pub(crate) fn new<V>(term: u64, dump: Dump<V>, is_sharded: bool) -> Self
-    where
-        V: View + Clone + Send + Sync + 'static,
-    {
-        Backup { term, revision: dump.revision, store: Arc::new(dump), is_sharded, shards: None }
+    /// Makes a backup of a store, at a replica in this term.
+    pub(crate) fn new<E: Engine>(term: u64, store: &mut Store<E>) -> Self {
+        Backup {
+            term,
+            revision: store.revision(),
+            compact_revision: store.compact_revision(),
+            level: store.level(),
+            directory: store.directory().clone(),
+            lost: Vec::new(),
+            is_sharded: store.ledger().is_some(),
+            store: Arc::new(store.dump()),
+            shards: None,
+        }
+    }
+
+    /// As [`Backup::with_shards`], for shards that end at another revision, and lack some ranges.
+    #[must_use]
+    pub fn salvaged(self, revision: Revision, lost: Vec<KeyRange>, add: AddShards) -> Self {
+        Backup { revision, lost, ..self }.with_shards(add)
     }
 
     /// The same, with the keys in root's shards if it has any.
@@ -113,6 +131,26 @@ impl Backup {
     /// The revision of the store.
     pub fn revision(&self) -> Revision {
         self.revision
+    }
+
+    /// The revision that root was last compacted to.
+    pub fn compact_revision(&self) -> Revision {
+        self.compact_revision
+    }
+
+    /// The cluster's feature level.
+    pub fn level(&self) -> Level {
+        self.level
+    }
+
+    /// The encoded directory of shards; empty if there is none.
+    pub fn directory(&self) -> &Bytes {
+        &self.directory
+    }
+
+    /// The ranges of keys that a [salvaged](Backup::salvaged) backup lacks.
+    pub fn lost(&self) -> &[KeyRange] {
+        &self.lost
     }
 
     /// Whether its keys are in shards. Their pages are read in the event loop.

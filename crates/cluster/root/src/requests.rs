@@ -216,12 +216,10 @@ impl<E: Engine> Root<E> {
     /// A view of the store as it is now.
     pub fn backup(&mut self) -> Answer {
         let term = self.replica.raft.term().0;
-        let backup = match self.why_unusable() {
+        Answer::Backup(match self.why_unusable() {
             Some(error) => Err(error),
-            None => Ok(self.replica.state.store.dump()),
-        };
-        let is_sharded = self.replica.state.store.ledger().is_some();
-        Answer::Backup(backup.map(|dump| Backup::new(term, dump, is_sharded)))
+            None => Ok(Backup::new(term, &mut self.replica.state.store)),
+        })
     }
 
     pub(crate) fn done(&self, outcome: Result<Response, impl Into<Error>>) -> Answer {

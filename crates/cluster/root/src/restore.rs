@@ -9,12 +9,15 @@ use std::sync::Arc;
 use quorate_core::Mutants;
 use quorate_engine::Engine;
 use quorate_kv::error::Error as StoreError;
-use quorate_kv::request::{Command, CompactRequest};
+use quorate_kv::request::{Command, CompactRequest, Level, RaiseLevelRequest, SetDirectoryRequest};
 use quorate_kv::store::snapshot::{SnapshotError, SnapshotInfo, SnapshotWriter};
 use quorate_kv::store::{REVISION_RAISED_MAX, Store};
+use quorate_multiraft::directory::Directory;
 use quorate_multiraft::wire::encode_snapshot;
 use quorate_raft::{Index, Membership, Snapshot, Term};
 use thiserror::Error;
+
+use crate::levels::KEYSPACES;
 
 /// Why a store was not restored.
 #[derive(Debug, Error)]
@@ -86,6 +89,23 @@ impl<E: Engine> Restore<E> {
         store.adopt(writer)?;
         found_cluster(store, members, raised_by)
     }
+}
+
+/// Gives a store without a directory the [restored](Directory::restored) one, and the level that the states of its shards have.
+///
+/// # Errors
+/// If the engine fails.
+pub fn set_directory<E: Engine>(
+    store: &mut Store<E>,
+    directory: &Directory,
+    level: Level,
+) -> Result<(), RestoreError> {
+    let level = level.max(KEYSPACES);
+    store.apply(&Command::RaiseLevel(RaiseLevelRequest { level, term: 1 }))?;
+    let (version, (directory, records)) = (directory.version, directory.to_records());
+    let records = store.directory_delta(&records);
+    store.apply(&Command::SetDirectory(SetDirectoryRequest { version, directory, records }))?;
+    Ok(())
 }
 
 /// Makes a store the initial state of a cluster, as [`Restore::finish`].

@@ -3,6 +3,7 @@
 use quorate_core::GroupId;
 use quorate_engine::Engine;
 use quorate_kv::ledger::{Advance, Due};
+use quorate_kv::request::Revision;
 use quorate_multiraft::router::{Origin, Replies};
 use quorate_multiraft::{Context, FIRST_INDEX};
 use quorate_root::Root;
@@ -14,6 +15,12 @@ use crate::machine::Entry;
 const COMMITS_MAX: usize = 2048;
 
 impl<E: Engine> Ranges<E> {
+    /// From now on, this node has no shard compacted beyond a revision; none ends that. Clients are not affected: root decides
+    /// which revisions they can read.
+    pub fn keep_history(&mut self, revision: Option<Revision>) {
+        self.kept_for_backups = revision;
+    }
+
     /// Root has a new revision: has the shards that are led from here apply the commits that they lack.
     pub(crate) fn advance_led(&mut self, root: &Root<E>, cx: &mut Context<'_>) {
         let led = self.shards.iter().filter(|(_, replica)| replica.raft.is_leader());
@@ -68,8 +75,10 @@ impl<E: Engine> Ranges<E> {
         let replica = self.shards.get(group)?;
         let (ledger, store) = (root.store().ledger()?, &replica.state.store);
         let (last, is_live) = (ledger.last(group.0)?, ledger.is_live(group.0));
+        let kept =
+            root.store().kept_revision().min(self.kept_for_backups.unwrap_or(Revision::LAST));
         let has_garbage = || {
-            store.compact_revision() < root.store().kept_revision()
+            store.compact_revision() < kept
                 || store.has_staged_below(ledger.floor()).unwrap_or(false)
         };
         let is_leader = replica.raft().is_leader();
@@ -94,7 +103,7 @@ impl<E: Engine> Ranges<E> {
         }
         // The children of a retired shard begin with its revision, and have all commits after it.
         let upto = if is_live { root.store().revision() } else { last };
-        let (floor, compacted) = (ledger.floor().0, root.store().kept_revision().0);
+        let (floor, compacted) = (ledger.floor().0, kept.0);
         Some(Advance { commits, upto: upto.0, floor, compacted })
     }
 }

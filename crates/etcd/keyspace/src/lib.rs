@@ -39,6 +39,7 @@ mod read;
 pub mod remote;
 mod replicas;
 mod requests;
+mod salvage;
 mod serving;
 mod splits;
 mod tasks;
@@ -96,6 +97,8 @@ pub struct Ranges<E: Engine> {
     calls: Calls,
     waiting: Waiting,
     background: Background,
+    /// The oldest revision that a backup still reads.
+    kept_for_backups: Option<Revision>,
 }
 
 /// The result of [`Ranges::run`].
@@ -127,6 +130,7 @@ impl<E: Engine> Ranges<E> {
             calls: Calls::default(),
             waiting: Waiting::default(),
             background: Background::default(),
+            kept_for_backups: None,
         }
     }
 

@@ -1,17 +1,17 @@
 //! Watches, backups and digests of a keyspace with shards. They run on other threads than the event loop, as without shards, and
 //! wait there for pages that the node fetches.
 //!
-//! No view is held. Old revisions do not change, so any replica gives the same pages until they are compacted. A backup or a
-//! digest that a compaction overtakes fails, and can be begun again.
+//! No view is held. Old revisions do not change, so any replica gives the same pages until they are compacted. For a backup,
+//! all nodes [keep them](crate::Ranges::keep_history). A digest that a compaction overtakes fails, and can be begun again.
 
-use std::collections::VecDeque;
+use std::collections::{BinaryHeap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_engine::EngineError;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Event, KeyValue, LeaseId, Revision};
-use quorate_kv::store::dump::Dumped;
+use quorate_kv::store::dump::{Dumped, MEMORY_BYTES};
 use quorate_kv::store::{Allowance, AuthDump, Changes, Portion, hash_of_event, hash_of_revisions};
 use quorate_kv::watch::History;
 use quorate_root::backup::{Backup, Contents};
@@ -134,11 +134,53 @@ fn digest_of_shards(fetch: Fetch, compacted: Revision, upto: Revision) -> Result
 pub(crate) struct Merged {
     root: Box<dyn Contents>,
     survey: Versions,
-    /// The keys that were last written before the compacted revision, each with that revision and its size. After the survey,
-    /// the oldest is last.
-    old: Vec<(Revision, Bytes, usize)>,
+    /// The keys that the present pass has selected.
+    oldest: Oldest,
+    /// The keys of the last pass that are yet to be fetched. The oldest is last.
+    old: Vec<OldKey>,
+    /// The next pass, if keys were left out.
+    pass: Option<Versions>,
     changes: Versions,
     ready: VecDeque<Event>,
+}
+
+/// A key that was last written before the compacted revision: the revision of that write, the key, and the size of the version.
+type OldKey = (Revision, Bytes, usize);
+
+/// Shards give their keys in the order of the keys. So each pass selects the oldest that are left, as many as fit into the
+/// memory.
+#[derive(Default)]
+struct Oldest {
+    keys: BinaryHeap<OldKey>,
+    bytes: usize,
+    bytes_max: usize,
+    /// Earlier passes had all keys up to this one.
+    after: Option<OldKey>,
+    /// The keys from this one on did not fit.
+    before: Option<OldKey>,
+}
+
+impl Oldest {
+    fn add(&mut self, event: &Event) {
+        let key = (event.kv.mod_revision, Bytes::copy_from_slice(&event.kv.key), event.bytes());
+        if self.after.as_ref() >= Some(&key) || self.before.as_ref().is_some_and(|it| *it <= key) {
+            return;
+        }
+        self.bytes += size_of::<OldKey>() + key.1.len();
+        self.keys.push(key);
+        while self.bytes > self.bytes_max && self.keys.len() > 1 {
+            self.before = self.keys.pop();
+            self.bytes -= size_of::<OldKey>() + self.before.as_ref().map_or(0, |it| it.1.len());
+        }
+    }
+
+    /// Ends a pass. Returns its keys, the oldest last, and whether others are left.
+    fn take(&mut self) -> (Vec<OldKey>, bool) {
+        let mut keys = std::mem::take(&mut self.keys).into_sorted_vec();
+        keys.reverse();
+        (self.bytes, self.after) = (0, keys.first().cloned());
+        (keys, self.before.take().is_some())
+    }
 }
 
 impl Merged {
@@ -146,7 +188,17 @@ impl Merged {
         let compacted = root.compact_revision();
         let versions = || Versions::new(fetch.clone(), compacted, compacted, revision);
         let changes = Versions { key: None, ..versions() };
-        Merged { root, survey: versions(), old: Vec::new(), changes, ready: VecDeque::new() }
+        // A pass reads all shards over the network, so it has more memory than that of a single store.
+        let oldest = Oldest { bytes_max: 4 * MEMORY_BYTES, ..Oldest::default() };
+        let (old, ready) = (Vec::new(), VecDeque::new());
+        Merged { root, survey: versions(), oldest, old, pass: None, changes, ready }
+    }
+
+    fn end_pass(&mut self) {
+        let (fetch, at) = (self.survey.fetch.clone(), self.survey.compacted);
+        let has_more;
+        (self.old, has_more) = self.oldest.take();
+        self.pass = has_more.then(|| Versions::new(fetch, at, at, Revision(at.0 - 1)));
     }
 }
 
@@ -165,14 +217,13 @@ impl Contents for Merged {
 
     fn survey(&mut self, _: usize, show: &mut dyn FnMut(&Event)) -> Result<bool, EngineError> {
         let Some(events) = self.survey.next()? else {
-            self.old.sort_unstable_by(|a, b| b.cmp(a));
+            self.end_pass();
             return Ok(false);
         };
         for event in &events {
             show(event);
             if event.kv.mod_revision < self.survey.compacted {
-                let key = Bytes::copy_from_slice(&event.kv.key);
-                self.old.push((event.kv.mod_revision, key, event.bytes()));
+                self.oldest.add(event);
             }
         }
         Ok(true)
@@ -181,6 +232,13 @@ impl Contents for Merged {
     fn next(&mut self, _: usize) -> Result<Dumped, EngineError> {
         if let Some(event) = self.ready.pop_front() {
             return Ok(Dumped::Change(event));
+        }
+        if let Some(pass) = self.pass.as_mut().filter(|_| self.old.is_empty()) {
+            match pass.next()? {
+                Some(events) => events.iter().for_each(|event| self.oldest.add(event)),
+                None => self.end_pass(),
+            }
+            return Ok(Dumped::Nothing);
         }
         let (mut wanted, mut bytes) = (Vec::new(), 0);
         while bytes < PORTION.bytes
@@ -198,5 +256,54 @@ impl Contents for Merged {
             keys(&self.survey.fetch, request)?.0.into_iter().map(put).collect()
         };
         Ok(Dumped::Nothing)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_kv::store::Store;
+
+    use super::*;
+
+    fn version(key: u8) -> KeyValue {
+        let revision = Revision(2 + i64::from(key) * 7 % 10);
+        let (key, value) = (Bytes::from(vec![key]), Bytes::new());
+        let (create_revision, mod_revision) = (revision, revision);
+        KeyValue { key, create_revision, mod_revision, version: 1, value, lease: LeaseId(0) }
+    }
+
+    #[test]
+    fn old_keys_come_in_the_order_of_their_revisions_with_any_memory() -> Result<(), EngineError> {
+        let fetch: Fetch = Arc::new(|request| {
+            Ok(match request {
+                RangesRequest::Fetch { keys, .. } => {
+                    RangesReply::Keys(keys.iter().map(|key| version(key[0])).collect(), None)
+                }
+                RangesRequest::Changes { upto, .. } => {
+                    RangesReply::Changes(Changes { events: Vec::new(), upto })
+                }
+                _ => RangesReply::Keys((0..30).map(version).collect(), None),
+            })
+        });
+        let mut expected: Vec<KeyValue> = (0..30).map(version).collect();
+        expected.sort_by_key(|kv| kv.mod_revision);
+        for keys_max in [1, 4, 29, 30] {
+            let mut root = Store::in_memory().dump();
+            root.compact_revision = Revision(20);
+            let mut merged = Merged::new(Box::new(root), Revision(20), fetch.clone());
+            merged.oldest.bytes_max = keys_max * (size_of::<OldKey>() + 1);
+            while merged.survey(1, &mut |_| {})? {}
+            let mut found = Vec::new();
+            loop {
+                assert!(merged.old.len() + merged.oldest.keys.len() <= keys_max);
+                match merged.next(1)? {
+                    Dumped::Change(event) => found.push(event.kv),
+                    Dumped::Nothing => {}
+                    Dumped::All => break,
+                }
+            }
+            assert_eq!(found, expected, "{keys_max}");
+        }
+        Ok(())
     }
 }
