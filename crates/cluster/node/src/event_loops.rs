@@ -19,6 +19,7 @@ use quorate_redis::{Reply, Slot};
 
 use crate::clock::Reading;
 use crate::directory::Directory;
+use crate::exports::BackupRequest;
 #[cfg(doc)]
 use crate::service::NodeResponse;
 
@@ -29,6 +30,8 @@ pub enum LoopRequest {
     Root,
     /// To another loop: this is the state of root. The answer is [`NodeResponse::DueDirectory`].
     Follow(RootState),
+    /// A step of a backup.
+    Backup(BackupRequest),
     /// To the first loop: propose this directory. It counts only if it was made from the newest one.
     Propose(Directory),
     /// To every loop, several times a second: the process's clocks. The answer is [`NodeResponse::Clock`].

@@ -10,6 +10,7 @@
 mod config;
 mod durable;
 pub mod event_loops;
+pub mod exports;
 mod node;
 mod requests;
 pub mod service;

@@ -136,6 +136,7 @@ impl<E: Engine> Models<E> {
                 root.submit(id, root.plan(Ok(directory)), cx);
                 return None;
             }
+            (LoopRequest::Backup(request), _) => self.ask_for_backup(request, cx.host),
             (LoopRequest::Follow(root), None) => {
                 cx.follow(&mut self.owners(), root);
                 NodeResponse::DueDirectory(self.due_directory(cx.host))

@@ -16,6 +16,7 @@ use crate::directory::{Directory, Placement, PlacementChange};
 use crate::drain::Remaining;
 use crate::error::Error;
 use crate::event_loops::{LoopRequest, RootState};
+use crate::exports::Exported;
 use crate::long_read::{LongAnswer, LongDigest, LongRead, LongWork};
 use crate::ranges::{RangesReply, RangesRequest};
 use crate::readiness::Votes;
@@ -158,6 +159,8 @@ pub enum NodeResponse {
     Members(Result<Members, Error>),
     /// To a request for a backup.
     Backup(Result<Backup, Error>),
+    /// To [`LoopRequest::Backup`].
+    Exports(Vec<Exported>),
     /// To a query whose answer takes long: the caller carries it out.
     LongRead(LongRead),
     /// To a command or a query whose answer takes long to put together. The caller does that, on another thread.

@@ -1,0 +1,83 @@
+//! The node's part in backups. Each data model whose shards are [exported](quorate_multiraft::backup) is named here.
+//!
+//! The shards of etcd's keyspace are not among them: a backup has their keys in etcd's own format.
+
+use quorate_core::Mutants;
+use quorate_engine::{Engine, EngineError};
+use quorate_kv::request::Revision;
+use quorate_multiraft::backup::restore;
+pub use quorate_multiraft::backup::{ChunkStream, Exported, Selection, StateInfo};
+use quorate_multiraft::directory::{Kind, RestoredShard};
+use quorate_multiraft::{Host, ROOT};
+use quorate_redis_keyspace::SlotState;
+use quorate_root::Answer;
+use quorate_root::error::Error;
+
+use crate::Node;
+use crate::node::Models;
+use crate::service::NodeResponse;
+
+/// What the process asks of its event loops for a backup. None of it causes a message or a log entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BackupRequest {
+    /// To every loop: take views of its replicas. The answer is [`NodeResponse::Exports`].
+    Export(Selection),
+    /// To the first loop: compact no shard of etcd's keyspace beyond this revision, if there is one. The answer is an empty
+    /// [`NodeResponse::Exports`].
+    KeepHistory(Option<Revision>),
+    /// To the first loop: give etcd's keys from this node's replicas alone. The answer is [`NodeResponse::Backup`].
+    Salvage,
+}
+
+impl<E: Engine> Node<E> {
+    /// How much the usable replicas have yet to apply of what is committed; 0 once they have caught up.
+    pub fn backlog(&self) -> u64 {
+        let Models { slots, ranges, .. } = &self.models;
+        let roots = self.shards().filter(|(_, root)| root.why_unusable().is_none());
+        let roots = roots.map(|(_, it)| it.raft().commit().0.saturating_sub(it.applied().0));
+        roots.sum::<u64>() + slots.shards.backlog() + ranges.shards.backlog()
+    }
+}
+
+impl<E: Engine> Models<E> {
+    pub(crate) fn ask_for_backup(&mut self, request: BackupRequest, host: &Host) -> NodeResponse {
+        match request {
+            BackupRequest::Export(selection) => {
+                NodeResponse::Exports(self.slots.shards.export(selection, host))
+            }
+            BackupRequest::KeepHistory(revision) => {
+                self.ranges.keep_history(revision);
+                NodeResponse::Exports(Vec::new())
+            }
+            BackupRequest::Salvage => {
+                let root = self.roots.0.get_mut(&ROOT).map(|root| (root.backup(), root));
+                NodeResponse::Backup(match root {
+                    Some((Answer::Backup(backup), root)) => {
+                        backup.map(|backup| self.ranges.salvage(backup, root))
+                    }
+                    _ => Err(Error::Unsupported("a backup in an event loop without root")),
+                })
+            }
+        }
+    }
+}
+
+/// Fills an empty engine with the first state of a restored shard, as [`restore`] does.
+///
+/// # Errors
+/// As there, or if this version does not have the shard's data model.
+pub fn restore_shard<E: Engine>(
+    engine: E,
+    RestoredShard { kind, entry, .. }: &RestoredShard,
+    chunks: Option<ChunkStream<'_>>,
+    last_token: u64,
+) -> Result<E, EngineError> {
+    match *kind {
+        Kind::SLOTS => restore::<SlotState<E>>(engine, &Mutants::NONE, entry, chunks, last_token),
+        Kind(number) => Err(EngineError::Io {
+            action: "restore",
+            what: format!("a keyspace of kind {number}"),
+            why: "this version does not know it; use the version that saved the backup".into(),
+        }),
+    }
+}
