@@ -13,6 +13,8 @@ use crate::Endpoint;
 use crate::endpoint::ANSWER_BYTES_MAX;
 use crate::error::{ClientError, Outcome};
 use crate::login::{Connection, Credentials, Login, Token};
+use crate::proto::backup::SaveRequest;
+use crate::proto::backup::backup_client::BackupClient;
 use crate::proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use crate::proto::etcdserverpb::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberPromoteRequest,
@@ -198,6 +200,25 @@ impl Client {
                 })
                 .await?;
             Ok(Snapshot { pieces, endpoint: self.preferred_endpoint(), timeout: self.0.timeout })
+        })
+    }
+
+    /// As [`Client::snapshot`], with all keyspaces and settings; none if the node is an etcd, or of a version without such
+    /// backups. With `salvage`, shards need no majority, and are not read at one moment.
+    pub fn backup(&self, salvage: bool) -> BoxFuture<'_, Result<Option<Snapshot>, ClientError>> {
+        Box::pin(async move {
+            let save = |channel| async move {
+                BackupClient::new(channel)
+                    .max_decoding_message_size(ANSWER_BYTES_MAX)
+                    .save(SaveRequest { salvage })
+                    .await
+            };
+            let pieces = match self.ask(save).await {
+                Err(ClientError::Refused { code: Code::Unimplemented, .. }) => return Ok(None),
+                pieces => pieces?,
+            };
+            let (endpoint, timeout) = (self.preferred_endpoint(), self.0.timeout);
+            Ok(Some(Snapshot { pieces, endpoint, timeout }))
         })
     }
 

@@ -5,8 +5,14 @@ use std::path::PathBuf;
 
 use prost::Message;
 
-const FILES: [&str; 5] =
-    ["etcdserverpb.proto", "health.proto", "v3lock.proto", "v3election.proto", "shards.proto"];
+const FILES: [&str; 6] = [
+    "backup.proto",
+    "etcdserverpb.proto",
+    "health.proto",
+    "v3lock.proto",
+    "v3election.proto",
+    "shards.proto",
+];
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed=proto");

@@ -12,6 +12,7 @@
 //! | [`access`] | checks that a user may send a request that names no keys |
 //! | [`plain_http`] | builds HTTP responses |
 //! | [`node_client`] | asks the node for one user |
+//! | [`backups`] | asks the server for a backup of all keyspaces |
 //! | [`event_loops`] | says which event loop takes a request, and which thread serves a connection |
 //! | [`store_readers`] | reads long answers from the store, on other threads than the event loop |
 //! | [`watch_server`], [`subscription`] | serve all watches of the node |
@@ -25,6 +26,7 @@
 //! Open first: `node_client.rs`, `listener.rs`, `watch_server.rs`.
 
 pub mod access;
+pub mod backups;
 mod blocking;
 pub mod clock;
 pub mod event_loops;

@@ -14,13 +14,17 @@
 //! After a compaction, each key keeps its newest version up to the compacted revision, unless that is a deletion.
 //!
 //! A snapshot is such a file followed by its SHA-256. `etcdutl snapshot restore` gives the cluster new members, and so does
-//! Quorate: it ignores the file's members, alarms and log.
+//! Quorate: it ignores the file's members, alarms and log. A backup of all keyspaces has an appendix between the two, which
+//! etcd ignores ([`appendix_offset`]).
 //!
 //! [`Backend`] reads a file; `BackendWriter` writes one from a backup.
 
+mod mark;
 mod read;
 mod records;
 mod write;
 
+pub use mark::appendix_offset;
+pub(crate) use mark::mark;
 pub use read::{Backend, BackendError, Summary};
 pub(crate) use write::{BackendWriter, Written};

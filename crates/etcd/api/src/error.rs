@@ -22,6 +22,9 @@ pub enum Error {
     /// A write that is longer than the node takes.
     #[error("etcdserver: request is too large")]
     RequestTooLarge,
+    /// A backup cannot be taken, or finished.
+    #[error("no backup: {0}")]
+    Backup(String),
     /// A sort order or target outside the closed set.
     #[error("etcdserver: invalid sort option")]
     InvalidSortOption,
@@ -157,7 +160,7 @@ impl Error {
             Error::MessageTooLarge { .. } | Error::AnswerTooLarge { .. } => Code::ResourceExhausted,
             Error::PasswordTooLong => Code::InvalidArgument,
             Error::Password(_) => Code::Internal,
-            Error::CannotSign => Code::FailedPrecondition,
+            Error::CannotSign | Error::Backup(_) => Code::FailedPrecondition,
             Error::Framing(_)
             | Error::BadCompression(_)
             | Error::CutShort

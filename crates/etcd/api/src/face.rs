@@ -7,6 +7,7 @@ use quorate_admin::endpoints::Endpoints;
 use quorate_admin::metrics::grpc::GrpcMetrics;
 use quorate_admin::spans::{SpanConfig, Spans};
 use quorate_core::{GroupId, NodeId};
+use quorate_frontend::backups::Backups;
 use quorate_frontend::event_loops::EventLoops;
 use quorate_frontend::memory_budget::MemoryBudget;
 use quorate_frontend::node_client::NodeClient;
@@ -147,6 +148,7 @@ pub struct Face {
     /// Asks the node that leads.
     pub(crate) leading_node: NodeClient,
     clocks: Option<Clocks>,
+    pub(crate) backups: Option<Backups>,
     pub(crate) auth_barrier: Option<AuthBarrier>,
     /// Limits the log lines about refused hosts.
     pub(crate) log_throttle: Arc<LogThrottle>,
@@ -200,6 +202,7 @@ impl Face {
             node,
             leading_node,
             clocks: None,
+            backups: None,
             auth_barrier: None,
             log_throttle: Arc::default(),
             is_stopping: watch::Sender::new(false),
@@ -209,6 +212,11 @@ impl Face {
     /// The same, but tokens expire by the clock of the node that issued them: `own`, or one of the `others`.
     pub fn with_clocks(self, own: RunClock, others: Clocks) -> Self {
         Face { tokens: tokens(&self.config, own), clocks: Some(others), ..self }
+    }
+
+    /// The same, but backups can have all keyspaces.
+    pub fn with_backups(self, backups: Backups) -> Self {
+        Face { backups: Some(backups), ..self }
     }
 
     /// The same, but a change of users that affects open connections is answered only after the barrier.

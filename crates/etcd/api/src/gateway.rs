@@ -343,8 +343,9 @@ mod tests {
 
     #[test]
     fn every_method_has_a_path_and_every_path_a_schema() {
-        // etcd offers these only over gRPC, too.
-        let of_grpc = [Method::RangeStream, Method::HealthCheck, Method::HealthWatch];
+        // etcd offers these only over gRPC too, or not at all.
+        let of_grpc =
+            [Method::BackupSave, Method::RangeStream, Method::HealthCheck, Method::HealthWatch];
         for method in Method::all().filter(|method| !of_grpc.contains(method)) {
             assert!(paths().any(|(_, at)| at == method), "{} has none", method.name());
             Schema::of(method);

@@ -29,6 +29,7 @@ use crate::metadata::Metadata;
 use crate::method::{Method, Shape};
 use crate::outbound::Outbound;
 use crate::proto::{etcdserverpb as wire, health, v3electionpb};
+use quorate_frontend::backups::Scope;
 use quorate_frontend::memory_budget::Reservation;
 
 /// What stands before a message: whether it is compressed, and its length.
@@ -301,8 +302,12 @@ async fn carry_out_rare(
     let framed = match method {
         Method::Snapshot => {
             wire::SnapshotRequest::decode(message)?;
-            let messages = face.snapshot().await?;
-            return Ok(answered(Payload::stream(messages)));
+            return Ok(answered(Payload::stream(face.snapshot(Scope::Etcd).await?)));
+        }
+        Method::BackupSave => {
+            let request = crate::proto::backup::SaveRequest::decode(message)?;
+            let scope = if request.salvage { Scope::Salvage } else { Scope::All };
+            return Ok(answered(Payload::stream(face.snapshot(scope).await?)));
         }
         Method::Observe => {
             let messages = face.observe(v3electionpb::LeaderRequest::decode(message)?);

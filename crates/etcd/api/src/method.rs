@@ -135,6 +135,9 @@ methods! {
         MoveLeader = "MoveLeader" Unary,
         Downgrade = "Downgrade" Unary,
     }
+    "quorate.Backup" {
+        BackupSave = "Save" ServerStream,
+    }
     "v3lockpb.Lock" {
         Lock = "Lock" Unary,
         Unlock = "Unlock" Unary,
@@ -188,6 +191,7 @@ impl Method {
             | Method::Hash
             | Method::HashKv
             | Method::Snapshot
+            | Method::BackupSave
             | Method::MoveLeader
             | Method::Downgrade
             // The node refuses these by itself, but passwords are hashed before it is asked.

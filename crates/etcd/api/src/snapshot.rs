@@ -1,4 +1,5 @@
-//! Sends a backup to a client: the file that an etcd would send ([`crate::backend`]), and its SHA-256.
+//! Sends a backup to a client: the file that an etcd would send ([`crate::backend`]), the appendix of a [`Cut`] if there is
+//! one, and the SHA-256 of both.
 //!
 //! A thread for blocking work makes each piece, but only while fewer than [`QUEUED_MAX`] pieces wait for the connection. So a
 //! slow client holds no thread, and memory has only a few pieces and the versions that a dump remembers
@@ -8,6 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use quorate_frontend::backups::{Cut, Scope};
 use quorate_frontend::store_readers::StoreReaders;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::store::dump::MEMORY_BYTES;
@@ -15,7 +17,7 @@ use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
-use crate::backend::{BackendWriter, Written};
+use crate::backend::{BackendWriter, Written, mark};
 use crate::error::Error;
 use crate::face::{ETCD_VERSION, Face};
 use crate::grpc;
@@ -31,32 +33,51 @@ const READ_FOR: Duration = Duration::from_millis(10);
 /// give up on a silent node.
 const SILENT_MAX: Duration = Duration::from_secs(2);
 
+/// etcd's tools find the digest of a file only after a multiple of so many bytes.
+const SECTOR_BYTES: u64 = 512;
+
 /// The turns of all backups of this process. Each keeps a core busy, and many threads would leave the event loop too little time.
 static TURNS: Semaphore = Semaphore::const_new(TURNS_MAX as usize);
 const TURNS_MAX: u32 = 2;
 
+type Messages = Sender<Result<Bytes, Error>>;
+
 impl Face {
-    pub(crate) async fn snapshot(&self) -> Result<Receiver<Result<Bytes, Error>>, Error> {
+    pub(crate) async fn snapshot(
+        &self,
+        scope: Scope,
+    ) -> Result<Receiver<Result<Bytes, Error>>, Error> {
         let readers = self.node.readers().clone();
         let under_way = readers.begin_long_answer()?;
-        let backup = self.node.backup().await?;
-        let header = self.header(backup.revision(), backup.term());
+        // A node without a usable store refuses the call, so that the client tries another.
+        let local = self.node.backup().await?;
         let (messages, taken) = channel(QUEUED_MAX);
-        let share = Share::take();
-        let sending = Sending {
-            file: BackendWriter::new(backup.contents(share.memory_bytes), self.config.member_id),
-            // The pages of shards are read in the event loop, so only one such backup goes on at a time.
-            turns: if backup.is_sharded() { TURNS_MAX } else { 1 },
-            header,
-            ready: Bytes::new(),
-            file_bytes: 1,
-            sent: 0,
-            digest: Some(Sha256::new()),
-            said_at: Instant::now(),
-        };
+        let face = self.clone();
         tokio::spawn(async move {
+            let share = Share::take();
+            let header = face.header(local.revision(), local.term());
+            let mut cut = None;
+            if let Some(backups) = &face.backups {
+                let asked = async { backups.ask(scope).await.map_err(|it| it.to_string())? };
+                let Some(taken) = wait_for(asked, &messages, header).await else { return };
+                cut = Some(taken);
+            }
+            let backup = cut.as_ref().map_or(local, |cut| cut.root.clone());
+            let contents = backup.contents(share.memory_bytes);
+            let sending = Sending {
+                file: BackendWriter::new(contents, face.config.member_id),
+                // The pages of shards are read in the event loop, so only one such backup goes on at a time.
+                turns: if backup.is_sharded() { TURNS_MAX } else { 1 },
+                header: face.header(backup.revision(), backup.term()),
+                ready: Bytes::new(),
+                file_bytes: 1,
+                appendix_bytes: cut.as_ref().and_then(|cut| cut.appendix_bytes),
+                sent: 0,
+                digest: Some(Sha256::new()),
+                said_at: Instant::now(),
+            };
             let _held = (under_way, share);
-            let rest = send(sending, &readers, messages).await;
+            let rest = send(sending, cut, &readers, messages).await;
             // Its many small allocations take too long to free in the event loop. This fails only if the process is ending.
             let _ = readers.run(TURNS.acquire().await, move || drop(rest)).await;
         });
@@ -64,11 +85,32 @@ impl Face {
     }
 }
 
+/// Waits for the server, and sends empty messages meanwhile. None if the client has left, or was sent the server's error.
+async fn wait_for<T>(
+    answer: impl Future<Output = Result<T, String>>,
+    messages: &Messages,
+    header: Option<wire::ResponseHeader>,
+) -> Option<T> {
+    let mut answer = std::pin::pin!(answer);
+    loop {
+        let message = match tokio::time::timeout(SILENT_MAX, &mut answer).await {
+            Ok(Ok(answer)) => return Some(answer),
+            Ok(Err(why)) => Err(Error::Backup(why)),
+            Err(_) => frame(header, Bytes::new(), 1),
+        };
+        let has_failed = message.is_err();
+        if messages.send(message).await.is_err() || has_failed {
+            return None;
+        }
+    }
+}
+
 /// Sends pieces until the backup is over or its client has left. Returns what is left of the backup.
 async fn send(
     mut sending: Sending,
+    mut cut: Option<Cut>,
     readers: &StoreReaders,
-    messages: Sender<Result<Bytes, Error>>,
+    messages: Messages,
 ) -> Option<Sending> {
     // The next piece is made once the queue has room. The reservation fails if the client has left.
     while let Ok(room) = messages.reserve().await {
@@ -85,6 +127,13 @@ async fn send(
         match next {
             Ok(Next::Message(message)) => room.send(Ok(message)),
             Ok(Next::Nothing) => {}
+            Ok(Next::Appendix) => {
+                drop(room);
+                let appendix = &mut cut.as_mut()?.appendix;
+                let piece = async { appendix.recv().await.ok_or("the node has stopped")? };
+                let Some(piece) = wait_for(piece, &messages, sending.header).await else { break };
+                sending.append(piece);
+            }
             Ok(Next::All) => break,
             Err(error) => {
                 room.send(Err(error));
@@ -123,8 +172,10 @@ struct Sending {
     header: Option<wire::ResponseHeader>,
     /// Bytes that are ready and not sent yet.
     ready: Bytes,
-    /// The length of the whole file; 1 until it is known, so that clients see that more will come.
+    /// The length of etcd's file; 1 until it is known, so that clients see that more will come.
     file_bytes: u64,
+    /// About how long the appendix is; none if there is none, or after its end.
+    appendix_bytes: Option<u64>,
     sent: u64,
     /// The digest of all bytes that were sent; none once the digest itself was sent.
     digest: Option<Sha256>,
@@ -136,10 +187,20 @@ enum Next {
     Message(Bytes),
     /// No message yet: the store is being read.
     Nothing,
+    /// The next piece of the appendix is needed.
+    Appendix,
     All,
 }
 
 impl Sending {
+    /// Takes the next piece of the appendix, or its end.
+    fn append(&mut self, piece: Option<Bytes>) {
+        self.ready = piece.unwrap_or_else(|| {
+            self.appendix_bytes = None;
+            vec![0; (self.sent.next_multiple_of(SECTOR_BYTES) - self.sent) as usize].into()
+        });
+    }
+
     /// Goes on until there is a message, but no longer than this.
     fn next_within(&mut self, time: Duration) -> Result<Next, Error> {
         let began = Instant::now();
@@ -154,10 +215,14 @@ impl Sending {
     fn next(&mut self) -> Result<Next, Error> {
         if self.ready.is_empty() {
             match self.file.step().map_err(StoreError::from)? {
-                Written::Some { bytes, file_bytes } => {
-                    self.ready = bytes.into();
+                Written::Some { mut bytes, file_bytes } => {
                     self.file_bytes = file_bytes.unwrap_or(self.file_bytes);
+                    if self.sent == 0 && !bytes.is_empty() && self.appendix_bytes.is_some() {
+                        mark(&mut bytes, self.file_bytes);
+                    }
+                    self.ready = bytes.into();
                 }
+                Written::All if self.appendix_bytes.is_some() => return Ok(Next::Appendix),
                 Written::All => {
                     let Some(digest) = self.digest.take() else { return Ok(Next::All) };
                     return self.message(Bytes::copy_from_slice(&digest.finalize()));
@@ -177,13 +242,20 @@ impl Sending {
     fn message(&mut self, blob: Bytes) -> Result<Next, Error> {
         self.said_at = Instant::now();
         self.sent += blob.len() as u64;
-        let message = wire::SnapshotResponse {
-            header: self.header,
-            // As in etcd, the digest does not count.
-            remaining_bytes: self.file_bytes.saturating_sub(self.sent),
-            blob,
-            version: ETCD_VERSION.to_owned(),
+        // As in etcd, the digest does not count.
+        let remaining_bytes = match self.appendix_bytes {
+            Some(bytes) => self.file_bytes.saturating_add(bytes).saturating_sub(self.sent).max(1),
+            None => self.file_bytes.saturating_sub(self.sent),
         };
-        grpc::frame(&message).map(Next::Message)
+        frame(self.header, blob, remaining_bytes).map(Next::Message)
     }
+}
+
+fn frame(
+    header: Option<wire::ResponseHeader>,
+    blob: Bytes,
+    remaining_bytes: u64,
+) -> Result<Bytes, Error> {
+    let version = ETCD_VERSION.to_owned();
+    grpc::frame(&wire::SnapshotResponse { header, remaining_bytes, blob, version })
 }

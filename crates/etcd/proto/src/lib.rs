@@ -92,3 +92,15 @@ pub mod v3electionpb {
 pub mod shards {
     tonic::include_proto!("quorate.shards");
 }
+
+/// Backups of all keyspaces, which etcd does not have.
+#[allow(
+    missing_docs,
+    unreachable_pub,
+    clippy::all,
+    clippy::allow_attributes_without_reason,
+    reason = "generated code answers to its generator's style"
+)]
+pub mod backup {
+    tonic::include_proto!("quorate");
+}
