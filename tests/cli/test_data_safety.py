@@ -36,13 +36,11 @@ def test_check_recommends_another_prefix(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("has_redis", [False, True])
-def test_snapshot_save_says_that_it_omits_redis_keys(cluster: Cluster, has_redis: bool) -> None:
+def test_snapshot_save_says_which_keyspaces_it_has(cluster: Cluster, has_redis: bool) -> None:
     cluster.start(arguments=["--redis"] if has_redis else [])
     saved = run(cluster, "snapshot", "save", str(cluster.directory / "backup"), "--json")
     assert saved.returncode == 0
-    assert json.loads(saved.stdout)
-    assert ("no Redis keys" in saved.stderr) == has_redis
-    assert "Redis keys are not included" in " ".join(run(cluster, "snapshot", "save", "--help").stdout.split())
+    assert [keyspace["name"] for keyspace in json.loads(saved.stdout)["keyspaces"]] == ["redis"] * has_redis
 
 
 def test_a_new_member_of_a_redis_cluster_is_told_to_serve_redis(cluster):

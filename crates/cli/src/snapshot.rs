@@ -1,7 +1,8 @@
-//! `quorate snapshot`: saves a backup of the store in one file, shows its status, and restores it as a new cluster.
+//! `quorate snapshot`: saves a backup of the cluster in one file, shows its status, and restores it as a new cluster.
 //!
 //! A file is written under a temporary name, checked against its digest, made durable, and only then renamed.
 
+pub(crate) mod contents;
 mod file;
 mod part;
 mod restore;
@@ -12,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use quorate_client::Client;
+use quorate_client::{Client, Snapshot};
 
 use crate::endpoints::EndpointArgs;
 use crate::error::CliError;
@@ -24,7 +25,7 @@ use restore::RestoreArgs;
 /// How often a terminal is told how far it is.
 const SAY_EVERY: Duration = Duration::from_millis(200);
 
-/// Save a backup of the etcd API's data, look at one, or begin a new cluster with one
+/// Save a backup of the cluster, look at one, or begin a new cluster with one
 #[derive(Debug, Args)]
 pub(crate) struct SnapshotArgs {
     #[command(subcommand)]
@@ -33,9 +34,9 @@ pub(crate) struct SnapshotArgs {
 
 #[derive(Debug, Subcommand)]
 enum SnapshotCommand {
-    /// Write the etcd API's keys, leases and users to a file; Redis keys are not included
+    /// Write the keys of all APIs, the leases, the users and the settings to a file
     ///
-    /// The file has the data as one node has it now. Save Redis keys with `redis-cli --rdb FILE`.
+    /// The file has the data of one moment. If the cluster has no leader, it has what is left, as with --salvage.
     Save(SaveArgs),
     /// Check a file, and say what it holds
     Status(StatusArgs),
@@ -46,6 +47,10 @@ enum SnapshotCommand {
 struct SaveArgs {
     /// Where to write it; a file that is there is replaced once the new one is whole
     file: PathBuf,
+
+    /// Save the newest replicas that can be reached, also of shards without a majority; it says what may be missing
+    #[arg(long)]
+    salvage: bool,
 
     /// Print JSON
     #[arg(long)]
@@ -72,6 +77,7 @@ pub(crate) fn run(args: SnapshotArgs) -> Result<(), CliError> {
         }
         SnapshotCommand::Status(args) => {
             let found = BackupFile::check(&args.file, DigestCheck::IfThere)?;
+            found.warn();
             match args.output.write_out()? {
                 Some(WriteOut::Json) => print(&found.shown(&args.file, true)),
                 Some(format) => print(&found.as_etcds(format == WriteOut::Table)),
@@ -87,14 +93,25 @@ async fn save(client: &Client, args: &SaveArgs) -> Result<(), CliError> {
     let outcome = receive(client, args, &part).await;
     if outcome.is_err() {
         part::remove(&part);
-    } else if client.shards().await.is_ok_and(|shards| !shards.is_empty()) {
-        eprintln!("warning: this backup has no Redis keys; save them with `redis-cli --rdb FILE`");
     }
     outcome
 }
 
+/// Asks for all keyspaces, or for the only one that an etcd or an earlier version gives.
+async fn begin(client: &Client, salvage: bool) -> Result<Snapshot, CliError> {
+    if let Some(snapshot) = client.backup(salvage).await? {
+        return Ok(snapshot);
+    }
+    if client.shards().await.is_ok_and(|shards| !shards.is_empty()) {
+        eprintln!(
+            "warning: this node's version saves no Redis keys; save them with `redis-cli --rdb FILE`"
+        );
+    }
+    Ok(client.snapshot().await?)
+}
+
 async fn receive(client: &Client, args: &SaveArgs, part: &Path) -> Result<(), CliError> {
-    let mut snapshot = client.snapshot().await?;
+    let mut snapshot = begin(client, args.salvage).await?;
     let failed = |action| move |error| CliError::File { action, path: part.into(), error };
     let mut file = part::create(part).map_err(failed("create"))?;
     let mut progress = Progress::new();
@@ -114,6 +131,7 @@ async fn receive(client: &Client, args: &SaveArgs, part: &Path) -> Result<(), Cl
         path: dir.into(),
         error,
     })?;
+    found.warn();
     print(&found.shown(&args.file, args.json))
 }
 

@@ -1,24 +1,28 @@
 //! A backup in a file, from a node of Quorate or of etcd.
 //!
-//! The format is etcd's: its database file ([`quorate_api_etcd::backend`]), then the SHA-256 of that. Earlier versions of Quorate
-//! wrote another format, which is still read: the chunks of a snapshot of the store, zeros up to a multiple of 512 bytes, and the
-//! SHA-256.
+//! The format is etcd's: its database file ([`quorate_api_etcd::backend`]), then the SHA-256 of that. The other keyspaces are
+//! in an [`Appendix`] between the two.
+//!
+//! Earlier versions of Quorate wrote another format, which is still read: the chunks of a snapshot of the store, zeros up to a
+//! multiple of 512 bytes, and the SHA-256.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use quorate_api_etcd::backend::{Backend, BackendError};
+use quorate_api_etcd::backend::{Backend, BackendError, appendix_offset};
 use quorate_engine::MemoryEngine;
 use quorate_kv::request::Revision;
 use quorate_kv::store::snapshot::{CHUNK_HEAD_BYTES, SnapshotWriter, chunk_bytes};
 use quorate_server::Config;
+use quorate_server::backup::{Appendix, Manifest};
 use quorate_server::config::Beginning;
-use quorate_server::restore::{RestoreError, Restored, restore, restore_backend};
+use quorate_server::restore::{RestoreError, Restored, ShardStates, restore, restore_backend};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
+use super::contents;
 use crate::endpoint::decimal_bytes;
 use crate::error::CliError;
 use crate::quoting;
@@ -59,6 +63,7 @@ pub(super) struct BackupFile {
     digest: [u8; DIGEST_BYTES as usize],
     /// Whether the file ends with this digest.
     is_checked: bool,
+    appendix: Option<Appendix<File>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -103,6 +108,15 @@ impl BackupFile {
         if has_digest && !is_checked && check != DigestCheck::Skipped {
             return Err(damaged("it is damaged: its checksum does not match"));
         }
+        let appendix = match format {
+            Format::Chunks => None,
+            Format::Backend => appendix_offset(&file).map_err(failed)?,
+        };
+        if appendix.is_some() && !has_digest {
+            return Err(damaged("it is cut short"));
+        }
+        let appendix = appendix.map(|offset| Appendix::open(file, offset, content_bytes));
+        let appendix = appendix.transpose().map_err(|error| refused(&error.to_string()))?;
         let held = match format {
             Format::Chunks => first_chunk(path).map_err(|error| damaged(&error))?,
             Format::Backend => match summary(path, content_bytes) {
@@ -127,16 +141,45 @@ impl BackupFile {
             ));
         }
         let path = path.into();
-        Ok(BackupFile { path, format, held, file_bytes, content_bytes, digest, is_checked })
+        Ok(BackupFile {
+            path,
+            format,
+            held,
+            file_bytes,
+            content_bytes,
+            digest,
+            is_checked,
+            appendix,
+        })
     }
 
-    /// Makes the data directory of a node in a new cluster. `raised_by` is added to the revision.
+    /// What it holds beside the data of the etcd API.
+    pub(super) fn manifest(&self) -> Option<&Manifest> {
+        self.appendix.as_ref().map(Appendix::manifest)
+    }
+
+    /// Says on the standard error what may be missing.
+    pub(super) fn warn(&self) {
+        self.manifest()
+            .into_iter()
+            .flat_map(contents::warnings)
+            .for_each(|line| eprintln!("{line}"));
+    }
+
+    /// Makes the data directory of a node in a new cluster. `raised_by` is added to the revision, and `token_margin` to the
+    /// fencing tokens.
     pub(super) fn restore(
         &self,
         config: Config,
         raised_by: Option<u64>,
+        token_margin: u64,
     ) -> Result<Restored, CliError> {
-        let beginning = Beginning { backup: self.digest, raised_by };
+        let mut beginning = Beginning { backup: self.digest, raised_by };
+        if self.appendix.is_some() {
+            // Nodes with different margins have different data, and must not form one cluster.
+            beginning.backup =
+                Sha256::digest([&self.digest[..], &token_margin.to_be_bytes()].concat()).into();
+        }
         let file = File::open(&self.path).map_err(|error| CliError::File {
             action: "read",
             path: self.path.clone(),
@@ -151,7 +194,12 @@ impl BackupFile {
             Format::Backend => {
                 let backend =
                     Backend::open(file, self.content_bytes).map_err(RestoreError::from)?;
-                restore_backend(config, &beginning, &backend)?
+                let Some(appendix) = &self.appendix else {
+                    return Ok(restore_backend(config, &beginning, &backend, None)?);
+                };
+                let (manifest, chunks) = (appendix.manifest(), |state| appendix.chunks(state));
+                let shards = ShardStates { manifest, chunks: &chunks, token_margin };
+                restore_backend(config, &beginning, &backend, Some(&shards))?
             }
         })
     }
@@ -182,7 +230,7 @@ impl BackupFile {
         let sha256: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
         let hash = self.hash();
         if as_json {
-            let found = json!({
+            let mut found = json!({
                 "file": path.display().to_string(),
                 "hash": hash,
                 "revision": revision,
@@ -192,6 +240,7 @@ impl BackupFile {
                 "data_bytes": held.data_bytes,
                 "sha256": sha256,
             });
+            contents::add_to(&mut found, self.manifest());
             return format!("{found}\n");
         }
         let path = quoting::path(path);
@@ -199,9 +248,11 @@ impl BackupFile {
             true => "whole and undamaged",
             false => "whole; without a checksum, damage to single values goes unnoticed",
         };
+        let keyspaces = self.manifest().into_iter().flat_map(contents::keyspaces);
+        let keyspaces: String = keyspaces.map(|line| line + "\n").collect();
         format!(
             "{path}: {verdict}\nhash {hash:08x}, revision {revision}, {keys} keys, {file_bytes} bytes\n\
-             sha256 {sha256}\n"
+             {keyspaces}sha256 {sha256}\n"
         )
     }
 }

@@ -3,10 +3,11 @@
 use std::path::PathBuf;
 
 use clap::{ArgAction, Args};
-use quorate_server::restore::Restored;
+use quorate_server::restore::{Restored, TOKEN_MARGIN};
 use quorate_server::{Config, Settings};
 use serde_json::json;
 
+use super::contents;
 use super::file::{BackupFile, DigestCheck};
 use crate::error::CliError;
 use crate::print;
@@ -57,6 +58,10 @@ pub(super) struct RestoreArgs {
     #[arg(long, requires = "bump_revision")]
     mark_compacted: bool,
 
+    /// Raise the fencing tokens of the Redis API by so many, so that none of the old cluster is given out again
+    #[arg(long, value_name = "N", default_value_t = TOKEN_MARGIN)]
+    bump_tokens: u64,
+
     /// Accept a file without a checksum, or with a wrong one: a copy of etcd's member/snap/db
     #[arg(long, action = ArgAction::Set, num_args = 0..=1, require_equals = true)]
     #[arg(default_value_t = false, default_missing_value = "true", value_name = "BOOL")]
@@ -79,11 +84,12 @@ pub(super) fn run(args: RestoreArgs) -> Result<(), CliError> {
     })?;
     let check = if args.skip_hash_check { DigestCheck::Skipped } else { DigestCheck::Required };
     let backup = BackupFile::check(&args.file, check)?;
-    let Restored { config, info } = backup.restore(config, args.bump_revision)?;
+    backup.warn();
+    let Restored { config, info } = backup.restore(config, args.bump_revision, args.bump_tokens)?;
     let (cluster, node) = (config.cluster, config.node.0);
     let data_dir = &config.data_dir;
     if args.json {
-        let restored = json!({
+        let mut restored = json!({
             "data_dir": data_dir.display().to_string(),
             "cluster_id": cluster.0,
             "member_id": node,
@@ -91,11 +97,17 @@ pub(super) fn run(args: RestoreArgs) -> Result<(), CliError> {
             "compact_revision": info.compact_revision.0,
             "totalKey": info.live_keys,
         });
+        contents::add_to(&mut restored, backup.manifest());
         return print(&format!("{restored}\n"));
     }
     let data_dir = quoting::path(data_dir);
     let (name, revision, keys) = (printable(&config.name), info.revision.0, info.live_keys);
+    let mut keyspaces = backup.manifest().map(contents::keyspaces).unwrap_or_default();
+    if !keyspaces.is_empty() {
+        keyspaces.push(format!("fencing tokens are raised by {}", args.bump_tokens));
+    }
+    let keyspaces: String = keyspaces.into_iter().map(|line| line + "\n").collect();
     print(&format!(
-        "{data_dir} is now {name}, node {node:x} of the new cluster {cluster}; revision {revision}, {keys} keys\n"
+        "{data_dir} is now {name}, node {node:x} of the new cluster {cluster}; revision {revision}, {keys} keys\n{keyspaces}"
     ))
 }

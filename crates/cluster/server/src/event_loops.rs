@@ -38,7 +38,7 @@ use crate::wal_dir;
 /// How often the loops are told the state of root.
 const TELL_EVERY: Duration = Duration::from_millis(100);
 /// The file that says that the directories of all loops were made.
-const MARK: &str = "event-loops";
+pub(crate) const MARK: &str = "event-loops";
 
 /// Why an event loop cannot run.
 #[derive(Debug, Error)]
@@ -170,7 +170,7 @@ fn open_directories(setup: &Setup, count: u32) -> Result<Vec<DataDir<DiskVfs>>, 
     let were_made = mark.try_exists().map_err(EventLoopError::Io)?;
     let mut directories = Vec::new();
     for number in 1..count {
-        let path = setup.data_dir.join(format!("loop-{number}"));
+        let path = loop_dir(&setup.data_dir, number);
         if were_made && data_dir::identity_at(&DiskVfs, &path)?.is_none() {
             return Err(EventLoopError::Missing(path).into());
         }
@@ -184,8 +184,13 @@ fn open_directories(setup: &Setup, count: u32) -> Result<Vec<DataDir<DiskVfs>>, 
     Ok(directories)
 }
 
+/// The directory of a loop other than the first.
+pub(crate) fn loop_dir(data_dir: &Path, number: u32) -> PathBuf {
+    data_dir.join(format!("loop-{number}"))
+}
+
 /// Makes the loops' directories durable, and then the mark.
-fn write_mark(data_dir: &Path, mark: &Path) -> io::Result<()> {
+pub(crate) fn write_mark(data_dir: &Path, mark: &Path) -> io::Result<()> {
     let data_dir = File::open(data_dir)?;
     data_dir.sync_all()?;
     File::create(mark)?.sync_all()?;

@@ -13,8 +13,11 @@
 //! 6. Serve peers and clients until a shutdown is requested, or the node was removed from its cluster. If the log fails, the
 //!    process must end, because the state of the disk is unknown.
 //!
+//! [`backup`] saves a running cluster. [`restore`] makes the data directories of a new one.
+//!
 //! Open first: [`config`], [`node`].
 
+pub mod backup;
 pub mod config;
 pub mod node;
 pub mod node_identity;

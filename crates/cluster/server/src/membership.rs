@@ -22,6 +22,7 @@ use quorate_tls::Dialer;
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use crate::auth_cache::AuthCache;
+use crate::backup::views::Views;
 use crate::change_tickets::{ChangeTickets, Inquirer};
 use crate::config::HttpUrl;
 use crate::fingerprint::{Fingerprint, Fingerprints};
@@ -42,6 +43,7 @@ pub(crate) struct MembershipService {
     pub(crate) dialer: Option<Dialer>,
     fingerprints: Fingerprints,
     tickets: ChangeTickets,
+    pub(crate) views: Views,
     /// The tokens that this node issues expire by this clock.
     pub(crate) clock: RunClock,
     pub(crate) auth: Arc<AuthCache>,
@@ -55,13 +57,15 @@ impl MembershipService {
         dialer: Option<Dialer>,
         auth: Arc<AuthCache>,
     ) -> Self {
+        let tickets = ChangeTickets::default();
         MembershipService {
+            views: Views::new(node.clone(), (me, cluster), dialer.clone(), tickets.clone()),
             node,
             me,
             cluster,
             dialer,
             fingerprints: Fingerprints::default(),
-            tickets: ChangeTickets::default(),
+            tickets,
             clock: RunClock::start(),
             auth,
         }
@@ -195,6 +199,7 @@ impl MembershipService {
             }
             PeerRequest::Confirm(number) => Reply::Confirmed(self.tickets.has(number)),
             PeerRequest::Fingerprint(upto) => Reply::Fingerprint(self.fingerprint(upto).await?),
+            PeerRequest::Views(request) => Reply::Views(self.views.answer(request).await?),
             PeerRequest::Clock => Reply::Clock(self.clock.read()),
         })
     }

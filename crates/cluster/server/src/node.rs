@@ -276,6 +276,7 @@ async fn run(
     tokio::spawn(self::callers(&config, &node_identity, membership.clone()).serve(called));
     let manager = ServiceManager::start(&membership, &vitals);
     let (clock, clocks) = (membership.clock, membership.clone().tell_clocks());
+    let backups = crate::backup::start(membership.views.clone());
     let maintenance =
         maintenance(&config, &node_identity, membership, metrics.clone(), whereabouts);
     let removed = maintenance.run();
@@ -284,7 +285,8 @@ async fn run(
     let face_config = face_config(&config, &node_identity, auth_token, connections_max);
     let face = Face::new(face_config, handle.clone(), leader, metrics).with_clocks(clock, clocks);
     let face = face.with_event_loops(loops.clone()).with_auth_barrier(barrier).with_vitals(vitals);
-    let mut faces = serve_clients(ports.clients, ports.metrics, face, &stopped);
+    let mut faces =
+        serve_clients(ports.clients, ports.metrics, face.with_backups(backups), &stopped);
     tokio::spawn(ranges::keep(client.clone(), config.shards, !config.zone.is_empty()));
     tokio::spawn(zones::log_risks(client.clone(), !config.zone.is_empty()));
     redis::serve(ports.redis, &config, connections_max, (client, me, auth), &stopped, &mut faces);

@@ -1,5 +1,5 @@
 //! Requests between nodes on the peer port: to list the members, to have the leader change them, and to read a node's data
-//! fingerprint or its clock. Nodes that are about to join a cluster use them too.
+//! fingerprint, its clock or a backup's views. Nodes that are about to join a cluster use them too.
 //!
 //! A question and its answer are protocol buffers: fields may be added under new numbers. Both name the cluster.
 //!
@@ -21,6 +21,7 @@ use quorate_node::service::{Alarm, Member, MemberChange, Members};
 use quorate_runtime::{RpcError, enquire_timed};
 use quorate_tls::Dialer;
 
+use crate::backup::views::{ViewAnswer, ViewRequest};
 use crate::fingerprint::Fingerprint;
 
 /// How long an answer may take. A change of membership takes a node that is asked for it a few seconds at most.
@@ -42,6 +43,8 @@ pub(crate) enum PeerRequest {
     Confirm(u64),
     /// The fingerprint of what can be read up to a revision.
     Fingerprint(Revision),
+    /// A step of a backup.
+    Views(ViewRequest),
     /// The clock by which the tokens of the other node expire.
     Clock,
     /// That the other node refreshes its copy of the users.
@@ -65,6 +68,8 @@ pub(crate) enum Reply {
     Fingerprint(Option<Fingerprint>),
     /// To a question after a change.
     Confirmed(bool),
+    /// To a step of a backup.
+    Views(ViewAnswer),
     /// To a request for the clock.
     Clock(ClockReading),
     /// This node has refreshed its copy of the users.
@@ -140,6 +145,17 @@ pub(crate) async fn ask_back(
     }
 }
 
+/// Has the node whose peer port is at `address` take a step of a backup. Earlier versions send something else.
+pub(crate) async fn ask_views(
+    address: &str,
+    dialer: Option<&Dialer>,
+    cluster: u64,
+    request: ViewRequest,
+) -> Result<ViewAnswer, Failure> {
+    let answer = converse(address, dialer, Some(cluster), &PeerRequest::Views(request)).await?;
+    answer.views.ok_or(Failure::Transport(RpcError::Nonsense))
+}
+
 /// Reads the clock of the node whose peer port is at `address`, and measures the round trip. Earlier versions have no clock.
 pub(crate) async fn ask_clock(
     address: &str,
@@ -186,6 +202,7 @@ async fn converse_timed(
         }
         PeerRequest::Fingerprint(upto) => question.fingerprint_upto = Some(upto.0),
         PeerRequest::Confirm(number) => question.confirm = Some(*number),
+        PeerRequest::Views(request) => question.views = Some(request.clone()),
         PeerRequest::Clock => question.clock = true,
         PeerRequest::RefreshAuth => question.refresh_auth = true,
     }
@@ -211,11 +228,13 @@ pub(crate) fn read(cluster: u64, question: Bytes) -> Option<PeerRequest> {
         from,
         number,
         confirm,
+        views,
         clock,
         refresh_auth,
     } = question;
     match (change, fingerprint_upto, confirm) {
         _ if theirs != 0 && theirs != cluster => None,
+        (None, None, None) if views.is_some() && theirs != 0 => views.map(PeerRequest::Views),
         (None, None, None) if clock && theirs != 0 => Some(PeerRequest::Clock),
         (None, None, None) if refresh_auth && theirs != 0 => Some(PeerRequest::RefreshAuth),
         (None, None, None) => Some(PeerRequest::Roll),
@@ -243,6 +262,7 @@ pub(crate) fn answer(cluster: u64, outcome: Result<Reply, Error>) -> Bytes {
             answer.fingerprint = Some(found.map(there).unwrap_or_default());
         }
         Ok(Reply::Confirmed(is_confirmed)) => answer.is_confirmed = Some(is_confirmed),
+        Ok(Reply::Views(views)) => answer.views = Some(views),
         Ok(Reply::Clock(ClockReading { run, ms })) => answer.clock = Some(WireClock { run, ms }),
         Ok(Reply::AuthRefreshed(node)) => answer.auth_refreshed_by = Some(node.0),
         Ok(Reply::Members(Members { term, members })) => {
@@ -314,6 +334,8 @@ struct WireQuestion {
     /// If there is one, it asks whether the receiver has asked for the change of this number.
     #[prost(fixed64, optional, tag = "6")]
     confirm: Option<u64>,
+    #[prost(message, optional, tag = "16")]
+    views: Option<ViewRequest>,
     /// Whether it asks for the receiver's clock.
     #[prost(bool, tag = "7")]
     clock: bool,
@@ -337,6 +359,8 @@ struct WireAnswer {
     fingerprint: Option<WireFingerprint>,
     #[prost(bool, optional, tag = "6")]
     is_confirmed: Option<bool>,
+    #[prost(message, optional, tag = "16")]
+    views: Option<ViewAnswer>,
     #[prost(message, optional, tag = "7")]
     clock: Option<WireClock>,
     #[prost(uint64, optional, tag = "8")]

@@ -1,6 +1,6 @@
 //! Creates a data directory from a backup, for one node of a new cluster that begins with the data of an old one.
 //!
-//! This changes only the directory, and asks no other node. The engine is written first, then the node's identity. Until the
+//! This changes only the directory, and asks no other node. The engines are written first, then the node's identity. Until the
 //! identity exists, only another restore accepts the directory ([`quorate_storage::data_dir`]).
 
 use std::fs;
@@ -15,17 +15,28 @@ use quorate_bolt::ReadAt;
 use quorate_engine::{EngineError, EngineOptions, LsmEngine};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::Event;
+use quorate_kv::store::Store;
 use quorate_kv::store::load::Load;
 use quorate_kv::store::snapshot::{SnapshotError, SnapshotInfo};
 use quorate_node::DEFAULT_GROUP;
-use quorate_node::restore::{Restore, RestoreError as FoundingError, found_cluster};
-use quorate_storage::data_dir::{DataDirError, Identity, Origin, Restoring};
+use quorate_node::directory::{Directory, RestoredShard};
+use quorate_node::event_loops::{EVENT_LOOPS_MAX, EventLoop};
+use quorate_node::exports::{ChunkStream, restore_shard};
+use quorate_node::restore::{Restore, RestoreError as FoundingError, found_cluster, set_directory};
+use quorate_storage::data_dir::{DataDir, DataDirError, Identity, Origin, Restoring};
 use quorate_storage::vfs::DiskVfs;
 use thiserror::Error;
 
+use crate::backup::Manifest;
 use crate::config::{Beginning, Config, ConfigError};
+use crate::event_loops::{self, loop_dir};
 use crate::recovery::draw_log_id;
 use crate::{engines, node_identity, private_dir};
+
+/// By how much fencing tokens are raised by default. A shard that takes a million writes a second needs 11 days for so many.
+pub const TOKEN_MARGIN: u64 = 1_000_000_000_000;
+/// Tokens are sent as signed numbers, and must have room to rise.
+const LAST_TOKEN_MAX: u64 = 1 << 62;
 
 /// The most bytes that may wait in memory to be written to the disk.
 const UNFLUSHED_BYTES_MAX: u64 = 256 << 20;
@@ -59,6 +70,9 @@ pub enum RestoreError {
         /// The key's length in bytes.
         bytes: usize,
     },
+    /// Too few fencing tokens would be left.
+    #[error("the fencing tokens cannot be raised by {0}; give a smaller --bump-tokens")]
+    NoTokens(u64),
     /// The store refuses a part of the backup.
     #[error("{}", quorate_api_etcd::Error::from(.0.clone()))]
     Store(#[from] StoreError),
@@ -96,6 +110,16 @@ pub struct Restored {
     pub info: SnapshotInfo,
 }
 
+/// The keyspaces of a backup other than etcd's.
+pub struct ShardStates<'a> {
+    /// What there is.
+    pub manifest: &'a Manifest,
+    /// The chunks of the state at a place in the manifest.
+    pub chunks: &'a dyn Fn(usize) -> ChunkStream<'a>,
+    /// By how much new fencing tokens exceed the highest of any shard. It must be the same on all nodes.
+    pub token_margin: u64,
+}
+
 /// Makes the data directory of one node. `config` says which, and who the others are; its ids are not those of the new
 /// cluster, which depend on the backup as well. `chunks` are those of a snapshot of the store ([`quorate_kv::store::snapshot`]).
 ///
@@ -117,8 +141,19 @@ pub fn restore_backend(
     config: Config,
     beginning: &Beginning,
     backend: &Backend<impl ReadAt>,
+    shards: Option<&ShardStates<'_>>,
 ) -> Result<Restored, RestoreError> {
-    fill(config, beginning, |engine, config| load(engine, config, beginning, backend))
+    fill(config, beginning, |engine, config| {
+        let mut load = Load::begin(engine, backend.compact_revision())?;
+        for event in backend.changes() {
+            add(&mut load, &event?)?;
+        }
+        for (lease, ttl_seconds) in backend.leases()? {
+            load.grant(lease, ttl_seconds)?;
+        }
+        load.set_auth(backend.auth(config.cluster.0)?)?;
+        found(load.into_store(), config, beginning, shards)
+    })
 }
 
 /// Makes the data directory, and has `fill` write the backup into its engine.
@@ -128,17 +163,16 @@ fn fill(
     fill: impl FnOnce(LsmEngine, &Config) -> Result<(SnapshotInfo, LsmEngine), RestoreError>,
 ) -> Result<Restored, RestoreError> {
     let config = beginning.of(config)?;
-    let identity =
-        Identity { cluster_id: config.cluster.0, node_id: config.node.0, origin: Origin::Restored };
     let vfs = DiskVfs;
     let was_there = config.data_dir.exists();
-    let restoring = Restoring::begin(&vfs, &config.data_dir, identity, draw_log_id())?;
+    let restoring = Restoring::begin(&vfs, &config.data_dir, identity_of(&config), draw_log_id())?;
     if !was_there {
         private_dir::restrict(&config.data_dir);
     }
     let fill = || {
         let dir = restoring.path().join(engines::DIRECTORY);
         clear(&dir)?;
+        (1..EVENT_LOOPS_MAX).try_for_each(|number| clear(&loop_dir(restoring.path(), number)))?;
         let engine = dir.join(DEFAULT_GROUP.0.to_string());
         let engine = LsmEngine::open(engine, EngineOptions::default())?;
         let (info, engine) = fill(engine, &config)?;
@@ -173,26 +207,77 @@ fn take_in(
     Ok(restore.finish(node_identity::founders(config), beginning.raised_by)?)
 }
 
-fn load(
-    engine: LsmEngine,
-    config: &Config,
-    beginning: &Beginning,
-    backend: &Backend<impl ReadAt>,
-) -> Result<(SnapshotInfo, LsmEngine), RestoreError> {
-    let mut load = Load::begin(engine, backend.compact_revision())?;
-    for event in backend.changes() {
-        let event = event?;
-        if load.add(&event).map_err(|error| refused(&event, error))? {
-            while load.unflushed_bytes()? > UNFLUSHED_BYTES_MAX {
-                thread::sleep(Duration::from_millis(1));
-            }
+fn add(load: &mut Load<LsmEngine>, event: &Event) -> Result<(), RestoreError> {
+    if load.add(event).map_err(|error| refused(event, error))? {
+        while load.unflushed_bytes()? > UNFLUSHED_BYTES_MAX {
+            thread::sleep(Duration::from_millis(1));
         }
     }
-    for (lease, ttl_seconds) in backend.leases()? {
-        load.grant(lease, ttl_seconds)?;
+    Ok(())
+}
+
+/// Makes a store root's first state, and writes this node's replicas of the shards.
+fn found(
+    mut store: Store<LsmEngine>,
+    config: &Config,
+    beginning: &Beginning,
+    shards: Option<&ShardStates<'_>>,
+) -> Result<(SnapshotInfo, LsmEngine), RestoreError> {
+    let founders = node_identity::founders(config);
+    if let Some(shards) = shards.filter(|it| it.manifest.directory.version > 0) {
+        let manifest = shards.manifest;
+        let (directory, restored) = manifest.directory.restored(&manifest.states, &founders);
+        set_directory(&mut store, &directory, manifest.level())?;
+        write_replicas(config, &directory, &restored, shards)?;
     }
-    load.set_auth(backend.auth(config.cluster.0)?)?;
-    Ok(found_cluster(load.into_store(), node_identity::founders(config), beginning.raised_by)?)
+    Ok(found_cluster(store, founders, beginning.raised_by)?)
+}
+
+fn write_replicas(
+    config: &Config,
+    directory: &Directory,
+    restored: &[RestoredShard],
+    ShardStates { manifest, chunks, token_margin }: &ShardStates<'_>,
+) -> Result<(), RestoreError> {
+    // The highest of all shards, because the counter of a lost one is not known.
+    let highest = manifest.states.iter().map(|state| state.description.last_token).max();
+    let last_token = highest.unwrap_or(0).saturating_add(*token_margin);
+    if last_token > LAST_TOKEN_MAX {
+        return Err(RestoreError::NoTokens(*token_margin));
+    }
+    for number in 0..directory.event_loops() {
+        let mut path = config.data_dir.clone();
+        if number > 0 {
+            path = loop_dir(&path, number);
+            DataDir::open(&DiskVfs, &path, &identity_of(config), draw_log_id())?;
+        }
+        let engines = path.join(engines::DIRECTORY);
+        fs::create_dir_all(&engines).map_err(not_written)?;
+        let is_here = |RestoredShard { entry, .. }: &&RestoredShard| {
+            entry.is_at(config.node) && directory.event_loop_of(entry) == EventLoop(number)
+        };
+        for shard in restored.iter().filter(is_here) {
+            let dir = engines.join(shard.entry.group().0.to_string());
+            let engine = LsmEngine::open(dir, EngineOptions::default())?;
+            restore_shard(engine, shard, shard.state.map(chunks), last_token)?.close()?;
+        }
+        for made in [&engines, &path] {
+            fs::File::open(made).and_then(|dir| dir.sync_all()).map_err(not_written)?;
+        }
+    }
+    if directory.event_loops() > 1 {
+        let mark = config.data_dir.join(event_loops::MARK);
+        event_loops::write_mark(&config.data_dir, &mark).map_err(not_written)?;
+    }
+    Ok(())
+}
+
+fn not_written(error: io::Error) -> EngineError {
+    EngineError::Io { action: "write", what: "the data directory".into(), why: error.to_string() }
+}
+
+fn identity_of(config: &Config) -> Identity {
+    Identity { cluster_id: config.cluster.0, node_id: config.node.0, origin: Origin::Restored }
 }
 
 /// The error for a change that the store refuses.

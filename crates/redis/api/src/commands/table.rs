@@ -143,9 +143,9 @@ pub(super) static SPECS: &[Spec] = table! {
     Server {
         "acl" -2 [] None, Strings, Session(Local::Acl), "WHOAMI tells the user; the etcd API manages the users";
         "bgrewriteaof" 1 [Admin NoAsyncLoading NoScript] None, Strings, Refused,
-            "every write is durable when it is answered; for a backup, use `redis-cli --rdb`";
+            "every write is durable when it is answered; for a backup, use `quorate snapshot save`";
         "bgsave" -1 [Admin NoAsyncLoading NoScript] None, Strings, Refused,
-            "every write is durable when it is answered; for a backup, use `redis-cli --rdb`";
+            "every write is durable when it is answered; for a backup, use `quorate snapshot save`";
         "command" -1 [Loading Stale] None, Strings, Session(Local::Command), "Describes the commands";
         "config" -2 [] None, Strings, Session(Local::Config),
             "GET shows settings; SET changes maxmemory, maxmemory-policy and notify-keyspace-events";
@@ -172,7 +172,7 @@ pub(super) static SPECS: &[Spec] = table! {
         "role" 1 [Fast Loading NoScript Stale] None, Strings, Reply(stateless::role),
             "Tells master, since every node takes writes";
         "save" 1 [Admin NoAsyncLoading NoMulti NoScript] None, Strings, Refused,
-            "every write is durable when it is answered; for a backup, use `redis-cli --rdb`";
+            "every write is durable when it is answered; for a backup, use `quorate snapshot save`";
         "shutdown" -1 [Admin AllowBusy Loading NoMulti NoScript Stale] None, Strings, Refused, "stop the process instead";
         "slaveof" 3 [Admin NoAsyncLoading NoScript Stale] None, Strings, Refused, "replicas are placed by the cluster";
         "slowlog" -2 [] None, Strings, Reply(stateless::slowlog), "GET, LEN and RESET find nothing: the slow log is off";

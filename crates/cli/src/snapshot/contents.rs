@@ -1,0 +1,29 @@
+//! Describes what a backup holds beside the data of the etcd API.
+
+use quorate_server::backup::Manifest;
+use serde_json::{Value, json};
+
+use crate::quoting::printable;
+
+/// A line for each keyspace.
+pub(crate) fn keyspaces(manifest: &Manifest) -> Vec<String> {
+    let keyspaces = manifest.keyspaces().into_iter();
+    keyspaces
+        .map(|it| format!("{}: {} keys in {} shards", printable(&it.name), it.keys, it.shards))
+        .collect()
+}
+
+/// A line for each thing that is or may be missing.
+pub(crate) fn warnings(manifest: &Manifest) -> Vec<String> {
+    manifest.warnings().iter().map(|warning| format!("warning: {}", printable(warning))).collect()
+}
+
+/// Adds both to a JSON object.
+pub(super) fn add_to(object: &mut Value, manifest: Option<&Manifest>) {
+    let keyspaces = manifest.into_iter().flat_map(Manifest::keyspaces);
+    object["keyspaces"] = keyspaces
+        .map(|it| json!({"name": it.name, "shards": it.shards, "keys": it.keys}))
+        .collect();
+    object["salvaged"] = manifest.is_some_and(Manifest::is_salvaged).into();
+    object["warnings"] = manifest.map(Manifest::warnings).unwrap_or_default().into();
+}

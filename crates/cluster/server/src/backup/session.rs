@@ -1,0 +1,129 @@
+//! Asks the members to keep [views](super::views) for one backup, and reads their chunks.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_kv::request::Revision;
+use quorate_node::exports::{Selection, StateInfo};
+use quorate_node::service::Member;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::views::{ChunkId, Operation, ViewAnswer, ViewRequest, Views, addresses_of};
+use crate::change_tickets::UnderWay;
+use crate::peer_rpc;
+
+/// For how long a backup waits for members that hang. They join it with a later request.
+const OPEN_WITHIN: Duration = Duration::from_secs(2);
+const RENEW_EVERY: Duration = Duration::from_secs(5);
+/// How often a chunk is asked for, and the pause in between.
+const READ_TRIES: u32 = 5;
+const READ_PAUSE: Duration = Duration::from_secs(1);
+
+/// One backup's leases on all members. Dropping it ends them.
+pub(super) struct Session {
+    members: Vec<Arc<Peer>>,
+    _ticket: UnderWay,
+    _renewals: JoinSet<()>,
+}
+
+/// A view on some member.
+pub(super) struct View {
+    pub(super) info: StateInfo,
+    member: Arc<Peer>,
+}
+
+/// The members' answers to [`Session::export`].
+pub(super) struct Exports(JoinSet<Vec<View>>);
+
+struct Peer {
+    views: Views,
+    member: Member,
+    renewal: ViewRequest,
+}
+
+impl Session {
+    /// Has the members keep the history of etcd's shards from a revision on.
+    pub(super) async fn open(views: &Views, kept: Revision) -> Result<Self, String> {
+        let ticket = views.tickets.begin(views.me);
+        let (from, number) = (views.me.0, ticket.ticket.number);
+        let renewal = ViewRequest { from, number, kept_revision: kept.0, operation: None };
+        let peer =
+            |member| Arc::new(Peer { views: views.clone(), member, renewal: renewal.clone() });
+        let members = views.node.members(false).await.map_err(|error| error.to_string())?;
+        let members: Vec<Arc<Peer>> = members.members.into_iter().map(peer).collect();
+        let renew = async |member: Arc<Peer>| {
+            loop {
+                sleep(RENEW_EVERY).await;
+                member.ask(None).await.ok();
+            }
+        };
+        let _renewals = members.iter().cloned().map(renew).collect();
+        let session = Session { members, _ticket: ticket, _renewals };
+        let open = async |member: Arc<Peer>| member.ask(None).await.is_ok();
+        let opened: JoinSet<_> = session.members.iter().cloned().map(open).collect();
+        timeout(OPEN_WITHIN, opened.join_all()).await.ok();
+        Ok(session)
+    }
+
+    /// Has all members take views.
+    pub(super) fn export(&self, selection: Selection) -> Exports {
+        let export = |member: Arc<Peer>| async move {
+            let answer = member.ask(Some(Operation::Export(selection == Selection::Leaders))).await;
+            let states = answer.unwrap_or_default().states;
+            states.into_iter().map(|info| View { info, member: member.clone() }).collect()
+        };
+        Exports(self.members.iter().cloned().map(export).collect())
+    }
+
+    /// A chunk of a view; none after the last. They must be read in order.
+    pub(super) async fn read(&self, view: &View, number: u64) -> Result<Option<Bytes>, String> {
+        let (group, mut tries) = (view.info.group, 1);
+        let why = loop {
+            match view.member.ask(Some(Operation::Read(ChunkId { group, number }))).await {
+                Ok(ViewAnswer { failure: None, chunk, .. }) => return Ok(chunk),
+                Ok(ViewAnswer { failure: Some(why), .. }) => break why,
+                Err(why) if tries == READ_TRIES => break why,
+                Err(_) => sleep(READ_PAUSE).await,
+            }
+            tries += 1;
+        };
+        let name = &view.member.member.info.name;
+        Err(format!("shard {group} cannot be read from {name}: {why}; try again"))
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        for member in self.members.drain(..) {
+            // A member that does not hear this drops its views when the lease ends.
+            tokio::spawn(async move { member.ask(Some(Operation::Close(()))).await.is_ok() });
+        }
+    }
+}
+
+impl Exports {
+    /// The views of the next member that answers or fails; none after the last.
+    pub(super) async fn next(&mut self) -> Option<Vec<View>> {
+        Some(self.0.join_next().await?.unwrap_or_default())
+    }
+}
+
+impl Peer {
+    async fn ask(&self, operation: Option<Operation>) -> Result<ViewAnswer, String> {
+        let (views, request) = (&self.views, ViewRequest { operation, ..self.renewal.clone() });
+        if self.member.node == views.me {
+            return views.answer(request).await.map_err(|error| error.to_string());
+        }
+        let mut why = "it has no peer URL".to_owned();
+        for address in addresses_of(&self.member) {
+            let dialer = views.dialer.as_ref();
+            match peer_rpc::ask_views(&address, dialer, views.cluster, request.clone()).await {
+                Ok(answer) => return Ok(answer),
+                Err(failure) => why = failure.to_string(),
+            }
+        }
+        Err(why)
+    }
+}
