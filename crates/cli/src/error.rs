@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use quorate_client::ClientError;
+use quorate_server::rebuild::RebuildError;
 use quorate_server::restore::RestoreError;
 use quorate_server::{ConfigError, ServerError};
 use quorate_terminal::CommandError;
@@ -33,6 +34,9 @@ pub(crate) enum CliError {
     /// A backup was not restored.
     #[error(transparent)]
     Restore(#[from] RestoreError),
+    /// A node was not recovered.
+    #[error(transparent)]
+    Rebuild(#[from] RebuildError),
     /// A node did not do what it was asked.
     #[error("{error}{hint}", error = .0, hint = hint(.0))]
     Client(#[from] ClientError),

@@ -36,6 +36,7 @@ mod member;
 mod mirror;
 mod output;
 mod password;
+mod recover;
 mod redis;
 mod role;
 mod serve;
@@ -110,6 +111,7 @@ enum Command {
     /// Have the leader hand over to a member
     MoveLeader(Box<member::NamedArgs>),
     Snapshot(Box<snapshot::SnapshotArgs>),
+    Recover(Box<recover::RecoverArgs>),
     #[command(alias = "compaction")]
     Compact(Box<upkeep::CompactArgs>),
     Alarm(Box<upkeep::AlarmArgs>),
@@ -163,6 +165,7 @@ fn carry_out(cli: Cli) -> Result<ExitCode, CliError> {
         Command::Shards(args) => shards::run(&args),
         Command::MoveLeader(args) => member::move_leader(*args),
         Command::Snapshot(args) => snapshot::run(*args),
+        Command::Recover(args) => recover::run(*args),
         Command::Compact(args) => upkeep::compact(*args),
         Command::Alarm(args) => upkeep::alarm(*args),
         Command::Defrag(args) => upkeep::defrag(*args),

@@ -115,6 +115,12 @@ pub(crate) struct ServeArgs {
     #[arg(default_value_t = false, value_name = "BOOL")]
     found_with_majority: bool,
 
+    /// Make this node the only member of a new cluster, as `quorate recover --yes` does; for a majority that is lost for good
+    #[arg(long, env = "QUORATE_FORCE_NEW_CLUSTER", action = ArgAction::Set)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(default_value_t = false, value_name = "BOOL")]
+    force_new_cluster: bool,
+
     /// How often a leader shows that it lives, in milliseconds
     #[arg(long, value_name = "MS", env = "QUORATE_HEARTBEAT_INTERVAL")]
     #[arg(default_value_t = Settings::default().heartbeat_interval_ms)]
@@ -365,6 +371,9 @@ pub(crate) fn run(args: ServeArgs) -> Result<ExitCode, CliError> {
         .build()
         .map_err(CliError::Runtime)?;
     let outcome = runtime.block_on(async {
+        if args.force_new_cluster {
+            crate::recover::force_new_cluster(&config.data_dir)?;
+        }
         let told_to_stop = told_to_stop(args.exit_with_stdin).map_err(CliError::Runtime)?;
         quorate_server::serve(config, told_to_stop).await.map_err(CliError::from)
     });

@@ -102,11 +102,6 @@ pub(crate) const FOREIGN: &[Foreign] = &[
     no_effect("experimental-txn-mode-write-with-shared-buffer", "true", NO_BOLT),
     no_effect("feature-gates", "", "there are no features to switch"),
     no_effect("force", "", LONG_GONE),
-    refused(
-        "force-new-cluster",
-        "false",
-        "to go on without a majority, make a cluster of a backup: quorate snapshot restore",
-    ),
     no_effect(
         "grpc-keepalive-min-time",
         "5s",
@@ -261,7 +256,6 @@ mod tests {
         for (flags, word) in [
             (&["--client-crl-file", "revoked.pem"][..], "change the authority"),
             (&["--peer-crl-file", "revoked.pem"], "change the authority"),
-            (&["--force-new-cluster=true"], "snapshot restore"),
         ] {
             let said = parse(flags).unwrap_err();
             assert!(

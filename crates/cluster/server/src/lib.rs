@@ -13,7 +13,7 @@
 //! 6. Serve peers and clients until a shutdown is requested, or the node was removed from its cluster. If the log fails, the
 //!    process must end, because the state of the disk is unknown.
 //!
-//! [`backup`] saves a running cluster. [`restore`] makes the data directories of a new one.
+//! [`backup`] saves a running cluster. [`restore`] and [`rebuild`] make the data directories of a new one.
 //!
 //! Open first: [`config`], [`node`].
 
@@ -22,6 +22,7 @@ pub mod config;
 pub mod node;
 pub mod node_identity;
 mod orphans;
+pub mod rebuild;
 pub mod restore;
 
 mod address_check;

@@ -90,6 +90,9 @@ pub enum ServerError {
          that with quorate snapshot restore FILE, and start with it"
     )]
     DataOfEtcd(String),
+    /// The data directory is neither that of the old cluster nor that of the new one.
+    #[error("a recovery of {0} was interrupted; finish it: quorate recover --data-dir {0} --yes")]
+    RecoveryUnfinished(String),
     /// What the stores lie in could not be opened.
     #[error(transparent)]
     Engines(#[from] EnginesError),
@@ -172,6 +175,10 @@ pub type Serving = Pin<Box<dyn Future<Output = Result<(), ServerError>>>>;
 /// An `async fn` is compiled by each crate that awaits it, with all that it awaits. Behind a box it is compiled here, once.
 #[inline(never)]
 fn boxed(config: Config, shutdown: Pin<Box<dyn Future<Output = ()>>>) -> Serving {
+    if crate::rebuild::is_unfinished(&config.data_dir) {
+        let refusal = ServerError::RecoveryUnfinished(config.data_dir.display().to_string());
+        return Box::pin(std::future::ready(Err(refusal)));
+    }
     Box::pin(run(config, shutdown))
 }
 

@@ -16,9 +16,11 @@ use quorate_engine::{EngineError, EngineOptions, LsmEngine};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::Event;
 use quorate_kv::store::Store;
+use quorate_kv::store::dump::{Dumped, MEMORY_BYTES};
 use quorate_kv::store::load::Load;
 use quorate_kv::store::snapshot::{SnapshotError, SnapshotInfo};
 use quorate_node::DEFAULT_GROUP;
+use quorate_node::backup::Backup;
 use quorate_node::directory::{Directory, RestoredShard};
 use quorate_node::event_loops::{EVENT_LOOPS_MAX, EventLoop};
 use quorate_node::exports::{ChunkStream, restore_shard};
@@ -37,6 +39,9 @@ use crate::{engines, node_identity, private_dir};
 pub const TOKEN_MARGIN: u64 = 1_000_000_000_000;
 /// Tokens are sent as signed numbers, and must have room to rise.
 const LAST_TOKEN_MAX: u64 = 1 << 62;
+
+/// How many records of a store are read in one step.
+const RECORDS_PER_STEP: usize = 10_000;
 
 /// The most bytes that may wait in memory to be written to the disk.
 const UNFLUSHED_BYTES_MAX: u64 = 256 << 20;
@@ -153,6 +158,33 @@ pub fn restore_backend(
         }
         load.set_auth(backend.auth(config.cluster.0)?)?;
         found(load.into_store(), config, beginning, shards)
+    })
+}
+
+/// As [`restore`], from the views of a node.
+pub(crate) fn restore_contents(
+    config: Config,
+    beginning: &Beginning,
+    root: &Backup,
+    shards: &ShardStates<'_>,
+) -> Result<Restored, RestoreError> {
+    fill(config, beginning, |engine, config| {
+        let mut contents = root.contents(MEMORY_BYTES);
+        while contents.survey(RECORDS_PER_STEP, &mut |_| {})? {}
+        // Only the newest version of each key is kept: the history is compacted when the revision is raised.
+        let mut load = Load::begin(engine, root.revision())?;
+        loop {
+            match contents.next(RECORDS_PER_STEP)? {
+                Dumped::Change(event) => add(&mut load, &event)?,
+                Dumped::Nothing => {}
+                Dumped::All => break,
+            }
+        }
+        for (lease, ttl_seconds) in contents.leases()? {
+            load.grant(lease, ttl_seconds)?;
+        }
+        load.set_auth(contents.auth())?;
+        found(load.into_store(), config, beginning, Some(shards))
     })
 }
 

@@ -1,0 +1,95 @@
+//! `quorate recover` and `serve --force-new-cluster`: a new cluster from the data of one stopped node.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use quorate_server::rebuild::{self, OLD_DATA, REVISION_MARGIN, Remains};
+use quorate_server::restore::{Restored, TOKEN_MARGIN};
+
+use crate::error::CliError;
+use crate::print;
+use crate::quoting::{self, printable};
+use crate::snapshot::contents;
+
+/// Make a stopped node the only member of a new cluster, after the majority is lost for good
+///
+/// Without --yes, it only says what the node has and what may be lost. The new cluster has another id, so the old members
+/// cannot join it. Revisions and fencing tokens are raised. The old data is kept, so the disk needs room for a second copy.
+#[derive(Debug, Args)]
+pub(crate) struct RecoverArgs {
+    /// The node's data directory
+    #[arg(long, value_name = "DIR")]
+    data_dir: PathBuf,
+
+    /// Where new members will reach this node [default: as before]
+    #[arg(long, value_name = "URL")]
+    peer_url: Option<String>,
+
+    /// Do it; the node can never return to its old cluster
+    #[arg(long)]
+    yes: bool,
+}
+
+/// `quorate recover`
+pub(crate) fn run(args: RecoverArgs) -> Result<(), CliError> {
+    let lines = if args.yes {
+        recover(&args.data_dir, args.peer_url)?
+    } else if rebuild::is_unfinished(&args.data_dir) {
+        vec!["a recovery of this directory was interrupted; add --yes to finish it".into()]
+    } else {
+        let mut lines = describe(&rebuild::inspect(&args.data_dir)?);
+        lines.push("nothing was changed; add --yes to make this node a new cluster".into());
+        lines
+    };
+    print(&(lines.join("\n") + "\n"))
+}
+
+/// Recovers a node before it starts, unless it is new or the only member. So a flag that is left in place does no harm then.
+pub(crate) fn force_new_cluster(data_dir: &Path) -> Result<(), CliError> {
+    let is_due = rebuild::is_unfinished(data_dir)
+        || (rebuild::has_data(data_dir)? && !rebuild::inspect(data_dir)?.others.is_empty());
+    if is_due {
+        for line in recover(data_dir, None)? {
+            tracing::warn!("--force-new-cluster: {line}");
+        }
+    }
+    tracing::warn!(
+        "remove --force-new-cluster before you add members: each start with it drops them"
+    );
+    Ok(())
+}
+
+fn recover(data_dir: &Path, peer_url: Option<String>) -> Result<Vec<String>, CliError> {
+    let Some((remains, Restored { config, info })) = rebuild::rebuild(data_dir, peer_url)? else {
+        return Ok(vec!["the interrupted recovery is finished; start the node".into()]);
+    };
+    let (name, url, cluster) = (printable(&config.name), &config.peer_url, config.cluster);
+    let mut lines = describe(&remains);
+    lines.extend([
+        format!("{name} at {url} is now the only member of the new cluster {cluster}"),
+        format!(
+            "the revision was raised by {REVISION_MARGIN} to {}, and fencing tokens by {TOKEN_MARGIN}",
+            info.revision.0
+        ),
+        format!("the old data is in {}; delete it when all is well", quoting::path(&data_dir.join(OLD_DATA))),
+    ]);
+    Ok(lines)
+}
+
+fn describe(Remains { me, others, revision, manifest, uncommitted }: &Remains) -> Vec<String> {
+    let mut names: Vec<String> = others.iter().map(|it| printable(&it.name).to_string()).collect();
+    names.sort();
+    let mut lines =
+        vec![format!("{} has the etcd keys up to revision {}", printable(&me.name), revision.0)];
+    lines.extend(contents::keyspaces(manifest));
+    if *uncommitted > 0 {
+        lines.push(format!(
+            "log entries that are not counted above, and that --yes applies too: {uncommitted}"
+        ));
+    }
+    lines.extend(
+        (!names.is_empty()).then(|| format!("members that are left out: {}", names.join(", "))),
+    );
+    lines.extend(contents::warnings(manifest));
+    lines
+}

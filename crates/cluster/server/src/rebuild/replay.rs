@@ -1,0 +1,198 @@
+//! Runs the event loops of a stopped node without peers, until their logs are applied. Nothing is sent, and no record is written.
+
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quorate_core::{Host, Input, NodeId, RequestId, Visible, World};
+use quorate_engine::LsmEngine;
+use quorate_node::backup::Backup;
+use quorate_node::event_loops::{EventLoop, LoopRequest, RootState};
+use quorate_node::exports::{BackupRequest, Exported, Selection};
+use quorate_node::members::MemberInfo;
+use quorate_node::service::NodeResponse;
+use quorate_node::{self as node, DEFAULT_GROUP, Node, Record, Timer};
+use quorate_raft as raft;
+use quorate_storage::data_dir::{self, DataDir};
+use quorate_storage::vfs::DiskVfs;
+
+use super::{RebuildError, swap};
+use crate::backup::views::exported;
+use crate::engines::{EngineResources, EnginesError};
+use crate::event_loops::{loop_dir, request};
+use crate::node::ServerError;
+use crate::recovery::{self, draw_log_id};
+use crate::{founders, wal_dir};
+
+const TICK_EVERY: Duration = Duration::from_millis(10);
+/// After how long without progress the log counts as impossible to apply. A split copies a whole shard in one step.
+const STALLED_MAX: Duration = Duration::from_secs(600);
+/// Above the number of any record in a log. The records of a replay are counted on from here.
+const LAST_RECORD: u64 = 1 << 62;
+
+/// Which entries are applied.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Entries {
+    Committed,
+    /// The last ones may have been acknowledged without this node's knowledge. They may also have been replaced, so the directory
+    /// is first [marked](swap::begin), and the node never joins its old cluster again.
+    All,
+}
+
+/// A node whose logs are applied.
+pub(super) struct Replayed {
+    /// The first has root.
+    loops: Vec<Loop>,
+    root: RootState,
+}
+
+struct Loop {
+    config: node::Config,
+    host: Host<Node<LsmEngine>>,
+    /// It is unlocked after the engines are closed.
+    _data_dir: DataDir<DiskVfs>,
+}
+
+/// Keeps the last answer, and drops all other effects.
+#[derive(Default)]
+struct Isolation(Option<NodeResponse>);
+
+impl Replayed {
+    pub(super) fn open(path: &Path, entries: Entries) -> Result<Self, RebuildError> {
+        let identity = data_dir::identity_at(&DiskVfs, path)?;
+        let identity = identity.ok_or_else(|| RebuildError::Empty(path.into()))?;
+        let data_dir = DataDir::open(&DiskVfs, path, &identity, draw_log_id())?;
+        if entries == Entries::All {
+            swap::begin(path)?;
+        }
+        let raft = raft::Config::new(NodeId(identity.node_id), Vec::new());
+        let config = node::Config::new(vec![DEFAULT_GROUP], raft);
+        let resources = EngineResources::new(&Arc::default(), 0);
+        let mut first = Loop::open(data_dir, config.clone(), &resources, entries)?;
+        first.catch_up()?;
+        let NodeResponse::Root(root) = first.ask(LoopRequest::Root) else {
+            unreachable!("the first loop has root");
+        };
+        let mut loops = vec![first];
+        for number in 1..root.event_loops().unwrap_or(1) {
+            let path = loop_dir(path, number);
+            // The shards of a loop without a directory are reported as lost.
+            if data_dir::identity_at(&DiskVfs, &path)?.is_some() {
+                let data_dir = DataDir::open(&DiskVfs, &path, &identity, draw_log_id())?;
+                let event_loop = EventLoop(number);
+                let config = node::Config { groups: Vec::new(), event_loop, ..config.clone() };
+                let mut other = Loop::open(data_dir, config, &resources, entries)?;
+                other.ask(LoopRequest::Follow(root.clone()));
+                other.catch_up()?;
+                loops.push(other);
+            }
+        }
+        Ok(Replayed { loops, root })
+    }
+
+    /// Views of all that the node has.
+    pub(super) fn salvage(&mut self) -> Result<(Backup, Vec<Exported>), RebuildError> {
+        let root = match self.loops[0].ask(LoopRequest::Backup(BackupRequest::Salvage)) {
+            NodeResponse::Backup(root) => root.map_err(|it| RebuildError::Unusable(it.to_string())),
+            other => unreachable!("a loop was asked for a backup, and answered {other:?}"),
+        };
+        let export = LoopRequest::Backup(BackupRequest::Export(Selection::All));
+        Ok((root?, self.loops.iter_mut().flat_map(|it| exported(it.ask(export.clone()))).collect()))
+    }
+
+    /// How many entries follow the commit indexes.
+    pub(super) fn uncommitted(&self) -> u64 {
+        let rafts = self.loops.iter().map(|it| it.host.state()).flat_map(|node| {
+            let slots = node.slot_shards().map(|(_, it)| it.raft());
+            let ranges = node.range_shards().map(|(_, it)| it.raft());
+            node.shards().map(|(_, it)| it.raft()).chain(slots).chain(ranges)
+        });
+        rafts.map(|raft| raft.log().last_index().0.saturating_sub(raft.commit().0)).sum()
+    }
+
+    /// This member, and the others.
+    pub(super) fn members(&self) -> (MemberInfo, Vec<MemberInfo>) {
+        let (me, members) = (self.loops[0].config.raft.me, &self.root.members);
+        let info = |member: &raft::Member| MemberInfo::decode_or_default(&member.context);
+        let others = members.members.iter().filter(|(node, _)| **node != me);
+        (members.get(me).map(info).unwrap_or_default(), others.map(|(_, it)| info(it)).collect())
+    }
+}
+
+impl Loop {
+    fn open(
+        mut data_dir: DataDir<DiskVfs>,
+        mut config: node::Config,
+        resources: &EngineResources,
+        entries: Entries,
+    ) -> Result<Self, ServerError> {
+        wal_dir::prepare(&data_dir, None)?;
+        // A damaged log is set aside, and the engines are all that is left.
+        let (metrics, is_alone) = (Arc::default(), |_: &_| Ok(false));
+        let recovered =
+            recovery::recover(&mut data_dir, &DiskVfs, &config, &metrics, resources, is_alone)?;
+        let mut durable = recovered.durable;
+        let founders = founders::first_in(&durable).map_err(EnginesError::from)?;
+        config.raft.bootstrap = founders.unwrap_or_default();
+        if entries == Entries::All {
+            for group in durable.logs.groups.values_mut() {
+                group.commit = group.commit.max(group.log.last_index());
+            }
+        }
+        let host = Host::boot(&config, durable, LAST_RECORD, &mut Isolation::default());
+        Ok(Loop { config, host, _data_dir: data_dir })
+    }
+
+    fn catch_up(&mut self) -> Result<(), RebuildError> {
+        let (mut least, mut since) = (u64::MAX, Instant::now());
+        loop {
+            self.step(Input::Fire(Timer::Tick));
+            let node = self.host.state();
+            if let Some(why) = node.why_unread().map(ToString::to_string).or(node.why_halted()) {
+                return Err(RebuildError::Unusable(why));
+            }
+            match node.backlog() {
+                0 => return Ok(()),
+                backlog if backlog < least => (least, since) = (backlog, Instant::now()),
+                _ if since.elapsed() > STALLED_MAX => {
+                    let why = "its log cannot be applied, perhaps because the disk is full";
+                    return Err(RebuildError::Unusable(why.into()));
+                }
+                _ => std::thread::sleep(TICK_EVERY),
+            }
+        }
+    }
+
+    fn ask(&mut self, asked: LoopRequest) -> NodeResponse {
+        let answer = self.step(Input::Ask { id: RequestId(1), request: request(asked) });
+        answer.expect("these requests are answered in their own step")
+    }
+
+    fn step(&mut self, input: Input<Node<LsmEngine>>) -> Option<NodeResponse> {
+        let mut world = Isolation::default();
+        self.host.step(&self.config, input, &mut world);
+        self.host.synced(&self.config, self.host.persisted(), &mut world);
+        world.0
+    }
+}
+
+impl World<Node<LsmEngine>> for Isolation {
+    fn persist(&mut self, _: Record) {}
+
+    fn emit(&mut self, visible: Visible<Node<LsmEngine>>) {
+        if let Visible::Reply { response, .. } = visible {
+            self.0 = Some(response);
+        }
+    }
+
+    fn arm(&mut self, _: Timer, _: Range<Duration>) {}
+
+    fn disarm(&mut self, _: Timer) {}
+
+    fn choose(&mut self, _: u32) -> u32 {
+        0
+    }
+
+    fn release(&mut self, _: u64) {}
+}

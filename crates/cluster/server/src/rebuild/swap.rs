@@ -1,0 +1,104 @@
+//! Replaces the data in a directory, which may be a mount point, so that a crash at any step can be continued.
+//!
+//! 1. The new data is written to `recovering`. It is complete once it has an identity.
+//! 2. The old data moves to `recovering/before-recovery`.
+//! 3. `recovering` is renamed to `recovered`.
+//! 4. Its contents move up, and it is removed.
+//!
+//! No node starts while either folder exists.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// The folder in a rebuilt directory that has the data from before.
+pub const OLD_DATA: &str = "before-recovery";
+const NEW_DATA: &str = "recovering";
+const SWAPPED: &str = "recovered";
+const IDENTITY: &str = "IDENTITY";
+const LOCK: &str = "LOCK";
+/// With the folders of the event loops, these are a node's data. Other files, such as certificates, stay where they are.
+const DATA: [&str; 7] =
+    [IDENTITY, "FOUNDERS", "MEMORY_LOST", "log", "engine", "event-loops", OLD_DATA];
+
+/// Whether a rebuild of a directory has begun, and not ended.
+pub fn is_unfinished(data_dir: &Path) -> bool {
+    new_data(data_dir).exists() || data_dir.join(SWAPPED).exists()
+}
+
+pub(super) fn new_data(data_dir: &Path) -> PathBuf {
+    data_dir.join(NEW_DATA)
+}
+
+/// Keeps nodes from starting, durably.
+pub(super) fn begin(data_dir: &Path) -> io::Result<()> {
+    fs::create_dir_all(new_data(data_dir))?;
+    sync(data_dir)
+}
+
+/// Does the steps from the second on, if the new data is complete. Returns whether it is.
+pub(super) fn finish(data_dir: &Path) -> io::Result<bool> {
+    let (new, swapped) = (new_data(data_dir), data_dir.join(SWAPPED));
+    if !new.join(IDENTITY).exists() && !swapped.exists() {
+        return Ok(false);
+    }
+    let lock = File::options().append(true).create(true).open(data_dir.join(LOCK))?;
+    lock.try_lock()?;
+    if new.exists() {
+        fs::create_dir_all(new.join(OLD_DATA))?;
+        sync(&new)?;
+        let is_data = |name: &str| DATA.contains(&name) || name.starts_with("loop-");
+        move_entries(data_dir, &new.join(OLD_DATA), is_data)?;
+        fs::rename(&new, &swapped)?;
+        sync(data_dir)?;
+    }
+    move_entries(&swapped, data_dir, |name| name != LOCK)?;
+    fs::remove_dir_all(&swapped)?;
+    sync(data_dir).map(|()| true)
+}
+
+fn move_entries(from: &Path, to: &Path, is_moved: impl Fn(&str) -> bool) -> io::Result<()> {
+    for entry in fs::read_dir(from)?.collect::<io::Result<Vec<_>>>()? {
+        if entry.file_name().to_str().is_some_and(&is_moved) {
+            fs::rename(entry.path(), to.join(entry.file_name()))?;
+        }
+    }
+    sync(to)?;
+    sync(from)
+}
+
+fn sync(dir: &Path) -> io::Result<()> {
+    File::open(dir)?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_swap_is_finished_from_any_step() -> io::Result<()> {
+        // The places of the old identity and log, and of the new ones.
+        let steps = [
+            ["", "", "recovering", "recovering"],
+            ["recovering/before-recovery", "", "recovering", "recovering"],
+            ["recovered/before-recovery", "recovered/before-recovery", "recovered", "recovered"],
+            [OLD_DATA, OLD_DATA, "", "recovered"],
+        ];
+        let files = [(IDENTITY, "old"), ("log", "old"), (IDENTITY, "new"), ("log", "new")];
+        for places in steps {
+            let dir = tempfile::tempdir()?;
+            let all = places.into_iter().zip(files).chain([("", ("ca.pem", "kept"))]);
+            for (place, (name, content)) in all {
+                fs::create_dir_all(dir.path().join(place))?;
+                fs::write(dir.path().join(place).join(name), content)?;
+            }
+            assert!(is_unfinished(dir.path()) && finish(dir.path())?, "{places:?}");
+            let read = |name: &str| fs::read_to_string(dir.path().join(name)).unwrap_or_default();
+            let found =
+                [IDENTITY, "log", "before-recovery/IDENTITY", "before-recovery/log", "ca.pem"];
+            assert_eq!(found.map(read), ["new", "new", "old", "old", "kept"], "{places:?}");
+            assert!(!is_unfinished(dir.path()) && !finish(dir.path())?);
+        }
+        Ok(())
+    }
+}
