@@ -1,0 +1,153 @@
+"""The last node of a cluster gives its data out, and becomes a new cluster."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import subprocess
+from pathlib import Path
+
+from clusters import FOUR_SHARDS
+from nodes import WITHIN_S, ask
+from restoring import (
+    ACCOUNTS,
+    BALANCE,
+    TOKEN_MARGIN,
+    at,
+    b64,
+    balances,
+    check_etcd_sums,
+    etcd,
+    etcd_keys,
+    open_accounts,
+    redis,
+    restore,
+    run,
+    transfers,
+)
+
+RUNBOOK = Path(__file__).parents[2] / "docs/operate/lost-majority.md"
+SHARDED = [*FOUR_SHARDS, "--shards", "2", "--event-loops", "2"]
+
+
+def await_ranges(cluster, node):
+    def has_ranges():
+        return len(json.loads(node.command("shards", "list", "--json", "--keyspace", "etcd") or "[]")) == 2
+
+    cluster.until("etcd's keys are in shards", has_ranges)
+
+
+def await_replicas(cluster, node, keys):
+    """Waits until this node's own replicas have so many Redis keys."""
+    cluster.until("the replicas have all keys", lambda: sum(shard["keys"] for shard in node.shards()) == keys)
+
+
+def test_the_runbook_for_a_lost_majority(cluster):
+    survivor, second, third = cluster.start(3, SHARDED)
+    await_ranges(cluster, survivor)
+    open_accounts(cluster, survivor)
+    old_token = redis(cluster, survivor).ask("LOCK.ACQUIRE", "lock", "old", 10**9)
+    old = etcd(cluster, survivor, "kv/range", key="AA==")["header"]
+    await_replicas(cluster, survivor, len(ACCOUNTS) + 1)
+    # The survivor's replica of an etcd shard has applied its last commit if it answers while the others are gone.
+    keys = etcd_keys(cluster, survivor)
+    second.kill()
+    third.kill()
+    variables = {
+        "PATH": f"{Path(cluster.binary).parent}:{os.environ['PATH']}",
+        "ETCDCTL_COMMAND_TIMEOUT": f"{WITHIN_S}s",
+        "SURVIVOR": f"127.0.0.1:{survivor.port}",
+        "DATA_DIR": survivor.flags["--data-dir"],
+        "N2_PEER_URL": second.flags["--listen-peer-urls"],
+    }
+    blocks = iter(re.findall(r"```sh\n(.*?)```", RUNBOOK.read_text(), re.DOTALL))
+
+    def follow():
+        said = ""
+        for line in next(blocks).strip().splitlines():
+            environment = os.environ | variables
+            done = subprocess.run(
+                ["bash", "-c", line], cwd=cluster.directory, env=environment, capture_output=True, text=True, check=False
+            )
+            assert done.returncode == 0, (line, done.stderr)
+            said += done.stdout + done.stderr
+        return said
+
+    said = follow()
+    assert "redis: 25 keys in 4 shards" in said and "the last writes may be missing" in said
+    assert "in use by another process" in run(cluster, "recover", "--data-dir", variables["DATA_DIR"], code=1).stderr
+    survivor.kill()
+    said = follow()
+    assert "members that are left out: n2, n3" in said and "nothing was changed" in said
+    assert "is now the only member" in follow()
+    survivor.start()
+    cluster.await_ready(survivor)
+    assert etcd_keys(cluster, survivor) == keys
+    assert balances(cluster, survivor) == [BALANCE] * len(ACCOUNTS)
+    client = redis(cluster, survivor)
+    assert client.ask("LOCK.RELEASE", "lock", old_token) == 1
+    assert client.ask("LOCK.ACQUIRE", "lock", "new", 10**9) > old_token + TOKEN_MARGIN
+
+    # An old member that comes back gets nothing, and disturbs nothing.
+    third.start()
+    new = etcd(cluster, survivor, "kv/put", key=b64("new"))["header"]
+    assert new["cluster_id"] != old["cluster_id"] and int(new["revision"]) > int(old["revision"]) + 10**9
+    cluster.until("the old member is turned away", lambda: "does not take this one for a peer" in third.log.read_text())
+    third.kill()
+
+    follow()
+    second.flags["--data-dir"] += "-empty"
+    second.flags["--initial-cluster"] = second.flags["--initial-cluster"].rpartition(",")[0]
+    second.arguments += ["--initial-cluster-state", "existing"]
+    second.start()
+    cluster.await_ready(second)
+    await_replicas(cluster, second, len(ACCOUNTS) + 1)
+    assert next(blocks, None) is None
+
+    [node] = restore(cluster, cluster.directory / "survivor.backup", 1)
+    assert balances(cluster, node) == [BALANCE] * len(ACCOUNTS)
+
+
+def test_transactions_in_flight_leave_no_lock_and_no_torn_etcd_write(cluster):
+    survivor, second, third = cluster.start(3, SHARDED)
+    await_ranges(cluster, survivor)
+    open_accounts(cluster, survivor)
+    with transfers(cluster, [second, third]):
+        second.kill()
+        third.kill()
+    backup = cluster.directory / "backup"
+    assert json.loads(run(cluster, "snapshot", "save", backup, "--salvage", "--json", *at(survivor)).stdout)["salvaged"]
+    survivor.kill()
+    survivor.arguments.append("--force-new-cluster")
+    survivor.start()
+    cluster.await_ready(survivor)
+
+    def check(node):
+        check_etcd_sums(cluster, node)
+        assert len(balances(cluster, node)) == len(ACCOUNTS)
+        cluster.until("all accounts can be written", lambda: isinstance(ask(node, "DEL", *ACCOUNTS), int))
+
+    check(survivor)
+    # The flag does nothing to the only member.
+    before = etcd(cluster, survivor, "kv/range", key="AA==")["header"]
+    survivor.kill()
+    survivor.start()
+    after = etcd(cluster, survivor, "kv/range", key="AA==")["header"]
+    assert (after["cluster_id"], after["revision"]) == (before["cluster_id"], before["revision"])
+    check(restore(cluster, backup, 1)[0])
+
+
+def test_a_node_does_not_start_before_an_interrupted_recovery_is_finished(cluster):
+    [node] = cluster.start()
+    assert redis(cluster, node).ask("INCR", "last") == 1
+    node.kill()
+    data_dir = Path(node.flags["--data-dir"])
+    (data_dir / "recovering").mkdir()
+    node.start()
+    assert node.process.wait(WITHIN_S) == 1 and "was interrupted" in node.log.read_text()
+    run(cluster, "recover", "--data-dir", data_dir, "--yes", "--peer-url", "http://localhost:1")
+    node.start()
+    cluster.await_ready(node)
+    assert redis(cluster, node).ask("GET", "last") == b"1"
+    assert "http://localhost:1" in node.command("member", "list")
