@@ -8,12 +8,14 @@
 //! | [`router`] | carries a request to its shard, and finds out what became of it |
 //! | [`health`] | says which shards are unavailable or under-replicated |
 //! | [`care`] | lets the process look after the disk space and the integrity of all replicas |
+//! | [`backup`] | takes views of replicas, and makes them the first states of a new cluster |
 //! | [`tasks`] | a deterministic executor, for requests that take several steps |
 //!
 //! What must never live here: a store, a command of any data model, or reading a clock, a socket, a file or randomness.
 //!
 //! Open first: `model.rs`, `shards.rs`, and the counters in `tests/counter/model.rs`.
 
+pub mod backup;
 pub mod care;
 pub mod clock;
 mod config;

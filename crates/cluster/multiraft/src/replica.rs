@@ -83,6 +83,8 @@ pub struct Replica<S: StateMachine> {
     transfers: Transfers<S>,
     maintenance: Maintenance,
     integrity: Integrity,
+    /// Each view for a [backup](crate::backup) holds a clone.
+    pub(crate) pins: Arc<()>,
     /// The answer to [`CATCH_UP_READ`].
     pub(crate) catch_up: Option<Index>,
     last_leader: Option<NodeId>,
@@ -137,6 +139,7 @@ impl<S: StateMachine> Replica<S> {
             transfers: Transfers::default(),
             maintenance: Maintenance::beginning(applied.index),
             integrity: Integrity::default(),
+            pins: Arc::default(),
             catch_up: None,
             last_leader: None,
             leader_changes: 0,

@@ -22,6 +22,7 @@ use quorate_tls::Dialer;
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use crate::auth_cache::AuthCache;
+use crate::backup::views::Views;
 use crate::change_tickets::{ChangeTickets, Inquirer};
 use crate::config::HttpUrl;
 use crate::fingerprint::{Fingerprint, Fingerprints};
@@ -45,6 +46,7 @@ pub(crate) struct MembershipService {
     fingerprints: Fingerprints,
     pub(crate) digests: ShardDigests,
     tickets: ChangeTickets,
+    pub(crate) views: Views,
     /// The tokens that this node issues expire by this clock.
     pub(crate) clock: RunClock,
     pub(crate) auth: Arc<AuthCache>,
@@ -60,14 +62,16 @@ impl MembershipService {
         auth: Arc<AuthCache>,
         surveyor: Surveyor,
     ) -> Self {
+        let tickets = ChangeTickets::default();
         MembershipService {
             digests: ShardDigests::new(node.clone()),
+            views: Views::new(node.clone(), (me, cluster), dialer.clone(), tickets.clone()),
             node,
             me,
             cluster,
             dialer,
             fingerprints: Fingerprints::default(),
-            tickets: ChangeTickets::default(),
+            tickets,
             clock: RunClock::start(),
             auth,
             surveyor,
@@ -227,6 +231,7 @@ impl MembershipService {
             PeerRequest::Confirm(number) => Reply::Confirmed(self.tickets.has(number)),
             PeerRequest::Fingerprint(upto) => Reply::Fingerprint(self.fingerprint(upto).await?),
             PeerRequest::Shard(question) => Reply::Shard(self.digests.answer(question)),
+            PeerRequest::Views(request) => Reply::Views(self.views.answer(request).await?),
             PeerRequest::Clock => Reply::Clock(self.clock.read()),
             PeerRequest::Replicas => Reply::Replicas(self.surveyor.own_replicas().await?),
             PeerRequest::Survey => Reply::Survey(self.surveyor.last_survey()),

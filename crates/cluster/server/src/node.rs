@@ -91,6 +91,9 @@ pub enum ServerError {
          that with quorate snapshot restore FILE, and start with it"
     )]
     DataOfEtcd(String),
+    /// The data directory is neither that of the old cluster nor that of the new one.
+    #[error("a recovery of {0} was interrupted; finish it: quorate recover --data-dir {0} --yes")]
+    RecoveryUnfinished(String),
     /// What the stores lie in could not be opened.
     #[error(transparent)]
     Engines(#[from] EnginesError),
@@ -173,6 +176,10 @@ pub type Serving = Pin<Box<dyn Future<Output = Result<(), ServerError>>>>;
 /// An `async fn` is compiled by each crate that awaits it, with all that it awaits. Behind a box it is compiled here, once.
 #[inline(never)]
 fn boxed(config: Config, shutdown: Pin<Box<dyn Future<Output = ()>>>) -> Serving {
+    if crate::rebuild::is_unfinished(&config.data_dir) {
+        let refusal = ServerError::RecoveryUnfinished(config.data_dir.display().to_string());
+        return Box::pin(std::future::ready(Err(refusal)));
+    }
     Box::pin(run(config, shutdown))
 }
 
@@ -290,6 +297,7 @@ async fn run(
     crate::integrity::start(config.corrupt_check_time, &client, &membership, &vitals);
     let manager = ServiceManager::start(&membership, &vitals);
     let (clock, clocks) = (membership.clock, membership.clone().tell_clocks());
+    let backups = crate::backup::start(membership.views.clone());
     let maintenance =
         maintenance(&config, &node_identity, membership, metrics.clone(), whereabouts);
     let removed = maintenance.run();
@@ -297,8 +305,8 @@ async fn run(
     let (stop, stopped) = watch::channel(());
     let face_config = face_config(&config, &node_identity, auth_token, connections_max);
     let face = Face::new(face_config, handle.clone(), leader, metrics).with_clocks(clock, clocks);
-    let face =
-        face.with_event_loops(loops.clone()).with_auth_barrier(barrier).with_vitals(vitals.clone());
+    let face = face.with_event_loops(loops.clone()).with_auth_barrier(barrier);
+    let face = face.with_vitals(vitals.clone()).with_backups(backups);
     tokio::spawn(ranges::keep(client.clone(), config.shards, !config.zone.is_empty()));
     tokio::spawn(zones::log_risks(client.clone(), !config.zone.is_empty()));
     let (mut faces, node) = (JoinSet::new(), (client, me, auth, vitals));
