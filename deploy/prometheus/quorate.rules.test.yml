@@ -128,3 +128,16 @@ tests:
             exp_annotations:
               summary: n1 needs 1s for one Redis request in a hundred
               description: Look at the disks, and for long scripts, pipelines or commands on large keys.
+  - name: one member has repaired a replica
+    interval: 1m
+    input_series:
+      - {series: 'quorate_damage_found_total{job="quorate", instance="n1"}', values: "0x5 1x5"}
+      - {series: 'quorate_damage_found_total{job="quorate", instance="n2"}', values: "1x11"}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: QuorateDamageFound
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: n1}
+            exp_annotations:
+              summary: n1 has found damaged data
+              description: Its log names the shard, and says whether the replica is repaired. Check the disk.

@@ -73,6 +73,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has used {{ $value | humanizePercentage }} of its quota"
           description: "Above the quota, only requests that free space succeed. Delete keys and compact, or raise --quota-backend-bytes."
+      - alert: QuorateDamageFound
+        expr: increase(quorate_damage_found_total{job="quorate"}[1h]) > 0 or quorate_replicas_damaged{job="quorate"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has found damaged data"
+          description: "Its log names the shard, and says whether the replica is repaired. Check the disk."
       - alert: QuorateShardsUnavailable
         expr: max by (job, keyspace) (quorate_keyspace_shards_unavailable{job="quorate"}) > 0
         for: 1m
@@ -89,7 +95,7 @@ groups:
           description: "They survive fewer failures than they should. quorate status names the shards, and the members to start or replace."
       - alert: QuorateRedisCommandsFail
         expr: >-
-          sum by (job, instance) (rate(quorate_redis_errors_total{job="quorate", code=~"CLUSTERDOWN|UNCERTAIN|OOM"}[5m]))
+          sum by (job, instance) (rate(quorate_redis_errors_total{job="quorate", code=~"CLUSTERDOWN|UNCERTAIN|OOM|MISCONF"}[5m]))
           / sum by (job, instance) (rate(quorate_redis_commands_total{job="quorate"}[5m])) > 0.01
         for: 5m
         labels: {severity: critical}

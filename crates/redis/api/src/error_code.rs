@@ -9,12 +9,13 @@ pub(crate) const UNCERTAIN: &str = "UNCERTAIN";
 /// The code of an error whose first word is not among the codes.
 const OTHER: &str = "OTHER";
 
-const FIRST_WORDS: [&str; 13] = [
+const FIRST_WORDS: [&str; 14] = [
     "BUSY",
     "CLUSTERDOWN",
     "CROSSSLOT",
     "ERR",
     "EXECABORT",
+    "MISCONF",
     "MOVED",
     "NOAUTH",
     "NOPERM",
