@@ -178,7 +178,7 @@ def test_an_attempt_behind_a_lock_takes_only_for_a_client_that_stays(cluster, lo
 
 def test_a_push_after_an_empty_pop_across_shards_needs_only_its_own_key(cluster):
     (node,) = cluster.start(1, FOUR_SHARDS)
-    first, _ = (block(cluster, node, "BRPOP a b 0") for _ in range(2))
+    first, _ = (block(cluster, node, "BRPOP b a 0") for _ in range(2))
     runner = lock(cluster, node, "a")
     ask(node, "LPUSH", "b", "x")
     assert first.read() == [b"b", b"x"]
