@@ -12,8 +12,11 @@ use quorate_kv::request::{Command, LeaseId, PutRequest};
 use quorate_kv::store::Store;
 use quorate_kv::store::load::Load;
 use quorate_kv::store::snapshot::{CHUNK_HEAD_BYTES, chunk_bytes};
+use quorate_node::directory::{Directory, Kind};
+use quorate_node::exports::StateInfo;
 use quorate_node::restore::{Restore, found_cluster};
 use quorate_raft::Membership;
+use quorate_server::backup::Appendix;
 use quorate_storage::{Log, LogId, LogOptions, MemoryVfs, Vfs, VfsFile};
 
 const DIR: &str = "log";
@@ -169,4 +172,30 @@ pub(crate) fn backend(bytes: &[u8]) {
     let _ = load.set_auth(backend.auth(1).expect("it was read before"));
     found_cluster(load.into_store(), Membership::of_voters([NodeId(7)]), None)
         .expect("nothing is raised");
+}
+
+/// The appendix of a backup with two Redis shards.
+pub(crate) fn appendices() -> Vec<Vec<u8>> {
+    let directory = Directory::default().create_slots(2, 1, &Membership::of_voters([NodeId(7)]));
+    let mut manifest = Vec::new();
+    prost::encoding::message::encode(3, &directory, &mut manifest);
+    for shard in directory.shards() {
+        let kind = Kind::SLOTS.0.into();
+        let mut state = StateInfo { group: shard.group().0, kind, ..StateInfo::default() };
+        state.description.first_slot = shard.first_slot;
+        state.description.last_slot = shard.last_slot;
+        prost::encoding::message::encode(4, &state, &mut manifest);
+    }
+    let frames: [&[u8]; 5] = [&manifest, b"first", b"", b"second", b""];
+    let seed = frames.map(|it| [&(it.len() as u32).to_le_bytes(), it].concat()).concat();
+    let appendix = Appendix::open(&seed[..], 0, seed.len() as u64).expect("it is whole");
+    assert_eq!(appendix.manifest().warnings(), [""; 0], "its shards have all slots");
+    vec![seed]
+}
+
+/// Describes an appendix, as `quorate snapshot status` does.
+pub(crate) fn appendix(bytes: &[u8]) {
+    if let Ok(appendix) = Appendix::open(bytes, 0, bytes.len() as u64) {
+        std::hint::black_box((appendix.manifest().keyspaces(), appendix.manifest().warnings()));
+    }
 }

@@ -43,6 +43,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "log", seeds: disk::logs, run: disk::log, rounds: 5_000 },
     Target { name: "backup", seeds: disk::backups, run: disk::backup, rounds: 5_000 },
     Target { name: "backend", seeds: disk::backends, run: disk::backend, rounds: 2_000 },
+    Target { name: "appendix", seeds: disk::appendices, run: disk::appendix, rounds: 5_000 },
     Target { name: "call", seeds: face::calls, run: face::call, rounds: 500 },
     Target { name: "gateway", seeds: face::bodies, run: face::gateway, rounds: 500 },
     Target { name: "http", seeds: face::heads, run: face::http, rounds: 500 },
