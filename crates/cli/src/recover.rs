@@ -71,7 +71,7 @@ fn recover(data_dir: &Path, peer_url: Option<String>) -> Result<Vec<String>, Cli
             "the revision was raised by {REVISION_MARGIN} to {}, and fencing tokens by {TOKEN_MARGIN}",
             info.revision.0
         ),
-        format!("the old data is in {}; delete it when all is well", quoting::path(&data_dir.join(OLD_DATA))),
+        format!("the old data is in {}; delete it when all is well", quoting::path(data_dir.join(OLD_DATA))),
     ]);
     Ok(lines)
 }
