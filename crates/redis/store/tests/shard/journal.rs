@@ -55,7 +55,7 @@ fn many_writes_are_applied_once_in_steps_and_keep_their_tokens() {
     };
     let mut store = Store::in_memory();
     let commands =
-        [vec![acquire("first".into())], vec![increment(); 45_000], vec![acquire("last".into())]]
+        [vec![acquire("first".into())], vec![increment(); 4_500], vec![acquire("last".into())]]
             .concat();
     let (Reply::List(replies), writes) = evaluate(&mut store, &commands) else {
         panic!("the run was refused")
@@ -67,7 +67,7 @@ fn many_writes_are_applied_once_in_steps_and_keep_their_tokens() {
         (left, steps) = (log(&mut store, Record::Commit(ID)), steps + 1);
     }
     assert_eq!(steps, 3);
-    assert_eq!(store.apply(LATER, increment()), Ok(Reply::Integer(45_001)));
+    assert_eq!(store.apply(LATER, increment()), Ok(Reply::Integer(4_501)));
     assert_eq!(store.apply(LATER, acquire("last".into())).ok().as_ref(), replies.last());
 }
 

@@ -31,7 +31,8 @@ const FORGOTTEN: u8 = b'F';
 const CHUNK_BYTES: usize = 4 << 20;
 
 /// After how many commands and elements the other writes are left for another entry. Heartbeats go out in between.
-const STEP_ELEMENTS: u64 = 20_000;
+/// A write to a sorted set takes about 50 µs, so a step ends well within an election timeout.
+const STEP_ELEMENTS: u64 = 2_000;
 
 /// A copy of those records in memory.
 #[derive(Debug, Default)]
