@@ -47,6 +47,7 @@ def test_the_highest_offsets_work_as_in_valkey_and_through_a_split(cluster):
     ours, theirs, _ = start(cluster)
     compare(ours, theirs, [("GETBIT", "b", LAST), *scattered("b", LAST), ("SETBIT", "b", LAST + 1, 1)])
     compare(ours, theirs, [("BITFIELD", "b", "INCRBY", "u8", f"#{LAST // 8}", 6), ("SETRANGE", "b", 300 * MIB, "text")])
+    compare(ours, theirs, [("APPEND", "b", "x"), ("SETRANGE", "b", 512 * MIB, "x")])
     compare(ours, theirs, [("RENAME", "b", "a"), *reads("a")])
     assert ours.ask("GET", "a") == Error("ERR the answer would have more than 32 MiB; ask for less at a time")
     (node,) = cluster.nodes

@@ -287,9 +287,10 @@ impl<E: Engine> Store<E> {
         part: &[u8],
     ) -> Outcome<usize> {
         // An ordinary string must stay short enough for `GET` and `SET`.
-        if open.length <= VALUE_BYTES_MAX {
-            open.length_max = VALUE_BYTES_MAX;
-        }
+        open.length_max = match open.length {
+            ..=VALUE_BYTES_MAX => VALUE_BYTES_MAX,
+            _ => BITMAP_BYTES_MAX - size_of::<u64>(),
+        };
         open.grow(at.saturating_add(part.len()))?;
         let length = open.length;
         let stays_whole = length <= WHOLE_BYTES_MAX || !self.is_bounded();
