@@ -7,6 +7,7 @@ import socket
 import struct
 import subprocess
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 
 from clusters import FOUR_SHARDS
@@ -28,6 +29,7 @@ from restoring import (
     run,
     transfers,
 )
+from scripts import has_reply, kill_until_reply
 from wire import Error, Status
 
 # Together these are more than a connection and a node hold of a backup whose client does not read.
@@ -250,3 +252,26 @@ def test_the_peer_port_gives_no_view_for_a_ticket_that_no_member_confirms(cluste
             answer = frames.read(int.from_bytes(frames.read(12)[:4], "little"))
         permission_denied = b"\x10\x10"
         assert answer == b"\x08" + cluster_id + permission_denied
+
+
+def test_a_backup_that_waits_for_a_script_keeps_no_other_shard_locked(cluster):
+    (node,) = cluster.start(1, FOUR_SHARDS)
+    runner, writer, before = cluster.connect(), cluster.connect(), node.cpu_s()
+    # The key a is in the last shard, and b in the first.
+    runner.send("EVAL", "while true do end", 1, "a")
+    cluster.until("the script runs", lambda: node.cpu_s() > before + 1)
+    with ThreadPoolExecutor(1) as pool:
+        saving = pool.submit(run, cluster, "snapshot", "save", cluster.directory / "backup", *at(node))
+        end, longest = node.cpu_s() + 3, 0
+        while node.cpu_s() < end and not saving.done():
+            # Puts are the clock. They share the log with the write, so a slow machine delays both.
+            puts = 0
+            writer.send("SET", "b", 1)
+            while not has_reply(writer):
+                etcd(cluster, node, "kv/put", key=b64("clock"))
+                puts += 1
+            assert writer.read() == Status("OK")
+            longest = max(longest, puts)
+        kill_until_reply(node, runner)
+        saving.result()
+    assert longest < 30

@@ -134,14 +134,21 @@ async fn take(views: &Views, scope: Scope) -> Result<Taken, String> {
     }
     let (deadline, mut frozen_max) = (Instant::now() + CUT_WITHIN, FROZEN_AT_FIRST);
     loop {
-        match cut(node, open().await?, frozen_max).await {
+        let taken = match Freeze::prepare(node).await {
+            Ok(freeze) => {
+                let taken = cut(node, open().await?, freeze, frozen_max).await;
+                frozen_max = (frozen_max * 2).min(FROZEN_MAX);
+                taken
+            }
+            Err(why) => Err(why),
+        };
+        match taken {
             Err(why) if Instant::now() >= deadline => {
                 return Err(format!("{why}; try again, or save what is left with --salvage"));
             }
             Err(_) => sleep(PAUSE).await,
             taken => return taken,
         }
-        frozen_max = (frozen_max * 2).min(FROZEN_MAX);
     }
 }
 
@@ -155,8 +162,12 @@ async fn finds_leader(node: &NodeClient) -> bool {
 }
 
 /// Takes the views of root and of all leaders while no Redis key can change.
-async fn cut(node: &NodeClient, session: Session, frozen_max: Duration) -> Result<Taken, String> {
-    let mut freeze = Freeze::prepare(node).await?;
+async fn cut(
+    node: &NodeClient,
+    session: Session,
+    mut freeze: Freeze,
+    frozen_max: Duration,
+) -> Result<Taken, String> {
     let frozen = async {
         freeze.lock().await?;
         node.members(true).await.map_err(text)?;

@@ -12,9 +12,12 @@ use quorate_redis::cross_shard::{AfterRun, Granted, Run, Step, TransactionId};
 use quorate_redis::footprint::Footprint;
 use quorate_redis::{Refusal, Reply, SlotRange};
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 /// A lease lasts four times as long.
 const RENEW_EVERY: Duration = Duration::from_millis(300);
+/// For how long one shard is tried alone. Transactions there wait meanwhile, and other requests do not.
+const PROBE_WITHIN: Duration = Duration::from_secs(2);
 
 /// The locks. Dropping it releases them.
 pub(super) struct Freeze {
@@ -32,14 +35,24 @@ struct Participant {
 }
 
 impl Freeze {
-    /// Checks that all shards answer, so that none is locked in vain.
+    /// Checks that each shard can be locked by itself. Otherwise a long script or a dead shard would keep the others locked in vain.
     pub(super) async fn prepare(node: &NodeClient) -> Result<Self, String> {
-        let id = TransactionId(RandomState::new().hash_one(0));
         let shards = node.shards().await.map_err(|error| error.to_string())?;
+        let probes = shards.iter().map(|shard| Freeze::of(node, [shard.slots]).probe());
+        probes.collect::<JoinSet<_>>().join_all().await.into_iter().collect::<Result<(), _>>()?;
+        Ok(Freeze::of(node, shards.iter().map(|shard| shard.slots)))
+    }
+
+    fn of(node: &NodeClient, shards: impl IntoIterator<Item = SlotRange>) -> Self {
+        let id = TransactionId(RandomState::new().hash_one(0));
         let participant = |slots| Participant { node: node.clone(), id, slots };
-        let participants: Vec<_> = shards.into_iter().map(|it| participant(it.slots)).collect();
-        ask_all(participants.iter().map(|it| (it.clone(), Step::Renew))).await?;
-        Ok(Freeze { participants, grants: Vec::new(), renewals: JoinSet::new() })
+        let participants = shards.into_iter().map(participant).collect();
+        Freeze { participants, grants: Vec::new(), renewals: JoinSet::new() }
+    }
+
+    async fn probe(mut self) -> Result<(), String> {
+        let locked = timeout(PROBE_WITHIN, self.lock()).await;
+        locked.unwrap_or_else(|_| Err(self.participants[0].failed("it is busy, or has no leader")))
     }
 
     /// Locks one shard after the other, in the order in which transactions wait, so there is no deadlock.
