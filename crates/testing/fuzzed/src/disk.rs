@@ -179,11 +179,11 @@ pub(crate) fn appendices() -> Vec<Vec<u8>> {
     let directory = Directory::default().create_slots(2, 1, &Membership::of_voters([NodeId(7)]));
     let mut manifest = Vec::new();
     prost::encoding::message::encode(3, &directory, &mut manifest);
-    for shard in directory.shards() {
+    for (shard, first_slot) in directory.shards().iter().zip([0, 8192]) {
         let kind = Kind::SLOTS.0.into();
         let mut state = StateInfo { group: shard.group().0, kind, ..StateInfo::default() };
-        state.description.first_slot = shard.first_slot;
-        state.description.last_slot = shard.last_slot;
+        state.description.first_slot = first_slot;
+        state.description.last_slot = first_slot + 8191;
         prost::encoding::message::encode(4, &state, &mut manifest);
     }
     let frames: [&[u8]; 5] = [&manifest, b"first", b"", b"second", b""];
