@@ -74,7 +74,8 @@ pub(crate) struct Attempt<'a, C> {
     knows_all_slots: bool,
     /// Whether the present script or command has begun to write. Then the memory limit does not stop it.
     pub(crate) has_written: bool,
-    /// Held while the present command has copies of large values.
+    /// Held while the present command has copies of values, and of large ones.
+    pub(crate) first_parts: Option<Permit>,
     pub(crate) copies: Option<Permit>,
     /// The memory of the replies that are kept.
     held_bytes: usize,
@@ -125,6 +126,7 @@ impl<'a, C: Cluster> Attempt<'a, C> {
             participants: shards.iter().filter_map(participant).collect(),
             knows_all_slots: end == Some(None),
             has_written: false,
+            first_parts: None,
             copies: None,
             held_bytes: 0,
             publisher: None,

@@ -88,11 +88,13 @@ pub trait Cluster: Transport {
     fn start(&self, call: &Call, now: UnixMillis, has_restarted: bool) -> Self::Script;
 }
 
-/// What only some transactions of a node have at one time. None waits for an interpreter while it has copies.
+/// What only some transactions of a node have at one time. They are reserved in this order, so there is no deadlock.
 #[derive(Clone, Copy, Debug)]
 pub enum Resource {
     /// A thread with an interpreter, here or at a leader.
     Interpreter,
+    /// Memory for the first parts of values, whose size is not known yet.
+    FirstParts,
     /// Memory for copies of large values.
     Copies,
 }

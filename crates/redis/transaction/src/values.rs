@@ -114,7 +114,7 @@ impl<C: Cluster> Attempt<'_, C> {
         command: &Command,
     ) -> Result<Reply, Stop> {
         let reply = self.on_copies(database, command).await;
-        self.copies = None;
+        (self.first_parts, self.copies) = (None, None);
         reply
     }
 
@@ -326,6 +326,9 @@ impl<C: Cluster> Attempt<'_, C> {
         at_once: usize,
     ) -> Result<Vec<Export>, Stop> {
         let (mut values, mut bytes) = (Vec::from_iter(keys.into_iter().map(Export::of)), 0);
+        if self.first_parts.is_none() {
+            self.first_parts = self.cluster.reserve(Resource::FirstParts).await;
+        }
         for some in values.chunks_mut(at_once) {
             while some.iter().any(|value| value.next.is_some()) {
                 if bytes > FREE_BYTES && self.copies.is_none() {

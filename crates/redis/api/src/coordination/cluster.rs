@@ -20,7 +20,8 @@ use crate::keyspace::{Keyspace, Unavailable};
 const SCRIPTS_MAX: usize = 32;
 /// How many commands it executes on copies of values at one time.
 const COMPUTATIONS_MAX: usize = 2;
-/// How many commands hold copies of large values at one time.
+/// How many commands hold copies of values at one time, and how many of them copies of large ones.
+const FIRST_PARTS_MAX: usize = 16;
 const COPIES_MAX: usize = 4;
 
 pub(super) struct Coordinator {
@@ -30,6 +31,7 @@ pub(super) struct Coordinator {
     first_id: u64,
     attempts: AtomicU64,
     scripts: Arc<Semaphore>,
+    first_parts: Arc<Semaphore>,
     copies: Arc<Semaphore>,
     computations: Semaphore,
 }
@@ -42,6 +44,7 @@ impl Coordinator {
             first_id: RandomState::new().hash_one(()),
             attempts: AtomicU64::new(0),
             scripts: Arc::new(Semaphore::new(SCRIPTS_MAX)),
+            first_parts: Arc::new(Semaphore::new(FIRST_PARTS_MAX)),
             copies: Arc::new(Semaphore::new(COPIES_MAX)),
             computations: Semaphore::new(COMPUTATIONS_MAX),
         }
@@ -113,6 +116,7 @@ impl Cluster for Coordinator {
     async fn reserve(&self, resource: Resource) -> Option<Permit> {
         let semaphore = match resource {
             Resource::Interpreter => &self.scripts,
+            Resource::FirstParts => &self.first_parts,
             Resource::Copies => &self.copies,
         };
         let permit = semaphore.clone().acquire_owned().await.ok()?;
