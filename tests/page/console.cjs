@@ -62,7 +62,8 @@ async function losesItsLeader(page) {
   await says(page, "None of the others may fail");
   holds(`${name} is killed: the page says so, and who leads now`, true);
   await says(page, "under-replicated");
-  holds("the shards that lack a replica are named", (await page.locator("#troubles").innerText()).includes(`No working replica on ${name}.`));
+  await page.locator("#troubles", { hasText: `No working replica on ${name}.` }).waitFor();
+  holds("the shards that lack a replica are named", true);
   await picture(page, "after-a-crash");
 }
 
