@@ -33,6 +33,6 @@ def methods():
     for file in described.file:
         pool.Add(file)
     described = [pool.FindFileByName(name) for name in files]
-    services = [file.services_by_name.values() for file in described if not file.package.startswith("quorate.")]
+    services = [file.services_by_name.values() for file in described if file.package.split(".")[0] != "quorate"]
     found = [Method(method) for of_file in services for service in of_file for method in service.methods]
     return {method.name: method for method in found}
