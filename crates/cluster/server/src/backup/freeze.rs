@@ -35,7 +35,7 @@ struct Participant {
 }
 
 impl Freeze {
-    /// Checks that each shard can be locked by itself. Otherwise a long script or a dead shard would keep the others locked in vain.
+    /// Checks that each shard can be locked by itself. A long script or a dead shard would keep the others locked in vain.
     pub(super) async fn prepare(node: &NodeClient) -> Result<Self, String> {
         let shards = node.shards().await.map_err(|error| error.to_string())?;
         let probes = shards.iter().map(|shard| Freeze::of(node, [shard.slots]).probe());
