@@ -30,11 +30,6 @@ impl Histogram {
     }
 }
 
-/// Escapes text for a label. The encoder writes labels as they are.
-pub(super) fn label_value(text: &str) -> String {
-    text.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n")
-}
-
 pub(super) fn gauge(
     encoder: &mut DescriptorEncoder,
     name: &str,

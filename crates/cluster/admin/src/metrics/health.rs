@@ -8,8 +8,6 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 use quorate_node::health::{Health, KeyspaceHealth};
 
-use super::encode::label_value;
-
 /// The most shards of one keyspace and one state that have a series of their own.
 const SHOWN_MAX: usize = 256;
 
@@ -38,7 +36,7 @@ impl Collector for HealthMetrics {
         ] {
             let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
             for keyspace in keyspaces {
-                let labels = [("keyspace", label_value(&keyspace.name))];
+                let labels = [("keyspace", keyspace.name.as_str())];
                 ConstGauge::new(count(keyspace) as i64).encode(family.encode_family(&labels)?)?;
             }
         }
@@ -51,7 +49,7 @@ impl Collector for HealthMetrics {
             {
                 for shard in shards.iter().take(SHOWN_MAX) {
                     let labels = [
-                        ("keyspace", label_value(name)),
+                        ("keyspace", name.clone()),
                         ("shard", shard.group.to_string()),
                         ("state", state.to_owned()),
                     ];
