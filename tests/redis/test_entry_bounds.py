@@ -131,6 +131,7 @@ def test_replies_of_many_empty_elements_across_shards_are_bounded(cluster):
     assert peak_mib(node) < 600
 
 
+@pytest.mark.full
 def test_commands_on_copies_share_a_limit_of_memory(cluster):
     (node,) = cluster.start(1, FOUR_SHARDS)
     clients, draw = [cluster.connect() for _ in range(60)], random.Random(1)
