@@ -74,13 +74,17 @@ def main() -> None:
     print("scripts and functions kept their limits, and lost nothing")
 
 
-def has_reply(connection: Connection) -> bool:
-    return bool(select.select([connection.socket], [], [], 0)[0])
+def has_reply(connection: Connection, within_s: float = 0) -> bool:
+    return bool(select.select([connection.socket], [], [], within_s)[0])
 
 
 def kill_until_reply(node: Node, connection: Connection) -> Reply:
-    """Kills the script that this connection has sent, and returns its reply."""
-    wait_until([node], "the script is killed", lambda: has_reply(connection) or ask(node, "SCRIPT", "KILL") == Status("OK"))
+    """Kills the script that this connection has sent, and returns its reply. If its shard's leader changes, it starts again."""
+    wait_until(
+        [node],
+        "the script is killed",
+        lambda: has_reply(connection, 2 if ask(node, "SCRIPT", "KILL") == Status("OK") else 0),
+    )
     return connection.read()
 
 

@@ -25,6 +25,8 @@ FEEDS = [
     ("BLPOP b 0", f'EVAL "{PUSH_TWICE}" 1 f b;LPOP b', b"x", "b y"),
     ("BLPOP b 0", f'EVAL "{PUSH_TWICE}" 1 a b;LPOP b', b"x", "b y"),
     ("BLPOP b 0", "RPUSH b x;INCR a;INCR c;INCR d;LPOP b", None, "b x"),
+    ("BLPOP b 0", "RPUSH b x;INCR a;RPUSH b y;INCR c;RPUSH b z", 2, "b x"),
+    ("BLPOP b 0", "MULTI;RPUSH b x;INCR a;RPUSH b y;EXEC", [1, 1, 2], "b x"),
     ("BLPOP b 0", "RPUSH a x;RENAME a b;DEL b", 0, "b x"),
     ("BLPOP b 0", "SELECT 2;RPUSH b x;MOVE b 1;SELECT 1;DEL b", 0, "b x"),
     ("BLPOP b 0", "SELECT 2;RPUSH b x;SWAPDB 1 2;SELECT 1;DEL b", 0, "b x"),

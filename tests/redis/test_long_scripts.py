@@ -43,6 +43,7 @@ def test_a_killed_script_has_no_effect_and_has_delayed_only_its_shard(cluster, k
     assert [other.ask("INCR", "b") for _ in range(3)] == [1, 2, 3]
     assert not has_reply(runner) and not has_reply(waiter)
     assert other.ask(kind, "KILL") == Status("OK")
+    assert is_error(other.ask(kind, "KILL"), "NOTBUSY")
     assert is_error(runner.read(), KILLED)
     assert waiter.read() == 1
 

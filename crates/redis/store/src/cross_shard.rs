@@ -145,6 +145,8 @@ pub struct Granted {
     pub has_listeners: bool,
     /// The keys of an exclusive lock that have blocked clients.
     pub awaited: Vec<(Position, Demand)>,
+    /// How many elements those clients take at most, by their encoded [question](crate::blocking::question).
+    pub shares: Vec<(Bytes, u64)>,
 }
 
 /// The reply to [`Step::Abort`].
@@ -243,28 +245,43 @@ impl Granted {
         let numbers = [self.grant.term, self.grant.number, self.now.0, self.has_listeners.into()];
         let awaited = self.awaited.iter().flat_map(|(key, demand)| [key.number(), demand.0.into()]);
         let numbers = numbers.into_iter().chain(awaited);
-        Reply::List(numbers.map(|number| Reply::Integer(number.cast_signed())).collect())
+        let integer = |number: u64| Reply::Integer(number.cast_signed());
+        let shares = self
+            .shares
+            .iter()
+            .flat_map(|(question, count)| [Reply::Value(question.clone()), integer(*count)]);
+        Reply::List(numbers.map(integer).chain(shares).collect())
     }
 
     /// Reads such a reply.
     pub fn from_reply(reply: &Reply) -> Option<Self> {
         use Reply::Integer;
         let Reply::List(numbers) = reply else { return None };
-        let [Integer(term), Integer(number), Integer(now), Integer(listeners), ref awaited @ ..] =
+        let [Integer(term), Integer(number), Integer(now), Integer(listeners), ref pairs @ ..] =
             numbers[..]
         else {
             return None;
         };
         let [term, number, now] = [term, number, now].map(i64::cast_unsigned);
-        let awaited = awaited.chunks(2).map(|pair| {
-            let [Integer(key), Integer(demand)] = *pair else { return None };
-            Some((Position::from_number(key.cast_unsigned())?, Demand(demand.try_into().ok()?)))
-        });
+        let (mut awaited, mut shares) = (Vec::new(), Vec::new());
+        for pair in pairs.chunks(2) {
+            match *pair {
+                [Integer(key), Integer(demand)] => awaited.push((
+                    Position::from_number(key.cast_unsigned())?,
+                    Demand(demand.try_into().ok()?),
+                )),
+                [Reply::Value(ref question), Integer(count)] => {
+                    shares.push((question.clone(), count.cast_unsigned()))
+                }
+                _ => return None,
+            }
+        }
         Some(Granted {
             grant: Grant { term, number },
             now: UnixMillis(now),
             has_listeners: listeners != 0,
-            awaited: awaited.collect::<Option<_>>()?,
+            awaited,
+            shares,
         })
     }
 }

@@ -69,6 +69,8 @@ pub(crate) struct Attempt<'a, C> {
     pub(crate) has_listeners: bool,
     /// The locked keys that have blocked clients. Once evaluation begins, only those that may be fed.
     pub(crate) awaited: BTreeMap<Position, Demand>,
+    /// See [`Granted::shares`].
+    pub(crate) shares: BTreeMap<Bytes, u64>,
     pub(crate) feeds_several: bool,
     participants: Vec<Participant>,
     knows_all_slots: bool,
@@ -122,6 +124,7 @@ impl<'a, C: Cluster> Attempt<'a, C> {
             at: UnixMillis(0),
             has_listeners: false,
             awaited: BTreeMap::new(),
+            shares: BTreeMap::new(),
             feeds_several: false,
             participants: shards.iter().filter_map(participant).collect(),
             knows_all_slots: end == Some(None),
@@ -193,6 +196,7 @@ impl<'a, C: Cluster> Attempt<'a, C> {
                 self.at = self.at.max(granted.now);
                 self.has_listeners |= granted.has_listeners;
                 self.awaited.extend(granted.awaited);
+                self.shares.extend(granted.shares);
                 continue;
             }
             participant.needs_release = false;

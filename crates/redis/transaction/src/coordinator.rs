@@ -212,7 +212,7 @@ async fn run(attempt: &mut Attempt<'_, impl Cluster>, request: &Command) -> Resu
         attempt.settle(&unsettled).await;
     }
     let replies = pending.into_iter().map(|pending| attempt.finish(pending)).collect();
-    Ok(Executed { reply: request.reply_of(replies), completion })
+    Ok(Executed { reply: attempt.correct_lengths(request, request.reply_of(replies)), completion })
 }
 
 async fn renew<T>(cluster: &impl Cluster, id: TransactionId, shards: Vec<Slot>) -> T {

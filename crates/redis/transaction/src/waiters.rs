@@ -1,8 +1,8 @@
 //! What a transaction does for the blocked clients of its keys. `docs/internals/redis-blocking.md` has the protocol.
 
-use quorate_redis::blocking::{Block, fed_by, uninterrupted_length};
+use quorate_redis::blocking::{Block, correct_lengths, fed_by, uninterrupted_length};
 use quorate_redis::footprint::Footprint;
-use quorate_redis::{Command, Refusal, Reply};
+use quorate_redis::{Command, Refusal, Reply, wire};
 
 use crate::Cluster;
 use crate::attempt::{Attempt, Stop};
@@ -30,6 +30,17 @@ impl<C: Cluster> Attempt<'_, C> {
         let is_one_write = parts.len() == 1 || fed.is_whole;
         self.feeds_several = self.plan.has_script || (self.awaited.len() > 1 && is_one_write);
         Ok(())
+    }
+
+    /// The reply to a batch as if waiters had been served between its pushes.
+    pub(crate) fn correct_lengths(&self, request: &Command, reply: Reply) -> Reply {
+        if self.shares.is_empty() || !matches!(request, Command::Batch(_)) {
+            return reply;
+        }
+        let share = |_, question: &Command, earlier: u64| {
+            self.shares.get(&wire::encode_command(question)).map_or(0, |share| earlier.min(*share))
+        };
+        correct_lengths(request, &reply, share).unwrap_or(reply)
     }
 
     /// The keys whose waiters must be served before the client gets its reply, because they use other keys.

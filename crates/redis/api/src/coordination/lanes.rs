@@ -4,9 +4,10 @@
 //! key of one in flight from this node joins that one's *lane*. All that have gathered there run next, one after the other, as a
 //! single transaction. If that is refused, each runs alone.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::{Arc, Mutex};
 
+use quorate_redis::collection::{Collection, ListAction};
 use quorate_redis::footprint::Footprint;
 use quorate_redis::script::Cancellation;
 use quorate_redis::slot::Position;
@@ -146,15 +147,28 @@ async fn run_alone(
 /// Whether a request means the same as a part of a batch, and is a short write. Reads share their locks anyway.
 fn can_share(request: &Command) -> bool {
     let commands = request.commands();
-    let is_conditional = match request {
+    let needs_own_round = match request {
         Command::Guarded { versions, .. } if !versions.is_empty() => true,
-        Command::Guarded { .. } | Command::Transaction(_) => request.has_call(),
+        Command::Guarded { .. } | Command::Transaction(_) => {
+            request.has_call() || repeats_a_push(commands)
+        }
         _ => false,
     };
-    !is_conditional
+    !needs_own_round
         && !request.is_read()
         && request.as_block().is_none()
         && !commands.first().is_some_and(Command::is_signature)
         && commands.len() <= COMMANDS_MAX
         && commands.iter().map(Command::bytes).sum::<usize>() <= BYTES_MAX
+}
+
+/// Whether two commands push to one key. In a batch, a blocked client's element would be missing from the second length.
+fn repeats_a_push(commands: &[Command]) -> bool {
+    let mut pushed = HashSet::new();
+    commands.iter().any(|command| match command.unwrapped().1 {
+        Command::Collection(Collection::List { key, action: ListAction::Push { .. } }) => {
+            !pushed.insert(key)
+        }
+        _ => false,
+    })
 }

@@ -1,11 +1,7 @@
 //! Fences. A key with waiters is closed to other requests from the proposal of a write that may feed it until they are served.
 
-use std::collections::BTreeMap;
-
 use quorate_core::RequestId;
-use quorate_redis::blocking::{Demand, fed_by, is_addition, uninterrupted_length};
-use quorate_redis::collection::{Collection, ListAction};
-use quorate_redis::command::Kind;
+use quorate_redis::blocking::{Demand, correct_lengths, fed_by, is_addition, uninterrupted_length};
 use quorate_redis::footprint::Footprint;
 use quorate_redis::slot::Position;
 use quorate_redis::{Command, Reply};
@@ -111,37 +107,9 @@ impl Waiters {
         reply: &Reply,
         applied: Option<RequestId>,
     ) -> Option<Reply> {
-        let replies = match reply {
-            Reply::List(replies) => &replies[..],
-            reply => std::slice::from_ref(reply),
-        };
-        let (mut corrected, mut owed_by_key) = (None, BTreeMap::new());
-        for (place, (command, reply)) in request.commands().iter().zip(replies).enumerate() {
-            let (database, Command::Collection(Collection::List { key, action })) =
-                command.unwrapped()
-            else {
-                continue;
-            };
-            let (ListAction::Push { values, .. }, Reply::Integer(length)) = (action, reply) else {
-                continue;
-            };
-            // No waiter is served within a transaction, so there the first push decides.
-            if let Command::Batch(_) = request {
-                owed_by_key.clear();
-            }
-            let owed = *owed_by_key.entry((database, key)).or_insert_with(|| {
-                let question =
-                    Collection::Await { kind: Kind::List, keys: vec![key.clone()], since: 0 };
-                let question = Command::Collection(question).in_database(database);
-                let earlier = length.unsigned_abs().saturating_sub(values.len() as u64);
-                self.share_of(Position::before_key(key), &question, earlier, applied)
-            });
-            if owed > 0 {
-                corrected.get_or_insert_with(|| replies.to_vec())[place] =
-                    Reply::Integer(length - owed.cast_signed());
-            }
-        }
-        corrected.map(|replies| request.reply_of(replies))
+        correct_lengths(request, reply, |key, question, earlier| {
+            self.share_of(key, question, earlier, applied)
+        })
     }
 
     /// Whether a request may share a fence with others, so that its reply needs [correcting](Waiters::correct_lengths).

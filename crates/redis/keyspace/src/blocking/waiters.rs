@@ -376,6 +376,17 @@ impl Waiters {
         elements - left
     }
 
+    /// How many elements the waiters of these keys take at most, by their encoded question.
+    pub(crate) fn shares(&self, keys: &[(Position, Demand)]) -> Vec<(Bytes, u64)> {
+        let mut shares = Vec::new();
+        for (key, _) in keys.iter().filter(|(_, demand)| demand.pops()) {
+            for (encoded, line) in self.queues.get(key).into_iter().flat_map(|queue| &queue.lines) {
+                shares.push((encoded.clone(), self.share_of(*key, &line.question, u64::MAX, None)));
+            }
+        }
+        shares
+    }
+
     /// Ends leases, and answers requests that were held for long. Returns whether the next tick has more to do.
     pub(super) fn tick(&mut self) -> bool {
         for key in &self.ready {

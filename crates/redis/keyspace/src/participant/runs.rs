@@ -48,12 +48,14 @@ impl Workspace {
         if self.cancellation.is_cancelled() { Reply::Refused(Refusal::Killed) } else { Reply::Done }
     }
 
-    /// Returns whether it has a script to kill.
+    /// Returns whether it had a script to kill. A killed one does not count: its lock may outlast its reply, and its client's
+    /// next script would then seem killed too.
     pub(super) fn kill(&mut self) -> bool {
-        if self.has_long_script {
+        let is_running = self.has_long_script && !self.cancellation.is_cancelled();
+        if is_running {
             self.cancellation.cancel();
         }
-        self.has_long_script
+        is_running
     }
 
     /// A fork that could not be read is dropped, and the coordinator starts again. The engine reports damage by itself.

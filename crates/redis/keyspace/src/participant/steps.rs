@@ -270,11 +270,13 @@ impl<E: Engine> Slots<E> {
             self.now
         };
         let grant = Grant { term: raft.term().0, number: lock.number };
+        let awaited = state.blocking.waiters.demands(lock.footprint());
         Some(Next::Answer(Ok(Granted {
             grant,
             now,
             has_listeners: state.store.feed().has_listeners(),
-            awaited: state.blocking.waiters.demands(lock.footprint()),
+            shares: state.blocking.waiters.shares(&awaited),
+            awaited,
         }
         .to_reply())))
     }

@@ -6,6 +6,7 @@ use super::{elements_max, questions};
 use crate::collection::{Collection, End, ListAction, SortedAction};
 use crate::command::{Command, Kind};
 use crate::footprint::Footprint;
+use crate::reply::Reply;
 use crate::slot::Position;
 use crate::stream::{Action, GroupAction, Stream};
 
@@ -162,4 +163,44 @@ pub fn uninterrupted_length(
         }
     }
     commands.len()
+}
+
+/// The reply to a request as if waiters had taken the elements of earlier pushes already. None if that changes nothing.
+///
+/// `share` says how many of so many elements belong to the waiters of a key that have a question.
+pub fn correct_lengths(
+    request: &Command,
+    reply: &Reply,
+    share: impl Fn(Position, &Command, u64) -> u64,
+) -> Option<Reply> {
+    let replies = match reply {
+        Reply::List(replies) => &replies[..],
+        reply => std::slice::from_ref(reply),
+    };
+    let (mut corrected, mut owed_by_key) = (None, BTreeMap::new());
+    for (place, (command, reply)) in request.commands().iter().zip(replies).enumerate() {
+        let (database, Command::Collection(Collection::List { key, action })) = command.unwrapped()
+        else {
+            continue;
+        };
+        let (ListAction::Push { values, .. }, Reply::Integer(length)) = (action, reply) else {
+            continue;
+        };
+        // No waiter is served within a transaction, so there the first push decides.
+        if let Command::Batch(_) = request {
+            owed_by_key.clear();
+        }
+        let owed = *owed_by_key.entry((database, key)).or_insert_with(|| {
+            let question =
+                Collection::Await { kind: Kind::List, keys: vec![key.clone()], since: 0 };
+            let question = Command::Collection(question).in_database(database);
+            let earlier = length.unsigned_abs().saturating_sub(values.len() as u64);
+            share(Position::before_key(key), &question, earlier)
+        });
+        if owed > 0 {
+            corrected.get_or_insert_with(|| replies.to_vec())[place] =
+                Reply::Integer(length - owed.cast_signed());
+        }
+    }
+    corrected.map(|replies| request.reply_of(replies))
 }

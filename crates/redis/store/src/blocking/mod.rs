@@ -13,7 +13,7 @@ use crate::footprint::Footprint;
 use crate::reply::Reply;
 use crate::slot::SlotRange;
 use crate::stream::{Id, Start, Stream};
-pub use demand::{Demand, fed_by, is_addition, uninterrupted_length};
+pub use demand::{Demand, correct_lengths, fed_by, is_addition, uninterrupted_length};
 
 /// Names one registration of a blocked client. Its node draws it at random.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
