@@ -60,7 +60,17 @@ tests:
       - {series: 'etcd_server_quota_backend_bytes{job="quorate", instance="n1"}', values: "100x20"}
       - {series: 'etcd_mvcc_db_total_size_in_bytes{job="quorate", instance="n2"}', values: "95x20"}
       - {series: 'etcd_server_quota_backend_bytes{job="quorate", instance="n2"}', values: "0x20"}
+      - {series: 'quorate_keyspace_size_bytes{job="quorate", instance="n1", keyspace="redis"}', values: "95x20"}
+      - {series: 'quorate_keyspace_size_bytes{job="quorate", instance="n2", keyspace="redis"}', values: "92x20"}
+      - {series: 'quorate_keyspace_quota_bytes{job="quorate", instance="n2", keyspace="redis"}', values: "100x20"}
     alert_rule_test:
+      - eval_time: 15m
+        alertname: QuorateRedisNearQuota
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: n2, keyspace: redis}
+            exp_annotations:
+              summary: n2 has used 92% of its quota for Redis keys
+              description: Above the quota, only commands that free space succeed. Delete keys, or raise --redis-quota-bytes.
       - eval_time: 15m
         alertname: QuorateNearQuota
         exp_alerts:

@@ -73,6 +73,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has used {{ $value | humanizePercentage }} of its quota"
           description: "Above the quota, only requests that free space succeed. Delete keys and compact, or raise --quota-backend-bytes."
+      - alert: QuorateRedisNearQuota
+        expr: quorate_keyspace_size_bytes{job="quorate", keyspace="redis"} / quorate_keyspace_quota_bytes > 0.9
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has used {{ $value | humanizePercentage }} of its quota for Redis keys"
+          description: "Above the quota, only commands that free space succeed. Delete keys, or raise --redis-quota-bytes."
       - alert: QuorateDamageFound
         expr: increase(quorate_damage_found_total{job="quorate"}[1h]) > 0 or quorate_replicas_damaged{job="quorate"} > 0
         labels: {severity: warning}

@@ -180,7 +180,7 @@ def check_nodes(checks, binary, directory, what, nodes, series=()):
             settings = settings | {"QUORATE_DATA_DIR": str(directory / name), "QUORATE_QUOTA_BACKEND_BYTES": "1000000000"}
             settings["QUORATE_REDIS_PORT_OFFSET"] = "3"
             if series:
-                settings["QUORATE_REDIS"] = "true"
+                settings |= {"QUORATE_REDIS": "true", "QUORATE_REDIS_QUOTA_BYTES": "1000000000"}
             log = (directory / f"{name}.log").open("w")
             command = [str(binary), "serve"]
             processes.append(subprocess.Popen(command, env=inherited | settings, stdin=subprocess.DEVNULL, stderr=log))
