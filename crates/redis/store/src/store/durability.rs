@@ -1,0 +1,128 @@
+//! What the store's owner does with its engine: commits, flushes and snapshots.
+
+use bytes::Bytes;
+use quorate_engine::{Batch, BatchNumber, Effort, Engine, EngineError, Reclaim, Scrub, Size};
+
+use super::layout::META_KEY;
+use super::meta::Meta;
+use super::pending::Pending;
+use super::snapshot::{SnapshotError, SnapshotInfo, SnapshotReader, SnapshotWriter};
+use super::{Store, removal};
+use crate::slot::SlotRange;
+
+impl<E: Engine> Store<E> {
+    /// As [`Store::commit`], and keeps `applied` in the same batch: the caller's note of how far it has come.
+    pub fn commit_with(&mut self, applied: &[u8]) -> BatchNumber {
+        self.applied.clear();
+        self.applied.extend_from_slice(applied);
+        self.is_meta_stale = true;
+        self.commit()
+    }
+
+    /// Gives all that was applied to the engine, as one batch. Returns the last batch, also if there was nothing to give.
+    pub fn commit(&mut self) -> BatchNumber {
+        self.uncommitted_traffic = 0;
+        let is_stale = self.is_meta_stale || self.counts.is_stale() || !self.pending.is_empty();
+        if !self.is_unread && is_stale {
+            self.counts.write(&self.garbage, &mut self.pending);
+            let mut batch = Batch::default();
+            self.unflushed_bytes += self.pending.drain_into(&mut batch);
+            batch.put(META_KEY, self.meta.encode(&self.applied));
+            self.written = self.engine.write(&mut batch);
+            self.is_meta_stale = false;
+        }
+        self.written
+    }
+
+    /// Begins to make durable all that was committed (see [`Engine::flush`]).
+    pub fn flush(&mut self) {
+        self.engine.flush();
+    }
+
+    /// The newest durable batch (see [`Engine::poll`]).
+    ///
+    /// # Errors
+    /// As [`Engine::poll`].
+    pub fn poll(&mut self) -> Result<BatchNumber, EngineError> {
+        let durable = self.engine.poll();
+        // Waiting does not help an engine that cannot flush, and deletions must go on while its disk is full.
+        self.unflushed_bytes = if durable.is_ok() { self.size().unflushed_bytes } else { 0 };
+        durable
+    }
+
+    /// See [`Engine::reclaim`].
+    pub fn reclaim(&mut self, effort: Effort) -> Reclaim {
+        self.engine.reclaim(effort)
+    }
+
+    /// See [`Engine::scrub`].
+    pub fn scrub(&self, below: u64) -> Option<Scrub> {
+        self.engine.scrub(below)
+    }
+
+    /// How much the engine holds.
+    pub fn size(&self) -> Size {
+        self.engine.size()
+    }
+
+    /// The store as a stream of chunks of at most so many bytes, for another replica. What was applied and not committed is
+    /// committed.
+    ///
+    /// # Errors
+    /// If the engine could not be read.
+    pub fn snapshot(
+        &mut self,
+        chunk_bytes_max: usize,
+    ) -> Result<SnapshotReader<E::View>, EngineError> {
+        self.copy(&self.meta.slots.clone(), &self.applied.clone(), chunk_bytes_max)
+    }
+
+    /// The same of some of its slots, for a new shard. The store that adopts it owns these slots, and has `applied` as its
+    /// owner's note.
+    ///
+    /// # Errors
+    /// If the engine could not be read.
+    pub fn copy(
+        &mut self,
+        slots: &[SlotRange],
+        applied: &[u8],
+        chunk_bytes_max: usize,
+    ) -> Result<SnapshotReader<E::View>, EngineError> {
+        self.commit();
+        let slots = removal::in_order(slots);
+        let applied = Bytes::copy_from_slice(applied);
+        let mut meta = Meta { slots, ..self.meta.clone() };
+        if meta.slots != self.meta.slots {
+            meta.limit = meta.limit.of_new_shard();
+        }
+        Ok(SnapshotReader::new(self.engine.view(), meta, applied, chunk_bytes_max))
+    }
+
+    /// Begins to take another store in. The one that is here stays in use.
+    ///
+    /// # Errors
+    /// As [`Engine::import`].
+    pub fn import(&mut self) -> Result<SnapshotWriter<E>, SnapshotError> {
+        SnapshotWriter::begin(&mut self.engine)
+    }
+
+    /// Whether the engine failed while this store read what it holds. Such a store must not be used until it has adopted another.
+    pub fn is_unread(&self) -> bool {
+        self.is_unread
+    }
+
+    /// Becomes the store that was taken in, durably.
+    ///
+    /// # Errors
+    /// If the snapshot is not whole, or the engine could not adopt it; then this store is as it was. If the engine fails right
+    /// after that, the store [is unread](Store::is_unread).
+    pub fn adopt(&mut self, writer: SnapshotWriter<E>) -> Result<SnapshotInfo, SnapshotError> {
+        let info = writer.adopt(&mut self.engine)?;
+        self.pending = Pending::default();
+        self.is_unread = true;
+        self.load()?;
+        self.is_meta_stale = false;
+        self.is_unread = false;
+        Ok(info)
+    }
+}
