@@ -216,7 +216,7 @@ def test_a_shard_without_a_replica_is_named_and_restored_empty(cluster):
     survivor = next(node for node in cluster.nodes if node is not victim)
     backup = cluster.directory / "backup"
     said = run(cluster, "snapshot", "save", backup, "--salvage", *at(survivor)).stderr
-    assert said.count("that data is lost") == len(lost)
+    assert said.count("that data is missing") == len(lost)
     assert all(f"slots {low}-{high} of redis" in said for low, high in lost)
 
     [node] = restore(cluster, backup, 1)

@@ -21,6 +21,10 @@ pub(crate) struct RecoverArgs {
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
 
+    /// The data directory of another stopped member, to take newer or further replicas from; may be repeated
+    #[arg(long, value_name = "DIR")]
+    with: Vec<PathBuf>,
+
     /// Where new members will reach this node [default: as before]
     #[arg(long, value_name = "URL")]
     peer_url: Option<String>,
@@ -33,11 +37,11 @@ pub(crate) struct RecoverArgs {
 /// `quorate recover`
 pub(crate) fn run(args: RecoverArgs) -> Result<(), CliError> {
     let lines = if args.yes {
-        recover(&args.data_dir, args.peer_url)?
+        recover(&args.data_dir, &args.with, args.peer_url)?
     } else if rebuild::is_unfinished(&args.data_dir) {
         vec!["a recovery of this directory was interrupted; add --yes to finish it".into()]
     } else {
-        let mut lines = describe(&rebuild::inspect(&args.data_dir)?);
+        let mut lines = describe(&rebuild::inspect(&args.data_dir, &args.with)?);
         lines.push("nothing was changed; add --yes to make this node a new cluster".into());
         lines
     };
@@ -47,9 +51,9 @@ pub(crate) fn run(args: RecoverArgs) -> Result<(), CliError> {
 /// Recovers a node before it starts, unless it is new or the only member. So a flag that is left in place does no harm then.
 pub(crate) fn force_new_cluster(data_dir: &Path) -> Result<(), CliError> {
     let is_due = rebuild::is_unfinished(data_dir)
-        || (rebuild::has_data(data_dir)? && !rebuild::inspect(data_dir)?.others.is_empty());
+        || (rebuild::has_data(data_dir)? && rebuild::has_other_members(data_dir)?);
     if is_due {
-        for line in recover(data_dir, None)? {
+        for line in recover(data_dir, &[], None)? {
             tracing::warn!("--force-new-cluster: {line}");
         }
     }
@@ -59,8 +63,13 @@ pub(crate) fn force_new_cluster(data_dir: &Path) -> Result<(), CliError> {
     Ok(())
 }
 
-fn recover(data_dir: &Path, peer_url: Option<String>) -> Result<Vec<String>, CliError> {
-    let Some((remains, Restored { config, info })) = rebuild::rebuild(data_dir, peer_url)? else {
+fn recover(
+    data_dir: &Path,
+    with: &[PathBuf],
+    peer_url: Option<String>,
+) -> Result<Vec<String>, CliError> {
+    let Some((remains, Restored { config, info })) = rebuild::rebuild(data_dir, with, peer_url)?
+    else {
         return Ok(vec!["the interrupted recovery is finished; start the node".into()]);
     };
     let (name, url, cluster) = (printable(&config.name), &config.peer_url, config.cluster);

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use clap::{Args, Subcommand};
 use quorate_client::{Client, Snapshot};
 
-use crate::endpoints::EndpointArgs;
+use crate::endpoints::{EndpointArgs, Nodes};
 use crate::error::CliError;
 use crate::output::{OutputArgs, WriteOut};
 use crate::print;
@@ -36,7 +36,8 @@ pub(crate) struct SnapshotArgs {
 enum SnapshotCommand {
     /// Write the keys of all APIs, the leases, the users and the settings to a file
     ///
-    /// The file has the data of one moment. If the cluster has no leader, it has what is left, as with --salvage.
+    /// The file has the data of one moment. If no endpoint has a leader, it has the newest replicas, as with --salvage; but
+    /// without that flag, a shard without any replica is an error.
     Save(SaveArgs),
     /// Check a file, and say what it holds
     Status(StatusArgs),
@@ -73,7 +74,7 @@ struct StatusArgs {
 pub(crate) fn run(args: SnapshotArgs) -> Result<(), CliError> {
     match args.command {
         SnapshotCommand::Save(args) => {
-            args.endpoints.ask(async |nodes| save(&nodes.client()?, &args).await)
+            args.endpoints.ask(async |nodes| save(&with_a_leader(nodes).await?, &args).await)
         }
         SnapshotCommand::Status(args) => {
             let found = BackupFile::check(&args.file, DigestCheck::IfThere)?;
@@ -86,6 +87,21 @@ pub(crate) fn run(args: SnapshotArgs) -> Result<(), CliError> {
         }
         SnapshotCommand::Restore(args) => restore::run(args),
     }
+}
+
+/// A client of the endpoints that have a leader, or else of all. A node that is cut off would give stale data.
+async fn with_a_leader(nodes: &Nodes) -> Result<Client, CliError> {
+    let all = nodes.client()?;
+    if nodes.endpoints.len() == 1 {
+        return Ok(all);
+    }
+    let led = all
+        .statuses()
+        .await
+        .into_iter()
+        .filter(|(_, status)| status.as_ref().is_ok_and(|it| it.leader != 0));
+    let led: Vec<_> = led.map(|(endpoint, _)| endpoint).collect();
+    Ok(if led.is_empty() { all } else { nodes.client_of(&led, nodes.options)? })
 }
 
 async fn save(client: &Client, args: &SaveArgs) -> Result<(), CliError> {

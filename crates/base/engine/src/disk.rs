@@ -12,6 +12,11 @@ pub struct DiskSpace {
 }
 
 impl DiskSpace {
+    /// The space that is kept for freeing space. It holds a file of the log and the rewrite of a small replica.
+    pub fn reserve_bytes(self) -> u64 {
+        (self.total_bytes / 4).min(256 << 20)
+    }
+
     /// The space of the file system that holds a path. None if the system does not tell.
     pub fn at(path: &Path) -> Option<Self> {
         let found = rustix::fs::statvfs(path).ok().filter(|it| it.f_blocks > 0)?;

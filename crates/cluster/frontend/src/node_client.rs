@@ -405,7 +405,7 @@ impl NodeClient {
     }
 
     /// What histories, backups and digests read shards with. They are never read on the node's own thread.
-    fn fetch(&self) -> Fetch {
+    pub fn fetch(&self) -> Fetch {
         let client = self.clone();
         Arc::new(move |request| blocking::wait_for(client.ask_ranges(request)))
     }

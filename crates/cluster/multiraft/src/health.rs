@@ -229,7 +229,7 @@ impl Evidence<'_> {
         let is_unreported = |node| !matches!(self.node(NodeId(node)), NodeReport::Replicas(_));
         self.leader().is_some()
             || self.replicas.values().any(|it| it.is_sound && it.leader.is_some_and(is_unreported))
-            || (self.replicas.is_empty()
+            || (!self.replicas.values().any(|it| it.is_sound)
                 && self.has_majority(|node| *node == NodeReport::EarlierVersion))
     }
 

@@ -4,6 +4,7 @@
 
 use quorate_core::Mutants;
 use quorate_engine::{Engine, EngineError};
+use quorate_etcd_keyspace::salvage::{Source, salvage};
 use quorate_kv::request::Revision;
 use quorate_multiraft::backup::restore;
 pub use quorate_multiraft::backup::{ChunkStream, Exported, Selection, StateInfo};
@@ -18,15 +19,17 @@ use crate::node::Models;
 use crate::service::NodeResponse;
 
 /// What the process asks of its event loops for a backup. None of it causes a message or a log entry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BackupRequest {
     /// To every loop: take views of its replicas. The answer is [`NodeResponse::Exports`].
     Export(Selection),
     /// To the first loop: compact no shard of etcd's keyspace beyond this revision, if there is one. The answer is an empty
     /// [`NodeResponse::Exports`].
     KeepHistory(Option<Revision>),
-    /// To the first loop: give etcd's keys from this node's replicas alone. The answer is [`NodeResponse::Backup`].
-    Salvage,
+    /// To the first loop: take views of the replicas of etcd's shards. The answer is [`NodeResponse::Sources`].
+    Sources,
+    /// To the first loop: give root, with etcd's keys from these sources. The answer is [`NodeResponse::Backup`].
+    Salvage(Vec<Source>),
 }
 
 impl<E: Engine> Node<E> {
@@ -49,11 +52,12 @@ impl<E: Engine> Models<E> {
                 self.ranges.keep_history(revision);
                 NodeResponse::Exports(Vec::new())
             }
-            BackupRequest::Salvage => {
+            BackupRequest::Sources => NodeResponse::Sources(self.ranges.sources()),
+            BackupRequest::Salvage(sources) => {
                 let root = self.roots.0.get_mut(&ROOT).map(|root| (root.backup(), root));
                 NodeResponse::Backup(match root {
                     Some((Answer::Backup(backup), root)) => {
-                        backup.map(|backup| self.ranges.salvage(backup, root))
+                        backup.map(|backup| salvage(backup, root, &sources))
                     }
                     _ => Err(Error::Unsupported("a backup in an event loop without root")),
                 })

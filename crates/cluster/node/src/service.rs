@@ -162,6 +162,8 @@ pub enum NodeResponse {
     Backup(Result<Backup, Error>),
     /// To [`LoopRequest::Backup`].
     Exports(Vec<Exported>),
+    /// Views of the replicas of etcd's shards.
+    Sources(Vec<quorate_etcd_keyspace::salvage::Source>),
     /// To a query whose answer takes long: the caller carries it out.
     LongRead(LongRead),
     /// To a command or a query whose answer takes long to put together. The caller does that, on another thread.

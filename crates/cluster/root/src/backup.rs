@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_engine::{Engine, EngineError, View};
 use quorate_kv::request::{Event, KeyRange, LeaseId, Level, Revision};
-use quorate_kv::store::dump::{Dump, Dumped};
+use quorate_kv::store::dump::{Dump, Dumped, MEMORY_BYTES};
 use quorate_kv::store::{AuthDump, Store};
 
 /// Adds the keys in shards to the contents of root.
@@ -20,11 +20,22 @@ pub struct Backup {
     compact_revision: Revision,
     level: Level,
     directory: Bytes,
-    lost: Vec<KeyRange>,
+    gaps: Gaps,
     store: Arc<dyn Source>,
     is_sharded: bool,
     /// What reads the keys of root's shards.
     shards: Option<AddShards>,
+}
+
+/// What a [salvaged](Backup::salvaged) backup lacks.
+#[derive(Clone, Debug, Default)]
+pub struct Gaps {
+    /// The keys without any replica.
+    pub lost: Vec<KeyRange>,
+    /// The keys whose replica ends before the backup does, each with its last revision.
+    pub stale: Vec<(KeyRange, Revision)>,
+    /// Root's revision, if the backup ends before it.
+    pub newest: Option<Revision>,
 }
 
 /// Reads a backup. It reads from the disk, so don't call it in an event loop.
@@ -104,7 +115,7 @@ impl Backup {
             compact_revision: store.compact_revision(),
             level: store.level(),
             directory: store.directory().clone(),
-            lost: Vec::new(),
+            gaps: Gaps::default(),
             is_sharded: store.ledger().is_some(),
             store: Arc::new(store.dump()),
             shards: None,
@@ -113,8 +124,8 @@ impl Backup {
 
     /// As [`Backup::with_shards`], for shards that end at another revision, and lack some ranges.
     #[must_use]
-    pub fn salvaged(self, revision: Revision, lost: Vec<KeyRange>, add: AddShards) -> Self {
-        Backup { revision, lost, ..self }.with_shards(add)
+    pub fn salvaged(self, revision: Revision, gaps: Gaps, add: AddShards) -> Self {
+        Backup { revision, gaps, ..self }.with_shards(add)
     }
 
     /// The same, with the keys in root's shards if it has any.
@@ -148,9 +159,17 @@ impl Backup {
         &self.directory
     }
 
-    /// The ranges of keys that a [salvaged](Backup::salvaged) backup lacks.
-    pub fn lost(&self) -> &[KeyRange] {
-        &self.lost
+    /// What it lacks.
+    pub fn gaps(&self) -> &Gaps {
+        &self.gaps
+    }
+
+    /// Reads all that root itself has. Don't call this in an event loop.
+    ///
+    /// # Errors
+    /// What the engine could not read.
+    pub fn check_root(&self) -> Result<(), EngineError> {
+        read_through(self.store.contents(MEMORY_BYTES))
     }
 
     /// Whether its keys are in shards. Their pages are read in the event loop.
@@ -166,6 +185,17 @@ impl Backup {
             None => root,
         }
     }
+}
+
+/// Reads contents to their end, as a restore would.
+///
+/// # Errors
+/// What the engine could not read.
+pub fn read_through(mut contents: Box<dyn Contents>) -> Result<(), EngineError> {
+    const RECORDS_MAX: usize = 4096;
+    while contents.survey(RECORDS_MAX, &mut |_| {})? {}
+    while !matches!(contents.next(RECORDS_MAX)?, Dumped::All) {}
+    contents.leases().map(drop)
 }
 
 impl fmt::Debug for Backup {

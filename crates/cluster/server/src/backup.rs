@@ -4,11 +4,13 @@
 //! |---|---|
 //! | `appendix.rs` | the part of the file that is not etcd's |
 //! | `freeze.rs` | locks all Redis shards while their views are taken |
+//! | `salvage.rs` | takes whichever replicas are left |
 //! | `session.rs` | asks the members for views and chunks |
 //! | `views.rs` | keeps the views on a member |
 
 mod appendix;
 mod freeze;
+mod salvage;
 mod session;
 pub(crate) mod views;
 
@@ -18,22 +20,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_frontend::backups::{Backups, Cut, Scope};
 use quorate_frontend::node_client::NodeClient;
-use quorate_node::DEFAULT_GROUP;
 use quorate_node::backup::Backup;
 use quorate_node::directory::{Directory, Kind};
 use quorate_node::error::Error;
-use quorate_node::event_loops::LoopRequest;
-use quorate_node::exports::{BackupRequest, Selection, StateInfo};
+use quorate_node::exports::{Selection, StateInfo};
 use quorate_node::levels::REDIS;
-use quorate_node::ranges::RangesRequest;
-use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
 use quorate_runtime::handle::Question;
 use tokio::sync::mpsc::{Sender, channel};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::event_loops::request;
 pub use appendix::{Appendix, AppendixError, KeyspaceSummary, Manifest};
 use freeze::Freeze;
+use salvage::Reason;
 use session::{Session, View};
 use views::Views;
 
@@ -114,8 +112,10 @@ async fn take(views: &Views, scope: Scope) -> Result<Taken, String> {
     let has_leader = node.status().await.map_err(text)?.leader.is_some();
     let directory = directory_of(&root)?;
     if !root.is_sharded() && (scope == Scope::Etcd || directory.version == 0) {
-        let manifest =
-            (scope != Scope::Etcd && !has_leader).then(|| Manifest::salvaged(&root, &[]));
+        let is_confirmed =
+            has_leader || scope == Scope::Etcd || (scope == Scope::All && finds_leader(node).await);
+        let root = if has_leader { root } else { node.backup().await.map_err(text)? };
+        let manifest = (!is_confirmed).then(|| Manifest::salvaged(&root, &[]));
         return Ok(Taken { root, manifest, views: Vec::new(), session: None });
     }
     let open = async || Session::open(views, root.compact_revision()).await;
@@ -129,8 +129,13 @@ async fn take(views: &Views, scope: Scope) -> Result<Taken, String> {
         return Ok(Taken { root, manifest: None, views: Vec::new(), session });
     }
     let has_locks = directory.is_empty() || root.level() >= REDIS;
-    if scope == Scope::Salvage || !has_locks || !finds_leader(node).await {
-        return salvage(node, open().await?).await;
+    let reason = match scope {
+        Scope::Salvage => Some(Reason::Asked),
+        _ if !finds_leader(node).await => Some(Reason::NoLeader),
+        _ => (!has_locks).then_some(Reason::Upgrade),
+    };
+    if let Some(reason) = reason {
+        return salvage::take(node, open().await?, &root, reason).await;
     }
     let (deadline, mut frozen_max) = (Instant::now() + CUT_WITHIN, FROZEN_AT_FIRST);
     loop {
@@ -188,37 +193,6 @@ async fn cut(
     let (root, views) = timeout(frozen_max, frozen).await.map_err(|_| late)??;
     let manifest = Some(Manifest::of(&root, &states_of(&views)));
     Ok(Taken { root, manifest, views, session: Some(session) })
-}
-
-/// Takes the newest replica of each shard that a member gives, and needs no majority.
-async fn salvage(node: &NodeClient, session: Session) -> Result<Taken, String> {
-    let (mut views, mut exports) = (Vec::new(), session.export(Selection::All));
-    while let Some(more) = exports.next().await {
-        views.extend(more);
-    }
-    let asked = request(LoopRequest::Backup(BackupRequest::Salvage));
-    let mut root = match node.pass_on(asked).await.map_err(text)? {
-        NodeResponse::Backup(backup) => backup.map_err(text)?,
-        other => unreachable!("a loop was asked for a backup, and answered {other:?}"),
-    };
-    if !root.lost().is_empty() && is_elsewhere(node, &root).await {
-        root = node.backup().await.map_err(text)?;
-    }
-    let views = newest(views);
-    let manifest = Some(Manifest::salvaged(&root, &states_of(&views)));
-    Ok(Taken { root, manifest, views, session: Some(session) })
-}
-
-/// Whether other members answer for all ranges of keys that this node lacks.
-async fn is_elsewhere(node: &NodeClient, root: &Backup) -> bool {
-    for range in root.lost() {
-        let read = RangesRequest::Keys { from: range.start.clone(), at: root.revision() };
-        let read = NodeRequest::new(DEFAULT_GROUP, RequestBody::Ranges(read));
-        if !matches!(node.pass_on(read).await, Ok(NodeResponse::Ranges(Ok(_)))) {
-            return false;
-        }
-    }
-    true
 }
 
 /// One view of each shard: the one that has applied most.

@@ -1,16 +1,18 @@
 //! Makes the data directory of a stopped node that of a new cluster with this one member: for a cluster whose majority is lost.
 //!
-//! The node's log is applied without its peers (`replay.rs`). The result is [restored](crate::restore) as a salvaged backup would
-//! be, and takes the place of the old data (`swap.rs`). The new cluster has another id, so the old members cannot talk to it.
+//! The node's log is applied without its peers (`replay.rs`), and so are those of other stopped members. Their newest sound replicas
+//! (`remains.rs`) are [restored](crate::restore) as a salvaged backup would be, and take the place of the old data (`swap.rs`). The
+//! new cluster has another id, so the old members cannot talk to it.
 
+mod remains;
 mod replay;
 mod swap;
 
 use std::io;
 use std::path::{Path, PathBuf};
 
+use quorate_engine::DiskSpace;
 use quorate_kv::request::Revision;
-use quorate_node::exports::{Exported, StateInfo};
 use quorate_node::members::MemberInfo;
 use quorate_storage::data_dir::{self, DataDirError};
 use quorate_storage::vfs::DiskVfs;
@@ -21,6 +23,7 @@ use crate::config::{Beginning, Config, ConfigError, Settings};
 use crate::node::ServerError;
 use crate::recovery::draw_log_id;
 use crate::restore::{RestoreError, Restored, ShardStates, TOKEN_MARGIN, restore_contents};
+use remains::Survivors;
 use replay::{Entries, Replayed};
 pub use swap::{OLD_DATA, is_unfinished};
 
@@ -42,6 +45,29 @@ pub enum RebuildError {
     /// Root's state is missing, or the log cannot be applied.
     #[error("this node's data cannot be used: {0}; use another survivor, or restore a backup")]
     Unusable(String),
+    /// A directory belongs to another cluster than the first.
+    #[error("{} holds the data of another cluster; leave it out", .0.display())]
+    OtherCluster(PathBuf),
+    /// A log is damaged, and the caller has not agreed to go on without it.
+    #[error(
+        "the log in {} is damaged ({why}), so it lacks all writes since its last flush; nothing was changed. Use another survivor, \
+         or run `quorate recover --yes` on this one to go on without its log",
+        dir.display()
+    )]
+    DamagedLog {
+        /// The data directory.
+        dir: PathBuf,
+        /// The damage.
+        why: String,
+    },
+    /// There is no room for the new data.
+    #[error("the new data needs about {} MiB, and {} MiB are free; make room, and run the command again", needed_bytes >> 20, free_bytes >> 20)]
+    NoSpace {
+        /// What the replicas occupy now.
+        needed_bytes: u64,
+        /// What the disk has.
+        free_bytes: u64,
+    },
     /// The name or the peer URL is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
@@ -76,57 +102,62 @@ pub fn has_data(data_dir: &Path) -> Result<bool, RebuildError> {
     Ok(is_unfinished(data_dir) || data_dir::identity_at(&DiskVfs, data_dir)?.is_some())
 }
 
-/// Finds out what a stopped node has. It changes no more than a start of the node does, so the node can still rejoin its cluster.
+/// Whether a stopped node knows of other members.
 ///
 /// # Errors
-/// If the node runs, or its replica of root cannot be used.
-pub fn inspect(data_dir: &Path) -> Result<Remains, RebuildError> {
-    let mut replayed = Replayed::open(data_dir, Entries::Committed)?;
-    let (root, views) = replayed.salvage()?;
-    Ok(remains(&replayed, root.revision(), Manifest::salvaged(&root, &states_of(&views))))
+/// If the node runs, or its log or its replica of root cannot be used.
+pub fn has_other_members(data_dir: &Path) -> Result<bool, RebuildError> {
+    Ok(!Replayed::open(data_dir, Entries::Committed)?.members().1.is_empty())
 }
 
-/// Rebuilds a directory. The node keeps its peer URL unless it is given another. Returns none if it has only finished a
-/// rebuild that was interrupted.
+/// Finds out what a stopped node has, together with other stopped members. It reads all their data, and changes no more than a
+/// start does, so they can still rejoin their cluster.
+///
+/// # Errors
+/// If one of them runs or has a damaged log, or no replica of root can be used.
+pub fn inspect(data_dir: &Path, others: &[PathBuf]) -> Result<Remains, RebuildError> {
+    Ok(Survivors::open(data_dir, Entries::Committed, others)?.remains)
+}
+
+/// Rebuilds a directory, with the replicas in `others` too. The node keeps its peer URL unless it is given another. Returns none
+/// if it has only finished a rebuild that was interrupted.
 ///
 /// # Errors
 /// As [`inspect`], or if the new data cannot be written. The call can be repeated.
 pub fn rebuild(
     data_dir: &Path,
+    others: &[PathBuf],
     peer_url: Option<String>,
 ) -> Result<Option<(Remains, Restored)>, RebuildError> {
     if swap::finish(data_dir)? {
         return Ok(None);
     }
     // All that can be refused is checked while the node can still go back to its cluster.
-    let Remains { me, .. } = inspect(data_dir)?;
+    let survivors = Survivors::open(data_dir, Entries::CommittedIfSound, others)?;
+    let (me, needed_bytes) = (survivors.remains.me.clone(), survivors.bytes);
+    drop(survivors);
+    let free_bytes = DiskSpace::at(data_dir).map_or(u64::MAX, |disk| disk.free_bytes);
+    // The remains of an interrupted attempt are about to be removed.
+    if free_bytes < needed_bytes && !is_unfinished(data_dir) {
+        return Err(RebuildError::NoSpace { needed_bytes, free_bytes });
+    }
     let config = Config::from_settings(Settings {
         name: if me.name.is_empty() { Settings::default().name } else { me.name },
         data_dir: Some(swap::new_data(data_dir)),
         initial_advertise_peer_urls: peer_url.into_iter().chain(me.peer_urls).take(1).collect(),
         ..Settings::default()
     })?;
-    let mut replayed = Replayed::open(data_dir, Entries::All)?;
-    let (root, views) = replayed.salvage()?;
-    let manifest = Manifest::salvaged(&root, &states_of(&views));
-    let chunks = |state: usize| views[state].chunks();
-    let shards = ShardStates { manifest: &manifest, chunks: &chunks, token_margin: TOKEN_MARGIN };
+    let survivors = Survivors::open(data_dir, Entries::All, others)?;
+    let (remains, chunks) =
+        (survivors.remains.clone(), |state: usize| survivors.views[state].chunks());
+    let shards =
+        ShardStates { manifest: &remains.manifest, chunks: &chunks, token_margin: TOKEN_MARGIN };
     // Two survivors that are rebuilt must not get one id.
     let mut backup = [0; 32];
     backup[..16].copy_from_slice(&draw_log_id().0.to_le_bytes());
     let beginning = Beginning { backup, raised_by: Some(REVISION_MARGIN) };
-    let restored = restore_contents(config, &beginning, &root, &shards)?;
-    let remains = remains(&replayed, root.revision(), manifest);
-    drop((root, views, replayed));
+    let restored = restore_contents(config, &beginning, &survivors.root, &shards)?;
+    drop(survivors);
     swap::finish(data_dir)?;
     Ok(Some((remains, restored)))
-}
-
-fn remains(replayed: &Replayed, revision: Revision, manifest: Manifest) -> Remains {
-    let (me, others) = replayed.members();
-    Remains { me, others, revision, manifest, uncommitted: replayed.uncommitted() }
-}
-
-fn states_of(views: &[Exported]) -> Vec<StateInfo> {
-    views.iter().map(|view| view.info).collect()
 }

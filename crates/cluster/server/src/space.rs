@@ -24,8 +24,6 @@ use crate::config::Config;
 use crate::membership::MembershipService;
 use crate::own_alarm::OwnAlarm;
 
-/// The reserve is this, or a quarter of a smaller disk. It holds a file of the log and the rewrite of a small replica.
-const RESERVE_BYTES: u64 = 256 << 20;
 const CHECK_DISK_EVERY: Duration = Duration::from_millis(200);
 /// A quota is exceeded by what is written in this time.
 const CHECK_QUOTA_EVERY: Duration = Duration::from_millis(50);
@@ -159,7 +157,7 @@ impl Space {
 /// Whether the reserve would be touched once all is flushed. A full disk must gain a little more, so that the alarm
 /// does not flap.
 fn is_short(disk: DiskSpace, unflushed_bytes: u64, was_full: bool) -> bool {
-    let reserve = RESERVE_BYTES.min(disk.total_bytes / 4);
+    let reserve = disk.reserve_bytes();
     disk.free_bytes < unflushed_bytes + reserve + if was_full { reserve / 16 } else { 0 }
 }
 

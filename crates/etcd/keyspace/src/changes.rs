@@ -2,10 +2,11 @@
 
 use quorate_core::GroupId;
 use quorate_kv::error::Error as StoreError;
-use quorate_kv::request::{Event, Revision};
+use quorate_kv::request::{Event, KeyRange, Revision};
 use quorate_kv::store::{Changes, Portion};
 use quorate_root::error::Error;
 
+use crate::KeyMap;
 use crate::messages::{ChangesWanted, Cursor, Item, Kind, Reply};
 use crate::tasks::Task;
 
@@ -16,6 +17,7 @@ pub(crate) async fn read(
     (from, upto): (Revision, Revision),
     portion: Portion,
     prev_kv: bool,
+    keys: &KeyRange,
 ) -> Result<Changes, Error> {
     let view = task.view(false, Some(Vec::new())).await?;
     if view.directory.ranges().is_empty() {
@@ -29,7 +31,7 @@ pub(crate) async fn read(
         upto: upto.0,
         prev_kv,
     };
-    let groups = view.directory.ranges().iter().map(|shard| shard.group());
+    let groups = view.directory.ranges_over(keys).map(|(group, _)| group);
     let asked: Vec<_> =
         groups.map(|group| (group, task.ask(group, Kind::Changes(wanted.clone())))).collect();
     let mut items = Vec::new();

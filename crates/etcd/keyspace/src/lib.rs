@@ -39,7 +39,7 @@ mod read;
 pub mod remote;
 mod replicas;
 mod requests;
-mod salvage;
+pub mod salvage;
 mod serving;
 mod splits;
 mod tasks;

@@ -10,9 +10,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_engine::EngineError;
 use quorate_kv::error::Error as StoreError;
-use quorate_kv::request::{Event, KeyValue, LeaseId, Revision};
+use quorate_kv::request::{Event, KeyRange, KeyValue, LeaseId, Revision};
 use quorate_kv::store::dump::{Dumped, MEMORY_BYTES};
-use quorate_kv::store::{Allowance, AuthDump, Changes, Portion, hash_of_event, hash_of_revisions};
+use quorate_kv::store::{
+    Allowance, AuthDump, Changes, Portion, Store, hash_of_event, hash_of_revisions,
+};
 use quorate_kv::watch::History;
 use quorate_root::backup::{Backup, Contents};
 use quorate_root::error::Error;
@@ -38,8 +40,9 @@ fn changes(
     (from, upto): (Revision, Revision),
     portion: Portion,
     prev_kv: bool,
+    keys: KeyRange,
 ) -> Result<Changes, EngineError> {
-    match fetch(RangesRequest::Changes { from, upto, portion, prev_kv }).map_err(unread)? {
+    match fetch(RangesRequest::Changes { from, upto, portion, prev_kv, keys }).map_err(unread)? {
         RangesReply::Changes(changes) => Ok(changes),
         other => unreachable!("the node answered a request for changes with {other:?}"),
     }
@@ -66,7 +69,7 @@ pub fn history(history: History, fetch: impl FnOnce() -> Fetch) -> History {
     }
     let fetch = fetch();
     history.read_by(move |from, upto, portion, prev_kv| {
-        changes(&fetch, (from, upto), portion, prev_kv)
+        changes(&fetch, (from, upto), portion, prev_kv, KeyRange::all())
     })
 }
 
@@ -83,8 +86,10 @@ pub fn digest(digest: LongDigest, fetch: Fetch) -> LongDigest {
 }
 
 /// A pass over all versions that can be read: first the keys as they were at the last compaction, then the changes since.
+#[derive(Clone)]
 struct Versions {
     fetch: Fetch,
+    keys: KeyRange,
     compacted: Revision,
     /// Where the next page of keys begins.
     key: Option<Bytes>,
@@ -94,16 +99,22 @@ struct Versions {
 }
 
 impl Versions {
-    fn new(fetch: Fetch, compacted: Revision, from: Revision, upto: Revision) -> Self {
-        let key = (compacted.0 > 0).then(Bytes::new);
-        Versions { fetch, compacted, key, from: from.max(Revision(1)), upto }
+    fn new(
+        fetch: Fetch,
+        keys: KeyRange,
+        compacted: Revision,
+        from: Revision,
+        upto: Revision,
+    ) -> Self {
+        let key = (compacted.0 > 0).then(|| keys.start.clone());
+        Versions { fetch, keys, compacted, key, from: from.max(Revision(1)), upto }
     }
 
     /// The next versions; none after the last.
     fn next(&mut self) -> Result<Option<Vec<Event>>, EngineError> {
         if let Some(from) = self.key.clone() {
             let (kvs, next) = keys(&self.fetch, RangesRequest::Keys { from, at: self.compacted })?;
-            self.key = next;
+            self.key = next.filter(|next| self.keys.holds(next));
             return Ok(Some(
                 kvs.into_iter().filter(|kv| kv.mod_revision < self.from).map(put).collect(),
             ));
@@ -111,7 +122,8 @@ impl Versions {
         if self.from > self.upto {
             return Ok(None);
         }
-        let changes = changes(&self.fetch, (self.from, self.upto), PORTION, false)?;
+        let changes =
+            changes(&self.fetch, (self.from, self.upto), PORTION, false, self.keys.clone())?;
         if changes.upto < self.from {
             return Err(unread(Error::NoLeader));
         }
@@ -122,7 +134,7 @@ impl Versions {
 
 /// A sum over all that can be read from one revision to another. It does not depend on where shards end.
 fn digest_of_shards(fetch: Fetch, compacted: Revision, upto: Revision) -> Result<u64, EngineError> {
-    let mut versions = Versions::new(fetch, compacted, compacted.next(), upto);
+    let mut versions = Versions::new(fetch, KeyRange::all(), compacted, compacted.next(), upto);
     let mut sum = hash_of_revisions(compacted, upto);
     while let Some(events) = versions.next()? {
         sum = events.iter().map(hash_of_event).fold(sum, u64::wrapping_add);
@@ -186,19 +198,42 @@ impl Oldest {
 impl Merged {
     pub(crate) fn new(root: Box<dyn Contents>, revision: Revision, fetch: Fetch) -> Self {
         let compacted = root.compact_revision();
-        let versions = || Versions::new(fetch.clone(), compacted, compacted, revision);
-        let changes = Versions { key: None, ..versions() };
+        Merged::of(
+            root,
+            Versions::new(fetch, KeyRange::all(), compacted, compacted, revision),
+            MEMORY_BYTES,
+        )
+    }
+
+    /// The versions of some keys between two revisions, without leases and users.
+    pub(crate) fn of_range(
+        keys: KeyRange,
+        (compacted, upto): (Revision, Revision),
+        memory_bytes: usize,
+        fetch: Fetch,
+    ) -> Self {
+        let mut empty = Store::in_memory().dump();
+        empty.compact_revision = compacted;
+        Merged::of(
+            Box::new(empty),
+            Versions::new(fetch, keys, compacted, compacted, upto),
+            memory_bytes,
+        )
+    }
+
+    fn of(root: Box<dyn Contents>, survey: Versions, memory_bytes: usize) -> Self {
+        let changes = Versions { key: None, ..survey.clone() };
         // A pass reads all shards over the network, so it has more memory than that of a single store.
-        let oldest = Oldest { bytes_max: 4 * MEMORY_BYTES, ..Oldest::default() };
+        let oldest = Oldest { bytes_max: 4 * memory_bytes, ..Oldest::default() };
         let (old, ready) = (Vec::new(), VecDeque::new());
-        Merged { root, survey: versions(), oldest, old, pass: None, changes, ready }
+        Merged { root, survey, oldest, old, pass: None, changes, ready }
     }
 
     fn end_pass(&mut self) {
-        let (fetch, at) = (self.survey.fetch.clone(), self.survey.compacted);
+        let Versions { fetch, keys, compacted: at, .. } = self.survey.clone();
         let has_more;
         (self.old, has_more) = self.oldest.take();
-        self.pass = has_more.then(|| Versions::new(fetch, at, at, Revision(at.0 - 1)));
+        self.pass = has_more.then(|| Versions::new(fetch, keys, at, at, Revision(at.0 - 1)));
     }
 }
 
@@ -261,8 +296,6 @@ impl Contents for Merged {
 
 #[cfg(test)]
 mod tests {
-    use quorate_kv::store::Store;
-
     use super::*;
 
     fn version(key: u8) -> KeyValue {

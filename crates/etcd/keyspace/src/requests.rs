@@ -59,6 +59,8 @@ pub enum RangesRequest {
         portion: Portion,
         /// Whether to give what the keys held before.
         prev_kv: bool,
+        /// Only the shards that have some of these keys are asked.
+        keys: KeyRange,
     },
     /// Give a page of all keys.
     Keys {
@@ -243,9 +245,11 @@ async fn answer_request(task: &Task, request: RangesRequest) -> Result<RangesRep
         RangesRequest::Confirm { member } => {
             return background::confirm(task, member).await.map(|()| RangesReply::Done);
         }
-        RangesRequest::Changes { from, upto, portion, prev_kv } => {
+        RangesRequest::Changes { from, upto, portion, prev_kv, keys } => {
             let attempt =
-                async |before| match changes::read(task, (from, upto), portion, prev_kv).await {
+                async |before| match changes::read(task, (from, upto), portion, prev_kv, &keys)
+                    .await
+                {
                     Err(Error::Store(StoreError::Conflict)) if before > 0 => {
                         readable(&task.view(true, Some(Vec::new())).await?, from)?;
                         Err(StoreError::Conflict.into())

@@ -1,11 +1,14 @@
-//! A backup from the replicas on one node, for a cluster that has lost its majority.
+//! A backup from whichever replicas are left, for a cluster or a shard that has lost its majority.
 //!
-//! No replica can advance then, so each has applied the commits up to another revision. The backup ends before the first commit
-//! that one of them lacks. It therefore has each write in all of its shards, or in none.
+//! Such replicas cannot advance, so each has applied the commits up to another revision. The backup ends before the first commit
+//! that one of them may lack. It therefore has each write in all of its shards, or in none. Only if another replica is compacted
+//! beyond that revision, the backup ends later, and its [`Gaps`] name the keys that are stale.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::fmt;
 use std::sync::Arc;
 
+use quorate_core::GroupId;
 use quorate_engine::{Engine, EngineError, View};
 use quorate_kv::request::{Event, KeyRange, LeaseId, Revision};
 use quorate_kv::store::AuthDump;
@@ -13,89 +16,187 @@ use quorate_kv::store::dump::{Dump, Dumped, MEMORY_BYTES};
 use quorate_multiraft::directory::ShardEntry;
 use quorate_multiraft::{FIRST_INDEX, ROOT};
 use quorate_root::Root;
-use quorate_root::backup::{Backup, Contents};
+use quorate_root::backup::{Backup, Contents, Gaps, read_through};
 
+use crate::remote::{Fetch, Merged};
 use crate::{KeyMap, Ranges};
 
 /// The time to live of a lease that root has ended after the backup's revision. Its keys are still there, and must go.
 const ENDED_TTL_SECONDS: i64 = 2;
 
-/// The versions of one shard.
+/// A copy of a shard's keys that a salvage can read.
 #[derive(Clone)]
-struct Part<V> {
+pub struct Source {
+    /// The shard.
+    pub group: GroupId,
+    /// The space that it occupies on this node.
+    pub bytes: u64,
+    /// It has applied all commits up to this revision.
+    applied: Revision,
+    compacted: Revision,
+    open: Arc<dyn Fn(Wanted) -> Box<dyn Contents> + Send + Sync>,
+}
+
+/// The versions that are read of a source. It may give more.
+struct Wanted {
     keys: KeyRange,
-    dump: Dump<V>,
+    compacted: Revision,
+    upto: Revision,
+    memory_bytes: usize,
+}
+
+/// The versions of one shard.
+struct Part {
+    keys: KeyRange,
+    contents: Box<dyn Contents>,
     /// Its next change, once that is read.
     next: Option<Event>,
 }
 
 /// The leases and users of root, and the versions of all parts in the order of their revisions.
-struct Salvaged<V> {
+struct Salvaged {
     root: Box<dyn Contents>,
     compacted: Revision,
     upto: Revision,
-    unsurveyed: VecDeque<Part<V>>,
-    parts: Vec<Part<V>>,
+    unsurveyed: VecDeque<Part>,
+    parts: Vec<Part>,
     /// The leases of all versions; none unless root is ahead of `upto`.
     bound: Option<BTreeSet<LeaseId>>,
 }
 
-impl<E: Engine> Ranges<E> {
-    /// Has a backup of root read its keys from the replicas on this node alone.
-    pub fn salvage(&mut self, backup: Backup, root: &mut Root<E>) -> Backup {
-        let (directory, newest) = (root.directory(), backup.revision());
-        let (mut parts, mut lost, mut upto) = (Vec::new(), Vec::new(), newest);
-        for shard in directory.ranges() {
-            let Some(keys) = directory.keys_of(shard.group()) else { continue };
-            let Some(dump) = self.dump_of(shard, root) else {
-                lost.push(keys);
-                continue;
-            };
-            upto = upto.min(settled(shard, dump.revision, root));
-            parts.push(Part { keys, dump, next: None });
-        }
-        let compacted = parts.iter().map(|part| part.dump.compact_revision);
-        let compacted = compacted.fold(backup.compact_revision().min(upto), Revision::max);
-        let (upto, memory_bytes) = (upto.max(compacted), MEMORY_BYTES / parts.len().max(1));
-        let contents = move |root| -> Box<dyn Contents> {
-            let part = |mut part: Part<E::View>| {
-                part.dump.compact_revision = compacted;
-                Part { dump: part.dump.within(memory_bytes), ..part }
-            };
-            let unsurveyed = parts.iter().cloned().map(part).collect();
-            let bound = (upto < newest).then(BTreeSet::new);
-            Box::new(Salvaged { root, compacted, upto, unsurveyed, parts: Vec::new(), bound })
+impl Source {
+    /// A shard that other members serve, and that keeps its history from `compacted` on.
+    pub fn remote(group: GroupId, compacted: Revision, fetch: Fetch) -> Self {
+        let open = move |Wanted { keys, compacted, upto, memory_bytes }| -> Box<dyn Contents> {
+            Box::new(Merged::of_range(keys, (compacted, upto), memory_bytes, fetch.clone()))
         };
-        backup.salvaged(upto, lost, Arc::new(contents))
+        Source { group, bytes: 0, applied: Revision::LAST, compacted, open: Arc::new(open) }
     }
 
-    /// A dump of a shard's replica, or of its parent's while the shard has none.
-    fn dump_of(&mut self, shard: &ShardEntry, root: &mut Root<E>) -> Option<Dump<E::View>> {
-        let mut dump = |group| {
+    fn local<V: View + Clone + Send + Sync + 'static>(
+        group: GroupId,
+        dump: Dump<V>,
+        bytes: u64,
+    ) -> Self {
+        let (applied, compacted) = (dump.revision, dump.compact_revision);
+        let open = move |wanted: Wanted| -> Box<dyn Contents> {
+            let mut dump = dump.clone().within(wanted.memory_bytes);
+            dump.compact_revision = wanted.compacted;
+            Box::new(dump)
+        };
+        Source { group, bytes, applied, compacted, open: Arc::new(open) }
+    }
+
+    /// Reads all of it. Don't call this in an event loop.
+    ///
+    /// # Errors
+    /// What could not be read.
+    pub fn check(&self) -> Result<(), EngineError> {
+        let (compacted, upto) = (self.compacted, self.applied);
+        read_through((self.open)(Wanted {
+            keys: KeyRange::all(),
+            compacted,
+            upto,
+            memory_bytes: MEMORY_BYTES,
+        }))
+    }
+}
+
+impl<E: Engine> Ranges<E> {
+    /// Views of the usable replicas on this node.
+    pub fn sources(&mut self) -> Vec<Source> {
+        let groups: Vec<GroupId> = self.shards.infos().map(|info| info.group).collect();
+        let source = |group| {
             let replica = self.shards.get_mut(group)?;
             let is_usable = replica.applied() >= FIRST_INDEX && replica.why_unusable().is_none();
-            is_usable.then(|| replica.state.store.dump())
+            is_usable
+                .then(|| Source::local(group, replica.state.store.dump(), replica.occupied_bytes()))
         };
-        dump(shard.group()).or_else(|| match shard.parent()? {
-            ROOT => {
-                let since = root.store().ledger()?.since();
-                let mut own = root.store_mut().dump();
-                own.revision = since;
-                Some(own)
-            }
-            parent => dump(parent),
-        })
+        groups.into_iter().filter_map(source).collect()
     }
 }
 
-/// The last revision before a commit that a shard's state lacks, if that state has applied the commits up to `applied`.
-fn settled<E: Engine>(shard: &ShardEntry, applied: Revision, root: &Root<E>) -> Revision {
-    let groups = shard.parent().into_iter().chain([shard.group()]);
-    let due = groups.filter_map(|group| root.store().ledger()?.commits_of(group.0, applied).next());
-    due.map(|(revision, _)| Revision(revision.0 - 1)).min().unwrap_or(Revision::LAST)
+/// Has a backup of root read the keys of each shard from the newest of these sources.
+pub fn salvage<E: Engine>(backup: Backup, root: &mut Root<E>, sources: &[Source]) -> Backup {
+    let (directory, newest) = (root.directory(), backup.revision());
+    let (mut parts, mut lost) = (Vec::new(), Vec::new());
+    for shard in directory.ranges() {
+        let Some(keys) = directory.keys_of(shard.group()) else { continue };
+        match source_of(shard, root, sources) {
+            Some(source) => parts.push((keys, settled(shard, source.applied, root), source)),
+            None => lost.push(keys),
+        }
+    }
+    let upto = parts.iter().map(|(_, settled, _)| *settled).fold(newest, Revision::min);
+    let compacted = parts.iter().map(|(.., source)| source.compacted);
+    let compacted = compacted.fold(backup.compact_revision().min(upto), Revision::max);
+    let (upto, memory_bytes) = (upto.max(compacted), MEMORY_BYTES / parts.len().max(1));
+    let stale = parts.iter().filter(|(_, settled, _)| *settled < upto);
+    let stale = stale.map(|(keys, settled, _)| (keys.clone(), *settled)).collect();
+    let gaps = Gaps { lost, stale, newest: (upto < newest).then_some(newest) };
+    let contents = move |root| -> Box<dyn Contents> {
+        let part = |(keys, _, source): &(KeyRange, Revision, Source)| {
+            let wanted = Wanted { keys: keys.clone(), compacted, upto, memory_bytes };
+            Part { keys: keys.clone(), contents: (source.open)(wanted), next: None }
+        };
+        let unsurveyed = parts.iter().map(part).collect();
+        let bound = (upto < newest).then(BTreeSet::new);
+        Box::new(Salvaged { root, compacted, upto, unsurveyed, parts: Vec::new(), bound })
+    };
+    backup.salvaged(upto, gaps, Arc::new(contents))
 }
 
-impl<V: View + Send> Contents for Salvaged<V> {
+/// The newest source of a shard, or of its parent while the shard has none.
+fn source_of<E: Engine>(
+    shard: &ShardEntry,
+    root: &mut Root<E>,
+    sources: &[Source],
+) -> Option<Source> {
+    let newest =
+        |group| sources.iter().filter(|it| it.group == group).max_by_key(|it| it.applied).cloned();
+    newest(shard.group()).or_else(|| match shard.parent()? {
+        ROOT => {
+            let since = root.store().ledger()?.since();
+            let mut own = root.store_mut().dump();
+            own.revision = since;
+            Some(Source::local(ROOT, own, 0))
+        }
+        parent => newest(parent),
+    })
+}
+
+/// The last revision before a commit that a shard's state may lack, if that state has applied the commits up to `applied`.
+fn settled<E: Engine>(shard: &ShardEntry, applied: Revision, root: &Root<E>) -> Revision {
+    let Some(ledger) = root.store().ledger() else { return Revision::LAST };
+    let groups = shard.parent().into_iter().chain([shard.group()]);
+    let behind = groups.filter(|group| ledger.last(group.0) > Some(applied));
+    let settled = behind.filter_map(|group| match applied < ledger.floor() {
+        // The ledger forgets a commit below its floor once any replica has applied it.
+        true => Some(applied),
+        false => ledger.commits_of(group.0, applied).next().map(|(due, _)| Revision(due.0 - 1)),
+    });
+    settled.min().unwrap_or(Revision::LAST)
+}
+
+impl fmt::Debug for Source {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Source")
+            .field("group", &self.group)
+            .field("applied", &self.applied)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Two sources are equal if one is a clone of the other.
+impl PartialEq for Source {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.open, &other.open)
+    }
+}
+
+impl Eq for Source {}
+
+impl Contents for Salvaged {
     fn compact_revision(&self) -> Revision {
         self.compacted
     }
@@ -117,7 +218,9 @@ impl<V: View + Send> Contents for Salvaged<V> {
         records_max: usize,
         show: &mut dyn FnMut(&Event),
     ) -> Result<bool, EngineError> {
-        let Some(Part { keys, dump, .. }) = self.unsurveyed.front_mut() else { return Ok(false) };
+        let Some(Part { keys, contents, .. }) = self.unsurveyed.front_mut() else {
+            return Ok(false);
+        };
         let mut show_own = |event: &Event| {
             if event.kv.mod_revision <= self.upto && keys.holds(&event.kv.key) {
                 if let Some(bound) = &mut self.bound {
@@ -126,7 +229,7 @@ impl<V: View + Send> Contents for Salvaged<V> {
                 show(event);
             }
         };
-        if !dump.survey(records_max, &mut show_own)? {
+        if !contents.survey(records_max, &mut show_own)? {
             self.parts.extend(self.unsurveyed.pop_front());
         }
         Ok(true)
@@ -135,7 +238,7 @@ impl<V: View + Send> Contents for Salvaged<V> {
     fn next(&mut self, records_max: usize) -> Result<Dumped, EngineError> {
         while let Some(place) = self.parts.iter().position(|part| part.next.is_none()) {
             let part = &mut self.parts[place];
-            match part.dump.next(records_max)? {
+            match part.contents.next(records_max)? {
                 Dumped::Change(event) if event.kv.mod_revision <= self.upto => {
                     part.next = Some(event).filter(|event| part.keys.holds(&event.kv.key));
                 }
@@ -143,7 +246,7 @@ impl<V: View + Send> Contents for Salvaged<V> {
                 Dumped::Nothing => return Ok(Dumped::Nothing),
             }
         }
-        let revision = |part: &&mut Part<V>| part.next.as_ref().map(|it| it.kv.mod_revision);
+        let revision = |part: &&mut Part| part.next.as_ref().map(|it| it.kv.mod_revision);
         let oldest = self.parts.iter_mut().min_by_key(revision);
         Ok(oldest.and_then(|part| part.next.take()).map_or(Dumped::All, Dumped::Change))
     }

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_core::{GroupId, Mutants, NodeId, RequestId};
-use quorate_kv::request::{Level, Revision};
+use quorate_kv::request::{KeyRange, Level, Revision};
 use quorate_kv::store::{DELETED_AT_ONCE, Portion};
 use quorate_node::error::Error;
 use quorate_node::ranges::{RangesReply, RangesRequest};
@@ -200,7 +200,13 @@ impl RangeTrial {
     fn watch(&mut self, watcher: usize, clients: &mut Clients<'_, Node>) {
         let portion = Portion { changes: *clients.rng().pick(&[1, 5, 1000]), bytes: usize::MAX };
         let (from, upto) = (self.watched[watcher].next(), Revision::LAST);
-        let request = RangesRequest::Changes { from, upto, portion, prev_kv: watcher == 0 };
+        let request = RangesRequest::Changes {
+            from,
+            upto,
+            portion,
+            prev_kv: watcher == 0,
+            keys: KeyRange::all(),
+        };
         let node = clients.any_machine();
         match ask(clients, node, RequestBody::Ranges(request)) {
             Some(id) => drop(self.open.insert((node, id), Purpose::Watch(watcher))),

@@ -140,7 +140,9 @@ fn response(response: &NodeResponse) -> Label {
         | NodeResponse::Slot(Err(error))
         | NodeResponse::Digest(Err(error)) => Label::of_kind("refused", &error.to_string()),
         NodeResponse::Members(Ok(members)) => self::members(members).into(),
-        NodeResponse::Backup(Ok(_)) | NodeResponse::Exports(_) => "backup".into(),
+        NodeResponse::Backup(Ok(_)) | NodeResponse::Exports(_) | NodeResponse::Sources(_) => {
+            "backup".into()
+        }
         NodeResponse::History(Ok(history)) => format!("history up to {}", history.now.0).into(),
         NodeResponse::Slot(Ok(reply)) => format!("{reply:?}").into(),
         NodeResponse::Shards(shards) => format!("{} shards", shards.len()).into(),

@@ -499,7 +499,10 @@ impl Shared {
         }
         // An attempt that cannot succeed would fill the disk again and again, and stop the writes of the node.
         let needed = garbage.bytes_to_rewrite();
-        if DiskSpace::at(tree_dir.path()).is_some_and(|disk| disk.free_bytes < needed) {
+        // The node refuses writes while its reserve is touched, so a rewrite that is not asked for leaves it alone.
+        let kept = |disk: DiskSpace| if effort.is_none() { disk.reserve_bytes() } else { 0 };
+        if DiskSpace::at(tree_dir.path()).is_some_and(|disk| disk.free_bytes < needed + kept(disk))
+        {
             let (path, mib) = (tree_dir.path().display(), needed.div_ceil(1 << 20));
             let what = format!("{path}, whose rewrite needs {mib} MiB");
             return Ok(Merged::LacksSpace(EngineError::Full { what }));

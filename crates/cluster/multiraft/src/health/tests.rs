@@ -121,3 +121,14 @@ fn a_move_leaves_no_shard_under_replicated_and_a_new_member_may() {
     cluster.directory = cluster.directory.set_replicas("log", 5).expect("it exists");
     assert_eq!(cluster.assess(1, reports()), "under-replicated 3/4 [4]");
 }
+
+#[test]
+fn a_majority_of_an_earlier_version_serves_beside_a_replica_that_is_being_filled() {
+    let mut cluster = Cluster::new(3);
+    for seconds in [0, 10] {
+        assert_eq!(
+            cluster.assess(seconds, [EarlierVersion, EarlierVersion, unsound(1)]),
+            "under-replicated 2/3 [3]"
+        );
+    }
+}

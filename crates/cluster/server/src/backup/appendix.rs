@@ -15,7 +15,7 @@ use prost::Message as _;
 use quorate_bolt::ReadAt;
 use quorate_engine::EngineError;
 use quorate_kv::request::{KeyRange, Level, RangeEnd};
-use quorate_node::backup::Backup;
+use quorate_node::backup::{Backup, Gaps};
 use quorate_node::directory::{Directory, Kind, RANGE_KEYSPACE};
 use quorate_node::exports::{ChunkStream, StateInfo};
 use quorate_node::levels::LEVEL;
@@ -60,6 +60,9 @@ pub struct Manifest {
     /// The ranges of etcd keys that are missing, in words.
     #[prost(string, repeated, tag = "6")]
     lost_ranges: Vec<String>,
+    /// Further warnings.
+    #[prost(string, repeated, tag = "7")]
+    pub(crate) notes: Vec<String>,
 }
 
 /// A keyspace of a backup.
@@ -96,7 +99,8 @@ impl Manifest {
             directory: Directory::read(root.directory().clone()).unwrap_or_default(),
             states: states.to_vec(),
             is_salvaged: false,
-            lost_ranges: root.lost().iter().map(in_words).collect(),
+            lost_ranges: root.gaps().lost.iter().map(in_words).collect(),
+            notes: notes_on(root),
         }
     }
 
@@ -143,10 +147,14 @@ impl Manifest {
                  decision it has, and aborts the others"
             ));
         }
-        let lost = self.lost_ranges.iter().cloned().chain(self.directory.lost(&self.states));
+        let missing = |what| format!("no usable replica was found of {what}: that data is missing");
+        warnings.extend(self.missing().map(missing).chain(self.notes.iter().cloned()));
         warnings
-            .extend(lost.map(|what| format!("no replica was found of {what}: that data is lost")));
-        warnings
+    }
+
+    /// The keys of which it has nothing, in words.
+    pub(crate) fn missing(&self) -> impl Iterator<Item = String> {
+        self.lost_ranges.iter().cloned().chain(self.directory.lost(&self.states))
     }
 
     pub(crate) fn level(&self) -> Level {
@@ -233,6 +241,20 @@ pub(super) fn frame(content: &[u8]) -> Bytes {
 
 fn sum(numbers: impl Iterator<Item = u64>) -> u64 {
     numbers.fold(0, u64::saturating_add)
+}
+
+fn notes_on(root: &Backup) -> Vec<String> {
+    let (Gaps { stale, newest, .. }, upto) = (root.gaps(), root.revision().0);
+    let early = newest.map(|newest| {
+        format!(
+            "the etcd keys end at revision {upto} of {}, because a replica lacks later writes",
+            newest.0
+        )
+    });
+    let stale = stale.iter().map(|(keys, last)| {
+        format!("{} lack the writes after revision {}: a later transaction may be in only some of its shards", in_words(keys), last.0)
+    });
+    early.into_iter().chain(stale).collect()
 }
 
 fn in_words(range: &KeyRange) -> String {

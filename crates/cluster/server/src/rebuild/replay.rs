@@ -11,9 +11,11 @@ use quorate_node::backup::Backup;
 use quorate_node::event_loops::{EventLoop, LoopRequest, RootState};
 use quorate_node::exports::{BackupRequest, Exported, Selection};
 use quorate_node::members::MemberInfo;
+use quorate_node::ranges::salvage::Source;
 use quorate_node::service::NodeResponse;
 use quorate_node::{self as node, DEFAULT_GROUP, Node, Record, Timer};
 use quorate_raft as raft;
+use quorate_runtime::DriverError;
 use quorate_storage::data_dir::{self, DataDir};
 use quorate_storage::vfs::DiskVfs;
 
@@ -34,7 +36,10 @@ const LAST_RECORD: u64 = 1 << 62;
 /// Which entries are applied.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Entries {
+    /// A damaged log is an error, and stays where it is.
     Committed,
+    /// A damaged log is set aside, and the engines are all that is left. So it is with [`Entries::All`].
+    CommittedIfSound,
     /// The last ones may have been acknowledged without this node's knowledge. They may also have been replaced, so the directory
     /// is first [marked](swap::begin), and the node never joins its old cluster again.
     All,
@@ -45,13 +50,16 @@ pub(super) struct Replayed {
     /// The first has root.
     loops: Vec<Loop>,
     root: RootState,
+    pub(super) cluster: u64,
+    /// Whether a log has been set aside.
+    pub(super) has_lost_log: bool,
 }
 
 struct Loop {
     config: node::Config,
     host: Host<Node<LsmEngine>>,
     /// It is unlocked after the engines are closed.
-    _data_dir: DataDir<DiskVfs>,
+    data_dir: DataDir<DiskVfs>,
 }
 
 /// Keeps the last answer, and drops all other effects.
@@ -88,17 +96,35 @@ impl Replayed {
                 loops.push(other);
             }
         }
-        Ok(Replayed { loops, root })
+        let has_lost_log = loops.iter().any(|it| it.data_dir.memory_lost().is_some());
+        Ok(Replayed { loops, root, cluster: identity.cluster_id, has_lost_log })
     }
 
-    /// Views of all that the node has.
-    pub(super) fn salvage(&mut self) -> Result<(Backup, Vec<Exported>), RebuildError> {
-        let root = match self.loops[0].ask(LoopRequest::Backup(BackupRequest::Salvage)) {
+    /// Views of the replicas of etcd's shards.
+    pub(super) fn sources(&mut self) -> Vec<Source> {
+        match self.loops[0].ask(LoopRequest::Backup(BackupRequest::Sources)) {
+            NodeResponse::Sources(sources) => sources,
+            other => unreachable!("a loop was asked for its sources, and answered {other:?}"),
+        }
+    }
+
+    /// Views of the replicas of all other shards.
+    pub(super) fn export(&mut self) -> Vec<Exported> {
+        let export = LoopRequest::Backup(BackupRequest::Export(Selection::All));
+        self.loops.iter_mut().flat_map(|it| exported(it.ask(export.clone()))).collect()
+    }
+
+    /// A view of root, with etcd's keys from these sources.
+    pub(super) fn salvage(&mut self, sources: Vec<Source>) -> Result<Backup, RebuildError> {
+        match self.loops[0].ask(LoopRequest::Backup(BackupRequest::Salvage(sources))) {
             NodeResponse::Backup(root) => root.map_err(|it| RebuildError::Unusable(it.to_string())),
             other => unreachable!("a loop was asked for a backup, and answered {other:?}"),
-        };
-        let export = LoopRequest::Backup(BackupRequest::Export(Selection::All));
-        Ok((root?, self.loops.iter_mut().flat_map(|it| exported(it.ask(export.clone()))).collect()))
+        }
+    }
+
+    /// The space that root's replica occupies.
+    pub(super) fn root_bytes(&self) -> u64 {
+        self.loops[0].host.state().shards().map(|(_, root)| root.store().size().disk_bytes).sum()
     }
 
     /// How many entries follow the commit indexes.
@@ -126,14 +152,27 @@ impl Loop {
         mut config: node::Config,
         resources: &EngineResources,
         entries: Entries,
-    ) -> Result<Self, ServerError> {
-        wal_dir::prepare(&data_dir, None)?;
-        // A damaged log is set aside, and the engines are all that is left.
-        let (metrics, is_alone) = (Arc::default(), |_: &_| Ok(false));
-        let recovered =
-            recovery::recover(&mut data_dir, &DiskVfs, &config, &metrics, resources, is_alone)?;
-        let mut durable = recovered.durable;
-        let founders = founders::first_in(&durable).map_err(EnginesError::from)?;
+    ) -> Result<Self, RebuildError> {
+        wal_dir::prepare(&data_dir, None).map_err(ServerError::from)?;
+        let (metrics, keeps_log) = (Arc::default(), |_: &_| Ok(entries == Entries::Committed));
+        let mut durable = match recovery::recover(
+            &mut data_dir,
+            &DiskVfs,
+            &config,
+            &metrics,
+            resources,
+            keeps_log,
+        ) {
+            Err(ServerError::Driver(DriverError::Log(damage))) if damage.is_damage() => {
+                return Err(RebuildError::DamagedLog {
+                    dir: data_dir.path().into(),
+                    why: damage.to_string(),
+                });
+            }
+            recovered => recovered?.durable,
+        };
+        let founders =
+            founders::first_in(&durable).map_err(|it| ServerError::from(EnginesError::from(it)))?;
         config.raft.bootstrap = founders.unwrap_or_default();
         if entries == Entries::All {
             for group in durable.logs.groups.values_mut() {
@@ -141,7 +180,7 @@ impl Loop {
             }
         }
         let host = Host::boot(&config, durable, LAST_RECORD, &mut Isolation::default());
-        Ok(Loop { config, host, _data_dir: data_dir })
+        Ok(Loop { config, host, data_dir })
     }
 
     fn catch_up(&mut self) -> Result<(), RebuildError> {

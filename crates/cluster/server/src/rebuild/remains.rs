@@ -1,0 +1,110 @@
+//! Chooses the newest sound replica of each group among some stopped members.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use quorate_engine::EngineError;
+use quorate_node::backup::Backup;
+use quorate_node::directory::Directory;
+use quorate_node::exports::Exported;
+
+use super::replay::{Entries, Replayed};
+use super::{RebuildError, Remains};
+use crate::backup::Manifest;
+
+/// The replicas that a new cluster begins with. Each was read to its end.
+pub(super) struct Survivors {
+    pub(super) remains: Remains,
+    pub(super) root: Backup,
+    /// The view of each state in the manifest.
+    pub(super) views: Vec<Exported>,
+    /// About how much space they occupy.
+    pub(super) bytes: u64,
+    /// They are closed after their views.
+    _nodes: Vec<Replayed>,
+}
+
+impl Survivors {
+    /// Applies these entries in `data_dir`, and the committed ones in `others`.
+    pub(super) fn open(
+        data_dir: &Path,
+        entries: Entries,
+        others: &[PathBuf],
+    ) -> Result<Self, RebuildError> {
+        let mut nodes = vec![Replayed::open(data_dir, entries)?];
+        for path in others {
+            let other = Replayed::open(path, Entries::Committed)?;
+            if other.cluster != nodes[0].cluster {
+                return Err(RebuildError::OtherCluster(path.clone()));
+            }
+            nodes.push(other);
+        }
+        let mut notes = Vec::new();
+        if nodes[0].has_lost_log {
+            notes.push(
+                "this node's log was damaged: it lacks all writes since its last flush".into(),
+            );
+        }
+        let (mut sources, mut range_bytes) = (Vec::new(), BTreeMap::new());
+        for source in nodes.iter_mut().flat_map(Replayed::sources) {
+            if is_sound(source.group.0, source.check(), &mut notes)? {
+                range_bytes.insert(source.group, source.bytes);
+                sources.push(source);
+            }
+        }
+        let mut exported: Vec<Exported> = nodes.iter_mut().flat_map(Replayed::export).collect();
+        exported.sort_by_key(|view| Reverse(view.info.applied));
+        let mut by_group = BTreeMap::new();
+        for view in exported {
+            let (group, check) =
+                (view.info.group, || view.chunks().try_for_each(|chunk| chunk.map(drop)));
+            if !by_group.contains_key(&group) && is_sound(group, check(), &mut notes)? {
+                by_group.insert(group, view);
+            }
+        }
+        let views: Vec<Exported> = by_group.into_values().collect();
+        let root = newest_root(nodes.iter_mut().map(|node| node.salvage(sources.clone())))?;
+
+        let states: Vec<_> = views.iter().map(|view| view.info).collect();
+        let mut manifest = Manifest::salvaged(&root, &states);
+        manifest.notes.extend(notes);
+        let bytes = states.iter().map(|it| it.bytes).chain(range_bytes.into_values()).sum::<u64>()
+            + nodes[0].root_bytes();
+        let ((me, others), uncommitted) = (nodes[0].members(), nodes[0].uncommitted());
+        let remains = Remains { me, others, revision: root.revision(), manifest, uncommitted };
+        Ok(Survivors { remains, root, views, bytes, _nodes: nodes })
+    }
+}
+
+/// Whether a replica was read without an error. Only damage is a reason to go on without it.
+fn is_sound(
+    group: u32,
+    read: Result<(), EngineError>,
+    notes: &mut Vec<String>,
+) -> Result<bool, RebuildError> {
+    match read {
+        Ok(()) => Ok(true),
+        Err(error) if error.is_damage() => {
+            notes.push(format!("a replica of shard {group} is damaged, and is left out: {error}"));
+            Ok(false)
+        }
+        Err(error) => Err(RebuildError::Unusable(error.to_string())),
+    }
+}
+
+/// The sound replica of root that knows the latest shards and revision.
+fn newest_root(
+    roots: impl Iterator<Item = Result<Backup, RebuildError>>,
+) -> Result<Backup, RebuildError> {
+    let sound = roots.map(|root| {
+        let root = root?;
+        root.check_root().map_err(|error| RebuildError::Unusable(error.to_string()))?;
+        Ok(root)
+    });
+    let age = |root: &Backup| {
+        let version = Directory::read(root.directory().clone()).map_or(0, |it| it.version);
+        (version, root.gaps().newest.unwrap_or(root.revision()))
+    };
+    sound.min_by_key(|root| Reverse(root.as_ref().ok().map(age))).expect("there is a first node")
+}

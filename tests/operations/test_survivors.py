@@ -1,0 +1,120 @@
+"""Salvage and recovery use every sound replica that is left, and name what they lack."""
+
+from __future__ import annotations
+
+import json
+import random
+import shutil
+import time
+from base64 import b64decode
+from pathlib import Path
+
+from clusters import FOUR_SHARDS
+from nodes import ask
+from restoring import ACCOUNTS, BALANCE, at, b64, balances, etcd, etcd_keys, redis, restore, run
+
+
+def ranges(node):
+    return json.loads(node.command("shards", "list", "--json", "--keyspace", "etcd") or "[]")
+
+
+def start_without_copies(cluster):
+    """Starts three nodes that have one range of etcd keys each. Returns a key of each node."""
+    first, *_ = nodes = cluster.start(3, [*FOUR_SHARDS, "--shards", "3"])
+    cluster.until("etcd's keys are in shards", lambda: len(ranges(first)) == 3)
+    cluster.until("the setting is taken", lambda: first.command("shards", "placement", "--replicas", "1") is not None)
+
+    def is_still():
+        return all(len(it["members"] + it["leaving"]) == 1 and not it["is_moving"] for it in ranges(first) + first.shards())
+
+    cluster.until("the moves end", is_still)
+    cluster.until("the balancer is off", lambda: first.command("shards", "placement", "--balancer", "off") is not None)
+    cluster.until("the moves end", is_still)
+    for node, shard in zip(nodes, ranges(first)):
+        source, target = f"{shard['members'][0]:x}", f"{node.member_id():x}"
+        if source != target:
+            run(cluster, "shards", "move", shard["id"], "--from", source, "--to", target, *at(first))
+    cluster.until("the moves end", lambda: is_still() and [it["members"] for it in ranges(first)] == [[it.member_id()] for it in nodes])
+    return {node: b64decode(shard["start"]).decode() + "!" for node, shard in zip(nodes, ranges(first))}
+
+
+def put_all(cluster, keys, value):
+    etcd(cluster, cluster.nodes[0], "kv/txn", success=[{"request_put": {"key": b64(key), "value": b64(value)}} for key in keys])
+    assert etcd_keys(cluster, cluster.nodes[0]) == dict.fromkeys(keys, value)
+
+
+def data_dir(node):
+    return Path(node.flags["--data-dir"])
+
+
+def flip_a_bit(file, place):
+    content = bytearray(file.read_bytes())
+    content[place] ^= 1
+    file.write_bytes(content)
+
+
+def test_a_salvage_reads_the_ranges_of_other_members_and_is_not_implied_if_a_shard_is_missing(cluster):
+    keys = start_without_copies(cluster)
+    first, second, third = cluster.nodes
+    put_all(cluster, keys.values(), "old")
+    etcd(cluster, first, "kv/compaction", revision=etcd(cluster, first, "kv/range", key="AA==")["header"]["revision"])
+    put_all(cluster, keys.values(), "new")
+    third.kill()
+    backup = cluster.directory / "backup"
+    said = run(cluster, "snapshot", "save", backup, "--salvage", *at(first)).stderr
+    assert said.count("no usable replica was found of the keys of etcd") == 1
+    second.kill()
+    assert "save what is left with --salvage" in run(cluster, "snapshot", "save", backup, *at(first), code=1).stderr
+    [node] = restore(cluster, backup, 1)
+    assert etcd_keys(cluster, node) == {keys[first]: "new", keys[second]: "new"}
+
+
+def test_recovery_joins_the_replicas_of_several_directories_and_tears_no_transaction(cluster):
+    keys = start_without_copies(cluster)
+    first, second, third = cluster.nodes
+    redis(cluster, first).ask_all([("SET", account, BALANCE) for account in ACCOUNTS])
+    put_all(cluster, keys.values(), "old")
+    third.stop()
+    stale = shutil.copytree(data_dir(third), cluster.directory / "stale")
+    third.start()
+    put_all(cluster, keys.values(), "new")
+    # Root forgets the commit in this time, which no client can see. The recovery must be right either way.
+    time.sleep(3)
+    for node in cluster.nodes:
+        node.stop()
+    recover = ["recover", "--data-dir", data_dir(first), "--with", data_dir(second)]
+    assert "that data is missing" in run(cluster, *recover).stdout
+    said = run(cluster, *recover, "--with", data_dir(third)).stdout
+    assert "that data is missing" not in said and "lacks later writes" not in said
+    assert "a replica lacks later writes" in run(cluster, *recover, "--with", stale, "--yes").stdout
+    first.start()
+    cluster.await_ready(first)
+    assert etcd_keys(cluster, first) == dict.fromkeys(keys.values(), "old")
+    assert balances(cluster, first) == [BALANCE] * len(ACCOUNTS)
+    first.stop()
+    assert "another cluster" in run(cluster, *recover, code=1).stderr
+
+
+def test_recovery_names_a_damaged_replica_or_log_and_keeps_the_rest(cluster):
+    [node] = cluster.start(1, FOUR_SHARDS)
+    values = random.Random(1)
+    redis(cluster, node).ask_all([("SET", "a", 1), *(("SET", f"{{b}}{key}", values.randbytes(4000)) for key in range(100))])
+    etcd(cluster, node, "kv/put", key=b64("key"), value=b64("value"))
+    assert node.command("defrag")
+    flip_a_bit(max(data_dir(node).glob("engine/*/*/tables/*"), key=lambda table: table.stat().st_size), 200_000)
+    said = run(cluster, "snapshot", "save", cluster.directory / "backup", "--salvage", *at(node))
+    assert "redis: 1 keys" in said.stdout and "that data is missing" in said.stderr
+    redis(cluster, node).ask_all([("SET", "c", "to be damaged"), ("SET", "d", 1)])
+    node.kill()
+    recover = ["recover", "--data-dir", data_dir(node)]
+    assert "is damaged, and is left out" in run(cluster, *recover).stdout
+
+    [log] = [file for file in data_dir(node).glob("log/*") if b"to be damaged" in file.read_bytes()]
+    flip_a_bit(log, log.read_bytes().index(b"to be damaged"))
+    assert "to go on without its log" in run(cluster, *recover, code=1).stderr
+    assert log.exists()
+    assert "this node's log was damaged" in run(cluster, *recover, "--yes").stdout
+    node.start()
+    cluster.await_ready(node)
+    assert etcd_keys(cluster, node) == {"key": "value"}
+    cluster.until("the sound shard has its key", lambda: ask(node, "MGET", "a", "{b}0") == [b"1", None])
