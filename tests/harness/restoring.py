@@ -7,7 +7,7 @@ import random
 import subprocess
 import threading
 from base64 import b64decode, b64encode
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Any
@@ -36,8 +36,30 @@ def at(node: Node) -> list[str]:
     return [f"--endpoints=127.0.0.1:{node.port}", f"--timeout={WITHIN_S}"]
 
 
-def restore(cluster: Cluster, backup: Path, count: int, arguments: Sequence[str] = ("--redis",)) -> list[Node]:
-    """Kills all nodes, and starts so many from a backup."""
+def ranges(node: Node) -> list[dict[str, Any]]:
+    """The shards of etcd's keyspace; none if the node does not answer."""
+    return json.loads(node.command("shards", "list", "--json", "--keyspace", "etcd") or "[]")
+
+
+def await_ranges(cluster: Cluster, node: Node, count: int, replicas: int) -> None:
+    """Waits until etcd's keyspace has so many shards, each at rest with so many replicas."""
+
+    def are_at_rest() -> bool:
+        found = [(len(it["members"]), it["is_beginning"] or it["is_moving"]) for it in ranges(node)]
+        return found == [(replicas, False)] * count
+
+    cluster.until(f"etcd's keys are in {count} shards with {replicas} replicas", are_at_rest)
+
+
+def restore(
+    cluster: Cluster,
+    backup: Path,
+    count: int,
+    arguments: Sequence[str] = ("--redis",),
+    flags: Sequence[str] = (),
+    inspect: Callable[[dict[str, Any]], None] = lambda _: None,
+) -> list[Node]:
+    """Kills all nodes, and starts so many from a backup. `inspect` gets the output of each restore before any node starts."""
     for node in cluster.nodes:
         node.kill()
     directory = cluster.directory / f"from-{backup.name}"
@@ -47,7 +69,8 @@ def restore(cluster: Cluster, backup: Path, count: int, arguments: Sequence[str]
     members = ",".join(f"{name}={url}" for name, url in urls.items())
     for name, url in urls.items():
         identity = [f"--name={name}", f"--initial-cluster={members}", f"--initial-advertise-peer-urls={url}"]
-        run(cluster, "snapshot", "restore", backup, f"--data-dir={directory / name}", *identity)
+        done = run(cluster, "snapshot", "restore", backup, f"--data-dir={directory / name}", "--json", *identity, *flags)
+        inspect(json.loads(done.stdout))
     cluster.nodes = [Node(cluster.binary, index, ports, directory, None, arguments) for index in range(count)]
     for node in cluster.nodes:
         cluster.cleanup.callback(node.kill)

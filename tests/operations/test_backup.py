@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import json
+import random
 import socket
 import struct
 import subprocess
 import threading
+import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
+from pathlib import Path
 
-from clusters import FOUR_SHARDS
+import pytest
+from clusters import FOUR_SHARDS, http
 from local_cluster import etcd_binaries
 from nodes import WITHIN_S, ask
 from restoring import (
@@ -18,12 +22,14 @@ from restoring import (
     BALANCE,
     TOKEN_MARGIN,
     at,
+    await_ranges,
     b64,
     balances,
     check_etcd_sums,
     etcd,
     etcd_keys,
     open_accounts,
+    ranges,
     redis,
     restore,
     run,
@@ -34,6 +40,9 @@ from wire import Error, Status
 
 # Together these are more than a connection and a node hold of a backup whose client does not read.
 BALLAST = {f"ballast/{number:03}": f"{number:03}" * 40_000 for number in range(80)}
+# One key in each of three shards, against the order of the keys. A compressed file has such a value unchanged.
+MARKED = {key: random.Random(key).randbytes(12).hex() for key in ("~marked", "!marked", "Mmarked")}
+EVERYTHING = {"key": "AA==", "range_end": "AA=="}
 PREFACE_BYTES = 24
 CONNECTION_WINDOW_UPDATE = bytes([8, 0, 0, 0, 0, 0])
 
@@ -72,10 +81,6 @@ def stalling_proxy(port):
             yield listener.getsockname()[1], stalled, resume
         finally:
             resume.set()
-
-
-def ranges(node):
-    return json.loads(node.command("shards", "list", "--json", "--keyspace", "etcd") or "[]")
 
 
 def change_shards_and_compact(cluster, node):
@@ -136,7 +141,7 @@ def test_a_backup_under_transfers_splits_moves_and_compactions_restores_onto_few
     assert saving.returncode == 0, errors
     saved = json.loads(output)
     assert saved["keyspaces"] == [{"name": "redis", "shards": 4, "keys": len(ACCOUNTS) + 40}]
-    assert saved["warnings"] == []
+    assert (saved["etcd_shards"], saved["warnings"]) == (2, [])
 
     restored = restore(cluster, backup, 3)
     for node in restored:
@@ -146,11 +151,87 @@ def test_a_backup_under_transfers_splits_moves_and_compactions_restores_onto_few
     assert BALLAST.items() <= etcd_keys(cluster, restored[0]).items()
     assert redis(cluster, restored[0]).ask("GET", "ballast/039") == BALLAST["ballast/039"].encode()
     assert [len(shard["members"]) for shard in restored[0].shards()] == [3] * 4
+    await_ranges(cluster, restored[0], 2, replicas=3)
     assert json.loads(restored[0].command("shards", "placement", "--json"))["replicas"] == 3
 
 
-def test_users_settings_and_all_kinds_of_values_are_restored_and_tokens_rise(cluster):
-    [node] = cluster.start(1, [*FOUR_SHARDS, "--bcrypt-cost", "4"])
+def put_in_each_shard(cluster, node, name, **fields):
+    """Writes three keys in one transaction, and returns its revision."""
+    puts = [{"key": b64(key[0] + name), "value": b64(MARKED.get(key[0] + name, "v")), **fields} for key in MARKED]
+    return int(etcd(cluster, node, "kv/txn", success=[{"request_put": put} for put in puts])["header"]["revision"])
+
+
+def is_compacted(node, revision):
+    return "has been compacted" in http(node, "/v3/kv/range", json.dumps(EVERYTHING | {"revision": revision}).encode())[1]
+
+
+def write_history(cluster, node):
+    """Returns a lease that has a key in each shard, the compacted revision, and the last one."""
+    lease = etcd(cluster, node, "lease/grant", TTL=100_000)["ID"]
+    for name in ("marked", "again", "again"):
+        compacted = put_in_each_shard(cluster, node, name)
+    put_in_each_shard(cluster, node, "leased", lease=lease)
+    etcd(cluster, node, "kv/deleterange", key=b64("Magain"))
+    last = put_in_each_shard(cluster, node, "again")
+    cluster.until("the compaction", lambda: node.command("compact", str(compacted)) or is_compacted(node, compacted - 1))
+    return lease, compacted, last
+
+
+def watch(node, first, last):
+    """The events of all keys from one revision to another."""
+    request = json.dumps({"create_request": EVERYTHING | {"start_revision": first, "prev_kv": True}}).encode()
+    events = []
+    with urllib.request.urlopen(f"http://127.0.0.1:{node.port}/v3/watch", request, WITHIN_S) as lines:
+        while not events or int(events[-1]["kv"]["mod_revision"]) < last:
+            result = json.loads(lines.readline())["result"]
+            assert not result.get("canceled"), result
+            events += result.get("events", [])
+    return events
+
+
+def history(cluster, node, first, last):
+    """The keys at each of some revisions, and the events between them."""
+    keys = [etcd(cluster, node, "kv/range", revision=revision, **EVERYTHING)["kvs"] for revision in range(first, last + 1)]
+    return keys, watch(node, first + 1, last) if first < last else []
+
+
+def has_two_of_three_shards(restored):
+    files = [path.read_bytes() for path in Path(restored["data_dir"]).rglob("*") if path.is_file()]
+    assert sum(any(value.encode() in file for file in files) for value in MARKED.values()) == 2
+    assert (restored["totalKey"], restored["etcd_shards"]) == (9, 3)
+
+
+def check_that_shards_go_on(cluster, lease, revision):
+    """Compares the replicas of a restored cluster, splits and moves a shard, and writes to all."""
+    node = cluster.nodes[0]
+    cluster.until("shards are compared", lambda: sum(it.metric("quorate_shard_comparisons_total") for it in cluster.nodes) >= 14)
+    keys = etcd_keys(cluster, node)
+    cluster.until("a split", lambda: node.command("shards", "split", "--before", "~b") or len(ranges(node)) == 4)
+    await_ranges(cluster, node, 4, replicas=2)
+    shard = ranges(node)[0]
+    [target] = {other.member_id() for other in cluster.nodes} - set(shard["members"])
+    move = ["shards", "move", str(shard["id"]), "--from", f"{shard['members'][0]:x}", "--to", f"{target:x}"]
+    cluster.until("a move", lambda: node.command(*move) or any(target in it["members"] for it in ranges(node)[:1]))
+    await_ranges(cluster, node, 4, replicas=2)
+    last = put_in_each_shard(cluster, node, "new")
+    assert [event["kv"]["key"] for event in watch(node, revision + 1, last)[:3]] == [b64(key[0] + "new") for key in MARKED]
+    assert len(etcd(cluster, node, "lease/timetolive", ID=lease, keys=True)["keys"]) == 3
+    expected = {key: value for key, value in keys.items() if "leased" not in key} | {key[0] + "new": "v" for key in MARKED}
+    revoke = json.dumps({"ID": lease}).encode()
+    cluster.until("the lease ends", lambda: http(node, "/v3/lease/revoke", revoke)[0] in (200, 404))
+    for other in cluster.nodes:
+        assert etcd_keys(cluster, other) == expected
+        assert other.metric("quorate_damage_found_total") == 0
+
+
+@pytest.mark.parametrize("bump", [0, pytest.param(1000, marks=pytest.mark.full)])
+def test_users_settings_history_and_all_kinds_of_values_are_restored_in_shards_and_tokens_rise(cluster, bump):
+    [node] = cluster.start(1, [*FOUR_SHARDS, "--shards", "3", "--bcrypt-cost", "4"])
+    await_ranges(cluster, node, 3, replicas=1)
+    placement = ["shards", "placement", "--replicas", "2", "--balancer", "off"]
+    cluster.until("the settings are taken", lambda: node.command(*placement) is not None)
+    lease, compacted, last = write_history(cluster, node)
+    past = history(cluster, node, last if bump else compacted, last)
     writes = ["HSET h f v", "RPUSH l a b", "ZADD z 1 m", "XADD x 1-1 f v", "SET t v EX 100000", "MOVE h 3"]
     redis(cluster, node).ask_all([line.split() for line in [*writes, "CONFIG SET maxmemory 123456789"]])
     script = redis(cluster, node).ask("SCRIPT", "LOAD", "return 7")
@@ -165,7 +246,8 @@ def test_users_settings_and_all_kinds_of_values_are_restored_and_tokens_rise(clu
     client.ask("AUTH", "root", "secret")
     later_token = client.ask("LOCK.ACQUIRE", "lock", "old", 1000)
 
-    node, _ = restore(cluster, backup, 2)
+    flags = [f"--bump-revision={bump}", "--mark-compacted"] if bump else []
+    node, *_ = restore(cluster, backup, 3, ["--redis", "--corrupt-check-time", "200ms"], flags, has_two_of_three_shards)
     client = redis(cluster, node)
     assert client.ask("GET", "t").text.startswith("NOAUTH")
     assert client.ask("AUTH", "root", "secret") == Status("OK")
@@ -175,6 +257,15 @@ def test_users_settings_and_all_kinds_of_values_are_restored_and_tokens_rise(clu
     assert 0 < client.ask("TTL", "t") <= 100000
     assert client.ask("EVALSHA", script, 0) == 7
     assert client.ask_all([line.split() for line in reads]) == expected
+
+    assert "permission denied" in run(cluster, "get", "Mmarked", "--user=guest:secret", *at(node), code=1).stderr
+    run(cluster, "auth", "disable", "--user=root:secret", *at(node))
+    compacted, last = (last + bump if bump else compacted), last + bump
+    for node in cluster.nodes:
+        assert int(etcd(cluster, node, "kv/range", key="AA==")["header"]["revision"]) == last
+        assert history(cluster, node, compacted, last) == past
+        cluster.until("older revisions are refused", lambda node=node: is_compacted(node, compacted - 1))
+    check_that_shards_go_on(cluster, lease, last)
 
 
 def test_a_cut_or_altered_file_is_refused_and_etcd_restores_the_whole_one(cluster):
@@ -198,7 +289,7 @@ def test_a_cut_or_altered_file_is_refused_and_etcd_restores_the_whole_one(cluste
     subprocess.run([etcd_binaries() / "etcdutl", "snapshot", "restore", backup, "--data-dir", target], check=True)
     # etcd's own data file has the appendix as unused space, and must not pass for a backup that is cut short.
     status = json.loads(run(cluster, "snapshot", "status", target / "member/snap/db", "--json").stdout)
-    assert (status["totalKey"], status["keyspaces"]) == (1, [])
+    assert (status["totalKey"], status["keyspaces"], status["etcd_shards"]) == (1, [], 0)
 
 
 def test_a_shard_without_a_replica_is_named_and_restored_empty(cluster):

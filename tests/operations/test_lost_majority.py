@@ -15,6 +15,7 @@ from restoring import (
     BALANCE,
     TOKEN_MARGIN,
     at,
+    await_ranges,
     b64,
     balances,
     check_etcd_sums,
@@ -31,13 +32,6 @@ RUNBOOK = Path(__file__).parents[2] / "docs/operate/lost-majority.md"
 SHARDED = [*FOUR_SHARDS, "--shards", "2", "--event-loops", "2"]
 
 
-def await_ranges(cluster, node):
-    def has_ranges():
-        return len(json.loads(node.command("shards", "list", "--json", "--keyspace", "etcd") or "[]")) == 2
-
-    cluster.until("etcd's keys are in shards", has_ranges)
-
-
 def await_replicas(cluster, node, keys):
     """Waits until this node's own replicas have so many Redis keys."""
     cluster.until("the replicas have all keys", lambda: sum(shard["keys"] for shard in node.shards()) == keys)
@@ -45,7 +39,7 @@ def await_replicas(cluster, node, keys):
 
 def test_the_runbook_for_a_lost_majority(cluster):
     survivor, second, third = cluster.start(3, SHARDED)
-    await_ranges(cluster, survivor)
+    await_ranges(cluster, survivor, 2, replicas=3)
     open_accounts(cluster, survivor)
     old_token = redis(cluster, survivor).ask("LOCK.ACQUIRE", "lock", "old", 10**9)
     old = etcd(cluster, survivor, "kv/range", key="AA==")["header"]
@@ -80,9 +74,12 @@ def test_the_runbook_for_a_lost_majority(cluster):
     survivor.kill()
     said = follow()
     assert "members that are left out: n2, n3" in said and "nothing was changed" in said
-    assert "is now the only member" in follow()
+    assert "etcd: 2 shards" in said and "is now the only member" in follow()
+    # With --shards, the node would make new shards if it had lost the old ones.
+    survivor.arguments = ["--redis"]
     survivor.start()
     cluster.await_ready(survivor)
+    await_ranges(cluster, survivor, 2, replicas=1)
     assert etcd_keys(cluster, survivor) == keys
     assert balances(cluster, survivor) == [BALANCE] * len(ACCOUNTS)
     client = redis(cluster, survivor)
@@ -103,15 +100,19 @@ def test_the_runbook_for_a_lost_majority(cluster):
     second.start()
     cluster.await_ready(second)
     await_replicas(cluster, second, len(ACCOUNTS) + 1)
+    await_ranges(cluster, second, 2, replicas=2)
+    assert etcd_keys(cluster, second) == keys | {"new": ""}
     assert next(blocks, None) is None
 
     [node] = restore(cluster, cluster.directory / "survivor.backup", 1)
     assert balances(cluster, node) == [BALANCE] * len(ACCOUNTS)
+    await_ranges(cluster, node, 2, replicas=1)
+    assert etcd_keys(cluster, node) == keys
 
 
 def test_transactions_in_flight_leave_no_lock_and_no_torn_etcd_write(cluster):
     survivor, second, third = cluster.start(3, SHARDED)
-    await_ranges(cluster, survivor)
+    await_ranges(cluster, survivor, 2, replicas=3)
     open_accounts(cluster, survivor)
     with transfers(cluster, [second, third]):
         second.kill()

@@ -257,6 +257,7 @@ def restore(cluster: Cluster) -> None:
     # It has an old revision to keep, and keys from before the compaction.
     revision, store = listing(cluster.endpoints()[3])
     old = ask(cluster.endpoints()[0], "kv/range", timeout=WITHIN_S, revision=revision - 1, **EVERYTHING)["kvs"]
+    count = len(shards(cluster.endpoints()[0]))
     cluster.run("snapshot", "save", str(backup))
     cluster.stop()
     endpoint = cluster.endpoints()[0]
@@ -264,8 +265,8 @@ def restore(cluster: Cluster) -> None:
     identity = ["--name=r", f"--data-dir={restored}", f"--initial-cluster=r={peer}", f"--initial-advertise-peer-urls={peer}"]
     subprocess.run([cluster.binary, "snapshot", "restore", backup, *identity], check=True, capture_output=True)
     ports = [f"--listen-client-urls=http://{endpoint}", f"--listen-peer-urls={peer}"]
-    cluster.launch([str(cluster.binary), "serve", *identity, *ports, "--shards=4"], "restored.log")
-    until("the restored node has shards", lambda: len(shards(endpoint)) == 4)
+    cluster.launch([str(cluster.binary), "serve", *identity, *ports], "restored.log")
+    until("the restored node has shards", lambda: len(shards(endpoint)) == count)
     assert listing(endpoint) == (revision, store)
     assert ask(endpoint, "kv/range", timeout=WITHIN_S, revision=revision - 1, **EVERYTHING)["kvs"] == old
     assert int(ask(endpoint, "kv/put", key=b64("next"))["header"]["revision"]) == revision + 1

@@ -5,12 +5,13 @@ use serde_json::{Value, json};
 
 use crate::quoting::printable;
 
-/// A line for each keyspace.
+/// A line for each keyspace that has shards.
 pub(crate) fn keyspaces(manifest: &Manifest) -> Vec<String> {
     let keyspaces = manifest.keyspaces().into_iter();
-    keyspaces
-        .map(|it| format!("{}: {} keys in {} shards", printable(&it.name), it.keys, it.shards))
-        .collect()
+    let others = keyspaces
+        .map(|it| format!("{}: {} keys in {} shards", printable(&it.name), it.keys, it.shards));
+    let shards = manifest.etcd_shards();
+    (shards > 0).then(|| format!("etcd: {shards} shards")).into_iter().chain(others).collect()
 }
 
 /// A line for each thing that is or may be missing.
@@ -24,6 +25,7 @@ pub(super) fn add_to(object: &mut Value, manifest: Option<&Manifest>) {
     object["keyspaces"] = keyspaces
         .map(|it| json!({"name": it.name, "shards": it.shards, "keys": it.keys}))
         .collect();
+    object["etcd_shards"] = manifest.map_or(0, Manifest::etcd_shards).into();
     object["salvaged"] = manifest.is_some_and(Manifest::is_salvaged).into();
     object["warnings"] = manifest.map(Manifest::warnings).unwrap_or_default().into();
 }

@@ -158,6 +158,11 @@ impl BackupFile {
         self.appendix.as_ref().map(Appendix::manifest)
     }
 
+    /// How many etcd keys hold a value.
+    pub(super) fn live_keys(&self) -> u64 {
+        self.held.live_keys
+    }
+
     /// Says on the standard error what may be missing.
     pub(super) fn warn(&self) {
         self.manifest()

@@ -95,15 +95,15 @@ pub(super) fn run(args: RestoreArgs) -> Result<(), CliError> {
             "member_id": node,
             "revision": info.revision.0,
             "compact_revision": info.compact_revision.0,
-            "totalKey": info.live_keys,
+            "totalKey": backup.live_keys(),
         });
         contents::add_to(&mut restored, backup.manifest());
         return print(&format!("{restored}\n"));
     }
     let data_dir = quoting::path(data_dir);
-    let (name, revision, keys) = (printable(&config.name), info.revision.0, info.live_keys);
+    let (name, revision, keys) = (printable(&config.name), info.revision.0, backup.live_keys());
     let mut keyspaces = backup.manifest().map(contents::keyspaces).unwrap_or_default();
-    if !keyspaces.is_empty() {
+    if backup.manifest().is_some_and(|it| !it.keyspaces().is_empty()) {
         keyspaces.push(format!("fencing tokens are raised by {}", args.bump_tokens));
     }
     let keyspaces: String = keyspaces.into_iter().map(|line| line + "\n").collect();

@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bytes::Bytes;
 use quorate_core::GroupId;
 use quorate_engine::EngineError;
+use quorate_raft::Membership;
 
 use crate::directory::{InitialMember, ShardEntry, membership_of};
 use crate::model::{Export, Import};
@@ -202,10 +203,15 @@ pub fn restore<M: Model>(
         }
     }
     state.restored(shard, last_token)?;
-    let members = shard.nodes().map(|node| InitialMember { node: node.0, incarnation: 0 });
-    state.commit(Some(&first_marker(Arc::new(membership_of(&members.collect::<Vec<_>>())))));
+    state.commit(Some(&first_marker(Arc::new(restored_members(shard)))));
     state.flush();
     Ok(state.close())
+}
+
+/// The members that a shard of a restored cluster begins with.
+pub fn restored_members(shard: &ShardEntry) -> Membership {
+    let members = shard.nodes().map(|node| InitialMember { node: node.0, incarnation: 0 });
+    membership_of(&members.collect::<Vec<_>>())
 }
 
 fn failed(action: &'static str, why: String) -> EngineError {

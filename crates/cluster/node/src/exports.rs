@@ -6,7 +6,9 @@ use quorate_core::Mutants;
 use quorate_engine::{Engine, EngineError};
 use quorate_kv::request::Revision;
 use quorate_multiraft::backup::restore;
-pub use quorate_multiraft::backup::{ChunkStream, Exported, Selection, StateInfo};
+pub use quorate_multiraft::backup::{
+    ChunkStream, Exported, Selection, StateInfo, restored_members,
+};
 use quorate_multiraft::directory::{Kind, RestoredShard};
 use quorate_multiraft::{Host, ROOT};
 use quorate_redis_keyspace::SlotState;

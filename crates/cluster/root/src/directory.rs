@@ -67,7 +67,8 @@ impl<E: Engine> Root<E> {
 
     /// Proposes the next directory, or says what is refused.
     pub fn plan(&self, next: Result<Directory, &'static str>) -> Admitted {
-        match next.map_err(Error::Unsupported).and_then(|next| change_to(&next, self.store())) {
+        let next = next.map_err(Error::Unsupported);
+        match next.and_then(|next| Ok(change_to(&next, self.store())?)) {
             Ok(command) => Admitted::Propose(wire::encode(&command)),
             Err(error) => self.refuse(error),
         }
@@ -98,11 +99,14 @@ impl<E: Engine> Root<E> {
 }
 
 /// The command that turns the store's directory into the next. It also tells the ledger if other shards have etcd's keys then.
-fn change_to<E: Engine>(next: &Directory, store: &Store<E>) -> Result<Command, Error> {
+pub(crate) fn change_to<E: Engine>(
+    next: &Directory,
+    store: &Store<E>,
+) -> Result<Command, StoreError> {
     let version = next.version;
     // A delta against another version could still be accepted later, and would then give a wrong directory.
     if version != store.directory_version() + 1 {
-        return Err(StoreError::DirectoryChanged.into());
+        return Err(StoreError::DirectoryChanged);
     }
     let is_delta = store.level() >= KEYSPACES;
     let (directory, records) =

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use quorate_core::Mutants;
 use quorate_engine::Engine;
 use quorate_kv::error::Error as StoreError;
-use quorate_kv::request::{Command, CompactRequest, Level, RaiseLevelRequest, SetDirectoryRequest};
+use quorate_kv::request::{Command, CompactRequest, Level, RaiseLevelRequest};
 use quorate_kv::store::snapshot::{SnapshotError, SnapshotInfo, SnapshotWriter};
 use quorate_kv::store::{REVISION_RAISED_MAX, Store};
 use quorate_multiraft::directory::Directory;
@@ -17,6 +17,7 @@ use quorate_multiraft::wire::encode_snapshot;
 use quorate_raft::{Index, Membership, Snapshot, Term};
 use thiserror::Error;
 
+use crate::directory::change_to;
 use crate::levels::KEYSPACES;
 
 /// Why a store was not restored.
@@ -92,6 +93,7 @@ impl<E: Engine> Restore<E> {
 }
 
 /// Gives a store without a directory the [restored](Directory::restored) one, and the level that the states of its shards have.
+/// If there are ranges, the store gets a ledger, and each of them must begin at the store's present revision.
 ///
 /// # Errors
 /// If the engine fails.
@@ -102,13 +104,31 @@ pub fn set_directory<E: Engine>(
 ) -> Result<(), RestoreError> {
     let level = level.max(KEYSPACES);
     store.apply(&Command::RaiseLevel(RaiseLevelRequest { level, term: 1 }))?;
-    let (version, (directory, records)) = (directory.version, directory.to_records());
-    let records = store.directory_delta(&records);
-    store.apply(&Command::SetDirectory(SetDirectoryRequest { version, directory, records }))?;
+    store.apply(&change_to(directory, store)?)?;
     Ok(())
 }
 
-/// Makes a store the initial state of a cluster, as [`Restore::finish`].
+/// Raises the revision of a store, and compacts all before it, as [`Restore::finish`] does.
+///
+/// # Errors
+/// If it can't be raised so far.
+pub fn raise_revision<E: Engine>(
+    store: &mut Store<E>,
+    by: Option<u64>,
+) -> Result<(), RestoreError> {
+    let Some(by) = by else { return Ok(()) };
+    let revision = store.revision().0;
+    if !store.skip_revisions(by) {
+        return Err(RestoreError::NoRevisions { revision, by });
+    }
+    if store.revision() > store.compact_revision() {
+        let all = CompactRequest { revision: store.revision(), physical: false };
+        store.apply(&Command::Compact(all))?;
+    }
+    Ok(())
+}
+
+/// Makes a store the initial state of a cluster, or of one of its ranges, as [`Restore::finish`].
 ///
 /// # Errors
 /// As there.
@@ -117,16 +137,7 @@ pub fn found_cluster<E: Engine>(
     members: Membership,
     raised_by: Option<u64>,
 ) -> Result<(SnapshotInfo, E), RestoreError> {
-    if let Some(by) = raised_by {
-        let revision = store.revision().0;
-        if !store.skip_revisions(by) {
-            return Err(RestoreError::NoRevisions { revision, by });
-        }
-        if store.revision() > store.compact_revision() {
-            let all = CompactRequest { revision: store.revision(), physical: false };
-            store.apply(&Command::Compact(all))?;
-        }
-    }
+    raise_revision(&mut store, raised_by)?;
     let beginning = Snapshot { index: Index(1), term: Term(1), membership: Arc::new(members) };
     store.commit_with(&encode_snapshot(&beginning));
     let info = SnapshotInfo {

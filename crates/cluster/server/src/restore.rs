@@ -2,6 +2,8 @@
 //!
 //! This changes only the directory, and asks no other node. The engines are written first, then the node's identity. Until the
 //! identity exists, only another restore accepts the directory ([`quorate_storage::data_dir`]).
+//!
+//! If etcd's keyspace had shards, one pass over its changes fills all replicas of this node, and passes over the other keys.
 
 use std::fs;
 use std::io;
@@ -12,19 +14,22 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_api_etcd::backend::{Backend, BackendError};
 use quorate_bolt::ReadAt;
-use quorate_engine::{EngineError, EngineOptions, LsmEngine};
+use quorate_core::GroupId;
+use quorate_engine::{EngineError, EngineOptions, Limits, LsmEngine, Resources};
 use quorate_kv::error::Error as StoreError;
-use quorate_kv::request::Event;
-use quorate_kv::store::Store;
+use quorate_kv::request::{Event, KeyRange, Revision};
 use quorate_kv::store::dump::{Dumped, MEMORY_BYTES};
 use quorate_kv::store::load::Load;
 use quorate_kv::store::snapshot::{SnapshotError, SnapshotInfo};
 use quorate_node::DEFAULT_GROUP;
 use quorate_node::backup::Backup;
-use quorate_node::directory::{Directory, RestoredShard};
+use quorate_node::directory::{Directory, RestoredShard, ShardEntry};
 use quorate_node::event_loops::{EVENT_LOOPS_MAX, EventLoop};
-use quorate_node::exports::{ChunkStream, restore_shard};
-use quorate_node::restore::{Restore, RestoreError as FoundingError, found_cluster, set_directory};
+use quorate_node::exports::{ChunkStream, restore_shard, restored_members};
+use quorate_node::ranges::KeyMap;
+use quorate_node::restore::{
+    Restore, RestoreError as FoundingError, found_cluster, raise_revision, set_directory,
+};
 use quorate_storage::data_dir::{DataDir, DataDirError, Identity, Origin, Restoring};
 use quorate_storage::vfs::DiskVfs;
 use thiserror::Error;
@@ -43,8 +48,9 @@ const LAST_TOKEN_MAX: u64 = 1 << 62;
 /// How many records of a store are read in one step.
 const RECORDS_PER_STEP: usize = 10_000;
 
-/// The most bytes that may wait in memory to be written to the disk.
-const UNFLUSHED_BYTES_MAX: u64 = 256 << 20;
+/// How much memory the memtables of all engines may take until the largest are flushed, and until the restore waits for that.
+const MEMTABLES_BYTES: u64 = 128 << 20;
+const MEMTABLES_BYTES_MAX: u64 = 2 * MEMTABLES_BYTES;
 
 /// How much of a key that is too long is shown in the error.
 const KEY_BYTES_SHOWN: usize = 64;
@@ -111,11 +117,11 @@ impl From<FoundingError> for RestoreError {
 pub struct Restored {
     /// The node, and the cluster that it is of from now on.
     pub config: Config,
-    /// What is in its store.
+    /// What is in its replica of root. That has no keys if they are in shards.
     pub info: SnapshotInfo,
 }
 
-/// The keyspaces of a backup other than etcd's.
+/// The shards of a backup.
 pub struct ShardStates<'a> {
     /// What there is.
     pub manifest: &'a Manifest,
@@ -123,6 +129,37 @@ pub struct ShardStates<'a> {
     pub chunks: &'a dyn Fn(usize) -> ChunkStream<'a>,
     /// By how much new fencing tokens exceed the highest of any shard. It must be the same on all nodes.
     pub token_margin: u64,
+}
+
+/// Opens the engines of a restore. They share one memory budget, however many they are.
+struct Engines {
+    dir: PathBuf,
+    resources: Resources,
+}
+
+impl Engines {
+    fn in_dir(dir: PathBuf) -> Self {
+        let limits = Limits { memtables_bytes: MEMTABLES_BYTES, ..Limits::default() };
+        Engines { dir, resources: Resources::new(limits) }
+    }
+
+    fn open(&self, group: GroupId) -> Result<LsmEngine, EngineError> {
+        let resources = self.resources.clone();
+        let options = EngineOptions { resources, ..EngineOptions::default() };
+        LsmEngine::open(self.dir.join(group.0.to_string()), options)
+    }
+
+    /// Adds a change to a load of these engines, and waits while the disk is behind.
+    fn add(&self, load: &mut Load<LsmEngine>, event: &Event) -> Result<(), RestoreError> {
+        if load.add(event).map_err(|error| refused(event, error))? {
+            load.poll()?;
+            while self.resources.memtables_bytes() > MEMTABLES_BYTES_MAX {
+                thread::sleep(Duration::from_millis(1));
+                load.poll()?;
+            }
+        }
+        Ok(())
+    }
 }
 
 /// Makes the data directory of one node. `config` says which, and who the others are; its ids are not those of the new
@@ -135,7 +172,7 @@ pub fn restore(
     beginning: &Beginning,
     chunks: impl Iterator<Item = io::Result<Bytes>>,
 ) -> Result<Restored, RestoreError> {
-    fill(config, beginning, |engine, config| take_in(engine, config, beginning, chunks))
+    fill(config, beginning, |engines, config| take_in(engines, config, beginning, chunks))
 }
 
 /// As [`restore`], from a file in etcd's format. Quorate's own backups have that format too.
@@ -148,16 +185,16 @@ pub fn restore_backend(
     backend: &Backend<impl ReadAt>,
     shards: Option<&ShardStates<'_>>,
 ) -> Result<Restored, RestoreError> {
-    fill(config, beginning, |engine, config| {
-        let mut load = Load::begin(engine, backend.compact_revision())?;
-        for event in backend.changes() {
-            add(&mut load, &event?)?;
-        }
-        for (lease, ttl_seconds) in backend.leases()? {
-            load.grant(lease, ttl_seconds)?;
-        }
-        load.set_auth(backend.auth(config.cluster.0)?)?;
-        found(load.into_store(), config, beginning, shards)
+    fill(config, beginning, |engines, config| {
+        found(engines, config, beginning, shards, backend.compact_revision(), |load| {
+            for event in backend.changes() {
+                engines.add(load, &event?)?;
+            }
+            for (lease, ttl_seconds) in backend.leases()? {
+                load.grant(lease, ttl_seconds)?;
+            }
+            Ok(load.set_auth(backend.auth(config.cluster.0)?)?)
+        })
     })
 }
 
@@ -168,31 +205,31 @@ pub(crate) fn restore_contents(
     root: &Backup,
     shards: &ShardStates<'_>,
 ) -> Result<Restored, RestoreError> {
-    fill(config, beginning, |engine, config| {
-        let mut contents = root.contents(MEMORY_BYTES);
-        while contents.survey(RECORDS_PER_STEP, &mut |_| {})? {}
+    fill(config, beginning, |engines, config| {
         // Only the newest version of each key is kept: the history is compacted when the revision is raised.
-        let mut load = Load::begin(engine, root.revision())?;
-        loop {
-            match contents.next(RECORDS_PER_STEP)? {
-                Dumped::Change(event) => add(&mut load, &event)?,
-                Dumped::Nothing => {}
-                Dumped::All => break,
+        found(engines, config, beginning, Some(shards), root.revision(), |load| {
+            let mut contents = root.contents(MEMORY_BYTES);
+            while contents.survey(RECORDS_PER_STEP, &mut |_| {})? {}
+            loop {
+                match contents.next(RECORDS_PER_STEP)? {
+                    Dumped::Change(event) => engines.add(load, &event)?,
+                    Dumped::Nothing => {}
+                    Dumped::All => break,
+                }
             }
-        }
-        for (lease, ttl_seconds) in contents.leases()? {
-            load.grant(lease, ttl_seconds)?;
-        }
-        load.set_auth(contents.auth())?;
-        found(load.into_store(), config, beginning, Some(shards))
+            for (lease, ttl_seconds) in contents.leases()? {
+                load.grant(lease, ttl_seconds)?;
+            }
+            Ok(load.set_auth(contents.auth())?)
+        })
     })
 }
 
-/// Makes the data directory, and has `fill` write the backup into its engine.
+/// Makes the data directory, and has `fill` write the backup into its engines. That returns root's.
 fn fill(
     config: Config,
     beginning: &Beginning,
-    fill: impl FnOnce(LsmEngine, &Config) -> Result<(SnapshotInfo, LsmEngine), RestoreError>,
+    fill: impl FnOnce(&Engines, &Config) -> Result<(SnapshotInfo, LsmEngine), RestoreError>,
 ) -> Result<Restored, RestoreError> {
     let config = beginning.of(config)?;
     let vfs = DiskVfs;
@@ -205,9 +242,7 @@ fn fill(
         let dir = restoring.path().join(engines::DIRECTORY);
         clear(&dir)?;
         (1..EVENT_LOOPS_MAX).try_for_each(|number| clear(&loop_dir(restoring.path(), number)))?;
-        let engine = dir.join(DEFAULT_GROUP.0.to_string());
-        let engine = LsmEngine::open(engine, EngineOptions::default())?;
-        let (info, engine) = fill(engine, &config)?;
+        let (info, engine) = fill(&Engines::in_dir(dir.clone()), &config)?;
         engine.close()?;
         for made in [&dir, restoring.path()] {
             fs::File::open(made)?.sync_all()?;
@@ -223,12 +258,12 @@ fn fill(
 }
 
 fn take_in(
-    engine: LsmEngine,
+    engines: &Engines,
     config: &Config,
     beginning: &Beginning,
     mut chunks: impl Iterator<Item = io::Result<Bytes>>,
 ) -> Result<(SnapshotInfo, LsmEngine), RestoreError> {
-    let mut restore = Restore::begin(engine)?;
+    let mut restore = Restore::begin(engines.open(DEFAULT_GROUP)?)?;
     let mut taken = 0;
     while !restore.is_whole() {
         let chunk = chunks.next().transpose()?;
@@ -239,32 +274,45 @@ fn take_in(
     Ok(restore.finish(node_identity::founders(config), beginning.raised_by)?)
 }
 
-fn add(load: &mut Load<LsmEngine>, event: &Event) -> Result<(), RestoreError> {
-    if load.add(event).map_err(|error| refused(event, error))? {
-        while load.unflushed_bytes()? > UNFLUSHED_BYTES_MAX {
-            thread::sleep(Duration::from_millis(1));
-        }
-    }
-    Ok(())
-}
-
-/// Makes a store root's first state, and writes this node's replicas of the shards.
+/// Makes the first states of root and of this node's replicas. `read` gives the etcd keys, leases and users to a load.
 fn found(
-    mut store: Store<LsmEngine>,
+    engines: &Engines,
     config: &Config,
     beginning: &Beginning,
     shards: Option<&ShardStates<'_>>,
+    compacted: Revision,
+    read: impl FnOnce(&mut Load<LsmEngine>) -> Result<(), RestoreError>,
 ) -> Result<(SnapshotInfo, LsmEngine), RestoreError> {
     let founders = node_identity::founders(config);
-    if let Some(shards) = shards.filter(|it| it.manifest.directory.version > 0) {
-        let manifest = shards.manifest;
-        let (directory, restored) = manifest.directory.restored(&manifest.states, &founders);
-        set_directory(&mut store, &directory, manifest.level())?;
-        write_replicas(config, &directory, &restored, shards)?;
+    let mut load = Load::begin(engines.open(DEFAULT_GROUP)?, compacted)?;
+    let Some(shards) = shards.filter(|it| it.manifest.directory.version > 0) else {
+        read(&mut load)?;
+        return Ok(found_cluster(load.into_store(), founders, beginning.raised_by)?);
+    };
+    let manifest = shards.manifest;
+    let (directory, restored) = manifest.directory.restored(&manifest.states, &founders);
+    write_replicas(config, &directory, &restored, shards)?;
+    let all = KeyRange::all();
+    let ranges = directory.ranges().iter().zip(directory.ranges_over(&all));
+    let (own, keys): (Vec<&ShardEntry>, Vec<_>) =
+        ranges.filter(|(shard, _)| shard.is_at(config.node)).unzip();
+    if !directory.ranges().is_empty() {
+        let open = |(group, keys)| Ok((keys, engines.open(group)?));
+        load.divide(keys.into_iter().map(open).collect::<Result<_, EngineError>>()?)?;
     }
-    Ok(found_cluster(store, founders, beginning.raised_by)?)
+    read(&mut load)?;
+    let (mut root, stores) = load.into_stores();
+    // The ledger must begin at the raised revision, as the ranges do.
+    raise_revision(&mut root, beginning.raised_by)?;
+    set_directory(&mut root, &directory, manifest.level())?;
+    for (store, shard) in stores.into_iter().zip(own) {
+        let (_, engine) = found_cluster(store, restored_members(shard), beginning.raised_by)?;
+        engine.close()?;
+    }
+    Ok(found_cluster(root, founders, None)?)
 }
 
+/// Writes this node's replicas of the shards that have states in the backup.
 fn write_replicas(
     config: &Config,
     directory: &Directory,
@@ -283,17 +331,16 @@ fn write_replicas(
             path = loop_dir(&path, number);
             DataDir::open(&DiskVfs, &path, &identity_of(config), draw_log_id())?;
         }
-        let engines = path.join(engines::DIRECTORY);
-        fs::create_dir_all(&engines).map_err(not_written)?;
+        let engines = Engines::in_dir(path.join(engines::DIRECTORY));
+        fs::create_dir_all(&engines.dir).map_err(not_written)?;
         let is_here = |RestoredShard { entry, .. }: &&RestoredShard| {
             entry.is_at(config.node) && directory.event_loop_of(entry) == EventLoop(number)
         };
         for shard in restored.iter().filter(is_here) {
-            let dir = engines.join(shard.entry.group().0.to_string());
-            let engine = LsmEngine::open(dir, EngineOptions::default())?;
+            let engine = engines.open(shard.entry.group())?;
             restore_shard(engine, shard, shard.state.map(chunks), last_token)?.close()?;
         }
-        for made in [&engines, &path] {
+        for made in [&engines.dir, &path] {
             fs::File::open(made).and_then(|dir| dir.sync_all()).map_err(not_written)?;
         }
     }

@@ -2,13 +2,16 @@
 //!
 //! The states of a backup may be older or newer than its directory, and a state knows best which slots it has. So a new shard
 //! begins wherever the directory or a state has a boundary. It gets the state that covers it and was split off last.
+//!
+//! Ranges have no states: a backup has their keys in one piece. They keep the boundaries that the directory has.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
+use quorate_core::NodeId;
 use quorate_raft::Membership;
 
-use super::{Directory, Keyspace, Kind, Placement, SLOT_KEYSPACE, SLOTS, ShardEntry};
+use super::{Directory, Keyspace, Kind, Placement, RANGE_GROUPS, SLOT_KEYSPACE, SLOTS, ShardEntry};
 use crate::backup::StateInfo;
 
 /// A shard of a restored cluster.
@@ -23,8 +26,8 @@ pub struct RestoredShard {
 }
 
 impl Directory {
-    /// The first directory of a cluster with these members, and its shards. It has the keyspaces and the settings of this one,
-    /// except for the range keyspace: a backup has those keys in root.
+    /// The first directory of a cluster with these members, and its shards other than the [ranges](Directory::ranges). It has
+    /// the keyspaces and the settings of this one.
     pub fn restored(
         &self,
         states: &[StateInfo],
@@ -38,6 +41,8 @@ impl Directory {
             range_replicas: self.range_replicas,
             ..Directory::default()
         };
+        // Ranges are placed first, so that each member gets the same share of them.
+        next.ranges = next.new_ranges(&self.ranges, root);
         let mut restored = Vec::new();
         let pieces = self.pieces(states);
         let replicas = self.replicas_or_default(self.slot_replicas);
@@ -74,6 +79,17 @@ impl Directory {
         slots.chain(partitions).collect()
     }
 
+    /// Ranges with the same keys as some old ones, and with new groups and nodes.
+    fn new_ranges(&self, old: &[ShardEntry], root: &Membership) -> Vec<ShardEntry> {
+        let placed = self.place_new(old.len(), self.replicas_or_default(self.range_replicas), root);
+        let entry = |((old, nodes), group): ((&ShardEntry, Vec<NodeId>), u32)| {
+            let mut nodes: Vec<u64> = nodes.iter().map(|node| node.0).collect();
+            nodes.sort_unstable();
+            ShardEntry { group, start: old.start.clone(), nodes, ..ShardEntry::default() }
+        };
+        old.iter().zip(placed).zip(RANGE_GROUPS).map(entry).collect()
+    }
+
     /// The slots of each new shard, and the place of its state.
     fn pieces(&self, states: &[StateInfo]) -> Vec<(RangeInclusive<u32>, Option<usize>)> {
         if self.shards.is_empty() {
@@ -106,7 +122,7 @@ fn state_of(shard: &ShardEntry, states: &[StateInfo]) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_core::{GroupId, NodeId};
+    use quorate_core::GroupId;
 
     use super::*;
     use crate::backup::Description;
@@ -154,10 +170,26 @@ mod tests {
         let (new, shards) = old.restored(&states, &members(7..=9));
         let found = shards.iter().map(|it| (it.kind.0, it.entry.nodes().len(), it.state));
         assert!(found.eq([(0, 3, Some(0)), (0, 3, Some(0)), (1, 2, None), (1, 2, Some(1))]));
-        assert!(new.placed().eq(shards.iter().map(|it| &it.entry)));
+        let others = new.placed().filter(|it| !new.ranges().contains(it));
+        assert!(others.eq(shards.iter().map(|it| &it.entry)));
         assert!(new.all().all(|it| it.bootstrap().is_none() && it.nodes().all(|it| it.0 >= 7)));
         assert_eq!(new.placement(), old.placement());
         assert_eq!(Directory::read(new.to_bytes()), Ok(new));
+        Ok(())
+    }
+
+    #[test]
+    fn ranges_keep_their_keys_during_a_split_and_are_spread_evenly() -> Result<(), &'static str> {
+        let root = members(1..=5);
+        let old = two_shards().first_ranges(&["m".into()], 0, &root)?;
+        let old = old.drop_parents(|_| true).ok_or("root is a parent")?;
+        let old = old.split_range(None, &"c".into(), &root)?.set_replicas("etcd", 2)?;
+        let (new, _) = old.set_replicas(SLOT_KEYSPACE, 1)?.restored(&[], &members(7..=9));
+        assert!(new.ranges().iter().map(ShardEntry::start).eq(["", "c", "m"].iter()));
+        assert!(new.retired().is_empty() && new.all().all(ShardEntry::is_idle));
+        for node in (7..=9).map(NodeId) {
+            assert_eq!(new.ranges().iter().filter(|it| it.is_at(node)).count(), 2);
+        }
         Ok(())
     }
 }

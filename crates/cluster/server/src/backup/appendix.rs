@@ -49,7 +49,7 @@ pub struct Manifest {
     /// The feature level of the cluster.
     #[prost(uint32, tag = "2")]
     level: u32,
-    /// Its directory, with the keyspaces and the settings.
+    /// Its directory, with the keyspaces, the ranges of etcd's shards, and the settings.
     #[prost(message, required, tag = "3")]
     pub(crate) directory: Directory,
     #[prost(message, repeated, tag = "4")]
@@ -121,6 +121,11 @@ impl Manifest {
             KeyspaceSummary { name: keyspace.name.into(), shards: keyspace.shards.len(), keys }
         });
         summaries.collect()
+    }
+
+    /// How many shards etcd's keyspace had; 0 if root had the keys.
+    pub fn etcd_shards(&self) -> usize {
+        self.directory.ranges().len()
     }
 
     /// What is or may be missing, one sentence for each.

@@ -3,6 +3,9 @@
 //! Changes come in the order of their revisions, and keep these revisions. So reads of old revisions and watches from there
 //! find the same data as in the original store. Of the versions up to the compacted revision, only the newest one of each key
 //! counts: the file may have garbage that its compaction had not removed yet.
+//!
+//! The keys can go to [shards](Load::divide) instead. A change has the same place there as in a single store, so a watch gets the
+//! changes of one revision in the same order.
 
 use bytes::Bytes;
 use quorate_core::Mutants;
@@ -12,7 +15,7 @@ use super::layout::{Place, live_key};
 use super::version::Version;
 use super::{AuthDump, Store};
 use crate::error::Error;
-use crate::request::{Event, LeaseGrantRequest, LeaseId, Revision};
+use crate::request::{Event, KeyRange, LeaseGrantRequest, LeaseId, Revision};
 
 /// A batch goes to the engine when it has so many changes, or so many bytes of keys and values.
 const BATCH_CHANGES: usize = 1024;
@@ -22,6 +25,8 @@ const BATCH_BYTES: usize = 1 << 20;
 #[derive(Debug)]
 pub struct Load<E: Engine> {
     store: Store<E>,
+    /// The stores that get the keys instead, in the order of their ranges.
+    shards: Option<Vec<(KeyRange, Store<E>)>>,
     /// The place of the next change, if it is of the same revision.
     next: Place,
     /// The size of the batch that is not committed yet.
@@ -36,14 +41,23 @@ impl<E: Engine> Load<E> {
     /// # Errors
     /// If the engine can't be read.
     pub fn begin(engine: E, compacted: Revision) -> Result<Self, Error> {
-        let mut store = Store::open(engine, Mutants::NONE)?;
-        let meta = &mut store.meta;
-        (meta.compacted, meta.collected, meta.collecting) = (compacted, compacted, compacted);
-        meta.revision = meta.revision.max(compacted);
-        Ok(Load { store, next: Place::first(Revision(0)), changes: 0, bytes: 0 })
+        let store = Store::compacted_at(engine, compacted)?;
+        Ok(Load { store, shards: None, next: Place::first(Revision(0)), changes: 0, bytes: 0 })
     }
 
-    /// Adds the next change. Returns whether a batch went to the engine.
+    /// Has the keys go to these empty engines, each for its range. Keys of other ranges are left out. The first engine keeps the
+    /// revision, the leases and the users. Call it before the first change, with ranges that are in order and do not overlap.
+    ///
+    /// # Errors
+    /// If an engine can't be read.
+    pub fn divide(&mut self, shards: Vec<(KeyRange, E)>) -> Result<(), Error> {
+        let compacted = self.store.meta.compacted;
+        let open = |(keys, engine)| Ok((keys, Store::compacted_at(engine, compacted)?));
+        self.shards = Some(shards.into_iter().map(open).collect::<Result<_, Error>>()?);
+        Ok(())
+    }
+
+    /// Adds the next change. Returns whether a batch went to the engines.
     ///
     /// # Errors
     /// If the key is too long, or the engine can't be read.
@@ -58,24 +72,27 @@ impl<E: Engine> Load<E> {
         }
         let place = self.next;
         self.next.sub = place.sub.saturating_add(1);
-        self.store.load(event, place)?;
+        self.store.meta.revision = self.store.meta.revision.max(revision);
+        let Some(store) = self.store_of(&event.kv.key) else { return Ok(false) };
+        store.load(event, place)?;
         self.changes += 1;
         self.bytes += event.bytes();
         let is_batch = self.changes >= BATCH_CHANGES || self.bytes >= BATCH_BYTES;
         if is_batch {
             (self.changes, self.bytes) = (0, 0);
-            self.store.commit();
+            for store in self.stores() {
+                store.commit();
+            }
         }
         Ok(is_batch)
     }
 
-    /// How many bytes the engine has not made durable yet. If this is large, the caller should wait before it adds more.
+    /// [Polls](Engine::poll) the engines, so that they flush. Call it after each batch.
     ///
     /// # Errors
-    /// What the engine could not write.
-    pub fn unflushed_bytes(&mut self) -> Result<u64, Error> {
-        self.store.poll()?;
-        Ok(self.store.size().unflushed_bytes)
+    /// What an engine could not write.
+    pub fn poll(&mut self) -> Result<(), Error> {
+        Ok(self.stores().try_for_each(|store| store.poll().map(drop))?)
     }
 
     /// Grants a lease with its full time to live. Keys may be bound to it before this call.
@@ -97,11 +114,40 @@ impl<E: Engine> Load<E> {
 
     /// The filled store. Its last changes are not committed yet.
     pub fn into_store(self) -> Store<E> {
-        self.store
+        self.into_stores().0
+    }
+
+    /// The same, and the stores of the [shards](Load::divide) in their order. All have the revision of the last change.
+    pub fn into_stores(mut self) -> (Store<E>, Vec<Store<E>>) {
+        let revision = self.store.meta.revision;
+        for store in self.stores() {
+            (store.meta.revision, store.is_meta_stale) = (revision, true);
+        }
+        (self.store, self.shards.into_iter().flatten().map(|(_, store)| store).collect())
+    }
+
+    fn store_of(&mut self, key: &[u8]) -> Option<&mut Store<E>> {
+        let Some(shards) = &mut self.shards else { return Some(&mut self.store) };
+        let place = shards.partition_point(|(keys, _)| keys.start <= key).checked_sub(1)?;
+        let (keys, store) = &mut shards[place];
+        keys.holds(key).then_some(store)
+    }
+
+    fn stores(&mut self) -> impl Iterator<Item = &mut Store<E>> {
+        let shards = self.shards.iter_mut().flatten().map(|(_, store)| store);
+        shards.chain([&mut self.store])
     }
 }
 
 impl<E: Engine> Store<E> {
+    fn compacted_at(engine: E, compacted: Revision) -> Result<Self, Error> {
+        let mut store = Store::open(engine, Mutants::NONE)?;
+        let meta = &mut store.meta;
+        (meta.compacted, meta.collected, meta.collecting) = (compacted, compacted, compacted);
+        meta.revision = meta.revision.max(compacted);
+        Ok(store)
+    }
+
     fn load(&mut self, event: &Event, place: Place) -> Result<(), Error> {
         let key = &event.kv.key;
         self.pending.begin();

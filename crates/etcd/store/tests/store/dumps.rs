@@ -107,6 +107,41 @@ proptest! {
     }
 
     #[test]
+    fn shards_that_are_loaded_have_their_keys_and_all_changes_in_the_same_order(
+        commands in vec(any_command(), 1..60),
+        divider in any::<prop::sample::Index>(),
+    ) {
+        let mut original = after(&commands);
+        let (events, _) = dump(&mut original, 1 << 20);
+        let compacted = original.compact_revision();
+        let at = events.get(divider.index(events.len().max(1))).map_or("k".into(), |it| it.kv.key.clone());
+        let lower = KeyRange { end: RangeEnd::Before(at.clone()), ..KeyRange::all() };
+        let (mut found, mut keys) = (Vec::new(), 0);
+        // Two nodes have one shard each.
+        for range in [lower, KeyRange { start: at, end: RangeEnd::Unbounded }] {
+            let mut load = Load::begin(MemoryEngine::default(), compacted).expect("it is empty");
+            load.divide(vec![(range.clone(), MemoryEngine::default())]).expect("it is empty");
+            for event in &events {
+                load.add(event).expect("it fits");
+            }
+            let (root, mut shards) = load.into_stores();
+            let shard = &mut shards[0];
+            shard.commit();
+            prop_assert_eq!((root.revision(), root.bytes()), (original.revision(), 0));
+            prop_assert_eq!((shard.revision(), shard.compact_revision()), (root.revision(), compacted));
+            let from = (compacted.max(Revision(1)).next(), 0);
+            let all = Portion { changes: usize::MAX, bytes: usize::MAX };
+            let page = shard.page_of_changes(from, Revision::LAST, all, true).expect("it is whole");
+            prop_assert!(page.events.iter().all(|(_, event)| range.holds(&event.kv.key)));
+            found.extend(page.events);
+            keys += shard.live_keys();
+        }
+        found.sort_by_key(|(order, event)| (event.kv.mod_revision, *order));
+        let found: Vec<Event> = found.into_iter().map(|(_, event)| event).collect();
+        prop_assert_eq!((found, keys), (changes(&mut original), original.live_keys()));
+    }
+
+    #[test]
     fn a_dump_is_the_same_before_and_after_deletions_are_written(
         commands in vec(any_command(), 1..60),
         memory_bytes in prop::sample::select(vec![0, 1_000, 1 << 20]),
