@@ -292,22 +292,31 @@ def test_a_cut_or_altered_file_is_refused_and_etcd_restores_the_whole_one(cluste
     assert (status["totalKey"], status["keyspaces"], status["etcd_shards"]) == (1, [], 0)
 
 
-def test_a_shard_without_a_replica_is_named_and_restored_empty(cluster):
-    first, _, _ = cluster.start(3, FOUR_SHARDS)
+@pytest.mark.parametrize("etcd_shards", [0, pytest.param(3, marks=pytest.mark.full)])
+def test_a_shard_without_a_replica_is_named_and_restored_empty(cluster, etcd_shards):
+    first, _, _ = cluster.start(3, [*FOUR_SHARDS, *(["--shards", "3"] if etcd_shards else [])])
+    await_ranges(cluster, first, etcd_shards, replicas=3)
     cluster.until("the setting is taken", lambda: first.command("shards", "placement", "--replicas", "1") is not None)
     cluster.until("the moves end", lambda: all(len(it["members"] + it["leaving"]) == 1 for it in first.shards()))
     cluster.until("the balancer is off", lambda: first.command("shards", "placement", "--balancer", "off") is not None)
     cluster.until("the moves end", lambda: all(len(it["members"] + it["leaving"]) == 1 for it in first.shards()))
+    await_ranges(cluster, first, etcd_shards, replicas=1)
     open_accounts(cluster, first)
+    put_in_each_shard(cluster, first, "marked")
+    holders = {key: shard["members"] for key, shard in zip(sorted(MARKED), ranges(first))}
     slots = [ask(first, "CLUSTER", "KEYSLOT", account) for account in ACCOUNTS]
     shards = first.shards()
     [victim] = [node for node in cluster.nodes if [node.member_id()] == shards[0]["members"]]
     lost = [(it["first_slot"], it["last_slot"]) for it in shards if it["members"] == shards[0]["members"]]
-    victim.kill()
     survivor = next(node for node in cluster.nodes if node is not victim)
+    kept = {key for key, members in holders.items() if members == [survivor.member_id()]} if holders else set(MARKED)
+    gone = {key for key, members in holders.items() if members == shards[0]["members"]}
+    # Each replica has applied its last commit once it has answered.
+    etcd_keys(cluster, survivor)
+    victim.kill()
     backup = cluster.directory / "backup"
     said = run(cluster, "snapshot", "save", backup, "--salvage", *at(survivor)).stderr
-    assert said.count("that data is lost") == len(lost)
+    assert said.count("of redis: that data is lost") == len(lost) and said.count("the keys of etcd") >= len(gone)
     assert all(f"slots {low}-{high} of redis" in said for low, high in lost)
 
     [node] = restore(cluster, backup, 1)
@@ -316,6 +325,10 @@ def test_a_shard_without_a_replica_is_named_and_restored_empty(cluster):
     assert client.ask_all([("GET", account) for account in ACCOUNTS]) == expected
     token = client.ask("LOCK.ACQUIRE", ACCOUNTS[expected.index(None)], "new", 1000)
     assert not isinstance(token, Error) and token > TOKEN_MARGIN
+    await_ranges(cluster, node, etcd_shards, replicas=1)
+    assert kept <= etcd_keys(cluster, node).keys() & MARKED.keys() <= MARKED.keys() - gone
+    put_in_each_shard(cluster, node, "marked")
+    assert MARKED.items() <= etcd_keys(cluster, node).items()
 
 
 def crc32c(data):
