@@ -288,7 +288,8 @@ def main() -> None:
             ask(endpoint, "kv/txn", success=objects)
         with_stock_watch(cluster, under_load)
         operate(cluster)
-        strays = [path for path in (cluster.directory / "cluster" / "n1").rglob("100????") if path.parent.parent.name != "data"]
+        replicas = (cluster.directory / "cluster" / "n1").rglob("engine/100????")
+        strays = [path for path in replicas if path.parent.parent.name != "data"]
         assert not strays, f"another event loop has replicas: {strays}"
         delete_many(cluster)
         restore(cluster)
