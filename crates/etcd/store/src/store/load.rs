@@ -161,6 +161,8 @@ impl<E: Engine> Store<E> {
         self.is_meta_stale = true;
         match (record, before) {
             (Some(record), Some(before)) if !is_compacted => {
+                // A record from a table would keep its whole block in memory, which no budget counts.
+                let record = Bytes::copy_from_slice(&record);
                 if event.is_deletion {
                     self.delete(key, &before, record, place);
                 } else {
@@ -207,7 +209,12 @@ impl<E: Engine> Store<E> {
         self.meta.bytes += version.size(&kv.key);
         self.meta.live_keys += u64::from(before.is_none());
         self.rebind(&kv.key, before.map_or(LeaseId(0), |before| before.lease), kv.lease);
-        self.pending.set(raw, Some(version.encode_in(&mut self.arena)));
+        let mut record = version.encode_in(&mut self.arena);
+        if place.revision < self.meta.compacted {
+            // A later version may replace it. In the arena its memory would stay in use, and no budget would count it.
+            record = Bytes::copy_from_slice(&record);
+        }
+        self.pending.set(raw, Some(record));
     }
 }
 
