@@ -12,6 +12,7 @@ mod keyspaces;
 mod placement;
 mod ranges;
 mod records;
+mod recoveries;
 mod restored;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,6 +30,8 @@ use crate::{EVENT_LOOPS_MAX, EventLoop};
 pub use keyspaces::{Keyspace, KeyspaceRef, Kind, RANGE_KEYSPACE, SLOT_KEYSPACE};
 pub use placement::{Placement, PlacementChange, REPLICAS};
 pub use ranges::{RANGE_GROUPS, RANGES_MAX};
+use recoveries::Floor;
+pub use recoveries::Recovery;
 pub use restored::RestoredShard;
 
 /// The number of hash slots.
@@ -76,6 +79,9 @@ pub struct Directory {
     /// The voters and data nodes that root's leader last found not to be up. New shards avoid them. Since level 8.
     #[prost(uint64, repeated, tag = "10")]
     unavailable: Vec<u64>,
+    /// Where the last recovery of a shard has begun. Since level 9.
+    #[prost(message, optional, tag = "11")]
+    recovered: Option<Floor>,
 }
 
 /// One shard.
@@ -117,6 +123,9 @@ pub struct ShardEntry {
     /// The size that its leader has last reported. Since level 8.
     #[prost(uint64, tag = "13")]
     bytes: u64,
+    /// How its group begins, while it is being recovered. Since level 9.
+    #[prost(message, optional, tag = "14")]
+    recovery: Option<Recovery>,
 }
 
 /// A split that is to be made.
@@ -256,7 +265,7 @@ impl Directory {
             true => self.ranges.iter().any(|shard| shard.group > group.0),
             false => (FIRST_GROUP..self.next_group).contains(&group.0),
         };
-        was_allocated && self.all().flat_map(ShardEntry::groups).all(|it| it != group)
+        was_allocated && self.all().flat_map(ShardEntry::all_groups).all(|it| it != group)
     }
 
     /// The first directory: so many empty shards of about the same size, each with so many replicas, or one at every voter of
@@ -310,7 +319,7 @@ impl Directory {
             shard.ok_or("a change of a shard that does not exist; see quorate shards list")?;
         if !shard.is_idle() {
             return Err(
-                "two changes of one shard at a time; try again when its split or move is over",
+                "two changes of one shard at a time; try again when its split, move or recovery is over",
             );
         }
         Ok(shard)

@@ -20,13 +20,15 @@ use quorate_raft::Membership;
 use crate::directory::{Directory, ShardEntry};
 use crate::host::Owners;
 use crate::model::StateMachine;
+use crate::recovery::Remains;
 use crate::{Context, Replica, member};
 
 /// The state of one replica.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct ReplicaReport {
+    /// The shard.
     #[prost(uint32, tag = "1")]
-    group: u32,
+    pub group: u32,
     #[prost(uint64, tag = "2")]
     term: u64,
     /// Whether its vote counts, and its state can be read and written.
@@ -34,13 +36,19 @@ pub struct ReplicaReport {
     is_sound: bool,
     /// Whether it leads, and can answer from its state.
     #[prost(bool, tag = "4")]
-    is_serving: bool,
+    pub is_serving: bool,
     /// The leader that it knows.
     #[prost(fixed64, optional, tag = "5")]
     leader: Option<u64>,
     /// If it leads: the voters that it has heard lately.
     #[prost(fixed64, repeated, tag = "6")]
     followers: Vec<u64>,
+    /// The highest fencing token that it may have given out.
+    #[prost(uint64, tag = "7")]
+    pub last_token: u64,
+    /// What it has, unless it serves or is a sound follower.
+    #[prost(message, optional, tag = "8")]
+    pub remains: Option<Remains>,
 }
 
 /// The replicas of one event loop, and what the loop knows of the cluster.
@@ -141,7 +149,15 @@ impl<S: StateMachine> Replica<S> {
                 .filter(|it| raft.is_following(config, *it))
                 .map(|it| it.0)
                 .collect(),
+            ..ReplicaReport::default()
         }
+    }
+}
+
+impl ReplicaReport {
+    /// Whether the replica serves, or is a sound follower.
+    pub(crate) fn has_leader(&self) -> bool {
+        self.is_serving || (self.is_sound && self.leader.is_some())
     }
 }
 
@@ -263,7 +279,7 @@ impl Evidence<'_> {
     }
 }
 
-fn by_group(
+pub(crate) fn by_group(
     nodes: &BTreeMap<NodeId, NodeReport>,
 ) -> BTreeMap<GroupId, BTreeMap<NodeId, &ReplicaReport>> {
     let mut groups: BTreeMap<_, BTreeMap<_, _>> = BTreeMap::new();

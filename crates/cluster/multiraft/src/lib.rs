@@ -9,6 +9,7 @@
 //! | [`health`] | says which shards are unavailable or under-replicated |
 //! | [`care`] | lets the process look after the disk space and the integrity of all replicas |
 //! | [`backup`] | takes views of replicas, and makes them the first states of a new cluster |
+//! | [`recovery`] | lets a shard that has lost its majority go on from what is left |
 //! | [`tasks`] | a deterministic executor, for requests that take several steps |
 //!
 //! What must never live here: a store, a command of any data model, or reading a clock, a socket, a file or randomness.
@@ -26,6 +27,7 @@ pub mod health;
 pub mod host;
 pub mod member;
 pub mod model;
+pub mod recovery;
 mod replica;
 pub mod router;
 mod shards;

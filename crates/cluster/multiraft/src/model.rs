@@ -227,15 +227,20 @@ pub trait Model: StateMachine + Sized {
         false
     }
 
-    /// What a [backup](crate::backup) notes about the state.
+    /// What a [backup](crate::backup) and a report note about the state. It must be cheap.
     fn describe(&self) -> Description {
         Description::default()
     }
 
-    /// Adapts a state from a backup, or an empty one, to a shard of a new cluster. Later fencing tokens must be above
-    /// `last_token`.
+    /// Adapts a state from a backup or a survivor, or an empty one, to a shard of a new cluster or to a
+    /// [recovered](crate::recovery) one. Later fencing tokens must be above `last_token`.
     fn restored(&mut self, _shard: &ShardEntry, _last_token: u64) -> Result<(), EngineError> {
         Ok(())
+    }
+
+    /// Whether an entry gives a part of the state to another shard. A recovery applies a survivor's log only up to such an entry.
+    fn is_split(_payload: &Bytes) -> bool {
+        false
     }
 
     /// Whether the model is busy with an [`Event::Transfer`](crate::Event::Transfer). Changes of members wait meanwhile.

@@ -9,6 +9,7 @@
 mod leadership;
 mod lifecycle;
 pub(crate) mod members;
+mod rebuild;
 mod sizes;
 mod space;
 
@@ -27,6 +28,7 @@ use crate::router::{Origin, Router};
 use crate::{Config, Context, Failure, Groups, Model, Replica, Volumes};
 use leadership::Leadership;
 pub use lifecycle::{FIRST_INDEX, first_marker};
+use rebuild::Rebuild;
 
 /// Once in so many ticks there is a *survey* of all shards, the idle ones too.
 pub const SURVEY_TICKS: u64 = 10;
@@ -71,6 +73,10 @@ pub struct Shards<M: Model> {
     leadership: BTreeMap<GroupId, Leadership>,
     /// The shards whose size is far from that in the directory, and for how many surveys it has been.
     resized: BTreeMap<GroupId, u32>,
+    /// The first replicas of recovered shards, while they are being made.
+    rebuilds: BTreeMap<GroupId, Rebuild<M>>,
+    /// The groups that a recovery has replaced, and still keeps. Their replicas hear no peer and serve no request.
+    pub(crate) replaced: BTreeSet<GroupId>,
     /// Whether a replica is yet to be recovered, created or removed.
     has_pending: bool,
     unread: Option<EngineError>,
@@ -94,6 +100,8 @@ impl<M: Model> Shards<M> {
             busy: BTreeSet::new(),
             leadership: BTreeMap::new(),
             resized: BTreeMap::new(),
+            rebuilds: BTreeMap::new(),
+            replaced: BTreeSet::new(),
             has_pending: false,
             unread: None,
             halted: None,
@@ -238,7 +246,9 @@ impl<M: Model> Groups for Shards<M> {
     }
 
     fn step(&mut self, group: GroupId, input: Input<Raft>, cx: &mut Context<'_>) {
-        self.with(group, cx, |replica, cx| replica.step(input, cx));
+        if !(self.replaced.contains(&group) && matches!(input, Input::Deliver { .. })) {
+            self.with(group, cx, |replica, cx| replica.step(input, cx));
+        }
     }
 
     fn give_up_overdue(&mut self, group: GroupId, cx: &mut Context<'_>) {
@@ -277,7 +287,7 @@ impl<M: Model> Groups for Shards<M> {
     }
 
     fn report_replicas(&self) -> Vec<ReplicaReport> {
-        self.iter().map(|(group, replica)| replica.report(group)).collect()
+        self.replicas.values().map(Replica::report_with_remains).collect()
     }
 
     fn has_write_in_flight_to(&self, peer: NodeId) -> bool {

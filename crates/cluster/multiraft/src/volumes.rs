@@ -79,6 +79,11 @@ impl<V> Volumes<V> {
             .collect()
     }
 
+    /// Whether an unclaimed volume has records in the log.
+    pub(crate) fn has_log(&self, group: GroupId) -> bool {
+        self.0.borrow().unclaimed.get(&group).is_some_and(|(_, log)| log.is_some())
+    }
+
     pub(crate) fn inventory(&self) -> RefMut<'_, Inventory<V>> {
         self.0.borrow_mut()
     }

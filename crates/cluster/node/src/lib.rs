@@ -22,7 +22,7 @@ pub use quorate_multiraft::host::{drain, readiness};
 pub use quorate_multiraft::router::{Forward, Outcome, Relay};
 pub use quorate_multiraft::{
     Envelope, Fill, Notice, ROOT as DEFAULT_GROUP, Record, Timer, VolumeFactory, care, clock,
-    directory, health, wire,
+    directory, health, recovery, wire,
 };
 pub use quorate_redis_keyspace::{
     CLOCK_MUTANTS, EVICTION_MUTANTS, FEED_MUTANTS, MUTANTS as SLOT_MUTANTS, PLACEMENT_MUTANTS,

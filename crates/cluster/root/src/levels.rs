@@ -45,7 +45,7 @@ use crate::{Config, Root};
 /// | 6 | commits that say which permissions they [need](quorate_kv::ledger::Needs) |
 /// | 7 | in the Redis keyspace: bounded entries, transactions that abort whole, exact `WATCH`, and rewinding a shard's time |
 /// | 8 | named keyspaces; directory deltas; zones; data nodes; forwarded writes in the log; leader announcements |
-/// | 9 | in the Redis keyspace: transactions across shards, databases, a shared memory limit, and long bitmaps |
+/// | 9 | recovered shards; in Redis: transactions across shards, databases, a shared memory limit, and long bitmaps |
 pub const LEVEL: Level = Level(9);
 
 /// The level from which on there may be a Redis keyspace.

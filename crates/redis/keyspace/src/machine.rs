@@ -435,6 +435,11 @@ impl<E: Engine> Model for SlotState<E> {
         self.store.own(&[slot_range(shard.slots())])
     }
 
+    fn is_split(payload: &Bytes) -> bool {
+        let mut entry = payload.clone();
+        take_locked_since(&mut entry).is_some() && entry.first() == Some(&SPLIT)
+    }
+
     fn is_transferring(&self) -> bool {
         self.transfer.is_some()
     }

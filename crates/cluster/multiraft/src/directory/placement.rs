@@ -150,7 +150,7 @@ impl Directory {
 
     /// The nodes for so many new shards; all that can hold a replica if `replicas` is 0.
     ///
-    /// A shard that starts without a live majority cannot be repaired, and a member may have died a moment ago. But a majority of
+    /// A shard that starts without a live majority needs an operator, and a member may have died a moment ago. But a majority of
     /// root's voters is alive if this directory commits. So shards start on the voters, and the balancer spreads them later. If a
     /// voter is draining or the balancer is off, they start on any members that are not recorded as unavailable.
     pub(super) fn place_new(
@@ -250,7 +250,7 @@ impl ShardEntry {
             leaving: self.leaving().collect(),
             leader: self.preferred_leader(),
             is_pinned: self.is_pinned,
-            is_splitting: self.plan.is_some() || self.parent != 0,
+            is_splitting: self.plan.is_some() || self.parent != 0 || self.recovery.is_some(),
         }
     }
 

@@ -154,8 +154,8 @@ impl ShardEntry {
         (self.parent != 0).then_some(GroupId(self.parent))
     }
 
-    /// Whether it is neither being split, nor beginning, nor moving.
+    /// Whether it is neither being split or recovered, nor beginning, nor moving.
     pub fn is_idle(&self) -> bool {
-        self.plan.is_none() && self.parent == 0 && !self.is_moving()
+        self.plan.is_none() && self.recovery.is_none() && self.parent == 0 && !self.is_moving()
     }
 }

@@ -61,8 +61,7 @@ impl<S: StateMachine> Replica<S> {
             Some(_) => Header::take(&mut payload)?,
             None => Header::default(),
         };
-        let has_expired = (!header.is_for(term)
-            || (self.state.requires_term() && !header.is_bound()))
+        let has_expired = header.has_expired(term, self.state.requires_term())
             && !self.config.mutants().has("applies_a_write_in_a_later_term");
         if entry.origin.is_none() || has_expired {
             self.state.skip(index);

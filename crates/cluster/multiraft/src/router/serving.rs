@@ -29,7 +29,8 @@ pub enum Replies<'a, R> {
 impl<M: Model> Shards<M> {
     /// Whether the replica here can execute a command now.
     pub fn can_serve(&self, group: GroupId, access: Access) -> bool {
-        self.get(group).filter(|it| it.why_unusable().is_none()).is_some_and(|it| match access {
+        let replica = self.get(group).filter(|_| !self.replaced.contains(&group));
+        replica.filter(|it| it.why_unusable().is_none()).is_some_and(|it| match access {
             // A leader that is removing itself would not learn the outcome.
             Access::Write => {
                 it.raft.is_leader()

@@ -159,12 +159,14 @@ impl Header {
         Header::decode_length_delimited(entry).map_err(|error| Stop::Unknown(error.to_string()))
     }
 
-    pub(crate) fn is_bound(&self) -> bool {
-        self.only_in.is_some() || !self.writes.is_empty()
+    /// Whether the entry has no effect in a term. `requires_term` is that of the [state](crate::model::StateMachine).
+    pub(crate) fn has_expired(&self, term: Term, requires_term: bool) -> bool {
+        let is_bound = self.only_in.is_some() || !self.writes.is_empty();
+        !self.is_for(term) || (requires_term && !is_bound)
     }
 
     /// Whether the entry takes effect in a term (rule 1).
-    pub(crate) fn is_for(&self, term: Term) -> bool {
+    fn is_for(&self, term: Term) -> bool {
         self.only_in.is_none_or(|only| only == term.0)
             && self.writes.iter().all(|write| write.term == term.0)
     }

@@ -87,12 +87,18 @@ impl<M: Model> Shards<M> {
     pub(super) fn follow_directory(&mut self, cx: &mut Context<'_>) {
         let directory = cx.host.directory().clone();
         self.unread = None;
-        // A shard must not lose this node's vote because the node's replica of root is damaged or behind.
-        for group in directory
+        self.follow_recoveries(&directory, cx);
+        // The volume of a recovery may be half made, unless its replica has run.
+        let is_whole = |shard: &ShardEntry, group| {
+            shard.recovery().is_none()
+                || self.volumes.has_log(group)
+                || self.config.mutants().has("starts_an_unfinished_recovery")
+        };
+        let named = directory
             .shards_of(M::KIND)
-            .flat_map(ShardEntry::groups)
-            .chain(self.volumes.noted(M::KIND))
-        {
+            .flat_map(|shard| shard.all_groups().filter(move |it| is_whole(shard, *it)));
+        // A shard must not lose this node's vote because the node's replica of root is damaged or behind.
+        for group in named.chain(self.volumes.noted(M::KIND)).collect::<Vec<_>>() {
             self.unread = self.recover(group, cx).err().or(self.unread.take());
         }
         self.has_pending = self.unread.is_some();
@@ -103,12 +109,15 @@ impl<M: Model> Shards<M> {
             self.has_pending = true;
             return;
         }
-        let me = self.config.raft.me;
+        let (me, mut may_work) = (self.config.raft.me, true);
         // Also replicas that are to leave: their shards may need their votes for that.
         for shard in directory.shards_in(M::KIND, self.config.event_loop).filter(|it| it.is_at(me))
         {
             let group = shard.group();
-            if !self.replicas.contains_key(&group) {
+            if let Some(recovery) = shard.recovery().filter(|_| self.get(group).is_none()) {
+                self.rebuild((shard, recovery), &mut may_work, cx);
+                self.has_pending = true;
+            } else if !self.replicas.contains_key(&group) {
                 let members = shard.bootstrap().map(|bootstrap| bootstrap.membership());
                 let initial_members =
                     members.filter(|it| it.is_voter(me) && !self.has_tombstone(group));
@@ -141,7 +150,7 @@ impl<M: Model> Shards<M> {
         Ok(())
     }
 
-    fn start(
+    pub(super) fn start(
         &mut self,
         group: GroupId,
         opened: Opened<M>,
@@ -210,7 +219,7 @@ fn has_state<M: Model>(opened: &Opened<M>) -> bool {
 }
 
 /// Fails after a transient error. If all replicas of a shard gave up their states for one, none would have a snapshot to send.
-fn check_readable<M>(opened: &Opened<M>) -> Result<(), EngineError> {
+pub(super) fn check_readable<M>(opened: &Opened<M>) -> Result<(), EngineError> {
     match &opened.stop {
         Some(Stop::Storage(error)) if !error.is_damage() => Err(error.clone()),
         _ => Ok(()),

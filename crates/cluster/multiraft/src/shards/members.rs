@@ -42,7 +42,7 @@ impl<M: Model> Shards<M> {
         let done = directory.placed().filter(|shard| shard.is_moving()).filter(is_done);
         let done: BTreeSet<GroupId> = done.map(ShardEntry::group).collect();
         if done.is_empty() {
-            self.due_sizes(directory)
+            self.due_recoveries(directory).or_else(|| self.due_sizes(directory))
         } else {
             Some(directory.complete_moves(&done))
         }

@@ -1,6 +1,8 @@
 //! The counters of `model.rs` in the simulator. `COUNTER_SEEDS=N` runs more seeds.
 
+mod decisions;
 mod disk;
+mod losses;
 mod model;
 mod node;
 mod workload;
@@ -12,7 +14,8 @@ use quorate_multiraft::{Config, EventLoop, router};
 use quorate_raft as raft;
 use quorate_sim::{Bounds, Plan, RecordDisk, Simulation};
 
-use disk::Disk;
+use disk::{Disk, Outage};
+use losses::Losses;
 use node::Node;
 use workload::{Counters, Scenario, Tally};
 
@@ -21,9 +24,8 @@ fn bounds() -> Bounds {
     Bounds { nodes: 5, safety, liveness, ..Bounds::default() }
 }
 
-fn run(plan: Plan, mutants: Mutants, scenario: Scenario) -> Result<Tally, String> {
-    let (seed, nodes) = (plan.replay.seed, plan.bounds.nodes as u64);
-    let workload = Counters::new(nodes, scenario);
+fn configs(plan: &Plan, mutants: Mutants, outage: &Outage) -> Vec<(Config, Disk, Outage)> {
+    let seed = plan.replay.seed;
     let config = |me| {
         let mut raft = raft::Config::new(NodeId(me), Vec::new());
         raft.election_timeout = Duration::from_millis([500, 150][seed as usize % 2]);
@@ -40,11 +42,30 @@ fn run(plan: Plan, mutants: Mutants, scenario: Scenario) -> Result<Tally, String
             log_bytes_max: 8 << 10,
             quota_bytes: None,
         };
-        (config, Disk::default(), workload.outage.clone())
+        (config, Disk::default(), outage.clone())
     };
-    let configs = (1..=nodes).map(config).collect();
+    (1..=plan.bounds.nodes as u64).map(config).collect()
+}
+
+fn run(plan: Plan, mutants: Mutants, scenario: Scenario) -> Result<Tally, String> {
+    let workload = Counters::new(plan.bounds.nodes as u64, scenario);
+    let configs = configs(&plan, mutants, &workload.outage);
     let outcome = Simulation::new(plan, configs, |_| RecordDisk::<Node>::new(), workload).run();
     outcome.result.map(|_| outcome.workload.tally).map_err(|failure| failure.to_string())
+}
+
+/// One seed in four loses all replicas of a shard.
+fn run_losses(seed: u64, mutants: Mutants) -> Result<losses::Tally, String> {
+    let plan = Plan::calm(seed, &bounds());
+    let workload = Losses::new(plan.bounds.nodes as u64, if seed % 4 == 3 { 3 } else { 2 });
+    let configs = configs(&plan, mutants, &Outage::default());
+    let outcome = Simulation::new(plan, configs, |_| RecordDisk::<Node>::new(), workload).run();
+    outcome.result.map(|_| outcome.workload.tally).map_err(|failure| failure.to_string())
+}
+
+#[expect(clippy::disallowed_methods, reason = "the test reads its setting, not the state machine")]
+fn seeds_or(usual: u64) -> u64 {
+    std::env::var("COUNTER_SEEDS").map_or(usual, |it| it.parse().expect("it is a number"))
 }
 
 fn sum(runs: impl Iterator<Item = Result<Tally, String>>) -> Tally {
@@ -60,9 +81,8 @@ fn sum(runs: impl Iterator<Item = Result<Tally, String>>) -> Tally {
 }
 
 #[test]
-#[expect(clippy::disallowed_methods, reason = "the test reads its setting, not the state machine")]
 fn counters_survive_moves_and_crashes_and_a_dropped_keyspace_is_deleted() {
-    let seeds = std::env::var("COUNTER_SEEDS").map_or(60, |it| it.parse().expect("it is a number"));
+    let seeds = seeds_or(60);
     let all = sum(
         (0..seeds).map(|seed| run(Plan::draw(seed, &bounds()), Mutants::NONE, Scenario::Moves))
     );
@@ -106,4 +126,29 @@ fn a_lone_replica_that_comes_back_is_not_taken_for_the_one_that_left() {
     let caught = caught.expect("the mutant is caught");
     println!("promotes_a_former_replica: seed {caught}");
     sum((0..20).chain([caught]).map(|seed| run(seed, Mutants::NONE)));
+}
+
+#[test]
+fn a_shard_without_a_majority_is_recovered_through_crashes_and_its_old_members_change_nothing() {
+    let run = |seed| run_losses(seed, Mutants::NONE).unwrap_or_else(|failure| panic!("{failure}"));
+    let all: Vec<losses::Tally> = (0..seeds_or(40)).map(run).collect();
+    let sum = |of: fn(&losses::Tally) -> u32| all.iter().map(of).sum::<u32>();
+    let (emptied, crashes, strays) =
+        (sum(|it| it.emptied), sum(|it| it.crashes), sum(|it| it.stray_writes));
+    println!("{emptied} emptied, {crashes} crashes, {strays} stray writes");
+    assert!(all.iter().all(|it| it.recovered > 0));
+    assert!(emptied >= 10 && crashes >= 30 && strays >= 50);
+}
+
+#[test]
+fn each_mutant_of_the_recovery_is_caught() {
+    for (name, symptom) in [
+        ("recovers_only_applied_entries", "a wrong value"),
+        ("starts_an_unfinished_recovery", "recovered twice"),
+    ] {
+        let caught = (0..200).find(|seed| {
+            run_losses(*seed, Mutants::only(name)).is_err_and(|it| it.contains(symptom))
+        });
+        println!("{name}: seed {}", caught.unwrap_or_else(|| panic!("{name} was not caught")));
+    }
 }

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use quorate_core::{Input, Out, Protocol};
+use quorate_core::{GroupId, Input, Out, Protocol};
 use quorate_multiraft::directory::Directory;
 use quorate_multiraft::{
-    Config, Context, Envelope, Failure, Host, Logs, Record, RootState, Shards, Timer, Volumes,
+    Config, Context, Envelope, Failure, Host, Logs, Record, RootState, Shards, Timer,
+    VolumeFactory, Volumes, recovery,
 };
 
 use crate::disk::{Disk, File, Outage};
@@ -74,9 +75,14 @@ impl Protocol for Node {
             }
             Input::Ask { id, request: Request::Follow(root) } => {
                 let run = disk.0.borrow().boots;
+                // The copy of a recovery has no kind until it is whole.
+                let may_recover = root.level >= recovery::LEVEL;
+                let is_copy = |group: &GroupId| may_recover && disk.kind(*group).is_none();
                 cx.follow(&mut [counters], RootState { run, is_run_durable: true, ..root });
                 let runs = |(group, file): (_, &File)| {
-                    file.borrow().is_empty() || counters.iter().any(|(it, _)| &it == group)
+                    file.borrow().is_empty()
+                        || is_copy(group)
+                        || counters.iter().any(|(it, _)| &it == group)
                 };
                 assert!(
                     disk.0.borrow().files.iter().all(runs),

@@ -40,10 +40,10 @@ pub(crate) enum Scenario {
 
 /// What the clients of one counter know, as sets of bits.
 #[derive(Clone, Copy, Default)]
-struct Bits {
-    sent: u64,
-    seen: u64,
-    refused: u64,
+pub(crate) struct Bits {
+    pub(crate) sent: u64,
+    pub(crate) seen: u64,
+    pub(crate) refused: u64,
 }
 
 struct Open {
@@ -159,7 +159,7 @@ impl Counters {
 }
 
 impl Bits {
-    fn check(self, value: u64, needed: u64) -> Result<(), String> {
+    pub(crate) fn check(self, value: u64, needed: u64) -> Result<(), String> {
         match (needed & !value, (value | self.seen) & (self.refused | !self.sent)) {
             (0, 0) => Ok(()),
             (lost, extra) => {

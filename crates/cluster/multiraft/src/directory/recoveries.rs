@@ -1,0 +1,130 @@
+//! What the directory says about [shards that are being recovered](crate::recovery). All of it belongs to feature level 9.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use quorate_core::{GroupId, NodeId};
+use quorate_raft::{Index, Snapshot, Term};
+
+use super::{Directory, InitialMember, ShardEntry, membership_of};
+use crate::recovery::TOKEN_MARGIN;
+
+/// How far apart the first indexes of successive recoveries are. No log grows by so much, so a shard's indexes never go back, and
+/// a reader that remembers one finds out that it has missed something.
+const INDEX_STEP: u64 = 1 << 48;
+
+/// Tokens are sent as signed numbers, and must have room to rise.
+const LAST_TOKEN_MAX: u64 = 1 << 62;
+
+/// Where the last recovery has begun. Each one begins beyond all earlier ones, of which nothing else may be left.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, prost::Message)]
+pub(super) struct Floor {
+    #[prost(uint64, tag = "1")]
+    first_index: u64,
+    #[prost(uint64, tag = "2")]
+    last_token: u64,
+}
+
+/// How the new group of a shard begins. The shard has it until that group has a leader.
+#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
+pub struct Recovery {
+    /// The only member.
+    #[prost(message, required, tag = "1")]
+    member: InitialMember,
+    /// The group whose replica at that member is copied; none if the shard begins empty.
+    #[prost(uint32, optional, tag = "2")]
+    copied: Option<u32>,
+    /// The groups whose replicas are kept meanwhile, in case that member is lost too.
+    #[prost(uint32, repeated, tag = "3")]
+    kept: Vec<u32>,
+    #[prost(message, required, tag = "4")]
+    floor: Floor,
+}
+
+impl Recovery {
+    pub(crate) fn member(&self) -> InitialMember {
+        self.member
+    }
+
+    pub(crate) fn source(&self) -> Option<GroupId> {
+        self.copied.map(GroupId)
+    }
+
+    pub(crate) fn kept(&self) -> impl Iterator<Item = GroupId> + '_ {
+        self.kept.iter().copied().map(GroupId)
+    }
+
+    /// The group's fencing tokens are above this one.
+    pub(crate) fn last_token(&self) -> u64 {
+        self.floor.last_token
+    }
+
+    /// What the first state stands for.
+    pub(crate) fn first(&self) -> Snapshot {
+        let membership = Arc::new(membership_of(&[self.member]));
+        Snapshot { index: Index(self.floor.first_index), term: Term(1), membership }
+    }
+}
+
+impl ShardEntry {
+    /// How it is being recovered, if it is.
+    pub fn recovery(&self) -> Option<&Recovery> {
+        self.recovery.as_ref()
+    }
+
+    /// Its [groups](ShardEntry::groups), and those that its recovery keeps.
+    pub(crate) fn all_groups(&self) -> impl Iterator<Item = GroupId> + '_ {
+        self.groups().chain(self.recovery.iter().flat_map(Recovery::kept))
+    }
+}
+
+impl Directory {
+    /// Whether root's leader has last found a member not to be up.
+    pub(crate) fn is_unavailable(&self, node: NodeId) -> bool {
+        self.unavailable.contains(&node.0)
+    }
+
+    /// This directory, ready for the recoveries of one decision. `highest` is the highest fencing token that any replica knows.
+    pub(crate) fn before_recoveries(&self, highest: u64) -> Result<Directory, &'static str> {
+        let Floor { first_index, last_token } = self.recovered.unwrap_or_default();
+        let first_index = first_index.saturating_add(INDEX_STEP);
+        let last_token = last_token.max(highest).saturating_add(TOKEN_MARGIN);
+        if first_index >= Index::END.0 || last_token > LAST_TOKEN_MAX {
+            return Err("a recovery that would leave too few fencing tokens or log indexes");
+        }
+        Ok(Directory { recovered: Some(Floor { first_index, last_token }), ..self.clone() })
+    }
+
+    /// Gives a shard a new group, and cancels its split or move. Returns the group, and the token above which its own begin.
+    pub(crate) fn begin_recovery(
+        &mut self,
+        old: GroupId,
+        member: InitialMember,
+        source: Option<GroupId>,
+    ) -> Option<(GroupId, u64)> {
+        let (floor, group) = (self.recovered?, self.allocate_groups(1));
+        let shard = self.placed_mut().find(|it| it.group() == old)?;
+        let kept: BTreeSet<u32> = shard.all_groups().chain(source).map(|it| it.0).collect();
+        let (kept, copied) = (kept.into_iter().collect(), source.map(|it| it.0));
+        *shard = ShardEntry {
+            group,
+            first_slot: shard.first_slot,
+            last_slot: shard.last_slot,
+            nodes: vec![member.node],
+            bytes: shard.bytes,
+            recovery: Some(Recovery { member, copied, kept, floor }),
+            ..ShardEntry::default()
+        };
+        Some((GroupId(group), floor.last_token))
+    }
+
+    /// The next directory, in which these shards are recovered. Their former groups are dropped.
+    pub(crate) fn complete_recoveries(&self, groups: &BTreeSet<GroupId>) -> Directory {
+        let mut next = self.clone();
+        for shard in next.placed_mut().filter(|it| groups.contains(&it.group())) {
+            shard.recovery = None;
+        }
+        next.version += 1;
+        next
+    }
+}

@@ -1,0 +1,245 @@
+//! Makes the first replica of a [recovered](crate::recovery) shard, a bounded step at each tick.
+//!
+//! The old replica's state is copied into a new volume. The rest of its log is applied to the copy, because those entries may have
+//! been acknowledged. The old replica is only read, and the new one starts only when its state is durable. So after a crash or an
+//! error all of this begins again.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::task::Poll;
+
+use quorate_core::GroupId;
+use quorate_engine::{BatchNumber, EngineError};
+use quorate_raft::{self as raft, Index, Raft};
+
+use super::Shards;
+use super::lifecycle::check_readable;
+use crate::directory::{Directory, Recovery, ShardEntry};
+use crate::model::{Committed, Export, Import, Stop};
+use crate::router::sessions::Header;
+use crate::wire::encode_snapshot;
+use crate::{Context, Model};
+
+const CHUNK_BYTES: usize = 1 << 20;
+/// How many chunks are copied at one tick. The node's other work goes on between two ticks.
+const CHUNKS_AT_ONCE: usize = 8;
+
+/// A replica that is being made.
+pub(super) struct Rebuild<M: Model> {
+    state: M,
+    phase: Phase<M>,
+}
+
+enum Phase<M: Model> {
+    Copying(Box<Source<M>>),
+    Replaying(Box<Tail>),
+    /// The state is complete, and is yet to be adapted to the new group.
+    Adapting,
+    Flushing(BatchNumber),
+}
+
+/// The old replica at one moment.
+struct Source<M: Model> {
+    export: M::Export,
+    import: M::Import,
+    tail: Box<Tail>,
+    /// Keeps the old volume, whose files the export reads.
+    _pin: Arc<()>,
+}
+
+/// The entries that the old replica had not applied.
+struct Tail {
+    raft: Raft,
+    applied: Index,
+}
+
+impl<M: Model> Shards<M> {
+    /// Notes the groups that recoveries have replaced, and gives up the rebuilds that the directory no longer wants.
+    pub(super) fn follow_recoveries(&mut self, directory: &Directory, cx: &mut Context<'_>) {
+        let recoveries = directory.shards_of(M::KIND).filter_map(ShardEntry::recovery);
+        let kept = recoveries.flat_map(Recovery::kept);
+        self.replaced = kept.filter(|group| directory.shard(*group).is_none()).collect();
+        for (group, rebuild) in self.rebuilds.extract_if(.., |it, _| directory.shard(*it).is_none())
+        {
+            drop(rebuild.phase);
+            self.volumes.inventory().factory.remove(group, rebuild.state.close());
+            cx.forget(group);
+        }
+    }
+
+    /// The next directory, if the new group of a shard has its first leader here.
+    pub(super) fn due_recoveries(&self, directory: &Directory) -> Option<Directory> {
+        let leads = |group: &GroupId| {
+            self.get(*group).is_some_and(|it| it.raft.is_leader() && it.has_caught_up())
+        };
+        let recovering = directory.shards_of(M::KIND).filter(|it| it.recovery().is_some());
+        let done: BTreeSet<GroupId> = recovering.map(ShardEntry::group).filter(leads).collect();
+        (!done.is_empty()).then(|| directory.complete_recoveries(&done))
+    }
+
+    /// Takes the next step towards the first replica of a shard. `may_work` is cleared by a step that reads or writes much.
+    pub(super) fn rebuild(
+        &mut self,
+        (shard, recovery): (&ShardEntry, &Recovery),
+        may_work: &mut bool,
+        cx: &mut Context<'_>,
+    ) {
+        let group = shard.group();
+        // A node that has lost its disk since the decision may have made another first state before.
+        if cx.host.root().incarnation != recovery.member().incarnation || self.has_tombstone(group)
+        {
+            return;
+        }
+        let rebuild = self.rebuilds.remove(&group);
+        let Some(rebuild) = rebuild.or_else(|| self.begin_rebuild(shard, recovery, cx)) else {
+            return;
+        };
+        let is_work = matches!(rebuild.phase, Phase::Copying(_) | Phase::Replaying(_));
+        if is_work && !std::mem::take(may_work) {
+            self.rebuilds.insert(group, rebuild);
+            return;
+        }
+        let Rebuild { mut state, phase } = rebuild;
+        let skips_tail = self.config.mutants().has("recovers_only_applied_entries");
+        let next = match phase {
+            Phase::Copying(mut source) => match source.read() {
+                Ok(true) => install(&mut state, *source),
+                Ok(false) => Ok(Phase::Copying(source)),
+                Err(error) => return self.on_unreadable(recovery, error, cx),
+            },
+            Phase::Replaying(_) if skips_tail => Ok(Phase::Adapting),
+            Phase::Replaying(tail) => tail.replay(&mut state),
+            Phase::Adapting => adapt(&mut state, shard, recovery),
+            Phase::Flushing(batch) => match state.poll() {
+                Ok(durable) if durable >= batch => return self.start_rebuilt(group, state, cx),
+                Err(error) if error.is_damage() => Err(error),
+                _ => {
+                    state.flush();
+                    Ok(Phase::Flushing(batch))
+                }
+            },
+        };
+        if let Ok(phase) = next {
+            self.rebuilds.insert(group, Rebuild { state, phase });
+        }
+    }
+
+    /// None if the volume is not there yet, or the source cannot be used.
+    fn begin_rebuild(
+        &mut self,
+        shard: &ShardEntry,
+        recovery: &Recovery,
+        cx: &mut Context<'_>,
+    ) -> Option<Rebuild<M>> {
+        if let Some(from) = recovery.source() {
+            self.get(from)
+                .filter(|it| it.is_survivor() && it.state.describe().covers(M::KIND, shard))?;
+        }
+        let mut inventory = self.volumes.inventory();
+        let volume = match inventory.unclaimed.remove(&shard.group()) {
+            Some((volume, _)) => volume,
+            None => match inventory.factory.create(shard.group(), Box::new(Ok)) {
+                Poll::Ready(volume) => volume.ok()?,
+                Poll::Pending => return None,
+            },
+        };
+        drop(inventory);
+        let mut state = M::open(volume, &self.options).state;
+        let Some(from) = recovery.source() else {
+            return Some(Rebuild { state, phase: Phase::Adapting });
+        };
+        let (import, old) = (state.import()?, self.get_mut(from)?);
+        let tail = Box::new(Tail { raft: old.raft.clone(), applied: old.applied() });
+        match old.state.export(CHUNK_BYTES) {
+            Ok(export) => {
+                let source = Source { export, import, tail, _pin: old.pins.clone() };
+                Some(Rebuild { state, phase: Phase::Copying(Box::new(source)) })
+            }
+            Err(error) => {
+                self.on_unreadable(recovery, error, cx);
+                None
+            }
+        }
+    }
+
+    /// A damaged source says so in its reports, and the next decision takes another.
+    fn on_unreadable(&mut self, recovery: &Recovery, error: EngineError, cx: &mut Context<'_>) {
+        if let Some(from) = recovery.source().filter(|_| error.is_damage()) {
+            self.with(from, cx, |replica, cx| replica.fail(error, cx));
+        }
+    }
+
+    fn start_rebuilt(&mut self, group: GroupId, state: M, cx: &mut Context<'_>) {
+        // The model has kept things in memory about the old log.
+        let opened = M::open(state.close(), &self.options);
+        if check_readable(&opened).is_ok() {
+            self.start(group, opened, raft::Durable::default(), cx);
+        }
+    }
+}
+
+impl<M: Model> Source<M> {
+    /// Copies some chunks. Returns whether the import has all.
+    fn read(&mut self) -> Result<bool, EngineError> {
+        for _ in 0..CHUNKS_AT_ONCE {
+            let Some((chunk, _)) = self.export.read()? else { return Ok(true) };
+            if self.import.add(&chunk) != Ok(true) {
+                return Err(failed("a chunk could not be written".into()));
+            }
+        }
+        Ok(false)
+    }
+}
+
+impl Tail {
+    /// Applies entries until the storage is saturated. The log counts only up to a split, whose other half would have no group.
+    fn replay<M: Model>(mut self: Box<Self>, state: &mut M) -> Result<Phase<M>, EngineError> {
+        let stopped = |stop| match stop {
+            Stop::Storage(error) => error,
+            Stop::Unknown(why) => failed(why),
+        };
+        while let Some(entry) = self.raft.log().get(self.applied.next()) {
+            let (index, term, mut payload) =
+                (self.applied.next(), entry.term, entry.payload.clone());
+            let header = Header::take(&mut payload).map_err(stopped)?;
+            if entry.origin.is_none() || header.has_expired(term, state.requires_term()) {
+                state.skip(index);
+            } else if M::is_split(&payload) {
+                break;
+            } else {
+                let entry = Committed { index, term, payload, id: None, raft: &self.raft };
+                state.apply(entry).map_err(stopped)?;
+            }
+            self.applied = index;
+            if state.is_saturated() {
+                state.commit(None);
+                state.flush();
+                state.poll()?;
+                return Ok(Phase::Replaying(self));
+            }
+        }
+        Ok(Phase::Adapting)
+    }
+}
+
+fn install<M: Model>(state: &mut M, source: Source<M>) -> Result<Phase<M>, EngineError> {
+    match state.install(source.import)? {
+        true => Ok(Phase::Replaying(source.tail)),
+        false => Err(failed("the copy could not be installed".into())),
+    }
+}
+
+fn adapt<M: Model>(
+    state: &mut M,
+    shard: &ShardEntry,
+    recovery: &Recovery,
+) -> Result<Phase<M>, EngineError> {
+    state.restored(shard, recovery.last_token())?;
+    let batch = state.commit(Some(&encode_snapshot(&recovery.first())));
+    state.flush();
+    Ok(Phase::Flushing(batch))
+}
+
+fn failed(why: String) -> EngineError {
+    EngineError::Io { action: "recover", what: "a shard".into(), why }
+}

@@ -1,0 +1,179 @@
+//! What a recovery decides from the reports of the members, in a keyspace of slots.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+use quorate_core::{GroupId, NodeId};
+use quorate_multiraft::backup::Description;
+use quorate_multiraft::directory::{Directory, InitialMember};
+use quorate_multiraft::health::{NodeReport, ReplicaReport};
+use quorate_multiraft::member::holders;
+use quorate_multiraft::recovery::{self, LEVEL, Plan, Refusal, Remains, Request, TOKEN_MARGIN};
+use quorate_placement::balancer::Health;
+use quorate_raft::Membership;
+
+const SHARD: GroupId = GroupId(1024);
+const ALL: RangeInclusive<u32> = 0..=16_383;
+const TOKEN: u64 = 77;
+
+/// Five members, and one shard with a replica on each.
+#[derive(Clone)]
+struct Cluster {
+    directory: Directory,
+    members: Membership,
+    reports: BTreeMap<NodeId, NodeReport>,
+    level: u32,
+    allows_empty: bool,
+}
+
+impl Cluster {
+    fn new() -> Self {
+        let members = Membership::of_voters((1..=5).map(NodeId));
+        let directory = Directory::default().with_placement(5).create_slots(1, 5, &members);
+        Cluster { directory, members, reports: BTreeMap::new(), level: LEVEL, allows_empty: false }
+    }
+
+    /// A node answers with these replicas.
+    fn with<const N: usize>(mut self, node: u64, replicas: [ReplicaReport; N]) -> Self {
+        self.reports.insert(NodeId(node), NodeReport::Replicas(replicas.into()));
+        self
+    }
+
+    fn without(mut self, node: u64) -> Self {
+        self.reports.remove(&NodeId(node));
+        self
+    }
+
+    /// Root has noticed which nodes do not answer.
+    fn noticed(mut self) -> Self {
+        let mut members = holders(&self.members);
+        let silent = members.iter_mut().filter(|it| !self.reports.contains_key(&it.node));
+        silent.for_each(|it| it.health = Health::Down);
+        self.directory = self.directory.with_health(&members);
+        self
+    }
+
+    fn plan(&self, shards: &[GroupId]) -> Result<Plan, &'static str> {
+        let Cluster { directory, members, reports, level, allows_empty } = self;
+        let shards: &BTreeSet<GroupId> = &shards.iter().copied().collect();
+        let (level, allows_empty) = (*level, *allows_empty);
+        recovery::plan(directory, Request { shards, allows_empty, level, members, reports })
+    }
+
+    #[track_caller]
+    fn refusal(&self, shard: GroupId) -> Refusal {
+        let plan = self.plan(&[shard]).expect("the level is right");
+        assert_eq!(plan.directory, None);
+        plan.findings[0].outcome.clone().expect_err("it is refused")
+    }
+
+    /// Recovers all shards. Returns the slots, the node and the last token of each.
+    #[track_caller]
+    fn recover(&mut self) -> Vec<(RangeInclusive<u16>, u64, u64)> {
+        let Plan { directory, findings } = self.plan(&[]).expect("the level is right");
+        let next = directory.expect("a shard is recovered");
+        assert_eq!(next.version, self.directory.version + 1);
+        assert_eq!(Directory::read(next.to_bytes()).as_ref(), Ok(&next));
+        self.directory = next;
+        let row = |it: recovery::Finding| {
+            let successor = it.outcome.expect("it is recovered");
+            (it.slots.expect("it has slots"), successor.node.0, successor.last_token)
+        };
+        findings.into_iter().map(row).collect()
+    }
+
+    fn group(&self) -> GroupId {
+        self.directory.shards()[0].group()
+    }
+}
+
+/// A replica without a leader, whose log ends at a term and an index.
+fn replica(group: GroupId, slots: RangeInclusive<u32>, last: (u64, u64)) -> ReplicaReport {
+    let (first_slot, last_slot) = slots.into_inner();
+    let mut report = ReplicaReport::default();
+    (report.group, report.last_token) = (group.0, TOKEN);
+    report.remains = Some(Remains {
+        has_state: true,
+        last_term: last.0,
+        last_index: last.1,
+        description: Description { first_slot, last_slot, ..Description::default() },
+        voters: (1..=5).map(|node| InitialMember { node, incarnation: 0 }).collect(),
+        ..Remains::default()
+    });
+    report
+}
+
+fn changed(mut report: ReplicaReport, change: impl Fn(&mut Remains)) -> ReplicaReport {
+    report.remains.iter_mut().for_each(change);
+    report
+}
+
+fn two_survivors() -> Cluster {
+    Cluster::new().with(1, [replica(SHARD, ALL, (2, 90))]).with(2, [replica(SHARD, ALL, (3, 80))])
+}
+
+#[test]
+fn a_shard_goes_on_from_the_most_recent_log_and_from_the_next_if_that_is_lost_too() {
+    let mut cluster = two_survivors().noticed();
+    assert_eq!(cluster.recover(), [(0..=16_383, 2, TOKEN + TOKEN_MARGIN)]);
+    assert!(!cluster.directory.was_dropped(SHARD), "its replicas are kept meanwhile");
+    assert_eq!(cluster.refusal(SHARD), Refusal::NoSuchShard);
+    assert_eq!(cluster.refusal(cluster.group()), Refusal::InProgress);
+    assert!(cluster.plan(&[]).is_ok_and(|it| it.findings.is_empty()));
+    assert!(cluster.directory.plan_split(cluster.group(), None).is_err());
+    let mut cluster = cluster.without(2).noticed();
+    assert_eq!(cluster.recover(), [(0..=16_383, 1, TOKEN + 2 * TOKEN_MARGIN)]);
+}
+
+#[test]
+fn a_shard_is_refused_while_it_may_go_on_by_itself_or_a_replica_may_be_unknown() {
+    assert_eq!(two_survivors().refusal(SHARD), Refusal::Unanswered(NodeId(3)));
+    let third = replica(SHARD, ALL, (1, 5));
+    let with_third = |report| two_survivors().with(3, [report]).noticed();
+    assert_eq!(with_third(third.clone()).refusal(SHARD), Refusal::HasMajority);
+    let mut leader = third.clone();
+    leader.is_serving = true;
+    assert_eq!(with_third(leader).refusal(SHARD), Refusal::HasLeader);
+    // One that has lost its disk has no vote.
+    assert_eq!(with_third(changed(third, |it| it.incarnation = 9)).recover()[0].1, 2);
+    assert!(Cluster { level: LEVEL - 1, ..two_survivors().noticed() }.plan(&[]).is_err());
+}
+
+#[test]
+fn a_shard_of_the_range_keyspace_is_refused() {
+    let mut cluster = Cluster::new().with(1, []).noticed();
+    cluster.directory =
+        cluster.directory.first_ranges(&[], 5, &cluster.members).expect("it is new");
+    assert_eq!(cluster.refusal(cluster.directory.ranges()[0].group()), Refusal::CommitsInRoot);
+}
+
+#[test]
+fn a_shard_begins_empty_only_if_that_is_allowed() {
+    let starting = Cluster::new().with(1, []).noticed();
+    assert_eq!(starting.refusal(SHARD), Refusal::Unanswered(NodeId(1)));
+    let damaged = changed(replica(SHARD, ALL, (3, 80)), |it| it.has_state = false);
+    let cluster = Cluster::new().with(4, [damaged]).noticed();
+    assert_eq!(cluster.refusal(SHARD), Refusal::NothingLeft);
+    let mut cluster = Cluster { allows_empty: true, ..cluster };
+    assert_eq!(cluster.recover(), [(0..=16_383, 4, TOKEN + TOKEN_MARGIN)]);
+}
+
+#[test]
+fn a_split_in_flight_loses_no_slots() {
+    let (child, token) = (GroupId(1025), TOKEN + TOKEN_MARGIN);
+    let mut planned = Cluster::new();
+    planned.directory = planned.directory.plan_split(SHARD, Some(100)).expect("it is idle");
+    let behind = planned.clone().with(1, [replica(SHARD, ALL, (2, 7))]);
+    assert_eq!(behind.clone().noticed().recover(), [(0..=16_383, 1, token)]);
+
+    let halves = [replica(SHARD, 0..=99, (2, 8)), replica(child, 100..=16_383, (1, 1))];
+    let mut ahead = behind.clone().with(2, halves).noticed();
+    assert_eq!(ahead.recover(), [(0..=99, 2, token), (100..=16_383, 2, token)]);
+
+    let mut completed = behind.noticed();
+    completed.directory = completed.directory.complete_split(SHARD);
+    assert_eq!(completed.recover(), [(0..=99, 1, token), (100..=16_383, 1, token)]);
+
+    let half = Cluster::new().with(1, [replica(SHARD, 0..=99, (2, 8))]).noticed();
+    assert_eq!(Cluster { allows_empty: true, ..half }.refusal(SHARD), Refusal::Divided);
+}
