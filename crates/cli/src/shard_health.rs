@@ -12,6 +12,9 @@ use crate::quoting::printable;
 /// How many shards one line names. JSON has all.
 const SHARDS_NAMED_MAX: usize = 12;
 
+const ADVICE: &str =
+    "start the members that are down; if they are lost for good, see quorate shards recover --all";
+
 /// The health of a cluster's shards, as one node knows it.
 #[derive(Debug, Default)]
 pub(crate) struct ShardReport {
@@ -41,9 +44,13 @@ impl ShardReport {
         Ok(ShardReport { keyspaces, members })
     }
 
-    /// A line for each keyspace that has unavailable shards.
+    /// A line for each keyspace that has unavailable shards, and then one that says what to do.
     pub(crate) fn outages(&self) -> Vec<String> {
-        self.lines("unavailable", UNAVAILABLE)
+        let mut lines = self.lines("unavailable", UNAVAILABLE);
+        if !lines.is_empty() {
+            lines.push(ADVICE.into());
+        }
+        lines
     }
 
     /// A line for each keyspace that has under-replicated shards.
@@ -69,8 +76,11 @@ impl ShardReport {
             if shards.len() > ids.len() {
                 line += &format!(" and {} more", shards.len() - ids.len());
             }
-            let missing: BTreeSet<_> =
-                shards.iter().flat_map(|it| &it.missing).map(|id| self.name_of(*id)).collect();
+            let missing: BTreeSet<_> = shards
+                .iter()
+                .flat_map(|it| &it.missing)
+                .map(|id| name_of(&self.members, *id))
+                .collect();
             if !missing.is_empty() {
                 line += &format!(" (no working replica on {})", Vec::from_iter(missing).join(", "));
             }
@@ -93,9 +103,10 @@ impl ShardReport {
         });
         shards.collect()
     }
+}
 
-    fn name_of(&self, id: u64) -> String {
-        let member = self.members.iter().find(|it| it.id == id && !it.name.is_empty());
-        member.map_or_else(|| format!("{id:x}"), |member| member.name.clone())
-    }
+/// A member's name, or its id if it has none.
+pub(crate) fn name_of(members: &[Member], id: u64) -> String {
+    let member = members.iter().find(|it| it.id == id && !it.name.is_empty());
+    member.map_or_else(|| format!("{id:x}"), |member| member.name.clone())
 }

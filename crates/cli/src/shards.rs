@@ -2,6 +2,7 @@
 
 mod placement;
 mod ranges;
+mod recover;
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -18,7 +19,7 @@ use crate::status::bytes;
 use crate::table::Align;
 use crate::topology::{self, Topology, TopologyArgs};
 
-/// List, split, move and balance shards, or create the hash keyspace
+/// List, split, move, balance and recover shards, or create the hash keyspace
 #[derive(Debug, Args)]
 pub(crate) struct ShardsArgs {
     #[command(subcommand)]
@@ -32,6 +33,7 @@ enum ShardsCommand {
     Create(CreateArgs),
     Split(SplitArgs),
     Move(MoveArgs),
+    Recover(recover::RecoverArgs),
     Topology(TopologyArgs),
     #[command(flatten)]
     Placement(placement::PlacementCommand),
@@ -120,6 +122,7 @@ fn member_id(text: &str) -> Result<u64, String> {
 pub(crate) fn run(args: &ShardsArgs) -> Result<(), CliError> {
     match &args.command {
         ShardsCommand::List(args) => list(args),
+        ShardsCommand::Recover(args) => recover::run(args),
         ShardsCommand::Topology(args) => topology::run(args),
         ShardsCommand::Placement(command) => placement::run(command),
         ShardsCommand::Create(CreateArgs { shards, replicas, endpoints }) => {

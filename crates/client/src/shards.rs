@@ -9,7 +9,8 @@ use crate::proto::shards::shards_client::ShardsClient;
 use crate::proto::shards::{
     AddDataNodeRequest, ConfigureRequest, CreateRequest, HealthRequest, KeyspaceHealth,
     ListRequest, MoveRequest, PlacementRequest, PlacementResponse, Range, RangesRequest,
-    SetReplicasRequest, Shard, SplitRangeRequest, SplitRequest, TopologyRequest, TopologyResponse,
+    RecoverRequest, RecoverResponse, SetReplicasRequest, Shard, SplitRangeRequest, SplitRequest,
+    TopologyRequest, TopologyResponse,
 };
 
 impl Client {
@@ -123,6 +124,20 @@ impl Client {
                 Err(ClientError::Refused { code: Code::Unimplemented, .. }) => Ok(Vec::new()),
                 answer => Ok(answer?.keyspaces),
             }
+        })
+    }
+
+    /// Lets shards that have lost their majority go on from what is left. Without `confirm` it only says how they would.
+    pub fn recover_shards(
+        &self,
+        request: RecoverRequest,
+    ) -> BoxFuture<'_, Result<RecoverResponse, ClientError>> {
+        Box::pin(async move {
+            let call = |connection| {
+                let request = request.clone();
+                async move { ShardsClient::new(connection).recover(request).await }
+            };
+            if request.confirm { self.change(call).await } else { self.ask(call).await }
         })
     }
 

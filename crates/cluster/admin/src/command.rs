@@ -11,7 +11,7 @@ use quorate_frontend::vitals::Vitals;
 use quorate_node::error::Error as NodeError;
 
 use crate::audit::{member, part};
-use crate::{health, shards, topology};
+use crate::{health, recovery, shards, topology};
 
 /// An administration command. It takes one message and returns one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,6 +40,8 @@ pub enum Command {
     DataNodeAdd,
     /// Names the unavailable and the under-replicated shards.
     Health,
+    /// Lets shards that have lost their majority go on.
+    ShardRecover,
 }
 
 /// Why a command failed.
@@ -71,6 +73,7 @@ impl Command {
         Command::ReplicasSet,
         Command::DataNodeAdd,
         Command::Health,
+        Command::ShardRecover,
     ];
 
     /// The command's name in its service.
@@ -88,6 +91,7 @@ impl Command {
             Command::ReplicasSet => "SetReplicas",
             Command::DataNodeAdd => "AddDataNode",
             Command::Health => "Health",
+            Command::ShardRecover => "Recover",
         }
     }
 
@@ -106,6 +110,7 @@ impl Command {
             Command::ReplicasSet => "shards/setreplicas",
             Command::DataNodeAdd => "shards/adddatanode",
             Command::Health => "shards/health",
+            Command::ShardRecover => "shards/recover",
         }
     }
 
@@ -148,6 +153,9 @@ impl Command {
             Command::DataNodeAdd => {
                 let add = wire::AddDataNodeRequest::decode(message).ok()?;
                 add.peer_urls.iter().map(part).collect::<Vec<_>>().join(" ")
+            }
+            Command::ShardRecover => {
+                recovery::subject(&wire::RecoverRequest::decode(message).ok()?)
             }
             Command::ReplicaMove => {
                 let moved = wire::MoveRequest::decode(message).ok()?;
@@ -197,6 +205,7 @@ impl Command {
             Command::ReplicasSet => run(message, |it| topology::set_replicas(node, it)).await,
             Command::DataNodeAdd => run(message, |it| topology::add_data_node(leader, it)).await,
             Command::Health => run(message, |it| health::health(vitals, it)).await,
+            Command::ShardRecover => run(message, |it| recovery::recover(node, vitals, it)).await,
         }
     }
 }

@@ -20,6 +20,7 @@ pub mod endpoints;
 mod health;
 pub mod metrics;
 mod probes;
+mod recovery;
 mod shards;
 pub mod spans;
 pub mod topology;

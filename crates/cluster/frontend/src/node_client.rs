@@ -18,8 +18,9 @@ use quorate_kv::request::{
 use quorate_kv::store::{Findings, answer_of_guarded, answer_of_narrowed};
 use quorate_kv::watch::{History, Known};
 use quorate_node::backup::Backup;
-use quorate_node::directory::{Placement, PlacementChange};
+use quorate_node::directory::{Directory, Placement, PlacementChange};
 use quorate_node::error::Error;
+use quorate_node::event_loops::{LoopRequest, RootState};
 use quorate_node::long_read::{LongDigest, LongRead, LongWork};
 use quorate_node::ranges::remote::{self, Fetch};
 use quorate_node::ranges::{RangeStatus, RangesReply, RangesRequest};
@@ -459,6 +460,26 @@ impl NodeClient {
     /// See [`NodeClient`].
     pub async fn change_placement(&self, change: PlacementChange) -> Result<(), Error> {
         self.change_directory(RequestBody::ChangePlacement(change)).await
+    }
+
+    /// The members, the level and the directory, as far as the node knows.
+    ///
+    /// # Errors
+    /// See [`NodeClient`].
+    pub async fn root_state(&self) -> Result<RootState, Error> {
+        match self.send(RequestBody::Loops(LoopRequest::Root)).await? {
+            NodeResponse::Root(root) => Ok(root),
+            other => Err(refusal(other)),
+        }
+    }
+
+    /// Has root commit the next directory.
+    ///
+    /// # Errors
+    /// Also [`StoreError::DirectoryChanged`] if it was not made from the newest one. It has not happened then.
+    pub async fn propose_directory(&self, next: Directory) -> Result<(), Error> {
+        let body = RequestBody::Loops(LoopRequest::Propose(next));
+        self.done(self.send(body).await?).await.map(|_| ())
     }
 
     /// Asks again if the balancer or another node has changed the directory first. The request has not happened then.

@@ -4,8 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{GroupId, NodeId};
 use quorate_node::clock::ClockStatus;
-use quorate_node::health::Health;
-use tokio::sync::watch;
+use quorate_node::health::{Health, NodeReport};
+use tokio::sync::{mpsc, oneshot, watch};
+
+/// What each member says of its replicas.
+pub type Reports = BTreeMap<NodeId, NodeReport>;
 
 /// Cheap to clone; all clones share one state.
 #[derive(Clone, Debug, Default)]
@@ -16,6 +19,8 @@ pub struct Vitals {
     pub clocks: watch::Sender<ClockStatus>,
     /// The last survey of all shards.
     pub survey: watch::Sender<Survey>,
+    /// Takes the requests of [`Vitals::ask_members`], once the node's surveys run.
+    pub surveyor: watch::Sender<Option<mpsc::Sender<oneshot::Sender<Reports>>>>,
     /// The keyspaces that can have a quota of their own, by name.
     pub keyspaces: watch::Sender<BTreeMap<&'static str, KeyspaceSize>>,
     /// What is known of damage on this node.
@@ -72,6 +77,14 @@ impl Vitals {
     /// The shards that the last survey found unavailable.
     pub fn unavailable_shards(&self) -> BTreeSet<GroupId> {
         self.survey.borrow().health.unavailable()
+    }
+
+    /// Asks all members for their replicas now. None if the node runs no surveys.
+    pub async fn ask_members(&self) -> Option<Reports> {
+        let surveyor = self.surveyor.borrow().clone()?;
+        let (answer, answered) = oneshot::channel();
+        surveyor.send(answer).await.ok()?;
+        answered.await.ok()
     }
 
     /// Waits until the survey is as described.

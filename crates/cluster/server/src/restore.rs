@@ -35,8 +35,8 @@ use crate::event_loops::{self, loop_dir};
 use crate::recovery::draw_log_id;
 use crate::{engines, node_identity, private_dir};
 
-/// By how much fencing tokens are raised by default. A shard that takes a million writes a second needs 11 days for so many.
-pub const TOKEN_MARGIN: u64 = 1_000_000_000_000;
+/// By how much fencing tokens are raised by default.
+pub const TOKEN_MARGIN: u64 = quorate_node::recovery::TOKEN_MARGIN;
 /// Tokens are sent as signed numbers, and must have room to rise.
 const LAST_TOKEN_MAX: u64 = 1 << 62;
 

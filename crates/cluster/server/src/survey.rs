@@ -10,13 +10,14 @@ use std::time::{Duration, Instant};
 
 use quorate_core::NodeId;
 use quorate_frontend::node_client::NodeClient;
-use quorate_frontend::vitals::{Survey, Vitals};
+use quorate_frontend::vitals::{Reports, Survey, Vitals};
 use quorate_node::error::Error;
 use quorate_node::event_loops::LoopRequest;
 use quorate_node::health::{Assessor, Health, LoopReport, NodeReport, ReplicaReport};
 use quorate_node::service::{Member, NodeResponse};
 use quorate_runtime::RpcError;
 use quorate_tls::Dialer;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
@@ -55,6 +56,9 @@ pub(crate) struct WireReplicas {
     replicas: Vec<ReplicaReport>,
     #[prost(bool, tag = "3")]
     serves_redis: bool,
+    /// Whether some of its event loops have not started.
+    #[prost(bool, tag = "4")]
+    is_partial: bool,
 }
 
 /// The answer to [`PeerRequest::Survey`].
@@ -71,22 +75,28 @@ impl Surveyor {
     /// Begins the surveys. They end when the node stops.
     pub(crate) fn start(&self) {
         self.vitals.survey.send_modify(|survey| survey.is_pending = true);
+        let (requests, requested) = mpsc::channel(1);
+        self.vitals.surveyor.send_replace(Some(requests));
+        tokio::spawn(self.clone().serve_requests(requested));
         let surveyor = self.clone();
         tokio::spawn(async move {
             if surveyor.run().await.is_err() {
                 surveyor.vitals.survey.send_modify(|survey| survey.is_pending = false);
             }
+            surveyor.vitals.surveyor.send_replace(None);
         });
     }
 
     /// The replicas in all event loops of this node.
     pub(crate) async fn own_replicas(&self) -> Result<WireReplicas, Error> {
-        let mut replicas = self.first_loop().await?.replicas;
-        for other in self.node.event_loops().running() {
+        let LoopReport { mut replicas, directory, .. } = self.first_loop().await?;
+        let others = self.node.event_loops().running();
+        let is_partial = others.len() + 1 < directory.event_loops() as usize;
+        for other in others {
             let answer = other.node.ask(request(LoopRequest::Replicas)).await;
             replicas.extend(loop_report(answer.map_err(|_| Error::Stopped)?).replicas);
         }
-        Ok(WireReplicas { node: self.me.0, replicas, serves_redis: self.serves_redis })
+        Ok(WireReplicas { node: self.me.0, replicas, serves_redis: self.serves_redis, is_partial })
     }
 
     /// The result of the last survey, for another node. A new leader passes on none of its predecessor's, which would not show
@@ -131,6 +141,21 @@ impl Surveyor {
         }
     }
 
+    /// Answers [`Vitals::ask_members`]. A replica that such an answer lacks counts as lost, so a partial one is none.
+    async fn serve_requests(self, mut requested: mpsc::Receiver<oneshot::Sender<Reports>>) {
+        while let Some(request) = requested.recv().await {
+            let Ok(members) = self.node.members(false).await else { continue };
+            let report = |(node, answer): (NodeId, Result<WireReplicas, NodeReport>)| match answer {
+                Ok(answer) if answer.is_partial => (node, NodeReport::Late),
+                Ok(answer) => (node, NodeReport::Replicas(answer.replicas)),
+                Err(report) => (node, report),
+            };
+            let answers = self.ask_each(members.members).await;
+            // The client may have gone.
+            let _ = request.send(answers.into_iter().map(report).collect());
+        }
+    }
+
     async fn first_loop(&self) -> Result<LoopReport, Error> {
         self.node.pass_on(request(LoopRequest::Replicas)).await.map(loop_report)
     }
@@ -144,12 +169,10 @@ impl Surveyor {
         Some(Survey { is_pending: false, is_own: false, health: health?, without_redis })
     }
 
-    /// The report of each member, and the members that serve no Redis clients.
-    async fn ask_all(
+    async fn ask_each(
         &self,
         members: Vec<Member>,
-        previous: &Survey,
-    ) -> (BTreeMap<NodeId, NodeReport>, BTreeSet<NodeId>) {
+    ) -> Vec<(NodeId, Result<WireReplicas, NodeReport>)> {
         let mut asked = JoinSet::new();
         for member in members {
             let surveyor = self.clone();
@@ -158,9 +181,21 @@ impl Surveyor {
                 (member.node, answer.unwrap_or(Err(NodeReport::Late)))
             });
         }
-        let (mut reports, mut without_redis) = (BTreeMap::new(), BTreeSet::new());
+        let mut answers = Vec::new();
         while let Some(answer) = asked.join_next().await {
-            let Ok((node, answer)) = answer else { continue };
+            answers.extend(answer.ok());
+        }
+        answers
+    }
+
+    /// The report of each member, and the members that serve no Redis clients.
+    async fn ask_all(
+        &self,
+        members: Vec<Member>,
+        previous: &Survey,
+    ) -> (Reports, BTreeSet<NodeId>) {
+        let (mut reports, mut without_redis) = (BTreeMap::new(), BTreeSet::new());
+        for (node, answer) in self.ask_each(members).await {
             let serves_redis = match &answer {
                 Ok(answer) => answer.serves_redis,
                 // A busy member keeps its clients.

@@ -1,0 +1,130 @@
+//! `quorate shards recover`: shards that have lost their majority go on from what is left.
+
+use clap::Args;
+use quorate_client::proto::etcdserverpb::{Member, MemberListRequest};
+use quorate_client::proto::shards::{RecoverRequest, RecoverResponse, ShardRecovery};
+use serde_json::{Value, json};
+
+use crate::endpoints::EndpointArgs;
+use crate::error::CliError;
+use crate::output::print_json;
+use crate::print;
+use crate::quoting::printable;
+use crate::shard_health::name_of;
+
+/// Let shards go on from their best replica, after their majority is lost for good
+///
+/// Without --yes, it only says what survives and what may be lost. The cluster itself must have its majority, and serves
+/// meanwhile. A recovered shard has a new id, so its old members cannot disturb it. Its fencing tokens are raised.
+#[derive(Debug, Args)]
+pub(super) struct RecoverArgs {
+    /// The shards
+    #[arg(value_name = "ID", required_unless_present = "all")]
+    ids: Vec<u32>,
+
+    /// All shards that have lost their majority
+    #[arg(long, conflicts_with = "ids")]
+    all: bool,
+
+    /// Do it; writes that only the lost members have are gone for good
+    #[arg(long)]
+    yes: bool,
+
+    /// Let a shard of which no replica is left begin empty
+    #[arg(long)]
+    allow_empty: bool,
+
+    /// Print a JSON array
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    endpoints: EndpointArgs,
+}
+
+pub(super) fn run(args: &RecoverArgs) -> Result<(), CliError> {
+    let RecoverArgs { ids, all, yes, allow_empty, json, endpoints } = args;
+    let request =
+        RecoverRequest { ids: ids.clone(), all: *all, confirm: *yes, allow_empty: *allow_empty };
+    let (answer, members) = endpoints.call(async |client| {
+        // Without the list, members are named by their ids.
+        let list = client.member_list(MemberListRequest { linearizable: false }).await;
+        let members = list.map(|list| list.members).unwrap_or_default();
+        Ok((client.recover_shards(request.clone()).await?, members))
+    })?;
+    if *json {
+        print_json(answer.shards.iter().map(as_json).collect())?;
+    } else {
+        print(&as_text(&answer, &members, *yes))?;
+    }
+    let refused = answer.shards.iter().filter(|it| !it.refusal.is_empty());
+    let refused: Vec<String> =
+        refused.map(|it| printable(&format!("shard {}: {}", it.id, it.refusal))).collect();
+    if refused.is_empty() { Ok(()) } else { Err(CliError::NotDone(refused.join("\n"))) }
+}
+
+fn as_json(shard: &ShardRecovery) -> Value {
+    json!({
+        "id": shard.id,
+        "keyspace": shard.keyspace,
+        "slots": shard.slots,
+        "lost": shard.lost,
+        "refusal": shard.refusal,
+        "new_id": shard.new_id,
+        "member": shard.member,
+        "is_empty": shard.is_empty,
+        "keys": shard.keys,
+        "unapplied_entries": shard.unapplied_entries,
+        "prepared_transactions": shard.prepared_transactions,
+        "last_token": shard.last_token,
+    })
+}
+
+fn as_text(answer: &RecoverResponse, members: &[Member], is_done: bool) -> String {
+    if answer.shards.is_empty() {
+        return "no shard needs a recovery\n".into();
+    }
+    let shards: Vec<_> = answer.shards.iter().filter(|it| it.refusal.is_empty()).collect();
+    let Some(first) = shards.first() else { return String::new() };
+    let mut lines: Vec<String> = shards.iter().flat_map(|it| describe(it, members)).collect();
+    lines.push(
+        "writes that only the lost replicas have are lost; a transaction across shards may keep only a part of its writes"
+            .into(),
+    );
+    lines.push(format!("new fencing tokens of these shards are above {}", first.last_token));
+    if !answer.is_balancing {
+        lines.push(
+            "the balancer is off, so each keeps one replica until quorate shards placement --balancer on".into(),
+        );
+    }
+    lines.push(match (is_done, shards.iter().any(|it| it.is_empty)) {
+        (true, _) => "the recovery has begun; quorate health shows when it is over".into(),
+        (false, false) => "nothing was changed; add --yes to recover".into(),
+        (false, true) => "nothing was changed; add --yes --allow-empty to recover".into(),
+    });
+    lines.iter().map(|line| printable(line) + "\n").collect()
+}
+
+fn describe(shard: &ShardRecovery, members: &[Member]) -> Vec<String> {
+    let ShardRecovery { id, keyspace, slots, keys, new_id, .. } = shard;
+    let slots = if slots.is_empty() { String::new() } else { format!(", slots {slots}") };
+    let mut lines = vec![format!("shard {id} of {keyspace}{slots}")];
+    let mut lost: Vec<String> = shard.lost.iter().map(|it| name_of(members, *it)).collect();
+    lost.sort();
+    lines.extend((!lost.is_empty()).then(|| format!("  lost replicas: {}", lost.join(", "))));
+    let member = name_of(members, shard.member);
+    lines.push(match shard.is_empty {
+        true => {
+            format!("  no replica is left: ALL ITS DATA IS LOST, and it begins empty on {member}")
+        }
+        false => format!("  goes on from {member}, with {keys} keys"),
+    });
+    let counts = [
+        ("log entries that are not counted above, and are applied too", shard.unapplied_entries),
+        ("prepared transactions, which end as they were decided", shard.prepared_transactions),
+        ("new id", u64::from(*new_id)),
+    ];
+    let counts = counts.iter().filter(|(_, count)| *count > 0);
+    lines.extend(counts.map(|(what, count)| format!("  {what}: {count}")));
+    lines
+}
