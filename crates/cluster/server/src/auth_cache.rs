@@ -4,6 +4,8 @@
 //! start of that read. A change that ends access is acknowledged only when every member has refreshed its copy, or when one lease
 //! has passed since the commit ([`crate::auth_barrier`]). From then on, no node has a valid copy without the change.
 //!
+//! The lease also keeps a member that comes back from serving the old group of a [recovered](quorate_node::recovery) shard.
+//!
 //! This needs monotonic clocks of about the same rate, and the same `--election-timeout` on all members.
 
 use std::sync::Arc;
@@ -18,6 +20,8 @@ use quorate_kv::store::AuthTable;
 use quorate_node::error::Error;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
+
+use crate::event_loops::await_recoveries;
 
 /// A lease outlasts an election in root, which takes up to two election timeouts.
 const LEASE_ELECTION_TIMEOUTS: u32 = 3;
@@ -95,6 +99,9 @@ impl AuthCache {
         let newest = (read.auth_revision, matches!(read.answer, AuthAnswer::TokenKey(Some(_))));
         if self.table().is_none_or(|table| (table.revision(), table.is_enabled()) != newest) {
             self.load().await?;
+        }
+        if !self.has_lease() {
+            await_recoveries(&self.node).await?;
         }
         self.valid_until_ms.fetch_max(valid_until.0, Ordering::Release);
         self.renewals.send_replace(());

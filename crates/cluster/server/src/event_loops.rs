@@ -16,6 +16,9 @@ use std::time::Duration;
 
 use quorate_engine::LsmEngine;
 use quorate_frontend::event_loops::{EventLoops, RunningLoop};
+use quorate_frontend::node_client::NodeClient;
+use quorate_node::directory::Directory;
+use quorate_node::error::Error as NodeError;
 use quorate_node::event_loops::{EventLoop, LoopRequest, RootState};
 use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
 use quorate_node::{self as node, DEFAULT_GROUP, Envelope, Node};
@@ -240,6 +243,27 @@ async fn keep_informed(first: Loop, other: Loop) {
         }
         tokio::time::sleep(TELL_EVERY).await;
     }
+}
+
+/// Waits until all loops know what the first one knows of recovered shards. An older directory may lead to their old groups.
+pub(crate) async fn await_recoveries(node: &NodeClient) -> Result<(), NodeError> {
+    let directory = Directory::read(node.root_state().await?.directory).unwrap_or_default();
+    if !directory.has_recovered() || directory.event_loops() == 1 {
+        return Ok(());
+    }
+    node.event_loops().started().await;
+    for other in node.event_loops().running() {
+        loop {
+            match other.node.ask(request(LoopRequest::Replicas)).await {
+                Ok(NodeResponse::Replicas(it)) if it.directory.version >= directory.version => {
+                    break;
+                }
+                Ok(_) => tokio::time::sleep(TELL_EVERY / 4).await,
+                Err(_) => return Err(NodeError::Stopped),
+            }
+        }
+    }
+    Ok(())
 }
 
 /// None if the first loop has stopped.

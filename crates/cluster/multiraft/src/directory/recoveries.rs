@@ -79,6 +79,11 @@ impl ShardEntry {
 }
 
 impl Directory {
+    /// Whether any shard was ever recovered.
+    pub fn has_recovered(&self) -> bool {
+        self.recovered.is_some()
+    }
+
     /// Whether root's leader has last found a member not to be up.
     pub(crate) fn is_unavailable(&self, node: NodeId) -> bool {
         self.unavailable.contains(&node.0)

@@ -1,8 +1,8 @@
 //! Makes the first replica of a [recovered](crate::recovery) shard, a bounded step at each tick.
 //!
-//! The old replica's state is copied into a new volume. The rest of its log is applied to the copy, because those entries may have
-//! been acknowledged. The old replica is only read, and the new one starts only when its state is durable. So after a crash or an
-//! error all of this begins again.
+//! The old replica's state is copied into a new volume. The rest of its log is applied to the copy, because those entries may
+//! have been acknowledged. The old replica is only read, and the new one starts only when its state is durable. So after a crash
+//! or an error all of this begins again.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
