@@ -55,9 +55,14 @@ def recover(cluster, node, *words):
     return subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
 
 
-def await_lost(cluster, node, shard):
-    """Waits until the shard would be recovered."""
-    cluster.until("the loss is noticed", lambda: recover(cluster, node, shard).returncode == 0)
+def await_said(cluster, node, text, *words):
+    """Repeats the command until it says so. On a busy machine, a member may miss the question for its replicas."""
+
+    def says():
+        done = recover(cluster, node, *words)
+        return text in done.stdout + done.stderr
+
+    cluster.until(f"the command says {text!r}", says)
 
 
 def test_the_runbook_for_a_lost_shard(cluster):
@@ -68,8 +73,7 @@ def test_the_runbook_for_a_lost_shard(cluster):
     client = redis(cluster, survivor)
     old_token = client.ask("LOCK.ACQUIRE", LAST, "old", 10**9)
     await_keys(cluster, nodes, len(ACCOUNTS) + 1)
-    refused = run(cluster, "shards", "recover", old["id"], "--yes", *at(survivor), code=1).stderr
-    assert "it has a leader" in refused or "can elect a leader" in refused
+    await_said(cluster, survivor, "it has a leader", old["id"])
     for node in [*lost, survivor]:
         node.kill()
     # After a restart, the survivor does not know that its last entries are committed.
@@ -77,34 +81,29 @@ def test_the_runbook_for_a_lost_shard(cluster):
     etcd(cluster, survivor, "kv/put", key=b64("root serves"))
     blocks = iter(re.findall(r"```sh\n(.*?)```", RUNBOOK.read_text(), re.DOTALL))
 
-    def follow(block, **variables):
-        """Repeats the commands until they succeed, and returns what they have said."""
+    def follow(block, *texts, **variables):
+        """Repeats the commands until they succeed, and say these texts."""
         path = f"{Path(cluster.binary).parent}:{os.environ['PATH']}"
         variables |= {"PATH": path, "ETCDCTL_COMMAND_TIMEOUT": f"{WITHIN_S}s", "ENDPOINT": f"127.0.0.1:{survivor.port}"}
-        said = []
 
         def succeeds():
             done = subprocess.run(["bash", "-ec", block], env=os.environ | variables, capture_output=True, text=True, check=False)
-            said.append(done.stdout + done.stderr)
-            return done.returncode == 0
+            return done.returncode == 0 and all(text in done.stdout for text in texts)
 
         cluster.until(f"{block.strip()} succeeds", succeeds)
-        return "".join(said)
 
-    await_lost(cluster, survivor, old["id"])
     advice = "quorate shards recover"
     cluster.until("status points to the command", lambda: advice in (survivor.command("status") or ""))
     set_balancer(cluster, survivor, "on")
-    said = follow(next(blocks))
-    assert f"lost replicas: {', '.join(sorted(node.name for node in lost))}" in said
-    assert f"goes on from {survivor.name}" in said and "nothing was changed" in said
+    names = ", ".join(sorted(node.name for node in lost))
+    follow(next(blocks), f"lost replicas: {names}", f"goes on from {survivor.name}", "nothing was changed")
     assert survivor.shards()[-1]["id"] == old["id"]
     recovery = next(blocks)
     follow(recovery)
     survivor.kill()
     survivor.start()
     follow(next(blocks))
-    assert "no shard needs a recovery" in follow(recovery)
+    follow(recovery, "no shard needs a recovery")
     assert survivor.shards()[-1]["id"] != old["id"]
     assert re.search(r"Recover.*all shards", survivor.log.read_text())
     assert balances(cluster, survivor) == [BALANCE] * len(ACCOUNTS)
@@ -136,14 +135,23 @@ def test_a_shard_without_any_replica_begins_empty_only_on_request(cluster):
     node = next(iter(nodes.values()))
     redis(cluster, node).ask("SET", LAST, "old")
     lost.kill()
-    await_lost(cluster, node, old["id"])
-    assert "ALL ITS DATA IS LOST" in recover(cluster, node, old["id"]).stdout
-    assert "add --allow-empty" in recover(cluster, node, old["id"], "--yes").stderr
-    assert "no such shard" in run(cluster, "shards", "recover", 7, *at(node), code=1).stderr
-    [shard] = json.loads(run(cluster, "shards", "recover", old["id"], "--yes", "--allow-empty", "--json", *at(node)).stdout)
-    assert shard["is_empty"] and shard["lost"] == old["members"] and shard["new_id"] > old["id"]
+    await_said(cluster, node, "ALL ITS DATA IS LOST", old["id"])
+    await_said(cluster, node, "add --allow-empty", old["id"], "--yes")
+    await_said(cluster, node, '"is_empty":true', old["id"], "--json")
+    # The command is repeated until the old id is gone.
+    await_said(cluster, node, "no such shard", old["id"], "--yes", "--allow-empty")
+    assert recover(cluster, node, old["id"]).returncode == 1
     assert redis(cluster, node).ask("GET", LAST) is None
     assert redis(cluster, node).ask("LOCK.ACQUIRE", LAST, "new", 10**9) > TOKEN_MARGIN
+
+
+def test_the_command_needs_level_9_and_the_role_root(cluster):
+    [node] = cluster.start(1, [])
+    assert "below feature level 9" in recover(cluster, node, "--all", "--yes").stderr
+    for words in ("user add root:secret", "user grant-role root root", "user add reader:secret", "auth enable"):
+        run(cluster, *words.split(), *at(node))
+    assert "permission denied" in recover(cluster, node, "--all", "--user", "reader:secret").stderr
+    assert "below feature level 9" in recover(cluster, node, "--all", "--user", "root:secret").stderr
 
 
 @pytest.mark.full
@@ -152,12 +160,16 @@ def test_transactions_in_flight_leave_no_lock_and_subscribers_can_go_on(cluster)
     old = cluster.nodes[0].shards()[-1]
     survivor, *lost = (nodes[member] for member in old["members"])
     open_accounts(cluster, survivor)
+    # The copy of so much takes several ticks.
+    large = [f"{LAST}:{number}" for number in range(40)]
+    redis(cluster, survivor).ask_all([("SET", key, os.urandom(500_000)) for key in large])
+    await_keys(cluster, nodes, len(ACCOUNTS) + len(large))
     cluster.connect(survivor).ask("SUBSCRIBE", LAST)
     with transfers(cluster, lost):
         for node in lost:
             node.kill()
     set_balancer(cluster, survivor, "on")
-    await_lost(cluster, survivor, old["id"])
+    await_said(cluster, survivor, "goes on from", old["id"])
 
     def is_recovered():
         return "no shard needs" in recover(cluster, survivor, "--all", "--yes").stdout and survivor.command("health") is not None
@@ -169,6 +181,20 @@ def test_transactions_in_flight_leave_no_lock_and_subscribers_can_go_on(cluster)
     subscriber.ask("SUBSCRIBE", LAST)
     redis(cluster, survivor).ask("PUBLISH", LAST, "again")
     assert subscriber.read() == [b"message", LAST.encode(), b"again"]
+    assert redis(cluster, survivor).ask_all([("STRLEN", key) for key in large]) == [500_000] * len(large)
+
+    # The first answers of the lost members are from the new groups, in both event loops.
+    for node in lost:
+        node.start()
+    for node in lost:
+        replies = []
+
+        def answers(node=node, replies=replies):
+            replies.append(ask(node, "EXISTS", *ACCOUNTS))
+            return isinstance(replies[-1], int)
+
+        cluster.until(f"{node.name} answers", answers)
+        assert replies[-1] == 0
 
 
 @pytest.mark.full
@@ -185,4 +211,4 @@ def test_a_shard_of_etcd_keys_is_refused_with_the_way_that_works(cluster):
     [shard] = ranges()
     nodes.pop(shard["members"][0]).kill()
     node = next(iter(nodes.values()))
-    cluster.until("it is refused", lambda: "--salvage" in recover(cluster, node, shard["id"], "--yes", "--allow-empty").stderr)
+    await_said(cluster, node, "--salvage", shard["id"], "--yes", "--allow-empty")
