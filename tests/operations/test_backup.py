@@ -309,7 +309,6 @@ def test_a_shard_without_a_replica_is_named_and_restored_empty(cluster, etcd_sha
     [victim] = [node for node in cluster.nodes if [node.member_id()] == shards[0]["members"]]
     lost = [(it["first_slot"], it["last_slot"]) for it in shards if it["members"] == shards[0]["members"]]
     survivor = next(node for node in cluster.nodes if node is not victim)
-    kept = {key for key, members in holders.items() if members == [survivor.member_id()]} if holders else set(MARKED)
     gone = {key for key, members in holders.items() if members == shards[0]["members"]}
     # Each replica has applied its last commit once it has answered.
     etcd_keys(cluster, survivor)
@@ -326,7 +325,7 @@ def test_a_shard_without_a_replica_is_named_and_restored_empty(cluster, etcd_sha
     token = client.ask("LOCK.ACQUIRE", ACCOUNTS[expected.index(None)], "new", 1000)
     assert not isinstance(token, Error) and token > TOKEN_MARGIN
     await_ranges(cluster, node, etcd_shards, replicas=1)
-    assert kept <= etcd_keys(cluster, node).keys() & MARKED.keys() <= MARKED.keys() - gone
+    assert etcd_keys(cluster, node).keys() & MARKED.keys() == MARKED.keys() - gone
     put_in_each_shard(cluster, node, "marked")
     assert MARKED.items() <= etcd_keys(cluster, node).items()
 
