@@ -53,7 +53,7 @@ struct Withheld {
 }
 
 impl Blocking {
-    fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.waiters.is_empty()
             && !self.waiters.has_changed
             && self.waiters.replies.is_empty()

@@ -76,7 +76,7 @@ impl Feeds {
         staying.map(|(name, listener)| (*name, listener.acknowledged)).collect()
     }
 
-    fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.listeners.is_empty() && self.receipts.is_empty() && self.held.is_empty()
     }
 }

@@ -219,6 +219,9 @@ impl<E: Engine> Slots<E> {
     }
 
     fn after_step(&mut self, group: GroupId, cx: &mut Context<'_>) {
+        if self.is_idle(group) {
+            return;
+        }
         self.name_listeners(group, cx);
         self.answer_waits(group);
         if self.shards.get(group).is_some_and(|it| it.state.is_retained())
@@ -227,11 +230,30 @@ impl<E: Engine> Slots<E> {
             self.create_children(cx);
         }
         self.take_answers(group, cx);
+        if self.is_idle(group) {
+            return;
+        }
         self.advance_long_reads(group, cx);
         self.advance_transactions(group, cx);
         self.advance_waiters(group, cx);
         self.begin_round(group, cx);
         self.take_answers(group, cx);
+    }
+
+    /// Whether a step has left nothing to do for a replica. Most steps of plain commands end here.
+    fn is_idle(&self, group: GroupId) -> bool {
+        self.shards.get(group).is_none_or(|replica| {
+            let state = &replica.state;
+            replica.answers.is_empty()
+                && state.transfer.is_none()
+                && !state.is_retained()
+                && state.waits.is_idle()
+                && state.feeds.is_idle()
+                && state.long_reads.is_idle()
+                && state.blocking.is_idle()
+                && state.scripts.is_idle()
+                && participant::is_idle(replica)
+        })
     }
 
     fn tick_replica(&mut self, group: GroupId, cx: &mut Context<'_>) {

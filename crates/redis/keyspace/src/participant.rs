@@ -56,6 +56,14 @@ struct HeldStep {
     ticks: u32,
 }
 
+/// Whether a replica has no lock to look after, and none to take over or to drop.
+pub(crate) fn is_idle<E: Engine>(replica: &SlotShard<E>) -> bool {
+    let state = &replica.state;
+    state.participant.term == replica.raft.is_leader().then(|| replica.raft.term())
+        && state.locks.load() == 0
+        && state.locks.ended.is_empty()
+}
+
 /// Drops the locks of an earlier term, and takes over those in the log. Returns whether the table is complete.
 pub(crate) fn knows_locks<E: Engine>(replica: &mut SlotShard<E>) -> bool {
     let term = replica.raft.is_leader().then(|| replica.raft.term());

@@ -32,6 +32,12 @@ pub(crate) struct LongReads {
     running: Option<(RequestId, Job<Result<Reply, EngineError>>)>,
 }
 
+impl LongReads {
+    pub(crate) fn is_idle(&self) -> bool {
+        self.waiting.is_empty() && self.running.is_none()
+    }
+}
+
 impl<E: Engine> SlotState<E> {
     /// Answers a read from the store. None if its answer is [replaced](SlotState::replacements).
     pub(crate) fn read(&mut self, read: &Read, raft: &Raft) -> Result<Option<Reply>, EngineError> {

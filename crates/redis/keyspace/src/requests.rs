@@ -217,7 +217,9 @@ impl<E: Engine> Slots<E> {
 
     /// Passes on the answers of a replica, except those that wait for listeners.
     pub(crate) fn take_answers(&mut self, group: GroupId, cx: &mut Context<'_>) {
-        self.shards.get_mut(group).into_iter().for_each(replace_answers);
+        let has_work = |it: &&mut SlotShard<E>| !it.answers.is_empty() || !it.state.feeds.is_idle();
+        let Some(replica) = self.shards.get_mut(group).filter(has_work) else { return };
+        replace_answers(replica);
         self.answer_feeds(group);
         let Some(replica) = self.shards.get_mut(group) else { return };
         let mut answers = std::mem::take(&mut replica.answers);

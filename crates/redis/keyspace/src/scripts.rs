@@ -54,6 +54,11 @@ pub(crate) struct Scripts {
 }
 
 impl Scripts {
+    /// Whether no request waits for a round.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.calls.is_empty() && self.writes.is_empty()
+    }
+
     /// Whether new locks may come into force: no write waits here, and the scripts that wait have had their turn.
     pub(crate) fn take_turn(&mut self) -> bool {
         (std::mem::take(&mut self.has_had_round) || self.calls.is_empty()) && self.writes.is_empty()
@@ -126,7 +131,7 @@ impl<E: Engine> Slots<E> {
         let knows_locks = self.shards.get_mut(group).is_some_and(participant::knows_locks);
         let Some(replica) = self.shards.get(group) else { return };
         let scripts = &replica.state.scripts;
-        if scripts.calls.is_empty() && scripts.writes.is_empty() {
+        if scripts.is_idle() {
             return;
         }
         if !replica.raft().is_leader() || replica.why_unusable().is_some() {

@@ -39,6 +39,11 @@ struct Wait {
 }
 
 impl Waits {
+    /// Whether no write concerns a wait.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.written.is_empty()
+    }
+
     /// Notes what a command of the log writes, if anybody waits.
     pub(crate) fn note(&mut self, command: &Command) {
         if !self.open.is_empty() && !command.is_read() {
@@ -117,11 +122,11 @@ impl<E: Engine> Slots<E> {
     /// Answers those for which there is an element now.
     pub(crate) fn answer_waits(&mut self, group: GroupId) {
         let now = self.now;
-        let Some(replica) = self.shards.get_mut(group) else { return };
-        let written = std::mem::take(&mut replica.state.waits.written);
-        if written.is_empty() {
+        let Some(replica) = self.shards.get_mut(group).filter(|it| !it.state.waits.is_idle())
+        else {
             return;
-        }
+        };
+        let written = std::mem::take(&mut replica.state.waits.written);
         let mut given = BTreeMap::<(Database, Bytes, Option<&Bytes>), i64>::new();
         let mut answered = Vec::new();
         for (place, wait) in &replica.state.waits.open {
