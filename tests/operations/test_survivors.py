@@ -10,8 +10,9 @@ from base64 import b64decode
 from pathlib import Path
 
 from clusters import FOUR_SHARDS
-from nodes import ask
+from nodes import ask, await_leaders, leader_of
 from restoring import ACCOUNTS, BALANCE, at, b64, balances, etcd, etcd_keys, redis, restore, run
+from wire import Status
 
 
 def ranges(node):
@@ -93,6 +94,31 @@ def test_recovery_joins_the_replicas_of_several_directories_and_tears_no_transac
     assert balances(cluster, first) == [BALANCE] * len(ACCOUNTS)
     first.stop()
     assert "another cluster" in run(cluster, *recover, code=1).stderr
+
+
+def test_recovery_prefers_committed_writes_to_the_longer_log_of_a_deposed_leader(cluster):
+    nodes = cluster.start(3)
+    await_leaders(nodes, 1)
+    deposed = leader_of(nodes)
+    others = [node for node in nodes if node is not deposed]
+    assert redis(cluster, deposed).ask("SET", "key", "old") == Status("OK")
+    clients = [cluster.connect(deposed) for _ in range(30)]
+    for node in others:
+        node.kill()
+    for client in clients:
+        client.send("INCR", "unacknowledged")
+        # Writes that come together would share an entry.
+        time.sleep(0.015)
+    deposed.kill()
+    for node in others:
+        node.start()
+    cluster.until("the others take a write", lambda: ask(others[0], "SET", "key", "new") == Status("OK"))
+    for node in others:
+        node.stop()
+    run(cluster, "recover", "--data-dir", data_dir(deposed), *(f"--with={data_dir(node)}" for node in others), "--yes")
+    deposed.start()
+    cluster.await_ready(deposed)
+    assert redis(cluster, deposed).ask("MGET", "key", "unacknowledged") == [b"new", None]
 
 
 def test_recovery_names_a_damaged_replica_or_log_and_keeps_the_rest(cluster):

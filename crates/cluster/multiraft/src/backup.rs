@@ -65,6 +65,9 @@ pub struct StateInfo {
     /// What the model says.
     #[prost(message, required, tag = "6")]
     pub description: Description,
+    /// The term of the last applied entry.
+    #[prost(uint64, tag = "7")]
+    pub applied_term: u64,
 }
 
 /// Which replicas are exported.
@@ -98,6 +101,13 @@ struct Reader<X: Export> {
     previous: X::Position,
     next: u64,
     _pin: Arc<()>,
+}
+
+impl StateInfo {
+    /// The order of a shard's states. An entry that a deposed leader has never committed comes before those of later terms.
+    pub fn recency(&self) -> (u64, u64) {
+        (self.applied_term, self.applied)
+    }
 }
 
 impl Exported {
@@ -171,6 +181,7 @@ where
         applied: replica.applied().0,
         bytes: replica.occupied_bytes(),
         description: replica.state.describe(),
+        applied_term: replica.raft.log().term_at(replica.applied()).map_or(0, |term| term.0),
     };
     let (start, previous) = (export.position(), export.position());
     let reader = Reader { export, start, previous, next: 0, _pin: replica.pins.clone() };

@@ -238,9 +238,18 @@ pub trait Model: StateMachine + Sized {
         Ok(())
     }
 
-    /// Whether an entry gives a part of the state to another shard. A recovery applies a survivor's log only up to such an entry.
+    /// Whether an entry may give a part of the state to another shard.
     fn is_split(_payload: &Bytes) -> bool {
         false
+    }
+
+    /// Applies such an entry for the recovery of a shard, and creates no other. Returns whether later entries concern that shard.
+    fn replay_split(
+        &mut self,
+        _entry: Committed<'_>,
+        _shard: &ShardEntry,
+    ) -> Result<bool, EngineError> {
+        Ok(false)
     }
 
     /// Whether the model is busy with an [`Event::Transfer`](crate::Event::Transfer). Changes of members wait meanwhile.

@@ -12,12 +12,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use quorate_core::{GroupId, NodeId};
-use quorate_raft::{Member, Membership, Standing};
+use quorate_raft::{Entry, Index, Member, Membership, Standing};
 
 use crate::backup::Description;
 use crate::directory::{Directory, InitialMember, KeyspaceRef, Kind, ShardEntry};
 use crate::health::{NodeReport, ReplicaReport};
 use crate::member::holders;
+use crate::router::sessions::Header;
 use crate::{FIRST_INDEX, Model, Replica};
 
 /// The feature level from which the directory may have recoveries.
@@ -57,6 +58,9 @@ pub struct Remains {
     /// The outgoing ones, during a joint change.
     #[prost(message, repeated, tag = "9")]
     pub outgoing: Vec<InitialMember>,
+    /// Whether one of the entries that it has not applied is a split.
+    #[prost(bool, tag = "10")]
+    pub has_split: bool,
 }
 
 /// What an operator asks for, and what is known of the cluster.
@@ -170,7 +174,10 @@ pub fn plan(directory: &Directory, request: Request<'_>) -> Result<Plan, &'stati
     for keyspace in directory.keyspaces() {
         for shard in keyspace.shards {
             let is_named = request.shards.contains(&shard.group());
-            if is_named || request.shards.is_empty() {
+            if is_named
+                || request.shards.is_empty()
+                || planner.depends_on_named(directory, keyspace.kind, shard)
+            {
                 planner.visit(keyspace, shard, is_named);
             }
         }
@@ -208,6 +215,11 @@ impl<M: Model> Replica<M> {
             };
             voters.map(named).collect()
         };
+        let mut unapplied = (self.applied().0 + 1..).map_while(|index| log.get(Index(index)));
+        let is_split = |entry: &Entry| {
+            let mut payload = entry.payload.clone();
+            Header::take(&mut payload).is_ok() && M::is_split(&payload)
+        };
         report.last_token = description.last_token;
         report.remains = (!report.has_leader()).then(|| Remains {
             kind: M::KIND.0.into(),
@@ -219,6 +231,7 @@ impl<M: Model> Replica<M> {
             incarnation: self.raft.incarnation(),
             voters: voters(&members.members),
             outgoing: voters(&members.outgoing),
+            has_split: unapplied.any(is_split),
         });
         report
     }
@@ -242,12 +255,12 @@ impl Leaderless<'_> {
 }
 
 impl<'a> Planner<'a> {
-    /// Decides about one shard, or about both halves if a survivor has made its planned split.
+    /// Decides about one shard, or about both halves if a survivor has its planned split.
     fn visit(&mut self, keyspace: KeyspaceRef<'_>, shard: &ShardEntry, is_named: bool) {
         let is_split = shard.plan().is_some_and(|plan| {
             self.survivors().any(|it| {
-                it.group.0 == plan.group
-                    || (it.group == shard.group() && it.remains.description.last_slot < plan.at)
+                let has_split = it.remains.has_split || it.remains.description.last_slot < plan.at;
+                it.group.0 == plan.group || (it.group == shard.group() && has_split)
             })
         });
         if !is_split || self.check_lost(keyspace.kind, shard).is_err() {
@@ -259,6 +272,13 @@ impl<'a> Planner<'a> {
                 self.decide(keyspace, &half, false);
             }
         }
+    }
+
+    /// Whether a replica of a named shard has slots of this one, because it has missed a split. A recovery deletes that replica.
+    fn depends_on_named(&self, directory: &Directory, kind: Kind, shard: &ShardEntry) -> bool {
+        let named = self.request.shards.iter().filter_map(|group| directory.shard(*group));
+        let doomed: BTreeSet<GroupId> = named.flat_map(ShardEntry::all_groups).collect();
+        kind == Kind::SLOTS && self.sources(kind, shard).any(|it| doomed.contains(&it.group))
     }
 
     fn decide(&mut self, keyspace: KeyspaceRef<'_>, shard: &ShardEntry, is_named: bool) {
@@ -322,16 +342,19 @@ impl<'a> Planner<'a> {
     fn has_majority(&self, group: GroupId) -> bool {
         let newest =
             self.survivors().filter(|it| it.group == group).max_by_key(Leaderless::recency);
+        let Some(Leaderless { remains: candidate, .. }) = newest else { return false };
+        // A damaged replica cannot lead, and still refuses its vote to a shorter log.
         let votes = |voter: &InitialMember| {
             let remains = self.report(group, NodeId(voter.node)).and_then(|it| it.remains.as_ref());
-            remains.is_some_and(|it| it.incarnation == voter.incarnation)
+            remains.is_some_and(|it| {
+                it.incarnation == voter.incarnation
+                    && (it.last_term, it.last_index) <= (candidate.last_term, candidate.last_index)
+            })
         };
         let is_won = |voters: &[InitialMember]| {
             2 * voters.iter().filter(|it| votes(it)).count() > voters.len()
         };
-        newest.is_some_and(|Leaderless { remains, .. }| {
-            is_won(&remains.voters) && (remains.outgoing.is_empty() || is_won(&remains.outgoing))
-        })
+        is_won(&candidate.voters) && (candidate.outgoing.is_empty() || is_won(&candidate.outgoing))
     }
 
     fn is_in_progress(&self, kind: Kind, shard: &ShardEntry) -> bool {

@@ -320,8 +320,10 @@ fn write_replicas(
     ShardStates { manifest, chunks, token_margin }: &ShardStates<'_>,
 ) -> Result<(), RestoreError> {
     // The highest of all shards, because the counter of a lost one is not known.
-    let highest = manifest.states.iter().map(|state| state.description.last_token).max();
-    let last_token = highest.unwrap_or(0).saturating_add(*token_margin);
+    let highest = manifest.states.iter().map(|state| state.description.last_token);
+    let last_token = highest
+        .fold(manifest.directory.last_raised_token(), u64::max)
+        .saturating_add(*token_margin);
     if last_token > LAST_TOKEN_MAX {
         return Err(RestoreError::NoTokens(*token_margin));
     }

@@ -60,7 +60,7 @@ struct Salvaged {
     upto: Revision,
     unsurveyed: VecDeque<Part>,
     parts: Vec<Part>,
-    /// The leases of all versions; none unless root is ahead of `upto`.
+    /// The leases of all versions; none unless root is ahead of some part.
     bound: Option<BTreeSet<LeaseId>>,
 }
 
@@ -133,6 +133,7 @@ pub fn salvage<E: Engine>(backup: Backup, root: &mut Root<E>, sources: &[Source]
     let (upto, memory_bytes) = (upto.max(compacted), MEMORY_BYTES / parts.len().max(1));
     let stale = parts.iter().filter(|(_, settled, _)| *settled < upto);
     let stale = stale.map(|(keys, settled, _)| (keys.clone(), *settled)).collect();
+    let is_behind = upto < newest || parts.iter().any(|(_, settled, _)| *settled < upto);
     let gaps = Gaps { lost, stale, newest: (upto < newest).then_some(newest) };
     let contents = move |root| -> Box<dyn Contents> {
         let part = |(keys, _, source): &(KeyRange, Revision, Source)| {
@@ -140,7 +141,7 @@ pub fn salvage<E: Engine>(backup: Backup, root: &mut Root<E>, sources: &[Source]
             Part { keys: keys.clone(), contents: (source.open)(wanted), next: None }
         };
         let unsurveyed = parts.iter().map(part).collect();
-        let bound = (upto < newest).then(BTreeSet::new);
+        let bound = is_behind.then(BTreeSet::new);
         Box::new(Salvaged { root, compacted, upto, unsurveyed, parts: Vec::new(), bound })
     };
     backup.salvaged(upto, gaps, Arc::new(contents))

@@ -440,6 +440,23 @@ impl<E: Engine> Model for SlotState<E> {
         take_locked_since(&mut entry).is_some() && entry.first() == Some(&SPLIT)
     }
 
+    fn replay_split(
+        &mut self,
+        entry: Committed<'_>,
+        shard: &ShardEntry,
+    ) -> Result<bool, EngineError> {
+        let Committed { mut payload, raft, index, .. } = entry;
+        match (
+            take_locked_since(&mut payload).and_then(|_| read_entry(payload)),
+            raft.snapshot_at(index),
+        ) {
+            (Some(Entry::Split(split)), Some(at)) => {
+                split.replay(&mut self.store, &at.membership, slot_range(shard.slots()))
+            }
+            _ => Ok(false),
+        }
+    }
+
     fn is_transferring(&self) -> bool {
         self.transfer.is_some()
     }

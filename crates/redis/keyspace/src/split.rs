@@ -101,6 +101,20 @@ impl Split {
         Ok(())
     }
 
+    /// As [`Split::apply`], without a copy, in the store of a shard that is recovered with these slots. Returns whether the log
+    /// goes on for them.
+    pub(crate) fn replay<E: Engine>(
+        &self,
+        store: &mut Store<E>,
+        members: &Membership,
+        slots: SlotRange,
+    ) -> Result<bool, EngineError> {
+        match parts(store, self.at).filter(|_| self.is_of(members)) {
+            Some((lower, _)) if lower.contains(slots.last) => store.own(&[lower]).map(|()| true),
+            parts => Ok(parts.is_none()),
+        }
+    }
+
     /// Whether the new shard would have the same voters as the old one has now.
     fn is_of(&self, membership: &Membership) -> bool {
         let named: Vec<NodeId> = self.members.iter().map(|member| NodeId(member.node)).collect();
@@ -309,4 +323,32 @@ fn fill<E: Engine>(engine: E, state: &mut SnapshotReader<impl View>) -> Result<E
 /// Why a shard could not begin here.
 fn not_begun(error: SnapshotError) -> EngineError {
     EngineError::Io { action: "begin", what: "a shard".into(), why: error.to_string() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_recovery_follows_the_log_beyond_a_split_unless_that_takes_its_slots()
+    -> Result<(), EngineError> {
+        let split = Split {
+            at: 100,
+            group: 1025,
+            members: vec![InitialMember { node: 1, incarnation: 0 }],
+        };
+        // The split does nothing if the voters have changed.
+        for (voter, slots, goes_on, owned) in [
+            (1, 0..=99, true, 0..=99),
+            (1, 100..=199, false, 0..=199),
+            (2, 100..=199, true, 0..=199),
+        ] {
+            let mut store = Store::in_memory();
+            store.own(&[slot_range(0..=199)])?;
+            let members = Membership::of_voters([NodeId(voter)]);
+            assert_eq!(split.replay(&mut store, &members, slot_range(slots))?, goes_on);
+            assert_eq!(store.slots(), [slot_range(owned)]);
+        }
+        Ok(())
+    }
 }

@@ -22,7 +22,7 @@ pub(super) struct Floor {
     #[prost(uint64, tag = "1")]
     first_index: u64,
     #[prost(uint64, tag = "2")]
-    last_token: u64,
+    pub(super) last_token: u64,
 }
 
 /// How the new group of a shard begins. The shard has it until that group has a leader.

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
-use quorate_core::NodeId;
+use quorate_core::{GroupId, NodeId};
 use quorate_raft::Membership;
 
 use super::{Directory, Keyspace, Kind, Placement, RANGE_GROUPS, SLOT_KEYSPACE, SLOTS, ShardEntry};
@@ -68,15 +68,26 @@ impl Directory {
     /// The slots and partitions that none of the states has, in words.
     pub fn lost(&self, states: &[StateInfo]) -> Vec<String> {
         let slots = self.pieces(states).into_iter().filter(|(_, state)| state.is_none());
-        let slots = slots.map(|(slots, _)| {
-            format!("slots {}-{} of {SLOT_KEYSPACE}", slots.start(), slots.end())
-        });
+        let slots = slots.map(|(slots, _)| in_words(&slots));
         let partitions = self.keyspaces.iter().flat_map(|keyspace| {
             let shards = keyspace.shards.iter().enumerate();
             let lost = shards.filter(|(_, shard)| state_of(shard, states).is_none());
             lost.map(|(number, _)| format!("partition {number} of {:?}", keyspace.name))
         });
         slots.chain(partitions).collect()
+    }
+
+    /// The slots for which the states have only a group that a recovery has replaced, in words.
+    pub fn replaced(&self, states: &[StateInfo]) -> Vec<String> {
+        let is_replaced = |at: usize| self.was_dropped(GroupId(states[at].group));
+        let slots =
+            self.pieces(states).into_iter().filter(|(_, state)| state.is_some_and(is_replaced));
+        slots.map(|(slots, _)| in_words(&slots)).collect()
+    }
+
+    /// The fencing token above which the last recovery of a shard has begun; 0 if there was none.
+    pub fn last_raised_token(&self) -> u64 {
+        self.recovered.map_or(0, |floor| floor.last_token)
     }
 
     /// Ranges with the same keys as some old ones, and with new groups and nodes.
@@ -110,10 +121,16 @@ impl Directory {
         let piece = |(start, end): (&u32, u32)| {
             let covering =
                 owned.clone().filter(|(first, last, _)| (*first..=*last).contains(start));
-            (*start..=end - 1, covering.max().map(|(.., at)| at))
+            // A later group has come from an earlier one, by a split or a recovery.
+            let newest = covering.max_by_key(|(first, _, at)| (states[*at].group, *first));
+            (*start..=end - 1, newest.map(|(.., at)| at))
         };
         starts.iter().zip(ends).map(piece).collect()
     }
+}
+
+fn in_words(slots: &RangeInclusive<u32>) -> String {
+    format!("slots {}-{} of {SLOT_KEYSPACE}", slots.start(), slots.end())
 }
 
 fn state_of(shard: &ShardEntry, states: &[StateInfo]) -> Option<usize> {
@@ -122,8 +139,6 @@ fn state_of(shard: &ShardEntry, states: &[StateInfo]) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_core::GroupId;
-
     use super::*;
     use crate::backup::Description;
 
@@ -150,6 +165,24 @@ mod tests {
             (8192..=16383, Some(2)),
         ];
         assert_eq!(two_shards().pieces(&states), expected);
+    }
+
+    #[test]
+    fn a_group_that_was_recovered_counts_only_where_nothing_newer_is_left()
+    -> Result<(), &'static str> {
+        let mut directory = two_shards().before_recoveries(7)?;
+        let (new, last_token) = directory
+            .begin_recovery(GroupId(1024), Default::default(), None)
+            .ok_or("there is a shard")?;
+        let directory = directory.complete_recoveries(&[new].into());
+        let states = [
+            StateInfo { group: 1024, ..state(0, 8191) },
+            StateInfo { group: new.0, ..state(0, 99) },
+        ];
+        assert_eq!(directory.pieces(&states)[..2], [(0..=99, Some(1)), (100..=8191, Some(0))]);
+        assert_eq!(directory.replaced(&states), ["slots 100-8191 of redis"]);
+        assert_eq!(directory.last_raised_token(), last_token);
+        Ok(())
     }
 
     #[test]

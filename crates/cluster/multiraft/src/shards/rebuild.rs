@@ -108,7 +108,7 @@ impl<M: Model> Shards<M> {
                 Err(error) => return self.on_unreadable(recovery, error, cx),
             },
             Phase::Replaying(_) if skips_tail => Ok(Phase::Adapting),
-            Phase::Replaying(tail) => tail.replay(&mut state),
+            Phase::Replaying(tail) => tail.replay(&mut state, shard),
             Phase::Adapting => adapt(&mut state, shard, recovery),
             Phase::Flushing(batch) => match state.poll() {
                 Ok(durable) if durable >= batch => return self.start_rebuilt(group, state, cx),
@@ -192,8 +192,12 @@ impl<M: Model> Source<M> {
 }
 
 impl Tail {
-    /// Applies entries until the storage is saturated. The log counts only up to a split, whose other half would have no group.
-    fn replay<M: Model>(mut self: Box<Self>, state: &mut M) -> Result<Phase<M>, EngineError> {
+    /// Applies entries until the storage is saturated.
+    fn replay<M: Model>(
+        mut self: Box<Self>,
+        state: &mut M,
+        shard: &ShardEntry,
+    ) -> Result<Phase<M>, EngineError> {
         let stopped = |stop| match stop {
             Stop::Storage(error) => error,
             Stop::Unknown(why) => failed(why),
@@ -205,7 +209,12 @@ impl Tail {
             if entry.origin.is_none() || header.has_expired(term, state.requires_term()) {
                 state.skip(index);
             } else if M::is_split(&payload) {
-                break;
+                if !state.replay_split(
+                    Committed { index, term, payload, id: None, raft: &self.raft },
+                    shard,
+                )? {
+                    break;
+                }
             } else {
                 let entry = Committed { index, term, payload, id: None, raft: &self.raft };
                 state.apply(entry).map_err(stopped)?;

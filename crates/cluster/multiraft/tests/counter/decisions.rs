@@ -136,6 +136,9 @@ fn a_shard_is_refused_while_it_may_go_on_by_itself_or_a_replica_may_be_unknown()
     assert_eq!(with_third(leader).refusal(SHARD), Refusal::HasLeader);
     // One that has lost its disk has no vote.
     assert_eq!(with_third(changed(third, |it| it.incarnation = 9)).recover()[0].1, 2);
+    // A damaged one votes for no shorter log.
+    let damaged = changed(replica(SHARD, ALL, (3, 81)), |it| it.has_state = false);
+    assert_eq!(with_third(damaged).recover()[0].1, 2);
     assert!(Cluster { level: LEVEL - 1, ..two_survivors().noticed() }.plan(&[]).is_err());
 }
 
@@ -170,8 +173,20 @@ fn a_split_in_flight_loses_no_slots() {
     let mut ahead = behind.clone().with(2, halves).noticed();
     assert_eq!(ahead.recover(), [(0..=99, 2, token), (100..=16_383, 2, token)]);
 
+    let logged = changed(replica(SHARD, ALL, (2, 9)), |it| it.has_split = true);
+    assert_eq!(
+        planned.with(1, [logged]).noticed().recover(),
+        [(0..=99, 1, token), (100..=16_383, 1, token)]
+    );
+
     let mut completed = behind.noticed();
     completed.directory = completed.directory.complete_split(SHARD);
+    let findings = completed.plan(&[SHARD]).expect("the level is right").findings;
+    assert_eq!(
+        findings.len(),
+        2,
+        "the replica that is to be deleted is all that the other half has"
+    );
     assert_eq!(completed.recover(), [(0..=99, 1, token), (100..=16_383, 1, token)]);
 
     let half = Cluster::new().with(1, [replica(SHARD, 0..=99, (2, 8))]).noticed();

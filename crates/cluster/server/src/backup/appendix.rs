@@ -153,7 +153,14 @@ impl Manifest {
             ));
         }
         let missing = |what| format!("no usable replica was found of {what}: that data is missing");
-        warnings.extend(self.missing().map(missing).chain(self.notes.iter().cloned()));
+        let replaced = |what| {
+            format!(
+                "{what} are as before the recovery of their shard: all later writes are missing"
+            )
+        };
+        let replaced = self.directory.replaced(&self.states).into_iter().map(replaced);
+        warnings
+            .extend(self.missing().map(missing).chain(replaced).chain(self.notes.iter().cloned()));
         warnings
     }
 

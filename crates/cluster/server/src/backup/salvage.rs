@@ -89,7 +89,7 @@ async fn sources(node: &NodeClient, before: &Backup) -> Result<Vec<Source>, Stri
 
 /// One view of each shard: the one that has applied most, of those that can be read to their end.
 async fn newest_readable(session: &Session, mut views: Vec<View>) -> Vec<View> {
-    views.sort_by_key(|view| Reverse(view.info.applied));
+    views.sort_by_key(|view| Reverse(view.info.recency()));
     let mut by_group = BTreeMap::new();
     for view in views {
         if !by_group.contains_key(&view.info.group) && is_readable(session, &view).await {

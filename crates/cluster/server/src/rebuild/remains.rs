@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use quorate_engine::EngineError;
 use quorate_node::backup::Backup;
-use quorate_node::directory::Directory;
 use quorate_node::exports::Exported;
+use quorate_node::ranges::salvage::Source;
 
 use super::replay::{Entries, Replayed};
 use super::{RebuildError, Remains};
@@ -54,7 +54,7 @@ impl Survivors {
             }
         }
         let mut exported: Vec<Exported> = nodes.iter_mut().flat_map(Replayed::export).collect();
-        exported.sort_by_key(|view| Reverse(view.info.applied));
+        exported.sort_by_key(|view| Reverse(view.info.recency()));
         let mut by_group = BTreeMap::new();
         for view in exported {
             let (group, check) =
@@ -64,7 +64,7 @@ impl Survivors {
             }
         }
         let views: Vec<Exported> = by_group.into_values().collect();
-        let root = newest_root(nodes.iter_mut().map(|node| node.salvage(sources.clone())))?;
+        let root = newest_root(&mut nodes, &sources)?;
 
         let states: Vec<_> = views.iter().map(|view| view.info).collect();
         let mut manifest = Manifest::salvaged(&root, &states);
@@ -93,18 +93,14 @@ fn is_sound(
     }
 }
 
-/// The sound replica of root that knows the latest shards and revision.
-fn newest_root(
-    roots: impl Iterator<Item = Result<Backup, RebuildError>>,
-) -> Result<Backup, RebuildError> {
-    let sound = roots.map(|root| {
-        let root = root?;
+/// The newest sound replica of root, with etcd's keys from these sources. The error is that of the first node.
+fn newest_root(nodes: &mut [Replayed], sources: &[Source]) -> Result<Backup, RebuildError> {
+    let sound = nodes.iter_mut().map(|node| {
+        let root = node.salvage(sources.to_vec())?;
         root.check_root().map_err(|error| RebuildError::Unusable(error.to_string()))?;
-        Ok(root)
+        Ok((node.root_recency(), root))
     });
-    let age = |root: &Backup| {
-        let version = Directory::read(root.directory().clone()).map_or(0, |it| it.version);
-        (version, root.gaps().newest.unwrap_or(root.revision()))
-    };
-    sound.min_by_key(|root| Reverse(root.as_ref().ok().map(age))).expect("there is a first node")
+    let newest = sound
+        .min_by_key(|found: &Result<_, RebuildError>| Reverse(found.as_ref().ok().map(|it| it.0)));
+    newest.expect("there is a first node").map(|(_, root)| root)
 }

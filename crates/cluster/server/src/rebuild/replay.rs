@@ -122,6 +122,12 @@ impl Replayed {
         }
     }
 
+    /// The term and the index of the last entry that root has applied.
+    pub(super) fn root_recency(&self) -> Option<(Option<raft::Term>, raft::Index)> {
+        let (_, root) = self.loops[0].host.state().shards().next()?;
+        Some((root.raft().log().term_at(root.applied()), root.applied()))
+    }
+
     /// The space that root's replica occupies.
     pub(super) fn root_bytes(&self) -> u64 {
         self.loops[0].host.state().shards().map(|(_, root)| root.store().size().disk_bytes).sum()
