@@ -10,7 +10,7 @@ from base64 import b64decode
 from pathlib import Path
 
 from clusters import FOUR_SHARDS
-from nodes import ask, await_leaders, leader_of
+from nodes import WITHIN_S, ask, await_leaders, leader_of
 from restoring import ACCOUNTS, BALANCE, at, b64, balances, etcd, etcd_keys, redis, restore, run
 from wire import Status
 
@@ -81,10 +81,17 @@ def test_recovery_joins_the_replicas_of_several_directories_and_tears_no_transac
     put_all(cluster, keys.values(), "new")
     # Root forgets the commit in this time, which no client can see. The recovery must be right either way.
     time.sleep(3)
-    for node in cluster.nodes:
-        node.stop()
+    third.stop()
+    said = run(cluster, "defrag", "--cluster", *at(first), code=1)
+    assert (said.stdout.count("Finished"), said.stderr.count("Failed to defragment")) == (2, 1)
+    first.stop()
+    second.stop()
+    first.arguments.append("--force-new-cluster")
+    first.start()
+    assert first.process.wait(WITHIN_S) == 1 and "has no usable replica" in first.log.read_text()
+    first.arguments.pop()
     recover = ["recover", "--data-dir", data_dir(first), "--with", data_dir(second)]
-    assert "that data is missing" in run(cluster, *recover).stdout
+    assert "add it with --with DIR" in run(cluster, *recover).stdout
     said = run(cluster, *recover, "--with", data_dir(third)).stdout
     assert "that data is missing" not in said and "lacks later writes" not in said
     assert "a replica lacks later writes" in run(cluster, *recover, "--with", stale, "--yes").stdout
@@ -113,12 +120,15 @@ def test_recovery_prefers_committed_writes_to_the_longer_log_of_a_deposed_leader
     for node in others:
         node.start()
     cluster.until("the others take a write", lambda: ask(others[0], "SET", "key", "new") == Status("OK"))
+    # After a crash, no log says that the last write is committed.
     for node in others:
-        node.stop()
+        node.kill()
     run(cluster, "recover", "--data-dir", data_dir(deposed), *(f"--with={data_dir(node)}" for node in others), "--yes")
     deposed.start()
     cluster.await_ready(deposed)
     assert redis(cluster, deposed).ask("MGET", "key", "unacknowledged") == [b"new", None]
+    others[0].start()
+    assert others[0].process.wait(WITHIN_S) == 1 and "has gone into the recovery" in others[0].log.read_text()
 
 
 def test_recovery_names_a_damaged_replica_or_log_and_keeps_the_rest(cluster):

@@ -116,7 +116,7 @@ fn missing_majority(seen: &[Seen]) -> Option<String> {
         };
         text.push_str(&format!("\n  {} at {endpoint}: {}", printable(name), printable(&how)));
     }
-    text.push_str("\nStart the others, or repair the network between them.");
+    text.push_str("\nStart the others, or repair the network between them. If they are lost for good, see `quorate recover --help`.");
     Some(text)
 }
 

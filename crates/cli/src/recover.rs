@@ -21,7 +21,8 @@ pub(crate) struct RecoverArgs {
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
 
-    /// The data directory of another stopped member, to take newer or further replicas from; may be repeated
+    /// The data directory of another stopped member, to take newer or further replicas from; may be repeated. After
+    /// --yes, no node starts on it again
     #[arg(long, value_name = "DIR")]
     with: Vec<PathBuf>,
 
@@ -41,7 +42,10 @@ pub(crate) fn run(args: RecoverArgs) -> Result<(), CliError> {
     } else if rebuild::is_unfinished(&args.data_dir) {
         vec!["a recovery of this directory was interrupted; add --yes to finish it".into()]
     } else {
-        let mut lines = describe(&rebuild::inspect(&args.data_dir, &args.with)?);
+        let remains = rebuild::inspect(&args.data_dir, &args.with)?;
+        let mut lines = describe(&remains);
+        let advice = "if the data directory of another member is left, add it with --with DIR";
+        lines.extend(remains.manifest.missing().next().map(|_| advice.into()));
         lines.push("nothing was changed; add --yes to make this node a new cluster".into());
         lines
     };
@@ -53,6 +57,16 @@ pub(crate) fn force_new_cluster(data_dir: &Path) -> Result<(), CliError> {
     let is_due = rebuild::is_unfinished(data_dir)
         || (rebuild::has_data(data_dir)? && rebuild::has_other_members(data_dir)?);
     if is_due {
+        if !rebuild::is_unfinished(data_dir)
+            && let Some(what) = rebuild::inspect(data_dir, &[])?.manifest.missing().next()
+        {
+            return Err(CliError::NotDone(format!(
+                "--force-new-cluster: this node has no usable replica of {}; nothing was changed. See what it has with quorate \
+                 recover --data-dir {}",
+                printable(&what),
+                quoting::path(data_dir)
+            )));
+        }
         for line in recover(data_dir, &[], None)? {
             tracing::warn!("--force-new-cluster: {line}");
         }

@@ -12,8 +12,8 @@ use crate::quoting::printable;
 /// How many shards one line names. JSON has all.
 const SHARDS_NAMED_MAX: usize = 12;
 
-const ADVICE: &str =
-    "start the members that are down; if they are lost for good, see quorate shards recover --all";
+const ADVICE: &str = "start the members that are down. If they are lost for good, see quorate shards recover --all; or quorate recover \
+     --help if most members are";
 
 /// The health of a cluster's shards, as one node knows it.
 #[derive(Debug, Default)]

@@ -177,12 +177,16 @@ fn as_table(seen: &[Seen], topology: &Topology) -> String {
     table::render(&header, &rows)
 }
 
+const NO_SPACE_ADVICE: &str = "a disk is full, or a keyspace is above its quota; the member's log says which. Delete keys, or give it room\n";
+
 /// What the nodes say is wrong, each thing once, a line each.
 fn complaints(seen: &[Seen]) -> String {
     let answered = seen.iter().filter_map(|seen| seen.status.as_ref().ok());
     let said: BTreeSet<&str> =
         answered.flat_map(|status| status.errors.iter().map(|said| said.trim())).collect();
-    said.iter().map(|said| printable(&in_words(said, seen)) + "\n").collect()
+    let lines = said.iter().map(|said| printable(&in_words(said, seen)) + "\n");
+    let lacks_space = said.iter().any(|said| said.ends_with("alarm:NOSPACE"));
+    lines.chain(lacks_space.then(|| NO_SPACE_ADVICE.into())).collect()
 }
 
 /// An alarm names its member in decimal, as etcd does; the table has names, and ids in hexadecimal.
@@ -314,11 +318,14 @@ mod tests {
         let said = |at: &str| seen(at, &errors);
         let lost = seen("c:3", &vec!["etcdserver: no leader".to_string()]);
         let text = complaints(&[said("a:1"), said("b:2"), lost]);
-        assert_eq!(text, "etcdserver: no leader\nalarm NOSPACE of member ff\n");
+        assert_eq!(
+            text,
+            format!("etcdserver: no leader\nalarm NOSPACE of member ff\n{NO_SPACE_ADVICE}")
+        );
         let member = Some(Member { id: 255, name: "n2".into(), ..Member::default() });
         assert_eq!(
             complaints(&[Seen { member, ..said("a:1") }]),
-            "alarm NOSPACE of member ff (n2)\n"
+            format!("alarm NOSPACE of member ff (n2)\n{NO_SPACE_ADVICE}")
         );
     }
 

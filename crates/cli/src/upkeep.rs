@@ -3,17 +3,18 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use quorate_client::Options;
 use quorate_client::proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_client::proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmType, CompactionRequest, DefragmentRequest,
 };
+use quorate_client::{ClientError, Options};
 use serde_json::{Value, json};
 
 use crate::endpoints::EndpointArgs;
 use crate::error::CliError;
 use crate::output::CallArgs;
 use crate::print;
+use crate::quoting::printable;
 
 /// A node rewrites all its data.
 const DEFRAGMENTED_WITHIN: Duration = Duration::from_secs(3600);
@@ -105,13 +106,21 @@ pub(crate) fn compact(args: CompactArgs) -> Result<(), CliError> {
 pub(crate) fn defrag(args: DefragArgs) -> Result<(), CliError> {
     args.endpoints.ask(async |nodes| {
         let timeout = args.endpoints.given_timeout().unwrap_or(DEFRAGMENTED_WITHIN);
+        let mut failures = Vec::new();
         for (name, endpoint) in nodes.each(args.cluster).await? {
-            nodes
-                .client_of(&[endpoint], Options { timeout, ..nodes.options })?
-                .defragment(DefragmentRequest {})
-                .await?;
-            print(&format!("Finished defragmenting etcd member[{name}]\n"))?;
+            let client = nodes.client_of(&[endpoint], Options { timeout, ..nodes.options })?;
+            match client.defragment(DefragmentRequest {}).await {
+                Ok(_) => print(&format!("Finished defragmenting etcd member[{name}]\n"))?,
+                Err(error) => {
+                    eprintln!("Failed to defragment etcd member[{}]", printable(&name));
+                    failures.push(error);
+                }
+            }
         }
-        Ok(())
+        match failures.len() {
+            0 => Ok(()),
+            1 => Err(failures.remove(0).into()),
+            _ => Err(ClientError::AllFailed(failures).into()),
+        }
     })
 }

@@ -8,8 +8,10 @@ use crate::quoting::printable;
 /// A line for each keyspace that has shards.
 pub(crate) fn keyspaces(manifest: &Manifest) -> Vec<String> {
     let keyspaces = manifest.keyspaces().into_iter();
-    let others = keyspaces
-        .map(|it| format!("{}: {} keys in {} shards", printable(&it.name), it.keys, it.shards));
+    let others = keyspaces.map(|it| {
+        let bound = if it.is_overcounted { "at most " } else { "" };
+        format!("{}: {bound}{} keys in {} shards", printable(&it.name), it.keys, it.shards)
+    });
     let shards = manifest.etcd_shards();
     (shards > 0).then(|| format!("etcd: {shards} shards")).into_iter().chain(others).collect()
 }

@@ -94,6 +94,11 @@ pub enum ServerError {
     /// The data directory is neither that of the old cluster nor that of the new one.
     #[error("a recovery of {0} was interrupted; finish it: quorate recover --data-dir {0} --yes")]
     RecoveryUnfinished(String),
+    /// `quorate recover --with` has taken the replicas in the data directory.
+    #[error(
+        "the data in {0} has gone into the recovery of another node; add this node to that cluster with an empty directory"
+    )]
+    Superseded(String),
     /// What the stores lie in could not be opened.
     #[error(transparent)]
     Engines(#[from] EnginesError),
@@ -176,9 +181,14 @@ pub type Serving = Pin<Box<dyn Future<Output = Result<(), ServerError>>>>;
 /// An `async fn` is compiled by each crate that awaits it, with all that it awaits. Behind a box it is compiled here, once.
 #[inline(never)]
 fn boxed(config: Config, shutdown: Pin<Box<dyn Future<Output = ()>>>) -> Serving {
+    let refuse = |refusal: fn(String) -> ServerError| {
+        Box::pin(std::future::ready(Err(refusal(config.data_dir.display().to_string()))))
+    };
     if crate::rebuild::is_unfinished(&config.data_dir) {
-        let refusal = ServerError::RecoveryUnfinished(config.data_dir.display().to_string());
-        return Box::pin(std::future::ready(Err(refusal)));
+        return refuse(ServerError::RecoveryUnfinished);
+    }
+    if crate::rebuild::is_superseded(&config.data_dir) {
+        return refuse(ServerError::Superseded);
     }
     Box::pin(run(config, shutdown))
 }

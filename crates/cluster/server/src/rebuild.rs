@@ -25,7 +25,7 @@ use crate::recovery::draw_log_id;
 use crate::restore::{RestoreError, Restored, ShardStates, TOKEN_MARGIN, restore_contents};
 use remains::Survivors;
 use replay::{Entries, Replayed};
-pub use swap::{OLD_DATA, is_unfinished};
+pub use swap::{OLD_DATA, is_superseded, is_unfinished};
 
 /// By how much the revision is raised. The old cluster may have given out later ones than this node knows.
 pub const REVISION_MARGIN: u64 = 1_000_000_000;
@@ -46,7 +46,8 @@ pub enum RebuildError {
     #[error("this node's data cannot be used: {0}; use another survivor, or restore a backup")]
     Unusable(String),
     /// A directory belongs to another cluster than the first.
-    #[error("{} holds the data of another cluster; leave it out", .0.display())]
+    #[error("{} holds the data of another cluster. If --data-dir was recovered before, its old data is in its folder {OLD_DATA}; \
+         move that folder out, and give it instead", .0.display())]
     OtherCluster(PathBuf),
     /// A log is damaged, and the caller has not agreed to go on without it.
     #[error(
@@ -119,7 +120,7 @@ pub fn inspect(data_dir: &Path, others: &[PathBuf]) -> Result<Remains, RebuildEr
     Ok(Survivors::open(data_dir, Entries::Committed, others)?.remains)
 }
 
-/// Rebuilds a directory, with the replicas in `others` too. The node keeps its peer URL unless it is given another. Returns none
+/// Rebuilds a directory, with the replicas in `others` too. No node starts on those again. The node keeps its peer URL unless it is given another. Returns none
 /// if it has only finished a rebuild that was interrupted.
 ///
 /// # Errors

@@ -50,7 +50,8 @@ pub(crate) fn node_text(error: &NodeError) -> Cow<'static, str> {
         }
         NodeError::MemberHasReplicas => {
             "the member has replicas of shards; run quorate shards drain first. A dead member needs no drain if each of its \
-             shards has a majority of live replicas that are not catching up. Until all members are upgraded, use quorate shards move"
+             shards has a majority of live replicas that are not catching up; for a shard without one, see quorate shards \
+             recover. Until all members are upgraded, use quorate shards move"
         }
         NodeError::MemberNotLearner => "can only promote a learner member",
         NodeError::LearnerNotReady => {

@@ -67,7 +67,8 @@ impl Hello {
         if theirs != cluster {
             Some(format!(
                 "it is of cluster {theirs:x}, this node of {cluster:x}; give both the same --initial-cluster and \
-                 --initial-cluster-token, or each its own ports"
+                 --initial-cluster-token, or each its own ports. After a restore or a recovery, add the old node again, with \
+                 an empty directory"
             ))
         } else if to != me {
             Some(format!(

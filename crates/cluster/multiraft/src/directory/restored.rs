@@ -85,6 +85,18 @@ impl Directory {
         slots.map(|(slots, _)| in_words(&slots)).collect()
     }
 
+    /// The places of the states that a restore takes slots from, and whether it takes only a part of one.
+    pub fn used_for_slots(&self, states: &[StateInfo]) -> (BTreeSet<usize>, bool) {
+        let pieces = self.pieces(states);
+        let used: BTreeSet<usize> = pieces.iter().filter_map(|(_, state)| *state).collect();
+        let is_overridden = |at: &usize| {
+            let owned = states[*at].description.first_slot..=states[*at].description.last_slot;
+            pieces.iter().any(|(slots, state)| owned.contains(slots.start()) && *state != Some(*at))
+        };
+        let is_overlapping = used.iter().any(is_overridden);
+        (used, is_overlapping)
+    }
+
     /// The fencing token above which the last recovery of a shard has begun; 0 if there was none.
     pub fn last_raised_token(&self) -> u64 {
         self.recovered.map_or(0, |floor| floor.last_token)
@@ -181,6 +193,8 @@ mod tests {
         ];
         assert_eq!(directory.pieces(&states)[..2], [(0..=99, Some(1)), (100..=8191, Some(0))]);
         assert_eq!(directory.replaced(&states), ["slots 100-8191 of redis"]);
+        assert_eq!(directory.used_for_slots(&states), ([0, 1].into(), true));
+        assert_eq!(directory.used_for_slots(&states[1..]), ([0].into(), false));
         assert_eq!(directory.last_raised_token(), last_token);
         Ok(())
     }

@@ -74,6 +74,8 @@ pub struct KeyspaceSummary {
     pub shards: usize,
     /// How many keys the backup has of it. Expired ones may count.
     pub keys: u64,
+    /// Whether some keys count twice, because a replica has missed a split.
+    pub is_overcounted: bool,
 }
 
 /// An appendix whose frames were found to be complete.
@@ -116,13 +118,23 @@ impl Manifest {
     /// The keyspaces other than etcd's.
     pub fn keyspaces(&self) -> Vec<KeyspaceSummary> {
         let keyspaces = self.directory.keyspaces().filter(|it| it.kind != Kind::RANGES);
+        let (used, is_overlapping) = self.directory.used_for_slots(&self.states);
         let summaries = keyspaces.map(|keyspace| {
-            let is_own = |state: &&StateInfo| match keyspace.kind {
-                Kind::SLOTS => state.kind == u32::from(Kind::SLOTS.0),
+            let is_own = |(place, state): &(usize, &StateInfo)| match keyspace.kind {
+                Kind::SLOTS => used.contains(place),
                 _ => keyspace.shards.iter().any(|shard| shard.group().0 == state.group),
             };
-            let keys = sum(self.states.iter().filter(is_own).map(|it| it.description.keys));
-            KeyspaceSummary { name: keyspace.name.into(), shards: keyspace.shards.len(), keys }
+            KeyspaceSummary {
+                name: keyspace.name.into(),
+                shards: keyspace.shards.len(),
+                keys: sum(self
+                    .states
+                    .iter()
+                    .enumerate()
+                    .filter(is_own)
+                    .map(|(_, it)| it.description.keys)),
+                is_overcounted: keyspace.kind == Kind::SLOTS && is_overlapping,
+            }
         });
         summaries.collect()
     }
@@ -165,7 +177,7 @@ impl Manifest {
     }
 
     /// The keys of which it has nothing, in words.
-    pub(crate) fn missing(&self) -> impl Iterator<Item = String> {
+    pub fn missing(&self) -> impl Iterator<Item = String> {
         self.lost_ranges.iter().cloned().chain(self.directory.lost(&self.states))
     }
 

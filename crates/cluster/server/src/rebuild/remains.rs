@@ -26,7 +26,7 @@ pub(super) struct Survivors {
 }
 
 impl Survivors {
-    /// Applies these entries in `data_dir`, and the committed ones in `others`.
+    /// Applies these entries in all directories.
     pub(super) fn open(
         data_dir: &Path,
         entries: Entries,
@@ -34,7 +34,7 @@ impl Survivors {
     ) -> Result<Self, RebuildError> {
         let mut nodes = vec![Replayed::open(data_dir, entries)?];
         for path in others {
-            let other = Replayed::open(path, Entries::Committed)?;
+            let other = Replayed::open_other(path, entries)?;
             if other.cluster != nodes[0].cluster {
                 return Err(RebuildError::OtherCluster(path.clone()));
             }
@@ -71,7 +71,8 @@ impl Survivors {
         manifest.notes.extend(notes);
         let bytes = states.iter().map(|it| it.bytes).chain(range_bytes.into_values()).sum::<u64>()
             + nodes[0].root_bytes();
-        let ((me, others), uncommitted) = (nodes[0].members(), nodes[0].uncommitted());
+        let ((me, others), uncommitted) =
+            (nodes[0].members(), nodes.iter().map(Replayed::uncommitted).sum());
         let remains = Remains { me, others, revision: root.revision(), manifest, uncommitted };
         Ok(Survivors { remains, root, views, bytes, _nodes: nodes })
     }

@@ -1,5 +1,6 @@
 //! Runs the event loops of a stopped node without peers, until their logs are applied. Nothing is sent, and no record is written.
 
+use std::io;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
@@ -41,7 +42,7 @@ pub(super) enum Entries {
     /// A damaged log is set aside, and the engines are all that is left. So it is with [`Entries::All`].
     CommittedIfSound,
     /// The last ones may have been acknowledged without this node's knowledge. They may also have been replaced, so the directory
-    /// is first [marked](swap::begin), and the node never joins its old cluster again.
+    /// is first marked, and the node never joins its old cluster again.
     All,
 }
 
@@ -67,12 +68,27 @@ struct Loop {
 struct Isolation(Option<NodeResponse>);
 
 impl Replayed {
+    /// Applies the logs of the node that is rebuilt.
     pub(super) fn open(path: &Path, entries: Entries) -> Result<Self, RebuildError> {
+        Replayed::open_marking(path, entries, swap::begin)
+    }
+
+    /// Applies the logs of another member. Its damaged log is never set aside.
+    pub(super) fn open_other(path: &Path, entries: Entries) -> Result<Self, RebuildError> {
+        let entries = if entries == Entries::All { entries } else { Entries::Committed };
+        Replayed::open_marking(path, entries, swap::supersede)
+    }
+
+    fn open_marking(
+        path: &Path,
+        entries: Entries,
+        mark: fn(&Path) -> io::Result<()>,
+    ) -> Result<Self, RebuildError> {
         let identity = data_dir::identity_at(&DiskVfs, path)?;
         let identity = identity.ok_or_else(|| RebuildError::Empty(path.into()))?;
         let data_dir = DataDir::open(&DiskVfs, path, &identity, draw_log_id())?;
         if entries == Entries::All {
-            swap::begin(path)?;
+            mark(path)?;
         }
         let raft = raft::Config::new(NodeId(identity.node_id), Vec::new());
         let config = node::Config::new(vec![DEFAULT_GROUP], raft);

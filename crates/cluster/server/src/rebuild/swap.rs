@@ -17,13 +17,26 @@ const NEW_DATA: &str = "recovering";
 const SWAPPED: &str = "recovered";
 const IDENTITY: &str = "IDENTITY";
 const LOCK: &str = "LOCK";
+/// Marks a directory whose replicas have gone into the rebuild of another.
+const SUPERSEDED: &str = "SUPERSEDED";
 /// With the folders of the event loops, these are a node's data. Other files, such as certificates, stay where they are.
-const DATA: [&str; 7] =
-    [IDENTITY, "FOUNDERS", "MEMORY_LOST", "log", "engine", "event-loops", OLD_DATA];
+const DATA: [&str; 8] =
+    [IDENTITY, SUPERSEDED, "FOUNDERS", "MEMORY_LOST", "log", "engine", "event-loops", OLD_DATA];
 
 /// Whether a rebuild of a directory has begun, and not ended.
 pub fn is_unfinished(data_dir: &Path) -> bool {
     new_data(data_dir).exists() || data_dir.join(SWAPPED).exists()
+}
+
+/// Whether a directory's replicas have gone into the rebuild of another.
+pub fn is_superseded(data_dir: &Path) -> bool {
+    data_dir.join(SUPERSEDED).exists()
+}
+
+/// Keeps the node from starting on this data again, durably.
+pub(super) fn supersede(data_dir: &Path) -> io::Result<()> {
+    File::create(data_dir.join(SUPERSEDED))?;
+    sync(data_dir)
 }
 
 pub(super) fn new_data(data_dir: &Path) -> PathBuf {
