@@ -56,7 +56,19 @@ pub fn encode_envelope(envelope: &Envelope, buffer: &mut impl BufMut) {
         .collect();
     let relays = envelope.relays.iter().map(Into::into).collect();
     let notices = envelope.notices.iter().map(Into::into).collect();
-    WireEnvelope { parts, relays, notices }.encode_raw(buffer);
+    append(&WireEnvelope { parts, relays, notices }, buffer);
+}
+
+/// Encodes a message at the end of a buffer. A short one is made on the stack: `BytesMut` needs two calls for each byte of a number.
+fn append(message: &impl prost::Message, buffer: &mut impl BufMut) {
+    const SHORT_BYTES: usize = 1024;
+    match [0; SHORT_BYTES].get_mut(..message.encoded_len()) {
+        Some(short) => {
+            message.encode_raw(&mut &mut *short);
+            buffer.put_slice(short);
+        }
+        None => message.encode_raw(buffer),
+    }
 }
 
 /// Reads an envelope; payloads share the memory of `bytes`. Parts of a kind that this version doesn't know are counted.
@@ -131,7 +143,7 @@ pub fn encode_record(record: &Record, buffer: &mut impl BufMut) {
             born: Some(*born),
         }),
     };
-    WireRecord { group: record.group.0, kind: Some(kind), born }.encode_raw(buffer);
+    append(&WireRecord { group: record.group.0, kind: Some(kind), born }, buffer);
 }
 
 /// What a state stands for, as its store keeps it.
