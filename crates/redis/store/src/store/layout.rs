@@ -2,7 +2,7 @@
 
 use std::ops::Bound;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes};
 use quorate_engine::EngineError;
 
 use super::databases::{DatabaseId, Partition};
@@ -45,9 +45,9 @@ fn prefix(slot: Slot, family: u8) -> [u8; PREFIX_BYTES] {
 
 /// Begins a key of the family `KEY` or `DEADLINE`, with room for so many more bytes. An id that is spelled out selects the
 /// next family, and follows it as a varint.
-fn partition_prefix((DatabaseId(mut id), slot): Partition, family: u8, more: usize) -> BytesMut {
+fn partition_prefix((DatabaseId(mut id), slot): Partition, family: u8, more: usize) -> Vec<u8> {
     let id_bytes = (u64::BITS - id.leading_zeros()).div_ceil(7) as usize;
-    let mut raw = BytesMut::with_capacity(PREFIX_BYTES + id_bytes + more);
+    let mut raw = Vec::with_capacity(PREFIX_BYTES + id_bytes + more);
     raw.put_slice(&prefix(slot, family + u8::from(id > 0)));
     while id > 0 {
         raw.put_u8(if id < 0x80 { id as u8 } else { id as u8 | 0x80 });
@@ -80,7 +80,7 @@ pub(super) fn value_key(id: DatabaseId, key: &[u8]) -> Bytes {
     let mut raw = partition_prefix((id, Slot::of(key)), KEY, HASH_BYTES + key.len());
     raw.put_u32(crc32c::crc32c(key));
     raw.put_slice(key);
-    raw.freeze()
+    raw.into()
 }
 
 /// Where it is noted that a key expires.
@@ -88,15 +88,15 @@ pub(super) fn deadline_key(id: DatabaseId, deadline: UnixMillis, key: &[u8]) -> 
     let mut raw = partition_prefix((id, Slot::of(key)), DEADLINE, DEADLINE_BYTES + key.len());
     raw.put_u64(deadline.0);
     raw.put_slice(key);
-    raw.freeze()
+    raw.into()
 }
 
 /// Where it is noted that nobody needs the elements of a value any more.
 pub(super) fn dropped_key(slot: Slot, id: u64) -> Bytes {
-    let mut raw = BytesMut::with_capacity(PREFIX_BYTES + ID_BYTES);
+    let mut raw = Vec::with_capacity(PREFIX_BYTES + ID_BYTES);
     raw.put_slice(&prefix(slot, DROPPED));
     raw.put_u64(id);
-    raw.freeze()
+    raw.into()
 }
 
 /// Where the bytes of a value's elements are summed up.
@@ -127,12 +127,12 @@ pub(super) const ELEMENT_PREFIX_BYTES: usize = PREFIX_BYTES + ID_BYTES + 1;
 /// Where an element is: in a family of records that its value has.
 pub(super) fn element_key(slot: Slot, id: u64, family: u8, parts: &[&[u8]]) -> Bytes {
     let length: usize = parts.iter().map(|part| part.len()).sum();
-    let mut raw = BytesMut::with_capacity(ELEMENT_PREFIX_BYTES + length);
+    let mut raw = Vec::with_capacity(ELEMENT_PREFIX_BYTES + length);
     raw.put_slice(&prefix(slot, ELEMENT));
     raw.put_u64(id);
     raw.put_u8(family);
     parts.iter().for_each(|part| raw.put_slice(part));
-    raw.freeze()
+    raw.into()
 }
 
 /// A range that holds nothing.
@@ -243,7 +243,7 @@ pub(super) fn values_from(id: DatabaseId, position: Position) -> Bounds {
     let mut start = partition_prefix((id, position.slot()), KEY, HASH_BYTES);
     let end = behind(&start);
     start.put_u32(position.hash());
-    (Bound::Included(start.freeze()), end)
+    (Bound::Included(start.into()), end)
 }
 
 /// The values whose keys have the slot and the hash of a position.
@@ -252,7 +252,7 @@ pub(super) fn values_at(id: DatabaseId, position: Position) -> Bounds {
     let Some(next) = position.hash().checked_add(1) else { return (start, end) };
     let mut end = partition_prefix((id, position.slot()), KEY, HASH_BYTES);
     end.put_u32(next);
-    (start, Bound::Excluded(end.freeze()))
+    (start, Bound::Excluded(end.into()))
 }
 
 /// The deadlines of a partition from a time on, the earliest first.
@@ -260,7 +260,7 @@ pub(super) fn deadlines_from(partition: Partition, time: UnixMillis) -> Bounds {
     let mut start = partition_prefix(partition, DEADLINE, DEADLINE_BYTES);
     let end = behind(&start);
     start.put_u64(time.0);
-    (Bound::Included(start.freeze()), end)
+    (Bound::Included(start.into()), end)
 }
 
 #[cfg(test)]
