@@ -1,0 +1,157 @@
+//! The four compressions.
+//!
+//! Decompression is as strict as the strictest consumer: a stored batch that one client cannot read would stop that client at its
+//! offset. So there must be exactly one complete stream, and nothing after it.
+
+use std::borrow::Cow;
+use std::io::{self, Read, Write};
+
+use lz4_flex::frame::{BlockSize, FrameInfo};
+use ruzstd::decoding::BlockDecodingStrategy;
+use ruzstd::encoding::CompressionLevel;
+
+use super::BatchError;
+
+/// The most that the records of a compressed batch may take. Decompression needs up to four times as much while it runs.
+///
+/// Stored batches are read under this limit too, so it may rise but never fall.
+pub const INFLATED_BYTES_MAX: usize = 32 << 20;
+
+const UNREADABLE: BatchError = BatchError::Invalid("its records cannot be decompressed");
+
+/// How a batch's records are compressed. The numbers are those of the batch's attributes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Compression {
+    /// Not at all.
+    #[default]
+    None = 0,
+    /// One gzip member.
+    Gzip = 1,
+    /// One raw block, or the framing of the Java library.
+    Snappy = 2,
+    /// One frame of independent blocks.
+    Lz4 = 3,
+    /// One frame.
+    Zstd = 4,
+}
+
+impl Compression {
+    /// All compressions.
+    pub const ALL: [Self; 5] = [Self::None, Self::Gzip, Self::Snappy, Self::Lz4, Self::Zstd];
+
+    pub(super) const fn from_code(code: i16) -> Result<Self, BatchError> {
+        match code {
+            0..=4 => Ok(Self::ALL[code as usize]),
+            _ => Err(BatchError::Invalid("its compression is unknown")),
+        }
+    }
+
+    pub(super) fn decompress(self, input: &[u8]) -> Result<Cow<'_, [u8]>, BatchError> {
+        match self {
+            Self::None => return Ok(Cow::Borrowed(input)),
+            Self::Gzip => gzip(input),
+            Self::Snappy => snappy(input),
+            Self::Lz4 => lz4(input),
+            Self::Zstd => zstd(input),
+        }
+        .map(Cow::Owned)
+    }
+
+    /// Appends the compressed `input` to `output`.
+    pub(super) fn compress(self, input: &[u8], output: &mut Vec<u8>) -> io::Result<()> {
+        match self {
+            Self::None => output.extend_from_slice(input),
+            Self::Gzip => {
+                let mut encoder =
+                    flate2::write::GzEncoder::new(output, flate2::Compression::default());
+                encoder.write_all(input)?;
+                encoder.finish()?;
+            }
+            Self::Snappy => output.extend(snap::raw::Encoder::new().compress_vec(input)?),
+            Self::Lz4 => {
+                let frame = FrameInfo::new().block_size(BlockSize::Max64KB);
+                let mut encoder = lz4_flex::frame::FrameEncoder::with_frame_info(frame, output);
+                encoder.write_all(input)?;
+                encoder.finish()?;
+            }
+            Self::Zstd => ruzstd::encoding::compress(input, output, CompressionLevel::Fastest),
+        }
+        Ok(())
+    }
+}
+
+fn read_limited(decoder: impl Read) -> Result<Vec<u8>, BatchError> {
+    let mut limited = decoder.take(INFLATED_BYTES_MAX as u64 + 1);
+    let mut output = Vec::new();
+    limited.read_to_end(&mut output).map_err(|_| UNREADABLE)?;
+    if output.len() > INFLATED_BYTES_MAX { Err(BatchError::InflatesTooFar) } else { Ok(output) }
+}
+
+fn gzip(mut input: &[u8]) -> Result<Vec<u8>, BatchError> {
+    let output = read_limited(flate2::bufread::GzDecoder::new(&mut input))?;
+    if input.is_empty() { Ok(output) } else { Err(UNREADABLE) }
+}
+
+fn lz4(input: &[u8]) -> Result<Vec<u8>, BatchError> {
+    const INDEPENDENT_BLOCKS: u8 = 1 << 5;
+    // The library takes the end of the input for the end of a frame. With these bytes after it, a frame must end by itself.
+    const GUARD: &[u8] = &[0xff; 4];
+    if !matches!(input, [0x04, 0x22, 0x4d, 0x18, flags, ..] if flags & INDEPENDENT_BLOCKS != 0) {
+        return Err(UNREADABLE);
+    }
+    let mut guarded = input.chain(GUARD);
+    let output = read_limited(lz4_flex::frame::FrameDecoder::new(&mut guarded))?;
+    let (rest, guard) = guarded.into_inner();
+    if rest.is_empty() && guard == GUARD { Ok(output) } else { Err(UNREADABLE) }
+}
+
+fn zstd(mut input: &[u8]) -> Result<Vec<u8>, BatchError> {
+    // A new decoder grows its buffer with the output, whatever window the frame declares.
+    let mut decoder = ruzstd::decoding::FrameDecoder::new();
+    decoder.init(&mut input).map_err(|_| UNREADABLE)?;
+    let strategy = BlockDecodingStrategy::UptoBytes(INFLATED_BYTES_MAX + 1);
+    let finished = decoder.decode_blocks(&mut input, strategy).map_err(|_| UNREADABLE)?;
+    if !finished || decoder.can_collect() > INFLATED_BYTES_MAX {
+        return Err(BatchError::InflatesTooFar);
+    }
+    let output = decoder.collect().unwrap_or_default();
+    let checksum = decoder.get_checksum_from_data();
+    let checksum_fits = checksum.is_none() || checksum == decoder.get_calculated_checksum();
+    let size_fits = [0, output.len() as u64].contains(&decoder.content_size());
+    if input.is_empty() && checksum_fits && size_fits { Ok(output) } else { Err(UNREADABLE) }
+}
+
+fn snappy(input: &[u8]) -> Result<Vec<u8>, BatchError> {
+    let mut output = Vec::new();
+    let Some(framed) = input.strip_prefix(b"\x82SNAPPY\0") else {
+        return snappy_block(input, &mut output).map(|()| output);
+    };
+    // Two version numbers precede the blocks.
+    let mut blocks = framed.get(8..).ok_or(UNREADABLE)?;
+    while !blocks.is_empty() {
+        let (length, rest) = blocks.split_first_chunk().ok_or(UNREADABLE)?;
+        let (block, rest) =
+            rest.split_at_checked(u32::from_be_bytes(*length) as usize).ok_or(UNREADABLE)?;
+        snappy_block(block, &mut output)?;
+        blocks = rest;
+    }
+    Ok(output)
+}
+
+fn snappy_block(block: &[u8], output: &mut Vec<u8>) -> Result<(), BatchError> {
+    // Snappy's densest element gives 64 bytes for 3, so a larger claim is false and gets no memory.
+    const RATIO_MAX: usize = 22;
+    let length = snap::raw::decompress_len(block).map_err(|_| UNREADABLE)?;
+    let start = output.len();
+    if length / RATIO_MAX > block.len() {
+        return Err(UNREADABLE);
+    }
+    if length > INFLATED_BYTES_MAX - start {
+        return Err(BatchError::InflatesTooFar);
+    }
+    output.resize(start + length, 0);
+    snap::raw::Decoder::new()
+        .decompress(block, &mut output[start..])
+        .map(drop)
+        .map_err(|_| UNREADABLE)
+}
