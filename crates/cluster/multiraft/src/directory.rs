@@ -14,6 +14,7 @@ mod ranges;
 mod records;
 mod recoveries;
 mod restored;
+mod topics;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -33,6 +34,12 @@ pub use ranges::{RANGE_GROUPS, RANGES_MAX};
 use recoveries::Floor;
 pub use recoveries::Recovery;
 pub use restored::RestoredShard;
+use topics::Registry;
+pub use topics::{
+    Broker, COORDINATOR_KEYSPACE, COORDINATORS, NewTopic, PARTITIONS_MAX, PRODUCER_ID_BLOCK,
+    SETTINGS_BYTES_MAX, TOPIC_PARTITIONS_MAX, TOPIC_PREFIX, TOPIC_REPLICAS, TopicRefusal,
+    is_topic_name,
+};
 
 /// The number of hash slots.
 pub const SLOTS: u16 = 16_384;
@@ -82,6 +89,9 @@ pub struct Directory {
     /// Where the last recovery of a shard has begun. Since level 9.
     #[prost(message, optional, tag = "11")]
     recovered: Option<Floor>,
+    /// Kafka's brokers and producer ids. Since level 9.
+    #[prost(message, optional, tag = "16")]
+    registry: Option<Registry>,
 }
 
 /// One shard.
@@ -126,6 +136,9 @@ pub struct ShardEntry {
     /// How its group begins, while it is being recovered. Since level 9.
     #[prost(message, optional, tag = "14")]
     recovery: Option<Recovery>,
+    /// What a partition of a topic adds to its terms. Since level 9.
+    #[prost(uint64, tag = "16")]
+    epoch_base: u64,
 }
 
 /// A split that is to be made.
@@ -196,6 +209,11 @@ impl Directory {
     /// Whether there is a slot keyspace.
     pub fn is_empty(&self) -> bool {
         self.shards.is_empty()
+    }
+
+    /// Whether there are slots or partitions, so that the number of event loops is fixed.
+    pub fn has_event_loops(&self) -> bool {
+        !self.shards.is_empty() || !self.keyspaces.is_empty()
     }
 
     /// The shards, in the order of their slots.

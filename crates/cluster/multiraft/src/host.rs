@@ -125,10 +125,10 @@ pub struct Host {
 }
 
 impl RootState {
-    /// Among how many event loops the slots are divided; none while no keyspace has slots.
+    /// Among how many event loops the shards are divided; none while no keyspace has slots or partitions.
     pub fn event_loops(&self) -> Option<u32> {
         let directory = Directory::read(self.directory.clone()).ok()?;
-        (!directory.is_empty()).then(|| directory.event_loops())
+        directory.has_event_loops().then(|| directory.event_loops())
     }
 
     /// Whether a node is the only voter, and has data in an event loop that no data node has.

@@ -45,7 +45,7 @@ use crate::{Config, Root};
 /// | 6 | commits that say which permissions they [need](quorate_kv::ledger::Needs) |
 /// | 7 | in the Redis keyspace: bounded entries, transactions that abort whole, exact `WATCH`, and rewinding a shard's time |
 /// | 8 | named keyspaces; directory deltas; zones; data nodes; forwarded writes in the log; leader announcements |
-/// | 9 | recovered shards; in Redis: transactions across shards, databases, a shared memory limit, and long bitmaps |
+/// | 9 | recovered shards; Kafka; in Redis: transactions across shards, databases, a shared memory limit, and long bitmaps |
 pub const LEVEL: Level = Level(9);
 
 /// The level from which on there may be a Redis keyspace.
@@ -66,13 +66,19 @@ pub const KEYSPACES: Level = Level(quorate_multiraft::LEVEL);
 /// The level that a cluster with a Redis keyspace rises to.
 pub const REDIS: Level = Level(9);
 
+/// The level from which on there may be topics, coordinators, brokers and producer ids.
+pub const KAFKA: Level = Level(9);
+
 impl<E: Engine> Root<E> {
     /// The highest level that this node knows and needs. Shards need theirs, whatever the node was told.
     fn level_wanted(&self) -> Level {
         let of_shards = match self.store().directory_version() {
             0 => Level(0),
-            _ if self.directory().is_empty() => KEYSPACES,
-            _ => REDIS,
+            _ => {
+                let directory = self.directory();
+                let of_redis = if directory.is_empty() { KEYSPACES } else { REDIS };
+                if directory.coordinators().is_empty() { of_redis } else { of_redis.max(KAFKA) }
+            }
         };
         self.config.level.min(self.config.level_needed.max(of_shards))
     }

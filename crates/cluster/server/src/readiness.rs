@@ -22,8 +22,8 @@ pub(crate) fn start(first: Loop, loops: EventLoops, vitals: Vitals, serves_redis
     vitals.missing_votes.send_replace(vec![DEFAULT_GROUP]);
     tokio::spawn(async move {
         let mut caught_up_at = None;
-        while let Some(Votes { mut missing, event_loops, .. }) = all_votes(&first, &loops).await {
-            let lacks_keyspace = missing.is_empty() && serves_redis && event_loops.is_none();
+        while let Some(Votes { mut missing, has_slots, .. }) = all_votes(&first, &loops).await {
+            let lacks_keyspace = missing.is_empty() && serves_redis && !has_slots;
             if lacks_keyspace
                 && caught_up_at.get_or_insert_with(Instant::now).elapsed() < KEYSPACE_WITHIN
             {
@@ -41,7 +41,7 @@ pub(crate) fn start(first: Loop, loops: EventLoops, vitals: Vitals, serves_redis
 
 /// None if the node has stopped.
 async fn all_votes(first: &Loop, loops: &EventLoops) -> Option<Votes> {
-    let Votes { mut missing, directory_version, event_loops } = votes(first, 0).await?;
+    let Votes { mut missing, directory_version, event_loops, has_slots } = votes(first, 0).await?;
     if event_loops > Some(1) && missing != [DEFAULT_GROUP] {
         loops.started().await;
         for other in loops.running() {
@@ -50,7 +50,7 @@ async fn all_votes(first: &Loop, loops: &EventLoops) -> Option<Votes> {
     }
     missing.sort();
     missing.dedup();
-    Some(Votes { missing, directory_version, event_loops })
+    Some(Votes { missing, directory_version, event_loops, has_slots })
 }
 
 async fn votes(event_loop: &Loop, directory_version: u64) -> Option<Votes> {

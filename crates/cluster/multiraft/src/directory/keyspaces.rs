@@ -1,9 +1,12 @@
 //! Named keyspaces. Each has a kind, which says which data model hosts its shards, and a replica count.
 
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
 use quorate_raft::Membership;
 
 use super::placement::checked_replicas;
-use super::{Directory, REPLICAS, SHARDS_MAX, ShardEntry};
+use super::{Directory, REPLICAS, SHARDS_MAX, SLOTS, ShardEntry};
 use crate::EventLoop;
 
 /// The name of the only keyspace of the kind [`Kind::SLOTS`].
@@ -11,6 +14,9 @@ pub const SLOT_KEYSPACE: &str = "redis";
 /// The name of the only keyspace of the kind [`Kind::RANGES`].
 pub const RANGE_KEYSPACE: &str = "etcd";
 const NAME_BYTES_MAX: usize = 255;
+/// By how much a restore or a recovery raises the leader epochs of a partition. The lost group may have had later terms than any
+/// that is known.
+const EPOCH_MARGIN: u64 = 1 << 20;
 
 /// Names a data model, in the directory and in messages. A number is never used again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -19,6 +25,10 @@ pub struct Kind(pub u8);
 impl Kind {
     /// The kind of the keyspace that is divided by hash slots.
     pub const SLOTS: Kind = Kind(0);
+    /// The kind of Kafka's topics.
+    pub const TOPIC: Kind = Kind(1);
+    /// The kind of the keyspace of Kafka's coordinators.
+    pub const COORDINATORS: Kind = Kind(2);
     /// The kind of the keyspace that is divided by ranges of keys.
     pub const RANGES: Kind = Kind(128);
 }
@@ -37,6 +47,15 @@ pub struct Keyspace {
     /// The shards, by their partition numbers.
     #[prost(message, repeated, tag = "4")]
     pub shards: Vec<ShardEntry>,
+    /// The id of a topic. This and what follows belongs to level 9.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub(super) id: Bytes,
+    /// The settings of a topic that differ from the defaults, by Kafka's names.
+    #[prost(btree_map = "string, string", tag = "6")]
+    pub settings: BTreeMap<String, String>,
+    /// Producers up to this id may have written to an earlier topic of the same name.
+    #[prost(uint64, tag = "7")]
+    pub producer_id_floor: u64,
 }
 
 /// Any keyspace: of slots, of ranges or of partitions.
@@ -50,6 +69,21 @@ pub struct KeyspaceRef<'a> {
     pub replicas: u32,
     /// Its live shards.
     pub shards: &'a [ShardEntry],
+}
+
+impl ShardEntry {
+    /// A partition's leader epoch is this plus Raft's term. Terms begin again after a restore or a recovery, and epochs must not.
+    pub fn epoch_base(&self) -> u64 {
+        self.epoch_base
+    }
+
+    /// The base for the group that succeeds this one, which is known to have reached a term.
+    pub(super) fn next_epoch_base(&self, kind: Kind, term: u64) -> u64 {
+        match kind {
+            Kind::TOPIC => self.epoch_base.saturating_add(term).saturating_add(EPOCH_MARGIN),
+            _ => 0,
+        }
+    }
 }
 
 impl Directory {
@@ -123,11 +157,12 @@ impl Directory {
             return Err("so many shards; a keyspace begins with 1 to 1,024");
         }
         let mut next = self.clone();
-        let shards = next.new_shards(partitions, checked_replicas(replicas)?, root);
+        let shards = next.new_partitions(partitions, checked_replicas(replicas)?, root);
         if shards.iter().any(|shard| shard.nodes.is_empty()) {
             return Err("a new shard while no member can have it");
         }
-        next.keyspaces.push(Keyspace { name: name.into(), kind: kind.0.into(), replicas, shards });
+        let (name, kind) = (name.into(), kind.0.into());
+        next.keyspaces.push(Keyspace { name, kind, replicas, shards, ..Keyspace::default() });
         next.version += 1;
         Ok(next)
     }
@@ -153,6 +188,21 @@ impl Directory {
         *count = checked_replicas(replicas)?;
         next.version += 1;
         Ok(next)
+    }
+
+    /// Empty partitions. They take turns in the event loops beside the first, so that their syncs do not delay root.
+    pub(super) fn new_partitions(
+        &mut self,
+        count: u32,
+        replicas: u32,
+        root: &Membership,
+    ) -> Vec<ShardEntry> {
+        let (mut shards, loops) = (self.new_shards(count, replicas, root), self.event_loops());
+        for shard in shards.iter_mut().filter(|_| loops > 1) {
+            let slot = (1 + shard.group % (loops - 1)) * u32::from(SLOTS) / loops;
+            (shard.first_slot, shard.last_slot) = (slot, slot);
+        }
+        shards
     }
 
     pub(super) fn replicas_or_default(&self, own: Option<u32>) -> u32 {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use quorate_core::{GroupId, NodeId};
 use quorate_raft::{Index, Snapshot, Term};
 
-use super::{Directory, InitialMember, ShardEntry, membership_of};
+use super::{Directory, InitialMember, Kind, ShardEntry, membership_of};
 use crate::recovery::TOKEN_MARGIN;
 
 /// How far apart the first indexes of successive recoveries are. No log grows by so much, so a shard's indexes never go back, and
@@ -85,7 +85,7 @@ impl Directory {
     }
 
     /// Whether root's leader has last found a member not to be up.
-    pub(crate) fn is_unavailable(&self, node: NodeId) -> bool {
+    pub fn is_unavailable(&self, node: NodeId) -> bool {
         self.unavailable.contains(&node.0)
     }
 
@@ -108,6 +108,7 @@ impl Directory {
         source: Option<GroupId>,
     ) -> Option<(GroupId, u64)> {
         let (floor, group) = (self.recovered?, self.allocate_groups(1));
+        let kind = self.partition_of(old).map_or(Kind::SLOTS, |(it, _)| Kind(it.kind as u8));
         let shard = self.placed_mut().find(|it| it.group() == old)?;
         let kept: BTreeSet<u32> = shard.all_groups().chain(source).map(|it| it.0).collect();
         let (kept, copied) = (kept.into_iter().collect(), source.map(|it| it.0));
@@ -117,6 +118,7 @@ impl Directory {
             last_slot: shard.last_slot,
             nodes: vec![member.node],
             bytes: shard.bytes,
+            epoch_base: shard.next_epoch_base(kind, 0),
             recovery: Some(Recovery { member, copied, kept, floor }),
             ..ShardEntry::default()
         };

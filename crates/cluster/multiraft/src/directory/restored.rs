@@ -11,7 +11,9 @@ use std::ops::RangeInclusive;
 use quorate_core::NodeId;
 use quorate_raft::Membership;
 
-use super::{Directory, Keyspace, Kind, Placement, RANGE_GROUPS, SLOT_KEYSPACE, SLOTS, ShardEntry};
+use super::{
+    Directory, Keyspace, Kind, Placement, RANGE_GROUPS, Registry, SLOT_KEYSPACE, SLOTS, ShardEntry,
+};
 use crate::backup::StateInfo;
 
 /// A shard of a restored cluster.
@@ -39,6 +41,7 @@ impl Directory {
             placement: self.placement.clone().map(|it| Placement { draining: Vec::new(), ..it }),
             slot_replicas: self.slot_replicas,
             range_replicas: self.range_replicas,
+            registry: self.registry.as_ref().map(Registry::restored),
             ..Directory::default()
         };
         // Ranges are placed first, so that each member gets the same share of them.
@@ -54,10 +57,12 @@ impl Directory {
             restored.push(RestoredShard { kind: Kind::SLOTS, entry, state });
         }
         for old in &self.keyspaces {
-            let mut shards = next.new_shards(old.shards.len() as u32, old.replicas, root);
+            let mut shards = next.new_partitions(old.shards.len() as u32, old.replicas, root);
             for (entry, before) in shards.iter_mut().zip(&old.shards) {
                 entry.bootstrap = None;
                 let (kind, state) = (Kind(old.kind as u8), state_of(before, states));
+                entry.epoch_base =
+                    before.next_epoch_base(kind, state.map_or(0, |at| states[at].term));
                 restored.push(RestoredShard { kind, entry: entry.clone(), state });
             }
             next.keyspaces.push(Keyspace { shards, ..old.clone() });

@@ -26,8 +26,10 @@ pub struct Votes {
     pub missing: Vec<GroupId>,
     /// The version of the directory that names the shards.
     pub directory_version: u64,
-    /// Among how many event loops the slots are divided; none while no keyspace has slots.
+    /// Among how many event loops the shards are divided; none while no keyspace has slots or partitions.
     pub event_loops: Option<u32>,
+    /// Whether there is a keyspace of slots.
+    pub has_slots: bool,
 }
 
 /// The vote of a replica that has caught up.
@@ -61,9 +63,10 @@ impl Context<'_> {
         let has_root =
             config.event_loop != EventLoop::FIRST || self.check_vote(owners, ROOT).is_some();
         let directory_version = directory.version;
-        let event_loops = (!directory.is_empty()).then(|| directory.event_loops());
+        let event_loops = directory.has_event_loops().then(|| directory.event_loops());
+        let has_slots = !directory.is_empty();
         if !has_root || directory_version < version_min {
-            return Votes { missing: vec![ROOT], directory_version, event_loops };
+            return Votes { missing: vec![ROOT], directory_version, event_loops, has_slots };
         }
         let is_here = |shard: &ShardEntry| {
             shard.is_at(config.raft.me) && directory.event_loop_of(shard) == config.event_loop
@@ -74,7 +77,7 @@ impl Context<'_> {
         let exempt = self.host.elsewhere_at_start.get_or_insert_with(|| groups(false));
         let mut missing: Vec<GroupId> = groups(true).difference(exempt).copied().collect();
         missing.retain(|group| self.check_vote(owners, *group) != Some(Vote::Counts));
-        Votes { missing, directory_version, event_loops }
+        Votes { missing, directory_version, event_loops, has_slots }
     }
 
     fn check_vote(&mut self, owners: &mut Owners<'_>, group: GroupId) -> Option<Vote> {

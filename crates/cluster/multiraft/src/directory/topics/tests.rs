@@ -1,0 +1,130 @@
+use super::*;
+use crate::EventLoop;
+use crate::backup::StateInfo;
+
+fn root(nodes: impl IntoIterator<Item = u64>) -> Membership {
+    Membership::of_voters(nodes.into_iter().map(NodeId))
+}
+
+fn topic(name: &str, partitions: u32) -> NewTopic {
+    let settings = [("retention.ms".to_owned(), "1000".to_owned())].into();
+    NewTopic { name: name.into(), partitions, replicas: TOPIC_REPLICAS, settings }
+}
+
+fn first(event_loops: u32) -> Directory {
+    Directory::default().create_coordinators(event_loops, &root(1..=3)).expect("they are new")
+}
+
+fn through_records(directory: &Directory) -> Directory {
+    let (head, records) = directory.to_records();
+    let bytes: Vec<u8> = [head].into_iter().chain(records.into_values()).flatten().collect();
+    Directory::read(bytes.into()).expect("it is valid")
+}
+
+#[test]
+fn a_topic_may_have_the_name_of_another_keyspace_and_keeps_its_id_and_settings()
+-> Result<(), TopicRefusal> {
+    let (root, mut directory) = (root(1..=3), first(1));
+    let longest = "x".repeat(NAME_BYTES_MAX);
+    for (name, id) in ["redis", "etcd", COORDINATOR_KEYSPACE, &longest].into_iter().zip(1..) {
+        directory = directory.create_topic(&topic(name, 2), [id; 16], &root)?;
+    }
+    let directory = directory.grow_topic([1; 16], 5, &root)?.delete_topic([2; 16])?;
+    assert_eq!(through_records(&directory), directory);
+    let redis = directory.topic("redis").ok_or(TopicRefusal::NotFound)?;
+    assert_eq!((redis.topic_id(), redis.shards.len()), ([1; 16], 5));
+    assert_eq!(redis.settings, topic("redis", 2).settings);
+    assert_eq!(directory.partition_of(redis.shards[4].group()), Some((redis, 4)));
+    assert_eq!(directory.coordinators().len(), COORDINATORS as usize);
+    assert!(directory.topic("etcd").is_none() && directory.is_empty());
+    Ok(())
+}
+
+#[test]
+fn invalid_changes_of_topics_are_refused() -> Result<(), TopicRefusal> {
+    let root = root(1..=3);
+    let mut directory = first(1).create_topic(&topic("a", 2), [1; 16], &root)?;
+    let large = [("a".to_owned(), "b".repeat(SETTINGS_BYTES_MAX))].into();
+    for (new, expected) in [
+        (topic("a", 1), TopicRefusal::Exists),
+        (topic("a/b", 1), TopicRefusal::InvalidName),
+        (topic("..", 1), TopicRefusal::InvalidName),
+        (topic("b", 0), TopicRefusal::InvalidPartitions),
+        (topic("b", u32::MAX), TopicRefusal::InvalidPartitions),
+        (NewTopic { replicas: 0, ..topic("b", 1) }, TopicRefusal::InvalidReplicas),
+        (NewTopic { settings: large, ..topic("b", 1) }, TopicRefusal::SettingsTooLarge),
+    ] {
+        assert_eq!(directory.create_topic(&new, [2; 16], &root), Err(expected));
+    }
+    assert_eq!(directory.grow_topic([1; 16], 2, &root), Err(TopicRefusal::InvalidPartitions));
+    assert_eq!(directory.delete_topic([0; 16]), Err(TopicRefusal::NotFound));
+    for (name, id) in [("b", 2), ("c", 3), ("d", 4)] {
+        directory = directory.create_topic(&topic(name, TOPIC_PARTITIONS_MAX), [id; 16], &root)?;
+    }
+    let one_too_many =
+        directory.create_topic(&topic("e", TOPIC_PARTITIONS_MAX - 1), [5; 16], &root);
+    assert_eq!(one_too_many, Err(TopicRefusal::TooManyPartitions));
+    Ok(())
+}
+
+#[test]
+fn small_topics_spread_their_leaders_and_avoid_the_event_loop_of_root() -> Result<(), TopicRefusal>
+{
+    let mut directory = first(3);
+    for (name, id) in ["a", "b", "c"].into_iter().zip(1..) {
+        directory = directory.create_topic(&topic(name, 1), [id; 16], &root(1..=3))?;
+    }
+    let partitions = || directory.topics().flat_map(|topic| &topic.shards);
+    assert!(partitions().map(|it| it.leader).eq([Some(2), Some(3), Some(1)]));
+    assert!(partitions().map(|it| directory.event_loop_of(it)).eq([1, 2, 1].map(EventLoop)));
+    Ok(())
+}
+
+#[test]
+fn a_broker_keeps_its_id_and_no_id_is_used_twice() {
+    let register = |directory: Directory, node, port, root: &Membership| {
+        directory.register_broker(NodeId(node), ("h", port), root).expect("something changes")
+    };
+    let (before, after) = (root([70, 80]), root([70, 90]));
+    let directory = register(register(first(1), 70, 1, &before), 80, 2, &before);
+    assert_eq!(directory.register_broker(NodeId(70), ("h", 1), &before), None);
+    let directory = register(register(directory, 70, 5, &after), 90, 3, &after);
+    let brokers = directory.brokers().iter().map(|it| (it.id, it.node, it.port));
+    assert!(brokers.eq([(1, 70, 5), (3, 90, 3)]));
+}
+
+#[test]
+fn producer_ids_repeat_neither_with_wrong_clocks_nor_after_restores() {
+    const NOW: u64 = 1_800_000_000_000;
+    let (backup, one) = first(1).take_producer_ids(NOW);
+    assert!(backup.take_producer_ids(0).1.start >= one.end);
+    assert!(backup.take_producer_ids(u64::MAX).1.end < i64::MAX as u64 / 2);
+    let later = backup.take_producer_ids(NOW + 86_400_000).1;
+    let restored = backup.restored(&[], &root(4..=6)).0;
+    assert!(restored.take_producer_ids(0).1.start >= later.end);
+    let [once, twice] = [NOW + 10, NOW + 20].map(|now| restored.take_producer_ids(now).1);
+    assert!(twice.start >= once.end, "the same backup was restored twice");
+}
+
+#[test]
+fn a_topic_knows_which_producers_may_have_written_to_a_deleted_one() -> Result<(), TopicRefusal> {
+    let root = root(1..=3);
+    let (directory, ids) =
+        first(1).create_topic(&topic("a", 1), [1; 16], &root)?.take_producer_ids(5);
+    let directory =
+        directory.delete_topic([1; 16])?.create_topic(&topic("a", 1), [2; 16], &root)?;
+    assert_eq!(directory.topic("a").map(|it| it.producer_id_floor), Some(ids.end - 1));
+    Ok(())
+}
+
+#[test]
+fn a_restored_topic_has_its_id_and_higher_leader_epochs() -> Result<(), TopicRefusal> {
+    let old = first(1).create_topic(&topic("a", 1), [1; 16], &root(1..=3))?;
+    let group = old.topics().map(|topic| topic.shards[0].group).sum();
+    let state = StateInfo { group, kind: Kind::TOPIC.0.into(), term: 7, ..StateInfo::default() };
+    let new = old.restored(&[state], &root(4..=6)).0;
+    let restored = new.topic("a").ok_or(TopicRefusal::NotFound)?;
+    assert_eq!((restored.topic_id(), &restored.settings), ([1; 16], &topic("a", 1).settings));
+    assert!(restored.shards[0].epoch_base() > 7);
+    Ok(())
+}
