@@ -4,6 +4,7 @@
 
 pub(crate) mod flags;
 pub(crate) mod foreign;
+mod kafka;
 mod logging;
 pub(crate) mod numbers;
 #[cfg(test)]
@@ -182,6 +183,9 @@ pub(crate) struct ServeArgs {
     #[arg(long, value_name = "BYTES", env = "QUORATE_REDIS_CACHE_BYTES")]
     redis_cache_bytes: Option<u64>,
 
+    #[command(flatten)]
+    kafka: kafka::KafkaFlags,
+
     /// How many operations a block of a transaction may have
     #[arg(long, value_name = "N", env = "QUORATE_MAX_TXN_OPS")]
     #[arg(default_value_t = Settings::default().max_txn_ops)]
@@ -326,6 +330,12 @@ impl ServeArgs {
             redis_port_offset: self.redis_port_offset,
             redis_shards: self.redis_shards,
             redis_cache_bytes: self.redis_cache_bytes,
+            kafka: self.kafka.kafka,
+            kafka_port_offset: self.kafka.kafka_port_offset,
+            kafka_listen: self.kafka.kafka_listen.clone(),
+            kafka_advertise: self.kafka.kafka_advertise.clone(),
+            kafka_partitions: self.kafka.kafka_partitions,
+            kafka_auto_create_topics: self.kafka.kafka_auto_create_topics,
             shards: self.shards,
             event_loops: self.event_loops,
             zone: self.zone.clone().unwrap_or_default(),

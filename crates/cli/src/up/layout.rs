@@ -36,6 +36,11 @@ pub(crate) struct Layout {
     pub(crate) redis: bool,
     /// `--redis-port-offset` of all nodes, once it is chosen.
     pub(crate) redis_port_offset: Option<u16>,
+    /// Whether the nodes serve the Kafka API. A file of an earlier release does not say, and its cluster stays without.
+    #[serde(default)]
+    pub(crate) kafka: bool,
+    /// `--kafka-port-offset` of all nodes, once it is chosen.
+    pub(crate) kafka_port_offset: Option<u16>,
     /// One per node, in order.
     pub(crate) members: Vec<Member>,
 }
@@ -173,6 +178,8 @@ impl Layout {
             token: TOKEN.into(),
             redis: true,
             redis_port_offset: None,
+            kafka: base_port == DEFAULT_BASE_PORT,
+            kafka_port_offset: None,
             members,
         })
     }
@@ -185,6 +192,11 @@ impl Layout {
     /// A node's port for plain Redis clients, if the cluster serves them. Cluster clients use the next port.
     pub(crate) fn redis_port(&self, member: &Member) -> Option<u16> {
         member.client_port.checked_add(self.redis_port_offset.filter(|_| self.redis)?)
+    }
+
+    /// A node's port for Kafka clients, if the cluster serves them.
+    pub(crate) fn kafka_port(&self, member: &Member) -> Option<u16> {
+        member.client_port.checked_add(self.kafka_port_offset.filter(|_| self.kafka)?)
     }
 
     /// What `--initial-cluster` says.

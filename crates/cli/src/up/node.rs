@@ -185,6 +185,10 @@ fn arguments(layout: &Layout, member: &Member, cluster: &Path) -> Vec<std::ffi::
     arguments.extend(
         layout.redis_port_offset.map(|offset| format!("--redis-port-offset={offset}").into()),
     );
+    arguments.push(format!("--kafka={}", layout.kafka).into());
+    arguments.extend(
+        layout.kafka_port_offset.map(|offset| format!("--kafka-port-offset={offset}").into()),
+    );
     arguments.push("--exit-with-stdin".into());
     arguments
 }

@@ -74,7 +74,7 @@ pub(super) fn shards_argument() -> Option<String> {
 }
 
 /// The value of a flag, or else of its variable, as `serve` would read it.
-fn setting<T>(
+pub(super) fn setting<T>(
     flag: Option<T>,
     name: &str,
     expected: &str,

@@ -10,6 +10,7 @@
 //! | [`memory_budget`] | limits the memory of requests that have not arrived whole |
 //! | [`password`] | hashes and checks passwords |
 //! | [`access`] | checks that a user may send a request that names no keys |
+//! | [`users`] | logs a connection in, and tells when its access ends |
 //! | [`plain_http`] | builds HTTP responses |
 //! | [`node_client`] | asks the node for one user |
 //! | [`backups`] | asks the server for a backup of all keyspaces |
@@ -42,5 +43,6 @@ pub mod replicas;
 pub mod request_stats;
 pub mod store_readers;
 pub mod subscription;
+pub mod users;
 pub mod vitals;
 pub mod watch_server;

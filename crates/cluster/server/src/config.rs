@@ -28,6 +28,7 @@ use quorate_storage::vfs::DiskVfs;
 mod addresses;
 mod error;
 mod identity;
+mod kafka;
 mod limits;
 mod members;
 mod pages;
@@ -39,6 +40,7 @@ mod tests;
 
 pub use error::ConfigError;
 pub use identity::{Beginning, cluster_id, member_id};
+pub use kafka::KafkaConfig;
 pub use limits::{AuthToken, AutoCompaction, BadValue, read_duration};
 pub use tls::{SelfSigned, TlsConfig, TlsFault, TlsSettings};
 pub use url::{HttpUrl, UrlFault};
@@ -126,6 +128,18 @@ pub struct Settings {
     pub redis_shards: usize,
     /// `--redis-cache-bytes`
     pub redis_cache_bytes: Option<u64>,
+    /// `--kafka`
+    pub kafka: bool,
+    /// `--kafka-port-offset`
+    pub kafka_port_offset: u16,
+    /// `--kafka-listen`; beside the ports for clients unless given.
+    pub kafka_listen: Option<String>,
+    /// `--kafka-advertise`
+    pub kafka_advertise: Option<String>,
+    /// `--kafka-partitions`
+    pub kafka_partitions: usize,
+    /// `--kafka-auto-create-topics`
+    pub kafka_auto_create_topics: bool,
     /// `--shards`
     pub shards: usize,
     /// `--event-loops`
@@ -197,6 +211,12 @@ impl Default for Settings {
             redis_port_offset: 4000,
             redis_shards: 1,
             redis_cache_bytes: None,
+            kafka: false,
+            kafka_port_offset: 9092 - 2379,
+            kafka_listen: None,
+            kafka_advertise: None,
+            kafka_partitions: 1,
+            kafka_auto_create_topics: true,
             shards: 0,
             event_loops: 1,
             max_txn_ops: 128,
@@ -285,6 +305,8 @@ pub struct Config {
     pub listen_redis: Vec<[Listener; 2]>,
     /// How far these ports are above those for clients. It is the same at all nodes, so that each knows the ports of the others.
     pub redis_port_offset: u16,
+    /// The Kafka API, if the node serves it.
+    pub kafka: Option<KafkaConfig>,
     /// With how many shards etcd's keyspace begins, if it has none yet; 0 leaves its keys in root.
     pub shards: u32,
     /// With how many shards the hash keyspace begins, if this node creates it.
@@ -403,7 +425,6 @@ impl Config {
         let taken: &[_] = &[taken[0], taken[1], ("listen-client-http-urls", &http[..])];
         let metrics = more("listen-metrics-urls", &settings.listen_metrics_urls, taken)?;
         let listen_redis = redis_listeners(&settings, &listen_client)?;
-        listen_client.extend(http);
 
         let data_dir = settings.data_dir();
         let mut warnings = pages::warnings(&settings);
@@ -412,6 +433,8 @@ impl Config {
             &settings.listen_client_urls,
             &mut warnings,
         )?;
+        let kafka = kafka::read(&settings, &listen_client, &advertise_client_urls, &mut warnings)?;
+        listen_client.extend(http);
         let client_tls = client_side(&settings)?.plan(&settings, &data_dir, &mut warnings)?;
         let peer_tls = peer_side(&settings)?.plan(&settings, &data_dir, &mut warnings)?;
         let times = limits::Times::read(&settings)?;
@@ -438,6 +461,7 @@ impl Config {
             listen_metrics: metrics,
             listen_redis,
             redis_port_offset: settings.redis_port_offset,
+            kafka,
             shards: limits::count_or_none("shards", settings.shards, RANGES_MAX)?,
             redis_shards: limits::count("redis-shards", settings.redis_shards, SHARDS_MAX)?,
             redis_cache_bytes: settings.redis_cache_bytes,

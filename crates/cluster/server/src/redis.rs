@@ -29,7 +29,7 @@ use tokio::task::JoinSet;
 
 use crate::auth_cache::AuthCache;
 use crate::config::{Config, HttpUrl, redis_ports};
-use crate::redis_users::NodeUsers;
+use crate::node_users::NodeUsers;
 use crate::shard_log::ShardLog;
 use crate::{redis_audit, zones};
 
@@ -63,7 +63,7 @@ pub(crate) fn serve(
     });
     let loops = client.event_loops().clone();
     let passwords = Passwords::new(config.bcrypt_cost);
-    let users = Arc::new(NodeUsers { cache: auth.clone(), passwords });
+    let users = Arc::new(NodeUsers { cache: auth.clone(), passwords, roles: &["root", "redis"] });
     tokio::spawn(auth.clone().keep_fresh());
     let (looks, looked) = watch::channel(());
     tokio::spawn(keep_up(keyspace.clone(), auth, me, looks));

@@ -5,6 +5,7 @@ use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 
+pub use quorate_frontend::users::{LoggingIn, Login, Users, Waiting};
 use quorate_redis::extended::BEFORE_UPGRADE;
 use quorate_redis::script::Cancellation;
 use quorate_redis::{Command, Reply, Slot, SlotRange};
@@ -13,9 +14,6 @@ use thiserror::Error;
 
 /// A future that may be sent to another thread.
 pub type Asking<'a, T> = Pin<Box<dyn Future<Output = Result<T, Unavailable>> + Send + 'a>>;
-
-/// A wait that may be sent to another thread.
-pub type Waiting<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
 
 /// The shards of the Redis API.
 pub trait Keyspace: Send + Sync + 'static {
@@ -41,36 +39,6 @@ pub trait Keyspace: Send + Sync + 'static {
 
     /// The shards and members, as far as this node knows. It may be old.
     fn topology(&self) -> Arc<Topology>;
-}
-
-/// This node's copy of the users. `version` and `has_lease` are called for each command, and must be cheap.
-pub trait Users: Send + Sync + 'static {
-    /// A login, if this is the password of that user, and the user may use the keyspace. `AUTH` without a name means `default`.
-    fn log_in(&self, name: String, password: String) -> Asking<'_, Option<Login>>;
-
-    /// Whether a client with this login, or without one, may use the keyspace.
-    fn permits(&self, login: Option<&Login>) -> bool;
-
-    /// Rises whenever an answer of [`Users::permits`] may have changed.
-    fn version(&self) -> u64;
-
-    /// Waits for a version above this one.
-    fn changed(&self, version: u64) -> Waiting<'_>;
-
-    /// Whether the copy is known to have every acknowledged revocation. No data is served without this lease.
-    fn has_lease(&self) -> bool;
-
-    /// Waits until the copy has its lease.
-    fn leased(&self) -> Waiting<'_>;
-}
-
-/// A successful check of a password.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Login {
-    /// The user's name.
-    pub user: String,
-    /// The revision of the users at the check. It tells the user from a later one with the same name.
-    pub revision: u64,
 }
 
 /// Why a shard gave no reply.

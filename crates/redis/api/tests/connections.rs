@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_api_redis::keyspace::{
-    Asking, Login, Member, MemberId, Shard, Topology, Unavailable, Users, Waiting,
+    Asking, LoggingIn, Login, Member, MemberId, Shard, Topology, Unavailable, Users, Waiting,
 };
 use quorate_api_redis::memory::MemoryKeyspace;
 use quorate_api_redis::{Config, Keyspace, Port, Service, serve};
@@ -164,7 +164,7 @@ struct OneUser {
 }
 
 impl Users for OneUser {
-    fn log_in(&self, user: String, password: String) -> Asking<'_, Option<Login>> {
+    fn log_in(&self, user: String, password: String) -> LoggingIn<'_> {
         let is_right = user == "ann" && password == "secret";
         Box::pin(async move { Ok(is_right.then_some(Login { user, revision: 1 })) })
     }

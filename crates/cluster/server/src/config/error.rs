@@ -45,6 +45,26 @@ pub enum ConfigError {
         /// How far above it the others would be.
         offset: u16,
     },
+    /// There is no port for the Kafka API beside a port for clients.
+    #[error(
+        "--kafka-port-offset {offset}: there is no port so far above {port}, which is for clients; give --kafka-listen"
+    )]
+    NoKafkaPort {
+        /// The port for clients.
+        port: u16,
+        /// How far above it the other would be.
+        offset: u16,
+    },
+    /// An address of the Kafka API that cannot be listened on, or not be connected to.
+    #[error(
+        "--{flag} {value:?}: write HOST:PORT, as in 10.0.0.1:9092; a node listens on an IP, and cannot advertise 0.0.0.0"
+    )]
+    KafkaAddress {
+        /// Where it is.
+        flag: &'static str,
+        /// As it was written.
+        value: String,
+    },
     /// A name that could not be written in `--initial-cluster`.
     #[error("--name {name:?}: a name must not be empty nor contain '=', ',' or white space")]
     BadName {

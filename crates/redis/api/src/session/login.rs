@@ -11,6 +11,7 @@ use crate::answer::{self, REDIS_VERSION};
 use crate::output::Output;
 use crate::parse::words::integer;
 use crate::port::Port;
+use crate::keyspace::Unavailable;
 use crate::resp::value::{ErrorText, Resp, Value};
 
 const WRONG: &str = "WRONGPASS invalid username-password pair or user is disabled.";
@@ -58,7 +59,7 @@ async fn log_in(session: &mut Session, user: &[u8], password: &[u8]) -> Option<V
             );
             Some(Value::error(WRONG))
         }
-        Err(error) => Some(answer::unavailable(&error)),
+        Err(error) => Some(answer::unavailable(&Unavailable::NotDone(error.to_string()))),
     }
 }
 

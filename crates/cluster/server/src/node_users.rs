@@ -1,20 +1,19 @@
-//! The database's users, as the Redis API asks for them.
+//! The database's users, as the Redis API and the Kafka API ask for them.
 
 use std::sync::Arc;
 
-use quorate_api_redis::keyspace::{Asking, Login, Unavailable, Users, Waiting};
 use quorate_frontend::password::Passwords;
+use quorate_frontend::users::{LoggingIn, Login, Users, Waiting};
 use quorate_kv::auth::{AuthAnswer, AuthQuery, Principal};
 use quorate_node::error::Error;
 
 use crate::auth_cache::AuthCache;
 
-/// The roles whose users may use the Redis API.
-const ROLES: [&str; 2] = ["root", "redis"];
-
 pub(crate) struct NodeUsers {
     pub(crate) cache: Arc<AuthCache>,
     pub(crate) passwords: Passwords,
+    /// The roles whose users may use the API.
+    pub(crate) roles: &'static [&'static str],
 }
 
 impl NodeUsers {
@@ -36,16 +35,15 @@ impl NodeUsers {
 }
 
 impl Users for NodeUsers {
-    fn log_in(&self, name: String, password: String) -> Asking<'_, Option<Login>> {
-        let not_done = |error: Error| Unavailable::NotDone(error.to_string());
-        Box::pin(async move { self.check(name, password).await.map_err(not_done) })
+    fn log_in(&self, name: String, password: String) -> LoggingIn<'_> {
+        Box::pin(self.check(name, password))
     }
 
     fn permits(&self, login: Option<&Login>) -> bool {
         let Some(table) = self.cache.table() else { return false };
         let has_role = |Login { user, revision }: &Login| {
             let principal = Principal { user: user.clone(), checked_at: Some(*revision) };
-            ROLES.iter().any(|role| table.has_role(&principal, role))
+            self.roles.iter().any(|role| table.has_role(&principal, role))
         };
         !table.is_enabled() || login.is_some_and(has_role)
     }

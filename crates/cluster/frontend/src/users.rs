@@ -1,0 +1,146 @@
+//! The cluster's users, for protocols whose clients log in once for each connection.
+//!
+//! A connection may stay open for long after its login. So its [`Admission`] is checked for each request, and tells when it
+//! ends. While the users do not change, a check takes no lock.
+
+use std::future::pending;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use quorate_node::error::Error;
+use tokio::time::timeout;
+
+/// How long a request waits for the node's lease on the users.
+const LEASE_WITHIN: Duration = Duration::from_secs(5);
+/// Differs from every version of the users.
+const UNCHECKED: u64 = u64::MAX;
+
+/// A wait that may be sent to another thread.
+pub type Waiting<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
+
+/// The check of a password. After an error, the client may try again.
+pub type LoggingIn<'a> = Pin<Box<dyn Future<Output = Result<Option<Login>, Error>> + Send + 'a>>;
+
+/// This node's copy of the users, as one API sees it. `version` and `has_lease` are called for each request, and must be cheap.
+pub trait Users: Send + Sync + 'static {
+    /// A login, if this is the password of that user, and the user may use the API.
+    fn log_in(&self, name: String, password: String) -> LoggingIn<'_>;
+
+    /// Whether a client with this login, or without one, may use the API.
+    fn permits(&self, login: Option<&Login>) -> bool;
+
+    /// Rises whenever an answer of [`Users::permits`] may have changed.
+    fn version(&self) -> u64;
+
+    /// Waits for a version above this one.
+    fn changed(&self, version: u64) -> Waiting<'_>;
+
+    /// Whether the copy is known to have every acknowledged revocation. No data is served without this lease.
+    fn has_lease(&self) -> bool;
+
+    /// Waits until the copy has its lease.
+    fn leased(&self) -> Waiting<'_>;
+}
+
+/// A successful check of a password.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Login {
+    /// The user's name.
+    pub user: String,
+    /// The revision of the users at the check. It tells the user from a later one with the same name.
+    pub revision: u64,
+}
+
+/// Why a connection may not use data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Denial {
+    /// The node's copy of the users may be out of date.
+    #[error("this node cannot confirm access with a majority of the members")]
+    NoLease,
+    /// The users do not permit the connection.
+    #[error("the connection's access was revoked")]
+    Revoked,
+}
+
+/// One connection's right to use an API.
+pub struct Admission {
+    users: Option<Arc<dyn Users>>,
+    login: Mutex<Option<Login>>,
+    /// The version of the users that last permitted the login.
+    permitted_at: AtomicU64,
+}
+
+impl Admission {
+    /// For a connection that has not logged in. Without `users`, it need not.
+    pub fn new(users: Option<Arc<dyn Users>>) -> Self {
+        Admission { users, login: Mutex::new(None), permitted_at: AtomicU64::new(UNCHECKED) }
+    }
+
+    /// The connection's login.
+    pub fn login(&self) -> MutexGuard<'_, Option<Login>> {
+        self.login.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Replaces the login.
+    pub fn set_login(&self, login: Option<Login>) {
+        *self.login() = login;
+        self.permitted_at.store(UNCHECKED, Ordering::Relaxed);
+    }
+
+    /// Whether the users that this node knows permit the connection. They may be out of date.
+    #[inline]
+    pub fn is_permitted(&self) -> bool {
+        let Some(users) = &self.users else { return true };
+        let version = users.version();
+        if self.permitted_at.load(Ordering::Relaxed) == version {
+            return true;
+        }
+        let is_permitted = users.permits(self.login().as_ref());
+        if is_permitted {
+            self.permitted_at.store(version, Ordering::Relaxed);
+        }
+        is_permitted
+    }
+
+    /// Whether the connection may read and write data now.
+    #[inline]
+    pub fn is_confirmed(&self) -> bool {
+        // The lease comes first: a renewal between the two checks may bring other users.
+        self.users.as_ref().is_none_or(|users| users.has_lease()) && self.is_permitted()
+    }
+
+    /// As [`Admission::is_confirmed`], but waits for the node's lease if that has expired.
+    ///
+    /// # Errors
+    /// See [`Denial`].
+    pub async fn confirm(&self) -> Result<(), Denial> {
+        if let Some(users) = self.users.as_ref().filter(|users| !users.has_lease()) {
+            timeout(LEASE_WITHIN, users.leased()).await.map_err(|_| Denial::NoLease)?;
+        }
+        if self.is_permitted() { Ok(()) } else { Err(Denial::Revoked) }
+    }
+
+    /// Ends when the users have changed since this call.
+    pub fn next_change(&self) -> impl Future<Output = ()> + Send + use<> {
+        let known = self.users.clone().map(|users| (users.version(), users));
+        async move {
+            match known {
+                Some((version, users)) => users.changed(version).await,
+                None => pending().await,
+            }
+        }
+    }
+
+    /// Ends when the connection is not permitted.
+    pub async fn revoked(&self) {
+        loop {
+            let change = self.next_change();
+            if !self.is_permitted() {
+                return;
+            }
+            change.await;
+        }
+    }
+}
