@@ -1,0 +1,237 @@
+//! What a shard is asked. Commands are written to the log, so a tag is never used again.
+
+use bytes::Bytes;
+
+use crate::shard_of;
+
+/// A command with its shard.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Request {
+    /// The shard, by its place among the coordinators.
+    pub shard: u32,
+    /// The group's id. It is empty for [`Command::List`].
+    pub group: String,
+    /// The command.
+    pub command: Command,
+}
+
+impl Request {
+    /// A command for a group.
+    pub fn new(group: impl Into<String>, command: Command) -> Self {
+        let group = group.into();
+        Request { shard: shard_of(&group), group, command }
+    }
+
+    /// Lists the groups of a shard.
+    pub fn list(shard: u32) -> Self {
+        Request { shard, group: String::new(), command: Command::List(()) }
+    }
+}
+
+/// What can be done with a group. Each command may also get [`Reply::Refused`](crate::Reply::Refused).
+#[derive(Clone, PartialEq, Eq, prost::Oneof)]
+pub enum Command {
+    /// Joins the next generation. The reply is `Joined`, or `Pending` and then [`Command::AwaitJoin`] follows.
+    #[prost(message, tag = "1")]
+    Join(Box<Join>),
+    /// Asks for the assignment, and the group's leader gives all. The reply is `Assigned`, or `Pending` and then
+    /// [`Command::AwaitAssignment`] follows.
+    #[prost(message, tag = "2")]
+    Sync(Sync),
+    /// Removes members. The reply is `Outcomes`.
+    #[prost(message, tag = "3")]
+    Leave(Leave),
+    /// Stores offsets, all or none. The reply is `Done`.
+    #[prost(message, tag = "4")]
+    Commit(Commit),
+    /// Deletes offsets. The reply is `Outcomes`.
+    #[prost(message, tag = "5")]
+    DeleteOffsets(DeleteOffsets),
+    /// Deletes an empty group with its offsets. The reply is `Done`.
+    #[prost(message, tag = "6")]
+    Delete(()),
+    /// Renews a session. The reply is `Done`.
+    #[prost(message, tag = "7")]
+    Heartbeat(Membership),
+    /// Waits up to a second for the next generation. The reply is `Joined` or `Pending`. After
+    /// `REBALANCE_IN_PROGRESS` the member has missed a generation, and must join again.
+    #[prost(message, tag = "8")]
+    AwaitJoin(Identity),
+    /// Waits up to a second for the assignment. The reply is `Assigned` or `Pending`.
+    #[prost(message, tag = "9")]
+    AwaitAssignment(Membership),
+    /// Reads offsets. The reply is `Offsets`.
+    #[prost(message, tag = "10")]
+    Fetch(Fetch),
+    /// The reply is `Description`.
+    #[prost(message, tag = "11")]
+    Describe(()),
+    /// The reply is `Listing`.
+    #[prost(message, tag = "12")]
+    List(()),
+}
+
+/// Names a member.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Identity {
+    /// The id that the coordinator gave it; empty if it has none yet.
+    #[prost(string, tag = "1")]
+    pub member: String,
+    /// The `group.instance.id` of a static member.
+    #[prost(string, optional, tag = "2")]
+    pub instance: Option<String>,
+}
+
+/// A member in a generation.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Membership {
+    /// The member.
+    #[prost(message, required, tag = "1")]
+    pub who: Identity,
+    /// The generation that it knows.
+    #[prost(int32, tag = "2")]
+    pub generation: i32,
+}
+
+/// An assignment strategy that a member supports.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Protocol {
+    /// Its name.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// Opaque bytes for the group's leader.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub metadata: Bytes,
+}
+
+/// See [`Command::Join`].
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Join {
+    /// The member. A new one has an id that was never used.
+    #[prost(message, required, tag = "1")]
+    pub who: Identity,
+    /// Whether the client does not know that id yet.
+    #[prost(bool, tag = "2")]
+    pub is_new: bool,
+    /// Whether a new dynamic member gets `MEMBER_ID_REQUIRED`, and joins again with its id.
+    #[prost(bool, tag = "3")]
+    pub confirms_id: bool,
+    /// Whether the client can be told that it leads and must not assign.
+    #[prost(bool, tag = "4")]
+    pub can_skip_assignment: bool,
+    /// The client's name for itself.
+    #[prost(string, tag = "5")]
+    pub client_id: String,
+    /// The client's address.
+    #[prost(string, tag = "6")]
+    pub client_host: String,
+    /// After how long a silent member is removed.
+    #[prost(uint32, tag = "7")]
+    pub session_timeout_ms: u32,
+    /// How long a rebalance waits for the member.
+    #[prost(uint32, tag = "8")]
+    pub rebalance_timeout_ms: u32,
+    /// What the group is for, such as `consumer` or `connect`.
+    #[prost(string, tag = "9")]
+    pub protocol_type: String,
+    /// The member's protocols, the preferred one first.
+    #[prost(message, repeated, tag = "10")]
+    pub protocols: Vec<Protocol>,
+}
+
+/// One member's part of the work.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Assignment {
+    /// The member's id.
+    #[prost(string, tag = "1")]
+    pub member: String,
+    /// Opaque bytes for it.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub assignment: Bytes,
+}
+
+/// See [`Command::Sync`].
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Sync {
+    /// The member.
+    #[prost(message, required, tag = "1")]
+    pub membership: Membership,
+    /// The protocol type that it expects.
+    #[prost(string, optional, tag = "2")]
+    pub protocol_type: Option<String>,
+    /// The protocol that it expects.
+    #[prost(string, optional, tag = "3")]
+    pub protocol: Option<String>,
+    /// They count only if the member is the group's leader.
+    #[prost(message, repeated, tag = "4")]
+    pub assignments: Vec<Assignment>,
+}
+
+/// See [`Command::Leave`].
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Leave {
+    /// The members. A static one needs no member id.
+    #[prost(message, repeated, tag = "1")]
+    pub members: Vec<Identity>,
+}
+
+/// Names a partition.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
+pub struct Partition {
+    /// The topic's name.
+    #[prost(string, tag = "1")]
+    pub topic: String,
+    /// The partition's number.
+    #[prost(int32, tag = "2")]
+    pub index: i32,
+}
+
+/// A committed offset.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Offset {
+    /// The partition.
+    #[prost(message, required, tag = "1")]
+    pub partition: Partition,
+    /// The id that the topic had. The offset does not count for a later topic of the same name.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub topic_id: Bytes,
+    /// The next offset to read.
+    #[prost(int64, tag = "3")]
+    pub offset: i64,
+    /// The leader epoch of the last record that was read, or -1.
+    #[prost(sint32, tag = "4")]
+    pub leader_epoch: i32,
+    /// The client's note.
+    #[prost(string, tag = "5")]
+    pub metadata: String,
+}
+
+/// See [`Command::Commit`].
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Commit {
+    /// The member. With a negative generation, anybody may commit for a group without members.
+    #[prost(message, required, tag = "1")]
+    pub membership: Membership,
+    /// The offsets.
+    #[prost(message, repeated, tag = "2")]
+    pub offsets: Vec<Offset>,
+    /// Replaces [`Options::offsets_retention`](crate::Options::offsets_retention), and counts from the commit.
+    #[prost(uint64, optional, tag = "3")]
+    pub retention_ms: Option<u64>,
+}
+
+/// See [`Command::DeleteOffsets`].
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct DeleteOffsets {
+    /// The partitions.
+    #[prost(message, repeated, tag = "1")]
+    pub partitions: Vec<Partition>,
+}
+
+/// See [`Command::Fetch`].
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Fetch {
+    /// The topics whose offsets are read. Without any, all are read.
+    #[prost(string, repeated, tag = "1")]
+    pub topics: Vec<String>,
+}

@@ -1,0 +1,316 @@
+//! The replicas of one event loop, and what their leaders do beside applying entries.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use quorate_core::{GroupId, RequestId};
+use quorate_engine::Engine;
+use quorate_multiraft::router::{Access, Origin, Replies};
+use quorate_multiraft::{
+    Config, Context, Event, Failure, Fill, Model, Replica, Shards, Volumes, first_marker,
+};
+use quorate_raft::Term;
+
+use crate::entry::{self, Entry};
+use crate::table::Table;
+use crate::timers::Timers;
+use crate::{Client, Command, GroupState, Reply, Request, limits};
+
+/// For how long a leader holds a request that waits for a rebalance. The sender then asks again, which renews the session.
+const HOLD_MS: u64 = 1_000;
+/// The most requests that a shard holds. Further ones are refused.
+const HELD_MAX: usize = 65_536;
+/// Kafka's default `offsets.retention.check.interval.ms`.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(600);
+
+/// The replica of a shard.
+pub type GroupShard<E> = Replica<GroupState<E>>;
+
+/// The settings of leaders. Nodes may differ in them.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// How long the first rebalance of an empty group waits after each new member.
+    pub initial_rebalance_delay: Duration,
+    /// How long unused offsets are kept.
+    pub offsets_retention: Duration,
+}
+
+/// The coordinators of one event loop.
+pub struct Coordinators<E: Engine> {
+    /// The replicas.
+    pub shards: Shards<GroupState<E>>,
+    options: Options,
+    leaders: BTreeMap<GroupId, Leader>,
+    /// The requests that wait for a read index, and are held if they are still pending then.
+    awaiting: BTreeMap<RequestId, (GroupId, Request)>,
+    last_tick: u64,
+}
+
+/// The memory of a leader that has applied all entries of earlier terms.
+struct Leader {
+    term: Term,
+    /// The shard's time.
+    now_ms: u64,
+    timers: Timers,
+    /// By their groups, the requests that wait for a rebalance, with the times until which they are held.
+    held: BTreeMap<String, Vec<(RequestId, Request, u64)>>,
+    held_count: usize,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Options {
+            initial_rebalance_delay: Duration::from_millis(500),
+            offsets_retention: Duration::from_secs(7 * 24 * 3600),
+        }
+    }
+}
+
+impl Options {
+    pub(crate) fn sweep_interval_ms(&self) -> u64 {
+        SWEEP_INTERVAL.min(self.offsets_retention).as_millis() as u64
+    }
+}
+
+impl<E: Engine> Coordinators<E> {
+    /// Begins without replicas.
+    pub fn new(config: Config, options: Options, volumes: Volumes<E>) -> Self {
+        let mutants = config.mutants();
+        let shards = Shards::new(config, mutants, volumes);
+        Coordinators {
+            shards,
+            options,
+            leaders: BTreeMap::new(),
+            awaiting: BTreeMap::new(),
+            last_tick: 0,
+        }
+    }
+
+    /// Sends a request to its shard. [`Coordinators::run`] gives exactly one answer for it.
+    pub fn send(&mut self, id: RequestId, request: Request, cx: &mut Context<'_>) {
+        let timeout = self.shards.config().raft.request_timeout + Duration::from_millis(HOLD_MS);
+        self.shards.send(Client { id, shard: request.shard }, request, timeout, cx);
+    }
+
+    /// Handles events until a request has its answer. At the end of each step it is called until it returns none.
+    pub fn run(&mut self, cx: &mut Context<'_>) -> Option<(RequestId, Result<Reply, Failure>)> {
+        if !self.leaders.is_empty() && self.last_tick != self.shards.ticks() {
+            self.tick(cx);
+        }
+        loop {
+            match self.shards.next_event(cx)? {
+                Event::Wanted { group, initial_members } => {
+                    let fill = initial_members.map(|members| -> Fill<E> {
+                        Box::new(move |engine| Table::bootstrap(engine, &first_marker(members)))
+                    });
+                    // After an error the event comes again.
+                    self.shards.create(group, fill, cx).ok();
+                }
+                Event::Request { group, origin, command } => self.serve(group, origin, command, cx),
+                Event::Stepped(shard) => self.after_step(shard, cx),
+                Event::Finished(client, result) => return Some((client.id, result)),
+                Event::Transfer(shard, to) => {
+                    self.shards.with(shard, cx, |replica, cx| replica.transfer_leadership(to, cx));
+                }
+                Event::Tick(_) => {}
+            }
+        }
+    }
+
+    fn serve(
+        &mut self,
+        shard: GroupId,
+        origin: Origin<()>,
+        request: Request,
+        cx: &mut Context<'_>,
+    ) {
+        if let (Some(leader), Some(member)) =
+            (self.leaders.get_mut(&shard), sender(&request.command))
+        {
+            leader.timers.renew(&request.group, member, leader.now_ms);
+        }
+        if let Some(answer) = self.answer_from_memory(shard, &request) {
+            return self.shards.answer(shard, origin, answer, cx);
+        }
+        if GroupState::<E>::access(&request) == Access::Write {
+            let Request { group, command, .. } = request;
+            return self.propose(
+                shard,
+                origin,
+                Entry { group, command: Some(command), ..Entry::default() },
+                cx,
+            );
+        }
+        let id = self.shards.accept(shard, origin);
+        if matches!(request.command, Command::AwaitJoin(_) | Command::AwaitAssignment(_)) {
+            self.awaiting.insert(id, (shard, request.clone()));
+        }
+        self.shards.read(shard, id, request, cx);
+    }
+
+    /// The answer to a request that needs neither the log nor a majority.
+    fn answer_from_memory(
+        &self,
+        shard: GroupId,
+        request: &Request,
+    ) -> Option<Result<Reply, Failure>> {
+        if let Err(refusal) = limits::check(request) {
+            return Some(Ok(Reply::Refused(refusal)));
+        }
+        let replica = self.shards.get(shard)?;
+        let store = &replica.state.store;
+        match &request.command {
+            // A deposed leader may wrongly agree, but must not refuse: the member would join again, and cause a rebalance.
+            Command::Heartbeat(membership) if self.leaders.contains_key(&shard) => {
+                store.group(&request.group).heartbeat(membership).ok().map(Ok)
+            }
+            // The groups that exist go on, so that their topics can be read and then deleted.
+            Command::Join(_) | Command::Commit(_)
+                if replica.is_full() && !store.groups.contains_key(&request.group) =>
+            {
+                Some(Err(if replica.has_caught_up() {
+                    Failure::NoSpace
+                } else {
+                    Failure::Unavailable
+                }))
+            }
+            Command::Commit(commit) if store.mutants.has("fences_only_before_proposing") => {
+                store.may_commit(&request.group, commit).err().map(|it| Ok(Reply::Refused(it)))
+            }
+            Command::Fetch(_) if store.mutants.has("fetches_offsets_without_read_index") => {
+                Some(store.read(request).map_err(Failure::Storage))
+            }
+            _ => None,
+        }
+    }
+
+    fn propose(&mut self, shard: GroupId, origin: Origin<()>, entry: Entry, cx: &mut Context<'_>) {
+        let now_ms = self.leaders.get(&shard).map_or(0, |leader| leader.now_ms);
+        let id = self.shards.accept(shard, origin);
+        self.shards.propose(
+            shard,
+            id,
+            entry::encode(&Entry { now_ms, ..entry }),
+            Replies::Applied,
+            cx,
+        );
+    }
+
+    fn after_step(&mut self, shard: GroupId, cx: &mut Context<'_>) {
+        self.follow_leadership(shard, cx);
+        let Some(replica) = self.shards.get_mut(shard) else { return };
+        let (answers, store) = (std::mem::take(&mut replica.answers), &mut replica.state.store);
+        let changed = store.changed.as_mut().map(std::mem::take).unwrap_or_default();
+        let mut due = BTreeSet::new();
+        if let Some(leader) = self.leaders.get_mut(&shard) {
+            for id in changed {
+                leader.timers.follow(&id, store.group(&id), leader.now_ms, &self.options);
+                due.insert(id);
+            }
+        }
+        for (id, mut answer) in answers {
+            if let (Some((_, request)), Ok(Reply::Pending(()))) =
+                (self.awaiting.remove(&id), &answer)
+            {
+                match self.leaders.get_mut(&shard) {
+                    Some(leader) if leader.held_count < HELD_MAX => {
+                        leader.held_count += 1;
+                        let held = leader.held.entry(request.group.clone()).or_default();
+                        held.push((id, request, leader.now_ms + HOLD_MS));
+                        continue;
+                    }
+                    Some(_) => answer = Err(Failure::Overloaded),
+                    None => answer = Err(Failure::Unavailable),
+                }
+            }
+            self.shards.finish(id, answer, cx);
+        }
+        due.iter().for_each(|group| self.release(shard, group, cx));
+    }
+
+    /// Starts the timers of a new leader, and stops those of a former one. The router takes its held requests to the next.
+    fn follow_leadership(&mut self, shard: GroupId, cx: &mut Context<'_>) {
+        let leads = self.shards.can_serve(shard, Access::Read);
+        let replica = self.shards.get_mut(shard);
+        let term =
+            replica.as_ref().filter(|it| leads && it.has_caught_up()).map(|it| it.raft.term());
+        if self.leaders.get(&shard).map(|leader| leader.term) == term {
+            return;
+        }
+        let former = self.leaders.remove(&shard);
+        if let Some(store) = replica.map(|it| &mut it.state.store) {
+            store.changed = term.map(|_| BTreeSet::new());
+            if let Some(term) = term {
+                let (now_ms, timers) = (store.now_ms, Timers::start(store, &self.options));
+                self.leaders.insert(
+                    shard,
+                    Leader { term, now_ms, timers, held: BTreeMap::new(), held_count: 0 },
+                );
+            }
+        }
+        for (id, ..) in former.into_iter().flat_map(|it| it.held.into_values()).flatten() {
+            self.shards.finish(id, Err(Failure::Unavailable), cx);
+        }
+    }
+
+    /// Answers the held requests of a group that are decided, or have waited long enough. Each has had its read index.
+    fn release(&mut self, shard: GroupId, group: &str, cx: &mut Context<'_>) {
+        let Some(leader) = self.leaders.get_mut(&shard) else { return };
+        let Some((group, mut held)) = leader.held.remove_entry(group) else { return };
+        held.retain(|(id, request, until_ms)| {
+            let answer = match self.shards.get(shard) {
+                Some(replica) => replica.state.store.read(request).map_err(Failure::Storage),
+                None => Err(Failure::Unavailable),
+            };
+            let stays = answer == Ok(Reply::Pending(())) && leader.now_ms < *until_ms;
+            if !stays {
+                leader.held_count -= 1;
+                self.shards.finish(*id, answer, cx);
+            }
+            stays
+        });
+        if !held.is_empty() {
+            leader.held.insert(group, held);
+        }
+    }
+
+    fn tick(&mut self, cx: &mut Context<'_>) {
+        self.last_tick = self.shards.ticks();
+        let tick_ms = self.shards.config().tick_interval.as_millis() as u64;
+        for shard in self.leaders.keys().copied().collect::<Vec<_>>() {
+            self.follow_leadership(shard, cx);
+            let (Some(leader), Some(replica)) =
+                (self.leaders.get_mut(&shard), self.shards.get(shard))
+            else {
+                continue;
+            };
+            leader.now_ms += tick_ms;
+            let timeouts = leader.timers.due(&replica.state.store, leader.now_ms, &self.options);
+            let overdue = leader.held.iter().filter(|(_, held)| {
+                held.first().is_some_and(|(.., until_ms)| *until_ms <= leader.now_ms)
+            });
+            for group in overdue.map(|(group, _)| group.clone()).collect::<Vec<_>>() {
+                self.release(shard, &group, cx);
+            }
+            for (group, timeout) in timeouts {
+                let entry = Entry { group, timeout: Some(timeout), ..Entry::default() };
+                self.propose(shard, Origin::Own(()), entry, cx);
+            }
+        }
+        // A replica that was removed has answered none of its reads.
+        self.awaiting.retain(|_, (shard, _)| self.shards.get(*shard).is_some());
+    }
+}
+
+/// The member that has sent a command.
+fn sender(command: &Command) -> Option<&str> {
+    let who = match command {
+        Command::Join(join) => &join.who,
+        Command::AwaitJoin(who) => who,
+        Command::Sync(sync) => &sync.membership.who,
+        Command::Commit(commit) => &commit.membership.who,
+        Command::Heartbeat(membership) | Command::AwaitAssignment(membership) => &membership.who,
+        _ => return None,
+    };
+    Some(&who.member)
+}

@@ -1,0 +1,105 @@
+//! How large groups may be. Replicas check these limits when they apply an entry, so a change needs a feature level.
+
+use std::ops::RangeInclusive;
+
+use crate::{Command, Identity, Join, Partition, Refusal, Request};
+
+/// The longest id of a group, a member or an instance, and the longest name of a client, a protocol or a topic.
+pub const NAME_BYTES_MAX: usize = 1024;
+/// The most members of a group, with the ids that are reserved for new ones.
+pub const MEMBERS_MAX: usize = 1000;
+/// The most protocols of a member.
+pub const PROTOCOLS_MAX: usize = 32;
+/// The most bytes in the protocols of a member.
+pub const METADATA_BYTES_MAX: usize = 1 << 20;
+/// The most bytes in the members of a group, with their metadata and assignments.
+pub const GROUP_BYTES_MAX: usize = 16 << 20;
+/// The most bytes in the groups of a shard, without their offsets. Each replica has them in memory.
+pub const SHARD_BYTES_MAX: usize = 32 << 20;
+/// The longest note of an offset: Kafka's default `offset.metadata.max.bytes`.
+pub const OFFSET_METADATA_BYTES_MAX: usize = 4096;
+/// The most bytes in the offsets of a group. One entry may read or delete them all.
+pub const OFFSETS_BYTES_MAX: u64 = 8 << 20;
+/// The most partitions or topics in one command.
+pub const PARTITIONS_MAX: usize = 65_536;
+/// Kafka's defaults for `group.min.session.timeout.ms` and `group.max.session.timeout.ms`.
+pub const SESSION_TIMEOUT_MS: RangeInclusive<u32> = 6_000..=1_800_000;
+
+/// Checks what does not depend on the state.
+pub(crate) fn check(Request { group, command, .. }: &Request) -> Result<(), Refusal> {
+    ensure(is_name(group), Refusal::INVALID_GROUP_ID)?;
+    let is_partition = |partition: &Partition| is_name(&partition.topic);
+    match command {
+        Command::Join(join) => {
+            ensure(!group.is_empty(), Refusal::INVALID_GROUP_ID)?;
+            check_join(join)
+        }
+        Command::Sync(sync) => {
+            let bytes = prost::Message::encoded_len(sync);
+            ensure(bytes <= GROUP_BYTES_MAX, Refusal::MESSAGE_TOO_LARGE)
+        }
+        Command::Leave(leave) => ensure(
+            leave.members.len() <= MEMBERS_MAX && leave.members.iter().all(is_identity),
+            Refusal::INVALID_REQUEST,
+        ),
+        Command::Commit(commit) => {
+            let offsets = &commit.offsets;
+            ensure(
+                offsets.len() <= PARTITIONS_MAX
+                    && prost::Message::encoded_len(commit) as u64 <= OFFSETS_BYTES_MAX,
+                Refusal::INVALID_COMMIT_OFFSET_SIZE,
+            )?;
+            ensure(offsets.iter().all(|it| is_partition(&it.partition)), Refusal::INVALID_REQUEST)?;
+            ensure(
+                offsets.iter().all(|it| it.metadata.len() <= OFFSET_METADATA_BYTES_MAX),
+                Refusal::OFFSET_METADATA_TOO_LARGE,
+            )
+        }
+        Command::DeleteOffsets(delete) => ensure(
+            delete.partitions.len() <= PARTITIONS_MAX
+                && prost::Message::encoded_len(delete) as u64 <= OFFSETS_BYTES_MAX
+                && delete.partitions.iter().all(is_partition),
+            Refusal::INVALID_REQUEST,
+        ),
+        Command::Fetch(fetch) => ensure(
+            fetch.topics.len() <= PARTITIONS_MAX && fetch.topics.iter().all(|it| is_name(it)),
+            Refusal::INVALID_REQUEST,
+        ),
+        _ => Ok(()),
+    }
+}
+
+fn check_join(join: &Join) -> Result<(), Refusal> {
+    let protocols = &join.protocols;
+    ensure(
+        SESSION_TIMEOUT_MS.contains(&join.session_timeout_ms),
+        Refusal::INVALID_SESSION_TIMEOUT,
+    )?;
+    ensure(
+        !join.protocol_type.is_empty() && !protocols.is_empty(),
+        Refusal::INCONSISTENT_GROUP_PROTOCOL,
+    )?;
+    let names = [&join.client_id, &join.client_host, &join.protocol_type].into_iter();
+    ensure(
+        is_identity(&join.who)
+            && !join.who.member.is_empty()
+            && protocols.len() <= PROTOCOLS_MAX
+            && names.chain(protocols.iter().map(|it| &it.name)).all(|it| is_name(it)),
+        Refusal::INVALID_REQUEST,
+    )?;
+    let bytes: usize = protocols.iter().map(|it| it.metadata.len()).sum();
+    ensure(bytes <= METADATA_BYTES_MAX, Refusal::MESSAGE_TOO_LARGE)
+}
+
+fn is_identity(who: &Identity) -> bool {
+    is_name(&who.member) && who.instance.as_deref().is_none_or(is_name)
+}
+
+fn is_name(name: &str) -> bool {
+    name.len() <= NAME_BYTES_MAX
+}
+
+/// Refuses unless a condition holds.
+pub(crate) fn ensure(holds: bool, refusal: Refusal) -> Result<(), Refusal> {
+    if holds { Ok(()) } else { Err(refusal) }
+}

@@ -1,0 +1,192 @@
+//! The store as a data model.
+
+use bytes::Bytes;
+use quorate_core::{GroupId, Mutants, RequestId};
+use quorate_engine::Engine;
+use quorate_multiraft::backup::Description;
+use quorate_multiraft::directory::{Directory, Kind, ShardEntry};
+use quorate_multiraft::model::{
+    BatchNumber, Codec, Committed, Digest, Effort, EngineError, Reclaim, Scrub, Size, StateMachine,
+    Stop, Storage,
+};
+use quorate_multiraft::router::Access;
+use quorate_multiraft::{Model, Opened, Shards};
+use quorate_raft::Raft;
+
+use crate::entry::{self, Entry};
+use crate::snapshot::{Reader, Writer};
+use crate::store::{Store, damaged};
+use crate::table::newer_format;
+use crate::{Command, Reply, Request};
+
+/// The state of one replica.
+pub struct GroupState<E> {
+    pub(crate) store: Store<E>,
+}
+
+/// A request, as the node that was asked keeps it.
+pub struct Client {
+    pub(crate) id: RequestId,
+    pub(crate) shard: u32,
+}
+
+impl<E: Engine> GroupState<E> {
+    /// Answers a read from this replica, which may be behind.
+    ///
+    /// # Errors
+    /// If the engine could not be read.
+    pub fn read(&self, request: &Request) -> Result<Reply, EngineError> {
+        match crate::limits::check(request) {
+            Ok(()) => self.store.read(request),
+            Err(refusal) => Ok(Reply::Refused(refusal)),
+        }
+    }
+
+    /// Applies the payload of an entry.
+    pub(crate) fn apply_payload(&mut self, payload: &Bytes) -> Result<Reply, Stop> {
+        let unknown = || Stop::Unknown(newer_format());
+        let Entry { command, timeout, group, now_ms } =
+            entry::decode(payload).ok_or_else(unknown)?;
+        Ok(match (command, timeout) {
+            (Some(command), None) => {
+                self.store.at(now_ms, |store| store.execute(Request::new(group, command)))?
+            }
+            (None, Some(timeout)) => {
+                Reply::Done(self.store.at(now_ms, |store| store.time_out(&group, timeout))?)
+            }
+            _ => return Err(unknown()),
+        })
+    }
+}
+
+impl<E: Engine> StateMachine for GroupState<E> {
+    type Query = Request;
+    type Reply = Reply;
+
+    fn apply(&mut self, entry: Committed<'_>) -> Result<Reply, Stop> {
+        self.apply_payload(&entry.payload)
+    }
+
+    fn query(&mut self, request: &Request, _: &Raft) -> Result<Reply, EngineError> {
+        self.read(request)
+    }
+}
+
+impl<E: Engine> Storage for GroupState<E> {
+    type Export = Reader<E::View>;
+    type Import = Writer<E::Import>;
+
+    fn marker(&self) -> &[u8] {
+        self.store.table.marker()
+    }
+
+    fn commit(&mut self, marker: Option<&[u8]>) -> BatchNumber {
+        self.store.table.commit(marker)
+    }
+
+    fn flush(&mut self) {
+        self.store.table.engine.flush();
+    }
+
+    fn poll(&mut self) -> Result<BatchNumber, EngineError> {
+        self.store.table.poll()
+    }
+
+    fn size(&self) -> Size {
+        self.store.table.engine.size()
+    }
+
+    fn digest(&mut self) -> Digest {
+        self.commit(None);
+        self.store.table.digest()
+    }
+
+    fn export(&mut self, chunk_bytes: usize) -> Result<Self::Export, EngineError> {
+        self.commit(None);
+        Ok(Reader::new(self.store.table.engine.view(), chunk_bytes))
+    }
+
+    fn import(&mut self) -> Option<Self::Import> {
+        self.store.table.engine.import().ok().map(Writer::new)
+    }
+
+    fn install(&mut self, import: Self::Import) -> Result<bool, EngineError> {
+        if import.finish().is_none_or(|whole| self.store.table.engine.adopt(whole).is_err()) {
+            return Ok(false);
+        }
+        match self.store.load() {
+            Ok(()) => Ok(true),
+            Err(Stop::Storage(error)) => Err(error),
+            // The import has checked the format.
+            Err(Stop::Unknown(why)) => Err(damaged(&why)),
+        }
+    }
+
+    fn reclaim(&mut self, effort: Effort) -> Reclaim {
+        self.store.table.engine.reclaim(effort)
+    }
+
+    fn scrub(&self, below: u64) -> Option<Scrub> {
+        self.store.table.engine.scrub(below)
+    }
+
+    fn is_saturated(&self) -> bool {
+        self.store.table.is_saturated()
+    }
+}
+
+impl<E: Engine> Model for GroupState<E> {
+    const KIND: Kind = Kind::COORDINATORS;
+    /// A deposed leader hears no heartbeats, so its timeouts must not count.
+    const BINDS_TO_TERM: bool = true;
+    const COMMAND: Codec<Request> =
+        Codec { encode: entry::encode_request, decode: entry::decode_request };
+    const REPLY: Codec<Reply> = Codec { encode: entry::encode_reply, decode: entry::decode_reply };
+
+    type Volume = E;
+    type Options = Mutants;
+    type Command = Request;
+    type Caller = Client;
+    type Purpose = ();
+
+    fn open(engine: E, mutants: &Mutants) -> Opened<Self> {
+        let mut store = Store::new(engine, *mutants);
+        let stop = store.load().err();
+        Opened { state: GroupState { store }, stop }
+    }
+
+    fn close(self) -> E {
+        self.store.table.engine
+    }
+
+    fn access(request: &Request) -> Access {
+        match request.command {
+            Command::Join(_)
+            | Command::Sync(_)
+            | Command::Leave(_)
+            | Command::Commit(_)
+            | Command::DeleteOffsets(_)
+            | Command::Delete(()) => Access::Write,
+            Command::Heartbeat(_)
+            | Command::AwaitJoin(_)
+            | Command::AwaitAssignment(_)
+            | Command::Fetch(_)
+            | Command::Describe(())
+            | Command::List(()) => Access::Read,
+        }
+    }
+
+    fn locate(client: &Client, directory: &Directory, _: &Shards<Self>) -> Option<GroupId> {
+        Some(directory.coordinators().get(client.shard as usize)?.group())
+    }
+
+    fn describe(&self) -> Description {
+        Description { keys: self.store.groups.len() as u64, ..Description::default() }
+    }
+
+    /// The state may be old, and its generations could come again. Without its members, no earlier membership counts.
+    fn restored(&mut self, _: &ShardEntry, _: u64) -> Result<(), EngineError> {
+        self.store.dismiss_all();
+        Ok(())
+    }
+}

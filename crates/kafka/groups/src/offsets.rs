@@ -1,0 +1,199 @@
+//! Committed offsets, and their expiry.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::{Buf, BufMut, Bytes};
+use prost::Message;
+use quorate_engine::{Engine, EngineError};
+
+use crate::group::Group;
+use crate::limits::OFFSETS_BYTES_MAX;
+use crate::store::{OFFSET, Store, damaged, decode, key, take_name};
+use crate::{Commit, Offset, Offsets, Outcomes, Partition, Phase, Refusal, Reply};
+
+/// The record of an offset. Its numbers have fixed sizes, so that a commit seldom changes the group's record.
+#[derive(Clone, PartialEq, prost::Message)]
+struct Record {
+    #[prost(bytes = "bytes", tag = "1")]
+    topic_id: Bytes,
+    #[prost(sfixed64, required, tag = "2")]
+    offset: i64,
+    #[prost(sfixed32, required, tag = "3")]
+    leader_epoch: i32,
+    #[prost(string, tag = "4")]
+    metadata: String,
+    /// The shard's time.
+    #[prost(fixed64, required, tag = "5")]
+    committed_at_ms: u64,
+    #[prost(uint64, optional, tag = "6")]
+    retention_ms: Option<u64>,
+}
+
+/// Keys with their new records; none for those that are deleted.
+type Changes = BTreeMap<Bytes, Option<Bytes>>;
+
+impl<E: Engine> Store<E> {
+    pub(crate) fn may_commit(&self, id: &str, commit: &Commit) -> Result<(), Refusal> {
+        match self.groups.get(id) {
+            Some(group) => group.may_commit(&commit.membership),
+            None if commit.membership.generation < 0 => Ok(()),
+            None => Err(Refusal::GROUP_ID_NOT_FOUND),
+        }
+    }
+
+    pub(crate) fn commit_offsets(
+        &mut self,
+        id: &str,
+        commit: Commit,
+    ) -> Result<Reply, EngineError> {
+        if let Err(refusal) = self.may_commit(id, &commit)
+            && !self.mutants.has("fences_only_before_proposing")
+        {
+            return Ok(Reply::Refused(refusal));
+        }
+        let (committed_at_ms, retention_ms) = (self.now_ms, commit.retention_ms);
+        let change = |Offset { partition, topic_id, offset, leader_epoch, metadata }| {
+            let record =
+                Record { topic_id, offset, leader_epoch, metadata, committed_at_ms, retention_ms };
+            (offset_key(id, &partition), Some(record.encode_to_vec().into()))
+        };
+        self.write_offsets(id, commit.offsets.into_iter().map(change).collect())
+    }
+
+    pub(crate) fn delete_offsets(
+        &mut self,
+        id: &str,
+        partitions: &[Partition],
+    ) -> Result<Reply, EngineError> {
+        let Some(group) = self.groups.get(id) else {
+            return Ok(Reply::Refused(Refusal::GROUP_ID_NOT_FOUND));
+        };
+        let Some(topics) = group.topics() else {
+            return Ok(Reply::Refused(Refusal::NON_EMPTY_GROUP));
+        };
+        let mut changes = Changes::new();
+        let delete = |partition: &Partition| {
+            if topics.contains(partition.topic.as_bytes()) {
+                return Refusal::GROUP_SUBSCRIBED_TO_TOPIC;
+            }
+            changes.insert(offset_key(id, partition), None);
+            Refusal::NONE
+        };
+        let each = partitions.iter().map(delete).collect();
+        self.write_offsets(id, changes)?;
+        Ok(Reply::Outcomes(Outcomes { each }))
+    }
+
+    pub(crate) fn fetch_offsets(
+        &self,
+        id: &str,
+        topics: &[String],
+    ) -> Result<Offsets, EngineError> {
+        let prefixes: BTreeSet<_> = match topics {
+            [] => [key(OFFSET, &[id])].into(),
+            _ => topics.iter().map(|topic| key(OFFSET, &[id, topic])).collect(),
+        };
+        let mut offsets = Vec::new();
+        for prefix in prefixes {
+            for (key, record) in self.table.scan(&prefix)? {
+                let Record { topic_id, offset, leader_epoch, metadata, .. } = decode(&record)?;
+                let partition = partition_in(&key)?;
+                offsets.push(Offset { partition, topic_id, offset, leader_epoch, metadata });
+            }
+        }
+        Ok(Offsets { offsets })
+    }
+
+    /// Whether [`Store::expire_offsets`] would change anything.
+    pub(crate) fn has_expired(
+        &self,
+        id: &str,
+        now_ms: u64,
+        retention_ms: u64,
+    ) -> Result<bool, EngineError> {
+        Ok(self.is_unused(id) || !self.expired(id, now_ms, retention_ms)?.is_empty())
+    }
+
+    /// Deletes the offsets that have expired, and then the group if it has nothing left.
+    pub(crate) fn expire_offsets(
+        &mut self,
+        id: &str,
+        retention_ms: u64,
+    ) -> Result<(), EngineError> {
+        self.write_offsets(id, self.expired(id, self.now_ms, retention_ms)?)?;
+        if self.is_unused(id) {
+            self.replace(id, None);
+        }
+        Ok(())
+    }
+
+    fn is_unused(&self, id: &str) -> bool {
+        let is_unused = |group: &Group| {
+            group.phase() == Phase::Empty
+                && group.reserved.is_empty()
+                && group.head.offsets_bytes == 0
+        };
+        self.groups.get(id).is_some_and(is_unused)
+    }
+
+    /// In an empty group, the retention counts from the commit or from the last member's leaving, whichever is later. In a stable
+    /// group of consumers it counts from the commit, for the topics that no member reads. Other groups keep their offsets.
+    fn expired(&self, id: &str, now_ms: u64, retention_ms: u64) -> Result<Changes, EngineError> {
+        let (group, mut expired) = (self.group(id), Changes::new());
+        let used_at_ms = match group.phase() {
+            _ if group.head.offsets_bytes == 0 => return Ok(expired),
+            Phase::Empty => group.head.emptied_at_ms,
+            Phase::Stable => 0,
+            Phase::PreparingRebalance | Phase::CompletingRebalance => return Ok(expired),
+        };
+        let Some(topics) = group.topics() else { return Ok(expired) };
+        for (key, record) in self.table.scan(&key(OFFSET, &[id]))? {
+            let record: Record = decode(&record)?;
+            let due_ms = match record.retention_ms {
+                Some(own) => record.committed_at_ms.saturating_add(own),
+                None => record.committed_at_ms.max(used_at_ms).saturating_add(retention_ms),
+            };
+            if due_ms <= now_ms && !topics.contains(partition_in(&key)?.topic.as_bytes()) {
+                expired.insert(key, None);
+            }
+        }
+        Ok(expired)
+    }
+
+    /// Makes all changes, or none.
+    fn write_offsets(&mut self, id: &str, changes: Changes) -> Result<Reply, EngineError> {
+        let before = self.group(id).head.offsets_bytes;
+        let mut after = before;
+        for (key, record) in &changes {
+            let bytes =
+                |record: Option<&Bytes>| record.map_or(0, |it| (key.len() + it.len()) as u64);
+            after = (after + bytes(record.as_ref()))
+                .saturating_sub(bytes(self.table.get(key)?.as_ref()));
+        }
+        if after != before {
+            let too_large = Refusal::INVALID_COMMIT_OFFSET_SIZE;
+            let resize = |group: &mut Group| {
+                group.head.offsets_bytes = after;
+                if after > OFFSETS_BYTES_MAX { Err(too_large) } else { Ok(Reply::Done(())) }
+            };
+            if let refused @ Reply::Refused(_) = self.change(id, too_large, resize) {
+                return Ok(refused);
+            }
+        }
+        changes.into_iter().for_each(|(key, record)| self.table.set(key, record));
+        Ok(Reply::Done(()))
+    }
+}
+
+fn offset_key(group: &str, partition: &Partition) -> Bytes {
+    let mut key = key(OFFSET, &[group, &partition.topic]);
+    key.put_i32(partition.index);
+    key.into()
+}
+
+fn partition_in(key: &[u8]) -> Result<Partition, EngineError> {
+    let mut rest = &key[1..];
+    take_name(&mut rest)?;
+    let topic = take_name(&mut rest)?;
+    Ok(Partition { topic, index: rest.try_get_i32().map_err(|_| damaged("a key is too short"))? })
+}

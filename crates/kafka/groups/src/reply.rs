@@ -1,0 +1,200 @@
+//! What a shard answers.
+
+use bytes::Bytes;
+
+use crate::{Identity, Offset};
+
+/// The answer to a [`Command`](crate::Command).
+#[derive(Clone, PartialEq, Eq, prost::Oneof)]
+pub enum Reply {
+    /// The command succeeded.
+    #[prost(message, tag = "1")]
+    Done(()),
+    /// The command did not happen. Only `MEMBER_ID_REQUIRED` has an effect: the id is reserved.
+    #[prost(message, tag = "2")]
+    Refused(Refusal),
+    /// The member must wait.
+    #[prost(message, tag = "3")]
+    Pending(()),
+    /// The member is in a generation.
+    #[prost(message, tag = "4")]
+    Joined(Joined),
+    /// The member has its assignment.
+    #[prost(message, tag = "5")]
+    Assigned(Assigned),
+    /// What became of each item of the command.
+    #[prost(message, tag = "6")]
+    Outcomes(Outcomes),
+    /// Committed offsets.
+    #[prost(message, tag = "7")]
+    Offsets(Offsets),
+    /// A group with its members.
+    #[prost(message, tag = "8")]
+    Description(Description),
+    /// The groups of a shard.
+    #[prost(message, tag = "9")]
+    Listing(Listing),
+}
+
+/// Why a command did not happen, as Kafka names it.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct Refusal {
+    /// Kafka's error code.
+    #[prost(int32, tag = "1")]
+    pub code: i32,
+}
+
+impl Refusal {
+    /// In [`Outcomes`]: the item succeeded.
+    pub const NONE: Self = Refusal { code: 0 };
+    /// A member's metadata or the assignments exceed a limit.
+    pub const MESSAGE_TOO_LARGE: Self = Refusal { code: 10 };
+    /// The note of an offset is too long.
+    pub const OFFSET_METADATA_TOO_LARGE: Self = Refusal { code: 12 };
+    /// The group has another generation.
+    pub const ILLEGAL_GENERATION: Self = Refusal { code: 22 };
+    /// The member shares no protocol with the others.
+    pub const INCONSISTENT_GROUP_PROTOCOL: Self = Refusal { code: 23 };
+    /// The group's id is empty or too long.
+    pub const INVALID_GROUP_ID: Self = Refusal { code: 24 };
+    /// The group has no such member.
+    pub const UNKNOWN_MEMBER_ID: Self = Refusal { code: 25 };
+    /// The session timeout is out of range.
+    pub const INVALID_SESSION_TIMEOUT: Self = Refusal { code: 26 };
+    /// The member must join again, or wait for its assignment.
+    pub const REBALANCE_IN_PROGRESS: Self = Refusal { code: 27 };
+    /// The group's offsets would exceed their limit.
+    pub const INVALID_COMMIT_OFFSET_SIZE: Self = Refusal { code: 28 };
+    /// A name or a list is too long.
+    pub const INVALID_REQUEST: Self = Refusal { code: 42 };
+    /// The group has members.
+    pub const NON_EMPTY_GROUP: Self = Refusal { code: 68 };
+    /// There is no such group.
+    pub const GROUP_ID_NOT_FOUND: Self = Refusal { code: 69 };
+    /// The member must join again, with the id that it was given.
+    pub const MEMBER_ID_REQUIRED: Self = Refusal { code: 79 };
+    /// The group or its shard has no room.
+    pub const GROUP_MAX_SIZE_REACHED: Self = Refusal { code: 81 };
+    /// A newer member has this instance id.
+    pub const FENCED_INSTANCE_ID: Self = Refusal { code: 82 };
+    /// A member reads the topic.
+    pub const GROUP_SUBSCRIBED_TO_TOPIC: Self = Refusal { code: 86 };
+}
+
+impl From<Result<Reply, Refusal>> for Reply {
+    fn from(result: Result<Reply, Refusal>) -> Self {
+        result.unwrap_or_else(Reply::Refused)
+    }
+}
+
+/// See [`Reply::Joined`].
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Joined {
+    /// The generation.
+    #[prost(int32, tag = "1")]
+    pub generation: i32,
+    /// What the group is for.
+    #[prost(string, tag = "2")]
+    pub protocol_type: String,
+    /// The protocol that the members have chosen.
+    #[prost(string, tag = "3")]
+    pub protocol: String,
+    /// The member that assigns.
+    #[prost(string, tag = "4")]
+    pub leader: String,
+    /// Whether the leader must keep the assignments as they are.
+    #[prost(bool, tag = "5")]
+    pub skips_assignment: bool,
+    /// For the leader, all members with their metadata.
+    #[prost(message, repeated, tag = "6")]
+    pub members: Vec<MemberDescription>,
+}
+
+/// See [`Reply::Assigned`].
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Assigned {
+    /// What the group is for.
+    #[prost(string, tag = "1")]
+    pub protocol_type: String,
+    /// The protocol of the generation.
+    #[prost(string, tag = "2")]
+    pub protocol: String,
+    /// The member's part.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub assignment: Bytes,
+}
+
+/// See [`Reply::Outcomes`].
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Outcomes {
+    /// In the order of the command.
+    #[prost(message, repeated, tag = "1")]
+    pub each: Vec<Refusal>,
+}
+
+/// See [`Reply::Offsets`].
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Offsets {
+    /// Those of one topic are adjacent.
+    #[prost(message, repeated, tag = "1")]
+    pub offsets: Vec<Offset>,
+}
+
+/// A group without its members.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Summary {
+    /// Its id.
+    #[prost(string, tag = "1")]
+    pub group: String,
+    /// What it is for; empty if it never had a member.
+    #[prost(string, tag = "2")]
+    pub protocol_type: String,
+    /// Its [`Phase`](crate::Phase).
+    #[prost(enumeration = "crate::Phase", tag = "3")]
+    pub phase: i32,
+}
+
+/// See [`Reply::Listing`].
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Listing {
+    /// In the order of their ids.
+    #[prost(message, repeated, tag = "1")]
+    pub groups: Vec<Summary>,
+}
+
+/// See [`Reply::Description`].
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Description {
+    /// The group.
+    #[prost(message, required, tag = "1")]
+    pub summary: Summary,
+    /// Its generation.
+    #[prost(int32, tag = "2")]
+    pub generation: i32,
+    /// The protocol of a stable group.
+    #[prost(string, tag = "3")]
+    pub protocol: String,
+    /// The members. They have metadata and assignments only in a stable group.
+    #[prost(message, repeated, tag = "4")]
+    pub members: Vec<MemberDescription>,
+}
+
+/// A member of a group.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct MemberDescription {
+    /// Its ids.
+    #[prost(message, required, tag = "1")]
+    pub who: Identity,
+    /// The client's name for itself.
+    #[prost(string, tag = "2")]
+    pub client_id: String,
+    /// The client's address.
+    #[prost(string, tag = "3")]
+    pub client_host: String,
+    /// Its metadata for the group's protocol.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub metadata: Bytes,
+    /// Its part of the work.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub assignment: Bytes,
+}

@@ -1,0 +1,147 @@
+//! An engine as a plain ordered map with a marker. It knows nothing of groups.
+//!
+//! Changes wait in memory until the batch ends, because an engine may make any batch durable, and none may lack its marker.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use quorate_engine::{Batch, BatchNumber, Engine, EngineError, Import, View};
+use quorate_multiraft::model::{Digest, Stop};
+use sha2::{Digest as _, Sha256};
+
+/// The key of the record that has the format and then the marker. All other keys are greater.
+pub(crate) const MARKER_KEY: &[u8] = &[0];
+/// The format of all records, and of snapshots.
+pub(crate) const FORMAT: u8 = 1;
+
+const PENDING_BYTES_MAX: u64 = 32 << 20;
+const UNFLUSHED_BYTES_MAX: u64 = 64 << 20;
+
+pub(crate) struct Table<E> {
+    pub(crate) engine: E,
+    marker: Bytes,
+    pending: BTreeMap<Bytes, Option<Bytes>>,
+    pending_bytes: u64,
+    /// What the engine had not flushed at the last poll, and what it was given since.
+    unflushed_bytes: u64,
+    written: BatchNumber,
+}
+
+impl<E: Engine> Table<E> {
+    /// A table that is yet to be [loaded](Table::load).
+    pub(crate) fn new(engine: E) -> Self {
+        Table {
+            engine,
+            marker: Bytes::new(),
+            pending: BTreeMap::new(),
+            pending_bytes: 0,
+            unflushed_bytes: 0,
+            written: BatchNumber(0),
+        }
+    }
+
+    /// Gives an engine its first marker, durably, unless it has one.
+    pub(crate) fn bootstrap(mut engine: E, marker: &[u8]) -> Result<E, EngineError> {
+        if engine.get(MARKER_KEY)?.is_none() {
+            let mut import = engine.import()?;
+            import.add(MARKER_KEY.into(), marker_record(marker))?;
+            engine.adopt(import)?;
+        }
+        Ok(engine)
+    }
+
+    /// Drops the pending changes, and reads the marker.
+    pub(crate) fn load(&mut self) -> Result<(), Stop> {
+        (self.marker, self.pending, self.pending_bytes) = (Bytes::new(), BTreeMap::new(), 0);
+        match self.engine.get(MARKER_KEY)? {
+            Some(record) if record.first() == Some(&FORMAT) => self.marker = record.slice(1..),
+            Some(_) => return Err(Stop::Unknown(newer_format())),
+            None => {}
+        }
+        Ok(())
+    }
+
+    pub(crate) fn marker(&self) -> &[u8] {
+        &self.marker
+    }
+
+    pub(crate) fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        self.pending.get(key).map_or_else(|| self.engine.get(key), |value| Ok(value.clone()))
+    }
+
+    /// All records whose keys begin with a prefix. Its first byte must be below 255.
+    pub(crate) fn scan(&self, prefix: &[u8]) -> Result<BTreeMap<Bytes, Bytes>, EngineError> {
+        let mut end = prefix.to_vec();
+        while end.pop_if(|byte| *byte == u8::MAX).is_some() {}
+        end.last_mut().into_iter().for_each(|byte| *byte += 1);
+        let range = Bytes::copy_from_slice(prefix)..Bytes::from(end);
+        let mut records = self.engine.scan(range.clone()).collect::<Result<BTreeMap<_, _>, _>>()?;
+        for (key, value) in self.pending.range(range) {
+            match value {
+                Some(value) => records.insert(key.clone(), value.clone()),
+                None => records.remove(key),
+            };
+        }
+        Ok(records)
+    }
+
+    /// Sets a record, or deletes it.
+    pub(crate) fn set(&mut self, key: Bytes, value: Option<Bytes>) {
+        self.pending_bytes += (key.len() + value.as_ref().map_or(0, Bytes::len)) as u64;
+        self.pending.insert(key, value);
+    }
+
+    pub(crate) fn commit(&mut self, marker: Option<&[u8]>) -> BatchNumber {
+        if let Some(marker) = marker {
+            let record = marker_record(marker);
+            self.marker = record.slice(1..);
+            self.set(MARKER_KEY.into(), Some(record));
+        }
+        if !self.pending.is_empty() {
+            let mut batch = Batch::default();
+            for (key, value) in std::mem::take(&mut self.pending) {
+                match value {
+                    Some(value) => batch.put(key, value),
+                    None => batch.delete(key),
+                }
+            }
+            self.unflushed_bytes += std::mem::take(&mut self.pending_bytes);
+            self.written = self.engine.write(&mut batch);
+        }
+        self.written
+    }
+
+    pub(crate) fn poll(&mut self) -> Result<BatchNumber, EngineError> {
+        let durable = self.engine.poll();
+        // Waiting does not help an engine that cannot flush.
+        self.unflushed_bytes = durable.as_ref().map_or(0, |_| self.engine.size().unflushed_bytes);
+        durable
+    }
+
+    pub(crate) fn is_saturated(&self) -> bool {
+        self.pending_bytes > PENDING_BYTES_MAX || self.unflushed_bytes > UNFLUSHED_BYTES_MAX
+    }
+
+    /// A hash of all committed records but the marker.
+    pub(crate) fn digest(&self) -> Digest {
+        let view = self.engine.view();
+        Box::new(move || {
+            let mut hash = Sha256::new();
+            for record in view.scan(Bytes::from_static(&[1])..) {
+                for part in <[Bytes; 2]>::from(record?) {
+                    hash.update((part.len() as u64).to_le_bytes());
+                    hash.update(part);
+                }
+            }
+            Ok(hash.finalize()[..8].iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte)))
+        })
+    }
+}
+
+pub(crate) fn newer_format() -> String {
+    "this version does not know the format of a Kafka coordinator's data; upgrade the node".into()
+}
+
+fn marker_record(marker: &[u8]) -> Bytes {
+    [&[FORMAT], marker].concat().into()
+}
