@@ -29,7 +29,7 @@ use bytes::Bytes;
 use thiserror::Error;
 
 pub use disk::DiskSpace;
-pub use lsm::{EngineOptions, FlushObserver, Limits, LsmEngine, Resources, Scrub};
+pub use lsm::{EngineOptions, FlushObserver, Limits, LsmEngine, Resources};
 pub use memory::{MemoryDisk, MemoryEngine};
 pub use reclaim::{Effort, Reclaim};
 
@@ -196,6 +196,24 @@ pub trait Engine: View + Sized + 'static {
     /// Replaces this map by the imported one; views of the old one stay valid. When this returns that is durable: after a
     /// crash, it is the imported map that is there. Batches are counted on.
     fn adopt(&mut self, import: Self::Import) -> Result<()>;
+}
+
+/// The check of one file, in steps and on any thread. The file stays while this is held.
+pub type Scrub = Box<dyn FileCheck>;
+
+/// What a [`Scrub`] does.
+pub trait FileCheck: Send {
+    /// The file's number, for [`Engine::scrub`].
+    fn number(&self) -> u64;
+
+    /// Reads about so many more bytes, and returns how many. With fewer than that, the file is checked and sound.
+    ///
+    /// # Errors
+    /// Damage, or another reason why the file cannot be read.
+    fn step(&mut self, bytes_max: u64) -> Result<u64>;
+
+    /// Has the next poll report damage that a step has found, unless the file has been replaced since.
+    fn report(&self, damage: &EngineError);
 }
 
 /// A map that is being filled.

@@ -22,7 +22,7 @@
 //! no other work, and the disk has room for what remains. A memtable whose deletions free so much is flushed early.
 //!
 //! *Damage.* Every block of a table carries a checksum, the list of tables another, the pointer to the tree a third. The
-//! library that reads tables panics on some inconsistencies. These panics are caught and reported as damage. A [`Scrub`] checks a
+//! library that reads tables panics on some inconsistencies. These panics are caught and reported as damage. A scrub checks a
 //! whole table.
 //!
 //! Open first: this file, `background`, `tree_dir`.
@@ -66,7 +66,6 @@ use tree_dir::TreeDir;
 
 pub use import::LsmImport;
 pub use resources::{Limits, Resources};
-pub use scrub::Scrub;
 
 /// How often an engine that is written to checks whether a flush would free much space.
 const CHECK_GARBAGE_EVERY: Duration = Duration::from_secs(3);
@@ -348,7 +347,7 @@ impl Engine for LsmEngine {
         self.background.reclaim(self.sealed_upto.first().copied().unwrap_or(self.durable), effort)
     }
 
-    fn scrub(&self, below: u64) -> Option<Scrub> {
+    fn scrub(&self, below: u64) -> Option<crate::Scrub> {
         self.now.tables.scrub(below)
     }
 

@@ -10,31 +10,28 @@ use xxhash_rust::xxh3::Xxh3Default;
 
 use super::fault;
 use super::tree_dir::TreeDir;
-use crate::{EngineError, Result};
+use crate::{EngineError, FileCheck, Result};
 
-/// The check of one file, in steps and on any thread. The file stays while this is held.
-pub struct Scrub {
+/// The check of one table.
+pub(super) struct TableCheck {
     table: Table,
     tree_dir: Arc<TreeDir>,
     file: Option<File>,
     hash: Box<Xxh3Default>,
 }
 
-impl Scrub {
+impl TableCheck {
     pub(super) fn new(table: Table, tree_dir: Arc<TreeDir>) -> Self {
-        Scrub { table, tree_dir, file: None, hash: Box::default() }
+        TableCheck { table, tree_dir, file: None, hash: Box::default() }
     }
+}
 
-    /// The file's number, for [`Engine::scrub`](crate::Engine::scrub).
-    pub fn number(&self) -> u64 {
+impl FileCheck for TableCheck {
+    fn number(&self) -> u64 {
         self.table.id()
     }
 
-    /// Reads at most so many more bytes, and returns how many. With fewer than that, the file is checked and sound.
-    ///
-    /// # Errors
-    /// Damage, or another reason why the file cannot be read.
-    pub fn step(&mut self, bytes_max: u64) -> Result<u64> {
+    fn step(&mut self, bytes_max: u64) -> Result<u64> {
         let path = &**self.table.path;
         let failed = |error| fault::of_system(&error, "read", path);
         let file = match &mut self.file {
@@ -51,8 +48,7 @@ impl Scrub {
         Ok(read)
     }
 
-    /// Has the engine's next poll report damage that a step has found, unless the engine has adopted another map since.
-    pub fn report(&self, damage: &EngineError) {
+    fn report(&self, damage: &EngineError) {
         self.tree_dir.note_damage(damage);
     }
 }

@@ -15,7 +15,7 @@ use super::background::OpenTree;
 use super::fault;
 use super::index::{self, DataBlock};
 use super::memtable::Change;
-use super::scrub::Scrub;
+use super::scrub::TableCheck;
 use super::tree_dir::TreeDir;
 use crate::Result;
 
@@ -100,9 +100,10 @@ impl Tables {
     }
 
     /// The check of the table with the highest id below this one.
-    pub(super) fn scrub(&self, below: TableId) -> Option<Scrub> {
+    pub(super) fn scrub(&self, below: TableId) -> Option<crate::Scrub> {
         let older = self.runs.iter().flatten().filter(|table| table.id() < below);
-        Some(Scrub::new(older.max_by_key(|table| table.id())?.clone(), self.tree_dir.clone()))
+        let table = older.max_by_key(|table| table.id())?.clone();
+        Some(Box::new(TableCheck::new(table, self.tree_dir.clone())))
     }
 
     /// The ids of the tables.
