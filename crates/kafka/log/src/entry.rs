@@ -1,0 +1,73 @@
+//! The entries of a partition's Raft log: a version byte, and protocol buffers. They carry the leader's time and settings.
+
+use bytes::{Buf, Bytes};
+use prost::Message as _;
+
+use crate::store::VERSION;
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Entry {
+    #[prost(uint64, tag = "1")]
+    pub(crate) time_ms: u64,
+    #[prost(oneof = "Change", tags = "2, 3, 4")]
+    pub(crate) change: Option<Change>,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Oneof)]
+pub(crate) enum Change {
+    #[prost(message, tag = "2")]
+    Append(Append),
+    #[prost(message, tag = "3")]
+    Trim(Trim),
+    #[prost(message, tag = "4")]
+    Clean(Clean),
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Append {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub(crate) batch: Bytes,
+    #[prost(uint64, tag = "2")]
+    pub(crate) segment_bytes: u64,
+    #[prost(uint64, tag = "3")]
+    pub(crate) segment_ms: u64,
+    #[prost(int64, tag = "4")]
+    pub(crate) first_new_producer: i64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(crate) struct Trim {
+    /// The new start offset; none for the end.
+    #[prost(int64, optional, tag = "1")]
+    pub(crate) offset: Option<i64>,
+}
+
+/// A compaction. It removes a record if a later one below `upto` has the same key, and the tombstones below `tombstones_below`.
+///
+/// Both offsets only rise. So a compaction gives the same records whichever earlier ones a replica has executed.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(crate) struct Clean {
+    #[prost(int64, tag = "1")]
+    pub(crate) upto: i64,
+    #[prost(int64, tag = "2")]
+    pub(crate) tombstones_below: i64,
+    /// Up to which size the segments are merged.
+    #[prost(uint64, tag = "3")]
+    pub(crate) segment_bytes: u64,
+}
+
+impl Entry {
+    pub(crate) fn to_bytes(&self) -> Bytes {
+        let mut bytes = Vec::with_capacity(1 + self.encoded_len());
+        bytes.push(VERSION);
+        self.encode(&mut bytes).expect("a vector grows");
+        bytes.into()
+    }
+
+    /// The time and the change; none if this version does not know the entry.
+    pub(crate) fn read(mut bytes: Bytes) -> Option<(u64, Change)> {
+        bytes.try_get_u8().ok().filter(|version| *version == VERSION)?;
+        let entry = Entry::decode(bytes).ok()?;
+        Some((entry.time_ms, entry.change?))
+    }
+}

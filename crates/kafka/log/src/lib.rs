@@ -1,0 +1,45 @@
+//! The partitions of Kafka topics, as a data model of `quorate-multiraft`. `docs/internals/kafka-log.md` has the design.
+//!
+//! | part | what it is |
+//! |---|---|
+//! | [`Partitions`] | the replicas on one event loop: takes a [`Request`], keeps long polls, proposes retention and compaction |
+//! | [`Partition`] | the state machine: offsets, producers and leader epochs |
+//! | [`Volume`], [`Folders`] | segments and a checkpoint for each replica, over a `Vfs` |
+//! | [`Records`], [`Search`] | reads that the caller runs off the event loop |
+//!
+//! What must never live here: Kafka's requests and their validation (`quorate-kafka-wire`, `quorate-api-kafka`), how replicas are
+//! hosted, and reading a clock, a socket or randomness.
+//!
+//! Open first: `log.rs`, `store.rs`, `partitions.rs`.
+
+mod batch;
+mod entry;
+mod log;
+mod partition;
+mod partitions;
+mod producers;
+mod reads;
+mod request;
+mod retention;
+mod settings;
+mod store;
+mod waits;
+
+pub use partition::{Partition, Query};
+pub use partitions::Partitions;
+pub use reads::{Records, Search};
+pub use request::{Command, Found, Refusal, Reply, Request, Target};
+pub use store::{Folders, LogExport, LogImport, Position, Spawn, Volume};
+
+/// The names of the deliberate bugs.
+pub const MUTANTS: &[&str] = &[
+    "checkpoints_before_syncing_segments",
+    "releases_the_log_early",
+    "trims_without_the_log",
+    "exports_without_producers",
+    "accepts_any_first_sequence",
+    "refuses_after_proposing",
+    "fetches_from_the_next_batch",
+    "reads_without_an_index",
+    "forgets_a_pending_compaction",
+];

@@ -1,0 +1,177 @@
+//! The state of a partition, and what entries do to it. Nothing here touches the disk.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_core::Mutants;
+
+use crate::batch::Batch;
+use crate::entry::{Append, Clean};
+use crate::producers::{Appended, Claim, Producers};
+use crate::store::{Folder, Segment, Span};
+use crate::{Refusal, Reply};
+
+/// Of more leader epochs the oldest are forgotten. They then seem to end later, which makes no consumer go back.
+const EPOCHS_MAX: usize = 1_024;
+const COMPACTIONS_MAX: usize = 32;
+
+/// A partition. A clone is a view that later entries do not change.
+#[derive(Clone, Default)]
+pub(crate) struct Log {
+    pub(crate) start_offset: i64,
+    pub(crate) end_offset: i64,
+    /// What is added to a term to get a leader epoch.
+    pub(crate) epoch_base: u64,
+    /// The epochs that have records, in order.
+    pub(crate) epochs: Vec<EpochStart>,
+    pub(crate) producers: Producers,
+    /// The newest compaction that was applied.
+    pub(crate) goal: Clean,
+    /// The compactions whose tombstones are still there, in order.
+    pub(crate) compactions: Vec<Compacted>,
+    /// The compaction that this replica's segments show. It follows the goal in the background.
+    pub(crate) cleaned: Clean,
+    /// In order; none is empty. Those from the goal on are the same on all replicas.
+    pub(crate) segments: Vec<Segment>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(crate) struct EpochStart {
+    #[prost(int32, tag = "1")]
+    epoch: i32,
+    #[prost(int64, tag = "2")]
+    offset: i64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(crate) struct Compacted {
+    #[prost(int64, tag = "1")]
+    pub(crate) upto: i64,
+    #[prost(uint64, tag = "2")]
+    pub(crate) time_ms: u64,
+}
+
+/// What an entry has beside its change.
+#[derive(Clone, Copy)]
+pub(crate) struct Stamp {
+    pub(crate) term: u64,
+    pub(crate) time_ms: u64,
+}
+
+impl Log {
+    pub(crate) fn leader_epoch(&self, term: u64) -> i32 {
+        i32::try_from(self.epoch_base.saturating_add(term)).unwrap_or(i32::MAX)
+    }
+
+    /// The epoch of the record at an offset.
+    pub(crate) fn epoch_at(&self, offset: i64) -> Option<i32> {
+        let after = self.epochs.partition_point(|it| it.offset <= offset);
+        Some(self.epochs[..after].last().filter(|_| offset < self.end_offset)?.epoch)
+    }
+
+    /// The newest epoch that is not above `epoch`, and the offset at which the next one begins.
+    pub(crate) fn epoch_end(&self, epoch: i32, current: i32) -> (i32, i64) {
+        let (before, after) =
+            self.epochs.split_at(self.epochs.partition_point(|it| it.epoch <= epoch));
+        match epoch {
+            _ if epoch < 0 || epoch > current => (-1, -1),
+            _ if epoch == current => (current, self.end_offset),
+            _ => (
+                before.last().map_or(epoch, |it| it.epoch),
+                after.first().map_or(self.end_offset, |it| it.offset.max(self.start_offset)),
+            ),
+        }
+    }
+
+    /// The segments from the one that has an offset on, or from the next after a hole.
+    pub(crate) fn segments_from(&self, offset: i64) -> &[Segment] {
+        &self.segments[self.segments.partition_point(|it| it.span.end_offset <= offset)..]
+    }
+
+    pub(crate) fn append(
+        &mut self,
+        append: Append,
+        stamp: Stamp,
+        folder: &Arc<Folder>,
+        mutants: Mutants,
+    ) -> Result<Reply, Refusal> {
+        let header = Batch::header_of(&append.batch).ok_or(Refusal::InvalidRecord)?;
+        let (first_sequence, last_sequence) = (header.base_sequence, header.last_sequence());
+        let (id, epoch) = (header.producer_id, header.producer_epoch.into());
+        let claim = (id >= 0).then_some(Claim { id, epoch, first_sequence, last_sequence });
+        self.producers.first_new_id = self.producers.first_new_id.max(append.first_new_producer);
+        if let Some(claim) = claim
+            && let Some(first_copy) = self.producers.check(claim, mutants)?
+        {
+            return Ok(self.reply(first_copy));
+        }
+        let (base_offset, leader_epoch) = (self.end_offset, self.leader_epoch(stamp.term));
+        let append_time_ms = if header.has_log_append_time() { header.max_timestamp } else { -1 };
+        let appended = Appended { first_sequence, last_sequence, base_offset, append_time_ms };
+        claim.into_iter().for_each(|claim| self.producers.record(claim, appended, stamp.time_ms));
+        self.producers.expire(stamp.time_ms);
+        if self.epochs.last().is_none_or(|it| it.epoch < leader_epoch) {
+            self.epochs.drain(..self.epochs.len().saturating_sub(EPOCHS_MAX - 1));
+            self.epochs.push(EpochStart { epoch: leader_epoch, offset: base_offset });
+        }
+        let has_room = |Segment { span, .. }: &Segment| {
+            span.bytes + append.batch.len() as u64 <= append.segment_bytes
+                && stamp.time_ms.saturating_sub(span.first_time_ms) < append.segment_ms
+        };
+        if !self.segments.last().is_some_and(has_room) {
+            self.segments.push(Segment::new(folder, Span::beginning(base_offset, stamp.time_ms)));
+        }
+        let batch = Batch::new(append.batch, &header, base_offset, leader_epoch);
+        self.end_offset = batch.end_offset;
+        if let Some(last) = self.segments.last_mut() {
+            last.span.add(&batch, stamp.time_ms);
+            last.tail.push(batch);
+        }
+        Ok(self.reply(appended))
+    }
+
+    /// Moves the start offset, and drops the segments before it. Producers stay, or a retry could be appended again.
+    pub(crate) fn trim(&mut self, offset: Option<i64>) -> Result<Reply, Refusal> {
+        let offset = offset.unwrap_or(self.end_offset);
+        if !(0..=self.end_offset).contains(&offset) {
+            return Err(Refusal::OffsetOutOfRange);
+        }
+        let start_offset = self.start_offset.max(offset);
+        self.start_offset = start_offset;
+        self.segments.retain(|it| it.span.end_offset > start_offset);
+        let begun = self.epochs.partition_point(|it| it.offset <= start_offset);
+        self.epochs.drain(..begun.saturating_sub(1));
+        Ok(Reply::Trimmed { start_offset })
+    }
+
+    /// Sets the goal of compaction. It ends where a segment begins, so the last segment and the last batch always stay.
+    pub(crate) fn clean(&mut self, clean: Clean, time_ms: u64) {
+        let bases = self.segments.iter().map(|it| it.span.base_offset);
+        let upto = bases.filter(|it| *it <= clean.upto).fold(self.goal.upto, i64::max);
+        if upto > self.goal.upto {
+            // Beyond the limit, the tombstones of the compaction before stay for longer.
+            self.compactions.truncate(COMPACTIONS_MAX - 1);
+            self.compactions.push(Compacted { upto, time_ms });
+        }
+        let tombstones_below = clean.tombstones_below.min(upto).max(self.goal.tombstones_below);
+        self.compactions.retain(|it| it.upto > tombstones_below);
+        self.goal = Clean { upto, tombstones_below, ..clean };
+    }
+
+    /// Whether the segments do not show the newest compaction yet.
+    pub(crate) fn needs_cleaning(&self) -> bool {
+        self.cleaned.upto < self.goal.upto
+            || self.cleaned.tombstones_below < self.goal.tombstones_below
+    }
+
+    fn reply(&self, Appended { base_offset, append_time_ms, .. }: Appended) -> Reply {
+        Reply::Appended { base_offset, append_time_ms, start_offset: self.start_offset }
+    }
+}
+
+/// A partition with the marker of the last entry in it.
+#[derive(Clone, Default)]
+pub(crate) struct Marked {
+    pub(crate) log: Log,
+    pub(crate) marker: Bytes,
+}

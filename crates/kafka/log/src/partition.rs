@@ -1,0 +1,161 @@
+//! A partition as a model of `quorate-multiraft`.
+
+use std::cmp::Ordering;
+use std::convert::Infallible;
+
+use bytes::Bytes;
+use quorate_core::{GroupId, Mutants};
+use quorate_engine::EngineError;
+use quorate_multiraft::backup::Description;
+use quorate_multiraft::directory::{Directory, Kind, ShardEntry};
+use quorate_multiraft::model::{Codec, Committed, StateMachine, Stop};
+use quorate_multiraft::router::Access;
+use quorate_multiraft::{Model, Opened, Shards};
+use quorate_raft::{Raft, Term};
+
+use crate::entry::{Change, Entry};
+use crate::log::Stamp;
+use crate::{Found, Records, Refusal, Reply, Search, Target, Volume};
+
+/// The state of one replica of a partition.
+pub struct Partition {
+    pub(crate) volume: Volume,
+}
+
+/// A read that waits for a read index.
+pub struct Query {
+    pub(crate) question: Question,
+    /// The epoch that the client knows.
+    pub(crate) leader_epoch: i32,
+    /// The term in which this replica led when it was asked.
+    pub(crate) term: Term,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum Question {
+    Fetch { offset: i64, bytes_max: u32 },
+    Offset(Target),
+    EpochEnd(i32),
+}
+
+impl Partition {
+    /// The offset of the first record that was not deleted.
+    pub fn start_offset(&self) -> i64 {
+        self.volume.log().start_offset
+    }
+
+    /// The offset of the next record.
+    pub fn end_offset(&self) -> i64 {
+        self.volume.log().end_offset
+    }
+
+    /// This replica's batches from an offset on, however far it is behind.
+    pub fn records(&self, offset: i64, bytes_max: u32) -> Records {
+        Records::new(self.volume.log(), offset, bytes_max.into(), self.volume.mutants)
+    }
+
+    /// Answers from the state as it is.
+    pub(crate) fn answer(&self, query: &Query) -> Reply {
+        let log = self.volume.log();
+        let (start_offset, end_offset) = (log.start_offset, log.end_offset);
+        let current = log.leader_epoch(query.term.0);
+        match query.leader_epoch.cmp(&current) {
+            Ordering::Less if query.leader_epoch >= 0 => {
+                return Reply::Refused(Refusal::FencedLeaderEpoch);
+            }
+            Ordering::Greater => return Reply::Refused(Refusal::UnknownLeaderEpoch),
+            _ => {}
+        }
+        let at = |offset| {
+            let leader_epoch = log.epoch_at(offset).unwrap_or(current);
+            Reply::Offset(Found { offset, timestamp: -1, leader_epoch })
+        };
+        match query.question {
+            Question::Fetch { offset, .. } if !(start_offset..=end_offset).contains(&offset) => {
+                Reply::Refused(Refusal::OffsetOutOfRange)
+            }
+            Question::Fetch { offset, bytes_max } => Reply::Fetched {
+                start_offset,
+                end_offset,
+                records: self.records(offset, bytes_max),
+            },
+            Question::Offset(Target::Earliest) => at(start_offset),
+            Question::Offset(Target::Latest) => at(end_offset),
+            Question::Offset(Target::MaxTimestamp) => Reply::Search(Search::new(log, None)),
+            Question::Offset(Target::Time(time)) => Reply::Search(Search::new(log, Some(time))),
+            Question::EpochEnd(epoch) => {
+                let (epoch, end_offset) = log.epoch_end(epoch, current);
+                Reply::EpochEnd { epoch, end_offset }
+            }
+        }
+    }
+}
+
+impl StateMachine for Partition {
+    type Query = Query;
+    /// None for a compaction, and for a read whose leader has lost its term.
+    type Reply = Option<Reply>;
+
+    fn apply(&mut self, entry: Committed<'_>) -> Result<Option<Reply>, Stop> {
+        let unknown = || Stop::Unknown("this version does not know the partition's entry".into());
+        let (time_ms, change) = Entry::read(entry.payload).ok_or_else(unknown)?;
+        let (stamp, mutants) = (Stamp { term: entry.term.0, time_ms }, self.volume.mutants);
+        let result = self.volume.change(|log, folder| match change {
+            Change::Append(append) => Some(log.append(append, stamp, folder, mutants)),
+            Change::Trim(trim) => Some(log.trim(trim.offset)),
+            Change::Clean(clean) => {
+                log.clean(clean, time_ms);
+                None
+            }
+        });
+        Ok(result.map(|it| it.unwrap_or_else(Reply::Refused)))
+    }
+
+    fn query(&mut self, query: &Query, raft: &Raft) -> Result<Option<Reply>, EngineError> {
+        // In a later term the state may not reach to the end of the query's epoch.
+        Ok((raft.term() == query.term).then(|| self.answer(query)))
+    }
+}
+
+/// Nothing is routed: see [`Request`](crate::Request).
+impl Model for Partition {
+    const KIND: Kind = Kind::TOPIC;
+    const COMMAND: Codec<Infallible> = Codec { encode: |it| match *it {}, decode: |_| None };
+    const REPLY: Codec<Option<Reply>> = Codec { encode: |_| Bytes::new(), decode: |_| None };
+
+    type Volume = Volume;
+    type Options = Mutants;
+    type Command = Infallible;
+    type Caller = Infallible;
+    type Purpose = ();
+
+    fn open(mut volume: Volume, mutants: &Mutants) -> Opened<Self> {
+        volume.mutants = *mutants;
+        let stop = volume.load().err();
+        Opened { state: Partition { volume }, stop }
+    }
+
+    fn close(self) -> Volume {
+        self.volume
+    }
+
+    fn access(command: &Infallible) -> Access {
+        match *command {}
+    }
+
+    fn locate(caller: &Infallible, _: &Directory, _: &Shards<Self>) -> Option<GroupId> {
+        match *caller {}
+    }
+
+    fn describe(&self) -> Description {
+        Description {
+            keys: self.end_offset().abs_diff(self.start_offset()),
+            ..Description::default()
+        }
+    }
+
+    fn restored(&mut self, shard: &ShardEntry, _: u64) -> Result<(), EngineError> {
+        self.volume.change(|log, _| log.epoch_base = shard.epoch_base());
+        Ok(())
+    }
+}

@@ -1,0 +1,270 @@
+//! The partitions of one event loop: requests, long polls, and the entries that leaders propose by themselves.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_core::{GroupId, RequestId, UnixMillis};
+use quorate_kafka_wire::batch::set_log_append_time;
+use quorate_multiraft::router::{Access, Origin, Replies};
+use quorate_multiraft::{
+    Config, Context, Event, Failure, Fill, Host, Replica, SURVEY_TICKS, Shards, Volumes,
+    first_marker,
+};
+use quorate_raft::Membership;
+
+use crate::batch::Batch;
+use crate::entry::{Append, Change, Entry, Trim};
+use crate::partition::Question;
+use crate::settings::Settings;
+use crate::waits::Waits;
+use crate::{Command, Partition, Query, Refusal, Reply, Request, Volume, retention};
+
+/// A partition with so many segments begins a new one only when the last is full. Each checkpoint lists them all.
+const TIMED_SEGMENTS_MAX: usize = 4_096;
+/// The longest long poll. The caller may be gone long before.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+
+type Answer = Result<Reply, Failure>;
+
+/// The partitions on one event loop.
+pub struct Partitions {
+    /// The replicas.
+    pub shards: Shards<Partition>,
+    /// The clients' ids of the requests that replicas have accepted.
+    clients: BTreeMap<RequestId, RequestId>,
+    answers: VecDeque<(RequestId, Answer)>,
+    waits: Waits,
+    /// The trims and compactions in flight.
+    maintenance: BTreeMap<GroupId, RequestId>,
+    /// The settings of all partitions, and the version of the directory that they are from.
+    settings: (BTreeMap<GroupId, Arc<Settings>>, u64),
+}
+
+impl Partitions {
+    /// Begins without replicas: see [`Shards::new`].
+    pub fn new(config: Config, volumes: Volumes<Volume>) -> Self {
+        let mutants = config.mutants();
+        Partitions {
+            shards: Shards::new(config, mutants, volumes),
+            clients: BTreeMap::new(),
+            answers: VecDeque::new(),
+            waits: Waits::default(),
+            maintenance: BTreeMap::new(),
+            settings: (BTreeMap::new(), 0),
+        }
+    }
+
+    /// Takes a request. [`Partitions::run`] gives exactly one answer to it. Appends take effect in the order of the calls.
+    pub fn ask(&mut self, id: RequestId, request: Request, now: UnixMillis, cx: &mut Context<'_>) {
+        let answer = match request {
+            Request::Partition(group, command) => self.execute(id, group, command, now, cx),
+            Request::Wait { ends, timeout } => self.wait(id, &ends, timeout),
+        };
+        self.answers.extend(answer.transpose().map(|answer| (id, answer)));
+    }
+
+    /// How many requests wait for a replica. Long polls do not count.
+    pub fn in_flight(&self) -> usize {
+        self.clients.len()
+    }
+
+    /// Handles events until a client is to be answered. The node repeats this at the end of each step until there is none.
+    pub fn run(&mut self, cx: &mut Context<'_>) -> Option<(RequestId, Answer)> {
+        while self.answers.is_empty() {
+            match self.shards.next_event(cx)? {
+                Event::Wanted { group, initial_members } => self.create(group, initial_members, cx),
+                Event::Stepped(group) => self.after_step(group, cx),
+                Event::Transfer(group, to) => {
+                    self.shards.with(group, cx, |replica, cx| replica.transfer_leadership(to, cx));
+                }
+                Event::Tick(_) => {}
+            }
+        }
+        self.answers.pop_front()
+    }
+
+    /// Does the regular work, after each [`Timer::Tick`](quorate_multiraft::Timer::Tick).
+    pub fn tick(&mut self, now: UnixMillis, cx: &mut Context<'_>) {
+        let overdue = self.waits.end_overdue(self.shards.ticks());
+        self.answers.extend(overdue.into_iter().map(|id| (id, Ok(Reply::Waited))));
+        // A replica that was removed answers none of its requests.
+        let lost = self.clients.extract_if(.., |id, _| self.shards.origin(*id).is_none());
+        self.answers.extend(lost.map(|(_, client)| (client, Err(Failure::Unknown))));
+        if self.shards.ticks().is_multiple_of(SURVEY_TICKS) {
+            self.waits.groups().into_iter().for_each(|group| self.end_waits(group));
+            self.maintenance.retain(|_, id| self.shards.origin(*id).is_some());
+            let groups: Vec<GroupId> = self.shards.iter().map(|(group, _)| group).collect();
+            groups.into_iter().for_each(|group| self.survey(group, now, cx));
+        }
+    }
+
+    /// The replica here, if it leads. One that is removing itself would not learn the outcome of a write.
+    fn leader(&self, group: GroupId) -> Option<&Replica<Partition>> {
+        let me = self.shards.config().raft.me;
+        let replica = self.shards.get(group).filter(|_| self.shards.can_serve(group, Access::Read));
+        replica.filter(|it| it.raft.membership().members.contains_key(&me))
+    }
+
+    fn settings(&mut self, group: GroupId, host: &Host) -> Option<Settings> {
+        let directory = host.directory();
+        if self.settings.1 != directory.version {
+            let all = directory.topics().flat_map(|topic| {
+                let settings = Arc::new(Settings::of(topic));
+                topic.shards.iter().map(move |shard| (shard.group(), settings.clone()))
+            });
+            self.settings = (all.collect(), directory.version);
+        }
+        // The settings in an old directory could delete records that are to be kept.
+        self.settings.0.get(&group).map(|it| **it).filter(|_| !self.shards.is_behind(host))
+    }
+
+    /// Returns the reply, unless it comes later.
+    fn execute(
+        &mut self,
+        client: RequestId,
+        group: GroupId,
+        command: Command,
+        now: UnixMillis,
+        cx: &mut Context<'_>,
+    ) -> Result<Option<Reply>, Failure> {
+        let settings = self.settings(group, cx.host);
+        let replica = self.leader(group).ok_or(Failure::Unavailable)?;
+        let (question, leader_epoch) = match command {
+            Command::Append(_) if replica.is_full() => return Err(Failure::NoSpace),
+            Command::Append(batch) => {
+                let mut settings = settings.ok_or(Failure::Unavailable)?;
+                if replica.state.volume.log().segments.len() >= TIMED_SEGMENTS_MAX {
+                    settings.segment_ms = u64::MAX;
+                }
+                let Some(append) = prepare(batch, &settings, now) else {
+                    return Ok(Some(Reply::Refused(Refusal::InvalidRecord)));
+                };
+                let id = self.propose(group, Change::Append(append), now, cx);
+                self.clients.insert(id, client);
+                return Ok(None);
+            }
+            Command::DeleteRecords(offset) => {
+                let id = self.propose(group, Change::Trim(Trim { offset }), now, cx);
+                self.clients.insert(id, client);
+                return Ok(None);
+            }
+            Command::Fetch { offset, bytes_max, leader_epoch } => {
+                (Question::Fetch { offset, bytes_max }, leader_epoch)
+            }
+            Command::ListOffset { target, leader_epoch } => {
+                (Question::Offset(target), leader_epoch)
+            }
+            Command::EpochEnd { epoch, leader_epoch } => (Question::EpochEnd(epoch), leader_epoch),
+        };
+        let query = Query { question, leader_epoch, term: replica.raft.term() };
+        // Applied records never change. But only a read index shows that an offset is beyond the end.
+        let is_applied = matches!(question, Question::Fetch { offset, .. } if offset <= replica.state.end_offset());
+        if (is_applied && replica.has_caught_up())
+            || self.shards.config().mutants().has("reads_without_an_index")
+        {
+            return Ok(Some(replica.state.answer(&query)));
+        }
+        let id = self.shards.accept(group, Origin::Own(()));
+        self.clients.insert(id, client);
+        self.shards.read(group, id, query, cx);
+        Ok(None)
+    }
+
+    fn propose(
+        &mut self,
+        group: GroupId,
+        change: Change,
+        now: UnixMillis,
+        cx: &mut Context<'_>,
+    ) -> RequestId {
+        let id = self.shards.accept(group, Origin::Own(()));
+        let payload = Entry { time_ms: now.0, change: Some(change) }.to_bytes();
+        self.shards.propose(group, id, payload, Replies::Applied, cx);
+        id
+    }
+
+    fn wait(
+        &mut self,
+        client: RequestId,
+        ends: &[(GroupId, i64)],
+        timeout: Duration,
+    ) -> Result<Option<Reply>, Failure> {
+        if ends.iter().any(|(group, known)| self.end_for_waits(*group) > *known) {
+            return Ok(Some(Reply::Waited));
+        }
+        let ticks = timeout.min(WAIT_MAX).div_duration_f64(self.shards.config().tick_interval);
+        let last_tick = self.shards.ticks() + ticks.ceil() as u64 + 1;
+        self.waits.add((last_tick, client), ends).then_some(None).ok_or(Failure::Overloaded)
+    }
+
+    /// The end offset of a partition, or one that ends all long polls if it is not led from here.
+    fn end_for_waits(&self, group: GroupId) -> i64 {
+        self.leader(group).map_or(i64::MAX, |it| it.state.end_offset())
+    }
+
+    fn end_waits(&mut self, group: GroupId) {
+        let ended = self.waits.end_below(group, self.end_for_waits(group));
+        self.answers.extend(ended.into_iter().map(|id| (id, Ok(Reply::Waited))));
+    }
+
+    fn create(&mut self, group: GroupId, members: Option<Arc<Membership>>, cx: &mut Context<'_>) {
+        let fill = members.map(|members| -> Fill<Volume> {
+            Box::new(move |volume| volume.initialize(&first_marker(members)))
+        });
+        // After an error the event comes again.
+        self.shards.create(group, fill, cx).ok();
+    }
+
+    fn after_step(&mut self, group: GroupId, cx: &mut Context<'_>) {
+        let answers = self.shards.get_mut(group).map(|it| std::mem::take(&mut it.answers));
+        for (id, result) in answers.into_iter().flatten() {
+            self.shards.finish(id, Ok(None), cx);
+            let answer = result.and_then(|reply| reply.ok_or(Failure::Unavailable));
+            self.answers.extend(self.clients.remove(&id).map(|client| (client, answer)));
+        }
+        if self.shards.config().mutants().has("refuses_after_proposing")
+            && self.leader(group).is_none()
+        {
+            let clients = std::mem::take(&mut self.clients).into_values();
+            self.answers.extend(clients.map(|client| (client, Err(Failure::Unavailable))));
+        }
+        self.end_waits(group);
+    }
+
+    /// Wakes a replica whose readers have met damage, and proposes what is due in a partition that is led from here.
+    fn survey(&mut self, group: GroupId, now: UnixMillis, cx: &mut Context<'_>) {
+        if self.shards.get(group).is_some_and(|it| it.state.volume.damage().is_some()) {
+            self.shards.wake(group);
+        }
+        let Some(settings) = self.settings(group, cx.host) else { return };
+        let leader = self.leader(group).filter(|it| it.has_caught_up());
+        let idle = leader.filter(|_| !self.maintenance.contains_key(&group));
+        match idle.and_then(|it| retention::due(it.state.volume.log(), &settings, now.0)) {
+            Some(Change::Trim(trim))
+                if self.shards.config().mutants().has("trims_without_the_log") =>
+            {
+                let replica = self.shards.get_mut(group);
+                replica.map(|it| it.state.volume.change(|log, _| log.trim(trim.offset)));
+            }
+            Some(change) => {
+                let id = self.propose(group, change, now, cx);
+                self.maintenance.insert(group, id);
+            }
+            None => {}
+        }
+    }
+}
+
+/// The entry for a batch; none if the batch cannot be appended.
+fn prepare(mut batch: Bytes, settings: &Settings, now: UnixMillis) -> Option<Append> {
+    Batch::header_of(&batch).filter(|it| !it.is_transactional() && !it.is_control())?;
+    if settings.has_append_time {
+        let mut stamped = Vec::from(batch);
+        set_log_append_time(&mut stamped, now.0.try_into().ok()?).ok()?;
+        batch = stamped.into();
+    }
+    let Settings { segment_bytes, segment_ms, first_new_producer, .. } = *settings;
+    Some(Append { batch, segment_bytes, segment_ms, first_new_producer })
+}

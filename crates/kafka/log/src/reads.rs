@@ -1,0 +1,202 @@
+//! Reads of segments. The event loop only takes a view, and the caller reads it on a thread that may block.
+
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_core::Mutants;
+use quorate_engine::EngineError;
+use quorate_kafka_wire::batch;
+
+use crate::Found;
+use crate::log::Log;
+use crate::store::Segment;
+
+/// A fetch reads from at most so many segments.
+const SEGMENTS_MAX: usize = 16;
+
+/// The batches from an offset on, as they were when a fetch found them.
+#[derive(Clone)]
+pub struct Records {
+    view: View,
+    bytes: u64,
+}
+
+/// A search by time that is yet to run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Search {
+    view: View,
+    /// None for the highest one.
+    timestamp: Option<i64>,
+}
+
+/// Segments, of which the records from an offset on count.
+#[derive(Clone)]
+struct View {
+    segments: Arc<[Segment]>,
+    offset: i64,
+}
+
+impl Records {
+    pub(crate) fn new(log: &Log, mut offset: i64, bytes_max: u64, mutants: Mutants) -> Self {
+        if mutants.has("fetches_from_the_next_batch") {
+            let mut tails = log.segments.iter().flat_map(|it| &it.tail);
+            let around = tails.find(|it| it.base_offset < offset && offset < it.end_offset);
+            offset = around.map_or(offset, |it| it.end_offset);
+        }
+        // The bytes that certainly follow the offset, and an estimate of the others.
+        let (mut segments, mut bytes, mut estimated) = (Vec::new(), 0, 0);
+        for segment in log.segments_from(offset).iter().take(SEGMENTS_MAX) {
+            let Segment { span, extent, tail, .. } = segment;
+            if offset <= span.base_offset {
+                bytes += extent.bytes;
+            } else if offset < extent.end_offset {
+                let per_offset =
+                    extent.bytes.div_ceil(extent.end_offset.abs_diff(span.base_offset));
+                estimated = per_offset.saturating_mul(extent.end_offset.abs_diff(offset));
+            }
+            let tail = &tail[tail.partition_point(|it| it.end_offset <= offset)..];
+            let mut taken = 0;
+            while let Some(batch) = tail.get(taken).filter(|_| bytes <= bytes_max) {
+                (taken, bytes) = (taken + 1, bytes + batch.len() as u64);
+            }
+            segments.push(segment.with_tail(&tail[..taken]));
+            // A frame is longer than its batch, so a read may have room left here. It must not go on after a gap.
+            if bytes > bytes_max {
+                break;
+            }
+        }
+        Records { view: View { segments: segments.into(), offset }, bytes: bytes + estimated }
+    }
+
+    /// Whether there is no batch.
+    pub fn is_empty(&self) -> bool {
+        self.view.segments.is_empty()
+    }
+
+    /// About how many bytes there are. It counts little further than the fetch's limit.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Whether [`Records::read`] needs no disk.
+    pub fn is_in_memory(&self) -> bool {
+        self.view.segments.iter().all(|it| it.extent.end_offset <= self.view.offset)
+    }
+
+    /// Whole batches of up to so many bytes, beginning with the one around the offset. With `at_least_one`, that batch is
+    /// returned however large it is.
+    ///
+    /// # Errors
+    /// If a file cannot be read, or the replica has left. The replica learns of damage, and fetches a snapshot.
+    pub fn read(&self, bytes_max: usize, at_least_one: bool) -> Result<Bytes, EngineError> {
+        let View { segments, offset } = &self.view;
+        let mut output = Vec::with_capacity(bytes_max.min(self.bytes as usize));
+        for segment in segments.iter() {
+            let mut reader = segment.noting(segment.read_near(*offset))?;
+            while let Some(batch) = segment.noting(reader.next())? {
+                if batch.end_offset <= *offset {
+                    continue;
+                }
+                if output.len() + batch.len() > bytes_max && !(at_least_one && output.is_empty()) {
+                    return Ok(output.into());
+                }
+                batch.write_to(&mut output);
+            }
+        }
+        Ok(output.into())
+    }
+}
+
+impl Search {
+    pub(crate) fn new(log: &Log, timestamp: Option<i64>) -> Self {
+        // Only the first segment can have records before the start, so of the others one is enough.
+        let (first, mut others) = (log.segments.first(), log.segments.iter().skip(1));
+        let other = match timestamp {
+            Some(timestamp) => others.find(|it| it.span.max_timestamp >= timestamp),
+            None => others.rev().max_by_key(|it| it.span.max_timestamp),
+        };
+        let segments = first.into_iter().chain(other).cloned().collect();
+        Search { view: View { segments, offset: log.start_offset }, timestamp }
+    }
+
+    /// The record that was looked for; none if there is no such record.
+    ///
+    /// # Errors
+    /// As [`Records::read`].
+    pub fn run(&self) -> Result<Option<Found>, EngineError> {
+        let mut best: Option<Found> = None;
+        for segment in self.view.segments.iter() {
+            let found = match self.timestamp {
+                Some(_) if best.is_some() => break,
+                Some(timestamp) => self.scan(segment, timestamp, false),
+                None if segment.span.base_offset < self.view.offset => self.scan(segment, 0, true),
+                None => self.scan(segment, segment.span.max_timestamp.max(0), false),
+            };
+            let is_better = |it: &Found| best.is_none_or(|best| it.timestamp > best.timestamp);
+            best = segment.noting(found)?.filter(is_better).or(best);
+        }
+        Ok(best)
+    }
+
+    /// The first record from a time on, or the first of those with the highest timestamp.
+    fn scan(
+        &self,
+        segment: &Segment,
+        mut from_time: i64,
+        wants_highest: bool,
+    ) -> Result<Option<Found>, EngineError> {
+        let (mut found, start) = (None, self.view.offset);
+        if segment.span.max_timestamp < from_time {
+            return Ok(None);
+        }
+        let mut reader = segment
+            .read_from(|it| it.max_timestamp_before < from_time || it.base_offset <= start)?;
+        while let Some(batch) = reader.next()? {
+            if batch.max_timestamp < from_time || batch.end_offset <= start {
+                continue;
+            }
+            let (bytes, leader_epoch) = (batch.to_vec(), batch.leader_epoch);
+            let Ok(records) = batch::Records::of(&bytes) else { continue };
+            for batch::Record { offset, timestamp, .. } in records.iter().flatten() {
+                if offset >= start && timestamp >= from_time {
+                    found = Some(Found { offset, timestamp, leader_epoch });
+                    match timestamp.checked_add(1).filter(|_| wants_highest) {
+                        Some(later) => from_time = later,
+                        None => return Ok(found),
+                    }
+                }
+            }
+        }
+        Ok(found)
+    }
+}
+
+impl fmt::Debug for Records {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "about {} bytes from offset {}", self.bytes, self.view.offset)
+    }
+}
+
+impl fmt::Debug for View {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} segments from offset {}", self.segments.len(), self.offset)
+    }
+}
+
+/// Two are equal if one is a clone of the other.
+impl PartialEq for Records {
+    fn eq(&self, other: &Self) -> bool {
+        self.view == other.view
+    }
+}
+
+impl Eq for Records {}
+
+impl PartialEq for View {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.segments, &other.segments)
+    }
+}
+
+impl Eq for View {}

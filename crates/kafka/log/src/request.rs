@@ -1,0 +1,141 @@
+//! What a partition is asked, and what it answers.
+//!
+//! Kafka's clients find a partition's leader themselves, so no request is forwarded. That also keeps the order of a connection's
+//! appends. Another node answers [`Failure::Unavailable`](quorate_multiraft::Failure::Unavailable): it did not happen.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_core::GroupId;
+
+use crate::{Records, Search};
+
+/// A request to the partitions of one event loop.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Request {
+    /// A command for the partition that is this shard.
+    Partition(GroupId, Command),
+    /// A long poll. [`Reply::Waited`] comes when a partition has a record at or after its offset, or is not led from here.
+    Wait {
+        /// The partitions, each with the end offset that the caller knows.
+        ends: Vec<(GroupId, i64)>,
+        /// When the reply comes anyway. It is up to two ticks late, so the caller needs a timer of its own.
+        timeout: Duration,
+    },
+}
+
+/// What the leader of a partition is asked to do. `leader_epoch` is the one that the client knows, or negative for none.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Command {
+    /// Appends one record batch. The caller has validated it, and its header has the right maximum timestamp.
+    Append(Bytes),
+    /// Finds the records from an offset on. It does not wait for new ones.
+    Fetch {
+        /// The first offset that is wanted.
+        offset: i64,
+        /// The most bytes that the caller will read.
+        bytes_max: u32,
+        /// See above.
+        leader_epoch: i32,
+    },
+    /// Finds an offset, linearizably.
+    ListOffset {
+        /// Which one.
+        target: Target,
+        /// See above.
+        leader_epoch: i32,
+    },
+    /// Finds where a leader epoch ends, linearizably.
+    EpochEnd {
+        /// The epoch in question.
+        epoch: i32,
+        /// See above.
+        leader_epoch: i32,
+    },
+    /// Deletes the records before an offset, or all if there is none.
+    DeleteRecords(Option<i64>),
+}
+
+/// An offset that [`Command::ListOffset`] looks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Target {
+    /// The start offset.
+    Earliest,
+    /// The end offset.
+    Latest,
+    /// The first record with the highest timestamp.
+    MaxTimestamp,
+    /// The first record whose timestamp is at least this.
+    Time(i64),
+}
+
+/// The answer to a [`Request`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Reply {
+    /// The batch is in the log. A duplicate gets the reply of its first copy.
+    Appended {
+        /// The offset of its first record.
+        base_offset: i64,
+        /// The time that the leader gave its records, or -1 if they keep their own.
+        append_time_ms: i64,
+        /// The partition's start offset.
+        start_offset: i64,
+    },
+    /// The answer to [`Command::Fetch`].
+    Fetched {
+        /// The partition's start offset.
+        start_offset: i64,
+        /// The offset of the next record: the high watermark, and the last stable offset.
+        end_offset: i64,
+        /// The records, which the caller reads off the event loop.
+        records: Records,
+    },
+    /// The answer to [`Target::Earliest`] and [`Target::Latest`].
+    Offset(Found),
+    /// The answer to the other targets, which the caller runs off the event loop.
+    Search(Search),
+    /// The answer to [`Command::EpochEnd`]. Both are -1 for an epoch that has not begun.
+    EpochEnd {
+        /// The newest epoch that is not above the one in question.
+        epoch: i32,
+        /// The offset after its last record.
+        end_offset: i64,
+    },
+    /// The answer to [`Command::DeleteRecords`].
+    Trimmed {
+        /// The partition's start offset.
+        start_offset: i64,
+    },
+    /// A [`Request::Wait`] has ended.
+    Waited,
+    /// The command changed nothing.
+    Refused(Refusal),
+}
+
+/// An offset that was looked for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Found {
+    /// The offset.
+    pub offset: i64,
+    /// The timestamp of its record, or -1 if the search was not by time.
+    pub timestamp: i64,
+    /// The leader epoch at that offset.
+    pub leader_epoch: i32,
+}
+
+/// Why a command changed nothing. The variants have the names of Kafka's errors.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Refusal {
+    /// The offset is before the start, or after the end.
+    OffsetOutOfRange,
+    /// The client knows an older leader epoch.
+    FencedLeaderEpoch,
+    /// The client knows a newer leader epoch.
+    UnknownLeaderEpoch,
+    /// The batch does not follow its producer's last one.
+    OutOfOrderSequenceNumber,
+    /// The producer has written with a newer epoch.
+    InvalidProducerEpoch,
+    /// The bytes are not one record batch, or it belongs to a transaction.
+    InvalidRecord,
+}

@@ -1,0 +1,63 @@
+//! When a leader proposes to trim or to compact. It goes by its own clock and settings, and all replicas follow its entries.
+
+use crate::entry::{Change, Clean, Trim};
+use crate::log::Log;
+use crate::settings::{Compaction, Settings};
+use crate::store::Span;
+
+/// The entry that is due, if any.
+pub(crate) fn due(log: &Log, settings: &Settings, now_ms: u64) -> Option<Change> {
+    match due_trim(log, settings, now_ms) {
+        Some(offset) => Some(Change::Trim(Trim { offset: Some(offset) })),
+        None => {
+            due_clean(log, settings.compaction?, settings.segment_bytes, now_ms).map(Change::Clean)
+        }
+    }
+}
+
+/// The end of the first segments that are too old, or without which the partition is still large enough.
+fn due_trim(log: &Log, settings: &Settings, now_ms: u64) -> Option<i64> {
+    let mut left: u64 = settings.retention_bytes.map_or(0, |_| spans(log).map(|it| it.bytes).sum());
+    let is_due = |span: &&Span| {
+        left = left.saturating_sub(span.bytes);
+        settings.retention_bytes.is_some_and(|bytes| left >= bytes)
+            || settings.retention_ms.is_some_and(|ms| age_ms(span, now_ms) > ms)
+    };
+    spans(log).take_while(is_due).last().map(|it| it.end_offset)
+}
+
+fn due_clean(log: &Log, rules: Compaction, segment_bytes: u64, now_ms: u64) -> Option<Clean> {
+    // Another entry would only be queued behind the one that this replica is executing.
+    if log.needs_cleaning() {
+        return None;
+    }
+    let closed = spans(log).take(log.segments.len().checked_sub(1)?);
+    let (mut clean_bytes, mut dirty_bytes, mut upto, mut is_overdue) = (0, 0, log.goal.upto, false);
+    for span in closed {
+        if span.base_offset < log.goal.upto {
+            clean_bytes += span.bytes;
+        } else if age_ms(span, now_ms) >= rules.lag_ms_min {
+            (dirty_bytes, upto) = (dirty_bytes + span.bytes, span.end_offset);
+            is_overdue |= now_ms.saturating_sub(span.first_time_ms) > rules.lag_ms_max;
+        } else {
+            break;
+        }
+    }
+    let is_dirty = dirty_bytes > 0
+        && dirty_bytes as f64 >= rules.dirty_ratio_min * (clean_bytes + dirty_bytes) as f64;
+    let has_expired = |time_ms: u64| now_ms.saturating_sub(time_ms) >= rules.tombstone_ms;
+    let expired = log.compactions.iter().take_while(|it| has_expired(it.time_ms)).last();
+    let tombstones_below = expired.map_or(0, |it| it.upto);
+    // A busy partition drops its tombstones along with other work.
+    let is_idle = expired.is_some() && expired == log.compactions.last();
+    (is_dirty || is_overdue || is_idle).then_some(Clean { upto, tombstones_below, segment_bytes })
+}
+
+fn spans(log: &Log) -> impl Iterator<Item = &Span> {
+    log.segments.iter().map(|it| &it.span)
+}
+
+/// The age of a segment's newest record, by its timestamp if it has one.
+fn age_ms(span: &Span, now_ms: u64) -> u64 {
+    now_ms.saturating_sub(u64::try_from(span.max_timestamp).unwrap_or(span.last_time_ms))
+}

@@ -1,0 +1,250 @@
+//! The folder of one replica. A file is open only while it is read or written, so idle partitions cost no file descriptors.
+
+#![expect(
+    clippy::disallowed_types,
+    reason = "readers and writers on other threads share the folder"
+)]
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, PoisonError, RwLock};
+
+use bytes::{BufMut, Bytes};
+use quorate_engine::EngineError;
+use quorate_storage::vfs::{Vfs, VfsFile};
+
+use super::pool::Pool;
+
+/// The version of all formats of this crate.
+pub(crate) const VERSION: u8 = 1;
+
+type AnyFile = Box<dyn VfsFile + Send + Sync>;
+
+/// A [`Vfs`] of any type, so that the node needs no parameter for it.
+pub(crate) trait Disk: Send + Sync {
+    fn create_new(&self, path: &Path) -> io::Result<AnyFile>;
+    fn open(&self, path: &Path) -> io::Result<AnyFile>;
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
+    fn remove(&self, path: &Path) -> io::Result<()>;
+    fn list(&self, dir: &Path) -> io::Result<Vec<String>>;
+    fn create_dir_all(&self, dir: &Path) -> io::Result<()>;
+    fn sync_dir(&self, dir: &Path) -> io::Result<()>;
+}
+
+impl<V: Vfs<File: Send + Sync + 'static> + Send + Sync> Disk for V {
+    fn create_new(&self, path: &Path) -> io::Result<AnyFile> {
+        Ok(Box::new(Vfs::create_new(self, path)?))
+    }
+
+    fn open(&self, path: &Path) -> io::Result<AnyFile> {
+        Ok(Box::new(Vfs::open(self, path)?))
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        Vfs::rename(self, from, to)
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        Vfs::remove(self, path)
+    }
+
+    fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
+        Vfs::list(self, dir)
+    }
+
+    fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
+        Vfs::create_dir_all(self, dir)
+    }
+
+    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+        Vfs::sync_dir(self, dir)
+    }
+}
+
+/// A folder with files.
+pub(crate) struct Folder {
+    disk: Arc<dyn Disk>,
+    path: PathBuf,
+    pub(crate) pool: Pool,
+    /// Names are used under the read lock. After the folder is closed, its path may belong to another replica.
+    is_closed: RwLock<bool>,
+    last_number: AtomicU64,
+}
+
+/// An open file, whose errors name it.
+pub(crate) struct File {
+    file: AnyFile,
+    path: PathBuf,
+}
+
+impl Folder {
+    pub(crate) fn new(disk: Arc<dyn Disk>, path: PathBuf, pool: Pool) -> Self {
+        Folder { disk, path, pool, is_closed: RwLock::new(false), last_number: AtomicU64::new(0) }
+    }
+
+    /// Makes all later uses fail.
+    pub(crate) fn close(&self) {
+        *self.is_closed.write().unwrap_or_else(PoisonError::into_inner) = true;
+    }
+
+    /// A number that no segment file has had.
+    pub(crate) fn next_number(&self) -> u64 {
+        self.last_number.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    pub(crate) fn note_number(&self, number: u64) {
+        self.last_number.fetch_max(number, Ordering::Relaxed);
+    }
+
+    /// Creates the folder itself, durably.
+    pub(crate) fn make(&self) -> Result<(), EngineError> {
+        self.with("create", "", |disk, _| disk.create_dir_all(&self.path))
+    }
+
+    pub(crate) fn list(&self) -> Result<Vec<String>, EngineError> {
+        self.with("list", "", |disk, _| disk.list(&self.path))
+    }
+
+    /// The names in the folder; none if it does not exist.
+    pub(crate) fn list_if_there(&self) -> Result<Option<Vec<String>>, EngineError> {
+        self.with("list", "", |disk, _| unless_absent(disk.list(&self.path)))
+    }
+
+    pub(crate) fn open(&self, name: &str) -> Result<File, EngineError> {
+        self.with("open", name, |disk, path| Ok(File { file: disk.open(&path)?, path }))
+    }
+
+    /// Creates an empty file, in the place of one that has the name.
+    pub(crate) fn create(&self, name: &str) -> Result<File, EngineError> {
+        self.with("create", name, |disk, path| {
+            unless_absent(disk.remove(&path))?;
+            Ok(File { file: disk.create_new(&path)?, path })
+        })
+    }
+
+    /// Opens a file, or creates it. Its contents stay, because a checkpoint whose write has failed may name it.
+    pub(crate) fn open_or_create(&self, name: &str) -> Result<File, EngineError> {
+        self.with("create", name, |disk, path| {
+            let file = match disk.create_new(&path) {
+                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => disk.open(&path)?,
+                created => created?,
+            };
+            Ok(File { file, path })
+        })
+    }
+
+    /// Removes a file, if it is there.
+    pub(crate) fn remove(&self, name: &str) -> Result<(), EngineError> {
+        self.with("remove", name, |disk, path| unless_absent(disk.remove(&path)).map(drop))
+    }
+
+    pub(crate) fn rename(&self, from: &str, to: &str) -> Result<(), EngineError> {
+        self.with("rename", from, |disk, path| disk.rename(&path, &self.path.join(to)))
+    }
+
+    /// Makes the names durable. It takes no lock, so that closing never waits for a sync.
+    pub(crate) fn sync(&self) -> Result<(), EngineError> {
+        self.disk.sync_dir(&self.path).map_err(|error| failed(&error, "sync", &self.path))
+    }
+
+    /// Replaces a small file, atomically and durably.
+    pub(crate) fn replace(&self, name: &str, contents: &[u8]) -> Result<(), EngineError> {
+        let new = format!("{name}.new");
+        let file = self.create(&new)?;
+        file.write_at(&seal(contents), 0)?;
+        file.sync()?;
+        self.rename(&new, name)?;
+        self.sync()
+    }
+
+    /// Reads what [`Folder::replace`] has written; none if a later version has written it.
+    pub(crate) fn read(&self, name: &str) -> Result<Option<Bytes>, EngineError> {
+        let file = self.open(name)?;
+        let sealed = file.read_at(0, file.len()? as usize)?;
+        let (version, contents) =
+            unseal(&sealed).ok_or_else(|| file.damage("its checksum is wrong"))?;
+        Ok((version == VERSION).then(|| sealed.slice_ref(contents)))
+    }
+
+    /// The folder of a name in this one.
+    pub(crate) fn child(&self, name: &str) -> Folder {
+        Folder::new(self.disk.clone(), self.path.join(name), self.pool.clone())
+    }
+
+    pub(crate) fn damage(&self, name: &str, why: &str) -> EngineError {
+        EngineError::Corrupt { what: self.path.join(name).display().to_string(), why: why.into() }
+    }
+
+    fn with<T>(
+        &self,
+        action: &'static str,
+        name: &str,
+        act: impl FnOnce(&dyn Disk, PathBuf) -> io::Result<T>,
+    ) -> Result<T, EngineError> {
+        let is_closed = self.is_closed.read().unwrap_or_else(PoisonError::into_inner);
+        let result = match *is_closed {
+            true => Err(io::Error::other("its replica has stopped")),
+            false => act(&*self.disk, self.path.join(name)),
+        };
+        result.map_err(|error| failed(&error, action, &self.path.join(name)))
+    }
+}
+
+impl File {
+    pub(crate) fn len(&self) -> Result<u64, EngineError> {
+        self.file.len().map_err(|error| failed(&error, "measure", &self.path))
+    }
+
+    pub(crate) fn read_at(&self, position: u64, length: usize) -> Result<Bytes, EngineError> {
+        let mut bytes = vec![0; length];
+        self.file.read_at(&mut bytes, position).map_err(|it| failed(&it, "read", &self.path))?;
+        Ok(bytes.into())
+    }
+
+    pub(crate) fn write_at(&self, bytes: &[u8], position: u64) -> Result<(), EngineError> {
+        self.file.write_at(bytes, position).map_err(|error| failed(&error, "write", &self.path))
+    }
+
+    pub(crate) fn sync(&self) -> Result<(), EngineError> {
+        self.file.sync_data().map_err(|error| failed(&error, "sync", &self.path))
+    }
+
+    pub(crate) fn damage(&self, why: &str) -> EngineError {
+        EngineError::Corrupt { what: self.path.display().to_string(), why: why.into() }
+    }
+}
+
+/// The version, the contents, and a CRC-32C of both.
+pub(crate) fn seal(contents: &[u8]) -> Vec<u8> {
+    let mut sealed = Vec::with_capacity(contents.len() + 5);
+    sealed.put_u8(VERSION);
+    sealed.put_slice(contents);
+    sealed.put_u32(crc32c::crc32c(&sealed));
+    sealed
+}
+
+/// The version and the contents; none if the checksum is wrong.
+pub(crate) fn unseal(sealed: &[u8]) -> Option<(u8, &[u8])> {
+    let (covered, checksum) = sealed.split_last_chunk()?;
+    let (version, contents) = covered.split_first()?;
+    (crc32c::crc32c(covered) == u32::from_be_bytes(*checksum)).then_some((*version, contents))
+}
+
+fn unless_absent<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+fn failed(error: &io::Error, action: &'static str, path: &Path) -> EngineError {
+    use io::ErrorKind::{FileTooLarge, NotFound, QuotaExceeded, StorageFull, UnexpectedEof};
+    let (what, why) = (path.display().to_string(), error.to_string());
+    match error.kind() {
+        StorageFull | QuotaExceeded | FileTooLarge => EngineError::Full { what },
+        // Only files that a checkpoint names are read.
+        UnexpectedEof | NotFound => EngineError::Corrupt { what, why },
+        _ => EngineError::Io { action, what, why },
+    }
+}

@@ -1,0 +1,106 @@
+//! Work that runs off the event loop, on a bounded number of threads however many partitions there are.
+
+#![expect(
+    clippy::disallowed_types,
+    reason = "the queue is shared with the threads that work it off"
+)]
+
+use std::collections::VecDeque;
+use std::sync::mpsc::{self, Receiver, TryRecvError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::task::Poll;
+
+use quorate_engine::EngineError;
+
+/// Runs a function on another thread.
+pub type Spawn = fn(Box<dyn FnOnce() + Send>);
+
+type Work = Box<dyn FnOnce() + Send>;
+
+/// A queue of work. A clone is a handle on the same.
+#[derive(Clone)]
+pub(crate) struct Pool(Arc<Shared>);
+
+struct Shared {
+    spawn: Spawn,
+    workers_max: usize,
+    queue: Mutex<Queue>,
+    /// Work runs under the read lock.
+    is_stopped: RwLock<bool>,
+}
+
+#[derive(Default)]
+struct Queue {
+    waiting: VecDeque<Work>,
+    workers: usize,
+}
+
+/// Work whose result is awaited.
+pub(crate) struct Job<T>(Receiver<Result<T, EngineError>>);
+
+impl Pool {
+    pub(crate) fn new(spawn: Spawn, workers_max: usize) -> Self {
+        let (queue, is_stopped) = Default::default();
+        Pool(Arc::new(Shared { spawn, workers_max, queue, is_stopped }))
+    }
+
+    pub(crate) fn submit(&self, work: impl FnOnce() + Send + 'static) {
+        let mut queue = lock(&self.0.queue);
+        queue.waiting.push_back(Box::new(work));
+        if queue.workers < self.0.workers_max {
+            queue.workers += 1;
+            drop(queue);
+            let shared = self.0.clone();
+            (self.0.spawn)(Box::new(move || shared.work()));
+        }
+    }
+
+    pub(crate) fn start<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> Result<T, EngineError> + Send + 'static,
+    ) -> Job<T> {
+        let (sender, receiver) = mpsc::channel();
+        self.submit(move || drop(sender.send(work())));
+        Job(receiver)
+    }
+
+    /// Waits for the work that is running. All other work is dropped.
+    pub(crate) fn stop(&self) {
+        *self.0.is_stopped.write().unwrap_or_else(PoisonError::into_inner) = true;
+    }
+}
+
+impl Shared {
+    fn work(&self) {
+        while let Some(work) = self.next() {
+            let is_stopped = self.is_stopped.read().unwrap_or_else(PoisonError::into_inner);
+            if !*is_stopped {
+                work();
+            }
+        }
+    }
+
+    fn next(&self) -> Option<Work> {
+        let mut queue = lock(&self.queue);
+        let work = queue.waiting.pop_front();
+        queue.workers -= usize::from(work.is_none());
+        work
+    }
+}
+
+impl<T> Job<T> {
+    pub(crate) fn poll(&self) -> Poll<Result<T, EngineError>> {
+        match self.0.try_recv() {
+            Ok(result) => Poll::Ready(result),
+            Err(TryRecvError::Empty) => Poll::Pending,
+            Err(TryRecvError::Disconnected) => {
+                let (what, why) = ("a partition".into(), "its thread has ended".into());
+                Poll::Ready(Err(EngineError::Io { action: "write", what, why }))
+            }
+        }
+    }
+}
+
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,401 @@
+//! A segment: consecutive record batches. The first ones are in a file, and the newest wait in memory for the next flush.
+//!
+//! | file | holds |
+//! |---|---|
+//! | `N.log` | frames: the version (1 byte), the batch's length (4), a checksum (4), and the batch as a fetch returns it |
+//! | `N.index` | one entry for every 16 KiB: a batch's base offset (8), its position (8), the highest timestamp before it (8), a checksum (4) |
+//!
+//! A checksum also covers N and the position, so it finds a write that has gone to the wrong place.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use bytes::{Buf, BufMut, Bytes};
+use quorate_engine::EngineError;
+
+use super::folder::{File, Folder, VERSION};
+use crate::batch::Batch;
+
+const FRAME_HEADER_BYTES: usize = 9;
+const INDEX_ENTRY_BYTES: usize = 28;
+const INDEX_INTERVAL_BYTES: u64 = 16 << 10;
+const READ_BYTES: usize = 128 << 10;
+const WRITE_BYTES: usize = 1 << 20;
+
+/// What a segment holds.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(crate) struct Span {
+    #[prost(int64, tag = "1")]
+    pub(crate) base_offset: i64,
+    /// The offset after its last batch.
+    #[prost(int64, tag = "2")]
+    pub(crate) end_offset: i64,
+    /// The sum of its batches' lengths.
+    #[prost(uint64, tag = "3")]
+    pub(crate) bytes: u64,
+    /// Negative if no record has a timestamp.
+    #[prost(sint64, tag = "4")]
+    pub(crate) max_timestamp: i64,
+    /// The leader's time at the first append.
+    #[prost(uint64, tag = "5")]
+    pub(crate) first_time_ms: u64,
+    /// The leader's time at the last append.
+    #[prost(uint64, tag = "6")]
+    pub(crate) last_time_ms: u64,
+}
+
+/// The part of a segment that is in its files. The files may be longer after a crash; the next flush overwrites the rest.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(crate) struct Extent {
+    #[prost(uint64, tag = "1")]
+    pub(crate) bytes: u64,
+    #[prost(uint64, tag = "2")]
+    index_entries: u64,
+    /// The position in the last index entry.
+    #[prost(uint64, tag = "3")]
+    indexed_at: u64,
+    #[prost(sint64, tag = "4")]
+    max_timestamp: i64,
+    #[prost(int64, tag = "5")]
+    pub(crate) end_offset: i64,
+}
+
+/// The two files of a segment. They are deleted when no checkpoint names them and no reader holds them.
+pub(crate) struct Files {
+    folder: Arc<Folder>,
+    pub(crate) number: u64,
+    /// Whether the checkpoint on the disk may name them.
+    is_named: AtomicBool,
+    /// What a reader has found.
+    pub(crate) damage: OnceLock<EngineError>,
+}
+
+/// A segment. A clone is a view that later entries do not change.
+#[derive(Clone)]
+pub(crate) struct Segment {
+    pub(crate) span: Span,
+    pub(crate) files: Arc<Files>,
+    pub(crate) extent: Extent,
+    /// The batches after the extent. They share their memory with Raft's log, which keeps them for as long.
+    pub(crate) tail: Vec<Batch>,
+}
+
+/// A place between two batches of a segment.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Cursor {
+    pub(crate) position: u64,
+    in_tail: usize,
+}
+
+/// An entry of the index.
+pub(crate) struct Landmark {
+    pub(crate) base_offset: i64,
+    position: u64,
+    pub(crate) max_timestamp_before: i64,
+}
+
+/// Reads the batches of a segment, and checks them.
+pub(crate) struct Reader<'a> {
+    segment: &'a Segment,
+    pub(crate) cursor: Cursor,
+    file: Option<File>,
+    /// The bytes of the file from the cursor on.
+    buffer: Bytes,
+}
+
+/// Adds batches to the files of a segment.
+pub(crate) struct Writer {
+    files: Arc<Files>,
+    extent: Extent,
+    log: Appender,
+    index: Appender,
+}
+
+struct Appender {
+    name: String,
+    file: Option<Arc<File>>,
+    position: u64,
+    buffer: Vec<u8>,
+}
+
+impl Span {
+    pub(crate) fn beginning(base_offset: i64, time_ms: u64) -> Self {
+        let (first_time_ms, last_time_ms) = (time_ms, time_ms);
+        let end_offset = base_offset;
+        Span { base_offset, end_offset, bytes: 0, max_timestamp: -1, first_time_ms, last_time_ms }
+    }
+
+    pub(crate) fn add(&mut self, batch: &Batch, time_ms: u64) {
+        self.end_offset = batch.end_offset;
+        self.bytes += batch.len() as u64;
+        self.max_timestamp = self.max_timestamp.max(batch.max_timestamp);
+        self.last_time_ms = time_ms;
+    }
+}
+
+impl Extent {
+    pub(crate) const EMPTY: Extent =
+        Extent { bytes: 0, index_entries: 0, indexed_at: 0, max_timestamp: -1, end_offset: 0 };
+
+    pub(crate) fn disk_bytes(&self) -> u64 {
+        self.bytes + self.index_bytes()
+    }
+
+    fn index_bytes(&self) -> u64 {
+        self.index_entries * INDEX_ENTRY_BYTES as u64
+    }
+}
+
+impl Files {
+    /// Files with a new number. They are created when they are first written.
+    pub(crate) fn new(folder: &Arc<Folder>) -> Arc<Self> {
+        Files::numbered(folder, folder.next_number(), false)
+    }
+
+    pub(crate) fn numbered(folder: &Arc<Folder>, number: u64, is_named: bool) -> Arc<Self> {
+        let (folder, is_named) = (folder.clone(), AtomicBool::new(is_named));
+        Arc::new(Files { folder, number, is_named, damage: OnceLock::new() })
+    }
+
+    /// The number in the name of a segment's file.
+    pub(crate) fn number_in(name: &str) -> Option<u64> {
+        name.strip_suffix(".log").or(name.strip_suffix(".index"))?.parse().ok()
+    }
+
+    pub(crate) fn is_named(&self) -> bool {
+        self.is_named.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_named(&self, is_named: bool) {
+        self.is_named.store(is_named, Ordering::Release);
+    }
+
+    fn log_name(&self) -> String {
+        format!("{}.log", self.number)
+    }
+
+    fn index_name(&self) -> String {
+        format!("{}.index", self.number)
+    }
+
+    fn checksum(&self, position: u64, bytes: &[u8]) -> u32 {
+        let place = u128::from(self.number) << 64 | u128::from(position);
+        crc32c::crc32c_append(crc32c::crc32c(&place.to_be_bytes()), bytes)
+    }
+}
+
+impl Drop for Files {
+    fn drop(&mut self) {
+        if !*self.is_named.get_mut() {
+            let (folder, names) = (self.folder.clone(), [self.log_name(), self.index_name()]);
+            // Deleting a large file takes long. One that stays is deleted at the next start.
+            self.folder.pool.submit(move || names.iter().for_each(|it| drop(folder.remove(it))));
+        }
+    }
+}
+
+impl Segment {
+    pub(crate) fn new(folder: &Arc<Folder>, span: Span) -> Self {
+        Segment { span, files: Files::new(folder), extent: Extent::EMPTY, tail: Vec::new() }
+    }
+
+    /// A view with these batches in the place of the tail.
+    pub(crate) fn with_tail(&self, tail: &[Batch]) -> Self {
+        let Segment { span, extent, .. } = *self;
+        Segment { span, files: self.files.clone(), extent, tail: tail.to_vec() }
+    }
+
+    pub(crate) fn read(&self, cursor: Cursor) -> Reader<'_> {
+        Reader { segment: self, cursor, file: None, buffer: Bytes::new() }
+    }
+
+    /// Reads from a batch that is not after the one with an offset.
+    pub(crate) fn read_near(&self, offset: i64) -> Result<Reader<'_>, EngineError> {
+        match offset {
+            _ if offset >= self.extent.end_offset => {
+                Ok(self.read(Cursor { position: self.extent.bytes, in_tail: 0 }))
+            }
+            _ if offset <= self.span.base_offset => Ok(self.read(Cursor::default())),
+            _ => self.read_from(|landmark| landmark.base_offset <= offset),
+        }
+    }
+
+    /// Reads from the last index entry that passes a test. Those that pass must come first.
+    pub(crate) fn read_from(
+        &self,
+        passes: impl Fn(&Landmark) -> bool,
+    ) -> Result<Reader<'_>, EngineError> {
+        let (mut low, mut high, mut position) = (0, self.extent.index_entries, 0);
+        if high > 0 {
+            let index = self.files.folder.open(&self.files.index_name())?;
+            while low < high {
+                let middle = low.midpoint(high);
+                match self.landmark(&index, middle)? {
+                    it if passes(&it) => (low, position) = (middle + 1, it.position),
+                    _ => high = middle,
+                }
+            }
+        }
+        Ok(self.read(Cursor { position, in_tail: 0 }))
+    }
+
+    /// Checks that the file is not shorter than the checkpoint says.
+    pub(crate) fn check_length(&self) -> Result<(), EngineError> {
+        let file = self.files.folder.open(&self.files.log_name())?;
+        if file.len()? < self.extent.bytes { Err(file.damage("it ends early")) } else { Ok(()) }
+    }
+
+    /// Checks all entries of the index.
+    pub(crate) fn check_index(&self) -> Result<(), EngineError> {
+        if self.extent.index_entries == 0 {
+            return Ok(());
+        }
+        let index = self.files.folder.open(&self.files.index_name())?;
+        (0..self.extent.index_entries).try_for_each(|it| self.landmark(&index, it).map(drop))
+    }
+
+    /// Has the replica's next poll report damage that a read has met.
+    pub(crate) fn noting<T>(&self, result: Result<T, EngineError>) -> Result<T, EngineError> {
+        if let Some(error) = result.as_ref().err().filter(|it| it.is_damage()) {
+            self.files.damage.get_or_init(|| error.clone());
+        }
+        result
+    }
+
+    fn landmark(&self, index: &File, number: u64) -> Result<Landmark, EngineError> {
+        let at = number * INDEX_ENTRY_BYTES as u64;
+        let mut entry = index.read_at(at, INDEX_ENTRY_BYTES)?;
+        let checksum = self.files.checksum(at, &entry[..INDEX_ENTRY_BYTES - 4]);
+        let (base_offset, position) = (entry.get_i64(), entry.get_u64());
+        let landmark = Landmark { base_offset, position, max_timestamp_before: entry.get_i64() };
+        match entry.get_u32() == checksum {
+            true => Ok(landmark),
+            false => Err(index.damage(&format!("the checksum at byte {at} is wrong"))),
+        }
+    }
+}
+
+impl Reader<'_> {
+    /// The next batch; none at the segment's end.
+    pub(crate) fn next(&mut self) -> Result<Option<Batch>, EngineError> {
+        let (Segment { files, extent, tail, .. }, at) = (self.segment, self.cursor.position);
+        if at >= extent.bytes {
+            let batch = tail.get(self.cursor.in_tail).cloned();
+            self.cursor.in_tail += usize::from(batch.is_some());
+            return Ok(batch);
+        }
+        self.fill(FRAME_HEADER_BYTES)?;
+        let mut header = &self.buffer[..];
+        let (version, length, checksum) = (header.get_u8(), header.get_u32(), header.get_u32());
+        let frame_bytes = FRAME_HEADER_BYTES + length as usize;
+        self.fill(frame_bytes)?;
+        let bytes = self.buffer.split_to(frame_bytes).split_off(FRAME_HEADER_BYTES);
+        // The checkpoint of a later format is refused, so another version here is damage.
+        let is_sound = version == VERSION && files.checksum(at, &bytes) == checksum;
+        let batch = Batch::parse(bytes).filter(|_| is_sound).ok_or_else(|| self.damage())?;
+        self.cursor.position += frame_bytes as u64;
+        Ok(Some(batch))
+    }
+
+    fn fill(&mut self, needed: usize) -> Result<(), EngineError> {
+        if self.buffer.len() >= needed {
+            return Ok(());
+        }
+        let left = (self.segment.extent.bytes - self.cursor.position) as usize;
+        if needed > left.min(FRAME_HEADER_BYTES + Batch::BYTES_MAX) {
+            return Err(self.damage());
+        }
+        let files = &self.segment.files;
+        let file = match &mut self.file {
+            Some(file) => file,
+            none => none.insert(files.folder.open(&files.log_name())?),
+        };
+        let length = (needed + FRAME_HEADER_BYTES).max(READ_BYTES).min(left);
+        self.buffer = file.read_at(self.cursor.position, length)?;
+        Ok(())
+    }
+
+    fn damage(&self) -> EngineError {
+        let why = format!("the checksum at byte {} is wrong", self.cursor.position);
+        self.segment.files.folder.damage(&self.segment.files.log_name(), &why)
+    }
+}
+
+impl Writer {
+    /// Begins at the end of a segment's extent.
+    pub(crate) fn new(Segment { files, extent, .. }: &Segment) -> Self {
+        let appender = |name, position| Appender { name, file: None, position, buffer: Vec::new() };
+        Writer {
+            log: appender(files.log_name(), extent.bytes),
+            index: appender(files.index_name(), extent.index_bytes()),
+            files: files.clone(),
+            extent: *extent,
+        }
+    }
+
+    /// Whether a file was created, whose name is yet to be made durable.
+    pub(crate) fn has_created(&self, before: &Extent) -> bool {
+        before.bytes == 0 || (before.index_entries == 0 && self.extent.index_entries > 0)
+    }
+
+    pub(crate) fn push(&mut self, batch: &Batch) -> Result<(), EngineError> {
+        let extent = &mut self.extent;
+        if extent.bytes - extent.indexed_at >= INDEX_INTERVAL_BYTES {
+            let (entries, start) = (&mut self.index.buffer, self.index.position);
+            let begin = entries.len();
+            entries.put_i64(batch.base_offset);
+            entries.put_u64(extent.bytes);
+            entries.put_i64(extent.max_timestamp);
+            entries.put_u32(self.files.checksum(start + begin as u64, &entries[begin..]));
+            (extent.index_entries, extent.indexed_at) = (extent.index_entries + 1, extent.bytes);
+        }
+        let frames = &mut self.log.buffer;
+        frames.put_u8(VERSION);
+        frames.put_u32(batch.len() as u32);
+        frames.put_u32(0);
+        let begin = frames.len();
+        batch.write_to(frames);
+        let checksum = self.files.checksum(extent.bytes, &frames[begin..]);
+        frames[begin - 4..begin].copy_from_slice(&checksum.to_be_bytes());
+        extent.bytes += (FRAME_HEADER_BYTES + batch.len()) as u64;
+        extent.max_timestamp = extent.max_timestamp.max(batch.max_timestamp);
+        extent.end_offset = batch.end_offset;
+        if frames.len() >= WRITE_BYTES { self.write().map(drop) } else { Ok(()) }
+    }
+
+    /// Writes all batches. Returns the extent, which is durable once the files are synced.
+    pub(crate) fn write(&mut self) -> Result<Extent, EngineError> {
+        self.log.write(&self.files.folder)?;
+        self.index.write(&self.files.folder)?;
+        Ok(self.extent)
+    }
+
+    /// The files that were written.
+    pub(crate) fn written(&self) -> impl Iterator<Item = &Arc<File>> {
+        self.log.file.iter().chain(&self.index.file)
+    }
+
+    /// Writes all batches, and makes them durable.
+    pub(crate) fn sync(&mut self) -> Result<Extent, EngineError> {
+        self.write()?;
+        self.written().try_for_each(|file| file.sync())?;
+        Ok(self.extent)
+    }
+}
+
+impl Appender {
+    fn write(&mut self, folder: &Folder) -> Result<(), EngineError> {
+        if self.buffer.is_empty() {
+            return Ok(());
+        }
+        let file = match &mut self.file {
+            Some(file) => file,
+            none if self.position == 0 => none.insert(Arc::new(folder.open_or_create(&self.name)?)),
+            none => none.insert(Arc::new(folder.open(&self.name)?)),
+        };
+        file.write_at(&self.buffer, self.position)?;
+        self.position += self.buffer.len() as u64;
+        self.buffer.clear();
+        Ok(())
+    }
+}

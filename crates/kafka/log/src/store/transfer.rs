@@ -1,0 +1,221 @@
+//! A partition as a stream, for snapshots and backups: the checkpoint and then the batches, each after its length in 4 bytes.
+//!
+//! The stream is cut into chunks without regard to batches. Each chunk has the version before it and a CRC-32C after it. The
+//! receiver writes its own segments and indexes, so both sides hold little more than one batch in memory.
+
+#![expect(clippy::disallowed_types, reason = "files are synced in the background")]
+
+use std::sync::{Arc, Mutex};
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use prost::Message as _;
+use quorate_core::Mutants;
+use quorate_engine::EngineError;
+use quorate_multiraft::model::{Export, Import};
+
+use super::checkpoint::Checkpoint;
+use super::folder::{File, Folder, VERSION, seal, unseal};
+use super::pool::lock;
+use super::segment::{Cursor, Segment, Writer};
+use crate::batch::Batch;
+use crate::log::Marked;
+
+/// An import syncs in the background after so many bytes, so that little is left to sync on the event loop at its end.
+const SYNC_BYTES: usize = 4 << 20;
+/// With so many open files that wait for their sync, an import syncs them itself.
+const UNSYNCED_FILES_MAX: usize = 64;
+
+/// The chunks of a partition.
+pub struct LogExport {
+    segments: Vec<Segment>,
+    chunk_bytes: usize,
+    position: Position,
+}
+
+/// A place between two chunks of a [`LogExport`].
+#[derive(Clone)]
+pub struct Position {
+    /// The bytes that were read, and are in no chunk yet.
+    rest: Bytes,
+    segment: usize,
+    cursor: Cursor,
+}
+
+/// A partition that is arriving. Dropping it deletes its files.
+pub struct LogImport {
+    folder: Arc<Folder>,
+    first_number: u64,
+    /// The bytes of an item that is not complete yet.
+    rest: BytesMut,
+    state: Option<Marked>,
+    /// How many segments are complete.
+    complete: usize,
+    /// The next one, and how many bytes of batches it has.
+    writer: Option<(Writer, u64)>,
+    end_offset: i64,
+    unsynced_bytes: usize,
+    syncs: Arc<Syncs>,
+}
+
+#[derive(Default)]
+struct Syncs {
+    waiting: Mutex<Vec<Arc<File>>>,
+    /// Locked during a sync. A failed sync is reported only once, so it must be remembered.
+    has_failed: Mutex<bool>,
+}
+
+impl LogExport {
+    pub(super) fn new(state: &Marked, chunk_bytes: usize, mutants: Mutants) -> Self {
+        let mut checkpoint = Checkpoint::of(state);
+        if mutants.has("exports_without_producers") {
+            checkpoint.summary.producers.clear();
+        }
+        let length = (checkpoint.encoded_len() as u32).to_be_bytes();
+        let rest = [&length[..], &checkpoint.encode_to_vec()].concat().into();
+        let position = Position { rest, segment: 0, cursor: Cursor::default() };
+        LogExport {
+            segments: state.log.segments.clone(),
+            chunk_bytes: chunk_bytes.max(1),
+            position,
+        }
+    }
+
+    /// The position with more bytes than a chunk takes, or with all that are left.
+    fn read_ahead(&self) -> Result<Position, EngineError> {
+        let mut next = self.position.clone();
+        if next.rest.len() > self.chunk_bytes {
+            return Ok(next);
+        }
+        let mut rest = next.rest.to_vec();
+        while let Some(segment) = self.segments.get(next.segment) {
+            let mut reader = segment.read(next.cursor);
+            while let Some(batch) = segment.noting(reader.next())? {
+                rest.put_u32(batch.len() as u32);
+                batch.write_to(&mut rest);
+                if rest.len() > self.chunk_bytes {
+                    return Ok(Position { rest: rest.into(), cursor: reader.cursor, ..next });
+                }
+            }
+            (next.segment, next.cursor) = (next.segment + 1, Cursor::default());
+        }
+        Ok(Position { rest: rest.into(), ..next })
+    }
+}
+
+impl Export for LogExport {
+    type Position = Position;
+
+    fn position(&self) -> Position {
+        self.position.clone()
+    }
+
+    fn rewind(&mut self, position: Position) {
+        self.position = position;
+    }
+
+    fn read(&mut self) -> Result<Option<(Bytes, bool)>, EngineError> {
+        self.position = self.read_ahead()?;
+        let rest = &mut self.position.rest;
+        let chunk = rest.split_to(rest.len().min(self.chunk_bytes));
+        Ok((!chunk.is_empty()).then(|| (seal(&chunk).into(), rest.is_empty())))
+    }
+}
+
+impl LogImport {
+    pub(super) fn new(folder: &Arc<Folder>) -> Self {
+        LogImport {
+            folder: folder.clone(),
+            first_number: folder.next_number(),
+            rest: BytesMut::new(),
+            state: None,
+            complete: 0,
+            writer: None,
+            end_offset: 0,
+            unsynced_bytes: 0,
+            syncs: Arc::default(),
+        }
+    }
+
+    /// The state with durable segments, and a number that is below those of its files. None if it is not complete.
+    pub(super) fn finish(self) -> Option<(Marked, u64)> {
+        self.marker()?;
+        self.state.filter(|_| self.syncs.run()).map(|state| (state, self.first_number))
+    }
+
+    fn take_items(&mut self) -> Option<()> {
+        while let Ok(length) = (&self.rest[..]).try_get_u32().map(|it| it as usize) {
+            if length > Batch::BYTES_MAX {
+                return None;
+            }
+            if self.rest.len() < 4 + length {
+                break;
+            }
+            let item = self.rest.split_to(4 + length).split_off(4).freeze();
+            if self.state.is_some() {
+                self.take_batch(&Batch::parse(item)?)?;
+            } else {
+                let checkpoint = Checkpoint::decode(item).ok()?;
+                self.state = Some(checkpoint.into_state(|it| Segment::new(&self.folder, it.span)));
+            }
+        }
+        Some(())
+    }
+
+    fn take_batch(&mut self, batch: &Batch) -> Option<()> {
+        let log = &mut self.state.as_mut()?.log;
+        let segment = log.segments.get_mut(self.complete)?;
+        let is_in_place = batch.base_offset >= self.end_offset.max(segment.span.base_offset)
+            && batch.end_offset <= segment.span.end_offset.min(log.end_offset);
+        let (writer, bytes) = self.writer.get_or_insert_with(|| (Writer::new(segment), 0));
+        (*bytes, self.end_offset) = (*bytes + batch.len() as u64, batch.end_offset);
+        if !is_in_place || *bytes > segment.span.bytes {
+            return None;
+        }
+        writer.push(batch).ok()?;
+        self.unsynced_bytes += batch.len();
+        let is_complete = *bytes == segment.span.bytes;
+        if is_complete || self.unsynced_bytes >= SYNC_BYTES {
+            (segment.extent, self.unsynced_bytes) = (writer.write().ok()?, 0);
+            let (syncs, mut waiting) = (self.syncs.clone(), lock(&self.syncs.waiting));
+            waiting.extend(writer.written().cloned());
+            let is_behind = waiting.len() >= UNSYNCED_FILES_MAX;
+            drop(waiting);
+            match is_behind {
+                true => syncs.run().then_some(())?,
+                false => self.folder.pool.submit(move || _ = syncs.run()),
+            }
+        }
+        if is_complete {
+            (self.complete, self.writer) = (self.complete + 1, None);
+        }
+        Some(())
+    }
+}
+
+impl Import for LogImport {
+    fn add(&mut self, chunk: &[u8]) -> Result<bool, String> {
+        match unseal(chunk) {
+            Some((VERSION, bytes)) => self.rest.extend_from_slice(bytes),
+            Some((version, _)) => {
+                return Err(format!("a partition has the unknown format {version}"));
+            }
+            None => return Ok(false),
+        }
+        Ok(self.take_items().is_some())
+    }
+
+    fn marker(&self) -> Option<Bytes> {
+        let Marked { log, marker } = self.state.as_ref()?;
+        (self.complete == log.segments.len() && self.rest.is_empty()).then(|| marker.clone())
+    }
+}
+
+impl Syncs {
+    /// Returns whether all files so far are durable.
+    fn run(&self) -> bool {
+        let mut has_failed = lock(&self.has_failed);
+        let files = std::mem::take(&mut *lock(&self.waiting));
+        *has_failed |= files.iter().any(|file| file.sync().is_err());
+        !*has_failed
+    }
+}

@@ -1,0 +1,62 @@
+//! Long polls. They are only in the leader's memory and cause no messages, so a partition with waiting consumers can sleep.
+
+use std::collections::BTreeMap;
+
+use quorate_core::{GroupId, RequestId};
+
+/// How many partitions all long polls of an event loop watch together.
+const WATCHES_MAX: usize = 1 << 20;
+
+/// The tick at which a long poll ends, and its request.
+type Key = (u64, RequestId);
+
+#[derive(Default)]
+pub(crate) struct Waits {
+    all: BTreeMap<Key, Vec<GroupId>>,
+    /// For each partition, its long polls with the end offsets that they know.
+    by_group: BTreeMap<GroupId, BTreeMap<Key, i64>>,
+    watches: usize,
+}
+
+impl Waits {
+    /// Returns whether there was room.
+    pub(crate) fn add(&mut self, key: Key, ends: &[(GroupId, i64)]) -> bool {
+        if self.watches + self.all.len() + ends.len() >= WATCHES_MAX {
+            return false;
+        }
+        for (group, end) in ends {
+            self.by_group.entry(*group).or_default().insert(key, *end);
+        }
+        self.watches += ends.len();
+        self.all.insert(key, ends.iter().map(|(group, _)| *group).collect());
+        true
+    }
+
+    pub(crate) fn groups(&self) -> Vec<GroupId> {
+        self.by_group.keys().copied().collect()
+    }
+
+    /// Ends the long polls of a partition that know a lower end offset.
+    pub(crate) fn end_below(&mut self, group: GroupId, end_offset: i64) -> Vec<RequestId> {
+        let watching = self.by_group.get(&group).into_iter().flatten();
+        let due = watching.filter(|(_, known)| **known < end_offset).map(|(key, _)| *key);
+        self.end(due.collect())
+    }
+
+    pub(crate) fn end_overdue(&mut self, tick: u64) -> Vec<RequestId> {
+        self.end(self.all.keys().copied().take_while(|(last, _)| *last <= tick).collect())
+    }
+
+    fn end(&mut self, keys: Vec<Key>) -> Vec<RequestId> {
+        for key in &keys {
+            for group in self.all.remove(key).into_iter().flatten() {
+                self.watches -= 1;
+                self.by_group.entry(group).or_default().remove(key);
+                if self.by_group[&group].is_empty() {
+                    self.by_group.remove(&group);
+                }
+            }
+        }
+        keys.into_iter().map(|(_, id)| id).collect()
+    }
+}
