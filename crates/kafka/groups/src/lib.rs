@@ -27,6 +27,8 @@ mod reply;
 mod snapshot;
 mod store;
 mod table;
+#[cfg(test)]
+mod tests;
 mod timers;
 
 pub use command::{

@@ -1,0 +1,390 @@
+//! The rules of one replica, without Raft.
+
+use bytes::Bytes;
+use quorate_core::Mutants;
+use quorate_engine::MemoryEngine;
+use quorate_multiraft::Model;
+use quorate_multiraft::directory::ShardEntry;
+use quorate_multiraft::model::{Export, Import, Stop, Storage};
+
+use crate::entry::{self, Entry, Timeout};
+use crate::limits::{MEMBERS_MAX, METADATA_BYTES_MAX};
+use crate::timers::Timers;
+use crate::*;
+
+const DONE: Reply = Reply::Done(());
+const PENDING: Reply = Reply::Pending(());
+
+struct Shard {
+    state: GroupState<MemoryEngine>,
+    group: String,
+    now_ms: u64,
+}
+
+fn who(member: &str) -> Identity {
+    // "a1" and "a2" are two instances of the static member "a".
+    let instance = member.strip_suffix(['1', '2']).map(Into::into);
+    Identity { member: member.into(), instance }
+}
+
+fn at(member: &str, generation: i32) -> Membership {
+    Membership { who: who(member), generation }
+}
+
+fn protocol(name: &str, topic: &str) -> Protocol {
+    let metadata = [&[0, 0, 0, 0, 0, 1, 0, topic.len() as u8], topic.as_bytes()].concat().into();
+    Protocol { name: name.into(), metadata }
+}
+
+fn new(member: &str) -> Join {
+    Join {
+        who: who(member),
+        is_new: true,
+        session_timeout_ms: 10_000,
+        rebalance_timeout_ms: 30_000,
+        protocol_type: "consumer".into(),
+        protocols: vec![protocol("range", "read")],
+        ..Join::default()
+    }
+}
+
+fn again(member: &str) -> Join {
+    Join { is_new: false, ..new(member) }
+}
+
+fn partition(topic: &str, index: i32) -> Partition {
+    Partition { topic: topic.into(), index }
+}
+
+impl Shard {
+    fn new() -> Self {
+        let state = GroupState::open(MemoryEngine::default(), &Mutants::NONE).state;
+        Shard { state, group: "g".into(), now_ms: 0 }
+    }
+
+    /// The first member leads generation 1.
+    fn stable(members: &[&str]) -> Self {
+        let mut shard = Shard::new();
+        members.iter().for_each(|it| assert_eq!(shard.join(new(it)), PENDING));
+        shard.time_out(Timeout::Join(0));
+        members.iter().for_each(|it| drop(shard.sync(it, 1, members)));
+        assert_eq!(shard.stage(), (Phase::Stable, 1, members.len()));
+        shard
+    }
+
+    fn apply(&mut self, entry: Entry) -> Reply {
+        let entry = Entry { group: self.group.clone(), now_ms: self.now_ms, ..entry };
+        self.state.apply_payload(&entry::encode(&entry)).unwrap()
+    }
+
+    fn ask(&mut self, command: Command) -> Reply {
+        self.apply(Entry { command: Some(command), ..Entry::default() })
+    }
+
+    fn time_out(&mut self, timeout: Timeout) {
+        self.apply(Entry { timeout: Some(timeout), ..Entry::default() });
+    }
+
+    fn join(&mut self, join: Join) -> Reply {
+        self.ask(Command::Join(Box::new(join)))
+    }
+
+    fn joined(&mut self, join: Join) -> Joined {
+        match self.join(join) {
+            Reply::Joined(joined) => joined,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn sync(&mut self, member: &str, generation: i32, all: &[&str]) -> Reply {
+        let assign =
+            |it: &&str| Assignment { member: (*it).into(), assignment: it.to_string().into() };
+        let assignments = all.iter().map(assign).collect();
+        self.ask(Command::Sync(Sync {
+            membership: at(member, generation),
+            assignments,
+            ..Sync::default()
+        }))
+    }
+
+    fn leave(&mut self, who: Identity) -> Reply {
+        self.ask(Command::Leave(Leave { members: vec![who] }))
+    }
+
+    fn commit(&mut self, membership: Membership, topic: &str) -> Reply {
+        let offsets = vec![Offset { partition: partition(topic, 0), ..Offset::default() }];
+        self.ask(Command::Commit(Commit { membership, offsets, retention_ms: None }))
+    }
+
+    fn topics(&self) -> Vec<String> {
+        let offsets = self.state.store.fetch_offsets(&self.group, &[]).unwrap().offsets;
+        offsets.into_iter().map(|it| it.partition.topic).collect()
+    }
+
+    fn stage(&self) -> (Phase, i32, usize) {
+        let group = self.state.store.group(&self.group);
+        (group.phase(), group.head.generation, group.members.len())
+    }
+
+    fn expire_at(&mut self, now_ms: u64) -> Vec<String> {
+        self.now_ms = now_ms;
+        self.time_out(Timeout::Offsets(100));
+        self.topics()
+    }
+}
+
+#[test]
+fn a_reserved_id_holds_up_a_rebalance_until_it_joins_or_expires() {
+    let mut shard = Shard::stable(&["a"]);
+    for id in ["b", "c"] {
+        assert_eq!(
+            shard.join(Join { confirms_id: true, ..new(id) }),
+            Reply::Refused(Refusal::MEMBER_ID_REQUIRED)
+        );
+    }
+    assert_eq!(shard.stage(), (Phase::Stable, 1, 1));
+    assert_eq!([shard.join(again("b")), shard.join(again("a"))], [PENDING, PENDING]);
+    shard.time_out(Timeout::Session("c".into()));
+    assert_eq!(shard.stage(), (Phase::CompletingRebalance, 2, 2));
+    assert_eq!(shard.join(again("c")), Reply::Refused(Refusal::UNKNOWN_MEMBER_ID));
+}
+
+#[test]
+fn only_a_leader_or_new_metadata_starts_a_rebalance() {
+    let mut shard = Shard::stable(&["a", "b"]);
+    assert_eq!(shard.joined(again("b")).generation, 1);
+    assert_eq!(shard.join(again("a")), PENDING);
+    assert_eq!(
+        shard.ask(Command::Heartbeat(at("b", 1))),
+        Reply::Refused(Refusal::REBALANCE_IN_PROGRESS)
+    );
+    assert!(shard.joined(again("b")).members.is_empty());
+    assert_eq!(shard.joined(again("a")).members.len(), 2);
+    assert_eq!(shard.sync("b", 2, &["b"]), PENDING);
+    assert_eq!(
+        shard.join(Join { protocols: vec![protocol("range", "other")], ..again("b") }),
+        PENDING
+    );
+    // The leader has missed generation 2.
+    assert_eq!(
+        shard.ask(Command::AwaitJoin(who("a"))),
+        Reply::Refused(Refusal::REBALANCE_IN_PROGRESS)
+    );
+}
+
+#[test]
+fn members_vote_among_the_protocols_that_all_have() {
+    let mut shard = Shard::new();
+    let with = |id, names: &[&str]| Join {
+        protocols: names.iter().map(|it| protocol(it, "t")).collect(),
+        ..new(id)
+    };
+    shard.join(with("a", &["z", "y", "x"]));
+    shard.join(with("b", &["z", "x", "y"]));
+    shard.join(with("c", &["x", "y"]));
+    for join in [with("d", &["z"]), Join { protocol_type: "connect".into(), ..with("d", &["x"]) }] {
+        assert_eq!(shard.join(join), Reply::Refused(Refusal::INCONSISTENT_GROUP_PROTOCOL));
+    }
+    shard.time_out(Timeout::Join(0));
+    assert_eq!(shard.state.store.group("g").head.protocol, "x");
+}
+
+#[test]
+fn timeouts_remove_members_that_do_not_join_or_sync_but_only_in_their_generation() {
+    let mut shard = Shard::stable(&["a", "b", "s1"]);
+    shard.join(new("c"));
+    shard.join(again("b"));
+    shard.time_out(Timeout::Join(0));
+    assert_eq!(shard.stage(), (Phase::PreparingRebalance, 1, 4));
+    shard.time_out(Timeout::Join(1));
+    assert_eq!(shard.stage(), (Phase::CompletingRebalance, 2, 3));
+    shard.sync("b", 2, &[]);
+    shard.time_out(Timeout::Sync(1));
+    assert_eq!(shard.stage(), (Phase::Stable, 2, 3));
+    shard.time_out(Timeout::Sync(2));
+    assert_eq!(shard.stage(), (Phase::PreparingRebalance, 2, 1));
+}
+
+#[test]
+fn the_new_instance_of_a_static_member_takes_over_and_fences_the_old_one() {
+    let mut shard = Shard::stable(&["a1", "b1"]);
+    let joined = shard.joined(new("a2"));
+    assert_eq!((&*joined.leader, joined.members.len()), ("a1", 0));
+    assert!(matches!(shard.sync("a2", 1, &[]), Reply::Assigned(it) if it.assignment == "a1"));
+    let fenced = Reply::Refused(Refusal::FENCED_INSTANCE_ID);
+    assert_eq!([shard.commit(at("a1", 1), "t"), shard.join(again("a1"))], [fenced.clone(), fenced]);
+    assert!(shard.joined(Join { can_skip_assignment: true, ..new("a1") }).skips_assignment);
+    assert_eq!(shard.stage(), (Phase::Stable, 1, 2));
+    assert_eq!(
+        shard.join(Join { protocols: vec![protocol("range", "other")], ..new("b2") }),
+        PENDING
+    );
+    shard.leave(Identity { member: String::new(), instance: Some("a".into()) });
+    assert_eq!(shard.stage(), (Phase::CompletingRebalance, 2, 1));
+}
+
+#[test]
+fn commits_are_fenced_by_member_generation_and_phase() {
+    let mut shard = Shard::stable(&["a"]);
+    assert_eq!(shard.commit(at("", -1), "t"), Reply::Refused(Refusal::UNKNOWN_MEMBER_ID));
+    assert_eq!(shard.commit(at("a", 0), "t"), Reply::Refused(Refusal::ILLEGAL_GENERATION));
+    shard.join(new("b"));
+    assert_eq!(shard.commit(at("a", 1), "kept"), DONE);
+    shard.join(again("a"));
+    assert_eq!(shard.commit(at("a", 2), "t"), Reply::Refused(Refusal::REBALANCE_IN_PROGRESS));
+    assert_eq!(shard.topics(), ["kept"]);
+    shard.group = "other".into();
+    assert_eq!(shard.commit(at("a", 2), "t"), Reply::Refused(Refusal::GROUP_ID_NOT_FOUND));
+    assert_eq!(shard.commit(at("", -1), "t"), DONE);
+}
+
+#[test]
+fn offsets_expire_when_no_member_reads_their_topic_and_then_the_group_goes() {
+    let mut shard = Shard::stable(&["a"]);
+    assert_eq!(
+        [shard.commit(at("a", 1), "read"), shard.commit(at("a", 1), "unread")],
+        [DONE, DONE]
+    );
+    assert_eq!(shard.expire_at(99), ["read", "unread"]);
+    assert_eq!(shard.expire_at(1000), ["read"]);
+    shard.leave(who("a"));
+    assert_eq!(shard.expire_at(1099), ["read"]);
+    assert!(shard.expire_at(1100).is_empty() && shard.state.store.groups.is_empty());
+}
+
+#[test]
+fn a_leader_sweeps_all_groups_over_several_ticks() {
+    let mut shard = Shard::new();
+    for group in 0..100 {
+        shard.group = group.to_string();
+        shard.commit(at("", -1), "t");
+    }
+    let (store, options) = (&shard.state.store, Options::default());
+    let (mut timers, week) =
+        (Timers::start(store, &options), options.offsets_retention.as_millis() as u64);
+    let mut expired = |now_ms| {
+        let due = timers.due(store, now_ms, &options);
+        due.iter().filter(|(_, it)| *it == Timeout::Offsets(week)).count()
+    };
+    assert_eq!([week / 2; 5].map(&mut expired), [0; 5]);
+    assert_eq!([week; 5].map(&mut expired), [32, 32, 32, 4, 0]);
+}
+
+#[test]
+fn offsets_in_use_and_groups_with_members_are_not_deleted() {
+    let mut shard = Shard::stable(&["a"]);
+    assert_eq!(
+        [shard.commit(at("a", 1), "read"), shard.commit(at("a", 1), "unread")],
+        [DONE, DONE]
+    );
+    let partitions = vec![partition("read", 0), partition("unread", 0)];
+    let each = vec![Refusal::GROUP_SUBSCRIBED_TO_TOPIC, Refusal::NONE];
+    assert_eq!(
+        shard.ask(Command::DeleteOffsets(DeleteOffsets { partitions })),
+        Reply::Outcomes(Outcomes { each })
+    );
+    assert_eq!(shard.ask(Command::Delete(())), Reply::Refused(Refusal::NON_EMPTY_GROUP));
+    shard.leave(who("a"));
+    assert_eq!(shard.ask(Command::Delete(())), DONE);
+    assert_eq!(shard.state.digest()(), Shard::new().state.digest()());
+}
+
+#[test]
+fn limits_refuse_and_change_nothing() {
+    let large = |id: &str, bytes| Join {
+        protocols: vec![Protocol { name: "range".into(), metadata: vec![0; bytes].into() }],
+        ..new(id)
+    };
+    let full = Reply::Refused(Refusal::GROUP_MAX_SIZE_REACHED);
+    let mut shard = Shard::new();
+    assert_eq!(
+        shard.join(large("a", METADATA_BYTES_MAX + 1)),
+        Reply::Refused(Refusal::MESSAGE_TOO_LARGE)
+    );
+    assert_eq!(
+        shard.join(Join { session_timeout_ms: 1, ..new("a") }),
+        Reply::Refused(Refusal::INVALID_SESSION_TIMEOUT)
+    );
+    // The third group meets the limit of the shard.
+    for (group, room) in [("x", 15), ("y", 15), ("z", 1)] {
+        shard.group = group.into();
+        let taken = (0..20)
+            .take_while(|it| shard.join(large(&format!("{it}."), METADATA_BYTES_MAX)) != full);
+        assert_eq!((taken.count(), shard.stage().2), (room, room));
+    }
+    shard.group = "many".into();
+    shard.state.store.change("many", Refusal::NONE, |group| {
+        group.reserved.extend((1..MEMBERS_MAX).map(|it| (it.to_string(), Default::default())));
+        Ok(DONE)
+    });
+    assert_eq!(
+        [shard.join(new("a")), shard.join(new("b")), shard.join(again("a"))],
+        [PENDING, full, PENDING]
+    );
+    shard.group = "g".into();
+    let commit = |topic| {
+        let offset = |it| Offset {
+            partition: partition(topic, it),
+            metadata: "x".repeat(4096),
+            ..Offset::default()
+        };
+        Command::Commit(Commit {
+            membership: at("", -1),
+            offsets: (0..1200).map(offset).collect(),
+            retention_ms: None,
+        })
+    };
+    assert_eq!(shard.ask(commit("a")), DONE);
+    assert_eq!(shard.ask(commit("b")), Reply::Refused(Refusal::INVALID_COMMIT_OFFSET_SIZE));
+    assert_eq!(shard.topics().len(), 1200);
+}
+
+#[test]
+fn a_snapshot_in_chunks_of_any_size_gives_the_same_state_and_damage_is_refused() {
+    let mut from = Shard::stable(&["a", "b1"]);
+    from.now_ms = 7;
+    from.commit(at("a", 1), "t");
+    from.join(Join { confirms_id: true, ..new("c") });
+    from.state.commit(Some(b"marker"));
+    for chunk_bytes in [0, 9, 50, 1 << 20] {
+        let mut to = Shard::stable(&["old"]);
+        let (mut export, mut import) =
+            (from.state.export(chunk_bytes).unwrap(), to.state.import().unwrap());
+        while let Some((chunk, _)) = export.read().unwrap() {
+            let mut damaged = chunk.to_vec();
+            damaged[chunk.len() / 2] ^= 1;
+            assert_eq!(
+                (import.marker(), import.add(&damaged), import.add(&chunk)),
+                (None, Ok(false), Ok(true))
+            );
+        }
+        assert_eq!(to.state.install(import), Ok(true));
+        assert_eq!((to.state.marker(), to.state.store.now_ms), (&b"marker"[..], 7));
+        assert_eq!(to.state.digest()(), from.state.digest()());
+        assert_eq!(to.ask(Command::Describe(())), from.ask(Command::Describe(())));
+        assert_eq!(to.join(again("c")), PENDING);
+        assert_ne!(to.state.digest()(), from.state.digest()());
+    }
+}
+
+#[test]
+fn a_restored_shard_keeps_its_offsets_and_has_no_members() {
+    let mut shard = Shard::stable(&["a", "b1"]);
+    shard.commit(at("a", 1), "t");
+    shard.state.restored(&ShardEntry::default(), 0).unwrap();
+    assert_eq!((shard.stage(), shard.topics()), ((Phase::Empty, 2, 0), vec!["t".into()]));
+}
+
+#[test]
+fn the_formats_stay_as_they_are_and_newer_entries_stop_the_node() {
+    let mut shard = Shard::stable(&["a", "b1"]);
+    shard.now_ms = 7;
+    shard.commit(at("a", 1), "t");
+    assert_eq!(shard.state.digest()(), Ok(9675953222636445972));
+    let entry =
+        Entry { group: "g".into(), now_ms: 7, timeout: Some(Timeout::Join(3)), command: None };
+    assert_eq!(entry::encode(&entry), &b"\x01\x72\x01g\x78\x07\x88\x02\x03"[..]);
+    for newer in [&b"\x02\x88\x02\x03"[..], b"\x01\xa2\x01\x00"] {
+        assert!(matches!(shard.state.apply_payload(&Bytes::from(newer)), Err(Stop::Unknown(_))));
+    }
+}
