@@ -63,7 +63,16 @@ tests:
       - {series: 'quorate_keyspace_size_bytes{job="quorate", instance="n1", keyspace="redis"}', values: "95x20"}
       - {series: 'quorate_keyspace_size_bytes{job="quorate", instance="n2", keyspace="redis"}', values: "92x20"}
       - {series: 'quorate_keyspace_quota_bytes{job="quorate", instance="n2", keyspace="redis"}', values: "100x20"}
+      - {series: 'quorate_keyspace_size_bytes{job="quorate", instance="n1", keyspace="kafka"}', values: "93x20"}
+      - {series: 'quorate_keyspace_quota_bytes{job="quorate", instance="n1", keyspace="kafka"}', values: "100x20"}
     alert_rule_test:
+      - eval_time: 15m
+        alertname: QuorateKafkaNearQuota
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: n1, keyspace: kafka}
+            exp_annotations:
+              summary: n1 has used 93% of its quota for Kafka's topics
+              description: Above the quota, producers are refused. Delete topics, shorten their retention, or raise --kafka-quota-bytes.
       - eval_time: 15m
         alertname: QuorateRedisNearQuota
         exp_alerts:

@@ -80,6 +80,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has used {{ $value | humanizePercentage }} of its quota for Redis keys"
           description: "Above the quota, only commands that free space succeed. Delete keys, or raise --redis-quota-bytes."
+      - alert: QuorateKafkaNearQuota
+        expr: quorate_keyspace_size_bytes{job="quorate", keyspace="kafka"} / quorate_keyspace_quota_bytes > 0.9
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has used {{ $value | humanizePercentage }} of its quota for Kafka's topics"
+          description: "Above the quota, producers are refused. Delete topics, shorten their retention, or raise --kafka-quota-bytes."
       - alert: QuorateDamageFound
         expr: increase(quorate_damage_found_total{job="quorate"}[1h]) > 0 or quorate_replicas_damaged{job="quorate"} > 0
         labels: {severity: warning}

@@ -98,6 +98,7 @@ fn node() -> Vec<Row> {
             "they wait; a read that has waited for 2 s before it begins gets `etcdserver: too many requests`";
         "the etcd keys on the disk", "what the disk has", "`--quota-backend-bytes`", "`etcdserver: mvcc: database space exceeded`";
         "the Redis keys on the disk", "what the disk has", "`--redis-quota-bytes`", "`OOM the keyspace has reached its quota`";
+        "Kafka's partitions on the disk", "what the disk has", "`--kafka-quota-bytes`", "`KAFKA_STORAGE_ERROR`";
         "a file for `--config` or `--config-file`", format!("{}, with aliases written out", bytes(FILE_BYTES_MAX)), "",
             "the node does not start";
         "lists and sections of YAML in each other", DEPTH_MAX, "", "the node does not start";

@@ -149,6 +149,10 @@ pub(crate) struct ServeArgs {
     #[arg(long, value_name = "BYTES", env = "QUORATE_REDIS_QUOTA_BYTES", default_value_t = 0)]
     redis_quota_bytes: u64,
 
+    /// The largest size of this node's Kafka partitions on the disk; beyond it, the cluster refuses new records; 0: no limit
+    #[arg(long, value_name = "BYTES", env = "QUORATE_KAFKA_QUOTA_BYTES", default_value_t = 0)]
+    kafka_quota_bytes: u64,
+
     /// Where to be asked for metrics and health, and for nothing else, by address
     #[arg(long, value_name = "URLS", value_delimiter = ',', env = "QUORATE_LISTEN_METRICS_URLS")]
     listen_metrics_urls: Vec<String>,
@@ -319,6 +323,7 @@ impl ServeArgs {
             snapshot_count: self.snapshot_count,
             quota_backend_bytes: u64::try_from(self.quota_backend_bytes).unwrap_or_default(),
             redis_quota_bytes: self.redis_quota_bytes,
+            kafka_quota_bytes: self.kafka_quota_bytes,
             client_tls: self.tls.client(),
             peer_tls: self.tls.peer(),
             tls_min_version: self.tls.tls_min_version.clone(),

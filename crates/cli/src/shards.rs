@@ -1,5 +1,6 @@
-//! `quorate shards`: the shards of the hash keyspace, and those of etcd's.
+//! `quorate shards`: the shards of the hash keyspace, of etcd's, and of the Kafka API.
 
+mod partitions;
 mod placement;
 mod ranges;
 mod recover;
@@ -45,7 +46,7 @@ struct ListArgs {
     #[arg(long)]
     json: bool,
 
-    /// Only the shards of one keyspace [default: both; with --json, hash]
+    /// Only the shards of one keyspace [default: etcd and hash; with --json, hash]
     #[arg(long)]
     keyspace: Option<Keyspace>,
 
@@ -60,6 +61,8 @@ enum Keyspace {
     /// That of the Redis API
     #[value(alias = "redis")]
     Hash,
+    /// The partitions and coordinators of the Kafka API
+    Kafka,
 }
 
 /// Create the hash keyspace
@@ -154,6 +157,9 @@ fn split(SplitArgs { id, before, at, endpoints }: &SplitArgs) -> Result<(), CliE
 }
 
 fn list(ListArgs { json, keyspace, endpoints }: &ListArgs) -> Result<(), CliError> {
+    if *keyspace == Some(Keyspace::Kafka) {
+        return partitions::list(*json, endpoints);
+    }
     let keyspace = keyspace.or(json.then_some(Keyspace::Hash));
     let (ranges, shards, topology) = endpoints.call(async |client| {
         let ranges =
@@ -177,6 +183,9 @@ fn list(ListArgs { json, keyspace, endpoints }: &ListArgs) -> Result<(), CliErro
         (false, true) => ranges::as_table(&ranges, &topology),
         (false, false) => format!("{}\n{}", ranges::as_table(&ranges, &topology), as_table(&shards, &topology)),
     })?;
+    if keyspace.is_none() && topology.keyspaces().iter().any(|it| it.kind == "coordinators") {
+        print("--keyspace kafka lists the shards of the Kafka API.\n")?;
+    }
     print(&topology.warnings())
 }
 

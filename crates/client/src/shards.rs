@@ -8,9 +8,9 @@ use crate::proto::shards::configure_request::Change;
 use crate::proto::shards::shards_client::ShardsClient;
 use crate::proto::shards::{
     AddDataNodeRequest, ConfigureRequest, CreateRequest, HealthRequest, KeyspaceHealth,
-    ListRequest, MoveRequest, PlacementRequest, PlacementResponse, Range, RangesRequest,
-    RecoverRequest, RecoverResponse, SetReplicasRequest, Shard, SplitRangeRequest, SplitRequest,
-    TopologyRequest, TopologyResponse,
+    ListRequest, MoveRequest, Partition, PartitionsRequest, PlacementRequest, PlacementResponse,
+    Range, RangesRequest, RecoverRequest, RecoverResponse, SetReplicasRequest, Shard,
+    SplitRangeRequest, SplitRequest, TopologyRequest, TopologyResponse,
 };
 
 impl Client {
@@ -33,6 +33,19 @@ impl Client {
             match self.ask(list).await {
                 Err(ClientError::Refused { code: Code::Unimplemented, .. }) => Ok(Vec::new()),
                 answer => Ok(answer?.ranges),
+            }
+        })
+    }
+
+    /// Lists the shards of the Kafka API. There are none if no node has served it, or the node is of a version without it.
+    pub fn partitions(&self) -> BoxFuture<'_, Result<Vec<Partition>, ClientError>> {
+        Box::pin(async move {
+            let list = |connection| async move {
+                ShardsClient::new(connection).partitions(PartitionsRequest {}).await
+            };
+            match self.ask(list).await {
+                Err(ClientError::Refused { code: Code::Unimplemented, .. }) => Ok(Vec::new()),
+                answer => Ok(answer?.partitions),
             }
         })
     }

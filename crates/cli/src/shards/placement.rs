@@ -180,6 +180,8 @@ fn placement(args: &PlacementArgs) -> Result<(), CliError> {
     let draining: Vec<String> = placement.draining.iter().map(|id| format!("{id:x}")).collect();
     let draining = if draining.is_empty() { "none".into() } else { draining.join(" ") };
     let others = topology.keyspaces().iter().filter(|it| it.replicas != placement.replicas);
+    // There may be thousands of topics, and `quorate shards topology` lists them.
+    let others = others.filter(|it| it.kind != "topic");
     let others = others.map(|it| format!(", {} in {}", it.replicas, printable(&it.name)));
     let replicas = format!("{}{}", placement.replicas, others.collect::<String>());
     print(&format!(

@@ -11,6 +11,7 @@ use crate::output::print_json;
 use crate::print;
 use crate::quoting::printable;
 use crate::shard_health::name_of;
+use crate::snapshot::contents::unit;
 
 /// Let shards go on from their best replica, after their majority is lost for good
 ///
@@ -117,7 +118,7 @@ fn describe(shard: &ShardRecovery, members: &[Member]) -> Vec<String> {
         true => {
             format!("  no replica is left: ALL ITS DATA IS LOST, and it begins empty on {member}")
         }
-        false => format!("  goes on from {member}, with {keys} keys"),
+        false => format!("  goes on from {member}, with {keys} {}", unit(keyspace)),
     });
     let counts = [
         ("log entries that are not counted above, and are applied too", shard.unapplied_entries),

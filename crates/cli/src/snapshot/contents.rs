@@ -1,6 +1,6 @@
 //! Describes what a backup holds beside the data of the etcd API.
 
-use quorate_server::backup::Manifest;
+use quorate_server::backup::{COORDINATOR_KEYSPACE, Manifest, TOPIC_PREFIX};
 use serde_json::{Value, json};
 
 use crate::quoting::printable;
@@ -8,10 +8,20 @@ use crate::quoting::printable;
 /// A line for each keyspace that has shards.
 pub(crate) fn keyspaces(manifest: &Manifest) -> Vec<String> {
     let keyspaces = manifest.keyspaces().into_iter();
-    let others = keyspaces
-        .map(|it| format!("{}: {} keys in {} shards", printable(&it.name), it.keys, it.shards));
+    let others = keyspaces.map(|it| {
+        format!("{}: {} {} in {} shards", printable(&it.name), it.keys, unit(&it.name), it.shards)
+    });
     let shards = manifest.etcd_shards();
     (shards > 0).then(|| format!("etcd: {shards} shards")).into_iter().chain(others).collect()
+}
+
+/// What a keyspace counts. A compacted topic has fewer records than offsets.
+pub(crate) fn unit(keyspace: &str) -> &'static str {
+    match keyspace {
+        COORDINATOR_KEYSPACE => "groups",
+        _ if keyspace.starts_with(TOPIC_PREFIX) => "offsets",
+        _ => "keys",
+    }
 }
 
 /// A line for each thing that is or may be missing.

@@ -42,6 +42,8 @@ pub enum Command {
     Health,
     /// Lets shards that have lost their majority go on.
     ShardRecover,
+    /// Lists the shards of the Kafka API.
+    PartitionList,
 }
 
 /// Why a command failed.
@@ -74,6 +76,7 @@ impl Command {
         Command::DataNodeAdd,
         Command::Health,
         Command::ShardRecover,
+        Command::PartitionList,
     ];
 
     /// The command's name in its service.
@@ -92,6 +95,7 @@ impl Command {
             Command::DataNodeAdd => "AddDataNode",
             Command::Health => "Health",
             Command::ShardRecover => "Recover",
+            Command::PartitionList => "Partitions",
         }
     }
 
@@ -111,6 +115,7 @@ impl Command {
             Command::DataNodeAdd => "shards/adddatanode",
             Command::Health => "shards/health",
             Command::ShardRecover => "shards/recover",
+            Command::PartitionList => "shards/partitions",
         }
     }
 
@@ -121,6 +126,7 @@ impl Command {
             Command::ShardList
                 | Command::Placement
                 | Command::RangeList
+                | Command::PartitionList
                 | Command::Topology
                 | Command::Health
         )
@@ -173,6 +179,7 @@ impl Command {
             Command::ShardList
             | Command::Placement
             | Command::RangeList
+            | Command::PartitionList
             | Command::Topology
             | Command::Health => {
                 return None;
@@ -206,6 +213,7 @@ impl Command {
             Command::DataNodeAdd => run(message, |it| topology::add_data_node(leader, it)).await,
             Command::Health => run(message, |it| health::health(vitals, it)).await,
             Command::ShardRecover => run(message, |it| recovery::recover(node, vitals, it)).await,
+            Command::PartitionList => run(message, |it| shards::partition_list(node, it)).await,
         }
     }
 }

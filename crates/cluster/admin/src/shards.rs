@@ -1,4 +1,4 @@
-//! The handlers of the shard commands, for both keyspaces.
+//! The handlers of the shard commands, for all keyspaces.
 
 use quorate_core::{GroupId, NodeId};
 use quorate_etcd_proto::shards as wire;
@@ -6,7 +6,7 @@ use quorate_frontend::access::OpenTo;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::vitals::Vitals;
 use quorate_kv::request::RangeEnd;
-use quorate_node::directory::PlacementChange;
+use quorate_node::directory::{Kind, PlacementChange};
 use quorate_node::error::Error;
 use quorate_node::ranges::RangeStatus;
 use quorate_node::service::ShardStatus;
@@ -20,6 +20,32 @@ pub(crate) async fn shard_list(
 ) -> Result<wire::ListResponse, Error> {
     let shards = node.shards().await?;
     Ok(wire::ListResponse { shards: shards.iter().map(shard).collect() })
+}
+
+pub(crate) async fn partition_list(
+    node: &NodeClient,
+    _: wire::PartitionsRequest,
+) -> Result<wire::PartitionsResponse, Error> {
+    let catalog = node.catalog(false).await?;
+    let of_topics = catalog.topics.values().flat_map(|topic| &topic.partitions);
+    let leaders = node.leaders(of_topics.chain(&catalog.coordinators).collect::<Vec<_>>()).await;
+    let keyspaces = catalog.directory().keyspaces();
+    let mut partitions = Vec::new();
+    for keyspace in keyspaces.filter(|it| [Kind::COORDINATORS, Kind::TOPIC].contains(&it.kind)) {
+        partitions.extend(keyspace.shards.iter().zip(0..).map(|(shard, number)| wire::Partition {
+            id: shard.group().0,
+            keyspace: keyspace.name.to_owned(),
+            number,
+            leader: leaders.get(&shard.group()).map_or(0, |leader| leader.node.0),
+            members: shard.nodes().map(|node| node.0).collect(),
+            leaving: shard.leaving().map(|node| node.0).collect(),
+            is_moving: shard.is_moving(),
+            is_pinned: shard.is_pinned(),
+            preferred_leader: shard.preferred_leader().map_or(0, |node| node.0),
+        }));
+    }
+    partitions.sort_by(|one, other| one.keyspace.cmp(&other.keyspace));
+    Ok(wire::PartitionsResponse { partitions })
 }
 
 pub(crate) async fn keyspace_create(

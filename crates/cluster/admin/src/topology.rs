@@ -64,6 +64,8 @@ fn keyspace(KeyspaceSummary { name, kind, replicas, shards }: KeyspaceSummary) -
     let kind = match kind {
         Kind::SLOTS => "slots".into(),
         Kind::RANGES => "ranges".into(),
+        Kind::TOPIC => "topic".into(),
+        Kind::COORDINATORS => "coordinators".into(),
         Kind(number) => number.to_string(),
     };
     wire::Keyspace { name, kind, replicas, shards }

@@ -13,6 +13,7 @@
 //! | [`users`] | logs a connection in, and tells when its access ends |
 //! | [`plain_http`] | builds HTTP responses |
 //! | [`node_client`] | asks the node for one user |
+//! | [`kafka`] | asks the node for topics, partitions and coordinators |
 //! | [`backups`] | asks the server for a backup of all keyspaces |
 //! | [`event_loops`] | says which event loop takes a request, and which thread serves a connection |
 //! | [`store_readers`] | reads long answers from the store, on other threads than the event loop |
@@ -33,6 +34,7 @@ mod blocking;
 pub mod clock;
 pub mod event_loops;
 pub mod head_timeout;
+pub mod kafka;
 pub mod listener;
 pub mod memory_budget;
 pub mod node_client;

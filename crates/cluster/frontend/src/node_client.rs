@@ -20,7 +20,7 @@ use quorate_kv::watch::{History, Known};
 use quorate_node::backup::Backup;
 use quorate_node::directory::{Directory, Placement, PlacementChange};
 use quorate_node::error::Error;
-use quorate_node::event_loops::{LoopRequest, RootState};
+use quorate_node::event_loops::{EventLoop, LoopRequest, RootState};
 use quorate_node::long_read::{LongDigest, LongRead, LongWork};
 use quorate_node::ranges::remote::{self, Fetch};
 use quorate_node::ranges::{RangeStatus, RangesReply, RangesRequest};
@@ -33,7 +33,7 @@ use quorate_runtime::{Handle, Metrics};
 
 use crate::event_loops::EventLoops;
 use crate::store_readers::StoreReaders;
-use crate::{blocking, clock};
+use crate::{blocking, clock, kafka};
 
 /// How long a command waits for its event loop to start.
 const LOOP_STARTS_WITHIN: Duration = Duration::from_secs(5);
@@ -57,6 +57,7 @@ pub struct NodeClient {
     user: Option<Principal>,
     readers: StoreReaders,
     runtime: Arc<Metrics>,
+    pub(crate) kafka: Arc<kafka::Shared>,
 }
 
 /// The answer to a read of a range.
@@ -80,7 +81,8 @@ impl NodeClient {
         readers: StoreReaders,
         runtime: Arc<Metrics>,
     ) -> Self {
-        NodeClient { node, loops: EventLoops::default(), shard, user: None, readers, runtime }
+        let (loops, kafka) = (EventLoops::default(), Arc::default());
+        NodeClient { node, loops, shard, user: None, readers, runtime, kafka }
     }
 
     /// The same, for a node that may have more event loops than the one that this client asks.
@@ -346,8 +348,7 @@ impl NodeClient {
     /// # Errors
     /// See [`NodeClient`].
     pub async fn create_hash_keyspace(&self, shards: u32, replicas: u32) -> Result<(), Error> {
-        let body = RequestBody::CreateHashKeyspace { shards, replicas };
-        self.done(self.send(body).await?).await.map(|_| ())
+        self.change_directory(RequestBody::CreateHashKeyspace { shards, replicas }).await
     }
 
     /// Has a shard split: at a slot, or in the middle.
@@ -511,7 +512,18 @@ impl NodeClient {
         self.node.ask(request).await.map_err(|_| Error::Stopped)
     }
 
-    fn request(&self, body: RequestBody) -> NodeRequest {
+    /// An event loop, if it runs.
+    pub(crate) fn running_loop(
+        &self,
+        EventLoop(number): EventLoop,
+    ) -> Option<&Handle<NodeRequest, NodeResponse>> {
+        match (number as usize).checked_sub(1) {
+            None => Some(&self.node),
+            Some(place) => self.loops.running().get(place).map(|running| &running.node),
+        }
+    }
+
+    pub(crate) fn request(&self, body: RequestBody) -> NodeRequest {
         NodeRequest { shard: self.shard, user: self.user.clone(), body }
     }
 

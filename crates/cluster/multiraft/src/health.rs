@@ -29,8 +29,9 @@ pub struct ReplicaReport {
     /// The shard.
     #[prost(uint32, tag = "1")]
     pub group: u32,
+    /// Its term.
     #[prost(uint64, tag = "2")]
-    term: u64,
+    pub term: u64,
     /// Whether its vote counts, and its state can be read and written.
     #[prost(bool, tag = "3")]
     is_sound: bool,

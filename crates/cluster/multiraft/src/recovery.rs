@@ -154,7 +154,7 @@ struct Planner<'a> {
 pub fn plan(directory: &Directory, request: Request<'_>) -> Result<Plan, &'static str> {
     if request.level < LEVEL {
         return Err(
-            "the recovery of a shard below feature level 9, which needs all members to run this version with --redis; \
+            "the recovery of a shard below feature level 9, which needs all members to run this version with --redis or --kafka; \
              run quorate snapshot save --salvage, and restore the file",
         );
     }

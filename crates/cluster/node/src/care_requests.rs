@@ -18,11 +18,12 @@ impl<E: Engine> Models<E> {
         request: Request,
         cx: &mut Context<'_>,
     ) -> Option<NodeResponse> {
-        let Models { roots, slots, ranges, .. } = self;
+        let Models { roots, slots, ranges, partitions, coordinators, .. } = self;
         let answer = match request {
             Request::List => {
                 let roots = roots.0.values().map(Root::info);
                 let all = roots.chain(slots.shards.infos()).chain(ranges.shards.infos());
+                let all = all.chain(partitions.shards.infos()).chain(coordinators.shards.infos());
                 Answer::Replicas(all.collect())
             }
             Request::Replica(group, Task::Collect)
@@ -34,7 +35,9 @@ impl<E: Engine> Models<E> {
                 let answer = roots.0.get_mut(&group).map(|root| root.care(task, cx));
                 let answer = answer
                     .or_else(|| slots.shards.care(group, task, cx))
-                    .or_else(|| ranges.shards.care(group, task, cx));
+                    .or_else(|| ranges.shards.care(group, task, cx))
+                    .or_else(|| partitions.shards.care(group, task, cx))
+                    .or_else(|| coordinators.shards.care(group, task, cx));
                 // A Redis shard removes its garbage only through its log, and slowly while it is idle.
                 if (task, &answer) == (Task::Collect, &Some(Answer::NotYet))
                     && let Some(own) =

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use quorate_core::GroupId;
 use quorate_engine::{Engine, EngineError, MemoryEngine};
+use quorate_kafka_log::Volume;
 use quorate_kv::store::applied_in;
 use quorate_multiraft::{Logs, NoVolumes, VolumeFactory, wire};
 use quorate_raft as raft;
@@ -17,17 +18,41 @@ pub struct Durable<E = MemoryEngine> {
     pub engines: BTreeMap<GroupId, E>,
     /// Makes engines for replicas that begin while the node runs.
     pub factory: Box<dyn VolumeFactory<E>>,
+    /// What each replica of a Kafka partition is kept in, opened.
+    pub partitions: BTreeMap<GroupId, Volume>,
+    /// Makes those for new replicas.
+    pub partition_factory: Box<dyn VolumeFactory<Volume>>,
 }
 
 impl<E: Engine> Durable<E> {
     /// Nothing but engines, for a log to be folded onto.
     pub fn new(engines: BTreeMap<GroupId, E>) -> Self {
-        Durable { logs: Logs::default(), engines, factory: Box::new(NoVolumes) }
+        Durable {
+            logs: Logs::default(),
+            engines,
+            factory: Box::new(NoVolumes),
+            partitions: BTreeMap::new(),
+            partition_factory: Box::new(NoVolumes),
+        }
     }
 
     /// With a place for new replicas.
     pub fn with_factory(self, factory: impl VolumeFactory<E> + 'static) -> Self {
         Durable { factory: Box::new(factory), ..self }
+    }
+
+    /// With the partitions that were found, and a place for new ones.
+    pub fn with_partitions(
+        self,
+        factory: impl VolumeFactory<Volume> + 'static,
+        partitions: BTreeMap<GroupId, Volume>,
+    ) -> Self {
+        Durable { partitions, partition_factory: Box::new(factory), ..self }
+    }
+
+    /// The groups that have a volume.
+    pub fn groups(&self) -> Vec<GroupId> {
+        self.engines.keys().chain(self.partitions.keys()).copied().collect()
     }
 
     /// Says that what these groups' members promised is forgotten, as far as their records don't show that they know it

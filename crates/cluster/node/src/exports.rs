@@ -5,6 +5,8 @@
 use quorate_core::Mutants;
 use quorate_engine::{Engine, EngineError};
 use quorate_etcd_keyspace::salvage::{Source, salvage};
+use quorate_kafka_groups::GroupState;
+use quorate_kafka_log::{Partition, Volume};
 use quorate_kv::request::Revision;
 use quorate_multiraft::backup::restore;
 pub use quorate_multiraft::backup::{
@@ -37,10 +39,11 @@ pub enum BackupRequest {
 impl<E: Engine> Node<E> {
     /// How much the usable replicas have yet to apply of what is committed; 0 once they have caught up.
     pub fn backlog(&self) -> u64 {
-        let Models { slots, ranges, .. } = &self.models;
+        let Models { slots, ranges, partitions, coordinators, .. } = &self.models;
         let roots = self.shards().filter(|(_, root)| root.why_unusable().is_none());
         let roots = roots.map(|(_, it)| it.raft().commit().0.saturating_sub(it.applied().0));
-        roots.sum::<u64>() + slots.shards.backlog() + ranges.shards.backlog()
+        let kafka = partitions.shards.backlog() + coordinators.shards.backlog();
+        roots.sum::<u64>() + slots.shards.backlog() + ranges.shards.backlog() + kafka
     }
 }
 
@@ -48,7 +51,10 @@ impl<E: Engine> Models<E> {
     pub(crate) fn ask_for_backup(&mut self, request: BackupRequest, host: &Host) -> NodeResponse {
         match request {
             BackupRequest::Export(selection) => {
-                NodeResponse::Exports(self.slots.shards.export(selection, host))
+                let mut views = self.slots.shards.export(selection, host);
+                views.extend(self.coordinators.shards.export(selection, host));
+                views.extend(self.partitions.shards.export(selection, host));
+                NodeResponse::Exports(views)
             }
             BackupRequest::KeepHistory(revision) => {
                 self.ranges.keep_history(revision);
@@ -80,10 +86,25 @@ pub fn restore_shard<E: Engine>(
 ) -> Result<E, EngineError> {
     match *kind {
         Kind::SLOTS => restore::<SlotState<E>>(engine, &Mutants::NONE, entry, chunks, last_token),
+        Kind::COORDINATORS => {
+            restore::<GroupState<E>>(engine, &Mutants::NONE, entry, chunks, last_token)
+        }
         Kind(number) => Err(EngineError::Io {
             action: "restore",
             what: format!("a keyspace of kind {number}"),
             why: "this version does not know it; use the version that saved the backup".into(),
         }),
     }
+}
+
+/// As [`restore_shard`], for a partition of a topic.
+///
+/// # Errors
+/// As there.
+pub fn restore_partition(
+    volume: Volume,
+    shard: &RestoredShard,
+    chunks: Option<ChunkStream<'_>>,
+) -> Result<Volume, EngineError> {
+    restore::<Partition>(volume, &Mutants::NONE, &shard.entry, chunks, 0)
 }

@@ -12,6 +12,7 @@ mod config;
 mod durable;
 pub mod event_loops;
 pub mod exports;
+pub mod kafka;
 mod node;
 mod requests;
 pub mod service;
@@ -21,8 +22,8 @@ pub use quorate_etcd_keyspace as ranges;
 pub use quorate_multiraft::host::{drain, readiness};
 pub use quorate_multiraft::router::{Forward, Outcome, Relay};
 pub use quorate_multiraft::{
-    Envelope, Fill, Notice, ROOT as DEFAULT_GROUP, Record, Timer, VolumeFactory, care, clock,
-    directory, health, recovery, wire,
+    Envelope, Failure, Fill, Notice, ROOT as DEFAULT_GROUP, Record, Timer, VolumeFactory, care,
+    clock, directory, health, recovery, wire,
 };
 pub use quorate_redis_keyspace::{
     CLOCK_MUTANTS, EVICTION_MUTANTS, FEED_MUTANTS, MUTANTS as SLOT_MUTANTS, PLACEMENT_MUTANTS,

@@ -13,6 +13,8 @@ use std::sync::Arc;
 use quorate_core::{GroupId, Input, NodeId, Out, Protocol, RequestId, UnixMillis};
 use quorate_engine::{Engine, EngineError, MemoryEngine};
 use quorate_etcd_keyspace::{Progress, RangeShard, Ranges};
+use quorate_kafka_groups::{self as groups, Coordinators};
+use quorate_kafka_log::{Partitions, Volume};
 use quorate_kv::request::Level;
 use quorate_multiraft::directory::{Directory, Kind};
 use quorate_multiraft::{Context, Envelope, Groups, Host, ROOT, Record, Timer, Volumes, member};
@@ -50,6 +52,8 @@ pub(crate) struct Models<E: Engine> {
     pub(crate) roots: Roots<E>,
     pub(crate) slots: Slots<E>,
     pub(crate) ranges: Ranges<E>,
+    pub(crate) partitions: Partitions,
+    pub(crate) coordinators: Coordinators<E>,
     /// The answers of this step.
     pub(crate) answers: Vec<(RequestId, NodeResponse)>,
 }
@@ -80,6 +84,11 @@ impl<E: Engine> Node<E> {
         self.models.ranges.shards.iter()
     }
 
+    /// The Raft members of all replicas.
+    pub fn rafts(&self) -> impl Iterator<Item = &Raft> {
+        self.models.rafts()
+    }
+
     /// Which shards there are, as far as this node knows.
     pub fn directory(&self) -> &Directory {
         self.host.directory()
@@ -90,7 +99,7 @@ impl<E: Engine> Node<E> {
     pub fn why_unread(&self) -> Option<&EngineError> {
         let root =
             self.shards().find_map(|(_, it)| it.failure().filter(|error| !error.is_damage()));
-        root.or(self.models.slots.shards.why_unread()).or(self.models.ranges.shards.why_unread())
+        root.or(self.models.why_unread())
     }
 
     /// Why this node can never serve: root's state is damaged or missing, and there is no other replica. A shard in that
@@ -103,13 +112,14 @@ impl<E: Engine> Node<E> {
     /// Why this node must stop: its version cannot apply what the cluster has agreed upon, or a shard from before its start
     /// [cannot be read](Node::why_unread).
     pub fn why_halted(&self) -> Option<String> {
-        let Models { slots, ranges, .. } = &self.models;
-        let unread =
-            slots.shards.why_unread().or(ranges.shards.why_unread()).map(ToString::to_string);
+        let Models { slots, ranges, partitions, coordinators, .. } = &self.models;
+        let unread = self.models.why_unread().map(ToString::to_string);
         unread
             .or_else(|| self.shards().find_map(|(_, root)| root.why_halted()))
             .or_else(|| slots.shards.why_halted())
             .or_else(|| ranges.shards.why_halted())
+            .or_else(|| partitions.shards.why_halted())
+            .or_else(|| coordinators.shards.why_halted())
     }
 
     /// The cluster's feature level.
@@ -117,11 +127,13 @@ impl<E: Engine> Node<E> {
         self.shards().map(|(_, root)| root.store().level()).max().unwrap_or_default()
     }
 
-    /// The engines of a node that has stopped, to be flushed.
-    pub fn into_engines(self) -> impl Iterator<Item = (GroupId, E)> {
-        let Models { roots, slots, ranges, .. } = self.models;
+    /// The engines and the partitions of a node that has stopped, to be flushed.
+    pub fn into_volumes(self) -> (Vec<(GroupId, E)>, Vec<(GroupId, Volume)>) {
+        let Models { roots, slots, ranges, partitions, coordinators, .. } = self.models;
         let roots = roots.0.into_iter().map(|(group, root)| (group, root.into_engine()));
-        roots.chain(slots.shards.into_volumes()).chain(ranges.shards.into_volumes())
+        let engines = roots.chain(slots.shards.into_volumes()).chain(ranges.shards.into_volumes());
+        let engines = engines.chain(coordinators.shards.into_volumes());
+        (engines.collect(), partitions.shards.into_volumes().collect())
     }
 
     /// Counts up whenever the members or their peer URLs change; 0 while there are no members.
@@ -150,15 +162,34 @@ impl<E: Engine> Node<E> {
 }
 
 impl<E: Engine> Models<E> {
-    pub(crate) fn owners(&mut self) -> [&mut dyn Groups; 3] {
-        [&mut self.roots, &mut self.slots.shards, &mut self.ranges.shards]
+    pub(crate) fn owners(&mut self) -> [&mut dyn Groups; 5] {
+        let Models { roots, slots, ranges, partitions, coordinators, .. } = self;
+        [
+            roots,
+            &mut slots.shards,
+            &mut ranges.shards,
+            &mut partitions.shards,
+            &mut coordinators.shards,
+        ]
     }
 
     pub(crate) fn invalid_messages(&self, host: &Host) -> u64 {
+        host.strays() + self.rafts().map(Raft::nonsense).sum::<u64>()
+    }
+
+    fn rafts(&self) -> impl Iterator<Item = &Raft> {
         let slots = self.slots.shards.iter().map(|(_, it)| it.raft());
         let ranges = self.ranges.shards.iter().map(|(_, it)| it.raft());
-        let all = self.roots.0.values().map(Root::raft).chain(slots).chain(ranges);
-        host.strays() + all.map(Raft::nonsense).sum::<u64>()
+        let partitions = self.partitions.shards.iter().map(|(_, it)| it.raft());
+        let coordinators = self.coordinators.shards.iter().map(|(_, it)| it.raft());
+        let roots = self.roots.0.values().map(Root::raft);
+        roots.chain(slots).chain(ranges).chain(partitions).chain(coordinators)
+    }
+
+    /// Why a shard from before the start cannot be read.
+    fn why_unread(&self) -> Option<&EngineError> {
+        let others = self.slots.shards.why_unread().or(self.ranges.shards.why_unread());
+        others.or(self.partitions.shards.why_unread()).or(self.coordinators.shards.why_unread())
     }
 
     fn on_timer(&mut self, timer: Timer, cx: &mut Context<'_>) {
@@ -167,6 +198,7 @@ impl<E: Engine> Models<E> {
             Timer::Tick => {
                 self.run(cx);
                 self.slots.tick(cx);
+                self.tick_kafka(cx);
                 if let Some(root) = self.roots.0.get(&ROOT) {
                     self.ranges.tick(root, cx);
                 }
@@ -206,6 +238,7 @@ impl<E: Engine> Models<E> {
             let Some((id, questions)) = self.slots.begin_census(cx) else { break };
             self.answers.push((id, NodeResponse::Census(questions)));
         }
+        self.run_kafka(cx);
     }
 }
 
@@ -226,9 +259,10 @@ impl<E: Engine> Protocol for Node<E> {
 
     #[inline(never)]
     fn recover(config: &Config, durable: Durable<E>, out: &mut Out<'_, Self>) -> Self {
-        let Durable { mut logs, mut engines, factory } = durable;
+        let with_volumes = durable.groups();
+        let Durable { mut logs, mut engines, factory, partitions, partition_factory } = durable;
         let (of_root, hosting) = (Arc::new(config.of_root()), Arc::new(config.of_host()));
-        let mut host = Host::start(hosting.clone(), engines.keys().copied().collect(), &logs, out);
+        let mut host = Host::start(hosting.clone(), with_volumes, &logs, out);
         let mut cx = Context::new(&mut host, out);
         let recover = |group: &GroupId| {
             let engine = engines.remove(group).expect("a shard was given no engine");
@@ -241,8 +275,13 @@ impl<E: Engine> Protocol for Node<E> {
         let roots = Roots(config.groups.iter().map(recover).collect());
         let volumes = Volumes::new(factory, engines, &mut logs);
         let slots = Slots::new(config.of_shards(), config.of_redis(), volumes.clone());
-        let ranges = Ranges::new(of_root, config.of_shards(), volumes);
-        let mut models = Models { roots, slots, ranges, answers: Vec::new() };
+        let ranges = Ranges::new(of_root, config.of_shards(), volumes.clone());
+        let coordinators =
+            Coordinators::new(config.of_shards(), groups::Options::default(), volumes);
+        let volumes = Volumes::new(partition_factory, partitions, &mut logs);
+        let partitions = Partitions::new(config.of_shards(), volumes);
+        let mut models =
+            Models { roots, slots, ranges, partitions, coordinators, answers: Vec::new() };
         models.run(&mut cx);
         cx.end_step();
         Node { host, models }

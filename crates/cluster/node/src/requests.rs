@@ -29,6 +29,7 @@ impl<E: Engine> Models<E> {
                     .map(|it| NodeResponse::Slot(Err(it.into())))
             }
             RequestBody::Shards => Some(NodeResponse::Shards(self.slots.status(cx.host))),
+            RequestBody::Kafka(request) => self.ask_kafka(id, *request, cx).map(Into::into),
             RequestBody::Loops(request) => self.ask_loop(id, request, cx),
             _ => self.ask_root(id, request, cx),
         };
@@ -115,7 +116,10 @@ impl<E: Engine> Models<E> {
             RequestBody::CreateHashKeyspace { shards, replicas } => {
                 root.create_hash_keyspace(shards, replicas)
             }
-            RequestBody::Slot { .. } | RequestBody::Shards | RequestBody::Loops(_) => {
+            RequestBody::Slot { .. }
+            | RequestBody::Shards
+            | RequestBody::Kafka(_)
+            | RequestBody::Loops(_) => {
                 unreachable!("this request is not for root")
             }
         };
@@ -166,7 +170,11 @@ impl<E: Engine> Models<E> {
     }
 
     fn due_directory(&self, host: &Host) -> Option<Directory> {
-        self.slots.due_directory(host).or_else(|| self.ranges.shards.due_directory(host))
+        self.slots
+            .due_directory(host)
+            .or_else(|| self.ranges.shards.due_directory(host))
+            .or_else(|| self.partitions.shards.due_directory(host))
+            .or_else(|| self.coordinators.shards.due_directory(host))
     }
 
     fn status(&self, group: GroupId, host: &Host) -> Option<Status> {

@@ -18,6 +18,7 @@ use crate::error::Error;
 use crate::event_loops::{LoopRequest, RootState};
 use crate::exports::Exported;
 use crate::health::LoopReport;
+use crate::kafka::{KafkaRequest, KafkaResponse};
 use crate::long_read::{LongAnswer, LongDigest, LongRead, LongWork};
 use crate::ranges::{RangesReply, RangesRequest};
 use crate::readiness::Votes;
@@ -100,6 +101,8 @@ pub enum RequestBody {
     },
     /// Do something with the shards of etcd's keyspace.
     Ranges(RangesRequest),
+    /// Do something for the Kafka API. The request is not about [`NodeRequest::shard`].
+    Kafka(Box<KafkaRequest>),
     /// A request of the process itself to one of its event loops.
     Loops(LoopRequest),
     /// List the shards of the hash keyspace, as far as this node knows them.
@@ -187,6 +190,8 @@ pub enum NodeResponse {
     OtherLoop(Box<RequestBody>),
     /// To a request about the shards of etcd's keyspace.
     Ranges(Result<RangesReply, Error>),
+    /// To [`RequestBody::Kafka`].
+    Kafka(Box<KafkaResponse>),
 
     /// To [`LoopRequest::Root`].
     Root(RootState),

@@ -4,12 +4,14 @@
 //! |---|---|
 //! | `appendix.rs` | the part of the file that is not etcd's |
 //! | `freeze.rs` | locks all Redis shards while their views are taken |
+//! | `kafka.rs` | takes the views of Kafka's coordinators before those of its partitions |
 //! | `salvage.rs` | takes whichever replicas are left |
 //! | `session.rs` | asks the members for views and chunks |
 //! | `views.rs` | keeps the views on a member |
 
 mod appendix;
 mod freeze;
+mod kafka;
 mod salvage;
 mod session;
 pub(crate) mod views;
@@ -20,7 +22,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_frontend::backups::{Backups, Cut, Scope};
 use quorate_frontend::node_client::NodeClient;
+use quorate_frontend::vitals::Vitals;
 use quorate_node::backup::Backup;
+pub use quorate_node::directory::{COORDINATOR_KEYSPACE, TOPIC_PREFIX};
 use quorate_node::directory::{Directory, Kind};
 use quorate_node::error::Error;
 use quorate_node::exports::{Selection, StateInfo};
@@ -31,6 +35,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 pub use appendix::{Appendix, AppendixError, KeyspaceSummary, Manifest};
 use freeze::Freeze;
+use kafka::Offsets;
 use salvage::Reason;
 use session::{Session, View};
 use views::Views;
@@ -57,11 +62,11 @@ struct Taken {
 }
 
 /// Begins to take backups. It ends when all handles are dropped.
-pub(crate) fn start(views: Views) -> Backups {
+pub(crate) fn start(views: Views, vitals: Vitals) -> Backups {
     let (backups, mut asked) = Backups::channel();
     tokio::spawn(async move {
         while let Some(question) = asked.recv().await {
-            tokio::spawn(serve(views.clone(), question));
+            tokio::spawn(serve(views.clone(), vitals.clone(), question));
         }
     });
     backups
@@ -69,10 +74,11 @@ pub(crate) fn start(views: Views) -> Backups {
 
 async fn serve(
     views: Views,
+    vitals: Vitals,
     Question { request, mut answer }: Question<Scope, Result<Cut, String>>,
 ) {
     let taken = tokio::select! {
-        taken = take(&views, request) => taken,
+        taken = take(&views, &vitals, request) => taken,
         () = answer.closed() => return,
     };
     // A send fails if the client has left.
@@ -106,7 +112,7 @@ async fn send_appendix(taken: &Taken, pieces: &Pieces) -> Result<(), String> {
     Ok(())
 }
 
-async fn take(views: &Views, scope: Scope) -> Result<Taken, String> {
+async fn take(views: &Views, vitals: &Vitals, scope: Scope) -> Result<Taken, String> {
     let node = &views.node;
     let root = node.backup().await.map_err(text)?;
     let has_leader = node.status().await.map_err(text)?.leader.is_some();
@@ -139,9 +145,11 @@ async fn take(views: &Views, scope: Scope) -> Result<Taken, String> {
     }
     let (deadline, mut frozen_max) = (Instant::now() + CUT_WITHIN, FROZEN_AT_FIRST);
     loop {
-        let taken = match Freeze::prepare(node).await {
-            Ok(freeze) => {
-                let taken = cut(node, open().await?, freeze, frozen_max).await;
+        let prepared =
+            async { Ok((Freeze::prepare(node).await?, Offsets::take(views, vitals).await?)) };
+        let taken = match prepared.await {
+            Ok((freeze, offsets)) => {
+                let taken = cut(node, open().await?, freeze, offsets, frozen_max).await;
                 frozen_max = (frozen_max * 2).min(FROZEN_MAX);
                 taken
             }
@@ -171,8 +179,10 @@ async fn cut(
     node: &NodeClient,
     session: Session,
     mut freeze: Freeze,
+    mut offsets: Offsets,
     frozen_max: Duration,
 ) -> Result<Taken, String> {
+    let mut views = std::mem::take(&mut offsets.views);
     let frozen = async {
         freeze.lock().await?;
         node.members(true).await.map_err(text)?;
@@ -180,11 +190,12 @@ async fn cut(
         let directory = directory_of(&root)?;
         let is_wanted = |it: &StateInfo| it.kind != u32::from(Kind::SLOTS.0) || freeze.covers(it);
         let lost = |views: &[View]| directory.lost(&states_of(views));
-        let mut views = Vec::new();
         let mut exports = session.export(Selection::Leaders);
         while let Some(lost) = lost(&views).first() {
             let more = exports.next().await.ok_or_else(|| format!("no leader has {lost}"))?;
-            views.extend(more.into_iter().filter(|view| is_wanted(&view.info)));
+            views.extend(
+                more.into_iter().filter(|view| is_wanted(&view.info) && offsets.admits(&view.info)),
+            );
         }
         freeze.confirm().await?;
         Ok::<_, String>((root, newest(views)))
@@ -192,7 +203,7 @@ async fn cut(
     let late = "the shards could not be locked together in time";
     let (root, views) = timeout(frozen_max, frozen).await.map_err(|_| late)??;
     let manifest = Some(Manifest::of(&root, &states_of(&views)));
-    Ok(Taken { root, manifest, views, session: Some(session) })
+    Ok(Taken { root, manifest, views, session: Some(session.with(offsets.session)) })
 }
 
 /// One view of each shard: the one that has applied most.

@@ -106,6 +106,8 @@ pub struct Settings {
     pub quota_backend_bytes: u64,
     /// `--redis-quota-bytes`; 0 for none.
     pub redis_quota_bytes: u64,
+    /// `--kafka-quota-bytes`; 0 for none.
+    pub kafka_quota_bytes: u64,
     /// What is said about TLS for clients.
     pub client_tls: TlsSettings,
     /// What is said about TLS between peers.
@@ -200,6 +202,7 @@ impl Default for Settings {
             snapshot_count: 1_000_000,
             quota_backend_bytes: 0,
             redis_quota_bytes: 0,
+            kafka_quota_bytes: 0,
             client_tls: TlsSettings::default(),
             peer_tls: TlsSettings::default(),
             tls_min_version: "TLS1.2".into(),
@@ -329,6 +332,8 @@ pub struct Config {
     pub quota_bytes: Option<u64>,
     /// The same for this node's replicas of the Redis keyspace together.
     pub redis_quota_bytes: Option<u64>,
+    /// How large this node's replicas of Kafka's partitions may be together.
+    pub kafka_quota_bytes: Option<u64>,
     /// TLS on the client port, if it is spoken there.
     pub client_tls: Option<TlsConfig>,
     /// TLS between peers, if it is spoken to any.
@@ -473,6 +478,7 @@ impl Config {
             snapshot_count: settings.snapshot_count,
             quota_bytes: (settings.quota_backend_bytes > 0).then_some(settings.quota_backend_bytes),
             redis_quota_bytes: Some(settings.redis_quota_bytes).filter(|bytes| *bytes > 0),
+            kafka_quota_bytes: Some(settings.kafka_quota_bytes).filter(|bytes| *bytes > 0),
             client_tls,
             peer_tls,
             txn_operations_max: limits::check_range(

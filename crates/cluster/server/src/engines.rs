@@ -16,12 +16,16 @@ use std::thread::{self, JoinHandle};
 use quorate_core::GroupId;
 use quorate_engine::{Engine, EngineError, EngineOptions, FlushObserver, Limits, LsmEngine};
 use quorate_node::directory::{Kind, RANGE_GROUPS};
-use quorate_node::{DEFAULT_GROUP, Fill, VolumeFactory};
+use quorate_node::kafka::log::{Folders, Volume};
+use quorate_node::{DEFAULT_GROUP, Fill, Node, VolumeFactory};
 use quorate_runtime::Metrics;
+use quorate_storage::vfs::DiskVfs;
 use quorate_tls::LogThrottle;
 use tracing::{error, warn};
 
 pub(crate) const DIRECTORY: &str = "engine";
+/// The folder of Kafka's partitions, which have no engines.
+pub(crate) const PARTITIONS: &str = "partitions";
 /// At what size the memtable of a shard of the hash keyspace is flushed, even if the budget of all has room.
 const SHARD_MEMTABLE_BYTES: u64 = 32 << 20;
 /// How many engines an event loop has made at a time. Each has a thread meanwhile, and their syncs compete with the log's.
@@ -100,6 +104,24 @@ pub(crate) fn open(
 ) -> Result<BTreeMap<GroupId, LsmEngine>, EnginesError> {
     let groups: BTreeSet<GroupId> = groups.iter().copied().chain(found_in(data_dir)?).collect();
     groups.into_iter().map(|group| Ok((group, open_one(data_dir, group, resources)?))).collect()
+}
+
+/// Opens the partitions in a data directory, and the place for new ones.
+pub(crate) fn open_partitions(
+    data_dir: &Path,
+) -> Result<(Folders, BTreeMap<GroupId, Volume>), EngineError> {
+    Folders::open(DiskVfs, &data_dir.join(PARTITIONS), run_in_background)
+}
+
+/// The threads come and go with the work. A restore and a recovery have no runtime that could lend one.
+fn run_in_background(work: Box<dyn FnOnce() + Send>) {
+    let (give, given) = std::sync::mpsc::channel::<Box<dyn FnOnce() + Send>>();
+    let run = move || given.recv().map(|work| work());
+    // If the system refuses a thread, the receiver is dropped, and the work comes back.
+    drop(thread::Builder::new().name("partition-io".into()).spawn(run));
+    if let Err(refused) = give.send(work) {
+        (refused.0)();
+    }
 }
 
 /// The groups that have an engine in a data directory: this is the list of the node's replicas.
@@ -332,10 +354,15 @@ fn set_aside(data_dir: &Path, from: &Path) -> Result<PathBuf, EnginesError> {
 }
 
 /// Makes durable what is only in memory, so that the next start need not apply it again.
-pub(crate) fn close(engines: impl Iterator<Item = (GroupId, LsmEngine)>) {
+pub(crate) fn close(node: Node<LsmEngine>) {
+    let (mut engines, partitions) = node.into_volumes();
     // All flushes begin before the first is waited for.
-    let mut engines: Vec<(GroupId, LsmEngine)> = engines.collect();
     engines.iter_mut().for_each(|(_, engine)| engine.flush());
+    for (group, partition) in partitions {
+        if let Err(failure) = partition.close() {
+            error!(%group, %failure, "a partition could not be closed in good order");
+        }
+    }
     for (group, engine) in engines {
         if let Err(failure) = engine.close() {
             // Nothing is lost: the log has it.

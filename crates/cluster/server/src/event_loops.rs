@@ -228,7 +228,7 @@ fn serve(
             })
             .await
     })?;
-    engines::close(node.into_engines());
+    engines::close(node);
     Ok(())
 }
 

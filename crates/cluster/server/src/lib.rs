@@ -28,6 +28,7 @@ pub mod restore;
 mod address_check;
 mod auth_barrier;
 mod auth_cache;
+mod brokers;
 mod cache_size;
 mod callers;
 mod census;

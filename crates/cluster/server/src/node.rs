@@ -267,13 +267,20 @@ async fn run(
     });
     let loop_failed = threads.run(handle.clone(), loops.clone());
     let vitals = Vitals::default();
-    readiness::start(handle.clone(), loops.clone(), vitals.clone(), !ports.redis.is_empty());
     tokio::spawn(clocks::run(handle.clone(), loops.clone(), vitals.clone()));
 
     let (leader, changes) = Handle::channel();
     let client =
         NodeClient::new(handle.clone(), DEFAULT_GROUP, StoreReaders::default(), metrics.clone())
             .with_event_loops(loops.clone());
+    let awaits_broker = crate::brokers::start(&config, &client, node_identity.node());
+    readiness::start(
+        handle.clone(),
+        loops.clone(),
+        vitals.clone(),
+        !ports.redis.is_empty(),
+        awaits_broker,
+    );
     tokio::spawn(crate::orphans::run(handle.clone(), client.clone()));
     tokio::spawn(census::run(handle.clone(), client.clone()));
     let (me, auth) =
@@ -297,7 +304,7 @@ async fn run(
     crate::integrity::start(config.corrupt_check_time, &client, &membership, &vitals);
     let manager = ServiceManager::start(&membership, &vitals);
     let (clock, clocks) = (membership.clock, membership.clone().tell_clocks());
-    let backups = crate::backup::start(membership.views.clone());
+    let backups = crate::backup::start(membership.views.clone(), vitals.clone());
     let maintenance =
         maintenance(&config, &node_identity, membership, metrics.clone(), whereabouts);
     let removed = maintenance.run();
@@ -338,7 +345,7 @@ async fn run(
     let node = run.await?;
     while faces.join_next().await.is_some() {}
     let loops_stopped = threads.stop();
-    engines::close(node.into_engines());
+    engines::close(node);
     why_it_ended(&config, end).and(loops_stopped)?;
     info!(name = config.name, "node stopped");
     Ok(())
@@ -496,6 +503,9 @@ fn node_config(config: &Config, node_identity: &NodeIdentity) -> node::Config {
         (0, true) => Level(0),
         _ => levels::KEYSPACES,
     };
+    if config.kafka.is_some() {
+        node.level_needed = node.level_needed.max(levels::KAFKA);
+    }
     node
 }
 

@@ -13,17 +13,29 @@ use tracing::info;
 use crate::event_loops::{Loop, request};
 
 const CHECK_EVERY: Duration = Duration::from_millis(25);
-/// How long a node that serves Redis waits for the keyspace to be created. That never happens while another member runs without
-/// the Redis API, as when it is switched on node by node.
+/// How long a node that serves Redis or Kafka waits for the first shards. They never come while another member runs without that
+/// API, as when it is switched on node by node.
 const KEYSPACE_WITHIN: Duration = Duration::from_secs(5);
 
 /// Keeps `vitals` up to date until no vote is missing. The node is unready when this returns.
-pub(crate) fn start(first: Loop, loops: EventLoops, vitals: Vitals, serves_redis: bool) {
+pub(crate) fn start(
+    first: Loop,
+    loops: EventLoops,
+    vitals: Vitals,
+    serves_redis: bool,
+    awaits_broker: impl Fn() -> bool + Send + 'static,
+) {
     vitals.missing_votes.send_replace(vec![DEFAULT_GROUP]);
     tokio::spawn(async move {
         let mut caught_up_at = None;
-        while let Some(Votes { mut missing, has_slots, .. }) = all_votes(&first, &loops).await {
-            let lacks_keyspace = missing.is_empty() && serves_redis && !has_slots;
+        loop {
+            // Before the votes, so that these include the coordinators.
+            let is_no_broker = awaits_broker();
+            let Some(Votes { mut missing, has_slots, .. }) = all_votes(&first, &loops).await else {
+                return;
+            };
+            let lacks_keyspace =
+                missing.is_empty() && (is_no_broker || (serves_redis && !has_slots));
             if lacks_keyspace
                 && caught_up_at.get_or_insert_with(Instant::now).elapsed() < KEYSPACE_WITHIN
             {

@@ -7,7 +7,6 @@
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
-use quorate_core::GroupId;
 use quorate_engine::LsmEngine;
 use quorate_node::{self as node, Durable, Node, membership_in};
 use quorate_runtime::{DriverError, Metrics, Recovered};
@@ -41,7 +40,7 @@ pub(crate) fn recover<V: Vfs + Clone>(
         }
         outcome => outcome?,
     };
-    let groups: Vec<GroupId> = recovered.durable.engines.keys().copied().collect();
+    let groups = recovered.durable.groups();
     if data_dir.memory_lost().is_some() && !recovered.durable.lose_memory(&groups) {
         // Its log has said so in its own words since.
         data_dir.regain_memory(vfs)?;
@@ -60,6 +59,9 @@ fn open<V: Vfs + Clone>(
     let engines = engines::open(data_dir.path(), &config.groups, resources)?;
     let options = LogOptions::new(data_dir.log_id());
     let base = Durable::new(engines).with_factory(NewEngines::new(data_dir.path(), resources)?);
+    let (folders, partitions) =
+        engines::open_partitions(data_dir.path()).map_err(EnginesError::from)?;
+    let base = base.with_partitions(folders, partitions);
     let log_dir = data_dir.log_dir();
     Ok(Recovered::open::<NodeCodec>(vfs.clone(), log_dir, options, base, metrics.clone())?)
 }

@@ -23,9 +23,9 @@ use quorate_kv::store::load::Load;
 use quorate_kv::store::snapshot::{SnapshotError, SnapshotInfo};
 use quorate_node::DEFAULT_GROUP;
 use quorate_node::backup::Backup;
-use quorate_node::directory::{Directory, RestoredShard, ShardEntry};
+use quorate_node::directory::{Directory, Kind, RestoredShard, ShardEntry};
 use quorate_node::event_loops::{EVENT_LOOPS_MAX, EventLoop};
-use quorate_node::exports::{ChunkStream, restore_shard, restored_members};
+use quorate_node::exports::{ChunkStream, restore_partition, restore_shard, restored_members};
 use quorate_node::ranges::KeyMap;
 use quorate_node::restore::{
     Restore, RestoreError as FoundingError, found_cluster, raise_revision, set_directory,
@@ -241,6 +241,7 @@ fn fill(
     let fill = || {
         let dir = restoring.path().join(engines::DIRECTORY);
         clear(&dir)?;
+        clear(&restoring.path().join(engines::PARTITIONS))?;
         (1..EVENT_LOOPS_MAX).try_for_each(|number| clear(&loop_dir(restoring.path(), number)))?;
         let (info, engine) = fill(&Engines::in_dir(dir.clone()), &config)?;
         engine.close()?;
@@ -336,7 +337,13 @@ fn write_replicas(
         let is_here = |RestoredShard { entry, .. }: &&RestoredShard| {
             entry.is_at(config.node) && directory.event_loop_of(entry) == EventLoop(number)
         };
+        let (mut folders, _) = engines::open_partitions(&path)?;
         for shard in restored.iter().filter(is_here) {
+            if shard.kind == Kind::TOPIC {
+                let volume = folders.create_now(shard.entry.group())?;
+                restore_partition(volume, shard, shard.state.map(chunks))?.close()?;
+                continue;
+            }
             let engine = engines.open(shard.entry.group())?;
             restore_shard(engine, shard, shard.state.map(chunks), last_token)?.close()?;
         }

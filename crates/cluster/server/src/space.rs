@@ -39,6 +39,7 @@ struct Quota {
     kind: Kind,
     flag: &'static str,
     bytes: Option<u64>,
+    remedy: &'static str,
 }
 
 /// The background tasks of one node. Each ends with an error when the node has stopped.
@@ -58,12 +59,21 @@ pub(crate) fn start(
     metrics: &Arc<Metrics>,
     vitals: &Vitals,
 ) {
-    let quotas = vec![Quota {
+    let mut quotas = vec![Quota {
         keyspace: SLOT_KEYSPACE,
         kind: Kind::SLOTS,
         flag: "--redis-quota-bytes",
         bytes: config.redis_quota_bytes,
+        remedy: "Delete keys",
     }];
+    // Coordinators have no quota, so consumers go on committing their offsets.
+    quotas.extend(config.kafka.as_ref().map(|_| Quota {
+        keyspace: "kafka",
+        kind: Kind::TOPIC,
+        flag: "--kafka-quota-bytes",
+        bytes: config.kafka_quota_bytes,
+        remedy: "Delete topics or records, shorten their retention",
+    }));
     let (client, metrics, vitals) = (client.clone(), metrics.clone(), vitals.clone());
     let space =
         Arc::new(Space { client, data_dir: config.data_dir.clone(), quotas, metrics, vitals });
@@ -106,7 +116,7 @@ impl Space {
 
     /// Without a quota it still runs, to clear the alarm of an earlier start.
     async fn keep_quota(self: Arc<Self>, quota: Quota, alarm: OwnAlarm) -> Result<(), Error> {
-        let Quota { keyspace, flag, bytes: quota_bytes, .. } = quota;
+        let Quota { keyspace, flag, remedy, bytes: quota_bytes, .. } = quota;
         loop {
             // In this order, so that an alarm that was cleared after a defragmentation is not raised by an older size.
             let is_raised = alarm.is_raised().await;
@@ -120,7 +130,7 @@ impl Space {
                     true => warn!(
                         keyspace,
                         used_bytes,
-                        "a keyspace is larger than its quota: all members refuse writes that grow it. Delete keys, or start the \
+                        "a keyspace is larger than its quota: all members refuse writes that grow it. {remedy}, or start the \
                          members with a larger {flag}"
                     ),
                     false => info!(keyspace, used_bytes, "a keyspace is within its quota again"),

@@ -10,7 +10,7 @@ use quorate_multiraft::clock::{
     ClockStatus, ProbeReply, Reading, SHARD_AHEAD_MS_MAX, TOLERANCE_MS,
 };
 use quorate_multiraft::router::Replies;
-use quorate_multiraft::{Context, Notice};
+use quorate_multiraft::{Context, Host, Notice};
 use quorate_raft::Membership;
 use quorate_redis::Command;
 
@@ -32,6 +32,13 @@ impl<E: Engine> Slots<E> {
         if self.has_time {
             self.now = self.now.max(self.clock.now());
         }
+    }
+
+    /// Cluster time for other keyspaces; none until enough clocks were compared.
+    pub fn cluster_time(&self, host: &Host) -> Option<UnixMillis> {
+        let is_sampled = || host.root().members.has_majority(|it| self.clock.has_sampled(it));
+        let is_known = self.has_time || (self.clock.uptime_ms() >= STAMP_AFTER_MS && is_sampled());
+        is_known.then(|| self.clock.now())
     }
 
     /// Takes a reading of this process's clocks, probes those of the peers, and rewinds the shards that need it.

@@ -109,6 +109,7 @@ fn body(group: GroupId, body: &RequestBody) -> Label {
         RequestBody::Slot { slot, command, .. } => format!("slot {slot}: {command:?}").into(),
         RequestBody::Shards => "shards".into(),
         RequestBody::Ranges(_) => "ranges".into(),
+        RequestBody::Kafka(_) => "kafka".into(),
         RequestBody::Loops(_) => "event loops".into(),
         RequestBody::Placement => "placement".into(),
         RequestBody::Topology => "topology".into(),
@@ -147,6 +148,7 @@ fn response(response: &NodeResponse) -> Label {
         NodeResponse::Slot(Ok(reply)) => format!("{reply:?}").into(),
         NodeResponse::Shards(shards) => format!("{} shards", shards.len()).into(),
         NodeResponse::OtherLoop(_) => "another event loop".into(),
+        NodeResponse::Kafka(_) => "kafka".into(),
         NodeResponse::Ranges(_) => "ranges".into(),
         NodeResponse::Clock(_)
         | NodeResponse::Care(_)

@@ -145,6 +145,9 @@ impl Manifest {
                     .into(),
             );
         }
+        if self.is_salvaged && self.directory.topics().next().is_some() {
+            warnings.push("a Kafka group's offset may be beyond the end of its partition".into());
+        }
         let prepared = sum(self.states.iter().map(|state| state.description.prepared));
         if prepared > 0 {
             warnings.push(format!(

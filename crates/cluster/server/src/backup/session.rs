@@ -26,6 +26,8 @@ pub(super) struct Session {
     members: Vec<Arc<Peer>>,
     _ticket: UnderWay,
     _renewals: JoinSet<()>,
+    /// A session whose views belong to the same backup.
+    earlier: Option<Box<Session>>,
 }
 
 /// A view on some member.
@@ -60,11 +62,17 @@ impl Session {
             }
         };
         let _renewals = members.iter().cloned().map(renew).collect();
-        let session = Session { members, _ticket: ticket, _renewals };
+        let session = Session { members, _ticket: ticket, _renewals, earlier: None };
         let open = async |member: Arc<Peer>| member.ask(None).await.is_ok();
         let opened: JoinSet<_> = session.members.iter().cloned().map(open).collect();
         timeout(OPEN_WITHIN, opened.join_all()).await.ok();
         Ok(session)
+    }
+
+    /// The same, which also keeps the views of another session. A member keeps one set of views for each.
+    pub(super) fn with(mut self, earlier: Option<Session>) -> Self {
+        self.earlier = earlier.map(Box::new);
+        self
     }
 
     /// Has all members take views.

@@ -33,7 +33,7 @@ async fn scrub(replica: &LocalReplica, vitals: &Vitals) -> Result<(), Error> {
         match check(file, vitals).await? {
             (_, Ok(())) => {}
             (file, Err(error)) if error.is_damage() => {
-                on_damage(replica, &file, &error, vitals).await;
+                on_damage(replica, file, &error, vitals).await;
                 return Ok(());
             }
             (_, Err(error)) => warn!(shard = group.0, %error, "the scrub cannot read a file"),
@@ -62,7 +62,7 @@ async fn check(
     }
 }
 
-async fn on_damage(replica: &LocalReplica, file: &Scrub, error: &EngineError, vitals: &Vitals) {
+async fn on_damage(replica: &LocalReplica, file: Scrub, error: &EngineError, vitals: &Vitals) {
     let group = replica.info.group;
     let Some(position) = replica.position().await else { return };
     if position.voters.len() > 1 {

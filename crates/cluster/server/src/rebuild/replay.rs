@@ -129,11 +129,7 @@ impl Replayed {
 
     /// How many entries follow the commit indexes.
     pub(super) fn uncommitted(&self) -> u64 {
-        let rafts = self.loops.iter().map(|it| it.host.state()).flat_map(|node| {
-            let slots = node.slot_shards().map(|(_, it)| it.raft());
-            let ranges = node.range_shards().map(|(_, it)| it.raft());
-            node.shards().map(|(_, it)| it.raft()).chain(slots).chain(ranges)
-        });
+        let rafts = self.loops.iter().flat_map(|it| it.host.state().rafts());
         rafts.map(|raft| raft.log().last_index().0.saturating_sub(raft.commit().0)).sum()
     }
 

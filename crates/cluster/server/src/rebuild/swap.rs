@@ -18,8 +18,8 @@ const SWAPPED: &str = "recovered";
 const IDENTITY: &str = "IDENTITY";
 const LOCK: &str = "LOCK";
 /// With the folders of the event loops, these are a node's data. Other files, such as certificates, stay where they are.
-const DATA: [&str; 7] =
-    [IDENTITY, "FOUNDERS", "MEMORY_LOST", "log", "engine", "event-loops", OLD_DATA];
+const DATA: [&str; 8] =
+    [IDENTITY, "FOUNDERS", "MEMORY_LOST", "log", "engine", "partitions", "event-loops", OLD_DATA];
 
 /// Whether a rebuild of a directory has begun, and not ended.
 pub fn is_unfinished(data_dir: &Path) -> bool {

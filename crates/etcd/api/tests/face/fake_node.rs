@@ -128,6 +128,7 @@ impl FakeNode {
                 | RequestBody::Judged(..)
                 | RequestBody::Shards
                 | RequestBody::Ranges(_)
+                | RequestBody::Kafka(_)
                 | RequestBody::Loops(_)
                 | RequestBody::Placement
                 | RequestBody::Topology

@@ -1,0 +1,174 @@
+//! The topics and brokers of one directory, indexed for the lookups of requests.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use quorate_core::{GroupId, NodeId};
+use quorate_node::directory::{self, Directory, Keyspace, ShardEntry};
+use quorate_node::event_loops::EventLoop;
+use quorate_node::kafka::Cluster;
+use quorate_node::members::MemberInfo;
+
+/// The id of a topic. A topic that is created again has another.
+pub type TopicId = [u8; 16];
+
+/// The topics and brokers at one moment.
+#[derive(Debug, Default)]
+pub struct Catalog {
+    /// The members that have registered, in the order of their ids. Some may be down.
+    pub brokers: Vec<Broker>,
+    /// The topics, by name.
+    pub topics: BTreeMap<String, Arc<Topic>>,
+    /// The coordinator shards; none until they are created.
+    pub coordinators: Vec<Shard>,
+    by_id: BTreeMap<TopicId, Arc<Topic>>,
+    pub(super) cluster: Cluster,
+}
+
+/// A member that serves Kafka clients.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Broker {
+    /// Its number for clients, from 1.
+    pub id: i32,
+    /// The node.
+    pub node: NodeId,
+    /// The host that it advertises.
+    pub host: String,
+    /// The port that it advertises.
+    pub port: u16,
+    /// Its zone, which Kafka calls a rack.
+    pub zone: Option<String>,
+    /// False while root's leader finds it silent, recovering or out of space. It may still lead partitions then.
+    pub is_available: bool,
+}
+
+/// A topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Topic {
+    /// Its name.
+    pub name: String,
+    /// Its id.
+    pub id: TopicId,
+    /// How many replicas a partition has, if there are so many members.
+    pub replicas: u32,
+    /// The settings that differ from the defaults, by Kafka's names.
+    pub settings: BTreeMap<String, String>,
+    /// The partitions, by their numbers.
+    pub partitions: Vec<Shard>,
+}
+
+/// A partition or a coordinator.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Shard {
+    /// Its Raft group. It changes when the shard is recovered.
+    pub group: GroupId,
+    /// The event loop that takes its requests.
+    pub event_loop: EventLoop,
+    /// The nodes that have a replica, are getting one, or are giving one up.
+    pub replicas: Vec<NodeId>,
+    /// The node that should lead it.
+    pub preferred_leader: Option<NodeId>,
+    /// The size that its leader has last reported. Small shards report none.
+    pub bytes: u64,
+    pub(super) epoch_base: u64,
+}
+
+impl Catalog {
+    pub(super) fn of(cluster: Cluster) -> Self {
+        let Cluster { directory, members, .. } = &cluster;
+        let broker = |broker: &directory::Broker| {
+            let node = NodeId(broker.node);
+            let zone = MemberInfo::decode_or_default(&members.get(node)?.context).zone;
+            Some(Broker {
+                id: broker.id.try_into().ok()?,
+                node,
+                host: broker.host.clone(),
+                port: broker.port.try_into().ok()?,
+                zone: Some(zone).filter(|zone| !zone.is_empty()),
+                is_available: !directory.is_unavailable(node),
+            })
+        };
+        let topics: Vec<_> = directory.topics().filter_map(|it| Topic::of(it, directory)).collect();
+        Catalog {
+            brokers: directory.brokers().iter().filter_map(broker).collect(),
+            coordinators: directory
+                .coordinators()
+                .iter()
+                .map(|it| Shard::of(it, directory))
+                .collect(),
+            by_id: topics.iter().map(|topic| (topic.id, topic.clone())).collect(),
+            topics: topics.into_iter().map(|topic| (topic.name.clone(), topic)).collect(),
+            cluster,
+        }
+    }
+
+    /// The topic with a name.
+    pub fn topic(&self, name: &str) -> Option<&Arc<Topic>> {
+        self.topics.get(name)
+    }
+
+    /// The topic with an id.
+    pub fn topic_with_id(&self, id: TopicId) -> Option<&Arc<Topic>> {
+        self.by_id.get(&id)
+    }
+
+    /// The broker that a node is; none if it has never served Kafka clients.
+    pub fn broker_of(&self, node: NodeId) -> Option<&Broker> {
+        self.brokers.iter().find(|broker| broker.node == node)
+    }
+
+    /// The members that have a replica of a partition and are no brokers. No client reaches a partition that one of them leads.
+    pub fn holders_without_broker(&self) -> Vec<NodeId> {
+        let holds = |node: &NodeId| {
+            self.topics.values().flat_map(|it| &it.partitions).any(|it| it.replicas.contains(node))
+        };
+        let members = self.cluster.members.members.keys().copied();
+        members.filter(|node| self.broker_of(*node).is_none()).filter(holds).collect()
+    }
+
+    /// The directory that it was made from.
+    pub fn directory(&self) -> &Directory {
+        &self.cluster.directory
+    }
+
+    /// It rises with each change of the directory.
+    pub fn version(&self) -> u64 {
+        self.cluster.directory.version
+    }
+
+    pub(super) fn is_of(&self, cluster: &Cluster) -> bool {
+        Arc::ptr_eq(&self.cluster.directory, &cluster.directory)
+            && Arc::ptr_eq(&self.cluster.members, &cluster.members)
+            && self.cluster.level == cluster.level
+    }
+}
+
+impl Topic {
+    pub(super) fn of(keyspace: &Keyspace, directory: &Directory) -> Option<Arc<Self>> {
+        Some(Arc::new(Topic {
+            name: keyspace.topic_name()?.to_owned(),
+            id: keyspace.topic_id(),
+            replicas: keyspace.replicas,
+            settings: keyspace.settings.clone(),
+            partitions: keyspace.shards.iter().map(|it| Shard::of(it, directory)).collect(),
+        }))
+    }
+
+    /// The partition with a number that a client has sent.
+    pub fn partition(&self, number: i32) -> Option<&Shard> {
+        self.partitions.get(usize::try_from(number).ok()?)
+    }
+}
+
+impl Shard {
+    fn of(entry: &ShardEntry, directory: &Directory) -> Self {
+        Shard {
+            group: entry.group(),
+            event_loop: directory.event_loop_of(entry),
+            replicas: entry.nodes().chain(entry.leaving()).collect(),
+            preferred_leader: entry.preferred_leader(),
+            bytes: entry.bytes(),
+            epoch_base: entry.epoch_base(),
+        }
+    }
+}

@@ -1,0 +1,230 @@
+//! Changes of topics, the registration of brokers, and producer ids. Each is a change of the directory.
+//!
+//! Any node makes the next directory from the newest one, and root accepts it only if that is still the newest. So a change is
+//! atomic, and one that was overtaken is made again.
+
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_core::NodeId;
+use quorate_kv::error::Error as StoreError;
+use quorate_node::directory::{Directory, NewTopic, TopicRefusal};
+use quorate_node::error::Error;
+use quorate_node::kafka::Cluster;
+use quorate_node::levels::KAFKA;
+use tokio::time::{Instant, sleep};
+
+use super::{Topic, TopicId};
+use crate::clock;
+use crate::node_client::NodeClient;
+
+/// How often a change is tried that others keep overtaking, and the longest pause in between.
+const TRIES: u32 = 50;
+const PAUSE_MS_MAX: u64 = 20;
+/// For how long a block of producer ids is used. A partition is lenient with ids below one that has expired there, after a day.
+const BLOCK_LIFE: Duration = Duration::from_secs(3600);
+
+/// Why a topic was not changed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TopicError {
+    /// The change is invalid, and did not happen.
+    #[error("the change is refused: {0:?}")]
+    Refused(TopicRefusal),
+    /// The cluster does not serve Kafka clients yet. The change did not happen.
+    #[error("not all members run with --kafka yet, or answer")]
+    NotReady,
+    /// Root did not take it. After [`Error::TimedOut`] and [`Error::Stopped`] it may have happened.
+    #[error(transparent)]
+    Node(#[from] Error),
+}
+
+impl From<TopicRefusal> for TopicError {
+    fn from(refusal: TopicRefusal) -> Self {
+        TopicError::Refused(refusal)
+    }
+}
+
+/// The producer ids that this node has yet to give out.
+#[derive(Debug)]
+pub(super) struct Block {
+    ids: Range<u64>,
+    taken_at: Instant,
+}
+
+impl NodeClient {
+    /// Creates a topic, or with `validate_only` says what it would be. Its partitions get their leaders soon after.
+    ///
+    /// # Errors
+    /// See [`TopicError`].
+    pub async fn create_topic(
+        &self,
+        topic: &NewTopic,
+        validate_only: bool,
+    ) -> Result<Arc<Topic>, TopicError> {
+        let id = draw_topic_id();
+        self.change_topics(validate_only, |Cluster { directory, members, .. }| {
+            let next = directory.create_topic(topic, id, members)?;
+            let created = next.topic(&topic.name).and_then(|it| Topic::of(it, &next));
+            Ok((next, created.ok_or(TopicRefusal::NotFound)?))
+        })
+        .await
+    }
+
+    /// Deletes a topic with its records.
+    ///
+    /// # Errors
+    /// See [`TopicError`].
+    pub async fn delete_topic(&self, id: TopicId) -> Result<(), TopicError> {
+        self.change_topics(false, |cluster| Ok((cluster.directory.delete_topic(id)?, ()))).await
+    }
+
+    /// Adds partitions to a topic, so that it has so many in all.
+    ///
+    /// # Errors
+    /// See [`TopicError`].
+    pub async fn grow_topic(
+        &self,
+        id: TopicId,
+        partitions: u32,
+        validate_only: bool,
+    ) -> Result<(), TopicError> {
+        self.change_topics(validate_only, |Cluster { directory, members, .. }| {
+            Ok((directory.grow_topic(id, partitions, members)?, ()))
+        })
+        .await
+    }
+
+    /// Changes the settings of a topic atomically. `change` is given the newest ones, perhaps several times. If it fails,
+    /// nothing changes, and the inner result has its error.
+    ///
+    /// # Errors
+    /// See [`TopicError`].
+    pub async fn change_topic_settings<E>(
+        &self,
+        id: TopicId,
+        validate_only: bool,
+        change: impl Fn(&mut BTreeMap<String, String>) -> Result<(), E>,
+    ) -> Result<Result<(), E>, TopicError> {
+        self.change(|cluster| {
+            let directory = with_coordinators(cluster)?;
+            let topic = directory.topics().find(|topic| topic.topic_id() == id);
+            let mut settings = topic.ok_or(TopicRefusal::NotFound)?.settings.clone();
+            if let Err(error) = change(&mut settings) {
+                return Ok((None, Err(error)));
+            }
+            let next = directory.set_topic_settings(id, settings)?;
+            Ok(((!validate_only).then_some(next), Ok(())))
+        })
+        .await
+    }
+
+    /// A producer id that was never given out, also not before a restore.
+    ///
+    /// # Errors
+    /// If a new block is needed, and root does not give it.
+    pub async fn new_producer_id(&self) -> Result<i64, TopicError> {
+        let mut block = self.kafka.producer_ids.lock().await;
+        // A new topic is lenient with the ids up to the floor, because they may have written to a deleted one.
+        let floor = self.catalog(false).await?.cluster.directory.producer_id_floor();
+        let usable = block.as_mut().filter(|it| it.ids.start > floor);
+        let usable = usable.filter(|it| it.taken_at.elapsed() < BLOCK_LIFE);
+        let id = match usable.and_then(|it| it.ids.next()) {
+            Some(id) => Some(id),
+            None => {
+                let take = |it: &Cluster| Ok(it.directory.take_producer_ids(clock::now().0));
+                let ids = self.change_topics(false, take).await?;
+                block.insert(Block { ids, taken_at: Instant::now() }).ids.next()
+            }
+        };
+        let used_up = Error::Unsupported("more producers; their ids are used up");
+        id.and_then(|id| i64::try_from(id).ok()).ok_or(used_up.into())
+    }
+
+    /// Creates the coordinators, unless they exist. `event_loops` counts if no other keyspace has fixed their number.
+    ///
+    /// # Errors
+    /// See [`TopicError`].
+    pub async fn create_coordinators(&self, event_loops: u32) -> Result<(), TopicError> {
+        self.change(|Cluster { directory, members, level }| {
+            if *level < KAFKA.0 {
+                return Err(TopicError::NotReady);
+            }
+            let is_due = directory.coordinators().is_empty();
+            let next = is_due.then(|| directory.create_coordinators(event_loops, members));
+            Ok((next.transpose().map_err(Error::Unsupported)?, ()))
+        })
+        .await
+    }
+
+    /// Records where Kafka clients reach a member. It gets a broker id, unless it has one.
+    ///
+    /// # Errors
+    /// See [`TopicError`].
+    pub async fn register_broker(
+        &self,
+        node: NodeId,
+        address: (&str, u16),
+    ) -> Result<(), TopicError> {
+        self.change(|cluster| {
+            Ok((with_coordinators(cluster)?.register_broker(node, address, &cluster.members), ()))
+        })
+        .await
+    }
+
+    async fn change_topics<T>(
+        &self,
+        validate_only: bool,
+        change: impl Fn(&Cluster) -> Result<(Directory, T), TopicRefusal>,
+    ) -> Result<T, TopicError> {
+        self.change(|cluster| {
+            with_coordinators(cluster)?;
+            let (next, result) = change(cluster)?;
+            Ok(((!validate_only).then_some(next), result))
+        })
+        .await
+    }
+
+    /// Commits the directory that `change` gives, if any. The cached catalog has it when this returns.
+    async fn change<T>(
+        &self,
+        change: impl Fn(&Cluster) -> Result<(Option<Directory>, T), TopicError>,
+    ) -> Result<T, TopicError> {
+        // Before the lock, so that requests do not wait for each other's timeouts while root has no leader.
+        self.catalog(true).await?;
+        let _changing = self.kafka.changing.lock().await;
+        for tried in 0..TRIES {
+            let (next, result) = change(&self.catalog(tried > 0).await?.cluster)?;
+            let Some(next) = next else { return Ok(result) };
+            match self.propose_directory(next).await {
+                Err(Error::Store(StoreError::DirectoryChanged)) => {
+                    sleep(Duration::from_millis(draw() % PAUSE_MS_MAX)).await;
+                }
+                outcome => {
+                    outcome?;
+                    self.catalog(false).await?;
+                    return Ok(result);
+                }
+            }
+        }
+        Err(Error::TooManyRequests.into())
+    }
+}
+
+/// The coordinators come first: they show the feature level, and fix the event loops and the placement.
+fn with_coordinators(cluster: &Cluster) -> Result<&Directory, TopicError> {
+    Some(&*cluster.directory).filter(|it| !it.coordinators().is_empty()).ok_or(TopicError::NotReady)
+}
+
+fn draw_topic_id() -> TopicId {
+    // The first bits keep it from Kafka's reserved ids, and its text from beginning with a dash, which tools take for a flag.
+    let high = draw() >> 2 | 1 << 62;
+    (u128::from(high) << 64 | u128::from(draw())).to_be_bytes()
+}
+
+/// The system's hash seeds are random.
+fn draw() -> u64 {
+    RandomState::new().hash_one(0)
+}
