@@ -1,7 +1,7 @@
 //! The four compressions.
 //!
-//! Decompression is as strict as the strictest consumer: a stored batch that one client cannot read would stop that client at its
-//! offset. So there must be exactly one complete stream, and nothing after it.
+//! Decompression is as strict as the strictest consumer: a stored batch that one client cannot read would stop that client at
+//! its offset. So there must be exactly one complete stream, and nothing after it.
 
 use std::borrow::Cow;
 use std::io::{self, Read, Write};

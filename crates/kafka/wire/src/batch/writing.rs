@@ -74,8 +74,8 @@ impl Builder {
 /// The batch at the start of `batch`, with only the records that `keep` accepts.
 ///
 /// Offsets, timestamps and the producer's fields stay, so a consumer moves past the removed records even if none is left. The
-/// maximum timestamp becomes that of the records left, if there are any. If all are kept, so are the batch's bytes. Otherwise the
-/// records are compressed again, and another version of the library may give other bytes for them.
+/// maximum timestamp becomes that of the records left, if there are any. If all are kept, so are the batch's bytes. Otherwise
+/// the records are compressed again, and another version of the library may give other bytes for them.
 ///
 /// # Errors
 /// If the batch is damaged.

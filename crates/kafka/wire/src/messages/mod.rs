@@ -71,7 +71,7 @@ macro_rules! read_field {
     };
     ($reader:ident, $place:expr, $versions:pat, null $nullable:pat) => {
         if matches!($reader.version, $nullable) {
-            read_field!($reader, $place);
+            read_field!($reader, $place, $versions);
         } else if matches!($reader.version, $versions) {
             $place = Some($crate::codec::Field::read($reader)?);
         }
