@@ -27,6 +27,7 @@ mod fields;
 mod go_string;
 mod hold;
 mod input_line;
+mod kafka;
 mod kv_commands;
 mod lease;
 #[cfg(all(test, feature = "lab"))]
@@ -45,6 +46,7 @@ mod shards;
 mod snapshot;
 mod status;
 mod survey;
+mod topic;
 mod topology;
 mod txn;
 mod up;
@@ -79,7 +81,7 @@ use crate::without_lab::{
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// A distributed database in one binary, spoken to with the clients of etcd v3 and Redis.
+/// A distributed database in one binary, spoken to with the clients of etcd v3, Redis and Kafka.
 #[derive(Debug, Parser)]
 #[command(name = "quorate", version, arg_required_else_help = true)]
 #[command(args_override_self = true)] // The last value wins, as in etcd's commands.
@@ -121,6 +123,7 @@ enum Command {
     Check(Box<check::CheckArgs>),
     MakeMirror(Box<mirror::MirrorArgs>),
     Redis(Box<redis::RedisArgs>),
+    Topic(Box<topic::TopicArgs>),
     Auth(Box<auth::AuthArgs>),
     User(Box<user::UserArgs>),
     Role(Box<role::RoleArgs>),
@@ -174,6 +177,7 @@ fn carry_out(cli: Cli) -> Result<ExitCode, CliError> {
         Command::Check(args) => check::run(*args),
         Command::MakeMirror(args) => mirror::run(*args),
         Command::Redis(args) => redis::run(*args),
+        Command::Topic(args) => topic::run(*args),
         Command::Auth(args) => auth::run(*args),
         Command::User(args) => user::run(*args),
         Command::Role(args) => role::run(*args),

@@ -252,6 +252,7 @@ impl Cluster {
             }
         }
         self.wait_for_redis().await;
+        self.wait_for_kafka().await;
         Ok(())
     }
 
@@ -268,6 +269,20 @@ impl Cluster {
         };
         if tokio::time::timeout(READY_WITHIN, all_ready).await.is_err() {
             complain("the Redis API does not answer yet; `quorate shards list` shows its shards");
+        }
+    }
+
+    /// A topic that is created before all nodes are brokers could get a leader that no client reaches yet.
+    async fn wait_for_kafka(&self) {
+        let all_ready = async {
+            for port in self.layout.members.iter().filter_map(|it| self.layout.kafka_port(it)) {
+                while !crate::kafka::is_ready(port).await {
+                    tokio::time::sleep(ASK_READY_EVERY).await;
+                }
+            }
+        };
+        if tokio::time::timeout(READY_WITHIN, all_ready).await.is_err() {
+            complain("the Kafka API does not answer yet; the logs of the nodes say why");
         }
     }
 

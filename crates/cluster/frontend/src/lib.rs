@@ -1,4 +1,4 @@
-//! What every client protocol needs to serve clients of a node: etcd's today, and those of Redis and Kafka.
+//! What every client protocol needs to serve clients of a node: those of etcd, Redis and Kafka.
 //!
 //! A client protocol is a crate such as `quorate-api-etcd`. It reads requests, turns them into the node's
 //! ([`quorate_node::service`]), and turns the answers and errors back.

@@ -1,4 +1,4 @@
-//! Delays the answer to a change of users until no node can serve Redis data by an older [`AuthCache`].
+//! Delays the answer to a change of users until no node can serve Redis or Kafka data by an older [`AuthCache`].
 //!
 //! [`AuthCache`]: crate::auth_cache::AuthCache
 
@@ -20,14 +20,14 @@ const CLOCK_RATE_MARGIN: f64 = 1.05;
 pub(crate) fn start(
     membership: MembershipService,
     node: NodeClient,
-    serves_redis: bool,
+    caches_users: bool,
 ) -> AuthBarrier {
     let (barrier, mut requests) = Handle::channel();
     tokio::spawn(async move {
         while let Some(Question { request: (), answer }) = requests.recv().await {
             let (membership, node) = (membership.clone(), node.clone());
             tokio::spawn(async move {
-                if serves_redis || !node.shards().await.is_ok_and(|shards| shards.is_empty()) {
+                if caches_users || may_others_cache(&node).await {
                     let lease = membership.auth.lease.mul_f64(CLOCK_RATE_MARGIN);
                     // After the timeout, the members that did not confirm have lost their old leases.
                     let _ = timeout(lease, all_refreshed(&membership)).await;
@@ -38,6 +38,12 @@ pub(crate) fn start(
         }
     });
     barrier
+}
+
+/// Whether the cluster has a keyspace whose API keeps a copy of the users, though this node does not serve it.
+async fn may_others_cache(node: &NodeClient) -> bool {
+    !node.shards().await.is_ok_and(|shards| shards.is_empty())
+        || !node.catalog(false).await.is_ok_and(|catalog| catalog.coordinators.is_empty())
 }
 
 /// Ends only if every member confirms a refresh. A refused connection proves nothing: a firewall may hide a running node.

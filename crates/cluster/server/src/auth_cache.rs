@@ -1,4 +1,4 @@
-//! A node's copy of the users and roles, by which the Redis API authorizes commands without a request to root.
+//! A node's copy of the users and roles, by which the Redis and Kafka APIs authorize without a request to root.
 //!
 //! The copy is valid under a lease (Gray and Cheriton, 1989). A linearizable read of root renews the lease, counted from the
 //! start of that read. A change that ends access is acknowledged only when every member has refreshed its copy, or when one lease

@@ -44,6 +44,7 @@ mod fingerprint;
 mod founders;
 mod founding;
 mod integrity;
+mod kafka;
 mod leader_log;
 mod maintenance;
 mod membership;

@@ -34,6 +34,7 @@ use crate::codec::NodeCodec;
 use crate::config::{Config, Listener, TlsConfig};
 use crate::engines::{self, EngineResources, EnginesError};
 use crate::event_loops::{EventLoopError, Setup, Threads};
+use crate::kafka;
 use crate::maintenance::Maintenance;
 use crate::membership::MembershipService;
 use crate::node_identity::{self, FindError, JoinError, NodeIdentity};
@@ -297,7 +298,11 @@ async fn run(
     surveyor.start();
     let membership =
         MembershipService::new(client.clone(), me, cluster, dialer, auth.clone(), surveyor);
-    let barrier = auth_barrier::start(membership.clone(), client.clone(), !ports.redis.is_empty());
+    let caches_users = !ports.redis.is_empty() || !ports.kafka.is_empty();
+    let barrier = auth_barrier::start(membership.clone(), client.clone(), caches_users);
+    if caches_users {
+        tokio::spawn(auth.clone().keep_fresh());
+    }
     membership.clone().serve(enquired, changes);
     tokio::spawn(self::callers(&config, &node_identity, membership.clone()).serve(called));
     crate::space::start(&config, &client, &membership, &metrics, &vitals);
@@ -316,9 +321,12 @@ async fn run(
     let face = face.with_vitals(vitals.clone()).with_backups(backups);
     tokio::spawn(ranges::keep(client.clone(), config.shards, !config.zone.is_empty()));
     tokio::spawn(zones::log_risks(client.clone(), !config.zone.is_empty()));
-    let (mut faces, node) = (JoinSet::new(), (client, me, auth, vitals));
+    let (mut faces, node) = (JoinSet::new(), (client.clone(), me, cluster, auth.clone()));
+    let kafka = kafka::serve(ports.kafka, &config, connections_max, node, &stopped, &mut faces);
+    let node = (client, me, auth, vitals);
     let redis = redis::serve(ports.redis, &config, connections_max, node, &stopped, &mut faces);
-    serve_clients(ports.clients, ports.metrics, face.with_api_metrics(redis), &stopped, &mut faces);
+    let face = face.with_api_metrics(redis.into_iter().chain(kafka));
+    serve_clients(ports.clients, ports.metrics, face, &stopped, &mut faces);
     let mut end = End::Asked;
     let run = driver.run(async {
         tokio::select! {
@@ -381,8 +389,9 @@ fn connections_max(
 ) -> usize {
     let peers = node.peer_urls().len().max(identity.addresses.len());
     let loops = config.event_loops.max(node.directory().event_loops()) as usize;
-    open_files::for_clients(files_max, peers * loops)
-        / if config.listen_redis.is_empty() { 1 } else { 2 }
+    let apis =
+        1 + usize::from(!config.listen_redis.is_empty()) + usize::from(config.kafka.is_some());
+    open_files::for_clients(files_max, peers * loops) / apis
 }
 
 /// Refuses to serve a state that can't be read, or that was lost while no other member has it.

@@ -24,6 +24,8 @@ pub(crate) struct Ports {
     pub(crate) metrics: Vec<ClientListener>,
     /// For clients of the Redis API.
     pub(crate) redis: Vec<(Port, ClientListener)>,
+    /// For clients of the Kafka API.
+    pub(crate) kafka: Vec<ClientListener>,
     /// The configuration has at least one; connections are alike, whichever address they came to.
     pub(crate) peers: Vec<PeerListener>,
     pub(crate) dialer: Option<Dialer>,
@@ -52,6 +54,11 @@ impl Ports {
                 redis.push((port, (PortOrSocket::from(listener), at.is_tls)));
             }
         }
+        let mut kafka = Vec::new();
+        for at in config.kafka.iter().flat_map(|kafka| &kafka.listen) {
+            let listener = listen("clients of the Kafka API", "kafka-listen", at.address)?;
+            kafka.push((PortOrSocket::from(listener), at.is_tls));
+        }
         let mut peers = Vec::new();
         for at in &config.listen_peer {
             peers.push((listen("peers", "listen-peer-urls", at.address)?, at.is_tls));
@@ -69,11 +76,12 @@ impl Ports {
         let clients = clients.into_iter().map(client_listener).collect();
         let metrics = metrics.into_iter().map(client_listener).collect();
         let redis = redis.into_iter().map(|(port, at)| (port, client_listener(at))).collect();
+        let kafka = kafka.into_iter().map(client_listener).collect();
         let peers = peers.into_iter().map(|(listener, is_tls)| match &peer_tls {
             Some(tls) if is_tls => PeerListener::with_tls(listener, tls.clone()),
             _ => PeerListener::from(listener),
         });
-        Ok(Ports { clients, metrics, redis, peers: peers.collect(), dialer })
+        Ok(Ports { clients, metrics, redis, kafka, peers: peers.collect(), dialer })
     }
 }
 

@@ -64,7 +64,6 @@ pub(crate) fn serve(
     let loops = client.event_loops().clone();
     let passwords = Passwords::new(config.bcrypt_cost);
     let users = Arc::new(NodeUsers { cache: auth.clone(), passwords, roles: &["root", "redis"] });
-    tokio::spawn(auth.clone().keep_fresh());
     let (looks, looked) = watch::channel(());
     tokio::spawn(keep_up(keyspace.clone(), auth, me, looks));
     let service = Service::new(keyspace, Some(users), limits).with_event_loops(loops);

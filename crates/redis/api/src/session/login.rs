@@ -8,10 +8,10 @@ use super::about_node::is_name;
 use super::state::Session;
 use crate::access::{NO_AUTH, REVOKED};
 use crate::answer::{self, REDIS_VERSION};
+use crate::keyspace::Unavailable;
 use crate::output::Output;
 use crate::parse::words::integer;
 use crate::port::Port;
-use crate::keyspace::Unavailable;
 use crate::resp::value::{ErrorText, Resp, Value};
 
 const WRONG: &str = "WRONGPASS invalid username-password pair or user is disabled.";

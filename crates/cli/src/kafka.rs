@@ -1,0 +1,347 @@
+//! A small client of the Kafka API, for `quorate topic` and `quorate group`.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use clap::Args;
+use quorate_client::Credentials;
+use quorate_kafka_wire::messages::{
+    ApiVersionsRequest, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+    MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic,
+    SaslAuthenticateRequest, SaslHandshakeRequest,
+};
+use quorate_kafka_wire::{ErrorCode, Request, Response};
+use quorate_tls::{Dialer, Stream};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+
+use crate::endpoints::{TlsChoice, credentials};
+use crate::error::CliError;
+use crate::quoting::printable;
+
+/// What ListOffsets takes for the start of a partition, and for its end.
+pub(crate) const EARLIEST: i64 = -2;
+pub(crate) const LATEST: i64 = -1;
+/// How long a broker may work on a request.
+pub(crate) const TIMEOUT_MS: i32 = 15_000;
+
+const CONNECT_WITHIN: Duration = Duration::from_secs(5);
+const ANSWER_WITHIN: Duration = Duration::from_secs(20);
+const RETRY_FOR: Duration = Duration::from_secs(30);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const REPLY_BYTES_MAX: u32 = 128 << 20;
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "The cluster")]
+pub(crate) struct KafkaArgs {
+    /// Kafka ports, HOST:PORT,…; any one that answers will do
+    #[arg(long, short, global = true, value_name = "LIST", env = "QUORATE_BROKERS")]
+    #[arg(value_delimiter = ',', default_value = "127.0.0.1:9092")]
+    brokers: Vec<String>,
+
+    /// The user, if authentication is on; without a password, the command asks for it
+    #[arg(long, global = true, value_name = "NAME[:PASSWORD]")]
+    #[arg(env = "QUORATE_USER", hide_env_values = true)]
+    user: Option<String>,
+
+    /// The password of --user
+    #[arg(long, global = true, env = "QUORATE_PASSWORD", hide_env_values = true)]
+    password: Option<String>,
+
+    /// Use TLS, and trust the authorities of this machine
+    #[arg(long, global = true)]
+    tls: bool,
+
+    /// Use TLS, and trust the authorities in this file
+    #[arg(long, global = true, value_name = "FILE", env = "QUORATE_CACERT")]
+    cacert: Option<PathBuf>,
+
+    /// Use TLS, and show this certificate
+    #[arg(long, global = true, value_name = "FILE", env = "QUORATE_CERT")]
+    cert: Option<PathBuf>,
+
+    /// The key of --cert
+    #[arg(long, global = true, value_name = "FILE", env = "QUORATE_KEY")]
+    key: Option<PathBuf>,
+}
+
+/// Connections to the brokers of one cluster.
+pub(crate) struct Brokers {
+    seeds: Vec<String>,
+    user: Option<Credentials>,
+    dialer: Option<Dialer>,
+    connections: BTreeMap<String, Stream>,
+}
+
+/// Paces the attempts of a request that may be repeated.
+pub(crate) struct Retry(Instant);
+
+impl KafkaArgs {
+    /// Connects to the first broker that answers.
+    pub(crate) async fn connect(self) -> Result<Brokers, CliError> {
+        let KafkaArgs { brokers: seeds, user, password, tls, cacert, cert, key } = self;
+        if let Some(bad) = seeds.iter().find(|seed| host_of(seed).is_none()) {
+            return Err(CliError::Misuse(format!("--brokers {}: write HOST:PORT", printable(bad))));
+        }
+        let advice = "give the password with --user NAME:PASSWORD or QUORATE_PASSWORD";
+        let user = user.map(|user| credentials(user, || password, advice)).transpose()?;
+        let files =
+            TlsChoice { cacert, cert, key, trusts_anyone: false, is_plain: true, flags: "--" };
+        let dialer = files.dialer(tls, &[])?;
+        let mut brokers = Brokers { seeds, user, dialer, connections: BTreeMap::new() };
+        let cluster = brokers.metadata(Some(&[])).await?;
+        let others = cluster.brokers.iter().map(|it| address(&it.host, it.port));
+        brokers.seeds.extend(others.filter(|it| !brokers.seeds.contains(it)).collect::<Vec<_>>());
+        Ok(brokers)
+    }
+}
+
+impl Brokers {
+    /// Sends a request to the first broker that accepts a connection. It is sent once.
+    pub(crate) async fn any<R: Request>(
+        &mut self,
+        version: i16,
+        request: &R,
+    ) -> Result<R::Response, CliError> {
+        let mut failure = CliError::Misuse("--brokers names no broker".into());
+        let open = self.connections.keys().cloned();
+        for broker in open.chain(self.seeds.clone()).collect::<Vec<_>>() {
+            match self.open(&broker).await {
+                Ok(stream) => {
+                    self.connections.insert(broker.clone(), stream);
+                    return self.at(&broker, version, request).await;
+                }
+                Err(error) => failure = error,
+            }
+        }
+        Err(failure)
+    }
+
+    /// Sends a request to the broker at `HOST:PORT`. After an error, the request may have happened.
+    pub(crate) async fn at<R: Request>(
+        &mut self,
+        broker: &str,
+        version: i16,
+        request: &R,
+    ) -> Result<R::Response, CliError> {
+        let mut stream = self.open(broker).await?;
+        let response = exchange(&mut stream, version, request).await;
+        let response = response.map_err(|error| self.no_answer(broker, &error))?;
+        self.connections.insert(broker.into(), stream);
+        Ok(response)
+    }
+
+    /// The brokers, and these topics or all. It creates no topic.
+    pub(crate) async fn metadata(
+        &mut self,
+        topics: Option<&[&str]>,
+    ) -> Result<MetadataResponse, CliError> {
+        let named =
+            |name: &&str| MetadataRequestTopic { name: Some((*name).into()), ..Default::default() };
+        let request = MetadataRequest {
+            topics: topics.map(|names| names.iter().map(named).collect()),
+            allow_auto_topic_creation: false,
+            ..Default::default()
+        };
+        self.any(12, &request).await
+    }
+
+    /// A topic, and the address of the leader of each partition that has one.
+    pub(crate) async fn topic(
+        &mut self,
+        name: &str,
+    ) -> Result<(MetadataResponseTopic, BTreeMap<i32, String>), CliError> {
+        let mut cluster = self.metadata(Some(&[name])).await?;
+        let topic = cluster.topics.pop().unwrap_or_default();
+        check(topic.error_code, &format!("topic {name}"))?;
+        let leaders = topic.partitions.iter().filter_map(|partition| {
+            let leader = cluster.brokers.iter().find(|it| it.node_id == partition.leader_id)?;
+            Some((partition.partition_index, address(&leader.host, leader.port)))
+        });
+        let leaders = leaders.collect();
+        Ok((topic, leaders))
+    }
+
+    /// Each partition of a topic, with its first offset from a time on, or at [`EARLIEST`] or [`LATEST`].
+    pub(crate) async fn offsets(
+        &mut self,
+        name: &str,
+        timestamp: i64,
+    ) -> Result<Vec<(i32, i64)>, CliError> {
+        let retry = Retry::begin();
+        loop {
+            let (topic, leaders) = self.topic(name).await?;
+            let found = self.offsets_at(name, &leaders, timestamp).await;
+            if found.len() == topic.partitions.len() {
+                return Ok(found.into_iter().collect());
+            }
+            let why =
+                format!("a partition of topic {} has no leader that answers", printable(name));
+            retry.after(CliError::NotDone(why)).await?;
+        }
+    }
+
+    /// The same in one attempt. Partitions whose leader does not answer are left out.
+    pub(crate) async fn offsets_at(
+        &mut self,
+        name: &str,
+        leaders: &BTreeMap<i32, String>,
+        timestamp: i64,
+    ) -> BTreeMap<i32, i64> {
+        let mut found = BTreeMap::new();
+        for (leader, partitions) in by_leader(leaders) {
+            let partitions = partitions.into_iter().map(|partition_index| ListOffsetsPartition {
+                partition_index,
+                timestamp,
+                ..Default::default()
+            });
+            let topic = ListOffsetsTopic { name: name.into(), partitions: partitions.collect() };
+            let request =
+                ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() };
+            let topics = self.at(leader, 7, &request).await.into_iter().flat_map(|it| it.topics);
+            let answers =
+                topics.flat_map(|it| it.partitions).filter(|it| !it.error_code.is_error());
+            found.extend(answers.map(|it| (it.partition_index, it.offset)));
+        }
+        found
+    }
+
+    /// Takes the connection to a broker, or makes one and logs in.
+    async fn open(&mut self, broker: &str) -> Result<Stream, CliError> {
+        if let Some(stream) = self.connections.remove(broker) {
+            return Ok(stream);
+        }
+        let connect = async {
+            let tcp = TcpStream::connect(broker).await?;
+            tcp.set_nodelay(true)?;
+            match &self.dialer {
+                Some(dialer) => dialer.connect(host_of(broker).unwrap_or_default(), tcp).await,
+                None => Ok(Stream::Plain(tcp)),
+            }
+        };
+        let mut stream = within(CONNECT_WITHIN, connect).await.map_err(|error| {
+            CliError::NotDone(format!(
+                "cannot connect to {}: {error}\nDoes the cluster run with --kafka? --brokers names its Kafka ports.",
+                printable(broker)
+            ))
+        })?;
+        let Some(Credentials { name, password }) = &self.user else { return Ok(stream) };
+        let broken = |error| self.no_answer(broker, &error);
+        let handshake = SaslHandshakeRequest { mechanism: "PLAIN".into() };
+        let code = exchange(&mut stream, 1, &handshake).await.map_err(broken)?.error_code;
+        // This is the answer of a cluster whose authentication is off.
+        if code != ErrorCode::ILLEGAL_SASL_STATE {
+            check(code, "login")?;
+            let token =
+                SaslAuthenticateRequest { auth_bytes: format!("\0{name}\0{password}").into() };
+            let answer = exchange(&mut stream, 2, &token).await.map_err(broken)?;
+            check_message(answer.error_code, answer.error_message, "login")?;
+        }
+        Ok(stream)
+    }
+
+    fn no_answer(&self, broker: &str, error: &io::Error) -> CliError {
+        let hint = match (&self.user, &self.dialer) {
+            (None, None) => "\nIf it needs a login or TLS, give --user or --cacert.",
+            (None, Some(_)) => "\nIf it needs a login, give --user.",
+            (Some(_), None) => "\nIf it needs TLS, give --cacert.",
+            (Some(_), Some(_)) => "",
+        };
+        CliError::NotDone(format!("{} did not answer: {error}{hint}", printable(broker)))
+    }
+}
+
+impl Retry {
+    pub(crate) fn begin() -> Self {
+        Retry(Instant::now() + RETRY_FOR)
+    }
+
+    /// Pauses before the next attempt, or returns the error of the last one if the time is over.
+    pub(crate) async fn after(&self, error: CliError) -> Result<(), CliError> {
+        if Instant::now() >= self.0 {
+            return Err(error);
+        }
+        sleep(RETRY_PAUSE).await;
+        Ok(())
+    }
+}
+
+/// Fails with Kafka's name for an error. `what` is the thing that the request was about.
+pub(crate) fn check(code: ErrorCode, what: &str) -> Result<(), CliError> {
+    check_message(code, None, what)
+}
+
+/// The same, with the broker's explanation.
+pub(crate) fn check_message(
+    code: ErrorCode,
+    message: Option<String>,
+    what: &str,
+) -> Result<(), CliError> {
+    let said = match (code, message) {
+        (ErrorCode::NONE, _) => return Ok(()),
+        (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, _) => {
+            format!("{what} does not exist; `quorate topic list` shows the topics")
+        }
+        (_, Some(message)) => format!("{what}: {message} ({code})"),
+        (_, None) => format!("{what}: {code}"),
+    };
+    Err(CliError::NotDone(printable(&said)))
+}
+
+/// Whether a node on this machine serves Kafka clients. It does once it is a broker. The request needs no login.
+pub(crate) async fn is_ready(port: u16) -> bool {
+    let Ok(tcp) = TcpStream::connect(("127.0.0.1", port)).await else { return false };
+    exchange(&mut Stream::Plain(tcp), 0, &ApiVersionsRequest::default()).await.is_ok()
+}
+
+/// The partitions of each leader.
+pub(crate) fn by_leader(leaders: &BTreeMap<i32, String>) -> BTreeMap<&str, Vec<i32>> {
+    let mut led = BTreeMap::<&str, Vec<i32>>::new();
+    for (partition, leader) in leaders {
+        led.entry(leader).or_default().push(*partition);
+    }
+    led
+}
+
+/// `HOST:PORT`, with an IPv6 address in brackets.
+pub(crate) fn address(host: &str, port: i32) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}
+
+fn host_of(address: &str) -> Option<&str> {
+    let (host, port) = address.rsplit_once(':')?;
+    (port.parse::<u16>().is_ok() && !host.is_empty() && !host.contains('/')).then_some(host)
+}
+
+async fn exchange<R: Request>(
+    stream: &mut Stream,
+    version: i16,
+    request: &R,
+) -> io::Result<R::Response> {
+    // One request is in flight at a time, and a connection is dropped after an error. So all have the same correlation id.
+    let frame = round_trip(stream, request.to_frame(version, 0, "quorate")).await?;
+    Ok(Response::from_frame(frame, version).map_err(io::Error::other)?.1)
+}
+
+async fn round_trip(stream: &mut Stream, request: Bytes) -> io::Result<Bytes> {
+    within(ANSWER_WITHIN, async {
+        stream.write_all(&request).await?;
+        stream.flush().await?;
+        let length = stream.read_u32().await?;
+        if length > REPLY_BYTES_MAX {
+            return Err(io::Error::other("it is no Kafka port"));
+        }
+        let mut frame = vec![0; length as usize];
+        stream.read_exact(&mut frame).await?;
+        Ok(frame.into())
+    })
+    .await
+}
+
+async fn within<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    timeout(limit, work).await.map_err(|_| io::ErrorKind::TimedOut)?
+}

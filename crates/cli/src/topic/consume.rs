@@ -1,0 +1,162 @@
+//! `quorate topic consume`: reads partitions without a consumer group, so it moves no group's offsets.
+
+use std::collections::BTreeMap;
+
+use clap::{Args, value_parser};
+use quorate_kafka_wire::ErrorCode;
+use quorate_kafka_wire::batch::{self, BatchError, Record, Records};
+use quorate_kafka_wire::messages::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
+
+use super::{check_partition, is_transient};
+use crate::error::CliError;
+use crate::kafka::{Brokers, EARLIEST, LATEST, Retry, by_leader, check};
+use crate::print_bytes;
+
+/// How long one round over all leaders waits for new records.
+const ROUND_MS: i32 = 300;
+const PARTITION_BYTES: i32 = 1 << 20;
+
+#[derive(Debug, Args)]
+pub(super) struct ConsumeArgs {
+    /// The topic
+    topic: String,
+
+    /// Wait for new records, until Ctrl-C
+    #[arg(long, short)]
+    follow: bool,
+
+    /// Print only new records, and wait for them
+    #[arg(long)]
+    new: bool,
+
+    /// Read only this partition
+    #[arg(long, value_name = "N")]
+    partition: Option<i32>,
+
+    /// Begin at this offset of --partition
+    #[arg(long, value_name = "N", requires = "partition", conflicts_with = "new")]
+    #[arg(value_parser = value_parser!(i64).range(0..))]
+    offset: Option<i64>,
+
+    /// Stop after so many records
+    #[arg(long, value_name = "N")]
+    count: Option<u64>,
+
+    /// Print each record's key and this text before its value
+    #[arg(long, value_name = "TEXT")]
+    key_separator: Option<String>,
+
+    /// Print each record's partition and offset first
+    #[arg(long)]
+    offsets: bool,
+}
+
+struct Consumer {
+    args: ConsumeArgs,
+    /// The next offset of each partition that is not read to its end, and that end.
+    positions: BTreeMap<i32, (i64, i64)>,
+    /// How many more records are wanted.
+    wanted: u64,
+}
+
+pub(super) async fn run(brokers: &mut Brokers, args: ConsumeArgs) -> Result<(), CliError> {
+    let starts = brokers.offsets(&args.topic, EARLIEST).await?;
+    let ends = brokers.offsets(&args.topic, LATEST).await?;
+    check_partition(args.partition, starts.len())?;
+    let chosen = starts.into_iter().zip(ends).filter_map(|((partition, start), (_, end))| {
+        let next = args.offset.unwrap_or(if args.new { end } else { start });
+        let end = if args.follow || args.new { i64::MAX } else { end };
+        let is_chosen = args.partition.is_none_or(|it| it == partition) && next != end;
+        is_chosen.then_some((partition, (next, end)))
+    });
+    let (positions, wanted) = (chosen.collect(), args.count.unwrap_or(u64::MAX));
+    let mut consumer = Consumer { args, positions, wanted };
+    let (topic, mut leaders) = brokers.topic(&consumer.args.topic).await?;
+    let mut retry = Retry::begin();
+    while consumer.wanted > 0 && !consumer.positions.is_empty() {
+        leaders.retain(|partition, _| consumer.positions.contains_key(partition));
+        let (mut unanswered, led) = (consumer.positions.len(), by_leader(&leaders));
+        for (leader, partitions) in &led {
+            let mut request = consumer.request(partitions, ROUND_MS / led.len() as i32);
+            // By its id, so that a new topic of the same name is not read at the old one's offsets.
+            request.topics[0].topic_id = topic.topic_id;
+            let topics = brokers.at(leader, 13, &request).await.into_iter();
+            for data in topics.flat_map(|it| it.responses).flat_map(|it| it.partitions) {
+                if !is_transient(data.error_code) {
+                    consumer.take(&data)?;
+                    unanswered = unanswered.saturating_sub(1);
+                }
+            }
+        }
+        if unanswered == 0 {
+            retry = Retry::begin();
+            continue;
+        }
+        retry.after(CliError::NotDone("a partition has no leader that answers".into())).await?;
+        if let Ok((_, current)) = brokers.topic(&consumer.args.topic).await {
+            leaders = current;
+        }
+    }
+    Ok(())
+}
+
+impl Consumer {
+    fn request(&self, partitions: &[i32], max_wait_ms: i32) -> FetchRequest {
+        let partitions = partitions.iter().filter_map(|&partition| {
+            Some(FetchPartition {
+                partition,
+                fetch_offset: self.positions.get(&partition)?.0,
+                partition_max_bytes: PARTITION_BYTES,
+                ..Default::default()
+            })
+        });
+        let topics = vec![FetchTopic { partitions: partitions.collect(), ..Default::default() }];
+        FetchRequest { max_wait_ms, min_bytes: 1, topics, ..Default::default() }
+    }
+
+    /// Prints the records of one partition, and advances its position.
+    fn take(&mut self, data: &PartitionData) -> Result<(), CliError> {
+        let partition = data.partition_index;
+        let Some(&(mut next, end)) = self.positions.get(&partition) else { return Ok(()) };
+        let what = format!("offset {next} of partition {partition}");
+        if data.error_code == ErrorCode::UNKNOWN_TOPIC_ID {
+            return Err(CliError::NotDone("the topic was deleted".into()));
+        }
+        check(data.error_code, &what)?;
+        let unreadable = |error: BatchError| CliError::NotDone(format!("{what}: {error}"));
+        for batch in batch::split(data.records.as_deref().unwrap_or_default()) {
+            let (header, bytes) = match batch {
+                Err(BatchError::Truncated) => break,
+                batch => batch.map_err(unreadable)?,
+            };
+            batch::verify(bytes).map_err(unreadable)?;
+            let (records, mut lines) = (Records::of(bytes).map_err(unreadable)?, Vec::new());
+            for record in records.iter().filter(|_| !header.is_control()) {
+                let record = record.map_err(unreadable)?;
+                if self.wanted > 0 && (next..end).contains(&record.offset) {
+                    self.wanted -= 1;
+                    self.format(partition, &record, &mut lines);
+                }
+            }
+            print_bytes(&lines)?;
+            next = next.max(header.last_offset().saturating_add(1));
+        }
+        match next < end {
+            true => self.positions.insert(partition, (next, end)),
+            false => self.positions.remove(&partition),
+        };
+        Ok(())
+    }
+
+    fn format(&self, partition: i32, record: &Record<'_>, lines: &mut Vec<u8>) {
+        if self.args.offsets {
+            lines.extend(format!("{partition}\t{}\t", record.offset).bytes());
+        }
+        if let Some(separator) = &self.args.key_separator {
+            lines.extend(record.key.unwrap_or_default());
+            lines.extend(separator.bytes());
+        }
+        lines.extend(record.value.unwrap_or_default());
+        lines.push(b'\n');
+    }
+}

@@ -1,0 +1,80 @@
+//! The Kafka API of a node: its ports, its users and its audit log.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_admin::audit::{self, part};
+use quorate_admin::metrics::ApiMetrics;
+use quorate_admin::metrics::requests::RequestMetrics;
+use quorate_api_kafka::audit::Audited;
+use quorate_api_kafka::{Config as ApiConfig, Service};
+use quorate_core::NodeId;
+use quorate_frontend::listener::{ClientListener, KeepAlive};
+use quorate_frontend::node_client::NodeClient;
+use quorate_frontend::password::Passwords;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use crate::auth_cache::AuthCache;
+use crate::config::Config;
+use crate::node_users::NodeUsers;
+
+/// How often a node that starts looks whether it is a broker.
+const LOOK_EVERY: Duration = Duration::from_millis(20);
+
+/// Serves the Kafka API at its listeners until `stopped` changes or its sender is gone. Returns its metrics, if it is on.
+pub(crate) fn serve(
+    listeners: Vec<ClientListener>,
+    config: &Config,
+    connections_max: usize,
+    (client, me, cluster, auth): (NodeClient, NodeId, u64, Arc<AuthCache>),
+    stopped: &watch::Receiver<()>,
+    serving: &mut JoinSet<Result<(), quorate_api_etcd::Error>>,
+) -> Option<Arc<dyn ApiMetrics>> {
+    let kafka = config.kafka.as_ref()?;
+    let timeout = config.keep_alive_timeout;
+    let settings = ApiConfig {
+        me,
+        cluster_id: format!("{cluster:x}"),
+        partitions: kafka.partitions,
+        creates_topics: kafka.creates_topics,
+        connections_max,
+        keep_alive: config.keep_alive_interval.map(|interval| KeepAlive { interval, timeout }),
+        audit: config.audit.then_some(log),
+    };
+    let passwords = Passwords::new(config.bcrypt_cost);
+    // There are no ACLs, so a user that is let in may do everything.
+    let users = Arc::new(NodeUsers { cache: auth.clone(), passwords, roles: &["root"] });
+    let service = Arc::new(Service::new(client.clone(), users, settings));
+    for listener in listeners {
+        let (client, auth) = (client.clone(), auth.clone());
+        let (service, mut stopped) = (service.clone(), stopped.clone());
+        serving.spawn(async move {
+            // Clients wait in the backlog until it is known whether they must log in, and Metadata can name this node.
+            let is_ready = async {
+                auth.changed(0).await;
+                while client.cached_catalog().broker_of(me).is_none() {
+                    tokio::time::sleep(LOOK_EVERY).await;
+                }
+            };
+            tokio::select! {
+                () = is_ready => {}
+                _ = stopped.changed() => return Ok(()),
+            }
+            let served = quorate_api_kafka::serve(listener, service, stopped);
+            served.await.map_err(quorate_api_etcd::Error::Accept)
+        });
+    }
+    Some(Arc::new(RequestMetrics { api: "kafka", stats: service.stats().clone() }))
+}
+
+fn log(Audited { method, user, object, outcome }: &Audited) {
+    let change = audit::Change { method, user, subject: &part(object) };
+    match outcome {
+        Some(code) if code.is_error() => {
+            change.log_refused(&code.to_string(), &"the reply is an error");
+        }
+        Some(_) => change.log_executed(audit::Outcome::default()),
+        None => change.log_refused("UNCERTAIN", &"the change may have happened"),
+    }
+}

@@ -1,0 +1,156 @@
+//! The table of APIs. It decides which requests are served, what ApiVersions says, and what docs/kafka/apis.md lists.
+
+#[cfg(test)]
+mod page;
+
+use std::ops::RangeInclusive;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use quorate_kafka_wire::messages::*;
+use quorate_kafka_wire::{ApiKey, ErrorCode, Message, RequestHeader, Response};
+
+use crate::context::{Context, Reply};
+use crate::errors::Close;
+use crate::{configs, fetch, metadata, offsets, produce, sasl, topics};
+
+/// The most topics and partitions that one request names. Each makes the response much larger than the request.
+pub(crate) const ITEMS_MAX: usize = 1 << 15;
+
+/// The rest of a request that was begun. It gives no reply if the client wants none.
+pub(crate) type Replying = BoxFuture<'static, Result<Option<Reply>, Close>>;
+
+/// Decodes a request, and does what must precede the connection's next request.
+type Begin = fn(Context, Bytes) -> BoxFuture<'static, Result<Replying, Close>>;
+
+/// One API.
+pub(crate) struct Api {
+    pub(crate) key: ApiKey,
+    pub(crate) versions: RangeInclusive<i16>,
+    pub(crate) begin: Begin,
+}
+
+/// What a handler returns: its response, or a result that may close the connection instead.
+trait Outcome<R> {
+    fn into_result(self) -> Result<R, Close>;
+}
+
+impl<R: Response> Outcome<R> for R {
+    fn into_result(self) -> Result<R, Close> {
+        Ok(self)
+    }
+}
+
+impl<R: Response> Outcome<R> for Result<R, Close> {
+    fn into_result(self) -> Result<R, Close> {
+        self
+    }
+}
+
+/// A row: the request, its versions, its handler, and how its items are counted for [`ITEMS_MAX`].
+macro_rules! api {
+    ($request:ty, $versions:expr, $handler:path $(, |$it:ident| $items:expr)?) => {
+        Api {
+            key: <$request as Message>::KEY,
+            versions: $versions,
+            begin: |cx, body| {
+                Box::pin(async move {
+                    let request = <$request>::decode(body, cx.version)?;
+                    $(
+                        let $it = &request;
+                        if $items > ITEMS_MAX {
+                            return Err(Close::TooManyItems);
+                        }
+                    )?
+                    let replying: Replying = Box::pin(async move {
+                        let outcome = $handler(&cx, request).await;
+                        let response: <$request as quorate_kafka_wire::Request>::Response =
+                            outcome.into_result()?;
+                        cx.reply(&response)
+                    });
+                    Ok(replying)
+                })
+            },
+        }
+    };
+}
+
+#[rustfmt::skip]
+static APIS: &[Api] = &[
+    Api { key: ApiKey::Produce, versions: 3..=12, begin: |cx, body| Box::pin(produce::begin(cx, body)) },
+    api!(FetchRequest, 4..=17, fetch::fetch, |it| items(&it.topics, |it| it.partitions.len())),
+    api!(ListOffsetsRequest, 1..=10, offsets::list, |it| items(&it.topics, |it| it.partitions.len())),
+    api!(MetadataRequest, 0..=13, metadata::metadata, |it| it.topics.as_ref().map_or(0, Vec::len)),
+    api!(SaslHandshakeRequest, 0..=1, sasl::handshake),
+    api!(ApiVersionsRequest, 0..=4, api_versions),
+    api!(CreateTopicsRequest, 2..=7, topics::create, |it| it.topics.len() * configs::WEIGHT),
+    api!(DeleteTopicsRequest, 1..=6, topics::delete, |it| it.topics.len() + it.topic_names.len()),
+    api!(DeleteRecordsRequest, 0..=2, offsets::delete_records, |it| items(&it.topics, |it| it.partitions.len())),
+    api!(InitProducerIdRequest, 0..=5, produce::init_producer_id),
+    api!(OffsetForLeaderEpochRequest, 2..=4, offsets::epoch_ends, |it| items(&it.topics, |it| it.partitions.len())),
+    api!(DescribeConfigsRequest, 1..=4, configs::describe, |it| it.resources.len() * configs::WEIGHT),
+    api!(AlterConfigsRequest, 0..=2, configs::replace, |it| it.resources.len()),
+    api!(DescribeLogDirsRequest, 1..=4, metadata::log_dirs, |it| it.topics.as_ref().map_or(0, Vec::len)),
+    api!(SaslAuthenticateRequest, 0..=2, sasl::authenticate),
+    api!(CreatePartitionsRequest, 0..=3, topics::grow, |it| it.topics.len()),
+    api!(IncrementalAlterConfigsRequest, 0..=1, configs::change, |it| it.resources.len()),
+    api!(DescribeClusterRequest, 0..=2, metadata::describe_cluster),
+];
+
+/// Answers an ApiVersions request that is too new, in the format that every client reads.
+static TOO_NEW: Api = Api {
+    key: ApiKey::ApiVersions,
+    versions: 0..=0,
+    begin: |mut cx, _| {
+        cx.version = 0;
+        let response =
+            ApiVersionsResponse { error_code: ErrorCode::UNSUPPORTED_VERSION, ..versions() };
+        Box::pin(async move { Ok(Box::pin(async move { cx.reply(&response) }) as Replying) })
+    },
+};
+
+/// The row for a request. No response has a format for an unknown API or version, so Kafka closes the connection too.
+pub(crate) fn find(header: &RequestHeader) -> Result<&'static Api, Close> {
+    let (key, version) = (header.api_key, header.api_version);
+    match APIS.iter().find(|api| api.key.code() == key) {
+        Some(api) if api.versions.contains(&version) => Ok(api),
+        Some(api) if api.key == ApiKey::ApiVersions => Ok(&TOO_NEW),
+        _ => Err(Close::Unsupported { key, version }),
+    }
+}
+
+/// The number of topics and their partitions.
+pub(crate) fn items<T>(topics: &[T], partitions: fn(&T) -> usize) -> usize {
+    topics.len() + topics.iter().map(partitions).sum::<usize>()
+}
+
+async fn api_versions(_: &Context, _: ApiVersionsRequest) -> ApiVersionsResponse {
+    versions()
+}
+
+fn versions() -> ApiVersionsResponse {
+    let advertised = |api: &Api| ApiVersion {
+        api_key: api.key.code(),
+        // Older librdkafka compresses only for a broker that names version 0. It sends the newest version that both know.
+        min_version: if api.key == ApiKey::Produce { 0 } else { *api.versions.start() },
+        max_version: *api.versions.end(),
+    };
+    let mut api_keys: Vec<_> = APIS.iter().map(advertised).collect();
+    api_keys.sort_by_key(|api| api.api_key);
+    ApiVersionsResponse { api_keys, ..Default::default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_api_has_one_row_with_versions_that_the_codec_knows() {
+        for api in APIS {
+            let (known, name) = (api.key.versions(), api.key.name());
+            assert!(known.contains(api.versions.start()), "{name}");
+            assert!(known.contains(api.versions.end()), "{name}");
+            assert_eq!(APIS.iter().filter(|other| other.key == api.key).count(), 1, "{name}");
+        }
+    }
+}

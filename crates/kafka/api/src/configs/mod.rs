@@ -1,0 +1,264 @@
+//! DescribeConfigs, AlterConfigs and IncrementalAlterConfigs. Only the configs of topics can be changed.
+
+pub(crate) mod table;
+
+use std::sync::Arc;
+
+use quorate_frontend::kafka::{Catalog, Topic};
+use quorate_kafka_wire::ErrorCode;
+use quorate_kafka_wire::messages::{
+    AlterConfigsRequest, AlterConfigsResourceResponse, AlterConfigsResponse, CreatableTopicConfigs,
+    DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
+    DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, IncrementalAlterableConfig,
+};
+use quorate_node::directory::{TOPIC_REPLICAS, is_topic_name};
+
+use crate::context::{Context, deadline};
+use crate::errors::Refused;
+use crate::topics::{attempt, check_once, current_catalog, named, repeated, replicas};
+use table::{SPECS, Settings, Spec, Type, Values, invalid};
+
+/// As how many items of a request a topic counts whose configs are in the response.
+pub(crate) const WEIGHT: usize = 8;
+/// The requests that change configs have no timeout of their own.
+const TIMEOUT_MS: i32 = 30_000;
+
+/// Kafka's numbers for the types of resources,
+const TOPIC: i8 = 2;
+const BROKER: i8 = 4;
+/// for the sources of a value,
+const FROM_TOPIC: i8 = 1;
+const FROM_FLAG: i8 = 4;
+const FROM_DEFAULT: i8 = 5;
+/// and for the changes of one.
+const SET: i8 = 0;
+const DELETE: i8 = 1;
+const APPEND: i8 = 2;
+const SUBTRACT: i8 = 3;
+
+type Described = DescribeConfigsResourceResult;
+
+/// One resource of a request that changes configs.
+struct Target<'a> {
+    method: &'static str,
+    resource: (i8, &'a String),
+    is_repeated: bool,
+    validate_only: bool,
+}
+
+pub(crate) async fn describe(
+    cx: &Context,
+    request: DescribeConfigsRequest,
+) -> DescribeConfigsResponse {
+    let (catalog, mut response) = (current_catalog(cx).await, DescribeConfigsResponse::default());
+    for resource in request.resources {
+        let DescribeConfigsResource { resource_type, resource_name, configuration_keys } = resource;
+        let outcome = match resource_type {
+            TOPIC if !is_topic_name(&resource_name) => {
+                Err(ErrorCode::INVALID_TOPIC_EXCEPTION.into())
+            }
+            TOPIC => named(&catalog, &resource_name).map(|topic| of_topic(&topic.settings)),
+            BROKER => of_broker(cx, &resource_name),
+            _ => Err(Refused::new(
+                ErrorCode::INVALID_REQUEST,
+                "only topics and brokers have configs",
+            )),
+        };
+        let (error_code, error_message) = cx.report(outcome.as_ref().err().cloned());
+        let mut configs = outcome.unwrap_or_default();
+        if let Some(keys) = configuration_keys.filter(|keys| !keys.is_empty()) {
+            configs.retain(|config| keys.contains(&config.name));
+        }
+        if !request.include_synonyms {
+            configs.iter_mut().for_each(|config| config.synonyms = Vec::new());
+        }
+        response.results.push(DescribeConfigsResult {
+            error_code,
+            error_message,
+            resource_type,
+            resource_name,
+            configs,
+        });
+    }
+    response
+}
+
+/// The configs in the response to CreateTopics.
+pub(crate) fn of_new_topic(settings: &Settings) -> Vec<CreatableTopicConfigs> {
+    let shown = |Described { name, value, read_only, config_source, is_sensitive, .. }| {
+        CreatableTopicConfigs { name, value, read_only, config_source, is_sensitive }
+    };
+    of_topic(settings).into_iter().map(shown).collect()
+}
+
+fn of_topic(settings: &Settings) -> Vec<Described> {
+    let config = |spec: &Spec| {
+        let is_set = settings.contains_key(spec.name);
+        let source = if is_set { FROM_TOPIC } else { FROM_DEFAULT };
+        let mut config = described(spec.name, spec.value(settings), spec.kind(), source);
+        config.read_only = matches!(spec.values, Values::Fixed(_));
+        config.synonyms.truncate(is_set.into());
+        config.synonyms.push(synonym(spec.broker_name, spec.default, FROM_DEFAULT));
+        config
+    };
+    SPECS.iter().map(config).collect()
+}
+
+/// An empty name asks for the values that were set for all brokers at run time, of which there are none.
+fn of_broker(cx: &Context, name: &str) -> Result<Vec<Described>, Refused> {
+    if name.is_empty() {
+        return Ok(Vec::new());
+    }
+    let (catalog, config) = (cx.node().cached_catalog(), cx.config());
+    let Some(broker) = catalog.broker_of(config.me).filter(|it| name.parse() == Ok(it.id)) else {
+        return Err(Refused::new(ErrorCode::INVALID_REQUEST, "ask that broker itself"));
+    };
+    let mut configs = vec![
+        described("auto.create.topics.enable", config.creates_topics, Type::Boolean, FROM_FLAG),
+        described("broker.id", broker.id, Type::Int, FROM_FLAG),
+        described("default.replication.factor", TOPIC_REPLICAS, Type::Int, FROM_DEFAULT),
+        described("delete.topic.enable", true, Type::Boolean, FROM_DEFAULT),
+        described("log.retention.hours", 168, Type::Int, FROM_DEFAULT),
+        described("node.id", broker.id, Type::Int, FROM_FLAG),
+        described("num.partitions", config.partitions, Type::Int, FROM_FLAG),
+    ];
+    configs
+        .extend(broker.zone.iter().map(|it| described("broker.rack", it, Type::String, FROM_FLAG)));
+    configs.extend(
+        SPECS.iter().map(|it| described(it.broker_name, it.default, it.kind(), FROM_DEFAULT)),
+    );
+    Ok(configs)
+}
+
+fn described(name: &str, value: impl ToString, kind: Type, source: i8) -> Described {
+    let value = value.to_string();
+    Described {
+        name: name.into(),
+        read_only: true,
+        config_source: source,
+        synonyms: vec![synonym(name, &value, source)],
+        config_type: kind as i8,
+        value: Some(value),
+        ..Default::default()
+    }
+}
+
+fn synonym(name: &str, value: &str, source: i8) -> DescribeConfigsSynonym {
+    DescribeConfigsSynonym { name: name.into(), value: Some(value.into()), source }
+}
+
+/// AlterConfigs: the configs that a request does not name return to their defaults.
+pub(crate) async fn replace(cx: &Context, request: AlterConfigsRequest) -> AlterConfigsResponse {
+    let AlterConfigsRequest { resources, validate_only } = &request;
+    let repeated = repeated(resources.iter().map(|it| (it.resource_type, &it.resource_name)));
+    let (catalog, mut response) = (current_catalog(cx).await, AlterConfigsResponse::default());
+    for wanted in resources {
+        let resource = (wanted.resource_type, &wanted.resource_name);
+        let (is_repeated, validate_only) = (repeated.contains(&resource), *validate_only);
+        let target = Target { method: "AlterConfigs", resource, is_repeated, validate_only };
+        let replace = |topic: &Topic, settings: &mut Settings| {
+            let given = wanted.configs.iter().filter(|config| config.value.is_some());
+            let given = given.map(|config| (&*config.name, config.value.as_deref()));
+            *settings = table::settings(given, replicas(topic))?;
+            Ok(())
+        };
+        response.responses.push(alter(cx, &catalog, target, replace).await);
+    }
+    response
+}
+
+/// IncrementalAlterConfigs
+pub(crate) async fn change(
+    cx: &Context,
+    request: IncrementalAlterConfigsRequest,
+) -> IncrementalAlterConfigsResponse {
+    let IncrementalAlterConfigsRequest { resources, validate_only } = &request;
+    let repeated_resources =
+        repeated(resources.iter().map(|it| (it.resource_type, &it.resource_name)));
+    let catalog = current_catalog(cx).await;
+    let mut response = IncrementalAlterConfigsResponse::default();
+    for wanted in resources {
+        let resource = (wanted.resource_type, &wanted.resource_name);
+        let is_repeated = repeated_resources.contains(&resource)
+            || !repeated(wanted.configs.iter().map(|config| &config.name)).is_empty();
+        let (method, validate_only) = ("IncrementalAlterConfigs", *validate_only);
+        let change = |topic: &Topic, settings: &mut Settings| {
+            wanted.configs.iter().try_for_each(|it| apply(it, settings, replicas(topic)))?;
+            table::check_together(settings)
+        };
+        let target = Target { method, resource, is_repeated, validate_only };
+        response.responses.push(alter(cx, &catalog, target, change).await);
+    }
+    response
+}
+
+async fn alter(
+    cx: &Context,
+    catalog: &Result<Arc<Catalog>, Refused>,
+    Target { method, resource: (resource_type, name), is_repeated, validate_only }: Target<'_>,
+    change: impl Fn(&Topic, &mut Settings) -> Result<(), Refused>,
+) -> AlterConfigsResourceResponse {
+    let audit = (!validate_only).then_some((method, name.as_str()));
+    let outcome = attempt(cx, audit, deadline(TIMEOUT_MS), async {
+        check_once(is_repeated)?;
+        if resource_type != TOPIC {
+            let why = "only the configs of topics can be changed; a broker has flags";
+            return Err(Refused::new(ErrorCode::INVALID_REQUEST, why));
+        }
+        let topic = named(catalog, name)?;
+        cx.node().change_topic_settings(topic.id, validate_only, |it| change(&topic, it)).await?
+    });
+    let (error_code, error_message) = cx.report(outcome.await.err());
+    let resource_name = name.clone();
+    AlterConfigsResourceResponse { error_code, error_message, resource_type, resource_name }
+}
+
+fn apply(
+    change: &IncrementalAlterableConfig,
+    settings: &mut Settings,
+    replicas: usize,
+) -> Result<(), Refused> {
+    let spec = Spec::find(&change.name)?;
+    let value = match (change.config_operation, change.value.as_deref()) {
+        (DELETE, _) => {
+            settings.remove(spec.name);
+            return Ok(());
+        }
+        (SET, Some(value)) => value.to_owned(),
+        (APPEND | SUBTRACT, _) if spec.kind() != Type::List => {
+            return Err(invalid(format!("{} is no list", spec.name)));
+        }
+        (APPEND, Some(value)) => format!("{},{value}", spec.value(settings)),
+        (SUBTRACT, Some(value)) => {
+            let is_kept = |item: &&str| value.split(',').all(|gone| gone.trim() != *item);
+            spec.value(settings).split(',').filter(is_kept).collect::<Vec<_>>().join(",")
+        }
+        _ => {
+            let why = "a change has no value, or an unknown operation";
+            return Err(Refused::new(ErrorCode::INVALID_REQUEST, why));
+        }
+    };
+    settings.insert(spec.name.into(), spec.check(&value, replicas)?);
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_is_changed_from_its_default_and_never_becomes_empty() {
+        let mut settings = Settings::new();
+        let mut policy = |config_operation, value: &str| {
+            let (name, value) = ("cleanup.policy".into(), Some(value.into()));
+            let change = IncrementalAlterableConfig { name, config_operation, value };
+            apply(&change, &mut settings, 3).ok()?;
+            settings.get("cleanup.policy").cloned()
+        };
+        assert_eq!(policy(APPEND, "compact").unwrap(), "delete,compact");
+        assert_eq!(policy(SUBTRACT, "delete").unwrap(), "compact");
+        assert_eq!(policy(SUBTRACT, "compact"), None);
+        assert_eq!(policy(APPEND, "compact").unwrap(), "compact");
+    }
+}

@@ -1,0 +1,155 @@
+//! One connection from its first request to its last.
+//!
+//! Replies leave in the order of the requests, and each request sees the effects of those before it. Only Produce requests
+//! overlap: each is handed to its partitions before the next one is read, so their records keep their order and share a sync.
+//!
+//! A window bounds what is in flight. A Produce request takes its size of it, and any other request takes all of it. So a client
+//! that reads no replies holds one large reply at most.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use quorate_frontend::memory_budget::Reservation;
+use quorate_kafka_wire::{ApiKey, RequestHeader};
+use quorate_tls::Stream;
+use tokio::io::{ReadHalf, WriteHalf};
+use tokio::sync::{Semaphore, SemaphorePermit, mpsc, watch};
+use tokio::time::sleep;
+
+use crate::apis::{self, Replying};
+use crate::context::{Context, Session};
+use crate::errors::Close;
+use crate::frames::{self, Frames, SMALL_BYTES};
+use crate::sasl;
+
+/// How long requests in flight may take after the client has closed its side, or the node has begun to stop.
+pub(crate) const LAST_REPLIES_WITHIN: Duration = Duration::from_secs(2);
+/// The largest Produce request.
+pub(crate) const PRODUCE_BYTES_MAX: usize = 32 << 20;
+/// The largest request of another API. Decoding one takes several times its size.
+const OTHER_BYTES_MAX: usize = 4 << 20;
+/// The window, and the least that a request takes of it.
+const WINDOW_BYTES: usize = 16 << 20;
+const SHARE_BYTES_MIN: usize = WINDOW_BYTES / 128;
+
+/// A request that was begun.
+struct InFlight<'a> {
+    reply: Replying,
+    /// Whether the reply may tell about data, so that it needs the connection's access.
+    needs_access: bool,
+    /// When it began; none if it may wait for other clients.
+    began: Option<Instant>,
+    _share: SemaphorePermit<'a>,
+    _memory: Reservation,
+}
+
+/// Serves a client until it leaves or the node stops.
+pub(crate) async fn serve(
+    stream: Stream,
+    session: Arc<Session>,
+    mut stopped: watch::Receiver<()>,
+) -> Result<(), Close> {
+    let (reader, writer) = tokio::io::split(stream);
+    let window = Semaphore::new(WINDOW_BYTES);
+    let (begun, in_flight) = mpsc::unbounded_channel();
+    let mut replies = std::pin::pin!(async {
+        tokio::select! {
+            biased;
+            () = session.revoked() => Err(Close::Revoked),
+            outcome = write_replies(writer, &session, in_flight) => outcome,
+        }
+    });
+    let outcome = tokio::select! {
+        biased;
+        outcome = &mut replies => return outcome,
+        _ = stopped.changed() => Ok(()),
+        outcome = read_requests(Frames::new(reader), &session, &window, begun) => outcome,
+    };
+    // The requests before a malformed one are answered too.
+    tokio::select! {
+        last = replies => outcome.and(last),
+        () = sleep(LAST_REPLIES_WITHIN) => outcome,
+    }
+}
+
+async fn read_requests<'a>(
+    mut frames: Frames<ReadHalf<Stream>>,
+    session: &Arc<Session>,
+    window: &'a Semaphore,
+    begun: mpsc::UnboundedSender<InFlight<'a>>,
+) -> Result<(), Close> {
+    while let Some(length) = frames.length().await? {
+        let is_permitted = session.admission.is_permitted();
+        if length > if is_permitted { PRODUCE_BYTES_MAX } else { SMALL_BYTES } {
+            return Err(Close::TooLarge);
+        }
+        let mut memory = session.service.request_memory.reservation();
+        let frame = frames.body(length, &mut memory).await?;
+        let is_produce = is_permitted && frame.starts_with(&ApiKey::Produce.code().to_be_bytes());
+        if !is_produce && length > OTHER_BYTES_MAX {
+            return Err(Close::TooLarge);
+        }
+        // Without memory, small requests are still served, but one at a time.
+        let share = match is_produce && memory.grow_to(length).is_ok() {
+            true => length.clamp(SHARE_BYTES_MIN, WINDOW_BYTES),
+            false => WINDOW_BYTES,
+        };
+        let Ok(share) = window.acquire_many(share as u32).await else { break };
+        if begun.send(begin(session, frame, share, memory).await?).is_err() {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Checks a request's access, and begins it.
+async fn begin<'a>(
+    session: &Arc<Session>,
+    frame: Bytes,
+    _share: SemaphorePermit<'a>,
+    _memory: Reservation,
+) -> Result<InFlight<'a>, Close> {
+    if sasl::awaits_bare_token(session) {
+        let reply = Box::pin(sasl::bare_token(session.clone(), frame));
+        return Ok(InFlight { reply, needs_access: false, began: None, _share, _memory });
+    }
+    let (header, body) = RequestHeader::decode(frame)?;
+    let api = apis::find(&header)?;
+    let needs_access =
+        !matches!(api.key, ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate);
+    if needs_access {
+        session.confirm().await?;
+    }
+    let may_wait = matches!(api.key, ApiKey::Fetch | ApiKey::JoinGroup | ApiKey::SyncGroup);
+    let began = (!may_wait).then(Instant::now);
+    let reply = (api.begin)(Context::new(session.clone(), header), body).await?;
+    Ok(InFlight { reply, needs_access, began, _share, _memory })
+}
+
+async fn write_replies(
+    mut writer: WriteHalf<Stream>,
+    session: &Session,
+    mut in_flight: mpsc::UnboundedReceiver<InFlight<'_>>,
+) -> Result<(), Close> {
+    let stats = &session.service.stats;
+    while let Some(mut request) = in_flight.recv().await {
+        let reply = request.reply.as_mut().await?;
+        stats.commands.fetch_add(1, Relaxed);
+        if let Some(began) = request.began {
+            stats.durations.add(began.elapsed());
+        }
+        // A request may have waited for longer than the node's lease on the users.
+        if request.needs_access {
+            session.confirm().await?;
+        }
+        if let Some(reply) = reply {
+            frames::write(&mut writer, reply.frame).await?;
+        }
+        if sasl::has_failed(session) {
+            return Err(Close::LoginFailed);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,196 @@
+//! What a connection has, and what a handler is given with its request.
+
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_frontend::kafka::Catalog;
+use quorate_frontend::memory_budget::Reservation;
+use quorate_frontend::node_client::NodeClient;
+use quorate_frontend::request_stats::OpenConnection;
+use quorate_frontend::users::{Admission, Denial};
+use quorate_kafka_wire::{ErrorCode, RequestHeader, Response};
+use tokio::time::{Instant, timeout};
+
+use crate::audit::{Audited, Entry};
+use crate::errors::{self, Close, Refused};
+use crate::frames::SMALL_BYTES;
+use crate::service::{Config, Service};
+
+/// How long a request waits for root to confirm the catalog. That is about one election.
+const CATALOG_WITHIN: Duration = Duration::from_secs(1);
+/// The bounds on the timeout of a request that changes something.
+const TIMEOUT_MS_MIN: i32 = 1_000;
+const TIMEOUT_MS_MAX: i32 = 120_000;
+
+/// The state of one connection.
+pub(crate) struct Session {
+    pub(crate) service: Arc<Service>,
+    pub(crate) admission: Admission,
+    address: SocketAddr,
+    login_step: Mutex<LoginStep>,
+    /// Whether it has had access at some time.
+    was_admitted: AtomicBool,
+    stats: OpenConnection,
+}
+
+/// What a connection's login needs next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LoginStep {
+    Handshake,
+    Token,
+    BareToken,
+    Done,
+    Failed,
+}
+
+/// One request's view of its connection and its node.
+pub(crate) struct Context {
+    pub(crate) session: Arc<Session>,
+    /// The version of the request and of its response.
+    pub(crate) version: i16,
+    pub(crate) client_id: String,
+    pub(crate) address: SocketAddr,
+    correlation_id: i32,
+    reply_memory: Mutex<Reservation>,
+}
+
+/// An encoded response, with its share of the node's memory for replies.
+pub(crate) struct Reply {
+    pub(crate) frame: Bytes,
+    pub(crate) _memory: Reservation,
+}
+
+impl Session {
+    pub(crate) fn new(service: Arc<Service>, address: SocketAddr) -> Self {
+        Session {
+            admission: Admission::new(Some(service.users.clone())),
+            address,
+            login_step: Mutex::new(LoginStep::Handshake),
+            was_admitted: AtomicBool::new(false),
+            stats: service.stats.open_connection(),
+            service,
+        }
+    }
+
+    pub(crate) fn login_step(&self) -> MutexGuard<'_, LoginStep> {
+        self.login_step.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Fails unless the connection may use the API now.
+    pub(crate) async fn confirm(&self) -> Result<(), Close> {
+        match self.admission.confirm().await {
+            Ok(()) => self.was_admitted.store(true, Ordering::Relaxed),
+            Err(Denial::NoLease) => return Err(Close::NoLease),
+            Err(Denial::Revoked) if self.was_admitted.load(Ordering::Relaxed) => {
+                return Err(Close::Revoked);
+            }
+            Err(Denial::Revoked) => return Err(Close::NoLogin),
+        }
+        Ok(())
+    }
+
+    /// Ends when the connection has lost an access that it had.
+    pub(crate) async fn revoked(&self) {
+        loop {
+            let change = self.admission.next_change();
+            if self.admission.is_permitted() {
+                self.was_admitted.store(true, Ordering::Relaxed);
+            } else if self.was_admitted.load(Ordering::Relaxed) {
+                return;
+            }
+            change.await;
+        }
+    }
+
+    /// Begins a line of the audit log.
+    pub(crate) fn audit(&self, method: &'static str, object: &str) -> Entry {
+        Entry(self.service.config.audit.map(|log| {
+            let user = self.admission.login().as_ref().map(|it| it.user.clone());
+            let user = user.unwrap_or_default();
+            (log, Audited { method, user, object: object.into(), outcome: None })
+        }))
+    }
+}
+
+impl Context {
+    pub(crate) fn new(session: Arc<Session>, header: RequestHeader) -> Self {
+        Context {
+            version: header.api_version,
+            client_id: header.client_id.unwrap_or_default(),
+            address: session.address,
+            correlation_id: header.correlation_id,
+            reply_memory: Mutex::new(session.service.reply_memory.reservation()),
+            session,
+        }
+    }
+
+    pub(crate) fn node(&self) -> &NodeClient {
+        &self.session.service.node
+    }
+
+    pub(crate) fn config(&self) -> &Config {
+        &self.session.service.config
+    }
+
+    /// The topics and brokers with every acknowledged change; none if root does not confirm them soon.
+    pub(crate) async fn confirmed_catalog(&self) -> Option<Arc<Catalog>> {
+        timeout(CATALOG_WITHIN, self.node().catalog(true)).await.ok()?.ok()
+    }
+
+    /// The same, or else what this node knows.
+    pub(crate) async fn cluster(&self) -> Arc<Catalog> {
+        self.confirmed_catalog().await.unwrap_or_else(|| self.node().cached_catalog())
+    }
+
+    /// The cached catalog if it `suffices`. Otherwise a topic may just have been created through another node.
+    pub(crate) async fn catalog_that(&self, suffices: impl Fn(&Catalog) -> bool) -> Arc<Catalog> {
+        let cached = self.node().cached_catalog();
+        if suffices(&cached) { cached } else { self.cluster().await }
+    }
+
+    /// Counts a code for the metrics, if it is an error.
+    pub(crate) fn count(&self, code: ErrorCode) {
+        if code.is_error() {
+            self.session.stats.count_error(errors::label(code));
+        }
+    }
+
+    /// Counts a refusal, and gives the two fields of a response that tell of it.
+    pub(crate) fn report(&self, refused: Option<Refused>) -> (ErrorCode, Option<String>) {
+        let Refused { code, message } = refused.unwrap_or(ErrorCode::NONE.into());
+        self.count(code);
+        (code, message)
+    }
+
+    /// Begins a line of the audit log.
+    pub(crate) fn audit(&self, method: &'static str, object: &str) -> Entry {
+        self.session.audit(method, object)
+    }
+
+    /// Sets the memory that the reply holds. False if the node has too little: it then holds `fallback_bytes`.
+    pub(crate) fn reserve(&self, bytes: usize, fallback_bytes: usize) -> bool {
+        let mut memory = self.reply_memory.lock().unwrap_or_else(PoisonError::into_inner);
+        let fits = memory.grow_to(bytes).is_ok() || bytes <= SMALL_BYTES;
+        memory.shrink_to(if fits { bytes } else { fallback_bytes });
+        fits
+    }
+
+    /// Encodes the response.
+    pub(crate) fn reply(self, response: &impl Response) -> Result<Option<Reply>, Close> {
+        let frame = response.to_frame(self.version, self.correlation_id);
+        if !self.reserve(frame.len(), 0) {
+            return Err(Close::NoMemory);
+        }
+        let _memory = self.reply_memory.into_inner().unwrap_or_else(PoisonError::into_inner);
+        Ok(Some(Reply { frame, _memory }))
+    }
+}
+
+/// When a change with a client's timeout is answered as timed out. Some clients send 0 and still expect an outcome.
+pub(crate) fn deadline(timeout_ms: i32) -> Instant {
+    let timeout_ms = if timeout_ms <= 0 { TIMEOUT_MS_MAX } else { timeout_ms };
+    Instant::now() + Duration::from_millis(timeout_ms.clamp(TIMEOUT_MS_MIN, TIMEOUT_MS_MAX) as u64)
+}

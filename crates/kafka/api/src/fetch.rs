@@ -1,0 +1,213 @@
+//! Fetch, with long polling. There are no fetch sessions: the session id 0 tells clients to name all partitions each time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::select_all;
+use quorate_frontend::kafka::{Catalog, Shard};
+use quorate_kafka_wire::messages::{
+    FetchPartition, FetchRequest, FetchResponse, FetchTopic, FetchableTopicResponse, PartitionData,
+};
+use quorate_kafka_wire::{ErrorCode, Uuid};
+use quorate_node::kafka::log::{Command, Records, Reply, Request};
+use tokio::time::{Instant, sleep_until, timeout_at};
+
+use crate::context::Context;
+use crate::offsets::{off_loop, partition, reply_to_read, unreadable};
+
+/// The most records in one response, unless its first batch is larger.
+const RESPONSE_BYTES_MAX: usize = 16 << 20;
+const WAIT_MS_MAX: i32 = 60_000;
+/// The node keeps a wait until it is over, even if nobody wants its answer any more. So a long one is made of short ones.
+const WAIT_STEP: Duration = Duration::from_secs(1);
+/// The pause before a fetch looks again, if the node lacks the room for a wait or the memory for a reply.
+const BUSY_PAUSE: Duration = Duration::from_millis(100);
+const TOPIC_IDS_VERSION: i16 = 13;
+const READ_COMMITTED: i8 = 1;
+
+/// One partition of a request.
+struct Wanted<'a> {
+    topic: &'a FetchTopic,
+    partition: &'a FetchPartition,
+    shard: Result<&'a Shard, ErrorCode>,
+}
+
+/// What a partition has.
+struct Found {
+    start_offset: i64,
+    end_offset: i64,
+    records: Records,
+}
+
+pub(crate) async fn fetch(cx: &Context, request: FetchRequest) -> FetchResponse {
+    // The epochs 0 and -1 begin a session and end one. Both name all partitions.
+    if !matches!(request.session_epoch, 0 | -1) {
+        let error_code = ErrorCode::FETCH_SESSION_ID_NOT_FOUND;
+        cx.count(error_code);
+        return FetchResponse { error_code, ..Default::default() };
+    }
+    let wait_ms = request.max_wait_ms.clamp(0, WAIT_MS_MAX);
+    let deadline = Instant::now() + Duration::from_millis(wait_ms as u64);
+    let is_known = |catalog: &Catalog| {
+        request.topics.iter().all(|topic| {
+            topic.partitions.iter().all(|it| shard(cx.version, catalog, topic, it).is_ok())
+        })
+    };
+    let catalog = cx.catalog_that(is_known).await;
+    let wanted = wanted(cx.version, &catalog, &request);
+    let bytes_max = bytes(request.max_bytes).min(RESPONSE_BYTES_MAX);
+    let found = loop {
+        let found = find(cx, &wanted).await;
+        let available = found.iter().flatten().map(|it| it.records.bytes() as usize);
+        let is_due = available.sum::<usize>() >= bytes(request.min_bytes).min(bytes_max.max(1))
+            || found.is_empty()
+            || found.iter().any(Result::is_err);
+        if is_due || !wait(cx, &wanted, &found, deadline).await {
+            break found;
+        }
+    };
+
+    let mut response = FetchResponse::default();
+    let (mut places, mut taken) = (BTreeMap::new(), 0);
+    let mut has_memory = true;
+    // The order of the request decides who gets the bytes: clients rotate it, so that no partition starves.
+    for (Wanted { topic, partition, .. }, found) in wanted.iter().zip(found) {
+        let limit = bytes(partition.partition_max_bytes).min(bytes_max.saturating_sub(taken));
+        let mut data = PartitionData { partition_index: partition.partition, ..Default::default() };
+        match read(cx, found, (limit, taken), &mut data).await {
+            Ok(fits) => has_memory &= fits,
+            Err(code) => data.error_code = code,
+        }
+        cx.count(data.error_code);
+        taken += data.records.as_ref().map_or(0, Bytes::len);
+        data.aborted_transactions = (request.isolation_level == READ_COMMITTED).then(Vec::new);
+        let place = *places.entry(key(topic)).or_insert_with(|| {
+            let (topic, topic_id) = (topic.topic.clone(), topic.topic_id);
+            response.responses.push(FetchableTopicResponse { topic, topic_id, partitions: vec![] });
+            response.responses.len() - 1
+        });
+        response.responses[place].partitions.push(data);
+    }
+    if !has_memory && taken == 0 {
+        sleep_until(deadline.min(Instant::now() + BUSY_PAUSE)).await;
+    }
+    response
+}
+
+/// The partitions of a request in its order, each once.
+fn wanted<'a>(version: i16, catalog: &'a Catalog, request: &'a FetchRequest) -> Vec<Wanted<'a>> {
+    let (mut seen, mut wanted) = (BTreeSet::new(), Vec::new());
+    for topic in &request.topics {
+        for partition in &topic.partitions {
+            if seen.insert((partition.partition, key(topic))) {
+                let shard = shard(version, catalog, topic, partition);
+                wanted.push(Wanted { topic, partition, shard });
+            }
+        }
+    }
+    wanted
+}
+
+fn shard<'a>(
+    version: i16,
+    catalog: &'a Catalog,
+    topic: &FetchTopic,
+    wanted: &FetchPartition,
+) -> Result<&'a Shard, ErrorCode> {
+    if version < TOPIC_IDS_VERSION {
+        return partition(catalog, &topic.topic, wanted.partition).map(|(_, shard)| shard);
+    }
+    let topic = catalog.topic_with_id(topic.topic_id.0).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?;
+    topic.partition(wanted.partition).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+}
+
+/// Asks all partitions together.
+async fn find(cx: &Context, wanted: &[Wanted<'_>]) -> Vec<Result<Found, ErrorCode>> {
+    let mut asked = Vec::with_capacity(wanted.len());
+    for Wanted { partition, shard, .. } in wanted {
+        let command = Command::Fetch {
+            offset: partition.fetch_offset,
+            bytes_max: bytes(partition.partition_max_bytes).min(RESPONSE_BYTES_MAX) as u32,
+            leader_epoch: partition.current_leader_epoch,
+        };
+        asked.push(shard.map(|shard| cx.node().command_partition(shard, command)));
+    }
+    let mut found = Vec::with_capacity(asked.len());
+    for reply in asked {
+        found.push(match reply_to_read(reply).await {
+            Ok(Reply::Fetched { start_offset, end_offset, records }) => {
+                Ok(Found { start_offset, end_offset, records })
+            }
+            Ok(_) => Err(ErrorCode::UNKNOWN_SERVER_ERROR),
+            Err(code) => Err(code),
+        });
+    }
+    found
+}
+
+/// Waits until a partition may have changed. False if the deadline has come first.
+async fn wait(
+    cx: &Context,
+    wanted: &[Wanted<'_>],
+    found: &[Result<Found, ErrorCode>],
+    deadline: Instant,
+) -> bool {
+    let timeout = deadline.saturating_duration_since(Instant::now()).min(WAIT_STEP);
+    let mut by_loop = BTreeMap::<_, Vec<_>>::new();
+    for (wanted, found) in wanted.iter().zip(found) {
+        if let (Ok(shard), Ok(found)) = (wanted.shard, found) {
+            by_loop.entry(shard.event_loop).or_default().push((shard.group, found.end_offset));
+        }
+    }
+    if timeout.is_zero() || by_loop.is_empty() {
+        return false;
+    }
+    let mut waits = Vec::new();
+    for (event_loop, ends) in by_loop {
+        waits.push(Box::pin(cx.node().ask_partitions(event_loop, Request::Wait { ends, timeout })));
+    }
+    let Ok((outcome, ..)) = timeout_at(deadline, select_all(waits)).await else { return false };
+    if outcome.is_err() {
+        sleep_until(deadline.min(Instant::now() + BUSY_PAUSE)).await;
+    }
+    true
+}
+
+/// Fills in a partition's offsets, and up to `limit` bytes of its records. `taken` bytes are in the response already; if none,
+/// the first batch is read whatever its size. False if the node lacks the memory for the records.
+async fn read(
+    cx: &Context,
+    found: Result<Found, ErrorCode>,
+    (limit, taken): (usize, usize),
+    data: &mut PartitionData,
+) -> Result<bool, ErrorCode> {
+    let Found { start_offset, end_offset, records } = found?;
+    let is_first = taken == 0;
+    // Records are in memory twice while the response is encoded.
+    let reserve = |more: usize| cx.reserve(2 * (taken + more), 2 * taken);
+    let mut fits = true;
+    if !records.is_empty() && (is_first || limit > 0) {
+        fits = reserve(limit.min(records.bytes() as usize));
+        if fits {
+            let is_in_memory = records.is_in_memory();
+            let read = move || records.read(limit, is_first);
+            let read = if is_in_memory { read() } else { off_loop(cx, read).await? };
+            let bytes = read.map_err(|error| unreadable(cx, &error))?;
+            fits = reserve(bytes.len());
+            data.records = Some(if fits { bytes } else { Bytes::new() });
+        }
+    }
+    (data.high_watermark, data.last_stable_offset) = (end_offset, end_offset);
+    data.log_start_offset = start_offset;
+    Ok(fits)
+}
+
+/// A request names a topic by one of the two, and the other is empty.
+fn key(topic: &FetchTopic) -> (&str, Uuid) {
+    (&topic.topic, topic.topic_id)
+}
+
+fn bytes(count: i32) -> usize {
+    count.max(0) as usize
+}

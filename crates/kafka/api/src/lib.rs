@@ -1,0 +1,39 @@
+//! The Kafka API: topics, records and consumer groups over TCP.
+//!
+//! What lives here: the meaning of each request, and Kafka's error codes and config names. `quorate-kafka-wire` has the bytes.
+//!
+//! Each row uses only the rows below it.
+//!
+//! | module | what it does |
+//! |---|---|
+//! | `serve.rs`, `connection.rs`, `frames.rs` | accept clients, read their requests, and answer in order |
+//! | `apis.rs` | the table of APIs, for dispatch, ApiVersions and the docs |
+//! | `produce.rs`, `fetch.rs`, `offsets.rs` | write and read partitions |
+//! | `groups/` | consumer groups |
+//! | `metadata.rs`, `topics.rs`, `configs/` | describe the cluster, and change its topics |
+//! | `sasl.rs` | logs a connection in |
+//! | `errors.rs`, `audit.rs` | turn failures into Kafka's codes, and describe changes for the audit log |
+//! | `context.rs`, `service.rs` | what one request, one connection and all connections have |
+//!
+//! What must never live here: a rule about data, and Raft. The API never repeats a write: the client does.
+//!
+//! Open first: `apis.rs`, `connection.rs`, `produce.rs`.
+
+mod apis;
+pub mod audit;
+mod configs;
+mod connection;
+mod context;
+mod errors;
+mod fetch;
+mod frames;
+mod metadata;
+mod offsets;
+mod produce;
+mod sasl;
+mod serve;
+mod service;
+mod topics;
+
+pub use serve::{Serving, serve};
+pub use service::{Config, Service};

@@ -1,0 +1,212 @@
+//! Metadata, DescribeCluster and DescribeLogDirs. Every broker takes the requests for a controller, so each names itself.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use quorate_core::{GroupId, NodeId};
+use quorate_frontend::kafka::{Broker, Catalog, Leader, Shard, Topic};
+use quorate_kafka_wire::messages::{
+    DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
+    DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
+    DescribeLogDirsResult, DescribeLogDirsTopic, MetadataRequest, MetadataRequestTopic,
+    MetadataResponse, MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
+};
+use quorate_kafka_wire::{ErrorCode, Uuid};
+use quorate_node::directory::is_topic_name;
+
+use crate::context::Context;
+use crate::topics;
+
+/// All operations on a topic, and on the cluster, as bits by Kafka's numbers. Without ACLs, a client that is let in may do all.
+const TOPIC_OPERATIONS: i32 = 0b0_1101_1111_1000;
+const CLUSTER_OPERATIONS: i32 = 0b1_1111_1010_0000;
+const BROKER_ENDPOINTS: i8 = 1;
+const CONTROLLER_ENDPOINTS: i8 = 2;
+/// The name of the only log directory. Clients have no use for a node's real paths.
+const LOG_DIR: &str = "/partitions";
+
+pub(crate) async fn metadata(cx: &Context, request: MetadataRequest) -> MetadataResponse {
+    // In version 0, an empty list stands for all topics.
+    let mut named = request.topics.filter(|topics| cx.version > 0 || !topics.is_empty());
+    let confirmed = cx.confirmed_catalog().await;
+    let is_confirmed = confirmed.is_some();
+    let mut catalog = confirmed.unwrap_or_else(|| cx.node().cached_catalog());
+    let mut refusals = BTreeMap::new();
+    if let Some(named) = &mut named {
+        let mut seen = BTreeSet::new();
+        named.retain(|topic| seen.insert((topic.name.clone(), topic.topic_id)));
+        if is_confirmed && request.allow_auto_topic_creation && cx.config().creates_topics {
+            let names = named.iter().filter(|it| it.topic_id == Uuid::ZERO);
+            let names = names.filter_map(|it| it.name.as_deref());
+            let missing: Vec<_> = names.filter(|name| catalog.topic(name).is_none()).collect();
+            if !missing.is_empty() {
+                refusals = topics::create_on_first_use(cx, missing).await;
+                catalog = cx.cluster().await;
+            }
+        }
+    }
+    let mut response = MetadataResponse::default();
+    let mut found = BTreeMap::new();
+    for wanted in named.iter().flatten() {
+        match find(&catalog, wanted) {
+            Ok(topic) => drop(found.insert(topic.name.clone(), topic.clone())),
+            Err(code) => {
+                let error_code = match wanted.name.as_ref().and_then(|name| refusals.get(name)) {
+                    Some(refusal) => *refusal,
+                    // This node may only be behind.
+                    None if !is_confirmed => ErrorCode::LEADER_NOT_AVAILABLE,
+                    None => code,
+                };
+                cx.count(error_code);
+                let (name, topic_id) = (wanted.name.clone(), wanted.topic_id);
+                let topic =
+                    MetadataResponseTopic { error_code, name, topic_id, ..Default::default() };
+                response.topics.push(topic);
+            }
+        }
+    }
+    let topics = if named.is_some() { &found } else { &catalog.topics };
+    let shards: Vec<&Shard> = topics.values().flat_map(|topic| &topic.partitions).collect();
+    let leaders = cx.node().leaders(shards).await;
+    for topic in topics.values() {
+        let mut described = describe(cx, &catalog, topic, &leaders);
+        if request.include_topic_authorized_operations {
+            described.topic_authorized_operations = TOPIC_OPERATIONS;
+        }
+        response.topics.push(described);
+    }
+    let leading: BTreeSet<NodeId> = leaders.values().map(|leader| leader.node).collect();
+    let listed = catalog.brokers.iter().filter(|it| is_up(cx, it) || leading.contains(&it.node));
+    response.brokers.extend(listed.map(|broker| MetadataResponseBroker {
+        node_id: broker.id,
+        host: broker.host.clone(),
+        port: broker.port.into(),
+        rack: broker.zone.clone(),
+    }));
+    response.cluster_id = Some(cx.config().cluster_id.clone());
+    response.controller_id = own_id(cx, &catalog);
+    if request.include_cluster_authorized_operations {
+        response.cluster_authorized_operations = CLUSTER_OPERATIONS;
+    }
+    response
+}
+
+fn find<'a>(
+    catalog: &'a Catalog,
+    wanted: &MetadataRequestTopic,
+) -> Result<&'a Arc<Topic>, ErrorCode> {
+    match &wanted.name {
+        Some(name) if wanted.topic_id == Uuid::ZERO => match is_topic_name(name) {
+            true => catalog.topic(name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
+            false => Err(ErrorCode::INVALID_TOPIC_EXCEPTION),
+        },
+        _ => catalog.topic_with_id(wanted.topic_id.0).ok_or(ErrorCode::UNKNOWN_TOPIC_ID),
+    }
+}
+
+fn describe(
+    cx: &Context,
+    catalog: &Catalog,
+    topic: &Topic,
+    leaders: &BTreeMap<GroupId, Leader>,
+) -> MetadataResponseTopic {
+    let partition = |(partition_index, shard): (i32, &Shard)| {
+        let mut answer = MetadataResponsePartition { partition_index, ..Default::default() };
+        let leader = leaders.get(&shard.group);
+        match leader.and_then(|it| Some((catalog.broker_of(it.node)?.id, it.epoch))) {
+            Some(leader) => (answer.leader_id, answer.leader_epoch) = leader,
+            None => (answer.leader_id, answer.error_code) = (-1, ErrorCode::LEADER_NOT_AVAILABLE),
+        }
+        cx.count(answer.error_code);
+        let mut replicas: Vec<_> =
+            shard.replicas.iter().filter_map(|node| catalog.broker_of(*node)).collect();
+        // To Kafka's tools, the first replica is the preferred leader.
+        replicas.sort_by_key(|it| (Some(it.node) != shard.preferred_leader, it.id));
+        for broker in replicas {
+            answer.replica_nodes.push(broker.id);
+            match is_up(cx, broker) || broker.id == answer.leader_id {
+                true => answer.isr_nodes.push(broker.id),
+                false => answer.offline_replicas.push(broker.id),
+            }
+        }
+        answer
+    };
+    MetadataResponseTopic {
+        name: Some(topic.name.clone()),
+        topic_id: Uuid(topic.id),
+        partitions: (0..).zip(&topic.partitions).map(partition).collect(),
+        ..Default::default()
+    }
+}
+
+pub(crate) async fn describe_cluster(
+    cx: &Context,
+    request: DescribeClusterRequest,
+) -> DescribeClusterResponse {
+    let mut response = DescribeClusterResponse::default();
+    if request.endpoint_type != BROKER_ENDPOINTS {
+        response.error_code = match request.endpoint_type {
+            CONTROLLER_ENDPOINTS => ErrorCode::MISMATCHED_ENDPOINT_TYPE,
+            _ => ErrorCode::UNSUPPORTED_ENDPOINT_TYPE,
+        };
+        response.error_message = Some("this cluster has only brokers".into());
+        cx.count(response.error_code);
+        return response;
+    }
+    let catalog = cx.cluster().await;
+    let listed =
+        catalog.brokers.iter().filter(|it| request.include_fenced_brokers || is_up(cx, it));
+    response.brokers.extend(listed.map(|broker| DescribeClusterBroker {
+        broker_id: broker.id,
+        host: broker.host.clone(),
+        port: broker.port.into(),
+        rack: broker.zone.clone(),
+        is_fenced: !is_up(cx, broker),
+    }));
+    response.cluster_id = cx.config().cluster_id.clone();
+    response.controller_id = own_id(cx, &catalog);
+    if request.include_cluster_authorized_operations {
+        response.cluster_authorized_operations = CLUSTER_OPERATIONS;
+    }
+    response
+}
+
+/// The sizes are those that the leaders have last reported to the balancer.
+pub(crate) async fn log_dirs(
+    cx: &Context,
+    request: DescribeLogDirsRequest,
+) -> DescribeLogDirsResponse {
+    let named = request.topics.as_ref().map(|topics| {
+        let mut named = BTreeMap::<&str, BTreeSet<i32>>::new();
+        for topic in topics {
+            named.entry(&topic.topic).or_default().extend(&topic.partitions);
+        }
+        named
+    });
+    let mut result = DescribeLogDirsResult { log_dir: LOG_DIR.into(), ..Default::default() };
+    for topic in cx.cluster().await.topics.values() {
+        let is_named = |number| {
+            let has = |numbers: &BTreeSet<i32>| numbers.contains(&number);
+            named.as_ref().is_none_or(|named| named.get(&*topic.name).is_some_and(has))
+        };
+        let here = (0..).zip(&topic.partitions);
+        let here =
+            here.filter(|(number, it)| is_named(*number) && it.replicas.contains(&cx.config().me));
+        let partitions = Vec::from_iter(here.map(|(partition_index, shard)| {
+            let partition_size = shard.bytes as i64;
+            DescribeLogDirsPartition { partition_index, partition_size, ..Default::default() }
+        }));
+        if !partitions.is_empty() {
+            result.topics.push(DescribeLogDirsTopic { name: topic.name.clone(), partitions });
+        }
+    }
+    DescribeLogDirsResponse { results: vec![result], ..Default::default() }
+}
+
+fn is_up(cx: &Context, broker: &Broker) -> bool {
+    broker.is_available || broker.node == cx.config().me
+}
+
+fn own_id(cx: &Context, catalog: &Catalog) -> i32 {
+    catalog.broker_of(cx.config().me).map_or(-1, |broker| broker.id)
+}

@@ -1,0 +1,189 @@
+//! Produce and InitProducerId. A batch is replicated and synced whatever `acks` says.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use quorate_frontend::kafka::{Catalog, Failure};
+use quorate_kafka_wire::batch::{self, BatchError, BatchHeader, Compression, Rules, Validated};
+use quorate_kafka_wire::messages::{
+    BatchIndexAndErrorMessage, InitProducerIdRequest, InitProducerIdResponse, PartitionProduceData,
+    PartitionProduceResponse, ProduceRequest, ProduceResponse, TopicProduceResponse,
+};
+use quorate_kafka_wire::{ErrorCode, Message};
+use quorate_node::kafka::log::{Command, Reply};
+use tokio::task::{spawn_blocking, yield_now};
+use tokio::time::{Instant, timeout_at};
+
+use crate::apis::{ITEMS_MAX, Replying, items};
+use crate::audit::Entry;
+use crate::configs::table;
+use crate::context::{Context, deadline};
+use crate::errors::{self, Close, Refused};
+use crate::offsets::{has_all, partition};
+
+/// So much is checked on the connection's thread at a time, which is an event loop's too. It takes about a millisecond.
+const INLINE_BYTES_MAX: usize = 1 << 20;
+/// The first version whose clients know that consumers may lack zstd.
+const ZSTD_VERSION: i16 = 7;
+const NO_TRANSACTIONS: &str = "transactions are not supported";
+
+/// One batch of a request.
+struct Append {
+    index: i32,
+    sent: Result<BoxFuture<'static, Result<Reply, Failure>>, Rejection>,
+    entry: Entry,
+}
+
+/// Why a batch was not sent to its partition.
+enum Rejection {
+    Refused(Refused),
+    Batch(BatchError),
+}
+
+impl<T: Into<Refused>> From<T> for Rejection {
+    fn from(refused: T) -> Self {
+        Rejection::Refused(refused.into())
+    }
+}
+
+/// Checks the batches of a request, and sends them to their partitions in order.
+pub(crate) async fn begin(cx: Context, body: Bytes) -> Result<Replying, Close> {
+    let ProduceRequest { transactional_id, acks, timeout_ms, topic_data } =
+        ProduceRequest::decode(body, cx.version)?;
+    if items(&topic_data, |topic| topic.partition_data.len()) > ITEMS_MAX {
+        return Err(Close::TooManyItems);
+    }
+    let refusal = match (acks, transactional_id) {
+        (-1..=1, None) => None,
+        (-1..=1, Some(_)) => Some(Refused::new(ErrorCode::INVALID_TXN_STATE, NO_TRANSACTIONS)),
+        _ => Some(ErrorCode::INVALID_REQUIRED_ACKS.into()),
+    };
+    let is_known = |catalog: &Catalog| {
+        let mut topics = topic_data.iter();
+        topics.all(|it| has_all(catalog, &it.name, it.partition_data.iter().map(|it| it.index)))
+    };
+    let catalog = cx.catalog_that(is_known).await;
+    let (mut topics, mut checked_bytes) = (Vec::new(), 0);
+    for topic in topic_data {
+        let mut appends = Vec::new();
+        for data in topic.partition_data {
+            if checked_bytes > INLINE_BYTES_MAX {
+                checked_bytes = 0;
+                yield_now().await;
+            }
+            checked_bytes += data.records.as_ref().map_or(0, Bytes::len);
+            let (index, entry) = (data.index, cx.audit("Produce", &topic.name));
+            let sent = match &refusal {
+                Some(refused) => Err(refused.clone().into()),
+                None => send(&cx, &catalog, &topic.name, data).await,
+            };
+            appends.push(Append { index, sent, entry });
+        }
+        topics.push((topic.name, appends));
+    }
+    let deadline = deadline(timeout_ms);
+    Ok(Box::pin(async move {
+        let mut response = ProduceResponse::default();
+        for (name, appends) in topics {
+            let mut partition_responses = Vec::with_capacity(appends.len());
+            for append in appends {
+                partition_responses.push(finish(&cx, append, deadline).await);
+            }
+            response.responses.push(TopicProduceResponse { name, partition_responses });
+        }
+        if acks != 0 {
+            return cx.reply(&response);
+        }
+        // A closed connection is the only way to make such a producer read the metadata again.
+        let partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
+        let error = partitions.map(|it| it.error_code).find(|code| code.is_error());
+        error.map_or(Ok(None), |code| Err(Close::Unacknowledged(code)))
+    }))
+}
+
+async fn send(
+    cx: &Context,
+    catalog: &Catalog,
+    name: &str,
+    data: PartitionProduceData,
+) -> Result<BoxFuture<'static, Result<Reply, Failure>>, Rejection> {
+    let (topic, shard) = partition(catalog, name, data.index)?;
+    let batch = data.records.unwrap_or_default();
+    let Validated { header, bytes } = validate(cx, batch, table::rules(&topic.settings)).await?;
+    if header.is_transactional() {
+        return Err(Refused::new(ErrorCode::INVALID_TXN_STATE, NO_TRANSACTIONS).into());
+    }
+    if cx.version < ZSTD_VERSION && header.compression() == Ok(Compression::Zstd) {
+        return Err(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE.into());
+    }
+    Ok(Box::pin(cx.node().command_partition(shard, Command::Append(bytes))))
+}
+
+async fn validate(cx: &Context, batch: Bytes, rules: Rules) -> Result<Validated, Rejection> {
+    let compression = BatchHeader::parse(&batch).and_then(|header| header.compression());
+    if batch.len() <= INLINE_BYTES_MAX && !compression.is_ok_and(|it| it != Compression::None) {
+        return batch::validate(batch, rules).map_err(Rejection::Batch);
+    }
+    let turn = Arc::clone(&cx.session.service.decompressions).acquire_owned().await;
+    // The thread holds the turn, because it goes on when the client hangs up.
+    let checked = spawn_blocking(move || {
+        let _turn = turn;
+        batch::validate(batch, rules)
+    });
+    checked.await.map_err(|_| ErrorCode::NOT_LEADER_OR_FOLLOWER)?.map_err(Rejection::Batch)
+}
+
+async fn finish(cx: &Context, append: Append, deadline: Instant) -> PartitionProduceResponse {
+    let Append { index, sent, entry } = append;
+    let mut response = PartitionProduceResponse { index, ..Default::default() };
+    let refused = match sent {
+        Ok(reply) => match timeout_at(deadline, reply).await {
+            Ok(Ok(Reply::Appended { base_offset, append_time_ms, start_offset })) => {
+                response.base_offset = base_offset;
+                response.log_append_time_ms = append_time_ms;
+                response.log_start_offset = start_offset;
+                None
+            }
+            Ok(Ok(Reply::Refused(refusal))) => Some(errors::of_refusal(refusal).into()),
+            Ok(Err(failure)) => Some(Refused::of_write(failure)),
+            Ok(Ok(_)) | Err(_) => Some(ErrorCode::REQUEST_TIMED_OUT.into()),
+        },
+        Err(Rejection::Refused(refused)) => Some(refused),
+        Err(Rejection::Batch(error)) => {
+            if let BatchError::MissingKey(batch_index) = error {
+                let batch_index_error_message = Some(error.to_string());
+                response.record_errors =
+                    vec![BatchIndexAndErrorMessage { batch_index, batch_index_error_message }];
+            }
+            Some(Refused::new(error.code(), error.to_string()))
+        }
+    };
+    (response.error_code, response.error_message) = cx.report(refused);
+    entry.finish(response.error_code);
+    response
+}
+
+/// A producer that names its old id gets a new one too, as in Kafka.
+pub(crate) async fn init_producer_id(
+    cx: &Context,
+    request: InitProducerIdRequest,
+) -> InitProducerIdResponse {
+    let id = match request.transactional_id.as_deref() {
+        Some("") => Err(ErrorCode::INVALID_REQUEST),
+        Some(_) => Err(ErrorCode::UNSUPPORTED_VERSION),
+        None if (request.producer_id == -1) != (request.producer_epoch == -1) => {
+            Err(ErrorCode::INVALID_REQUEST)
+        }
+        None => {
+            cx.node().new_producer_id().await.map_err(|_| ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)
+        }
+    };
+    match id {
+        Ok(producer_id) => InitProducerIdResponse { producer_id, ..Default::default() },
+        Err(error_code) => {
+            cx.count(error_code);
+            InitProducerIdResponse { error_code, producer_epoch: -1, ..Default::default() }
+        }
+    }
+}

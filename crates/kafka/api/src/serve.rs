@@ -1,0 +1,69 @@
+//! The port: accepts connections, in TLS or not, and ends them when the node stops.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use quorate_frontend::listener::ClientListener;
+use tokio::runtime;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use crate::connection;
+use crate::context::Session;
+use crate::service::Service;
+
+/// What [`serve`] returns.
+pub type Serving = Pin<Box<dyn Future<Output = io::Result<()>> + Send>>;
+
+/// Serves clients at a listener until `stopped` changes or its sender is gone. Requests in flight then have a moment to end.
+///
+/// # Errors
+/// If the port is lost.
+pub fn serve(
+    listener: ClientListener,
+    service: Arc<Service>,
+    stopped: watch::Receiver<()>,
+) -> Serving {
+    Box::pin(accept_all(listener, service, stopped))
+}
+
+async fn accept_all(
+    listener: ClientListener,
+    service: Arc<Service>,
+    mut stopped: watch::Receiver<()>,
+) -> io::Result<()> {
+    let (permits, log_throttle) = (service.permits.clone(), service.log_throttle.clone());
+    let accepting = listener.accept_with(permits, service.config.keep_alive, log_throttle);
+    // Dropping the set ends every connection.
+    let mut connections = JoinSet::new();
+    loop {
+        let (accepted, permit) = tokio::select! {
+            _ = stopped.changed() => break,
+            Some(_) = connections.join_next() => continue,
+            accepted = accepting.next() => accepted?,
+        };
+        let thread = service.node.event_loops().next_thread().cloned();
+        let is_elsewhere = thread.is_some();
+        let (service, stopped) = (service.clone(), stopped.clone());
+        let served = async move {
+            let _permit = permit;
+            // The protocol has no message that a client would understand here.
+            let Some((mut stream, caller)) = accepted.open(&[]).await else { return };
+            if is_elsewhere {
+                stream.move_to_this_thread();
+            }
+            let session = Arc::new(Session::new(service.clone(), caller.address));
+            if let Err(why) = connection::serve(stream, session, stopped).await {
+                service.log_closed(caller.address, &why);
+            }
+        };
+        connections.spawn_on(served, &thread.unwrap_or_else(runtime::Handle::current));
+    }
+    drop(accepting);
+    let ended = async { while connections.join_next().await.is_some() {} };
+    if tokio::time::timeout(connection::LAST_REPLIES_WITHIN, ended).await.is_err() {
+        tracing::info!("cut off connections of the Kafka API with requests in flight");
+    }
+    Ok(())
+}

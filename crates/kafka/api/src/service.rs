@@ -1,0 +1,84 @@
+//! What all connections of a node share.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use quorate_core::NodeId;
+use quorate_frontend::listener::KeepAlive;
+use quorate_frontend::memory_budget::MemoryBudget;
+use quorate_frontend::node_client::NodeClient;
+use quorate_frontend::request_stats::RequestStats;
+use quorate_frontend::users::Users;
+use quorate_tls::LogThrottle;
+use tokio::sync::Semaphore;
+
+use crate::audit::AuditLog;
+use crate::errors::{self, Close};
+
+/// The memory for the requests of all clients together, and the same again for their replies.
+const MEMORY_BYTES: usize = 512 << 20;
+/// How many batches are decompressed at one time. Each may take 128 MiB for a moment.
+const DECOMPRESSIONS_MAX: usize = 4;
+
+/// The settings of the API on one node.
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// This node.
+    pub me: NodeId,
+    /// What clients are told as the cluster's id.
+    pub cluster_id: String,
+    /// How many partitions a topic has if its creator does not say.
+    pub partitions: u32,
+    /// Whether a Metadata request may create a topic.
+    pub creates_topics: bool,
+    /// The most connections at one time.
+    pub connections_max: usize,
+    /// How the system finds clients whose machine is gone.
+    pub keep_alive: Option<KeepAlive>,
+    /// Where changes are logged, if they are.
+    pub audit: Option<AuditLog>,
+}
+
+/// The Kafka API of one node.
+pub struct Service {
+    pub(crate) node: NodeClient,
+    pub(crate) users: Arc<dyn Users>,
+    pub(crate) config: Config,
+    pub(crate) permits: Arc<Semaphore>,
+    pub(crate) decompressions: Arc<Semaphore>,
+    pub(crate) request_memory: Arc<MemoryBudget>,
+    pub(crate) reply_memory: Arc<MemoryBudget>,
+    pub(crate) stats: Arc<RequestStats>,
+    pub(crate) log_throttle: Arc<LogThrottle>,
+}
+
+impl Service {
+    /// Serves the topics of a node to the clients that `users` permits.
+    pub fn new(node: NodeClient, users: Arc<dyn Users>, config: Config) -> Self {
+        Service {
+            node,
+            users,
+            permits: Arc::new(Semaphore::new(config.connections_max)),
+            config,
+            decompressions: Arc::new(Semaphore::new(DECOMPRESSIONS_MAX)),
+            request_memory: Arc::new(MemoryBudget::new(MEMORY_BYTES)),
+            reply_memory: Arc::new(MemoryBudget::new(MEMORY_BYTES)),
+            stats: Arc::new(RequestStats::new(errors::labels())),
+            log_throttle: Arc::default(),
+        }
+    }
+
+    /// The counters for metrics.
+    pub fn stats(&self) -> &Arc<RequestStats> {
+        &self.stats
+    }
+
+    /// Logs why a connection was closed, unless that was said lately. The protocol cannot tell the client.
+    pub(crate) fn log_closed(&self, address: SocketAddr, why: &Close) {
+        if let Close::Broken(error) = why {
+            tracing::debug!(%address, %error, "a connection of the Kafka API broke");
+        } else if self.log_throttle.is_news(&format!("{:?}", std::mem::discriminant(why))) {
+            tracing::info!(%address, %why, "closed a connection of the Kafka API");
+        }
+    }
+}

@@ -1,0 +1,241 @@
+//! CreateTopics, DeleteTopics and CreatePartitions. Each topic of a request is changed by itself, atomically.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_frontend::kafka::{Catalog, NewTopic, Shard, Topic, TopicError, TopicRefusal};
+use quorate_kafka_wire::messages::{
+    CreatableTopic, CreatableTopicResult, CreatePartitionsRequest, CreatePartitionsResponse,
+    CreatePartitionsTopicResult, CreateTopicsRequest, CreateTopicsResponse, DeletableTopicResult,
+    DeleteTopicState, DeleteTopicsRequest, DeleteTopicsResponse,
+};
+use quorate_kafka_wire::{ErrorCode, Uuid};
+use quorate_node::directory::TOPIC_REPLICAS;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::configs::{self, table};
+use crate::context::{Context, deadline};
+use crate::errors::{Refused, code_of};
+
+/// How long a response waits for the leaders of new partitions. A client that finds none backs off for much longer.
+const LEADERS_WITHIN: Duration = Duration::from_secs(2);
+const LEADERS_EVERY: Duration = Duration::from_millis(10);
+/// How long one Metadata request creates topics. The client asks again for the others.
+const FIRST_USE_MS: i32 = 5_000;
+/// What stands for the default number of partitions or replicas.
+const DEFAULT: i32 = -1;
+
+pub(crate) async fn create(cx: &Context, request: CreateTopicsRequest) -> CreateTopicsResponse {
+    let deadline = deadline(request.timeout_ms);
+    let repeated = repeated(request.topics.iter().map(|topic| &topic.name));
+    let (mut response, mut created) = (CreateTopicsResponse::default(), Vec::new());
+    for topic in &request.topics {
+        let audit = (!request.validate_only).then_some(("CreateTopics", &*topic.name));
+        let outcome = attempt(cx, audit, deadline, async {
+            check_once(repeated.contains(&topic.name))?;
+            create_one(cx, topic, request.validate_only).await
+        });
+        let mut result = CreatableTopicResult { name: topic.name.clone(), ..Default::default() };
+        match outcome.await {
+            Ok(topic) => {
+                result.num_partitions = topic.partitions.len() as i32;
+                result.replication_factor = replicas(&topic) as i16;
+                result.configs = Some(configs::of_new_topic(&topic.settings));
+                if !request.validate_only {
+                    result.topic_id = Uuid(topic.id);
+                    created.push(topic);
+                }
+            }
+            Err(refused) => (result.error_code, result.error_message) = cx.report(Some(refused)),
+        }
+        response.topics.push(result);
+    }
+    await_leaders(cx, &created).await;
+    response
+}
+
+async fn create_one(
+    cx: &Context,
+    wanted: &CreatableTopic,
+    validate_only: bool,
+) -> Result<Arc<Topic>, Refused> {
+    if !wanted.assignments.is_empty() {
+        return Err(no_assignments());
+    }
+    let count = |given: i32, default| if given == DEFAULT { default } else { given.max(0) as u32 };
+    let factor = i32::from(wanted.replication_factor);
+    let mut topic = NewTopic {
+        name: wanted.name.clone(),
+        partitions: count(wanted.num_partitions, cx.config().partitions),
+        replicas: count(factor, TOPIC_REPLICAS),
+        settings: BTreeMap::new(),
+    };
+    if topic.replicas == 0 {
+        return Err(TopicRefusal::InvalidReplicas.into());
+    }
+    // A cluster with too few nodes gives a topic fewer replicas. Only the default may be lowered so.
+    let possible = replicas(&*cx.node().create_topic(&topic, true).await?);
+    if factor > possible as i32 {
+        let why =
+            format!("{factor} replicas need more nodes than the {possible} that can have one");
+        return Err(Refused::new(ErrorCode::INVALID_REPLICATION_FACTOR, why));
+    }
+    let given = wanted.configs.iter().map(|config| (&*config.name, config.value.as_deref()));
+    topic.settings = table::settings(given, possible)?;
+    Ok(cx.node().create_topic(&topic, validate_only).await?)
+}
+
+/// Creates the topics that a Metadata request names. Returns the codes for those that it could not create.
+pub(crate) async fn create_on_first_use(
+    cx: &Context,
+    names: Vec<&str>,
+) -> BTreeMap<String, ErrorCode> {
+    let deadline = deadline(FIRST_USE_MS);
+    let (mut created, mut refusals) = (Vec::new(), BTreeMap::new());
+    for name in names {
+        let topic = NewTopic {
+            name: name.into(),
+            partitions: cx.config().partitions,
+            replicas: TOPIC_REPLICAS,
+            settings: BTreeMap::new(),
+        };
+        let creation = async { Ok(cx.node().create_topic(&topic, false).await?) };
+        match attempt(cx, Some(("CreateTopics", name)), deadline, creation).await {
+            Ok(topic) => created.push(topic),
+            Err(Refused { code, .. }) => {
+                let is_final = [ErrorCode::INVALID_TOPIC_EXCEPTION, ErrorCode::POLICY_VIOLATION]
+                    .contains(&code);
+                let code = if is_final { code } else { ErrorCode::LEADER_NOT_AVAILABLE };
+                refusals.insert(name.into(), code);
+            }
+        }
+    }
+    await_leaders(cx, &created).await;
+    refusals
+}
+
+pub(crate) async fn delete(cx: &Context, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
+    let deadline = deadline(request.timeout_ms);
+    let by_name = |name| DeleteTopicState { name: Some(name), topic_id: Uuid::ZERO };
+    let mut topics = request.topics;
+    topics.extend(request.topic_names.into_iter().map(by_name));
+    let repeated = repeated(topics.iter().map(|topic| (&topic.name, topic.topic_id)));
+    let (catalog, mut response) = (current_catalog(cx).await, DeleteTopicsResponse::default());
+    for DeleteTopicState { name, topic_id } in &topics {
+        let found = check_once(repeated.contains(&(name, *topic_id))).and_then(|()| {
+            match (name, *topic_id == Uuid::ZERO) {
+                (Some(name), true) => named(&catalog, name),
+                (None, false) => {
+                    let topic = catalog.clone()?.topic_with_id(topic_id.0).cloned();
+                    topic.ok_or(ErrorCode::UNKNOWN_TOPIC_ID.into())
+                }
+                _ => Err(Refused::new(ErrorCode::INVALID_REQUEST, "give a name or an id")),
+            }
+        });
+        let (name, topic_id) = match &found {
+            Ok(topic) => (Some(topic.name.clone()), Uuid(topic.id)),
+            Err(_) => (name.clone(), *topic_id),
+        };
+        let audit = Some(("DeleteTopics", name.as_deref().unwrap_or_default()));
+        let deletion = async { Ok(cx.node().delete_topic(found?.id).await?) };
+        let (error_code, error_message) =
+            cx.report(attempt(cx, audit, deadline, deletion).await.err());
+        response.responses.push(DeletableTopicResult { name, topic_id, error_code, error_message });
+    }
+    response
+}
+
+pub(crate) async fn grow(
+    cx: &Context,
+    request: CreatePartitionsRequest,
+) -> CreatePartitionsResponse {
+    let deadline = deadline(request.timeout_ms);
+    let repeated = repeated(request.topics.iter().map(|topic| &topic.name));
+    let (catalog, mut grown) = (current_catalog(cx).await, Vec::new());
+    let mut response = CreatePartitionsResponse::default();
+    for topic in &request.topics {
+        let audit = (!request.validate_only).then_some(("CreatePartitions", &*topic.name));
+        let outcome = attempt(cx, audit, deadline, async {
+            check_once(repeated.contains(&topic.name))?;
+            let id = named(&catalog, &topic.name)?.id;
+            if topic.assignments.as_ref().is_some_and(|it| !it.is_empty()) {
+                return Err(no_assignments());
+            }
+            cx.node().grow_topic(id, topic.count.max(0) as u32, request.validate_only).await?;
+            grown.extend(cx.node().cached_catalog().topic_with_id(id).cloned());
+            Ok(())
+        });
+        let (error_code, error_message) = cx.report(outcome.await.err());
+        let name = topic.name.clone();
+        response.results.push(CreatePartitionsTopicResult { name, error_code, error_message });
+    }
+    await_leaders(cx, &grown).await;
+    response
+}
+
+/// Runs one change until the deadline, and logs it under a method and an object. None begins after the deadline.
+pub(crate) async fn attempt<T>(
+    cx: &Context,
+    audit: Option<(&'static str, &str)>,
+    deadline: Instant,
+    change: impl Future<Output = Result<T, Refused>>,
+) -> Result<T, Refused> {
+    let entry = audit.map(|(method, object)| cx.audit(method, object));
+    let outcome = match Instant::now() < deadline {
+        true => timeout_at(deadline, change).await.ok(),
+        false => None,
+    };
+    let outcome = outcome.unwrap_or_else(|| Err(ErrorCode::REQUEST_TIMED_OUT.into()));
+    if let Some(entry) = entry {
+        entry.finish(code_of(&outcome));
+    }
+    outcome
+}
+
+/// The catalog with every acknowledged change.
+pub(crate) async fn current_catalog(cx: &Context) -> Result<Arc<Catalog>, Refused> {
+    cx.node().catalog(true).await.map_err(|error| TopicError::Node(error).into())
+}
+
+/// The topic with a name.
+pub(crate) fn named(
+    catalog: &Result<Arc<Catalog>, Refused>,
+    name: &str,
+) -> Result<Arc<Topic>, Refused> {
+    catalog.clone()?.topic(name).cloned().ok_or_else(|| TopicRefusal::NotFound.into())
+}
+
+/// How many replicas each partition of a topic has.
+pub(crate) fn replicas(topic: &Topic) -> usize {
+    let fewest = topic.partitions.iter().map(|shard| shard.replicas.len()).min();
+    fewest.unwrap_or(0).min(topic.replicas as usize)
+}
+
+/// The items that occur more than once.
+pub(crate) fn repeated<T: Ord + Copy>(items: impl Iterator<Item = T>) -> BTreeSet<T> {
+    let mut seen = BTreeSet::new();
+    items.filter(|item| !seen.insert(*item)).collect()
+}
+
+pub(crate) fn check_once(is_repeated: bool) -> Result<(), Refused> {
+    match is_repeated {
+        true => Err(Refused::new(ErrorCode::INVALID_REQUEST, "the request names it twice")),
+        false => Ok(()),
+    }
+}
+
+async fn await_leaders(cx: &Context, topics: &[Arc<Topic>]) {
+    let deadline = Instant::now() + LEADERS_WITHIN;
+    let mut waiting: Vec<&Shard> = topics.iter().flat_map(|topic| &topic.partitions).collect();
+    while !waiting.is_empty() && Instant::now() < deadline {
+        sleep(LEADERS_EVERY).await;
+        let leaders = cx.node().leaders(waiting.clone()).await;
+        waiting.retain(|shard| !leaders.contains_key(&shard.group));
+    }
+}
+
+fn no_assignments() -> Refused {
+    let why = "the cluster places replicas itself; give only their number";
+    Refused::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, why)
+}
