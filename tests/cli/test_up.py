@@ -11,6 +11,7 @@ from contextlib import closing
 
 import pytest
 from clusters import Cluster
+from kafka_programs import kcat
 from local_cluster import free_base_port
 from nodes import WITHIN_S
 
@@ -137,3 +138,18 @@ def test_redis_begins_with_four_shards_unless_a_variable_says_otherwise(cluster,
     up = Up(cluster)
     up.start(**variables)
     assert len(json.loads(shell(f"{cluster.binary} shards list --json --endpoints 127.0.0.1:{up.port}"))) == shards
+
+
+def test_another_base_port_serves_kafka_on_request_and_within_its_own_ports(cluster):
+    up = Up(cluster, nodes=2)
+    up.start("--redis=false")
+    assert "kcat" not in up.log.read_text()
+    up.stop()
+    with closing(occupied(up.port + 16)):
+        up.launch("--kafka", "--kafka-port-offset=6")
+        assert up.process.wait(WITHIN_S) == 1
+        up.printed("in use.*--kafka=false")
+        up.start("--kafka")
+    up.printed(f"port {up.port + 16}.*--kafka-port-offset 7")
+    shell(up.printed("echo hello .*").replace("kcat", kcat()))
+    assert shell(f"{cluster.binary} topic consume orders --brokers 127.0.0.1:{up.port + 17}") == "hello"

@@ -14,9 +14,6 @@ use crate::context::{Context, Reply};
 use crate::errors::Close;
 use crate::{configs, fetch, metadata, offsets, produce, sasl, topics};
 
-/// The most topics and partitions that one request names. Each makes the response much larger than the request.
-pub(crate) const ITEMS_MAX: usize = 1 << 15;
-
 /// The rest of a request that was begun. It gives no reply if the client wants none.
 pub(crate) type Replying = BoxFuture<'static, Result<Option<Reply>, Close>>;
 
@@ -47,7 +44,7 @@ impl<R: Response> Outcome<R> for Result<R, Close> {
     }
 }
 
-/// A row: the request, its versions, its handler, and how its items are counted for [`ITEMS_MAX`].
+/// A row: the request, its versions, its handler, and how its items are counted for [`Context::admit_items`].
 macro_rules! api {
     ($request:ty, $versions:expr, $handler:path $(, |$it:ident| $items:expr)?) => {
         Api {
@@ -58,9 +55,7 @@ macro_rules! api {
                     let request = <$request>::decode(body, cx.version)?;
                     $(
                         let $it = &request;
-                        if $items > ITEMS_MAX {
-                            return Err(Close::TooManyItems);
-                        }
+                        cx.admit_items($items)?;
                     )?
                     let replying: Replying = Box::pin(async move {
                         let outcome = $handler(&cx, request).await;

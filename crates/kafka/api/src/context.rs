@@ -24,6 +24,11 @@ const CATALOG_WITHIN: Duration = Duration::from_secs(1);
 /// The bounds on the timeout of a request that changes something.
 const TIMEOUT_MS_MIN: i32 = 1_000;
 const TIMEOUT_MS_MAX: i32 = 120_000;
+/// The most topics and partitions that one request names, and about the memory that each takes until it is answered.
+const ITEMS_MAX: usize = 1 << 15;
+const ITEM_BYTES: usize = 256;
+/// The audit log cuts a name here. No topic has a longer one.
+const OBJECT_BYTES_MAX: usize = 1024;
 
 /// The state of one connection.
 pub(crate) struct Session {
@@ -110,7 +115,8 @@ impl Session {
         Entry(self.service.config.audit.map(|log| {
             let user = self.admission.login().as_ref().map(|it| it.user.clone());
             let user = user.unwrap_or_default();
-            (log, Audited { method, user, object: object.into(), outcome: None })
+            let object = object[..object.floor_char_boundary(OBJECT_BYTES_MAX)].into();
+            (log, Audited { method, user, object, outcome: None })
         }))
     }
 }
@@ -168,6 +174,14 @@ impl Context {
     /// Begins a line of the audit log.
     pub(crate) fn audit(&self, method: &'static str, object: &str) -> Entry {
         self.session.audit(method, object)
+    }
+
+    /// Reserves memory for the topics and partitions of a request. Each takes far more than the few bytes that name it.
+    pub(crate) fn admit_items(&self, count: usize) -> Result<(), Close> {
+        if count > ITEMS_MAX {
+            return Err(Close::TooManyItems);
+        }
+        if self.reserve(count * ITEM_BYTES, 0) { Ok(()) } else { Err(Close::NoMemory) }
     }
 
     /// Sets the memory that the reply holds. False if the node has too little: it then holds `fallback_bytes`.

@@ -15,7 +15,7 @@ use quorate_node::kafka::log::{Command, Reply};
 use tokio::task::{spawn_blocking, yield_now};
 use tokio::time::{Instant, timeout_at};
 
-use crate::apis::{ITEMS_MAX, Replying, items};
+use crate::apis::{Replying, items};
 use crate::audit::Entry;
 use crate::configs::table;
 use crate::context::{Context, deadline};
@@ -51,9 +51,7 @@ impl<T: Into<Refused>> From<T> for Rejection {
 pub(crate) async fn begin(cx: Context, body: Bytes) -> Result<Replying, Close> {
     let ProduceRequest { transactional_id, acks, timeout_ms, topic_data } =
         ProduceRequest::decode(body, cx.version)?;
-    if items(&topic_data, |topic| topic.partition_data.len()) > ITEMS_MAX {
-        return Err(Close::TooManyItems);
-    }
+    cx.admit_items(items(&topic_data, |topic| topic.partition_data.len()))?;
     let refusal = match (acks, transactional_id) {
         (-1..=1, None) => None,
         (-1..=1, Some(_)) => Some(Refused::new(ErrorCode::INVALID_TXN_STATE, NO_TRANSACTIONS)),
