@@ -82,7 +82,7 @@ fn node() -> Vec<Row> {
     let files = 1 << 16;
     let reserve = files - open_files::for_clients(files, 0);
     rows! {
-        "connections of clients", format!("the limit on open files less {reserve}, or half of it below {}; with `--redis` each API gets half", number(2 * reserve)),
+        "connections of clients", format!("the limit on open files less {reserve}, or half of it below {}; the APIs that are served get equal shares", number(2 * reserve)),
             "`ulimit -n`, `LimitNOFILE`", "the connection is closed";
         "connections of each port for metrics", METRICS_CONNECTIONS_MAX, "", "the connection is closed";
         "the time for the head of an HTTP/1.1 request, or the preface of HTTP/2", "30 s", "", "the connection is closed";

@@ -219,10 +219,14 @@ async fn add(client: &Client, args: &AddArgs) -> Result<(), CliError> {
     let topology = Topology::of(client).await;
     let zone =
         if topology.has_zones() { "\nThis cluster has zones: also give --zone." } else { "" };
+    let kafka = match topology.keyspaces().iter().any(|it| it.name == "kafka-coordinators") {
+        true => "\nThis cluster serves Kafka: also give --kafka.",
+        false => "",
+    };
     let said = format!(
         "{name} ({id:x}) is taken in. Start it with an empty data directory and\n  \
          --name {name} --initial-cluster-state existing --listen-peer-urls {} \\\n  \
-         --initial-advertise-peer-urls {} --initial-cluster {}{redis}{zone}",
+         --initial-advertise-peer-urls {} --initial-cluster {}{redis}{kafka}{zone}",
         shell_word(&urls),
         shell_word(&urls),
         shell_word(&listed),

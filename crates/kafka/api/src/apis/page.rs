@@ -62,7 +62,7 @@ fn page() -> String {
         writeln!(page, "| {feature} | {} |", names.replace(' ', ", ")).unwrap();
     }
     page += "\n## Topic configs\n\n\
-        Another name or value is refused with `INVALID_CONFIG`. Every batch is synced, whatever `flush.messages` and `flush.ms` say.\n\
+        Another name or value is refused with `INVALID_CONFIG`. Every batch is synced, whatever `flush.*` says.\n\
         A config with only one value has no effect, and is there for tools that read it. A broker's configs are read-only.\n\n\
         | config | default | values |\n|---|---|---|\n";
     for spec in SPECS {
