@@ -23,6 +23,8 @@ mod request;
 mod retention;
 mod settings;
 mod store;
+#[cfg(test)]
+mod tests;
 mod waits;
 
 pub use partition::{Partition, Query};

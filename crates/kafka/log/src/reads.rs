@@ -61,7 +61,7 @@ impl Records {
                 (taken, bytes) = (taken + 1, bytes + batch.len() as u64);
             }
             segments.push(segment.with_tail(&tail[..taken]));
-            // A frame is longer than its batch, so a read may have room left here. It must not go on after a gap.
+            // The tail may be cut short here, and a read must not go on after a gap.
             if bytes > bytes_max {
                 break;
             }

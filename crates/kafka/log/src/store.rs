@@ -284,7 +284,12 @@ impl Storage for Partition {
     }
 
     fn import(&mut self) -> Option<LogImport> {
-        Some(LogImport::new(&self.volume.folder))
+        let Volume { folder, is_loaded, state, newest, .. } = &self.volume;
+        if *is_loaded && state.marker.is_empty() && *newest == BatchNumber(0) {
+            // An earlier import was interrupted, or the checkpoint is lost. Now it is known that another replica has the records.
+            checkpoint::remove_older(folder, folder.next_number());
+        }
+        Some(LogImport::new(folder))
     }
 
     fn install(&mut self, import: LogImport) -> Result<bool, EngineError> {

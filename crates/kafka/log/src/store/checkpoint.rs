@@ -121,28 +121,23 @@ impl Checkpoint {
 }
 
 impl Checkpoints {
-    /// Reads the state, and deletes the files that it does not name. After an error nothing is deleted.
+    /// Reads the state, and deletes the files that it does not name. Without a sound checkpoint nothing is deleted.
     pub(super) fn load(&self, folder: &Arc<Folder>) -> Result<Marked, Stop> {
         let names = folder.list()?;
         let numbered = || names.iter().filter_map(|name| Some((Files::number_in(name)?, name)));
         numbered().for_each(|(number, _)| folder.note_number(number));
-        let mut state = Marked::default();
-        if names.iter().any(|name| name == NAME) {
-            // A process that was killed may have left a checkpoint whose name is not durable.
-            folder.sync()?;
-            let newer = || Stop::Unknown("a later version has written the partition".into());
-            let checkpoint = Checkpoint::decode(folder.read(NAME)?.ok_or_else(newer)?);
-            let checkpoint = checkpoint.map_err(|it| folder.damage(NAME, &it.to_string()))?;
-            state = checkpoint.into_state(|SegmentRecord { span, number, extent }| {
-                folder.note_number(number);
-                Segment {
-                    span,
-                    files: Files::numbered(folder, number, true),
-                    extent,
-                    tail: Vec::new(),
-                }
-            });
+        if !names.iter().any(|name| name == NAME) {
+            return Ok(Marked::default());
         }
+        // A process that was killed may have left a checkpoint whose name is not durable.
+        folder.sync()?;
+        let newer = || Stop::Unknown("a later version has written the partition".into());
+        let checkpoint = Checkpoint::decode(folder.read(NAME)?.ok_or_else(newer)?);
+        let checkpoint = checkpoint.map_err(|it| folder.damage(NAME, &it.to_string()))?;
+        let state = checkpoint.into_state(|SegmentRecord { span, number, extent }| {
+            folder.note_number(number);
+            Segment { span, files: Files::numbered(folder, number, true), extent, tail: Vec::new() }
+        });
         state.log.segments.iter().try_for_each(Segment::check_length)?;
         let named = &mut lock(&self.0).named;
         *named = files_of(&state.log);
@@ -190,7 +185,7 @@ impl Checkpoints {
     }
 }
 
-/// Deletes the files of a damaged state, which a new one with files from `first_new` on has replaced.
+/// Deletes the files with numbers below `first_new`, which no usable checkpoint names.
 pub(super) fn remove_older(folder: &Arc<Folder>, first_new: u64) {
     let shared = folder.clone();
     folder.pool.submit(move || {

@@ -88,6 +88,11 @@ impl Folder {
         *self.is_closed.write().unwrap_or_else(PoisonError::into_inner) = true;
     }
 
+    /// Fails once the folder is closed, so that a long read does not delay the end of the process.
+    pub(crate) fn check_open(&self) -> Result<(), EngineError> {
+        self.with("read", "", |_, _| Ok(()))
+    }
+
     /// A number that no segment file has had.
     pub(crate) fn next_number(&self) -> u64 {
         self.last_number.fetch_add(1, Ordering::Relaxed) + 1

@@ -306,6 +306,7 @@ impl Reader<'_> {
             return Err(self.damage());
         }
         let files = &self.segment.files;
+        files.folder.check_open()?;
         let file = match &mut self.file {
             Some(file) => file,
             none => none.insert(files.folder.open(&files.log_name())?),

@@ -1,7 +1,10 @@
 //! A partition as a stream, for snapshots and backups: the checkpoint and then the batches, each after its length in 4 bytes.
 //!
-//! The stream is cut into chunks without regard to batches. Each chunk has the version before it and a CRC-32C after it. The
-//! receiver writes its own segments and indexes, so both sides hold little more than one batch in memory.
+//! The stream is cut into chunks without regard to batches. The receiver writes its own segments and indexes, so both sides hold
+//! little more than one batch in memory.
+//!
+//! A chunk is the version, the CRC-32C of the stream before it, its part of the stream, and its own CRC-32C. Two exports of one state
+//! differ if a flush or a compaction came between them, so their chunks must not be mixed.
 
 #![expect(clippy::disallowed_types, reason = "files are synced in the background")]
 
@@ -39,6 +42,7 @@ pub struct Position {
     rest: Bytes,
     segment: usize,
     cursor: Cursor,
+    checksum: u32,
 }
 
 /// A partition that is arriving. Dropping it deletes its files.
@@ -47,6 +51,7 @@ pub struct LogImport {
     first_number: u64,
     /// The bytes of an item that is not complete yet.
     rest: BytesMut,
+    checksum: u32,
     state: Option<Marked>,
     /// How many segments are complete.
     complete: usize,
@@ -72,7 +77,7 @@ impl LogExport {
         }
         let length = (checkpoint.encoded_len() as u32).to_be_bytes();
         let rest = [&length[..], &checkpoint.encode_to_vec()].concat().into();
-        let position = Position { rest, segment: 0, cursor: Cursor::default() };
+        let position = Position { rest, segment: 0, cursor: Cursor::default(), checksum: 0 };
         LogExport {
             segments: state.log.segments.clone(),
             chunk_bytes: chunk_bytes.max(1),
@@ -115,9 +120,11 @@ impl Export for LogExport {
 
     fn read(&mut self) -> Result<Option<(Bytes, bool)>, EngineError> {
         self.position = self.read_ahead()?;
-        let rest = &mut self.position.rest;
-        let chunk = rest.split_to(rest.len().min(self.chunk_bytes));
-        Ok((!chunk.is_empty()).then(|| (seal(&chunk).into(), rest.is_empty())))
+        let Position { rest, checksum, .. } = &mut self.position;
+        let part = rest.split_to(rest.len().min(self.chunk_bytes));
+        let chunk = seal(&[&checksum.to_be_bytes(), &part[..]].concat());
+        *checksum = crc32c::crc32c_append(*checksum, &part);
+        Ok((!part.is_empty()).then(|| (chunk.into(), rest.is_empty())))
     }
 }
 
@@ -127,6 +134,7 @@ impl LogImport {
             folder: folder.clone(),
             first_number: folder.next_number(),
             rest: BytesMut::new(),
+            checksum: 0,
             state: None,
             complete: 0,
             writer: None,
@@ -194,13 +202,15 @@ impl LogImport {
 
 impl Import for LogImport {
     fn add(&mut self, chunk: &[u8]) -> Result<bool, String> {
-        match unseal(chunk) {
-            Some((VERSION, bytes)) => self.rest.extend_from_slice(bytes),
-            Some((version, _)) => {
-                return Err(format!("a partition has the unknown format {version}"));
-            }
-            None => return Ok(false),
+        let Some((version, mut part)) = unseal(chunk) else { return Ok(false) };
+        if version != VERSION {
+            return Err(format!("a partition has the unknown format {version}"));
         }
+        if part.try_get_u32() != Ok(self.checksum) {
+            return Ok(false);
+        }
+        self.checksum = crc32c::crc32c_append(self.checksum, part);
+        self.rest.extend_from_slice(part);
         Ok(self.take_items().is_some())
     }
 
