@@ -20,12 +20,12 @@ const MUTANTS: &[(&str, &str, u64)] = &[
     ("checkpoints_before_syncing_segments", "lost records", 0),
     ("releases_the_log_early", "lost records", 0),
     ("trims_without_the_log", "differ", 0),
-    ("exports_without_producers", "a producer's", 0),
-    ("accepts_any_first_sequence", "a producer's", 0),
+    ("exports_without_producers", "a producer's", 1),
+    ("accepts_any_first_sequence", "a producer's", 2),
     ("refuses_after_proposing", "a refused record appears", 0),
     ("fetches_from_the_next_batch", "skips records", 0),
-    ("reads_without_an_index", "end offset has fallen", 0),
-    ("forgets_a_pending_compaction", "differ", 0),
+    ("reads_without_an_index", "end offset has fallen", 8),
+    ("forgets_a_pending_compaction", "differ", 7),
 ];
 
 fn run(seed: u64, mutants: Mutants) -> Result<Tally, String> {
@@ -87,7 +87,7 @@ fn records_survive_moves_crashes_and_faulty_disks() {
 fn each_mutant_is_caught() {
     assert!(MUTANTS.iter().map(|it| &it.0).eq(quorate_kafka_log::MUTANTS));
     let escapes = |(name, symptom, first_seed): &&(&'static str, &str, u64)| {
-        let caught = (*first_seed..first_seed + seeds_or(300))
+        let caught = (*first_seed..first_seed + 300)
             .find(|seed| run(*seed, Mutants::only(name)).is_err_and(|it| it.contains(symptom)));
         println!("{name}: seed {caught:?}");
         caught.is_none()
