@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_core::Mutants;
-use quorate_engine::MemoryEngine;
+use quorate_engine::{MemoryDisk, MemoryEngine};
 use quorate_multiraft::Model;
 use quorate_multiraft::directory::ShardEntry;
 use quorate_multiraft::model::{Export, Import, Stop, Storage};
@@ -365,6 +365,37 @@ fn a_snapshot_in_chunks_of_any_size_gives_the_same_state_and_damage_is_refused()
         assert_eq!(to.join(again("c")), PENDING);
         assert_ne!(to.state.digest()(), from.state.digest()());
     }
+}
+
+#[test]
+fn an_entry_that_cannot_read_the_engine_changes_nothing() {
+    let (disk, mut shard) = (MemoryDisk::new(), Shard::new());
+    shard.state = GroupState::open(MemoryEngine::open(disk.clone()), &Mutants::NONE).state;
+    shard.commit(at("", -1), "t");
+    let before = shard.state.digest()();
+    let offset =
+        |index| Offset { partition: partition("t", index), offset: 1, ..Offset::default() };
+    let commit =
+        Commit { membership: at("", -1), offsets: vec![offset(0), offset(1)], retention_ms: None };
+    for (command, reads) in [(Command::Commit(commit), 1), (Command::Delete(()), 0)] {
+        disk.fail_after(reads);
+        let entry = Entry { group: "g".into(), now_ms: 9, command: Some(command), timeout: None };
+        assert!(matches!(shard.state.apply_payload(&entry::encode(&entry)), Err(Stop::Storage(_))));
+        disk.set_failing(false);
+        assert_eq!((shard.state.digest()(), shard.state.store.now_ms), (before.clone(), 0));
+    }
+}
+
+#[test]
+fn each_new_member_extends_the_first_rebalance_up_to_its_timeout() {
+    let (mut shard, options) = (Shard::new(), Options::default());
+    let mut timers = Timers::start(&shard.state.store, &options);
+    for (member, now_ms) in [("a", 0), ("b", 400), ("c", 800)] {
+        assert_eq!(timers.due(&shard.state.store, now_ms, &options), []);
+        shard.join(Join { rebalance_timeout_ms: 1000, ..new(member) });
+        timers.follow("g", shard.state.store.group("g"), now_ms, &options);
+    }
+    assert_eq!(timers.due(&shard.state.store, 1000, &options), [("g".into(), Timeout::Join(0))]);
 }
 
 #[test]
