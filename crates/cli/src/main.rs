@@ -25,6 +25,7 @@ mod endpoints;
 mod error;
 mod fields;
 mod go_string;
+mod group;
 mod hold;
 mod input_line;
 mod kafka;
@@ -124,6 +125,7 @@ enum Command {
     MakeMirror(Box<mirror::MirrorArgs>),
     Redis(Box<redis::RedisArgs>),
     Topic(Box<topic::TopicArgs>),
+    Group(Box<group::GroupArgs>),
     Auth(Box<auth::AuthArgs>),
     User(Box<user::UserArgs>),
     Role(Box<role::RoleArgs>),
@@ -178,6 +180,7 @@ fn carry_out(cli: Cli) -> Result<ExitCode, CliError> {
         Command::MakeMirror(args) => mirror::run(*args),
         Command::Redis(args) => redis::run(*args),
         Command::Topic(args) => topic::run(*args),
+        Command::Group(args) => group::run(*args),
         Command::Auth(args) => auth::run(*args),
         Command::User(args) => user::run(*args),
         Command::Role(args) => role::run(*args),

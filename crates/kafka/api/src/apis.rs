@@ -12,7 +12,7 @@ use quorate_kafka_wire::{ApiKey, ErrorCode, Message, RequestHeader, Response};
 
 use crate::context::{Context, Reply};
 use crate::errors::Close;
-use crate::{configs, fetch, metadata, offsets, produce, sasl, topics};
+use crate::{configs, fetch, groups, metadata, offsets, produce, sasl, topics};
 
 /// The rest of a request that was begun. It gives no reply if the client wants none.
 pub(crate) type Replying = BoxFuture<'static, Result<Option<Reply>, Close>>;
@@ -76,6 +76,15 @@ static APIS: &[Api] = &[
     api!(FetchRequest, 4..=17, fetch::fetch, |it| items(&it.topics, |it| it.partitions.len())),
     api!(ListOffsetsRequest, 1..=10, offsets::list, |it| items(&it.topics, |it| it.partitions.len())),
     api!(MetadataRequest, 0..=13, metadata::metadata, |it| it.topics.as_ref().map_or(0, Vec::len)),
+    api!(OffsetCommitRequest, 2..=9, groups::offset_commit, |it| items(&it.topics, |it| it.partitions.len())),
+    api!(OffsetFetchRequest, 1..=9, groups::offset_fetch, |it| groups::fetched_items(it)),
+    api!(FindCoordinatorRequest, 0..=6, groups::find_coordinator, |it| it.coordinator_keys.len()),
+    api!(JoinGroupRequest, 0..=9, groups::join_group),
+    api!(HeartbeatRequest, 0..=4, groups::heartbeat),
+    api!(LeaveGroupRequest, 0..=5, groups::leave_group, |it| it.members.len()),
+    api!(SyncGroupRequest, 0..=5, groups::sync_group, |it| it.assignments.len()),
+    api!(DescribeGroupsRequest, 0..=6, groups::describe_groups, |it| it.groups.len()),
+    api!(ListGroupsRequest, 0..=5, groups::list_groups),
     api!(SaslHandshakeRequest, 0..=1, sasl::handshake),
     api!(ApiVersionsRequest, 0..=4, api_versions),
     api!(CreateTopicsRequest, 2..=7, topics::create, |it| it.topics.len() * configs::WEIGHT),
@@ -88,7 +97,9 @@ static APIS: &[Api] = &[
     api!(DescribeLogDirsRequest, 1..=4, metadata::log_dirs, |it| it.topics.as_ref().map_or(0, Vec::len)),
     api!(SaslAuthenticateRequest, 0..=2, sasl::authenticate),
     api!(CreatePartitionsRequest, 0..=3, topics::grow, |it| it.topics.len()),
+    api!(DeleteGroupsRequest, 0..=2, groups::delete_groups, |it| it.groups_names.len()),
     api!(IncrementalAlterConfigsRequest, 0..=1, configs::change, |it| it.resources.len()),
+    api!(OffsetDeleteRequest, 0..=0, groups::offset_delete, |it| items(&it.topics, |it| it.partitions.len())),
     api!(DescribeClusterRequest, 0..=2, metadata::describe_cluster),
 ];
 

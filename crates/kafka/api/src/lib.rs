@@ -27,6 +27,7 @@ mod context;
 mod errors;
 mod fetch;
 mod frames;
+mod groups;
 mod metadata;
 mod offsets;
 mod produce;

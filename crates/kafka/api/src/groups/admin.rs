@@ -1,0 +1,131 @@
+//! DescribeGroups, ListGroups and DeleteGroups.
+
+use std::collections::BTreeMap;
+
+use futures_util::future::join_all;
+use quorate_kafka_groups::{Command, Description, Reply, Request, Summary};
+use quorate_kafka_wire::ErrorCode;
+use quorate_kafka_wire::messages::{
+    DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse, DescribeGroupsRequest,
+    DescribeGroupsResponse, DescribedGroup, DescribedGroupMember, ListGroupsRequest,
+    ListGroupsResponse, ListedGroup,
+};
+
+use super::{RESPONSE_BYTES_MAX, ask, failed, outcome, send, stand_in};
+use crate::context::Context;
+
+/// The type of all groups: they use JoinGroup and SyncGroup.
+const CLASSIC: &str = "classic";
+/// Kafka's bits for the operations Read, Delete and Describe. A user who may connect may do them all.
+const OPERATIONS: i32 = 1 << 3 | 1 << 6 | 1 << 8;
+
+pub(crate) async fn describe_groups(
+    cx: &Context,
+    request: DescribeGroupsRequest,
+) -> DescribeGroupsResponse {
+    let (mut groups, mut bytes) = (Vec::new(), 0);
+    for group_id in request.groups {
+        let answer = match bytes < RESPONSE_BYTES_MAX {
+            true => ask(cx, &group_id, Command::Describe(())).await,
+            false => Err(ErrorCode::MESSAGE_TOO_LARGE),
+        };
+        let mut group = match answer {
+            Ok(Reply::Description(description)) => described(description),
+            Err(ErrorCode::GROUP_ID_NOT_FOUND) => {
+                let mut dead = DescribedGroup { group_state: "Dead".into(), ..Default::default() };
+                if cx.version >= 6 {
+                    dead.error_code = ErrorCode::GROUP_ID_NOT_FOUND;
+                    dead.error_message = Some(format!("Group {group_id} not found."));
+                }
+                dead
+            }
+            other => DescribedGroup { error_code: failed(cx, other), ..Default::default() },
+        };
+        if request.include_authorized_operations && !group.error_code.is_error() {
+            group.authorized_operations = OPERATIONS;
+        }
+        bytes += group.protocol_type.len() + group.protocol_data.len();
+        bytes += group.members.iter().map(bytes_of).sum::<usize>();
+        groups.push(DescribedGroup { group_id, ..group });
+    }
+    DescribeGroupsResponse { groups, ..Default::default() }
+}
+
+fn described(Description { summary, protocol, members, .. }: Description) -> DescribedGroup {
+    let members = members.into_iter().map(|member| DescribedGroupMember {
+        member_id: member.who.member,
+        group_instance_id: member.who.instance,
+        client_id: member.client_id,
+        client_host: member.client_host,
+        member_metadata: member.metadata,
+        member_assignment: member.assignment,
+    });
+    DescribedGroup {
+        group_state: summary.phase().name().into(),
+        protocol_type: summary.protocol_type,
+        protocol_data: protocol,
+        members: members.collect(),
+        ..Default::default()
+    }
+}
+
+fn bytes_of(member: &DescribedGroupMember) -> usize {
+    let names = [&member.member_id, &member.client_id, &member.client_host];
+    let names: usize = names.into_iter().chain(&member.group_instance_id).map(String::len).sum();
+    size_of_val(member) + names + member.member_metadata.len() + member.member_assignment.len()
+}
+
+/// Clients ask each broker, and some do not remove duplicates. So one broker lists each shard. It is not the shard's leader,
+/// because a change of leader between two requests would hide groups.
+pub(crate) async fn list_groups(cx: &Context, request: ListGroupsRequest) -> ListGroupsResponse {
+    let refusal =
+        |answer| ListGroupsResponse { error_code: failed(cx, answer), ..Default::default() };
+    let Ok(catalog) = cx.node().catalog(true).await else {
+        return refusal(Err(ErrorCode::COORDINATOR_NOT_AVAILABLE));
+    };
+    let passes = |filter: &[String], name: &str| {
+        filter.is_empty() || filter.iter().any(|it| it.eq_ignore_ascii_case(name))
+    };
+    let is_own =
+        |shard: &u32| stand_in(&catalog, *shard).is_some_and(|it| it.node == cx.config().me);
+    let shards = (0..catalog.coordinators.len() as u32).filter(is_own);
+    let mut groups = Vec::new();
+    for answer in join_all(shards.map(|shard| send(cx, Request::list(shard)))).await {
+        match answer {
+            Ok(Reply::Listing(listing)) => groups.extend(listing.groups.into_iter().map(listed)),
+            other => return refusal(other),
+        }
+    }
+    // A filter may be long, so each is searched only a few times.
+    let mut verdicts = BTreeMap::new();
+    groups.retain(|group| {
+        *verdicts.entry(group.group_state.clone()).or_insert_with(|| {
+            passes(&request.types_filter, CLASSIC)
+                && passes(&request.states_filter, &group.group_state)
+        })
+    });
+    ListGroupsResponse { groups, ..Default::default() }
+}
+
+fn listed(summary: Summary) -> ListedGroup {
+    ListedGroup {
+        group_state: summary.phase().name().into(),
+        group_id: summary.group,
+        protocol_type: summary.protocol_type,
+        group_type: CLASSIC.into(),
+    }
+}
+
+pub(crate) async fn delete_groups(
+    cx: &Context,
+    request: DeleteGroupsRequest,
+) -> DeleteGroupsResponse {
+    let mut results = Vec::new();
+    for group_id in request.groups_names {
+        let entry = cx.audit("DeleteGroups", &group_id);
+        let error_code = outcome(cx, ask(cx, &group_id, Command::Delete(())).await);
+        entry.finish(error_code);
+        results.push(DeletableGroupResult { group_id, error_code });
+    }
+    DeleteGroupsResponse { results, ..Default::default() }
+}

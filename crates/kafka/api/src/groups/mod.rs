@@ -1,0 +1,118 @@
+//! Consumer groups. `quorate-kafka-groups` has their rules; these handlers only translate.
+//!
+//! Any broker takes any group's requests, and the node forwards them. So no answer is NOT_COORDINATOR, and a client keeps its
+//! connection when a shard gets another leader.
+
+mod admin;
+mod members;
+mod offsets;
+
+use quorate_frontend::kafka::{Broker, Catalog, Failure};
+use quorate_kafka_groups::{Command, Refusal, Reply, Request, shard_of};
+use quorate_kafka_wire::ErrorCode;
+use quorate_kafka_wire::messages::{Coordinator, FindCoordinatorRequest, FindCoordinatorResponse};
+
+use crate::context::Context;
+pub(crate) use admin::{delete_groups, describe_groups, list_groups};
+pub(crate) use members::{heartbeat, join_group, leave_group, sync_group};
+pub(crate) use offsets::{fetched_items, offset_commit, offset_delete, offset_fetch};
+
+/// Kafka's number for a group among the keys of coordinators.
+const GROUP_KEY: i8 = 0;
+/// After about so many bytes of groups in one response, further groups get an error.
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
+
+/// Names the leader of the group's shard. That saves a hop, and a node that is cut off from the others is not named for long.
+pub(crate) async fn find_coordinator(
+    cx: &Context,
+    request: FindCoordinatorRequest,
+) -> FindCoordinatorResponse {
+    let catalog = cx.node().cached_catalog();
+    let leaders = cx.node().leaders(&catalog.coordinators).await;
+    let broker_of = |key: &str| {
+        if request.key_type != GROUP_KEY {
+            return Err((
+                ErrorCode::INVALID_REQUEST,
+                Some("Quorate has no transactions or share groups"),
+            ));
+        }
+        let shard = shard_of(key);
+        let leader = catalog.coordinators.get(shard as usize).and_then(|it| leaders.get(&it.group));
+        let broker =
+            leader.and_then(|it| catalog.broker_of(it.node).or_else(|| stand_in(&catalog, shard)));
+        broker.ok_or((ErrorCode::COORDINATOR_NOT_AVAILABLE, None))
+    };
+    let find = |key: String| match broker_of(&key) {
+        Ok(Broker { id, host, port, .. }) => Coordinator {
+            key,
+            node_id: *id,
+            host: host.clone(),
+            port: (*port).into(),
+            ..Default::default()
+        },
+        Err((error_code, message)) => {
+            cx.count(error_code);
+            let error_message = message.map(Into::into);
+            Coordinator {
+                key,
+                node_id: -1,
+                host: String::new(),
+                port: -1,
+                error_code,
+                error_message,
+            }
+        }
+    };
+    if cx.version >= 4 {
+        let coordinators = request.coordinator_keys.into_iter().map(find).collect();
+        return FindCoordinatorResponse { coordinators, ..Default::default() };
+    }
+    let Coordinator { node_id, host, port, error_code, error_message, .. } = find(request.key);
+    FindCoordinatorResponse { error_code, error_message, node_id, host, port, ..Default::default() }
+}
+
+/// The broker that answers for a shard, whichever node leads it. All brokers with the same catalog agree on it.
+fn stand_in(catalog: &Catalog, shard: u32) -> Option<&Broker> {
+    let available: Vec<_> = catalog.brokers.iter().filter(|it| it.is_available).collect();
+    let place = |count: usize| shard as usize % count.max(1);
+    available
+        .get(place(available.len()))
+        .copied()
+        .or(catalog.brokers.get(place(catalog.brokers.len())))
+}
+
+/// Has a group's coordinator execute a command. A refusal is an error.
+async fn ask(cx: &Context, group: &str, command: Command) -> Result<Reply, ErrorCode> {
+    send(cx, Request::new(group, command)).await
+}
+
+async fn send(cx: &Context, request: Request) -> Result<Reply, ErrorCode> {
+    let deletes = matches!(request.command, Command::Delete(()) | Command::DeleteOffsets(_));
+    match cx.node().ask_coordinator(request).await {
+        Ok(Reply::Refused(refusal)) => Err(code_of(refusal)),
+        Ok(reply) => Ok(reply),
+        Err(Failure::Overloaded) => Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
+        Err(Failure::Unknown | Failure::ReplyLost) if deletes => Err(ErrorCode::REQUEST_TIMED_OUT),
+        // As in Kafka, this is also the answer to a member whose request may have happened. It may be repeated.
+        Err(_) => Err(ErrorCode::COORDINATOR_NOT_AVAILABLE),
+    }
+}
+
+fn code_of(refusal: Refusal) -> ErrorCode {
+    i16::try_from(refusal.code).map_or(ErrorCode::UNKNOWN_SERVER_ERROR, ErrorCode)
+}
+
+/// The error of a request that did not get the reply that it wanted. It is counted.
+fn failed(cx: &Context, answer: Result<Reply, ErrorCode>) -> ErrorCode {
+    let code = answer.err().unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR);
+    cx.count(code);
+    code
+}
+
+/// The code for a command whose reply is `Done`.
+fn outcome(cx: &Context, answer: Result<Reply, ErrorCode>) -> ErrorCode {
+    match answer {
+        Ok(Reply::Done(())) => ErrorCode::NONE,
+        other => failed(cx, other),
+    }
+}

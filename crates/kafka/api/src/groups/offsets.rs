@@ -1,0 +1,259 @@
+//! OffsetCommit, OffsetFetch and OffsetDelete.
+//!
+//! An offset is stored with its topic's id, and counts only while the topic has that id. The catalog is read linearizably: with
+//! an old one, a commit would be lost, or a consumer would begin again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_frontend::kafka::{Catalog, TopicId};
+use quorate_kafka_groups::limits::{NAME_BYTES_MAX, OFFSET_METADATA_BYTES_MAX};
+use quorate_kafka_groups::{
+    Command, Commit, DeleteOffsets, Fetch, Identity, Membership, Offset, Partition, Reply,
+};
+use quorate_kafka_wire::ErrorCode;
+use quorate_kafka_wire::messages::{
+    OffsetCommitRequest, OffsetCommitResponse, OffsetCommitResponsePartition,
+    OffsetCommitResponseTopic, OffsetDeleteRequest, OffsetDeleteResponse,
+    OffsetDeleteResponsePartition, OffsetDeleteResponseTopic, OffsetFetchRequest,
+    OffsetFetchRequestGroup, OffsetFetchRequestTopics, OffsetFetchResponse,
+    OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
+    OffsetFetchResponseTopic, OffsetFetchResponseTopics,
+};
+
+use super::{RESPONSE_BYTES_MAX, ask, code_of, failed, outcome};
+use crate::apis::items;
+use crate::context::Context;
+
+/// About what an offset takes of memory beside its note.
+const OFFSET_BYTES: usize = 64;
+
+/// A group's offsets, by topic and partition.
+type Committed = BTreeMap<String, BTreeMap<i32, Offset>>;
+
+pub(crate) async fn offset_commit(
+    cx: &Context,
+    request: OffsetCommitRequest,
+) -> OffsetCommitResponse {
+    let catalog = newest_catalog(cx).await;
+    let (mut offsets, mut topics) = (BTreeMap::new(), Vec::new());
+    for topic in request.topics {
+        let partitions = topic.partitions.into_iter().map(|given| {
+            let (index, metadata) =
+                (given.partition_index, given.committed_metadata.unwrap_or_default());
+            let id =
+                catalog.as_ref().map_err(|code| *code).and_then(|it| id_of(it, &topic.name, index));
+            let error_code = match id {
+                Err(code) => code,
+                Ok(_) if metadata.len() > OFFSET_METADATA_BYTES_MAX => {
+                    ErrorCode::OFFSET_METADATA_TOO_LARGE
+                }
+                Ok(id) => {
+                    let offset = Offset {
+                        partition: Partition { topic: topic.name.clone(), index },
+                        topic_id: Bytes::copy_from_slice(&id),
+                        offset: given.committed_offset,
+                        leader_epoch: given.committed_leader_epoch,
+                        metadata,
+                    };
+                    offsets.insert((id, index), offset);
+                    ErrorCode::NONE
+                }
+            };
+            OffsetCommitResponsePartition { partition_index: index, error_code }
+        });
+        let partitions = partitions.collect();
+        topics.push(OffsetCommitResponseTopic { name: topic.name, partitions });
+    }
+    if !offsets.is_empty() {
+        let who = Identity { member: request.member_id, instance: request.group_instance_id };
+        let commit = Commit {
+            membership: Membership { who, generation: request.generation_id_or_member_epoch },
+            offsets: offsets.into_values().collect(),
+            retention_ms: request.retention_time_ms.try_into().ok(),
+        };
+        let answer = match ask(cx, &request.group_id, Command::Commit(commit)).await {
+            Err(ErrorCode::GROUP_ID_NOT_FOUND) if cx.version < 9 => {
+                Err(ErrorCode::ILLEGAL_GENERATION)
+            }
+            answer => answer,
+        };
+        let (code, partitions) =
+            (outcome(cx, answer), topics.iter_mut().flat_map(|it| &mut it.partitions));
+        partitions.filter(|it| !it.error_code.is_error()).for_each(|it| it.error_code = code);
+    }
+    OffsetCommitResponse { topics, ..Default::default() }
+}
+
+/// The number of groups, topics and partitions in a request.
+pub(crate) fn fetched_items(request: &OffsetFetchRequest) -> usize {
+    let of_group = |group: &OffsetFetchRequestGroup| {
+        1 + items(group.topics.as_deref().unwrap_or_default(), |it| it.partition_indexes.len())
+    };
+    items(request.topics.as_deref().unwrap_or_default(), |it| it.partition_indexes.len())
+        + request.groups.iter().map(of_group).sum::<usize>()
+}
+
+pub(crate) async fn offset_fetch(cx: &Context, request: OffsetFetchRequest) -> OffsetFetchResponse {
+    let mut room = RESPONSE_BYTES_MAX;
+    if cx.version >= 8 {
+        let mut groups = Vec::new();
+        for group in request.groups {
+            groups.push(fetch_group(cx, group.group_id, group.topics, &mut room).await);
+        }
+        return OffsetFetchResponse { groups, ..Default::default() };
+    }
+    let wanted = request.topics.map(|topics| {
+        let topics = topics.into_iter();
+        topics
+            .map(|it| OffsetFetchRequestTopics {
+                name: it.name,
+                partition_indexes: it.partition_indexes,
+            })
+            .collect()
+    });
+    let group = fetch_group(cx, request.group_id, wanted, &mut room).await;
+    let partition = |it: OffsetFetchResponsePartitions| OffsetFetchResponsePartition {
+        partition_index: it.partition_index,
+        committed_offset: it.committed_offset,
+        committed_leader_epoch: it.committed_leader_epoch,
+        metadata: it.metadata,
+        error_code: it.error_code,
+    };
+    let topics = group.topics.into_iter().map(|topic| OffsetFetchResponseTopic {
+        name: topic.name,
+        partitions: topic.partitions.into_iter().map(partition).collect(),
+    });
+    OffsetFetchResponse {
+        topics: topics.collect(),
+        error_code: group.error_code,
+        ..Default::default()
+    }
+}
+
+/// `room` is what the response may still take, in bytes.
+async fn fetch_group(
+    cx: &Context,
+    group_id: String,
+    wanted: Option<Vec<OffsetFetchRequestTopics>>,
+    room: &mut usize,
+) -> OffsetFetchResponseGroup {
+    let names = wanted.iter().flatten().map(|it| &it.name).filter(|it| it.len() <= NAME_BYTES_MAX);
+    let names = names.cloned().collect();
+    let read = if *room == 0 {
+        Err(ErrorCode::MESSAGE_TOO_LARGE)
+    } else {
+        read(cx, &group_id, names).await
+    };
+    let (committed, error_code) = match read {
+        Ok(committed) => (committed, ErrorCode::NONE),
+        // Version 1 has errors only for partitions.
+        Err(code) if cx.version < 2 => (Committed::new(), failed(cx, Err(code))),
+        Err(code) => {
+            return OffsetFetchResponseGroup {
+                group_id,
+                topics: Vec::new(),
+                error_code: failed(cx, Err(code)),
+            };
+        }
+    };
+    let all = || {
+        let partitions_of =
+            |(name, offsets): (&String, &BTreeMap<i32, Offset>)| OffsetFetchRequestTopics {
+                name: name.clone(),
+                partition_indexes: offsets.keys().copied().collect(),
+            };
+        committed.iter().map(partitions_of).collect()
+    };
+    // A long note is not sent again for each repetition of its partition.
+    let (mut topics, mut answered) = (Vec::new(), BTreeSet::new());
+    for OffsetFetchRequestTopics { name, partition_indexes } in wanted.unwrap_or_else(all) {
+        let partitions = partition_indexes.into_iter().filter_map(|partition_index| {
+            let offset = committed.get(&name).and_then(|it| it.get(&partition_index));
+            let metadata = offset.map_or("", |it| &it.metadata);
+            *room = room.saturating_sub(OFFSET_BYTES + metadata.len());
+            offset.is_none_or(|it| answered.insert(&it.partition)).then(|| {
+                OffsetFetchResponsePartitions {
+                    partition_index,
+                    committed_offset: offset.map_or(-1, |it| it.offset),
+                    committed_leader_epoch: offset.map_or(-1, |it| it.leader_epoch),
+                    metadata: Some(metadata.into()),
+                    error_code,
+                }
+            })
+        });
+        let partitions = partitions.collect();
+        topics.push(OffsetFetchResponseTopics { name, partitions });
+    }
+    OffsetFetchResponseGroup { group_id, topics, error_code }
+}
+
+async fn read(cx: &Context, group: &str, topics: Vec<String>) -> Result<Committed, ErrorCode> {
+    let Reply::Offsets(stored) = ask(cx, group, Command::Fetch(Fetch { topics })).await? else {
+        return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
+    };
+    // After the offsets, so that it is no older than any of them.
+    let (catalog, mut committed) = (newest_catalog(cx).await?, Committed::new());
+    for offset in stored.offsets {
+        let Partition { topic, index } = offset.partition.clone();
+        if id_of(&catalog, &topic, index).is_ok_and(|id| offset.topic_id == id[..]) {
+            committed.entry(topic).or_default().insert(index, offset);
+        }
+    }
+    Ok(committed)
+}
+
+pub(crate) async fn offset_delete(
+    cx: &Context,
+    request: OffsetDeleteRequest,
+) -> OffsetDeleteResponse {
+    let entry = cx.audit("OffsetDelete", &request.group_id);
+    let response = match delete(cx, request).await {
+        Ok(topics) => OffsetDeleteResponse { topics, ..Default::default() },
+        Err(code) => {
+            OffsetDeleteResponse { error_code: failed(cx, Err(code)), ..Default::default() }
+        }
+    };
+    entry.finish(response.error_code);
+    response
+}
+
+async fn delete(
+    cx: &Context,
+    request: OffsetDeleteRequest,
+) -> Result<Vec<OffsetDeleteResponseTopic>, ErrorCode> {
+    let catalog = newest_catalog(cx).await?;
+    let (mut partitions, mut topics) = (Vec::new(), Vec::new());
+    for topic in request.topics {
+        let answers = topic.partitions.iter().map(|given| {
+            let index = given.partition_index;
+            let known = id_of(&catalog, &topic.name, index);
+            partitions.extend(known.map(|_| Partition { topic: topic.name.clone(), index }));
+            OffsetDeleteResponsePartition {
+                partition_index: index,
+                error_code: known.err().unwrap_or(ErrorCode::NONE),
+            }
+        });
+        let partitions = answers.collect();
+        topics.push(OffsetDeleteResponseTopic { name: topic.name, partitions });
+    }
+    let command = Command::DeleteOffsets(DeleteOffsets { partitions });
+    let Reply::Outcomes(outcomes) = ask(cx, &request.group_id, command).await? else {
+        return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
+    };
+    let sent =
+        topics.iter_mut().flat_map(|it| &mut it.partitions).filter(|it| !it.error_code.is_error());
+    sent.zip(outcomes.each).for_each(|(answer, refusal)| answer.error_code = code_of(refusal));
+    Ok(topics)
+}
+
+async fn newest_catalog(cx: &Context) -> Result<Arc<Catalog>, ErrorCode> {
+    cx.node().catalog(true).await.map_err(|_| ErrorCode::COORDINATOR_NOT_AVAILABLE)
+}
+
+/// The id of a topic that has a partition.
+fn id_of(catalog: &Catalog, topic: &str, partition: i32) -> Result<TopicId, ErrorCode> {
+    let topic = catalog.topic(topic).filter(|it| it.partition(partition).is_some());
+    topic.map(|it| it.id).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+}
