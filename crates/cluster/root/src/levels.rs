@@ -74,6 +74,8 @@ impl<E: Engine> Root<E> {
     fn level_wanted(&self) -> Level {
         let of_shards = match self.store().directory_version() {
             0 => Level(0),
+            // This runs at each tick, and a directory of thousands of partitions takes long to read.
+            _ if self.store().level() >= self.config.level => self.config.level,
             _ => {
                 let directory = self.directory();
                 let of_redis = if directory.is_empty() { KEYSPACES } else { REDIS };
