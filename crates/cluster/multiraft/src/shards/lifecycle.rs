@@ -23,13 +23,16 @@ use quorate_raft::{self as raft, Index, Log, Membership, Snapshot, Term};
 
 use super::leadership::Leadership;
 use super::{Event, Shards, members};
-use crate::directory::{Directory, ShardEntry};
+use crate::directory::{Directory, Kind, ShardEntry};
 use crate::model::Stop;
 use crate::wire::{decode_snapshot, encode_snapshot};
 use crate::{Context, Fill, Host, Model, Notice, Opened, Replica};
 
 /// The index that the first state of a shard stands for.
 pub const FIRST_INDEX: Index = Index(1);
+
+/// How many partitions are removed in one step. Each takes a sync, and a deleted topic must not hold up heartbeats.
+const PARTITIONS_REMOVED_MAX: usize = 8;
 
 /// The marker of a shard's first state.
 pub fn first_marker(membership: Arc<Membership>) -> Vec<u8> {
@@ -196,8 +199,10 @@ impl<M: Model> Shards<M> {
                 && !is_needed
                 && !members::is_outdated(&self.config, &replica.raft, directory.version)
         };
-        let former = self.replicas.extract_if(.., is_former);
+        let most = if M::KIND == Kind::TOPIC { PARTITIONS_REMOVED_MAX } else { usize::MAX };
+        let former = self.replicas.extract_if(.., is_former).take(most);
         let mut former: Vec<_> = former.map(|(group, it)| (group, it.state.close())).collect();
+        self.has_pending |= former.len() == most;
         let mut inventory = self.volumes.inventory();
         let dropped = inventory.unclaimed.extract_if(.., |group, _| directory.was_dropped(*group));
         former.extend(dropped.map(|(group, (volume, _))| (group, volume)));
