@@ -448,6 +448,8 @@ impl Config {
 
         let peer_urls = ports_of("listen-peer-urls", &settings.listen_peer_urls)?;
         let Founders { members, node, peer_url } = members::founders(&settings, &peer_urls)?;
+        let txn_operations_max =
+            limits::check_range("max-txn-ops", settings.max_txn_ops, 1, 1 << 20)?;
         Ok(Config {
             node,
             peer_url,
@@ -481,12 +483,7 @@ impl Config {
             kafka_quota_bytes: Some(settings.kafka_quota_bytes).filter(|bytes| *bytes > 0),
             client_tls,
             peer_tls,
-            txn_operations_max: limits::check_range(
-                "max-txn-ops",
-                settings.max_txn_ops,
-                1,
-                1 << 20,
-            )?,
+            txn_operations_max,
             learners_max: settings.max_learners,
             calls_per_connection_max: settings.max_concurrent_streams.max(1),
             keep_alive_interval: (!times.keep_alive_interval.is_zero())

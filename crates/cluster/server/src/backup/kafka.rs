@@ -1,8 +1,8 @@
 //! Orders the views of Kafka's shards, so that no committed offset in a backup is beyond the end of its partition.
 //!
-//! The coordinators' views are taken first. A consumer commits only what it has read, so later views of the partitions have all of
-//! that, unless one is of a leader that does not know that it was deposed. So each view must be of at least the newest term that a
-//! majority of its shard has reported just before. Producers and consumers are never held up.
+//! The coordinators' views are taken first. A consumer commits only what it has read, so later views of the partitions have all
+//! of that, unless one is of a leader that does not know that it was deposed. So each view must be of at least the newest term
+//! that a majority of its shard has reported just before. Producers and consumers are never held up.
 
 use std::collections::BTreeMap;
 
