@@ -30,7 +30,7 @@ pub(crate) async fn create(cx: &Context, request: CreateTopicsRequest) -> Create
     let deadline = deadline(request.timeout_ms);
     let repeated = repeated(request.topics.iter().map(|topic| &topic.name));
     let (mut response, mut created) = (CreateTopicsResponse::default(), Vec::new());
-    for topic in &request.topics {
+    for topic in first_of_each(&request.topics, |topic| &topic.name) {
         let audit = (!request.validate_only).then_some(("CreateTopics", &*topic.name));
         let outcome = attempt(cx, audit, deadline, async {
             check_once(repeated.contains(&topic.name))?;
@@ -122,7 +122,8 @@ pub(crate) async fn delete(cx: &Context, request: DeleteTopicsRequest) -> Delete
     topics.extend(request.topic_names.into_iter().map(by_name));
     let repeated = repeated(topics.iter().map(|topic| (&topic.name, topic.topic_id)));
     let (catalog, mut response) = (current_catalog(cx).await, DeleteTopicsResponse::default());
-    for DeleteTopicState { name, topic_id } in &topics {
+    for DeleteTopicState { name, topic_id } in first_of_each(&topics, |it| (&it.name, it.topic_id))
+    {
         let found = check_once(repeated.contains(&(name, *topic_id))).and_then(|()| {
             match (name, *topic_id == Uuid::ZERO) {
                 (Some(name), true) => named(&catalog, name),
@@ -154,7 +155,7 @@ pub(crate) async fn grow(
     let repeated = repeated(request.topics.iter().map(|topic| &topic.name));
     let (catalog, mut grown) = (current_catalog(cx).await, Vec::new());
     let mut response = CreatePartitionsResponse::default();
-    for topic in &request.topics {
+    for topic in first_of_each(&request.topics, |topic| &topic.name) {
         let audit = (!request.validate_only).then_some(("CreatePartitions", &*topic.name));
         let outcome = attempt(cx, audit, deadline, async {
             check_once(repeated.contains(&topic.name))?;
@@ -216,6 +217,12 @@ pub(crate) fn replicas(topic: &Topic) -> usize {
 pub(crate) fn repeated<T: Ord + Copy>(items: impl Iterator<Item = T>) -> BTreeSet<T> {
     let mut seen = BTreeSet::new();
     items.filter(|item| !seen.insert(*item)).collect()
+}
+
+/// A topic that a request names twice gets one result.
+fn first_of_each<'a, T, K: Ord>(topics: &'a [T], key: impl Fn(&'a T) -> K) -> Vec<&'a T> {
+    let mut seen = BTreeSet::new();
+    topics.iter().filter(|topic| seen.insert(key(topic))).collect()
 }
 
 pub(crate) fn check_once(is_repeated: bool) -> Result<(), Refused> {
