@@ -84,4 +84,11 @@ pub enum Notice {
         /// The shard.
         group: GroupId,
     },
+    /// The sender has begun to receive a snapshot, and has a part of it already.
+    Holds {
+        /// The shard.
+        group: GroupId,
+        /// See [`Storage::held`](crate::model::Storage::held).
+        held: u64,
+    },
 }

@@ -108,6 +108,26 @@ pub trait Storage {
     /// Begins to receive an export, beside the present state. None if that is not possible now.
     fn import(&mut self) -> Option<Self::Import>;
 
+    /// How much of this state a snapshot need not send again, in the model's own unit; 0 for nothing. That suits a state that only
+    /// grows at its end.
+    fn held(&self) -> u64 {
+        0
+    }
+
+    /// As [`Storage::export`], for a replica that [holds](Storage::held) a part of the state.
+    fn export_beyond(
+        &mut self,
+        _held: u64,
+        chunk_bytes: usize,
+    ) -> Result<Self::Export, EngineError> {
+        self.export(chunk_bytes)
+    }
+
+    /// As [`Storage::import`], but the import may take from the present state what the export leaves out.
+    fn import_beyond(&mut self) -> Option<Self::Import> {
+        self.import()
+    }
+
     /// Replaces the state with a complete import, durably. Returns false if the state is as it was, and an error if the old
     /// state is gone and the new one could not be read.
     fn install(&mut self, import: Self::Import) -> Result<bool, EngineError>;

@@ -44,4 +44,5 @@ pub const MUTANTS: &[&str] = &[
     "fetches_from_the_next_batch",
     "reads_without_an_index",
     "forgets_a_pending_compaction",
+    "builds_on_a_damaged_state",
 ];

@@ -53,6 +53,7 @@ pub struct Volume {
     flush: Option<Flush>,
     /// Why the last flush has failed.
     error: Option<EngineError>,
+    failed_flushes: u64,
     /// The bytes of batches that no flush has taken.
     fresh_bytes: u64,
     cleaner: Cleaner,
@@ -79,6 +80,7 @@ impl Volume {
             durable: BatchNumber(0),
             flush: None,
             error: None,
+            failed_flushes: 0,
             fresh_bytes: 0,
             cleaner: Cleaner::new(cleaner),
         }
@@ -183,6 +185,7 @@ impl Volume {
             }
             Err(error) => (self.fresh_bytes, self.error) = (self.fresh_bytes + bytes, Some(error)),
         }
+        self.failed_flushes += u64::from(self.error.is_some());
         self.flush = None;
     }
 
@@ -220,7 +223,13 @@ impl Volume {
     }
 
     fn install(&mut self, import: LogImport) -> Result<bool, EngineError> {
+        let failed_before = import.failed_flushes;
         let Some((mut state, first_number)) = import.finish() else { return Ok(false) };
+        self.collect_flush();
+        // A failed sync of a file that both have written may have dropped the import's batches.
+        if failed_before.is_some_and(|before| before < self.failed_flushes) {
+            return Ok(false);
+        }
         if self.mutants.has("forgets_a_pending_compaction") {
             state.log.cleaned = state.log.goal;
         }
@@ -280,7 +289,22 @@ impl Storage for Partition {
     }
 
     fn export(&mut self, chunk_bytes: usize) -> Result<LogExport, EngineError> {
-        Ok(LogExport::new(&self.volume.state, chunk_bytes, self.volume.mutants))
+        self.export_beyond(0, chunk_bytes)
+    }
+
+    /// The offset after the last batch on the disk.
+    fn held(&self) -> u64 {
+        let ends = self.volume.log().segments.iter().map(|it| it.extent.end_offset);
+        ends.max().map_or(0, i64::unsigned_abs)
+    }
+
+    fn export_beyond(&mut self, held: u64, chunk_bytes: usize) -> Result<LogExport, EngineError> {
+        let held = held.try_into().unwrap_or(0);
+        Ok(LogExport::new(&self.volume.state, held, chunk_bytes, self.volume.mutants))
+    }
+
+    fn import_beyond(&mut self) -> Option<LogImport> {
+        Some(self.import()?.beyond(self.volume.log(), self.volume.failed_flushes))
     }
 
     fn import(&mut self) -> Option<LogImport> {

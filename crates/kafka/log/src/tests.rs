@@ -252,6 +252,45 @@ fn an_export_outlives_a_trim_and_a_copy_has_the_same_digest() {
 }
 
 #[test]
+fn a_snapshot_leaves_out_what_the_receiver_has_stored() {
+    for (stored, stored_since, is_compacted) in [
+        (20, 0, false),
+        (37, 0, false),
+        (80, 5, false),
+        (60, 50, false),
+        (110, 0, false),
+        (90, 0, true),
+    ] {
+        let (mut leader, disk) = (filled(&MemoryVfs::new()), MemoryVfs::new());
+        leader.trim(10);
+        if is_compacted {
+            leader.clean(150, 0);
+            leader.settle().unwrap();
+        }
+        let mut follower = Replica::open(&disk);
+        follower.append(stored, Compression::None);
+        follower.settle().unwrap();
+        let chunks = chunks(leader.state.export_beyond(follower.state.held(), 5_000).unwrap());
+        let bytes: usize = chunks.iter().map(Bytes::len).sum();
+        assert!(
+            bytes < (111 - stored + 20 * usize::from(is_compacted)) * 2_100,
+            "{stored}: {bytes}"
+        );
+        follower.append(stored_since, Compression::None);
+        follower.settle().unwrap();
+        assert_eq!(follower.install(&chunks), Ok(false), "a plain import needs everything");
+        let mut import = follower.state.import_beyond().unwrap();
+        assert!(chunks.iter().all(|chunk| import.add(chunk) == Ok(true)));
+        assert_eq!(follower.state.install(import), Ok(true));
+        drop(follower);
+        disk.crash(&mut |_| 0);
+        let mut follower = Replica::open(&disk);
+        assert_eq!((follower.all(), follower.scrub()), (leader.all(), Ok(())));
+        assert_eq!(follower.state.digest()(), leader.state.digest()());
+    }
+}
+
+#[test]
 fn damage_in_any_file_is_found_and_a_snapshot_repairs_it() {
     let sound = MemoryVfs::new();
     let mut replica = filled(&sound);

@@ -222,7 +222,7 @@ impl Context<'_> {
                 host.leaders.note(group, Some(from), term);
                 host.leaders.note_commit(group, commit);
             }
-            Notice::WhoLeads { .. } | Notice::Leaderless { .. } => {
+            Notice::WhoLeads { .. } | Notice::Leaderless { .. } | Notice::Holds { .. } => {
                 self.signal(owners, &Signal::Notice(from, notice))
             }
             Notice::ClockProbe { .. } | Notice::ClockReply(_) | Notice::Listener { .. } => {}

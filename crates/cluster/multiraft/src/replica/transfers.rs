@@ -3,6 +3,9 @@
 //! A leader's view of its store is kept for as long as its transfer is in flight, and read a chunk at a time as the
 //! follower takes them; writes go on meanwhile. A follower fills a map beside its store, and puts it in the store's place
 //! once it has all of it; until then the store serves as it is.
+//!
+//! A follower that [holds](crate::model::Storage::held) a part of the state says so at the first chunk. The leader then begins
+//! again, and leaves that part out. If the notice is lost, or the follower refuses a chunk, the whole state is sent.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -11,9 +14,9 @@ use quorate_engine::EngineError;
 use quorate_raft::{Chunk, ChunkWanted, Incoming, Snapshot};
 
 use super::Replica;
-use crate::Context;
 use crate::model::{Export, Import, StateMachine};
 use crate::wire::decode_snapshot;
+use crate::{Context, Notice};
 
 /// The size of a chunk. Reading one must not hold up anything else for long.
 const CHUNK_BYTES: usize = 128 << 10;
@@ -24,11 +27,20 @@ const POSITIONS_MAX: usize = 64;
 pub(crate) struct Transfers<S: StateMachine> {
     outgoing: BTreeMap<NodeId, Sending<S>>,
     incoming: Option<Receiving<S>>,
+    /// What followers hold, until the next transfer to them begins.
+    held: BTreeMap<NodeId, u64>,
+    /// Whether a chunk was refused since the last snapshot. The reason may be a part that was left out.
+    has_refused: bool,
 }
 
 impl<S: StateMachine> Default for Transfers<S> {
     fn default() -> Self {
-        Transfers { outgoing: BTreeMap::new(), incoming: None }
+        Transfers {
+            outgoing: BTreeMap::new(),
+            incoming: None,
+            held: BTreeMap::new(),
+            has_refused: false,
+        }
     }
 }
 
@@ -36,6 +48,8 @@ impl<S: StateMachine> Default for Transfers<S> {
 struct Sending<S: StateMachine> {
     snapshot: Snapshot,
     reader: S::Export,
+    /// Whether nothing is left out.
+    is_whole: bool,
     /// The number of the next chunk.
     next: u64,
     /// The positions before the last chunks.
@@ -98,6 +112,21 @@ impl<S: StateMachine> Replica<S> {
         self.transfers.incoming.as_ref().is_some_and(|it| it.snapshot.index > self.applied())
     }
 
+    /// A follower holds a part of the state that is on its way to it.
+    pub(crate) fn on_held(&mut self, peer: NodeId, held: u64, cx: &mut Context<'_>) {
+        if self.transfers.outgoing.get(&peer).is_some_and(|going| going.is_whole) {
+            self.transfers.held.insert(peer, held);
+            self.with_raft(cx, |raft, _, _| raft.restart_transfer(peer));
+            self.transfer(cx);
+        }
+    }
+
+    /// Whether a snapshot may build on the present state.
+    fn may_keep_state(&self) -> bool {
+        !self.transfers.has_refused
+            && (self.failed.is_none() || self.config.mutants().has("builds_on_a_damaged_state"))
+    }
+
     /// Gives one piece that was wanted. Returns whether it could.
     fn provide(&mut self, wanted: ChunkWanted, cx: &mut Context<'_>) -> bool {
         let ChunkWanted { peer, snapshot, number } = wanted;
@@ -129,11 +158,17 @@ impl<S: StateMachine> Replica<S> {
             return false;
         }
         let Some(snapshot) = self.applied_snapshot() else { return false };
-        match self.state.export(CHUNK_BYTES) {
+        let held = self.transfers.held.remove(&peer);
+        let export = match held {
+            Some(held) => self.state.export_beyond(held, CHUNK_BYTES),
+            None => self.state.export(CHUNK_BYTES),
+        };
+        match export {
             Ok(reader) => {
                 let going = Sending {
                     snapshot: snapshot.clone(),
                     reader,
+                    is_whole: held.is_none(),
                     next: 0,
                     positions: VecDeque::new(),
                 };
@@ -150,12 +185,19 @@ impl<S: StateMachine> Replica<S> {
 
     /// Takes one piece that has come.
     fn receive(&mut self, incoming: Incoming, cx: &mut Context<'_>) {
-        let Incoming { snapshot, chunk, .. } = incoming;
+        let Incoming { from, snapshot, chunk } = incoming;
         match self.take_in(snapshot, &chunk) {
             Some(Taken::Piece) => {
+                if chunk.number == 0
+                    && self.may_keep_state()
+                    && let held @ 1.. = self.state.held()
+                {
+                    cx.host.notify(from, Notice::Holds { group: self.group, held });
+                }
                 self.with_raft(cx, |raft, _, out| raft.chunk_taken(out));
             }
             Some(Taken::All(snapshot)) => {
+                self.transfers.has_refused = false;
                 self.installed(snapshot, cx);
             }
             Some(Taken::Unread(error)) => {
@@ -165,7 +207,7 @@ impl<S: StateMachine> Replica<S> {
                 }
             }
             None => {
-                self.transfers.incoming = None;
+                (self.transfers.incoming, self.transfers.has_refused) = (None, true);
                 self.with_raft(cx, |raft, _, out| raft.chunk_refused(out));
             }
         }
@@ -175,7 +217,11 @@ impl<S: StateMachine> Replica<S> {
     /// made of it.
     fn take_in(&mut self, snapshot: Snapshot, chunk: &Chunk) -> Option<Taken> {
         if chunk.number == 0 {
-            let writer = self.state.import()?;
+            let writer = if self.may_keep_state() {
+                self.state.import_beyond()
+            } else {
+                self.state.import()
+            }?;
             self.transfers.incoming = Some(Receiving { snapshot: snapshot.clone(), writer });
         }
         let receiving = self.transfers.incoming.as_mut().filter(|r| r.snapshot == snapshot)?;

@@ -92,6 +92,9 @@ impl<M: Model> Shards<M> {
     pub(super) fn on_notice(&mut self, from: NodeId, notice: Notice, cx: &mut Context<'_>) {
         match notice {
             Notice::WhoLeads { group } => self.announce(group, from, cx.host),
+            Notice::Holds { group, held } => {
+                self.with(group, cx, |replica, cx| replica.on_held(from, held, cx));
+            }
             Notice::Leaderless { group }
                 if self.raft(group).is_some_and(|raft| raft.is_leader()) =>
             {

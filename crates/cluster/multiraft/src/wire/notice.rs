@@ -9,7 +9,7 @@ use crate::clock::ProbeReply;
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct WireNotice {
-    #[prost(oneof = "WireNoticeKind", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
+    #[prost(oneof = "WireNoticeKind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
     kind: Option<WireNoticeKind>,
 }
 
@@ -31,6 +31,16 @@ enum WireNoticeKind {
     WhoLeads(u32),
     #[prost(uint32, tag = "8")]
     Leaderless(u32),
+    #[prost(message, tag = "9")]
+    Holds(WireHolds),
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct WireHolds {
+    #[prost(uint32, tag = "1")]
+    group: u32,
+    #[prost(uint64, tag = "2")]
+    held: u64,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -92,6 +102,9 @@ impl From<&Notice> for WireNotice {
             }
             Notice::WhoLeads { group } => WireNoticeKind::WhoLeads(group.0),
             Notice::Leaderless { group } => WireNoticeKind::Leaderless(group.0),
+            Notice::Holds { group, held } => {
+                WireNoticeKind::Holds(WireHolds { group: group.0, held })
+            }
             Notice::Stopping { run } => WireNoticeKind::Stopping(WireStopping { run }),
             Notice::StopReply { is_finished, is_stopping } => {
                 WireNoticeKind::StopReply(WireStopReply { is_finished, is_stopping })
@@ -119,6 +132,9 @@ pub(super) fn notice(notice: WireNotice) -> Option<Notice> {
         }
         WireNoticeKind::WhoLeads(group) => Notice::WhoLeads { group: GroupId(group) },
         WireNoticeKind::Leaderless(group) => Notice::Leaderless { group: GroupId(group) },
+        WireNoticeKind::Holds(WireHolds { group, held }) => {
+            Notice::Holds { group: GroupId(group), held }
+        }
         WireNoticeKind::StopReply(WireStopReply { is_finished, is_stopping }) => {
             Notice::StopReply { is_finished, is_stopping }
         }

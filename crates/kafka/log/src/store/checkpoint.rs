@@ -33,6 +33,9 @@ pub(super) struct Checkpoint {
     cleaned: Clean,
     #[prost(message, repeated, tag = "4")]
     pub(super) segments: Vec<SegmentRecord>,
+    /// Only in a snapshot: it leaves out the batches below this offset, unless they are compacted.
+    #[prost(int64, tag = "5")]
+    pub(super) held: i64,
 }
 
 /// The part that is the same on all replicas.
@@ -98,12 +101,12 @@ impl Checkpoint {
             extent: it.extent,
         };
         let segments = log.segments.iter().map(record).collect();
-        Checkpoint { marker: marker.clone(), summary, cleaned: log.cleaned, segments }
+        Checkpoint { marker: marker.clone(), summary, cleaned: log.cleaned, segments, held: 0 }
     }
 
     /// The state, with a segment for each record.
     pub(super) fn into_state(self, segment: impl FnMut(SegmentRecord) -> Segment) -> Marked {
-        let Checkpoint { marker, summary, cleaned, segments } = self;
+        let Checkpoint { marker, summary, cleaned, segments, .. } = self;
         let log = Log {
             start_offset: summary.start_offset,
             end_offset: summary.end_offset,

@@ -81,7 +81,7 @@ pub(crate) struct Segment {
 }
 
 /// A place between two batches of a segment.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Cursor {
     pub(crate) position: u64,
     in_tail: usize,

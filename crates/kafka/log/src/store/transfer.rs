@@ -5,9 +5,13 @@
 //!
 //! A chunk is the version, the CRC-32C of the stream before it, its part of the stream, and its own CRC-32C. Two exports of one state
 //! differ if a flush or a compaction came between them, so their chunks must not be mixed.
+//!
+//! From the goal of compaction on, all replicas have the same segments with the same bytes. So a snapshot leaves out those that the
+//! receiver has on its disk, and the receiver goes on at the end of its last one.
 
 #![expect(clippy::disallowed_types, reason = "files are synced in the background")]
 
+use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -19,9 +23,9 @@ use quorate_multiraft::model::{Export, Import};
 use super::checkpoint::Checkpoint;
 use super::folder::{File, Folder, VERSION, seal, unseal};
 use super::pool::lock;
-use super::segment::{Cursor, Segment, Writer};
+use super::segment::{Cursor, Segment, Span, Writer};
 use crate::batch::Batch;
-use crate::log::Marked;
+use crate::log::{Log, Marked};
 
 /// An import syncs in the background after so many bytes, so that little is left to sync on the event loop at its end.
 const SYNC_BYTES: usize = 4 << 20;
@@ -31,6 +35,8 @@ const UNSYNCED_FILES_MAX: usize = 64;
 /// The chunks of a partition.
 pub struct LogExport {
     segments: Vec<Segment>,
+    /// The offsets that are left out.
+    held: Range<i64>,
     chunk_bytes: usize,
     position: Position,
 }
@@ -55,9 +61,16 @@ pub struct LogImport {
     state: Option<Marked>,
     /// How many segments are complete.
     complete: usize,
-    /// The next one, and how many bytes of batches it has.
-    writer: Option<(Writer, u64)>,
+    /// Writes the next one, once that has a batch from this import.
+    writer: Option<Writer>,
+    /// The offset after the last batch in that segment.
     end_offset: i64,
+    /// The receiver's segments that were never compacted.
+    own: Vec<Segment>,
+    /// The offsets that the receiver has stored since it said what it holds.
+    stored: Range<i64>,
+    /// How many flushes had failed when an import began that may share files with them.
+    pub(super) failed_flushes: Option<u64>,
     unsynced_bytes: usize,
     syncs: Arc<Syncs>,
 }
@@ -70,8 +83,9 @@ struct Syncs {
 }
 
 impl LogExport {
-    pub(super) fn new(state: &Marked, chunk_bytes: usize, mutants: Mutants) -> Self {
+    pub(super) fn new(state: &Marked, held: i64, chunk_bytes: usize, mutants: Mutants) -> Self {
         let mut checkpoint = Checkpoint::of(state);
+        checkpoint.held = held;
         if mutants.has("exports_without_producers") {
             checkpoint.summary.producers.clear();
         }
@@ -80,6 +94,7 @@ impl LogExport {
         let position = Position { rest, segment: 0, cursor: Cursor::default(), checksum: 0 };
         LogExport {
             segments: state.log.segments.clone(),
+            held: state.log.goal.upto..held,
             chunk_bytes: chunk_bytes.max(1),
             position,
         }
@@ -93,8 +108,16 @@ impl LogExport {
         }
         let mut rest = next.rest.to_vec();
         while let Some(segment) = self.segments.get(next.segment) {
-            let mut reader = segment.read(next.cursor);
+            let is_held =
+                next.cursor == Cursor::default() && self.held.contains(&segment.span.base_offset);
+            let mut reader = match is_held {
+                true => segment.noting(segment.read_near(self.held.end))?,
+                false => segment.read(next.cursor),
+            };
             while let Some(batch) = segment.noting(reader.next())? {
+                if self.held.contains(&batch.base_offset) {
+                    continue;
+                }
                 rest.put_u32(batch.len() as u32);
                 batch.write_to(&mut rest);
                 if rest.len() > self.chunk_bytes {
@@ -139,9 +162,18 @@ impl LogImport {
             complete: 0,
             writer: None,
             end_offset: 0,
+            own: Vec::new(),
+            stored: 0..0,
+            failed_flushes: None,
             unsynced_bytes: 0,
             syncs: Arc::default(),
         }
+    }
+
+    /// Lets the import take segments from the receiver's log.
+    pub(super) fn beyond(self, log: &Log, failed_flushes: u64) -> Self {
+        let own = log.segments_from(log.goal.upto).iter().map(|it| it.with_tail(&[])).collect();
+        LogImport { own, failed_flushes: Some(failed_flushes), ..self }
     }
 
     /// The state with durable segments, and a number that is below those of its files. None if it is not complete.
@@ -162,26 +194,62 @@ impl LogImport {
             if self.state.is_some() {
                 self.take_batch(&Batch::parse(item)?)?;
             } else {
-                let checkpoint = Checkpoint::decode(item).ok()?;
-                self.state = Some(checkpoint.into_state(|it| Segment::new(&self.folder, it.span)));
+                self.take_checkpoint(Checkpoint::decode(item).ok()?)?;
             }
         }
         Some(())
     }
 
+    fn take_checkpoint(&mut self, checkpoint: Checkpoint) -> Option<()> {
+        let (held, own) = (checkpoint.held, std::mem::take(&mut self.own));
+        let mut state = checkpoint.into_state(|it| Segment::new(&self.folder, it.span));
+        let left_out = state.log.goal.upto..held;
+        for new in
+            state.log.segments.iter_mut().filter(|it| left_out.contains(&it.span.base_offset))
+        {
+            let Span { base_offset, end_offset, .. } = new.span;
+            let old =
+                &own[own.binary_search_by_key(&base_offset, |it| it.span.base_offset).ok()?];
+            if !(held.min(end_offset)..=end_offset).contains(&old.extent.end_offset) {
+                return None;
+            }
+            (new.files, new.extent) = (old.files.clone(), old.extent);
+            self.stored = held..old.extent.end_offset;
+        }
+        self.state = Some(state);
+        self.pass_complete()
+    }
+
+    /// Goes on to the first segment that lacks a batch.
+    fn pass_complete(&mut self) -> Option<()> {
+        let segments = &self.state.as_ref()?.log.segments;
+        while let Some(Segment { span, extent, .. }) = segments.get(self.complete) {
+            if extent.end_offset < span.end_offset {
+                self.end_offset = extent.end_offset.max(span.base_offset);
+                break;
+            }
+            (self.complete, self.writer) = (self.complete + 1, None);
+        }
+        Some(())
+    }
+
     fn take_batch(&mut self, batch: &Batch) -> Option<()> {
+        if self.stored.contains(&batch.base_offset) {
+            return Some(());
+        }
         let log = &mut self.state.as_mut()?.log;
         let segment = log.segments.get_mut(self.complete)?;
-        let is_in_place = batch.base_offset >= self.end_offset.max(segment.span.base_offset)
-            && batch.end_offset <= segment.span.end_offset.min(log.end_offset);
-        let (writer, bytes) = self.writer.get_or_insert_with(|| (Writer::new(segment), 0));
-        (*bytes, self.end_offset) = (*bytes + batch.len() as u64, batch.end_offset);
-        if !is_in_place || *bytes > segment.span.bytes {
+        // Only compaction leaves holes.
+        let follows =
+            (self.end_offset..=self.end_offset.max(log.goal.upto)).contains(&batch.base_offset);
+        if !follows || batch.end_offset > segment.span.end_offset.min(log.end_offset) {
             return None;
         }
+        let writer = self.writer.get_or_insert_with(|| Writer::new(segment));
         writer.push(batch).ok()?;
-        self.unsynced_bytes += batch.len();
-        let is_complete = *bytes == segment.span.bytes;
+        (self.end_offset, self.unsynced_bytes) =
+            (batch.end_offset, self.unsynced_bytes + batch.len());
+        let is_complete = batch.end_offset == segment.span.end_offset;
         if is_complete || self.unsynced_bytes >= SYNC_BYTES {
             (segment.extent, self.unsynced_bytes) = (writer.write().ok()?, 0);
             let (syncs, mut waiting) = (self.syncs.clone(), lock(&self.syncs.waiting));
@@ -193,10 +261,7 @@ impl LogImport {
                 false => self.folder.pool.submit(move || _ = syncs.run()),
             }
         }
-        if is_complete {
-            (self.complete, self.writer) = (self.complete + 1, None);
-        }
-        Some(())
+        if is_complete { self.pass_complete() } else { Some(()) }
     }
 }
 

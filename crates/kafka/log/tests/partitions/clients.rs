@@ -16,6 +16,8 @@ pub(crate) struct PartitionClients {
     pub(crate) group: GroupId,
     pub(crate) history: History,
     last_id: i64,
+    /// How many times larger than usual the records are.
+    scale: usize,
     producers: [Producer; 3],
 }
 
@@ -43,10 +45,10 @@ pub(crate) enum Asked {
 }
 
 impl PartitionClients {
-    pub(crate) fn new(group: GroupId, is_compacted: bool) -> Self {
+    pub(crate) fn new(group: GroupId, is_compacted: bool, scale: usize) -> Self {
         let mut history = History::default();
         history.is_compacted = is_compacted;
-        PartitionClients { group, history, last_id: 0, producers: Default::default() }
+        PartitionClients { group, history, last_id: 0, scale, producers: Default::default() }
     }
 
     pub(crate) fn is_done(&self) -> bool {
@@ -60,7 +62,7 @@ impl PartitionClients {
             draw if draw < 9 || is_ending => self.produce(rng, is_ending)?,
             9..12 if !self.history.is_compacted => {
                 let ids = self.new_ids(rng);
-                (Command::Append(batch_of(ids.clone(), None)), Asked::Once(ids))
+                (Command::Append(batch_of(ids.clone(), None, self.scale)), Asked::Once(ids))
             }
             12 if !self.history.is_compacted && rng.below(4) == 0 => {
                 (Command::DeleteRecords(Some(end - end.min(30))), Asked::Other)
@@ -165,6 +167,6 @@ impl PartitionClients {
         };
         let (ids, sequence) = batches[batch].clone();
         let asked = Asked::Sequenced { producer: number, batch, is_oldest: batch == oldest };
-        Some((Command::Append(batch_of(ids, Some((number as i64, sequence)))), asked))
+        Some((Command::Append(batch_of(ids, Some((number as i64, sequence)), self.scale)), asked))
     }
 }

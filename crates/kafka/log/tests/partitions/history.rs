@@ -35,11 +35,11 @@ fn is_tombstone(id: i64) -> bool {
 }
 
 /// A batch with these records, and with a producer's id and sequence number.
-pub(crate) fn batch_of(ids: Range<i64>, producer: Option<(i64, i32)>) -> Bytes {
-    let mut builder = Builder::default();
+pub(crate) fn batch_of(ids: Range<i64>, producer: Option<(i64, i32)>, scale: usize) -> Bytes {
+    let (mut builder, value) = (Builder::default(), vec![0; 40 * scale - 35]);
     producer.into_iter().for_each(|(id, sequence)| _ = builder.producer(id, 0, sequence));
     for id in ids {
-        builder.record(id, Some(&[(id % KEYS) as u8]), (!is_tombstone(id)).then_some(b"value"));
+        builder.record(id, Some(&[(id % KEYS) as u8]), (!is_tombstone(id)).then_some(&value));
     }
     builder.finish(Compression::None).into()
 }

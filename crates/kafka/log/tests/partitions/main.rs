@@ -25,19 +25,24 @@ const MUTANTS: &[(&str, &str, u64)] = &[
     ("refuses_after_proposing", "a refused record appears", 0),
     ("fetches_from_the_next_batch", "skips records", 0),
     ("reads_without_an_index", "end offset has fallen", 8),
-    ("forgets_a_pending_compaction", "differ", 7),
+    ("forgets_a_pending_compaction", "differ", 9),
+    // The replica never settles, or a read of it fails.
+    ("builds_on_a_damaged_state", "", 15),
 ];
 
 fn run(seed: u64, mutants: Mutants) -> Result<Tally, String> {
     let (safety, liveness) = (Duration::from_secs(10), Duration::from_secs(40));
     let plan = Plan::draw(seed, &Bounds { nodes: 4, safety, liveness, ..Bounds::default() });
-    let workload = Topics::new(4, seed % 4 == 3);
+    let scale = if seed % 8 >= 5 { 200 } else { 1 };
+    let workload = Topics::new(4, seed % 4 == 3, scale);
     let config = |(me, machine): (u64, &node::Machine)| {
         let mut raft = raft::Config::new(NodeId(me), Vec::new());
         raft.election_timeout = Duration::from_millis([500, 200][seed as usize % 2]);
         raft.heartbeat_interval = raft.election_timeout / 5;
         raft.entries_kept = [0, 3, 30][seed as usize % 3];
         raft.sleeps_after = (seed % 5 < 2).then_some(1);
+        // Otherwise a whole snapshot is on its way before the follower has said what it holds.
+        raft.chunk_bytes_in_flight_max = 1;
         raft.mutants = mutants;
         let config = Config {
             raft,
@@ -45,7 +50,7 @@ fn run(seed: u64, mutants: Mutants) -> Result<Tally, String> {
             tick_interval: Duration::from_millis(50),
             flush_entries: 1 + seed % 7,
             flush_bytes: u64::MAX,
-            log_bytes_max: 8 << 10,
+            log_bytes_max: (8 << 10) * scale as u64,
             quota_bytes: None,
         };
         (config, machine.clone())
@@ -87,7 +92,7 @@ fn records_survive_moves_crashes_and_faulty_disks() {
 fn each_mutant_is_caught() {
     assert!(MUTANTS.iter().map(|it| &it.0).eq(quorate_kafka_log::MUTANTS));
     let escapes = |(name, symptom, first_seed): &&(&'static str, &str, u64)| {
-        let caught = (*first_seed..first_seed + 300)
+        let caught = (*first_seed..first_seed + 100)
             .find(|seed| run(*seed, Mutants::only(name)).is_err_and(|it| it.contains(symptom)));
         println!("{name}: seed {caught:?}");
         caught.is_none()

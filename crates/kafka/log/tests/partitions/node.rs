@@ -41,7 +41,7 @@ pub(crate) enum Request {
 #[derive(Clone, Debug)]
 pub(crate) enum Response {
     Log(Result<Reply, Failure>),
-    DueDirectory(Option<Directory>),
+    DueDirectory(Option<Box<Directory>>),
 }
 
 /// Defers a thread until [`run_thread`].
@@ -98,7 +98,10 @@ impl Protocol for Node {
                 self.now = now;
                 let root = RootState { run: machine.boots.get(), is_run_durable: true, ..root };
                 cx.follow(&mut [shards], root);
-                answers.push((id, Response::DueDirectory(shards.due_directory(cx.host))));
+                answers.push((
+                    id,
+                    Response::DueDirectory(shards.due_directory(cx.host).map(Box::new)),
+                ));
             }
         }
         while let Some((id, result)) = partitions.run(&mut cx) {

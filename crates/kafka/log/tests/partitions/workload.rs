@@ -56,16 +56,21 @@ pub(crate) struct Topics {
 }
 
 impl Topics {
-    pub(crate) fn new(nodes: u64, may_rot: bool) -> Self {
+    /// With a large `scale` a snapshot has several chunks, and a segment has an index.
+    pub(crate) fn new(nodes: u64, may_rot: bool, scale: usize) -> Self {
         let members = Arc::new(Membership::of_voters((1..=nodes).map(NodeId)));
         let (mut directory, mut partitions) = (Directory::default(), Vec::new());
         for (id, settings) in [(1, TRIMMED), (2, COMPACTED)] {
-            let settings = settings.iter().map(|(name, it)| (name.to_string(), it.to_string()));
+            let scaled = |name: &str, value: &str| match value.parse::<usize>() {
+                Ok(bytes) if name.ends_with(".bytes") => (bytes * scale).to_string(),
+                _ => value.to_string(),
+            };
+            let settings = settings.iter().map(|(name, it)| (name.to_string(), scaled(name, it)));
             let (name, settings) = (format!("t{id}"), settings.collect());
             let topic = NewTopic { name, partitions: 1, replicas: 3, settings };
             directory = directory.create_topic(&topic, [id; 16], &members).expect("it is new");
             let group = directory.topic(&topic.name).expect("it is there").shards[0].group();
-            partitions.push(PartitionClients::new(group, id == 2));
+            partitions.push(PartitionClients::new(group, id == 2, scale));
         }
         let machines = (0..nodes).map(|_| Machine::default()).collect();
         let (open, tally) = Default::default();
@@ -199,7 +204,7 @@ impl Workload<Node> for Topics {
         let result = match (response, self.open.remove(&id)) {
             (Response::DueDirectory(next), _) => {
                 if let Some(next) = next.filter(|it| it.version == self.directory.version + 1) {
-                    self.directory = next;
+                    self.directory = *next;
                     self.tally.moves += 1;
                 }
                 Ok(())
