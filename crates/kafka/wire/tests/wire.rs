@@ -114,11 +114,12 @@ fn a_long_string_is_cut_between_characters() {
 }
 
 #[test]
-fn a_valid_batch_is_stored_as_sent_and_an_unset_maximum_timestamp_is_computed() {
+fn a_valid_batch_is_stored_as_sent_and_wrong_times_in_its_header_are_corrected() {
     for compression in Compression::ALL {
         let sent = three(compression);
         let unset = edited(sent.clone(), |batch| batch[35..43].fill(0xff));
-        for batch in [sent.clone(), unset] {
+        let stamped = edited(unset.clone(), |batch| batch[22] |= 8);
+        for batch in [sent.clone(), unset, stamped] {
             let valid = batch::validate(batch.into(), ANY).unwrap();
             assert_eq!((valid.header.max_timestamp, valid.header.last_sequence()), (70, 1));
             assert_eq!((batch::verify(&sent), &valid.bytes[..]), (Ok(valid.header), &sent[..]));
@@ -136,7 +137,6 @@ fn a_batch_that_lies_is_refused() {
     for (at, byte) in [(7, 1), (16, 1), (22, 5), (22, 32), (26, 3), (53, 0xff), (60, 2), (65, 2)] {
         assert_eq!(set(at, byte), Some(ErrorCode::INVALID_RECORD), "byte {at}");
     }
-    assert_eq!(set(22, 8), Some(ErrorCode::INVALID_TIMESTAMP));
     for count in [2, 4] {
         assert!(
             refusal(edited(good.clone(), |batch| (batch[26], batch[60]) = (count - 1, count)))

@@ -45,9 +45,6 @@ pub enum BatchError {
     /// The record with this index has no key: see [`Rules::keys_required`].
     #[error("record {0} has no key, which a compacted topic requires")]
     MissingKey(i32),
-    /// A producer has marked its batch as stamped by a broker.
-    #[error("a producer must not set the timestamp type to LogAppendTime")]
-    LogAppendTime,
     /// See [`Rules::batch_bytes_max`].
     #[error("the record batch is larger than max.message.bytes")]
     TooLarge,
@@ -62,7 +59,6 @@ impl BatchError {
         match self {
             Self::Corrupt(_) => ErrorCode::CORRUPT_MESSAGE,
             Self::Truncated | Self::Invalid(_) | Self::MissingKey(_) => ErrorCode::INVALID_RECORD,
-            Self::LogAppendTime => ErrorCode::INVALID_TIMESTAMP,
             Self::TooLarge | Self::InflatesTooFar => ErrorCode::MESSAGE_TOO_LARGE,
         }
     }

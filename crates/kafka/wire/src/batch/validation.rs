@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::header::DELETE_HORIZON;
+use super::header::{DELETE_HORIZON, LOG_APPEND_TIME};
 use super::{BatchError, BatchHeader, Records, verify};
 
 /// What a topic's configs demand of a batch.
@@ -19,7 +19,7 @@ pub struct Rules {
 pub struct Validated {
     /// The header of `bytes`.
     pub header: BatchHeader,
-    /// The batch as it was sent, except that a wrong maximum timestamp has been corrected.
+    /// The batch as it was sent, except that a wrong maximum timestamp or timestamp type has been corrected.
     pub bytes: Bytes,
 }
 
@@ -41,6 +41,11 @@ pub fn validate(mut bytes: Bytes, rules: Rules) -> Result<Validated, BatchError>
     }
     let mut header = verify(&bytes)?;
     check_header(&header)?;
+    // The topic decides whose time counts, so Kafka ignores a producer's flag.
+    if header.has_log_append_time() {
+        header.attributes &= !LOG_APPEND_TIME;
+        bytes = resealed(&mut header, &bytes);
+    }
     let mut max_timestamp = i64::MIN;
     for (record, index) in Records::of(&bytes)?.iter().zip(0..) {
         let record = record?;
@@ -55,11 +60,15 @@ pub fn validate(mut bytes: Bytes, rules: Rules) -> Result<Validated, BatchError>
     // Older Sarama leaves the maximum unset. Retention and searches by time rely on it.
     if header.max_timestamp != max_timestamp {
         header.max_timestamp = max_timestamp;
-        let mut corrected = bytes.to_vec();
-        header.seal(&mut corrected);
-        bytes = corrected.into();
+        bytes = resealed(&mut header, &bytes);
     }
     Ok(Validated { header, bytes })
+}
+
+fn resealed(header: &mut BatchHeader, batch: &[u8]) -> Bytes {
+    let mut corrected = batch.to_vec();
+    header.seal(&mut corrected);
+    corrected.into()
 }
 
 fn check_header(header: &BatchHeader) -> Result<(), BatchError> {
@@ -73,8 +82,6 @@ fn check_header(header: &BatchHeader) -> Result<(), BatchError> {
         "it has a flag that only a broker may set"
     } else if header.producer_id >= 0 && header.base_sequence < 0 {
         "it has a producer id but no sequence number"
-    } else if header.has_log_append_time() {
-        return Err(BatchError::LogAppendTime);
     } else {
         return Ok(());
     };
