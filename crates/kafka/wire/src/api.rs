@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 
-use crate::codec::{Field, Reader, Writer};
+use crate::codec::{Field, REQUEST_ELEMENTS_MAX, Reader, Writer};
 use crate::{DecodeError, Message, Request, Response, messages};
 
 macro_rules! apis {
@@ -103,8 +103,9 @@ macro_rules! apis {
         }
 
         $(
-            message!($name, $request);
-            message!($name, $response);
+            message!($name, $request, REQUEST_ELEMENTS_MAX);
+            // The metadata of a large cluster has more elements than any request.
+            message!($name, $response, usize::MAX);
 
             impl Request for messages::$request {
                 type Response = messages::$response;
@@ -116,12 +117,12 @@ macro_rules! apis {
 }
 
 macro_rules! message {
-    ($name:ident, $message:ident) => {
+    ($name:ident, $message:ident, $elements_max:expr) => {
         impl Message for messages::$message {
             const KEY: ApiKey = ApiKey::$name;
 
             fn decode(body: Bytes, version: i16) -> Result<Self, DecodeError> {
-                Self::read(&mut Self::KEY.reader(body, version)?)
+                Self::read(&mut Self::KEY.reader(body, version, $elements_max)?)
             }
 
             fn encode(&self, version: i16, output: &mut Vec<u8>) {
@@ -181,10 +182,10 @@ impl ApiKey {
         self.flexible_from().is_some_and(|first| version >= first)
     }
 
-    fn reader(self, body: Bytes, version: i16) -> Result<Reader, DecodeError> {
+    fn reader(self, body: Bytes, version: i16, elements_max: usize) -> Result<Reader, DecodeError> {
         if !self.versions().contains(&version) {
             return Err(DecodeError::UnsupportedVersion(version));
         }
-        Ok(Reader::new(body, version, self.is_flexible(version)))
+        Ok(Reader::new(body, version, self.is_flexible(version), elements_max))
     }
 }

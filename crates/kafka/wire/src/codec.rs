@@ -8,6 +8,8 @@ use crate::ErrorCode;
 pub const DECODED_BYTES_PER_BYTE: usize = 8;
 /// The memory that a decoded message may take however short it is.
 pub const DECODED_BYTES_BASE: usize = 1 << 20;
+/// The most array elements and tagged fields in one request or header. It bounds the time that decoding takes.
+pub const REQUEST_ELEMENTS_MAX: usize = 1 << 18;
 /// The longest string, in all versions.
 pub const STRING_BYTES_MAX: usize = i16::MAX as usize;
 
@@ -32,8 +34,8 @@ pub enum DecodeError {
     /// A field has a value that its type does not allow.
     #[error("the message has {0}")]
     Invalid(&'static str),
-    /// See [`DECODED_BYTES_PER_BYTE`].
-    #[error("the message has too many elements for its size")]
+    /// See [`DECODED_BYTES_PER_BYTE`] and [`REQUEST_ELEMENTS_MAX`].
+    #[error("the message has too many elements")]
     TooManyElements,
 }
 
@@ -58,6 +60,7 @@ pub(crate) struct Reader {
     pub(crate) flexible: bool,
     input: Bytes,
     memory_left: usize,
+    elements_left: usize,
 }
 
 pub(crate) struct Writer<'a> {
@@ -67,15 +70,17 @@ pub(crate) struct Writer<'a> {
 }
 
 impl Reader {
-    pub(crate) fn new(input: Bytes, version: i16, flexible: bool) -> Self {
+    pub(crate) fn new(input: Bytes, version: i16, flexible: bool, elements_max: usize) -> Self {
         let memory_left =
             input.len().saturating_mul(DECODED_BYTES_PER_BYTE).saturating_add(DECODED_BYTES_BASE);
-        Self { version, flexible, input, memory_left }
+        Self { version, flexible, input, memory_left, elements_left: elements_max }
     }
 
     /// The number of tagged fields at the end of a struct.
     pub(crate) fn tag_count(&mut self) -> Result<u32, DecodeError> {
-        if self.flexible { self.varint() } else { Ok(0) }
+        let count = if self.flexible { self.varint()? } else { 0 };
+        self.charge(count as usize, 0)?;
+        Ok(count)
     }
 
     /// The next tag and its bytes.
@@ -131,7 +136,9 @@ impl Reader {
         }
     }
 
-    fn charge(&mut self, bytes: usize) -> Result<(), DecodeError> {
+    fn charge(&mut self, elements: usize, bytes: usize) -> Result<(), DecodeError> {
+        self.elements_left =
+            self.elements_left.checked_sub(elements).ok_or(DecodeError::TooManyElements)?;
         self.memory_left =
             self.memory_left.checked_sub(bytes).ok_or(DecodeError::TooManyElements)?;
         Ok(())
@@ -251,7 +258,7 @@ impl Sequence for String {
         if length > STRING_BYTES_MAX {
             return Err(DecodeError::Invalid("a string of more than 32,767 bytes"));
         }
-        reader.charge(length)?;
+        reader.charge(0, length)?;
         let text = Self::from_utf8(reader.input[..length].to_vec());
         reader.input.advance(length);
         text.map_err(|_| DecodeError::Invalid("a string that is not UTF-8"))
@@ -280,7 +287,7 @@ impl Sequence for Bytes {
 
 impl<T: Field> Sequence for Vec<T> {
     fn read_content(reader: &mut Reader, length: usize) -> Result<Self, DecodeError> {
-        reader.charge(length.saturating_mul(size_of::<T>()))?;
+        reader.charge(length, length.saturating_mul(size_of::<T>()))?;
         let mut elements = Self::with_capacity(length);
         for _ in 0..length {
             elements.push(T::read(reader)?);

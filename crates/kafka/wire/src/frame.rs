@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::codec::{Field, Reader, Writer};
+use crate::codec::{Field, REQUEST_ELEMENTS_MAX, Reader, Writer};
 use crate::{ApiKey, DecodeError};
 
 /// What precedes every request.
@@ -77,7 +77,12 @@ pub trait Response: Message {
     /// # Errors
     /// As [`Message::decode`].
     fn from_frame(frame: Bytes, version: i16) -> Result<(i32, Self), DecodeError> {
-        let mut reader = Reader::new(frame, version, response_header_has_tags(Self::KEY, version));
+        let mut reader = Reader::new(
+            frame,
+            version,
+            response_header_has_tags(Self::KEY, version),
+            REQUEST_ELEMENTS_MAX,
+        );
         let correlation_id = i32::read(&mut reader)?;
         Ok((correlation_id, Self::decode(reader.after_tags()?, version)?))
     }
@@ -91,7 +96,7 @@ impl RequestHeader {
     /// # Errors
     /// If the header is malformed.
     pub fn decode(frame: Bytes) -> Result<(Self, Bytes), DecodeError> {
-        let mut reader = Reader::new(frame, 0, false);
+        let mut reader = Reader::new(frame, 0, false, REQUEST_ELEMENTS_MAX);
         let header = Self {
             api_key: Field::read(&mut reader)?,
             api_version: Field::read(&mut reader)?,

@@ -12,6 +12,7 @@
 //! | input | limit |
 //! |---|---|
 //! | a decoded message | [`DECODED_BYTES_PER_BYTE`] times its size, plus [`DECODED_BYTES_BASE`] |
+//! | the elements of a request | [`REQUEST_ELEMENTS_MAX`] |
 //! | the records of a compressed batch | [`batch::INFLATED_BYTES_MAX`] |
 //!
 //! ```
@@ -38,6 +39,9 @@ mod frame;
 pub mod messages;
 
 pub use api::{AnyRequest, AnyResponse, ApiKey};
-pub use codec::{DECODED_BYTES_BASE, DECODED_BYTES_PER_BYTE, DecodeError, STRING_BYTES_MAX, Uuid};
+pub use codec::{
+    DECODED_BYTES_BASE, DECODED_BYTES_PER_BYTE, DecodeError, REQUEST_ELEMENTS_MAX,
+    STRING_BYTES_MAX, Uuid,
+};
 pub use error_code::ErrorCode;
 pub use frame::{Message, Request, RequestHeader, Response};

@@ -6,7 +6,8 @@ use quorate_kafka_wire::batch::{
 };
 use quorate_kafka_wire::messages::*;
 use quorate_kafka_wire::{
-    DecodeError, ErrorCode, Message, Request, RequestHeader, Response, STRING_BYTES_MAX,
+    DecodeError, ErrorCode, Message, REQUEST_ELEMENTS_MAX, Request, RequestHeader, Response,
+    STRING_BYTES_MAX,
 };
 
 const ANY: Rules = Rules { batch_bytes_max: usize::MAX, keys_required: false };
@@ -104,6 +105,13 @@ fn counts_and_memory_are_bounded_by_the_frame() {
         |name: &str| encoded(&DeleteGroupsRequest { groups_names: vec![name.into(); 100_000] }, 2);
     assert_eq!(decoded::<DeleteGroupsRequest>(&names(""), 2), Err(DecodeError::TooManyElements));
     assert!(decoded::<DeleteGroupsRequest>(&names("abc"), 2).is_ok());
+    let many = DeleteGroupsRequest { groups_names: vec!["abc".into(); REQUEST_ELEMENTS_MAX + 1] };
+    assert_eq!(
+        decoded::<DeleteGroupsRequest>(&encoded(&many, 2), 2),
+        Err(DecodeError::TooManyElements)
+    );
+    let empty_tags = [&b"\x01\x80\x80\x20"[..], &[0; 1 << 20]].concat();
+    assert_eq!(decoded::<DeleteGroupsRequest>(&empty_tags, 2), Err(DecodeError::TooManyElements));
 }
 
 #[test]
@@ -185,6 +193,28 @@ fn snappy_may_come_in_the_framing_of_java() {
         offsets_and_times(&with_payload(Compression::Snappy, &framed)),
         [(0, 50), (1, 70), (2, 60)]
     );
+}
+
+#[test]
+fn a_stream_whose_header_lies_is_refused() {
+    let records = &three(Compression::None)[HEADER_BYTES..];
+    let raw_block = &((records.len() as u32) << 3 | 1).to_le_bytes()[..3];
+    for size in [0, records.len() - 1, records.len()] {
+        let zstd =
+            [b"\x28\xb5\x2f\xfd\x80\x58", &(size as u32).to_le_bytes()[..], raw_block, records]
+                .concat();
+        assert_eq!(
+            refusal(with_payload(Compression::Zstd, &zstd)).is_none(),
+            size == records.len()
+        );
+    }
+    let block = &three(Compression::Snappy)[HEADER_BYTES..];
+    for version in [0, 1] {
+        let versions = [0, 0, 0, version, 0, 0, 0, 1];
+        let snappy =
+            [b"\x82SNAPPY\0", &versions[..], &(block.len() as u32).to_be_bytes(), block].concat();
+        assert_eq!(refusal(with_payload(Compression::Snappy, &snappy)).is_none(), version == 1);
+    }
 }
 
 #[test]

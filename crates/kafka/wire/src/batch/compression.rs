@@ -106,6 +106,8 @@ fn lz4(input: &[u8]) -> Result<Vec<u8>, BatchError> {
 }
 
 fn zstd(mut input: &[u8]) -> Result<Vec<u8>, BatchError> {
+    // The library reports an absent content size as 0, so the frame's descriptor must tell the two apart.
+    let declares_size = input.get(4).is_some_and(|descriptor| descriptor & 0xe0 != 0);
     // A new decoder grows its buffer with the output, whatever window the frame declares.
     let mut decoder = ruzstd::decoding::FrameDecoder::new();
     decoder.init(&mut input).map_err(|_| UNREADABLE)?;
@@ -117,7 +119,7 @@ fn zstd(mut input: &[u8]) -> Result<Vec<u8>, BatchError> {
     let output = decoder.collect().unwrap_or_default();
     let checksum = decoder.get_checksum_from_data();
     let checksum_fits = checksum.is_none() || checksum == decoder.get_calculated_checksum();
-    let size_fits = [0, output.len() as u64].contains(&decoder.content_size());
+    let size_fits = !declares_size || decoder.content_size() == output.len() as u64;
     if input.is_empty() && checksum_fits && size_fits { Ok(output) } else { Err(UNREADABLE) }
 }
 
@@ -126,8 +128,8 @@ fn snappy(input: &[u8]) -> Result<Vec<u8>, BatchError> {
     let Some(framed) = input.strip_prefix(b"\x82SNAPPY\0") else {
         return snappy_block(input, &mut output).map(|()| output);
     };
-    // Two version numbers precede the blocks.
-    let mut blocks = framed.get(8..).ok_or(UNREADABLE)?;
+    // Two version numbers precede the blocks. Consumers know no others.
+    let mut blocks = framed.strip_prefix(b"\0\0\0\x01\0\0\0\x01").ok_or(UNREADABLE)?;
     while !blocks.is_empty() {
         let (length, rest) = blocks.split_first_chunk().ok_or(UNREADABLE)?;
         let (block, rest) =
