@@ -14,6 +14,7 @@ pub mod mutate;
 mod cluster;
 mod disk;
 mod face;
+mod kafka;
 mod peer;
 mod people;
 mod redis;
@@ -60,6 +61,8 @@ pub const TARGETS: &[Target] = &[
     Target { name: "redis_command", seeds: redis::commands, run: redis::command, rounds: 20_000 },
     Target { name: "redis_reply", seeds: redis::replies, run: redis::reply, rounds: 20_000 },
     Target { name: "redis_snapshot", seeds: redis::snapshots, run: redis::snapshot, rounds: 5_000 },
+    Target { name: "kafka_frame", seeds: kafka::frames, run: kafka::frame, rounds: 20_000 },
+    Target { name: "kafka_batch", seeds: kafka::batches, run: kafka::batch, rounds: 5_000 },
 ];
 
 /// The target of this name.
