@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import socket
+import struct
 import urllib.error
 import urllib.request
 from collections.abc import Callable, Mapping, Sequence
@@ -9,7 +11,7 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 
 from local_cluster import free_base_port
-from nodes import PORTS_PER_NODE, WITHIN_S, Node, ask, wait_until
+from nodes import KAFKA_PORT_OFFSET, PORTS_PER_NODE, WITHIN_S, Node, ask, wait_until
 from servers import running, valkey
 from wire import Connection
 
@@ -43,6 +45,12 @@ class Cluster:
         if "--redis" in arguments:
             self.until("all shards answer", lambda: all(isinstance(ask(node, "DBSIZE"), int) for node in self.nodes))
         return self.nodes
+
+    def start_kafka(self, count: int = 1, arguments: Sequence[str] = ()) -> list[Node]:
+        """Bootstraps `count` nodes with the Kafka API, and waits until each of them names all as brokers."""
+        nodes = self.start(count, ("--kafka", "--kafka-port-offset", str(KAFKA_PORT_OFFSET), *arguments))
+        self.until("all brokers are known", lambda: all(broker_count(node) == count for node in nodes))
+        return nodes
 
     def add_data_node(self, environment: Mapping[str, str] | None = None) -> Node:
         """Adds a data node with the arguments of the first node, and starts it. All earlier nodes must still be members."""
@@ -83,6 +91,19 @@ class Cluster:
         self.cleanup.close()
         for log in sorted(self.directory.glob("*.log")):
             print(f"--- {log}\n{log.read_text(errors='replace')[-LOG_TAIL_CHARACTERS:]}")
+
+
+def broker_count(node: Node) -> int:
+    """How many brokers a node's answer to Kafka's Metadata names; 0 if it does not answer."""
+    # Length, API 3, version 1, correlation id, no client id, no topics. The answer has a length, that id, and the count.
+    request = struct.pack(">ihhihi", 14, 3, 1, 0, -1, 0)
+    try:
+        with socket.create_connection(("127.0.0.1", node.kafka_port), WITHIN_S) as connection:
+            connection.sendall(request)
+            with connection.makefile("rb") as answer:
+                return int.from_bytes(answer.read(12)[8:])
+    except OSError:
+        return 0
 
 
 def http(node: Node, path: str, body: bytes | None = None) -> tuple[int, str]:

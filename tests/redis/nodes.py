@@ -16,12 +16,13 @@ from servers import ServerError
 from wire import Connection, Error, Reply, encode
 
 PORTS_PER_NODE = 10
+KAFKA_PORT_OFFSET = 6
 # Long enough for a machine that is busy with other work. No test waits that long unless it fails.
 WITHIN_S = 180
 
 
 class Node:
-    """One member. Its ports are, from `port` on: for clients of etcd, for peers, and two for clients of Redis."""
+    """One member. Its ports are, from `port` on: for clients of etcd, for peers, four for Redis, and one for Kafka."""
 
     def __init__(
         self,
@@ -35,6 +36,7 @@ class Node:
     ) -> None:
         self.program, self.name, self.port = program, f"n{number + 1}", ports[number]
         self.redis_port = self.port + 2
+        self.kafka_port = self.port + KAFKA_PORT_OFFSET
         self.log = directory / f"{self.name}.log"
         self.arguments = list(arguments)
         self.environment = dict(environment or {})

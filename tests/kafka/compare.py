@@ -1,0 +1,140 @@
+"""Sends the same requests to Apache Kafka and to Quorate, in every version that Quorate serves, and compares the replies.
+
+    python3 tests/kafka/compare.py target/release/quorate [--only PATTERN] [--kafka-replies FILE]
+
+The requests are in `oracle_cases.py`. A difference fails the run unless `KNOWN` gives its reason.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import re
+import sys
+import tempfile
+from collections import defaultdict
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+sys.path += [str(Path(__file__).resolve().parents[2] / folder) for folder in ("tools", "tests/harness", "tests/redis")]
+
+from clusters import Cluster
+from kafka_connection import Connection
+from kafka_programs import apache_kafka
+from kafka_protocol import NO_ID, TIME, batches, specification
+from local_cluster import stop_when_terminated
+from oracle_cases import CASES, Case
+
+# Patterns for "CASE/LABEL/PATH: Kafka VALUE, Quorate VALUE", each with its reason.
+KNOWN = {
+    r"^(produce|idempotence).*/LogStartOffset: Kafka 0, Quorate -1": "A refused batch gets no offsets at all.",
+    r"^idempotence/.*/LogAppendTimeMs: Kafka \d+, Quorate -1": "Kafka gives a duplicate its own time as the broker's.",
+    r"^fetch/unknown.*/AbortedTransactions: Kafka \[\], Quorate None": "Both mean that there are none.",
+    r"^log_dirs/.*/(Total|Usable)Bytes: .* Quorate -1": "The size of the disk is reported as unknown.",
+    r"^create_topics/only validated/Topics/0/TopicId": "A topic that is not created gets no id.",
+}
+
+# Each broker chooses these numbers. Only whether there is one is compared.
+OWN_NUMBERS = {"NodeId", "LeaderId", "ControllerId", "Port", "LeaderEpoch", "ProducerId"}
+OWN_NUMBERS |= {"TotalBytes", "UsableBytes", "PartitionSize"}
+OWN_TEXTS = {"ClusterId", "LogDir"}
+PROSE = {"ErrorMessage", "BatchIndexErrorMessage"}
+# Old message formats are advertised for the sake of older librdkafka, and refused.
+FIRST_VERSIONS = {"Produce": 3}
+
+
+def normal(value: Any, members: dict[str, str], field: str = "") -> Any:
+    """The reply as JSON, without what may differ between two correct brokers. Members are numbered as they appear."""
+    if isinstance(value, dict):
+        return {name: normal(each, members, name) for name, each in value.items() if name not in PROSE}
+    if field in ("ReplicaNodes", "IsrNodes"):
+        return len(value)
+    if isinstance(value, list | tuple):
+        elements = [normal(each, members) for each in value]
+        return sorted(elements, key=json.dumps) if field else elements
+    if field == "Records":
+        return value if value is None else [f"{offset}: {covered.hex()}" for offset, covered in batches(value)]
+    if field in OWN_NUMBERS and value >= 0 or field in OWN_TEXTS and value or field == "TopicId" and value != NO_ID:
+        return "some"
+    if field in ("MemberId", "Leader") and value:
+        return members.setdefault(value, f"member {len(members)}")
+    return value.hex() if isinstance(value, bytes) else value
+
+
+def replies(port: int, case: Case, version: int) -> dict[str, Any]:
+    found: dict[str, Any] = {}
+    members: dict[str, str] = {}
+    name = f"{case.__name__}-v{version}".replace("_", "-")
+    with closing(Connection(port)) as broker:
+        try:
+            for label, reply in case(broker, version, name):
+                label = label.replace(name, "NAME")
+                found[f"{label}, again" if label in found else label] = normal(reply, members)
+        except (AssertionError, LookupError, OSError) as error:
+            found["FAILED"] = f"on port {port} after {list(found)[-1:]}: {error!r}"
+    return json.loads(json.dumps(found).replace(name, "NAME"))
+
+
+def differences(theirs: Any, ours: Any, path: str) -> Iterator[str]:
+    if isinstance(theirs, dict) and isinstance(ours, dict):
+        for name in theirs | ours:
+            yield from differences(theirs.get(name, "absent"), ours.get(name, "absent"), f"{path}/{name}")
+    elif isinstance(theirs, list) and isinstance(ours, list) and len(theirs) == len(ours):
+        for index, pair in enumerate(zip(theirs, ours)):
+            yield from differences(pair[0], pair[1], f"{path}/{index}")
+    elif theirs != ours:
+        yield f"{path}: Kafka {theirs!r:.200}, Quorate {ours!r:.200}"
+
+
+def served_cases(port: int, pattern: str) -> dict[str, tuple[Case, int]]:
+    with closing(Connection(port)) as broker:
+        served = {api["ApiKey"]: api for api in broker.ask("ApiVersions", 0)["ApiKeys"]}
+    cases = {}
+    for api, case in CASES:
+        if not re.search(pattern, case.__name__):
+            continue
+        versions = served[specification(f"{api}Request")["apiKey"]]
+        for version in range(FIRST_VERSIONS.get(api, versions["MinVersion"]), versions["MaxVersion"] + 1):
+            cases[f"{case.__name__} {version}"] = case, version
+    return cases
+
+
+def kafka_replies(cases: dict[str, tuple[Case, int]], directory: Path, file: Path) -> dict[str, Any]:
+    known = json.loads(file.read_text()) if file.exists() else {}
+    if known.get("time") != TIME:
+        known = {"time": TIME}
+    if missing := [title for title in cases if title not in known]:
+        with apache_kafka(directory) as port:
+            known |= {title: replies(port, *cases[title]) for title in missing}
+        file.write_text(json.dumps(known, indent=1))
+    return known
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("binary")
+    parser.add_argument("--only", default="", help="a pattern for the names of the cases")
+    parser.add_argument("--kafka-replies", type=Path, help="keeps Kafka's replies, so that the next run need not start it")
+    options = parser.parse_args()
+    stop_when_terminated()
+    found, count = defaultdict(list), 0
+    with tempfile.TemporaryDirectory() as folder, closing(Cluster(options.binary, Path(folder))) as cluster:
+        port = cluster.start_kafka()[0].kafka_port
+        cases = served_cases(port, options.only)
+        expected = kafka_replies(cases, Path(folder), options.kafka_replies or Path(folder, "replies.json"))
+        for title, (case, version) in cases.items():
+            ours = replies(port, case, version)
+            count += len(ours)
+            for difference in differences(expected[title], ours, case.__name__):
+                found[difference].append(version)
+    unknown = [line for line in found if "/FAILED" in line or not any(re.search(pattern, line) for pattern in KNOWN)]
+    for line in unknown:
+        print(f"{line} (versions {found[line]})")
+    print(f"{len(cases)} cases, {count} replies, {len(found) - len(unknown)} known differences, {len(unknown)} others")
+    return 1 if unknown or not cases else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,109 @@
+"""Installs the stock clients and Apache Kafka in the cache, and runs that Kafka on 127.0.0.1."""
+
+from __future__ import annotations
+
+import shutil
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import cache
+from pathlib import Path
+
+from local_cluster import CACHE, free_base_port, node_modules_with, python_with
+from servers import install_from_debian
+
+HERE = Path(__file__).resolve().parent
+READY_WITHIN_S = 180
+# These programs run briefly and beside others, so the optimising compiler would only take processor time.
+JAVA_OPTIONS = ("-Xmx384m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn")
+
+
+@cache
+def python_clients() -> Path:
+    """An interpreter with confluent-kafka and kafka-python."""
+    return python_with("kafka-clients", "confluent-kafka==2.16.0", "kafka-python==3.0.13")
+
+
+def kcat() -> str:
+    if not shutil.which("kcat"):
+        install_from_debian("kcat")
+    return required("kcat")
+
+
+def kafkajs() -> Path:
+    """A `node_modules` folder with KafkaJS."""
+    return node_modules_with("kafkajs", "kafkajs@2.2.4")
+
+
+@cache
+def go_clients() -> Path:
+    """The folder of the programs `franz` and `sarama`."""
+    home = CACHE / "kafka-go"
+    subprocess.run([required("go"), "build", "-o", f"{home}/", "./..."], cwd=HERE / "go-clients", check=True)
+    return home
+
+
+@cache
+def jars() -> Path:
+    """The folder of the jars of Apache Kafka: its broker, client and tools."""
+    home, project = CACHE / "apache-kafka", (HERE / "apache" / "pom.xml").read_text()
+    installed = home / "installed"
+    if not installed.exists() or installed.read_text() != project:
+        shutil.rmtree(home, ignore_errors=True)
+        home.mkdir(parents=True)
+        (home / "pom.xml").write_text(project)
+        command = [required("mvn"), "-q", "-B", "dependency:copy-dependencies", "-DoutputDirectory=libs"]
+        subprocess.run(command, cwd=home, stdin=subprocess.DEVNULL, check=True)
+        installed.write_text(project)
+    return home / "libs"
+
+
+def java(main_class: str, *arguments: str) -> list[str]:
+    """The command that runs a class of Apache Kafka."""
+    return [required("java"), *JAVA_OPTIONS, "-cp", f"{jars()}/*", main_class, *arguments]
+
+
+@contextmanager
+def apache_kafka(directory: Path) -> Iterator[int]:
+    """Runs one broker, and gives its port."""
+    port = free_base_port(1)
+    settings = {
+        "process.roles": "broker,controller",
+        "node.id": 1,
+        "listeners": f"PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{port + 1}",
+        "controller.listener.names": "CONTROLLER",
+        "controller.quorum.voters": f"1@127.0.0.1:{port + 1}",
+        "log.dirs": directory / "kafka-data",
+        "log.cleaner.dedupe.buffer.size": 2 << 20,
+        "offsets.topic.num.partitions": 1,
+        "offsets.topic.replication.factor": 1,
+        "group.initial.rebalance.delay.ms": 0,
+    }
+    properties, log = directory / "kafka.properties", directory / "kafka.log"
+    properties.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
+    with log.open("wb") as output:
+        storage = java("kafka.tools.StorageTool", "format", "-t", "quorate-peer-000000001", "-c", str(properties))
+        subprocess.run(storage, stdout=output, stderr=output, check=True)
+        broker = subprocess.Popen(java("kafka.Kafka", str(properties)), stdout=output, stderr=output)
+    try:
+        deadline = time.monotonic() + READY_WITHIN_S
+        while not is_listening(port):
+            if broker.poll() is not None or time.monotonic() > deadline:
+                sys.exit(f"Kafka did not start:\n{log.read_text()[-2000:]}")
+            time.sleep(0.2)
+        yield port
+    finally:
+        broker.kill()
+        broker.wait()
+
+
+def is_listening(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+def required(program: str) -> str:
+    return shutil.which(program) or sys.exit(f"{program} is missing; see CONTRIBUTING.md")
