@@ -136,8 +136,8 @@ impl<E: Engine> Store<E> {
         self.groups.get(id).is_some_and(is_unused)
     }
 
-    /// In an empty group, the retention counts from the commit or from the last member's leaving, whichever is later. In a stable
-    /// group of consumers it counts from the commit, for the topics that no member reads. Other groups keep their offsets.
+    /// In an empty group, the retention counts from the commit or from the last member's leaving, whichever is later. In a
+    /// stable group of consumers it counts from the commit, for the topics that no member reads. Other groups keep theirs.
     fn expired(&self, id: &str, now_ms: u64, retention_ms: u64) -> Result<Changes, EngineError> {
         let (group, mut expired) = (self.group(id), Changes::new());
         let used_at_ms = match group.phase() {

@@ -11,7 +11,7 @@ use quorate_kafka_wire::messages::{
     ListGroupsResponse, ListedGroup,
 };
 
-use super::{RESPONSE_BYTES_MAX, ask, failed, outcome, send, stand_in};
+use super::{ask, check_room, failed, outcome, send, stand_in};
 use crate::context::Context;
 
 /// The type of all groups: they use JoinGroup and SyncGroup.
@@ -25,9 +25,9 @@ pub(crate) async fn describe_groups(
 ) -> DescribeGroupsResponse {
     let (mut groups, mut bytes) = (Vec::new(), 0);
     for group_id in request.groups {
-        let answer = match bytes < RESPONSE_BYTES_MAX {
-            true => ask(cx, &group_id, Command::Describe(())).await,
-            false => Err(ErrorCode::MESSAGE_TOO_LARGE),
+        let answer = match check_room(cx, bytes) {
+            Ok(()) => ask(cx, &group_id, Command::Describe(())).await,
+            Err(code) => Err(code),
         };
         let mut group = match answer {
             Ok(Reply::Description(description)) => described(description),

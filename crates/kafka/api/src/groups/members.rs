@@ -21,6 +21,8 @@ use crate::context::Context;
 
 /// How much of a client's name is kept, and begins its member id.
 const CLIENT_ID_BYTES_MAX: usize = NAME_BYTES_MAX / 4;
+/// How often a join of an older client is repeated. That has no further effect if it has happened.
+const JOIN_RETRIES: u32 = 3;
 
 pub(crate) async fn join_group(cx: &Context, request: JoinGroupRequest) -> JoinGroupResponse {
     let (group, given_id) = (request.group_id.clone(), request.member_id.clone());
@@ -62,9 +64,16 @@ pub(crate) async fn join_group(cx: &Context, request: JoinGroupRequest) -> JoinG
 
 async fn join_and_wait(cx: &Context, group: &str, mut join: Join) -> Result<Reply, ErrorCode> {
     let mut command = Command::Join(Box::new(join.clone()));
+    // An older client learns its id only at the end. After an error it would take another, and leave this member behind.
+    let is_unnamed = join.is_new && !join.confirms_id && join.who.instance.is_none();
+    let mut retries = if is_unnamed { JOIN_RETRIES } else { 0 };
     join.is_new = false;
     loop {
-        command = match ask(cx, group, command).await {
+        command = match ask(cx, group, command.clone()).await {
+            Err(ErrorCode::COORDINATOR_NOT_AVAILABLE) if retries > 0 => {
+                retries -= 1;
+                command
+            }
             Ok(Reply::Pending(())) => Command::AwaitJoin(join.who.clone()),
             // The next rebalance began before this member had learned of the last one's end.
             Err(ErrorCode::REBALANCE_IN_PROGRESS) => Command::Join(Box::new(join.clone())),

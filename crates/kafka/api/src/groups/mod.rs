@@ -1,7 +1,7 @@
 //! Consumer groups. `quorate-kafka-groups` has their rules; these handlers only translate.
 //!
-//! Any broker takes any group's requests, and the node forwards them. So no answer is NOT_COORDINATOR, and a client keeps its
-//! connection when a shard gets another leader.
+//! Any broker takes any group's requests, and the node forwards them. So a client keeps its connection when a shard gets
+//! another leader.
 
 mod admin;
 mod members;
@@ -91,10 +91,18 @@ async fn send(cx: &Context, request: Request) -> Result<Reply, ErrorCode> {
     match cx.node().ask_coordinator(request).await {
         Ok(Reply::Refused(refusal)) => Err(code_of(refusal)),
         Ok(reply) => Ok(reply),
-        Err(Failure::Overloaded) => Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
         Err(Failure::Unknown | Failure::ReplyLost) if deletes => Err(ErrorCode::REQUEST_TIMED_OUT),
         // As in Kafka, this is also the answer to a member whose request may have happened. It may be repeated.
         Err(_) => Err(ErrorCode::COORDINATOR_NOT_AVAILABLE),
+    }
+}
+
+/// Fails unless a response that has so many bytes may take another group.
+fn check_room(cx: &Context, bytes: usize) -> Result<(), ErrorCode> {
+    match bytes < RESPONSE_BYTES_MAX {
+        true if cx.reserve(bytes, 0) => Ok(()),
+        true => Err(ErrorCode::COORDINATOR_NOT_AVAILABLE),
+        false => Err(ErrorCode::MESSAGE_TOO_LARGE),
     }
 }
 

@@ -22,7 +22,7 @@ use quorate_kafka_wire::messages::{
     OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
 
-use super::{RESPONSE_BYTES_MAX, ask, code_of, failed, outcome};
+use super::{ask, check_room, code_of, failed, outcome};
 use crate::apis::items;
 use crate::context::Context;
 
@@ -96,11 +96,11 @@ pub(crate) fn fetched_items(request: &OffsetFetchRequest) -> usize {
 }
 
 pub(crate) async fn offset_fetch(cx: &Context, request: OffsetFetchRequest) -> OffsetFetchResponse {
-    let mut room = RESPONSE_BYTES_MAX;
+    let mut bytes = 0;
     if cx.version >= 8 {
         let mut groups = Vec::new();
         for group in request.groups {
-            groups.push(fetch_group(cx, group.group_id, group.topics, &mut room).await);
+            groups.push(fetch_group(cx, group.group_id, group.topics, &mut bytes).await);
         }
         return OffsetFetchResponse { groups, ..Default::default() };
     }
@@ -113,7 +113,7 @@ pub(crate) async fn offset_fetch(cx: &Context, request: OffsetFetchRequest) -> O
             })
             .collect()
     });
-    let group = fetch_group(cx, request.group_id, wanted, &mut room).await;
+    let group = fetch_group(cx, request.group_id, wanted, &mut bytes).await;
     let partition = |it: OffsetFetchResponsePartitions| OffsetFetchResponsePartition {
         partition_index: it.partition_index,
         committed_offset: it.committed_offset,
@@ -132,20 +132,18 @@ pub(crate) async fn offset_fetch(cx: &Context, request: OffsetFetchRequest) -> O
     }
 }
 
-/// `room` is what the response may still take, in bytes.
+/// `bytes` counts what the request has read, and what its response holds.
 async fn fetch_group(
     cx: &Context,
     group_id: String,
     wanted: Option<Vec<OffsetFetchRequestTopics>>,
-    room: &mut usize,
+    bytes: &mut usize,
 ) -> OffsetFetchResponseGroup {
-    let names = wanted.iter().flatten().map(|it| &it.name).filter(|it| it.len() <= NAME_BYTES_MAX);
-    let names = names.cloned().collect();
-    let read = if *room == 0 {
-        Err(ErrorCode::MESSAGE_TOO_LARGE)
-    } else {
-        read(cx, &group_id, names).await
-    };
+    let read = read(cx, &group_id, wanted.as_deref(), bytes).await.map_err(|code| match code {
+        // Older clients know only this code as a reason to find the coordinator again.
+        ErrorCode::COORDINATOR_NOT_AVAILABLE => ErrorCode::NOT_COORDINATOR,
+        code => code,
+    });
     let (committed, error_code) = match read {
         Ok(committed) => (committed, ErrorCode::NONE),
         // Version 1 has errors only for partitions.
@@ -172,7 +170,7 @@ async fn fetch_group(
         let partitions = partition_indexes.into_iter().filter_map(|partition_index| {
             let offset = committed.get(&name).and_then(|it| it.get(&partition_index));
             let metadata = offset.map_or("", |it| &it.metadata);
-            *room = room.saturating_sub(OFFSET_BYTES + metadata.len());
+            *bytes += OFFSET_BYTES;
             offset.is_none_or(|it| answered.insert(&it.partition)).then(|| {
                 OffsetFetchResponsePartitions {
                     partition_index,
@@ -189,7 +187,18 @@ async fn fetch_group(
     OffsetFetchResponseGroup { group_id, topics, error_code }
 }
 
-async fn read(cx: &Context, group: &str, topics: Vec<String>) -> Result<Committed, ErrorCode> {
+async fn read(
+    cx: &Context,
+    group: &str,
+    wanted: Option<&[OffsetFetchRequestTopics]>,
+    bytes: &mut usize,
+) -> Result<Committed, ErrorCode> {
+    check_room(cx, *bytes)?;
+    let names = wanted.into_iter().flatten().map(|it| &it.name);
+    let topics: Vec<_> = names.filter(|it| it.len() <= NAME_BYTES_MAX).cloned().collect();
+    if wanted.is_some() && topics.is_empty() {
+        return Ok(Committed::new());
+    }
     let Reply::Offsets(stored) = ask(cx, group, Command::Fetch(Fetch { topics })).await? else {
         return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
     };
@@ -197,6 +206,7 @@ async fn read(cx: &Context, group: &str, topics: Vec<String>) -> Result<Committe
     let (catalog, mut committed) = (newest_catalog(cx).await?, Committed::new());
     for offset in stored.offsets {
         let Partition { topic, index } = offset.partition.clone();
+        *bytes += OFFSET_BYTES + topic.len() + offset.metadata.len();
         if id_of(&catalog, &topic, index).is_ok_and(|id| offset.topic_id == id[..]) {
             committed.entry(topic).or_default().insert(index, offset);
         }
