@@ -128,7 +128,7 @@ impl<E: Engine> Node<E> {
     }
 
     /// The engines and the partitions of a node that has stopped, to be flushed.
-    pub fn into_volumes(self) -> (Vec<(GroupId, E)>, Vec<(GroupId, Volume)>) {
+    pub fn into_volumes(self) -> (BTreeMap<GroupId, E>, BTreeMap<GroupId, Volume>) {
         let Models { roots, slots, ranges, partitions, coordinators, .. } = self.models;
         let roots = roots.0.into_iter().map(|(group, root)| (group, root.into_engine()));
         let engines = roots.chain(slots.shards.into_volumes()).chain(ranges.shards.into_volumes());

@@ -357,7 +357,7 @@ fn set_aside(data_dir: &Path, from: &Path) -> Result<PathBuf, EnginesError> {
 pub(crate) fn close(node: Node<LsmEngine>) {
     let (mut engines, partitions) = node.into_volumes();
     // All flushes begin before the first is waited for.
-    engines.iter_mut().for_each(|(_, engine)| engine.flush());
+    engines.values_mut().for_each(Engine::flush);
     for (group, partition) in partitions {
         if let Err(failure) = partition.close() {
             error!(%group, %failure, "a partition could not be closed in good order");
