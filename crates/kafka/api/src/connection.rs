@@ -58,6 +58,7 @@ pub(crate) async fn serve(
         tokio::select! {
             biased;
             () = session.revoked() => Err(Close::Revoked),
+            () = session.login_overdue() => Err(Close::NoLogin),
             outcome = write_replies(writer, &session, in_flight) => outcome,
         }
     });

@@ -1,5 +1,6 @@
 //! What a connection has, and what a handler is given with its request.
 
+use std::future::pending;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,13 +13,14 @@ use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::request_stats::OpenConnection;
 use quorate_frontend::users::{Admission, Denial};
 use quorate_kafka_wire::{ErrorCode, RequestHeader, Response};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::audit::{Audited, Entry};
 use crate::errors::{self, Close, Refused};
 use crate::frames::SMALL_BYTES;
 use crate::service::{Config, Service};
 
+const LOGIN_WITHIN: Duration = Duration::from_secs(30);
 /// How long a request waits for root to confirm the catalog. That is about one election.
 const CATALOG_WITHIN: Duration = Duration::from_secs(1);
 /// The bounds on the timeout of a request that changes something.
@@ -107,6 +109,14 @@ impl Session {
                 return;
             }
             change.await;
+        }
+    }
+
+    /// Ends if the connection has had no access for too long since this call. Otherwise strangers could hold all connections.
+    pub(crate) async fn login_overdue(&self) {
+        sleep(LOGIN_WITHIN).await;
+        if self.was_admitted.load(Ordering::Relaxed) {
+            pending().await
         }
     }
 
