@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import glob
 import json
 import random
 import shutil
@@ -148,7 +149,8 @@ def first_shard(node, topic):
 def partition_files(node):
     """The size of each file."""
     sizes = {}
-    for file in Path(node.flags["--data-dir"]).glob("partitions/*/*"):
+    # Unlike `Path.glob`, this passes over a folder that is renamed meanwhile.
+    for file in map(Path, glob.glob(f"{glob.escape(node.flags['--data-dir'])}/partitions/*/*")):
         with suppress(FileNotFoundError):
             sizes[file] = file.stat().st_size
     return sizes
