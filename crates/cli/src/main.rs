@@ -25,8 +25,10 @@ mod endpoints;
 mod error;
 mod fields;
 mod go_string;
+mod group;
 mod hold;
 mod input_line;
+mod kafka;
 mod kv_commands;
 mod lease;
 #[cfg(all(test, feature = "lab"))]
@@ -45,6 +47,7 @@ mod shards;
 mod snapshot;
 mod status;
 mod survey;
+mod topic;
 mod topology;
 mod txn;
 mod up;
@@ -79,7 +82,7 @@ use crate::without_lab::{
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// A distributed database in one binary, spoken to with the clients of etcd v3 and Redis.
+/// A distributed database in one binary, spoken to with the clients of etcd v3, Redis and Kafka.
 #[derive(Debug, Parser)]
 #[command(name = "quorate", version, arg_required_else_help = true)]
 #[command(args_override_self = true)] // The last value wins, as in etcd's commands.
@@ -121,6 +124,8 @@ enum Command {
     Check(Box<check::CheckArgs>),
     MakeMirror(Box<mirror::MirrorArgs>),
     Redis(Box<redis::RedisArgs>),
+    Topic(Box<topic::TopicArgs>),
+    Group(Box<group::GroupArgs>),
     Auth(Box<auth::AuthArgs>),
     User(Box<user::UserArgs>),
     Role(Box<role::RoleArgs>),
@@ -174,6 +179,8 @@ fn carry_out(cli: Cli) -> Result<ExitCode, CliError> {
         Command::Check(args) => check::run(*args),
         Command::MakeMirror(args) => mirror::run(*args),
         Command::Redis(args) => redis::run(*args),
+        Command::Topic(args) => topic::run(*args),
+        Command::Group(args) => group::run(*args),
         Command::Auth(args) => auth::run(*args),
         Command::User(args) => user::run(*args),
         Command::Role(args) => role::run(*args),

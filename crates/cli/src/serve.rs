@@ -4,6 +4,7 @@
 
 pub(crate) mod flags;
 pub(crate) mod foreign;
+mod kafka;
 mod logging;
 pub(crate) mod numbers;
 #[cfg(test)]
@@ -148,6 +149,10 @@ pub(crate) struct ServeArgs {
     #[arg(long, value_name = "BYTES", env = "QUORATE_REDIS_QUOTA_BYTES", default_value_t = 0)]
     redis_quota_bytes: u64,
 
+    /// The largest size of this node's Kafka partitions on the disk; beyond it, the cluster refuses new records; 0: no limit
+    #[arg(long, value_name = "BYTES", env = "QUORATE_KAFKA_QUOTA_BYTES", default_value_t = 0)]
+    kafka_quota_bytes: u64,
+
     /// Where to be asked for metrics and health, and for nothing else, by address
     #[arg(long, value_name = "URLS", value_delimiter = ',', env = "QUORATE_LISTEN_METRICS_URLS")]
     listen_metrics_urls: Vec<String>,
@@ -181,6 +186,9 @@ pub(crate) struct ServeArgs {
     /// With --redis, about how many bytes of memory cache keys; 0 for none [default: a sixteenth of the memory, up to 512 MiB]
     #[arg(long, value_name = "BYTES", env = "QUORATE_REDIS_CACHE_BYTES")]
     redis_cache_bytes: Option<u64>,
+
+    #[command(flatten)]
+    kafka: kafka::KafkaFlags,
 
     /// How many operations a block of a transaction may have
     #[arg(long, value_name = "N", env = "QUORATE_MAX_TXN_OPS")]
@@ -315,6 +323,7 @@ impl ServeArgs {
             snapshot_count: self.snapshot_count,
             quota_backend_bytes: u64::try_from(self.quota_backend_bytes).unwrap_or_default(),
             redis_quota_bytes: self.redis_quota_bytes,
+            kafka_quota_bytes: self.kafka_quota_bytes,
             client_tls: self.tls.client(),
             peer_tls: self.tls.peer(),
             tls_min_version: self.tls.tls_min_version.clone(),
@@ -326,6 +335,12 @@ impl ServeArgs {
             redis_port_offset: self.redis_port_offset,
             redis_shards: self.redis_shards,
             redis_cache_bytes: self.redis_cache_bytes,
+            kafka: self.kafka.kafka,
+            kafka_port_offset: self.kafka.kafka_port_offset,
+            kafka_listen: self.kafka.kafka_listen.clone(),
+            kafka_advertise: self.kafka.kafka_advertise.clone(),
+            kafka_partitions: self.kafka.kafka_partitions,
+            kafka_auto_create_topics: self.kafka.kafka_auto_create_topics,
             shards: self.shards,
             event_loops: self.event_loops,
             zone: self.zone.clone().unwrap_or_default(),

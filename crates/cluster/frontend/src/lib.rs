@@ -1,4 +1,4 @@
-//! What every client protocol needs to serve clients of a node: etcd's today, and those of Redis and Kafka.
+//! What every client protocol needs to serve clients of a node: those of etcd, Redis and Kafka.
 //!
 //! A client protocol is a crate such as `quorate-api-etcd`. It reads requests, turns them into the node's
 //! ([`quorate_node::service`]), and turns the answers and errors back.
@@ -10,8 +10,10 @@
 //! | [`memory_budget`] | limits the memory of requests that have not arrived whole |
 //! | [`password`] | hashes and checks passwords |
 //! | [`access`] | checks that a user may send a request that names no keys |
+//! | [`users`] | logs a connection in, and tells when its access ends |
 //! | [`plain_http`] | builds HTTP responses |
 //! | [`node_client`] | asks the node for one user |
+//! | [`kafka`] | asks the node for topics, partitions and coordinators |
 //! | [`backups`] | asks the server for a backup of all keyspaces |
 //! | [`event_loops`] | says which event loop takes a request, and which thread serves a connection |
 //! | [`store_readers`] | reads long answers from the store, on other threads than the event loop |
@@ -32,6 +34,7 @@ mod blocking;
 pub mod clock;
 pub mod event_loops;
 pub mod head_timeout;
+pub mod kafka;
 pub mod listener;
 pub mod memory_budget;
 pub mod node_client;
@@ -42,5 +45,6 @@ pub mod replicas;
 pub mod request_stats;
 pub mod store_readers;
 pub mod subscription;
+pub mod users;
 pub mod vitals;
 pub mod watch_server;

@@ -28,6 +28,7 @@ use quorate_storage::vfs::DiskVfs;
 mod addresses;
 mod error;
 mod identity;
+mod kafka;
 mod limits;
 mod members;
 mod pages;
@@ -39,6 +40,7 @@ mod tests;
 
 pub use error::ConfigError;
 pub use identity::{Beginning, cluster_id, member_id};
+pub use kafka::KafkaConfig;
 pub use limits::{AuthToken, AutoCompaction, BadValue, read_duration};
 pub use tls::{SelfSigned, TlsConfig, TlsFault, TlsSettings};
 pub use url::{HttpUrl, UrlFault};
@@ -104,6 +106,8 @@ pub struct Settings {
     pub quota_backend_bytes: u64,
     /// `--redis-quota-bytes`; 0 for none.
     pub redis_quota_bytes: u64,
+    /// `--kafka-quota-bytes`; 0 for none.
+    pub kafka_quota_bytes: u64,
     /// What is said about TLS for clients.
     pub client_tls: TlsSettings,
     /// What is said about TLS between peers.
@@ -126,6 +130,18 @@ pub struct Settings {
     pub redis_shards: usize,
     /// `--redis-cache-bytes`
     pub redis_cache_bytes: Option<u64>,
+    /// `--kafka`
+    pub kafka: bool,
+    /// `--kafka-port-offset`
+    pub kafka_port_offset: u16,
+    /// `--kafka-listen`; beside the ports for clients unless given.
+    pub kafka_listen: Option<String>,
+    /// `--kafka-advertise`
+    pub kafka_advertise: Option<String>,
+    /// `--kafka-partitions`
+    pub kafka_partitions: usize,
+    /// `--kafka-auto-create-topics`
+    pub kafka_auto_create_topics: bool,
     /// `--shards`
     pub shards: usize,
     /// `--event-loops`
@@ -186,6 +202,7 @@ impl Default for Settings {
             snapshot_count: 1_000_000,
             quota_backend_bytes: 0,
             redis_quota_bytes: 0,
+            kafka_quota_bytes: 0,
             client_tls: TlsSettings::default(),
             peer_tls: TlsSettings::default(),
             tls_min_version: "TLS1.2".into(),
@@ -197,6 +214,12 @@ impl Default for Settings {
             redis_port_offset: 4000,
             redis_shards: 1,
             redis_cache_bytes: None,
+            kafka: false,
+            kafka_port_offset: 9092 - 2379,
+            kafka_listen: None,
+            kafka_advertise: None,
+            kafka_partitions: 1,
+            kafka_auto_create_topics: true,
             shards: 0,
             event_loops: 1,
             max_txn_ops: 128,
@@ -285,6 +308,8 @@ pub struct Config {
     pub listen_redis: Vec<[Listener; 2]>,
     /// How far these ports are above those for clients. It is the same at all nodes, so that each knows the ports of the others.
     pub redis_port_offset: u16,
+    /// The Kafka API, if the node serves it.
+    pub kafka: Option<KafkaConfig>,
     /// With how many shards etcd's keyspace begins, if it has none yet; 0 leaves its keys in root.
     pub shards: u32,
     /// With how many shards the hash keyspace begins, if this node creates it.
@@ -307,6 +332,8 @@ pub struct Config {
     pub quota_bytes: Option<u64>,
     /// The same for this node's replicas of the Redis keyspace together.
     pub redis_quota_bytes: Option<u64>,
+    /// How large this node's replicas of Kafka's partitions may be together.
+    pub kafka_quota_bytes: Option<u64>,
     /// TLS on the client port, if it is spoken there.
     pub client_tls: Option<TlsConfig>,
     /// TLS between peers, if it is spoken to any.
@@ -403,7 +430,6 @@ impl Config {
         let taken: &[_] = &[taken[0], taken[1], ("listen-client-http-urls", &http[..])];
         let metrics = more("listen-metrics-urls", &settings.listen_metrics_urls, taken)?;
         let listen_redis = redis_listeners(&settings, &listen_client)?;
-        listen_client.extend(http);
 
         let data_dir = settings.data_dir();
         let mut warnings = pages::warnings(&settings);
@@ -412,6 +438,8 @@ impl Config {
             &settings.listen_client_urls,
             &mut warnings,
         )?;
+        let kafka = kafka::read(&settings, &listen_client, &advertise_client_urls, &mut warnings)?;
+        listen_client.extend(http);
         let client_tls = client_side(&settings)?.plan(&settings, &data_dir, &mut warnings)?;
         let peer_tls = peer_side(&settings)?.plan(&settings, &data_dir, &mut warnings)?;
         let times = limits::Times::read(&settings)?;
@@ -420,6 +448,8 @@ impl Config {
 
         let peer_urls = ports_of("listen-peer-urls", &settings.listen_peer_urls)?;
         let Founders { members, node, peer_url } = members::founders(&settings, &peer_urls)?;
+        let txn_operations_max =
+            limits::check_range("max-txn-ops", settings.max_txn_ops, 1, 1 << 20)?;
         Ok(Config {
             node,
             peer_url,
@@ -438,6 +468,7 @@ impl Config {
             listen_metrics: metrics,
             listen_redis,
             redis_port_offset: settings.redis_port_offset,
+            kafka,
             shards: limits::count_or_none("shards", settings.shards, RANGES_MAX)?,
             redis_shards: limits::count("redis-shards", settings.redis_shards, SHARDS_MAX)?,
             redis_cache_bytes: settings.redis_cache_bytes,
@@ -449,14 +480,10 @@ impl Config {
             snapshot_count: settings.snapshot_count,
             quota_bytes: (settings.quota_backend_bytes > 0).then_some(settings.quota_backend_bytes),
             redis_quota_bytes: Some(settings.redis_quota_bytes).filter(|bytes| *bytes > 0),
+            kafka_quota_bytes: Some(settings.kafka_quota_bytes).filter(|bytes| *bytes > 0),
             client_tls,
             peer_tls,
-            txn_operations_max: limits::check_range(
-                "max-txn-ops",
-                settings.max_txn_ops,
-                1,
-                1 << 20,
-            )?,
+            txn_operations_max,
             learners_max: settings.max_learners,
             calls_per_connection_max: settings.max_concurrent_streams.max(1),
             keep_alive_interval: (!times.keep_alive_interval.is_zero())

@@ -34,6 +34,7 @@ use crate::codec::NodeCodec;
 use crate::config::{Config, Listener, TlsConfig};
 use crate::engines::{self, EngineResources, EnginesError};
 use crate::event_loops::{EventLoopError, Setup, Threads};
+use crate::kafka;
 use crate::maintenance::Maintenance;
 use crate::membership::MembershipService;
 use crate::node_identity::{self, FindError, JoinError, NodeIdentity};
@@ -277,13 +278,20 @@ async fn run(
     });
     let loop_failed = threads.run(handle.clone(), loops.clone());
     let vitals = Vitals::default();
-    readiness::start(handle.clone(), loops.clone(), vitals.clone(), !ports.redis.is_empty());
     tokio::spawn(clocks::run(handle.clone(), loops.clone(), vitals.clone()));
 
     let (leader, changes) = Handle::channel();
     let client =
         NodeClient::new(handle.clone(), DEFAULT_GROUP, StoreReaders::default(), metrics.clone())
             .with_event_loops(loops.clone());
+    let awaits_broker = crate::brokers::start(&config, &client, node_identity.node());
+    readiness::start(
+        handle.clone(),
+        loops.clone(),
+        vitals.clone(),
+        !ports.redis.is_empty(),
+        awaits_broker,
+    );
     tokio::spawn(crate::orphans::run(handle.clone(), client.clone()));
     tokio::spawn(census::run(handle.clone(), client.clone()));
     let (me, auth) =
@@ -300,14 +308,18 @@ async fn run(
     surveyor.start();
     let membership =
         MembershipService::new(client.clone(), me, cluster, dialer, auth.clone(), surveyor);
-    let barrier = auth_barrier::start(membership.clone(), client.clone(), !ports.redis.is_empty());
+    let caches_users = !ports.redis.is_empty() || !ports.kafka.is_empty();
+    let barrier = auth_barrier::start(membership.clone(), client.clone(), caches_users);
+    if caches_users {
+        tokio::spawn(auth.clone().keep_fresh());
+    }
     membership.clone().serve(enquired, changes);
     tokio::spawn(self::callers(&config, &node_identity, membership.clone()).serve(called));
     crate::space::start(&config, &client, &membership, &metrics, &vitals);
     crate::integrity::start(config.corrupt_check_time, &client, &membership, &vitals);
     let manager = ServiceManager::start(&membership, &vitals);
     let (clock, clocks) = (membership.clock, membership.clone().tell_clocks());
-    let backups = crate::backup::start(membership.views.clone());
+    let backups = crate::backup::start(membership.views.clone(), vitals.clone());
     let maintenance =
         maintenance(&config, &node_identity, membership, metrics.clone(), whereabouts);
     let removed = maintenance.run();
@@ -319,9 +331,12 @@ async fn run(
     let face = face.with_vitals(vitals.clone()).with_backups(backups);
     tokio::spawn(ranges::keep(client.clone(), config.shards, !config.zone.is_empty()));
     tokio::spawn(zones::log_risks(client.clone(), !config.zone.is_empty()));
-    let (mut faces, node) = (JoinSet::new(), (client, me, auth, vitals));
+    let (mut faces, node) = (JoinSet::new(), (client.clone(), me, cluster, auth.clone()));
+    let kafka = kafka::serve(ports.kafka, &config, connections_max, node, &stopped, &mut faces);
+    let node = (client, me, auth, vitals);
     let redis = redis::serve(ports.redis, &config, connections_max, node, &stopped, &mut faces);
-    serve_clients(ports.clients, ports.metrics, face.with_api_metrics(redis), &stopped, &mut faces);
+    let face = face.with_api_metrics(redis.into_iter().chain(kafka));
+    serve_clients(ports.clients, ports.metrics, face, &stopped, &mut faces);
     let mut end = End::Asked;
     let run = driver.run(async {
         tokio::select! {
@@ -348,7 +363,7 @@ async fn run(
     let node = run.await?;
     while faces.join_next().await.is_some() {}
     let loops_stopped = threads.stop();
-    engines::close(node.into_engines());
+    engines::close(node);
     why_it_ended(&config, end).and(loops_stopped)?;
     info!(name = config.name, "node stopped");
     Ok(())
@@ -384,8 +399,9 @@ fn connections_max(
 ) -> usize {
     let peers = node.peer_urls().len().max(identity.addresses.len());
     let loops = config.event_loops.max(node.directory().event_loops()) as usize;
-    open_files::for_clients(files_max, peers * loops)
-        / if config.listen_redis.is_empty() { 1 } else { 2 }
+    let apis =
+        1 + usize::from(!config.listen_redis.is_empty()) + usize::from(config.kafka.is_some());
+    open_files::for_clients(files_max, peers * loops) / apis
 }
 
 /// Refuses to serve a state that can't be read, or that was lost while no other member has it.
@@ -506,6 +522,9 @@ fn node_config(config: &Config, node_identity: &NodeIdentity) -> node::Config {
         (0, true) => Level(0),
         _ => levels::KEYSPACES,
     };
+    if config.kafka.is_some() {
+        node.level_needed = node.level_needed.max(levels::KAFKA);
+    }
     node
 }
 

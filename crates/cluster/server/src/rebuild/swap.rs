@@ -20,8 +20,17 @@ const LOCK: &str = "LOCK";
 /// Marks a directory whose replicas have gone into the rebuild of another.
 const SUPERSEDED: &str = "SUPERSEDED";
 /// With the folders of the event loops, these are a node's data. Other files, such as certificates, stay where they are.
-const DATA: [&str; 8] =
-    [IDENTITY, SUPERSEDED, "FOUNDERS", "MEMORY_LOST", "log", "engine", "event-loops", OLD_DATA];
+const DATA: [&str; 9] = [
+    IDENTITY,
+    SUPERSEDED,
+    "FOUNDERS",
+    "MEMORY_LOST",
+    "log",
+    "engine",
+    "partitions",
+    "event-loops",
+    OLD_DATA,
+];
 
 /// Whether a rebuild of a directory has begun, and not ended.
 pub fn is_unfinished(data_dir: &Path) -> bool {

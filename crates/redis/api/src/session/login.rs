@@ -8,6 +8,7 @@ use super::about_node::is_name;
 use super::state::Session;
 use crate::access::{NO_AUTH, REVOKED};
 use crate::answer::{self, REDIS_VERSION};
+use crate::keyspace::Unavailable;
 use crate::output::Output;
 use crate::parse::words::integer;
 use crate::port::Port;
@@ -58,7 +59,7 @@ async fn log_in(session: &mut Session, user: &[u8], password: &[u8]) -> Option<V
             );
             Some(Value::error(WRONG))
         }
-        Err(error) => Some(answer::unavailable(&error)),
+        Err(error) => Some(answer::unavailable(&Unavailable::NotDone(error.to_string()))),
     }
 }
 
