@@ -90,8 +90,8 @@ pub struct Directory {
     #[prost(message, optional, tag = "11")]
     recovered: Option<Floor>,
     /// Kafka's brokers and producer ids. Since level 9.
-    #[prost(message, optional, tag = "16")]
-    registry: Option<Registry>,
+    #[prost(message, optional, boxed, tag = "16")]
+    registry: Option<Box<Registry>>,
 }
 
 /// One shard.

@@ -11,9 +11,7 @@ use std::ops::RangeInclusive;
 use quorate_core::NodeId;
 use quorate_raft::Membership;
 
-use super::{
-    Directory, Keyspace, Kind, Placement, RANGE_GROUPS, Registry, SLOT_KEYSPACE, SLOTS, ShardEntry,
-};
+use super::{Directory, Keyspace, Kind, Placement, RANGE_GROUPS, SLOT_KEYSPACE, SLOTS, ShardEntry};
 use crate::backup::StateInfo;
 
 /// A shard of a restored cluster.
@@ -41,7 +39,7 @@ impl Directory {
             placement: self.placement.clone().map(|it| Placement { draining: Vec::new(), ..it }),
             slot_replicas: self.slot_replicas,
             range_replicas: self.range_replicas,
-            registry: self.registry.as_ref().map(Registry::restored),
+            registry: self.registry.as_ref().map(|it| Box::new(it.restored())),
             ..Directory::default()
         };
         // Ranges are placed first, so that each member gets the same share of them.

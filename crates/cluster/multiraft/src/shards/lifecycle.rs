@@ -13,6 +13,7 @@
 //! *Old directories.* After a restart, the node's replica of root may be behind, and show a directory from before a replica came
 //! here. So the node keeps the version of the newest directory that it has followed, and creates or removes by no older one.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::Poll;
 
@@ -187,8 +188,9 @@ impl<M: Model> Shards<M> {
     }
 
     fn remove_former(&mut self, directory: &Directory, cx: &mut Context<'_>) {
+        let shards: BTreeMap<_, _> = directory.all().map(|shard| (shard.group(), shard)).collect();
         let is_former = |group: &GroupId, replica: &mut Replica<M>| {
-            let is_unwanted = match directory.shard(*group) {
+            let is_unwanted = match shards.get(group) {
                 Some(shard) => !shard.is_at(self.config.raft.me),
                 None => directory.was_dropped(*group),
             };
