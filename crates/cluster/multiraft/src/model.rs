@@ -108,8 +108,8 @@ pub trait Storage {
     /// Begins to receive an export, beside the present state. None if that is not possible now.
     fn import(&mut self) -> Option<Self::Import>;
 
-    /// How much of this state a snapshot need not send again, in the model's own unit; 0 for nothing. That suits a state that only
-    /// grows at its end.
+    /// How much of this state a snapshot need not send again, in the model's own unit; 0 for nothing. That suits a state that
+    /// only grows at its end.
     fn held(&self) -> u64 {
         0
     }

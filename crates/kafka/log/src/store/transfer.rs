@@ -3,11 +3,11 @@
 //! The stream is cut into chunks without regard to batches. The receiver writes its own segments and indexes, so both sides hold
 //! little more than one batch in memory.
 //!
-//! A chunk is the version, the CRC-32C of the stream before it, its part of the stream, and its own CRC-32C. Two exports of one state
-//! differ if a flush or a compaction came between them, so their chunks must not be mixed.
+//! A chunk is the version, the CRC-32C of the stream before it, its part of the stream, and its own CRC-32C. Two exports of one
+//! state differ if a flush or a compaction came between them, so their chunks must not be mixed.
 //!
-//! From the goal of compaction on, all replicas have the same segments with the same bytes. So a snapshot leaves out those that the
-//! receiver has on its disk, and the receiver goes on at the end of its last one.
+//! From the goal of compaction on, all replicas have the same segments with the same bytes. So a snapshot leaves out those that
+//! the receiver has on its disk, and the receiver goes on at the end of its last one.
 
 #![expect(clippy::disallowed_types, reason = "files are synced in the background")]
 
