@@ -19,7 +19,6 @@ use quorate_node::directory::{Kind, RANGE_GROUPS};
 use quorate_node::kafka::log::{Folders, Volume};
 use quorate_node::{DEFAULT_GROUP, Fill, Node, VolumeFactory};
 use quorate_runtime::Metrics;
-use quorate_storage::vfs::DiskVfs;
 use quorate_tls::LogThrottle;
 use tracing::{error, warn};
 
@@ -110,7 +109,7 @@ pub(crate) fn open(
 pub(crate) fn open_partitions(
     data_dir: &Path,
 ) -> Result<(Folders, BTreeMap<GroupId, Volume>), EngineError> {
-    Folders::open(DiskVfs, &data_dir.join(PARTITIONS), run_in_background)
+    Folders::open_on_disk(&data_dir.join(PARTITIONS), run_in_background)
 }
 
 /// The threads come and go with the work. A restore and a recovery have no runtime that could lend one.

@@ -33,6 +33,9 @@ pub(crate) struct Append {
     pub(crate) segment_ms: u64,
     #[prost(int64, tag = "4")]
     pub(crate) first_new_producer: i64,
+    /// No producer id from here on was given out yet.
+    #[prost(int64, tag = "5")]
+    pub(crate) next_producer: i64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]

@@ -109,7 +109,7 @@ impl Log {
         let append_time_ms = if header.has_log_append_time() { header.max_timestamp } else { -1 };
         let appended = Appended { first_sequence, last_sequence, base_offset, append_time_ms };
         claim.into_iter().for_each(|claim| self.producers.record(claim, appended, stamp.time_ms));
-        self.producers.expire(stamp.time_ms);
+        self.producers.expire(stamp.time_ms, append.next_producer);
         if self.epochs.last().is_none_or(|it| it.epoch < leader_epoch) {
             self.epochs.drain(..self.epochs.len().saturating_sub(EPOCHS_MAX - 1));
             self.epochs.push(EpochStart { epoch: leader_epoch, offset: base_offset });

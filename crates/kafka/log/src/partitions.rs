@@ -40,6 +40,8 @@ pub struct Partitions {
     maintenance: BTreeMap<GroupId, RequestId>,
     /// The settings of all partitions, and the version of the directory that they are from.
     settings: (BTreeMap<GroupId, Arc<Settings>>, u64),
+    /// The first producer id that this directory has not given out.
+    next_producer: i64,
 }
 
 impl Partitions {
@@ -53,6 +55,7 @@ impl Partitions {
             waits: Waits::default(),
             maintenance: BTreeMap::new(),
             settings: (BTreeMap::new(), 0),
+            next_producer: 0,
         }
     }
 
@@ -115,6 +118,8 @@ impl Partitions {
                 topic.shards.iter().map(move |shard| (shard.group(), settings.clone()))
             });
             self.settings = (all.collect(), directory.version);
+            self.next_producer =
+                directory.take_producer_ids(0).1.start.try_into().unwrap_or(i64::MAX);
         }
         // The settings in an old directory could delete records that are to be kept.
         self.settings.0.get(&group).map(|it| **it).filter(|_| !self.shards.is_behind(host))
@@ -138,7 +143,7 @@ impl Partitions {
                 if replica.state.volume.log().segments.len() >= TIMED_SEGMENTS_MAX {
                     settings.segment_ms = u64::MAX;
                 }
-                let Some(append) = prepare(batch, &settings, now) else {
+                let Some(append) = prepare(batch, &settings, self.next_producer, now) else {
                     return Ok(Some(Reply::Refused(Refusal::InvalidRecord)));
                 };
                 let id = self.propose(group, Change::Append(append), now, cx);
@@ -258,7 +263,12 @@ impl Partitions {
 }
 
 /// The entry for a batch; none if the batch cannot be appended.
-fn prepare(mut batch: Bytes, settings: &Settings, now: UnixMillis) -> Option<Append> {
+fn prepare(
+    mut batch: Bytes,
+    settings: &Settings,
+    next_producer: i64,
+    now: UnixMillis,
+) -> Option<Append> {
     Batch::header_of(&batch).filter(|it| !it.is_transactional() && !it.is_control())?;
     if settings.has_append_time {
         let mut stamped = Vec::from(batch);
@@ -266,5 +276,5 @@ fn prepare(mut batch: Bytes, settings: &Settings, now: UnixMillis) -> Option<App
         batch = stamped.into();
     }
     let Settings { segment_bytes, segment_ms, first_new_producer, .. } = *settings;
-    Some(Append { batch, segment_bytes, segment_ms, first_new_producer })
+    Some(Append { batch, segment_bytes, segment_ms, first_new_producer, next_producer })
 }

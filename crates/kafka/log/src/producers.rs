@@ -115,14 +115,15 @@ impl Producers {
         self.by_time.insert((time_ms, id));
     }
 
-    pub(crate) fn expire(&mut self, now_ms: u64) {
+    /// An id from `next_id` on was made up by its client, and must not excuse the producers that get lower ones later.
+    pub(crate) fn expire(&mut self, now_ms: u64, next_id: i64) {
         while let Some(&(time_ms, id)) = self.by_time.first()
             && (now_ms.saturating_sub(time_ms) > EXPIRES_AFTER_MS
                 || self.by_id.len() > PRODUCERS_MAX)
         {
             self.by_time.pop_first();
             self.by_id.remove(&id);
-            self.first_new_id = self.first_new_id.max(id.saturating_add(1));
+            self.first_new_id = self.first_new_id.max(id.saturating_add(1).min(next_id));
         }
     }
 }
@@ -145,7 +146,7 @@ mod tests {
         let is_new = all.check(claim, Mutants::NONE)?.is_none();
         if is_new {
             all.record(claim, Appended { first_sequence, last_sequence, ..Appended::default() }, 0);
-            all.expire(0);
+            all.expire(0, 8);
         }
         Ok(is_new)
     }
@@ -167,10 +168,10 @@ mod tests {
     #[test]
     fn an_expired_producer_goes_on_and_its_sequence_wraps() {
         let all = &mut Producers::default();
-        assert_eq!(send(all, 7, 0, 0), Ok(true));
-        all.expire(EXPIRES_AFTER_MS);
+        assert_eq!([send(all, 7, 0, 0), send(all, 1 << 62, 0, 0)], [Ok(true); 2]);
+        all.expire(EXPIRES_AFTER_MS, 8);
         assert_eq!(send(all, 7, 0, i32::MAX), OUT_OF_ORDER);
-        all.expire(EXPIRES_AFTER_MS + 1);
+        all.expire(EXPIRES_AFTER_MS + 1, 8);
         assert_eq!([send(all, 7, 0, i32::MAX), send(all, 7, 0, 1)], [Ok(true); 2]);
         assert_eq!(send(all, 8, 0, 2), OUT_OF_ORDER);
     }

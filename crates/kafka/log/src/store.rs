@@ -53,6 +53,7 @@ pub struct Volume {
     flush: Option<Flush>,
     /// Why the last flush has failed.
     error: Option<EngineError>,
+    /// How many flushes are known to have failed. [`Checkpoints`] counts them too, and also those that are not collected yet.
     failed_flushes: u64,
     /// The bytes of batches that no flush has taken.
     fresh_bytes: u64,
@@ -225,23 +226,24 @@ impl Volume {
     fn install(&mut self, import: LogImport) -> Result<bool, EngineError> {
         let failed_before = import.failed_flushes;
         let Some((mut state, first_number)) = import.finish() else { return Ok(false) };
-        self.collect_flush();
-        // A failed sync of a file that both have written may have dropped the import's batches.
-        if failed_before.is_some_and(|before| before < self.failed_flushes) {
-            return Ok(false);
-        }
         if self.mutants.has("forgets_a_pending_compaction") {
             state.log.cleaned = state.log.goal;
         }
-        self.newest.0 += 1;
+        let batch = BatchNumber(self.newest.0 + 1);
+        let is_installed = self.checkpoints.install(&self.folder, (&state, batch), failed_before);
+        if is_installed == Ok(false) {
+            return is_installed;
+        }
         // After an error either checkpoint may be on the disk. The replica then asks for a snapshot again.
-        self.checkpoints.write(&self.folder, (state.clone(), self.newest), self.mutants)?;
+        self.newest = batch;
+        is_installed?;
         if !self.is_loaded {
             checkpoint::remove_older(&self.folder, first_number);
         }
         (self.state, self.is_loaded, self.is_changed) = (state, true, false);
         (self.wanted, self.durable) = (self.newest, self.newest);
         (self.flush, self.error, self.fresh_bytes) = (None, None, 0);
+        self.failed_flushes = self.checkpoints.failed_flushes();
         self.cleaner.cancel();
         Ok(true)
     }

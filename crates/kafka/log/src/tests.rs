@@ -45,7 +45,7 @@ impl Replica {
             }
             let (batch, segment_ms) = (builder.finish(compression).into(), u64::MAX);
             let segment_bytes = if compression == Compression::None { SEGMENT_BYTES } else { 600 };
-            let append = Append { batch, segment_bytes, segment_ms, first_new_producer: 0 };
+            let append = Append { batch, segment_bytes, segment_ms, ..Append::default() };
             let stamp = Stamp { term: 2 + 2 * (first as u64 / 50), time_ms: 0 };
             let reply =
                 self.state.volume.change(|log, at| log.append(append, stamp, at, Mutants::NONE));
@@ -310,6 +310,13 @@ fn damage_in_any_file_is_found_and_a_snapshot_repairs_it() {
                 None if path.ends_with("checkpoint") => {
                     assert!(replica.state.marker().is_empty());
                     assert_eq!(disk.files().len(), sound.files().len() - 1);
+                }
+                None if path.extension().is_some_and(|it| it == "index") => {
+                    replica.append(1, Compression::None);
+                    assert_eq!((replica.settle(), replica.scrub()), (Ok(()), Ok(())));
+                    for offset in (0..330).step_by(21) {
+                        assert_eq!(replica.read(offset, 1).unwrap()[0], record(offset));
+                    }
                 }
                 None => assert!(replica.scrub().is_err_and(|it| it.is_damage()), "{path:?} {at:?}"),
             }

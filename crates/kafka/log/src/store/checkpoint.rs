@@ -78,6 +78,7 @@ struct OnDisk {
     batch: BatchNumber,
     /// The files that it may name: after a failed write, those of both checkpoints.
     named: BTreeMap<u64, Arc<Files>>,
+    failed_flushes: u64,
 }
 
 /// What a flush has written, by the numbers of the files: the new extent, and how many batches of the tail it holds.
@@ -156,36 +157,79 @@ impl Checkpoints {
     pub(super) fn write(
         &self,
         folder: &Folder,
-        (mut state, batch): (Marked, BatchNumber),
+        (state, batch): (Marked, BatchNumber),
         mutants: Mutants,
     ) -> Result<Flushed, EngineError> {
-        let (mut on_disk, mut flushed) = (lock(&self.0), Flushed::new());
+        let mut on_disk = lock(&self.0);
         if batch <= on_disk.batch {
-            return Ok(flushed);
-        }
-        let mut has_new_names = false;
-        for segment in state.log.segments.iter_mut().filter(|it| !it.tail.is_empty()) {
-            let mut writer = Writer::new(segment);
-            segment.tail.iter().try_for_each(|batch| writer.push(batch))?;
-            has_new_names |= writer.has_created(&segment.extent);
-            segment.extent = match mutants.has("checkpoints_before_syncing_segments") {
-                true => writer.write()?,
-                false => writer.sync()?,
-            };
-            flushed.insert(segment.files.number, (segment.extent, segment.tail.len()));
+            return Ok(Flushed::new());
         }
         let named = files_of(&state.log);
-        if has_new_names || named.values().any(|files| !files.is_named()) {
-            folder.sync()?;
-        }
-        named.values().for_each(|files| files.set_named(true));
-        on_disk.named.extend(named.clone());
-        folder.replace(NAME, &Checkpoint::of(&state).encode_to_vec())?;
-        on_disk.named.retain(|number, _| !named.contains_key(number));
-        on_disk.named.values().for_each(|files| files.set_named(false));
-        *on_disk = OnDisk { batch, named };
+        let flushed = stage(folder, state, mutants).inspect_err(|_| on_disk.failed_flushes += 1)?;
+        on_disk.publish(folder, named, batch)?;
         Ok(flushed)
     }
+
+    pub(super) fn failed_flushes(&self) -> u64 {
+        lock(&self.0).failed_flushes
+    }
+
+    /// Makes an imported state durable. Returns false if the checkpoint is as it was; after an error it may be either.
+    ///
+    /// `failed_before` is given if the import shares files with flushes, whose failed syncs may have dropped its batches.
+    pub(super) fn install(
+        &self,
+        folder: &Folder,
+        (state, batch): (&Marked, BatchNumber),
+        failed_before: Option<u64>,
+    ) -> Result<bool, EngineError> {
+        let mut on_disk = lock(&self.0);
+        let is_staged = failed_before.is_none_or(|before| before >= on_disk.failed_flushes)
+            && folder.sync().is_ok()
+            && folder.stage(NAME, &Checkpoint::of(state).encode_to_vec()).is_ok();
+        if is_staged {
+            on_disk.publish(folder, files_of(&state.log), batch)?;
+        }
+        Ok(is_staged)
+    }
+}
+
+impl OnDisk {
+    /// Puts the staged checkpoint in place, and releases the files that it does not name.
+    fn publish(
+        &mut self,
+        folder: &Folder,
+        named: BTreeMap<u64, Arc<Files>>,
+        batch: BatchNumber,
+    ) -> Result<(), EngineError> {
+        named.values().for_each(|files| files.set_named(true));
+        self.named.extend(named.clone());
+        folder.publish(NAME).inspect_err(|_| self.failed_flushes += 1)?;
+        self.named.retain(|number, _| !named.contains_key(number));
+        self.named.values().for_each(|files| files.set_named(false));
+        (self.batch, self.named) = (batch, named);
+        Ok(())
+    }
+}
+
+/// Makes the tails durable, and writes the checkpoint beside the present one.
+fn stage(folder: &Folder, mut state: Marked, mutants: Mutants) -> Result<Flushed, EngineError> {
+    let (mut flushed, mut has_new_names) = (Flushed::new(), false);
+    for segment in state.log.segments.iter_mut().filter(|it| !it.tail.is_empty()) {
+        let mut writer = Writer::new(segment);
+        segment.tail.iter().try_for_each(|batch| writer.push(batch))?;
+        has_new_names |= writer.has_created(&segment.extent);
+        segment.extent = match mutants.has("checkpoints_before_syncing_segments") {
+            true => writer.write()?,
+            false => writer.sync()?,
+        };
+        flushed.insert(segment.files.number, (segment.extent, segment.tail.len()));
+    }
+    if has_new_names || state.log.segments.iter().any(|it| !it.files.is_named()) {
+        folder.sync()?;
+    }
+    folder.stage(NAME, &Checkpoint::of(&state).encode_to_vec())?;
+    Ok(flushed)
 }
 
 /// Deletes the files with numbers below `first_new`, which no usable checkpoint names.

@@ -21,8 +21,11 @@ use crate::log::Log;
 
 /// About 50 MB of memory.
 const KEYS_MAX: usize = if cfg!(test) { 3 } else { 1 << 20 };
-/// For how many polls a partition is not compacted after an error.
+/// For how many polls a partition is not compacted after an error. It doubles with each error in a row.
 const PAUSE_POLLS: u32 = 100;
+const DOUBLINGS_MAX: u32 = 8;
+/// After so many bytes a pass checks again that the disk has room.
+const ROOM_CHECK_BYTES: usize = 1 << 20;
 
 /// A key's hash. It is cryptographic, because a collision would remove a record.
 type KeyHash = [u8; 16];
@@ -32,6 +35,7 @@ pub(super) struct Cleaner {
     pool: Pool,
     job: Option<Job<Rewritten>>,
     pause: u32,
+    doublings: u32,
 }
 
 struct Pass {
@@ -51,7 +55,7 @@ struct Rewritten {
 
 impl Cleaner {
     pub(super) fn new(pool: Pool) -> Self {
-        Cleaner { pool, job: None, pause: 0 }
+        Cleaner { pool, job: None, pause: 0, doublings: 0 }
     }
 
     pub(super) fn cancel(&mut self) {
@@ -79,12 +83,13 @@ impl Cleaner {
                 segments.retain(|it| it.span.end_offset > log.start_offset);
                 let replaced = log.segments.partition_point(|it| it.span.end_offset <= end_offset);
                 log.segments.splice(..replaced, segments);
-                log.cleaned = cleaned;
+                (log.cleaned, self.doublings) = (cleaned, 0);
                 true
             }
             Err(error) => {
                 warn!(%error, "cannot compact a partition; this node goes on trying");
-                self.pause = PAUSE_POLLS;
+                self.pause = PAUSE_POLLS << self.doublings;
+                self.doublings = DOUBLINGS_MAX.min(self.doublings + 1);
                 false
             }
         }
@@ -104,6 +109,7 @@ impl Pass {
         };
         let mut done = Rewritten { cleaned, end_offset: 0, segments: Vec::new() };
         let mut open: Option<(Segment, Writer)> = None;
+        let mut unchecked_bytes = 0;
         for old in self.segments.iter().take_while(|it| it.span.base_offset < upto) {
             let mut reader = old.read(Cursor::default());
             while let Some(batch) = old.noting(reader.next())? {
@@ -120,6 +126,11 @@ impl Pass {
                     (new, writer)
                 });
                 new.span.add(&batch, old.span.last_time_ms);
+                unchecked_bytes += batch.len();
+                if unchecked_bytes >= ROOM_CHECK_BYTES {
+                    self.folder.check_room()?;
+                    unchecked_bytes = 0;
+                }
                 writer.push(&batch)?;
             }
             done.end_offset = old.span.end_offset;

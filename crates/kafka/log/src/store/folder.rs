@@ -11,13 +11,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use bytes::{BufMut, Bytes};
-use quorate_engine::EngineError;
+use quorate_engine::{DiskSpace, EngineError};
 use quorate_storage::vfs::{Vfs, VfsFile};
 
 use super::pool::Pool;
 
 /// The version of all formats of this crate.
 pub(crate) const VERSION: u8 = 1;
+
+/// Tells the space of the disk that holds a path.
+pub(crate) type Measure = fn(&Path) -> Option<DiskSpace>;
 
 type AnyFile = Box<dyn VfsFile + Send + Sync>;
 
@@ -65,6 +68,7 @@ impl<V: Vfs<File: Send + Sync + 'static> + Send + Sync> Disk for V {
 /// A folder with files.
 pub(crate) struct Folder {
     disk: Arc<dyn Disk>,
+    measure: Measure,
     path: PathBuf,
     pub(crate) pool: Pool,
     /// Names are used under the read lock. After the folder is closed, its path may belong to another replica.
@@ -79,8 +83,15 @@ pub(crate) struct File {
 }
 
 impl Folder {
-    pub(crate) fn new(disk: Arc<dyn Disk>, path: PathBuf, pool: Pool) -> Self {
-        Folder { disk, path, pool, is_closed: RwLock::new(false), last_number: AtomicU64::new(0) }
+    pub(crate) fn new(disk: Arc<dyn Disk>, measure: Measure, path: PathBuf, pool: Pool) -> Self {
+        Folder {
+            disk,
+            measure,
+            path,
+            pool,
+            is_closed: RwLock::new(false),
+            last_number: AtomicU64::new(0),
+        }
     }
 
     /// Makes all later uses fail.
@@ -155,12 +166,31 @@ impl Folder {
 
     /// Replaces a small file, atomically and durably.
     pub(crate) fn replace(&self, name: &str, contents: &[u8]) -> Result<(), EngineError> {
-        let new = format!("{name}.new");
-        let file = self.create(&new)?;
+        self.stage(name, contents)?;
+        self.publish(name)
+    }
+
+    /// The first half of [`Folder::replace`]. It leaves the file as it is.
+    pub(crate) fn stage(&self, name: &str, contents: &[u8]) -> Result<(), EngineError> {
+        let file = self.create(&format!("{name}.new"))?;
         file.write_at(&seal(contents), 0)?;
-        file.sync()?;
-        self.rename(&new, name)?;
+        file.sync()
+    }
+
+    /// The second half. After an error the file may have either contents.
+    pub(crate) fn publish(&self, name: &str) -> Result<(), EngineError> {
+        self.rename(&format!("{name}.new"), name)?;
         self.sync()
+    }
+
+    /// Fails if the disk is near its reserve, below which the node refuses writes.
+    pub(crate) fn check_room(&self) -> Result<(), EngineError> {
+        match (self.measure)(&self.path) {
+            Some(disk) if disk.free_bytes < 2 * disk.reserve_bytes() => {
+                Err(EngineError::Full { what: self.path.display().to_string() })
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Reads what [`Folder::replace`] has written; none if a later version has written it.
@@ -174,7 +204,7 @@ impl Folder {
 
     /// The folder of a name in this one.
     pub(crate) fn child(&self, name: &str) -> Folder {
-        Folder::new(self.disk.clone(), self.path.join(name), self.pool.clone())
+        Folder::new(self.disk.clone(), self.measure, self.path.join(name), self.pool.clone())
     }
 
     pub(crate) fn damage(&self, name: &str, why: &str) -> EngineError {

@@ -8,10 +8,10 @@ use std::task::Poll;
 
 use bytes::Buf;
 use quorate_core::GroupId;
-use quorate_engine::EngineError;
+use quorate_engine::{DiskSpace, EngineError};
 use quorate_multiraft::directory::Kind;
 use quorate_multiraft::{Fill, VolumeFactory};
-use quorate_storage::vfs::Vfs;
+use quorate_storage::vfs::{DiskVfs, Vfs};
 use tracing::warn;
 
 use super::Volume;
@@ -52,7 +52,23 @@ impl Folders {
         dir: &Path,
         spawn: Spawn,
     ) -> Result<(Self, BTreeMap<GroupId, Volume>), EngineError> {
-        let root = Folder::new(Arc::new(vfs), dir.to_owned(), Pool::new(spawn, WRITERS_MAX));
+        let pool = Pool::new(spawn, WRITERS_MAX);
+        Folders::find(Folder::new(Arc::new(vfs), |_| None, dir.to_owned(), pool), spawn)
+    }
+
+    /// As [`Folders::open`] on the real file system, where compactions keep away from the disk's reserve.
+    ///
+    /// # Errors
+    /// If the folder cannot be read.
+    pub fn open_on_disk(
+        dir: &Path,
+        spawn: Spawn,
+    ) -> Result<(Self, BTreeMap<GroupId, Volume>), EngineError> {
+        let pool = Pool::new(spawn, WRITERS_MAX);
+        Folders::find(Folder::new(Arc::new(DiskVfs), DiskSpace::at, dir.to_owned(), pool), spawn)
+    }
+
+    fn find(root: Folder, spawn: Spawn) -> Result<(Self, BTreeMap<GroupId, Volume>), EngineError> {
         let names = root.list_if_there()?;
         let mut folders = Folders {
             root,

@@ -3,9 +3,10 @@
 //! | file | holds |
 //! |---|---|
 //! | `N.log` | frames: the version (1 byte), the batch's length (4), a checksum (4), and the batch as a fetch returns it |
-//! | `N.index` | one entry for every 16 KiB: a batch's base offset (8), its position (8), the highest timestamp before it (8), a checksum (4) |
+//! | `N.index` | for every 16 KiB: a base offset (8), its position (8), the highest timestamp before it (8), a checksum (4) |
 //!
-//! A checksum also covers N and the position, so it finds a write that has gone to the wrong place.
+//! A checksum also covers N and the position, so it finds a write that has gone to the wrong place. Damage in an index only
+//! makes reads begin earlier.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -113,6 +114,8 @@ pub(crate) struct Writer {
 
 struct Appender {
     name: String,
+    /// Whether the file must be there, once it has bytes.
+    is_required: bool,
     file: Option<Arc<File>>,
     position: u64,
     buffer: Vec<u8>,
@@ -226,12 +229,13 @@ impl Segment {
         passes: impl Fn(&Landmark) -> bool,
     ) -> Result<Reader<'_>, EngineError> {
         let (mut low, mut high, mut position) = (0, self.extent.index_entries, 0);
-        if high > 0 {
-            let index = self.files.folder.open(&self.files.index_name())?;
+        if high > 0
+            && let Some(index) = unless_damaged(self.files.folder.open(&self.files.index_name()))?
+        {
             while low < high {
                 let middle = low.midpoint(high);
-                match self.landmark(&index, middle)? {
-                    it if passes(&it) => (low, position) = (middle + 1, it.position),
+                match unless_damaged(self.landmark(&index, middle))? {
+                    Some(it) if passes(&it) => (low, position) = (middle + 1, it.position),
                     _ => high = middle,
                 }
             }
@@ -325,10 +329,16 @@ impl Reader<'_> {
 impl Writer {
     /// Begins at the end of a segment's extent.
     pub(crate) fn new(Segment { files, extent, .. }: &Segment) -> Self {
-        let appender = |name, position| Appender { name, file: None, position, buffer: Vec::new() };
+        let appender = |name, is_required, position| Appender {
+            name,
+            is_required,
+            file: None,
+            position,
+            buffer: Vec::new(),
+        };
         Writer {
-            log: appender(files.log_name(), extent.bytes),
-            index: appender(files.index_name(), extent.index_bytes()),
+            log: appender(files.log_name(), true, extent.bytes),
+            index: appender(files.index_name(), false, extent.index_bytes()),
             files: files.clone(),
             extent: *extent,
         }
@@ -391,12 +401,21 @@ impl Appender {
         }
         let file = match &mut self.file {
             Some(file) => file,
-            none if self.position == 0 => none.insert(Arc::new(folder.open_or_create(&self.name)?)),
+            none if self.position == 0 || !self.is_required => {
+                none.insert(Arc::new(folder.open_or_create(&self.name)?))
+            }
             none => none.insert(Arc::new(folder.open(&self.name)?)),
         };
         file.write_at(&self.buffer, self.position)?;
         self.position += self.buffer.len() as u64;
         self.buffer.clear();
         Ok(())
+    }
+}
+
+fn unless_damaged<T>(result: Result<T, EngineError>) -> Result<Option<T>, EngineError> {
+    match result {
+        Err(error) if error.is_damage() => Ok(None),
+        result => result.map(Some),
     }
 }
