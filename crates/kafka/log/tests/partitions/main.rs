@@ -24,10 +24,10 @@ const MUTANTS: &[(&str, &str, u64)] = &[
     ("accepts_any_first_sequence", "a producer's", 2),
     ("refuses_after_proposing", "a refused record appears", 0),
     ("fetches_from_the_next_batch", "skips records", 0),
-    ("reads_without_an_index", "end offset has fallen", 8),
+    ("reads_without_an_index", "end offset has fallen", 9),
     ("forgets_a_pending_compaction", "differ", 9),
     // The replica never settles, or a read of it fails.
-    ("builds_on_a_damaged_state", "", 15),
+    ("builds_on_a_damaged_state", "", 111),
 ];
 
 fn run(seed: u64, mutants: Mutants) -> Result<Tally, String> {
@@ -92,7 +92,11 @@ fn records_survive_moves_crashes_and_faulty_disks() {
 fn each_mutant_is_caught() {
     assert!(MUTANTS.iter().map(|it| &it.0).eq(quorate_kafka_log::MUTANTS));
     let escapes = |(name, symptom, first_seed): &&(&'static str, &str, u64)| {
-        let caught = (*first_seed..first_seed + 100)
+        // One seed in eight has both rot and large records.
+        let step = if *name == "builds_on_a_damaged_state" { 8 } else { 1 };
+        let caught = (*first_seed..)
+            .step_by(step)
+            .take(100)
             .find(|seed| run(*seed, Mutants::only(name)).is_err_and(|it| it.contains(symptom)));
         println!("{name}: seed {caught:?}");
         caught.is_none()
