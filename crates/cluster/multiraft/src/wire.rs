@@ -59,7 +59,7 @@ pub fn encode_envelope(envelope: &Envelope, buffer: &mut impl BufMut) {
     append(&WireEnvelope { parts, relays, notices }, buffer);
 }
 
-/// Encodes a message at the end of a buffer. A short one is made on the stack: `BytesMut` needs two calls for each byte of a number.
+/// Appends a message to a buffer. A short one is encoded on the stack, since `BytesMut` needs two calls for each varint byte.
 fn append(message: &impl prost::Message, buffer: &mut impl BufMut) {
     const SHORT_BYTES: usize = 1024;
     match [0; SHORT_BYTES].get_mut(..message.encoded_len()) {

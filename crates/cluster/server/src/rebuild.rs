@@ -1,8 +1,8 @@
 //! Makes the data directory of a stopped node that of a new cluster with this one member: for a cluster whose majority is lost.
 //!
-//! The node's log is applied without its peers (`replay.rs`), and so are those of other stopped members. Their newest sound replicas
-//! (`remains.rs`) are [restored](crate::restore) as a salvaged backup would be, and take the place of the old data (`swap.rs`). The
-//! new cluster has another id, so the old members cannot talk to it.
+//! The node's log is applied without its peers (`replay.rs`), and so are those of other stopped members. Their newest sound
+//! replicas (`remains.rs`) are [restored](crate::restore) as a salvaged backup would be, and take the place of the old data
+//! (`swap.rs`). The new cluster has another id, so the old members cannot talk to it.
 
 mod remains;
 mod replay;
@@ -120,8 +120,8 @@ pub fn inspect(data_dir: &Path, others: &[PathBuf]) -> Result<Remains, RebuildEr
     Ok(Survivors::open(data_dir, Entries::Committed, others)?.remains)
 }
 
-/// Rebuilds a directory, with the replicas in `others` too. No node starts on those again. The node keeps its peer URL unless it is given another. Returns none
-/// if it has only finished a rebuild that was interrupted.
+/// Rebuilds a directory, with the replicas in `others` too. No node starts on those again. The node keeps its peer URL unless
+/// it is given another. Returns none if it has only finished a rebuild that was interrupted.
 ///
 /// # Errors
 /// As [`inspect`], or if the new data cannot be written. The call can be repeated.

@@ -226,7 +226,7 @@ impl Workload<Node> for Losses {
         match (response, self.open.remove(&id)) {
             (Response::DueDirectory(next), _) => {
                 let version = self.directory().version + 1;
-                self.directories.extend(next.filter(|it| it.version == version));
+                self.directories.extend(next.map(|it| *it).filter(|it| it.version == version));
             }
             (Response::Value(Ok(_)), Some(open)) if open.is_stray => {
                 if known < self.recovered_in[&open.counter] {

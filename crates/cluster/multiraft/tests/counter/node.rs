@@ -26,7 +26,7 @@ pub(crate) enum Request {
 #[derive(Clone, Debug)]
 pub(crate) enum Response {
     Value(Result<u64, Failure>),
-    DueDirectory(Option<Directory>),
+    DueDirectory(Option<Box<Directory>>),
 }
 
 impl Protocol for Node {
@@ -88,7 +88,10 @@ impl Protocol for Node {
                     disk.0.borrow().files.iter().all(runs),
                     "a replica with a state runs, whatever root says"
                 );
-                answers.push((id, Response::DueDirectory(counters.due_directory(cx.host))));
+                answers.push((
+                    id,
+                    Response::DueDirectory(counters.due_directory(cx.host).map(Box::new)),
+                ));
             }
         }
         while let Some((id, result)) = model::run(counters, &mut cx) {

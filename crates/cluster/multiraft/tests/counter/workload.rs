@@ -195,7 +195,7 @@ impl Workload<Node> for Counters {
             (Response::DueDirectory(Some(next)), _)
                 if next.version == self.directory.version + 1 =>
             {
-                self.directory = next;
+                self.directory = *next;
                 self.tally.moves += 1;
             }
             (Response::DueDirectory(_), _) => {}
