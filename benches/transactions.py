@@ -37,7 +37,6 @@ SHARDS = 8
 SLOTS = 16384
 KEYS = 8
 CLIENTS = 32
-ROUNDS = 3
 VALUE = b"v" * 256
 OK, FOUND = b"+OK\r\n", b"$%d\r\n%s\r\n" % (len(VALUE), VALUE)
 COLUMNS = "operations/s | p50, ms | p99, ms | servers' CPU, µs"
@@ -159,13 +158,13 @@ def across_shards(nodes: list[Node], spans: list[int], seconds: float) -> None:
         print(f"| {operation} | {clients}{', hot key' * is_hot} | {shards} | {result} |", flush=True)
 
 
-def beside(ours: list[Node], theirs: list[Node], seconds: float) -> None:
-    print(f"\n| one shard, medians of {ROUNDS} | clients | {COLUMNS} | CPU ratio (lowest–highest) |\n|---|{'--:|' * 6}")
+def beside(ours: list[Node], theirs: list[Node], seconds: float, rounds: int) -> None:
+    print(f"\n| one shard, medians of {rounds} | clients | {COLUMNS} | CPU ratio (lowest–highest) |\n|---|{'--:|' * 6}")
     for operation, clients in itertools.product(["SET", "GET", "pipeline"], [1, CLIENTS]):
-        pairs = [[measure(nodes, Case(operation, 1, clients), seconds) for nodes in (ours, theirs)] for _ in range(ROUNDS)]
+        pairs = [[measure(nodes, Case(operation, 1, clients), seconds) for nodes in (ours, theirs)] for _ in range(rounds)]
         ratios = sorted(our.server_cpu_us / their.server_cpu_us for our, their in pairs)
-        our, their = (Round(*map(statistics.median, zip(*rounds))) for rounds in zip(*pairs))
-        print(f"| {operation} | {clients} | {our} | {ratios[ROUNDS // 2]:.2f} ({ratios[0]:.2f}–{ratios[-1]:.2f}) |")
+        our, their = (Round(*map(statistics.median, zip(*side))) for side in zip(*pairs))
+        print(f"| {operation} | {clients} | {our} | {statistics.median(ratios):.2f} ({ratios[0]:.2f}–{ratios[-1]:.2f}) |")
         print(f"| … the other binary | | {their} | |", flush=True)
 
 
@@ -176,6 +175,7 @@ def main() -> None:
     parser.add_argument("--shards", type=int, nargs="*", default=[1, 2, 8], choices=[1, 2, 4, 8], help="how many a request spans")
     parser.add_argument("--nodes", type=int, default=3, choices=[1, 3, 5])
     parser.add_argument("--seconds", type=float, default=0.9, help="the length of one measurement")
+    parser.add_argument("--rounds", type=int, default=3, help="how often --beside measures each case")
     parser.add_argument("--port", type=int, default=23_500, help="the first of a hundred ports")
     options = parser.parse_args()
     print(f"{options.nodes} nodes and the generator on {os.cpu_count()} cores; load before the start {os.getloadavg()[0]:.2f}\n")
@@ -186,7 +186,7 @@ def main() -> None:
             settled_cluster(options.binary, options.port, options.nodes) as ours,
             settled_cluster(options.beside, options.port + 50, options.nodes) as theirs,
         ):
-            beside(ours, theirs, options.seconds)
+            beside(ours, theirs, options.seconds, options.rounds)
 
 
 if __name__ == "__main__":
