@@ -18,6 +18,7 @@ use std::process::ExitCode;
 use clap::builder::TypedValueParser;
 use clap::{ArgAction, Args};
 use quorate_server::{Config, Settings};
+use tokio::runtime::LocalOptions;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::error::CliError;
@@ -388,15 +389,20 @@ pub(crate) fn run(args: ServeArgs) -> Result<ExitCode, CliError> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .on_thread_start(yield_to_event_loop)
-        .build()
+        .build_local(LocalOptions::default())
         .map_err(CliError::Runtime)?;
-    let outcome = runtime.block_on(async {
-        if args.force_new_cluster {
+    let (force_new_cluster, exit_with_stdin) = (args.force_new_cluster, args.exit_with_stdin);
+    // The event loop is a task, because the runtime polls the sockets once more before it wakes the future of `block_on`.
+    let node = runtime.spawn_local(async move {
+        if force_new_cluster {
             crate::recover::force_new_cluster(&config.data_dir)?;
         }
-        let told_to_stop = told_to_stop(args.exit_with_stdin).map_err(CliError::Runtime)?;
+        let told_to_stop = told_to_stop(exit_with_stdin).map_err(CliError::Runtime)?;
         quorate_server::serve(config, told_to_stop).await.map_err(CliError::from)
     });
+    let outcome = runtime
+        .block_on(node)
+        .unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
     // Whatever is still running holds nothing that must be kept: what was acknowledged is on the disk.
     runtime.shutdown_background();
     let Err(error) = outcome else { return Ok(ExitCode::SUCCESS) };
