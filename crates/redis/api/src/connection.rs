@@ -118,9 +118,11 @@ impl Connection {
                     let began = Instant::now();
                     self.postponed = self.session.serve(requests, &mut self.output).await?;
                     self.session.service.stats.durations.add(began.elapsed());
+                    self.follow_change()?;
                     continue;
                 }
             }
+            self.session.subscriber.last_change = None;
             let is_over = self.session.is_over || self.is_read;
             if is_over && self.output.is_done() {
                 return self.output.end().await;
@@ -131,6 +133,18 @@ impl Connection {
                 self.read().await?;
             }
         }
+    }
+
+    /// After a change of subscriptions, reads what has arrived meanwhile. Messages of other connections wait for that too.
+    fn follow_change(&mut self) -> io::Result<()> {
+        let subscriber = &mut self.session.subscriber;
+        subscriber.last_change =
+            subscriber.change.take().filter(|_| self.session.blocked.is_none());
+        if subscriber.last_change.is_some() && self.input.len() < READ_BYTES {
+            self.input.reserve(READ_BYTES);
+            unconstrained(self.reader.read_buf(&mut self.input)).now_or_never().transpose()?;
+        }
+        Ok(())
     }
 
     /// Waits for what the session is blocked by. A client that goes meanwhile gets nothing.

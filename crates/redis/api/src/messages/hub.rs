@@ -16,6 +16,7 @@ use quorate_redis::{Slot, SlotRange};
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
+use super::changes::Changes;
 use super::readers::Readers;
 use crate::clients::Client;
 use crate::inbox::{Limits, Push, Shared};
@@ -41,6 +42,7 @@ pub(crate) struct Hub {
     pub(crate) keyspace: Arc<dyn Keyspace>,
     pub(crate) limits: Limits,
     pub(crate) readers: Mutex<Readers>,
+    pub(crate) changes: Changes,
     /// A random number, by which the shards know this node's links. Its stamps have it too.
     pub(crate) name: u64,
     /// How many requests the links have sent.
@@ -108,6 +110,7 @@ impl Hub {
             keyspace,
             limits: Limits { bytes_max, memory },
             readers: Mutex::default(),
+            changes: Changes::default(),
             name: getrandom::u64().unwrap_or_default(),
             requests: AtomicU64::new(1),
             stamps: AtomicU64::new(0),

@@ -13,6 +13,7 @@
 //! | `readers.rs` | knows which client has read which key |
 //! | `signed.rs` | marks the writes of a client that is not to be told of them |
 
+pub(crate) mod changes;
 pub(crate) mod hub;
 pub(crate) mod link;
 pub(crate) mod pubsub;

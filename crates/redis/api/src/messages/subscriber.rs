@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_redis::message::{Topic, TopicKind};
 
+use super::changes::Change;
 use super::hub::Hub;
 use super::signed::Signed;
 use crate::clients::Client;
@@ -19,6 +20,10 @@ pub(crate) struct Subscriber {
     pub(crate) topics: BTreeSet<Topic>,
     pub(crate) sharded: BTreeSet<Topic>,
     pub(crate) tracking: Option<Box<Tracking>>,
+    /// Begun by the requests that are being served, if they change subscriptions.
+    pub(crate) change: Option<Change>,
+    /// That of the requests before. It lasts until those that have arrived meanwhile are served.
+    pub(crate) last_change: Option<Change>,
 }
 
 /// How a client tracks.
@@ -45,6 +50,11 @@ pub(crate) struct Options {
 }
 
 impl Subscriber {
+    /// Whether other connections' messages cannot be waiting for this one.
+    pub(crate) fn is_passive(&self) -> bool {
+        self.change.is_none() && self.last_change.is_none()
+    }
+
     pub(crate) fn new(hub: Arc<Hub>, client: Arc<Client>) -> Self {
         Subscriber {
             hub,
@@ -52,6 +62,8 @@ impl Subscriber {
             topics: BTreeSet::new(),
             sharded: BTreeSet::new(),
             tracking: None,
+            change: None,
+            last_change: None,
         }
     }
 

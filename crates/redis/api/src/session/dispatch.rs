@@ -40,7 +40,7 @@ impl Session {
         let is_alone = requests.len() == 1;
         let (mut awaited, mut pipeline) = (Vec::new(), Vec::new());
         let mut requests = requests.into_iter();
-        let mut has_catalog = false;
+        let (mut has_catalog, mut has_published) = (false, false);
         while let Some(request) = requests.next() {
             if is_http(&request[0]) {
                 self.service.say_closed(&self.client, "a web page or a client of HTTP has sent it");
@@ -55,6 +55,11 @@ impl Session {
                 spec = Box::pin(found).await.and(spec);
             }
             let name = spec.as_ref().map_or("", |spec| spec.name);
+            if matches!(name, "publish" | "spublish")
+                && !std::mem::replace(&mut has_published, true)
+            {
+                self.await_subscribers().await;
+            }
             let planned = spec.and_then(|spec| self.plan(spec, &request));
             let value = match planned.unwrap_or_else(|error| self.refuse(&request, error)) {
                 Operation::Reply(value) if pipeline.is_empty() => Some(value),

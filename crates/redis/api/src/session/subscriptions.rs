@@ -65,6 +65,7 @@ impl Session {
         command: Subscription,
         names: &[Bytes],
     ) -> Value {
+        self.subscriber.change.get_or_insert_with(|| self.service.hub.changes.begin());
         let replies = match self.topics_named(command, names) {
             Ok(topics) if command.begins => self.subscribe(command, topics).await,
             Ok(topics) => self.unsubscribe(command, topics).await,
@@ -75,6 +76,14 @@ impl Session {
             reply.encode(self.resp, &mut encoded);
         }
         Value::Raw(encoded.freeze())
+    }
+
+    /// Waits for the [changes](crate::messages::changes) of other connections. A subscriber would wait for its own.
+    pub(super) async fn await_subscribers(&self) {
+        let changes = &self.service.hub.changes;
+        if !changes.is_empty() && self.subscriber.is_passive() {
+            Box::pin(changes.await_earlier()).await;
+        }
     }
 
     fn topics_named(
