@@ -1,7 +1,8 @@
 //! A client blocks on an empty list, and a rival pushes two elements and pops one. The rival must not come first.
 //!
 //! A fault may end the registration, and then the rival may win. So the waiter never presents its ticket. If it gets an offer
-//! with its first ticket, one leader has known it from before the push until after the rival's pop.
+//! with its first ticket, one leader has known it from before the push until after the rival's pop. That may be a
+//! deposed leader, so the waiter asks again through other nodes before the race counts as lost.
 
 use bytes::Bytes;
 use quorate_redis::blocking::{Block, Poll, Status, WaiterId};
@@ -11,6 +12,9 @@ use quorate_redis::{Command, Reply, SlotRange};
 
 use super::history::{Fate, items};
 
+/// How many polls in a row must have the offer. Each goes to a random node, and a new leader gives a new ticket.
+const POLLS_TO_CONVICT: u32 = 12;
+
 /// One race after the other, each on a new key.
 #[derive(Default)]
 pub(super) struct Races {
@@ -18,6 +22,8 @@ pub(super) struct Races {
     stage: Stage,
     ticket: u64,
     has_rival_won: bool,
+    /// How many polls have had the offer since the rival's pop.
+    offers: u32,
     /// How many races were judged.
     pub(super) judged: usize,
 }
@@ -69,11 +75,19 @@ impl Races {
             (Stage::PushAndPop, _, [_, popped]) => self.note_pop(popped),
             (Stage::Pop, ..) => self.note_pop(reply),
             (Stage::Poll, Some(Status { ticket, offer: Some(_) }), _) if ticket == self.ticket => {
-                if self.has_rival_won {
-                    return Err("a later command has taken the element of a blocked client".into());
+                self.offers += 1;
+                match self.has_rival_won {
+                    true if self.offers == POLLS_TO_CONVICT => {
+                        return Err(
+                            "a later command has taken the element of a blocked client".into()
+                        );
+                    }
+                    true => Stage::Poll,
+                    false => {
+                        self.judged += 1;
+                        Stage::Take
+                    }
                 }
-                self.judged += 1;
-                Stage::Take
             }
             _ => {
                 self.number += 1;
@@ -84,7 +98,7 @@ impl Races {
     }
 
     fn note_pop(&mut self, reply: &Reply) -> Stage {
-        self.has_rival_won = !items(reply).is_empty();
+        (self.has_rival_won, self.offers) = (!items(reply).is_empty(), 0);
         Stage::Poll
     }
 }
