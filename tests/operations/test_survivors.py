@@ -123,10 +123,19 @@ def test_recovery_prefers_committed_writes_to_the_longer_log_of_a_deposed_leader
     # After a crash, no log says that the last write is committed.
     for node in others:
         node.kill()
-    run(cluster, "recover", "--data-dir", data_dir(deposed), *(f"--with={data_dir(node)}" for node in others), "--yes")
+    recover = ["recover", "--data-dir", data_dir(deposed), "--yes", *(f"--with={data_dir(node)}" for node in others)]
+    # A file in the place of a folder interrupts the first attempt.
+    obstacle = data_dir(deposed) / "recovering"
+    obstacle.touch()
+    run(cluster, *recover, code=1)
+    obstacle.unlink()
+    obstacle.mkdir()
+    assert "give the same directories again" in run(cluster, *recover[:-1], code=1).stderr
+    run(cluster, *recover)
     deposed.start()
     cluster.await_ready(deposed)
     assert redis(cluster, deposed).ask("MGET", "key", "unacknowledged") == [b"new", None]
+    others[0].arguments.append("--force-new-cluster")
     others[0].start()
     assert others[0].process.wait(WITHIN_S) == 1 and "has gone into the recovery" in others[0].log.read_text()
 

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use quorate_server::ServerError;
 use quorate_server::rebuild::{self, OLD_DATA, REVISION_MARGIN, Remains};
 use quorate_server::restore::{Restored, TOKEN_MARGIN};
 
@@ -54,6 +55,9 @@ pub(crate) fn run(args: RecoverArgs) -> Result<(), CliError> {
 
 /// Recovers a node before it starts, unless it is new or the only member. So a flag that is left in place does no harm then.
 pub(crate) fn force_new_cluster(data_dir: &Path) -> Result<(), CliError> {
+    if rebuild::is_superseded(data_dir) {
+        return Err(ServerError::Superseded(data_dir.display().to_string()).into());
+    }
     let is_due = rebuild::is_unfinished(data_dir)
         || (rebuild::has_data(data_dir)? && rebuild::has_other_members(data_dir)?);
     if is_due {

@@ -61,6 +61,9 @@ pub enum RebuildError {
         /// The damage.
         why: String,
     },
+    /// An interrupted attempt has used more directories.
+    #[error("the interrupted recovery used --with; give the same directories again. If they are lost, delete {}", .0.display())]
+    LacksOthers(PathBuf),
     /// There is no room for the new data.
     #[error("the new data needs about {} MiB, and {} MiB are free; make room, and run the command again", needed_bytes >> 20, free_bytes >> 20)]
     NoSpace {
@@ -133,6 +136,9 @@ pub fn rebuild(
     if swap::finish(data_dir)? {
         return Ok(None);
     }
+    if others.len() < swap::others_before(data_dir) {
+        return Err(RebuildError::LacksOthers(data_dir.join(swap::OTHERS)));
+    }
     // All that can be refused is checked while the node can still go back to its cluster.
     let survivors = Survivors::open(data_dir, Entries::CommittedIfSound, others)?;
     let (me, needed_bytes) = (survivors.remains.me.clone(), survivors.bytes);
@@ -148,6 +154,7 @@ pub fn rebuild(
         initial_advertise_peer_urls: peer_url.into_iter().chain(me.peer_urls).take(1).collect(),
         ..Settings::default()
     })?;
+    swap::note_others(data_dir, others.len())?;
     let survivors = Survivors::open(data_dir, Entries::All, others)?;
     let (remains, chunks) =
         (survivors.remains.clone(), |state: usize| survivors.views[state].chunks());

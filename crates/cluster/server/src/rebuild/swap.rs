@@ -19,9 +19,12 @@ const IDENTITY: &str = "IDENTITY";
 const LOCK: &str = "LOCK";
 /// Marks a directory whose replicas have gone into the rebuild of another.
 const SUPERSEDED: &str = "SUPERSEDED";
+/// Says how many other directories the last attempt has used.
+pub(super) const OTHERS: &str = "RECOVERED_WITH";
 /// With the folders of the event loops, these are a node's data. Other files, such as certificates, stay where they are.
-const DATA: [&str; 9] = [
+const DATA: [&str; 10] = [
     IDENTITY,
+    OTHERS,
     SUPERSEDED,
     "FOUNDERS",
     "MEMORY_LOST",
@@ -46,6 +49,21 @@ pub fn is_superseded(data_dir: &Path) -> bool {
 pub(super) fn supersede(data_dir: &Path) -> io::Result<()> {
     File::create(data_dir.join(SUPERSEDED))?;
     sync(data_dir)
+}
+
+/// Notes, durably, how many other directories an attempt uses. A repetition with fewer could lose shards.
+pub(super) fn note_others(data_dir: &Path, count: usize) -> io::Result<()> {
+    let (noted, new) = (data_dir.join(OTHERS), data_dir.join(OTHERS).with_extension("new"));
+    fs::write(&new, count.to_string())?;
+    File::open(&new)?.sync_all()?;
+    fs::rename(new, noted)?;
+    sync(data_dir)
+}
+
+/// How many other directories an interrupted attempt has used.
+pub(super) fn others_before(data_dir: &Path) -> usize {
+    let noted = fs::read_to_string(data_dir.join(OTHERS)).ok().filter(|_| is_unfinished(data_dir));
+    noted.and_then(|count| count.parse().ok()).unwrap_or(0)
 }
 
 pub(super) fn new_data(data_dir: &Path) -> PathBuf {
