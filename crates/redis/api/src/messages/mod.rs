@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `hub.rs` | knows which clients of this node subscribe to what, and fans events out |
 //! | `link.rs` | asks one shard for its events, and finds out where some were missed |
+//! | `changes.rs` | keeps a message behind the subscriptions that have arrived before it |
 //! | `subscriber.rs` | holds one connection's subscriptions |
 //! | `pubsub.rs` | `PUBSUB` |
 //! | `readers.rs` | knows which client has read which key |
