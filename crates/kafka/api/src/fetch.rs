@@ -19,7 +19,7 @@ use crate::offsets::{off_loop, partition, reply_to_read, unreadable};
 /// The most records in one response, unless its first batch is larger.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
 const WAIT_MS_MAX: i32 = 60_000;
-/// The node keeps a wait until it is over, even if nobody wants its answer any more. So a long one is made of short ones.
+/// A node keeps each wait until its timeout, even after the client has left. So a long poll is split into short waits.
 const WAIT_STEP: Duration = Duration::from_secs(1);
 /// The pause before a fetch looks again, if the node lacks the room for a wait or the memory for a reply.
 const BUSY_PAUSE: Duration = Duration::from_millis(100);

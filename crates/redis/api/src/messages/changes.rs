@@ -1,4 +1,4 @@
-//! Keeps a `PUBLISH` behind the `SUBSCRIBE` commands that have reached this node before it.
+//! Orders a `PUBLISH` after the `SUBSCRIBE` commands that have reached this node before it.
 //!
 //! Redis executes both in the order of their arrival. Celery relies on that: it subscribes to a task's result, and sends the task
 //! on another connection without waiting for the confirmation. Here a subscription takes as long as its slowest shard, and later
