@@ -16,7 +16,8 @@ def test_a_message_waits_for_a_subscription_behind_one_that_a_shard_delays(clust
 
     cluster.until("the leaders are spread", lambda: len(set(leaders()) - {None, 0}) == 3)
     # Plain messages go through the first shard.
-    [gateway] = [node for node in nodes if node.member_id() == leaders()[0]] or nodes[:1]
+    first = leaders()[0]
+    gateway = next((node for node in nodes if node.member_id() == first), nodes[0])
     victim = next(node for node in nodes if node is not gateway)
     subscriber, publisher = cluster.connect(gateway), cluster.connect(gateway)
     victim.process.send_signal(signal.SIGSTOP)
