@@ -21,6 +21,10 @@ use claims::Claims;
 
 /// After how many ticks without a request a lock's lease ends.
 pub(crate) const LEASE_TICKS: u32 = 12;
+/// The same time on a clock.
+const LEASE_MS: u64 = 1_200;
+/// What a new leader leaves of the lease of an older transaction: enough for a coordinator that lives to find that leader.
+const GRACE_TICKS: u32 = 2;
 /// After how many ticks recovery has failed too, because the decider is unavailable.
 const STUCK_TICKS: u32 = 2 * LEASE_TICKS;
 /// How many used keys are remembered for open locks.
@@ -60,6 +64,8 @@ pub(crate) struct Lock {
     is_open: bool,
     pub(crate) stage: Stage,
     pub(crate) idle_ticks: u32,
+    /// Whether an earlier leader has logged it, and its coordinator has not asked this one yet.
+    is_inherited: bool,
     /// Rises with each lock that begins to [drain](Stage::Draining).
     pub(crate) number: u64,
     /// The time at that moment. Keys that expire later are not removed until the lock ends.
@@ -101,8 +107,22 @@ impl Lock {
             is_open,
             stage: Stage::Queued,
             idle_ticks: 0,
+            is_inherited: false,
             number: 0,
             since: UnixMillis(0),
+        }
+    }
+
+    /// Its coordinator has made a request.
+    pub(crate) fn renew(&mut self) {
+        (self.idle_ticks, self.is_inherited) = (0, false);
+    }
+
+    /// If each new leader began the lease anew, a dead coordinator would keep its keys for as long as a rolling restart lasts.
+    fn age(&mut self, now: UnixMillis) {
+        self.idle_ticks = self.idle_ticks.saturating_add(1);
+        if self.is_inherited && now.0.saturating_sub(self.since.0) > LEASE_MS {
+            self.idle_ticks = self.idle_ticks.max(LEASE_TICKS - GRACE_TICKS);
         }
     }
 
@@ -186,10 +206,9 @@ impl Locks {
     pub(crate) fn inherit(&mut self, id: TransactionId, footprint: Footprint, since: UnixMillis) {
         self.held.add(&footprint);
         self.holders.insert(id);
-        self.locks.insert(
-            id,
-            Lock { stage: Stage::Logged(None), since, ..Lock::new(footprint, true, false) },
-        );
+        let lock = Lock::new(footprint, true, false);
+        self.locks
+            .insert(id, Lock { stage: Stage::Logged(None), since, is_inherited: true, ..lock });
     }
 
     pub(crate) fn release(&mut self, id: TransactionId) {
@@ -359,10 +378,8 @@ impl Locks {
         is_quiet
     }
 
-    pub(crate) fn tick(&mut self) {
-        self.locks
-            .values_mut()
-            .for_each(|lock| lock.idle_ticks = lock.idle_ticks.saturating_add(1));
+    pub(crate) fn tick(&mut self, now: UnixMillis) {
+        self.locks.values_mut().for_each(|lock| lock.age(now));
         self.stuck = self.ids(|_, lock| lock.idle_ticks > STUCK_TICKS);
         self.returning.clear();
         self.parked.iter_mut().for_each(|parked| parked.ticks += 1);
@@ -409,7 +426,7 @@ mod tests {
         let mut locks = Locks::default();
         request(&mut locks, 1, keys("a", true));
         locks.park(RequestId(1), Command::Tick, keys("ab", true));
-        locks.tick();
+        locks.tick(UnixMillis(0));
         let parked = locks.parked.remove(0);
         locks.keep_place(parked);
         locks.schedule();
@@ -417,6 +434,18 @@ mod tests {
         assert_eq!(holders(&locks), [1]);
         locks.park(RequestId(2), Command::Tick, keys("ab", true));
         assert_eq!(locks.parked[0].ticks, 1);
+    }
+
+    #[test]
+    fn a_new_leader_does_not_begin_an_old_lease_anew_unless_the_coordinator_asks() {
+        let mut locks = Locks::default();
+        let now = UnixMillis(5_000);
+        for (id, name, since) in [(1, "a", UnixMillis(0)), (2, "b", UnixMillis(0)), (3, "c", now)] {
+            locks.inherit(TransactionId(id), keys(name, true), since);
+        }
+        locks.get_mut(TransactionId(2)).unwrap().renew();
+        (0..=GRACE_TICKS).for_each(|_| locks.tick(now));
+        assert_eq!(locks.ids(|_, lock| lock.idle_ticks >= LEASE_TICKS), [TransactionId(1)]);
     }
 
     #[test]

@@ -284,7 +284,7 @@ impl<E: Engine> Slots<E> {
         let is_known = knows_locks(replica);
         let SlotShard { state, answers, .. } = replica;
         let (locks, participant) = (&mut state.locks, &mut state.participant);
-        locks.tick();
+        locks.tick(self.now);
         if locks.load() == 0 && locks.ended.is_empty() && state.store.journal().is_empty() {
             return false;
         }

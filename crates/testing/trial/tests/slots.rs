@@ -523,6 +523,7 @@ fn seeds_with_rare_orders_of_events_break_no_rule() {
         (120, "a replica leaves while it holds the answer to a PUBLISH"),
         (340, "a leader is asked to write while it removes itself"),
         (577_521_080_317, "a deposed leader makes an offer to a blocked client"),
+        (662_395_219_030, "a coordinator is gone, and no leader stays for a lock's lease"),
     ] {
         DATABASE.run(Mutants::NONE, seed).result.unwrap_or_else(|it| panic!("{what}: {it}"));
     }

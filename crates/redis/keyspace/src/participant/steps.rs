@@ -85,7 +85,7 @@ impl<E: Engine> Slots<E> {
         let can_log = self.can_log(group);
         let state = &mut self.shards.get_mut(group).ok_or(Failure::Unavailable)?.state;
         if let Some(lock) = state.locks.get_mut(transaction) {
-            lock.idle_ticks = 0;
+            lock.renew();
         } else if let Step::Lock { footprint, waits, is_open, .. } = step {
             if !can_log
                 || state.locks.is_stuck(footprint)
