@@ -148,7 +148,7 @@ fn time_calls() {
         ..Shard::default()
     };
     let mut shards: Vec<Shard> =
-        place_new(&members[..3], &[], 1_000, 3).into_iter().zip(0..).map(shard).collect();
+        place_new(&members[..3], &[], 1_000, 3, &[]).into_iter().zip(0..).map(shard).collect();
     let mut times = Vec::new();
     loop {
         let began = std::time::Instant::now();

@@ -21,6 +21,9 @@
 //! replicas of a lost zone are replaced in the other zones, and move back when it returns. A shard has fewer replicas than
 //! it asks for if only a smaller count, of at least three, survives the loss of any zone. Lost members do count for that.
 //!
+//! *Servers.* A shard may name the only members that can serve its clients. They lead it, and come first for its new replicas.
+//! If none of them has a replica, one replica moves to them, whatever their zones.
+//!
 //! Omitted: the request load of shards, the capacity of members, and zones within zones.
 
 mod leaders;
@@ -90,6 +93,8 @@ pub struct Shard {
     pub is_pinned: bool,
     /// Whether it is being split. Its replicas do not change meanwhile.
     pub is_splitting: bool,
+    /// The only nodes that can serve its clients; empty if all can.
+    pub servers: Vec<NodeId>,
 }
 
 /// What the balancer aims at, and how fast.
@@ -176,6 +181,16 @@ impl Shard {
         2 * settled.filter(|node| is_up(**node)).count() > self.nodes.len() + self.leaving.len()
     }
 
+    fn can_be_served_by(&self, node: NodeId) -> bool {
+        self.servers.is_empty() || self.servers.contains(&node)
+    }
+
+    /// Whether a server has a replica, beside the one on `without`.
+    fn has_server(&self, without: Option<NodeId>) -> bool {
+        self.servers.is_empty()
+            || self.nodes.iter().any(|node| Some(*node) != without && self.servers.contains(node))
+    }
+
     fn size(&self) -> i128 {
         self.bytes.min(SHARD_BYTES_MAX).into()
     }
@@ -196,13 +211,14 @@ pub fn next_steps(members: &[Member], shards: &[Shard], rules: &Rules) -> Vec<(u
 }
 
 /// The nodes for `count` new shards beside `shards`: the emptiest members that are up, as far as their zones allow. A shard gets
-/// fewer than `replicas` if fewer members are up, or if only fewer survive the loss of any zone.
+/// fewer than `replicas` if fewer members are up, or if only fewer survive the loss of any zone. See [`Shard::servers`].
 pub fn place_new(
     members: &[Member],
     shards: &[Shard],
     count: usize,
     replicas: usize,
+    servers: &[NodeId],
 ) -> Vec<Vec<NodeId>> {
     let mut round = Round::new(members, shards, &Rules::DEFAULT);
-    (0..count).map(|_| round.place_new(replicas)).collect()
+    (0..count).map(|_| round.place_new(replicas, servers)).collect()
 }

@@ -1,5 +1,7 @@
 //! Chooses the replica that should lead each shard.
 
+use quorate_core::NodeId;
+
 use super::Step;
 use super::round::{Round, takes_replicas};
 
@@ -7,10 +9,10 @@ impl Round<'_> {
     /// Gives each shard a leader, such that no other of its replicas is on a member that leads two shards fewer. A silent
     /// member stays the choice: it gets its shards back when it returns.
     pub(super) fn spread_leaders(&mut self) {
-        let chosen = self
-            .shards
-            .iter()
-            .map(|shard| self.position(shard.leader.filter(|node| !self.is_unwanted(*node))?));
+        let chosen = self.shards.iter().map(|shard| {
+            let stays = |node: &NodeId| !self.is_unwanted(*node) && shard.can_be_served_by(*node);
+            self.position(shard.leader.filter(stays)?)
+        });
         let before: Vec<Option<usize>> = chosen.collect();
         let mut leaders = before.clone();
         let mut counts = vec![0_usize; self.members.len()];
@@ -20,7 +22,8 @@ impl Round<'_> {
         while std::mem::take(&mut has_changed) {
             for (shard, leader) in self.shards.iter().zip(&mut leaders) {
                 let settled = shard.nodes.iter().filter(|node| Some(**node) != shard.joining);
-                let members = settled.filter_map(|node| self.position(*node));
+                let servers = settled.filter(|node| shard.can_be_served_by(**node));
+                let members = servers.filter_map(|node| self.position(*node));
                 let fit = members.filter(|member| takes_replicas(&self.members[*member]));
                 let Some(best) = fit.min_by_key(|member| counts[*member]) else { continue };
                 if leader.is_none_or(|old| counts[old] > counts[best] + 1) {

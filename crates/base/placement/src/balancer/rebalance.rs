@@ -107,9 +107,11 @@ impl Round<'_> {
         let fits = |place: &usize| {
             let (holders, limit) = &movable.holders[*place];
             let others = || holders.iter().copied().filter(|member| *member != from);
+            let serves = |it: usize| self.shards[*place].can_be_served_by(self.members[it].node);
             self.zones.share(to, others()) <= self.zones.share(from, others()).max(*limit)
                 && !holders.contains(&to)
                 && is_idle(&self.shards[*place])
+                && (serves(to) || !serves(from))
                 && self.gain(*place, from, to) > 0
         };
         let mut fitting = movable.of_member[from].iter().copied().filter(fits).peekable();

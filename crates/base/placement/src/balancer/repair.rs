@@ -1,4 +1,4 @@
-//! Repairs shards that have too few replicas, too many, one on a member that leaves, or too many in one zone.
+//! Repairs shards that have too few replicas, too many, one on a member that leaves, too many in one zone, or none on a server.
 
 use quorate_core::NodeId;
 
@@ -13,17 +13,18 @@ impl Round<'_> {
         let live = |shard: &Shard| shard.nodes.iter().filter(|node| self.is_up(**node)).count();
         let mut faulty: Vec<(bool, usize, usize)> = (self.shards.iter().zip(0..))
             .filter(|(shard, _)| is_idle(shard) && self.has_majority(&shard.nodes))
-            .filter(|(shard, _)| self.is_faulty(shard) || self.crowded_replica(shard).is_some())
+            .filter(|(shard, _)| self.is_faulty(shard) || self.is_misplaced(shard))
             .map(|(shard, place)| (!self.is_faulty(shard), live(shard), place))
             .collect();
         faulty.sort_unstable();
         let mut has_begun = false;
-        for (is_only_crowded, _, place) in faulty {
+        for (is_only_misplaced, _, place) in faulty {
             if self.changes >= self.rules.changes_max {
                 break;
             }
             let shard = &self.shards[place];
-            let step = if is_only_crowded { self.spread_of(shard) } else { self.repair_of(shard) };
+            let step =
+                if is_only_misplaced { self.spread_of(shard) } else { self.repair_of(shard) };
             if let Some(step) = step {
                 self.begin(place, step);
                 has_begun = true;
@@ -37,6 +38,14 @@ impl Round<'_> {
             || (self.rules.is_balancing && shard.nodes.len() != self.replicas_of(shard))
     }
 
+    fn is_misplaced(&self, shard: &Shard) -> bool {
+        self.lacks_server(shard) || self.crowded_replica(shard).is_some()
+    }
+
+    fn lacks_server(&self, shard: &Shard) -> bool {
+        self.rules.is_balancing && !shard.is_pinned && !shard.has_server(None)
+    }
+
     /// By how many replicas the zone of `member` is over its limit, if the member has a replica and `from` has none.
     fn excess(&self, shard: &Shard, member: usize, from: Option<NodeId>) -> usize {
         let others = self.holders(shard).filter(|other| Some(self.members[*other].node) != from);
@@ -47,15 +56,22 @@ impl Round<'_> {
     fn crowded_replica(&self, shard: &Shard) -> Option<NodeId> {
         let ranked = self.holders(shard).map(|member| {
             let node = self.members[member].node;
-            (self.excess(shard, member, None), !self.is_up(node), self.loads[member], node)
+            let (excess, is_spare) =
+                (self.excess(shard, member, None), !shard.can_be_served_by(node));
+            (excess, !self.is_up(node), is_spare, self.loads[member], node)
         });
         let (excess, .., node) = ranked.max()?;
         (excess > 0 && self.rules.is_balancing && !shard.is_pinned).then_some(node)
     }
 
     fn spread_of(&self, shard: &Shard) -> Option<Step> {
-        let from = self.crowded_replica(shard)?;
-        Some(Step::Move { from, to: self.target(shard, Some(from), 0)? })
+        let (from, excess_max) = match self.lacks_server(shard) {
+            true => (*shard.nodes.iter().min_by_key(|node| self.is_up(**node))?, usize::MAX),
+            false => (self.crowded_replica(shard)?, 0),
+        };
+        let to = self.target(shard, Some(from), excess_max)?;
+        (shard.can_be_served_by(to) || shard.has_server(Some(from)))
+            .then_some(Step::Move { from, to })
     }
 
     /// The next step for a faulty shard; none if it has to wait.
@@ -64,7 +80,14 @@ impl Round<'_> {
             self.position(node).map(|member| (self.excess(shard, member, None), self.loads[member]))
         };
         let worst = shard.nodes.iter().copied().max_by_key(|node| {
-            (self.is_departing(*node), self.is_unwanted(*node), !self.is_up(*node), burden(*node))
+            let is_only_server = !shard.has_server(Some(*node)) && shard.can_be_served_by(*node);
+            (
+                self.is_departing(*node),
+                self.is_unwanted(*node),
+                !self.is_up(*node),
+                !is_only_server,
+                burden(*node),
+            )
         })?;
         if shard.nodes.len() > self.replicas_of(shard) {
             let rest = shard.nodes.iter().filter(|node| **node != worst);
@@ -91,20 +114,24 @@ impl Round<'_> {
     }
 
     /// The member for a new replica, among those whose zones have the most room: the first on the ring that is below the lower
-    /// bound, or else below the upper one, or else any. None if those are busy.
+    /// bound, or else below the upper one, or else any. None if those are busy. Servers come first, and before zones if the shard
+    /// would have none.
     fn target(&self, shard: &Shard, from: Option<NodeId>, excess_max: usize) -> Option<NodeId> {
-        let excess_of = |(position, member): (usize, &Member)| {
+        let needs_server = !shard.has_server(from);
+        let rank_of = |(position, member): (usize, &Member)| {
             let is_candidate = member.health < Health::Down
                 && !member.is_draining
                 && !shard.nodes.contains(&member.node);
-            is_candidate.then(|| self.excess(shard, position, from))
+            let excess = is_candidate.then(|| self.excess(shard, position, from))?;
+            let is_spare = !shard.can_be_served_by(member.node);
+            (excess <= excess_max).then_some((is_spare && needs_server, excess, is_spare))
         };
-        let excesses: Vec<Option<usize>> = self.members.iter().enumerate().map(excess_of).collect();
-        let least = excesses.iter().flatten().copied().min().filter(|it| *it <= excess_max)?;
+        let ranks: Vec<_> = self.members.iter().enumerate().map(rank_of).collect();
+        let least = ranks.iter().flatten().copied().min()?;
         let is_urgent = !shard.nodes.iter().all(|node| self.is_up(*node));
         for bound in [self.load_min, self.load_max, usize::MAX] {
             let fits = |member: usize| {
-                excesses[member] == Some(least)
+                ranks[member] == Some(least)
                     && self.loads[member] < bound
                     && takes_replicas(&self.members[member])
             };

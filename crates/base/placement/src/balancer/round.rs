@@ -108,7 +108,7 @@ impl<'a> Round<'a> {
     }
 
     /// Chooses the members of a new shard, and counts its replicas.
-    pub(super) fn place_new(&mut self, replicas: usize) -> Vec<NodeId> {
+    pub(super) fn place_new(&mut self, replicas: usize, servers: &[NodeId]) -> Vec<NodeId> {
         let replicas =
             Capacities::of(self.members.iter().filter(|it| takes_replicas(it))).replicas(replicas);
         let limit = self.zones.limit(replicas);
@@ -117,7 +117,8 @@ impl<'a> Round<'a> {
             let is_free = |it: &usize| takes_replicas(&self.members[*it]) && !chosen.contains(it);
             let best = (0..self.members.len()).filter(is_free).min_by_key(|member| {
                 let share = self.zones.share(*member, chosen.iter().copied());
-                (share.max(limit), self.loads[*member], self.bytes[*member])
+                let is_server = servers.contains(&self.members[*member].node);
+                (share.max(limit), !is_server, self.loads[*member], self.bytes[*member])
             });
             let Some(member) = best else { break };
             self.loads[member] += 1;

@@ -221,3 +221,23 @@ fn after_any_history_the_cluster_ends_balanced() {
         cluster.assert_balanced();
     }
 }
+
+#[test]
+fn each_shard_gets_a_replica_and_its_leader_on_a_server_whatever_the_zones() {
+    for (replicas, zones, last) in [(1, 6, 1), (1, 3, 2), (3, 6, 1), (3, 3, 2), (3, 2, 3)] {
+        let mut cluster = Cluster::new(6, 24, replicas);
+        let servers: Vec<_> = (1..=last).map(NodeId).collect();
+        for (place, member) in cluster.members.iter_mut().enumerate() {
+            member.zone = Some(Zone(place * zones / 6));
+        }
+        cluster.shards.iter_mut().for_each(|shard| shard.servers.clone_from(&servers));
+        cluster.settle();
+        for shard in &cluster.shards {
+            let leader = shard.leader.filter(|it| shard.nodes.contains(it));
+            assert!(leader.is_some_and(|it| servers.contains(&it)), "{shard:?}");
+        }
+        for nodes in place_new(&cluster.members, &cluster.shards, 6, replicas, &servers) {
+            assert!(nodes.iter().any(|it| servers.contains(it)), "{nodes:?}");
+        }
+    }
+}
