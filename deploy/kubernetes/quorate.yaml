@@ -1,5 +1,6 @@
 # Three members, each with a disk of its own: kubectl apply -f deploy/kubernetes/quorate.yaml
 # Clients connect to http://quorate:2379. With QUORATE_REDIS, Redis clients connect to quorate:6379, and cluster clients to quorate:6380.
+# With QUORATE_KAFKA, Kafka clients begin at quorate:9092, and are sent to quorate-0.quorate-peers:9092 and so on.
 apiVersion: v1
 kind: Service
 metadata:
@@ -11,6 +12,7 @@ spec:
     - {name: client, port: 2379}
     - {name: redis, port: 6379}
     - {name: redis-cluster, port: 6380}
+    - {name: kafka, port: 9092}
 ---
 # Gives each member a DNS name, also before it is ready: members need each other to start.
 apiVersion: v1
@@ -88,6 +90,7 @@ spec:
             - {name: QUORATE_LISTEN_PEER_URLS, value: "http://0.0.0.0:2380"}
             - {name: QUORATE_LISTEN_METRICS_URLS, value: "http://0.0.0.0:2381"}
             - {name: QUORATE_REDIS, value: "false"}
+            - {name: QUORATE_KAFKA, value: "false"}
             - {name: QUORATE_INITIAL_CLUSTER_TOKEN, value: quorate}
             - {name: QUORATE_INITIAL_CLUSTER_STATE, value: new}
             - name: QUORATE_INITIAL_CLUSTER
@@ -99,6 +102,7 @@ spec:
             - {name: metrics, containerPort: 2381}
             - {name: redis, containerPort: 6379}
             - {name: redis-cluster, containerPort: 6380}
+            - {name: kafka, containerPort: 9092}
           readinessProbe:
             httpGet: {path: /readyz, port: metrics}
             periodSeconds: 5

@@ -160,3 +160,27 @@ tests:
             exp_annotations:
               summary: n1 has found damaged data
               description: Its log names the shard, and says whether the replica is repaired. Check the disk.
+  - name: one broker refuses records and is slow, and another only redirects
+    interval: 1m
+    input_series:
+      - {series: 'quorate_kafka_commands_total{job="quorate", instance="n1"}', values: "0+1000x20"}
+      - {series: 'quorate_kafka_errors_total{job="quorate", instance="n1", code="KAFKA_STORAGE_ERROR"}', values: "0+2000x20"}
+      - {series: 'quorate_kafka_commands_total{job="quorate", instance="n2"}', values: "0+1000x20"}
+      - {series: 'quorate_kafka_errors_total{job="quorate", instance="n2", code="NOT_LEADER_OR_FOLLOWER"}', values: "0+500x20"}
+      - {series: 'quorate_kafka_request_duration_seconds_bucket{job="quorate", instance="n1", le="1"}', values: "0+900x20"}
+      - {series: 'quorate_kafka_request_duration_seconds_bucket{job="quorate", instance="n1", le="+Inf"}', values: "0+1000x20"}
+    alert_rule_test:
+      - eval_time: 18m
+        alertname: QuorateKafkaRequestsFail
+        exp_alerts:
+          - exp_labels: {severity: critical, job: quorate, instance: n1}
+            exp_annotations:
+              summary: n1 gives 2 errors for each Kafka request
+              description: Errors that clients cause do not count. Look for unavailable shards, a full disk, the quota, or slow replicas.
+      - eval_time: 18m
+        alertname: QuorateKafkaSlow
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: n1}
+            exp_annotations:
+              summary: n1 needs 1s for one Kafka request in a hundred
+              description: Look at the disks, and at the network between the members. Requests that wait for other clients do not count.

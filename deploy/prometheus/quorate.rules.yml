@@ -125,3 +125,22 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} needs {{ $value | humanizeDuration }} for one Redis request in a hundred"
           description: "Look at the disks, and for long scripts, pipelines or commands on large keys."
+      - alert: QuorateKafkaRequestsFail
+        expr: >-
+          sum by (job, instance) (rate(quorate_kafka_errors_total{job="quorate",
+          code=~"COORDINATOR_NOT_AVAILABLE|KAFKA_STORAGE_ERROR|NOT_ENOUGH_REPLICAS|REQUEST_TIMED_OUT"}[5m]))
+          / sum by (job, instance) (rate(quorate_kafka_commands_total{job="quorate"}[5m])) > 0.01
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} gives {{ $value | humanize }} errors for each Kafka request"
+          description: "Errors that clients cause do not count. Look for unavailable shards, a full disk, the quota, or slow replicas."
+      - alert: QuorateKafkaSlow
+        expr: >-
+          histogram_quantile(0.99, sum by (job, instance, le) (rate(quorate_kafka_request_duration_seconds_bucket{job="quorate"}[5m])))
+          > 0.5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} needs {{ $value | humanizeDuration }} for one Kafka request in a hundred"
+          description: "Look at the disks, and at the network between the members. Requests that wait for other clients do not count."

@@ -121,8 +121,10 @@ def compose_nodes():
     import yaml
 
     services = yaml.safe_load((DEPLOY / "docker" / "compose.yaml").read_text())["services"]
-    redis = yaml.safe_load((DEPLOY / "docker" / "compose.redis.yaml").read_text())["services"]
-    return {name: service["environment"] | redis[name]["environment"] for name, service in services.items()}
+    for addition in (DEPLOY / "docker").glob("compose.*.yaml"):
+        for name, service in yaml.safe_load(addition.read_text())["services"].items():
+            services[name]["environment"] |= service["environment"]
+    return {name: service["environment"] for name, service in services.items()}
 
 
 def stateful_set_nodes():
@@ -178,9 +180,9 @@ def check_nodes(checks, binary, directory, what, nodes, series=()):
         for name, settings in nodes.items():
             # Without a quota, its series is missing.
             settings = settings | {"QUORATE_DATA_DIR": str(directory / name), "QUORATE_QUOTA_BACKEND_BYTES": "1000000000"}
-            settings["QUORATE_REDIS_PORT_OFFSET"] = "3"
+            settings |= {"QUORATE_REDIS_PORT_OFFSET": "3", "QUORATE_KAFKA_PORT_OFFSET": "6"}
             if series:
-                settings |= {"QUORATE_REDIS": "true", "QUORATE_REDIS_QUOTA_BYTES": "1000000000"}
+                settings |= {"QUORATE_REDIS": "true", "QUORATE_REDIS_QUOTA_BYTES": "1000000000", "QUORATE_KAFKA": "true"}
             log = (directory / f"{name}.log").open("w")
             command = [str(binary), "serve"]
             processes.append(subprocess.Popen(command, env=inherited | settings, stdin=subprocess.DEVNULL, stderr=log))
