@@ -59,21 +59,24 @@ pub(crate) fn start(
     metrics: &Arc<Metrics>,
     vitals: &Vitals,
 ) {
-    let mut quotas = vec![Quota {
-        keyspace: SLOT_KEYSPACE,
-        kind: Kind::SLOTS,
-        flag: "--redis-quota-bytes",
-        bytes: config.redis_quota_bytes,
-        remedy: "Delete keys",
-    }];
-    // Coordinators have no quota, so consumers go on committing their offsets.
-    quotas.extend(config.kafka.as_ref().map(|_| Quota {
-        keyspace: "kafka",
-        kind: Kind::TOPIC,
-        flag: "--kafka-quota-bytes",
-        bytes: config.kafka_quota_bytes,
-        remedy: "Delete topics or records, shorten their retention",
-    }));
+    // Also without their APIs: the node may have replicas, and an alarm of an earlier start.
+    let quotas = vec![
+        Quota {
+            keyspace: SLOT_KEYSPACE,
+            kind: Kind::SLOTS,
+            flag: "--redis-quota-bytes",
+            bytes: config.redis_quota_bytes,
+            remedy: "Delete keys",
+        },
+        // Coordinators have no quota, so consumers go on committing their offsets.
+        Quota {
+            keyspace: "kafka",
+            kind: Kind::TOPIC,
+            flag: "--kafka-quota-bytes",
+            bytes: config.kafka_quota_bytes,
+            remedy: "Delete topics or records, shorten their retention",
+        },
+    ];
     let (client, metrics, vitals) = (client.clone(), metrics.clone(), vitals.clone());
     let space =
         Arc::new(Space { client, data_dir: config.data_dir.clone(), quotas, metrics, vitals });
