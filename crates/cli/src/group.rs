@@ -115,7 +115,7 @@ async fn list(brokers: &mut Brokers) -> Result<(), CliError> {
     print(&table::render(&header, &Vec::from_iter(rows)))
 }
 
-/// Each broker lists a part of the groups.
+/// Any broker may list groups.
 async fn list_once(brokers: &mut Brokers) -> Result<BTreeSet<Vec<String>>, CliError> {
     let mut rows = BTreeSet::new();
     for broker in brokers.metadata(Some(&[])).await?.brokers {

@@ -14,6 +14,7 @@ const SHARDS_NAMED_MAX: usize = 12;
 
 const ADVICE: &str = "start the members that are down. If they are lost for good, see quorate shards recover --all; or quorate recover \
      --help if most members are";
+const KAFKA_ADVICE: &str = "clients reach a partition only at a member with --kafka. Restart one that has a replica with that flag";
 
 /// The health of a cluster's shards, as one node knows it.
 #[derive(Debug, Default)]
@@ -44,11 +45,15 @@ impl ShardReport {
         Ok(ShardReport { keyspaces, members })
     }
 
-    /// A line for each keyspace that has unavailable shards, and then one that says what to do.
+    /// A line for each keyspace that has unavailable shards, and then what to do.
     pub(crate) fn outages(&self) -> Vec<String> {
         let mut lines = self.lines("unavailable", UNAVAILABLE);
-        if !lines.is_empty() {
+        let shards = || self.keyspaces.iter().flat_map(UNAVAILABLE);
+        if shards().any(|it| !it.missing.is_empty() || it.without_kafka.is_empty()) {
             lines.push(ADVICE.into());
+        }
+        if shards().any(|it| !it.without_kafka.is_empty()) {
+            lines.push(KAFKA_ADVICE.into());
         }
         lines
     }
@@ -76,17 +81,20 @@ impl ShardReport {
             if shards.len() > ids.len() {
                 line += &format!(" and {} more", shards.len() - ids.len());
             }
-            let missing: BTreeSet<_> = shards
-                .iter()
-                .flat_map(|it| &it.missing)
-                .map(|id| name_of(&self.members, *id))
-                .collect();
-            if !missing.is_empty() {
-                line += &format!(" (no working replica on {})", Vec::from_iter(missing).join(", "));
-            }
+            line += &self.cause("no working replica", shards.iter().flat_map(|it| &it.missing));
+            line += &self.cause("no Kafka API", shards.iter().flat_map(|it| &it.without_kafka));
             printable(&line)
         };
         self.keyspaces.iter().filter(|it| !in_state(it).is_empty()).map(line).collect()
+    }
+
+    /// A cause with the members that it is found on; empty if there are none.
+    fn cause<'a>(&self, cause: &str, members: impl Iterator<Item = &'a u64>) -> String {
+        let names: BTreeSet<_> = members.map(|id| name_of(&self.members, *id)).collect();
+        match names.is_empty() {
+            true => String::new(),
+            false => format!(" ({cause} on {})", Vec::from_iter(names).join(", ")),
+        }
     }
 
     fn as_json(&self, in_state: InState) -> Value {
@@ -98,6 +106,7 @@ impl ShardReport {
                     "working_replicas": shard.working_replicas,
                     "wanted_replicas": shard.wanted_replicas,
                     "missing": shard.missing,
+                    "without_kafka": shard.without_kafka,
                 })
             })
         });

@@ -72,7 +72,7 @@ impl NodeClient {
         if cached.is_of(&cluster) {
             return Ok(cached);
         }
-        let catalog = Arc::new(Catalog::of(cluster));
+        let catalog = Arc::new(Catalog::of(cluster, &cached));
         let mut cached = self.kafka.catalog.write().unwrap_or_else(PoisonError::into_inner);
         // Another thread may have read a newer one meanwhile.
         if catalog.version() >= cached.version() {

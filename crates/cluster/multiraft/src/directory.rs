@@ -8,6 +8,7 @@
 //! A change names the version that it was made from. It counts only if that is still the newest one, so two nodes that change
 //! the directory at the same time never undo each other's changes. Root logs only the parts that differ (`records.rs`).
 
+mod brokers;
 mod keyspaces;
 mod placement;
 mod ranges;
@@ -28,6 +29,7 @@ use quorate_raft::{Member, Membership, Standing};
 
 use crate::wire::WireError;
 use crate::{EVENT_LOOPS_MAX, EventLoop};
+pub use brokers::Broker;
 pub use keyspaces::{Keyspace, KeyspaceRef, Kind, RANGE_KEYSPACE, SLOT_KEYSPACE};
 pub use placement::{Placement, PlacementChange, REPLICAS};
 pub use ranges::{RANGE_GROUPS, RANGES_MAX};
@@ -36,7 +38,7 @@ pub use recoveries::Recovery;
 pub use restored::RestoredShard;
 use topics::Registry;
 pub use topics::{
-    Broker, COORDINATOR_KEYSPACE, COORDINATORS, NewTopic, PARTITIONS_MAX, PRODUCER_ID_BLOCK,
+    COORDINATOR_KEYSPACE, COORDINATORS, NewTopic, PARTITIONS_MAX, PRODUCER_ID_BLOCK,
     SETTINGS_BYTES_MAX, TOPIC_PARTITIONS_MAX, TOPIC_PREFIX, TOPIC_REPLICAS, TopicRefusal,
     is_topic_name,
 };
@@ -290,14 +292,25 @@ impl Directory {
     /// the root group if that is 0. Their number is rounded up, so that each event loop has the same number.
     pub fn create_slots(&self, shards: u32, replicas: u32, root: &Membership) -> Directory {
         let mut next = self.clone();
-        next.shards = next.new_shards(shards.next_multiple_of(self.event_loops()), replicas, root);
+        next.shards = next.new_shards(
+            Kind::SLOTS,
+            shards.next_multiple_of(self.event_loops()),
+            replicas,
+            root,
+        );
         next.version += 1;
         next
     }
 
     /// Empty shards with new groups, which share out the slots.
-    fn new_shards(&mut self, shards: u32, replicas: u32, root: &Membership) -> Vec<ShardEntry> {
-        let placed = self.place_new(shards as usize, replicas, root);
+    fn new_shards(
+        &mut self,
+        kind: Kind,
+        shards: u32,
+        replicas: u32,
+        root: &Membership,
+    ) -> Vec<ShardEntry> {
+        let placed = self.place_new(kind, shards as usize, replicas, root);
         let first_of = |place: u32| place * u32::from(SLOTS) / shards;
         let first_group = self.allocate_groups(shards);
         let entry = |(place, nodes): (u32, Vec<NodeId>)| {

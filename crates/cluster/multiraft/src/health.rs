@@ -93,7 +93,7 @@ pub struct KeyspaceHealth {
     /// The number of its shards.
     #[prost(uint32, tag = "2")]
     pub shards: u32,
-    /// The shards without a leader that serves.
+    /// The shards without a leader that serves, and the partitions whose leader is no Kafka broker.
     #[prost(message, repeated, tag = "3")]
     pub unavailable: Vec<ShardHealth>,
     /// The other shards with fewer working replicas than they should have.
@@ -116,6 +116,9 @@ pub struct ShardHealth {
     /// The nodes that should have a working replica, and do not.
     #[prost(fixed64, repeated, tag = "4")]
     pub missing: Vec<u64>,
+    /// If it is an unavailable partition: the nodes that have a replica, and serve no Kafka clients.
+    #[prost(fixed64, repeated, tag = "5")]
+    pub without_kafka: Vec<u64>,
 }
 
 /// Turns reports into a [`Health`]. It remembers since when shards have had no leader, so that an election is no outage.
@@ -207,12 +210,13 @@ impl Assessor {
         for keyspace in directory.keyspaces() {
             let wanted = replica_count(directory, members, keyspace.replicas);
             let (mut unavailable, mut under_replicated) = (Vec::new(), Vec::new());
+            let is_reachable = |node| directory.is_reachable_at(keyspace.kind, NodeId(node));
             for shard in keyspace.shards {
                 let group = shard.group();
                 let replicas = reports.remove(&group).unwrap_or_default();
                 let evidence = Evidence { shard, nodes, replicas };
                 let replicas = evidence.count_replicas(wanted.unwrap_or(shard.nodes().len()));
-                let is_unavailable = !evidence.has_leader() && {
+                let is_unavailable = !evidence.has_leader(is_reachable) && {
                     let since = before.get(&group).copied().unwrap_or(now);
                     self.leaderless_since.insert(group, since);
                     now >= since + self.election_time
@@ -220,7 +224,9 @@ impl Assessor {
                         || !evidence.has_majority(|node| *node != NodeReport::Down)
                 };
                 if is_unavailable {
-                    unavailable.push(replicas);
+                    let nodes = shard.nodes().map(|it| it.0);
+                    let without_kafka = nodes.filter(|it| !is_reachable(*it)).collect();
+                    unavailable.push(ShardHealth { without_kafka, ..replicas });
                 } else if replicas.working < replicas.wanted {
                     under_replicated.push(replicas);
                 }
@@ -241,10 +247,12 @@ impl Evidence<'_> {
         self.replicas.values().copied().filter(|it| it.is_serving).max_by_key(|it| it.term)
     }
 
-    fn has_leader(&self) -> bool {
+    fn has_leader(&self, is_reachable: impl Fn(u64) -> bool) -> bool {
         // A voter forgets a silent leader after an election timeout, so its word stands for a leader that has not reported.
-        let is_unreported = |node| !matches!(self.node(NodeId(node)), NodeReport::Replicas(_));
-        self.leader().is_some()
+        let is_unreported = |node| {
+            is_reachable(node) && !matches!(self.node(NodeId(node)), NodeReport::Replicas(_))
+        };
+        self.leader().is_some_and(|it| it.leader.is_none_or(&is_reachable))
             || self.replicas.values().any(|it| it.is_sound && it.leader.is_some_and(is_unreported))
             || (!self.replicas.values().any(|it| it.is_sound)
                 && self.has_majority(|node| *node == NodeReport::EarlierVersion))
@@ -276,6 +284,7 @@ impl Evidence<'_> {
             working: nodes.filter(|node| self.works(*node)).count() as u32,
             wanted: wanted as u32,
             missing: self.shard.nodes().filter(|it| !self.works(*it)).map(|it| it.0).collect(),
+            without_kafka: Vec::new(),
         }
     }
 }

@@ -215,6 +215,7 @@ impl<M: Model> Shards<M> {
         }
         for group in std::mem::take(&mut self.busy) {
             let Some(is_at_rest) = self.with(group, cx, Self::maintain) else { continue };
+            self.transfer_to_server(group, cx.host);
             let is_electing = self.campaign_if_new(group, cx);
             if self.change_members(group, cx) || is_electing || !is_at_rest {
                 self.wake(group);

@@ -1,4 +1,5 @@
 //! Makes a node a Kafka broker: creates the coordinators, registers the node's address, and keeps its catalog fresh.
+//! A node that starts without the Kafka API withdraws its address.
 
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use crate::config::{Config, HttpUrl};
 use crate::zones;
 
 const READ_EVERY: Duration = Duration::from_millis(50);
+const CHECK_CLOSED_EVERY: Duration = Duration::from_millis(500);
 /// After how long the log says what the node waits for, and how often it says so again.
 const WARN_AFTER: Duration = Duration::from_secs(10);
 const WARN_EVERY: Duration = Duration::from_secs(300);
@@ -28,7 +30,7 @@ struct Registration {
     has_zone: bool,
 }
 
-/// Starts the tasks, if the node serves Kafka clients. They end when it stops. The result says whether it has yet to register.
+/// Starts the tasks. They end when the node stops. The result says whether it has yet to register.
 pub(crate) fn start(config: &Config, client: &NodeClient, me: NodeId) -> impl Fn() -> bool + use<> {
     let address = config.kafka.as_ref().map(|kafka| format!("http://{}", kafka.advertised).parse());
     let registration = address.and_then(Result::ok).map(|address| {
@@ -38,6 +40,9 @@ pub(crate) fn start(config: &Config, client: &NodeClient, me: NodeId) -> impl Fn
             Registration { client: client.clone(), me, address, event_loops, has_zone }.run(),
         )
     });
+    if registration.is_none() {
+        tokio::spawn(keep_closed(client.clone(), me));
+    }
     move || registration.as_ref().is_some_and(|task| !task.is_finished())
 }
 
@@ -81,21 +86,19 @@ impl Registration {
 }
 
 async fn keep_catalog(client: NodeClient) {
-    let (mut check_at, mut previous) = (Instant::now(), Vec::new());
-    while let Ok(catalog) = client.catalog(false).await {
-        if Instant::now() >= check_at {
-            // A member that has just joined needs a moment to register.
-            let nodes = catalog.holders_without_broker();
-            let lasting: Vec<_> = nodes.iter().filter(|node| previous.contains(*node)).collect();
-            for node in &lasting {
-                warn!(
-                    member = format_args!("{:x}", node.0),
-                    "Kafka clients cannot reach the partitions that a member leads; start it with --kafka, or drain it"
-                );
-            }
-            check_at = Instant::now() + if lasting.is_empty() { WARN_AFTER } else { WARN_EVERY };
-            previous = nodes;
-        }
+    while client.catalog(false).await.is_ok() {
         sleep(READ_EVERY).await;
+    }
+}
+
+/// Keeps a node without the Kafka API out of the brokers. It goes on, because a registration of the last run may commit late.
+async fn keep_closed(client: NodeClient, me: NodeId) {
+    while let Ok(catalog) = client.catalog(false).await {
+        if catalog.broker_of(me).is_some() && client.close_broker(me).await.is_ok() {
+            info!(
+                "this node runs without --kafka; it is no broker any more, and keeps its replicas as a follower"
+            );
+        }
+        sleep(CHECK_CLOSED_EVERY).await;
     }
 }

@@ -12,6 +12,7 @@ use quorate_core::NodeId;
 use quorate_frontend::listener::{ClientListener, KeepAlive};
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::password::Passwords;
+use quorate_frontend::vitals::Vitals;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -27,7 +28,7 @@ pub(crate) fn serve(
     listeners: Vec<ClientListener>,
     config: &Config,
     connections_max: usize,
-    (client, me, cluster, auth): (NodeClient, NodeId, u64, Arc<AuthCache>),
+    (client, me, cluster, auth, vitals): (NodeClient, NodeId, u64, Arc<AuthCache>, Vitals),
     stopped: &watch::Receiver<()>,
     serving: &mut JoinSet<Result<(), quorate_api_etcd::Error>>,
 ) -> Option<Arc<dyn ApiMetrics>> {
@@ -39,6 +40,7 @@ pub(crate) fn serve(
         partitions: kafka.partitions,
         creates_topics: kafka.creates_topics,
         connections_max,
+        vitals,
         keep_alive: config.keep_alive_interval.map(|interval| KeepAlive { interval, timeout }),
         audit: config.audit.then_some(log),
     };

@@ -331,7 +331,8 @@ async fn run(
     let face = face.with_vitals(vitals.clone()).with_backups(backups);
     tokio::spawn(ranges::keep(client.clone(), config.shards, !config.zone.is_empty()));
     tokio::spawn(zones::log_risks(client.clone(), !config.zone.is_empty()));
-    let (mut faces, node) = (JoinSet::new(), (client.clone(), me, cluster, auth.clone()));
+    let (mut faces, node) =
+        (JoinSet::new(), (client.clone(), me, cluster, auth.clone(), vitals.clone()));
     let kafka = kafka::serve(ports.kafka, &config, connections_max, node, &stopped, &mut faces);
     let node = (client, me, auth, vitals);
     let redis = redis::serve(ports.redis, &config, connections_max, node, &stopped, &mut faces);

@@ -4,6 +4,7 @@
 mod page;
 
 use std::ops::RangeInclusive;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -130,7 +131,8 @@ pub(crate) fn items<T>(topics: &[T], partitions: fn(&T) -> usize) -> usize {
     topics.len() + topics.iter().map(partitions).sum::<usize>()
 }
 
-async fn api_versions(_: &Context, _: ApiVersionsRequest) -> ApiVersionsResponse {
+async fn api_versions(cx: &Context, request: ApiVersionsRequest) -> ApiVersionsResponse {
+    cx.session.is_java.store(request.client_software_name == "apache-kafka-java", Relaxed);
     versions()
 }
 

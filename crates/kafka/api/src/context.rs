@@ -36,6 +36,8 @@ const OBJECT_BYTES_MAX: usize = 1024;
 pub(crate) struct Session {
     pub(crate) service: Arc<Service>,
     pub(crate) admission: Admission,
+    /// Whether ApiVersions has named Kafka's own Java client.
+    pub(crate) is_java: AtomicBool,
     address: SocketAddr,
     login_step: Mutex<LoginStep>,
     /// Whether it has had access at some time.
@@ -74,6 +76,7 @@ impl Session {
     pub(crate) fn new(service: Arc<Service>, address: SocketAddr) -> Self {
         Session {
             admission: Admission::new(Some(service.users.clone())),
+            is_java: AtomicBool::new(false),
             address,
             login_step: Mutex::new(LoginStep::Handshake),
             was_admitted: AtomicBool::new(false),

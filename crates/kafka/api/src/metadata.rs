@@ -68,14 +68,16 @@ pub(crate) async fn metadata(cx: &Context, request: MetadataRequest) -> Metadata
     let topics = if named.is_some() { &found } else { &catalog.topics };
     let shards: Vec<&Shard> = topics.values().flat_map(|topic| &topic.partitions).collect();
     let leaders = cx.node().leaders(shards).await;
+    let broken = broken_replicas(cx);
     for topic in topics.values() {
-        let mut described = describe(cx, &catalog, topic, &leaders);
+        let mut described = describe(cx, &catalog, topic, &leaders, &broken);
         if request.include_topic_authorized_operations {
             described.topic_authorized_operations = TOPIC_OPERATIONS;
         }
         response.topics.push(described);
     }
-    let leading: BTreeSet<NodeId> = leaders.values().map(|leader| leader.node).collect();
+    let leading: BTreeSet<NodeId> =
+        leaders.values().map(|leader| leader.node).chain(catalog.lister).collect();
     let listed = catalog.brokers.iter().filter(|it| is_up(cx, it) || leading.contains(&it.node));
     response.brokers.extend(listed.map(|broker| MetadataResponseBroker {
         node_id: broker.id,
@@ -104,11 +106,20 @@ fn find<'a>(
     }
 }
 
+/// The replicas that the last survey found not to work, such as those that are getting a snapshot.
+fn broken_replicas(cx: &Context) -> BTreeSet<(GroupId, NodeId)> {
+    let survey = cx.config().vitals.survey.borrow();
+    let keyspaces = survey.health.keyspaces.iter();
+    let shards = keyspaces.flat_map(|it| it.under_replicated.iter().chain(&it.unavailable));
+    shards.flat_map(|it| it.missing.iter().map(|node| (GroupId(it.group), NodeId(*node)))).collect()
+}
+
 fn describe(
     cx: &Context,
     catalog: &Catalog,
     topic: &Topic,
     leaders: &BTreeMap<GroupId, Leader>,
+    broken: &BTreeSet<(GroupId, NodeId)>,
 ) -> MetadataResponseTopic {
     let partition = |(partition_index, shard): (i32, &Shard)| {
         let mut answer = MetadataResponsePartition { partition_index, ..Default::default() };
@@ -124,9 +135,12 @@ fn describe(
         replicas.sort_by_key(|it| (Some(it.node) != shard.preferred_leader, it.id));
         for broker in replicas {
             answer.replica_nodes.push(broker.id);
-            match is_up(cx, broker) || broker.id == answer.leader_id {
-                true => answer.isr_nodes.push(broker.id),
-                false => answer.offline_replicas.push(broker.id),
+            let works =
+                shard.joining != Some(broker.node) && !broken.contains(&(shard.group, broker.node));
+            if broker.id == answer.leader_id || (is_up(cx, broker) && works) {
+                answer.isr_nodes.push(broker.id);
+            } else if !is_up(cx, broker) {
+                answer.offline_replicas.push(broker.id);
             }
         }
         answer
@@ -171,7 +185,7 @@ pub(crate) async fn describe_cluster(
     response
 }
 
-/// The sizes are those that the leaders have last reported to the balancer.
+/// A size includes the records that are only in the write-ahead log so far.
 pub(crate) async fn log_dirs(
     cx: &Context,
     request: DescribeLogDirsRequest,
@@ -183,6 +197,8 @@ pub(crate) async fn log_dirs(
         }
         named
     });
+    let replicas = cx.node().replicas().await.unwrap_or_default().into_iter();
+    let sizes: BTreeMap<_, _> = replicas.map(|it| (it.info.group, it.info.size)).collect();
     let mut result = DescribeLogDirsResult { log_dir: LOG_DIR.into(), ..Default::default() };
     for topic in cx.cluster().await.topics.values() {
         let is_named = |number| {
@@ -193,7 +209,8 @@ pub(crate) async fn log_dirs(
         let here =
             here.filter(|(number, it)| is_named(*number) && it.replicas.contains(&cx.config().me));
         let partitions = Vec::from_iter(here.map(|(partition_index, shard)| {
-            let partition_size = shard.bytes as i64;
+            let partition_size =
+                sizes.get(&shard.group).map_or(0, |it| it.disk_bytes + it.unflushed_bytes) as i64;
             DescribeLogDirsPartition { partition_index, partition_size, ..Default::default() }
         }));
         if !partitions.is_empty() {

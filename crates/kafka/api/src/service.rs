@@ -9,6 +9,7 @@ use quorate_frontend::memory_budget::MemoryBudget;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::request_stats::RequestStats;
 use quorate_frontend::users::Users;
+use quorate_frontend::vitals::Vitals;
 use quorate_tls::LogThrottle;
 use tokio::sync::Semaphore;
 
@@ -33,6 +34,8 @@ pub struct Config {
     pub creates_topics: bool,
     /// The most connections at one time.
     pub connections_max: usize,
+    /// Tells which replicas do not work.
+    pub vitals: Vitals,
     /// How the system finds clients whose machine is gone.
     pub keep_alive: Option<KeepAlive>,
     /// Where changes are logged, if they are.

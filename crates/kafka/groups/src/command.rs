@@ -165,6 +165,9 @@ pub struct Sync {
     /// They count only if the member is the group's leader.
     #[prost(message, repeated, tag = "4")]
     pub assignments: Vec<Assignment>,
+    /// How many topics the cluster had created when the assignments arrived.
+    #[prost(uint64, tag = "5")]
+    pub topics_created: u64,
 }
 
 /// See [`Command::Leave`].
@@ -218,6 +221,12 @@ pub struct Commit {
     /// Replaces [`Options::offsets_retention`](crate::Options::offsets_retention), and counts from the commit.
     #[prost(uint64, optional, tag = "3")]
     pub retention_ms: Option<u64>,
+    /// How many topics the cluster had created when the ids of the offsets' topics were looked up.
+    #[prost(uint64, tag = "4")]
+    pub topics_created: u64,
+    /// How many it had created up to and with the newest of the offsets' topics.
+    #[prost(uint64, tag = "5")]
+    pub newest_topic: u64,
 }
 
 /// See [`Command::DeleteOffsets`].

@@ -64,6 +64,12 @@ pub(crate) struct Head {
     /// The size of the group's offsets; 0 if it has none.
     #[prost(uint64, tag = "8")]
     pub(crate) offsets_bytes: u64,
+    /// The [`Sync::topics_created`](crate::Sync::topics_created) of the last assignments.
+    #[prost(uint64, tag = "9")]
+    pub(crate) topics_at_assignment: u64,
+    /// The highest [`Commit::newest_topic`](crate::Commit::newest_topic) so far.
+    #[prost(uint64, tag = "10")]
+    pub(crate) newest_topic: u64,
 }
 
 /// The record of a member. That of a reserved id has only a session timeout.

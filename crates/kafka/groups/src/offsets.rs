@@ -7,7 +7,7 @@ use prost::Message;
 use quorate_engine::{Engine, EngineError};
 
 use crate::group::Group;
-use crate::limits::OFFSETS_BYTES_MAX;
+use crate::limits::{OFFSETS_BYTES_MAX, ensure};
 use crate::store::{OFFSET, Store, damaged, decode, key, take_name};
 use crate::{Commit, Offset, Offsets, Outcomes, Partition, Phase, Refusal, Reply};
 
@@ -51,13 +51,36 @@ impl<E: Engine> Store<E> {
         {
             return Ok(Reply::Refused(refusal));
         }
+        if let Err(refusal) = self.fence_by_topics(id, &commit) {
+            return Ok(Reply::Refused(refusal));
+        }
         let (committed_at_ms, retention_ms) = (self.now_ms, commit.retention_ms);
         let change = |Offset { partition, topic_id, offset, leader_epoch, metadata }| {
             let record =
                 Record { topic_id, offset, leader_epoch, metadata, committed_at_ms, retention_ms };
             (offset_key(id, &partition), Some(record.encode_to_vec().into()))
         };
-        self.write_offsets(id, commit.offsets.into_iter().map(change).collect())
+        let reply = self.write_offsets(id, commit.offsets.into_iter().map(change).collect())?;
+        if reply == Reply::Done(()) && commit.newest_topic > self.group(id).head.newest_topic {
+            self.shrink(id, |group| group.head.newest_topic = commit.newest_topic);
+        }
+        Ok(reply)
+    }
+
+    /// Refuses a commit that may be meant for a deleted topic. Clients name a topic only by its name, which another may have now.
+    fn fence_by_topics(&mut self, id: &str, commit: &Commit) -> Result<(), Refusal> {
+        let group = self.group(id);
+        // It could replace an offset of the new topic with one that does not count.
+        ensure(
+            commit.topics_created >= group.head.newest_topic,
+            Refusal::COORDINATOR_LOAD_IN_PROGRESS,
+        )?;
+        if group.members.is_empty() || commit.newest_topic <= group.head.topics_at_assignment {
+            return Ok(());
+        }
+        // A member that joins again would otherwise get the same assignment, and be refused again.
+        self.shrink(id, Group::prepare);
+        Err(Refusal::ILLEGAL_GENERATION)
     }
 
     pub(crate) fn delete_offsets(

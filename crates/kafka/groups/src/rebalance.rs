@@ -120,6 +120,7 @@ impl Group {
             for (id, member) in &mut self.members {
                 Arc::make_mut(member).assignment = given.remove(id).unwrap_or_default();
             }
+            self.head.topics_at_assignment = sync.topics_created;
             self.head.set_phase(Phase::Stable);
         }
         self.assigned(&membership)
@@ -172,8 +173,9 @@ impl Group {
         }
     }
 
-    /// Removes all members.
+    /// Removes all members, after a restore. The cluster's count of topics may have gone back too.
     pub(crate) fn dismiss(&mut self) {
+        self.head.newest_topic = 0;
         let before = std::mem::take(&mut self.members).len();
         self.reserved.clear();
         self.after_removals(before);
@@ -186,7 +188,7 @@ impl Group {
         self.complete_if_ready();
     }
 
-    fn prepare(&mut self) {
+    pub(crate) fn prepare(&mut self) {
         self.head.is_gathering |= self.phase() == Phase::Empty;
         self.head.set_phase(Phase::PreparingRebalance);
     }

@@ -10,7 +10,8 @@ pub enum Reply {
     /// The command succeeded.
     #[prost(message, tag = "1")]
     Done(()),
-    /// The command did not happen. Only `MEMBER_ID_REQUIRED` has an effect: the id is reserved.
+    /// The command did not happen. Only two refusals have an effect: `MEMBER_ID_REQUIRED` reserves the id, and a commit for a
+    /// topic that is newer than the assignments begins a rebalance.
     #[prost(message, tag = "2")]
     Refused(Refusal),
     /// The member must wait.
@@ -51,7 +52,9 @@ impl Refusal {
     pub const MESSAGE_TOO_LARGE: Self = Refusal { code: 10 };
     /// The note of an offset is too long.
     pub const OFFSET_METADATA_TOO_LARGE: Self = Refusal { code: 12 };
-    /// The group has another generation.
+    /// A commit was overtaken by one for a topic that its sender did not know. It may be repeated.
+    pub const COORDINATOR_LOAD_IN_PROGRESS: Self = Refusal { code: 14 };
+    /// The group has another generation, or its assignments are older than a commit's topic.
     pub const ILLEGAL_GENERATION: Self = Refusal { code: 22 };
     /// The member shares no protocol with the others.
     pub const INCONSISTENT_GROUP_PROTOCOL: Self = Refusal { code: 23 };

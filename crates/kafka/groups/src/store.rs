@@ -183,7 +183,7 @@ impl<E: Engine> Store<E> {
     }
 
     /// Changes a group in a way that no limit may prevent. It creates none.
-    fn shrink<T>(&mut self, id: &str, change: impl FnOnce(&mut Group) -> T) -> T {
+    pub(crate) fn shrink<T>(&mut self, id: &str, change: impl FnOnce(&mut Group) -> T) -> T {
         let mut group = self.group(id).clone();
         let result = change(&mut group);
         if self.groups.contains_key(id) {

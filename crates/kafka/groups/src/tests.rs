@@ -113,7 +113,7 @@ impl Shard {
 
     fn commit(&mut self, membership: Membership, topic: &str) -> Reply {
         let offsets = vec![Offset { partition: partition(topic, 0), ..Offset::default() }];
-        self.ask(Command::Commit(Commit { membership, offsets, retention_ms: None }))
+        self.ask(Command::Commit(Commit { membership, offsets, ..Commit::default() }))
     }
 
     fn topics(&self) -> Vec<String> {
@@ -331,7 +331,7 @@ fn limits_refuse_and_change_nothing() {
         Command::Commit(Commit {
             membership: at("", -1),
             offsets: (0..1200).map(offset).collect(),
-            retention_ms: None,
+            ..Commit::default()
         })
     };
     assert_eq!(shard.ask(commit("a")), DONE);
@@ -376,7 +376,7 @@ fn an_entry_that_cannot_read_the_engine_changes_nothing() {
     let offset =
         |index| Offset { partition: partition("t", index), offset: 1, ..Offset::default() };
     let commit =
-        Commit { membership: at("", -1), offsets: vec![offset(0), offset(1)], retention_ms: None };
+        Commit { membership: at("", -1), offsets: vec![offset(0), offset(1)], ..Commit::default() };
     for (command, reads) in [(Command::Commit(commit), 1), (Command::Delete(()), 0)] {
         disk.fail_after(reads);
         let entry = Entry { group: "g".into(), now_ms: 9, command: Some(command), timeout: None };
@@ -418,4 +418,40 @@ fn the_formats_stay_as_they_are_and_newer_entries_stop_the_node() {
     for newer in [&b"\x02\x88\x02\x03"[..], b"\x01\xa2\x01\x00"] {
         assert!(matches!(shard.state.apply_payload(&Bytes::from(newer)), Err(Stop::Unknown(_))));
     }
+}
+
+/// A commit for the topic that the cluster created last.
+fn commit_to_newest(membership: Membership, topics_created: u64) -> Command {
+    let offsets = vec![Offset { partition: partition("read", 0), ..Offset::default() }];
+    let newest_topic = topics_created;
+    Command::Commit(Commit {
+        membership,
+        offsets,
+        retention_ms: None,
+        topics_created,
+        newest_topic,
+    })
+}
+
+#[test]
+fn a_member_commits_to_a_topic_only_with_an_assignment_from_after_its_creation() {
+    let mut shard = Shard::stable(&["a"]);
+    assert_eq!(
+        shard.ask(commit_to_newest(at("a", 1), 1)),
+        Reply::Refused(Refusal::ILLEGAL_GENERATION)
+    );
+    assert_eq!((shard.stage().0, shard.topics().len()), (Phase::PreparingRebalance, 0));
+    assert_eq!(shard.joined(again("a")).generation, 2);
+    shard.ask(Command::Sync(Sync { membership: at("a", 2), topics_created: 1, ..Sync::default() }));
+    assert_eq!(shard.ask(commit_to_newest(at("a", 2), 1)), DONE);
+}
+
+#[test]
+fn a_commit_for_a_deleted_topic_does_not_replace_one_for_its_successor() {
+    let mut shard = Shard::new();
+    assert_eq!(shard.ask(commit_to_newest(at("", -1), 2)), DONE);
+    let late = || commit_to_newest(at("", -1), 1);
+    assert_eq!(shard.ask(late()), Reply::Refused(Refusal::COORDINATOR_LOAD_IN_PROGRESS));
+    shard.state.restored(&ShardEntry::default(), 0).unwrap();
+    assert_eq!(shard.ask(late()), DONE, "the restored cluster has created only one topic");
 }

@@ -215,8 +215,9 @@ impl Partitions {
     }
 
     fn create(&mut self, group: GroupId, members: Option<Arc<Membership>>, cx: &mut Context<'_>) {
+        let epoch_base = cx.host.directory().shard(group).map_or(0, |shard| shard.epoch_base());
         let fill = members.map(|members| -> Fill<Volume> {
-            Box::new(move |volume| volume.initialize(&first_marker(members)))
+            Box::new(move |volume| volume.initialize(&first_marker(members), epoch_base))
         });
         // After an error the event comes again.
         self.shards.create(group, fill, cx).ok();

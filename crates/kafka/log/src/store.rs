@@ -107,9 +107,14 @@ impl Volume {
     }
 
     /// Writes the first state of a shard, unless there is a state. One that cannot be used is left for the replica to report.
-    pub(crate) fn initialize(mut self, marker: &[u8]) -> Result<Self, EngineError> {
+    pub(crate) fn initialize(
+        mut self,
+        marker: &[u8],
+        epoch_base: u64,
+    ) -> Result<Self, EngineError> {
         match self.load() {
             Ok(()) if self.state.marker.is_empty() => {
+                self.change(|log, _| log.epoch_base = epoch_base);
                 self.commit(Some(marker));
                 self.write_now()?;
             }

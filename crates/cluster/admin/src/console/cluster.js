@@ -36,6 +36,7 @@ export function verdict(members, shards) {
 }
 
 const SHARD_STATES = [["unavailable", "unavailable"], ["under_replicated", "under-replicated"]];
+const CAUSES = [["missing", "No working replica"], ["without_kafka", "No Kafka API"]];
 /** How many shards one line names. */
 const SHARDS_NAMED_MAX = 12;
 
@@ -51,8 +52,11 @@ export function shardTroubles(members) {
     const shards = keyspace[field];
     const more = shards.length > SHARDS_NAMED_MAX ? ` and ${count(shards.length - SHARDS_NAMED_MAX)} more` : "";
     const named = shards.slice(0, SHARDS_NAMED_MAX).map((shard) => shard.id).join(", ") + more;
-    const missing = [...new Set(shards.flatMap((shard) => shard.missing ?? []))].map(nameOf).sort().join(", ");
-    return `Shards of ${keyspace.name} that are ${state}: ${named}.${missing && ` No working replica on ${missing}.`}`;
+    const causes = CAUSES.map(([list, cause]) => {
+      const names = [...new Set(shards.flatMap((shard) => shard[list] ?? []))].map(nameOf).sort().join(", ");
+      return names && ` ${cause} on ${names}.`;
+    });
+    return `Shards of ${keyspace.name} that are ${state}: ${named}.${causes.join("")}`;
   }));
 }
 

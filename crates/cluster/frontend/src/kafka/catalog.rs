@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use quorate_core::{GroupId, NodeId};
 use quorate_node::directory::{self, Directory, Keyspace, ShardEntry};
@@ -15,8 +16,11 @@ pub type TopicId = [u8; 16];
 /// The topics and brokers at one moment.
 #[derive(Debug, Default)]
 pub struct Catalog {
-    /// The members that have registered, in the order of their ids. Some may be down.
+    /// The members that serve Kafka clients, in the order of their ids. Some may be down.
     pub brokers: Vec<Broker>,
+    /// The broker that answers ListGroups.
+    pub lister: Option<NodeId>,
+    lister_changed_at: Option<Instant>,
     /// The topics, by name.
     pub topics: BTreeMap<String, Arc<Topic>>,
     /// The coordinator shards; none until they are created.
@@ -49,6 +53,10 @@ pub struct Topic {
     pub name: String,
     /// Its id.
     pub id: TopicId,
+    /// How many topics were created up to and with this one.
+    pub serial: u64,
+    /// Its leader epochs are above this one. Those of the topics that were deleted before it are not.
+    pub epoch_floor: u64,
     /// How many replicas a partition has, if there are so many members.
     pub replicas: u32,
     /// The settings that differ from the defaults, by Kafka's names.
@@ -68,13 +76,13 @@ pub struct Shard {
     pub replicas: Vec<NodeId>,
     /// The node that should lead it.
     pub preferred_leader: Option<NodeId>,
-    /// The size that its leader has last reported. Small shards report none.
-    pub bytes: u64,
+    /// The node that is getting a replica.
+    pub joining: Option<NodeId>,
     pub(super) epoch_base: u64,
 }
 
 impl Catalog {
-    pub(super) fn of(cluster: Cluster) -> Self {
+    pub(super) fn of(cluster: Cluster, previous: &Catalog) -> Self {
         let Cluster { directory, members, .. } = &cluster;
         let broker = |broker: &directory::Broker| {
             let node = NodeId(broker.node);
@@ -89,8 +97,18 @@ impl Catalog {
             })
         };
         let topics: Vec<_> = directory.topics().filter_map(|it| Topic::of(it, directory)).collect();
+        let brokers: Vec<_> = directory.brokers().filter_map(broker).collect();
+        // The directory may still name a member that was removed.
+        let lister = directory
+            .lister()
+            .and_then(broker)
+            .or_else(|| brokers.first().cloned())
+            .map(|it| it.node);
+        let has_changed = previous.lister.is_some() && previous.lister != lister;
         Catalog {
-            brokers: directory.brokers().iter().filter_map(broker).collect(),
+            brokers,
+            lister,
+            lister_changed_at: has_changed.then(Instant::now).or(previous.lister_changed_at),
             coordinators: directory
                 .coordinators()
                 .iter()
@@ -112,18 +130,14 @@ impl Catalog {
         self.by_id.get(&id)
     }
 
-    /// The broker that a node is; none if it has never served Kafka clients.
+    /// The broker that a node is; none if it serves no Kafka clients.
     pub fn broker_of(&self, node: NodeId) -> Option<&Broker> {
         self.brokers.iter().find(|broker| broker.node == node)
     }
 
-    /// The members that have a replica of a partition and are no brokers. No client reaches a partition that one of them leads.
-    pub fn holders_without_broker(&self) -> Vec<NodeId> {
-        let holds = |node: &NodeId| {
-            self.topics.values().flat_map(|it| &it.partitions).any(|it| it.replicas.contains(node))
-        };
-        let members = self.cluster.members.members.keys().copied();
-        members.filter(|node| self.broker_of(*node).is_none()).filter(holds).collect()
+    /// Whether this node has seen another [lister](Catalog::lister) within some time.
+    pub fn has_new_lister(&self, within: Duration) -> bool {
+        self.lister_changed_at.is_some_and(|at| at.elapsed() < within)
     }
 
     /// The directory that it was made from.
@@ -148,6 +162,8 @@ impl Topic {
         Some(Arc::new(Topic {
             name: keyspace.topic_name()?.to_owned(),
             id: keyspace.topic_id(),
+            serial: keyspace.serial,
+            epoch_floor: keyspace.epoch_floor,
             replicas: keyspace.replicas,
             settings: keyspace.settings.clone(),
             partitions: keyspace.shards.iter().map(|it| Shard::of(it, directory)).collect(),
@@ -167,7 +183,7 @@ impl Shard {
             event_loop: directory.event_loop_of(entry),
             replicas: entry.nodes().chain(entry.leaving()).collect(),
             preferred_leader: entry.preferred_leader(),
-            bytes: entry.bytes(),
+            joining: entry.joining(),
             epoch_base: entry.epoch_base(),
         }
     }

@@ -78,7 +78,13 @@ impl NodeClient {
     /// # Errors
     /// See [`TopicError`].
     pub async fn delete_topic(&self, id: TopicId) -> Result<(), TopicError> {
-        self.change_topics(false, |cluster| Ok((cluster.directory.delete_topic(id)?, ()))).await
+        let topic = self.cached_catalog().topic_with_id(id).cloned();
+        let leaders = self.leaders(topic.as_ref().map_or(&[][..], |it| &it.partitions)).await;
+        let epoch = leaders.values().map(|it| it.epoch.unsigned_abs()).max().unwrap_or_default();
+        self.change_topics(false, |Cluster { directory, .. }| {
+            Ok((directory.delete_topic(id)?.with_epochs_above(epoch.into()), ()))
+        })
+        .await
     }
 
     /// Adds partitions to a topic, so that it has so many in all.
@@ -172,6 +178,14 @@ impl NodeClient {
             Ok((with_coordinators(cluster)?.register_broker(node, address, &cluster.members), ()))
         })
         .await
+    }
+
+    /// Records that a member serves no Kafka clients any more.
+    ///
+    /// # Errors
+    /// See [`TopicError`].
+    pub async fn close_broker(&self, node: NodeId) -> Result<(), TopicError> {
+        self.change(|cluster| Ok((cluster.directory.close_broker(node), ()))).await
     }
 
     async fn change_topics<T>(

@@ -56,6 +56,12 @@ pub struct Keyspace {
     /// Producers up to this id may have written to an earlier topic of the same name.
     #[prost(uint64, tag = "7")]
     pub producer_id_floor: u64,
+    /// How many topics were created up to and with this one.
+    #[prost(uint64, tag = "8")]
+    pub serial: u64,
+    /// The leader epochs of a topic are above this one. Those of the topics that were deleted before it are not.
+    #[prost(uint64, tag = "9")]
+    pub epoch_floor: u64,
 }
 
 /// Any keyspace: of slots, of ranges or of partitions.
@@ -157,7 +163,7 @@ impl Directory {
             return Err("so many shards; a keyspace begins with 1 to 1,024");
         }
         let mut next = self.clone();
-        let shards = next.new_partitions(partitions, checked_replicas(replicas)?, root);
+        let shards = next.new_partitions(kind, partitions, checked_replicas(replicas)?, root);
         if shards.iter().any(|shard| shard.nodes.is_empty()) {
             return Err("a new shard while no member can have it");
         }
@@ -193,11 +199,13 @@ impl Directory {
     /// Empty partitions. They take turns in the event loops beside the first, so that their syncs do not delay root.
     pub(super) fn new_partitions(
         &mut self,
+        kind: Kind,
         count: u32,
         replicas: u32,
         root: &Membership,
     ) -> Vec<ShardEntry> {
-        let (mut shards, loops) = (self.new_shards(count, replicas, root), self.event_loops());
+        let (mut shards, loops) =
+            (self.new_shards(kind, count, replicas, root), self.event_loops());
         for shard in shards.iter_mut().filter(|_| loops > 1) {
             let slot = (1 + shard.group % (loops - 1)) * u32::from(SLOTS) / loops;
             (shard.first_slot, shard.last_slot) = (slot, slot);

@@ -9,7 +9,7 @@ use quorate_core::{GroupId, NodeId};
 use quorate_placement::balancer::{self, Health, Step};
 use quorate_raft::Membership;
 
-use super::{Directory, ShardEntry};
+use super::{Directory, Kind, ShardEntry};
 use crate::EventLoop;
 use crate::member::holders;
 
@@ -142,8 +142,12 @@ impl Directory {
     /// The [placed](Directory::placed) shards, as the balancer sees them.
     pub fn for_balancer(&self) -> Vec<balancer::Shard> {
         let shards = self.keyspaces().flat_map(|keyspace| {
-            let replicas = keyspace.replicas as usize;
-            keyspace.shards.iter().map(move |it| balancer::Shard { replicas, ..it.for_balancer() })
+            let (replicas, servers) = (keyspace.replicas as usize, self.servers_of(keyspace.kind));
+            keyspace.shards.iter().map(move |it| balancer::Shard {
+                replicas,
+                servers: servers.clone(),
+                ..it.for_balancer()
+            })
         });
         shards.collect()
     }
@@ -155,6 +159,7 @@ impl Directory {
     /// voter is draining or the balancer is off, they start on any members that are not recorded as unavailable.
     pub(super) fn place_new(
         &self,
+        kind: Kind,
         count: usize,
         replicas: u32,
         root: &Membership,
@@ -168,17 +173,20 @@ impl Directory {
             && !members.iter().any(|it| root.is_voter(it.node) && is_draining(it.node));
         members.retain(|it| !is_draining(it.node) && (!starts_on_voters || root.is_voter(it.node)));
         let replicas = if replicas == 0 { members.len() } else { replicas as usize };
-        let shards = self.for_balancer();
-        let placed = balancer::place_new(&members, &shards, count, replicas);
+        let (shards, servers) = (self.for_balancer(), self.servers_of(kind));
+        let placed = balancer::place_new(&members, &shards, count, replicas, &servers);
         if starts_on_voters && placed.iter().all(|nodes| nodes.len() == members.len()) {
             return placed;
         }
         members.retain(|it| !is_unavailable(it));
-        balancer::place_new(&members, &shards, count, replicas)
+        balancer::place_new(&members, &shards, count, replicas, &servers)
     }
 
     /// This directory, with a record of which members are not up. The version stays. It needs level 8.
-    pub fn with_health(self, members: &[balancer::Member]) -> Directory {
+    pub fn with_health(mut self, members: &[balancer::Member]) -> Directory {
+        self.choose_lister(|node| {
+            members.iter().any(|it| it.node == node && it.health == Health::Up)
+        });
         let unavailable = members.iter().filter(|it| it.health != Health::Up);
         Directory { unavailable: unavailable.map(|it| it.node.0).collect(), ..self }
     }
@@ -251,6 +259,7 @@ impl ShardEntry {
             leader: self.preferred_leader(),
             is_pinned: self.is_pinned,
             is_splitting: self.plan.is_some() || self.parent != 0 || self.recovery.is_some(),
+            servers: Vec::new(),
         }
     }
 
@@ -276,7 +285,6 @@ mod tests {
     use quorate_raft::{Member, Standing};
 
     use super::*;
-    use crate::directory::Kind;
     use crate::member::MemberInfo;
 
     const FIRST: GroupId = GroupId(1024);

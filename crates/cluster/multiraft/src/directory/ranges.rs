@@ -56,8 +56,12 @@ impl Directory {
             }
             None => self.adopt(),
         };
-        let placed =
-            next.place_new(bounds.len() + 1, next.replicas_or_default(next.range_replicas), root);
+        let placed = next.place_new(
+            super::Kind::RANGES,
+            bounds.len() + 1,
+            next.replicas_or_default(next.range_replicas),
+            root,
+        );
         for (place, (start, nodes)) in [Bytes::new()].iter().chain(bounds).zip(placed).enumerate() {
             let shard = child(RANGE_GROUPS.start + place as u32, start, ROOT, nodes, root)?;
             next.ranges.push(shard);

@@ -47,7 +47,7 @@ impl Directory {
         let mut restored = Vec::new();
         let pieces = self.pieces(states);
         let replicas = self.replicas_or_default(self.slot_replicas);
-        let entries = next.new_shards(pieces.len() as u32, replicas, root);
+        let entries = next.new_shards(Kind::SLOTS, pieces.len() as u32, replicas, root);
         for (entry, (slots, state)) in entries.into_iter().zip(pieces) {
             let (first_slot, last_slot) = slots.into_inner();
             let entry = ShardEntry { first_slot, last_slot, bootstrap: None, ..entry };
@@ -55,10 +55,11 @@ impl Directory {
             restored.push(RestoredShard { kind: Kind::SLOTS, entry, state });
         }
         for old in &self.keyspaces {
-            let mut shards = next.new_partitions(old.shards.len() as u32, old.replicas, root);
+            let kind = Kind(old.kind as u8);
+            let mut shards = next.new_partitions(kind, old.shards.len() as u32, old.replicas, root);
             for (entry, before) in shards.iter_mut().zip(&old.shards) {
                 entry.bootstrap = None;
-                let (kind, state) = (Kind(old.kind as u8), state_of(before, states));
+                let state = state_of(before, states);
                 entry.epoch_base =
                     before.next_epoch_base(kind, state.map_or(0, |at| states[at].term));
                 restored.push(RestoredShard { kind, entry: entry.clone(), state });
@@ -107,7 +108,12 @@ impl Directory {
 
     /// Ranges with the same keys as some old ones, and with new groups and nodes.
     fn new_ranges(&self, old: &[ShardEntry], root: &Membership) -> Vec<ShardEntry> {
-        let placed = self.place_new(old.len(), self.replicas_or_default(self.range_replicas), root);
+        let placed = self.place_new(
+            Kind::RANGES,
+            old.len(),
+            self.replicas_or_default(self.range_replicas),
+            root,
+        );
         let entry = |((old, nodes), group): ((&ShardEntry, Vec<NodeId>), u32)| {
             let mut nodes: Vec<u64> = nodes.iter().map(|node| node.0).collect();
             nodes.sort_unstable();

@@ -1,4 +1,4 @@
-//! What the directory holds for the Kafka API: topics, coordinators, brokers and producer ids. It belongs to feature level 9.
+//! What the directory holds for the Kafka API: topics, coordinators and producer ids. It belongs to feature level 9.
 //!
 //! A topic is the keyspace `topic/NAME`. No topic's name has a slash, so it clashes with no other keyspace.
 
@@ -9,7 +9,7 @@ use bytes::Bytes;
 use quorate_core::{GroupId, NodeId};
 use quorate_raft::Membership;
 
-use super::{Directory, Keyspace, Kind, REPLICAS, SHARDS_MAX, ShardEntry};
+use super::{Broker, Directory, Keyspace, Kind, REPLICAS, SHARDS_MAX, ShardEntry};
 
 /// What the keyspace of a topic has before the topic's name.
 pub const TOPIC_PREFIX: &str = "topic/";
@@ -33,15 +33,19 @@ const NAME_BYTES_MAX: usize = 249;
 const RESTORE_MARGIN: u64 = 1 << 44;
 /// A clock beyond this counts as this, so that it cannot use the producer ids up.
 const CLOCK_MS_MAX: u64 = 1 << 50;
+/// How many more elections a deleted partition may have had than the deleting node knows of.
+const UNSEEN_TERMS: u64 = 16;
+/// The floor of epochs begins again here, because an epoch has 31 bits.
+const EPOCH_FLOOR_END: u64 = 1 << 30;
 
 /// Brokers and producer ids.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub(super) struct Registry {
     #[prost(message, repeated, tag = "1")]
-    brokers: Vec<Broker>,
+    pub(super) brokers: Vec<Broker>,
     /// The highest broker id so far. None is used twice.
     #[prost(uint32, tag = "2")]
-    last_broker_id: u32,
+    pub(super) last_broker_id: u32,
     /// All producer ids that were given out are below this one.
     #[prost(uint64, tag = "3")]
     next_producer_id: u64,
@@ -51,23 +55,14 @@ pub(super) struct Registry {
     /// The highest producer id that was given out before the last deletion of a topic.
     #[prost(uint64, tag = "5")]
     producer_id_floor: u64,
-}
-
-/// A member that serves Kafka clients.
-#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
-pub struct Broker {
-    /// Its number for clients, from 1. It stays for as long as the node is a member.
-    #[prost(uint32, tag = "1")]
-    pub id: u32,
-    /// The node.
-    #[prost(uint64, tag = "2")]
-    pub node: u64,
-    /// The host that it advertises.
-    #[prost(string, tag = "3")]
-    pub host: String,
-    /// The port that it advertises.
-    #[prost(uint32, tag = "4")]
-    pub port: u32,
+    /// The id of the broker that answers ListGroups.
+    #[prost(uint32, tag = "6")]
+    pub(super) lister: u32,
+    #[prost(uint64, tag = "7")]
+    topics_created: u64,
+    /// The [`Keyspace::epoch_floor`] of the next topic.
+    #[prost(uint64, tag = "8")]
+    epoch_floor: u64,
 }
 
 /// A topic that is to be created.
@@ -121,6 +116,8 @@ impl Registry {
             next_producer_id: self.next_producer_id.saturating_add(RESTORE_MARGIN),
             producer_id_offset: self.producer_id_offset.saturating_add(RESTORE_MARGIN),
             producer_id_floor: self.producer_id_floor,
+            topics_created: self.topics_created,
+            epoch_floor: self.epoch_floor,
             ..Registry::default()
         }
     }
@@ -150,9 +147,9 @@ impl Directory {
         self.keyspace(COORDINATOR_KEYSPACE).map_or(&[], |keyspace| &keyspace.shards)
     }
 
-    /// The brokers, in the order of their ids. Some may be members no more.
-    pub fn brokers(&self) -> &[Broker] {
-        self.registry.as_ref().map_or(&[], |registry| &registry.brokers)
+    /// How many topics were ever created. A catalog with a lower count lacks the topics with a higher [`Keyspace::serial`].
+    pub fn topics_created(&self) -> u64 {
+        self.registry.as_ref().map_or(0, |registry| registry.topics_created)
     }
 
     /// The highest producer id that was given out before the last deletion of a topic.
@@ -204,7 +201,12 @@ impl Directory {
         let next =
             self.create_keyspace((&name, Kind::TOPIC), topic.partitions, topic.replicas, root);
         let mut next = next.map_err(|_| TopicRefusal::InvalidReplicas)?;
+        let registry = next.registry.get_or_insert_default();
+        registry.topics_created += 1;
         if let Some(keyspace) = next.keyspaces.last_mut() {
+            (keyspace.serial, keyspace.epoch_floor) =
+                (registry.topics_created, registry.epoch_floor);
+            keyspace.shards.iter_mut().for_each(|shard| shard.epoch_base = registry.epoch_floor);
             keyspace.id = Bytes::copy_from_slice(&id);
             keyspace.settings = topic.settings.clone();
             keyspace.producer_id_floor = self.producer_id_floor();
@@ -220,10 +222,17 @@ impl Directory {
     pub fn delete_topic(&self, id: [u8; 16]) -> Result<Directory, TopicRefusal> {
         let place = self.place_of_topic(id)?;
         let mut next = self.successor();
-        next.keyspaces.remove(place);
+        let bases = next.keyspaces.remove(place).shards.into_iter().map(|shard| shard.epoch_base);
         let registry = next.registry.get_or_insert_default();
         registry.producer_id_floor = registry.next_producer_id.saturating_sub(1);
-        Ok(next)
+        Ok(next.with_epochs_above(bases.max().unwrap_or_default()))
+    }
+
+    /// This directory, in which new topics have higher leader epochs than one that a deleted topic has had.
+    pub fn with_epochs_above(mut self, epoch: u64) -> Directory {
+        let floor = &mut self.registry.get_or_insert_default().epoch_floor;
+        *floor = epoch.saturating_add(UNSEEN_TERMS).max(*floor) % EPOCH_FLOOR_END;
+        self
     }
 
     /// The next directory, in which a topic has so many partitions in all.
@@ -241,10 +250,12 @@ impl Directory {
             (self.keyspaces[place].shards.len(), self.keyspaces[place].replicas);
         self.check_growth(before as u32, partitions)?;
         let mut next = self.successor();
-        let shards = next.new_partitions(partitions - before as u32, replicas, root);
+        let mut shards =
+            next.new_partitions(Kind::TOPIC, partitions - before as u32, replicas, root);
         if shards.iter().any(|shard| shard.nodes.is_empty()) {
             return Err(TopicRefusal::InvalidReplicas);
         }
+        shards.iter_mut().for_each(|shard| shard.epoch_base = self.keyspaces[place].epoch_floor);
         next.keyspaces[place].shards.extend(shards);
         next.prefer_leaders(self.next_group);
         Ok(next)
@@ -266,28 +277,6 @@ impl Directory {
         Ok(next)
     }
 
-    /// The next directory, in which a member is a broker at an address, and former members are none. None if nothing changes.
-    pub fn register_broker(
-        &self,
-        node: NodeId,
-        (host, port): (&str, u16),
-        root: &Membership,
-    ) -> Option<Directory> {
-        let mut next = self.successor();
-        let registry = next.registry.get_or_insert_default();
-        registry.brokers.retain(|broker| root.get(NodeId(broker.node)).is_some());
-        let broker = Broker { id: 0, node: node.0, host: host.into(), port: port.into() };
-        match registry.brokers.iter_mut().find(|known| known.node == node.0) {
-            Some(known) => *known = Broker { id: known.id, ..broker },
-            None if root.get(node).is_some() => {
-                registry.last_broker_id += 1;
-                registry.brokers.push(Broker { id: registry.last_broker_id, ..broker });
-            }
-            None => {}
-        }
-        (next.brokers() != self.brokers()).then_some(next)
-    }
-
     /// The next directory, and the producer ids that its proposer may give out once it is committed.
     ///
     /// The counter alone keeps ids unique within a cluster, and the offset keeps those of a restored cluster above the old ones.
@@ -303,7 +292,7 @@ impl Directory {
         (next, ids)
     }
 
-    fn successor(&self) -> Directory {
+    pub(super) fn successor(&self) -> Directory {
         Directory { version: self.version + 1, ..self.clone() }
     }
 
@@ -327,11 +316,17 @@ impl Directory {
     fn prefer_leaders(&mut self, first_group: u32) {
         let mut led = BTreeMap::<u64, usize>::new();
         self.placed().filter_map(|it| it.leader).for_each(|it| *led.entry(it).or_default() += 1);
+        let brokers = self.servers_of(Kind::TOPIC);
         let partitions = self.keyspaces.iter_mut().flat_map(|keyspace| &mut keyspace.shards);
         for shard in partitions.filter(|shard| shard.group >= first_group) {
             let nodes = shard.nodes.iter().copied();
-            shard.leader =
-                nodes.min_by_key(|it| (self.unavailable.contains(it), led.get(it).copied()));
+            shard.leader = nodes.min_by_key(|it| {
+                (
+                    self.unavailable.contains(it),
+                    !brokers.contains(&NodeId(*it)),
+                    led.get(it).copied(),
+                )
+            });
             shard.leader.into_iter().for_each(|node| *led.entry(node).or_default() += 1);
         }
     }

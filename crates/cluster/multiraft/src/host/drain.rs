@@ -106,7 +106,13 @@ impl Context<'_> {
     ) -> bool {
         let Some(owner) = owner_of(owners, group) else { return false };
         let Some(raft) = owner.raft(group).filter(|raft| raft.is_leader()) else { return false };
-        let live = self.live_voters(config, drain, raft);
+        let mut live = self.live_voters(config, drain, raft);
+        let may_lead = |node: &NodeId| {
+            owner.kind().is_none_or(|kind| self.host.directory().may_lead(kind, *node))
+        };
+        if live.iter().any(may_lead) {
+            live.retain(may_lead);
+        }
         if live.is_empty() || config.mutants().has("stops_while_it_leads") {
             return false;
         }

@@ -69,6 +69,8 @@ impl<M: Model> Shards<M> {
             if !replica.raft.membership().members.keys().copied().eq(shard.nodes()) {
                 // A leader with an older directory may have changed the members.
                 self.wake(group);
+            } else if !directory.may_lead(M::KIND, self.config.raft.me) {
+                self.transfer_to_server(group, host);
             } else if placement.is_some_and(|it| it.is_balancing) && shard.is_idle() {
                 self.transfer_to_preferred(shard, host);
             }
@@ -156,16 +158,29 @@ impl<M: Model> Shards<M> {
         host: &Host,
     ) -> bool {
         let group = shard.group();
-        let mut nodes = shard.preferred_leader().into_iter().chain(shard.nodes());
-        let Some(to) = nodes.find(|node| self.can_take_over(group, *node, host)) else {
-            return false;
-        };
+        let Some(to) = self.transferee(shard, host) else { return false };
         let leadership = self.leadership.entry(group).or_default();
         let is_first = std::mem::replace(&mut leadership.left_in, term) != term;
         if is_first {
             self.events.push_back(Event::Transfer(group, to));
         }
         is_first
+    }
+
+    /// Has a leader that serves no clients of its shard transfer, also while the balancer is off.
+    pub(super) fn transfer_to_server(&mut self, group: GroupId, host: &Host) {
+        if host.directory().may_lead(M::KIND, self.config.raft.me)
+            || !self.raft(group).is_some_and(|raft| raft.is_leader())
+        {
+            return;
+        }
+        let Some(shard) = host.directory().shard(group) else { return };
+        let Some(to) = self.transferee(shard, host) else { return };
+        let leadership = self.leadership.entry(group).or_default();
+        if self.ticks >= leadership.transferred_at + PAUSE_MIN {
+            leadership.transferred_at = self.ticks;
+            self.events.push_back(Event::Transfer(group, to));
+        }
     }
 
     fn transfer_to_preferred(&mut self, shard: &ShardEntry, host: &Host) {
@@ -187,9 +202,16 @@ impl<M: Model> Shards<M> {
         }
     }
 
+    fn transferee(&self, shard: &ShardEntry, host: &Host) -> Option<NodeId> {
+        let mut nodes = shard.preferred_leader().into_iter().chain(shard.nodes());
+        nodes.find(|node| self.can_take_over(shard.group(), *node, host))
+    }
+
     fn can_take_over(&self, group: GroupId, node: NodeId, host: &Host) -> bool {
         let is_ready =
             |raft| members::can_take_over(&self.config, raft, &host.root().members, node);
-        !host.peers().is_stopping(node) && self.raft(group).is_some_and(is_ready)
+        !host.peers().is_stopping(node)
+            && host.directory().may_lead(M::KIND, node)
+            && self.raft(group).is_some_and(is_ready)
     }
 }

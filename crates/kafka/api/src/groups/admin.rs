@@ -1,8 +1,9 @@
 //! DescribeGroups, ListGroups and DeleteGroups.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
-use futures_util::future::join_all;
 use quorate_kafka_groups::{Command, Description, Reply, Request, Summary};
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{
@@ -11,11 +12,13 @@ use quorate_kafka_wire::messages::{
     ListGroupsResponse, ListedGroup,
 };
 
-use super::{ask, check_room, failed, outcome, send, stand_in};
+use super::{ask, check_room, failed, outcome, send};
 use crate::context::Context;
 
 /// The type of all groups: they use JoinGroup and SyncGroup.
 const CLASSIC: &str = "classic";
+/// How long a client may take to ask all brokers for their groups.
+const LISTING_WITHIN: Duration = Duration::from_secs(2);
 /// Kafka's bits for the operations Read, Delete and Describe. A user who may connect may do them all.
 const OPERATIONS: i32 = 1 << 3 | 1 << 6 | 1 << 8;
 
@@ -75,36 +78,51 @@ fn bytes_of(member: &DescribedGroupMember) -> usize {
     size_of_val(member) + names + member.member_metadata.len() + member.member_assignment.len()
 }
 
-/// Clients ask each broker, and some do not remove duplicates. So one broker lists each shard. It is not the shard's leader,
-/// because a change of leader between two requests would hide groups.
+/// Clients ask each broker, and most keep duplicates. So one broker, the lister, gives all groups, and the others give none.
+///
+/// A client may have asked some brokers before the lister changed, so all refuse for a moment after that. Java's client would
+/// repeat only the refused requests, and ask a failed lister when it is back. It removes duplicates, so each broker gives it all.
 pub(crate) async fn list_groups(cx: &Context, request: ListGroupsRequest) -> ListGroupsResponse {
-    let refusal =
-        |answer| ListGroupsResponse { error_code: failed(cx, answer), ..Default::default() };
-    let Ok(catalog) = cx.node().catalog(true).await else {
-        return refusal(Err(ErrorCode::COORDINATOR_NOT_AVAILABLE));
-    };
+    match list(cx, &request).await {
+        Ok(groups) => ListGroupsResponse { groups, ..Default::default() },
+        Err(code) => ListGroupsResponse { error_code: failed(cx, Err(code)), ..Default::default() },
+    }
+}
+
+async fn list(cx: &Context, request: &ListGroupsRequest) -> Result<Vec<ListedGroup>, ErrorCode> {
+    let catalog =
+        cx.node().catalog(true).await.map_err(|_| ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
+    if !cx.session.is_java.load(Relaxed) {
+        if catalog.has_new_lister(LISTING_WITHIN) {
+            return Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS);
+        }
+        if catalog.lister != Some(cx.config().me) {
+            return Ok(Vec::new());
+        }
+    }
     let passes = |filter: &[String], name: &str| {
         filter.is_empty() || filter.iter().any(|it| it.eq_ignore_ascii_case(name))
     };
-    let is_own =
-        |shard: &u32| stand_in(&catalog, *shard).is_some_and(|it| it.node == cx.config().me);
-    let shards = (0..catalog.coordinators.len() as u32).filter(is_own);
-    let mut groups = Vec::new();
-    for answer in join_all(shards.map(|shard| send(cx, Request::list(shard)))).await {
-        match answer {
-            Ok(Reply::Listing(listing)) => groups.extend(listing.groups.into_iter().map(listed)),
-            other => return refusal(other),
-        }
-    }
     // A filter may be long, so each is searched only a few times.
     let mut verdicts = BTreeMap::new();
-    groups.retain(|group| {
-        *verdicts.entry(group.group_state.clone()).or_insert_with(|| {
-            passes(&request.types_filter, CLASSIC)
-                && passes(&request.states_filter, &group.group_state)
-        })
-    });
-    ListGroupsResponse { groups, ..Default::default() }
+    let (mut groups, mut bytes) = (Vec::new(), 0);
+    for shard in 0..catalog.coordinators.len() as u32 {
+        let Reply::Listing(listing) = send(cx, Request::list(shard)).await? else {
+            return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
+        };
+        for group in listing.groups.into_iter().map(listed) {
+            let is_wanted = *verdicts.entry(group.group_state.clone()).or_insert_with(|| {
+                passes(&request.types_filter, CLASSIC)
+                    && passes(&request.states_filter, &group.group_state)
+            });
+            if is_wanted {
+                bytes += size_of_val(&group) + group.group_id.len() + group.protocol_type.len();
+                groups.push(group);
+            }
+        }
+        check_room(cx, bytes)?;
+    }
+    Ok(groups)
 }
 
 fn listed(summary: Summary) -> ListedGroup {

@@ -119,11 +119,16 @@ pub(crate) async fn sync_group(cx: &Context, request: SyncGroupRequest) -> SyncG
     let who = Identity { member: request.member_id, instance: request.group_instance_id };
     let (group, membership) =
         (&request.group_id, Membership { who, generation: request.generation_id });
+    let topics_created = match request.assignments.is_empty() {
+        true => 0,
+        false => cx.cluster().await.directory().topics_created(),
+    };
     let assignments = request.assignments.into_iter();
     let sync = Sync {
         membership: membership.clone(),
         protocol_type: request.protocol_type,
         protocol: request.protocol_name,
+        topics_created,
         assignments: assignments
             .map(|it| Assignment { member: it.member_id, assignment: it.assignment })
             .collect(),

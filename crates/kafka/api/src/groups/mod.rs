@@ -71,7 +71,7 @@ pub(crate) async fn find_coordinator(
     FindCoordinatorResponse { error_code, error_message, node_id, host, port, ..Default::default() }
 }
 
-/// The broker that answers for a shard, whichever node leads it. All brokers with the same catalog agree on it.
+/// The broker that answers for a shard whose leader is none. All brokers with the same catalog agree on it.
 fn stand_in(catalog: &Catalog, shard: u32) -> Option<&Broker> {
     let available: Vec<_> = catalog.brokers.iter().filter(|it| it.is_available).collect();
     let place = |count: usize| shard as usize % count.max(1);

@@ -2,12 +2,15 @@
 //!
 //! An offset is stored with its topic's id, and counts only while the topic has that id. The catalog is read linearizably: with
 //! an old one, a commit would be lost, or a consumer would begin again.
+//!
+//! A commit names no id, so a late one may be meant for a deleted topic of the same name. Its leader epoch shows that here, and
+//! the age of its member's assignment at the coordinator.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_frontend::kafka::{Catalog, TopicId};
+use quorate_frontend::kafka::{Catalog, Topic};
 use quorate_kafka_groups::limits::{NAME_BYTES_MAX, OFFSET_METADATA_BYTES_MAX};
 use quorate_kafka_groups::{
     Command, Commit, DeleteOffsets, Fetch, Identity, Membership, Offset, Partition, Reply,
@@ -37,19 +40,34 @@ pub(crate) async fn offset_commit(
     request: OffsetCommitRequest,
 ) -> OffsetCommitResponse {
     let catalog = newest_catalog(cx).await;
-    let (mut offsets, mut topics) = (BTreeMap::new(), Vec::new());
+    let is_member = request.generation_id_or_member_epoch >= 0;
+    let (mut offsets, mut topics, mut newest_topic) = (BTreeMap::new(), Vec::new(), 0);
     for topic in request.topics {
         let partitions = topic.partitions.into_iter().map(|given| {
             let (index, metadata) =
                 (given.partition_index, given.committed_metadata.unwrap_or_default());
-            let id =
-                catalog.as_ref().map_err(|code| *code).and_then(|it| id_of(it, &topic.name, index));
-            let error_code = match id {
+            let found =
+                catalog.as_ref().map_err(|code| *code).and_then(|it| find(it, &topic.name, index));
+            let error_code = match found {
                 Err(code) => code,
                 Ok(_) if metadata.len() > OFFSET_METADATA_BYTES_MAX => {
                     ErrorCode::OFFSET_METADATA_TOO_LARGE
                 }
-                Ok(id) => {
+                // After the first code, a member gives up its positions.
+                Ok(found)
+                    if is_of_deleted_topic(
+                        found,
+                        given.committed_offset,
+                        given.committed_leader_epoch,
+                    ) =>
+                {
+                    match is_member {
+                        true => ErrorCode::ILLEGAL_GENERATION,
+                        false => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+                    }
+                }
+                Ok(&Topic { id, serial, .. }) => {
+                    newest_topic = serial.max(newest_topic);
                     let offset = Offset {
                         partition: Partition { topic: topic.name.clone(), index },
                         topic_id: Bytes::copy_from_slice(&id),
@@ -72,6 +90,8 @@ pub(crate) async fn offset_commit(
             membership: Membership { who, generation: request.generation_id_or_member_epoch },
             offsets: offsets.into_values().collect(),
             retention_ms: request.retention_time_ms.try_into().ok(),
+            topics_created: catalog.map_or(0, |it| it.directory().topics_created()),
+            newest_topic,
         };
         let answer = match ask(cx, &request.group_id, Command::Commit(commit)).await {
             Err(ErrorCode::GROUP_ID_NOT_FOUND) if cx.version < 9 => {
@@ -207,7 +227,7 @@ async fn read(
     for offset in stored.offsets {
         let Partition { topic, index } = offset.partition.clone();
         *bytes += OFFSET_BYTES + topic.len() + offset.metadata.len();
-        if id_of(&catalog, &topic, index).is_ok_and(|id| offset.topic_id == id[..]) {
+        if find(&catalog, &topic, index).is_ok_and(|it| offset.topic_id == it.id[..]) {
             committed.entry(topic).or_default().insert(index, offset);
         }
     }
@@ -238,7 +258,7 @@ async fn delete(
     for topic in request.topics {
         let answers = topic.partitions.iter().map(|given| {
             let index = given.partition_index;
-            let known = id_of(&catalog, &topic.name, index);
+            let known = find(&catalog, &topic.name, index);
             partitions.extend(known.map(|_| Partition { topic: topic.name.clone(), index }));
             OffsetDeleteResponsePartition {
                 partition_index: index,
@@ -262,8 +282,13 @@ async fn newest_catalog(cx: &Context) -> Result<Arc<Catalog>, ErrorCode> {
     cx.node().catalog(true).await.map_err(|_| ErrorCode::COORDINATOR_NOT_AVAILABLE)
 }
 
-/// The id of a topic that has a partition.
-fn id_of(catalog: &Catalog, topic: &str, partition: i32) -> Result<TopicId, ErrorCode> {
+/// A topic that has a partition.
+fn find<'a>(catalog: &'a Catalog, topic: &str, partition: i32) -> Result<&'a Topic, ErrorCode> {
     let topic = catalog.topic(topic).filter(|it| it.partition(partition).is_some());
-    topic.map(|it| it.id).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+    topic.map(Arc::as_ref).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+}
+
+/// Whether an offset would skip records, and has a leader epoch from before its topic. Some clients send 0 for no epoch.
+fn is_of_deleted_topic(topic: &Topic, offset: i64, leader_epoch: i32) -> bool {
+    offset > 0 && u64::try_from(leader_epoch).is_ok_and(|it| (1..=topic.epoch_floor).contains(&it))
 }

@@ -70,7 +70,11 @@ impl Consumer {
             metadata: if who.instance.is_none() { who.member.clone() } else { String::new() },
             ..Offset::default()
         }];
-        Command::Commit(Commit { membership: self.membership.clone(), offsets, retention_ms: None })
+        Command::Commit(Commit {
+            membership: self.membership.clone(),
+            offsets,
+            ..Commit::default()
+        })
     }
 
     pub(crate) fn leave(&self) -> Command {

@@ -89,8 +89,57 @@ fn a_broker_keeps_its_id_and_no_id_is_used_twice() {
     let directory = register(register(first(1), 70, 1, &before), 80, 2, &before);
     assert_eq!(directory.register_broker(NodeId(70), ("h", 1), &before), None);
     let directory = register(register(directory, 70, 5, &after), 90, 3, &after);
-    let brokers = directory.brokers().iter().map(|it| (it.id, it.node, it.port));
+    let brokers = directory.brokers().map(|it| (it.id, it.node, it.port));
     assert!(brokers.eq([(1, 70, 5), (3, 90, 3)]));
+    let closed = directory.close_broker(NodeId(70)).expect("it was open");
+    assert!(closed.brokers().map(|it| it.id).eq([3]) && closed.close_broker(NodeId(70)).is_none());
+    assert!(register(closed, 70, 5, &after).brokers().eq(directory.brokers()));
+}
+
+fn with_brokers(nodes: &[u64]) -> Directory {
+    let register =
+        |it: Directory, node: &u64| it.register_broker(NodeId(*node), ("h", 1), &root(1..=3));
+    nodes.iter().try_fold(first(1), register).expect("they are new")
+}
+
+#[test]
+fn new_partitions_begin_on_brokers_and_are_led_by_them() -> Result<(), TopicRefusal> {
+    for replicas in 1..=3 {
+        let new = NewTopic { replicas, ..topic("a", 4) };
+        let directory = with_brokers(&[2]).create_topic(&new, [1; 16], &root(1..=3))?;
+        let directory = directory.grow_topic([1; 16], 6, &root(1..=3))?;
+        assert!(directory.topics().flat_map(|it| &it.shards).all(|it| it.leader == Some(2)));
+    }
+    Ok(())
+}
+
+#[test]
+fn the_lister_of_groups_changes_only_when_it_fails() {
+    let mut directory = with_brokers(&[1, 2, 3]);
+    for (silent, expected) in [(&[2][..], 1), (&[1], 2), (&[], 2), (&[1, 2, 3], 2)] {
+        let mut members = crate::member::holders(&root(1..=3));
+        let failed = members.iter_mut().filter(|it| silent.contains(&it.node.0));
+        failed.for_each(|it| it.health = quorate_placement::balancer::Health::Silent);
+        directory = directory.with_health(&members);
+        assert_eq!(directory.lister().map(|it| it.node), Some(expected), "{silent:?}");
+    }
+    let closed = directory.close_broker(NodeId(2)).expect("it was open");
+    assert_eq!(closed.lister().map(|it| it.node), Some(1));
+}
+
+#[test]
+fn a_topic_that_is_created_again_has_a_higher_serial_and_higher_epochs() -> Result<(), TopicRefusal>
+{
+    let root = root(1..=3);
+    let deleted = first(1).create_topic(&topic("a", 1), [1; 16], &root)?.delete_topic([1; 16])?;
+    let restored = deleted.with_epochs_above(100).restored(&[], &root).0;
+    let directory =
+        restored.create_topic(&topic("a", 1), [2; 16], &root)?.grow_topic([2; 16], 2, &root)?;
+    let again = directory.topic("a").ok_or(TopicRefusal::NotFound)?;
+    assert_eq!((again.serial, directory.topics_created()), (2, 2));
+    assert!(again.epoch_floor > 100);
+    assert!(again.shards.iter().all(|it| it.epoch_base() == again.epoch_floor));
+    Ok(())
 }
 
 #[test]
