@@ -1,4 +1,4 @@
-"""A rolling upgrade under load on both APIs. `EARLIER_QUORATE` names the binary of an earlier release."""
+"""A rolling upgrade under load, and one that brings the Kafka API. `EARLIER_QUORATE` names the binary of an earlier release."""
 
 import base64
 import json
@@ -6,9 +6,10 @@ import os
 from collections import Counter
 
 import pytest
-from clusters import http
-from nodes import ask
+from clusters import broker_count, http
+from nodes import KAFKA_PORT_OFFSET, ask
 from steady_load import TAGS, load
+from tracked_topic import Topic
 
 EARLIER = os.environ.get("EARLIER_QUORATE")
 
@@ -58,3 +59,31 @@ def test_no_acknowledged_write_is_lost_or_repeated(cluster, replicas):
     print(f"{acknowledged.total()} writes were acknowledged, and {failed.total()} failed")
     # Earlier releases lose the requests that are in flight when they stop.
     assert failed.total() <= len(steps) * len(nodes)
+
+
+@pytest.mark.full
+def test_kafka_is_served_once_the_last_member_has_it(cluster):
+    """Without an earlier release, members that run without `--kafka` hold the level back in the same way."""
+    newer, cluster.binary = cluster.binary, EARLIER or cluster.binary
+    nodes = cluster.start(3, ["--shards", "1"])
+    cluster.binary = newer
+
+    def upgrade(node):
+        assert node.stop() == 0
+        node.program = newer
+        node.arguments += ["--kafka", "--kafka-port-offset", str(KAFKA_PORT_OFFSET)]
+        node.start()
+        cluster.await_ready(node)
+
+    for node in nodes[:2]:
+        upgrade(node)
+    cluster.until("the log says why", lambda: "not all members run with --kafka yet" in nodes[1].log.read_text())
+    for node in nodes:
+        cluster.until("the other API goes on", lambda node=node: increment_in_etcd(node, "key"))
+        assert node.metric("quorate_feature_level ") < 9
+        assert "kafka" not in http(node, "/v3/shards/health", b"{}")[1]
+    upgrade(nodes[2])
+    cluster.until("all are brokers", lambda: all(broker_count(node) == 3 for node in nodes))
+    topic = Topic(cluster, "orders", 3)
+    topic.advance()
+    topic.check()

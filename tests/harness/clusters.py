@@ -46,9 +46,11 @@ class Cluster:
             self.until("all shards answer", lambda: all(isinstance(ask(node, "DBSIZE"), int) for node in self.nodes))
         return self.nodes
 
-    def start_kafka(self, count: int = 1, arguments: Sequence[str] = ()) -> list[Node]:
+    def start_kafka(
+        self, count: int = 1, arguments: Sequence[str] = (), environment: Callable[[int], Mapping[str, str]] = lambda _: {}
+    ) -> list[Node]:
         """Bootstraps `count` nodes with the Kafka API, and waits until each of them names all as brokers."""
-        nodes = self.start(count, ("--kafka", "--kafka-port-offset", str(KAFKA_PORT_OFFSET), *arguments))
+        nodes = self.start(count, ("--kafka", "--kafka-port-offset", str(KAFKA_PORT_OFFSET), *arguments), environment)
         self.until("all brokers are known", lambda: all(broker_count(node) == count for node in nodes))
         return nodes
 

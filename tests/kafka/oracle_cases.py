@@ -103,7 +103,7 @@ def fetch(broker: Connection, version: int, name: str) -> Replies:
     yield "empty", broker.fetch(name, 0, version, Partition=1)
     yield "unknown partition", broker.fetch(name, 0, version, Partition=2)
     yield "unknown topic", broker.fetch(f"{name}-no", 0, version)
-    yield "future epoch", broker.fetch(name, 0, version, CurrentLeaderEpoch=1000)
+    yield "future epoch", broker.fetch(name, 0, version, CurrentLeaderEpoch=1 << 30)
     yield "committed", broker.ask("Fetch", version, IsolationLevel=1, **broker.fetch_request(name, 3))
     yield "one byte in all", broker.ask("Fetch", version, MaxBytes=1, **broker.fetch_request(name, 0))
     yield "in vain", broker.ask("Fetch", version, MinBytes=1, MaxWaitMs=10, **broker.fetch_request(name, 6))

@@ -2,13 +2,16 @@
 
 import subprocess
 from contextlib import closing, suppress
+from itertools import chain
 
 import pytest
 from clusters import Cluster, broker_count
 from kafka_connection import WITHIN_S, Connection, new_topic, until
-from kafka_programs import HERE, python_clients
+from kafka_programs import HERE, java, python_clients
 from oracle_cases import await_coordinator, commit, committed, joining, stable_member
+from tracked_topic import Topic
 
+UNKNOWN_TOPIC_OR_PARTITION, ILLEGAL_GENERATION = 3, 22
 COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR, UNKNOWN_MEMBER_ID, REBALANCE_IN_PROGRESS = 15, 16, 25, 27
 
 
@@ -223,19 +226,79 @@ def test_a_topic_that_is_created_again_has_no_offsets(shared):
         quorate(shared, "topic delete again")
 
 
-def test_the_brokers_together_list_each_group_once(shared):
-    quorate(shared, "topic create listed")
-    brokers, groups = [connect(shared, node) for node in shared.nodes], [f"listed-{number:02}" for number in range(32)]
+def test_a_late_commit_for_a_deleted_topic_does_not_count_for_its_successor(shared):
+    old = Topic(shared, "reborn")
+    old.write()
+    broker, old_epoch = connect(shared, shared.nodes[0]), old.epoch()
+    member = stable_member(broker, "reborn")
+    quorate(shared, "topic delete reborn")
+    new = Topic(shared, "reborn")
+    new.write()
+
+    def error(**fields):
+        return commit(broker, "reborn", "reborn", **fields)["Topics"][0]["Partitions"][0]["ErrorCode"]
+
+    # A consumer that still has its old position is told that the log has changed from its start on.
+    asked = [{"Topic": "reborn", "Partitions": [{"Partition": 0, "LeaderEpoch": old_epoch}]}]
+    end = new.at_leader(0, lambda it: it.ask("OffsetForLeaderEpoch", 4, Topics=asked)["Topics"][0]["Partitions"][0])
+    assert (end["EndOffset"], new.epoch() > old_epoch) == (0, True)
+    assert error(member=member, CommittedLeaderEpoch=-1) == ILLEGAL_GENERATION
+    assert committed(broker, "reborn", None)["Topics"] == []
+    member["GenerationId"] = broker.ask("JoinGroup", 3, **joining("reborn", member["MemberId"]))["GenerationId"]
+    broker.ask("SyncGroup", 3, **member, Assignments=[{"MemberId": member["MemberId"], "Assignment": b"share"}])
+    assert error(member=member, CommittedOffset=1, CommittedLeaderEpoch=new.epoch()) == 0
+    assert error(member=member, CommittedLeaderEpoch=old_epoch) == ILLEGAL_GENERATION
+    broker.ask("LeaveGroup", 0, GroupId="reborn", MemberId=member["MemberId"])
+    assert error(CommittedLeaderEpoch=old_epoch) == UNKNOWN_TOPIC_OR_PARTITION
+    assert committed(broker, "reborn", None)["Topics"][0]["Partitions"][0]["CommittedOffset"] == 1
+
+
+def create_groups(cluster, prefix):
+    quorate(cluster, f"topic create {prefix}")
+    broker, groups = connect(cluster, cluster.nodes[0]), [f"{prefix}-{number:02}" for number in range(32)]
     for group in groups:
-        await_coordinator(brokers[0], group)
-        commit(brokers[0], group, "listed")
+        until("a group is created", lambda it=group: not commit(broker, it, prefix)["Topics"][0]["Partitions"][0]["ErrorCode"])
+    return groups
 
-    def listed():
-        names = (group["GroupId"] for broker in brokers for group in broker.ask("ListGroups", 0)["Groups"])
-        return sorted(name for name in names if name.startswith("listed-"))
 
-    # The shares of the brokers change when a node that has restarted becomes available.
-    until("each group is listed once", lambda: listed() == groups)
+def listed_by(ports, prefix):
+    """The groups that each of these brokers lists, once none of them refuses."""
+    answers = {}
+
+    def is_answered():
+        for port in ports:
+            with closing(Connection(port)) as broker:
+                answers[port] = broker.ask("ListGroups", 0)
+        return not any(it["ErrorCode"] for it in answers.values())
+
+    until("the groups are listed", is_answered)
+    return {port: [it["GroupId"] for it in answer["Groups"] if it["GroupId"].startswith(prefix)] for port, answer in answers.items()}
+
+
+def test_the_brokers_list_each_group_once_also_for_a_client_that_has_missed_the_return_of_one(shared):
+    groups = create_groups(shared, "listed")
+    shares = listed_by([node.kafka_port for node in shared.nodes], "listed-")
+    assert sorted(chain(*shares.values())) == groups
+    victim, *others = sorted(shared.nodes, key=lambda node: not shares[node.kafka_port])
+    victim.kill()
+    until("the others know of it", lambda: all(broker_count(node) == 2 for node in others))
+    restart(shared, victim)
+    shares = listed_by([node.kafka_port for node in shared.nodes], "listed-")
+    assert sorted(chain(*shares.values())) == groups
+    # The node that has returned takes no groups back, unless a stall of the machine has made it the lister of all.
+    assert len(shares[victim.kafka_port]) in (0, len(groups))
+
+
+@pytest.mark.full
+def test_the_java_client_gets_all_groups_from_each_broker_and_shows_them_once(shared):
+    groups = create_groups(shared, "java")
+    for node in shared.nodes:
+        broker = connect(shared, node)
+        broker.ask("ApiVersions", 3, ClientSoftwareName="apache-kafka-java", ClientSoftwareVersion="4.4.0")
+        assert set(groups) <= {it["GroupId"] for it in broker.ask("ListGroups", 0)["Groups"]}
+    tool = java("org.apache.kafka.tools.consumer.group.ConsumerGroupCommand", "--bootstrap-server", addresses(shared), "--list")
+    shown = subprocess.run(tool, capture_output=True, text=True, timeout=WITHIN_S, check=True).stdout.split()
+    assert sorted(name for name in shown if name.startswith("java-")) == groups
 
 
 def test_the_command_line_shows_lag_resets_offsets_and_deletes(shared):

@@ -1,4 +1,4 @@
-"""What every keyspace has, for topics and groups: durability, backups, health, recovery, space and repair."""
+"""What every keyspace has, for topics and groups: durability, planned stops, backups, health, recovery, space and repair."""
 
 from __future__ import annotations
 
@@ -11,139 +11,15 @@ from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
-from kafka_connection import LATEST, Connection, new_topic, produce_request
-from kafka_protocol import batch, batches
+from kafka_connection import EARLIEST, Connection, produce_request
+from kafka_protocol import batch
+from oracle_cases import commit, stable_member
 from restoring import at, restore, run
+from steady_load import load
+from tracked_topic import COVERED, GROUP, RETENTION, Topic, await_health, first_shard, shards_in
 
 TWO_LOOPS = ("--event-loops", "2")
-RETENTION = {"retention.ms": "864000001"}
-GROUP = "readers"
-TOPIC_ALREADY_EXISTS, KAFKA_STORAGE_ERROR = 36, 56
-# The part of a batch that its CRC covers begins here.
-COVERED = 21
-
-
-class Topic:
-    """A client of one topic. It finds the leaders, repeats what fails, and remembers what was acknowledged."""
-
-    def __init__(self, cluster, name, partitions=1, replicas=-1):
-        self.cluster, self.name = cluster, name
-        self.written, self.committed = [[] for _ in range(partitions)], {}
-        wanted = new_topic(name, partitions, RETENTION) | {"ReplicationFactor": replicas}
-        self.ask(self.any_port, lambda it: it.ask("CreateTopics", 7, Topics=[wanted])["Topics"][0], TOPIC_ALREADY_EXISTS)
-        self.producer, self.first_of_producer = self.new_producer(), [0] * partitions
-
-    def ask(self, find_port, request, *also_good):
-        """The first answer without an error."""
-        answers = []
-
-        def succeeds():
-            with suppress(OSError, LookupError), closing(Connection(find_port())) as broker:
-                answers.append(request(broker))
-                if answers[-1]["ErrorCode"] in (0, *also_good):
-                    return True
-                print("repeating a request after", answers[-1])
-            return False
-
-        self.cluster.until(f"a request about {self.name} succeeds", succeeds)
-        return answers[-1]
-
-    def any_port(self):
-        return random.choice([node.kafka_port for node in self.cluster.nodes if node.process.returncode is None])
-
-    def metadata(self):
-        """The topic, with the port of each broker."""
-
-        def request(broker):
-            answer = broker.ask("Metadata", 12, Topics=[{"Name": self.name}], AllowAutoTopicCreation=False)
-            return answer["Topics"][0] | {"ports": {it["NodeId"]: it["Port"] for it in answer["Brokers"]}}
-
-        return self.ask(self.any_port, request)
-
-    def leader_port(self, partition):
-        known = self.metadata()
-        return known["ports"][known["Partitions"][partition]["LeaderId"]]
-
-    def at_leader(self, partition, request, *also_good):
-        return self.ask(lambda: self.leader_port(partition), request, *also_good)
-
-    def at_coordinator(self, request):
-        return self.ask(lambda: self.ask(self.any_port, lambda it: it.ask("FindCoordinator", 3, Key=GROUP))["Port"], request)
-
-    def new_producer(self):
-        return self.ask(self.any_port, lambda it: it.ask("InitProducerId", 2, TransactionalId=None))["ProducerId"]
-
-    def change_producer(self):
-        before, self.producer, self.first_of_producer = self.producer, self.new_producer(), list(map(len, self.written))
-        assert self.producer > before
-
-    def identity(self):
-        """The topic's id, its number of partitions, and its own settings."""
-        resource = {"ResourceType": 2, "ResourceName": self.name, "ConfigurationKeys": list(RETENTION)}
-        found = self.ask(self.any_port, lambda it: it.ask("DescribeConfigs", 4, Resources=[resource])["Results"][0])
-        known = self.metadata()
-        return known["TopicId"], len(known["Partitions"]), {it["Name"]: it["Value"] for it in found["Configs"]}
-
-    def epoch(self, partition=0):
-        return self.at_leader(partition, lambda it: it.offset(self.name, LATEST, partition=partition))["LeaderEpoch"]
-
-    def next_batch(self, partition, size=100):
-        sequence = len(self.written[partition]) - self.first_of_producer[partition]
-        return batch(random.randbytes(size), producer=self.producer, epoch=0, sequence=sequence)
-
-    def write(self, partition=0, records=None):
-        records = records or self.next_batch(partition)
-        answer = self.at_leader(partition, lambda it: it.produce(self.name, records, partition=partition))
-        assert answer["BaseOffset"] == len(self.written[partition])
-        self.written[partition].append(records[COVERED:])
-
-    def commit(self):
-        ends = dict(enumerate(map(len, self.written)))
-        topics = [{"Name": self.name, "Partitions": [{"PartitionIndex": it, "CommittedOffset": end} for it, end in ends.items()]}]
-        self.at_coordinator(lambda it: it.ask("OffsetCommit", 8, GroupId=GROUP, Topics=topics)["Topics"][0]["Partitions"][0])
-        self.committed = ends
-
-    def advance(self, rounds=1):
-        """Writes to each partition, and commits as a consumer that keeps up."""
-        for _ in range(rounds):
-            for partition in range(len(self.written)):
-                self.write(partition)
-            self.commit()
-
-    def read(self, partition):
-        end = self.at_leader(partition, lambda it: it.offset(self.name, LATEST, partition=partition))["Offset"]
-        found = []
-        while len(found) < end:
-            answer = self.at_leader(partition, lambda it: it.fetch(self.name, len(found), Partition=partition))
-            for offset, covered in batches(answer["Records"]):
-                assert offset == len(found)
-                found.append(covered)
-        return found
-
-    def contents(self):
-        """The batches of each partition, and the group's offsets."""
-        topics = [{"Name": self.name, "PartitionIndexes": list(range(len(self.written)))}]
-        offsets = self.at_coordinator(lambda it: it.ask("OffsetFetch", 7, GroupId=GROUP, Topics=topics))["Topics"][0]["Partitions"]
-        committed = {it["PartitionIndex"]: it["CommittedOffset"] for it in offsets if it["CommittedOffset"] >= 0}
-        return [self.read(partition) for partition in range(len(self.written))], committed
-
-    def check(self):
-        assert self.contents() == (self.written, self.committed)
-
-
-def shards_in(node, state):
-    # The command fails while a shard is unavailable.
-    said = subprocess.run([node.program, "status", "--json", *at(node)], capture_output=True, text=True, check=False).stdout
-    return next((row[f"{state}_shards"] for row in json.loads(said or "[]") if f"{state}_shards" in row), None)
-
-
-def await_health(cluster, node):
-    cluster.until("all shards are healthy", lambda: shards_in(node, "unavailable") == shards_in(node, "under_replicated") == [])
-
-
-def first_shard(node, topic):
-    shards = json.loads(node.command("shards", "list", "--keyspace", "kafka", "--json") or "[]")
-    return next((shard for shard in shards if shard["keyspace"] == f"topic/{topic.name}"), None)
+KAFKA_STORAGE_ERROR, NOT_LEADER_OR_FOLLOWER = 56, 6
 
 
 def partition_files(node):
@@ -292,6 +168,39 @@ def test_the_quota_refuses_records_until_a_deleted_topic_has_given_its_space_bac
     small.check()
 
 
+def test_the_alarm_of_the_quota_ends_on_a_node_that_restarts_without_kafka(cluster):
+    [node] = cluster.start_kafka(1, ("--kafka-quota-bytes", "100000"))
+    topic = Topic(cluster, "large")
+    topic.write(0, topic.next_batch(0, 200_000))
+    cluster.until("the alarm is listed", lambda: "NOSPACE" in (node.command("alarm", "list") or ""))
+    node.stop()
+    node.arguments = []
+    node.start()
+    cluster.await_ready(node)
+    cluster.until("the alarm is cleared", lambda: node.command("alarm", "list") == "")
+
+
+@pytest.mark.full
+def test_retention_and_deleted_records_give_their_space_back(cluster):
+    nodes, small_segments = cluster.start_kafka(3), {"segment.bytes": str(1 << 20)}
+    kept, short = Topic(cluster, "kept", configs=small_segments), Topic(cluster, "short", configs=small_segments)
+    for topic in (kept, short) * 3:
+        topic.write(0, topic.next_batch(0, 600_000))
+
+    def await_files(is_so):
+        for node in nodes:
+            cluster.until("the files change", lambda it=node: it.command("defrag") and is_so(sum(partition_files(it).values())))
+
+    await_files(lambda size: size > 3_600_000)
+    setting = {"ResourceType": 2, "ResourceName": "short", "Configs": [{"Name": "retention.bytes", "Value": "1"}]}
+    short.ask(short.any_port, lambda it: it.ask("IncrementalAlterConfigs", 1, Resources=[setting])["Responses"][0])
+    await_files(lambda size: size < 2_500_000)
+    before = [{"Name": "kept", "Partitions": [{"PartitionIndex": 0, "Offset": 2}]}]
+    kept.at_leader(0, lambda it: it.ask("DeleteRecords", 2, Topics=before, TimeoutMs=60_000)["Topics"][0]["Partitions"][0])
+    await_files(lambda size: size < 1_300_000)
+    assert [topic.at_leader(0, lambda it, name=topic.name: it.offset(name, EARLIEST))["Offset"] for topic in (kept, short)] == [2, 2]
+
+
 @pytest.mark.full
 def test_a_flipped_bit_in_a_partition_is_found_and_repaired(cluster):
     nodes = cluster.start_kafka(3, ("--corrupt-check-time", "200ms"))
@@ -342,3 +251,86 @@ def test_a_rolling_restart_a_wiped_node_and_a_move_lose_nothing(cluster):
     await_health(cluster, nodes[0])
     topic.check()
     single.check()
+
+
+@pytest.mark.full
+def test_a_rolling_restart_gives_no_error_to_the_clients_of_another_node(cluster):
+    first, *others = cluster.start_kafka(3, TWO_LOOPS)
+    topic = Topic(cluster, "orders", 3)
+    topic.advance()
+    consumer, producer, admin = (cluster.cleanup.enter_context(closing(Connection(first.kafka_port))) for _ in range(3))
+    members = [stable_member(consumer, f"group-{number}") for number in range(8)]
+
+    def consume(number):
+        member = members[number % len(members)]
+        assert consumer.ask("Heartbeat", 3, **member)["ErrorCode"] == 0
+        answer = commit(consumer, member["GroupId"], topic.name, member=member, CommittedOffset=number)
+        assert answer["Topics"][0]["Partitions"][0]["ErrorCode"] == 0
+
+    def produce(number):
+        records = topic.next_batch(partition := number % 3)
+        answer = producer.produce(topic.name, records, partition=partition)
+        # Leaders move, so a producer is sent elsewhere. But no outcome is unknown.
+        assert answer["ErrorCode"] in (0, NOT_LEADER_OR_FOLLOWER)
+        if answer["ErrorCode"] == 0:
+            topic.written[partition].append(records[COVERED:])
+
+    def administer(_):
+        assert admin.ask("InitProducerId", 2, TransactionalId=None)["ErrorCode"] == 0
+        assert admin.ask("Metadata", 12, Topics=[{"Name": topic.name}])["Topics"][0]["ErrorCode"] == 0
+
+    with load(cluster, [consume, produce, administer]) as await_progress:
+        for node in others:
+            topic.await_leaders(cluster.nodes)
+            await_progress()
+            assert node.stop() == 0
+            await_progress()
+            node.start()
+            cluster.await_ready(node)
+    topic.check()
+
+
+@pytest.mark.full
+def test_disks_are_replaced_as_soon_as_each_node_is_ready(cluster):
+    nodes = cluster.start_kafka(3, TWO_LOOPS)
+    topic = Topic(cluster, "orders", 3)
+    topic.advance(3)
+    ports = topic.all_ports()
+    for node in nodes:
+        node.kill()
+        shutil.rmtree(node.flags["--data-dir"])
+        node.start()
+        cluster.await_ready(node)
+    topic.check()
+    assert topic.all_ports() == ports
+
+
+@pytest.mark.full
+def test_dead_coordinators_are_recovered_with_their_offsets_and_without_members(cluster):
+    [node] = cluster.start_kafka(1)
+    topic = Topic(cluster, "orders", replicas=1)
+    lost = [cluster.add_data_node() for _ in range(2)]
+
+    def is_spread():
+        shards = json.loads(node.command("shards", "list", "--keyspace", "kafka", "--json") or "[]")
+        return [len(it["members"]) for it in shards if not it["is_moving"]].count(3) == 16
+
+    cluster.until("each coordinator has three replicas", is_spread)
+    # With one node gone, each acknowledged commit is on both others.
+    lost[0].kill()
+    with closing(Connection(node.kafka_port)) as broker:
+        member = stable_member(broker, GROUP)
+        cluster.until(
+            "an offset is committed",
+            lambda: not commit(broker, GROUP, topic.name, member=member)["Topics"][0]["Partitions"][0]["ErrorCode"],
+        )
+    lost[1].kill()
+
+    def dead():
+        return [it for it in shards_in(node, "unavailable") or [] if it["keyspace"] == "kafka-coordinators"]
+
+    cluster.until("the coordinators are reported", lambda: len(dead()) == 16)
+    cluster.until("they are recovered", lambda: node.command("shards", "recover", "--all", "--yes") or not dead())
+    offsets = topic.at_coordinator(lambda it: it.ask("OffsetFetch", 7, GroupId=GROUP, Topics=None))
+    assert offsets["Topics"][0]["Partitions"][0]["CommittedOffset"] == 4
+    assert topic.at_coordinator(lambda it: it.ask("DescribeGroups", 5, Groups=[GROUP])["Groups"][0])["Members"] == []

@@ -1,10 +1,12 @@
-"""Wrong system clocks end no Redis key early, and do not stop expiry. libfaketime sets each node's clock."""
+"""Wrong system clocks end no Redis key or Kafka record early, and do not stop expiry. libfaketime sets each node's clock."""
 
 import time
 from pathlib import Path
 
 import pytest
+from kafka_connection import EARLIEST
 from nodes import PatientConnection, ask, leader_of
+from tracked_topic import Topic
 
 DAY_S = 86_400
 ONE_SHARD = ["--redis", "--redis-shards", "1"]
@@ -126,3 +128,32 @@ def test_a_shard_returns_from_the_future_and_revives_nothing(cluster, clocks):
     cluster.until("the shard's time is back", lambda: patiently(node, "TTL", "lasting") > 1.5 * DAY_S)
     assert patiently(node, "EXISTS", *keys) == 0
     assert_expiry_works(cluster, node)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("restarts", [False, True], ids=["jumps", "starts"])
+def test_a_broker_whose_clock_is_a_month_ahead_trims_no_record_and_expires_no_offset(cluster, clocks, restarts):
+    wrong, *_ = nodes = cluster.start_kafka(3, (), clocks.environment)
+    stamped = {"message.timestamp.type": "LogAppendTime"}
+    topic = Topic(cluster, "orders", 3, configs=stamped)
+    topic.advance(2)
+    before = topic.contents()
+    if restarts:
+        wrong.stop()
+    clocks.set(0, 30 * DAY_S)
+    if restarts:
+        wrong.start()
+        cluster.await_ready(wrong)
+    short = Topic(cluster, "short", 3, configs=stamped | {"retention.ms": "500"})
+    for each in (topic, short):
+        each.await_leaders(nodes)
+    # When these records are gone, each leader has checked the retention of all its partitions.
+    for partition in range(3):
+        written = short.at_leader(partition, lambda it, at=partition: it.produce("short", short.next_batch(at), partition=at))
+        assert abs(written["LogAppendTimeMs"] / 1000 - time.time()) < 600
+
+        def is_trimmed(at=partition):
+            return short.at_leader(at, lambda it: it.offset("short", EARLIEST, partition=at))["Offset"] == 1
+
+        cluster.until("retention works", is_trimmed)
+    assert topic.contents() == before
