@@ -164,6 +164,8 @@ pub struct Config {
     pub entries_kept: u64,
     /// The size of these entries, at most.
     pub bytes_kept: usize,
+    /// Their size beyond which only a leader keeps any, and only those that a follower lacks.
+    pub spare_bytes_kept: usize,
     /// The memory for the [`backlog`] of followers that catch up from a snapshot, at most.
     pub backlog_bytes_max: usize,
     /// How many entries a learner may lack and be promoted all the same.
@@ -199,6 +201,7 @@ impl Config {
             chunk_bytes_in_flight_max: 4 << 20,
             entries_kept: 10_000,
             bytes_kept: 16 << 20,
+            spare_bytes_kept: usize::MAX,
             backlog_bytes_max: 1 << 30,
             caught_up_within: 1 << 12,
             lease: None,

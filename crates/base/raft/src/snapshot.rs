@@ -15,7 +15,8 @@ use quorate_core::Out;
 
 use super::log::{Entry, Index, Term};
 use super::membership::Membership;
-use super::{Config, Durable, Raft, Record, changes};
+use super::replication::Progress;
+use super::{Config, Durable, Raft, Record, Role, changes};
 
 /// What a prefix of the log came to. The state itself is the application's.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -161,10 +162,18 @@ impl Raft {
         }
         let (mut entries, mut bytes) = (0, 0);
         let mut first_kept = upto.next();
+        let held_by_all = match &self.role {
+            Role::Leader(leader) => leader.progress.values().map(Progress::matched).min(),
+            _ => None,
+        };
         for entry in self.log.slice(first..=upto).iter().rev() {
             entries += 1;
             bytes += entry.payload.len();
-            if entries > config.entries_kept || bytes > config.bytes_kept {
+            let is_spare = first_kept.previous() <= held_by_all.unwrap_or(upto);
+            if entries > config.entries_kept
+                || bytes > config.bytes_kept
+                || (is_spare && bytes > config.spare_bytes_kept)
+            {
                 break;
             }
             first_kept = first_kept.previous();

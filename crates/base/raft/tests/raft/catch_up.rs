@@ -218,3 +218,25 @@ fn writes_go_on_at_the_memory_limit() {
     load.percent = 5;
     assert!(load.catch_up() > 1);
 }
+
+#[test]
+fn spare_entries_are_kept_only_for_a_follower_that_lacks_them() {
+    let mut cluster = Cluster::start(1 << 20, |config| config.spare_bytes_kept = 0);
+    let leader = cluster.leader().expect("there is one");
+    let followers: Vec<NodeId> = (1..=MEMBERS).map(NodeId).filter(|id| *id != leader).collect();
+    let write_and_compact = |cluster: &mut Cluster| {
+        for _ in 0..3 {
+            cluster.propose(leader, PADDING.len());
+        }
+        cluster.run(2_000);
+        [leader, followers[0]].map(|id| {
+            cluster.member(id).save();
+            cluster.act(id, Member::compact);
+            let log = cluster.raft(id).log();
+            log.last_index().0 - log.base().index.0
+        })
+    };
+    assert_eq!(write_and_compact(&mut cluster), [0, 0]);
+    cluster.crash(followers[1]);
+    assert_eq!(write_and_compact(&mut cluster), [3, 0]);
+}
