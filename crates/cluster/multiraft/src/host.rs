@@ -99,8 +99,8 @@ pub struct Host {
     members_version: u64,
     /// The groups that have a volume here.
     pub(crate) groups: Vec<GroupId>,
-    /// The groups whose leader waits for the shared heartbeat.
-    heartbeats: BTreeSet<GroupId>,
+    /// The groups that wait for a heartbeat, each with how often [`Timer::Heartbeat`] fires until then.
+    heartbeats: BTreeMap<GroupId, u32>,
     /// The groups that wait for the end of the batch.
     flushes: BTreeSet<GroupId>,
     /// The groups with requests that wait for their state.
@@ -155,7 +155,7 @@ impl Host {
             directory: Arc::default(),
             members_version: 0,
             groups,
-            heartbeats: BTreeSet::new(),
+            heartbeats: BTreeMap::new(),
             flushes: BTreeSet::new(),
             waiting: BTreeSet::new(),
             unsynced: BTreeMap::new(),

@@ -71,14 +71,14 @@ fn append(message: &impl prost::Message, buffer: &mut impl BufMut) {
     }
 }
 
-/// Reads an envelope; payloads share the memory of `bytes`. Parts of a kind that this version doesn't know are counted.
+/// Reads an envelope; large payloads share the memory of `bytes`. Parts of a kind that this version doesn't know are counted.
 pub fn decode_envelope(bytes: Bytes) -> Result<Envelope, WireError> {
     let WireEnvelope { parts, relays, notices } = WireEnvelope::decode(bytes)?;
     let messages = Vec::with_capacity(parts.len());
     let mut envelope = Envelope { messages, ..Envelope::default() };
     for part in parts {
         match part.message.and_then(|message| raft::Message::try_from(message).ok()) {
-            Some(message) => envelope.messages.push((GroupId(part.group), message)),
+            Some(message) => envelope.messages.push((GroupId(part.group), detached(message))),
             None => envelope.unread += 1,
         }
     }
@@ -95,6 +95,15 @@ pub fn decode_envelope(bytes: Bytes) -> Result<Envelope, WireError> {
         }
     }
     Ok(envelope)
+}
+
+/// Copies small entries. A log keeps them for long, and each would hold a connection's buffer, which is mostly heartbeats.
+fn detached(mut message: raft::Message) -> raft::Message {
+    if let raft::Message::Append(append) = &mut message {
+        let small = append.entries.iter_mut().filter(|it| it.payload.len() < 4 << 10);
+        small.for_each(|entry| entry.payload = Bytes::copy_from_slice(&entry.payload));
+    }
+    message
 }
 
 /// Adds a record to `buffer`.

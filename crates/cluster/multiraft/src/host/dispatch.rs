@@ -134,8 +134,11 @@ impl Context<'_> {
         self.host.armed.remove(&timer);
         match timer {
             Timer::Heartbeat => {
-                for group in std::mem::take(&mut self.host.heartbeats) {
-                    self.step(owners, group, Input::Fire(raft::Timer::Heartbeat));
+                for (group, beats) in std::mem::take(&mut self.host.heartbeats) {
+                    match beats {
+                        0 | 1 => self.step(owners, group, Input::Fire(raft::Timer::Heartbeat)),
+                        _ => self.host.await_heartbeat(group, beats - 1, self.out),
+                    }
                 }
             }
             Timer::Flush => {

@@ -123,6 +123,17 @@ impl<'a> Context<'a> {
     }
 }
 
+impl Host {
+    /// All groups share one timer, so that their heartbeats share envelopes. A group with a longer interval skips some beats.
+    pub(super) fn await_heartbeat(&mut self, group: GroupId, beats: u32, out: &mut dyn Effects) {
+        if self.heartbeats.is_empty() {
+            let interval = self.config.raft.heartbeat_interval;
+            out.arm(Timer::Heartbeat, interval..interval);
+        }
+        self.heartbeats.insert(group, beats);
+    }
+}
+
 struct GroupSink<'a> {
     group: GroupId,
     host: &'a mut Host,
@@ -144,12 +155,9 @@ impl Sink<Raft> for GroupSink<'_> {
             }
             Effect::Send { to, message, gate } => host.outbox.push(to, gate, group, message),
             Effect::Reply { id, response } => answer(id, response),
-            Effect::Arm { timer: raft::Timer::Heartbeat, .. } => {
-                if host.heartbeats.is_empty() {
-                    let interval = host.config.raft.heartbeat_interval;
-                    out.arm(Timer::Heartbeat, interval..interval);
-                }
-                host.heartbeats.insert(group);
+            Effect::Arm { timer: raft::Timer::Heartbeat, after } => {
+                let beats = after.start.div_duration_f64(host.config.raft.heartbeat_interval);
+                host.await_heartbeat(group, beats as u32, &mut **out);
             }
             Effect::Arm { timer: raft::Timer::Flush, .. } => {
                 if host.flushes.is_empty() {

@@ -398,3 +398,25 @@ fn notices_are_read_as_they_were_written() {
     encode_envelope(&envelope, &mut buffer);
     assert_eq!(decode_envelope(buffer.into()), Ok(envelope));
 }
+
+proptest! {
+    #[test]
+    fn small_entries_do_not_keep_the_buffer_of_their_envelope(entries in entries()) {
+        let append = Append {
+            term: Term(1),
+            previous_index: Index(0),
+            previous_term: Term(0),
+            entries,
+            commit: Index(0),
+            round: 0,
+            handshake: Handshake::default(),
+        };
+        let messages = vec![(GroupId(3), Message::Append(append))];
+        let mut buffer = Vec::new();
+        encode_envelope(&Envelope { messages, ..Envelope::default() }, &mut buffer);
+        let buffer = Bytes::from(buffer);
+        let Ok(Envelope { messages, .. }) = decode_envelope(buffer.clone()) else { panic!("it was just written") };
+        let [(_, Message::Append(append))] = &messages[..] else { panic!("{messages:?}") };
+        prop_assert!(append.entries.iter().all(|it| !buffer.as_ptr_range().contains(&it.payload.as_ptr())));
+    }
+}
