@@ -8,7 +8,7 @@
 //! |---|---|
 //! | `serve.rs`, `connection.rs`, `frames.rs` | accept clients, read their requests, and answer in order |
 //! | `apis.rs` | the table of APIs, for dispatch, ApiVersions and the docs |
-//! | `produce.rs`, `fetch.rs`, `offsets.rs` | write and read partitions |
+//! | `produce.rs`, `backpressure.rs`, `fetch.rs`, `offsets.rs` | write and read partitions |
 //! | `groups/` | consumer groups |
 //! | `metadata.rs`, `topics.rs`, `configs/` | describe the cluster, and change its topics |
 //! | `sasl.rs` | logs a connection in |
@@ -21,6 +21,7 @@
 
 mod apis;
 pub mod audit;
+mod backpressure;
 mod configs;
 mod connection;
 mod context;

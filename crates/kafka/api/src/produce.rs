@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
-use quorate_frontend::kafka::{Catalog, Failure};
+use quorate_frontend::kafka::Catalog;
 use quorate_kafka_wire::batch::{self, BatchError, BatchHeader, Compression, Rules, Validated};
 use quorate_kafka_wire::messages::{
     BatchIndexAndErrorMessage, InitProducerIdRequest, InitProducerIdResponse, PartitionProduceData,
@@ -17,6 +16,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::apis::{Replying, items};
 use crate::audit::Entry;
+use crate::backpressure::Appending;
 use crate::configs::table;
 use crate::context::{Context, deadline};
 use crate::errors::{self, Close, Refused};
@@ -31,7 +31,7 @@ const NO_TRANSACTIONS: &str = "transactions are not supported";
 /// One batch of a request.
 struct Append {
     index: i32,
-    sent: Result<BoxFuture<'static, Result<Reply, Failure>>, Rejection>,
+    sent: Result<Appending, Rejection>,
     entry: Entry,
 }
 
@@ -105,7 +105,7 @@ async fn send(
     catalog: &Catalog,
     name: &str,
     data: PartitionProduceData,
-) -> Result<BoxFuture<'static, Result<Reply, Failure>>, Rejection> {
+) -> Result<Appending, Rejection> {
     let (topic, shard) = partition(catalog, name, data.index)?;
     let batch = data.records.unwrap_or_default();
     let Validated { header, bytes } = validate(cx, batch, table::rules(&topic.settings)).await?;
@@ -115,7 +115,8 @@ async fn send(
     if cx.version < ZSTD_VERSION && header.compression() == Ok(Compression::Zstd) {
         return Err(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE.into());
     }
-    Ok(Box::pin(cx.node().command_partition(shard, Command::Append(bytes))))
+    let append = || cx.node().command_partition(shard, Command::Append(bytes));
+    Ok(cx.session.service.backpressure.admit(shard.group, header.size_bytes, append).await)
 }
 
 async fn validate(cx: &Context, batch: Bytes, rules: Rules) -> Result<Validated, Rejection> {

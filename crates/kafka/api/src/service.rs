@@ -14,6 +14,7 @@ use quorate_tls::LogThrottle;
 use tokio::sync::Semaphore;
 
 use crate::audit::AuditLog;
+use crate::backpressure::Backpressure;
 use crate::errors::{self, Close};
 
 /// The memory for the requests of all clients together, and the same again for their replies.
@@ -49,6 +50,7 @@ pub struct Service {
     pub(crate) config: Config,
     pub(crate) permits: Arc<Semaphore>,
     pub(crate) decompressions: Arc<Semaphore>,
+    pub(crate) backpressure: Backpressure,
     pub(crate) request_memory: Arc<MemoryBudget>,
     pub(crate) reply_memory: Arc<MemoryBudget>,
     pub(crate) stats: Arc<RequestStats>,
@@ -64,6 +66,7 @@ impl Service {
             permits: Arc::new(Semaphore::new(config.connections_max)),
             config,
             decompressions: Arc::new(Semaphore::new(DECOMPRESSIONS_MAX)),
+            backpressure: Backpressure::new(),
             request_memory: Arc::new(MemoryBudget::new(MEMORY_BYTES)),
             reply_memory: Arc::new(MemoryBudget::new(MEMORY_BYTES)),
             stats: Arc::new(RequestStats::new(errors::labels())),
