@@ -85,6 +85,9 @@ pub trait VfsFile {
     /// (`fdatasync`).
     fn sync_data(&self) -> io::Result<()>;
 
+    /// Advises the system to drop the file's synced pages from its cache.
+    fn evict(&self) {}
+
     /// Cuts the file, or extends it with zeros.
     fn set_len(&self, bytes: u64) -> io::Result<()>;
 

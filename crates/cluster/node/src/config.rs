@@ -106,6 +106,15 @@ impl Config {
         config
     }
 
+    /// A node has thousands of partitions, so each gets fewer heartbeats and less memory than another shard.
+    pub(crate) fn of_partitions(&self) -> multiraft::Config {
+        let mut config = self.of_shards();
+        let raft = &mut config.raft;
+        raft.heartbeat_interval = raft.heartbeat_interval.max(raft.election_timeout / 5);
+        raft.spare_bytes_kept = 1 << 20;
+        config
+    }
+
     pub(crate) fn of_root(&self) -> quorate_root::Config {
         quorate_root::Config {
             raft: self.raft.clone(),

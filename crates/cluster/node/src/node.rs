@@ -279,7 +279,7 @@ impl<E: Engine> Protocol for Node<E> {
         let coordinators =
             Coordinators::new(config.of_shards(), groups::Options::default(), volumes);
         let volumes = Volumes::new(partition_factory, partitions, &mut logs);
-        let partitions = Partitions::new(config.of_shards(), volumes);
+        let partitions = Partitions::new(config.of_partitions(), volumes);
         let mut models =
             Models { roots, slots, ranges, partitions, coordinators, answers: Vec::new() };
         models.run(&mut cx);

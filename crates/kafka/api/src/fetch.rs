@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::select_all;
+use futures_util::FutureExt;
+use futures_util::future::{Either, join_all, ready, select_all};
 use quorate_frontend::kafka::{Catalog, Shard};
 use quorate_kafka_wire::messages::{
     FetchPartition, FetchRequest, FetchResponse, FetchTopic, FetchableTopicResponse, PartitionData,
@@ -122,16 +123,36 @@ fn shard<'a>(
     topic.partition(wanted.partition).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
 }
 
-/// Asks all partitions together.
+/// Asks all partitions together. Most answer in one request to their event loop, and the others are then asked singly.
 async fn find(cx: &Context, wanted: &[Wanted<'_>]) -> Vec<Result<Found, ErrorCode>> {
+    let command = |partition: &FetchPartition| Command::Fetch {
+        offset: partition.fetch_offset,
+        bytes_max: bytes(partition.partition_max_bytes).min(RESPONSE_BYTES_MAX) as u32,
+        leader_epoch: partition.current_leader_epoch,
+    };
+    let mut by_loop = BTreeMap::<_, Vec<_>>::new();
+    for Wanted { partition, shard, .. } in wanted {
+        if let Ok(shard) = shard {
+            by_loop.entry(shard.event_loop).or_default().push((shard.group, command(partition)));
+        }
+    }
+    let ask = |(event_loop, fetches)| {
+        cx.node().ask_partitions(event_loop, Request::Peek(fetches)).map(move |reply| match reply {
+            Ok(Reply::Peeked(replies)) => (event_loop, replies.into_iter()),
+            _ => (event_loop, Vec::new().into_iter()),
+        })
+    };
+    let mut peeked = BTreeMap::from_iter(join_all(by_loop.into_iter().map(ask)).await);
     let mut asked = Vec::with_capacity(wanted.len());
     for Wanted { partition, shard, .. } in wanted {
-        let command = Command::Fetch {
-            offset: partition.fetch_offset,
-            bytes_max: bytes(partition.partition_max_bytes).min(RESPONSE_BYTES_MAX) as u32,
-            leader_epoch: partition.current_leader_epoch,
-        };
-        asked.push(shard.map(|shard| cx.node().command_partition(shard, command)));
+        asked.push(shard.map(|shard| {
+            match peeked.get_mut(&shard.event_loop).and_then(Iterator::next).flatten() {
+                Some(reply) => Either::Left(ready(Ok(reply))),
+                None => {
+                    Either::Right(cx.node().command_partition(shard, command(partition)).boxed())
+                }
+            }
+        }));
     }
     let mut found = Vec::with_capacity(asked.len());
     for reply in asked {

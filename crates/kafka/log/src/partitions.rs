@@ -63,6 +63,10 @@ impl Partitions {
     pub fn ask(&mut self, id: RequestId, request: Request, now: UnixMillis, cx: &mut Context<'_>) {
         let answer = match request {
             Request::Partition(group, command) => self.execute(id, group, command, now, cx),
+            Request::Peek(fetches) => {
+                let replies = fetches.iter().map(|(group, fetch)| self.peek(*group, fetch));
+                Ok(Some(Reply::Peeked(replies.collect())))
+            }
             Request::Wait { ends, timeout } => self.wait(id, &ends, timeout),
         };
         self.answers.extend(answer.transpose().map(|answer| (id, answer)));
@@ -82,7 +86,11 @@ impl Partitions {
                 Event::Transfer(group, to) => {
                     self.shards.with(group, cx, |replica, cx| replica.transfer_leadership(to, cx));
                 }
-                Event::Tick(_) => {}
+                Event::Tick(group) => {
+                    if let Some(replica) = self.shards.get(group) {
+                        replica.state.volume.folder.set_cached(replica.raft.is_leader());
+                    }
+                }
             }
         }
         self.answers.pop_front()
@@ -125,6 +133,15 @@ impl Partitions {
         self.settings.0.get(&group).map(|it| **it).filter(|_| !self.shards.is_behind(host))
     }
 
+    /// Answers a fetch from the applied records, which never change. Only a read index shows that an offset is beyond the end.
+    fn peek(&self, group: GroupId, command: &Command) -> Option<Reply> {
+        let Command::Fetch { offset, bytes_max, leader_epoch } = *command else { return None };
+        let replica = self.leader(group).filter(|it| it.has_caught_up())?;
+        let question = Question::Fetch { offset, bytes_max };
+        let query = Query { question, leader_epoch, term: replica.raft.term() };
+        (offset <= replica.state.end_offset()).then(|| replica.state.answer(&query))
+    }
+
     /// Returns the reply, unless it comes later.
     fn execute(
         &mut self,
@@ -134,6 +151,9 @@ impl Partitions {
         now: UnixMillis,
         cx: &mut Context<'_>,
     ) -> Result<Option<Reply>, Failure> {
+        if let Some(reply) = self.peek(group, &command) {
+            return Ok(Some(reply));
+        }
         let settings = self.settings(group, cx.host);
         let replica = self.leader(group).ok_or(Failure::Unavailable)?;
         let (question, leader_epoch) = match command {
@@ -164,11 +184,7 @@ impl Partitions {
             Command::EpochEnd { epoch, leader_epoch } => (Question::EpochEnd(epoch), leader_epoch),
         };
         let query = Query { question, leader_epoch, term: replica.raft.term() };
-        // Applied records never change. But only a read index shows that an offset is beyond the end.
-        let is_applied = matches!(question, Question::Fetch { offset, .. } if offset <= replica.state.end_offset());
-        if (is_applied && replica.has_caught_up())
-            || self.shards.config().mutants().has("reads_without_an_index")
-        {
+        if self.shards.config().mutants().has("reads_without_an_index") {
             return Ok(Some(replica.state.answer(&query)));
         }
         let id = self.shards.accept(group, Origin::Own(()));

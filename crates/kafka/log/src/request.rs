@@ -15,6 +15,8 @@ use crate::{Records, Search};
 pub enum Request {
     /// A command for the partition that is this shard.
     Partition(GroupId, Command),
+    /// Many [`Command::Fetch`]es at the cost of one request. [`Reply::Peeked`] comes without a wait.
+    Peek(Vec<(GroupId, Command)>),
     /// A long poll. [`Reply::Waited`] comes when a partition has a record at or after its offset, or is not led from here.
     Wait {
         /// The partitions, each with the end offset that the caller knows.
@@ -106,6 +108,8 @@ pub enum Reply {
         /// The partition's start offset.
         start_offset: i64,
     },
+    /// The answer to [`Request::Peek`], in its order. None stands for a command that needs a request of its own.
+    Peeked(Vec<Option<Reply>>),
     /// A [`Request::Wait`] has ended.
     Waited,
     /// The command changed nothing.

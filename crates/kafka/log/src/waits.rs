@@ -13,8 +13,8 @@ type Key = (u64, RequestId);
 #[derive(Default)]
 pub(crate) struct Waits {
     all: BTreeMap<Key, Vec<GroupId>>,
-    /// For each partition, its long polls with the end offsets that they know.
-    by_group: BTreeMap<GroupId, BTreeMap<Key, i64>>,
+    /// The end offset that a long poll knows of a partition.
+    by_group: BTreeMap<(GroupId, Key), i64>,
     watches: usize,
 }
 
@@ -25,7 +25,7 @@ impl Waits {
             return false;
         }
         for (group, end) in ends {
-            self.by_group.entry(*group).or_default().insert(key, *end);
+            self.by_group.insert((*group, key), *end);
         }
         self.watches += ends.len();
         self.all.insert(key, ends.iter().map(|(group, _)| *group).collect());
@@ -33,13 +33,16 @@ impl Waits {
     }
 
     pub(crate) fn groups(&self) -> Vec<GroupId> {
-        self.by_group.keys().copied().collect()
+        let mut groups: Vec<GroupId> = self.by_group.keys().map(|(group, _)| *group).collect();
+        groups.dedup();
+        groups
     }
 
     /// Ends the long polls of a partition that know a lower end offset.
     pub(crate) fn end_below(&mut self, group: GroupId, end_offset: i64) -> Vec<RequestId> {
-        let watching = self.by_group.get(&group).into_iter().flatten();
-        let due = watching.filter(|(_, known)| **known < end_offset).map(|(key, _)| *key);
+        let watching = self.by_group.range((group, Key::default())..);
+        let watching = watching.take_while(|((watched, _), _)| *watched == group);
+        let due = watching.filter(|(_, known)| **known < end_offset).map(|((_, key), _)| *key);
         self.end(due.collect())
     }
 
@@ -51,10 +54,7 @@ impl Waits {
         for key in &keys {
             for group in self.all.remove(key).into_iter().flatten() {
                 self.watches -= 1;
-                self.by_group.entry(group).or_default().remove(key);
-                if self.by_group[&group].is_empty() {
-                    self.by_group.remove(&group);
-                }
+                self.by_group.remove(&(group, *key));
             }
         }
         keys.into_iter().map(|(_, id)| id).collect()

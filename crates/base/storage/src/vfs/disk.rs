@@ -94,6 +94,12 @@ impl VfsFile for DiskFile {
         self.0.sync_data()
     }
 
+    #[cfg(target_os = "linux")]
+    fn evict(&self) {
+        // Advice that is not taken does no harm.
+        let _ = rustix::fs::fadvise(&self.0, 0, None, rustix::fs::Advice::DontNeed);
+    }
+
     fn set_len(&self, bytes: u64) -> io::Result<()> {
         self.0.set_len(bytes)
     }

@@ -7,7 +7,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use bytes::{BufMut, Bytes};
@@ -74,6 +74,7 @@ pub(crate) struct Folder {
     /// Names are used under the read lock. After the folder is closed, its path may belong to another replica.
     is_closed: RwLock<bool>,
     last_number: AtomicU64,
+    is_cached: AtomicBool,
 }
 
 /// An open file, whose errors name it.
@@ -91,6 +92,7 @@ impl Folder {
             pool,
             is_closed: RwLock::new(false),
             last_number: AtomicU64::new(0),
+            is_cached: AtomicBool::new(true),
         }
     }
 
@@ -111,6 +113,15 @@ impl Folder {
 
     pub(crate) fn note_number(&self, number: u64) {
         self.last_number.fetch_max(number, Ordering::Relaxed);
+    }
+
+    /// Whether new batches stay in the system's cache. No client reads those of a follower, and they would displace the leaders'.
+    pub(crate) fn is_cached(&self) -> bool {
+        self.is_cached.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_cached(&self, is_cached: bool) {
+        self.is_cached.store(is_cached, Ordering::Relaxed);
     }
 
     /// Creates the folder itself, durably.
@@ -243,6 +254,10 @@ impl File {
 
     pub(crate) fn sync(&self) -> Result<(), EngineError> {
         self.file.sync_data().map_err(|error| failed(&error, "sync", &self.path))
+    }
+
+    pub(crate) fn evict(&self) {
+        self.file.evict();
     }
 
     pub(crate) fn damage(&self, why: &str) -> EngineError {

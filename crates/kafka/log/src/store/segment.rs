@@ -390,6 +390,9 @@ impl Writer {
     pub(crate) fn sync(&mut self) -> Result<Extent, EngineError> {
         self.write()?;
         self.written().try_for_each(|file| file.sync())?;
+        if !self.files.folder.is_cached() {
+            self.log.file.iter().for_each(|file| file.evict());
+        }
         Ok(self.extent)
     }
 }
