@@ -1,4 +1,7 @@
-"""Kafka's verifiable producer and consumer while nodes are killed. No acknowledged record is lost, doubled or out of order."""
+"""Kafka's verifiable producer and consumer while nodes are killed and replicas move.
+
+No acknowledged record is lost, doubled or out of order.
+"""
 
 import json
 import subprocess
@@ -53,8 +56,28 @@ def leader(cluster, partition):
     return found[0]
 
 
+def move_leaders(cluster, target):
+    """Moves a replica of each partition to a node: the leader's, unless the balancer was quicker."""
+    ids = {node: f"{node.member_id():x}" for node in cluster.nodes}
+
+    def have_moved():
+        shards = json.loads(target.command("shards", "list", "--keyspace", "kafka", "--json") or "[]")
+        shards = sorted((shard for shard in shards if shard["keyspace"] == f"topic/{TOPIC}"), key=lambda shard: shard["id"])
+        moved = 0
+        for partition, shard in enumerate(shards):
+            if shard["is_moving"]:
+                continue
+            if int(ids[target], 16) in shard["members"]:
+                moved += 1
+            else:
+                target.command("shards", "move", str(shard["id"]), "--from", ids[leader(cluster, partition)], "--to", ids[target])
+        return moved == PARTITIONS
+
+    cluster.until("the new node has a replica of each partition", have_moved)
+
+
 @pytest.mark.full
-def test_acknowledged_records_survive_crashes_and_restarts(cluster):
+def test_acknowledged_records_survive_crashes_restarts_and_moves(cluster):
     nodes = cluster.start_kafka(3)
     with closing(Connection(nodes[0].kafka_port)) as broker:
         assert broker.ask("CreateTopics", 7, Topics=[new_topic(TOPIC, PARTITIONS)])["Topics"][0]["ErrorCode"] == 0
@@ -96,6 +119,13 @@ def test_acknowledged_records_survive_crashes_and_restarts(cluster):
     for node in nodes:
         assert node.stop() == 0
         restart(node)
+    added = cluster.add_data_node()
+    cluster.await_ready(added)
+    move_leaders(cluster, added)
+    await_progress()
+    # A partition that has a replica on this node now commits only through the one that has moved.
+    nodes[1].kill()
+    await_progress()
 
     producer.process.terminate()
     producer.process.wait()
