@@ -7,7 +7,7 @@ import socket
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import cache
 from pathlib import Path
@@ -40,7 +40,7 @@ def kafkajs() -> Path:
 
 @cache
 def go_clients() -> Path:
-    """The folder of the programs `franz` and `sarama`."""
+    """The folder of the programs `franz`, `sarama` and `load`."""
     home = CACHE / "kafka-go"
     subprocess.run([required("go"), "build", "-o", f"{home}/", "./..."], cwd=HERE / "go-clients", check=True)
     return home
@@ -61,9 +61,29 @@ def jars() -> Path:
     return home / "libs"
 
 
-def java(main_class: str, *arguments: str) -> list[str]:
+def java(main_class: str, *arguments: str, options: Sequence[str] = JAVA_OPTIONS) -> list[str]:
     """The command that runs a class of Apache Kafka."""
-    return [required("java"), *JAVA_OPTIONS, "-cp", f"{jars()}/*", main_class, *arguments]
+    return [required("java"), *options, "-cp", f"{jars()}/*", main_class, *arguments]
+
+
+def format_broker(directory: Path, ports: Sequence[int], index: int, more: Mapping[str, object]) -> Path:
+    """Prepares one of the brokers on `ports`, and gives its file of settings. Each is a controller too, on the next port."""
+    settings = {
+        "process.roles": "broker,controller",
+        "node.id": index + 1,
+        "listeners": f"PLAINTEXT://127.0.0.1:{ports[index]},CONTROLLER://127.0.0.1:{ports[index] + 1}",
+        "controller.listener.names": "CONTROLLER",
+        "controller.quorum.voters": ",".join(f"{number}@127.0.0.1:{port + 1}" for number, port in enumerate(ports, 1)),
+        "log.dirs": directory / f"kafka-data-{index + 1}",
+        **more,
+    }
+    properties = directory / f"kafka-{index + 1}.properties"
+    properties.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
+    storage = java("kafka.tools.StorageTool", "format", "-t", "quorate-peer-000000001", "-c", str(properties))
+    done = subprocess.run(storage, capture_output=True, text=True, check=False)
+    if done.returncode != 0:
+        sys.exit(f"Kafka did not format its storage:\n{done.stdout}{done.stderr}")
+    return properties
 
 
 @contextmanager
@@ -71,22 +91,13 @@ def apache_kafka(directory: Path) -> Iterator[int]:
     """Runs one broker, and gives its port."""
     port = free_base_port(1)
     settings = {
-        "process.roles": "broker,controller",
-        "node.id": 1,
-        "listeners": f"PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{port + 1}",
-        "controller.listener.names": "CONTROLLER",
-        "controller.quorum.voters": f"1@127.0.0.1:{port + 1}",
-        "log.dirs": directory / "kafka-data",
         "log.cleaner.dedupe.buffer.size": 2 << 20,
         "offsets.topic.num.partitions": 1,
         "offsets.topic.replication.factor": 1,
         "group.initial.rebalance.delay.ms": 0,
     }
-    properties, log = directory / "kafka.properties", directory / "kafka.log"
-    properties.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
+    properties, log = format_broker(directory, [port], 0, settings), directory / "kafka.log"
     with log.open("wb") as output:
-        storage = java("kafka.tools.StorageTool", "format", "-t", "quorate-peer-000000001", "-c", str(properties))
-        subprocess.run(storage, stdout=output, stderr=output, check=True)
         broker = subprocess.Popen(java("kafka.Kafka", str(properties)), stdout=output, stderr=output)
     try:
         deadline = time.monotonic() + READY_WITHIN_S

@@ -1,0 +1,309 @@
+#!/usr/bin/env python3
+"""Measures Quorate's Kafka API beside Apache Kafka, on this machine: benches/beside-kafka.py [BINARY]
+
+Each system has three nodes, and each topic three replicas. One client, franz-go, produces to both: idempotent, with acks=all,
+without compression or lingering. Quorate syncs each batch on a majority before it answers. Kafka runs with its defaults, which
+sync nothing, and with flush.messages=1, which syncs each batch. Its JVM is warmed up first.
+
+The cases are: throughput (a producer at full speed), latency (a paced producer and a consumer), partitions (the same with one
+record a second for each of many partitions) and failover (kill -9 of a leader).
+
+What to read: the ratios, and above all the servers' CPU time, which a busy machine disturbs least. Figures of different runs do
+not compare. The table is also written to target/beside-kafka.md.
+
+Needs Linux, Go, Java 17, Maven, and about 20 GB of disk.
+"""
+
+import argparse
+import json
+import os
+import platform
+import resource
+import shutil
+import signal
+import statistics
+import subprocess
+import sys
+import time
+from collections import defaultdict
+from collections.abc import Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+sys.dont_write_bytecode = True
+sys.path[:0] = [str(Path(__file__).resolve().parents[1] / folder) for folder in ("tools", "tests/kafka", "tests/redis")]
+from kafka_programs import format_broker, go_clients, jars, java
+from local_cluster import PORTS_PER_NODE, TARGET, Cluster, ClusterError, QuorateCluster, stop_when_terminated
+
+NODES = 3
+PARTITIONS = 6
+# The bytes of a record and of a batch. 16 KiB is the default of the Java client, and 1 MB that of librdkafka and franz-go.
+FLOODS = {
+    "100 B in batches of 16 KiB": (100, 16 << 10),
+    "1 KiB in batches of 16 KiB": (1024, 16 << 10),
+    "1 KiB in batches of 1 MB": (1024, 1_000_000),
+}
+RECORD_BYTES = {"100 B": 100, "1 KiB": 1024}
+PACED_RATE = 2_000
+# The part of the warm-up that has full batches. More would only fill the disk.
+LARGE_WARM_UP_S = 8
+# Kafka notices a dead broker after 9 s. A longer gap is measured too, because the generator waits for all its records.
+FAILOVER_S, KILL_AFTER_S = 4, 2
+CASES = ["throughput", "latency", "partitions", "failover"]
+QUORATE, FLUSHING, KAFKA = "Quorate", "Kafka, flushing", "Kafka"
+# The configs of each column's topics.
+CONFIGS = {QUORATE: "", FLUSHING: "min.insync.replicas=2 flush.messages=1", KAFKA: "min.insync.replicas=2"}
+# How far above a node's first port `quorate up` serves Kafka.
+KAFKA_PORT_OFFSET = 6
+# The options of Kafka's start script, except the heap.
+JVM = ["-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:InitiatingHeapOccupancyPercent=35", "-XX:MaxInlineLevel=15"]
+
+Figures = dict[str, float]
+# The case, the name of a figure, and its value.
+Figure = tuple[str, str, float]
+
+
+class Topic(NamedTuple):
+    """A topic of a running system."""
+
+    name: str
+    partitions: int
+    column: str
+    # The process of each port.
+    brokers: dict[int, int]
+
+    def command(self, verb: str, **flags: object) -> list[str]:
+        addresses = ",".join(f"127.0.0.1:{port}" for port in self.brokers)
+        flags |= {"brokers": addresses, "topic": self.name, "partitions": self.partitions, "configs": CONFIGS[self.column]}
+        return [str(go_clients() / "load"), *(f"-{name.replace('_', '-')}={value}" for name, value in flags.items()), verb]
+
+    def run(self, verb: str, **flags: object) -> Figures:
+        """Runs the generator. Adds what it and the servers have used meanwhile."""
+        for pid in self.brokers.values():
+            # This resets the peak of the resident memory.
+            Path(f"/proc/{pid}/clear_refs").write_text("5")
+        before = self.usage()
+        found = figures_of(subprocess.Popen(self.command(verb, **flags), stdout=subprocess.PIPE))
+        mib = statistics.mean(map(peak_kib, self.brokers.values())) / 1024
+        return found | {name: total - before[name] for name, total in self.usage().items()} | {"mib": mib}
+
+    def usage(self) -> Figures:
+        pids, children = self.brokers.values(), resource.getrusage(resource.RUSAGE_CHILDREN)
+        fields = (Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13] for pid in pids)
+        return {
+            "cpu_s": sum(int(ticks) for each in fields for ticks in each) / os.sysconf("SC_CLK_TCK"),
+            "generator_s": children.ru_utime + children.ru_stime,
+        }
+
+
+class Kafka(Cluster):
+    """Three brokers with their default settings, each of them a controller too."""
+
+    def __init__(self, directory: Path, heap: str) -> None:
+        super().__init__(directory, NODES)
+        self.options = [*JVM, f"-Xms{heap}", f"-Xmx{heap}", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"]
+        self.ports = [self.base_port + PORTS_PER_NODE * index for index in range(NODES)]
+
+    def start(self) -> None:
+        files = [format_broker(self.directory, self.ports, index, {}) for index in range(NODES)]
+        self.launched = time.monotonic()
+        for file in files:
+            self.launch(java("kafka.Kafka", str(file), options=self.options), f"{file.stem}.log")
+
+    def wait_until_healthy(self) -> None:
+        """The generator waits."""
+
+    def stop(self) -> None:
+        # An orderly stop would sync all that is about to be deleted.
+        for process, _ in self.processes:
+            process.kill()
+        super().stop()
+
+    def brokers(self) -> dict[int, int]:
+        return {port: process.pid for port, (process, _) in zip(self.ports, self.processes)}
+
+
+class Quorate(QuorateCluster):
+    """Three nodes that serve Kafka's clients."""
+
+    def __init__(self, directory: Path, binary: str) -> None:
+        super().__init__(binary, directory, NODES, ["--kafka", "--kafka-port-offset", str(KAFKA_PORT_OFFSET)])
+
+    def start(self) -> None:
+        self.launched = time.monotonic()
+        super().start()
+
+    def brokers(self) -> dict[int, int]:
+        return {self.base_port + PORTS_PER_NODE * index + KAFKA_PORT_OFFSET: pid for index, pid in enumerate(self.pids())}
+
+
+def peak_kib(pid: int) -> int:
+    return int(Path(f"/proc/{pid}/status").read_text().partition("VmHWM:")[2].split()[0])
+
+
+def disk_bytes() -> int:
+    """Writes the page cache out, and gives all that was written to the disk of target/; 0 if Linux does not say.
+
+    A process's own count is no substitute: it leaves out the file system's journal, and counts a large page whole.
+    """
+    os.sync()
+    device = TARGET.stat().st_dev
+    file = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
+    return 512 * int(file.read_text().split()[6]) if file.exists() else 0
+
+
+def figures_of(generator: "subprocess.Popen[bytes]") -> Figures:
+    try:
+        output, _ = generator.communicate()
+    finally:
+        generator.kill()
+    if generator.returncode != 0:
+        raise ClusterError(f"the generator ended with status {generator.returncode}: {generator.args!r}")
+    return json.loads(output)
+
+
+def throughput(topic: Topic, args: argparse.Namespace) -> Iterator[Figure]:
+    for case, (record_bytes, batch_bytes) in FLOODS.items():
+        before = disk_bytes()
+        found = topic.run("flood", record_bytes=record_bytes, batch_bytes=batch_bytes, duration=f"{args.seconds}s")
+        megabytes = found["records"] * record_bytes / 1e6
+        yield case, "MB/s", megabytes / found["seconds"]
+        yield case, "servers' CPU, ms for a MB", 1e3 * found["cpu_s"] / megabytes
+        yield case, "generator's CPU, ms for a MB", 1e3 * found["generator_s"] / megabytes
+        if before:
+            yield case, "bytes written for a byte", (disk_bytes() - before) / NODES / found["bytes"]
+        yield case, "memory of a node, MiB", found["mib"]
+
+
+def paced(case: str, topic: Topic, **flags: object) -> Iterator[Figure]:
+    os.sync()
+    began = time.monotonic()
+    found = topic.run("pace", **flags)
+    yield case, "end-to-end p50, ms", 1e3 * found["p50"]
+    yield case, "end-to-end p99, ms", 1e3 * found["p99"]
+    yield case, "servers' CPU, % of a core", 100 * found["cpu_s"] / (time.monotonic() - began)
+    yield case, "memory of a node, MiB", found["mib"]
+
+
+def latency(topic: Topic, args: argparse.Namespace) -> Iterator[Figure]:
+    for size, record_bytes in RECORD_BYTES.items():
+        case = f"{size}, {PACED_RATE:,} a second"
+        yield from paced(case, topic, record_bytes=record_bytes, rate=PACED_RATE, duration=f"{args.seconds}s")
+
+
+def partitions(topic: Topic, args: argparse.Namespace) -> Iterator[Figure]:
+    topic = topic._replace(name=f"{topic.name}-wide", partitions=args.partitions)
+    case = f"{args.partitions:,} partitions, each 100 B a second"
+    yield case, "creation and first records, s", topic.run("create")["seconds"]
+    epochs = topic.run("describe")["epochs"]
+    yield from paced(case, topic, rate=args.partitions, duration=f"{3 * args.seconds}s")
+    yield case, "elections", topic.run("describe")["epochs"] - epochs
+
+
+def failover(topic: Topic) -> Figure:
+    leader = topic.brokers[int(topic.run("describe")["port"])]
+    generator = subprocess.Popen(topic.command("pace", rate=100 * PARTITIONS, duration=f"{FAILOVER_S}s"), stdout=subprocess.PIPE)
+    time.sleep(KILL_AFTER_S)
+    os.kill(leader, signal.SIGKILL)
+    return "kill -9 of a leader", "longest gap at the consumer, s", figures_of(generator)["gap"]
+
+
+def measure(cluster: Kafka | Quorate, columns: list[str], args: argparse.Namespace) -> Iterator[tuple[str, Figure]]:
+    """Runs all cases on one cluster. Yields each figure with its column."""
+    topics = [Topic(f"load-{index}", PARTITIONS, column, cluster.brokers()) for index, column in enumerate(columns)]
+    topics[0].run("create")
+    start_s = time.monotonic() - cluster.launched
+    for topic in topics:
+        mib = topic.run("create")["mib"]
+        yield topic.column, ("a new cluster", "start to the first record, s", start_s)
+        yield topic.column, ("a new cluster", "memory of a node, MiB", mib)
+    # The JVM compiles what is called often. Quorate only has to fill its write-ahead log once, whose files it then reuses.
+    if isinstance(cluster, Kafka):
+        small_s = max(1, args.warm_up - LARGE_WARM_UP_S) / 2
+        topics[0].run("pace", rate=PACED_RATE, duration=f"{small_s}s")
+        topics[-1].run("flood", batch_bytes=1024, duration=f"{small_s}s")
+    topics[-1].run("flood", record_bytes=1024, duration=f"{min(args.warm_up, LARGE_WARM_UP_S)}s")
+    for case in (latency, throughput):
+        for topic in topics * args.rounds if case.__name__ in args.cases else []:
+            yield from ((topic.column, figure) for figure in case(topic, args))
+    # The last two cases change the cluster, so only one kind of Kafka's topics has them.
+    if "partitions" in args.cases:
+        yield from ((topics[-1].column, figure) for figure in partitions(topics[-1], args))
+    if "failover" in args.cases:
+        yield topics[-1].column, failover(topics[-1])
+
+
+def number(figure: float) -> str:
+    """Three digits where there is a fraction to show, and all of them otherwise."""
+    return f"{figure:,.0f}" if figure >= 100 else f"{figure:.3g}"
+
+
+def table(rows: dict[tuple[str, str], dict[str, list[float]]]) -> Iterator[str]:
+    yield f"| case | figure | {' | '.join(CONFIGS)} | ratio to flushing | ratio to Kafka |\n|---|---|--:|--:|--:|--:|--:|"
+    last_case = None
+    for (case, name), rounds in rows.items():
+        medians = {column: statistics.median(figures) for column, figures in rounds.items()}
+        cells = [number(medians[column]) if column in medians else "" for column in CONFIGS]
+        for column in (FLUSHING, KAFKA):
+            cells.append(f"{medians[QUORATE] / medians[column]:.2f}" if QUORATE in medians and medians.get(column) else "")
+        yield f"| {case * (case != last_case)} | {name} | {' | '.join(cells)} |"
+        last_case = case
+
+
+def setting(args: argparse.Namespace) -> str:
+    """What was measured, and on what."""
+    systems = []
+    if "quorate" in args.systems:
+        systems.append(subprocess.run([args.binary, "--version"], capture_output=True, text=True, check=True).stdout.strip())
+    if "kafka" in args.systems:
+        version = next(jars().glob("kafka-clients-*.jar")).stem.removeprefix("kafka-clients-")
+        systems.append(f"Kafka {version} (heap {args.heap}, warmed up for {args.warm_up} s)")
+    return (f"{' beside '.join(systems)}, {time.strftime('%Y-%m-%d')}, {platform.system()} {platform.release()}, "
+            f"{os.cpu_count()} cores, which the generator shares; load before the start {os.getloadavg()[0]:.2f}. "
+            f"Rounds: {args.rounds} of {args.seconds} s. CPU is that of all nodes together. Memory is the resident peak.\n")
+
+
+def arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser.add_argument("binary", nargs="?", default=str(TARGET / "release" / "quorate"),
+                        help="a release build [default: target/release/quorate]")
+    parser.add_argument("--systems", nargs="+", default=["quorate", "kafka"], choices=["quorate", "kafka"])
+    parser.add_argument("--cases", nargs="+", default=CASES, choices=CASES, help="[default: all]")
+    parser.add_argument("--seconds", type=int, default=5, help="how long a round is [default: 5]")
+    parser.add_argument("--rounds", type=int, default=1, help="of throughput and latency; the table has medians [default: 1]")
+    parser.add_argument("--partitions", type=int, default=1000, help="those of the case `partitions` [default: 1000]")
+    parser.add_argument("--heap", default="1g", help="that of each JVM [default: 1g, as in Kafka's start script]")
+    parser.add_argument("--warm-up", type=int, default=60, help="seconds of load before Kafka is measured [default: 60]")
+    args = parser.parse_args()
+    if min(args.seconds, args.rounds, args.partitions, args.warm_up) < 1:
+        parser.error("--seconds, --rounds, --partitions and --warm-up must be at least 1")
+    if "quorate" in args.systems and shutil.which(args.binary) is None:
+        parser.error(f"{args.binary} cannot be run; `cargo build --release` makes it")
+    return args
+
+
+def main() -> None:
+    args = arguments()
+    stop_when_terminated()
+    go_clients()
+    heading = setting(args)
+    # Under target/, so that both write to the disk that the build is on.
+    directory = TARGET / "beside-kafka"
+    rows: dict[tuple[str, str], dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
+    for system in args.systems:
+        cluster = Quorate(directory, args.binary) if system == "quorate" else Kafka(directory, args.heap)
+        with cluster:
+            for column, (case, name, figure) in measure(cluster, [QUORATE] if system == "quorate" else [FLUSHING, KAFKA], args):
+                print(f"{column}: {case}: {name}: {number(figure)}", file=sys.stderr)
+                rows[case, name][column].append(figure)
+        shutil.rmtree(directory)
+    report = "\n".join([heading, *table(rows), ""])
+    (TARGET / "beside-kafka.md").write_text(report, encoding="utf-8")
+    print(f"\n{report}\nwritten to {TARGET / 'beside-kafka.md'}")
+
+
+if __name__ == "__main__":
+    try:
+        main()
+    except ClusterError as error:
+        sys.exit(f"beside-kafka.py: {error}")
