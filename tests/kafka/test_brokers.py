@@ -29,7 +29,8 @@ def kafka_shards(node):
 
 
 def set_balancer(cluster, state):
-    cluster.until(f"the balancer is {state}", lambda: cluster.nodes[0].command("shards", "placement", "--balancer", state) is not None)
+    command = ["shards", "placement", "--balancer", state]
+    cluster.until(f"the balancer is {state}", lambda: cluster.nodes[0].command(*command) is not None)
 
 
 def restart(cluster, node, arguments):
@@ -130,7 +131,8 @@ class Mapping(socketserver.ThreadingTCPServer):
 @pytest.mark.full
 def test_a_stock_client_reaches_all_brokers_through_port_mappings(cluster):
     mappings = [Mapping(cluster) for _ in range(3)]
-    nodes = cluster.start_kafka(3, ["--kafka-partitions", "3"], lambda it: {"QUORATE_KAFKA_ADVERTISE": f"127.0.0.1:{mappings[it].port}"})
+    advertised = [{"QUORATE_KAFKA_ADVERTISE": f"127.0.0.1:{it.port}"} for it in mappings]
+    nodes = cluster.start_kafka(3, ["--kafka-partitions", "3"], lambda index: advertised[index])
     for mapping, node in zip(mappings, nodes, strict=True):
         mapping.target = node.kafka_port
     cluster.until("only mapped ports are named", lambda: ports_named(nodes[0]) == {it.port for it in mappings})

@@ -272,7 +272,7 @@ def listed_by(ports, prefix):
         return not any(it["ErrorCode"] for it in answers.values())
 
     until("the groups are listed", is_answered)
-    return {port: [it["GroupId"] for it in answer["Groups"] if it["GroupId"].startswith(prefix)] for port, answer in answers.items()}
+    return {port: [it["GroupId"] for it in answers[port]["Groups"] if it["GroupId"].startswith(prefix)] for port in ports}
 
 
 def test_the_brokers_list_each_group_once_also_for_a_client_that_has_missed_the_return_of_one(shared):

@@ -32,6 +32,13 @@ def partition_files(node):
     return sizes
 
 
+def flip_a_bit(path):
+    with path.open("r+b") as file:
+        byte = file.read(5000)[-1]
+        file.seek(4999)
+        file.write(bytes([byte ^ 1]))
+
+
 def test_killing_all_nodes_loses_no_record_offset_topic_or_broker_id(cluster):
     nodes = cluster.start_kafka(3, TWO_LOOPS)
     topic = Topic(cluster, "orders", 3)
@@ -198,7 +205,8 @@ def test_retention_and_deleted_records_give_their_space_back(cluster):
     before = [{"Name": "kept", "Partitions": [{"PartitionIndex": 0, "Offset": 2}]}]
     kept.at_leader(0, lambda it: it.ask("DeleteRecords", 2, Topics=before, TimeoutMs=60_000)["Topics"][0]["Partitions"][0])
     await_files(lambda size: size < 1_300_000)
-    assert [topic.at_leader(0, lambda it, name=topic.name: it.offset(name, EARLIEST))["Offset"] for topic in (kept, short)] == [2, 2]
+    for topic in (kept, short):
+        assert topic.at_leader(0, lambda it, name=topic.name: it.offset(name, EARLIEST))["Offset"] == 2
 
 
 @pytest.mark.full
@@ -212,14 +220,30 @@ def test_a_flipped_bit_in_a_partition_is_found_and_repaired(cluster):
         return [file for file, size in partition_files(victim).items() if size > 200_000]
 
     cluster.until("the records are in a file", lambda: victim.command("defrag") and segments())
-    with segments()[0].open("r+b") as file:
-        byte = file.read(5000)[-1]
-        file.seek(4999)
-        file.write(bytes([byte ^ 1]))
+    flip_a_bit(segments()[0])
     cluster.until("the repair is logged", lambda: "a damaged replica is repaired" in victim.log.read_text())
     cluster.until("shards are compared", lambda: sum(node.metric("quorate_shard_comparisons_total") for node in nodes) > 50)
     assert [node.metric("quorate_damage_found_total") for node in nodes] == [0, 0, 1]
     topic.check()
+
+
+@pytest.mark.full
+def test_a_flipped_bit_in_a_coordinator_is_found_and_repaired(cluster):
+    nodes = cluster.start_kafka(3, ("--corrupt-check-time", "200ms"))
+    topic, victim = Topic(cluster, "orders", 16), nodes[2]
+    notes = [{"PartitionIndex": it, "CommittedOffset": 1, "CommittedMetadata": random.randbytes(2000).hex()} for it in range(16)]
+    topics = [{"Name": topic.name, "Partitions": notes}]
+    topic.at_coordinator(lambda it: it.ask("OffsetCommit", 8, GroupId=GROUP, Topics=topics)["Topics"][0]["Partitions"][0])
+
+    def tables():
+        return [it for it in Path(victim.flags["--data-dir"]).glob("engine/*/*/tables/*") if it.stat().st_size > 30_000]
+
+    cluster.until("the offsets are in a file", lambda: victim.command("defrag") and tables())
+    flip_a_bit(tables()[0])
+    cluster.until("the repair is logged", lambda: "a damaged replica is repaired" in victim.log.read_text())
+    assert [node.metric("quorate_damage_found_total") for node in nodes] == [0, 0, 1]
+    (read,) = topic.at_coordinator(lambda it: it.ask("OffsetFetch", 7, GroupId=GROUP, Topics=None))["Topics"]
+    assert [it["Metadata"] for it in read["Partitions"]] == [it["CommittedMetadata"] for it in notes]
 
 
 @pytest.mark.full

@@ -55,8 +55,8 @@ class Topic:
 
     def all_ports(self):
         """The port of each broker id, once all nodes are listed."""
-        seen = []
-        self.cluster.until("all are brokers", lambda: seen.append(self.metadata()["ports"]) or len(seen[-1]) == len(self.cluster.nodes))
+        seen, count = [], len(self.cluster.nodes)
+        self.cluster.until("all are brokers", lambda: seen.append(self.metadata()["ports"]) or len(seen[-1]) == count)
         return seen[-1]
 
     def leader_port(self, partition):

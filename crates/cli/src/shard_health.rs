@@ -14,7 +14,8 @@ const SHARDS_NAMED_MAX: usize = 12;
 
 const ADVICE: &str = "start the members that are down. If they are lost for good, see quorate shards recover --all; or quorate recover \
      --help if most members are";
-const KAFKA_ADVICE: &str = "clients reach a partition only at a member with --kafka. Restart one that has a replica with that flag";
+const KAFKA_ADVICE: &str =
+    "a partition needs a member that runs with --kafka: give that flag to one that has a replica";
 
 /// The health of a cluster's shards, as one node knows it.
 #[derive(Debug, Default)]
