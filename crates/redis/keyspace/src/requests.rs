@@ -7,6 +7,7 @@ use quorate_multiraft::router::{Access, Origin, Replies};
 use quorate_multiraft::{Context, Failure};
 
 use quorate_redis::blocking::Block;
+use quorate_redis::message::Message;
 use quorate_redis::{Command, Reply, Slot, StoreLevel};
 
 use crate::levels::store_level;
@@ -148,8 +149,11 @@ impl<E: Engine> Slots<E> {
         // A read-only script has an entry too, which listeners would take for a gap.
         let is_logged = !command.is_read()
             || (command.has_call() && !self.config.mutants().has("runs_scripts_during_a_transfer"));
-        let is_ready =
-            |it: &&SlotShard<E>| self.has_time && (it.state.transfer.is_none() || !is_logged);
+        // A stopping node compares no clocks. It cannot hand a shard over before the listeners have registered, who need no time.
+        let has_time = self.has_time
+            || (matches!(command.as_message(), Some(Message::Listen(_)))
+                && cx.host.peers().is_stopping(self.config.raft.me));
+        let is_ready = |it: &&SlotShard<E>| has_time && (it.state.transfer.is_none() || !is_logged);
         let replica = self.shards.get(group).filter(is_ready).ok_or(Failure::Unavailable)?;
         if command.takes_room() && replica.is_full() {
             return Err(Failure::NoSpace);

@@ -524,6 +524,7 @@ fn seeds_with_rare_orders_of_events_break_no_rule() {
         (340, "a leader is asked to write while it removes itself"),
         (577_521_080_317, "a deposed leader makes an offer to a blocked client"),
         (662_395_219_030, "a coordinator is gone, and no leader stays for a lock's lease"),
+        (215_753_330_615, "a node gets a shard and stops before it has compared its clock"),
     ] {
         DATABASE.run(Mutants::NONE, seed).result.unwrap_or_else(|it| panic!("{what}: {it}"));
     }
