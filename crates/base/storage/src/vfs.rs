@@ -54,6 +54,9 @@ pub trait Vfs: Clone {
     /// Creates a directory and its missing parents, and makes their names durable.
     fn create_dir_all(&self, dir: &Path) -> io::Result<()>;
 
+    /// Removes an empty directory. A crash may bring it back.
+    fn remove_dir(&self, dir: &Path) -> io::Result<()>;
+
     /// Opens a directory. Its names can then be synced even when the process can open no more files.
     fn open_dir(&self, dir: &Path) -> io::Result<Self::Dir>;
 

@@ -66,6 +66,10 @@ impl Vfs for DiskVfs {
         parent.map_or(Ok(()), |parent| self.sync_dir(parent))
     }
 
+    fn remove_dir(&self, dir: &Path) -> io::Result<()> {
+        fs::remove_dir(dir)
+    }
+
     fn open_dir(&self, dir: &Path) -> io::Result<DiskDir> {
         File::open(or_here(dir)).map(DiskDir)
     }

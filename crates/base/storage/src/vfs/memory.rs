@@ -9,7 +9,8 @@
 //! place, or nothing at all.
 //!
 //! Omitted: crashes that lose a new directory (creating one is durable immediately, as the
-//! interface requires), and renaming across directories, which is never done here.
+//! interface requires) or bring back a removed one, and renaming across directories, which is never
+//! done here.
 
 mod content;
 mod faults;
@@ -228,6 +229,18 @@ impl Vfs for MemoryVfs {
             }
             disk.directories.insert(ancestor.to_owned());
         }
+        Ok(())
+    }
+
+    fn remove_dir(&self, dir: &Path) -> io::Result<()> {
+        if !self.list(dir)?.is_empty() {
+            return Err(io::ErrorKind::DirectoryNotEmpty.into());
+        }
+        let mut disk = self.disk();
+        disk.admit_change()?;
+        disk.sync_names(parent(dir));
+        disk.sync_names(dir);
+        disk.directories.remove(dir);
         Ok(())
     }
 
