@@ -4,10 +4,13 @@ import os
 import random
 import re
 import subprocess
+from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
 from clusters import FOUR_SHARDS, http
+from kafka_connection import Connection
+from kafka_protocol import batch
 from nodes import WITHIN_S
 from wire import Error, Status
 
@@ -118,3 +121,33 @@ def test_the_runbook_for_a_full_disk(cluster, binary):
     assert node.command("get", "", "--prefix", "--keys-only").split() == ["kept"]
     for key in keys[: len(keys) // 2]:
         assert connection.ask("SET", key, random.randbytes(VALUE_BYTES)) == OK
+
+
+@pytest.mark.full
+def test_a_trim_and_a_deleted_topic_free_a_disk_without_any_room(cluster):
+    on_a_small_disk(cluster)
+    (node,) = cluster.start_kafka()
+    data, records = Path(f"/proc/{node.process.pid}/root{cluster.directory}/n1"), batch(random.randbytes(VALUE_BYTES))
+
+    def stored():
+        with suppress(FileNotFoundError):
+            return sum(file.stat().st_size for file in data.glob("partitions/*/*.log")) // VALUE_BYTES
+        return None
+
+    def use_up_the_disk():
+        with suppress(OSError), (data / "other").open("ab", buffering=0) as other:
+            while True:
+                other.write(bytes(1 << 20))
+
+    with closing(Connection(node.kafka_port)) as broker:
+        for topic in ("trimmed", "deleted"):
+            broker.create_topic(topic)
+            assert [broker.produce(topic, records)["ErrorCode"] for _ in range(5)] == [0] * 5
+        cluster.until("the records are in files", lambda: stored() == 10)
+        use_up_the_disk()
+        trimmed = [{"Name": "trimmed", "Partitions": [{"PartitionIndex": 0, "Offset": 5}]}]
+        broker.ask("DeleteRecords", 2, Topics=trimmed, TimeoutMs=WITHIN_S * 1000)
+        cluster.until("the trimmed segment is deleted", lambda: stored() == 5)
+        use_up_the_disk()
+        broker.ask("DeleteTopics", 5, TopicNames=["deleted"], TimeoutMs=WITHIN_S * 1000)
+        cluster.until("one partition has a folder", lambda: sum(it.is_dir() for it in (data / "partitions").iterdir()) == 1)

@@ -435,6 +435,16 @@ impl Raft {
         Some(Incoming { from: receipt.from, snapshot: receipt.snapshot.clone(), chunk })
     }
 
+    /// Follower: whether a snapshot that is arriving may still be installed. An application asks this if other steps have come
+    /// since the last chunk did: the log may have passed the snapshot, or this member may have become a candidate.
+    pub fn may_install(&self, snapshot: &Snapshot) -> bool {
+        let is_arriving = |it: &Receipt| it.snapshot == *snapshot && it.name.0 == self.term;
+        let oldest = if self.needs_snapshot { self.log.base().index } else { self.commit.next() };
+        self.receipt.as_ref().is_some_and(is_arriving)
+            && matches!(self.role, Role::Follower { .. })
+            && snapshot.index >= oldest
+    }
+
     /// Follower: the application has taken one more chunk of those that it fetched. It need not be durable: after a
     /// crash, the transfer begins again. The last one is not for here, but for [`Raft::installed`].
     pub fn chunk_taken(&mut self, out: &mut Out<'_, Self>) {

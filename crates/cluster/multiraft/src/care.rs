@@ -140,7 +140,9 @@ impl<S: StateMachine> Replica<S> {
             Task::DigestAt(index) => self.digest_at(index),
             Task::Replace => {
                 let why = "its data differs from that of the majority".into();
-                self.fail(EngineError::Corrupt { what: "the replica".into(), why }, cx);
+                let error = EngineError::Corrupt { what: "the replica".into(), why };
+                self.state.distrust(&error);
+                self.fail(error, cx);
                 Answer::Done
             }
         }

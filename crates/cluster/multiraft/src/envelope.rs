@@ -1,5 +1,6 @@
 //! The unit in which nodes exchange messages.
 
+use bytes::Bytes;
 use quorate_core::{GroupId, UnixMillis};
 use quorate_raft::{self as raft, Index};
 
@@ -37,7 +38,7 @@ impl Envelope {
 }
 
 /// A message between nodes that is no part of Raft. Versions that do not know notices skip them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Notice {
     /// Asks for the receiver's clocks. A stopping node sends none.
     ClockProbe {
@@ -84,11 +85,16 @@ pub enum Notice {
         /// The shard.
         group: GroupId,
     },
-    /// The sender has begun to receive a snapshot, and has a part of it already.
+    /// The sender is about to send an incremental snapshot, and asks for [`Notice::Holds`].
+    WhatIsHeld {
+        /// The shard.
+        group: GroupId,
+    },
+    /// The parts of a state that the sender need not be sent.
     Holds {
         /// The shard.
         group: GroupId,
         /// See [`Storage::held`](crate::model::Storage::held).
-        held: u64,
+        held: Bytes,
     },
 }

@@ -60,6 +60,8 @@ pub enum Timer {
     Peers,
     /// A timer of one replica.
     Group(GroupId, raft::Timer),
+    /// The snapshots that wait for a storage's work in the background go on.
+    Transfers,
 }
 
 /// A durable write of one replica.
@@ -105,6 +107,8 @@ pub struct Host {
     flushes: BTreeSet<GroupId>,
     /// The groups with requests that wait for their state.
     waiting: BTreeSet<GroupId>,
+    /// The groups that wait for [`Timer::Transfers`].
+    transfers: BTreeSet<GroupId>,
     /// The groups with records that are not durable yet, each with the number of its last one.
     unsynced: BTreeMap<GroupId, u64>,
     /// The timers of [`Context::arm_once`] that are running.
@@ -158,6 +162,7 @@ impl Host {
             heartbeats: BTreeMap::new(),
             flushes: BTreeSet::new(),
             waiting: BTreeSet::new(),
+            transfers: BTreeSet::new(),
             unsynced: BTreeMap::new(),
             armed: BTreeSet::new(),
             outbox: Outbox::default(),

@@ -83,6 +83,9 @@ pub trait Storage {
     /// Another replica's state, while it arrives.
     type Import: Import;
 
+    /// Whether a snapshot leaves out what its follower [holds](Storage::held). The leader then asks before each one.
+    const IS_INCREMENTAL: bool = false;
+
     /// The last marker; empty if there is no state yet.
     fn marker(&self) -> &[u8];
 
@@ -108,24 +111,34 @@ pub trait Storage {
     /// Begins to receive an export, beside the present state. None if that is not possible now.
     fn import(&mut self) -> Option<Self::Import>;
 
-    /// How much of this state a snapshot need not send again, in the model's own unit; 0 for nothing. That suits a state that
-    /// only grows at its end.
-    fn held(&self) -> u64 {
-        0
+    /// What a snapshot need not send, in the model's own format: the sound parts of this state, and what earlier imports have
+    /// stored. It is asked between two imports.
+    fn held(&mut self) -> Bytes {
+        Bytes::new()
     }
 
     /// As [`Storage::export`], for a replica that [holds](Storage::held) a part of the state.
     fn export_beyond(
         &mut self,
-        _held: u64,
+        _held: Bytes,
         chunk_bytes: usize,
     ) -> Result<Self::Export, EngineError> {
         self.export(chunk_bytes)
     }
 
-    /// As [`Storage::import`], but the import may take from the present state what the export leaves out.
+    /// As [`Storage::import`], but the import takes what the export leaves out from what is held. It refuses a chunk if that
+    /// is no longer there.
     fn import_beyond(&mut self) -> Option<Self::Import> {
         self.import()
+    }
+
+    /// The state is wrong though its checksums are right, so no part of it counts as [held](Storage::held).
+    fn distrust(&mut self, _why: &EngineError) {}
+
+    /// How many bytes of entries a leader may keep in memory for a follower that gets a snapshot. Beyond them the snapshot
+    /// begins again, which costs little if it is incremental.
+    fn backlog_bytes_max(&self) -> usize {
+        usize::MAX
     }
 
     /// Replaces the state with a complete import, durably. Returns false if the state is as it was, and an error if the old
@@ -169,6 +182,11 @@ pub trait Export {
     /// Goes back to an earlier position.
     fn rewind(&mut self, position: Self::Position);
 
+    /// Whether [`Export::read`] would not wait for the disk. An export may read ahead in the background once it is asked this.
+    fn is_ready(&mut self) -> bool {
+        true
+    }
+
     /// The next chunk, and whether it is the last; none after that. An error leaves the position as it was.
     fn read(&mut self) -> Result<Option<(Bytes, bool)>, EngineError>;
 }
@@ -178,7 +196,18 @@ pub trait Import {
     /// Takes the next chunk. Returns whether it is valid, or the text of a [`Stop::Unknown`].
     fn add(&mut self, chunk: &[u8]) -> Result<bool, String>;
 
-    /// The marker of the state, once all chunks were taken.
+    /// Whether [`Import::add`] would not wait for the disk. An import may write in the background once it is asked this. The
+    /// next call of `add` then reports a failure.
+    fn is_ready(&mut self) -> bool {
+        true
+    }
+
+    /// Whether no chunk is still to be written. The import begins to write those that are.
+    fn is_settled(&mut self) -> bool {
+        true
+    }
+
+    /// The marker of the state, once all chunks were taken and the import [is settled](Import::is_settled).
     fn marker(&self) -> Option<Bytes>;
 }
 

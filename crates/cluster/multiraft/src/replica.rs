@@ -254,6 +254,9 @@ impl<S: StateMachine> Replica<S> {
 
     /// Gives Raft an input, and applies what it has committed since.
     pub fn step(&mut self, input: Input<Raft>, cx: &mut Context<'_>) {
+        if matches!(input, Input::Fire(raft::Timer::Heartbeat)) {
+            self.transfers.on_heartbeat();
+        }
         self.with_raft(cx, |raft, config, out| raft.step(config, input, out));
         let leader = self.leader();
         if leader.is_some() && leader != self.last_leader {

@@ -269,6 +269,10 @@ impl<M: Model> Groups for Shards<M> {
         self.events.push_back(Event::Transfer(group, to));
     }
 
+    fn continue_transfers(&mut self, group: GroupId, cx: &mut Context<'_>) {
+        self.with(group, cx, Replica::transfer);
+    }
+
     fn signal(&mut self, signal: Signal, cx: &mut Context<'_>) {
         match signal {
             Signal::Tick => self.tick(cx),

@@ -32,6 +32,10 @@ pub trait VolumeFactory<V> {
     /// Whether a group has a tombstone: its next replica has forgotten what an earlier one promised.
     fn has_tombstone(&self, group: GroupId) -> bool;
 
+    /// Deletes what is left of the groups that are gone for good. The [followed](VolumeFactory::followed) version of the
+    /// directory lacks them, so no replica of them is created again.
+    fn forget(&mut self, _is_dropped: &dyn Fn(GroupId) -> bool) {}
+
     /// The kind that was noted for a volume. Without one, its replica starts only when the directory names it.
     fn kind(&self, _group: GroupId) -> Option<Kind> {
         None

@@ -45,4 +45,5 @@ pub const MUTANTS: &[&str] = &[
     "reads_without_an_index",
     "forgets_a_pending_compaction",
     "builds_on_a_damaged_state",
+    "transfer_restarts_from_zero",
 ];

@@ -51,11 +51,27 @@ pub(crate) struct Compacted {
     pub(crate) time_ms: u64,
 }
 
+/// How far committed entries have trimmed a partition.
+#[derive(Clone, Copy)]
+pub(crate) struct Trimmed {
+    start_offset: i64,
+    /// An offset up to the start at which a segment has begun on all replicas; 0 if none is known.
+    boundary: i64,
+}
+
 /// What an entry has beside its change.
 #[derive(Clone, Copy)]
 pub(crate) struct Stamp {
     pub(crate) term: u64,
     pub(crate) time_ms: u64,
+}
+
+impl Trimmed {
+    /// How far an earlier state can be [trimmed ahead](Log::trim_ahead), given where its last segment begins. That segment must
+    /// stay or end at a known offset, or the later ones would begin elsewhere than on other replicas.
+    pub(crate) fn ahead_of(self, last_base: i64) -> i64 {
+        self.boundary.max(self.start_offset.min(last_base))
+    }
 }
 
 impl Log {
@@ -118,12 +134,14 @@ impl Log {
             span.bytes + append.batch.len() as u64 <= append.segment_bytes
                 && stamp.time_ms.saturating_sub(span.first_time_ms) < append.segment_ms
         };
-        if !self.segments.last().is_some_and(has_room) {
+        // A batch below the start was trimmed ahead.
+        let is_kept = base_offset >= self.start_offset;
+        if is_kept && !self.segments.last().is_some_and(has_room) {
             self.segments.push(Segment::new(folder, Span::beginning(base_offset, stamp.time_ms)));
         }
         let batch = Batch::new(append.batch, &header, base_offset, leader_epoch);
         self.end_offset = batch.end_offset;
-        if let Some(last) = self.segments.last_mut() {
+        if let Some(last) = self.segments.last_mut().filter(|_| is_kept) {
             last.span.add(&batch, stamp.time_ms);
             last.tail.push(batch);
         }
@@ -136,18 +154,41 @@ impl Log {
         if !(0..=self.end_offset).contains(&offset) {
             return Err(Refusal::OffsetOutOfRange);
         }
-        let start_offset = self.start_offset.max(offset);
-        self.start_offset = start_offset;
-        self.segments.retain(|it| it.span.end_offset > start_offset);
+        self.trim_ahead(offset);
+        let start_offset = self.start_offset;
         let begun = self.epochs.partition_point(|it| it.offset <= start_offset);
         self.epochs.drain(..begun.saturating_sub(1));
         Ok(Reply::Trimmed { start_offset })
     }
 
+    /// Drops the segments that a committed trim will drop, so that a full disk gets their space back. The start may then lie
+    /// beyond the end. Once that trim is applied, the state is the same as on other replicas.
+    pub(crate) fn trim_ahead(&mut self, offset: i64) {
+        let start_offset = self.start_offset.max(offset);
+        self.start_offset = start_offset;
+        self.segments.retain(|it| it.span.end_offset > start_offset);
+    }
+
+    pub(crate) fn trimmed(&self) -> Trimmed {
+        let first = self.segments.first().map_or(self.start_offset, |it| it.span.base_offset);
+        // Compaction gives each replica its own segments below the goal.
+        let boundary =
+            if (self.goal.upto..=self.start_offset).contains(&first) { first } else { 0 };
+        Trimmed { start_offset: self.start_offset, boundary }
+    }
+
+    /// Where the last segment begins; 0 if there is none.
+    pub(crate) fn last_base(&self) -> i64 {
+        self.segments.last().map_or(0, |it| it.span.base_offset)
+    }
+
     /// Sets the goal of compaction. It ends where a segment begins, so the last segment and the last batch always stay.
     pub(crate) fn clean(&mut self, clean: Clean, time_ms: u64) {
         let bases = self.segments.iter().map(|it| it.span.base_offset);
-        let upto = bases.filter(|it| *it <= clean.upto).fold(self.goal.upto, i64::max);
+        // The leader names the base of a segment. Whether that is trimmed already must not matter.
+        let trimmed = (clean.upto <= self.start_offset).then_some(clean.upto);
+        let bases = bases.filter(|it| *it <= clean.upto).chain(trimmed);
+        let upto = bases.fold(self.goal.upto, i64::max);
         if upto > self.goal.upto {
             // Beyond the limit, the tombstones of the compaction before stay for longer.
             self.compactions.truncate(COMPACTIONS_MAX - 1);

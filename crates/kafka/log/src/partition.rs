@@ -155,7 +155,11 @@ impl Model for Partition {
     }
 
     fn restored(&mut self, shard: &ShardEntry, _: u64) -> Result<(), EngineError> {
-        self.volume.change(|log, _| log.epoch_base = shard.epoch_base());
+        self.volume.change(|log, _| {
+            log.epoch_base = shard.epoch_base();
+            // The entries up to a trim that was applied ahead of the log are lost. Their offsets are not used again.
+            log.end_offset = log.end_offset.max(log.start_offset);
+        });
         Ok(())
     }
 }

@@ -3,17 +3,21 @@
 
 mod checkpoint;
 mod cleaner;
+mod export;
 mod folder;
 mod folders;
+mod import;
 mod integrity;
 mod pool;
+mod received;
 mod segment;
-mod transfer;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::Poll;
 
 use bytes::Bytes;
+use prost::Message as _;
 use quorate_core::Mutants;
 use quorate_engine::{BatchNumber, EngineError, Scrub, Size};
 use quorate_multiraft::model::{Digest, Stop, Storage};
@@ -22,22 +26,34 @@ use crate::Partition;
 use crate::log::{Log, Marked};
 use checkpoint::{Checkpoints, Flushed};
 use cleaner::Cleaner;
+pub use export::{LogExport, Position};
+#[cfg(test)]
+pub(crate) use folder::Measure;
 pub(crate) use folder::{Folder, VERSION};
 pub use folders::Folders;
+pub use import::LogImport;
 pub use pool::Spawn;
 use pool::{Job, Pool};
+use received::{Held, Piece, Received};
+use segment::Files;
 pub(crate) use segment::{Segment, Span};
-pub use transfer::{LogExport, LogImport, Position};
 
 /// After so many new bytes a partition flushes by itself.
 const FLUSH_BYTES: u64 = 8 << 20;
 /// With so many bytes that are not durable, further entries wait.
 const UNFLUSHED_BYTES_MAX: u64 = 128 << 20;
+/// The entries that a leader keeps for a follower that gets a snapshot. Beyond them, a further round brings the batches.
+const BACKLOG_BYTES_MAX: usize = 32 << 20;
+/// How many pieces a follower names. They take about 1 MB.
+const HELD_PIECES_MAX: usize = 32_768;
 
 /// The folder of one replica, and the state in it.
 pub struct Volume {
     pub(crate) folder: Arc<Folder>,
     checkpoints: Arc<Checkpoints>,
+    received: Arc<Received>,
+    /// The files that no sound checkpoint names. Without one, they stay until another replica is known to have the records.
+    strays: Vec<String>,
     pub(crate) mutants: Mutants,
     /// False until the checkpoint was read, and if it is damaged.
     is_loaded: bool,
@@ -51,10 +67,8 @@ pub struct Volume {
     wanted: BatchNumber,
     durable: BatchNumber,
     flush: Option<Flush>,
-    /// Why the last flush has failed.
+    /// Why the last flush has failed, or the damage in the checkpoint.
     error: Option<EngineError>,
-    /// How many flushes are known to have failed. [`Checkpoints`] counts them too, and also those that are not collected yet.
-    failed_flushes: u64,
     /// The bytes of batches that no flush has taken.
     fresh_bytes: u64,
     cleaner: Cleaner,
@@ -71,6 +85,8 @@ impl Volume {
         Volume {
             folder: Arc::new(folder),
             checkpoints: Arc::default(),
+            received: Arc::default(),
+            strays: Vec::new(),
             mutants: Mutants::NONE,
             is_loaded: false,
             state: Marked::default(),
@@ -81,7 +97,6 @@ impl Volume {
             durable: BatchNumber(0),
             flush: None,
             error: None,
-            failed_flushes: 0,
             fresh_bytes: 0,
             cleaner: Cleaner::new(cleaner),
         }
@@ -98,12 +113,14 @@ impl Volume {
 
     pub(crate) fn load(&mut self) -> Result<(), Stop> {
         if !self.is_loaded {
-            (self.state, self.is_loaded) = (self.checkpoints.load(&self.folder)?, true);
+            // Damage is not read twice: the files of the received pieces must have one owner.
+            self.error.clone().map_or(Ok(()), Err)?;
+            self.read_folder()?;
             if self.mutants.has("forgets_a_pending_compaction") {
                 self.state.log.cleaned = self.state.log.goal;
             }
         }
-        Ok(())
+        self.damage().map_or(Ok(()), |damage| Err(damage.clone().into()))
     }
 
     /// Writes the first state of a shard, unless there is a state. One that cannot be used is left for the replica to report.
@@ -138,12 +155,78 @@ impl Volume {
             newest.filter(|it| it.end_offset > end_offset).map_or(0, |it| it.len() as u64);
         self.is_freeing |= log.start_offset > start_offset;
         self.is_changed = true;
+        self.discard_received(self.state.log.end_offset);
         result
     }
 
     /// The damage that a reader has found.
     pub(crate) fn damage(&self) -> Option<&EngineError> {
         self.state.log.segments.iter().find_map(|it| it.files.damage.get())
+    }
+
+    /// Reads the checkpoint and the received pieces. Damage in the checkpoint leaves the state empty.
+    fn read_folder(&mut self) -> Result<(), Stop> {
+        let names = self.folder.list()?;
+        let has = |wanted| names.iter().any(|name| name == wanted);
+        let numbered = || names.iter().filter_map(|name| Some((Files::number_in(name)?, name)));
+        numbered().for_each(|(number, _)| self.folder.note_number(number));
+        let loaded = match self.checkpoints.load(&self.folder, &names) {
+            Err(Stop::Storage(error)) if error.is_damage() => Err(error),
+            loaded => Ok(loaded?),
+        };
+        let segments = loaded.iter().flat_map(|state| &state.log.segments);
+        let mut files: BTreeMap<_, _> =
+            segments.map(|it| (it.files.number, it.files.clone())).collect();
+        if has(received::NAME) {
+            self.received.load(&self.folder, &mut files)?;
+        }
+        let strays = numbered().filter(|(number, _)| !files.contains_key(number));
+        self.strays = strays.map(|(_, name)| name.clone()).collect();
+        self.error = loaded.as_ref().err().cloned();
+        (self.state, self.is_loaded) = (loaded?, true);
+        if has(checkpoint::NAME) {
+            self.remove_strays();
+        }
+        Ok(())
+    }
+
+    fn remove_strays(&mut self) {
+        let (folder, names) = (self.folder.clone(), std::mem::take(&mut self.strays));
+        if !names.is_empty() {
+            self.folder.pool.submit(move || names.iter().for_each(|it| drop(folder.remove(it))));
+        }
+    }
+
+    /// Deletes the received pieces, if a state with this end has no use for them.
+    fn discard_received(&self, end_offset: i64) {
+        if self.received.discard_if_reached(end_offset) {
+            let (folder, checkpoints) = (self.folder.clone(), self.checkpoints.clone());
+            let received = self.received.clone();
+            self.folder.pool.submit(move || drop(checkpoints.in_turn(|| received.write(&folder))));
+        }
+    }
+
+    fn begin_import(&mut self, is_snapshot: bool) -> LogImport {
+        if self.is_loaded {
+            // An earlier import was interrupted, or the checkpoint is lost. Now it is known that another replica has the records.
+            self.remove_strays();
+        }
+        LogImport::new(self, is_snapshot)
+    }
+
+    /// Frees what the leader has trimmed, if its last snapshot has found no room. Otherwise that room might never come.
+    fn follow_trim(&mut self) {
+        let (trimmed, log) = (self.received.take_trimmed(), &mut self.state.log);
+        if let Some(trimmed) = trimmed.filter(|_| !log.segments.is_empty()) {
+            let before = log.segments.len();
+            log.trim_ahead(trimmed.ahead_of(log.last_base()));
+            if log.segments.len() < before {
+                self.newest.0 += 1;
+            }
+            // A replica that waits for a snapshot may not be polled.
+            self.flush();
+            self.start_flush();
+        }
     }
 
     fn commit(&mut self, marker: Option<&[u8]>) -> BatchNumber {
@@ -191,7 +274,6 @@ impl Volume {
             }
             Err(error) => (self.fresh_bytes, self.error) = (self.fresh_bytes + bytes, Some(error)),
         }
-        self.failed_flushes += u64::from(self.error.is_some());
         self.flush = None;
     }
 
@@ -229,26 +311,26 @@ impl Volume {
     }
 
     fn install(&mut self, import: LogImport) -> Result<bool, EngineError> {
-        let failed_before = import.failed_flushes;
-        let Some((mut state, first_number)) = import.finish() else { return Ok(false) };
+        let Some((mut state, is_snapshot)) = import.finish() else { return Ok(false) };
         if self.mutants.has("forgets_a_pending_compaction") {
             state.log.cleaned = state.log.goal;
         }
         let batch = BatchNumber(self.newest.0 + 1);
-        let is_installed = self.checkpoints.install(&self.folder, (&state, batch), failed_before);
+        let is_installed = self.checkpoints.install(&self.folder, (&state, batch));
         if is_installed == Ok(false) {
+            if is_snapshot {
+                self.received.note_trimmed(state.log.trimmed());
+            }
             return is_installed;
         }
         // After an error either checkpoint may be on the disk. The replica then asks for a snapshot again.
         self.newest = batch;
         is_installed?;
-        if !self.is_loaded {
-            checkpoint::remove_older(&self.folder, first_number);
-        }
+        self.remove_strays();
+        self.discard_received(i64::MAX);
         (self.state, self.is_loaded, self.is_changed) = (state, true, false);
         (self.wanted, self.durable) = (self.newest, self.newest);
         (self.flush, self.error, self.fresh_bytes) = (None, None, 0);
-        self.failed_flushes = self.checkpoints.failed_flushes();
         self.cleaner.cancel();
         Ok(true)
     }
@@ -263,6 +345,8 @@ impl Drop for Volume {
 impl Storage for Partition {
     type Export = LogExport;
     type Import = LogImport;
+
+    const IS_INCREMENTAL: bool = true;
 
     fn marker(&self) -> &[u8] {
         &self.volume.state.marker
@@ -296,31 +380,41 @@ impl Storage for Partition {
     }
 
     fn export(&mut self, chunk_bytes: usize) -> Result<LogExport, EngineError> {
-        self.export_beyond(0, chunk_bytes)
+        self.export_beyond(Bytes::new(), chunk_bytes)
     }
 
-    /// The offset after the last batch on the disk.
-    fn held(&self) -> u64 {
-        let ends = self.volume.log().segments.iter().map(|it| it.extent.end_offset);
-        ends.max().map_or(0, i64::unsigned_abs)
+    fn held(&mut self) -> Bytes {
+        let volume = &mut self.volume;
+        volume.follow_trim();
+        if volume.mutants.has("transfer_restarts_from_zero") {
+            volume.discard_received(i64::MAX);
+        }
+        let pieces = volume.received.sound_pieces(Piece::all_in(volume.log()), volume.mutants);
+        let mut pieces: Vec<_> = pieces.iter().map(|it| it.contents).collect();
+        pieces.dedup();
+        pieces.truncate(HELD_PIECES_MAX);
+        Held { pieces }.encode_to_vec().into()
     }
 
-    fn export_beyond(&mut self, held: u64, chunk_bytes: usize) -> Result<LogExport, EngineError> {
-        let held = held.try_into().unwrap_or(0);
-        Ok(LogExport::new(&self.volume.state, held, chunk_bytes, self.volume.mutants))
-    }
-
-    fn import_beyond(&mut self) -> Option<LogImport> {
-        Some(self.import()?.beyond(self.volume.log(), self.volume.failed_flushes))
+    fn export_beyond(&mut self, held: Bytes, chunk_bytes: usize) -> Result<LogExport, EngineError> {
+        Ok(LogExport::new(&self.volume, Held::decode(held).unwrap_or_default(), chunk_bytes))
     }
 
     fn import(&mut self) -> Option<LogImport> {
-        let Volume { folder, is_loaded, state, newest, .. } = &self.volume;
-        if *is_loaded && state.marker.is_empty() && *newest == BatchNumber(0) {
-            // An earlier import was interrupted, or the checkpoint is lost. Now it is known that another replica has the records.
-            checkpoint::remove_older(folder, folder.next_number());
-        }
-        Some(LogImport::new(folder))
+        Some(self.volume.begin_import(false))
+    }
+
+    fn import_beyond(&mut self) -> Option<LogImport> {
+        Some(self.volume.begin_import(true))
+    }
+
+    fn distrust(&mut self, why: &EngineError) {
+        self.volume.log().segments.iter().for_each(|it| drop(it.files.damage.set(why.clone())));
+    }
+
+    fn backlog_bytes_max(&self) -> usize {
+        // Each compaction changes the compacted segments, so rounds might never end before the next.
+        if self.volume.log().goal.upto == 0 { BACKLOG_BYTES_MAX } else { usize::MAX }
     }
 
     fn install(&mut self, import: LogImport) -> Result<bool, EngineError> {

@@ -1,5 +1,8 @@
 //! One replica without a cluster: reads against a plain list of records, crashes at each write, transfers, damage and compaction.
 
+mod space;
+mod transfers;
+
 use std::path::Path;
 
 use bytes::Bytes;
@@ -8,12 +11,13 @@ use quorate_engine::EngineError;
 use quorate_kafka_wire::batch::{self, Builder, Compression};
 use quorate_multiraft::Model;
 use quorate_multiraft::model::{Export, Import, Stop, Storage};
-use quorate_storage::vfs::{MemoryVfs, Vfs};
+use quorate_storage::vfs::{MemoryVfs, Vfs, VfsFile};
 
 use crate::entry::{Append, Clean};
 use crate::log::Stamp;
 use crate::settings::Settings;
-use crate::{Folders, Partition, Reply, Search, retention};
+use crate::store::Measure;
+use crate::{Folders, Partition, Reply, Search, Spawn, retention};
 
 const GROUP: GroupId = GroupId(7);
 const SEGMENT_BYTES: u64 = 80 << 10;
@@ -29,8 +33,12 @@ struct Replica {
 
 impl Replica {
     fn open(disk: &MemoryVfs) -> Self {
+        Replica::with(disk, |_| None, |work| work())
+    }
+
+    fn with(disk: &MemoryVfs, measure: Measure, spawn: Spawn) -> Self {
         let (mut folders, mut found) =
-            Folders::open(disk.clone(), Path::new("p"), |work| work()).unwrap();
+            Folders::find(disk.clone(), measure, Path::new("p"), spawn).unwrap();
         let volume = found.remove(&GROUP).unwrap_or_else(|| folders.create_now(GROUP).unwrap());
         let opened = Partition::open(volume, &Mutants::NONE);
         Replica { state: opened.state, stop: opened.stop, _folders: folders }
@@ -252,41 +260,28 @@ fn an_export_outlives_a_trim_and_a_copy_has_the_same_digest() {
 }
 
 #[test]
-fn a_snapshot_leaves_out_what_the_receiver_has_stored() {
-    for (stored, stored_since, is_compacted) in [
-        (20, 0, false),
-        (37, 0, false),
-        (80, 5, false),
-        (60, 50, false),
-        (110, 0, false),
-        (90, 0, true),
-    ] {
-        let (mut leader, disk) = (filled(&MemoryVfs::new()), MemoryVfs::new());
-        leader.trim(10);
-        if is_compacted {
-            leader.clean(150, 0);
-            leader.settle().unwrap();
+fn a_damaged_index_is_rebuilt_by_a_read_or_by_the_scrub() {
+    let (sound, path) = (MemoryVfs::new(), Path::new("p/7/2.index"));
+    filled(&sound).settle().unwrap();
+    let contents = |disk: &MemoryVfs| {
+        let file = disk.open(path).ok()?;
+        let mut bytes = vec![0; file.len().unwrap() as usize];
+        file.read_at(&mut bytes, 0).ok().map(|()| bytes)
+    };
+    for (is_missing, is_read) in [(false, false), (false, true), (true, false), (true, true)] {
+        let disk = sound.duplicate();
+        match is_missing {
+            true => disk.remove(path).unwrap(),
+            false => disk.corrupt(path, 60, 1),
         }
-        let mut follower = Replica::open(&disk);
-        follower.append(stored, Compression::None);
-        follower.settle().unwrap();
-        let chunks = chunks(leader.state.export_beyond(follower.state.held(), 5_000).unwrap());
-        let bytes: usize = chunks.iter().map(Bytes::len).sum();
-        assert!(
-            bytes < (111 - stored + 20 * usize::from(is_compacted)) * 2_100,
-            "{stored}: {bytes}"
-        );
-        follower.append(stored_since, Compression::None);
-        follower.settle().unwrap();
-        assert_eq!(follower.install(&chunks), Ok(false), "a plain import needs everything");
-        let mut import = follower.state.import_beyond().unwrap();
-        assert!(chunks.iter().all(|chunk| import.add(chunk) == Ok(true)));
-        assert_eq!(follower.state.install(import), Ok(true));
-        drop(follower);
+        let mut replica = Replica::open(&disk);
+        match is_read {
+            true => assert_eq!(replica.read(180, 1).unwrap()[0], record(180)),
+            false => assert_eq!(replica.scrub(), Ok(())),
+        }
+        assert!(replica.state.poll().is_ok());
         disk.crash(&mut |_| 0);
-        let mut follower = Replica::open(&disk);
-        assert_eq!((follower.all(), follower.scrub()), (leader.all(), Ok(())));
-        assert_eq!(follower.state.digest()(), leader.state.digest()());
+        assert_eq!(contents(&disk), contents(&sound));
     }
 }
 

@@ -50,7 +50,7 @@ fn timer(timer: &Timer) -> Label {
         Timer::Flush => Label::new("flush").routine(),
         Timer::Overdue => Label::new("overdue"),
         Timer::Requests => Label::new("requests").routine(),
-        Timer::Model(_) => Label::new("resume").routine(),
+        Timer::Model(_) | Timer::Transfers => Label::new("resume").routine(),
         Timer::Collect => Label::new("collect").routine(),
         Timer::Tick => Label::new("upkeep").routine(),
 

@@ -32,6 +32,9 @@ pub trait Groups {
     /// Begins a leader transfer, now or soon.
     fn request_transfer(&mut self, group: GroupId, to: NodeId, cx: &mut Context<'_>);
 
+    /// Goes on with the snapshots that have waited for a replica's storage.
+    fn continue_transfers(&mut self, _group: GroupId, _cx: &mut Context<'_>) {}
+
     /// Takes an input that concerns no single replica.
     fn signal(&mut self, signal: Signal, cx: &mut Context<'_>);
 
@@ -67,7 +70,7 @@ pub enum Signal {
     Run,
     /// A peer has sent a message about a request.
     Relay(NodeId, Relay),
-    /// A peer has sent a notice about leaders.
+    /// A peer has sent a notice about a shard.
     Notice(NodeId, Notice),
 }
 
@@ -125,7 +128,7 @@ impl Context<'_> {
                 None => self.host.unread += 1,
             }
         }
-        notices.iter().for_each(|notice| self.on_notice(owners, from, *notice));
+        notices.iter().for_each(|notice| self.on_notice(owners, from, notice.clone()));
         notices
     }
 
@@ -150,6 +153,13 @@ impl Context<'_> {
                 for group in std::mem::take(&mut self.host.waiting) {
                     if let Some(owner) = owner_of(owners, group) {
                         owner.give_up_overdue(group, self);
+                    }
+                }
+            }
+            Timer::Transfers => {
+                for group in std::mem::take(&mut self.host.transfers) {
+                    if let Some(owner) = owner_of(owners, group) {
+                        owner.continue_transfers(group, self);
                     }
                 }
             }
@@ -225,9 +235,10 @@ impl Context<'_> {
                 host.leaders.note(group, Some(from), term);
                 host.leaders.note_commit(group, commit);
             }
-            Notice::WhoLeads { .. } | Notice::Leaderless { .. } | Notice::Holds { .. } => {
-                self.signal(owners, &Signal::Notice(from, notice))
-            }
+            Notice::WhoLeads { .. }
+            | Notice::Leaderless { .. }
+            | Notice::WhatIsHeld { .. }
+            | Notice::Holds { .. } => self.signal(owners, &Signal::Notice(from, notice)),
             Notice::ClockProbe { .. } | Notice::ClockReply(_) | Notice::Listener { .. } => {}
         }
     }

@@ -11,6 +11,8 @@ use crate::Envelope;
 
 /// The pause between two steps of garbage collection: about as long as a step, so that these take at most half of the time.
 const COLLECT_INTERVAL: Duration = Duration::from_millis(2);
+/// How often a snapshot asks whether its storage has read or written the next chunks.
+const TRANSFER_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The [`Out`] of a node, without the types of its requests. The methods are described there.
 #[expect(missing_docs, reason = "each method is that of `Out`")]
@@ -92,6 +94,12 @@ impl<'a> Context<'a> {
     pub fn arm_overdue(&mut self, group: GroupId) {
         self.host.waiting.insert(group);
         self.arm_once(Timer::Overdue, self.host.config.raft.request_timeout);
+    }
+
+    /// Has [`Groups::continue_transfers`](super::Groups::continue_transfers) called for a group soon.
+    pub(crate) fn arm_transfers(&mut self, group: GroupId) {
+        self.host.transfers.insert(group);
+        self.arm_once(Timer::Transfers, TRANSFER_INTERVAL);
     }
 
     /// Lets a group's Raft act. Its answers go to `answer`.

@@ -98,6 +98,7 @@ impl<S: StateMachine> Replica<S> {
             self.yield_if_stalled(cx);
             self.flush_and_compact(cx);
         }
+        self.raft.limit_backlog(self.state.backlog_bytes_max());
         cx.host.limit_backlog(self.group, &mut self.raft);
     }
 

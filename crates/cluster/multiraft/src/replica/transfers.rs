@@ -4,11 +4,14 @@
 //! follower takes them; writes go on meanwhile. A follower fills a map beside its store, and puts it in the store's place
 //! once it has all of it; until then the store serves as it is.
 //!
-//! A follower that [holds](crate::model::Storage::held) a part of the state says so at the first chunk. The leader then begins
-//! again, and leaves that part out. If the notice is lost, or the follower refuses a chunk, the whole state is sent.
+//! Before an [incremental](crate::model::Storage::IS_INCREMENTAL) snapshot, the leader asks what the follower holds, and leaves
+//! that out. The follower answers once it has written the chunks of the last transfer. So a transfer that begins again, for any
+//! reason and with any leader, is a further round of the same work. An answer that is out of date costs one refused round.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::task::Poll;
 
+use bytes::Bytes;
 use quorate_core::NodeId;
 use quorate_engine::EngineError;
 use quorate_raft::{Chunk, ChunkWanted, Incoming, Snapshot};
@@ -22,15 +25,26 @@ use crate::{Context, Notice};
 const CHUNK_BYTES: usize = 128 << 10;
 /// How many places between chunks are remembered, to go back to: more than Raft has in flight.
 const POSITIONS_MAX: usize = 64;
+/// After how many heartbeats a follower is asked again what it holds.
+const INQUIRY_HEARTBEATS: u32 = 4;
+/// How many inquiries a follower ignores after it has refused a chunk. Its disk may be full for long.
+const INQUIRIES_IGNORED: u32 = 2;
 
 /// The transfers that a replica takes part in.
 pub(crate) struct Transfers<S: StateMachine> {
     outgoing: BTreeMap<NodeId, Sending<S>>,
     incoming: Option<Receiving<S>>,
-    /// What followers hold, until the next transfer to them begins.
-    held: BTreeMap<NodeId, u64>,
-    /// Whether a chunk was refused since the last snapshot. The reason may be a part that was left out.
-    has_refused: bool,
+    /// The followers that were asked what they hold, until the transfer to them begins.
+    inquiries: BTreeMap<NodeId, Inquiry>,
+    /// The leader that waits to hear what this replica holds.
+    inquirer: Option<NodeId>,
+    inquiries_to_ignore: u32,
+}
+
+#[derive(Default)]
+struct Inquiry {
+    heartbeats: u32,
+    held: Option<Bytes>,
 }
 
 impl<S: StateMachine> Default for Transfers<S> {
@@ -38,9 +52,18 @@ impl<S: StateMachine> Default for Transfers<S> {
         Transfers {
             outgoing: BTreeMap::new(),
             incoming: None,
-            held: BTreeMap::new(),
-            has_refused: false,
+            inquiries: BTreeMap::new(),
+            inquirer: None,
+            inquiries_to_ignore: 0,
         }
+    }
+}
+
+impl<S: StateMachine> Transfers<S> {
+    /// Forgets the inquiries that may be lost, so that they are repeated.
+    pub(super) fn on_heartbeat(&mut self) {
+        self.inquiries.values_mut().for_each(|it| it.heartbeats += 1);
+        self.inquiries.retain(|_, it| it.heartbeats < INQUIRY_HEARTBEATS);
     }
 }
 
@@ -48,8 +71,6 @@ impl<S: StateMachine> Default for Transfers<S> {
 struct Sending<S: StateMachine> {
     snapshot: Snapshot,
     reader: S::Export,
-    /// Whether nothing is left out.
-    is_whole: bool,
     /// The number of the next chunk.
     next: u64,
     /// The positions before the last chunks.
@@ -60,25 +81,30 @@ struct Sending<S: StateMachine> {
 struct Receiving<S: StateMachine> {
     snapshot: Snapshot,
     writer: S::Import,
+    has_last_chunk: bool,
 }
 
 impl<S: StateMachine> Sending<S> {
     /// The chunk with this number, if it is the next one or one of the last.
-    fn chunk(&mut self, number: u64) -> Result<Option<Chunk>, EngineError> {
-        let Some(back) = self.next.checked_sub(number) else { return Ok(None) };
-        let Some(kept) = self.positions.len().checked_sub(back as usize) else { return Ok(None) };
+    fn chunk(&mut self, number: u64) -> Result<Poll<Option<Chunk>>, EngineError> {
+        let back = self.next.checked_sub(number);
+        let kept = back.and_then(|back| self.positions.len().checked_sub(back as usize));
+        let Some(kept) = kept else { return Ok(Poll::Ready(None)) };
         if let Some(position) = self.positions.drain(kept..).next() {
             self.reader.rewind(position);
             self.next = number;
         }
+        if !self.reader.is_ready() {
+            return Ok(Poll::Pending);
+        }
         let position = self.reader.position();
-        let Some((bytes, is_last)) = self.reader.read()? else { return Ok(None) };
+        let Some((bytes, is_last)) = self.reader.read()? else { return Ok(Poll::Ready(None)) };
         self.next += 1;
         self.positions.push_back(position);
         if self.positions.len() > POSITIONS_MAX {
             self.positions.pop_front();
         }
-        Ok(Some(Chunk { number, bytes, is_last }))
+        Ok(Poll::Ready(Some(Chunk { number, bytes, is_last })))
     }
 }
 
@@ -97,9 +123,12 @@ impl<S: StateMachine> Replica<S> {
                 waiting.insert(peer);
             }
         }
-        while let Some(incoming) = self.with_raft(cx, |raft, _, _| raft.take_chunk()) {
+        while self.prepare_for_chunk(cx)
+            && let Some(incoming) = self.with_raft(cx, |raft, _, _| raft.take_chunk())
+        {
             self.receive(incoming, cx);
         }
+        self.answer_inquiry(cx);
         if !self.transfers.outgoing.is_empty() {
             let wanted: BTreeMap<NodeId, Snapshot> =
                 self.raft().transfers().map(|(peer, of)| (peer, of.clone())).collect();
@@ -112,19 +141,44 @@ impl<S: StateMachine> Replica<S> {
         self.transfers.incoming.as_ref().is_some_and(|it| it.snapshot.index > self.applied())
     }
 
-    /// A follower holds a part of the state that is on its way to it.
-    pub(crate) fn on_held(&mut self, peer: NodeId, held: u64, cx: &mut Context<'_>) {
-        if self.transfers.outgoing.get(&peer).is_some_and(|going| going.is_whole) {
-            self.transfers.held.insert(peer, held);
-            self.with_raft(cx, |raft, _, _| raft.restart_transfer(peer));
+    /// A leader asks what this replica holds.
+    pub(crate) fn on_inquiry(&mut self, leader: NodeId, cx: &mut Context<'_>) {
+        match self.transfers.inquiries_to_ignore.checked_sub(1) {
+            Some(fewer) => self.transfers.inquiries_to_ignore = fewer,
+            None => self.transfers.inquirer = Some(leader),
+        }
+        self.transfer(cx);
+    }
+
+    /// A follower says what it holds.
+    pub(crate) fn on_held(&mut self, peer: NodeId, held: Bytes, cx: &mut Context<'_>) {
+        if let Some(inquiry) = self.transfers.inquiries.get_mut(&peer) {
+            inquiry.held = Some(held);
             self.transfer(cx);
         }
     }
 
-    /// Whether a snapshot may build on the present state.
-    fn may_keep_state(&self) -> bool {
-        !self.transfers.has_refused
-            && (self.failed.is_none() || self.config.mutants().has("builds_on_a_damaged_state"))
+    fn answer_inquiry(&mut self, cx: &mut Context<'_>) {
+        let Some(leader) = self.transfers.inquirer else { return };
+        if self.transfers.incoming.as_mut().is_none_or(|it| it.writer.is_settled()) {
+            self.transfers.inquirer = None;
+            cx.host.notify(leader, Notice::Holds { group: self.group, held: self.state.held() });
+        } else {
+            cx.arm_transfers(self.group);
+        }
+    }
+
+    /// What a follower holds; none until it has said so.
+    fn inquire(&mut self, peer: NodeId, cx: &mut Context<'_>) -> Option<Bytes> {
+        if !S::IS_INCREMENTAL {
+            return Some(Bytes::new());
+        }
+        let inquiry = self.transfers.inquiries.entry(peer).or_insert_with(|| {
+            cx.host.notify(peer, Notice::WhatIsHeld { group: self.group });
+            Inquiry::default()
+        });
+        inquiry.held.as_ref()?;
+        self.transfers.inquiries.remove(&peer)?.held
     }
 
     /// Gives one piece that was wanted. Returns whether it could.
@@ -133,12 +187,17 @@ impl<S: StateMachine> Replica<S> {
         if snapshot.is_none() {
             return self.offer(peer, cx);
         }
-        match self.transfers.outgoing.get_mut(&peer).map_or(Ok(None), |going| going.chunk(number)) {
-            Ok(Some(chunk)) => {
+        let going = self.transfers.outgoing.get_mut(&peer);
+        match going.map_or(Ok(Poll::Ready(None)), |going| going.chunk(number)) {
+            Ok(Poll::Pending) => {
+                cx.arm_transfers(self.group);
+                false
+            }
+            Ok(Poll::Ready(Some(chunk))) => {
                 self.with_raft(cx, |raft, _, out| raft.send_chunk(peer, chunk, out));
                 true
             }
-            Ok(None) => {
+            Ok(Poll::Ready(None)) => {
                 // A late acknowledgement can lead past the chunks that were read again.
                 self.with_raft(cx, |raft, _, _| raft.restart_transfer(peer));
                 false
@@ -158,17 +217,12 @@ impl<S: StateMachine> Replica<S> {
             return false;
         }
         let Some(snapshot) = self.applied_snapshot() else { return false };
-        let held = self.transfers.held.remove(&peer);
-        let export = match held {
-            Some(held) => self.state.export_beyond(held, CHUNK_BYTES),
-            None => self.state.export(CHUNK_BYTES),
-        };
-        match export {
+        let Some(held) = self.inquire(peer, cx) else { return false };
+        match self.state.export_beyond(held, CHUNK_BYTES) {
             Ok(reader) => {
                 let going = Sending {
                     snapshot: snapshot.clone(),
                     reader,
-                    is_whole: held.is_none(),
                     next: 0,
                     positions: VecDeque::new(),
                 };
@@ -183,72 +237,71 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
+    /// Installs a state that has arrived whole. Returns whether the next chunk can be taken without a wait for the disk.
+    fn prepare_for_chunk(&mut self, cx: &mut Context<'_>) -> bool {
+        if S::IS_INCREMENTAL && !self.raft.needs_snapshot() && !self.is_receiving_snapshot() {
+            // The log has overtaken the import, which would keep the files that it shares with the state.
+            self.transfers.incoming = None;
+        }
+        let Some(Receiving { writer, has_last_chunk, .. }) = &mut self.transfers.incoming else {
+            return true;
+        };
+        let is_ready = if *has_last_chunk { writer.is_settled() } else { writer.is_ready() };
+        if !is_ready {
+            cx.arm_transfers(self.group);
+        } else if let Some(whole) = self.transfers.incoming.take_if(|it| it.has_last_chunk) {
+            self.install(whole, cx);
+        }
+        is_ready
+    }
+
     /// Takes one piece that has come.
-    fn receive(&mut self, incoming: Incoming, cx: &mut Context<'_>) {
-        let Incoming { from, snapshot, chunk } = incoming;
+    fn receive(&mut self, Incoming { snapshot, chunk, .. }: Incoming, cx: &mut Context<'_>) {
         match self.take_in(snapshot, &chunk) {
-            Some(Taken::Piece) => {
-                if chunk.number == 0
-                    && self.may_keep_state()
-                    && let held @ 1.. = self.state.held()
-                {
-                    cx.host.notify(from, Notice::Holds { group: self.group, held });
-                }
-                self.with_raft(cx, |raft, _, out| raft.chunk_taken(out));
-            }
-            Some(Taken::All(snapshot)) => {
-                self.transfers.has_refused = false;
+            Some(()) if chunk.is_last => {}
+            Some(()) => self.with_raft(cx, |raft, _, out| raft.chunk_taken(out)),
+            None => self.refuse(cx),
+        }
+    }
+
+    /// Adds a piece to the map that is being filled. None if nothing can be made of it.
+    fn take_in(&mut self, snapshot: Snapshot, chunk: &Chunk) -> Option<()> {
+        if chunk.number == 0 {
+            let (snapshot, writer) = (snapshot.clone(), self.state.import_beyond()?);
+            self.transfers.incoming = Some(Receiving { snapshot, writer, has_last_chunk: false });
+        }
+        let receiving = self.transfers.incoming.as_mut().filter(|r| r.snapshot == snapshot)?;
+        receiving.has_last_chunk = chunk.is_last;
+        receiving.writer.add(&chunk.bytes).map_err(|why| self.halt(why)).ok()?.then_some(())
+    }
+
+    /// Puts a complete map in the store's place.
+    fn install(&mut self, Receiving { snapshot, writer, .. }: Receiving<S>, cx: &mut Context<'_>) {
+        // What the state says of itself must be what the leader said of it: it is what a restart goes by.
+        let said = writer.marker().and_then(|marker| decode_snapshot(marker).ok());
+        // Only an incremental import outlasts the step of its last chunk.
+        let is_wanted = !S::IS_INCREMENTAL || self.raft.may_install(&snapshot);
+        if said.as_ref() != Some(&snapshot) || !is_wanted {
+            return self.refuse(cx);
+        }
+        match self.state.install(writer) {
+            Ok(true) => {
+                self.transfers.inquirer = None;
                 self.installed(snapshot, cx);
             }
-            Some(Taken::Unread(error)) => {
+            Ok(false) => self.refuse(cx),
+            // The map has taken the place of the store's, and could not be read then.
+            Err(error) => {
                 self.with_raft(cx, |raft, _, out| raft.chunk_refused(out));
                 if !self.config.mutants().has("uses_a_store_that_it_could_not_read") {
                     self.give_up_state(error, cx);
                 }
             }
-            None => {
-                (self.transfers.incoming, self.transfers.has_refused) = (None, true);
-                self.with_raft(cx, |raft, _, out| raft.chunk_refused(out));
-            }
         }
     }
 
-    /// Adds a piece to the map that is being filled; the last one puts it in the store's place. None if nothing can be
-    /// made of it.
-    fn take_in(&mut self, snapshot: Snapshot, chunk: &Chunk) -> Option<Taken> {
-        if chunk.number == 0 {
-            let writer = if self.may_keep_state() {
-                self.state.import_beyond()
-            } else {
-                self.state.import()
-            }?;
-            self.transfers.incoming = Some(Receiving { snapshot: snapshot.clone(), writer });
-        }
-        let receiving = self.transfers.incoming.as_mut().filter(|r| r.snapshot == snapshot)?;
-        if !receiving.writer.add(&chunk.bytes).map_err(|why| self.halt(why)).ok()? {
-            return None;
-        }
-        if !chunk.is_last {
-            return Some(Taken::Piece);
-        }
-        let Receiving { writer, .. } = self.transfers.incoming.take()?;
-        // What the state says of itself must be what the leader said of it: it is what a restart goes by.
-        if decode_snapshot(writer.marker()?).ok()? != snapshot {
-            return None;
-        }
-        match self.state.install(writer) {
-            Ok(is_adopted) => is_adopted.then_some(Taken::All(snapshot)),
-            Err(error) => Some(Taken::Unread(error)),
-        }
+    fn refuse(&mut self, cx: &mut Context<'_>) {
+        (self.transfers.incoming, self.transfers.inquiries_to_ignore) = (None, INQUIRIES_IGNORED);
+        self.with_raft(cx, |raft, _, out| raft.chunk_refused(out));
     }
-}
-
-/// What came of a piece.
-enum Taken {
-    /// It is in the map that is being filled.
-    Piece,
-    /// That map is complete, and is the store now.
-    All(Snapshot),
-    /// That map has taken the place of the store's, and could not be read then.
-    Unread(EngineError),
 }

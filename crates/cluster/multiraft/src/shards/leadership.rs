@@ -88,12 +88,15 @@ impl<M: Model> Shards<M> {
         let nodes = host.directory().replicas_of(group).into_iter();
         nodes
             .filter(|node| *node != self.config.raft.me)
-            .for_each(|node| host.notify(node, notice));
+            .for_each(|node| host.notify(node, notice.clone()));
     }
 
     pub(super) fn on_notice(&mut self, from: NodeId, notice: Notice, cx: &mut Context<'_>) {
         match notice {
             Notice::WhoLeads { group } => self.announce(group, from, cx.host),
+            Notice::WhatIsHeld { group } => {
+                self.with(group, cx, |replica, cx| replica.on_inquiry(from, cx));
+            }
             Notice::Holds { group, held } => {
                 self.with(group, cx, |replica, cx| replica.on_held(from, held, cx));
             }

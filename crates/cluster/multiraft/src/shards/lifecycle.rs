@@ -216,6 +216,8 @@ impl<M: Model> Shards<M> {
             self.leadership.remove(&group);
             self.give_up_accepted(group, cx);
         }
+        let is_dropped = |group| !shards.contains_key(&group) && directory.was_dropped(group);
+        self.volumes.inventory().factory.forget(&is_dropped);
         self.router.forget_dropped(directory);
     }
 }

@@ -182,7 +182,10 @@ impl<M: Model> Source<M> {
     /// Copies some chunks. Returns whether the import has all.
     fn read(&mut self) -> Result<bool, EngineError> {
         for _ in 0..CHUNKS_AT_ONCE {
-            let Some((chunk, _)) = self.export.read()? else { return Ok(true) };
+            if !self.export.is_ready() || !self.import.is_ready() {
+                break;
+            }
+            let Some((chunk, _)) = self.export.read()? else { return Ok(self.import.is_settled()) };
             if self.import.add(&chunk) != Ok(true) {
                 return Err(failed("a chunk could not be written".into()));
             }

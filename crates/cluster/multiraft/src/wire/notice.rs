@@ -1,5 +1,6 @@
 //! The encoding of a [`Notice`].
 
+use bytes::Bytes;
 use prost::Oneof;
 use quorate_core::{GroupId, UnixMillis};
 use quorate_raft::Index;
@@ -9,7 +10,7 @@ use crate::clock::ProbeReply;
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct WireNotice {
-    #[prost(oneof = "WireNoticeKind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
+    #[prost(oneof = "WireNoticeKind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
     kind: Option<WireNoticeKind>,
 }
 
@@ -33,14 +34,16 @@ enum WireNoticeKind {
     Leaderless(u32),
     #[prost(message, tag = "9")]
     Holds(WireHolds),
+    #[prost(uint32, tag = "10")]
+    WhatIsHeld(u32),
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct WireHolds {
     #[prost(uint32, tag = "1")]
     group: u32,
-    #[prost(uint64, tag = "2")]
-    held: u64,
+    #[prost(bytes = "bytes", tag = "2")]
+    held: Bytes,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -102,8 +105,9 @@ impl From<&Notice> for WireNotice {
             }
             Notice::WhoLeads { group } => WireNoticeKind::WhoLeads(group.0),
             Notice::Leaderless { group } => WireNoticeKind::Leaderless(group.0),
-            Notice::Holds { group, held } => {
-                WireNoticeKind::Holds(WireHolds { group: group.0, held })
+            Notice::WhatIsHeld { group } => WireNoticeKind::WhatIsHeld(group.0),
+            Notice::Holds { group, ref held } => {
+                WireNoticeKind::Holds(WireHolds { group: group.0, held: held.clone() })
             }
             Notice::Stopping { run } => WireNoticeKind::Stopping(WireStopping { run }),
             Notice::StopReply { is_finished, is_stopping } => {
@@ -132,6 +136,7 @@ pub(super) fn notice(notice: WireNotice) -> Option<Notice> {
         }
         WireNoticeKind::WhoLeads(group) => Notice::WhoLeads { group: GroupId(group) },
         WireNoticeKind::Leaderless(group) => Notice::Leaderless { group: GroupId(group) },
+        WireNoticeKind::WhatIsHeld(group) => Notice::WhatIsHeld { group: GroupId(group) },
         WireNoticeKind::Holds(WireHolds { group, held }) => {
             Notice::Holds { group: GroupId(group), held }
         }

@@ -386,7 +386,8 @@ fn notices_are_read_as_they_were_written() {
         Notice::Leading { group: GroupId(3), term: 4, commit: Index(5) },
         Notice::WhoLeads { group: GroupId(3) },
         Notice::Leaderless { group: GroupId(3) },
-        Notice::Holds { group: GroupId(3), held: 7 },
+        Notice::WhatIsHeld { group: GroupId(3) },
+        Notice::Holds { group: GroupId(3), held: "segments".into() },
         Notice::Listener { group: GroupId(3), listener: 8 },
     ];
     notices.extend(

@@ -2,8 +2,12 @@
 //!
 //! Segments are synced before the checkpoint that names them, and deleted after one that does not. So the checkpoint on the disk
 //! always describes a complete state.
+//!
+//! A full disk takes no new checkpoint, and gets room only from the segments that a trim has dropped. So these are deleted first,
+//! and one of them is renamed to `OFFSET.trimmed`, which takes no space. With that name, a restart
+//! [trims](Log::trim_ahead) the old checkpoint's state before it applies any entry.
 
-#![expect(clippy::disallowed_types, reason = "a flush in the background and an install take turns")]
+#![expect(clippy::disallowed_types, reason = "flushes, imports and installs take turns")]
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -16,12 +20,13 @@ use quorate_multiraft::model::Stop;
 
 use super::folder::Folder;
 use super::pool::lock;
-use super::segment::{Extent, Files, Segment, Span, Writer};
+use super::segment::{Extent, Files, Segment, Span, Writer, unless_damaged};
 use crate::entry::Clean;
-use crate::log::{Compacted, EpochStart, Log, Marked};
+use crate::log::{Compacted, EpochStart, Log, Marked, Trimmed};
 use crate::producers::{Producer, Producers};
 
-const NAME: &str = "checkpoint";
+pub(super) const NAME: &str = "checkpoint";
+const TRIMMED: &str = ".trimmed";
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(super) struct Checkpoint {
@@ -33,9 +38,6 @@ pub(super) struct Checkpoint {
     cleaned: Clean,
     #[prost(message, repeated, tag = "4")]
     pub(super) segments: Vec<SegmentRecord>,
-    /// Only in a snapshot: it leaves out the batches below this offset, unless they are compacted.
-    #[prost(int64, tag = "5")]
-    pub(super) held: i64,
 }
 
 /// The part that is the same on all replicas.
@@ -64,9 +66,12 @@ pub(super) struct SegmentRecord {
     #[prost(message, required, tag = "1")]
     pub(super) span: Span,
     #[prost(uint64, tag = "2")]
-    number: u64,
+    pub(super) number: u64,
     #[prost(message, required, tag = "3")]
-    extent: Extent,
+    pub(super) extent: Extent,
+    /// Only in a snapshot: it leaves out the segment's batches below this offset.
+    #[prost(int64, tag = "4")]
+    pub(super) held: i64,
 }
 
 /// The checkpoint file of one replica.
@@ -77,12 +82,21 @@ pub(super) struct Checkpoints(Mutex<OnDisk>);
 struct OnDisk {
     batch: BatchNumber,
     /// The files that it may name: after a failed write, those of both checkpoints.
-    named: BTreeMap<u64, Arc<Files>>,
-    failed_flushes: u64,
+    named: BTreeMap<u64, Segment>,
+    /// Where the last segment of the last durable checkpoint begins.
+    last_base: i64,
+    /// The offset in the name that ends with [`TRIMMED`].
+    trim: Option<i64>,
 }
 
 /// What a flush has written, by the numbers of the files: the new extent, and how many batches of the tail it holds.
 pub(super) type Flushed = BTreeMap<u64, (Extent, usize)>;
+
+impl SegmentRecord {
+    pub(super) fn of(Segment { span, files, extent, .. }: &Segment) -> Self {
+        SegmentRecord { span: *span, number: files.number, extent: *extent, held: 0 }
+    }
+}
 
 impl Checkpoint {
     pub(super) fn of(Marked { log, marker }: &Marked) -> Self {
@@ -96,18 +110,13 @@ impl Checkpoint {
             goal: log.goal,
             compactions: log.compactions.clone(),
         };
-        let record = |it: &Segment| SegmentRecord {
-            span: it.span,
-            number: it.files.number,
-            extent: it.extent,
-        };
-        let segments = log.segments.iter().map(record).collect();
-        Checkpoint { marker: marker.clone(), summary, cleaned: log.cleaned, segments, held: 0 }
+        let segments = log.segments.iter().map(SegmentRecord::of).collect();
+        Checkpoint { marker: marker.clone(), summary, cleaned: log.cleaned, segments }
     }
 
     /// The state, with a segment for each record.
     pub(super) fn into_state(self, segment: impl FnMut(SegmentRecord) -> Segment) -> Marked {
-        let Checkpoint { marker, summary, cleaned, segments, .. } = self;
+        let Checkpoint { marker, summary, cleaned, segments } = self;
         let log = Log {
             start_offset: summary.start_offset,
             end_offset: summary.end_offset,
@@ -125,11 +134,11 @@ impl Checkpoint {
 }
 
 impl Checkpoints {
-    /// Reads the state, and deletes the files that it does not name. Without a sound checkpoint nothing is deleted.
-    pub(super) fn load(&self, folder: &Arc<Folder>) -> Result<Marked, Stop> {
-        let names = folder.list()?;
-        let numbered = || names.iter().filter_map(|name| Some((Files::number_in(name)?, name)));
-        numbered().for_each(|(number, _)| folder.note_number(number));
+    /// Reads the state, from a folder with these names. A segment whose file is too short is marked as damaged.
+    pub(super) fn load(&self, folder: &Arc<Folder>, names: &[String]) -> Result<Marked, Stop> {
+        let trims = names.iter().filter_map(|it| it.strip_suffix(TRIMMED)?.parse().ok());
+        let mut on_disk = lock(&self.0);
+        on_disk.trim = trims.max();
         if !names.iter().any(|name| name == NAME) {
             return Ok(Marked::default());
         }
@@ -138,17 +147,20 @@ impl Checkpoints {
         let newer = || Stop::Unknown("a later version has written the partition".into());
         let checkpoint = Checkpoint::decode(folder.read(NAME)?.ok_or_else(newer)?);
         let checkpoint = checkpoint.map_err(|it| folder.damage(NAME, &it.to_string()))?;
-        let state = checkpoint.into_state(|SegmentRecord { span, number, extent }| {
+        let mut state = checkpoint.into_state(|SegmentRecord { span, number, extent, .. }| {
             folder.note_number(number);
             Segment { span, files: Files::numbered(folder, number, true), extent, tail: Vec::new() }
         });
-        state.log.segments.iter().try_for_each(Segment::check_length)?;
-        let named = &mut lock(&self.0).named;
-        *named = files_of(&state.log);
-        let strays = numbered().filter(|(number, _)| !named.contains_key(number));
-        for (folder, name) in strays.map(|(_, name)| (folder.clone(), name.clone())) {
-            folder.pool.clone().submit(move || drop(folder.remove(&name)));
+        if let Some(offset) = on_disk.trim.take_if(|it| *it <= state.log.start_offset) {
+            folder.remove(&trim_name(offset))?;
+        } else if let Some(offset) = on_disk.trim {
+            state.log.trim_ahead(offset);
+            folder.open(&trim_name(offset))?.empty()?;
         }
+        for segment in &state.log.segments {
+            unless_damaged(segment.noting(segment.check_length()))?;
+        }
+        (on_disk.named, on_disk.last_base) = (segments_of(&state.log), state.log.last_base());
         Ok(state)
     }
 
@@ -164,33 +176,37 @@ impl Checkpoints {
         if batch <= on_disk.batch {
             return Ok(Flushed::new());
         }
-        let named = files_of(&state.log);
-        let flushed = stage(folder, state, mutants).inspect_err(|_| on_disk.failed_flushes += 1)?;
-        on_disk.publish(folder, named, batch)?;
+        let (named, last_base) = (segments_of(&state.log), state.log.last_base());
+        let trimmed = state.log.trimmed();
+        let flushed = stage(folder, state, mutants).inspect_err(|error| {
+            if matches!(error, EngineError::Full { .. }) {
+                // After an error here, the next flush tries again.
+                on_disk.free(folder, trimmed).ok();
+            }
+        })?;
+        on_disk.publish(folder, (named, last_base), batch)?;
         Ok(flushed)
     }
 
-    pub(super) fn failed_flushes(&self) -> u64 {
-        lock(&self.0).failed_flushes
-    }
-
-    /// Makes an imported state durable. Returns false if the checkpoint is as it was; after an error it may be either.
-    ///
-    /// `failed_before` is given if the import shares files with flushes, whose failed syncs may have dropped its batches.
+    /// Makes an imported state durable, whose segments are. Returns false if the checkpoint is as it was; after an error it may
+    /// be either.
     pub(super) fn install(
         &self,
         folder: &Folder,
         (state, batch): (&Marked, BatchNumber),
-        failed_before: Option<u64>,
     ) -> Result<bool, EngineError> {
         let mut on_disk = lock(&self.0);
-        let is_staged = failed_before.is_none_or(|before| before >= on_disk.failed_flushes)
-            && folder.sync().is_ok()
-            && folder.stage(NAME, &Checkpoint::of(state).encode_to_vec()).is_ok();
+        let is_staged = folder.stage(NAME, &Checkpoint::of(state).encode_to_vec()).is_ok();
         if is_staged {
-            on_disk.publish(folder, files_of(&state.log), batch)?;
+            on_disk.publish(folder, (segments_of(&state.log), state.log.last_base()), batch)?;
         }
         Ok(is_staged)
+    }
+
+    /// Does work while no flush runs.
+    pub(super) fn in_turn<T>(&self, work: impl FnOnce() -> T) -> T {
+        let _turn = lock(&self.0);
+        work()
     }
 }
 
@@ -199,16 +215,39 @@ impl OnDisk {
     fn publish(
         &mut self,
         folder: &Folder,
-        named: BTreeMap<u64, Arc<Files>>,
+        (named, last_base): (BTreeMap<u64, Segment>, i64),
         batch: BatchNumber,
     ) -> Result<(), EngineError> {
-        named.values().for_each(|files| files.set_named(true));
+        named.values().for_each(|it| it.files.set_named(true));
         self.named.extend(named.clone());
-        folder.publish(NAME).inspect_err(|_| self.failed_flushes += 1)?;
+        folder.publish(NAME)?;
         self.named.retain(|number, _| !named.contains_key(number));
-        self.named.values().for_each(|files| files.set_named(false));
-        (self.batch, self.named) = (batch, named);
+        self.named.values().for_each(|it| it.files.set_named(false));
+        (self.batch, self.named, self.last_base) = (batch, named, last_base);
+        self.trim.take_if(|offset| folder.remove(&trim_name(*offset)).is_ok());
         Ok(())
+    }
+
+    /// Deletes the trimmed segments that only the checkpoint on the disk holds. It writes to no file.
+    fn free(&mut self, folder: &Folder, trimmed: Trimmed) -> Result<(), EngineError> {
+        let offset = trimmed.ahead_of(self.last_base);
+        let is_unused =
+            |it: &Segment| it.span.end_offset <= offset && Arc::strong_count(&it.files) == 1;
+        let Some(first) = self.named.values().find(|it| is_unused(it)) else { return Ok(()) };
+        if self.trim.is_none_or(|earlier| earlier < offset) {
+            let name = self.trim.map_or_else(|| Files::log_name_of(first.files.number), trim_name);
+            folder.rename(&name, &trim_name(offset))?;
+            self.trim = Some(offset);
+        }
+        folder.sync()?;
+        self.trim.into_iter().try_for_each(|it| folder.open(&trim_name(it))?.empty())?;
+        self.named.values().filter(|it| is_unused(it)).try_for_each(|it| it.files.remove())?;
+        // One that has lost its last reader meanwhile is deleted by its drop.
+        self.named
+            .extract_if(.., |_, it| is_unused(it))
+            .for_each(|(_, it)| it.files.set_named(false));
+        // A file system may reuse the space only when the removal is durable.
+        folder.sync()
     }
 }
 
@@ -232,16 +271,10 @@ fn stage(folder: &Folder, mut state: Marked, mutants: Mutants) -> Result<Flushed
     Ok(flushed)
 }
 
-/// Deletes the files with numbers below `first_new`, which no usable checkpoint names.
-pub(super) fn remove_older(folder: &Arc<Folder>, first_new: u64) {
-    let shared = folder.clone();
-    folder.pool.submit(move || {
-        let is_older = |name: &String| Files::number_in(name).is_some_and(|it| it < first_new);
-        let older = shared.list().into_iter().flatten().filter(is_older);
-        older.for_each(|name| drop(shared.remove(&name)));
-    });
+fn segments_of(log: &Log) -> BTreeMap<u64, Segment> {
+    log.segments.iter().map(|it| (it.files.number, it.with_tail(&[]))).collect()
 }
 
-fn files_of(log: &Log) -> BTreeMap<u64, Arc<Files>> {
-    log.segments.iter().map(|it| (it.files.number, it.files.clone())).collect()
+fn trim_name(offset: i64) -> String {
+    format!("{offset}{TRIMMED}")
 }

@@ -128,7 +128,7 @@ impl Pass {
                 new.span.add(&batch, old.span.last_time_ms);
                 unchecked_bytes += batch.len();
                 if unchecked_bytes >= ROOM_CHECK_BYTES {
-                    self.folder.check_room()?;
+                    self.folder.check_room(2)?;
                     unchecked_bytes = 0;
                 }
                 writer.push(&batch)?;

@@ -32,6 +32,7 @@ pub(crate) trait Disk: Send + Sync {
     fn remove(&self, path: &Path) -> io::Result<()>;
     fn list(&self, dir: &Path) -> io::Result<Vec<String>>;
     fn create_dir_all(&self, dir: &Path) -> io::Result<()>;
+    fn remove_dir(&self, dir: &Path) -> io::Result<()>;
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
 }
 
@@ -60,6 +61,10 @@ impl<V: Vfs<File: Send + Sync + 'static> + Send + Sync> Disk for V {
         Vfs::create_dir_all(self, dir)
     }
 
+    fn remove_dir(&self, dir: &Path) -> io::Result<()> {
+        Vfs::remove_dir(self, dir)
+    }
+
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         Vfs::sync_dir(self, dir)
     }
@@ -75,6 +80,7 @@ pub(crate) struct Folder {
     is_closed: RwLock<bool>,
     last_number: AtomicU64,
     is_cached: AtomicBool,
+    was_full: AtomicBool,
 }
 
 /// An open file, whose errors name it.
@@ -93,6 +99,7 @@ impl Folder {
             is_closed: RwLock::new(false),
             last_number: AtomicU64::new(0),
             is_cached: AtomicBool::new(true),
+            was_full: AtomicBool::new(false),
         }
     }
 
@@ -127,6 +134,11 @@ impl Folder {
     /// Creates the folder itself, durably.
     pub(crate) fn make(&self) -> Result<(), EngineError> {
         self.with("create", "", |disk, _| disk.create_dir_all(&self.path))
+    }
+
+    /// Removes the folder itself, if it is there. It must be empty.
+    pub(crate) fn unmake(&self) -> Result<(), EngineError> {
+        self.with("remove", "", |disk, _| unless_absent(disk.remove_dir(&self.path)).map(drop))
     }
 
     pub(crate) fn list(&self) -> Result<Vec<String>, EngineError> {
@@ -194,10 +206,15 @@ impl Folder {
         self.sync()
     }
 
-    /// Fails if the disk is near its reserve, below which the node refuses writes.
-    pub(crate) fn check_room(&self) -> Result<(), EngineError> {
+    /// True at the first call only, so that a full disk is logged once.
+    pub(crate) fn is_newly_full(&self) -> bool {
+        !self.was_full.swap(true, Ordering::Relaxed)
+    }
+
+    /// Fails if less is free than so many times the disk's reserve, below which the node refuses writes.
+    pub(crate) fn check_room(&self, reserves: u64) -> Result<(), EngineError> {
         match (self.measure)(&self.path) {
-            Some(disk) if disk.free_bytes < 2 * disk.reserve_bytes() => {
+            Some(disk) if disk.free_bytes < reserves * disk.reserve_bytes() => {
                 Err(EngineError::Full { what: self.path.display().to_string() })
             }
             _ => Ok(()),
@@ -250,6 +267,11 @@ impl File {
 
     pub(crate) fn write_at(&self, bytes: &[u8], position: u64) -> Result<(), EngineError> {
         self.file.write_at(bytes, position).map_err(|error| failed(&error, "write", &self.path))
+    }
+
+    /// Frees the file's space.
+    pub(crate) fn empty(&self) -> Result<(), EngineError> {
+        self.file.set_len(0).map_err(|error| failed(&error, "empty", &self.path))
     }
 
     pub(crate) fn sync(&self) -> Result<(), EngineError> {

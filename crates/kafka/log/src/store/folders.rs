@@ -1,4 +1,6 @@
 //! The folders of all partitions of an event loop. The folder `N` is the replica of shard N, and `N.removed` is its tombstone.
+//!
+//! A removal only renames and deletes, so it works on a full disk.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,7 +8,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::task::Poll;
 
-use bytes::Buf;
 use quorate_core::GroupId;
 use quorate_engine::{DiskSpace, EngineError};
 use quorate_multiraft::directory::Kind;
@@ -15,13 +16,13 @@ use quorate_storage::vfs::{DiskVfs, Vfs};
 use tracing::warn;
 
 use super::Volume;
-use super::folder::Folder;
+use super::folder::{Folder, Measure};
 use super::pool::{Job, Pool, Spawn};
 
 /// How many partitions are written at a time. Their syncs compete with those of the log.
 const WRITERS_MAX: usize = 4;
-/// The file with the version of the directory that replicas have last come and gone by.
-const FOLLOWED: &str = "directory-version";
+/// An empty file, whose name ends with the version of the directory that replicas have last come and gone by.
+const FOLLOWED: &str = "directory-version.";
 /// An empty file in the folder of a replica that has run. The copy of a recovery has none until it is whole.
 const STARTED: &str = "started";
 const REMOVED: &str = ".removed";
@@ -29,17 +30,26 @@ const REMOVED: &str = ".removed";
 /// Creates and removes the volumes of partitions. Dropping it waits for the writes in flight.
 pub struct Folders {
     root: Folder,
-    /// A node that never had a partition has no folder for them.
-    has_root: bool,
+    /// The version in the name of [`FOLLOWED`]. A node that never had a partition has no folder for them, and none.
+    noted: Option<u64>,
     /// Compacts one partition at a time, which bounds the memory for keys.
     cleaner: Pool,
     creations: BTreeMap<GroupId, Job<Volume>>,
     started: BTreeSet<GroupId>,
-    /// How many replicas of each shard were removed here.
-    tombstones: BTreeMap<GroupId, u32>,
+    /// The names of each shard's tombstones.
+    tombstones: BTreeMap<GroupId, Vec<String>>,
+    /// The folders that have no replica, and were not renamed to tombstones.
+    unrenamed: BTreeSet<GroupId>,
     followed: u64,
     /// Whether the last creation has failed, and was logged.
     is_failing: bool,
+}
+
+/// What a purge leaves.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Keep {
+    Folder,
+    Nothing,
 }
 
 impl Folders {
@@ -52,11 +62,10 @@ impl Folders {
         dir: &Path,
         spawn: Spawn,
     ) -> Result<(Self, BTreeMap<GroupId, Volume>), EngineError> {
-        let pool = Pool::new(spawn, WRITERS_MAX);
-        Folders::find(Folder::new(Arc::new(vfs), |_| None, dir.to_owned(), pool), spawn)
+        Folders::find(vfs, |_| None, dir, spawn)
     }
 
-    /// As [`Folders::open`] on the real file system, where compactions keep away from the disk's reserve.
+    /// As [`Folders::open`] on the real file system, where compactions and imports keep away from the disk's reserve.
     ///
     /// # Errors
     /// If the folder cannot be read.
@@ -64,23 +73,30 @@ impl Folders {
         dir: &Path,
         spawn: Spawn,
     ) -> Result<(Self, BTreeMap<GroupId, Volume>), EngineError> {
-        let pool = Pool::new(spawn, WRITERS_MAX);
-        Folders::find(Folder::new(Arc::new(DiskVfs), DiskSpace::at, dir.to_owned(), pool), spawn)
+        Folders::find(DiskVfs, DiskSpace::at, dir, spawn)
     }
 
-    fn find(root: Folder, spawn: Spawn) -> Result<(Self, BTreeMap<GroupId, Volume>), EngineError> {
+    pub(crate) fn find(
+        vfs: impl Vfs<File: Send + Sync + 'static> + Send + Sync + 'static,
+        measure: Measure,
+        dir: &Path,
+        spawn: Spawn,
+    ) -> Result<(Self, BTreeMap<GroupId, Volume>), EngineError> {
+        let root =
+            Folder::new(Arc::new(vfs), measure, dir.to_owned(), Pool::new(spawn, WRITERS_MAX));
         let names = root.list_if_there()?;
         let mut folders = Folders {
             root,
-            has_root: names.is_some(),
+            noted: None,
             cleaner: Pool::new(spawn, 1),
             creations: BTreeMap::new(),
             started: BTreeSet::new(),
             tombstones: BTreeMap::new(),
+            unrenamed: BTreeSet::new(),
             followed: 0,
             is_failing: false,
         };
-        if folders.has_root {
+        if names.is_some() {
             // A process that was killed may have left names that are not durable.
             folders.root.sync()?;
         }
@@ -92,12 +108,11 @@ impl Folders {
                 }
                 volumes.insert(group, folders.volume(group));
             } else if let Some(Ok(group)) = name.split_once(REMOVED).map(|it| it.0.parse()) {
-                *folders.tombstones.entry(GroupId(group)).or_default() += 1;
-                folders.purge(&name);
-            } else if name == FOLLOWED {
-                let version = folders.root.read(FOLLOWED)?.and_then(|mut it| it.try_get_u64().ok());
-                let unknown = || folders.root.damage(FOLLOWED, "its format is unknown");
-                folders.followed = version.ok_or_else(unknown)?;
+                folders.purge(&name, Keep::Folder);
+                folders.tombstones.entry(GroupId(group)).or_default().push(name);
+            } else if let Some(Ok(version)) = name.strip_prefix(FOLLOWED).map(str::parse) {
+                folders.followed = folders.followed.max(version);
+                folders.noted = Some(folders.followed);
             }
         }
         Ok((folders, volumes))
@@ -119,16 +134,18 @@ impl Folders {
     }
 
     fn make_root(&mut self) -> Result<(), EngineError> {
-        if !self.has_root {
+        if self.noted.is_none() {
             self.root.make()?;
-            self.root.replace(FOLLOWED, &self.followed.to_be_bytes())?;
-            self.has_root = true;
+            self.root.create(&followed_name(self.followed))?;
+            self.root.sync()?;
+            self.noted = Some(self.followed);
         }
         Ok(())
     }
 
     fn begin_creation(&mut self, group: GroupId, fill: Fill<Volume>) -> Result<(), EngineError> {
         self.make_root()?;
+        self.unrenamed.remove(&group);
         let (volume, root) = (self.volume(group), self.root.child(""));
         let job = self.root.pool.start(move || {
             volume.folder.make()?;
@@ -141,11 +158,14 @@ impl Folders {
     }
 
     /// Empties a tombstone in the background. What is left is tried again at the next start.
-    fn purge(&self, name: &str) {
+    fn purge(&self, name: &str, keep: Keep) {
         let folder = self.root.child(name);
         self.root.pool.submit(move || {
-            let names = folder.list();
-            if let Err(error) = names.and_then(|all| all.iter().try_for_each(|it| folder.remove(it))) {
+            let purge = || {
+                folder.list_if_there()?.iter().flatten().try_for_each(|it| folder.remove(it))?;
+                if keep == Keep::Nothing { folder.unmake() } else { Ok(()) }
+            };
+            if let Err(error) = purge() {
                 warn!(%error, "the data of a partition that has left this node could not be deleted");
             }
         });
@@ -176,15 +196,18 @@ impl VolumeFactory<Volume> for Folders {
         drop(volume);
         self.started.remove(&group);
         // A folder cannot replace another, so the tombstones of one shard are numbered.
-        let count = self.tombstones.entry(group).or_default();
-        let tombstone = match *count {
+        let names = self.tombstones.entry(group).or_default();
+        let tombstone = match names.len() {
             0 => format!("{}{REMOVED}", group.0),
             count => format!("{}{REMOVED}.{count}", group.0),
         };
         let renamed = self.root.rename(&group.0.to_string(), &tombstone);
-        *count += u32::from(renamed.is_ok());
+        match renamed {
+            Ok(()) => names.push(tombstone.clone()),
+            Err(_) => _ = self.unrenamed.insert(group),
+        }
         match renamed.and_then(|()| self.root.sync()) {
-            Ok(()) => self.purge(&tombstone),
+            Ok(()) => self.purge(&tombstone, Keep::Folder),
             Err(error) => {
                 warn!(shard = group.0, %error, "the data of a partition that has left this node could not be deleted")
             }
@@ -193,6 +216,16 @@ impl VolumeFactory<Volume> for Folders {
 
     fn has_tombstone(&self, group: GroupId) -> bool {
         self.tombstones.contains_key(&group)
+    }
+
+    fn forget(&mut self, is_dropped: &dyn Fn(GroupId) -> bool) {
+        let has_ended = |it: &GroupId, job: &mut Job<_>| is_dropped(*it) && job.poll().is_ready();
+        self.unrenamed.extend(self.creations.extract_if(.., has_ended).map(|(group, _)| group));
+        let tombstones = self.tombstones.extract_if(.., |it, _| is_dropped(*it));
+        let unrenamed = self.unrenamed.extract_if(.., |it| is_dropped(*it));
+        let names = tombstones.flat_map(|(_, names)| names);
+        let names: Vec<String> = names.chain(unrenamed.map(|it| it.0.to_string())).collect();
+        names.iter().for_each(|name| self.purge(name, Keep::Nothing));
     }
 
     fn kind(&self, group: GroupId) -> Option<Kind> {
@@ -212,8 +245,12 @@ impl VolumeFactory<Volume> for Folders {
 
     fn follow(&mut self, version: u64) -> Result<(), EngineError> {
         if version > self.followed {
-            if self.has_root {
-                self.root.replace(FOLLOWED, &version.to_be_bytes())?;
+            if let Some(noted) = self.noted {
+                if noted < version {
+                    self.root.rename(&followed_name(noted), &followed_name(version))?;
+                    self.noted = Some(version);
+                }
+                self.root.sync()?;
             }
             self.followed = version;
         }
@@ -226,4 +263,8 @@ impl Drop for Folders {
         // No thread may write to the data directory once the node has given it up. A compaction ends when its volume is dropped.
         self.root.pool.stop();
     }
+}
+
+fn followed_name(version: u64) -> String {
+    format!("{FOLLOWED}{version}")
 }

@@ -3,7 +3,6 @@
 use prost::Message as _;
 use quorate_engine::{EngineError, FileCheck, Scrub};
 use sha2::{Digest as _, Sha256};
-use tracing::warn;
 
 use super::checkpoint::Checkpoint;
 use super::segment::{Cursor, Segment};
@@ -43,9 +42,7 @@ impl FileCheck for SegmentCheck {
         let (mut reader, begin) = (self.segment.read(self.cursor), self.cursor.position);
         while reader.cursor.position - begin < bytes_max {
             if reader.next()?.is_none() {
-                if let Err(error) = self.segment.check_index() {
-                    warn!(%error, "reads of a segment are slower without its index; check the disk");
-                }
+                self.segment.check_index()?;
                 break;
             }
         }

@@ -6,6 +6,7 @@
 )]
 
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, TryRecvError};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::task::Poll;
@@ -27,6 +28,13 @@ struct Shared {
     queue: Mutex<Queue>,
     /// Work runs under the read lock.
     is_stopped: RwLock<bool>,
+    queued_bytes: AtomicUsize,
+}
+
+/// Bytes that wait to be written. They [count](Pool::queued_bytes) until they are dropped.
+pub(crate) struct Queued {
+    pub(crate) bytes: Vec<u8>,
+    pool: Pool,
 }
 
 #[derive(Default)]
@@ -40,8 +48,17 @@ pub(crate) struct Job<T>(Receiver<Result<T, EngineError>>);
 
 impl Pool {
     pub(crate) fn new(spawn: Spawn, workers_max: usize) -> Self {
-        let (queue, is_stopped) = Default::default();
-        Pool(Arc::new(Shared { spawn, workers_max, queue, is_stopped }))
+        let (queue, is_stopped, queued_bytes) = Default::default();
+        Pool(Arc::new(Shared { spawn, workers_max, queue, is_stopped, queued_bytes }))
+    }
+
+    pub(crate) fn queue(&self, bytes: &[u8]) -> Queued {
+        self.0.queued_bytes.fetch_add(bytes.len(), Ordering::Relaxed);
+        Queued { bytes: bytes.to_vec(), pool: self.clone() }
+    }
+
+    pub(crate) fn queued_bytes(&self) -> usize {
+        self.0.queued_bytes.load(Ordering::Relaxed)
     }
 
     pub(crate) fn submit(&self, work: impl FnOnce() + Send + 'static) {
@@ -67,6 +84,12 @@ impl Pool {
     /// Waits for the work that is running. All other work is dropped.
     pub(crate) fn stop(&self) {
         *self.0.is_stopped.write().unwrap_or_else(PoisonError::into_inner) = true;
+    }
+}
+
+impl Drop for Queued {
+    fn drop(&mut self) {
+        self.pool.0.queued_bytes.fetch_sub(self.bytes.len(), Ordering::Relaxed);
     }
 }
 

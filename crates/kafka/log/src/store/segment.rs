@@ -5,14 +5,15 @@
 //! | `N.log` | frames: the version (1 byte), the batch's length (4), a checksum (4), and the batch as a fetch returns it |
 //! | `N.index` | for every 16 KiB: a base offset (8), its position (8), the highest timestamp before it (8), a checksum (4) |
 //!
-//! A checksum also covers N and the position, so it finds a write that has gone to the wrong place. Damage in an index only
-//! makes reads begin earlier.
+//! A checksum also covers N and the position, so it finds a write that has gone to the wrong place. A damaged index is written
+//! again from its segment. Until then reads begin earlier.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::{Buf, BufMut, Bytes};
 use quorate_engine::EngineError;
+use tracing::warn;
 
 use super::folder::{File, Folder, VERSION};
 use crate::batch::Batch;
@@ -69,6 +70,10 @@ pub(crate) struct Files {
     is_named: AtomicBool,
     /// What a reader has found.
     pub(crate) damage: OnceLock<EngineError>,
+    /// Whether a rebuild of the index is running.
+    is_reindexing: AtomicBool,
+    /// Whether the last one has failed. Only the scrub then tries again, because each attempt reads the whole segment.
+    has_failed_to_reindex: AtomicBool,
 }
 
 /// A segment. A clone is a view that later entries do not change.
@@ -116,7 +121,7 @@ struct Appender {
     name: String,
     /// Whether the file must be there, once it has bytes.
     is_required: bool,
-    file: Option<Arc<File>>,
+    file: Option<File>,
     position: u64,
     buffer: Vec<u8>,
 }
@@ -157,7 +162,8 @@ impl Files {
 
     pub(crate) fn numbered(folder: &Arc<Folder>, number: u64, is_named: bool) -> Arc<Self> {
         let (folder, is_named) = (folder.clone(), AtomicBool::new(is_named));
-        Arc::new(Files { folder, number, is_named, damage: OnceLock::new() })
+        let (damage, is_reindexing, has_failed_to_reindex) = Default::default();
+        Arc::new(Files { folder, number, is_named, damage, is_reindexing, has_failed_to_reindex })
     }
 
     /// The number in the name of a segment's file.
@@ -173,8 +179,17 @@ impl Files {
         self.is_named.store(is_named, Ordering::Release);
     }
 
+    pub(crate) fn log_name_of(number: u64) -> String {
+        format!("{number}.log")
+    }
+
+    /// Deletes both files on this thread.
+    pub(crate) fn remove(&self) -> Result<(), EngineError> {
+        [self.log_name(), self.index_name()].iter().try_for_each(|it| self.folder.remove(it))
+    }
+
     fn log_name(&self) -> String {
-        format!("{}.log", self.number)
+        Files::log_name_of(self.number)
     }
 
     fn index_name(&self) -> String {
@@ -229,12 +244,14 @@ impl Segment {
         passes: impl Fn(&Landmark) -> bool,
     ) -> Result<Reader<'_>, EngineError> {
         let (mut low, mut high, mut position) = (0, self.extent.index_entries, 0);
+        let may_rebuild = !self.files.has_failed_to_reindex.load(Ordering::Acquire);
+        let open = || self.files.folder.open(&self.files.index_name());
         if high > 0
-            && let Some(index) = unless_damaged(self.files.folder.open(&self.files.index_name()))?
+            && let Some(index) = self.mending_index(open(), may_rebuild)?
         {
             while low < high {
                 let middle = low.midpoint(high);
-                match unless_damaged(self.landmark(&index, middle))? {
+                match self.mending_index(self.landmark(&index, middle), may_rebuild)? {
                     Some(it) if passes(&it) => (low, position) = (middle + 1, it.position),
                     _ => high = middle,
                 }
@@ -249,13 +266,15 @@ impl Segment {
         if file.len()? < self.extent.bytes { Err(file.damage("it ends early")) } else { Ok(()) }
     }
 
-    /// Checks all entries of the index.
+    /// Checks all entries of the index, and has it rebuilt if one is damaged.
     pub(crate) fn check_index(&self) -> Result<(), EngineError> {
         if self.extent.index_entries == 0 {
             return Ok(());
         }
-        let index = self.files.folder.open(&self.files.index_name())?;
-        (0..self.extent.index_entries).try_for_each(|it| self.landmark(&index, it).map(drop))
+        let checked = self.files.folder.open(&self.files.index_name()).and_then(|index| {
+            (0..self.extent.index_entries).try_for_each(|it| self.landmark(&index, it).map(drop))
+        });
+        self.mending_index(checked, true).map(drop)
     }
 
     /// Has the replica's next poll report damage that a read has met.
@@ -264,6 +283,40 @@ impl Segment {
             self.files.damage.get_or_init(|| error.clone());
         }
         result
+    }
+
+    /// The result of a read of the index; none after damage. The index is then rebuilt in the background.
+    fn mending_index<T>(
+        &self,
+        result: Result<T, EngineError>,
+        may_rebuild: bool,
+    ) -> Result<Option<T>, EngineError> {
+        if let Some(damage) = result.as_ref().err().filter(|it| it.is_damage() && may_rebuild)
+            && !self.files.is_reindexing.swap(true, Ordering::AcqRel)
+        {
+            warn!(%damage, "the index of a segment is rebuilt; check the disk");
+            let segment = self.with_tail(&[]);
+            self.files.folder.pool.submit(move || {
+                let rebuilt = segment.rebuild_index();
+                if let Err(error) = &rebuilt {
+                    warn!(%error, "cannot rebuild the index of a segment; the scrub will try again");
+                }
+                segment.files.has_failed_to_reindex.store(rebuilt.is_err(), Ordering::Release);
+                segment.files.is_reindexing.store(false, Ordering::Release);
+            });
+        }
+        unless_damaged(result)
+    }
+
+    /// Writes the index in place. Its bytes follow from the batches, so readers and flushes need not wait.
+    fn rebuild_index(&self) -> Result<(), EngineError> {
+        let mut writer = Writer::new(&Segment { extent: Extent::EMPTY, ..self.with_tail(&[]) });
+        let mut reader = self.read(Cursor::default());
+        while let Some(batch) = reader.next()? {
+            writer.index(&batch);
+        }
+        writer.sync()?;
+        self.files.folder.sync()
     }
 
     fn landmark(&self, index: &File, number: u64) -> Result<Landmark, EngineError> {
@@ -350,6 +403,21 @@ impl Writer {
     }
 
     pub(crate) fn push(&mut self, batch: &Batch) -> Result<(), EngineError> {
+        let position = self.extent.bytes;
+        self.index(batch);
+        let frames = &mut self.log.buffer;
+        frames.put_u8(VERSION);
+        frames.put_u32(batch.len() as u32);
+        frames.put_u32(0);
+        let begin = frames.len();
+        batch.write_to(frames);
+        let checksum = self.files.checksum(position, &frames[begin..]);
+        frames[begin - 4..begin].copy_from_slice(&checksum.to_be_bytes());
+        if frames.len() >= WRITE_BYTES { self.write().map(drop) } else { Ok(()) }
+    }
+
+    /// Adds a batch to the index and the extent.
+    fn index(&mut self, batch: &Batch) {
         let extent = &mut self.extent;
         if extent.bytes - extent.indexed_at >= INDEX_INTERVAL_BYTES {
             let (entries, start) = (&mut self.index.buffer, self.index.position);
@@ -360,18 +428,9 @@ impl Writer {
             entries.put_u32(self.files.checksum(start + begin as u64, &entries[begin..]));
             (extent.index_entries, extent.indexed_at) = (extent.index_entries + 1, extent.bytes);
         }
-        let frames = &mut self.log.buffer;
-        frames.put_u8(VERSION);
-        frames.put_u32(batch.len() as u32);
-        frames.put_u32(0);
-        let begin = frames.len();
-        batch.write_to(frames);
-        let checksum = self.files.checksum(extent.bytes, &frames[begin..]);
-        frames[begin - 4..begin].copy_from_slice(&checksum.to_be_bytes());
         extent.bytes += (FRAME_HEADER_BYTES + batch.len()) as u64;
         extent.max_timestamp = extent.max_timestamp.max(batch.max_timestamp);
         extent.end_offset = batch.end_offset;
-        if frames.len() >= WRITE_BYTES { self.write().map(drop) } else { Ok(()) }
     }
 
     /// Writes all batches. Returns the extent, which is durable once the files are synced.
@@ -381,17 +440,12 @@ impl Writer {
         Ok(self.extent)
     }
 
-    /// The files that were written.
-    pub(crate) fn written(&self) -> impl Iterator<Item = &Arc<File>> {
-        self.log.file.iter().chain(&self.index.file)
-    }
-
     /// Writes all batches, and makes them durable.
     pub(crate) fn sync(&mut self) -> Result<Extent, EngineError> {
         self.write()?;
-        self.written().try_for_each(|file| file.sync())?;
+        self.log.file.iter().chain(&self.index.file).try_for_each(File::sync)?;
         if !self.files.folder.is_cached() {
-            self.log.file.iter().for_each(|file| file.evict());
+            self.log.file.iter().for_each(File::evict);
         }
         Ok(self.extent)
     }
@@ -405,9 +459,9 @@ impl Appender {
         let file = match &mut self.file {
             Some(file) => file,
             none if self.position == 0 || !self.is_required => {
-                none.insert(Arc::new(folder.open_or_create(&self.name)?))
+                none.insert(folder.open_or_create(&self.name)?)
             }
-            none => none.insert(Arc::new(folder.open(&self.name)?)),
+            none => none.insert(folder.open(&self.name)?),
         };
         file.write_at(&self.buffer, self.position)?;
         self.position += self.buffer.len() as u64;
@@ -416,7 +470,7 @@ impl Appender {
     }
 }
 
-fn unless_damaged<T>(result: Result<T, EngineError>) -> Result<Option<T>, EngineError> {
+pub(super) fn unless_damaged<T>(result: Result<T, EngineError>) -> Result<Option<T>, EngineError> {
     match result {
         Err(error) if error.is_damage() => Ok(None),
         result => result.map(Some),

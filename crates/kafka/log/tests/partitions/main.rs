@@ -1,5 +1,6 @@
 //! Partitions under `multiraft` in the simulator, with tiny segments on faulty disks. `PARTITION_SEEDS=N` runs more seeds.
 
+mod catch_up;
 mod clients;
 mod history;
 mod node;
@@ -20,12 +21,12 @@ const MUTANTS: &[(&str, &str, u64)] = &[
     ("checkpoints_before_syncing_segments", "lost records", 0),
     ("releases_the_log_early", "lost records", 0),
     ("trims_without_the_log", "differ", 0),
-    ("exports_without_producers", "a producer's", 1),
+    ("exports_without_producers", "a producer's", 3),
     ("accepts_any_first_sequence", "a producer's", 2),
     ("refuses_after_proposing", "a refused record appears", 0),
     ("fetches_from_the_next_batch", "skips records", 0),
     ("reads_without_an_index", "end offset has fallen", 9),
-    ("forgets_a_pending_compaction", "differ", 9),
+    ("forgets_a_pending_compaction", "differ", 10),
     // The replica never settles, or a read of it fails.
     ("builds_on_a_damaged_state", "", 111),
 ];
@@ -41,7 +42,7 @@ fn run(seed: u64, mutants: Mutants) -> Result<Tally, String> {
         raft.heartbeat_interval = raft.election_timeout / 5;
         raft.entries_kept = [0, 3, 30][seed as usize % 3];
         raft.sleeps_after = (seed % 5 < 2).then_some(1);
-        // Otherwise a whole snapshot is on its way before the follower has said what it holds.
+        // So that faults strike in the middle of a snapshot.
         raft.chunk_bytes_in_flight_max = 1;
         raft.mutants = mutants;
         let config = Config {
@@ -90,7 +91,9 @@ fn records_survive_moves_crashes_and_faulty_disks() {
 
 #[test]
 fn each_mutant_is_caught() {
-    assert!(MUTANTS.iter().map(|it| &it.0).eq(quorate_kafka_log::MUTANTS));
+    assert!(
+        MUTANTS.iter().map(|it| &it.0).chain([&catch_up::MUTANT]).eq(quorate_kafka_log::MUTANTS)
+    );
     let escapes = |(name, symptom, first_seed): &&(&'static str, &str, u64)| {
         // One seed in eight has both rot and large records.
         let step = if *name == "builds_on_a_damaged_state" { 8 } else { 1 };

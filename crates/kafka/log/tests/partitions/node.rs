@@ -24,6 +24,8 @@ thread_local! {
 pub(crate) struct Machine {
     pub(crate) disk: MemoryVfs,
     boots: Rc<Cell<u64>>,
+    /// The bytes of snapshots that have arrived.
+    pub(crate) chunk_bytes: Rc<Cell<usize>>,
 }
 
 pub(crate) struct Node {
@@ -82,7 +84,14 @@ impl Protocol for Node {
         let (partitions, mut cx) = (&mut self.partitions, Context::new(&mut self.host, out));
         let (shards, mut answers) = (&mut partitions.shards, Vec::new());
         match input {
-            Input::Deliver { from, message } => drop(cx.on_envelope(&mut [shards], from, message)),
+            Input::Deliver { from, message } => {
+                for (_, message) in &message.messages {
+                    if let quorate_raft::Message::InstallSnapshot(chunk) = message {
+                        machine.chunk_bytes.update(|bytes| bytes + chunk.bytes.len());
+                    }
+                }
+                cx.on_envelope(&mut [shards], from, message);
+            }
             Input::Fire(timer) => {
                 cx.on_timer(&mut [shards], timer);
                 if timer == Timer::Tick {
