@@ -211,7 +211,7 @@ impl Command {
             Command::Topology => run(message, |it| topology::topology(node, it)).await,
             Command::ReplicasSet => run(message, |it| topology::set_replicas(node, it)).await,
             Command::DataNodeAdd => run(message, |it| topology::add_data_node(leader, it)).await,
-            Command::Health => run(message, |it| health::health(vitals, it)).await,
+            Command::Health => run(message, |it| health::health(node, vitals, it)).await,
             Command::ShardRecover => run(message, |it| recovery::recover(node, vitals, it)).await,
             Command::PartitionList => run(message, |it| shards::partition_list(node, it)).await,
         }

@@ -7,12 +7,17 @@ use quorate_node::error::Error;
 use quorate_node::health::{KeyspaceHealth, ShardHealth};
 use quorate_node::ranges::RangeStatus;
 
+use crate::topic_names;
+
 pub(crate) async fn health(
+    node: &NodeClient,
     vitals: &Vitals,
     _: wire::HealthRequest,
 ) -> Result<wire::HealthResponse, Error> {
     vitals.await_survey(|survey| !survey.is_pending).await;
-    let keyspaces = vitals.survey.borrow().health.keyspaces.iter().map(keyspace).collect();
+    let mut keyspaces: Vec<_> =
+        vitals.survey.borrow().health.keyspaces.iter().map(keyspace).collect();
+    topic_names::hide(node, &mut keyspaces, |it| &mut it.name).await;
     Ok(wire::HealthResponse { keyspaces })
 }
 

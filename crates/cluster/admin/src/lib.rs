@@ -23,4 +23,5 @@ mod probes;
 mod recovery;
 mod shards;
 pub mod spans;
+mod topic_names;
 pub mod topology;

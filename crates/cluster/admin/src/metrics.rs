@@ -99,13 +99,15 @@ pub(crate) async fn open_metrics(endpoints: &Endpoints) -> Result<String, Error>
         true => node.topology().await.map_or(0, |topology| topology.risks.len()),
         false => 0,
     };
+    // A scraper has no user.
+    let mut health = vitals.survey.borrow().health.clone();
+    crate::topic_names::hide(node, &mut health.keyspaces, |it| &mut it.name).await;
     let mut registry = Registry::default();
     registry.register_collector(Box::new(Scrape { endpoints: endpoints.clone(), status }));
     registry.register_collector(Box::new(shards::Shards { member: *member, shards }));
     registry.register_collector(Box::new(shards::Ranges(ranges)));
     registry.register_collector(Box::new(shards::CriticalZones(critical_zones)));
-    registry
-        .register_collector(Box::new(health::HealthMetrics(vitals.survey.borrow().health.clone())));
+    registry.register_collector(Box::new(health::HealthMetrics(health)));
     registry.register_collector(Box::new(vitals::VitalsMetrics(vitals.clone())));
     registry.register_collector(Box::new(storage::StorageMetrics(vitals.clone())));
     let mut text = String::with_capacity(16 * 1024);

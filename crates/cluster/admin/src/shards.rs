@@ -12,7 +12,7 @@ use quorate_node::ranges::RangeStatus;
 use quorate_node::service::ShardStatus;
 use quorate_redis::Slot;
 
-use crate::health;
+use crate::{health, topic_names};
 
 pub(crate) async fn shard_list(
     node: &NodeClient,
@@ -45,6 +45,7 @@ pub(crate) async fn partition_list(
         }));
     }
     partitions.sort_by(|one, other| one.keyspace.cmp(&other.keyspace));
+    topic_names::hide(node, &mut partitions, |it| &mut it.keyspace).await;
     Ok(wire::PartitionsResponse { partitions })
 }
 

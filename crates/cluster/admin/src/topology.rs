@@ -10,6 +10,8 @@ use quorate_node::error::Error;
 use quorate_node::service::MemberChange;
 use quorate_node::topology::{KeyspaceSummary, MemberLoad, Topology, ZoneRisk};
 
+use crate::topic_names;
+
 /// Ids below this one are for simulated nodes, which are numbered from one.
 const RESERVED_IDS: u64 = 1 << 16;
 
@@ -23,7 +25,8 @@ pub(crate) async fn topology(
     node: &NodeClient,
     _: wire::TopologyRequest,
 ) -> Result<wire::TopologyResponse, Error> {
-    let Topology { members, keyspaces, risks } = node.topology().await?;
+    let Topology { members, mut keyspaces, risks } = node.topology().await?;
+    topic_names::hide(node, &mut keyspaces, |it| &mut it.name).await;
     Ok(wire::TopologyResponse {
         nodes: members.into_iter().map(member).collect(),
         keyspaces: keyspaces.into_iter().map(keyspace).collect(),
