@@ -1,8 +1,9 @@
 """Sends the same requests to Apache Kafka and to Quorate, in every version that Quorate serves, and compares the replies.
 
-    python3 tests/kafka/compare.py target/release/quorate [--only PATTERN] [--kafka-replies FILE]
+    python3 tests/kafka/compare.py target/release/quorate [--access] [--only PATTERN] [--kafka-replies FILE]
 
-The requests are in `oracle_cases.py`. A difference fails the run unless `KNOWN` gives its reason.
+The requests are in `oracle_cases.py`. With `--access` they are those of `oracle_access.py`, in the oldest and the newest version,
+and Kafka runs its StandardAuthorizer. A difference fails the run unless `KNOWN` gives its reason.
 """
 
 from __future__ import annotations
@@ -20,8 +21,9 @@ from typing import Any
 
 sys.path += [str(Path(__file__).resolve().parents[2] / folder) for folder in ("tools", "tests/harness", "tests/redis")]
 
+import oracle_access
 from clusters import Cluster
-from kafka_connection import Connection
+from kafka_connection import SECRET, Connection
 from kafka_programs import apache_kafka
 from kafka_protocol import NO_ID, TIME, batches, specification
 from local_cluster import stop_when_terminated
@@ -31,9 +33,11 @@ from oracle_cases import CASES, Case
 KNOWN = {
     r"^(produce|idempotence).*/LogStartOffset: Kafka 0, Quorate -1": "A refused batch gets no offsets at all.",
     r"^idempotence/.*/LogAppendTimeMs: Kafka \d+, Quorate -1": "Kafka gives a duplicate its own time as the broker's.",
-    r"^fetch/unknown.*/AbortedTransactions: Kafka \[\], Quorate None": "Both mean that there are none.",
-    r"^log_dirs/.*/(Total|Usable)Bytes: .* Quorate -1": "The size of the disk is reported as unknown.",
-    r"^create_topics/only validated/Topics/0/TopicId": "A topic that is not created gets no id.",
+    r"^(fetch/unknown|as_user_Fetch).*/AbortedTransactions: Kafka \[\], Quorate None": "Both mean that there are none.",
+    r"^(log_dirs|as_user_DescribeLogDirs)/.*/(Total|Usable)Bytes: .* Quorate -1": "The size of the disk is reported as unknown.",
+    r"^(create_topics/only validated|as_user_CreateTopics/.*)/Topics/0/TopicId": "A topic that is not created gets no id.",
+    r"^as_user_JoinGroup/.*/MemberId: Kafka ''": "A refusal repeats the id that the member has sent.",
+    r"^as_user_DescribeUserScram.*/User: Kafka '', Quorate 'unknown'": "A refusal repeats the name that was asked for.",
 }
 
 # Each broker chooses these numbers. Only whether there is one is compared.
@@ -63,11 +67,11 @@ def normal(value: Any, members: dict[str, str], field: str = "") -> Any:
     return value.hex() if isinstance(value, bytes) else value
 
 
-def replies(port: int, case: Case, version: int) -> dict[str, Any]:
+def replies(port: int, case: Case, version: int, user: str | None) -> dict[str, Any]:
     found: dict[str, Any] = {}
     members: dict[str, str] = {}
     name = f"{case.__name__}-v{version}".replace("_", "-")
-    with closing(Connection(port)) as broker:
+    with closing(Connection(port, user)) as broker:
         try:
             for label, reply in case(broker, version, name):
                 label = label.replace(name, "NAME")
@@ -88,26 +92,34 @@ def differences(theirs: Any, ours: Any, path: str) -> Iterator[str]:
         yield f"{path}: Kafka {theirs!r:.200}, Quorate {ours!r:.200}"
 
 
-def served_cases(port: int, pattern: str) -> dict[str, tuple[Case, int]]:
+def served_cases(port: int, pattern: str, has_users: bool) -> dict[str, tuple[Case, int]]:
     with closing(Connection(port)) as broker:
         served = {api["ApiKey"]: api for api in broker.ask("ApiVersions", 0)["ApiKeys"]}
     cases = {}
-    for api, case in CASES:
+    for api, case in oracle_access.CASES if has_users else CASES:
         if not re.search(pattern, case.__name__):
             continue
         versions = served[specification(f"{api}Request")["apiKey"]]
-        for version in range(FIRST_VERSIONS.get(api, versions["MinVersion"]), versions["MaxVersion"] + 1):
+        first, last = FIRST_VERSIONS.get(api, versions["MinVersion"]), versions["MaxVersion"]
+        for version in (first, last) if has_users else range(first, last + 1):
             cases[f"{case.__name__} {version}"] = case, version
     return cases
 
 
-def kafka_replies(cases: dict[str, tuple[Case, int]], directory: Path, file: Path) -> dict[str, Any]:
+def all_replies(port: int, cases: dict[str, tuple[Case, int]], has_users: bool) -> dict[str, Any]:
+    if has_users:
+        with closing(Connection(port, "root")) as broker:
+            oracle_access.prepare(broker)
+    return {title: replies(port, case, version, "root" if has_users else None) for title, (case, version) in cases.items()}
+
+
+def kafka_replies(cases: dict[str, tuple[Case, int]], directory: Path, file: Path, users: list[str]) -> dict[str, Any]:
     known = json.loads(file.read_text()) if file.exists() else {}
     if known.get("time") != TIME:
         known = {"time": TIME}
-    if missing := [title for title in cases if title not in known]:
-        with apache_kafka(directory) as port:
-            known |= {title: replies(port, *cases[title]) for title in missing}
+    if missing := {title: case for title, case in cases.items() if title not in known}:
+        with apache_kafka(directory, dict.fromkeys(users, SECRET)) as port:
+            known |= all_replies(port, missing, bool(users))
         file.write_text(json.dumps(known, indent=1))
     return known
 
@@ -115,17 +127,22 @@ def kafka_replies(cases: dict[str, tuple[Case, int]], directory: Path, file: Pat
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary")
+    parser.add_argument("--access", action="store_true", help="compare what users with ACLs may do")
     parser.add_argument("--only", default="", help="a pattern for the names of the cases")
     parser.add_argument("--kafka-replies", type=Path, help="keeps Kafka's replies, so that the next run need not start it")
     options = parser.parse_args()
     stop_when_terminated()
     found, count = defaultdict(list), 0
     with tempfile.TemporaryDirectory() as folder, closing(Cluster(options.binary, Path(folder))) as cluster:
-        port = cluster.start_kafka()[0].kafka_port
-        cases = served_cases(port, options.only)
-        expected = kafka_replies(cases, Path(folder), options.kafka_replies or Path(folder, "replies.json"))
-        for title, (case, version) in cases.items():
-            ours = replies(port, case, version)
+        (node,) = cluster.start_kafka(1, ["--bcrypt-cost", "4"])
+        users = ["root", *oracle_access.USERS] if options.access else []
+        if users:
+            assert all(node.command("user", "add", f"{user}:{SECRET}") for user in users)
+            assert node.command("user", "grant-role", "root", "root") and node.command("auth", "enable")
+        cases = served_cases(node.kafka_port, options.only, options.access)
+        expected = kafka_replies(cases, Path(folder), options.kafka_replies or Path(folder, "replies.json"), users)
+        for title, ours in all_replies(node.kafka_port, cases, options.access).items():
+            case, version = cases[title]
             count += len(ours)
             for difference in differences(expected[title], ours, case.__name__):
                 found[difference].append(version)

@@ -14,16 +14,24 @@ from kafka_protocol import NO_ID, Codec, Message
 # Long enough for a machine that is busy with other work.
 WITHIN_S = 180
 EARLIEST, LATEST, MAX_TIMESTAMP = -2, -1, -3
+# The password of all users.
+SECRET = "s3cr3t"
 
 
 class Connection:
-    def __init__(self, port: int) -> None:
-        self.port = port
+    def __init__(self, port: int, user: str | None = None) -> None:
+        self.port, self.user = port, user
         self.socket = socket.create_connection(("127.0.0.1", port), WITHIN_S)
         self.input = self.socket.makefile("rb")
         self.sent = 0
         self.pending: deque[tuple[int, Codec]] = deque()
         self.topic_ids: dict[str, bytes] = {}
+        assert user is None or self.log_in(user) == 0
+
+    def log_in(self, user: str, password: str = SECRET) -> int:
+        """The error code of a login with PLAIN."""
+        assert self.ask("SaslHandshake", 1, Mechanism="PLAIN")["ErrorCode"] == 0
+        return self.ask("SaslAuthenticate", 2, AuthBytes=f"\0{user}\0{password}".encode())["ErrorCode"]
 
     def close(self) -> None:
         self.input.close()

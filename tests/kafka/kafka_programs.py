@@ -87,15 +87,28 @@ def format_broker(directory: Path, ports: Sequence[int], index: int, more: Mappi
 
 
 @contextmanager
-def apache_kafka(directory: Path) -> Iterator[int]:
-    """Runs one broker, and gives its port."""
+def apache_kafka(directory: Path, passwords: Mapping[str, str] | None = None) -> Iterator[int]:
+    """Runs one broker, and gives its port. With `passwords`, clients log in with PLAIN, and all users but root need ACLs."""
     port = free_base_port(1)
-    settings = {
+    settings: dict[str, object] = {
         "log.cleaner.dedupe.buffer.size": 2 << 20,
         "offsets.topic.num.partitions": 1,
         "offsets.topic.replication.factor": 1,
         "group.initial.rebalance.delay.ms": 0,
     }
+    if passwords:
+        users = " ".join(f'user_{user}="{password}"' for user, password in passwords.items())
+        login = f'PlainLoginModule required username="root" password="{passwords["root"]}" {users};'
+        settings |= {
+            "listeners": f"USERS://127.0.0.1:{port},CONTROLLER://127.0.0.1:{port + 1}",
+            "listener.security.protocol.map": "USERS:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
+            "inter.broker.listener.name": "USERS",
+            "sasl.enabled.mechanisms": "PLAIN",
+            "sasl.mechanism.inter.broker.protocol": "PLAIN",
+            "listener.name.users.plain.sasl.jaas.config": f"org.apache.kafka.common.security.plain.{login}",
+            "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+            "super.users": "User:root;User:ANONYMOUS",
+        }
     properties, log = format_broker(directory, [port], 0, settings), directory / "kafka.log"
     with log.open("wb") as output:
         broker = subprocess.Popen(java("kafka.Kafka", str(properties)), stdout=output, stderr=output)

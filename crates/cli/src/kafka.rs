@@ -1,4 +1,6 @@
-//! A small client of the Kafka API, for `quorate topic` and `quorate group`.
+//! A small client of the Kafka API, for `quorate topic`, `quorate group` and `quorate acl`.
+
+mod login;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,7 +13,6 @@ use quorate_client::Credentials;
 use quorate_kafka_wire::messages::{
     ApiVersionsRequest, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic,
-    SaslAuthenticateRequest, SaslHandshakeRequest,
 };
 use quorate_kafka_wire::{ErrorCode, Request, Response};
 use quorate_tls::{Dialer, Stream};
@@ -22,6 +23,7 @@ use tokio::time::{sleep, timeout};
 use crate::endpoints::{TlsChoice, credentials};
 use crate::error::CliError;
 use crate::quoting::printable;
+use login::{Failure, Mechanism, log_in};
 
 /// What ListOffsets takes for the start of a partition, and for its end.
 pub(crate) const EARLIEST: i64 = -2;
@@ -52,6 +54,11 @@ pub(crate) struct KafkaArgs {
     #[arg(long, global = true, env = "QUORATE_PASSWORD", hide_env_values = true)]
     password: Option<String>,
 
+    /// How --user logs in. `plain` sends the password as it is
+    #[arg(long, global = true, value_name = "NAME")]
+    #[arg(default_value = "scram-sha-256", ignore_case = true)]
+    mechanism: Mechanism,
+
     /// Use TLS, and trust the authorities of this machine
     #[arg(long, global = true)]
     tls: bool,
@@ -73,6 +80,7 @@ pub(crate) struct KafkaArgs {
 pub(crate) struct Brokers {
     seeds: Vec<String>,
     user: Option<Credentials>,
+    mechanism: Mechanism,
     dialer: Option<Dialer>,
     connections: BTreeMap<String, Stream>,
 }
@@ -83,7 +91,7 @@ pub(crate) struct Retry(Instant);
 impl KafkaArgs {
     /// Connects to the first broker that answers.
     pub(crate) async fn connect(self) -> Result<Brokers, CliError> {
-        let KafkaArgs { brokers: seeds, user, password, tls, cacert, cert, key } = self;
+        let KafkaArgs { brokers: seeds, user, password, mechanism, tls, cacert, cert, key } = self;
         if let Some(bad) = seeds.iter().find(|seed| host_of(seed).is_none()) {
             return Err(CliError::Misuse(format!("--brokers {}: write HOST:PORT", printable(bad))));
         }
@@ -92,7 +100,7 @@ impl KafkaArgs {
         let files =
             TlsChoice { cacert, cert, key, trusts_anyone: false, is_plain: true, flags: "--" };
         let dialer = files.dialer(tls, &[])?;
-        let mut brokers = Brokers { seeds, user, dialer, connections: BTreeMap::new() };
+        let mut brokers = Brokers { seeds, user, mechanism, dialer, connections: BTreeMap::new() };
         let cluster = brokers.metadata(Some(&[])).await?;
         let others = cluster.brokers.iter().map(|it| address(&it.host, it.port));
         brokers.seeds.extend(others.filter(|it| !brokers.seeds.contains(it)).collect::<Vec<_>>());
@@ -229,17 +237,11 @@ impl Brokers {
                 printable(broker)
             ))
         })?;
-        let Some(Credentials { name, password }) = &self.user else { return Ok(stream) };
-        let broken = |error| self.no_answer(broker, &error);
-        let handshake = SaslHandshakeRequest { mechanism: "PLAIN".into() };
-        let code = exchange(&mut stream, 1, &handshake).await.map_err(broken)?.error_code;
-        // This is the answer of a cluster whose authentication is off.
-        if code != ErrorCode::ILLEGAL_SASL_STATE {
-            check(code, "login")?;
-            let token =
-                SaslAuthenticateRequest { auth_bytes: format!("\0{name}\0{password}").into() };
-            let answer = exchange(&mut stream, 2, &token).await.map_err(broken)?;
-            check_message(answer.error_code, answer.error_message, "login")?;
+        if let Some(user) = &self.user {
+            log_in(&mut stream, self.mechanism, user).await.map_err(|failure| match failure {
+                Failure::Broken(error) => self.no_answer(broker, &error),
+                Failure::Refused(error) => error,
+            })?;
         }
         Ok(stream)
     }
@@ -286,6 +288,12 @@ pub(crate) fn check_message(
         (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, _) => {
             format!("{what} does not exist; `quorate topic list` shows the topics")
         }
+        (
+            ErrorCode::TOPIC_AUTHORIZATION_FAILED
+            | ErrorCode::GROUP_AUTHORIZATION_FAILED
+            | ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
+            _,
+        ) => format!("{what}: the user may not do that ({code}); `quorate acl add` allows it"),
         (_, Some(message)) => format!("{what}: {message} ({code})"),
         (_, None) => format!("{what}: {code}"),
     };

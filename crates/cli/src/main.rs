@@ -11,6 +11,7 @@
 //!
 //! Open first: [`serve`], [`up`], [`kv_commands`].
 
+mod acl;
 mod arguments;
 mod auth;
 mod bad_value;
@@ -126,6 +127,7 @@ enum Command {
     Redis(Box<redis::RedisArgs>),
     Topic(Box<topic::TopicArgs>),
     Group(Box<group::GroupArgs>),
+    Acl(Box<acl::AclArgs>),
     Auth(Box<auth::AuthArgs>),
     User(Box<user::UserArgs>),
     Role(Box<role::RoleArgs>),
@@ -181,6 +183,7 @@ fn carry_out(cli: Cli) -> Result<ExitCode, CliError> {
         Command::Redis(args) => redis::run(*args),
         Command::Topic(args) => topic::run(*args),
         Command::Group(args) => group::run(*args),
+        Command::Acl(args) => acl::run(*args),
         Command::Auth(args) => auth::run(*args),
         Command::User(args) => user::run(*args),
         Command::Role(args) => role::run(*args),

@@ -182,6 +182,9 @@ async fn describe(brokers: &mut Brokers, name: &str, all: bool) -> Result<(), Cl
     };
     let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
     let result = brokers.any(4, &request).await?.results.pop().unwrap_or_default();
+    if result.error_code == ErrorCode::TOPIC_AUTHORIZATION_FAILED {
+        return print("\nThe user may not see the topic's configs.\n");
+    }
     check_message(result.error_code, result.error_message, &format!("topic {name}"))?;
     let shown = result.configs.into_iter().filter(|it| all || it.config_source == TOPIC_SOURCE);
     let rows: Vec<_> = shown.map(|it| vec![it.name, it.value.unwrap_or_default()]).collect();

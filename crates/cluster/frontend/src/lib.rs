@@ -8,7 +8,7 @@
 //! | [`listener`] | accepts connections, in TLS or not, and identifies the caller |
 //! | [`head_timeout`] | closes a connection whose client is too slow with the head of a request |
 //! | [`memory_budget`] | limits the memory of requests that have not arrived whole |
-//! | [`password`] | hashes and checks passwords |
+//! | [`password`], [`scram`] | hash and check passwords |
 //! | [`access`] | checks that a user may send a request that names no keys |
 //! | [`users`] | logs a connection in, and tells when its access ends |
 //! | [`plain_http`] | builds HTTP responses |
@@ -43,6 +43,7 @@ pub mod plain_http;
 pub mod process_stats;
 pub mod replicas;
 pub mod request_stats;
+pub mod scram;
 pub mod store_readers;
 pub mod subscription;
 pub mod users;

@@ -1,4 +1,4 @@
-//! Passwords: hashed by bcrypt, on threads of their own, a few at a time.
+//! Passwords: hashed by bcrypt and for SCRAM, on threads of their own, a few at a time.
 //!
 //! Hashing takes long on purpose, so that stolen hashes are of little use for guessing passwords. Neither the event loop nor
 //! other calls wait for it.
@@ -10,6 +10,8 @@ use std::sync::Arc;
 
 use quorate_kv::auth::PasswordHash;
 use tokio::sync::{Semaphore, oneshot};
+
+use crate::scram::{self, ITERATIONS_MIN, Keys, Mechanism, Verifier};
 
 /// bcrypt's cost unless the node is told otherwise: as in etcd.
 pub const BCRYPT_COST: u32 = 10;
@@ -58,6 +60,19 @@ impl Passwords {
         hashed.map(PasswordHash).map_err(|error| PasswordError::Hash(error.to_string()))
     }
 
+    /// The SCRAM verifiers of a password, one for each mechanism. Clients repeat the iterations for each connection.
+    ///
+    /// # Errors
+    /// See [`PasswordError`].
+    pub async fn verifiers(&self, password: String) -> Result<Vec<Verifier>, PasswordError> {
+        let verifier = move |mechanism| {
+            let salt = scram::random().ok_or(PasswordError::Hash("no random bytes".into()))?;
+            let keys = Keys::of_password(mechanism, &password, &salt, ITERATIONS_MIN);
+            Ok(keys.verifier(&salt, ITERATIONS_MIN))
+        };
+        self.on_thread(move || Mechanism::ALL.into_iter().map(verifier).collect()).await?
+    }
+
     /// Whether a password is the one that the hash was made of. Without a hash, the answer is no, and takes as long: otherwise
     /// a client could measure which users have a password.
     ///
@@ -69,7 +84,7 @@ impl Passwords {
         hash: Option<PasswordHash>,
     ) -> Result<bool, PasswordError> {
         let cost = self.cost;
-        self.on_thread(move || match hash {
+        self.on_thread(move || match hash.filter(|PasswordHash(hash)| !hash.is_empty()) {
             // No password matches a hash that can't be read.
             Some(PasswordHash(hash)) => bcrypt::verify(password, &hash).unwrap_or(false),
             None => {

@@ -66,8 +66,8 @@ pub const KEYSPACES: Level = Level(quorate_multiraft::LEVEL);
 /// The level that a cluster with a Redis keyspace rises to.
 pub const REDIS: Level = Level(9);
 
-/// The level from which on there may be topics, coordinators, brokers and producer ids.
-pub const KAFKA: Level = Level(9);
+/// The level from which on there may be topics, coordinators, brokers, producer ids, ACLs and SCRAM verifiers.
+pub const KAFKA: Level = quorate_kv::auth::kafka::LEVEL;
 
 impl<E: Engine> Root<E> {
     /// The highest level that this node knows and needs. Shards need theirs, whatever the node was told.

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_core::RequestId;
 use quorate_engine::Engine;
-use quorate_kv::auth::{AuthQuery, Principal};
+use quorate_kv::auth::{AuthCommand, AuthQuery, Principal};
 use quorate_kv::request::{
     Command, DeleteRangeRequest, KeyValue, Query, Response, Revision, TxnRequest,
 };
@@ -15,7 +15,7 @@ use quorate_raft as raft;
 use crate::Root;
 use crate::backup::Backup;
 use crate::error::Error;
-use crate::levels::KEYSPACES;
+use crate::levels::{KAFKA, KEYSPACES};
 use crate::long_read::{LongAnswer, LongDigest, LongRead, LongWork};
 use crate::members::{DATA_NODE_TOO_EARLY, MemberChange, Members};
 
@@ -173,6 +173,11 @@ impl<E: Engine> Root<E> {
                 | Command::Ledger(_)
         ) {
             return Err(Error::Unsupported("what is for nodes alone to propose"));
+        }
+        if matches!(command, Command::Auth(AuthCommand::SetPassword { .. } | AuthCommand::Kafka(_)))
+            && self.store().level() < KAFKA
+        {
+            return Err(Error::Unsupported("ACLs and SCRAM before all members run with --kafka"));
         }
         let alarms = self.membership_requests.alarms();
         match alarms.objection(command, self.replica.is_full()) {

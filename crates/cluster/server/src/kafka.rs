@@ -6,13 +6,16 @@ use std::time::Duration;
 use quorate_admin::audit::{self, part};
 use quorate_admin::metrics::ApiMetrics;
 use quorate_admin::metrics::requests::RequestMetrics;
+use quorate_api_etcd::AuthBarrier;
 use quorate_api_kafka::audit::Audited;
-use quorate_api_kafka::{Config as ApiConfig, Service};
+use quorate_api_kafka::{Config as ApiConfig, Service, Syncing, UserTable};
 use quorate_core::NodeId;
 use quorate_frontend::listener::{ClientListener, KeepAlive};
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::password::Passwords;
 use quorate_frontend::vitals::Vitals;
+use quorate_kv::store::AuthTable;
+use quorate_node::error::Error;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -23,12 +26,32 @@ use crate::node_users::NodeUsers;
 /// How often a node that starts looks whether it is a broker.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
+struct NodeUserTable {
+    cache: Arc<AuthCache>,
+    barrier: AuthBarrier,
+}
+
+impl UserTable for NodeUserTable {
+    fn current(&self) -> Arc<AuthTable> {
+        self.cache.table().expect("clients are served only once the users are read")
+    }
+
+    fn refresh(&self) -> Syncing<'_> {
+        Box::pin(self.cache.refresh())
+    }
+
+    fn await_all_nodes(&self) -> Syncing<'_> {
+        Box::pin(async { self.barrier.ask(()).await.map_err(|_| Error::Stopped) })
+    }
+}
+
 /// Serves the Kafka API at its listeners until `stopped` changes or its sender is gone. Returns its metrics, if it is on.
 pub(crate) fn serve(
     listeners: Vec<ClientListener>,
     config: &Config,
     connections_max: usize,
-    (client, me, cluster, auth, vitals): (NodeClient, NodeId, u64, Arc<AuthCache>, Vitals),
+    (client, me, cluster, vitals): (NodeClient, NodeId, u64, Vitals),
+    (auth, barrier): (Arc<AuthCache>, AuthBarrier),
     stopped: &watch::Receiver<()>,
     serving: &mut JoinSet<Result<(), quorate_api_etcd::Error>>,
 ) -> Option<Arc<dyn ApiMetrics>> {
@@ -45,9 +68,9 @@ pub(crate) fn serve(
         audit: config.audit.then_some(log),
     };
     let passwords = Passwords::new(config.bcrypt_cost);
-    // There are no ACLs, so a user that is let in may do everything.
-    let users = Arc::new(NodeUsers { cache: auth.clone(), passwords, roles: &["root"] });
-    let service = Arc::new(Service::new(client.clone(), users, settings));
+    let users = Arc::new(NodeUsers { cache: auth.clone(), passwords, roles: None });
+    let table = Arc::new(NodeUserTable { cache: auth.clone(), barrier });
+    let service = Arc::new(Service::new(client.clone(), users, table, settings));
     for listener in listeners {
         let (client, auth) = (client.clone(), auth.clone());
         let (service, mut stopped) = (service.clone(), stopped.clone());
@@ -71,7 +94,8 @@ pub(crate) fn serve(
 }
 
 fn log(Audited { method, user, object, outcome }: &Audited) {
-    let change = audit::Change { method, user, subject: &part(object) };
+    let subject = object.iter().map(part).collect::<Vec<_>>().join(" ");
+    let change = audit::Change { method, user, subject: &subject };
     match outcome {
         Some(code) if code.is_error() => {
             change.log_refused(&code.to_string(), &"the reply is an error");

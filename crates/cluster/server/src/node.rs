@@ -327,13 +327,15 @@ async fn run(
     let (stop, stopped) = watch::channel(());
     let face_config = face_config(&config, &node_identity, auth_token, connections_max);
     let face = Face::new(face_config, handle.clone(), leader, metrics).with_clocks(clock, clocks);
-    let face = face.with_event_loops(loops.clone()).with_auth_barrier(barrier);
+    let face = face.with_event_loops(loops.clone()).with_auth_barrier(barrier.clone());
+    let face = face.with_kafka(config.kafka.is_some());
     let face = face.with_vitals(vitals.clone()).with_backups(backups);
     tokio::spawn(ranges::keep(client.clone(), config.shards, !config.zone.is_empty()));
     tokio::spawn(zones::log_risks(client.clone(), !config.zone.is_empty()));
-    let (mut faces, node) =
-        (JoinSet::new(), (client.clone(), me, cluster, auth.clone(), vitals.clone()));
-    let kafka = kafka::serve(ports.kafka, &config, connections_max, node, &stopped, &mut faces);
+    let (mut faces, node) = (JoinSet::new(), (client.clone(), me, cluster, vitals.clone()));
+    let users = (auth.clone(), barrier);
+    let kafka =
+        kafka::serve(ports.kafka, &config, connections_max, node, users, &stopped, &mut faces);
     let node = (client, me, auth, vitals);
     let redis = redis::serve(ports.redis, &config, connections_max, node, &stopped, &mut faces);
     let face = face.with_api_metrics(redis.into_iter().chain(kafka));

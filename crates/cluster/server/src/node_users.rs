@@ -12,8 +12,8 @@ use crate::auth_cache::AuthCache;
 pub(crate) struct NodeUsers {
     pub(crate) cache: Arc<AuthCache>,
     pub(crate) passwords: Passwords,
-    /// The roles whose users may use the API.
-    pub(crate) roles: &'static [&'static str],
+    /// The roles whose users may use the API; none if all users may.
+    pub(crate) roles: Option<&'static [&'static str]>,
 }
 
 impl NodeUsers {
@@ -41,11 +41,14 @@ impl Users for NodeUsers {
 
     fn permits(&self, login: Option<&Login>) -> bool {
         let Some(table) = self.cache.table() else { return false };
-        let has_role = |Login { user, revision }: &Login| {
+        let is_permitted = |Login { user, revision }: &Login| {
             let principal = Principal { user: user.clone(), checked_at: Some(*revision) };
-            self.roles.iter().any(|role| table.has_role(&principal, role))
+            match self.roles {
+                Some(roles) => roles.iter().any(|role| table.has_role(&principal, role)),
+                None => table.is_valid(&principal),
+            }
         };
-        !table.is_enabled() || login.is_some_and(has_role)
+        !table.is_enabled() || login.is_some_and(is_permitted)
     }
 
     fn version(&self) -> u64 {

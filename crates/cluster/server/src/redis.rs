@@ -63,7 +63,8 @@ pub(crate) fn serve(
     });
     let loops = client.event_loops().clone();
     let passwords = Passwords::new(config.bcrypt_cost);
-    let users = Arc::new(NodeUsers { cache: auth.clone(), passwords, roles: &["root", "redis"] });
+    let users =
+        Arc::new(NodeUsers { cache: auth.clone(), passwords, roles: Some(&["root", "redis"]) });
     let (looks, looked) = watch::channel(());
     tokio::spawn(keep_up(keyspace.clone(), auth, me, looks));
     let service = Service::new(keyspace, Some(users), limits).with_event_loops(loops);

@@ -7,16 +7,18 @@
 //! ([`Face::admit`]).
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_frontend::access::OpenTo;
 use quorate_kv::auth::{
-    Access, AuthAnswer, AuthCommand, AuthQuery, AuthResponse, PasswordHash, Permission, Principal,
-    TokenKey,
+    Access, AuthAnswer, AuthCommand, AuthQuery, AuthResponse, Permission, Principal, TokenKey,
 };
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Command, Query, Response};
 use quorate_node::error::Error as NodeError;
+use quorate_node::levels::KAFKA;
+use tokio::time::{Instant, sleep};
 
 use crate::convert;
 use crate::error::Error;
@@ -27,6 +29,9 @@ use crate::proto::{authpb, etcdserverpb as wire};
 
 /// How long the cluster's own key is, in bytes.
 const TOKEN_KEY_BYTES: usize = 32;
+/// How long a new password waits for a cluster that has just begun to serve Kafka, and how often it checks.
+const LEVEL_WITHIN: Duration = Duration::from_secs(2);
+const LEVEL_EVERY: Duration = Duration::from_millis(20);
 
 impl Face {
     /// The face for one call, which acts as the user that sent the call.
@@ -164,11 +169,10 @@ impl Face {
         request: wire::AuthUserAddRequest,
     ) -> Result<wire::AuthUserAddResponse, Error> {
         let has_none = request.options.is_some_and(|options| options.no_password);
-        let password = match has_none {
-            true => None,
-            false => Some(self.passwords.hash(request.password).await?),
+        let command = match has_none {
+            true => AuthCommand::AddUser { name: request.name, password: None },
+            false => self.set_password(request.name, true, request.password).await?,
         };
-        let command = AuthCommand::AddUser { name: request.name, password };
         Ok(wire::AuthUserAddResponse { header: self.change_auth(command).await? })
     }
 
@@ -200,8 +204,7 @@ impl Face {
         &self,
         request: wire::AuthUserChangePasswordRequest,
     ) -> Result<wire::AuthUserChangePasswordResponse, Error> {
-        let password: PasswordHash = self.passwords.hash(request.password).await?;
-        let command = AuthCommand::ChangePassword { name: request.name, password };
+        let command = self.set_password(request.name, false, request.password).await?;
         Ok(wire::AuthUserChangePasswordResponse { header: self.change_auth(command).await? })
     }
 
@@ -281,6 +284,36 @@ impl Face {
         Ok(wire::AuthRoleRevokePermissionResponse { header })
     }
 
+    /// The command that gives a password to a new user, or to one that exists.
+    async fn set_password(
+        &self,
+        name: String,
+        is_new: bool,
+        text: String,
+    ) -> Result<AuthCommand, Error> {
+        let password = self.passwords.hash(text.clone()).await?;
+        Ok(if self.stores_verifiers().await? {
+            let verifiers = self.passwords.verifiers(text).await?;
+            AuthCommand::SetPassword { name, is_new, password, verifiers }
+        } else if is_new {
+            AuthCommand::AddUser { name, password: Some(password) }
+        } else {
+            AuthCommand::ChangePassword { name, password }
+        })
+    }
+
+    /// Passwords are guessed faster from verifiers than from bcrypt's hashes, so only a cluster that serves Kafka has them.
+    async fn stores_verifiers(&self) -> Result<bool, Error> {
+        let deadline = Instant::now() + LEVEL_WITHIN;
+        while self.node.status().await?.level < KAFKA {
+            if !self.serves_kafka || Instant::now() >= deadline {
+                return Ok(false);
+            }
+            sleep(LEVEL_EVERY).await;
+        }
+        Ok(self.serves_kafka || !self.node.catalog(false).await?.coordinators.is_empty())
+    }
+
     async fn change_auth(
         &self,
         command: AuthCommand,
@@ -333,7 +366,9 @@ fn affects_connections(command: &AuthCommand) -> bool {
         | AuthCommand::DeleteUser(_)
         | AuthCommand::ChangePassword { .. }
         | AuthCommand::RevokeRole { .. }
-        | AuthCommand::DeleteRole(_) => true,
+        | AuthCommand::DeleteRole(_)
+        | AuthCommand::Kafka(_) => true,
+        AuthCommand::SetPassword { is_new, .. } => !is_new,
         AuthCommand::AddUser { .. }
         | AuthCommand::GrantRole { .. }
         | AuthCommand::AddRole(_)

@@ -151,6 +151,7 @@ pub struct Face {
     clocks: Option<Clocks>,
     pub(crate) backups: Option<Backups>,
     pub(crate) auth_barrier: Option<AuthBarrier>,
+    pub(crate) serves_kafka: bool,
     /// Limits the log lines about refused hosts.
     pub(crate) log_throttle: Arc<LogThrottle>,
     /// Whether the node has been told to stop.
@@ -205,6 +206,7 @@ impl Face {
             clocks: None,
             backups: None,
             auth_barrier: None,
+            serves_kafka: false,
             log_throttle: Arc::default(),
             is_stopping: watch::Sender::new(false),
         }
@@ -223,6 +225,11 @@ impl Face {
     /// The same, but a change of users that affects open connections is answered only after the barrier.
     pub fn with_auth_barrier(self, barrier: AuthBarrier) -> Self {
         Face { auth_barrier: Some(barrier), ..self }
+    }
+
+    /// The same, for a node that may also serve Kafka's clients. New passwords then get SCRAM verifiers.
+    pub fn with_kafka(self, serves_kafka: bool) -> Self {
+        Face { serves_kafka, ..self }
     }
 
     /// The same, with the state that `/readyz` and `/metrics` report.

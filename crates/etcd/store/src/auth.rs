@@ -5,6 +5,9 @@
 //! permissions of a command are checked when it is applied, against the users and roles as of that entry of the log. Those of
 //! a query are checked when it is answered. So a revoked permission is never used. The API layer only identifies the user.
 
+pub mod acl;
+pub mod kafka;
+
 use std::collections::BTreeSet;
 use std::fmt;
 
@@ -12,6 +15,7 @@ use bytes::Bytes;
 
 use crate::error::Error;
 use crate::request::{KeyRange, LeaseId, Revision};
+use kafka::{KafkaCommand, Verifier};
 
 /// The user that must exist before authentication can be enabled, and the role that may do everything.
 pub const ROOT: &str = "root";
@@ -89,7 +93,7 @@ pub enum AuthCommand {
     },
     /// A user goes.
     DeleteUser(String),
-    /// A user gets another password; one without a password stays without.
+    /// A user gets another password, and loses its verifiers. One without a password stays without.
     ChangePassword {
         /// The user.
         name: String,
@@ -128,6 +132,19 @@ pub enum AuthCommand {
         /// The range.
         range: KeyRange,
     },
+    /// `AddUser` or `ChangePassword` with the password's verifiers. It needs [`kafka::LEVEL`].
+    SetPassword {
+        /// The user.
+        name: String,
+        /// Whether the user is added.
+        is_new: bool,
+        /// The password's hash.
+        password: PasswordHash,
+        /// One for each mechanism.
+        verifiers: Vec<Verifier>,
+    },
+    /// A change of ACLs or verifiers. It needs [`kafka::LEVEL`].
+    Kafka(Box<KafkaCommand>),
 }
 
 /// A query about users, roles and permissions.
@@ -211,9 +228,11 @@ impl From<Denial> for Error {
 }
 
 /// One user.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct User {
     pub(crate) password: Option<PasswordHash>,
+    /// At most one for each mechanism.
+    pub(crate) verifiers: Vec<Verifier>,
     /// The revision at which the password became what it is.
     pub(crate) since: u64,
     pub(crate) roles: BTreeSet<String>,

@@ -11,6 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
+use crate::auth::acl::Acl;
+use crate::auth::kafka::{KafkaChange, Verifier};
 use crate::auth::{AuthCommand, PasswordHash, TokenKey};
 use crate::error::Error;
 use crate::request::{
@@ -116,6 +118,20 @@ fn check_auth(command: &AuthCommand) -> Result<(), Error> {
             password.as_ref().map_or(Ok(()), check_password)
         }
         AuthCommand::ChangePassword { password, .. } => check_password(password),
+        AuthCommand::SetPassword { name, is_new, password, verifiers } => {
+            if *is_new {
+                check_name(name)?;
+            }
+            check_password(password).and_then(|()| check_verifiers(verifiers))
+        }
+        AuthCommand::Kafka(command) => match &command.change {
+            None => Err(Error::InvalidAuthMgmt),
+            Some(KafkaChange::CreateAcls(list)) => check_acls(&list.acls),
+            Some(KafkaChange::DeleteAcls(_)) => Ok(()),
+            Some(KafkaChange::Verifiers(change)) => {
+                check_name(&change.user).and_then(|()| check_verifiers(&change.set))
+            }
+        },
         AuthCommand::AddRole(name) => check_name(name),
         AuthCommand::GrantPermission { permission: Some(permission), .. } => {
             // That there must be a key is for the store to say, in its turn.
@@ -144,6 +160,18 @@ fn check_password(PasswordHash(hash): &PasswordHash) -> Result<(), Error> {
         0..=SECRET_BYTES_MAX => Ok(()),
         _ => Err(Error::Unsupported("a hash of a password of more than 1,024 bytes")),
     }
+}
+
+pub(crate) fn check_verifiers(verifiers: &[Verifier]) -> Result<(), Error> {
+    let is_each_once = verifiers.is_sorted_by(|one, next| one.mechanism < next.mechanism);
+    match is_each_once && verifiers.iter().all(Verifier::is_valid) {
+        true => Ok(()),
+        false => Err(Error::Unsupported("an invalid or repeated SCRAM verifier")),
+    }
+}
+
+pub(crate) fn check_acls(acls: &[Acl]) -> Result<(), Error> {
+    acls.iter().find_map(Acl::fault).map_or(Ok(()), |fault| Err(Error::Unsupported(fault)))
 }
 
 fn check_put(put: &PutRequest) -> Result<(), Error> {

@@ -11,9 +11,10 @@ use futures_util::future::BoxFuture;
 use quorate_kafka_wire::messages::*;
 use quorate_kafka_wire::{ApiKey, ErrorCode, Message, RequestHeader, Response};
 
+use crate::access::{acls, credentials, sasl};
 use crate::context::{Context, Reply};
 use crate::errors::Close;
-use crate::{configs, fetch, groups, metadata, offsets, produce, sasl, topics};
+use crate::{configs, fetch, groups, metadata, offsets, produce, topics};
 
 /// The rest of a request that was begun. It gives no reply if the client wants none.
 pub(crate) type Replying = BoxFuture<'static, Result<Option<Reply>, Close>>;
@@ -93,6 +94,9 @@ static APIS: &[Api] = &[
     api!(DeleteRecordsRequest, 0..=2, offsets::delete_records, |it| items(&it.topics, |it| it.partitions.len())),
     api!(InitProducerIdRequest, 0..=5, produce::init_producer_id),
     api!(OffsetForLeaderEpochRequest, 2..=4, offsets::epoch_ends, |it| items(&it.topics, |it| it.partitions.len())),
+    api!(DescribeAclsRequest, 1..=3, acls::describe),
+    api!(CreateAclsRequest, 1..=3, acls::create, |it| it.creations.len()),
+    api!(DeleteAclsRequest, 1..=3, acls::delete, |it| it.filters.len() * acls::FILTER_WEIGHT),
     api!(DescribeConfigsRequest, 1..=4, configs::describe, |it| it.resources.len() * configs::WEIGHT),
     api!(AlterConfigsRequest, 0..=2, configs::replace, |it| it.resources.len()),
     api!(DescribeLogDirsRequest, 1..=4, metadata::log_dirs, |it| it.topics.as_ref().map_or(0, Vec::len)),
@@ -101,6 +105,9 @@ static APIS: &[Api] = &[
     api!(DeleteGroupsRequest, 0..=2, groups::delete_groups, |it| it.groups_names.len()),
     api!(IncrementalAlterConfigsRequest, 0..=1, configs::change, |it| it.resources.len()),
     api!(OffsetDeleteRequest, 0..=0, groups::offset_delete, |it| items(&it.topics, |it| it.partitions.len())),
+    api!(DescribeClientQuotasRequest, 0..=1, credentials::describe_quotas),
+    api!(DescribeUserScramCredentialsRequest, 0..=0, credentials::describe, |it| it.users.as_ref().map_or(0, Vec::len)),
+    api!(AlterUserScramCredentialsRequest, 0..=0, credentials::alter, |it| it.deletions.len() + it.upsertions.len()),
     api!(DescribeClusterRequest, 0..=2, metadata::describe_cluster),
 ];
 

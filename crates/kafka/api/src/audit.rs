@@ -12,8 +12,8 @@ pub struct Audited {
     pub method: &'static str,
     /// The user of the connection; empty if there is none.
     pub user: String,
-    /// The topic, group or user that it is about. It is untrusted.
-    pub object: String,
+    /// The topic, group or user that it is about, or the parts of an ACL. They are untrusted.
+    pub object: Vec<String>,
     /// The code of the reply; none if the change may have happened.
     pub outcome: Option<ErrorCode>,
 }

@@ -18,11 +18,11 @@ use tokio::io::{ReadHalf, WriteHalf};
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc, watch};
 use tokio::time::sleep;
 
+use crate::access::sasl;
 use crate::apis::{self, Replying};
 use crate::context::{Context, Session};
 use crate::errors::Close;
 use crate::frames::{self, Frames, SMALL_BYTES};
-use crate::sasl;
 
 /// How long requests in flight may take after the client has closed its side, or the node has begun to stop.
 pub(crate) const LAST_REPLIES_WITHIN: Duration = Duration::from_secs(2);

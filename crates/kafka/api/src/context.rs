@@ -11,10 +11,12 @@ use quorate_frontend::kafka::Catalog;
 use quorate_frontend::memory_budget::Reservation;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::request_stats::OpenConnection;
-use quorate_frontend::users::{Admission, Denial};
+use quorate_frontend::users::{Admission, Denial, Login};
 use quorate_kafka_wire::{ErrorCode, RequestHeader, Response};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::access::Rights;
+use crate::access::sasl::LoginState;
 use crate::audit::{Audited, Entry};
 use crate::errors::{self, Close, Refused};
 use crate::frames::SMALL_BYTES;
@@ -39,20 +41,12 @@ pub(crate) struct Session {
     /// Whether ApiVersions has named Kafka's own Java client.
     pub(crate) is_java: AtomicBool,
     address: SocketAddr,
-    login_step: Mutex<LoginStep>,
+    login_state: Mutex<LoginState>,
+    /// What it may do, with the version of the users that says so.
+    rights: Mutex<Option<(u64, Arc<Rights>)>>,
     /// Whether it has had access at some time.
     was_admitted: AtomicBool,
     stats: OpenConnection,
-}
-
-/// What a connection's login needs next.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum LoginStep {
-    Handshake,
-    Token,
-    BareToken,
-    Done,
-    Failed,
 }
 
 /// One request's view of its connection and its node.
@@ -78,15 +72,33 @@ impl Session {
             admission: Admission::new(Some(service.users.clone())),
             is_java: AtomicBool::new(false),
             address,
-            login_step: Mutex::new(LoginStep::Handshake),
+            login_state: Mutex::default(),
+            rights: Mutex::default(),
             was_admitted: AtomicBool::new(false),
             stats: service.stats.open_connection(),
             service,
         }
     }
 
-    pub(crate) fn login_step(&self) -> MutexGuard<'_, LoginStep> {
-        self.login_step.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn login_state(&self) -> MutexGuard<'_, LoginState> {
+        self.login_state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn set_login(&self, login: Login) {
+        self.admission.set_login(Some(login));
+        *self.rights.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    }
+
+    /// What the connection may do by the node's copy of the users. While they do not change, it takes no shared lock.
+    pub(crate) fn rights(&self) -> Arc<Rights> {
+        let mut known = self.rights.lock().unwrap_or_else(PoisonError::into_inner);
+        known.take_if(|(version, _)| *version != self.service.users.version());
+        let (_, rights) = known.get_or_insert_with(|| {
+            let table = self.service.table.current();
+            let rights = Rights::of(&table, self.admission.login().as_ref(), self.address.ip());
+            (table.version(), Arc::new(rights))
+        });
+        rights.clone()
     }
 
     /// Fails unless the connection may use the API now.
@@ -112,6 +124,8 @@ impl Session {
                 return;
             }
             change.await;
+            // An idle connection must not keep old ACLs in memory.
+            *self.rights.lock().unwrap_or_else(PoisonError::into_inner) = None;
         }
     }
 
@@ -124,11 +138,12 @@ impl Session {
     }
 
     /// Begins a line of the audit log.
-    pub(crate) fn audit(&self, method: &'static str, object: &str) -> Entry {
+    pub(crate) fn audit(&self, method: &'static str, object: &[&str]) -> Entry {
         Entry(self.service.config.audit.map(|log| {
             let user = self.admission.login().as_ref().map(|it| it.user.clone());
             let user = user.unwrap_or_default();
-            let object = object[..object.floor_char_boundary(OBJECT_BYTES_MAX)].into();
+            let cut = |part: &&str| part[..part.floor_char_boundary(OBJECT_BYTES_MAX)].to_owned();
+            let object = object.iter().map(cut).collect();
             (log, Audited { method, user, object, outcome: None })
         }))
     }
@@ -186,7 +201,7 @@ impl Context {
 
     /// Begins a line of the audit log.
     pub(crate) fn audit(&self, method: &'static str, object: &str) -> Entry {
-        self.session.audit(method, object)
+        self.session.audit(method, &[object])
     }
 
     /// Reserves memory for the topics and partitions of a request. Each takes far more than the few bytes that name it.

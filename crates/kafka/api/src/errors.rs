@@ -11,10 +11,12 @@ use quorate_node::error::Error;
 use quorate_node::kafka::log::Refusal;
 
 /// The codes that have a series in the metrics.
-const COUNTED: [ErrorCode; 16] = [
+const COUNTED: [ErrorCode; 19] = [
+    ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
     ErrorCode::CORRUPT_MESSAGE,
     ErrorCode::COORDINATOR_NOT_AVAILABLE,
     ErrorCode::FENCED_LEADER_EPOCH,
+    ErrorCode::GROUP_AUTHORIZATION_FAILED,
     ErrorCode::INVALID_RECORD,
     ErrorCode::KAFKA_STORAGE_ERROR,
     ErrorCode::LEADER_NOT_AVAILABLE,
@@ -27,6 +29,7 @@ const COUNTED: [ErrorCode; 16] = [
     ErrorCode::REBALANCE_IN_PROGRESS,
     ErrorCode::REQUEST_TIMED_OUT,
     ErrorCode::SASL_AUTHENTICATION_FAILED,
+    ErrorCode::TOPIC_AUTHORIZATION_FAILED,
     ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
 ];
 const OTHER: &str = "OTHER";

@@ -14,7 +14,9 @@ use quorate_kafka_wire::{ErrorCode, Uuid};
 use quorate_node::kafka::log::{Command, Records, Reply, Request};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
+use crate::access::{Operation, Resource};
 use crate::context::Context;
+use crate::errors::Close;
 use crate::offsets::{off_loop, partition, reply_to_read, unreadable};
 
 /// The most records in one response, unless its first batch is larger.
@@ -41,25 +43,32 @@ struct Found {
     records: Records,
 }
 
-pub(crate) async fn fetch(cx: &Context, request: FetchRequest) -> FetchResponse {
+pub(crate) async fn fetch(cx: &Context, request: FetchRequest) -> Result<FetchResponse, Close> {
     // The epochs 0 and -1 begin a session and end one. Both name all partitions.
     if !matches!(request.session_epoch, 0 | -1) {
         let error_code = ErrorCode::FETCH_SESSION_ID_NOT_FOUND;
         cx.count(error_code);
-        return FetchResponse { error_code, ..Default::default() };
+        return Ok(FetchResponse { error_code, ..Default::default() });
     }
     let wait_ms = request.max_wait_ms.clamp(0, WAIT_MS_MAX);
     let deadline = Instant::now() + Duration::from_millis(wait_ms as u64);
     let is_known = |catalog: &Catalog| {
-        request.topics.iter().all(|topic| {
-            topic.partitions.iter().all(|it| shard(cx.version, catalog, topic, it).is_ok())
-        })
+        request
+            .topics
+            .iter()
+            .all(|topic| topic.partitions.iter().all(|it| shard(cx, catalog, topic, it).is_ok()))
     };
     let catalog = cx.catalog_that(is_known).await;
-    let wanted = wanted(cx.version, &catalog, &request);
+    let checked_at = cx.session.service.users.version();
+    let wanted = wanted(cx, &catalog, &request);
     let bytes_max = bytes(request.max_bytes).min(RESPONSE_BYTES_MAX);
     let found = loop {
-        let found = find(cx, &wanted).await;
+        let mut found = find(cx, &wanted).await;
+        // Access may have ended during a wait, and the records may be from after that.
+        cx.session.confirm().await?;
+        if cx.session.service.users.version() != checked_at {
+            withhold(cx, &catalog, &wanted, &mut found);
+        }
         let available = found.iter().flatten().map(|it| it.records.bytes() as usize);
         let is_due = available.sum::<usize>() >= bytes(request.min_bytes).min(bytes_max.max(1))
             || found.is_empty()
@@ -93,16 +102,30 @@ pub(crate) async fn fetch(cx: &Context, request: FetchRequest) -> FetchResponse 
     if !has_memory && taken == 0 {
         sleep_until(deadline.min(Instant::now() + BUSY_PAUSE)).await;
     }
-    response
+    Ok(response)
+}
+
+/// Replaces what was found in the partitions that the connection may not read any more.
+fn withhold(
+    cx: &Context,
+    catalog: &Catalog,
+    wanted: &[Wanted<'_>],
+    found: &mut [Result<Found, ErrorCode>],
+) {
+    for (wanted, found) in wanted.iter().zip(found) {
+        if let Err(code) = shard(cx, catalog, wanted.topic, wanted.partition) {
+            *found = Err(code);
+        }
+    }
 }
 
 /// The partitions of a request in its order, each once.
-fn wanted<'a>(version: i16, catalog: &'a Catalog, request: &'a FetchRequest) -> Vec<Wanted<'a>> {
+fn wanted<'a>(cx: &Context, catalog: &'a Catalog, request: &'a FetchRequest) -> Vec<Wanted<'a>> {
     let (mut seen, mut wanted) = (BTreeSet::new(), Vec::new());
     for topic in &request.topics {
         for partition in &topic.partitions {
             if seen.insert((partition.partition, key(topic))) {
-                let shard = shard(version, catalog, topic, partition);
+                let shard = shard(cx, catalog, topic, partition);
                 wanted.push(Wanted { topic, partition, shard });
             }
         }
@@ -111,15 +134,17 @@ fn wanted<'a>(version: i16, catalog: &'a Catalog, request: &'a FetchRequest) -> 
 }
 
 fn shard<'a>(
-    version: i16,
+    cx: &Context,
     catalog: &'a Catalog,
     topic: &FetchTopic,
     wanted: &FetchPartition,
 ) -> Result<&'a Shard, ErrorCode> {
-    if version < TOPIC_IDS_VERSION {
+    if cx.version < TOPIC_IDS_VERSION {
+        cx.check(Operation::Read, Resource::Topic(&topic.topic))?;
         return partition(catalog, &topic.topic, wanted.partition).map(|(_, shard)| shard);
     }
     let topic = catalog.topic_with_id(topic.topic_id.0).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?;
+    cx.check(Operation::Read, Resource::Topic(&topic.name))?;
     topic.partition(wanted.partition).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
 }
 

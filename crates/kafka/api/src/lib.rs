@@ -11,7 +11,7 @@
 //! | `produce.rs`, `backpressure.rs`, `fetch.rs`, `offsets.rs` | write and read partitions |
 //! | `groups/` | consumer groups |
 //! | `metadata.rs`, `topics.rs`, `configs/` | describe the cluster, and change its topics |
-//! | `sasl.rs` | logs a connection in |
+//! | `access/` | logs a connection in, says what it may do, and changes ACLs and SCRAM verifiers |
 //! | `errors.rs`, `audit.rs` | turn failures into Kafka's codes, and describe changes for the audit log |
 //! | `context.rs`, `service.rs` | what one request, one connection and all connections have |
 //!
@@ -19,6 +19,7 @@
 //!
 //! Open first: `apis.rs`, `connection.rs`, `produce.rs`.
 
+mod access;
 mod apis;
 pub mod audit;
 mod backpressure;
@@ -32,10 +33,10 @@ mod groups;
 mod metadata;
 mod offsets;
 mod produce;
-mod sasl;
 mod serve;
 mod service;
 mod topics;
 
+pub use access::{Syncing, UserTable};
 pub use serve::{Serving, serve};
 pub use service::{Config, Service};

@@ -14,12 +14,10 @@ use quorate_kafka_wire::messages::{
 use quorate_kafka_wire::{ErrorCode, Uuid};
 use quorate_node::directory::is_topic_name;
 
+use crate::access::{Operation, Resource};
 use crate::context::Context;
 use crate::topics;
 
-/// All operations on a topic, and on the cluster, as bits by Kafka's numbers. Without ACLs, a client that is let in may do all.
-const TOPIC_OPERATIONS: i32 = 0b0_1101_1111_1000;
-const CLUSTER_OPERATIONS: i32 = 0b1_1111_1010_0000;
 const BROKER_ENDPOINTS: i8 = 1;
 const CONTROLLER_ENDPOINTS: i8 = 2;
 /// The name of the only log directory. Clients have no use for a node's real paths.
@@ -38,6 +36,7 @@ pub(crate) async fn metadata(cx: &Context, request: MetadataRequest) -> Metadata
         if is_confirmed && request.allow_auto_topic_creation && cx.config().creates_topics {
             let names = named.iter().filter(|it| it.topic_id == Uuid::ZERO);
             let names = names.filter_map(|it| it.name.as_deref());
+            let names = names.filter(|name| is_visible(cx, name));
             let missing: Vec<_> = names.filter(|name| catalog.topic(name).is_none()).collect();
             if !missing.is_empty() {
                 refusals = topics::create_on_first_use(cx, missing).await;
@@ -48,31 +47,42 @@ pub(crate) async fn metadata(cx: &Context, request: MetadataRequest) -> Metadata
     let mut response = MetadataResponse::default();
     let mut found = BTreeMap::new();
     for wanted in named.iter().flatten() {
-        match find(&catalog, wanted) {
+        match find(cx, &catalog, wanted) {
             Ok(topic) => drop(found.insert(topic.name.clone(), topic.clone())),
             Err(code) => {
                 let error_code = match wanted.name.as_ref().and_then(|name| refusals.get(name)) {
                     Some(refusal) => *refusal,
                     // This node may only be behind.
-                    None if !is_confirmed => ErrorCode::LEADER_NOT_AVAILABLE,
+                    None if !is_confirmed && code != ErrorCode::TOPIC_AUTHORIZATION_FAILED => {
+                        ErrorCode::LEADER_NOT_AVAILABLE
+                    }
                     None => code,
                 };
                 cx.count(error_code);
                 let (name, topic_id) = (wanted.name.clone(), wanted.topic_id);
-                let topic =
+                let mut topic =
                     MetadataResponseTopic { error_code, name, topic_id, ..Default::default() };
+                if let Some(name) = &topic.name
+                    && request.include_topic_authorized_operations
+                    && error_code != ErrorCode::TOPIC_AUTHORIZATION_FAILED
+                {
+                    topic.topic_authorized_operations =
+                        cx.authorized_operations(Resource::Topic(name));
+                }
                 response.topics.push(topic);
             }
         }
     }
     let topics = if named.is_some() { &found } else { &catalog.topics };
-    let shards: Vec<&Shard> = topics.values().flat_map(|topic| &topic.partitions).collect();
+    let topics: Vec<_> = topics.values().filter(|topic| is_visible(cx, &topic.name)).collect();
+    let shards: Vec<&Shard> = topics.iter().flat_map(|topic| &topic.partitions).collect();
     let leaders = cx.node().leaders(shards).await;
     let broken = broken_replicas(cx);
-    for topic in topics.values() {
+    for topic in topics {
         let mut described = describe(cx, &catalog, topic, &leaders, &broken);
         if request.include_topic_authorized_operations {
-            described.topic_authorized_operations = TOPIC_OPERATIONS;
+            described.topic_authorized_operations =
+                cx.authorized_operations(Resource::Topic(&topic.name));
         }
         response.topics.push(described);
     }
@@ -88,21 +98,28 @@ pub(crate) async fn metadata(cx: &Context, request: MetadataRequest) -> Metadata
     response.cluster_id = Some(cx.config().cluster_id.clone());
     response.controller_id = own_id(cx, &catalog);
     if request.include_cluster_authorized_operations {
-        response.cluster_authorized_operations = CLUSTER_OPERATIONS;
+        response.cluster_authorized_operations = cx.authorized_operations(Resource::Cluster);
     }
     response
 }
 
+fn is_visible(cx: &Context, topic: &str) -> bool {
+    cx.may(Operation::Describe, Resource::Topic(topic))
+}
+
 fn find<'a>(
+    cx: &Context,
     catalog: &'a Catalog,
     wanted: &MetadataRequestTopic,
 ) -> Result<&'a Arc<Topic>, ErrorCode> {
-    match &wanted.name {
-        Some(name) if wanted.topic_id == Uuid::ZERO => match is_topic_name(name) {
-            true => catalog.topic(name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
-            false => Err(ErrorCode::INVALID_TOPIC_EXCEPTION),
-        },
-        _ => catalog.topic_with_id(wanted.topic_id.0).ok_or(ErrorCode::UNKNOWN_TOPIC_ID),
+    let name = match &wanted.name {
+        Some(name) if wanted.topic_id == Uuid::ZERO => name,
+        _ => &catalog.topic_with_id(wanted.topic_id.0).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?.name,
+    };
+    cx.check(Operation::Describe, Resource::Topic(name))?;
+    match is_topic_name(name) {
+        true => catalog.topic(name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
+        false => Err(ErrorCode::INVALID_TOPIC_EXCEPTION),
     }
 }
 
@@ -180,7 +197,7 @@ pub(crate) async fn describe_cluster(
     response.cluster_id = cx.config().cluster_id.clone();
     response.controller_id = own_id(cx, &catalog);
     if request.include_cluster_authorized_operations {
-        response.cluster_authorized_operations = CLUSTER_OPERATIONS;
+        response.cluster_authorized_operations = cx.authorized_operations(Resource::Cluster);
     }
     response
 }
@@ -190,6 +207,10 @@ pub(crate) async fn log_dirs(
     cx: &Context,
     request: DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {
+    if let Err(error_code) = cx.check(Operation::Describe, Resource::Cluster) {
+        cx.count(error_code);
+        return DescribeLogDirsResponse { error_code, ..Default::default() };
+    }
     let named = request.topics.as_ref().map(|topics| {
         let mut named = BTreeMap::<&str, BTreeSet<i32>>::new();
         for topic in topics {

@@ -16,6 +16,7 @@ use quorate_node::EngineError;
 use quorate_node::kafka::log::{Command, Found, Reply, Target};
 use tokio::time::timeout_at;
 
+use crate::access::{Operation, Resource};
 use crate::configs::table::has_policy;
 use crate::context::{Context, deadline};
 use crate::errors::{self, Refused};
@@ -38,14 +39,19 @@ pub(crate) async fn list(cx: &Context, request: ListOffsetsRequest) -> ListOffse
     for topic in &request.topics {
         for wanted in &topic.partitions {
             let index = wanted.partition_index;
-            asked.push(partition(&catalog, &topic.name, index).and_then(|(_, shard)| {
-                if !seen.insert(shard.group) {
-                    return Err(ErrorCode::INVALID_REQUEST);
-                }
-                let target = target(cx.version, wanted.timestamp)?;
-                let leader_epoch = wanted.current_leader_epoch;
-                Ok(cx.node().command_partition(shard, Command::ListOffset { target, leader_epoch }))
-            }));
+            asked.push(cx.check(Operation::Describe, Resource::Topic(&topic.name)).and_then(
+                |()| {
+                    let (_, shard) = partition(&catalog, &topic.name, index)?;
+                    if !seen.insert(shard.group) {
+                        return Err(ErrorCode::INVALID_REQUEST);
+                    }
+                    let target = target(cx.version, wanted.timestamp)?;
+                    let leader_epoch = wanted.current_leader_epoch;
+                    Ok(cx
+                        .node()
+                        .command_partition(shard, Command::ListOffset { target, leader_epoch }))
+                },
+            ));
         }
     }
     let (mut asked, mut response) = (asked.into_iter(), ListOffsetsResponse::default());
@@ -115,7 +121,10 @@ pub(crate) async fn epoch_ends(
     for topic in &request.topics {
         for wanted in &topic.partitions {
             let (epoch, leader_epoch) = (wanted.leader_epoch, wanted.current_leader_epoch);
-            asked.push(partition(&catalog, &topic.topic, wanted.partition).map(|(_, shard)| {
+            let found = (cx.check(Operation::ClusterAction, Resource::Cluster))
+                .or_else(|_| cx.check(Operation::Describe, Resource::Topic(&topic.topic)))
+                .and_then(|()| partition(&catalog, &topic.topic, wanted.partition));
+            asked.push(found.map(|(_, shard)| {
                 cx.node().command_partition(shard, Command::EpochEnd { epoch, leader_epoch })
             }));
         }
@@ -149,7 +158,8 @@ pub(crate) async fn delete_records(
     for topic in &request.topics {
         for wanted in &topic.partitions {
             let entry = cx.audit("DeleteRecords", &topic.name);
-            let deletion = deletion(&catalog, &topic.name, wanted);
+            let permission = cx.check(Operation::Delete, Resource::Topic(&topic.name));
+            let deletion = permission.and_then(|()| deletion(&catalog, &topic.name, wanted));
             asked.push((entry, deletion.map(|(at, it)| cx.node().command_partition(at, it))));
         }
     }

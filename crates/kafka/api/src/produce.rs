@@ -14,6 +14,7 @@ use quorate_node::kafka::log::{Command, Reply};
 use tokio::task::{spawn_blocking, yield_now};
 use tokio::time::{Instant, timeout_at};
 
+use crate::access::{Operation, Resource};
 use crate::apis::{Replying, items};
 use crate::audit::Entry;
 use crate::backpressure::Appending;
@@ -54,7 +55,10 @@ pub(crate) async fn begin(cx: Context, body: Bytes) -> Result<Replying, Close> {
     cx.admit_items(items(&topic_data, |topic| topic.partition_data.len()))?;
     let refusal = match (acks, transactional_id) {
         (-1..=1, None) => None,
-        (-1..=1, Some(_)) => Some(Refused::new(ErrorCode::INVALID_TXN_STATE, NO_TRANSACTIONS)),
+        (-1..=1, Some(id)) => Some(match cx.check_producer(Some(id.as_str())) {
+            Ok(()) => Refused::new(ErrorCode::INVALID_TXN_STATE, NO_TRANSACTIONS),
+            Err(code) => code.into(),
+        }),
         _ => Some(ErrorCode::INVALID_REQUIRED_ACKS.into()),
     };
     let is_known = |catalog: &Catalog| {
@@ -106,6 +110,7 @@ async fn send(
     name: &str,
     data: PartitionProduceData,
 ) -> Result<Appending, Rejection> {
+    cx.check(Operation::Write, Resource::Topic(name))?;
     let (topic, shard) = partition(catalog, name, data.index)?;
     let batch = data.records.unwrap_or_default();
     let Validated { header, bytes } = validate(cx, batch, table::rules(&topic.settings)).await?;
@@ -168,7 +173,9 @@ pub(crate) async fn init_producer_id(
     cx: &Context,
     request: InitProducerIdRequest,
 ) -> InitProducerIdResponse {
-    let id = match request.transactional_id.as_deref() {
+    let transactional_id = request.transactional_id.as_deref();
+    let id = match transactional_id {
+        _ if let Err(code) = cx.check_producer(transactional_id) => Err(code),
         Some("") => Err(ErrorCode::INVALID_REQUEST),
         Some(_) => Err(ErrorCode::UNSUPPORTED_VERSION),
         None if (request.producer_id == -1) != (request.producer_epoch == -1) => {

@@ -13,6 +13,7 @@ use quorate_frontend::vitals::Vitals;
 use quorate_tls::LogThrottle;
 use tokio::sync::Semaphore;
 
+use crate::access::UserTable;
 use crate::audit::AuditLog;
 use crate::backpressure::Backpressure;
 use crate::errors::{self, Close};
@@ -47,6 +48,7 @@ pub struct Config {
 pub struct Service {
     pub(crate) node: NodeClient,
     pub(crate) users: Arc<dyn Users>,
+    pub(crate) table: Arc<dyn UserTable>,
     pub(crate) config: Config,
     pub(crate) permits: Arc<Semaphore>,
     pub(crate) decompressions: Arc<Semaphore>,
@@ -58,11 +60,17 @@ pub struct Service {
 }
 
 impl Service {
-    /// Serves the topics of a node to the clients that `users` permits.
-    pub fn new(node: NodeClient, users: Arc<dyn Users>, config: Config) -> Self {
+    /// Serves the topics of a node to the clients that `users` permits, as far as the ACLs in `table` allow.
+    pub fn new(
+        node: NodeClient,
+        users: Arc<dyn Users>,
+        table: Arc<dyn UserTable>,
+        config: Config,
+    ) -> Self {
         Service {
             node,
             users,
+            table,
             permits: Arc::new(Semaphore::new(config.connections_max)),
             config,
             decompressions: Arc::new(Semaphore::new(DECOMPRESSIONS_MAX)),

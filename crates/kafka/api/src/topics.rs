@@ -14,6 +14,7 @@ use quorate_kafka_wire::{ErrorCode, Uuid};
 use quorate_node::directory::TOPIC_REPLICAS;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use crate::access::{Operation, Resource};
 use crate::configs::{self, table};
 use crate::context::{Context, deadline};
 use crate::errors::{Refused, code_of};
@@ -34,14 +35,20 @@ pub(crate) async fn create(cx: &Context, request: CreateTopicsRequest) -> Create
         let audit = (!request.validate_only).then_some(("CreateTopics", &*topic.name));
         let outcome = attempt(cx, audit, deadline, async {
             check_once(repeated.contains(&topic.name))?;
+            cx.check_for_cluster_or(Operation::Create, &topic.name)?;
             create_one(cx, topic, request.validate_only).await
         });
         let mut result = CreatableTopicResult { name: topic.name.clone(), ..Default::default() };
         match outcome.await {
             Ok(topic) => {
-                result.num_partitions = topic.partitions.len() as i32;
-                result.replication_factor = replicas(&topic) as i16;
-                result.configs = Some(configs::of_new_topic(&topic.settings));
+                match cx.check(Operation::DescribeConfigs, Resource::Topic(&topic.name)) {
+                    Ok(()) => {
+                        result.num_partitions = topic.partitions.len() as i32;
+                        result.replication_factor = replicas(&topic) as i16;
+                        result.configs = Some(configs::of_new_topic(&topic.settings));
+                    }
+                    Err(code) => result.topic_config_error_code = code,
+                }
                 if !request.validate_only {
                     result.topic_id = Uuid(topic.id);
                     created.push(topic);
@@ -100,12 +107,19 @@ pub(crate) async fn create_on_first_use(
             replicas: TOPIC_REPLICAS,
             settings: BTreeMap::new(),
         };
-        let creation = async { Ok(cx.node().create_topic(&topic, false).await?) };
+        let creation = async {
+            cx.check_for_cluster_or(Operation::Create, name)?;
+            Ok(cx.node().create_topic(&topic, false).await?)
+        };
         match attempt(cx, Some(("CreateTopics", name)), deadline, creation).await {
             Ok(topic) => created.push(topic),
             Err(Refused { code, .. }) => {
-                let is_final = [ErrorCode::INVALID_TOPIC_EXCEPTION, ErrorCode::POLICY_VIOLATION]
-                    .contains(&code);
+                let is_final = [
+                    ErrorCode::INVALID_TOPIC_EXCEPTION,
+                    ErrorCode::POLICY_VIOLATION,
+                    ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+                ]
+                .contains(&code);
                 let code = if is_final { code } else { ErrorCode::LEADER_NOT_AVAILABLE };
                 refusals.insert(name.into(), code);
             }
@@ -122,11 +136,16 @@ pub(crate) async fn delete(cx: &Context, request: DeleteTopicsRequest) -> Delete
     topics.extend(request.topic_names.into_iter().map(by_name));
     let repeated = repeated(topics.iter().map(|topic| (&topic.name, topic.topic_id)));
     let (catalog, mut response) = (current_catalog(cx).await, DeleteTopicsResponse::default());
+    let is_visible = |name: &str| {
+        cx.may(Operation::Describe, Resource::Topic(name))
+            || cx.may(Operation::Delete, Resource::Cluster)
+    };
     for DeleteTopicState { name, topic_id } in first_of_each(&topics, |it| (&it.name, it.topic_id))
     {
         let found = check_once(repeated.contains(&(name, *topic_id))).and_then(|()| {
             match (name, *topic_id == Uuid::ZERO) {
-                (Some(name), true) => named(&catalog, name),
+                (Some(name), true) if is_visible(name) => named(&catalog, name),
+                (Some(_), true) => Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED.into()),
                 (None, false) => {
                     let topic = catalog.clone()?.topic_with_id(topic_id.0).cloned();
                     topic.ok_or(ErrorCode::UNKNOWN_TOPIC_ID.into())
@@ -135,11 +154,18 @@ pub(crate) async fn delete(cx: &Context, request: DeleteTopicsRequest) -> Delete
             }
         });
         let (name, topic_id) = match &found {
-            Ok(topic) => (Some(topic.name.clone()), Uuid(topic.id)),
-            Err(_) => (name.clone(), *topic_id),
+            Ok(topic) if cx.check_for_cluster_or(Operation::Delete, &topic.name).is_ok() => {
+                (Some(topic.name.clone()), Uuid(topic.id))
+            }
+            Ok(topic) if is_visible(&topic.name) => (Some(topic.name.clone()), *topic_id),
+            _ => (name.clone(), *topic_id),
         };
         let audit = Some(("DeleteTopics", name.as_deref().unwrap_or_default()));
-        let deletion = async { Ok(cx.node().delete_topic(found?.id).await?) };
+        let deletion = async {
+            let topic = found?;
+            cx.check_for_cluster_or(Operation::Delete, &topic.name)?;
+            Ok(cx.node().delete_topic(topic.id).await?)
+        };
         let (error_code, error_message) =
             cx.report(attempt(cx, audit, deadline, deletion).await.err());
         response.responses.push(DeletableTopicResult { name, topic_id, error_code, error_message });
@@ -159,6 +185,7 @@ pub(crate) async fn grow(
         let audit = (!request.validate_only).then_some(("CreatePartitions", &*topic.name));
         let outcome = attempt(cx, audit, deadline, async {
             check_once(repeated.contains(&topic.name))?;
+            cx.check(Operation::Alter, Resource::Topic(&topic.name))?;
             let id = named(&catalog, &topic.name)?.id;
             if topic.assignments.as_ref().is_some_and(|it| !it.is_empty()) {
                 return Err(no_assignments());

@@ -165,6 +165,7 @@ apis! {
     DeleteGroups = 42, 0..=2, Some(2), DeleteGroupsRequest => DeleteGroupsResponse;
     IncrementalAlterConfigs = 44, 0..=1, Some(1), IncrementalAlterConfigsRequest => IncrementalAlterConfigsResponse;
     OffsetDelete = 47, 0..=0, None, OffsetDeleteRequest => OffsetDeleteResponse;
+    DescribeClientQuotas = 48, 0..=1, Some(1), DescribeClientQuotasRequest => DescribeClientQuotasResponse;
     DescribeUserScramCredentials = 50, 0..=0, Some(0), DescribeUserScramCredentialsRequest
         => DescribeUserScramCredentialsResponse;
     AlterUserScramCredentials = 51, 0..=0, Some(0), AlterUserScramCredentialsRequest => AlterUserScramCredentialsResponse;

@@ -197,6 +197,9 @@ impl Permissions {
                 role.retain(|permission| permission.range != *range);
                 role.len() < before
             }
+            AuthCommand::SetPassword { .. } | AuthCommand::Kafka(_) => {
+                unreachable!("no client of the trial has verifiers or ACLs")
+            }
         }
     }
 }

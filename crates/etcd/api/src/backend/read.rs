@@ -13,8 +13,8 @@ use sha2::{Digest, Sha256};
 use thiserror::Error;
 
 use super::records::{
-    AUTH, AUTH_ENABLED, AUTH_REVISION, AUTH_ROLES, AUTH_USERS, FINISHED_COMPACTION, KEY, LEASE,
-    Lease, META, Role, SCHEDULED_COMPACTION, User, parse_revision,
+    AUTH, AUTH_ENABLED, AUTH_REVISION, AUTH_ROLES, AUTH_USERS, FINISHED_COMPACTION, KAFKA_ACL, KEY,
+    LEASE, Lease, META, Role, SCHEDULED_COMPACTION, User, parse_revision,
 };
 use crate::auth::permission;
 use crate::proto::mvccpb;
@@ -161,15 +161,22 @@ impl<R: ReadAt> Backend<R> {
                     let revision = value.first_chunk().map(|bytes| u64::from_be_bytes(*bytes));
                     dump.revision = revision.ok_or(damaged(AUTH, "a revision is cut short"))?;
                 }
+                _ if key.starts_with(KAFKA_ACL) => dump.acls.push(decode(AUTH, value)?),
                 _ => {}
             }
         }
         for entry in self.entries(AUTH_USERS)? {
-            let User { name, password, roles, options } = decode(AUTH_USERS, entry?.value)?;
+            let User { name, password, roles, options, verifiers } =
+                decode(AUTH_USERS, entry?.value)?;
             let has_password = !options.is_some_and(|options| options.no_password);
             let password = text(AUTH_USERS, &password)?;
             let password = Some(PasswordHash(password)).filter(|_| has_password);
-            dump.users.push(UserDump { name: text(AUTH_USERS, &name)?, password, roles });
+            dump.users.push(UserDump {
+                name: text(AUTH_USERS, &name)?,
+                password,
+                verifiers,
+                roles,
+            });
         }
         for entry in self.entries(AUTH_ROLES)? {
             let Role { name, permissions } = decode(AUTH_ROLES, entry?.value)?;

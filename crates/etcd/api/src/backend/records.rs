@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use prost::Message;
+use quorate_kv::auth::kafka::Verifier;
 use quorate_kv::request::Revision;
 
 use crate::proto::authpb;
@@ -17,6 +18,8 @@ pub(super) const OTHERS: [&[u8]; 4] = [b"alarm", b"cluster", b"members", b"membe
 
 pub(super) const AUTH_ENABLED: &[u8] = b"authEnabled";
 pub(super) const AUTH_REVISION: &[u8] = b"authRevision";
+/// Each of Kafka's ACLs is in [`AUTH`] under this and a number. etcd does not read such keys.
+pub(super) const KAFKA_ACL: &[u8] = b"kafkaAcl";
 pub(super) const CONF_STATE: &[u8] = b"confState";
 pub(super) const CONSISTENT_INDEX: &[u8] = b"consistent_index";
 pub(super) const FINISHED_COMPACTION: &[u8] = b"finishedCompactRev";
@@ -50,6 +53,9 @@ pub(super) struct User {
     pub(super) roles: Vec<String>,
     #[prost(message, optional, tag = "4")]
     pub(super) options: Option<authpb::UserAddOptions>,
+    /// Only Quorate has this field.
+    #[prost(message, repeated, tag = "100")]
+    pub(super) verifiers: Vec<Verifier>,
 }
 
 /// A role.

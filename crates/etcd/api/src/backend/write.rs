@@ -15,7 +15,7 @@ use quorate_node::backup::Contents;
 
 use super::records::{
     AUTH, AUTH_ENABLED, AUTH_REVISION, AUTH_ROLES, AUTH_USERS, CONF_STATE, CONSISTENT_INDEX,
-    FINISHED_COMPACTION, KEY, LEASE, Lease, META, OTHERS, REVISION_BYTES, Role,
+    FINISHED_COMPACTION, KAFKA_ACL, KEY, LEASE, Lease, META, OTHERS, REVISION_BYTES, Role,
     SCHEDULED_COMPACTION, TERM, TOMBSTONE_BYTES, User, revision_key,
 };
 use crate::auth::permission_to_wire;
@@ -112,7 +112,7 @@ impl BackendWriter {
 
     /// Begins the file, and writes all buckets except `key`.
     fn begin(&self, keys: Extent) -> Result<Writer, EngineError> {
-        let AuthDump { revision, enabled, users, roles } = self.contents.auth();
+        let AuthDump { revision, enabled, users, roles, acls } = self.contents.auth();
         let leases = self.contents.leases()?.into_iter().map(|(id, ttl_seconds)| {
             let lease = Lease { id: id.0, ttl_seconds };
             (id.0.to_be_bytes().to_vec(), lease.encode_to_vec())
@@ -125,10 +125,12 @@ impl BackendWriter {
             let role = Role { name: name.clone().into(), permissions };
             (name.into_bytes(), role.encode_to_vec())
         });
-        let auth = vec![
+        let mut auth = vec![
             (AUTH_ENABLED.to_vec(), vec![u8::from(enabled.is_some())]),
             (AUTH_REVISION.to_vec(), revision.to_be_bytes().to_vec()),
         ];
+        let acl_key = |number: u32| [KAFKA_ACL, &number.to_be_bytes()[..]].concat();
+        auth.extend((0..).zip(acls).map(|(number, acl)| (acl_key(number), acl.encode_to_vec())));
         let mut buckets: Vec<(&[u8], Bucket)> = vec![
             (AUTH, auth),
             (AUTH_ROLES, roles.collect()),
@@ -205,7 +207,7 @@ fn record(event: &Event) -> KeyValue {
 }
 
 fn user(user: UserDump) -> (Vec<u8>, Vec<u8>) {
-    let UserDump { name, password, roles } = user;
+    let UserDump { name, password, verifiers, roles } = user;
     let options = UserAddOptions { no_password: password.is_none() };
     let password = password.map_or(Vec::new(), |PasswordHash(hash)| hash.into_bytes());
     let record = User {
@@ -213,6 +215,7 @@ fn user(user: UserDump) -> (Vec<u8>, Vec<u8>) {
         password: password.into(),
         roles,
         options: Some(options),
+        verifiers,
     };
     (name.into_bytes(), record.encode_to_vec())
 }

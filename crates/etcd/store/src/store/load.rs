@@ -107,7 +107,7 @@ impl<E: Engine> Load<E> {
     /// Sets the users and roles.
     ///
     /// # Errors
-    /// If a name is too long.
+    /// If a name is too long, or an ACL or a verifier is invalid.
     pub fn set_auth(&mut self, auth: AuthDump) -> Result<(), Error> {
         self.store.load_auth(auth)
     }

@@ -1,6 +1,6 @@
 //! Changes of users and roles, and the user that sends a command, as messages and back.
 
-use super::messages::{self, AuthChange, RoleAndRange, UserAndPassword, UserAndRole};
+use super::messages::{self, AuthChange, RoleAndRange, SetPassword, UserAndPassword, UserAndRole};
 use super::{WireError, decoding, encoding};
 use crate::auth::{Access, AuthCommand, PasswordHash, Permission, Principal, TokenKey};
 
@@ -42,6 +42,11 @@ pub(super) fn encode(command: &AuthCommand) -> messages::Auth {
             let (role, range) = (role.clone(), encoding::key_range(range));
             AuthChange::RevokePermission(RoleAndRange { role, range, access: 0 })
         }
+        AuthCommand::SetPassword { name, is_new, password: PasswordHash(hash), verifiers } => {
+            let (user, hash, verifiers) = (name.clone(), hash.clone(), verifiers.clone());
+            AuthChange::SetPassword(SetPassword { user, is_new: *is_new, hash, verifiers })
+        }
+        AuthCommand::Kafka(command) => AuthChange::Kafka((**command).clone()),
     };
     messages::Auth { change: Some(change) }
 }
@@ -75,6 +80,13 @@ pub(super) fn decode(message: messages::Auth) -> Result<AuthCommand, WireError> 
         AuthChange::RevokePermission(RoleAndRange { role, range, .. }) => {
             AuthCommand::RevokePermission { role, range: decoding::key_range(range)? }
         }
+        AuthChange::SetPassword(SetPassword { user: name, is_new, hash, verifiers }) => {
+            AuthCommand::SetPassword { name, is_new, password: PasswordHash(hash), verifiers }
+        }
+        AuthChange::Kafka(command) if command.change.is_none() => {
+            return Err(WireError::Missing("kind of change of ACLs or verifiers"));
+        }
+        AuthChange::Kafka(command) => AuthCommand::Kafka(Box::new(command)),
     })
 }
 

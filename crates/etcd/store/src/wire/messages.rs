@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use prost::{Message, Oneof};
 
+use crate::auth::kafka::{KafkaCommand, Verifier};
 use crate::ledger::LedgerCommand;
 use crate::request::DirectoryRecord;
 
@@ -82,7 +83,7 @@ pub(super) struct RaiseLevel {
 
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Auth {
-    #[prost(oneof = "AuthChange", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
+    #[prost(oneof = "AuthChange", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13")]
     pub(super) change: Option<AuthChange>,
 }
 
@@ -111,6 +112,24 @@ pub(super) enum AuthChange {
     GrantPermission(RoleAndRange),
     #[prost(message, tag = "11")]
     RevokePermission(RoleAndRange),
+    /// Since level 9.
+    #[prost(message, tag = "12")]
+    SetPassword(SetPassword),
+    /// Since level 9.
+    #[prost(message, tag = "13")]
+    Kafka(KafkaCommand),
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct SetPassword {
+    #[prost(string, tag = "1")]
+    pub(super) user: String,
+    #[prost(bool, tag = "2")]
+    pub(super) is_new: bool,
+    #[prost(string, tag = "3")]
+    pub(super) hash: String,
+    #[prost(message, repeated, tag = "4")]
+    pub(super) verifiers: Vec<Verifier>,
 }
 
 #[derive(Clone, PartialEq, Message)]

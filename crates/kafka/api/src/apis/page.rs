@@ -13,8 +13,6 @@ const REFUSED: &[(&str, &str)] = &[
         "AddPartitionsToTxn AddOffsetsToTxn EndTxn WriteTxnMarkers TxnOffsetCommit DescribeProducers DescribeTransactions \
          ListTransactions",
     ),
-    ("ACLs", "DescribeAcls CreateAcls DeleteAcls"),
-    ("SCRAM", "DescribeUserScramCredentials AlterUserScramCredentials"),
     (
         "delegation tokens",
         "CreateDelegationToken RenewDelegationToken ExpireDelegationToken DescribeDelegationToken",
@@ -26,7 +24,7 @@ const REFUSED: &[(&str, &str)] = &[
          DeleteShareGroupOffsets",
     ),
     ("streams groups", "StreamsGroupHeartbeat StreamsGroupDescribe"),
-    ("client quotas", "DescribeClientQuotas AlterClientQuotas"),
+    ("client quotas; DescribeClientQuotas says that there are none", "AlterClientQuotas"),
     ("client telemetry", "GetTelemetrySubscriptions PushTelemetry ListConfigResources"),
     ("metadata in pages; clients use Metadata instead", "DescribeTopicPartitions"),
     (

@@ -14,6 +14,7 @@ use quorate_kafka_wire::messages::{
 };
 use quorate_node::directory::{TOPIC_REPLICAS, is_topic_name};
 
+use crate::access::{Operation, Resource};
 use crate::context::{Context, deadline};
 use crate::errors::Refused;
 use crate::topics::{attempt, check_once, current_catalog, named, repeated, replicas};
@@ -54,7 +55,9 @@ pub(crate) async fn describe(
     let (catalog, mut response) = (current_catalog(cx).await, DescribeConfigsResponse::default());
     for resource in request.resources {
         let DescribeConfigsResource { resource_type, resource_name, configuration_keys } = resource;
+        let permission = cx.check(Operation::DescribeConfigs, owner(resource_type, &resource_name));
         let outcome = match resource_type {
+            _ if let Err(code) = permission => Err(code.into()),
             TOPIC if !is_topic_name(&resource_name) => {
                 Err(ErrorCode::INVALID_TOPIC_EXCEPTION.into())
             }
@@ -82,6 +85,11 @@ pub(crate) async fn describe(
         });
     }
     response
+}
+
+/// What a client needs a permission for, to see or change the configs of a resource.
+fn owner(resource_type: i8, name: &str) -> Resource<'_> {
+    if resource_type == TOPIC { Resource::Topic(name) } else { Resource::Cluster }
 }
 
 /// The configs in the response to CreateTopics.
@@ -202,6 +210,7 @@ async fn alter(
     let audit = (!validate_only).then_some((method, name.as_str()));
     let outcome = attempt(cx, audit, deadline(TIMEOUT_MS), async {
         check_once(is_repeated)?;
+        cx.check(Operation::AlterConfigs, owner(resource_type, name))?;
         if resource_type != TOPIC {
             let why = "only the configs of topics can be changed; a broker has flags";
             return Err(Refused::new(ErrorCode::INVALID_REQUEST, why));

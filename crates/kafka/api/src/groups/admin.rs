@@ -13,14 +13,13 @@ use quorate_kafka_wire::messages::{
 };
 
 use super::{ask, check_room, failed, outcome, send};
+use crate::access::{Operation, Resource};
 use crate::context::Context;
 
 /// The type of all groups: they use JoinGroup and SyncGroup.
 const CLASSIC: &str = "classic";
 /// How long a client may take to ask all brokers for their groups.
 const LISTING_WITHIN: Duration = Duration::from_secs(2);
-/// Kafka's bits for the operations Read, Delete and Describe. A user who may connect may do them all.
-const OPERATIONS: i32 = 1 << 3 | 1 << 6 | 1 << 8;
 
 pub(crate) async fn describe_groups(
     cx: &Context,
@@ -45,7 +44,7 @@ pub(crate) async fn describe_groups(
             other => DescribedGroup { error_code: failed(cx, other), ..Default::default() },
         };
         if request.include_authorized_operations && !group.error_code.is_error() {
-            group.authorized_operations = OPERATIONS;
+            group.authorized_operations = cx.authorized_operations(Resource::Group(&group_id));
         }
         bytes += group.protocol_type.len() + group.protocol_data.len();
         bytes += group.members.iter().map(bytes_of).sum::<usize>();
@@ -103,6 +102,7 @@ async fn list(cx: &Context, request: &ListGroupsRequest) -> Result<Vec<ListedGro
     let passes = |filter: &[String], name: &str| {
         filter.is_empty() || filter.iter().any(|it| it.eq_ignore_ascii_case(name))
     };
+    let sees_all = cx.may(Operation::Describe, Resource::Cluster);
     // A filter may be long, so each is searched only a few times.
     let mut verdicts = BTreeMap::new();
     let (mut groups, mut bytes) = (Vec::new(), 0);
@@ -115,7 +115,9 @@ async fn list(cx: &Context, request: &ListGroupsRequest) -> Result<Vec<ListedGro
                 passes(&request.types_filter, CLASSIC)
                     && passes(&request.states_filter, &group.group_state)
             });
-            if is_wanted {
+            if is_wanted
+                && (sees_all || cx.may(Operation::Describe, Resource::Group(&group.group_id)))
+            {
                 bytes += size_of_val(&group) + group.group_id.len() + group.protocol_type.len();
                 groups.push(group);
             }

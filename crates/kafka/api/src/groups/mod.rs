@@ -12,13 +12,15 @@ use quorate_kafka_groups::{Command, Refusal, Reply, Request, shard_of};
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{Coordinator, FindCoordinatorRequest, FindCoordinatorResponse};
 
+use crate::access::{Operation, Resource};
 use crate::context::Context;
 pub(crate) use admin::{delete_groups, describe_groups, list_groups};
 pub(crate) use members::{heartbeat, join_group, leave_group, sync_group};
 pub(crate) use offsets::{fetched_items, offset_commit, offset_delete, offset_fetch};
 
-/// Kafka's number for a group among the keys of coordinators.
+/// Kafka's numbers for a group and a transactional id among the keys of coordinators.
 const GROUP_KEY: i8 = 0;
+const TRANSACTION_KEY: i8 = 1;
 /// After about so many bytes of groups in one response, further groups get an error.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
@@ -30,6 +32,11 @@ pub(crate) async fn find_coordinator(
     let catalog = cx.node().cached_catalog();
     let leaders = cx.node().leaders(&catalog.coordinators).await;
     let broker_of = |key: &str| {
+        let resource = match request.key_type {
+            TRANSACTION_KEY => Resource::TransactionalId(key),
+            _ => Resource::Group(key),
+        };
+        cx.check(Operation::Describe, resource).map_err(|code| (code, None))?;
         if request.key_type != GROUP_KEY {
             return Err((
                 ErrorCode::INVALID_REQUEST,
@@ -81,9 +88,20 @@ fn stand_in(catalog: &Catalog, shard: u32) -> Option<&Broker> {
         .or(catalog.brokers.get(place(catalog.brokers.len())))
 }
 
-/// Has a group's coordinator execute a command. A refusal is an error.
+/// Has a group's coordinator execute a command, if the connection may. A refusal is an error.
 async fn ask(cx: &Context, group: &str, command: Command) -> Result<Reply, ErrorCode> {
-    send(cx, Request::new(group, command)).await
+    let operation = match command {
+        Command::Describe(()) | Command::Fetch(_) => Operation::Describe,
+        Command::Delete(()) | Command::DeleteOffsets(_) => Operation::Delete,
+        _ => Operation::Read,
+    };
+    let may_wait = matches!(command, Command::AwaitJoin(_) | Command::AwaitAssignment(_));
+    cx.check(operation, Resource::Group(group))?;
+    let reply = send(cx, Request::new(group, command)).await;
+    if may_wait {
+        cx.check(operation, Resource::Group(group))?;
+    }
+    reply
 }
 
 async fn send(cx: &Context, request: Request) -> Result<Reply, ErrorCode> {

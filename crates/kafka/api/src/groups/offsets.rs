@@ -26,6 +26,7 @@ use quorate_kafka_wire::messages::{
 };
 
 use super::{ask, check_room, code_of, failed, outcome};
+use crate::access::{Operation, Resource};
 use crate::apis::items;
 use crate::context::Context;
 
@@ -42,12 +43,15 @@ pub(crate) async fn offset_commit(
     let catalog = newest_catalog(cx).await;
     let is_member = request.generation_id_or_member_epoch >= 0;
     let (mut offsets, mut topics, mut newest_topic) = (BTreeMap::new(), Vec::new(), 0);
+    let permission = cx.check(Operation::Read, Resource::Group(&request.group_id));
     for topic in request.topics {
+        let catalog = permission
+            .and_then(|()| cx.check(Operation::Read, Resource::Topic(&topic.name)))
+            .and(catalog.as_ref().map_err(|code| *code));
         let partitions = topic.partitions.into_iter().map(|given| {
             let (index, metadata) =
                 (given.partition_index, given.committed_metadata.unwrap_or_default());
-            let found =
-                catalog.as_ref().map_err(|code| *code).and_then(|it| find(it, &topic.name, index));
+            let found = catalog.and_then(|it| find(it, &topic.name, index));
             let error_code = match found {
                 Err(code) => code,
                 Ok(_) if metadata.len() > OFFSET_METADATA_BYTES_MAX => {
@@ -187,6 +191,8 @@ async fn fetch_group(
     // A long note is not sent again for each repetition of its partition.
     let (mut topics, mut answered) = (Vec::new(), BTreeSet::new());
     for OffsetFetchRequestTopics { name, partition_indexes } in wanted.unwrap_or_else(all) {
+        let denial = cx.check(Operation::Describe, Resource::Topic(&name)).err();
+        let error_code = denial.filter(|_| !error_code.is_error()).unwrap_or(error_code);
         let partitions = partition_indexes.into_iter().filter_map(|partition_index| {
             let offset = committed.get(&name).and_then(|it| it.get(&partition_index));
             let metadata = offset.map_or("", |it| &it.metadata);
@@ -213,6 +219,7 @@ async fn read(
     wanted: Option<&[OffsetFetchRequestTopics]>,
     bytes: &mut usize,
 ) -> Result<Committed, ErrorCode> {
+    cx.check(Operation::Describe, Resource::Group(group))?;
     check_room(cx, *bytes)?;
     let names = wanted.into_iter().flatten().map(|it| &it.name);
     let topics: Vec<_> = names.filter(|it| it.len() <= NAME_BYTES_MAX).cloned().collect();
@@ -227,7 +234,8 @@ async fn read(
     for offset in stored.offsets {
         let Partition { topic, index } = offset.partition.clone();
         *bytes += OFFSET_BYTES + topic.len() + offset.metadata.len();
-        if find(&catalog, &topic, index).is_ok_and(|it| offset.topic_id == it.id[..]) {
+        let is_current = find(&catalog, &topic, index).is_ok_and(|it| offset.topic_id == it.id[..]);
+        if is_current && cx.may(Operation::Describe, Resource::Topic(&topic)) {
             committed.entry(topic).or_default().insert(index, offset);
         }
     }
@@ -258,7 +266,8 @@ async fn delete(
     for topic in request.topics {
         let answers = topic.partitions.iter().map(|given| {
             let index = given.partition_index;
-            let known = find(&catalog, &topic.name, index);
+            let permission = cx.check(Operation::Read, Resource::Topic(&topic.name));
+            let known = permission.and_then(|()| find(&catalog, &topic.name, index));
             partitions.extend(known.map(|_| Partition { topic: topic.name.clone(), index }));
             OffsetDeleteResponsePartition {
                 partition_index: index,

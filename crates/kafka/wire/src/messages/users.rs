@@ -1,4 +1,4 @@
-//! Authentication, credentials and ACLs.
+//! Authentication, credentials, ACLs and quotas.
 
 use bytes::Bytes;
 
@@ -132,6 +132,47 @@ structs! {
         host: String,
         operation: i8,
         permission_type: i8,
+    }
+
+    /// Lists the quotas that match all components of a filter.
+    DescribeClientQuotasRequest {
+        components: Vec<QuotaFilterComponent>,
+        strict: bool,
+    }
+
+    /// An element of [`DescribeClientQuotasRequest::components`].
+    QuotaFilterComponent {
+        entity_type: String,
+        match_type: i8,
+        /// The protocol guide calls it `match`.
+        name: Option<String>,
+    }
+
+    /// The answer to [`DescribeClientQuotasRequest`].
+    DescribeClientQuotasResponse {
+        throttle_time_ms: i32,
+        error_code: ErrorCode,
+        error_message: Option<String>,
+        entries: Option<Vec<QuotaEntry>>,
+    }
+
+    /// An element of [`DescribeClientQuotasResponse::entries`].
+    QuotaEntry {
+        entity: Vec<QuotaEntity>,
+        values: Vec<QuotaValue>,
+    }
+
+    /// An element of [`QuotaEntry::entity`].
+    QuotaEntity {
+        entity_type: String,
+        entity_name: Option<String>,
+    }
+
+    /// An element of [`QuotaEntry::values`].
+    QuotaValue {
+        key: String,
+        /// The bits of a 64-bit float.
+        value: i64,
     }
 
     /// Lists the SCRAM mechanisms of users.

@@ -6,7 +6,7 @@ use quorate_engine::Engine;
 use super::demands::{self, Demand};
 use super::spans::Reach;
 use super::table::Rights;
-use crate::auth::{Access, AuthQuery, Denial, Principal};
+use crate::auth::{Access, AuthCommand, AuthQuery, Denial, Principal};
 use crate::error::Error;
 use crate::ledger::LedgerCommand;
 use crate::request::{Command, LeaseId, Query};
@@ -31,6 +31,9 @@ impl<E: Engine> Store<E> {
         );
         if !self.auth.is_enabled() || is_of_node {
             return Ok(());
+        }
+        if let Command::Auth(AuthCommand::Kafka(command)) = command {
+            return Ok(self.auth.authorize_kafka(principal, command)?);
         }
         let rights = self.auth.rights(principal, self.mutants)?;
         if matches!(command, Command::Compact(_) | Command::Auth(_)) {

@@ -6,9 +6,12 @@ use quorate_engine::Engine;
 
 use super::records;
 use super::table::AuthTable;
+use crate::auth::acl::Acl;
+use crate::auth::kafka::{self, Verifier};
 use crate::auth::{PasswordHash, Permission, TokenKey, User};
 use crate::error::Error;
 use crate::store::Store;
+use crate::validate::{check_acls, check_verifiers};
 
 /// All users and roles, without tokens: the users log in again.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,6 +24,8 @@ pub struct AuthDump {
     pub users: Vec<UserDump>,
     /// Each role's name and permissions, in the order of the names.
     pub roles: Vec<(String, Vec<Permission>)>,
+    /// Kafka's ACLs.
+    pub acls: Vec<Acl>,
 }
 
 /// One user.
@@ -30,6 +35,8 @@ pub struct UserDump {
     pub name: String,
     /// None if the user has no password.
     pub password: Option<PasswordHash>,
+    /// Its SCRAM verifiers.
+    pub verifiers: Vec<Verifier>,
     /// The names of its roles.
     pub roles: Vec<String>,
 }
@@ -39,14 +46,16 @@ impl AuthTable {
         let users = self.users.iter().map(|(name, user)| UserDump {
             name: name.clone(),
             password: user.password.clone(),
+            verifiers: user.verifiers.clone(),
             roles: user.roles.iter().cloned().collect(),
         });
         let roles = self.roles.iter().map(|(name, role)| (name.clone(), role.permissions.clone()));
         AuthDump {
             revision: self.settings.revision,
-            enabled: self.settings.enabled.as_ref().map(|(key, _)| key.clone()),
+            enabled: self.token_key().cloned(),
             users: users.collect(),
             roles: roles.collect(),
+            acls: self.acls.iter().cloned().collect(),
         }
     }
 }
@@ -54,10 +63,18 @@ impl AuthTable {
 impl<E: Engine> Store<E> {
     /// Sets the users and roles of a store that has none.
     pub(in crate::store) fn load_auth(&mut self, dump: AuthDump) -> Result<(), Error> {
-        let AuthDump { revision, enabled, users, roles } = dump;
+        let AuthDump { revision, enabled, users, roles, acls } = dump;
+        check_acls(&acls)?;
+        users.iter().try_for_each(|user| check_verifiers(&user.verifiers))?;
         let names = users.iter().map(|user| records::user_key(&user.name));
         for key in names.chain(roles.iter().map(|(name, _)| records::role_key(name))) {
             self.check_fits(&key)?;
+        }
+        if !acls.is_empty() || users.iter().any(|user| !user.verifiers.is_empty()) {
+            self.meta.level = self.meta.level.max(kafka::LEVEL);
+        }
+        for acl in acls {
+            self.add_acl(acl);
         }
         let settings = &mut std::sync::Arc::make_mut(&mut self.auth).settings;
         settings.revision = settings.revision.max(revision);
@@ -67,9 +84,9 @@ impl<E: Engine> Store<E> {
         for (name, permissions) in roles {
             self.set_role(&name, Some(permissions));
         }
-        for UserDump { name, password, roles } in users {
+        for UserDump { name, password, verifiers, roles } in users {
             let roles = roles.into_iter().collect::<BTreeSet<_>>();
-            self.set_user(&name, Some(User { password, since, roles }));
+            self.set_user(&name, Some(User { password, verifiers, since, roles }));
         }
         Ok(())
     }

@@ -11,8 +11,9 @@
 //! | key | value | what for |
 //! |---|---|---|
 //! | `a` | the revision, and what tokens are signed with | |
+//! | `e` ACL | the same | one of Kafka's ACLs; since level 9 |
 //! | `p` name | permissions | a role |
-//! | `u` name | password, since when, roles | a user |
+//! | `u` name | password, since when, roles; since level 9, verifiers | a user |
 //!
 //! All of it is in memory too, for checks, and as an immutable table for watches.
 //!
@@ -24,12 +25,12 @@
 mod checks;
 mod demands;
 mod dump;
+mod kafka;
 mod records;
 mod sharded;
 mod spans;
 mod table;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -37,6 +38,7 @@ use quorate_engine::{Engine, EngineError, KEY_BYTES_MAX, View};
 
 use super::Store;
 use super::map::Map;
+use crate::auth::kafka::Verifier;
 use crate::auth::{
     AuthAnswer, AuthCommand, AuthQuery, AuthResponse, PasswordHash, Permission, ROOT, TokenKey,
     User,
@@ -64,11 +66,20 @@ impl<E: Engine> Store<E> {
         match command {
             AuthCommand::Enable(key) => self.enable_auth(key)?,
             AuthCommand::Disable => self.disable_auth(),
-            AuthCommand::AddUser { name, password } => self.add_user(name, password.clone())?,
+            AuthCommand::AddUser { name, password } => {
+                self.add_user(name, password.clone(), &[])?
+            }
             AuthCommand::DeleteUser(name) => self.delete_user(name)?,
             AuthCommand::ChangePassword { name, password } => {
-                self.change_password(name, password)?;
+                self.change_password(name, password, &[])?;
             }
+            AuthCommand::SetPassword { name, is_new: true, password, verifiers } => {
+                self.add_user(name, Some(password.clone()), verifiers)?;
+            }
+            AuthCommand::SetPassword { name, is_new: false, password, verifiers } => {
+                self.change_password(name, password, verifiers)?;
+            }
+            AuthCommand::Kafka(command) => self.change_for_kafka(command)?,
             AuthCommand::GrantRole { user, role } => self.grant_role(user, role)?,
             AuthCommand::RevokeRole { user, role } => self.revoke_role(user, role)?,
             AuthCommand::AddRole(name) => self.add_role(name)?,
@@ -101,10 +112,7 @@ impl<E: Engine> Store<E> {
             AuthQuery::Password(name) => {
                 AuthAnswer::Password(users.get(name).and_then(|user| user.password.clone()))
             }
-            AuthQuery::TokenKey => {
-                let key = self.auth.settings.enabled.as_ref().map(|(key, _)| key.clone());
-                AuthAnswer::TokenKey(key)
-            }
+            AuthQuery::TokenKey => AuthAnswer::TokenKey(self.auth.token_key().cloned()),
         };
         Ok(self.auth_response(answer))
     }
@@ -135,7 +143,12 @@ impl<E: Engine> Store<E> {
         }
     }
 
-    fn add_user(&mut self, name: &str, password: Option<PasswordHash>) -> Result<(), Error> {
+    fn add_user(
+        &mut self,
+        name: &str,
+        password: Option<PasswordHash>,
+        verifiers: &[Verifier],
+    ) -> Result<(), Error> {
         if name.is_empty() {
             return Err(Error::UserEmpty);
         }
@@ -144,7 +157,10 @@ impl<E: Engine> Store<E> {
         }
         self.check_fits(&records::user_key(name))?;
         let since = self.count_change();
-        self.set_user(name, Some(User { password, since, roles: BTreeSet::new() }));
+        self.set_user(
+            name,
+            Some(User { password, verifiers: verifiers.to_vec(), since, ..User::default() }),
+        );
         Ok(())
     }
 
@@ -158,11 +174,17 @@ impl<E: Engine> Store<E> {
         Ok(())
     }
 
-    fn change_password(&mut self, name: &str, password: &PasswordHash) -> Result<(), Error> {
+    fn change_password(
+        &mut self,
+        name: &str,
+        password: &PasswordHash,
+        verifiers: &[Verifier],
+    ) -> Result<(), Error> {
         let mut user = self.user(name)?;
         user.since = self.count_change();
+        user.verifiers.clear();
         if user.password.is_some() {
-            user.password = Some(password.clone());
+            (user.password, user.verifiers) = (Some(password.clone()), verifiers.to_vec());
         }
         self.set_user(name, Some(user));
         Ok(())

@@ -9,12 +9,15 @@ use prost::Message;
 use quorate_engine::{EngineError, View};
 
 use super::table::{AuthTable, Role, Settings};
+use crate::auth::acl::Acl;
+use crate::auth::kafka::Verifier;
 use crate::auth::{Access, PasswordHash, Permission, TokenKey, User};
 use crate::request::{KeyRange, RangeEnd};
-use crate::store::layout::damaged;
+use crate::store::layout::{Bounds, damaged};
 use crate::store::map::Map;
 
 pub(super) const SETTINGS_KEY: &[u8] = b"a";
+const ACL: u8 = b'e';
 const ROLE: u8 = b'p';
 const USER: u8 = b'u';
 
@@ -38,6 +41,9 @@ struct UserRecord {
     since: u64,
     #[prost(string, repeated, tag = "3")]
     roles: Vec<String>,
+    /// Since level 9.
+    #[prost(message, repeated, tag = "4")]
+    verifiers: Vec<Verifier>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -70,6 +76,14 @@ pub(super) fn role_key(name: &str) -> Bytes {
     key(ROLE, name)
 }
 
+pub(super) fn acl_key(acl: &Acl) -> Bytes {
+    [&[ACL], &acl_record(acl)[..]].concat().into()
+}
+
+pub(super) fn acl_record(acl: &Acl) -> Bytes {
+    acl.encode_to_vec().into()
+}
+
 fn key(family: u8, name: &str) -> Bytes {
     [&[family], name.as_bytes()].concat().into()
 }
@@ -86,6 +100,7 @@ pub(super) fn settings_record(settings: &Settings) -> Bytes {
 pub(super) fn user_record(user: &User) -> Bytes {
     let record = UserRecord {
         password: user.password.as_ref().map(|PasswordHash(hash)| hash.clone()),
+        verifiers: user.verifiers.clone(),
         since: user.since,
         roles: user.roles.iter().cloned().collect(),
     };
@@ -94,7 +109,7 @@ pub(super) fn user_record(user: &User) -> Bytes {
 
 /// Whether a key of the map is of one of these records.
 pub(in crate::store) fn holds(raw: &[u8]) -> bool {
-    raw == SETTINGS_KEY || matches!(raw.first(), Some(&(ROLE | USER)))
+    raw == SETTINGS_KEY || matches!(raw.first(), Some(&(ACL | ROLE | USER)))
 }
 
 pub(super) fn role_record(permissions: &[Permission]) -> Bytes {
@@ -121,12 +136,16 @@ pub(super) fn read(map: Map<'_, impl View>) -> Result<AuthTable, EngineError> {
     }
     table.users = family(map, USER, |record: UserRecord| User {
         password: record.password.map(PasswordHash),
+        verifiers: record.verifiers,
         since: record.since,
         roles: record.roles.into_iter().collect(),
     })?;
     table.roles = family(map, ROLE, |record: RoleRecord| {
         Arc::new(Role::new(record.permissions.into_iter().map(permission).collect()))
     })?;
+    for pair in map.scan(bounds(ACL)) {
+        table.acls.insert(decode("the record of an ACL", pair?.1)?);
+    }
     Ok(table)
 }
 
@@ -150,9 +169,8 @@ fn family<R: Message + Default, T>(
     family: u8,
     make: impl Fn(R) -> T,
 ) -> Result<BTreeMap<String, T>, EngineError> {
-    let bound = |byte| Bytes::copy_from_slice(&[byte]);
     let mut found = BTreeMap::new();
-    for pair in map.scan((Bound::Included(bound(family)), Bound::Excluded(bound(family + 1)))) {
+    for pair in map.scan(bounds(family)) {
         let (raw, record) = pair?;
         let what = format!("the record {raw:?} of a user or a role");
         let name = String::from_utf8(raw[1..].to_vec())
@@ -160,6 +178,11 @@ fn family<R: Message + Default, T>(
         found.insert(name, make(decode(&what, record)?));
     }
     Ok(found)
+}
+
+fn bounds(family: u8) -> Bounds {
+    let bound = |byte| Bytes::copy_from_slice(&[byte]);
+    (Bound::Included(bound(family)), Bound::Excluded(bound(family + 1)))
 }
 
 fn decode<R: Message + Default>(what: &str, record: Bytes) -> Result<R, EngineError> {

@@ -7,6 +7,8 @@ use bytes::Bytes;
 use quorate_core::Mutants;
 
 use super::spans::{Reach, Spans, cover, reach};
+use crate::auth::acl::Acls;
+use crate::auth::kafka::Verifier;
 use crate::auth::{Access, Denial, Permission, Principal, ROOT, TokenKey, User};
 use crate::request::{KeyRange, RangeEnd};
 
@@ -16,6 +18,7 @@ pub struct AuthTable {
     pub(super) settings: Settings,
     pub(super) users: BTreeMap<String, User>,
     pub(super) roles: BTreeMap<String, Arc<Role>>,
+    pub(super) acls: Acls,
 }
 
 /// What a role permits. Its users look it up here: a copy for each of thousands would take the memory of all nodes.
@@ -101,6 +104,7 @@ impl Default for AuthTable {
             settings: Settings { revision: 1, enabled: None },
             users: BTreeMap::new(),
             roles: BTreeMap::new(),
+            acls: Acls::default(),
         }
     }
 }
@@ -119,6 +123,31 @@ impl AuthTable {
     /// Rises with every change, that authentication is enabled included.
     pub fn version(&self) -> u64 {
         2 * self.settings.revision + u64::from(self.is_enabled())
+    }
+
+    /// The key that signs tokens; none while authentication is disabled.
+    pub fn token_key(&self) -> Option<&TokenKey> {
+        self.settings.enabled.as_ref().map(|(key, _)| key)
+    }
+
+    /// Kafka's ACLs.
+    pub fn acls(&self) -> &Acls {
+        &self.acls
+    }
+
+    /// The names of all users, in order.
+    pub fn user_names(&self) -> impl Iterator<Item = &String> {
+        self.users.keys()
+    }
+
+    /// A user's SCRAM verifiers; none if there is no such user.
+    pub fn verifiers(&self, user: &str) -> Option<&[Verifier]> {
+        self.users.get(user).map(|user| &user.verifiers[..])
+    }
+
+    /// Whether a principal's login is still valid.
+    pub fn is_valid(&self, principal: &Principal) -> bool {
+        self.rights(Some(principal), Mutants::NONE).is_ok()
     }
 
     /// Whether a principal's login is still valid, and its user has a role.

@@ -1,0 +1,112 @@
+//! Applies the changes that Kafka's clients ask for: ACLs, and the verifiers of users.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use quorate_core::Mutants;
+use quorate_engine::Engine;
+
+use super::records;
+use super::table::AuthTable;
+use crate::auth::acl::{ACLS_MAX, Acl, CLUSTER_NAME, Operation, ResourceType};
+use crate::auth::kafka::{KafkaChange, KafkaCommand, VerifierChange};
+use crate::auth::{Denial, PasswordHash, Principal, User};
+use crate::error::Error;
+use crate::store::Store;
+
+impl AuthTable {
+    /// Refuses a user that may not make a change, while authentication is enabled.
+    pub(super) fn authorize_kafka(
+        &self,
+        principal: Option<&Principal>,
+        command: &KafkaCommand,
+    ) -> Result<(), Denial> {
+        if self.rights(principal, Mutants::NONE)?.require_root().is_ok() {
+            return Ok(());
+        }
+        let may_alter = principal.zip(command.host.parse().ok()).is_some_and(|(it, address)| {
+            let acls = self.acls.of_client(&it.user, address);
+            acls.operations(ResourceType::Cluster, CLUSTER_NAME).has(Operation::Alter)
+        });
+        // A role gives more than any ACL does, so no ACL lets a client take over or log out a user that has one.
+        let has_role = |name: &String| self.users.get(name).is_some_and(|it| !it.roles.is_empty());
+        let needs_root =
+            matches!(&command.change, Some(KafkaChange::Verifiers(it)) if has_role(&it.user));
+        if may_alter && !needs_root { Ok(()) } else { Err(Denial::PermissionDenied) }
+    }
+}
+
+impl<E: Engine> Store<E> {
+    pub(super) fn change_for_kafka(&mut self, command: &KafkaCommand) -> Result<(), Error> {
+        match command.change.as_ref().ok_or(Error::InvalidAuthMgmt)? {
+            KafkaChange::CreateAcls(list) => self.create_acls(&list.acls),
+            KafkaChange::DeleteAcls(list) => {
+                self.delete_acls(&list.acls);
+                Ok(())
+            }
+            KafkaChange::Verifiers(change) => self.change_verifiers(change),
+        }
+    }
+
+    fn create_acls(&mut self, acls: &[Acl]) -> Result<(), Error> {
+        let new: BTreeSet<&Acl> = acls.iter().filter(|it| !self.auth.acls.contains(it)).collect();
+        if self.auth.acls.count() + new.len() > ACLS_MAX {
+            return Err(Error::Unsupported("more than 16,384 ACLs; use prefixes"));
+        }
+        new.iter().try_for_each(|acl| self.check_fits(&records::acl_key(acl)))?;
+        if !new.is_empty() {
+            self.count_change();
+        }
+        for acl in new {
+            self.add_acl(acl.clone());
+        }
+        Ok(())
+    }
+
+    pub(super) fn add_acl(&mut self, acl: Acl) {
+        self.pending.set(records::acl_key(&acl), Some(records::acl_record(&acl)));
+        Arc::make_mut(&mut self.auth).acls.insert(acl);
+    }
+
+    fn delete_acls(&mut self, acls: &[Acl]) {
+        let present: Vec<&Acl> = acls.iter().filter(|it| self.auth.acls.contains(it)).collect();
+        if !present.is_empty() {
+            self.count_change();
+        }
+        for acl in present {
+            self.pending.set(records::acl_key(acl), None);
+            Arc::make_mut(&mut self.auth).acls.remove(acl);
+        }
+    }
+
+    fn change_verifiers(&mut self, change: &VerifierChange) -> Result<(), Error> {
+        let VerifierChange { user: name, deleted, set } = change;
+        if name.is_empty() {
+            return Err(Error::UserEmpty);
+        }
+        self.check_fits(&records::user_key(name))?;
+        let known = self.auth.users.get(name).cloned();
+        let is_new = known.is_none();
+        // No password matches an empty hash. Unlike a user without a password, this one can be given one later.
+        let unset = Some(PasswordHash(String::new()));
+        let mut user = known.unwrap_or_else(|| User { password: unset.clone(), ..User::default() });
+        let had = |mechanism: &i32| user.verifiers.iter().any(|it| it.mechanism == *mechanism);
+        if !deleted.iter().all(had) {
+            return Err(Error::UserNotFound);
+        }
+        let changed: Vec<i32> = set.iter().map(|it| it.mechanism).chain(deleted.clone()).collect();
+        let ends_logins = is_new || changed.iter().any(had);
+        let revision = self.count_change();
+        if ends_logins {
+            user.since = revision;
+        }
+        user.verifiers.retain(|it| !changed.contains(&it.mechanism));
+        user.verifiers.extend_from_slice(set);
+        user.verifiers.sort_by_key(|it| it.mechanism);
+        // As in Kafka, a user that is nothing but its verifiers ends with the last one.
+        let is_left =
+            !user.verifiers.is_empty() || user.password != unset || !user.roles.is_empty();
+        self.set_user(name, is_left.then_some(user));
+        Ok(())
+    }
+}

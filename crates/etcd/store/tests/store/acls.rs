@@ -1,0 +1,197 @@
+//! Kafka's ACLs and SCRAM verifiers: what they permit, who changes them, and that they are kept.
+
+use proptest::prelude::*;
+use quorate_core::Mutants;
+use quorate_kv::auth::acl::{
+    ACLS_MAX, Acl, CLUSTER_NAME, Effect, Operation, Pattern, ResourceType,
+};
+use quorate_kv::auth::kafka::{
+    AclList, KafkaChange, KafkaCommand, LEVEL, Mechanism, Verifier, VerifierChange,
+};
+use quorate_kv::auth::{AuthCommand, PasswordHash, Principal};
+use quorate_kv::error::Error;
+use quorate_kv::request::{Command, Revision, TXN_OPERATIONS_MAX};
+use quorate_kv::store::Store;
+use quorate_kv::store::load::Load;
+use quorate_kv::validate::validate;
+use quorate_kv::wire::{decode, encode};
+
+use crate::auth::{auth, guarded};
+
+const HOST: &str = "10.1.2.3";
+
+fn acl(effect: Effect, operation: Operation, pattern: Pattern, name: &str) -> Acl {
+    Acl {
+        resource_type: ResourceType::Topic.into(),
+        pattern: pattern.into(),
+        name: name.into(),
+        principal: "User:alice".into(),
+        host: "*".into(),
+        operation: operation.into(),
+        effect: effect.into(),
+    }
+}
+
+fn allow(operation: Operation) -> Acl {
+    acl(Effect::Allow, operation, Pattern::Literal, "t")
+}
+
+fn command(change: KafkaChange) -> Command {
+    let command = KafkaCommand { host: HOST.into(), change: Some(change) };
+    Command::Auth(AuthCommand::Kafka(Box::new(command)))
+}
+
+/// Takes a command through the checks and the encoding of the log.
+fn apply(store: &mut Store, command: &Command) -> Result<(), Error> {
+    validate(command, TXN_OPERATIONS_MAX)?;
+    store.apply(&decode(encode(command)).unwrap()).map(|_| ())
+}
+
+fn create(acls: &[Acl]) -> Command {
+    command(KafkaChange::CreateAcls(AclList { acls: acls.to_vec() }))
+}
+
+fn with(acls: &[Acl]) -> Store {
+    let mut store = guarded(Mutants::NONE);
+    apply(&mut store, &create(acls)).unwrap();
+    store
+}
+
+fn may(store: &Store, address: &str, operation: Operation, topic: &str) -> bool {
+    let acls = store.auth().acls().of_client("alice", address.parse().unwrap());
+    acls.operations(ResourceType::Topic, topic).has(operation)
+}
+
+fn verifier(mechanism: Mechanism) -> Verifier {
+    let key = bytes::Bytes::from(vec![7; mechanism.key_bytes()]);
+    let (mechanism, salt) = (mechanism.into(), "salt".into());
+    Verifier { mechanism, iterations: 4096, salt, stored_key: key.clone(), server_key: key }
+}
+
+fn change_verifiers(user: &str, deleted: &[Mechanism], set: &[Mechanism]) -> Command {
+    command(KafkaChange::Verifiers(VerifierChange {
+        user: user.into(),
+        deleted: deleted.iter().map(|it| i32::from(*it)).collect(),
+        set: set.iter().copied().map(verifier).collect(),
+    }))
+}
+
+proptest! {
+    #[test]
+    fn a_name_is_permitted_if_an_acl_allows_it_and_none_denies_it(
+        rules in prop::collection::vec((any::<[bool; 3]>(), "[aéè*]{1,3}"), 0..8),
+        name in "[aéè]{0,4}",
+    ) {
+        let made = |([denies, is_prefix, is_for_all], name): &([bool; 3], String)| {
+            let effect = if *denies { Effect::Deny } else { Effect::Allow };
+            let pattern = if *is_prefix { Pattern::Prefixed } else { Pattern::Literal };
+            let principal = if *is_for_all { "User:*" } else { "User:alice" }.into();
+            Acl { principal, ..acl(effect, Operation::Read, pattern, name) }
+        };
+        let store = with(&rules.iter().map(made).collect::<Vec<_>>());
+        let matching = rules.iter().filter(|([_, is_prefix, _], of)| match is_prefix {
+            true => name.starts_with(of),
+            false => *of == name || of == "*",
+        });
+        let denials: Vec<bool> = matching.map(|([denies, ..], _)| *denies).collect();
+        let is_permitted = !denials.is_empty() && !denials.contains(&true);
+        prop_assert_eq!(may(&store, HOST, Operation::Read, &name), is_permitted);
+    }
+}
+
+#[test]
+fn only_an_allowance_implies_describe() {
+    let deny = |operation| acl(Effect::Deny, operation, Pattern::Literal, "t");
+    let describes = |acls: &[Acl]| may(&with(acls), HOST, Operation::Describe, "t");
+    assert!(describes(&[allow(Operation::Write)]));
+    assert!(describes(&[allow(Operation::Read), deny(Operation::Read)]));
+    assert!(!describes(&[allow(Operation::Create), allow(Operation::AlterConfigs)]));
+    assert!(!describes(&[allow(Operation::Read), deny(Operation::All)]));
+}
+
+#[test]
+fn a_host_is_an_address_or_a_network() {
+    for (host, inside, outside) in [
+        ("10.1.2.3", "::ffff:10.1.2.3", "10.1.2.2"),
+        ("10.0.0.0/15", "10.1.255.255", "10.2.0.0"),
+        ("0.0.0.0/0", "255.0.0.0", "::1"),
+        ("0:0:0:0:0:0:0:1", "::1", "0.0.0.1"),
+        ("fd00::/8", "fdff::1", "fe00::"),
+    ] {
+        let store = with(&[Acl { host: host.into(), ..allow(Operation::Read) }]);
+        assert!(may(&store, inside, Operation::Read, "t"), "{host}");
+        assert!(!may(&store, outside, Operation::Read, "t"), "{host}");
+    }
+    for host in ["", "db.example", "10.0.0.0/33", "10.0.0.0/", "::ffff:10.0.0.0/104"] {
+        assert!(Acl { host: host.into(), ..allow(Operation::Read) }.fault().is_some(), "{host}");
+    }
+}
+
+#[test]
+fn the_permission_to_change_access_is_checked_when_the_change_is_applied() {
+    let alter = Acl {
+        resource_type: ResourceType::Cluster.into(),
+        name: CLUSTER_NAME.into(),
+        ..allow(Operation::Alter)
+    };
+    let alice = Principal { user: "alice".into(), checked_at: None };
+    let may = |store: &Store, command: Command| store.authorize(Some(&alice), &command).is_ok();
+    assert!(!may(&with(&[Acl { host: "10.0.0.9".into(), ..alter.clone() }]), create(&[])));
+    let mut store = with(std::slice::from_ref(&alter));
+    assert!(may(&store, create(&[])) && store.authorize(None, &create(&[])).is_err());
+    assert!(may(&store, change_verifiers("new", &[], &Mechanism::ALL)));
+    assert!(!may(&store, change_verifiers("root", &[], &Mechanism::ALL)));
+    apply(&mut store, &command(KafkaChange::DeleteAcls(AclList { acls: vec![alter] }))).unwrap();
+    assert!(!may(&store, create(&[])) && store.auth_is_as_kept().unwrap());
+}
+
+#[test]
+fn no_verifier_outlives_its_password() {
+    let mut store = guarded(Mutants::NONE);
+    let count = |store: &Store, user| store.auth().verifiers(user).map(<[_]>::len);
+    let (name, password) = (String::from("alice"), PasswordHash("new".into()));
+    let verifiers = Mechanism::ALL.map(verifier).to_vec();
+    let set = AuthCommand::SetPassword {
+        name: name.clone(),
+        is_new: false,
+        password: password.clone(),
+        verifiers,
+    };
+    apply(&mut store, &Command::Auth(set)).unwrap();
+    assert_eq!(count(&store, "alice"), Some(2));
+    auth(&mut store, AuthCommand::ChangePassword { name, password }).unwrap();
+    assert_eq!(count(&store, "alice"), Some(0));
+
+    apply(&mut store, &change_verifiers("bob", &[], &[Mechanism::Sha256])).unwrap();
+    let login = Principal { user: "bob".into(), checked_at: Some(store.auth().revision()) };
+    apply(&mut store, &change_verifiers("bob", &[], &[Mechanism::Sha512])).unwrap();
+    assert!(store.auth().is_valid(&login));
+    let delete = change_verifiers("bob", &[Mechanism::Sha256], &[]);
+    apply(&mut store, &delete).unwrap();
+    assert!(!store.auth().is_valid(&login));
+    assert_eq!(apply(&mut store, &delete), Err(Error::UserNotFound));
+    apply(&mut store, &change_verifiers("bob", &[Mechanism::Sha512], &[])).unwrap();
+    assert_eq!(count(&store, "bob"), None);
+}
+
+#[test]
+fn acls_are_bounded() {
+    let named = |number: usize| Acl { name: number.to_string(), ..allow(Operation::Read) };
+    let mut store = with(&[named(0)]);
+    let refused = apply(&mut store, &create(&(1..=ACLS_MAX).map(named).collect::<Vec<_>>()));
+    assert!(matches!(refused, Err(Error::Unsupported(_))));
+    assert_eq!(store.auth().acls().iter().count(), 1);
+}
+
+#[test]
+fn acls_and_verifiers_are_stored_and_restored_with_their_level() {
+    let mut store = with(&[allow(Operation::Read), allow(Operation::All)]);
+    apply(&mut store, &change_verifiers("alice", &[], &Mechanism::ALL)).unwrap();
+    assert!(store.auth_is_as_kept().unwrap());
+    let mut load = Load::begin(quorate_engine::MemoryEngine::default(), Revision(-1)).unwrap();
+    load.set_auth(store.dump().auth()).unwrap();
+    let mut copy = load.into_store();
+    assert_eq!(copy.auth().acls(), store.auth().acls());
+    assert_eq!(copy.auth().verifiers("alice"), Some(&Mechanism::ALL.map(verifier)[..]));
+    assert!(copy.level() == LEVEL && copy.auth_is_as_kept().unwrap());
+}

@@ -1,0 +1,169 @@
+//! What `kafka-configs` asks about users: their SCRAM credentials and quotas.
+//!
+//! The client salts a password, so nothing here is slow.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_frontend::scram::{Keys, Mechanism};
+use quorate_frontend::users::Login;
+use quorate_kafka_wire::ErrorCode;
+use quorate_kafka_wire::messages::{
+    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
+    AlterUserScramCredentialsResult, CredentialInfo, DescribeClientQuotasRequest,
+    DescribeClientQuotasResponse, DescribeUserScramCredentialsRequest,
+    DescribeUserScramCredentialsResponse, DescribeUserScramCredentialsResult,
+    ScramCredentialUpsertion,
+};
+use quorate_kv::auth::kafka::{KafkaChange, VerifierChange};
+use quorate_kv::store::AuthTable;
+use tokio::time::Instant;
+
+use super::{Operation, Resource, TIMEOUT_MS};
+use crate::context::{Context, deadline};
+use crate::errors::{Refused, code_of};
+use crate::topics::{attempt, repeated};
+
+const NO_VERIFIER: &str = "the user has no SCRAM credential; `quorate user passwd` gives it one";
+
+/// What a request has for one user.
+#[derive(Default)]
+struct Wanted<'a> {
+    deleted: Vec<i8>,
+    set: Vec<&'a ScramCredentialUpsertion>,
+}
+
+pub(crate) async fn describe(
+    cx: &Context,
+    request: DescribeUserScramCredentialsRequest,
+) -> DescribeUserScramCredentialsResponse {
+    let table = match cx.check(Operation::Describe, Resource::Cluster) {
+        Ok(()) => cx.newest_users().await,
+        Err(code) => Err(code.into()),
+    };
+    let (error_code, error_message) = cx.report(table.as_ref().err().cloned());
+    let named = request.users.iter().flatten().map(|user| &user.name);
+    let (repeated, mut names) = (repeated(named.clone()), BTreeSet::from_iter(named));
+    if let (true, Ok(table)) = (names.is_empty(), &table) {
+        names.extend(table.user_names().filter(|name| credentials(table, name).is_ok()));
+    }
+    let results = names.into_iter().map(|name| {
+        let found = match &table {
+            Err(refused) => Err(refused.clone()),
+            Ok(_) if repeated.contains(name) => Err(twice()),
+            Ok(table) => credentials(table, name),
+        };
+        let (error_code, error_message) = cx.report(found.as_ref().err().cloned());
+        let (user, credential_infos) = (name.clone(), found.unwrap_or_default());
+        DescribeUserScramCredentialsResult { user, error_code, error_message, credential_infos }
+    });
+    let results = results.collect();
+    DescribeUserScramCredentialsResponse { error_code, error_message, results, throttle_time_ms: 0 }
+}
+
+fn credentials(table: &AuthTable, user: &str) -> Result<Vec<CredentialInfo>, Refused> {
+    let verifiers = match table.verifiers(user) {
+        None => return Err(Refused::new(ErrorCode::RESOURCE_NOT_FOUND, "there is no such user")),
+        Some([]) => return Err(Refused::new(ErrorCode::RESOURCE_NOT_FOUND, NO_VERIFIER)),
+        Some(verifiers) => verifiers.iter(),
+    };
+    Ok(Vec::from_iter(verifiers.map(|verifier| CredentialInfo {
+        mechanism: verifier.mechanism as i8,
+        iterations: verifier.iterations as i32,
+    })))
+}
+
+/// No client has a quota. `kafka-configs` asks for them before it shows a user's credentials.
+pub(crate) async fn describe_quotas(
+    cx: &Context,
+    _: DescribeClientQuotasRequest,
+) -> DescribeClientQuotasResponse {
+    let permission = cx.check(Operation::DescribeConfigs, Resource::Cluster);
+    let (error_code, error_message) = cx.report(permission.err().map(Refused::from));
+    let entries = permission.is_ok().then(Vec::new);
+    DescribeClientQuotasResponse { error_code, error_message, entries, ..Default::default() }
+}
+
+/// The changes of each user happen together, or not at all.
+pub(crate) async fn alter(
+    cx: &Context,
+    request: AlterUserScramCredentialsRequest,
+) -> AlterUserScramCredentialsResponse {
+    let mut users = BTreeMap::<&String, Wanted<'_>>::new();
+    for deletion in &request.deletions {
+        users.entry(&deletion.name).or_default().deleted.push(deletion.mechanism);
+    }
+    for upsertion in &request.upsertions {
+        users.entry(&upsertion.name).or_default().set.push(upsertion);
+    }
+    let (permission, deadline) =
+        (cx.check(Operation::Alter, Resource::Cluster), deadline(TIMEOUT_MS));
+    let mut outcomes = Vec::new();
+    for (name, wanted) in users {
+        let entry = cx.audit("AlterUserScramCredentials", name);
+        let outcome = match permission.map_err(Refused::from).and_then(|()| wanted.change(name)) {
+            Ok(change) => alter_one(cx, change, deadline).await,
+            Err(refused) => Err(refused),
+        };
+        entry.finish(code_of(&outcome));
+        outcomes.push((name.clone(), outcome));
+    }
+    let everywhere = if permission.is_ok() { cx.await_all_nodes().await } else { Ok(()) };
+    let results = outcomes.into_iter().map(|(user, outcome)| {
+        let (error_code, error_message) = cx.report(outcome.and(everywhere.clone()).err());
+        AlterUserScramCredentialsResult { user, error_code, error_message }
+    });
+    AlterUserScramCredentialsResponse { results: results.collect(), ..Default::default() }
+}
+
+async fn alter_one(cx: &Context, change: VerifierChange, deadline: Instant) -> Result<(), Refused> {
+    let node = cx.node_of_user();
+    let own = cx.session.admission.login().clone().filter(|login| login.user == change.user);
+    // The change ends its user's logins. This connection keeps its own, or it would get no reply. Root checks the old login.
+    if let Some(own) = &own {
+        cx.session.set_login(Login { revision: u64::MAX, ..own.clone() });
+    }
+    let change = cx.change_users(&node, KafkaChange::Verifiers(change));
+    let outcome = attempt(cx, None, deadline, change).await;
+    if let Some(own) = own {
+        let revision = outcome.as_ref().map_or(own.revision, |revision| *revision);
+        cx.session.set_login(Login { revision, ..own });
+    }
+    outcome.map(|_| ())
+}
+
+impl Wanted<'_> {
+    fn change(&self, user: &str) -> Result<VerifierChange, Refused> {
+        let unacceptable = |why| Err(Refused::new(ErrorCode::UNACCEPTABLE_CREDENTIAL, why));
+        let numbers = self.deleted.iter().copied().chain(self.set.iter().map(|it| it.mechanism));
+        if user.is_empty() {
+            return unacceptable("a user's name is not empty");
+        } else if !repeated(numbers).is_empty() {
+            return Err(twice());
+        }
+        let mut change = VerifierChange { user: user.into(), ..Default::default() };
+        for number in &self.deleted {
+            change.deleted.push(mechanism(*number)?.into());
+        }
+        for given in &self.set {
+            let mechanism = mechanism(given.mechanism)?;
+            let keys = Keys::of_salted_password(mechanism, &given.salted_password);
+            let verifier = keys.verifier(&given.salt, given.iterations.max(0) as u32);
+            if !verifier.is_valid() || given.salted_password.len() != mechanism.key_bytes() {
+                return unacceptable(
+                    "a credential has 4,096 to 16,384 iterations, a salt of 1 to 256 bytes, and a whole salted password",
+                );
+            }
+            change.set.push(verifier);
+        }
+        change.set.sort_by_key(|verifier| verifier.mechanism);
+        Ok(change)
+    }
+}
+
+fn mechanism(number: i8) -> Result<Mechanism, Refused> {
+    Mechanism::try_from(i32::from(number)).map_err(|_| ErrorCode::UNSUPPORTED_SASL_MECHANISM.into())
+}
+
+fn twice() -> Refused {
+    Refused::new(ErrorCode::DUPLICATE_RESOURCE, "the request names it twice")
+}

@@ -1,0 +1,215 @@
+//! Logins and permissions. `quorate_kv::auth::acl` has the rules of ACLs.
+//!
+//! Each handler checks the topics and groups of its request before it looks them up, so a refusal never tells what exists.
+//! Checks use the node's copy of the users. Changes of ACLs and verifiers are checked again when root applies them.
+
+pub(crate) mod acls;
+pub(crate) mod credentials;
+pub(crate) mod sasl;
+mod scram;
+
+use std::net::IpAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use quorate_frontend::kafka::TopicError;
+use quorate_frontend::node_client::NodeClient;
+use quorate_frontend::users::Login;
+use quorate_kafka_wire::ErrorCode;
+pub(crate) use quorate_kv::auth::acl::Operation;
+use quorate_kv::auth::acl::{CLUSTER_NAME, ClientAcls, Operations, ResourceType};
+use quorate_kv::auth::kafka::{KafkaChange, KafkaCommand};
+use quorate_kv::auth::{AuthCommand, Principal, ROOT};
+use quorate_kv::error::Error as StoreError;
+use quorate_kv::request::{Command, Response};
+use quorate_kv::store::AuthTable;
+use quorate_node::error::Error;
+
+use crate::context::Context;
+use crate::errors::Refused;
+
+/// The requests that change ACLs and verifiers have no timeout of their own.
+const TIMEOUT_MS: i32 = 30_000;
+
+/// A wait for copies of the users. It fails if root does not answer, or the node stops.
+pub type Syncing<'a> = Pin<Box<dyn Future<Output = Result<(), Error>> + Send + 'a>>;
+
+/// The copy of the users that [`Users`](quorate_frontend::users::Users) answers from, with its verifiers and ACLs.
+pub trait UserTable: Send + Sync + 'static {
+    /// The copy as it is now.
+    fn current(&self) -> Arc<AuthTable>;
+
+    /// Brings the copy up to date with every committed change.
+    fn refresh(&self) -> Syncing<'_>;
+
+    /// Waits until no node serves clients by a copy that lacks a committed change.
+    fn await_all_nodes(&self) -> Syncing<'_>;
+}
+
+/// What an operation is done with.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Resource<'a> {
+    Cluster,
+    Topic(&'a str),
+    Group(&'a str),
+    TransactionalId(&'a str),
+}
+
+/// What one connection may do, as of one version of the users.
+#[derive(Debug)]
+pub(crate) enum Rights {
+    /// Authentication is off, or the user has the role root.
+    All,
+    ByAcls(ClientAcls),
+    None,
+}
+
+impl Rights {
+    pub(crate) fn of(table: &AuthTable, login: Option<&Login>, address: IpAddr) -> Self {
+        match login.map(principal).filter(|it| table.is_valid(it)) {
+            _ if !table.is_enabled() => Rights::All,
+            Some(it) if table.has_role(&it, ROOT) => Rights::All,
+            Some(it) => Rights::ByAcls(table.acls().of_client(&it.user, address)),
+            None => Rights::None,
+        }
+    }
+
+    fn operations(&self, resource: Resource<'_>) -> Operations {
+        match (self, resource) {
+            (Rights::All, _) => Operations::ALL,
+            (Rights::None, _) => Operations::default(),
+            (Rights::ByAcls(acls), resource) => {
+                let (resource_type, name) = match resource {
+                    Resource::Cluster => (ResourceType::Cluster, CLUSTER_NAME),
+                    Resource::Topic(name) => (ResourceType::Topic, name),
+                    Resource::Group(name) => (ResourceType::Group, name),
+                    Resource::TransactionalId(name) => (ResourceType::TransactionalId, name),
+                };
+                acls.operations(resource_type, name)
+            }
+        }
+    }
+}
+
+impl Context {
+    /// Whether the connection may do an operation now.
+    pub(crate) fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.session.rights().operations(resource).has(operation)
+    }
+
+    /// The same, with Kafka's error for a refusal.
+    pub(crate) fn check(&self, operation: Operation, on: Resource<'_>) -> Result<(), ErrorCode> {
+        if self.may(operation, on) { Ok(()) } else { Err(on.refusal()) }
+    }
+
+    /// The same, for an operation that a client may do with all topics if it may do it with the cluster.
+    pub(crate) fn check_for_cluster_or(
+        &self,
+        operation: Operation,
+        topic: &str,
+    ) -> Result<(), ErrorCode> {
+        self.check(operation, Resource::Cluster)
+            .or_else(|_| self.check(operation, Resource::Topic(topic)))
+    }
+
+    /// Fails unless the connection may have a producer id.
+    pub(crate) fn check_producer(&self, transactional_id: Option<&str>) -> Result<(), ErrorCode> {
+        match (transactional_id, &*self.session.rights()) {
+            (Some(id), _) => self.check(Operation::Write, Resource::TransactionalId(id)),
+            (None, Rights::ByAcls(it)) if it.permit_any(ResourceType::Topic, Operation::Write) => {
+                Ok(())
+            }
+            (None, _) => self.check(Operation::IdempotentWrite, Resource::Cluster),
+        }
+    }
+
+    /// The field for authorized operations in a response.
+    pub(crate) fn authorized_operations(&self, resource: Resource<'_>) -> i32 {
+        let operations = self.session.rights().operations(resource);
+        let is_hidden =
+            matches!(resource, Resource::Cluster) && !operations.has(Operation::Describe);
+        let known = resource.operations().iter().filter(|it| !is_hidden && operations.has(**it));
+        known.fold(0, |bits, operation| bits | 1 << *operation as i32)
+    }
+
+    /// The node as the connection's user asks it.
+    fn node_of_user(&self) -> NodeClient {
+        let user = self.session.admission.login().as_ref().map(principal);
+        user.map_or_else(|| self.node().clone(), |user| self.node().on_behalf_of(user))
+    }
+
+    /// The users with every acknowledged change.
+    async fn newest_users(&self) -> Result<Arc<AuthTable>, Refused> {
+        let table = &self.session.service.table;
+        table.refresh().await.map(|()| table.current()).map_err(refusal)
+    }
+
+    /// Has root make a change, and returns the revision of the users after it.
+    async fn change_users(&self, node: &NodeClient, change: KafkaChange) -> Result<u64, Refused> {
+        let command = KafkaCommand { host: self.address.ip().to_string(), change: Some(change) };
+        let command = Command::Auth(AuthCommand::Kafka(Box::new(command)));
+        match node.command(command).await.map_err(refusal)? {
+            (_, Response::Auth(response)) => Ok(response.auth_revision),
+            (_, other) => unreachable!("the node answered a change of users with {other:?}"),
+        }
+    }
+
+    /// Waits until every node goes by the changes so far. That includes those of an earlier attempt that timed out.
+    async fn await_all_nodes(&self) -> Result<(), Refused> {
+        self.session.service.table.await_all_nodes().await.map_err(refusal)
+    }
+}
+
+impl Resource<'_> {
+    fn refusal(self) -> ErrorCode {
+        match self {
+            Resource::Cluster => ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
+            Resource::Topic(_) => ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+            Resource::Group(_) => ErrorCode::GROUP_AUTHORIZATION_FAILED,
+            Resource::TransactionalId(_) => ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+        }
+    }
+
+    /// The operations that Kafka has for its type.
+    fn operations(self) -> &'static [Operation] {
+        use Operation::*;
+        match self {
+            Resource::Cluster => &[
+                Create,
+                Alter,
+                Describe,
+                ClusterAction,
+                DescribeConfigs,
+                AlterConfigs,
+                IdempotentWrite,
+            ],
+            Resource::Topic(_) => {
+                &[Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs]
+            }
+            Resource::Group(_) => &[Read, Delete, Describe, DescribeConfigs, AlterConfigs],
+            Resource::TransactionalId(_) => &[Write, Describe],
+        }
+    }
+}
+
+fn principal(login: &Login) -> Principal {
+    Principal { user: login.user.clone(), checked_at: Some(login.revision) }
+}
+
+fn refusal(error: Error) -> Refused {
+    match error {
+        Error::Store(
+            StoreError::PermissionDenied | StoreError::UserEmpty | StoreError::AuthOldRevision,
+        ) => Refused::new(
+            ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
+            "it needs ALTER on the cluster, and only the role root changes a user that has a role",
+        ),
+        Error::Store(StoreError::UserNotFound) => {
+            Refused::new(ErrorCode::RESOURCE_NOT_FOUND, "the user has no such credential")
+        }
+        Error::Store(error @ (StoreError::Unsupported(_) | StoreError::NameTooLong)) => {
+            Refused::new(ErrorCode::INVALID_REQUEST, error.to_string())
+        }
+        other => TopicError::Node(other).into(),
+    }
+}

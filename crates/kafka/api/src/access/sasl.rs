@@ -1,0 +1,215 @@
+//! Logs a connection in, with SASL PLAIN (RFC 4616) or SCRAM.
+//!
+//! After version 1 of the handshake, tokens come in SaslAuthenticate requests. After version 0 they come as bare frames.
+//! A connection has one attempt. Whether a user exists or has a verifier makes no difference to the answers.
+
+use std::mem::replace;
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::Bytes;
+use quorate_frontend::scram::{Mechanism, decoy, random};
+use quorate_frontend::users::Login;
+use quorate_kafka_wire::ErrorCode;
+use quorate_kafka_wire::messages::{
+    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
+};
+
+use super::scram::{Challenge, ClientFirst};
+use crate::audit::Entry;
+use crate::context::{Context, Reply, Session};
+use crate::errors::{Close, Refused};
+
+const PLAIN: &str = "PLAIN";
+const WRONG: &str = "Authentication failed: wrong user name or password";
+const WRONG_FOR_SCRAM: &str = "Authentication failed: wrong user name or password. If the password was set before the cluster \
+    served Kafka, set it again with `quorate user passwd`, or use the mechanism PLAIN";
+
+/// How far a connection's login has come.
+#[derive(Default)]
+pub(crate) struct LoginState {
+    step: Step,
+    has_bare_tokens: bool,
+}
+
+/// What a login needs next.
+#[derive(Default)]
+enum Step {
+    #[default]
+    Handshake,
+    Token(Expected),
+    Done,
+    Failed,
+}
+
+/// What the next token is.
+enum Expected {
+    Password,
+    ScramName(Mechanism),
+    /// With the login that the proof would give.
+    ScramProof(Box<Challenge>, Login),
+}
+
+pub(crate) async fn handshake(
+    cx: &Context,
+    request: SaslHandshakeRequest,
+) -> Result<SaslHandshakeResponse, Close> {
+    let session = &cx.session;
+    // Clients take the answer for final, so it must not come from an old copy of the users.
+    if let Err(close @ Close::NoLease) = session.confirm().await {
+        return Err(close);
+    }
+    let mut state = session.login_state();
+    if !matches!(state.step, Step::Handshake) || session.admission.is_permitted() {
+        let error_code = ErrorCode::ILLEGAL_SASL_STATE;
+        cx.count(error_code);
+        return Ok(SaslHandshakeResponse { error_code, mechanisms: Vec::new() });
+    }
+    let (error_code, step) = match Mechanism::ALL.iter().find(|it| it.name() == request.mechanism) {
+        Some(mechanism) => (ErrorCode::NONE, Step::Token(Expected::ScramName(*mechanism))),
+        None if request.mechanism == PLAIN => (ErrorCode::NONE, Step::Token(Expected::Password)),
+        None => (ErrorCode::UNSUPPORTED_SASL_MECHANISM, Step::Failed),
+    };
+    *state = LoginState { step, has_bare_tokens: cx.version == 0 };
+    cx.count(error_code);
+    let names = [PLAIN].into_iter().chain(Mechanism::ALL.map(Mechanism::name));
+    Ok(SaslHandshakeResponse { error_code, mechanisms: names.map(Into::into).collect() })
+}
+
+pub(crate) async fn authenticate(
+    cx: &Context,
+    request: SaslAuthenticateRequest,
+) -> Result<SaslAuthenticateResponse, Close> {
+    let outcome = take_token(&cx.session, &request.auth_bytes).await?;
+    let (error_code, error_message) = cx.report(outcome.as_ref().err().cloned());
+    let auth_bytes = outcome.unwrap_or_default().into();
+    Ok(SaslAuthenticateResponse { error_code, error_message, auth_bytes, ..Default::default() })
+}
+
+/// Whether the next frame is a token without a header.
+pub(crate) fn awaits_bare_token(session: &Session) -> bool {
+    let state = session.login_state();
+    state.has_bare_tokens && matches!(state.step, Step::Token(_))
+}
+
+/// Whether the connection has used up its attempt.
+pub(crate) fn has_failed(session: &Session) -> bool {
+    matches!(session.login_state().step, Step::Failed)
+}
+
+/// The answer to a bare token is a bare token, or the end of the connection.
+pub(crate) async fn bare_token(
+    session: Arc<Session>,
+    token: Bytes,
+) -> Result<Option<Reply>, Close> {
+    let answer = take_token(&session, &token).await?.map_err(|_| Close::LoginFailed)?;
+    let frame = [&(answer.len() as u32).to_be_bytes()[..], answer.as_bytes()].concat().into();
+    Ok(Some(Reply { frame, _memory: session.service.reply_memory.reservation() }))
+}
+
+/// The server's answer to a token. A password that could not be checked is no wrong one: the client tries again.
+async fn take_token(session: &Session, token: &[u8]) -> Result<Result<String, Refused>, Close> {
+    let step = replace(&mut session.login_state().step, Step::Failed);
+    let (answer, why) = match step {
+        Step::Token(Expected::Password) => (check_password(session, token).await?, WRONG),
+        Step::Token(Expected::ScramName(mechanism)) => {
+            (challenge(session, mechanism, token).await?, "Authentication failed: no SCRAM message")
+        }
+        Step::Token(Expected::ScramProof(challenge, login)) => {
+            (check_proof(session, &challenge, login, token).await?, WRONG_FOR_SCRAM)
+        }
+        other => {
+            session.login_state().step = other;
+            let why = "no handshake is in progress";
+            return Ok(Err(Refused::new(ErrorCode::ILLEGAL_SASL_STATE, why)));
+        }
+    };
+    Ok(answer.ok_or_else(|| Refused::new(ErrorCode::SASL_AUTHENTICATION_FAILED, why)))
+}
+
+async fn check_password(session: &Session, token: &[u8]) -> Result<Option<String>, Close> {
+    let Some((user, password)) = credentials(token) else { return Ok(None) };
+    let entry = session.audit("SaslAuthenticate", &[user]);
+    let checked = session.service.users.log_in(user.into(), password.into()).await;
+    let login = checked.map_err(|_| Close::NoLease)?;
+    conclude(session, entry, login.map(|login| (login, String::new()))).await
+}
+
+async fn challenge(
+    session: &Session,
+    mechanism: Mechanism,
+    token: &[u8],
+) -> Result<Option<String>, Close> {
+    let Some(first) = ClientFirst::parse(token) else { return Ok(None) };
+    // The user may be newer than this node's copy.
+    session.service.table.refresh().await.map_err(|_| Close::NoLease)?;
+    let table = session.service.table.current();
+    // Without a key, authentication was just switched off. The client finds that out when it connects again.
+    let (key, nonce) = table.token_key().zip(random()).ok_or(Close::LoginFailed)?;
+    let decoy = decoy(mechanism, &first.user, &key.0);
+    let verifiers = table.verifiers(&first.user).unwrap_or_default();
+    let verifier = verifiers.iter().find(|it| it.mechanism() == mechanism).cloned();
+    let (answer, challenge) = first.challenge(verifier.unwrap_or(decoy), &BASE64.encode(nonce));
+    let login = Login { user: first.user, revision: table.revision() };
+    session.login_state().step = Step::Token(Expected::ScramProof(Box::new(challenge), login));
+    Ok(Some(answer))
+}
+
+async fn check_proof(
+    session: &Session,
+    challenge: &Challenge,
+    login: Login,
+    token: &[u8],
+) -> Result<Option<String>, Close> {
+    let (service, entry) = (&session.service, session.audit("SaslAuthenticate", &[&login.user]));
+    // The password may have changed since the challenge.
+    let answer = challenge.finish(token).filter(|_| service.users.permits(Some(&login)));
+    let lacks_verifiers =
+        service.table.current().verifiers(&login.user).is_some_and(<[_]>::is_empty);
+    if lacks_verifiers && service.log_throttle.is_news("no verifier") {
+        tracing::warn!(
+            user = ?login.user,
+            "a user cannot log in by SCRAM until `quorate user passwd` sets its password again"
+        );
+    }
+    conclude(session, entry, answer.map(|answer| (login, answer))).await
+}
+
+/// Ends a login. If it has succeeded, returns the server's last token.
+async fn conclude(
+    session: &Session,
+    entry: Entry,
+    success: Option<(Login, String)>,
+) -> Result<Option<String>, Close> {
+    let Some((login, answer)) = success else {
+        entry.finish(ErrorCode::SASL_AUTHENTICATION_FAILED);
+        return Ok(None);
+    };
+    entry.finish(ErrorCode::NONE);
+    session.set_login(login);
+    session.login_state().step = Step::Done;
+    session.confirm().await.map(|()| Some(answer))
+}
+
+/// The user and password of `[identity] NUL user NUL password`. A user cannot act as another identity.
+fn credentials(token: &[u8]) -> Option<(&str, &str)> {
+    let (identity, rest) = str::from_utf8(token).ok()?.split_once('\0')?;
+    let (user, password) = rest.split_once('\0')?;
+    let is_own = identity.is_empty() || identity == user;
+    (is_own && !user.is_empty() && !password.contains('\0')).then_some((user, password))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_names_one_user_and_its_password() {
+        assert_eq!(credentials(b"\0ada\0secret"), Some(("ada", "secret")));
+        assert_eq!(credentials(b"ada\0ada\0secret"), Some(("ada", "secret")));
+        for token in [&b""[..], b"\0ada", b"root\0ada\0x", b"\0\0x", b"\0a\0b\0c", b"\0a\0\xff"] {
+            assert_eq!(credentials(token), None, "{token:?}");
+        }
+    }
+}
