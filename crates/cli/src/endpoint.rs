@@ -334,7 +334,7 @@ impl EachArgs {
         &self,
         question: impl AsyncFn(&Client) -> Result<T, CliError>,
     ) -> Result<Answers<T>, CliError> {
-        self.endpoints.ask(async |nodes: &Nodes| {
+        self.endpoints.inspect(async |nodes: &Nodes| {
             let asked =
                 nodes.each(self.cluster).await?.into_iter().map(async |(name, endpoint)| {
                     let node = nodes.alone(endpoint);

@@ -219,6 +219,8 @@ pub(crate) struct Nodes {
     pub(crate) options: Options,
     pub(crate) dialer: Option<Dialer>,
     pub(crate) user: Option<Credentials>,
+    /// Whether clients are made [with a local login](Client::with_local_login).
+    has_local_login: bool,
 }
 
 /// What a client of HTTP/2 offers in TLS.
@@ -238,9 +240,29 @@ impl Nodes {
             return Err(ClientError::NoEndpoints.into());
         }
         let dialer = tls.dialer(endpoints.iter().any(Endpoint::is_https), HTTP2)?;
-        let mut nodes = Nodes { names, endpoints, are_named: true, options, dialer, user };
+        let mut nodes = Nodes {
+            names,
+            endpoints,
+            are_named: true,
+            options,
+            dialer,
+            user,
+            has_local_login: false,
+        };
         nodes.endpoints = nodes.at(&nodes.names)?;
         Ok(nodes)
+    }
+
+    fn run<T>(
+        &self,
+        command: impl AsyncFnOnce(&Nodes) -> Result<T, CliError>,
+    ) -> Result<T, CliError> {
+        wait_for(async {
+            match command(self).await {
+                Err(CliError::Client(error)) => Err(diagnosis::explain(error, self).await),
+                outcome => outcome,
+            }
+        })
     }
 
     /// A client of all of them. Must be called within a runtime.
@@ -255,6 +277,9 @@ impl Nodes {
         options: Options,
     ) -> Result<Client, ClientError> {
         match &self.user {
+            Some(user) if self.has_local_login => {
+                Client::with_local_login(endpoints, options, user.clone())
+            }
             Some(user) => Client::for_user(endpoints, options, user.clone()),
             None => Client::new(endpoints, options),
         }
@@ -281,6 +306,7 @@ impl Nodes {
             options: self.options,
             dialer: self.dialer.clone(),
             user: self.user.clone(),
+            has_local_login: self.has_local_login,
         }
     }
 
@@ -327,13 +353,15 @@ impl EndpointArgs {
         &self,
         command: impl AsyncFnOnce(&Nodes) -> Result<T, CliError>,
     ) -> Result<T, CliError> {
-        let nodes = self.nodes()?;
-        wait_for(async {
-            match command(&nodes).await {
-                Err(CliError::Client(error)) => Err(diagnosis::explain(error, &nodes).await),
-                outcome => outcome,
-            }
-        })
+        self.nodes()?.run(command)
+    }
+
+    /// As [`EndpointArgs::ask`], for a command that changes nothing, and must work without a majority.
+    pub(crate) fn inspect<T>(
+        &self,
+        command: impl AsyncFnOnce(&Nodes) -> Result<T, CliError>,
+    ) -> Result<T, CliError> {
+        Nodes { has_local_login: true, ..self.nodes()? }.run(command)
     }
 
     /// Makes one call to these nodes.
@@ -358,7 +386,15 @@ impl EndpointArgs {
         }
         let dialer = self.tls.choice().dialer(endpoints.iter().any(Endpoint::is_https), HTTP2)?;
         let (options, user) = (self.options(), self.user()?);
-        let mut nodes = Nodes { names: Vec::new(), endpoints, are_named, options, dialer, user };
+        let mut nodes = Nodes {
+            names: Vec::new(),
+            endpoints,
+            are_named,
+            options,
+            dialer,
+            user,
+            has_local_login: false,
+        };
         nodes.endpoints = nodes.at(&named)?;
         nodes.names = named;
         Ok(nodes)

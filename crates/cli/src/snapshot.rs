@@ -74,7 +74,7 @@ struct StatusArgs {
 pub(crate) fn run(args: SnapshotArgs) -> Result<(), CliError> {
     match args.command {
         SnapshotCommand::Save(args) => {
-            args.endpoints.ask(async |nodes| save(&with_a_leader(nodes).await?, &args).await)
+            args.endpoints.inspect(async |nodes| save(&with_a_leader(nodes).await?, &args).await)
         }
         SnapshotCommand::Status(args) => {
             let found = BackupFile::check(&args.file, DigestCheck::IfThere)?;

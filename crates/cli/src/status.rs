@@ -69,7 +69,7 @@ impl Role {
 
 /// `quorate status`
 pub(crate) fn run(args: StatusArgs) -> Result<(), CliError> {
-    args.endpoints.ask(async |nodes| {
+    args.endpoints.inspect(async |nodes| {
         let seen = survey(nodes).await?;
         let client = answering_client(nodes, &seen);
         let shards = match &client {

@@ -103,6 +103,19 @@ impl Client {
         Self::build(endpoints, options, Some(Login::new(user)))
     }
 
+    /// As [`Client::for_user`], but a node without a leader checks the password against its own copy of the users. Until it has a
+    /// leader again, it then gives the state of the cluster and backups, and refuses all else.
+    ///
+    /// # Errors
+    /// If there is no endpoint.
+    pub fn with_local_login(
+        endpoints: &[Endpoint],
+        options: Options,
+        user: Credentials,
+    ) -> Result<Self, ClientError> {
+        Self::build(endpoints, options, Some(Login::local(user)))
+    }
+
     fn build(
         endpoints: &[Endpoint],
         options: Options,

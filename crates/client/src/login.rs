@@ -47,13 +47,19 @@ impl Interceptor for Token {
 /// A user, and the user's latest token.
 pub(crate) struct Login {
     user: Credentials,
+    /// Whether a node without a leader may check the password against its own copy of the users.
+    may_be_local: bool,
     /// None before the first login.
     token: Mutex<Option<Token>>,
 }
 
 impl Login {
     pub(crate) fn new(user: Credentials) -> Self {
-        Login { user, token: Mutex::new(None) }
+        Login { user, may_be_local: false, token: Mutex::new(None) }
+    }
+
+    pub(crate) fn local(user: Credentials) -> Self {
+        Login { may_be_local: true, ..Login::new(user) }
     }
 
     pub(crate) fn token(&self) -> Option<Token> {
@@ -71,9 +77,13 @@ impl Login {
         connection: Connection,
     ) -> impl Future<Output = Result<Response<AuthenticateResponse>, Status>> + use<> {
         let Credentials { name, password } = self.user.clone();
-        async move {
-            AuthClient::new(connection).authenticate(AuthenticateRequest { name, password }).await
+        let mut request = Request::new(AuthenticateRequest { name, password });
+        if self.may_be_local {
+            request
+                .metadata_mut()
+                .insert("quorate-local-login", MetadataValue::from_static("true"));
         }
+        async move { AuthClient::new(connection).authenticate(request).await }
     }
 
     /// Keeps the token from the answer to a login.

@@ -22,7 +22,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_frontend::backups::{Backups, Cut, Scope};
 use quorate_frontend::node_client::NodeClient;
-use quorate_frontend::vitals::Vitals;
 use quorate_node::backup::Backup;
 pub use quorate_node::directory::{COORDINATOR_KEYSPACE, TOPIC_PREFIX};
 use quorate_node::directory::{Directory, Kind};
@@ -33,6 +32,7 @@ use quorate_runtime::handle::Question;
 use tokio::sync::mpsc::{Sender, channel};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::survey::Surveyor;
 pub use appendix::{Appendix, AppendixError, KeyspaceSummary, Manifest};
 use freeze::Freeze;
 use kafka::Offsets;
@@ -62,11 +62,11 @@ struct Taken {
 }
 
 /// Begins to take backups. It ends when all handles are dropped.
-pub(crate) fn start(views: Views, vitals: Vitals) -> Backups {
+pub(crate) fn start(views: Views, surveyor: Surveyor) -> Backups {
     let (backups, mut asked) = Backups::channel();
     tokio::spawn(async move {
         while let Some(question) = asked.recv().await {
-            tokio::spawn(serve(views.clone(), vitals.clone(), question));
+            tokio::spawn(serve(views.clone(), surveyor.clone(), question));
         }
     });
     backups
@@ -74,11 +74,11 @@ pub(crate) fn start(views: Views, vitals: Vitals) -> Backups {
 
 async fn serve(
     views: Views,
-    vitals: Vitals,
+    surveyor: Surveyor,
     Question { request, mut answer }: Question<Scope, Result<Cut, String>>,
 ) {
     let taken = tokio::select! {
-        taken = take(&views, &vitals, request) => taken,
+        taken = take(&views, &surveyor, request) => taken,
         () = answer.closed() => return,
     };
     // A send fails if the client has left.
@@ -112,8 +112,8 @@ async fn send_appendix(taken: &Taken, pieces: &Pieces) -> Result<(), String> {
     Ok(())
 }
 
-async fn take(views: &Views, vitals: &Vitals, scope: Scope) -> Result<Taken, String> {
-    let node = &views.node;
+async fn take(views: &Views, surveyor: &Surveyor, scope: Scope) -> Result<Taken, String> {
+    let (node, vitals) = (&views.node, &surveyor.vitals);
     let root = node.backup().await.map_err(text)?;
     let has_leader = node.status().await.map_err(text)?.leader.is_some();
     let directory = directory_of(&root)?;
@@ -141,7 +141,14 @@ async fn take(views: &Views, vitals: &Vitals, scope: Scope) -> Result<Taken, Str
         _ => (!has_locks).then_some(Reason::Upgrade),
     };
     if let Some(reason) = reason {
-        return salvage::take(node, open().await?, &root, reason).await;
+        let taken = salvage::take(node, open().await?, &root, reason).await?;
+        // Other members have given their newest data, and only this node's copy of the users has admitted the client.
+        return match surveyor.member_with_newer_users().await.map_err(text)? {
+            Some(name) => {
+                Err(format!("member {name} has newer users than this node; ask that member"))
+            }
+            None => Ok(taken),
+        };
     }
     let (deadline, mut frozen_max) = (Instant::now() + CUT_WITHIN, FROZEN_AT_FIRST);
     loop {

@@ -50,7 +50,7 @@ pub(crate) struct MembershipService {
     /// The tokens that this node issues expire by this clock.
     pub(crate) clock: RunClock,
     pub(crate) auth: Arc<AuthCache>,
-    surveyor: Surveyor,
+    pub(crate) surveyor: Surveyor,
 }
 
 impl MembershipService {

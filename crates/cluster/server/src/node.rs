@@ -319,7 +319,7 @@ async fn run(
     crate::integrity::start(config.corrupt_check_time, &client, &membership, &vitals);
     let manager = ServiceManager::start(&membership, &vitals);
     let (clock, clocks) = (membership.clock, membership.clone().tell_clocks());
-    let backups = crate::backup::start(membership.views.clone(), vitals.clone());
+    let backups = crate::backup::start(membership.views.clone(), membership.surveyor.clone());
     let maintenance =
         maintenance(&config, &node_identity, membership, metrics.clone(), whereabouts);
     let removed = maintenance.run();

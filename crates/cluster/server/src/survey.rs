@@ -11,6 +11,8 @@ use std::time::{Duration, Instant};
 use quorate_core::NodeId;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::vitals::{Reports, Survey, Vitals};
+use quorate_kv::auth::{AuthAnswer, AuthQuery};
+use quorate_kv::request::{Query, Response};
 use quorate_node::error::Error;
 use quorate_node::event_loops::LoopRequest;
 use quorate_node::health::{Assessor, Health, LoopReport, NodeReport, ReplicaReport};
@@ -59,6 +61,9 @@ pub(crate) struct WireReplicas {
     /// Whether some of its event loops have not started.
     #[prost(bool, tag = "4")]
     is_partial: bool,
+    /// The revision of its users and roles; 0 if it is not known.
+    #[prost(uint64, tag = "5")]
+    auth_revision: u64,
 }
 
 /// The answer to [`PeerRequest::Survey`].
@@ -96,7 +101,34 @@ impl Surveyor {
             let answer = other.node.ask(request(LoopRequest::Replicas)).await;
             replicas.extend(loop_report(answer.map_err(|_| Error::Stopped)?).replicas);
         }
-        Ok(WireReplicas { node: self.me.0, replicas, serves_redis: self.serves_redis, is_partial })
+        let auth_revision = self.auth_revision(true).await.map_or(0, |(revision, _)| revision);
+        let (node, serves_redis) = (self.me.0, self.serves_redis);
+        Ok(WireReplicas { node, replicas, serves_redis, is_partial, auth_revision })
+    }
+
+    /// The name of a member that knows a change of the users which this node lacks and cannot get. It may have revoked a login
+    /// that this node accepts. None while authentication is off.
+    pub(crate) async fn member_with_newer_users(&self) -> Result<Option<String>, Error> {
+        let (own, true) = self.auth_revision(true).await? else { return Ok(None) };
+        let members = self.node.members(false).await?.members;
+        let mut answers = self.ask_each(members.clone()).await.into_iter();
+        let newer = answers.find(|(_, it)| it.as_ref().is_ok_and(|it| it.auth_revision > own));
+        let Some((node, _)) = newer else { return Ok(None) };
+        if self.node.status().await?.leader.is_some() && self.auth_revision(false).await.is_ok() {
+            return Ok(None);
+        }
+        Ok(members.into_iter().find(|it| it.node == node).map(|it| it.info.name))
+    }
+
+    /// The revision of the users and roles, and whether authentication is enabled.
+    async fn auth_revision(&self, serializable: bool) -> Result<(u64, bool), Error> {
+        // This query needs no user. There is a key if authentication is enabled.
+        match self.node.query(Query::Auth(AuthQuery::TokenKey), serializable).await?.1 {
+            Response::Auth(it) => {
+                Ok((it.auth_revision, matches!(it.answer, AuthAnswer::TokenKey(Some(_)))))
+            }
+            other => unreachable!("the node answered a query about users with {other:?}"),
+        }
     }
 
     /// The result of the last survey, for another node. A new leader passes on none of its predecessor's, which would not show

@@ -40,8 +40,14 @@ impl Face {
         method: Method,
         metadata: &Metadata,
     ) -> Result<Arc<Face>, Error> {
+        if method == Method::Authenticate && metadata.accepts_local_login {
+            return Ok(Arc::new(Face { accepts_local_login: true, ..Face::clone(self) }));
+        }
         if method.needs_no_user() {
             return Ok(self.clone());
+        }
+        if let Some(token) = metadata.local_token() {
+            return Box::pin(self.for_local_login(method, token)).await;
         }
         Ok(match self.principal_of(metadata).await? {
             Some(principal) => Arc::new(self.asked_by(principal)),
@@ -120,7 +126,13 @@ impl Face {
         request: wire::AuthenticateRequest,
     ) -> Result<wire::AuthenticateResponse, Error> {
         let wire::AuthenticateRequest { name, password } = request;
-        let (term, asked) = self.ask_auth(AuthQuery::Password(name.clone())).await?;
+        let query = || AuthQuery::Password(name.clone());
+        let (is_local, answer) = tokio::select! {
+            biased;
+            () = self.leaderless(), if self.accepts_local_login => (true, self.read_auth(query(), true).await),
+            answer = self.ask_auth(query()) => (false, answer),
+        };
+        let (term, asked) = answer?;
         let hash = match asked.answer {
             AuthAnswer::Password(hash) => hash,
             other => unreachable!("the node answered after a password with {other:?}"),
@@ -129,8 +141,12 @@ impl Face {
             return Err(Error::AuthFailed);
         }
         // If the password was changed meanwhile, the token is of a revision before that, and counts for nothing.
-        let key = self.token_key().await?.ok_or(StoreError::AuthNotEnabled)?;
-        let token = self.tokens.give(&name, asked.auth_revision, &key);
+        let token = if is_local {
+            self.local_tokens.give(&name, asked.auth_revision)
+        } else {
+            let key = self.token_key().await?.ok_or(StoreError::AuthNotEnabled)?;
+            self.tokens.give(&name, asked.auth_revision, &key)
+        };
         let token = token.ok_or(Error::CannotSign)?;
         Ok(wire::AuthenticateResponse { header: self.header(asked.revision, term), token })
     }
@@ -340,7 +356,15 @@ impl Face {
     }
 
     async fn ask_auth(&self, query: AuthQuery) -> Result<(u64, AuthResponse), Error> {
-        match self.query(Query::Auth(query), false).await? {
+        self.read_auth(query, false).await
+    }
+
+    async fn read_auth(
+        &self,
+        query: AuthQuery,
+        serializable: bool,
+    ) -> Result<(u64, AuthResponse), Error> {
+        match self.query(Query::Auth(query), serializable).await? {
             (term, Response::Auth(answer)) => Ok((term, answer)),
             (_, other) => unreachable!("the node answered a question after users with {other:?}"),
         }

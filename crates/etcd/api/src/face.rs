@@ -27,6 +27,7 @@ use tokio::sync::{Semaphore, watch};
 
 use crate::error::Error;
 use crate::leader::LeaderMonitor;
+use crate::local_login::LocalTokens;
 use crate::method::Method;
 use crate::proto::etcdserverpb::ResponseHeader;
 use crate::token::{ClockReading, RunClock, TokenKind, Tokens};
@@ -140,6 +141,9 @@ pub struct Face {
     pub(crate) watch_server: Arc<WatchServer>,
     pub(crate) leader_monitor: Arc<LeaderMonitor>,
     pub(crate) tokens: Arc<Tokens>,
+    pub(crate) local_tokens: Arc<LocalTokens>,
+    /// Whether the call is a login that may be [local](crate::local_login).
+    pub(crate) accepts_local_login: bool,
     pub(crate) passwords: Arc<Passwords>,
     pub(crate) memory_budget: Arc<MemoryBudget>,
     /// A permit for each connection that clients may have.
@@ -195,6 +199,8 @@ impl Face {
             watch_server,
             leader_monitor: Arc::new(leader_monitor),
             tokens: tokens(&config, RunClock::start()),
+            local_tokens: Arc::new(LocalTokens::new()),
+            accepts_local_login: false,
             passwords: Arc::new(Passwords::new(config.bcrypt_cost)),
             memory_budget: Arc::new(MemoryBudget::new(config.unfinished_bytes_max)),
             connections: Arc::new(Semaphore::new(

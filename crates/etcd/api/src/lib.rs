@@ -37,6 +37,7 @@ mod inbound;
 mod kv;
 mod leader;
 mod lease;
+mod local_login;
 mod lock;
 mod lock_queue;
 mod long_read;

@@ -12,6 +12,8 @@ const TOKEN: [&str; 2] = ["token", "authorization"];
 const TOKEN_BYTES_MAX: usize = 64 << 10;
 /// With this header a client asks that the call fail if there is no leader.
 const REQUIRES_LEADER: (&str, &str) = ("hasleader", "true");
+/// With this header a client that logs in accepts a [local login](crate::local_login).
+const ACCEPTS_LOCAL_LOGIN: &str = "quorate-local-login";
 /// Names the compression method.
 const ENCODING: &str = "grpc-encoding";
 /// Names the trace that a call belongs to (W3C Trace Context).
@@ -28,6 +30,8 @@ pub(crate) struct Metadata {
     pub(crate) common_name: Option<Arc<str>>,
     /// Whether the call is to fail if there is no leader.
     pub(crate) requires_leader: bool,
+    /// Whether a node without a leader may check the password against its own copy of the users.
+    pub(crate) accepts_local_login: bool,
     /// How compressed messages are compressed.
     pub(crate) encoding: Encoding,
     /// The trace that the call belongs to.
@@ -42,6 +46,7 @@ impl Metadata {
             token: TOKEN.iter().find_map(|name| headers.get(*name)).map(token),
             common_name,
             requires_leader: headers.get(name).is_some_and(|said| said == value),
+            accepts_local_login: headers.contains_key(ACCEPTS_LOCAL_LOGIN),
             encoding: Encoding::named(headers.get(ENCODING)),
             trace: headers.get(TRACE).cloned(),
         }

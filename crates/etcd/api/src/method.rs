@@ -213,6 +213,14 @@ impl Method {
         matches!(self, Method::Authenticate | Method::HealthCheck | Method::HealthWatch)
     }
 
+    /// Whether a [local login](crate::local_login) may call it: it shows the state of the cluster, or saves a backup.
+    pub(crate) fn needs_no_majority(self) -> bool {
+        match self {
+            Method::Admin(command) => !command.is_change(),
+            _ => matches!(self, Method::Status | Method::MemberList | Method::BackupSave),
+        }
+    }
+
     /// Whether a call waits in a queue before it is answered, without a limit in time.
     pub(crate) fn waits_for_turn(self) -> bool {
         matches!(self, Method::Lock | Method::Campaign)

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use quorate_frontend::access::OpenTo;
 use quorate_frontend::backups::{Cut, Scope};
 use quorate_frontend::store_readers::StoreReaders;
 use quorate_kv::error::Error as StoreError;
@@ -60,6 +61,10 @@ impl Face {
             if let Some(backups) = &face.backups {
                 let asked = async { backups.ask(scope).await.map_err(|it| it.to_string())? };
                 let Some(taken) = wait_for(asked, &messages, header).await else { return };
+                // The node may have caught up meanwhile. Then the cut is newer than the users that have admitted the call.
+                if let Err(error) = face.admit(OpenTo::Root).await {
+                    return drop(messages.send(Err(error)).await);
+                }
                 cut = Some(taken);
             }
             let backup = cut.as_ref().map_or(local, |cut| cut.root.clone());

@@ -19,7 +19,7 @@
 //! [`AuthCommand::Enable`]: quorate_kv::auth::AuthCommand::Enable
 
 mod clock;
-mod signing;
+pub(crate) mod signing;
 
 use std::collections::HashMap;
 use std::fmt;

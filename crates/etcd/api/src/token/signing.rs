@@ -16,7 +16,7 @@ use ring::{hmac, signature as schemes};
 use signature::{Error as Unsigned, Signer, Verifier};
 
 /// Has `jsonwebtoken` sign and check with what is here. To be called before anything is signed or checked.
-pub(super) fn install() {
+pub(crate) fn install() {
     static RING: CryptoProvider = CryptoProvider {
         signer_factory: |algorithm, key| Ok(Box::new(SigningKey::new(*algorithm, key)?)),
         verifier_factory: |algorithm, key| {
