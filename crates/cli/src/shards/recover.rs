@@ -1,22 +1,26 @@
 //! `quorate shards recover`: shards that have lost their majority go on from what is left.
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use clap::Args;
 use quorate_client::proto::etcdserverpb::{Member, MemberListRequest};
-use quorate_client::proto::shards::{RecoverRequest, RecoverResponse, ShardRecovery};
+use quorate_client::proto::shards::{
+    RangeRecovery, RecoverRequest, RecoverResponse, ShardRecovery,
+};
 use serde_json::{Value, json};
 
 use crate::endpoints::EndpointArgs;
 use crate::error::CliError;
 use crate::output::print_json;
 use crate::print;
-use crate::quoting::printable;
+use crate::quoting::{self, printable};
 use crate::shard_health::name_of;
 use crate::snapshot::contents::unit;
 
 /// Let shards go on from their best replica, after their majority is lost for good
 ///
 /// Without --yes, it only says what survives and what may be lost. The cluster itself must have its majority, and serves
-/// meanwhile. A recovered shard has a new id, so its old members cannot disturb it. Its fencing tokens are raised.
+/// meanwhile. A recovered shard has a new id, so its old members cannot disturb it. Its fencing tokens are raised. For
+/// a shard of etcd's keyspace, the revision is raised and the history is compacted.
 #[derive(Debug, Args)]
 pub(super) struct RecoverArgs {
     /// The shards
@@ -78,6 +82,12 @@ fn as_json(shard: &ShardRecovery) -> Value {
         "unapplied_entries": shard.unapplied_entries,
         "prepared_transactions": shard.prepared_transactions,
         "last_token": shard.last_token,
+        "range": shard.range.as_ref().map(|range| json!({
+            "start": BASE64_STANDARD.encode(&range.start),
+            "end": BASE64_STANDARD.encode(&range.end),
+            "revision": range.revision,
+            "last_commit": range.last_commit,
+        })),
     })
 }
 
@@ -86,13 +96,20 @@ fn as_text(answer: &RecoverResponse, members: &[Member], is_done: bool) -> Strin
         return "no shard needs a recovery\n".into();
     }
     let shards: Vec<_> = answer.shards.iter().filter(|it| it.refusal.is_empty()).collect();
-    let Some(first) = shards.first() else { return String::new() };
+    if shards.is_empty() {
+        return String::new();
+    }
     let mut lines: Vec<String> = shards.iter().flat_map(|it| describe(it, members)).collect();
     lines.push(
         "writes that only the lost replicas have are lost; a transaction across shards may keep only a part of its writes"
             .into(),
     );
-    lines.push(format!("new fencing tokens of these shards are above {}", first.last_token));
+    if let Some(shard) = shards.iter().find(|it| it.range.is_none()) {
+        lines.push(format!("new fencing tokens of these shards are above {}", shard.last_token));
+    }
+    if shards.iter().any(|it| it.range.is_some()) {
+        lines.push("etcd's revision is raised and all its history is compacted, so every watch ends and must list again".into());
+    }
     if !answer.is_balancing {
         lines.push(
             "the balancer is off, so each keeps one replica until quorate shards placement --balancer on".into(),
@@ -108,8 +125,12 @@ fn as_text(answer: &RecoverResponse, members: &[Member], is_done: bool) -> Strin
 
 fn describe(shard: &ShardRecovery, members: &[Member]) -> Vec<String> {
     let ShardRecovery { id, keyspace, slots, keys, new_id, .. } = shard;
-    let slots = if slots.is_empty() { String::new() } else { format!(", slots {slots}") };
-    let mut lines = vec![format!("shard {id} of {keyspace}{slots}")];
+    let part = match &shard.range {
+        Some(range) => format!(", {}", keys_of(range)),
+        None if slots.is_empty() => String::new(),
+        None => format!(", slots {slots}"),
+    };
+    let mut lines = vec![format!("shard {id} of {keyspace}{part}")];
     let mut lost: Vec<String> = shard.lost.iter().map(|it| name_of(members, *it)).collect();
     lost.sort();
     lines.extend((!lost.is_empty()).then(|| format!("  lost replicas: {}", lost.join(", "))));
@@ -120,6 +141,7 @@ fn describe(shard: &ShardRecovery, members: &[Member]) -> Vec<String> {
         }
         false => format!("  goes on from {member}, with {keys} {}", unit(keyspace)),
     });
+    lines.extend(shard.range.as_ref().filter(|_| !shard.is_empty).map(lost_writes));
     let counts = [
         ("log entries that are not counted above, and are applied too", shard.unapplied_entries),
         ("prepared transactions, which end as they were decided", shard.prepared_transactions),
@@ -128,4 +150,24 @@ fn describe(shard: &ShardRecovery, members: &[Member]) -> Vec<String> {
     let counts = counts.iter().filter(|(_, count)| *count > 0);
     lines.extend(counts.map(|(what, count)| format!("  {what}: {count}")));
     lines
+}
+
+fn keys_of(RangeRecovery { start, end, .. }: &RangeRecovery) -> String {
+    match (&start[..], &end[..]) {
+        ([], []) => "all keys".into(),
+        ([], end) => format!("keys before {}", quoting::bytes(end)),
+        (start, []) => format!("keys from {}", quoting::bytes(start)),
+        (start, end) => {
+            format!("keys from {} and before {}", quoting::bytes(start), quoting::bytes(end))
+        }
+    }
+}
+
+fn lost_writes(&RangeRecovery { revision, last_commit, .. }: &RangeRecovery) -> String {
+    match revision >= last_commit {
+        true => format!("  it has all writes to these keys; the last has revision {last_commit}"),
+        false => format!(
+            "  writes to these keys after revision {revision} may be lost; the last has revision {last_commit}"
+        ),
+    }
 }

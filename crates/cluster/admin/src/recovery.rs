@@ -1,12 +1,15 @@
 //! The handler of the command that [recovers shards](quorate_node::recovery).
 
+use bytes::Bytes;
 use quorate_core::GroupId;
 use quorate_etcd_proto::shards as wire;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::vitals::Vitals;
 use quorate_kv::error::Error as StoreError;
+use quorate_kv::request::{KeyRange, RangeEnd, Revision};
 use quorate_node::directory::Directory;
 use quorate_node::error::Error;
+use quorate_node::ranges::KeyMap;
 use quorate_node::recovery::{self, Finding, Plan, Refusal, Request, Successor};
 
 use crate::audit::member;
@@ -64,12 +67,18 @@ async fn try_once(
     };
     let Plan { directory: next, findings } =
         recovery::plan(&directory, asked).map_err(Error::Unsupported)?;
+    let last_commits = node.last_commits().await?;
     if let Some(next) = next.filter(|_| request.confirm) {
         node.propose_directory(next).await?;
         findings.iter().for_each(log);
     }
+    let described = |finding: Finding| {
+        let keys = directory.keys_of(finding.group);
+        let range = keys.map(|keys| range(keys, last_commits.get(&finding.group), &finding));
+        wire::ShardRecovery { range, ..shard(finding, request.confirm) }
+    };
     Ok(wire::RecoverResponse {
-        shards: findings.into_iter().map(|it| shard(it, request.confirm)).collect(),
+        shards: findings.into_iter().map(described).collect(),
         is_balancing: directory.placement().is_some_and(|it| it.is_balancing),
     })
 }
@@ -113,6 +122,17 @@ fn shard(finding: Finding, is_done: bool) -> wire::ShardRecovery {
     }
 }
 
+fn range(keys: KeyRange, last_commit: Option<&Revision>, finding: &Finding) -> wire::RangeRecovery {
+    let remains = finding.outcome.as_ref().ok().and_then(|it| it.remains.as_ref());
+    wire::RangeRecovery {
+        start: keys.start,
+        end: if let RangeEnd::Before(end) = keys.end { end } else { Bytes::new() },
+        revision: remains.map_or(0, |it| it.description.revision),
+        // It is unknown if the shard was split since the directory was read.
+        last_commit: last_commit.unwrap_or(&Revision::LAST).0,
+    }
+}
+
 fn reason(refusal: Refusal) -> String {
     const SALVAGE: &str = "run quorate snapshot save FILE --salvage, and restore the file";
     match refusal {
@@ -122,8 +142,8 @@ fn reason(refusal: Refusal) -> String {
         Refusal::HasLeader => "it has a leader, and needs no recovery".into(),
         Refusal::HasMajority => "a majority of its replicas answers, and can elect a leader".into(),
         Refusal::InProgress => "it is being recovered; wait until it has a leader".into(),
-        Refusal::CommitsInRoot => {
-            format!("a shard of etcd's keyspace cannot be recovered in place; {SALVAGE}")
+        Refusal::KeysInRoot => {
+            format!("no replica is left, but root has its keys from before the shards; {SALVAGE}")
         }
         Refusal::Unanswered(node) => {
             let node = member(node.0);

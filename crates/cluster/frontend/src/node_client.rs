@@ -4,7 +4,7 @@
 //! full disk refuses is decided here too, since the node's state machine does not see the log's disk: the rule itself is
 //! [`quorate_node::takes_room`].
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -368,6 +368,17 @@ impl NodeClient {
         match self.ask_ranges(RangesRequest::List { skipped }).await? {
             RangesReply::List(shards) => Ok(shards),
             other => unreachable!("the node answered a question about shards with {other:?}"),
+        }
+    }
+
+    /// The revision of the last commit to each shard of etcd's keyspace.
+    ///
+    /// # Errors
+    /// See [`NodeClient`].
+    pub async fn last_commits(&self) -> Result<BTreeMap<GroupId, Revision>, Error> {
+        match self.ask_ranges(RangesRequest::LastCommits).await? {
+            RangesReply::LastCommits(last) => Ok(last),
+            other => unreachable!("the node answered a question about commits with {other:?}"),
         }
     }
 

@@ -42,6 +42,9 @@ pub struct Description {
     /// How many transactions it has prepared, and not ended.
     #[prost(uint64, tag = "5")]
     pub prepared: u64,
+    /// In a keyspace of ranges, the revision up to which it has all writes.
+    #[prost(int64, tag = "6")]
+    pub revision: i64,
 }
 
 /// The state of one replica at one moment.

@@ -287,6 +287,12 @@ pub trait Model: StateMachine + Sized {
         Ok(())
     }
 
+    /// Whether root's log commits the model's writes. Then root fences the old group of a [recovered](crate::recovery) shard, and
+    /// the model must call [`Shards::catch_up_rebuilds`] at each tick.
+    fn commits_in_root() -> bool {
+        false
+    }
+
     /// Whether an entry may give a part of the state to another shard.
     fn is_split(_payload: &Bytes) -> bool {
         false

@@ -2,7 +2,8 @@
 //!
 //! 1. The process asks all members for [reports](crate::health) of their replicas. One without a leader adds its [`Remains`].
 //! 2. [`plan`] gives each such shard a *new group* with one member: the survivor with the most recent log. Root commits that.
-//! 3. That node copies its old replica into the new group's first state (`shards/rebuild.rs`).
+//! 3. That node copies its old replica into the new group's first state (`shards/rebuild.rs`). It starts the group once no node
+//!    can have a [`lease`] from before step 2.
 //! 4. The new leader has root complete the recovery. The old replicas are deleted, and the balancer adds new ones.
 //!
 //! The old group is never repaired, so nothing that its members do can reach the new one. `docs/internals/backups.md` has the
@@ -10,6 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use quorate_core::{GroupId, NodeId};
 use quorate_raft::{Entry, Index, Member, Membership, Standing};
@@ -19,7 +21,7 @@ use crate::directory::{Directory, InitialMember, KeyspaceRef, Kind, ShardEntry};
 use crate::health::{NodeReport, ReplicaReport};
 use crate::member::holders;
 use crate::router::sessions::Header;
-use crate::{FIRST_INDEX, Model, Replica};
+use crate::{FIRST_INDEX, Model, ROOT, Replica};
 
 /// The feature level from which the directory may have recoveries.
 pub const LEVEL: u32 = 9;
@@ -27,6 +29,17 @@ pub const LEVEL: u32 = 9;
 /// By how much a recovery or a restore raises fencing tokens. A shard that takes a million writes a second needs 11 days for so
 /// many.
 pub const TOKEN_MARGIN: u64 = 1_000_000_000_000;
+
+/// For how long a node serves Redis and Kafka clients by what a read of root has shown. That outlasts an election in root, which
+/// takes up to two election timeouts.
+pub fn lease(election_timeout: Duration) -> Duration {
+    Duration::from_secs(3).max(election_timeout * 3)
+}
+
+/// After this time a [`lease`] has ended, also on a node whose clock runs slower.
+pub fn lease_over(election_timeout: Duration) -> Duration {
+    lease(election_timeout) * 21 / 20
+}
 
 /// What a replica without a leader has.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -126,8 +139,8 @@ pub enum Refusal {
     HasMajority,
     /// It is being recovered, by a node that can finish that.
     InProgress,
-    /// It is of the range keyspace, where root may have committed writes that no survivor has.
-    CommitsInRoot,
+    /// It is one of the first ranges, no replica is left, and root still has its keys from before the shards.
+    KeysInRoot,
     /// A member that root takes for alive has not answered, or has not started its replica.
     Unanswered(NodeId),
     /// Each survivor has only a part of its slots.
@@ -158,7 +171,7 @@ struct Planner<'a> {
 pub fn plan(directory: &Directory, request: Request<'_>) -> Result<Plan, &'static str> {
     if request.level < LEVEL {
         return Err(
-            "the recovery of a shard below feature level 9, which needs all members to run this version with --redis or --kafka; \
+            "the recovery of a shard below feature level 9, which needs all members to have run this version; \
              run quorate snapshot save --salvage, and restore the file",
         );
     }
@@ -319,8 +332,7 @@ impl<'a> Planner<'a> {
 
     /// Succeeds if the shard cannot go on by itself, and all that is left of it is known.
     fn check_lost(&self, kind: Kind, shard: &ShardEntry) -> Result<(), Refusal> {
-        let reports = self.replicas.get(&shard.group());
-        if reports.is_some_and(|of| of.values().any(|it| it.has_leader())) {
+        if self.has_leader(shard.group()) {
             return Err(Refusal::HasLeader);
         }
         if self.has_majority(shard.group()) {
@@ -329,13 +341,28 @@ impl<'a> Planner<'a> {
         if self.is_in_progress(kind, shard) {
             return Err(Refusal::InProgress);
         }
-        if kind == Kind::RANGES {
-            return Err(Refusal::CommitsInRoot);
+        let can_be_copied =
+            |parent| parent == ROOT || self.has_leader(parent) || self.has_majority(parent);
+        if shard.parent().is_some_and(can_be_copied)
+            && let Some(node) = self.starting(shard)
+        {
+            return Err(Refusal::Unanswered(node));
         }
         // A member that is only slow may have the best replica.
         let mut nodes = holders(self.request.members).into_iter().map(|it| it.node);
         let slow = nodes.find(|it| !self.has_answered(*it) && !self.next.is_unavailable(*it));
         slow.map_or(Ok(()), |node| Err(Refusal::Unanswered(node)))
+    }
+
+    fn has_leader(&self, group: GroupId) -> bool {
+        self.replicas.get(&group).is_some_and(|of| of.values().any(|it| it.has_leader()))
+    }
+
+    /// One of the shard's nodes that answers, and has no replica yet. It may be copying the first state from the shard's parent.
+    fn starting(&self, shard: &ShardEntry) -> Option<NodeId> {
+        let is_starting =
+            |node: &NodeId| self.has_answered(*node) && self.report(shard.group(), *node).is_none();
+        shard.nodes().find(is_starting)
     }
 
     /// Whether the replicas that have answered could elect the one with the most recent log.
@@ -370,12 +397,12 @@ impl<'a> Planner<'a> {
         })
     }
 
-    /// The replicas from which a shard could go on. With slots, that may be one of its parent which has missed the split.
+    /// The replicas from which a shard could go on. That may be one of its parent which has missed the split.
     fn sources(&self, kind: Kind, shard: &ShardEntry) -> impl Iterator<Item = Leaderless<'a>> {
         self.survivors().filter(move |it| {
             it.remains.kind == u32::from(kind.0)
                 && it.remains.description.covers(kind, shard)
-                && (kind == Kind::SLOTS || shard.all_groups().any(|group| group == it.group))
+                && (kind == Kind::SLOTS || shard.ancestry().any(|group| group == it.group))
         })
     }
 
@@ -384,11 +411,13 @@ impl<'a> Planner<'a> {
         if self.survivors().any(|it| shard.all_groups().any(|group| group == it.group)) {
             return Err(Refusal::Divided);
         }
-        // It may be copying the shard's first state from its parent.
-        let is_starting =
-            |node: &NodeId| self.has_answered(*node) && self.report(shard.group(), *node).is_none();
-        if let Some(node) = shard.nodes().find(is_starting).filter(|_| shard.recovery().is_none()) {
+        // A range whose parent is lost too would never start.
+        let may_start = shard.recovery().is_none() && shard.parent().is_none();
+        if let Some(node) = self.starting(shard).filter(|_| may_start) {
             return Err(Refusal::Unanswered(node));
+        }
+        if shard.parent() == Some(ROOT) {
+            return Err(Refusal::KeysInRoot);
         }
         if !self.request.allows_empty {
             return Err(Refusal::NothingLeft);

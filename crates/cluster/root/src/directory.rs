@@ -111,13 +111,17 @@ pub(crate) fn change_to<E: Engine>(
     let is_delta = store.level() >= KEYSPACES;
     let (directory, records) =
         if is_delta { next.to_records() } else { (next.to_bytes(), [].into()) };
-    let groups = |shards: &[ShardEntry]| shards.iter().map(|shard| shard.group().0).collect();
+    // The ledger keeps the commits of the groups that a recovery keeps: the survivor may have staged them.
+    let replaced = next.ranges().iter().flat_map(|shard| shard.all_groups().skip(1));
+    let retired = next.retired().iter().map(ShardEntry::group).chain(replaced);
+    let is_new = |shard: &ShardEntry| store.ledger().is_some_and(|it| !it.is_live(shard.group().0));
     let route = Route {
         version,
         directory,
         records: store.directory_delta(&records),
-        live: groups(next.ranges()),
-        retired: groups(next.retired()),
+        live: next.ranges().iter().map(|shard| shard.group().0).collect(),
+        retired: retired.map(|group| group.0).collect(),
+        is_recovery: next.ranges().iter().any(|shard| shard.recovery().is_some() && is_new(shard)),
         keeps_keys: next.ranges().iter().any(|shard| shard.parent() == Some(ROOT)),
     };
     if route.live.is_empty() || (is_delta && store.ledger().is_some_and(|it| it.has_route(&route)))

@@ -60,8 +60,11 @@ pub const RANGES: Level = Level(5);
 /// The level from which on a commit may say which permissions it needs.
 pub const NEEDS: Level = Level(6);
 
-/// The level that a cluster with shards rises to.
+/// The level that a cluster with shards rises to at least.
 pub const KEYSPACES: Level = Level(quorate_multiraft::LEVEL);
+
+/// The level that a cluster with shards of etcd's keyspace rises to. It cannot rise any more once members are lost.
+const RECOVERY: Level = Level(quorate_multiraft::recovery::LEVEL);
 
 /// The level that a cluster with a Redis keyspace rises to.
 pub const REDIS: Level = Level(9);
@@ -78,8 +81,13 @@ impl<E: Engine> Root<E> {
             _ if self.store().level() >= self.config.level => self.config.level,
             _ => {
                 let directory = self.directory();
-                let of_redis = if directory.is_empty() { KEYSPACES } else { REDIS };
-                if directory.coordinators().is_empty() { of_redis } else { of_redis.max(KAFKA) }
+                let needs = [
+                    (!directory.is_empty(), REDIS),
+                    (!directory.ranges().is_empty(), RECOVERY),
+                    (!directory.coordinators().is_empty(), KAFKA),
+                ];
+                let needed = needs.into_iter().filter_map(|(has, level)| has.then_some(level));
+                needed.fold(KEYSPACES, Level::max)
             }
         };
         self.config.level.min(self.config.level_needed.max(of_shards))

@@ -6,15 +6,13 @@ use std::future::pending;
 
 use quorate_api_etcd::AuthBarrier;
 use quorate_frontend::node_client::NodeClient;
+use quorate_node::recovery;
 use quorate_runtime::Handle;
 use quorate_runtime::handle::Question;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::membership::MembershipService;
-
-/// Allows for another member's clock to run slower than this one.
-const CLOCK_RATE_MARGIN: f64 = 1.05;
 
 /// Begins to answer the barrier's requests. It ends when all handles are dropped.
 pub(crate) fn start(
@@ -28,7 +26,7 @@ pub(crate) fn start(
             let (membership, node) = (membership.clone(), node.clone());
             tokio::spawn(async move {
                 if caches_users || may_others_cache(&node).await {
-                    let lease = membership.auth.lease.mul_f64(CLOCK_RATE_MARGIN);
+                    let lease = recovery::lease_over(membership.auth.election_timeout);
                     // After the timeout, the members that did not confirm have lost their old leases.
                     let _ = timeout(lease, all_refreshed(&membership)).await;
                 }

@@ -18,38 +18,39 @@ use quorate_kv::auth::{AuthAnswer, AuthQuery, AuthResponse};
 use quorate_kv::request::{Query, Response};
 use quorate_kv::store::AuthTable;
 use quorate_node::error::Error;
+use quorate_node::recovery;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 use crate::event_loops::await_recoveries;
 
-/// A lease outlasts an election in root, which takes up to two election timeouts.
-const LEASE_ELECTION_TIMEOUTS: u32 = 3;
-const LEASE_MIN: Duration = Duration::from_secs(3);
 const RENEW_EVERY: Duration = Duration::from_millis(500);
 
 /// See the module. The two atomics are read for each Redis command, on all event loops.
 #[derive(Debug)]
 pub(crate) struct AuthCache {
     node: NodeClient,
-    pub(crate) lease: Duration,
+    pub(crate) election_timeout: Duration,
     /// None until the store was read.
     table: watch::Sender<Option<Arc<AuthTable>>>,
     version: AtomicU64,
     /// The end of the lease in steady time, which also runs while the machine is suspended.
     valid_until_ms: AtomicU64,
     renewals: watch::Sender<()>,
+    /// Names the last recovery of a shard that all event loops know: see [`await_recoveries`].
+    recovered: AtomicU64,
 }
 
 impl AuthCache {
     pub(crate) fn new(node: NodeClient, election_timeout: Duration) -> Arc<Self> {
         Arc::new(AuthCache {
             node,
-            lease: LEASE_MIN.max(election_timeout * LEASE_ELECTION_TIMEOUTS),
+            election_timeout,
             table: watch::Sender::new(None),
             version: AtomicU64::new(0),
             valid_until_ms: AtomicU64::new(0),
             renewals: watch::Sender::new(()),
+            recovered: AtomicU64::new(0),
         })
     }
 
@@ -93,16 +94,17 @@ impl AuthCache {
 
     /// Brings the copy up to date with all committed changes, and renews the lease.
     pub(crate) async fn refresh(&self) -> Result<(), Error> {
-        let valid_until = clock::steady().after(self.lease.as_millis() as u64);
+        let valid_until =
+            clock::steady().after(recovery::lease(self.election_timeout).as_millis() as u64);
         // This query needs no user. There is a key if authentication is enabled.
         let read = self.query(AuthQuery::TokenKey).await?;
         let newest = (read.auth_revision, matches!(read.answer, AuthAnswer::TokenKey(Some(_))));
         if self.table().is_none_or(|table| (table.revision(), table.is_enabled()) != newest) {
             self.load().await?;
         }
-        if !self.has_lease() {
-            await_recoveries(&self.node).await?;
-        }
+        let recovered =
+            await_recoveries(&self.node, self.recovered.load(Ordering::Acquire)).await?;
+        self.recovered.fetch_max(recovered, Ordering::Release);
         self.valid_until_ms.fetch_max(valid_until.0, Ordering::Release);
         self.renewals.send_replace(());
         Ok(())

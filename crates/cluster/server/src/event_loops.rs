@@ -246,10 +246,12 @@ async fn keep_informed(first: Loop, other: Loop) {
 }
 
 /// Waits until all loops know what the first one knows of recovered shards. An older directory may lead to their old groups.
-pub(crate) async fn await_recoveries(node: &NodeClient) -> Result<(), NodeError> {
+/// Returns a number that rises with each recovery. There is no wait unless it is above `known`.
+pub(crate) async fn await_recoveries(node: &NodeClient, known: u64) -> Result<u64, NodeError> {
     let directory = Directory::read(node.root_state().await?.directory).unwrap_or_default();
-    if !directory.has_recovered() || directory.event_loops() == 1 {
-        return Ok(());
+    let recovered = directory.last_raised_token();
+    if recovered <= known || directory.event_loops() == 1 {
+        return Ok(recovered);
     }
     node.event_loops().started().await;
     for other in node.event_loops().running() {
@@ -263,7 +265,7 @@ pub(crate) async fn await_recoveries(node: &NodeClient) -> Result<(), NodeError>
             }
         }
     }
-    Ok(())
+    Ok(recovered)
 }
 
 /// None if the first loop has stopped.

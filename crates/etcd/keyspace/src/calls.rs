@@ -105,6 +105,11 @@ impl<E: Engine> Ranges<E> {
                 let view = view_of(root, cx.host.directory(), leases);
                 return self.tasks.answer(id, view.map(|view| Answer::View(Box::new(view))));
             }
+            Call::LastCommits => {
+                let groups = cx.host.directory().ranges().iter().map(|shard| shard.group());
+                let last = groups.filter_map(|it| Some((it, root.store().ledger()?.last(it.0)?)));
+                return self.tasks.answer(id, Ok(Answer::LastCommits(last.collect())));
+            }
             Call::Shard(group, kind) => return self.call_shard(id, group, kind, root.store(), cx),
             Call::Pause => {
                 cx.arm_once(TIMER, PAUSE);

@@ -18,6 +18,8 @@
 //! applied the last commit, its node copies the first states of the new ones from it (`replicas.rs`). The first shards come
 //! from root's own keys in the same way.
 //!
+//! A shard that has lost its majority goes on from a survivor, with the commits that it has staged (`recovery.rs`).
+//!
 //! The naive version hands out revisions before it knows that a write will happen. That saves step 3, but leaves gaps, and each
 //! read must have every shard's leader prove that no smaller revision is still on its way. The catalogue's `sequencer` is that
 //! design. The price here is a short entry in root's log for each write.
@@ -36,6 +38,7 @@ mod leases;
 mod machine;
 mod messages;
 mod read;
+mod recovery;
 pub mod remote;
 mod replicas;
 mod requests;
@@ -186,6 +189,7 @@ impl<E: Engine> Ranges<E> {
         self.surroundings.now.update(|now| now + self.config.tick_interval);
         if root.store().ledger().is_some() {
             self.advance_all(root, cx);
+            self.catch_up_recoveries(root, cx.host.directory());
             self.give_up_waiting(cx);
             self.start_background(root, cx.host.directory());
         }

@@ -9,9 +9,10 @@ use quorate_engine::{
     BatchNumber, Effort, Engine, EngineError, MemoryEngine, Reclaim, Scrub, Size,
 };
 use quorate_kv::ledger::{Advance, Stage};
-use quorate_kv::request::Revision;
+use quorate_kv::request::{LeaseId, Revision};
 use quorate_kv::store::Store;
 use quorate_kv::wire::WireError;
+use quorate_multiraft::backup::Description;
 use quorate_multiraft::directory::{Directory, Kind};
 use quorate_multiraft::model::{Codec, Committed, Digest, StateMachine, Stop, Storage};
 use quorate_multiraft::router::Access;
@@ -39,6 +40,8 @@ pub struct RangeState<E: Engine> {
     pub(crate) spread: Revision,
     /// How many snapshots it has installed.
     pub(crate) adoptions: u64,
+    /// While it is made from a survivor: the first lease that is yet to be looked up in root; none after the last.
+    pub(crate) unchecked_lease: Option<LeaseId>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -167,6 +170,7 @@ impl<E: Engine> Model for RangeState<E> {
             is_advancing: false,
             last_commits: Default::default(),
             adoptions: 0,
+            unchecked_lease: Some(LeaseId(0)),
         })
     }
 
@@ -180,5 +184,14 @@ impl<E: Engine> Model for RangeState<E> {
 
     fn locate(call: &ShardCall, directory: &Directory, _: &Shards<Self>) -> Option<GroupId> {
         directory.ranges().iter().any(|shard| shard.group() == call.group).then_some(call.group)
+    }
+
+    fn describe(&self) -> Description {
+        let (keys, revision) = (self.store.live_keys() as u64, self.store.revision().0);
+        Description { keys, revision, ..Description::default() }
+    }
+
+    fn commits_in_root() -> bool {
+        true
     }
 }

@@ -1,6 +1,6 @@
 //! The requests that a node coordinates: each becomes a task.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quorate_core::{GroupId, NodeId, RequestId};
@@ -30,6 +30,8 @@ pub enum RangesRequest {
         /// The shards that are not asked for their state, because they would not answer.
         skipped: BTreeSet<GroupId>,
     },
+    /// Give the revision of each shard's last commit, as this node's replica of root has it. No shard is asked.
+    LastCommits,
     /// Put the keys of root into shards. The directory has them when the answer comes.
     Begin {
         /// How many.
@@ -85,6 +87,8 @@ pub enum RangesReply {
     Done,
     /// The shards, in the order of their keys.
     List(Vec<RangeStatus>),
+    /// The revision of each shard's last commit, or of its beginning.
+    LastCommits(BTreeMap<GroupId, Revision>),
     /// Changes.
     Changes(Changes),
     /// Keys with their values, and where the next page begins.
@@ -235,6 +239,9 @@ async fn answer_request(task: &Task, request: RangesRequest) -> Result<RangesRep
     let outcome = match request {
         RangesRequest::List { skipped } => {
             return background::list(task, &skipped).await.map(RangesReply::List);
+        }
+        RangesRequest::LastCommits => {
+            return task.last_commits().await.map(RangesReply::LastCommits);
         }
         RangesRequest::Begin { shards, replicas } => {
             return splits::begin(task, shards, replicas).await.map(|()| RangesReply::Done);

@@ -147,7 +147,7 @@ pub fn salvage<E: Engine>(backup: Backup, root: &mut Root<E>, sources: &[Source]
     backup.salvaged(upto, gaps, Arc::new(contents))
 }
 
-/// The newest source of a shard, or of its parent while the shard has none.
+/// The newest source of a shard. While the shard has none, that of its parent, or of a group that its recovery keeps.
 fn source_of<E: Engine>(
     shard: &ShardEntry,
     root: &mut Root<E>,
@@ -155,14 +155,16 @@ fn source_of<E: Engine>(
 ) -> Option<Source> {
     let newest =
         |group| sources.iter().filter(|it| it.group == group).max_by_key(|it| it.applied).cloned();
-    newest(shard.group()).or_else(|| match shard.parent()? {
-        ROOT => {
-            let since = root.store().ledger()?.since();
-            let mut own = root.store_mut().dump();
-            own.revision = since;
-            Some(Source::local(ROOT, own, 0))
+    shard.all_groups().filter_map(newest).max_by_key(|it| it.group).or_else(|| {
+        match shard.parent()? {
+            ROOT => {
+                let since = root.store().ledger()?.since();
+                let mut own = root.store_mut().dump();
+                own.revision = since;
+                Some(Source::local(ROOT, own, 0))
+            }
+            parent => newest(parent),
         }
-        parent => newest(parent),
     })
 }
 

@@ -37,6 +37,8 @@ pub(crate) enum Call {
     CatchUp,
     /// Give the state of that replica, with these leases; with none, the list of all.
     View(Option<Vec<LeaseId>>),
+    /// Give the revision of each shard's last commit.
+    LastCommits,
     /// Propose this to root.
     Propose(Bytes),
     /// Propose the next directory.
@@ -51,6 +53,7 @@ pub(crate) enum Call {
 pub(crate) enum Answer {
     Root(Response),
     View(Box<View>),
+    LastCommits(BTreeMap<GroupId, Revision>),
     Shard(Reply),
     /// The shard was split, and takes no more questions.
     Retired,
@@ -127,6 +130,14 @@ impl Task {
         match self.mailbox.call(Call::View(leases)).await? {
             Answer::View(view) => Ok(*view),
             _ => unreachable!("a call for a view had another answer"),
+        }
+    }
+
+    /// The revision of each shard's last commit.
+    pub(crate) async fn last_commits(&self) -> Result<BTreeMap<GroupId, Revision>, Error> {
+        match self.mailbox.call(Call::LastCommits).await? {
+            Answer::LastCommits(last) => Ok(last),
+            _ => unreachable!("a call for the last commits had another answer"),
         }
     }
 

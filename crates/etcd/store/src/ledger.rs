@@ -8,6 +8,10 @@ use prost::{Message, Oneof};
 use crate::request::{Command, DirectoryRecord, KeyRange, Operation, RangeEnd};
 use crate::wire;
 
+/// By how much the recovery of a shard raises the revision. No client sees the revisions between, so the shard repairs its keys
+/// at them.
+pub const RECOVERY_MARGIN: i64 = 1_000_000_000;
+
 /// A change of root's ledger. Only nodes propose these.
 #[derive(Clone, PartialEq, Eq, Hash, Oneof)]
 pub enum LedgerCommand {
@@ -34,7 +38,7 @@ pub struct Route {
     /// The shards that take writes.
     #[prost(uint32, repeated, tag = "3")]
     pub live: Vec<u32>,
-    /// The shards that were split, and are kept until their children run.
+    /// The shards that were split or recovered, and are kept until their successors run.
     #[prost(uint32, repeated, tag = "4")]
     pub retired: Vec<u32>,
     /// Whether the first shards may still need the keys that root had before them.
@@ -43,6 +47,10 @@ pub struct Route {
     /// The records of the directory that change. Since level 8.
     #[prost(message, repeated, tag = "6")]
     pub records: Vec<DirectoryRecord>,
+    /// Whether a new shard goes on from a survivor, which may lack commits. Then the revision rises by [`RECOVERY_MARGIN`], and
+    /// all earlier ones are compacted. Since level 9.
+    #[prost(bool, tag = "7")]
+    pub is_recovery: bool,
 }
 
 /// A write whose operations are staged at its shards, and what it assumes. It has keys and no values.

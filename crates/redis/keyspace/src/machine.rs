@@ -426,6 +426,7 @@ impl<E: Engine> Model for SlotState<E> {
             keys: self.store.keys(),
             last_token: self.store.last_token(),
             prepared: self.store.journal().prepared().count() as u64,
+            ..Description::default()
         }
     }
 

@@ -93,9 +93,7 @@ impl Directory {
         if parent.start == *at {
             return Err("a split before a key at which a shard begins already");
         }
-        // The youngest shard is live, so no group is used twice.
-        let youngest =
-            self.ranges.iter().map(|shard| shard.group).max().unwrap_or(RANGE_GROUPS.start);
+        let youngest = self.youngest_range();
         let half = |number, start| {
             let half = child(youngest + number, start, group, parent.nodes(), root)?;
             Ok(ShardEntry { is_pinned: parent.is_pinned, bytes: parent.bytes / 2, ..half })
@@ -108,6 +106,11 @@ impl Directory {
         next.retired.push(ShardEntry { leader: None, ..parent });
         next.version += 1;
         Ok(next)
+    }
+
+    /// The highest group that a range has had. That shard is live, so no higher group was ever used.
+    pub(super) fn youngest_range(&self) -> u32 {
+        self.ranges.iter().map(|shard| shard.group).max().unwrap_or(RANGE_GROUPS.start)
     }
 
     /// The next directory, without the parents whose children are all established; none if there is no such parent.

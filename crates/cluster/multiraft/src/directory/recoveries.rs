@@ -6,7 +6,8 @@ use std::sync::Arc;
 use quorate_core::{GroupId, NodeId};
 use quorate_raft::{Index, Snapshot, Term};
 
-use super::{Directory, InitialMember, Kind, ShardEntry, membership_of};
+use super::{Directory, InitialMember, Kind, RANGE_GROUPS, ShardEntry, membership_of};
+use crate::ROOT;
 use crate::recovery::TOKEN_MARGIN;
 
 /// How far apart the first indexes of successive recoveries are. No log grows by so much, so a shard's indexes never go back, and
@@ -73,17 +74,17 @@ impl ShardEntry {
     }
 
     /// Its [groups](ShardEntry::groups), and those that its recovery keeps.
-    pub(crate) fn all_groups(&self) -> impl Iterator<Item = GroupId> + '_ {
+    pub fn all_groups(&self) -> impl Iterator<Item = GroupId> + '_ {
         self.groups().chain(self.recovery.iter().flat_map(Recovery::kept))
+    }
+
+    /// The groups whose replicas may have its data: [all](ShardEntry::all_groups) of its own, and the range that it was split from.
+    pub(crate) fn ancestry(&self) -> impl Iterator<Item = GroupId> + '_ {
+        self.all_groups().chain(self.parent().filter(|parent| *parent != ROOT))
     }
 }
 
 impl Directory {
-    /// Whether any shard was ever recovered.
-    pub fn has_recovered(&self) -> bool {
-        self.recovered.is_some()
-    }
-
     /// Whether root's leader has last found a member not to be up.
     pub fn is_unavailable(&self, node: NodeId) -> bool {
         self.unavailable.contains(&node.0)
@@ -107,15 +108,20 @@ impl Directory {
         member: InitialMember,
         source: Option<GroupId>,
     ) -> Option<(GroupId, u64)> {
-        let (floor, group) = (self.recovered?, self.allocate_groups(1));
+        let floor = self.recovered?;
+        let group = match RANGE_GROUPS.contains(&old.0) {
+            true => self.youngest_range() + 1,
+            false => self.allocate_groups(1),
+        };
         let kind = self.partition_of(old).map_or(Kind::SLOTS, |(it, _)| Kind(it.kind as u8));
         let shard = self.placed_mut().find(|it| it.group() == old)?;
-        let kept: BTreeSet<u32> = shard.all_groups().chain(source).map(|it| it.0).collect();
+        let kept: BTreeSet<u32> = shard.ancestry().chain(source).map(|it| it.0).collect();
         let (kept, copied) = (kept.into_iter().collect(), source.map(|it| it.0));
         *shard = ShardEntry {
             group,
             first_slot: shard.first_slot,
             last_slot: shard.last_slot,
+            start: shard.start.clone(),
             nodes: vec![member.node],
             bytes: shard.bytes,
             epoch_base: shard.next_epoch_base(kind, 0),

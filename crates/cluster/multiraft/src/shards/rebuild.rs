@@ -3,6 +3,9 @@
 //! The old replica's state is copied into a new volume. The rest of its log is applied to the copy, because those entries may
 //! have been acknowledged. The old replica is only read, and the new one starts only when its state is durable. So after a crash
 //! or an error all of this begins again.
+//!
+//! A node that is cut off from root may still send requests to the old group, until its [lease](crate::recovery::lease) ends. The
+//! new replica waits for that, so the two groups never both take new requests.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,6 +19,7 @@ use super::Shards;
 use super::lifecycle::check_readable;
 use crate::directory::{Directory, Recovery, ShardEntry};
 use crate::model::{Committed, Export, Import, Stop};
+use crate::recovery::lease_over;
 use crate::router::sessions::Header;
 use crate::wire::encode_snapshot;
 use crate::{Context, Model};
@@ -28,11 +32,15 @@ const CHUNKS_AT_ONCE: usize = 8;
 pub(super) struct Rebuild<M: Model> {
     state: M,
     phase: Phase<M>,
+    /// The first tick at which the replica may start.
+    starts_at: u64,
 }
 
 enum Phase<M: Model> {
     Copying(Box<Source<M>>),
     Replaying(Box<Tail>),
+    /// The model adds what root has committed: see [`Shards::catch_up_rebuilds`].
+    CatchingUp,
     /// The state is complete, and is yet to be adapted to the new group.
     Adapting,
     Flushing(BatchNumber),
@@ -77,6 +85,24 @@ impl<M: Model> Shards<M> {
         (!done.is_empty()).then(|| directory.complete_recoveries(&done))
     }
 
+    /// Calls `step` with each state that has all that its survivor had, until it returns that the state is complete. After an
+    /// error the copy begins again. Only a model that [commits in root](Model::commits_in_root) has such states.
+    pub fn catch_up_rebuilds(
+        &mut self,
+        mut step: impl FnMut(GroupId, &mut M) -> Result<bool, EngineError>,
+    ) {
+        self.rebuilds.retain(|group, Rebuild { state, phase, .. }| {
+            if !matches!(phase, Phase::CatchingUp) {
+                return true;
+            }
+            let is_complete = step(*group, state);
+            if is_complete == Ok(true) {
+                *phase = Phase::Adapting;
+            }
+            is_complete.is_ok()
+        });
+    }
+
     /// Takes the next step towards the first replica of a shard. `may_work` is cleared by a step that reads or writes much.
     pub(super) fn rebuild(
         &mut self,
@@ -99,7 +125,7 @@ impl<M: Model> Shards<M> {
             self.rebuilds.insert(group, rebuild);
             return;
         }
-        let Rebuild { mut state, phase } = rebuild;
+        let Rebuild { mut state, phase, starts_at } = rebuild;
         let skips_tail = self.config.mutants().has("recovers_only_applied_entries");
         let next = match phase {
             Phase::Copying(mut source) => match source.read() {
@@ -107,10 +133,14 @@ impl<M: Model> Shards<M> {
                 Ok(false) => Ok(Phase::Copying(source)),
                 Err(error) => return self.on_unreadable(recovery, error, cx),
             },
-            Phase::Replaying(_) if skips_tail => Ok(Phase::Adapting),
+            Phase::Replaying(_) if skips_tail => Ok(Phase::copied()),
             Phase::Replaying(tail) => tail.replay(&mut state, shard),
+            Phase::CatchingUp => Ok(Phase::CatchingUp),
             Phase::Adapting => adapt(&mut state, shard, recovery),
             Phase::Flushing(batch) => match state.poll() {
+                Ok(durable) if durable >= batch && self.ticks < starts_at => {
+                    Ok(Phase::Flushing(batch))
+                }
                 Ok(durable) if durable >= batch => return self.start_rebuilt(group, state, cx),
                 Err(error) if error.is_damage() => Err(error),
                 _ => {
@@ -120,7 +150,7 @@ impl<M: Model> Shards<M> {
             },
         };
         if let Ok(phase) = next {
-            self.rebuilds.insert(group, Rebuild { state, phase });
+            self.rebuilds.insert(group, Rebuild { state, phase, starts_at });
         }
     }
 
@@ -145,21 +175,32 @@ impl<M: Model> Shards<M> {
         };
         drop(inventory);
         let mut state = M::open(volume, &self.options).state;
+        let starts_at = self.ticks + self.fencing_ticks();
         let Some(from) = recovery.source() else {
-            return Some(Rebuild { state, phase: Phase::Adapting });
+            return Some(Rebuild { state, phase: Phase::copied(), starts_at });
         };
         let (import, old) = (state.import()?, self.get_mut(from)?);
         let tail = Box::new(Tail { raft: old.raft.clone(), applied: old.applied() });
         match old.state.export(CHUNK_BYTES) {
             Ok(export) => {
                 let source = Source { export, import, tail, _pin: old.pins.clone() };
-                Some(Rebuild { state, phase: Phase::Copying(Box::new(source)) })
+                Some(Rebuild { state, phase: Phase::Copying(Box::new(source)), starts_at })
             }
             Err(error) => {
                 self.on_unreadable(recovery, error, cx);
                 None
             }
         }
+    }
+
+    /// After so many ticks, no node sends new requests to the old group of a recovery that this one knows of now.
+    fn fencing_ticks(&self) -> u64 {
+        if M::commits_in_root() {
+            return 0;
+        }
+        let wait = lease_over(self.config.raft.election_timeout);
+        // The next tick may come immediately, and each later one takes at least its interval.
+        wait.as_nanos().div_ceil(self.config.tick_interval.as_nanos().max(1)) as u64 + 1
     }
 
     /// A damaged source says so in its reports, and the next decision takes another.
@@ -175,6 +216,13 @@ impl<M: Model> Shards<M> {
         if check_readable(&opened).is_ok() {
             self.start(group, opened, raft::Durable::default(), cx);
         }
+    }
+}
+
+impl<M: Model> Phase<M> {
+    /// The phase of a state that has all that its survivor had.
+    fn copied() -> Self {
+        if M::commits_in_root() { Phase::CatchingUp } else { Phase::Adapting }
     }
 }
 
@@ -230,7 +278,7 @@ impl Tail {
                 return Ok(Phase::Replaying(self));
             }
         }
-        Ok(Phase::Adapting)
+        Ok(Phase::copied())
     }
 }
 

@@ -1,11 +1,11 @@
-//! What a recovery decides from the reports of the members, in a keyspace of slots.
+//! What a recovery decides from the reports of the members.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use quorate_core::{GroupId, NodeId};
 use quorate_multiraft::backup::Description;
-use quorate_multiraft::directory::{Directory, InitialMember};
+use quorate_multiraft::directory::{Directory, InitialMember, Kind};
 use quorate_multiraft::health::{NodeReport, ReplicaReport};
 use quorate_multiraft::member::holders;
 use quorate_multiraft::recovery::{self, LEVEL, Plan, Refusal, Remains, Request, TOKEN_MARGIN};
@@ -142,12 +142,47 @@ fn a_shard_is_refused_while_it_may_go_on_by_itself_or_a_replica_may_be_unknown()
     assert!(Cluster { level: LEVEL - 1, ..two_survivors().noticed() }.plan(&[]).is_err());
 }
 
-#[test]
-fn a_shard_of_the_range_keyspace_is_refused() {
-    let mut cluster = Cluster::new().with(1, []).noticed();
+/// One range that root has begun, and no other shard.
+fn with_range() -> (Cluster, GroupId) {
+    let mut cluster = Cluster::new();
     cluster.directory =
-        cluster.directory.first_ranges(&[], 5, &cluster.members).expect("it is new");
-    assert_eq!(cluster.refusal(cluster.directory.ranges()[0].group()), Refusal::CommitsInRoot);
+        Directory::default().first_ranges(&[], 5, &cluster.members).expect("it is new");
+    let group = cluster.directory.ranges()[0].group();
+    (cluster, group)
+}
+
+#[test]
+fn a_first_range_does_not_begin_empty_while_root_has_its_keys() {
+    let (cluster, group) = with_range();
+    let cluster = Cluster { allows_empty: true, ..cluster };
+    assert_eq!(
+        cluster.clone().with(1, []).noticed().refusal(group),
+        Refusal::Unanswered(NodeId(1))
+    );
+    assert_eq!(cluster.noticed().refusal(group), Refusal::KeysInRoot);
+}
+
+#[test]
+fn the_halves_of_a_range_go_on_from_a_survivor_that_has_missed_the_split() {
+    let (mut cluster, parent) = with_range();
+    let whole = cluster.directory.drop_parents(|_| true).expect("root is a parent");
+    cluster.directory = whole.split_range(None, &"m".into(), &cluster.members).expect("it is idle");
+    let (lower, upper) = (GroupId(parent.0 + 1), GroupId(parent.0 + 2));
+    let of =
+        |group, last| changed(replica(group, 0..=0, last), |it| it.kind = Kind::RANGES.0.into());
+
+    let electing = (1..=3).fold(cluster.clone(), |it, node| it.with(node, [of(parent, (2, 9))]));
+    assert_eq!(electing.noticed().refusal(lower), Refusal::Unanswered(NodeId(1)));
+
+    let cluster = cluster.with(1, [of(parent, (2, 9))]).with(2, [of(upper, (1, 1))]).noticed();
+    let Plan { directory, findings } = cluster.plan(&[]).expect("the level is right");
+    let successors =
+        findings.into_iter().map(|it| it.outcome.map(|it| (it.group.0 - parent.0, it.node.0)));
+    assert_eq!(successors.collect::<Vec<_>>(), [Ok((3, 1)), Ok((4, 2))]);
+    let next =
+        directory.and_then(|it| it.drop_parents(|_| false)).expect("no half waits for its parent");
+    assert!(next.ranges().iter().map(|it| it.start()).eq(["", "m"]));
+    assert!(!next.was_dropped(parent), "its replicas are kept meanwhile");
 }
 
 #[test]

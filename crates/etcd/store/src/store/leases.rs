@@ -168,7 +168,7 @@ impl<E: Engine> Store<E> {
     }
 
     /// Whether a key may be bound to this lease: it was granted, or is none.
-    pub(super) fn lease_exists(&self, lease: LeaseId) -> bool {
+    pub fn lease_exists(&self, lease: LeaseId) -> bool {
         lease == LeaseId(0) || self.leases.by_id.contains_key(&lease)
     }
 

@@ -25,7 +25,7 @@ use super::layout::{damaged, is_live};
 use super::map::Map;
 use super::write::Step;
 use crate::error::Error;
-use crate::ledger::{Commit, Due, Forget, LedgerCommand, Position, Route, Write};
+use crate::ledger::{Commit, Due, Forget, LedgerCommand, Position, RECOVERY_MARGIN, Route, Write};
 use crate::request::{LeaseId, Response, Revision};
 
 const HEAD_KEY: &[u8] = b"n";
@@ -223,16 +223,19 @@ impl<E: Engine> Store<E> {
         step: &mut Step,
     ) -> Result<Response, Error> {
         match command {
-            LedgerCommand::Route(route) => self.route(route)?,
+            LedgerCommand::Route(route) => self.route(route, step)?,
             LedgerCommand::Commit(commit) => return self.commit_write(commit, step),
             LedgerCommand::Forget(forget) => self.forget(forget),
         }
         Ok(Response::Ticked)
     }
 
-    fn route(&mut self, route: &Route) -> Result<(), Error> {
+    fn route(&mut self, route: &Route, step: &mut Step) -> Result<(), Error> {
         self.set_directory(route.version, &route.directory, &route.records)?;
-        let now = self.meta.revision;
+        if route.is_recovery {
+            step.skip(RECOVERY_MARGIN);
+        }
+        let now = step.now();
         let ledger = self.ledger.get_or_insert_with(|| Ledger {
             since: now,
             floor: now,
@@ -243,6 +246,10 @@ impl<E: Engine> Store<E> {
         ledger.last = shards.map(|shard| (*shard, ledger.last(*shard).unwrap_or(now))).collect();
         ledger.live = route.live.iter().copied().collect();
         ledger.keeps_keys = route.keeps_keys;
+        if route.is_recovery {
+            // What a watch was told, or a write has evaluated, may be among the lost commits.
+            (ledger.floor, self.meta.compacted) = (now, now);
+        }
         self.pending.set(Bytes::from_static(HEAD_KEY), Some(ledger.head()));
         Ok(())
     }

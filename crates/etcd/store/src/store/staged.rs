@@ -95,6 +95,35 @@ impl<E: Engine> Store<E> {
         Ok(())
     }
 
+    /// Applies a commit to the copy of a survivor, unless the survivor lacks what the commit needs. Then its part of the write is
+    /// lost. The store has the commit's revision in both cases.
+    ///
+    /// # Errors
+    /// What the engine could not read.
+    pub fn recover_commit(&mut self, due: &Due) -> Result<(), EngineError> {
+        let revision = Revision(due.revision);
+        if revision <= self.meta.revision {
+            return Ok(());
+        }
+        if due.ended_lease.is_some() || self.map().get(&staged_key(&due.id))?.is_some() {
+            // It is refused if it keeps the value of a key whose write is lost.
+            let applied = self.step(revision, None, |store, step| store.apply_due(due, step));
+            if let Err(Error::Storage(error)) = applied {
+                return Err(error);
+            }
+        }
+        (self.meta.revision, self.is_meta_stale) = (revision, true);
+        Ok(())
+    }
+
+    /// The next lease from `from` on to which keys are bound. Leases are in the order of their ids as unsigned numbers.
+    ///
+    /// # Errors
+    /// What the engine could not read.
+    pub fn next_bound_lease(&self, from: LeaseId) -> Result<Option<LeaseId>, EngineError> {
+        Ok(self.map().next_binding(from, &[])?.map(|(lease, _)| lease))
+    }
+
     fn floor(&self) -> Result<i64, EngineError> {
         let Some(mut record) = self.map().get(FLOOR_KEY)? else { return Ok(0) };
         record.try_get_i64().map_err(|_| damaged("the floor of a shard", "it is cut short"))

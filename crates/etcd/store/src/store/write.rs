@@ -72,6 +72,11 @@ impl Step {
         if self.next_sub > 0 { self.next } else { self.base }
     }
 
+    /// Raises the revision without a change. The command must write no key.
+    pub(super) fn skip(&mut self, revisions: i64) {
+        self.base = Revision(self.base.0.saturating_add(revisions));
+    }
+
     /// Begins the operation that has so many before it in a write of a sharded keyspace. Its places say so, and the changes of
     /// several shards can be put into the order of their operations ([`order_of`]).
     pub(super) fn begin_rank(&mut self, rank: u32) {

@@ -13,6 +13,7 @@ mod model_check;
 mod needs;
 mod prepared;
 mod reads;
+mod recoveries;
 mod snapshots;
 mod transactions;
 mod validation;

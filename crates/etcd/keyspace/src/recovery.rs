@@ -1,0 +1,118 @@
+//! Completes the first state of a [recovered](quorate_multiraft::recovery) shard with what root knows.
+//!
+//! The entry of root's log that decides the recovery raises the revision by a [margin](quorate_kv::ledger::RECOVERY_MARGIN), and
+//! compacts all before it. The new shard begins at that revision. So no read, watch or write in flight joins what was true before
+//! the loss with what is true after it. The copy of the survivor gets there in these steps:
+//!
+//! 1. It applies the commits of the ledger that it has staged. The others are lost: only the lost replicas had their values.
+//! 2. It deletes the keys of leases that root no longer has. The ledger may have forgotten the end of such a lease.
+//! 3. It deletes the keys outside its range, which it has if the survivor has missed a split.
+//!
+//! Steps 2 and 3 use revisions within the margin. No lease ends meanwhile, because that needs an answer of each shard.
+
+use bytes::Bytes;
+use quorate_engine::{Engine, EngineError};
+use quorate_kv::error::Error as StoreError;
+use quorate_kv::ledger::{Advance, Due};
+use quorate_kv::request::{Command, DeleteRangeRequest, KeyRange, RangeEnd, Revision};
+use quorate_kv::store::{Ledger, Store};
+use quorate_multiraft::directory::{Directory, ShardEntry};
+use quorate_root::Root;
+
+use crate::{KeyMap, RangeState, Ranges};
+
+/// How many commits or leases one tick takes.
+const STEPS_AT_ONCE: usize = 1024;
+
+impl<E: Engine> Ranges<E> {
+    /// Takes some steps for each shard that is being recovered here.
+    pub(crate) fn catch_up_recoveries(&mut self, root: &Root<E>, directory: &Directory) {
+        let usable = root.why_unusable().is_none().then(|| root.store());
+        self.shards.catch_up_rebuilds(|group, state| {
+            match (usable, directory.shard(group), directory.keys_of(group)) {
+                (Some(root), Some(shard), Some(keys)) => state.catch_up(root, shard, &keys),
+                _ => Ok(false),
+            }
+        });
+    }
+}
+
+impl<E: Engine> RangeState<E> {
+    /// Returns whether the state is complete.
+    fn catch_up(
+        &mut self,
+        root: &Store<E>,
+        shard: &ShardEntry,
+        keys: &KeyRange,
+    ) -> Result<bool, EngineError> {
+        let Some(ledger) = root.ledger() else { return Ok(false) };
+        let Some(first) = first_revision(root, ledger, shard) else { return Ok(false) };
+        // A shard without a survivor finds the state that it has made before a restart.
+        if self.store.revision() >= first {
+            return Ok(true);
+        }
+        if !self.apply_commits(ledger, shard)? || !self.end_leases(root)? {
+            self.store.commit();
+            self.store.flush();
+            return self.store.poll().map(|_| false);
+        }
+        let below = KeyRange { start: Bytes::new(), end: RangeEnd::Before(keys.start.clone()) };
+        let above = match &keys.end {
+            RangeEnd::Before(end) => {
+                Some(KeyRange { start: end.clone(), end: RangeEnd::Unbounded })
+            }
+            _ => None,
+        };
+        for range in above.into_iter().chain([below]).filter(|range| !range.is_empty()) {
+            let delete = Command::DeleteRange(DeleteRangeRequest { range, prev_kv: false });
+            let next = self.store.revision().next();
+            if let Err(StoreError::Storage(error)) = self.store.apply_within(&delete, next, None) {
+                return Err(error);
+            }
+        }
+        let (upto, floor, compacted) = (first.0, first.0, first.0);
+        self.store.advance(&Advance { commits: Vec::new(), upto, floor, compacted })?;
+        Ok(true)
+    }
+
+    /// Step 1, for the commits to all groups that the shard has come from. Returns whether none is left.
+    fn apply_commits(&mut self, ledger: &Ledger, shard: &ShardEntry) -> Result<bool, EngineError> {
+        let (after, former) = (self.store.revision(), shard.all_groups().skip(1));
+        let due = former.flat_map(|group| ledger.due(group.0, after).take(STEPS_AT_ONCE));
+        let mut due: Vec<Due> = due.collect();
+        due.sort_by_key(|due| due.revision);
+        due.iter().take(STEPS_AT_ONCE).try_for_each(|due| self.store.recover_commit(due))?;
+        Ok(due.len() < STEPS_AT_ONCE)
+    }
+
+    /// Step 2. Returns whether all leases are checked.
+    fn end_leases(&mut self, root: &Store<E>) -> Result<bool, EngineError> {
+        for _ in 0..STEPS_AT_ONCE {
+            let from = self.unchecked_lease;
+            let Some(lease) = from.map_or(Ok(None), |from| self.store.next_bound_lease(from))?
+            else {
+                return Ok(true);
+            };
+            if !root.lease_exists(lease) {
+                let revision = self.store.revision().next().0;
+                let end = Due { revision, id: Bytes::new(), ended_lease: Some(lease.0) };
+                self.store.recover_commit(&end)?;
+            }
+            self.unchecked_lease = lease.next();
+        }
+        Ok(false)
+    }
+}
+
+/// The revision at which the shard begins: one that root has compacted up to, before the shard's first commit. There is a commit
+/// only if the replica has started once, and its node has crashed before its log was durable.
+fn first_revision<E: Engine>(
+    root: &Store<E>,
+    ledger: &Ledger,
+    shard: &ShardEntry,
+) -> Option<Revision> {
+    let group = shard.group().0;
+    let committed = ledger.commits_of(group, Revision(0)).next();
+    let unchanged = committed.map(|(at, _)| Revision(at.0 - 1)).or(ledger.last(group))?;
+    Some(unchanged.min(root.kept_revision()))
+}
