@@ -50,35 +50,29 @@ def test_a_lone_survivor_gives_its_state_and_a_backup_and_nothing_else(cluster):
     third.kill()
     survivor.start()
     cluster.until("status answers", lambda: "no leader" in (survivor.command("status", OLD) or ""))
-    assert "1 of 3" in run(cluster, "health", OLD, *at(survivor), code=1).stderr or True
+    said = run(cluster, "health", OLD, *at(survivor), code=1).stderr
+    assert "unavailable shards of redis" in said or "no majority" in said
     backup = cluster.directory / "backup"
     for user, refusal in ((NEW, "authentication failed"), ("--user=reader:secret", "permission denied")):
         assert refusal in run(cluster, "snapshot", "save", backup, "--salvage", user, *at(survivor), code=1).stderr
-    run(cluster, "snapshot", "save", backup, "--salvage", OLD, *at(survivor))
+    assert "redis: 1 keys" in run(cluster, "snapshot", "save", backup, "--salvage", OLD, *at(survivor)).stdout
 
     _, login = call(survivor, "auth/authenticate", {"quorate-local-login": "true"}, name="root", password="old")
-    assert call(survivor, "maintenance/status", login_of(login))[0] == 200
+    token = {"token": login["token"]}
+    assert call(survivor, "maintenance/status", token)[0] == 200
     for path, request in (
         ("kv/put", {"key": b64("key")}),
         ("kv/range", {"key": b64("key"), "serializable": True}),
         ("cluster/member/remove", {"ID": 1}),
         ("maintenance/defragment", {}),
     ):
-        assert "no leader" in call(survivor, path, login_of(login), **request)[1]["message"]
+        assert "no leader" in call(survivor, path, token, **request)[1]["message"]
 
     second.start()
     cluster.until("the new password works", lambda: survivor.command("get", "key", NEW) is not None)
     for node in (survivor, second):
-        assert "invalid auth token" in call(node, "maintenance/status", login_of(login))[1]["message"]
+        assert "invalid auth token" in call(node, "maintenance/status", token)[1]["message"]
     cluster.until("the old one does not", lambda: survivor.command("status", OLD) is None)
-
-    [node] = restore(cluster, backup, 1)
-    assert "of etcd" in run(cluster, "get", "key", OLD, *at(node)).stdout
-    assert cluster.connect(node).pipeline([("AUTH", "root", "old"), ("GET", "key")])[-1] == b"of redis"
-
-
-def login_of(answer):
-    return {"token": answer["token"]}
 
 
 @pytest.mark.full
@@ -92,3 +86,6 @@ def test_an_old_password_gets_no_backup_from_members_that_know_the_new_one(clust
     save = ["snapshot", "save", cluster.directory / "backup", "--salvage"]
     assert f"member {other.name} has newer users" in run(cluster, *save, OLD, *at(stale), code=1).stderr
     run(cluster, *save, NEW, *at(other))
+    [node] = restore(cluster, cluster.directory / "backup", 1)
+    assert "of etcd" in run(cluster, "get", "key", NEW, *at(node)).stdout
+    assert cluster.connect(node).pipeline([("AUTH", "root", "new"), ("GET", "key")])[-1] == b"of redis"

@@ -106,6 +106,14 @@ def start_ranges(cluster):
     return first, nodes[1:3], nodes[3]
 
 
+def split(cluster, node, key):
+    def is_split():
+        try_etcd(node, "shards/splitrange", key=b64(key))
+        return any(shard["start"] == b64(key) for shard in ranges(node))
+
+    cluster.until(f"a shard begins at {key}", is_split)
+
+
 def put(cluster, node, key, value="", **more):
     """Returns the revision."""
     return int(etcd(cluster, node, "kv/put", key=b64(key), value=b64(value), **more)["header"]["revision"])
@@ -350,7 +358,7 @@ def test_a_survivor_that_is_behind_gives_no_wrong_answer_about_etcd_keys(cluster
     expiring = etcd(cluster, other, "lease/grant", TTL=2)["ID"]
     await_said(cluster, other, f"may be lost; the last has revision {last}", "--all")
     if is_split:
-        cluster.until("it is split", lambda: other.command("shards", "split", "--at", "#") is not None or len(ranges(other)) == 3)
+        split(cluster, other, "#")
     recover_all(cluster, other)
 
     # The transaction is torn, as the command has said. The keys of leases that have ended do not come back.
@@ -370,7 +378,7 @@ def test_a_survivor_that_is_behind_gives_no_wrong_answer_about_etcd_keys(cluster
         node.start()
     set_balancer(cluster, other, "on")
     await_ranges(cluster, other, 2 + is_split, replicas=3)
-    cluster.until("it is split", lambda: other.command("shards", "split", "--at", "!1") is not None or len(ranges(other)) > 2 + is_split)
+    split(cluster, other, "!1")
     await_ranges(cluster, other, 3 + is_split, replicas=3)
     revision = put(cluster, other, "!new")
     etcd(cluster, other, "kv/compaction", revision=revision)

@@ -41,7 +41,9 @@ impl Face {
         metadata: &Metadata,
     ) -> Result<Arc<Face>, Error> {
         if method == Method::Authenticate && metadata.accepts_local_login {
-            return Ok(Arc::new(Face { accepts_local_login: true, ..Face::clone(self) }));
+            let mut face = Face::clone(self);
+            face.accepts_local_login = true;
+            return Ok(Arc::new(face));
         }
         if method.needs_no_user() {
             return Ok(self.clone());

@@ -3,7 +3,7 @@
 //! Such a node checks the password against its own copy of the users. The majority may have changed that password since. So the
 //! token of a *local login* is weaker than others:
 //!
-//! - Only a client that asks for it gets one ([`Metadata::accepts_local_login`]). Stock clients wait for the leader, as with etcd.
+//! - Only a client that asks for it gets one ([`Metadata::accepts_local_login`]). Stock clients wait for a leader.
 //! - It is signed with a key that only this process has. No other node accepts it, and no verifier of the operator's JWTs.
 //! - It holds only while the node has no leader. After that the client logs in again.
 //! - It opens only [a few methods](Method::needs_no_majority), none of which changes anything.

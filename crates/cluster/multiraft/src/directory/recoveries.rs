@@ -78,7 +78,7 @@ impl ShardEntry {
         self.groups().chain(self.recovery.iter().flat_map(Recovery::kept))
     }
 
-    /// The groups whose replicas may have its data: [all](ShardEntry::all_groups) of its own, and the range that it was split from.
+    /// The groups whose replicas may have its data: [all](ShardEntry::all_groups) of its own, and a range's parent.
     pub(crate) fn ancestry(&self) -> impl Iterator<Item = GroupId> + '_ {
         self.all_groups().chain(self.parent().filter(|parent| *parent != ROOT))
     }
