@@ -197,7 +197,7 @@ def partitions(topic: Topic, args: argparse.Namespace) -> Iterator[Figure]:
     yield case, "creation and first records, s", topic.run("create")["seconds"]
     epochs = topic.run("describe")["epochs"]
     yield from paced(case, topic, rate=args.partitions, duration=f"{3 * args.seconds}s")
-    yield case, "elections", topic.run("describe")["epochs"] - epochs
+    yield case, "changes of leader", topic.run("describe")["epochs"] - epochs
 
 
 def failover(topic: Topic) -> Figure:
