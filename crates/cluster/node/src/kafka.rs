@@ -9,10 +9,10 @@ pub use quorate_kafka_groups as groups;
 pub use quorate_kafka_log as log;
 use quorate_multiraft::directory::Directory;
 pub use quorate_multiraft::host::Leader;
-use quorate_multiraft::{Context, Failure, Host};
+use quorate_multiraft::{Context, Failure, Host, Replica};
 use quorate_raft::Membership;
 
-use crate::node::Models;
+use crate::node::{Models, Node};
 use crate::service::NodeResponse;
 
 /// A request to the event loop that has the shards which it names.
@@ -60,6 +60,28 @@ pub struct Cluster {
 impl From<KafkaResponse> for NodeResponse {
     fn from(response: KafkaResponse) -> Self {
         NodeResponse::Kafka(Box::new(response))
+    }
+}
+
+impl<E: Engine> Node<E> {
+    /// The replica of a partition.
+    pub fn partition(&self, group: GroupId) -> Option<&Replica<log::Partition>> {
+        self.models.partitions.shards.get(group)
+    }
+
+    /// All replicas of partitions.
+    pub fn partitions(&self) -> impl Iterator<Item = (GroupId, &Replica<log::Partition>)> {
+        self.models.partitions.shards.iter()
+    }
+
+    /// The replica of a coordinator.
+    pub fn coordinator(&self, group: GroupId) -> Option<&groups::GroupShard<E>> {
+        self.models.coordinators.shards.get(group)
+    }
+
+    /// All replicas of coordinators.
+    pub fn coordinators(&self) -> impl Iterator<Item = (GroupId, &groups::GroupShard<E>)> {
+        self.models.coordinators.shards.iter()
     }
 }
 

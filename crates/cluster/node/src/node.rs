@@ -321,7 +321,15 @@ impl<E: Engine> Protocol for Node<E> {
         let roots = self.shards().map(|(group, root)| (group, root.view()));
         let slots = self.slot_shards().map(|(group, shard)| (group, shard.view()));
         let ranges = self.range_shards().map(|(group, shard)| (group, shard.view()));
-        match &roots.chain(slots).chain(ranges).collect::<Vec<_>>()[..] {
+        let partitions = self.partitions().map(|(group, shard)| (group, shard.view()));
+        let coordinators = self.coordinators().map(|(group, shard)| (group, shard.view()));
+        match &roots
+            .chain(slots)
+            .chain(ranges)
+            .chain(partitions)
+            .chain(coordinators)
+            .collect::<Vec<_>>()[..]
+        {
             [(_, only)] => only.clone(),
             all => all
                 .iter()

@@ -40,6 +40,7 @@ pub const MUTANTS: &[&str] = &[
     "trims_without_the_log",
     "exports_without_producers",
     "accepts_any_first_sequence",
+    "fences_producers_only_before_proposing",
     "refuses_after_proposing",
     "fetches_from_the_next_batch",
     "reads_without_an_index",

@@ -158,6 +158,15 @@ impl Partitions {
         let replica = self.leader(group).ok_or(Failure::Unavailable)?;
         let (question, leader_epoch) = match command {
             Command::Append(_) if replica.is_full() => return Err(Failure::NoSpace),
+            Command::Append(batch)
+                if self.shards.config().mutants().has("fences_producers_only_before_proposing")
+                    && Batch::header_of(&batch).is_some_and(|it| {
+                        let producers = &replica.state.volume.log().producers;
+                        producers.is_fenced(it.producer_id, it.producer_epoch.into())
+                    }) =>
+            {
+                return Ok(Some(Reply::Refused(Refusal::InvalidProducerEpoch)));
+            }
             Command::Append(batch) => {
                 let mut settings = settings.ok_or(Failure::Unavailable)?;
                 if replica.state.volume.log().segments.len() >= TIMED_SEGMENTS_MAX {

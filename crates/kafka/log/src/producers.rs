@@ -74,6 +74,11 @@ impl Producers {
         self.by_id.values().cloned().collect()
     }
 
+    /// Whether a producer has written with a later epoch.
+    pub(crate) fn is_fenced(&self, id: i64, epoch: i32) -> bool {
+        self.by_id.get(&id).is_some_and(|known| epoch < known.epoch)
+    }
+
     /// Whether a batch may be appended. Returns its first copy if it is a retry.
     pub(crate) fn check(
         &self,
@@ -85,7 +90,10 @@ impl Producers {
             None if mutants.has("accepts_any_first_sequence") => return Ok(None),
             // Otherwise a second batch could overtake a first one that was refused.
             None => 0,
-            Some(known) if claim.epoch < known.epoch => return Err(Refusal::InvalidProducerEpoch),
+            Some(known) if claim.epoch < known.epoch => {
+                let is_checked = !mutants.has("fences_producers_only_before_proposing");
+                return if is_checked { Err(Refusal::InvalidProducerEpoch) } else { Ok(None) };
+            }
             Some(known) if claim.epoch > known.epoch => 0,
             Some(known) => {
                 let sequences = (claim.first_sequence, claim.last_sequence);

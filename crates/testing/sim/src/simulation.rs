@@ -388,6 +388,7 @@ where
             Waiting::Message { from, id, message } => {
                 self.shared.counters.delivered += 1;
                 let from = self.shared.machines.machine_of(NodeId(u64::from(from) + 1));
+                self.workload.delivers(&message);
                 let ruined = &self.shared.ruined;
                 if ruined.is_lost && ruined.now == Some(self.processes[place].id()) {
                     let cluster = Cluster { now: self.shared.now, hosts: &self.hosts };

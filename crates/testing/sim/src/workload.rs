@@ -48,6 +48,9 @@ pub trait Workload<P: Protocol> {
     /// out, and also says when the node is [whole again](Clients::mark_whole).
     fn lost_memory(&mut self, _node: NodeId, _loss: Loss, _clients: &mut Clients<'_, P>) {}
 
+    /// Some node is about to take a message.
+    fn delivers(&mut self, _message: &P::Message) {}
+
     /// The [damaged](Clients::damaged) node is about to take a message.
     fn reaches_damaged(&mut self, _from: NodeId, _message: &P::Message, _cluster: &Cluster<'_, P>) {
     }

@@ -11,6 +11,7 @@ use quorate_node::levels::LEVEL;
 use quorate_sim::{Bounds, Outcome, Plan, Rng};
 
 use crate::ensemble::{Ensemble, Tallies};
+use crate::kafka::{self, files::Harm};
 use crate::levels::RollingUpgrade;
 use crate::losses::LostDisks;
 use crate::ranges::{self, RangeTrial};
@@ -129,10 +130,25 @@ pub fn describe(seed: u64) -> String {
 
 /// Runs one plan, and checks it.
 pub fn judge(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
-    run(mutants, plan, false)
+    run(mutants, plan, false, None)
 }
 
-pub(crate) fn run(mutants: Mutants, plan: &Plan, is_traced: bool) -> Outcome<Tallies> {
+/// The worst that may happen to the files of partitions in the run of a seed.
+pub(crate) fn harm_max(seed: u64) -> Harm {
+    match Setting::of(seed) {
+        Setting { is_calm: true, .. } => Harm::None,
+        // A replica that has rotted cannot lead, so the loss of another one could be one too many.
+        Setting { has_lost_disks: false, has_member_changes: false, .. } => Harm::Rot,
+        _ => Harm::Errors,
+    }
+}
+
+pub(crate) fn run(
+    mutants: Mutants,
+    plan: &Plan,
+    is_traced: bool,
+    kafka: Option<&kafka::Setting>,
+) -> Outcome<Tallies> {
     let seed = plan.replay.seed;
     let setting = Setting::of(seed);
     let plan = &if setting.is_calm { PlannedStops::calm_plan(plan) } else { plan.clone() };
@@ -173,6 +189,10 @@ pub(crate) fn run(mutants: Mutants, plan: &Plan, is_traced: bool) -> Outcome<Tal
             setting.upgrade_from.is_some(),
             RollingUpgrade::new(Level(level.0 + 1), testbed.versions.clone()),
         );
+    let parts = match kafka {
+        Some(kafka) => kafka.install(&mut testbed, parts),
+        None => parts,
+    };
     testbed.run(parts, &|config| {
         // A listener's lease is counted in ticks, and must be as long as the listener waits for an answer.
         let tick = config.upkeep_interval;
@@ -186,6 +206,9 @@ pub(crate) fn run(mutants: Mutants, plan: &Plan, is_traced: bool) -> Outcome<Tal
         }
         if setting.is_calm {
             PlannedStops::configure(config);
+        }
+        if let Some(kafka) = kafka {
+            kafka.configure(config);
         }
     })
 }

@@ -1,4 +1,4 @@
-//! The disks of one simulated node: the write-ahead log of production, and the engines of its stores.
+//! The disks of one simulated node: the write-ahead log of production, the engines of its stores, and its partitions.
 //!
 //! A node whose log is found to be damaged is told that it has lost its memory. A log that is whole but too old looks
 //! undamaged. What happens then depends on what Raft promises (`raft::memory`):
@@ -21,9 +21,11 @@ use quorate_node::{Node, Record};
 use quorate_sim::disk::{Damage, DiskFault, Loss, Recovery, Ruin, SimDisk, SyncEnd};
 use quorate_sim::log_disk::LogDiskError;
 use quorate_sim::{LogDisk, Rng, Version};
+use quorate_storage::MemoryVfs;
 use quorate_storage::log::LogOptions;
 
 use crate::engine_disks::Disks;
+use crate::kafka::files;
 use crate::versions::{NodeRecords, Versions, Writer};
 
 /// What the disks and the judges let each other know.
@@ -66,6 +68,10 @@ pub(crate) struct NodeDisk {
     has_shards: bool,
     /// What takes the place of the engines at the next crash.
     engines_to_be: Option<Disks>,
+    /// The files of Kafka's partitions, if the node can have any.
+    partitions: Option<MemoryVfs>,
+    /// What takes their place at the next crash. They share the fate of the engines.
+    partitions_to_be: Option<MemoryVfs>,
     /// What ruined the log last.
     ruin: Option<Ruin>,
     /// Whether the data directory bears the mark that memory is lost.
@@ -98,6 +104,8 @@ impl NodeDisk {
             has_shards: false,
             engines,
             engines_to_be: None,
+            partitions: None,
+            partitions_to_be: None,
             ruin: None,
             is_marked: false,
             word,
@@ -108,8 +116,8 @@ impl NodeDisk {
 
     /// For a node with shards. The judges see only whether root can detect a loss. So a wipe also takes the engines, which makes
     /// the shards learn of it from root, and the node is always told of a lost end of its log.
-    pub(crate) fn with_shards(self) -> Self {
-        NodeDisk { has_shards: true, ..self }
+    pub(crate) fn with_shards(self, partitions: Option<MemoryVfs>) -> Self {
+        NodeDisk { has_shards: true, partitions, ..self }
     }
 
     /// A node boots and finds this loss. Whether it is told of one that it cannot know by itself.
@@ -154,6 +162,10 @@ impl SimDisk<Node> for NodeDisk {
         if let Some(engines) = self.engines_to_be.take() {
             self.engines.replace_with(engines);
         }
+        if let Some(disk) = &self.partitions {
+            self.partitions_to_be.take().inspect(|other| disk.restore(other));
+            files::crash(disk, rng);
+        }
         self.log.crash(rng)
     }
 
@@ -168,13 +180,18 @@ impl SimDisk<Node> for NodeDisk {
         }
         let mut recovery = self.log.recover()?;
         if let Recovery::Found { durable, loss, .. } = &mut recovery {
+            if let Some(disk) = &self.partitions {
+                files::open(disk, durable);
+            }
             let is_to_be_told = self.is_to_be_told(*loss);
+            let mut groups = self.engines.groups();
+            groups.extend(durable.partitions.keys());
             if self.is_marked {
-                durable.lose_memory(&self.engines.groups());
+                durable.lose_memory(&groups);
             }
             if is_to_be_told {
                 // Its records don't show it: they are older than the loss. One may say that it knows of an earlier one.
-                for group in self.engines.groups() {
+                for group in groups {
                     durable.logs.groups.entry(group).or_default().memory_lost = true;
                 }
             }
@@ -197,12 +214,17 @@ impl SimDisk<Node> for NodeDisk {
                 Ruin::Wiped if is_shared || self.has_shards => Some(self.first_engines.copy()),
                 _ => None,
             };
+            let disk = self.partitions.as_ref().filter(|_| self.engines_to_be.is_some());
+            self.partitions_to_be = disk.map(|disk| match ruin {
+                Ruin::OldCopy => disk.duplicate(),
+                _ => MemoryVfs::new(),
+            });
         }
         self.log.afflict(fault, rng);
     }
 
     fn heal(&mut self) {
-        self.engines_to_be = None;
+        (self.engines_to_be, self.partitions_to_be) = (None, None);
         self.is_healed = true;
         self.log.heal();
     }

@@ -131,6 +131,10 @@ impl Workload<Node> for Ensemble {
         self.call_all(clients, |part, clients| part.lost_memory(node, loss, clients));
     }
 
+    fn delivers(&mut self, message: &Envelope) {
+        self.parts.iter_mut().for_each(|part| part.delivers(message));
+    }
+
     fn reaches_damaged(&mut self, from: NodeId, message: &Envelope, cluster: &Cluster<'_, Node>) {
         self.parts.iter_mut().for_each(|part| part.reaches_damaged(from, message, cluster));
     }

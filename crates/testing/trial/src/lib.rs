@@ -12,12 +12,14 @@
 //! | run | open first | then |
 //! |---|---|---|
 //! | all keyspaces together | [`database`], `ensemble.rs`, `testbed.rs` | [`ranges`] and [`slots`], which also run alone |
+//! | the same with Kafka | [`kafka`] | `kafka/topics.rs`, `kafka/group.rs` |
 //! | root alone | [`campaign`], [`workload`], `setting.rs` | `hunt.rs`, `churn.rs`, `engines.rs`, `watch_workload.rs` |
 //!
-//! Both share `losses.rs`, `versions.rs`, `levels.rs` and `users.rs`. [`Suite`] says which of the two a seed runs.
+//! All share `losses.rs`, `versions.rs`, `levels.rs` and `users.rs`. [`Suite`] says which of them a seed runs.
 
 pub mod campaign;
 pub mod database;
+pub mod kafka;
 pub mod ranges;
 pub mod scale;
 pub mod slots;

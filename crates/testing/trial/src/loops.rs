@@ -148,6 +148,10 @@ impl<W: Workload<Node>> Workload<Node> for InLoops<W> {
         self.workload.lost_memory(node, loss, clients);
     }
 
+    fn delivers(&mut self, message: &Envelope) {
+        self.workload.delivers(message);
+    }
+
     fn reaches_damaged(&mut self, from: NodeId, message: &Envelope, cluster: &Cluster<'_, Node>) {
         self.workload.reaches_damaged(from, message, cluster);
     }

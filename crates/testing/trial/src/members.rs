@@ -1,6 +1,6 @@
 //! The members of a group, as seen from outside.
 
-use quorate_core::{GroupId, NodeId};
+use quorate_core::{GroupId, NodeId, Protocol as _};
 use quorate_node::Node;
 use quorate_node::directory::Directory;
 use quorate_raft::{Membership, Raft};
@@ -10,6 +10,8 @@ use quorate_sim::Cluster;
 pub(crate) fn raft_in(node: &Node, group: GroupId) -> Option<&Raft> {
     let raft = node.shard(group).map(|root| root.raft());
     let raft = raft.or_else(|| Some(node.slot_shard(group)?.raft()));
+    let raft = raft.or_else(|| Some(node.partition(group)?.raft()));
+    let raft = raft.or_else(|| Some(node.coordinator(group)?.raft()));
     raft.or_else(|| Some(node.range_shards().find(|(other, _)| *other == group)?.1.raft()))
 }
 
@@ -37,6 +39,13 @@ pub(crate) fn committed<'a>(group: GroupId, cluster: &Cluster<'a, Node>) -> Opti
 /// Whether a node takes part in a group, as far as the running nodes know.
 pub(crate) fn is_member(node: NodeId, group: GroupId, cluster: &Cluster<'_, Node>) -> bool {
     committed(group, cluster).is_some_and(|membership| membership.get(node).is_some())
+}
+
+/// The verdict on a run in which something never happens, with the states of the running nodes.
+pub(crate) fn stalled(why: &str, cluster: &Cluster<'_, Node>) -> String {
+    let states: Vec<String> =
+        cluster.live().map(|(id, node)| format!("{id}: {}", node.view())).collect();
+    format!("all has been well for long, yet {why}; {}", states.join("; "))
 }
 
 /// The newest directory that a running node has.

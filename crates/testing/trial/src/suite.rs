@@ -6,9 +6,9 @@ use quorate_core::Mutants;
 use quorate_sim::{Bounds, Outcome, Plan, Rng};
 
 use crate::campaign::{self, Suspect};
-use crate::database;
 use crate::ensemble::Tallies;
 use crate::slots::UNDECIDED;
+use crate::{database, kafka};
 
 /// Separates this draw from all others of the seed.
 const PURPOSE: u64 = 0x0073_7569_7465;
@@ -18,11 +18,13 @@ const SEEDS_PER_DATABASE_RUN: u64 = 5;
 /// The kinds of runs in a campaign.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Suite {
-    /// The seed chooses one of the others.
+    /// The seed chooses [`Suite::Database`] or [`Suite::Root`].
     #[default]
     All,
     /// All keyspaces with their shards: see [`database`].
     Database,
+    /// The same runs with topics and a consumer group: see [`kafka`].
+    Kafka,
     /// Etcd's keyspace without shards, under faults that aim at Raft: see [`campaign`].
     Root,
 }
@@ -65,13 +67,18 @@ impl Suite {
         match self {
             Suite::All => "quorate simulate",
             Suite::Database => "quorate simulate --suite database",
+            Suite::Kafka => "quorate simulate --suite kafka",
             Suite::Root => "quorate simulate --suite root",
         }
     }
 
     /// What a seed decides beside its plan, in words.
     pub fn describe(self, seed: u64) -> String {
-        if self.is_database(seed) { database::describe(seed) } else { campaign::describe(seed) }
+        match self {
+            Suite::Kafka => kafka::describe(seed),
+            _ if self.is_database(seed) => database::describe(seed),
+            _ => campaign::describe(seed),
+        }
     }
 
     /// Runs one seed, and checks it.
@@ -87,8 +94,10 @@ impl Suite {
             tallies,
         };
         if self.is_database(plan.replay.seed) {
-            let Outcome { result, trace, workload: mut tallies } =
-                database::run(Mutants::NONE, plan, is_traced);
+            let Outcome { result, trace, workload: mut tallies } = match self {
+                Suite::Kafka => kafka::run(Mutants::NONE, plan, is_traced),
+                _ => database::run(Mutants::NONE, plan, is_traced, None),
+            };
             let undecided = tallies.remove(UNDECIDED).unwrap_or_default().min(1);
             // One history for each keyspace.
             return Outcome { result, trace, workload: coverage(2, undecided, tallies) };
@@ -106,7 +115,7 @@ impl Suite {
     fn is_database(self, seed: u64) -> bool {
         match self {
             Suite::All => Rng::for_purpose(seed, PURPOSE).below(SEEDS_PER_DATABASE_RUN) == 0,
-            Suite::Database => true,
+            Suite::Database | Suite::Kafka => true,
             Suite::Root => false,
         }
     }
@@ -119,8 +128,9 @@ impl FromStr for Suite {
         match name {
             "all" => Ok(Suite::All),
             "database" => Ok(Suite::Database),
+            "kafka" => Ok(Suite::Kafka),
             "root" => Ok(Suite::Root),
-            _ => Err("write all, database or root"),
+            _ => Err("write all, database, kafka or root"),
         }
     }
 }

@@ -8,11 +8,13 @@ use quorate_node::event_loops::EventLoop;
 use quorate_node::{Config, DEFAULT_GROUP, Node};
 use quorate_raft as raft;
 use quorate_sim::{Machines, Outcome, Plan, Simulation, Workload};
+use quorate_storage::MemoryVfs;
 use quorate_storage::log::{LogId, LogOptions};
 
 use crate::disk::{NodeDisk, Word};
 use crate::engine_disks::Disks;
 use crate::ensemble::{Ensemble, Tallies};
+use crate::kafka::files;
 use crate::loops::InLoops;
 use crate::outages::Outages;
 use crate::versions::Versions;
@@ -30,6 +32,8 @@ pub(crate) struct Testbed {
     pub(crate) word: Word,
     pub(crate) versions: Versions,
     disks: BTreeMap<NodeId, Disks>,
+    /// Empty in a cluster without Kafka.
+    partition_disks: BTreeMap<NodeId, MemoryVfs>,
 }
 
 impl Testbed {
@@ -49,12 +53,19 @@ impl Testbed {
             word: Word::default(),
             versions: Versions::new(plan.replay.seed),
             disks: (1..=plan.bounds.nodes as u64).map(NodeId).map(disks).collect(),
+            partition_disks: BTreeMap::new(),
         }
     }
 
     /// Outages of this cluster's engines.
     pub(crate) fn outages(&self) -> Outages {
         Outages::new(self.plan.replay.seed, self.disks.clone())
+    }
+
+    /// Gives each node a disk for Kafka's partitions, and returns handles on them.
+    pub(crate) fn add_partition_disks(&mut self) -> BTreeMap<NodeId, MemoryVfs> {
+        self.partition_disks = self.disks.keys().map(|node| (*node, MemoryVfs::new())).collect();
+        self.partition_disks.clone()
     }
 
     /// Runs some parts together.
@@ -83,14 +94,18 @@ impl Testbed {
             options.segment_bytes = self.segment_bytes;
             let engines = self.disks[&node].clone();
             NodeDisk::new(node, options, engines, self.word.clone(), self.versions.clone())
-                .with_shards()
+                .with_shards(self.partition_disks.get(&node).cloned())
         };
         let simulation = Simulation::new(self.plan.clone(), configs, disk, workload)
             .on(self.machines)
             .upgraded_with(next_configs)
             .over(self.versions.clone())
             .stamping(|envelope, now| envelope.stamp(|| now.0 / 1_000_000));
-        if self.is_traced { simulation.tracing(words::describe()) } else { simulation }.run()
+        let outcome =
+            if self.is_traced { simulation.tracing(words::describe()) } else { simulation }.run();
+        // The threads of this run must not be left for the next.
+        files::run_threads();
+        outcome
     }
 
     fn config(&self, node: NodeId) -> Config {

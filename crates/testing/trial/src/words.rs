@@ -2,11 +2,13 @@
 
 use bytes::Bytes;
 use quorate_core::GroupId;
+use quorate_kafka_wire::batch::BatchHeader;
 use quorate_kv::request::{
     Command, DeleteRangeRequest, KeyRange, Operation, PutRequest, Query, RangeEnd, Response,
     TxnRequest,
 };
 use quorate_kv::wire;
+use quorate_node::kafka::{KafkaRequest, log};
 use quorate_node::service::{
     Member, MemberChange, Members, NodeRequest, NodeResponse, RequestBody,
 };
@@ -109,7 +111,7 @@ fn body(group: GroupId, body: &RequestBody) -> Label {
         RequestBody::Slot { slot, command, .. } => format!("slot {slot}: {command:?}").into(),
         RequestBody::Shards => "shards".into(),
         RequestBody::Ranges(_) => "ranges".into(),
-        RequestBody::Kafka(_) => "kafka".into(),
+        RequestBody::Kafka(request) => kafka(request).into(),
         RequestBody::Loops(_) => "event loops".into(),
         RequestBody::Placement => "placement".into(),
         RequestBody::Topology => "topology".into(),
@@ -127,6 +129,34 @@ fn body(group: GroupId, body: &RequestBody) -> Label {
         RequestBody::CreateHashKeyspace { shards, .. } => {
             format!("hash keyspace of {shards}").into()
         }
+    }
+}
+
+fn kafka(request: &KafkaRequest) -> String {
+    match request {
+        KafkaRequest::Partition { request: log::Request::Partition(group, command), .. } => {
+            let log::Command::Append(batch) = command else {
+                return format!("{group} {command:?}");
+            };
+            match BatchHeader::parse(batch) {
+                Ok(BatchHeader { record_count, producer_id: -1, .. }) => {
+                    format!("{group} append of {record_count} records")
+                }
+                Ok(BatchHeader {
+                    record_count,
+                    producer_id,
+                    producer_epoch,
+                    base_sequence,
+                    ..
+                }) => format!(
+                    "{group} append of {record_count} records, producer {producer_id}.{producer_epoch} from {base_sequence}"
+                ),
+                Err(_) => format!("{group} append of {} bytes", batch.len()),
+            }
+        }
+        KafkaRequest::Partition { request, .. } => format!("{request:?}"),
+        KafkaRequest::Coordinator(request) => format!("{}: {:?}", request.group, request.command),
+        KafkaRequest::Leaders(_) | KafkaRequest::Cluster => format!("{request:?}"),
     }
 }
 
@@ -148,7 +178,7 @@ fn response(response: &NodeResponse) -> Label {
         NodeResponse::Slot(Ok(reply)) => format!("{reply:?}").into(),
         NodeResponse::Shards(shards) => format!("{} shards", shards.len()).into(),
         NodeResponse::OtherLoop(_) => "another event loop".into(),
-        NodeResponse::Kafka(_) => "kafka".into(),
+        NodeResponse::Kafka(response) => format!("{response:?}").into(),
         NodeResponse::Ranges(_) => "ranges".into(),
         NodeResponse::Clock(_)
         | NodeResponse::Care(_)

@@ -357,6 +357,10 @@ pub(crate) fn unbalanced(
         };
         return Some(format!("a shard {why}: {shard:?}"));
     }
+    // With Kafka there are so many shards, of such different sizes, that the balancer need not even out their numbers.
+    if !directory.coordinators().is_empty() {
+        return None;
+    }
     let shards = || directory.placed();
     let load = |node: &NodeId| shards().filter(|it| it.nodes().any(|at| at == *node)).count();
     zones.into_iter().find_map(|zone| {

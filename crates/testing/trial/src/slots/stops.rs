@@ -1,6 +1,6 @@
 //! Planned stops: an operator restarts one machine after another, and waits until all are ready before each stop.
 //!
-//! Half of the runs have no other fault. There, no client of another machine may get an error on either API, and a machine leads
+//! Half of the runs have no other fault. There, no client of another machine may get an error on any API, and a machine leads
 //! nothing when it stops. The other runs have all faults, and only the trial's usual rules apply.
 
 use std::collections::BTreeSet;
@@ -11,8 +11,10 @@ use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{Command, LeaseId, PutRequest};
 use quorate_node::error::Error;
 use quorate_node::event_loops::LoopRequest;
+use quorate_node::kafka::KafkaResponse;
 use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
 use quorate_node::{Config, DEFAULT_GROUP, Node};
+use quorate_raft::Raft;
 use quorate_redis::Slot;
 use quorate_sim::{Clients, Cluster, Fault, Machines, Outcome, Plan, Ppm, Workload};
 
@@ -183,9 +185,7 @@ impl PlannedStops {
 }
 
 fn leads(node: &Node) -> bool {
-    node.shards().any(|(_, root)| root.raft().is_leader())
-        || node.range_shards().any(|(_, shard)| shard.raft().is_leader())
-        || node.slot_shards().any(|(_, shard)| shard.raft().is_leader())
+    node.rafts().any(Raft::is_leader)
 }
 
 impl Part for PlannedStops {
@@ -208,6 +208,11 @@ impl Part for PlannedStops {
         match response {
             NodeResponse::Slot(Err(error)) => {
                 self.complain(format!("a Redis client of {node} is told: {error}"))
+            }
+            NodeResponse::Kafka(response) => {
+                if let KafkaResponse::Coordinator(Err(failure)) = &**response {
+                    self.complain(format!("a group's member at {node} is told: {failure:?}"));
+                }
             }
             // The part that has sent the request checks the store's reason.
             NodeResponse::Done { outcome: Err(Error::Store(reason)), .. }

@@ -13,6 +13,10 @@
 //! | [`GROWTH`] | `GROWTH_REPLAY` | `GROWTH_SEEDS` |
 //! | [`RANGES`] | `RANGES_REPLAY` | `RANGES_SEEDS` |
 //! | [`DATABASE`] | `DATABASE_REPLAY` | `DATABASE_SEEDS` |
+//!
+//! `kafka.rs` has more, whose variables are named in the same way.
+
+mod kafka;
 
 use std::sync::Mutex;
 use std::time::Duration;

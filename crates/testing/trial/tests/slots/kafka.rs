@@ -1,0 +1,140 @@
+//! Kafka in the whole database, and its two data models beside root alone.
+
+use quorate_core::Mutants;
+use quorate_node::kafka::{groups, log};
+use quorate_sim::Plan;
+use quorate_trace::text;
+use quorate_trial::kafka::catch_up::{self, Obstacle};
+use quorate_trial::kafka::{self, Focus};
+use quorate_trial::{Suite, database};
+
+use super::{SEEDS_MAX, Trial, assert_all_seen};
+
+const KAFKA: Trial = Trial {
+    prefix: "KAFKA",
+    arguments: "--test slots kafka::the_whole",
+    seeds: 12,
+    bounds: database::bounds,
+    judge: kafka::judge,
+};
+const PARTITIONS: Trial = Trial {
+    prefix: "PARTITIONS",
+    arguments: "--test slots kafka::records_survive",
+    seeds: 12,
+    bounds: Focus::bounds,
+    judge: |mutants, plan| Focus::Partitions.judge(mutants, plan),
+};
+const LARGE_PARTITIONS: Trial = Trial {
+    prefix: "LARGE_PARTITIONS",
+    arguments: "--test slots kafka::large",
+    seeds: 4,
+    bounds: Focus::bounds,
+    judge: |mutants, plan| Focus::LargePartitions.judge(mutants, plan),
+};
+const GROUP: Trial = Trial {
+    prefix: "GROUP",
+    arguments: "--test slots kafka::offsets",
+    seeds: 12,
+    bounds: Focus::bounds,
+    judge: |mutants, plan| Focus::Churn.judge(mutants, plan),
+};
+const FAILOVERS: Trial = Trial {
+    prefix: "FAILOVERS",
+    arguments: "--test slots kafka::a_change",
+    seeds: 3,
+    bounds: Focus::bounds,
+    judge: |mutants, plan| Focus::Failovers.judge(mutants, plan),
+};
+const DEATH: Trial = Trial {
+    prefix: "DEATH",
+    arguments: "--test slots kafka::a_new_coordinator",
+    seeds: 2,
+    bounds: Focus::bounds,
+    judge: |mutants, plan| Focus::Death.judge(mutants, plan),
+};
+
+/// Each mutant, the runs that are made for it, and words of the rule that it must break.
+const MUTANTS: &[(&str, &Trial, &str)] = &[
+    ("checkpoints_before_syncing_segments", &PARTITIONS, "lost records"),
+    ("releases_the_log_early", &PARTITIONS, "lost records"),
+    ("trims_without_the_log", &PARTITIONS, "differ"),
+    ("exports_without_producers", &PARTITIONS, "a producer's"),
+    ("accepts_any_first_sequence", &PARTITIONS, "a producer's"),
+    ("fences_producers_only_before_proposing", &PARTITIONS, "a fenced producer"),
+    ("refuses_after_proposing", &PARTITIONS, "a refused record appears"),
+    ("fetches_from_the_next_batch", &PARTITIONS, "skips records"),
+    ("reads_without_an_index", &PARTITIONS, "end offset has fallen"),
+    ("forgets_a_pending_compaction", &PARTITIONS, "differ"),
+    ("builds_on_a_damaged_state", &LARGE_PARTITIONS, "all has been well for long"),
+    ("fences_only_before_proposing", &GROUP, "a fenced member has committed"),
+    ("fetches_offsets_without_read_index", &GROUP, "a wrong offset"),
+    ("new_coordinator_expires_members", &FAILOVERS, "has caused a rebalance"),
+    ("new_coordinator_starts_no_timers", &DEATH, "has not settled"),
+    ("keeps_assignments_only_in_memory", &FAILOVERS, "has not settled"),
+    ("takes_assignments_of_old_generation", &GROUP, "a wrong assignment"),
+];
+
+const RESTARTS: &str = "transfer_restarts_from_zero";
+
+#[test]
+fn the_whole_database_with_kafka_breaks_no_rule() {
+    KAFKA.stand();
+}
+
+#[test]
+fn records_survive_moves_crashes_and_faulty_disks() {
+    PARTITIONS.stand().into_iter().for_each(assert_all_seen);
+}
+
+#[test]
+fn large_records_survive_rot() {
+    let Some(tallies) = LARGE_PARTITIONS.stand() else { return };
+    assert!(tallies["bits flipped in partition files"] > 0);
+}
+
+#[test]
+fn offsets_and_assignments_are_right_under_all_faults_and_the_group_settles() {
+    GROUP.stand().into_iter().for_each(assert_all_seen);
+}
+
+#[test]
+fn a_change_of_coordinator_causes_no_rebalance() {
+    FAILOVERS.stand().into_iter().for_each(assert_all_seen);
+}
+
+#[test]
+fn a_new_coordinator_removes_a_member_that_died_under_the_old_one() {
+    DEATH.stand().into_iter().for_each(assert_all_seen);
+}
+
+#[test]
+fn every_mutant_breaks_its_rule() {
+    for name in log::MUTANTS.iter().chain(groups::MUTANTS).filter(|name| **name != RESTARTS) {
+        let row = MUTANTS.iter().find(|row| row.0 == *name);
+        let (_, trial, words) = row.unwrap_or_else(|| panic!("{name} is not in the table"));
+        let mut failures =
+            (0..SEEDS_MAX).filter_map(|seed| trial.run(Mutants::only(name), seed).result.err());
+        let caught = failures.find(|it| it.what.contains(words));
+        let caught = caught.unwrap_or_else(|| panic!("{name} was not caught"));
+        println!("{name:40} {:5}  {:.90}", caught.replay.seed, caught.what);
+    }
+}
+
+#[test]
+fn a_follower_catches_up_although_no_transfer_brings_the_whole_partition() {
+    for obstacle in [Obstacle::Crashes, Obstacle::NoBacklog] {
+        catch_up::run(obstacle, Mutants::NONE).unwrap_or_else(|it| panic!("{obstacle:?}: {it}"));
+        let caught =
+            catch_up::run(obstacle, Mutants::only(RESTARTS)).expect_err("the mutant is caught");
+        assert!(caught.what.starts_with("the follower"), "{caught}");
+    }
+}
+
+#[test]
+fn the_same_seed_gives_the_same_trace() {
+    let plan = Plan::draw(1, &Suite::Kafka.bounds(1));
+    let [first, second] =
+        [(); 2].map(|()| Suite::Kafka.run(&plan, true).trace.as_ref().map(text::in_full));
+    assert!(first.as_ref().is_some_and(|trace| trace.contains("append of")));
+    assert!(first == second, "one seed gave two traces");
+}
