@@ -37,6 +37,7 @@ pub use store::{Folders, LogExport, LogImport, Position, Spawn, Volume};
 pub const MUTANTS: &[&str] = &[
     "checkpoints_before_syncing_segments",
     "releases_the_log_early",
+    "replays_without_cutting",
     "trims_without_the_log",
     "exports_without_producers",
     "accepts_any_first_sequence",
@@ -45,6 +46,7 @@ pub const MUTANTS: &[&str] = &[
     "fetches_from_the_next_batch",
     "reads_without_an_index",
     "forgets_a_pending_compaction",
+    "keeps_its_prefix_after_a_missed_compaction",
     "builds_on_a_damaged_state",
     "transfer_restarts_from_zero",
 ];

@@ -119,6 +119,12 @@ impl Volume {
             if self.mutants.has("forgets_a_pending_compaction") {
                 self.state.log.cleaned = self.state.log.goal;
             }
+            if self.mutants.has("replays_without_cutting")
+                && let Some(last) = self.state.log.segments.last_mut()
+            {
+                last.extent.bytes =
+                    self.folder.open(&Files::log_name_of(last.files.number))?.len()?;
+            }
         }
         self.damage().map_or(Ok(()), |damage| Err(damage.clone().into()))
     }
@@ -314,6 +320,12 @@ impl Volume {
         let Some((mut state, is_snapshot)) = import.finish() else { return Ok(false) };
         if self.mutants.has("forgets_a_pending_compaction") {
             state.log.cleaned = state.log.goal;
+        }
+        if self.mutants.has("keeps_its_prefix_after_a_missed_compaction") {
+            let first = state.log.segments.first().map_or(0, |it| it.span.base_offset);
+            let own = self.state.log.segments_from(state.log.start_offset).iter();
+            let prefix = own.take_while(|it| it.span.end_offset <= first && it.tail.is_empty());
+            state.log.segments.splice(..0, prefix.cloned());
         }
         let batch = BatchNumber(self.newest.0 + 1);
         let is_installed = self.checkpoints.install(&self.folder, (&state, batch));

@@ -32,7 +32,7 @@ const INTERRUPTED_AFTER_BYTES: usize = 500_000;
 pub enum Obstacle {
     /// The leader and the follower crash again and again.
     Crashes,
-    /// The leader keeps no entries for the follower during a snapshot.
+    /// The follower is slow, and the leader keeps no entries for it during a snapshot.
     NoBacklog,
 }
 
@@ -101,11 +101,14 @@ impl CatchUp {
             Request::Partition(group, Command::Append(builder.finish(Compression::None).into()));
         let at = UnixMillis(clients.now().0 / 1_000_000);
         ask(leader, KafkaRequest::Partition { request, at }, clients);
-        if self.obstacle == Obstacle::Crashes
-            && self.received_bytes / INTERRUPTED_AFTER_BYTES > self.interruptions
-        {
+        if self.received_bytes / INTERRUPTED_AFTER_BYTES > self.interruptions {
             self.interruptions += 1;
-            crash(if self.interruptions % 3 == 2 { FOLLOWER } else { leader }, 100, clients);
+            match self.obstacle {
+                Obstacle::Crashes if self.interruptions % 3 == 2 => crash(FOLLOWER, 100, clients),
+                Obstacle::Crashes => crash(leader, 100, clients),
+                Obstacle::NoBacklog => clients
+                    .inflict(Fault::Pause { node: FOLLOWER, lasts: Duration::from_millis(300) }),
+            }
         }
     }
 }

@@ -10,6 +10,7 @@ use quorate_kafka_wire::batch::{self, Builder, Compression, Records};
 
 use super::policy::Policy;
 
+/// How many keys are written again and again.
 const KEYS: i64 = 23;
 
 pub(super) struct History {
@@ -56,7 +57,7 @@ impl History {
         for id in ids {
             value[..8].copy_from_slice(&id.to_be_bytes());
             let value = (!self.is_tombstone(id)).then_some(&value[..]);
-            builder.record(id, Some(&[(id % KEYS) as u8]), value);
+            builder.record(id, Some(&key_of(id).to_be_bytes()), value);
         }
         builder.finish(Compression::None).into()
     }
@@ -110,8 +111,9 @@ impl History {
     }
 
     fn check_last_values(&self, records: &[Fetched]) -> Result<(), String> {
-        let last_written: BTreeMap<_, _> = self.ids.values().map(|id| (id % KEYS, *id)).collect();
-        let last_present: BTreeMap<_, _> = records.iter().map(|it| (it.id % KEYS, it.id)).collect();
+        let last_written: BTreeMap<_, _> = self.ids.values().map(|id| (key_of(*id), *id)).collect();
+        let last_present: BTreeMap<_, _> =
+            records.iter().map(|it| (key_of(it.id), it.id)).collect();
         for (key, id) in last_written {
             if last_present.get(&key).map_or(!self.is_tombstone(id), |it| *it != id) {
                 return Err(format!("key {key} has lost its last value"));
@@ -144,6 +146,15 @@ pub(super) fn records_in(bytes: &[u8]) -> Vec<Fetched> {
         }
     }
     all
+}
+
+/// Some keys have one value and a later tombstone. No further write hides such a value if a replica has kept it.
+fn key_of(id: i64) -> i64 {
+    match id % 10 {
+        1 => -id,
+        5 if id > 34 => 34 - id,
+        _ => id % KEYS,
+    }
 }
 
 fn check_order(records: &[Fetched]) -> Result<(), String> {

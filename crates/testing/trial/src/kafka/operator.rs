@@ -202,8 +202,8 @@ fn draw_topic_change(
     let topic = topics.get(clients.rng().below(topics.len().max(1) as u64) as usize)?;
     let grown: usize = topics.iter().map(|it| it.shards.len() - 1).sum();
     match clients.rng().below(100) {
-        0 => directory.delete_topic(topic.topic_id()).ok(),
-        1 | 2 if grown < GROWN_MAX => {
+        0 | 1 => directory.delete_topic(topic.topic_id()).ok(),
+        2..6 if grown < GROWN_MAX => {
             directory.grow_topic(topic.topic_id(), topic.shards.len() as u32 + 1, root).ok()
         }
         _ => None,

@@ -1,6 +1,6 @@
 //! Runs the clients of all partitions, and checks the replicas in the end.
 //!
-//! The load goes on after healing, until each replica has caught up. Then producers only retry, and the replicas must become equal.
+//! The load goes on after healing, until each replica has caught up. Then producers only retry, and replicas must become equal.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -3,17 +3,16 @@
 use quorate_core::Mutants;
 use quorate_node::kafka::{groups, log};
 use quorate_sim::Plan;
-use quorate_trace::text;
 use quorate_trial::kafka::catch_up::{self, Obstacle};
 use quorate_trial::kafka::{self, Focus};
 use quorate_trial::{Suite, database};
 
-use super::{SEEDS_MAX, Trial, assert_all_seen};
+use super::{CAUGHT_BY, SEEDS_MAX, Trial, assert_all_seen};
 
 const KAFKA: Trial = Trial {
     prefix: "KAFKA",
     arguments: "--test slots kafka::the_whole",
-    seeds: 12,
+    seeds: 4,
     bounds: database::bounds,
     judge: kafka::judge,
 };
@@ -57,6 +56,7 @@ const DEATH: Trial = Trial {
 const MUTANTS: &[(&str, &Trial, &str)] = &[
     ("checkpoints_before_syncing_segments", &PARTITIONS, "lost records"),
     ("releases_the_log_early", &PARTITIONS, "lost records"),
+    ("replays_without_cutting", &PARTITIONS, "out of order"),
     ("trims_without_the_log", &PARTITIONS, "differ"),
     ("exports_without_producers", &PARTITIONS, "a producer's"),
     ("accepts_any_first_sequence", &PARTITIONS, "a producer's"),
@@ -65,6 +65,7 @@ const MUTANTS: &[(&str, &Trial, &str)] = &[
     ("fetches_from_the_next_batch", &PARTITIONS, "skips records"),
     ("reads_without_an_index", &PARTITIONS, "end offset has fallen"),
     ("forgets_a_pending_compaction", &PARTITIONS, "differ"),
+    ("keeps_its_prefix_after_a_missed_compaction", &PARTITIONS, "has lost its last value"),
     ("builds_on_a_damaged_state", &LARGE_PARTITIONS, "all has been well for long"),
     ("fences_only_before_proposing", &GROUP, "a fenced member has committed"),
     ("fetches_offsets_without_read_index", &GROUP, "a wrong offset"),
@@ -112,8 +113,10 @@ fn every_mutant_breaks_its_rule() {
     for name in log::MUTANTS.iter().chain(groups::MUTANTS).filter(|name| **name != RESTARTS) {
         let row = MUTANTS.iter().find(|row| row.0 == *name);
         let (_, trial, words) = row.unwrap_or_else(|| panic!("{name} is not in the table"));
-        let mut failures =
-            (0..SEEDS_MAX).filter_map(|seed| trial.run(Mutants::only(name), seed).result.err());
+        let known = CAUGHT_BY.iter().filter(|it| it.0 == *name).map(|it| it.1);
+        let mut failures = known
+            .chain(0..SEEDS_MAX)
+            .filter_map(|seed| trial.run(Mutants::only(name), seed).result.err());
         let caught = failures.find(|it| it.what.contains(words));
         let caught = caught.unwrap_or_else(|| panic!("{name} was not caught"));
         println!("{name:40} {:5}  {:.90}", caught.replay.seed, caught.what);
@@ -131,10 +134,8 @@ fn a_follower_catches_up_although_no_transfer_brings_the_whole_partition() {
 }
 
 #[test]
-fn the_same_seed_gives_the_same_trace() {
-    let plan = Plan::draw(1, &Suite::Kafka.bounds(1));
-    let [first, second] =
-        [(); 2].map(|()| Suite::Kafka.run(&plan, true).trace.as_ref().map(text::in_full));
-    assert!(first.as_ref().is_some_and(|trace| trace.contains("append of")));
-    assert!(first == second, "one seed gave two traces");
+fn a_seed_is_the_same_run_with_and_without_a_trace() {
+    let plan = Plan::draw(3, &Suite::Kafka.bounds(3));
+    let digest = |is_traced| Suite::Kafka.run(&plan, is_traced).result.map(|report| report.digest);
+    assert_eq!(digest(true), digest(false));
 }

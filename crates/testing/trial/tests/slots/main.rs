@@ -40,7 +40,9 @@ const SEEDS_MAX: u64 = 1_000;
 const CAUGHT_BY: &[(&str, u64)] = &[
     ("commits_by_revoked_permissions", 121),
     ("drops_a_parent_early", 21),
+    ("forgets_a_pending_compaction", 16),
     ("hides_a_gap", 42),
+    ("keeps_its_prefix_after_a_missed_compaction", 34),
     ("overlooks_a_split_that_was_retried", 33),
     ("registers_during_a_transfer", 725),
     ("runs_scripts_during_a_transfer", 290),
