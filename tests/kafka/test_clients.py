@@ -31,7 +31,7 @@ def tool(broker, name, words, text=""):
     return run(*java(f"org.apache.kafka.tools.{name}", "--bootstrap-server", broker, *words.split()), text=text)
 
 
-@pytest.mark.parametrize("scenario", ["records", "eager", "cooperative", "administration"])
+@pytest.mark.parametrize("scenario", ["records", "eager", "cooperative", "administration", "transactions"])
 def test_confluent_kafka(broker, scenario):
     run(python_clients(), HERE / "applications/confluent_app.py", broker, scenario)
 

@@ -3,7 +3,7 @@
 import sys
 import time
 
-from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, Producer, TopicPartition
+from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewPartitions, NewTopic
 
 BROKERS, SCENARIO = sys.argv[1:]
@@ -125,9 +125,18 @@ def administration():
     until(lambda: partitions() == 0)
 
 
+def transactions():
+    try:
+        Producer(SETTINGS | {"transactional.id": TOPIC}).init_transactions(WITHIN_S)
+    except KafkaException as error:
+        refusal = str(error)
+    assert "has no transactions" in refusal, refusal
+
+
 {
     "records": records,
     "eager": lambda: rebalance("range"),
     "cooperative": lambda: rebalance("cooperative-sticky"),
     "administration": administration,
+    "transactions": transactions,
 }[SCENARIO]()

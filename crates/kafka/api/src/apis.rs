@@ -139,7 +139,10 @@ pub(crate) fn items<T>(topics: &[T], partitions: fn(&T) -> usize) -> usize {
 }
 
 async fn api_versions(cx: &Context, request: ApiVersionsRequest) -> ApiVersionsResponse {
-    cx.session.is_java.store(request.client_software_name == "apache-kafka-java", Relaxed);
+    let name = &request.client_software_name;
+    cx.session.is_java.store(name == "apache-kafka-java", Relaxed);
+    let is_librdkafka = name.contains("rdkafka") || name.starts_with("confluent-kafka");
+    cx.session.is_librdkafka.store(is_librdkafka, Relaxed);
     versions()
 }
 

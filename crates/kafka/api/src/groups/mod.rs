@@ -7,6 +7,8 @@ mod admin;
 mod members;
 mod offsets;
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use quorate_frontend::kafka::{Broker, Catalog, Failure};
 use quorate_kafka_groups::{Command, Refusal, Reply, Request, shard_of};
 use quorate_kafka_wire::ErrorCode;
@@ -38,10 +40,14 @@ pub(crate) async fn find_coordinator(
         };
         cx.check(Operation::Describe, resource).map_err(|code| (code, None))?;
         if request.key_type != GROUP_KEY {
-            return Err((
-                ErrorCode::INVALID_REQUEST,
-                Some("Quorate has no transactions or share groups"),
-            ));
+            // After any other error, librdkafka asks again for ever and shows no message.
+            let code = match request.key_type {
+                TRANSACTION_KEY if cx.session.is_librdkafka.load(Relaxed) => {
+                    ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED
+                }
+                _ => ErrorCode::INVALID_REQUEST,
+            };
+            return Err((code, Some("Quorate has no transactions or share groups")));
         }
         let shard = shard_of(key);
         let leader = catalog.coordinators.get(shard as usize).and_then(|it| leaders.get(&it.group));
