@@ -166,6 +166,8 @@ def test_a_change_counts_on_every_node_once_it_is_answered(cluster):
     enable_users(nodes[0])
     own(cluster, nodes[0], "root", "topic create shop-orders")
     assert "quorate acl add" in own(cluster, nodes[1], "bob", "topic produce shop-orders first", code=1)
+    for useless in "shop-*", "* --prefix":
+        assert "match no topic" in own(cluster, nodes[0], "root", f"acl add bob --deny read --topic {useless}", code=2)
     own(cluster, nodes[0], "root", "acl add bob --allow read,write --topic shop- --prefix --host 127.0.0.0/8")
     own(cluster, nodes[1], "bob", "topic produce shop-orders first --mechanism scram-sha-512")
     assert own(cluster, nodes[2], "bob", "topic consume shop-orders --mechanism plain") == "first\n"

@@ -7,9 +7,11 @@ use quorate_kafka_wire::messages::{
 use quorate_kv::auth::acl::{
     self, Acl, CLUSTER_NAME, Effect, Pattern, ResourceType, USER_PREFIX, WILDCARD,
 };
+use quorate_node::directory::is_topic_name;
 
 use crate::error::CliError;
 use crate::kafka::{Brokers, KafkaArgs, check_message};
+use crate::quoting::printable;
 use crate::table::{self, Align};
 use crate::{print, wait_for};
 
@@ -194,10 +196,25 @@ async fn add(brokers: &mut Brokers, wanted: Vec<DeleteAclsFilter>) -> Result<Vec
     if let Some(fault) = acls.iter().find_map(Acl::fault) {
         return Err(CliError::Misuse(fault.into()));
     }
+    if let Some(acl) = acls.iter().find(|it| matches_no_topic(it)) {
+        return Err(CliError::Misuse(format!(
+            "--topic {}: this would match no topic. Give a name, the beginning of names with --prefix, or * alone",
+            printable(&acl.name)
+        )));
+    }
     for result in brokers.any(3, &request).await?.results {
         check_message(result.error_code, result.error_message, "ACLs")?;
     }
     Ok(acls)
+}
+
+/// Brokers accept a name such as `shop-*`, as Kafka's do. But a denial with it would deny nothing.
+fn matches_no_topic(acl: &Acl) -> bool {
+    let can_match = match acl.pattern() {
+        Pattern::Literal => acl.name == WILDCARD || is_topic_name(&acl.name),
+        Pattern::Prefixed => is_topic_name(&acl.name) || is_topic_name(&format!("{}a", acl.name)),
+    };
+    acl.resource_type() == ResourceType::Topic && !can_match
 }
 
 async fn list(brokers: &mut Brokers, filters: Vec<DeleteAclsFilter>) -> Result<Vec<Acl>, CliError> {
