@@ -5,12 +5,15 @@ use std::collections::BTreeSet;
 use quorate_client::proto::etcdserverpb::{Member, MemberListRequest};
 use quorate_client::proto::shards::{KeyspaceHealth, ShardHealth};
 use quorate_client::{Client, ClientError};
+use quorate_node::directory::TOPIC_PREFIX;
 use serde_json::{Value, json};
 
 use crate::quoting::printable;
 
 /// How many shards one line names. JSON has all.
 const SHARDS_NAMED_MAX: usize = 12;
+/// How many topics get a line of their own. The others share one.
+const TOPICS_NAMED_MAX: usize = 5;
 
 const ADVICE: &str = "start the members that are down. If they are lost for good, see quorate shards recover --all; or quorate recover \
      --help if most members are";
@@ -74,8 +77,7 @@ impl ShardReport {
     }
 
     fn lines(&self, state: &str, in_state: InState) -> Vec<String> {
-        let line = |keyspace: &KeyspaceHealth| {
-            let (name, shards) = (&keyspace.name, in_state(keyspace));
+        let line = |name: &str, shards: Vec<&ShardHealth>| {
             let ids: Vec<_> =
                 shards.iter().take(SHARDS_NAMED_MAX).map(|it| it.id.to_string()).collect();
             let mut line = format!("{state} shards of {name}: {}", ids.join(", "));
@@ -86,7 +88,20 @@ impl ShardReport {
             line += &self.cause("no Kafka API", shards.iter().flat_map(|it| &it.without_kafka));
             printable(&line)
         };
-        self.keyspaces.iter().filter(|it| !in_state(it).is_empty()).map(line).collect()
+        let affected = self.keyspaces.iter().filter(|it| !in_state(it).is_empty());
+        let (topics, others): (Vec<_>, Vec<_>) =
+            affected.partition(|it| it.name.starts_with(TOPIC_PREFIX));
+        let named =
+            if topics.len() > TOPICS_NAMED_MAX + 1 { TOPICS_NAMED_MAX } else { topics.len() };
+        let (topics, rest) = topics.split_at(named);
+        let named = others.iter().chain(topics);
+        let mut lines =
+            Vec::from_iter(named.map(|it| line(&it.name, in_state(it).iter().collect())));
+        if !rest.is_empty() {
+            let shards = rest.iter().flat_map(|it| in_state(it)).collect();
+            lines.push(line(&format!("{} more topics", rest.len()), shards));
+        }
+        lines
     }
 
     /// A cause with the members that it is found on; empty if there are none.

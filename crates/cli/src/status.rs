@@ -177,7 +177,7 @@ fn as_table(seen: &[Seen], topology: &Topology) -> String {
     table::render(&header, &rows)
 }
 
-const NO_SPACE_ADVICE: &str = "a disk is full, or a keyspace is above its quota; the member's log says which. Delete keys, or give it room\n";
+const NO_SPACE_ADVICE: &str = "a disk is full, or a keyspace is above its quota; the member's log says which. Delete data, or give it room\n";
 
 /// What the nodes say is wrong, each thing once, a line each.
 fn complaints(seen: &[Seen]) -> String {

@@ -190,8 +190,7 @@ impl Connection {
             }
             Err(Refusal::Gone) => return None,
             Err(Refusal::NotTls(tcp)) => {
-                let why =
-                    "it does not speak TLS and this port does; write https:// in its endpoints";
+                let why = "it does not speak TLS and this port does; write https:// in its endpoints, or switch its TLS on";
                 (why.to_string(), Some(tcp))
             }
             Err(Refusal::Failed(why)) => (why, None),

@@ -359,7 +359,9 @@ impl Directory {
     /// The next directory, in which a shard is to be split: at a slot, or in the middle. The error says what is refused.
     pub fn plan_split(&self, group: GroupId, at: Option<u16>) -> Result<Directory, &'static str> {
         if self.shard(group).is_some() && self.shards.iter().all(|it| it.group() != group) {
-            return Err("a split of a shard of etcd's keyspace at a slot; name a key");
+            return Err(
+                "a split of a shard without slots; name a key for etcd's, or add partitions with quorate topic alter",
+            );
         }
         let mut next = self.clone();
         let child = next.allocate_groups(1);
