@@ -1,12 +1,15 @@
 """`quorate topic`, and the addresses that brokers advertise."""
 
 import re
+import socket
 import subprocess
 from contextlib import closing
 
+import pytest
 from clusters import broker_count
 from kafka_connection import WITHIN_S, Connection
 from kafka_programs import kcat
+from restoring import at, run
 
 
 def topic(node, *words, given="", code=0):
@@ -39,10 +42,43 @@ def test_a_topic_is_created_used_changed_and_deleted_through_any_node(cluster):
     assert "OFFSET_OUT_OF_RANGE" in topic(second, "consume", "prices", "--partition", "3", "--offset", "4", code=1)
 
     assert "majority" in topic(first, "alter", "prices", "--config", "min.insync.replicas=3", code=1)
-    assert "can only grow" in topic(first, "alter", "prices", "--partitions", "2", code=1)
+    assert "can only grow" in topic(first, "alter", "prices", "--partitions", "2", "--config", "flush.ms=1", code=1)
+    assert "flush.ms" not in topic(first, "describe", "prices")
     assert "more nodes" in topic(first, "create", "wide", "--replicas", "5", code=1)
     topic(third, "delete", "prices")
     assert "does not exist" in topic(first, "consume", "prices", code=1)
+
+
+@pytest.mark.full
+def test_a_waiting_consumer_passes_a_silent_broker_and_reads_new_partitions(cluster):
+    (node,) = cluster.start_kafka(1)
+    topic(node, "create", "news")
+    topic(node, "produce", "news", "old")
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        brokers = f"127.0.0.1:{silent.getsockname()[1]},127.0.0.1:{node.kafka_port}"
+        command = [node.program, "topic", "consume", "news", "--follow", "--count", "2", "--brokers", brokers]
+        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as consumer:
+            try:
+                assert consumer.stdout.readline() == "old\n"
+                topic(node, "alter", "news", "--partitions", "2")
+                topic(node, "produce", "news", "--partition", "1", "new")
+                assert consumer.communicate(timeout=WITHIN_S)[0] == "new\n"
+            finally:
+                consumer.kill()
+
+
+@pytest.mark.full
+def test_a_lost_node_hides_no_other_partition_and_gets_few_lines(cluster):
+    first, _, lost = cluster.start_kafka(3)
+    for number in range(8):
+        topic(first, "create", f"safe-{number}")
+    topic(first, "create", "single", "--partitions", "3", "--replicas", "1")
+    for partition in "012":
+        topic(first, "produce", "single", "--partition", partition, partition)
+    kept = re.search(rf"(\d) +\d \(127.0.0.1:(?!{lost.kafka_port})", topic(first, "describe", "single"))[1]
+    lost.kill()
+    assert topic(first, "consume", "single", "--partition", kept) == f"{kept}\n"
+    cluster.until("the topics share a line", lambda: "shards of 3 more topics" in run(cluster, "status", *at(first)).stdout)
 
 
 def test_a_broker_keeps_its_id_at_a_new_advertised_address(cluster):

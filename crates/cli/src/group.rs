@@ -254,17 +254,14 @@ async fn targets(
     topic: &str,
     committed: &BTreeMap<Partition, i64>,
 ) -> Result<Vec<(i32, i64)>, CliError> {
-    let (starts, ends) =
-        (brokers.offsets(topic, EARLIEST).await?, brokers.offsets(topic, LATEST).await?);
+    let starts = brokers.offsets(topic, args.partition, EARLIEST).await?;
+    let ends = brokers.offsets(topic, args.partition, LATEST).await?;
     let by_time = match args.to_time {
-        Some(time) => BTreeMap::from_iter(brokers.offsets(topic, time).await?),
+        Some(time) => BTreeMap::from_iter(brokers.offsets(topic, args.partition, time).await?),
         None => BTreeMap::new(),
     };
     let mut targets = Vec::new();
     for ((index, start), (_, end)) in starts.into_iter().zip(ends) {
-        if args.partition.is_some_and(|only| only != index) {
-            continue;
-        }
         let wanted = match (args.to_offset, args.shift_by) {
             (Some(offset), _) => offset,
             (_, Some(shift)) => {
@@ -285,9 +282,6 @@ async fn targets(
             _ => by_time.get(&index).copied().filter(|it| *it >= 0).unwrap_or(end),
         };
         targets.push((index, wanted.max(start).min(end)));
-    }
-    if targets.is_empty() {
-        return Err(CliError::NotDone(format!("topic {} has no such partition", printable(topic))));
     }
     Ok(targets)
 }

@@ -23,7 +23,7 @@ use tokio::time::{sleep, timeout};
 use crate::endpoints::{TlsChoice, credentials};
 use crate::error::CliError;
 use crate::quoting::printable;
-use login::{Failure, Mechanism, log_in};
+use login::{Mechanism, log_in};
 
 /// What ListOffsets takes for the start of a partition, and for its end.
 pub(crate) const EARLIEST: i64 = -2;
@@ -33,6 +33,8 @@ pub(crate) const TIMEOUT_MS: i32 = 15_000;
 
 const CONNECT_WITHIN: Duration = Duration::from_secs(5);
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);
+/// How long a broker gets for Metadata while others remain to be asked.
+const NEXT_BROKER_AFTER: Duration = Duration::from_secs(5);
 const RETRY_FOR: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const REPLY_BYTES_MAX: u32 = 128 << 20;
@@ -85,6 +87,15 @@ pub(crate) struct Brokers {
     connections: BTreeMap<String, Stream>,
 }
 
+/// Why a broker has given no response.
+enum Failure {
+    Unreachable(io::Error),
+    Handshake(io::Error),
+    Broken(io::Error),
+    /// It has refused the login, as every other would.
+    Refused(CliError),
+}
+
 /// Paces the attempts of a request that may be repeated.
 pub(crate) struct Retry(Instant);
 
@@ -109,24 +120,17 @@ impl KafkaArgs {
 }
 
 impl Brokers {
-    /// Sends a request to the first broker that accepts a connection. It is sent once.
+    /// Sends a request to a broker that has answered before. It is sent once.
     pub(crate) async fn any<R: Request>(
         &mut self,
         version: i16,
         request: &R,
     ) -> Result<R::Response, CliError> {
-        let mut failure = CliError::Misuse("--brokers names no broker".into());
-        let open = self.connections.keys().cloned();
-        for broker in open.chain(self.seeds.clone()).collect::<Vec<_>>() {
-            match self.open(&broker).await {
-                Ok(stream) => {
-                    self.connections.insert(broker.clone(), stream);
-                    return self.at(&broker, version, request).await;
-                }
-                Err(error) => failure = error,
-            }
+        if self.connections.is_empty() {
+            self.metadata(Some(&[])).await?;
         }
-        Err(failure)
+        let broker = self.connections.keys().next().cloned().unwrap_or_default();
+        self.at(&broker, version, request).await
     }
 
     /// Sends a request to the broker at `HOST:PORT`. After an error, the request may have happened.
@@ -136,14 +140,11 @@ impl Brokers {
         version: i16,
         request: &R,
     ) -> Result<R::Response, CliError> {
-        let mut stream = self.open(broker).await?;
-        let response = exchange(&mut stream, version, request).await;
-        let response = response.map_err(|error| self.no_answer(broker, &error))?;
-        self.connections.insert(broker.into(), stream);
-        Ok(response)
+        let outcome = self.attempt(broker, version, request).await;
+        outcome.map_err(|failure| self.explain(broker, failure))
     }
 
-    /// The brokers, and these topics or all. It creates no topic.
+    /// The brokers, and these topics or all, from the first broker that answers. It creates no topic.
     pub(crate) async fn metadata(
         &mut self,
         topics: Option<&[&str]>,
@@ -155,7 +156,26 @@ impl Brokers {
             allow_auto_topic_creation: false,
             ..Default::default()
         };
-        self.any(12, &request).await
+        let candidates = Vec::from_iter(self.connections.keys().chain(&self.seeds).cloned());
+        let mut failures = Vec::new();
+        for (number, broker) in (1..).zip(&candidates) {
+            let attempt = self.attempt(broker, 12, &request);
+            let outcome = match number < candidates.len() {
+                true => timeout(NEXT_BROKER_AFTER, attempt).await,
+                false => Ok(attempt.await),
+            };
+            match outcome {
+                Ok(Ok(response)) => return Ok(response),
+                Ok(Err(Failure::Refused(error))) => return Err(error),
+                Ok(Err(failure)) => failures.push((broker, failure)),
+                Err(_) => failures.push((broker, Failure::Broken(io::ErrorKind::TimedOut.into()))),
+            }
+        }
+        // A broker that runs says more about the cause than one that is down.
+        match failures.into_iter().min_by_key(|(_, it)| matches!(it, Failure::Unreachable(_))) {
+            Some((broker, failure)) => Err(self.explain(broker, failure)),
+            None => Err(CliError::Misuse("--brokers names no broker".into())),
+        }
     }
 
     /// A topic, and the address of the leader of each partition that has one.
@@ -174,22 +194,25 @@ impl Brokers {
         Ok((topic, leaders))
     }
 
-    /// Each partition of a topic, with its first offset from a time on, or at [`EARLIEST`] or [`LATEST`].
+    /// Each partition of a topic or `only` one, with its first offset from a time on, or at [`EARLIEST`] or [`LATEST`].
     pub(crate) async fn offsets(
         &mut self,
         name: &str,
+        only: Option<i32>,
         timestamp: i64,
     ) -> Result<Vec<(i32, i64)>, CliError> {
         let retry = Retry::begin();
+        let is_wanted = |partition: &i32| only.is_none_or(|it| it == *partition);
         loop {
-            let (topic, leaders) = self.topic(name).await?;
+            let (topic, mut leaders) = self.topic(name).await?;
+            check_partition(name, only, topic.partitions.len())?;
+            leaders.retain(|partition, _| is_wanted(partition));
             let found = self.offsets_at(name, &leaders, timestamp).await;
-            if found.len() == topic.partitions.len() {
-                return Ok(found.into_iter().collect());
+            let mut wanted = topic.partitions.iter().map(|it| it.partition_index).filter(is_wanted);
+            match wanted.find(|it| !found.contains_key(it)) {
+                Some(partition) => retry.after(no_leader(name, partition)).await?,
+                None => return Ok(found.into_iter().collect()),
             }
-            let why =
-                format!("a partition of topic {} has no leader that answers", printable(name));
-            retry.after(CliError::NotDone(why)).await?;
         }
     }
 
@@ -218,42 +241,68 @@ impl Brokers {
         found
     }
 
-    /// Takes the connection to a broker, or makes one and logs in.
-    async fn open(&mut self, broker: &str) -> Result<Stream, CliError> {
-        if let Some(stream) = self.connections.remove(broker) {
-            return Ok(stream);
-        }
-        let connect = async {
-            let tcp = TcpStream::connect(broker).await?;
-            tcp.set_nodelay(true)?;
-            match &self.dialer {
-                Some(dialer) => dialer.connect(host_of(broker).unwrap_or_default(), tcp).await,
-                None => Ok(Stream::Plain(tcp)),
-            }
+    async fn attempt<R: Request>(
+        &mut self,
+        broker: &str,
+        version: i16,
+        request: &R,
+    ) -> Result<R::Response, Failure> {
+        let mut stream = match self.connections.remove(broker) {
+            Some(stream) => stream,
+            None => self.open(broker).await?,
         };
-        let mut stream = within(CONNECT_WITHIN, connect).await.map_err(|error| {
-            CliError::NotDone(format!(
-                "cannot connect to {}: {error}\nDoes the cluster run with --kafka? --brokers names its Kafka ports.",
-                printable(broker)
-            ))
-        })?;
+        let response = exchange(&mut stream, version, request).await.map_err(Failure::Broken)?;
+        self.connections.insert(broker.into(), stream);
+        Ok(response)
+    }
+
+    /// Connects to a broker, and logs in.
+    async fn open(&self, broker: &str) -> Result<Stream, Failure> {
+        let tcp = within(CONNECT_WITHIN, TcpStream::connect(broker)).await;
+        let tcp = tcp.map_err(Failure::Unreachable)?;
+        tcp.set_nodelay(true).map_err(Failure::Broken)?;
+        let mut stream = match &self.dialer {
+            Some(dialer) => {
+                let handshake = dialer.connect(host_of(broker).unwrap_or_default(), tcp);
+                within(CONNECT_WITHIN, handshake).await.map_err(Failure::Handshake)?
+            }
+            None => Stream::Plain(tcp),
+        };
         if let Some(user) = &self.user {
-            log_in(&mut stream, self.mechanism, user).await.map_err(|failure| match failure {
-                Failure::Broken(error) => self.no_answer(broker, &error),
-                Failure::Refused(error) => error,
-            })?;
+            log_in(&mut stream, self.mechanism, user).await?;
         }
         Ok(stream)
     }
 
-    fn no_answer(&self, broker: &str, error: &io::Error) -> CliError {
-        let hint = match (&self.user, &self.dialer) {
-            (None, None) => "\nIf it needs a login or TLS, give --user or --cacert.",
-            (None, Some(_)) => "\nIf it needs a login, give --user.",
-            (Some(_), None) => "\nIf it needs TLS, give --cacert.",
-            (Some(_), Some(_)) => "",
-        };
-        CliError::NotDone(format!("{} did not answer: {error}{hint}", printable(broker)))
+    fn explain(&self, broker: &str, failure: Failure) -> CliError {
+        let broker = printable(broker);
+        CliError::NotDone(match failure {
+            Failure::Refused(error) => return error,
+            Failure::Unreachable(error) => format!(
+                "cannot connect to {broker}: {error}\nDoes the cluster run with --kafka? --brokers names its Kafka ports."
+            ),
+            Failure::Handshake(error) => {
+                let hint = match error.kind() {
+                    io::ErrorKind::InvalidData => {
+                        "--cacert names the authorities that are trusted."
+                    }
+                    _ => "If the port has no TLS, leave out --tls, --cacert and --cert.",
+                };
+                format!("no TLS connection to {broker}: {error}\n{hint}")
+            }
+            // A broker closes the connection without a word for each of these causes.
+            Failure::Broken(error) => {
+                let hint = match (&self.user, &self.dialer) {
+                    (None, None) => "If it needs a login or TLS, give --user or --cacert. ",
+                    (None, Some(_)) => "If it needs a login, give --user. ",
+                    (Some(_), None) => "If it needs TLS, give --cacert. ",
+                    (Some(_), Some(_)) => "",
+                };
+                format!(
+                    "{broker} did not answer: {error}\n{hint}`quorate health` shows whether it hangs or lacks a majority."
+                )
+            }
+        })
     }
 }
 
@@ -298,6 +347,31 @@ pub(crate) fn check_message(
         (_, None) => format!("{what}: {code}"),
     };
     Err(CliError::NotDone(printable(&said)))
+}
+
+/// Refuses a partition that a topic does not have.
+pub(crate) fn check_partition(
+    topic: &str,
+    partition: Option<i32>,
+    count: usize,
+) -> Result<(), CliError> {
+    match partition {
+        Some(partition) if !(0..count as i32).contains(&partition) => {
+            let topic = printable(topic);
+            let why =
+                format!("topic {topic} has no such partition: it has {count}, which count from 0");
+            Err(CliError::NotDone(why))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The error for a partition that does not serve.
+pub(crate) fn no_leader(topic: &str, partition: i32) -> CliError {
+    CliError::NotDone(format!(
+        "partition {partition} of topic {} has no leader that answers; `quorate health` says why",
+        printable(topic)
+    ))
 }
 
 /// Whether a node on this machine serves Kafka clients. It does once it is a broker. The request needs no login.

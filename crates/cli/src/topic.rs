@@ -207,6 +207,10 @@ async fn alter(brokers: &mut Brokers, args: AlterArgs) -> Result<(), CliError> {
     let configs: Vec<_> =
         set.chain(delete_config.into_iter().map(|name| change(name, DELETE, None))).collect();
     if !configs.is_empty() {
+        // A number that is refused must not leave half of the change made.
+        if let Some(count) = partitions {
+            add_partitions(brokers, &name, count, true).await?;
+        }
         let resources = vec![IncrementalAlterConfigsResource {
             resource_type: TOPIC_RESOURCE,
             resource_name: name.clone(),
@@ -218,14 +222,22 @@ async fn alter(brokers: &mut Brokers, args: AlterArgs) -> Result<(), CliError> {
         print(&format!("Configs of topic {name} changed\n"))?;
     }
     if let Some(count) = partitions {
-        let topics = vec![CreatePartitionsTopic { name: name.clone(), count, assignments: None }];
-        let request =
-            CreatePartitionsRequest { topics, timeout_ms: TIMEOUT_MS, validate_only: false };
-        let result = brokers.any(3, &request).await?.results.pop().unwrap_or_default();
-        check_message(result.error_code, result.error_message, &what)?;
+        add_partitions(brokers, &name, count, false).await?;
         print(&format!("Topic {name} has {count} partitions\n"))?;
     }
     Ok(())
+}
+
+async fn add_partitions(
+    brokers: &mut Brokers,
+    name: &str,
+    count: i32,
+    validate_only: bool,
+) -> Result<(), CliError> {
+    let topics = vec![CreatePartitionsTopic { name: name.into(), count, assignments: None }];
+    let request = CreatePartitionsRequest { topics, timeout_ms: TIMEOUT_MS, validate_only };
+    let result = brokers.any(3, &request).await?.results.pop().unwrap_or_default();
+    check_message(result.error_code, result.error_message, &format!("topic {name}"))
 }
 
 async fn delete(brokers: &mut Brokers, name: &str) -> Result<(), CliError> {
@@ -237,16 +249,6 @@ async fn delete(brokers: &mut Brokers, name: &str) -> Result<(), CliError> {
     let result = brokers.any(5, &request).await?.responses.pop().unwrap_or_default();
     check_message(result.error_code, result.error_message, &format!("topic {name}"))?;
     print(&format!("Topic {name} deleted\n"))
-}
-
-/// Refuses a partition that a topic does not have.
-fn check_partition(partition: Option<i32>, count: usize) -> Result<(), CliError> {
-    match partition {
-        Some(partition) if !(0..count as i32).contains(&partition) => Err(CliError::NotDone(
-            format!("--partition {partition}: the topic has {count}, which count from 0"),
-        )),
-        _ => Ok(()),
-    }
 }
 
 /// Whether a request can succeed later, or at another broker.

@@ -1,7 +1,5 @@
 //! Logs a connection in, with SASL PLAIN or SCRAM (RFC 5802).
 
-use std::io;
-
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use clap::ValueEnum;
@@ -11,7 +9,7 @@ use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use quorate_tls::Stream;
 
-use super::{check, check_message, exchange};
+use super::{Failure, check, check_message, exchange};
 use crate::error::CliError;
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -21,12 +19,6 @@ pub(super) enum Mechanism {
     #[value(name = "scram-sha-512")]
     ScramSha512,
     Plain,
-}
-
-/// Why a login has failed.
-pub(super) enum Failure {
-    Broken(io::Error),
-    Refused(CliError),
 }
 
 pub(super) async fn log_in(

@@ -1,19 +1,22 @@
 //! `quorate topic consume`: reads partitions without a consumer group, so it moves no group's offsets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 
 use clap::{Args, value_parser};
 use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::batch::{self, BatchError, Record, Records};
 use quorate_kafka_wire::messages::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
 
-use super::{check_partition, is_transient};
+use super::is_transient;
 use crate::error::CliError;
-use crate::kafka::{Brokers, EARLIEST, LATEST, Retry, by_leader, check};
+use crate::kafka::{Brokers, EARLIEST, LATEST, Retry, by_leader, check, no_leader};
 use crate::print_bytes;
 
 /// How long one round over all leaders waits for new records.
 const ROUND_MS: i32 = 300;
+/// How often a consumer that waits for new records looks for new partitions.
+const REFRESH_AFTER: Duration = Duration::from_secs(2);
 const PARTITION_BYTES: i32 = 1 << 20;
 
 #[derive(Debug, Args)]
@@ -60,22 +63,29 @@ struct Consumer {
 }
 
 pub(super) async fn run(brokers: &mut Brokers, args: ConsumeArgs) -> Result<(), CliError> {
-    let starts = brokers.offsets(&args.topic, EARLIEST).await?;
-    let ends = brokers.offsets(&args.topic, LATEST).await?;
-    check_partition(args.partition, starts.len())?;
-    let chosen = starts.into_iter().zip(ends).filter_map(|((partition, start), (_, end))| {
+    let starts = brokers.offsets(&args.topic, args.partition, EARLIEST).await?;
+    let ends = brokers.offsets(&args.topic, args.partition, LATEST).await?;
+    let waits = args.follow || args.new;
+    let mut positions = BTreeMap::new();
+    for ((partition, start), (_, end)) in starts.into_iter().zip(ends) {
         let next = args.offset.unwrap_or(if args.new { end } else { start });
-        let end = if args.follow || args.new { i64::MAX } else { end };
-        let is_chosen = args.partition.is_none_or(|it| it == partition) && next != end;
-        is_chosen.then_some((partition, (next, end)))
-    });
-    let (positions, wanted) = (chosen.collect(), args.count.unwrap_or(u64::MAX));
-    let mut consumer = Consumer { args, positions, wanted };
+        if !(start..=end).contains(&next) {
+            return Err(CliError::NotDone(format!(
+                "--offset {next}: partition {partition} starts at {start} and ends at {end} (OFFSET_OUT_OF_RANGE)"
+            )));
+        }
+        if waits || next != end {
+            positions.insert(partition, (next, if waits { i64::MAX } else { end }));
+        }
+    }
+    let takes_new_partitions = waits && args.partition.is_none();
+    let mut consumer = Consumer { wanted: args.count.unwrap_or(u64::MAX), args, positions };
     let (topic, mut leaders) = brokers.topic(&consumer.args.topic).await?;
-    let mut retry = Retry::begin();
+    let (mut retry, mut refreshed) = (Retry::begin(), Instant::now());
     while consumer.wanted > 0 && !consumer.positions.is_empty() {
         leaders.retain(|partition, _| consumer.positions.contains_key(partition));
-        let (mut unanswered, led) = (consumer.positions.len(), by_leader(&leaders));
+        let mut unanswered: BTreeSet<_> = consumer.positions.keys().copied().collect();
+        let led = by_leader(&leaders);
         for (leader, partitions) in &led {
             let mut request = consumer.request(partitions, ROUND_MS / led.len() as i32);
             // By its id, so that a new topic of the same name is not read at the old one's offsets.
@@ -84,17 +94,22 @@ pub(super) async fn run(brokers: &mut Brokers, args: ConsumeArgs) -> Result<(), 
             for data in topics.flat_map(|it| it.responses).flat_map(|it| it.partitions) {
                 if !is_transient(data.error_code) {
                     consumer.take(&data)?;
-                    unanswered = unanswered.saturating_sub(1);
+                    unanswered.remove(&data.partition_index);
                 }
             }
         }
-        if unanswered == 0 {
-            retry = Retry::begin();
-            continue;
+        match unanswered.first() {
+            Some(partition) => retry.after(no_leader(&consumer.args.topic, *partition)).await?,
+            None => retry = Retry::begin(),
         }
-        retry.after(CliError::NotDone("a partition has no leader that answers".into())).await?;
-        if let Ok((_, current)) = brokers.topic(&consumer.args.topic).await {
-            leaders = current;
+        let is_due = takes_new_partitions && refreshed.elapsed() >= REFRESH_AFTER;
+        if (is_due || !unanswered.is_empty())
+            && let Ok((_, current)) = brokers.topic(&consumer.args.topic).await
+        {
+            (leaders, refreshed) = (current, Instant::now());
+            for partition in leaders.keys().filter(|_| takes_new_partitions) {
+                consumer.positions.entry(*partition).or_insert((0, i64::MAX));
+            }
         }
     }
     Ok(())
@@ -118,7 +133,7 @@ impl Consumer {
     fn take(&mut self, data: &PartitionData) -> Result<(), CliError> {
         let partition = data.partition_index;
         let Some(&(mut next, end)) = self.positions.get(&partition) else { return Ok(()) };
-        let what = format!("offset {next} of partition {partition}");
+        let what = format!("offset {next} of partition {partition} of topic {}", self.args.topic);
         if data.error_code == ErrorCode::UNKNOWN_TOPIC_ID {
             return Err(CliError::NotDone("the topic was deleted".into()));
         }

@@ -15,9 +15,9 @@ use quorate_kafka_wire::messages::{
     InitProducerIdRequest, PartitionProduceData, ProduceRequest, TopicProduceData,
 };
 
-use super::{check_partition, is_transient};
+use super::is_transient;
 use crate::error::CliError;
-use crate::kafka::{Brokers, Retry, TIMEOUT_MS, check, check_message};
+use crate::kafka::{Brokers, Retry, TIMEOUT_MS, check, check_message, check_partition};
 
 /// Lines are sent together up to this size, which leaves room below the default `max.message.bytes`.
 const BATCH_BYTES: usize = 256 << 10;
@@ -85,12 +85,12 @@ pub(super) async fn run(brokers: &mut Brokers, args: ProduceArgs) -> Result<(), 
 impl<'a> Producer<'a> {
     async fn start(brokers: &'a mut Brokers, args: &'a ProduceArgs) -> Result<Self, CliError> {
         let (topic, leaders) = brokers.topic(&args.topic).await?;
-        check_partition(args.partition, topic.partitions.len())?;
+        check_partition(&args.topic, args.partition, topic.partitions.len())?;
         let partitions = topic.partitions.len().max(1);
         let retry = Retry::begin();
         let identity = loop {
             let answer = brokers.any(4, &InitProducerIdRequest::default()).await?;
-            match check(answer.error_code, "the producer's id") {
+            match check(answer.error_code, &format!("writing to topic {}", args.topic)) {
                 Err(error) if is_transient(answer.error_code) => retry.after(error).await?,
                 outcome => break outcome.map(|()| answer)?,
             }
