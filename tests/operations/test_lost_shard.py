@@ -389,6 +389,37 @@ def test_a_survivor_that_is_behind_gives_no_wrong_answer_about_etcd_keys(cluster
 
 
 @pytest.mark.full
+def test_a_survivor_may_have_missed_whole_splits_and_a_second_grant_of_a_lease(cluster):
+    survivor, lost, other = start_ranges(cluster)
+    for lease, key in ((7, "!ended"), (8, "#kept")):
+        etcd(cluster, other, "lease/grant", TTL=600, ID=lease)
+        put(cluster, other, key, lease=lease)
+    put(cluster, other, "%plain")
+    cluster.until("the survivor has all keys", lambda: survivor.metric("etcd_debugging_mvcc_keys_total") == 3)
+    survivor.stop()
+    etcd(cluster, other, "kv/deleterange", key=b64("!ended"))
+    etcd(cluster, other, "lease/revoke", ID=7)
+    etcd(cluster, other, "lease/grant", TTL=600, ID=7)
+    put(cluster, other, "~new", lease=7)
+    for count, key in enumerate("#%", 3):
+        split(cluster, other, key)
+        await_ranges(cluster, other, count, replicas=3)
+    for node in lost:
+        node.kill()
+    survivor.start()
+    await_said(cluster, other, f"goes on from {survivor.name}", "--all")
+    # The other parts still need the old replica after the first is recovered, and after a restart.
+    await_said(cluster, other, "no such shard", ranges(other)[0]["id"], "--yes")
+    put(cluster, other, "!new")
+    survivor.kill()
+    survivor.start()
+    recover_all(cluster, other)
+    assert etcd_keys(cluster, other).keys() == {"!new", "#kept", "%plain", "~new"}
+    engine = Path(survivor.flags["--data-dir"]) / "engine" / "1000000"
+    cluster.until("the old replica is deleted", lambda: not engine.exists())
+
+
+@pytest.mark.full
 def test_a_shard_of_etcd_keys_without_any_replica_begins_empty(cluster):
     first, second, _ = cluster.start(3, ["--shards", "2"])
     cluster.until("the replica count is set", lambda: first.command("shards", "placement", "--replicas", "1") is not None)

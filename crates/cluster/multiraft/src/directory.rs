@@ -141,6 +141,9 @@ pub struct ShardEntry {
     /// What a partition of a topic adds to its terms. Since level 9.
     #[prost(uint64, tag = "16")]
     epoch_base: u64,
+    /// The last ranges that it comes from by splits, oldest first. Since level 9.
+    #[prost(uint32, repeated, tag = "17")]
+    origins: Vec<u32>,
 }
 
 /// A split that is to be made.

@@ -397,7 +397,7 @@ impl<'a> Planner<'a> {
         })
     }
 
-    /// The replicas from which a shard could go on. That may be one of its parent which has missed the split.
+    /// The replicas from which a shard could go on. That may be one of an ancestor which has missed a split.
     fn sources(&self, kind: Kind, shard: &ShardEntry) -> impl Iterator<Item = Leaderless<'a>> {
         self.survivors().filter(move |it| {
             it.remains.kind == u32::from(kind.0)

@@ -75,7 +75,7 @@ pub struct Shards<M: Model> {
     resized: BTreeMap<GroupId, u32>,
     /// The first replicas of recovered shards, while they are being made.
     rebuilds: BTreeMap<GroupId, Rebuild<M>>,
-    /// The groups that a recovery has replaced, and still keeps. Their replicas hear no peer and serve no request.
+    /// The groups that are kept only for a recovery. Their replicas hear no peer and serve no request.
     pub(crate) replaced: BTreeSet<GroupId>,
     /// Whether a replica is yet to be recovered, created or removed.
     has_pending: bool,

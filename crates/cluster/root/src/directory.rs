@@ -113,6 +113,9 @@ pub(crate) fn change_to<E: Engine>(
         if is_delta { next.to_records() } else { (next.to_bytes(), [].into()) };
     // The ledger keeps the commits of the groups that a recovery keeps: the survivor may have staged them.
     let replaced = next.ranges().iter().flat_map(|shard| shard.all_groups().skip(1));
+    // A range that was dropped stays out. The ledger would take it for new, and have it settle to the present revision.
+    let replaced =
+        replaced.filter(|group| store.ledger().is_some_and(|it| it.last(group.0).is_some()));
     let retired = next.retired().iter().map(ShardEntry::group).chain(replaced);
     let is_new = |shard: &ShardEntry| store.ledger().is_some_and(|it| !it.is_live(shard.group().0));
     let route = Route {

@@ -10,7 +10,7 @@ use quorate_engine::{
 };
 use quorate_kv::ledger::{Advance, Stage};
 use quorate_kv::request::{LeaseId, Revision};
-use quorate_kv::store::Store;
+use quorate_kv::store::{Binding, Store};
 use quorate_kv::wire::WireError;
 use quorate_multiraft::backup::Description;
 use quorate_multiraft::directory::{Directory, Kind};
@@ -40,8 +40,8 @@ pub struct RangeState<E: Engine> {
     pub(crate) spread: Revision,
     /// How many snapshots it has installed.
     pub(crate) adoptions: u64,
-    /// While it is made from a survivor: the first lease that is yet to be looked up in root; none after the last.
-    pub(crate) unchecked_lease: Option<LeaseId>,
+    /// While it is made from a survivor: the first binding whose lease is yet to be looked up in root.
+    pub(crate) unchecked: Binding,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -170,7 +170,7 @@ impl<E: Engine> Model for RangeState<E> {
             is_advancing: false,
             last_commits: Default::default(),
             adoptions: 0,
-            unchecked_lease: Some(LeaseId(0)),
+            unchecked: (LeaseId(0), Bytes::new()),
         })
     }
 

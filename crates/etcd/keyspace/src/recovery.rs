@@ -5,7 +5,7 @@
 //! the loss with what is true after it. The copy of the survivor gets there in these steps:
 //!
 //! 1. It applies the commits of the ledger that it has staged. The others are lost: only the lost replicas had their values.
-//! 2. It deletes the keys of leases that root no longer has. The ledger may have forgotten the end of such a lease.
+//! 2. It deletes the keys of leases that root no longer has, or has granted again. The ledger may have forgotten their end.
 //! 3. It deletes the keys outside its range, which it has if the survivor has missed a split.
 //!
 //! Steps 2 and 3 use revisions within the margin. No lease ends meanwhile, because that needs an answer of each shard.
@@ -14,14 +14,14 @@ use bytes::Bytes;
 use quorate_engine::{Engine, EngineError};
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::ledger::{Advance, Due};
-use quorate_kv::request::{Command, DeleteRangeRequest, KeyRange, RangeEnd, Revision};
+use quorate_kv::request::{Command, DeleteRangeRequest, KeyRange, RangeEnd, Revision, after};
 use quorate_kv::store::{Ledger, Store};
 use quorate_multiraft::directory::{Directory, ShardEntry};
 use quorate_root::Root;
 
 use crate::{KeyMap, RangeState, Ranges};
 
-/// How many commits or leases one tick takes.
+/// How many commits or bound keys one tick takes.
 const STEPS_AT_ONCE: usize = 1024;
 
 impl<E: Engine> Ranges<E> {
@@ -64,11 +64,7 @@ impl<E: Engine> RangeState<E> {
             _ => None,
         };
         for range in above.into_iter().chain([below]).filter(|range| !range.is_empty()) {
-            let delete = Command::DeleteRange(DeleteRangeRequest { range, prev_kv: false });
-            let next = self.store.revision().next();
-            if let Err(StoreError::Storage(error)) = self.store.apply_within(&delete, next, None) {
-                return Err(error);
-            }
+            self.delete(range)?;
         }
         let (upto, floor, compacted) = (first.0, first.0, first.0);
         self.store.advance(&Advance { commits: Vec::new(), upto, floor, compacted })?;
@@ -85,22 +81,26 @@ impl<E: Engine> RangeState<E> {
         Ok(due.len() < STEPS_AT_ONCE)
     }
 
-    /// Step 2. Returns whether all leases are checked.
+    /// Step 2. Returns whether all bound keys are checked.
     fn end_leases(&mut self, root: &Store<E>) -> Result<bool, EngineError> {
         for _ in 0..STEPS_AT_ONCE {
-            let from = self.unchecked_lease;
-            let Some(lease) = from.map_or(Ok(None), |from| self.store.next_bound_lease(from))?
-            else {
+            let Some(((lease, key), written)) = self.store.next_bound_key(&self.unchecked)? else {
                 return Ok(true);
             };
-            if !root.lease_exists(lease) {
-                let revision = self.store.revision().next().0;
-                let end = Due { revision, id: Bytes::new(), ended_lease: Some(lease.0) };
-                self.store.recover_commit(&end)?;
+            if written.is_some_and(|at| root.has_lease_ended(lease, at)) {
+                self.delete(KeyRange::only(&key))?;
             }
-            self.unchecked_lease = lease.next();
+            self.unchecked = (lease, after(&key));
         }
         Ok(false)
+    }
+
+    fn delete(&mut self, range: KeyRange) -> Result<(), EngineError> {
+        let delete = Command::DeleteRange(DeleteRangeRequest { range, prev_kv: false });
+        match self.store.apply_within(&delete, self.store.revision().next(), None) {
+            Err(StoreError::Storage(error)) => Err(error),
+            _ => Ok(()),
+        }
     }
 }
 

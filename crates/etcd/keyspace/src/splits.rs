@@ -5,6 +5,7 @@ use quorate_core::GroupId;
 use quorate_kv::error::Error as StoreError;
 use quorate_kv::request::{KEY_BYTES_MAX, KeyRange, Revision};
 use quorate_multiraft::directory::{Directory, RANGES_MAX};
+use quorate_multiraft::recovery;
 use quorate_root::error::Error;
 
 use crate::KeyMap;
@@ -56,7 +57,11 @@ pub(crate) async fn split(
         }
         (None, None) => return Err(Error::Unsupported("a split that names no shard and no key")),
     };
-    change_directory(task, |view| view.directory.split_range(group, &at, &view.members)).await
+    change_directory(task, |view| {
+        let next = view.directory.split_range(group, &at, &view.members)?;
+        Ok(if view.level.0 >= recovery::LEVEL { next.with_origins() } else { next })
+    })
+    .await
 }
 
 /// Makes the next directory again if another change came first.

@@ -49,7 +49,7 @@ pub struct LeaseId(pub i64);
 
 impl LeaseId {
     /// The next id in the order of the store's keys; none after the last.
-    pub fn next(self) -> Option<LeaseId> {
+    pub(crate) fn next(self) -> Option<LeaseId> {
         let next = self.0.cast_unsigned().checked_add(1)?;
         Some(LeaseId(next.cast_signed()))
     }

@@ -18,6 +18,9 @@ pub const RANGE_GROUPS: Range<u32> = 1_000_000..2_000_000;
 /// The most shards that the range keyspace begins with.
 pub const RANGES_MAX: u32 = 64;
 
+/// How many of its origins a range remembers.
+const ORIGINS_MAX: usize = 8;
+
 impl Directory {
     /// The live shards of the range keyspace, in the order of their keys; none while root has the keys.
     pub fn ranges(&self) -> &[ShardEntry] {
@@ -108,6 +111,18 @@ impl Directory {
         Ok(next)
     }
 
+    /// This directory, in which the halves of each split remember where they come from. It needs feature level 9.
+    #[must_use]
+    pub fn with_origins(mut self) -> Directory {
+        for parent in &self.retired {
+            let older = &parent.origins[parent.origins.len().saturating_sub(ORIGINS_MAX - 1)..];
+            for half in self.ranges.iter_mut().filter(|it| it.parent == parent.group) {
+                half.origins = [older, &[parent.group]].concat();
+            }
+        }
+        self
+    }
+
     /// The highest group that a range has had. That shard is live, so no higher group was ever used.
     pub(super) fn youngest_range(&self) -> u32 {
         self.ranges.iter().map(|shard| shard.group).max().unwrap_or(RANGE_GROUPS.start)
@@ -159,6 +174,11 @@ impl ShardEntry {
     /// The shard that it comes from, as long as that is kept.
     pub fn parent(&self) -> Option<GroupId> {
         (self.parent != 0).then_some(GroupId(self.parent))
+    }
+
+    /// The last ranges that it comes from, also if they were dropped. A node that has missed their splits may still have one.
+    pub(crate) fn origins(&self) -> impl Iterator<Item = GroupId> + '_ {
+        self.origins.iter().copied().map(GroupId)
     }
 
     /// Whether it is neither being split or recovered, nor beginning, nor moving.

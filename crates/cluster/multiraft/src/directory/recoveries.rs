@@ -78,9 +78,11 @@ impl ShardEntry {
         self.groups().chain(self.recovery.iter().flat_map(Recovery::kept))
     }
 
-    /// The groups whose replicas may have its data: [all](ShardEntry::all_groups) of its own, and a range's parent.
+    /// The groups whose replicas may have its data: [all](ShardEntry::all_groups) of its own, and those that a range comes from.
     pub(crate) fn ancestry(&self) -> impl Iterator<Item = GroupId> + '_ {
-        self.all_groups().chain(self.parent().filter(|parent| *parent != ROOT))
+        self.all_groups()
+            .chain(self.parent().filter(|parent| *parent != ROOT))
+            .chain(self.origins())
     }
 }
 

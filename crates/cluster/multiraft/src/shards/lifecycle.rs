@@ -101,8 +101,10 @@ impl<M: Model> Shards<M> {
         let named = directory
             .shards_of(M::KIND)
             .flat_map(|shard| shard.all_groups().filter(move |it| is_whole(shard, *it)));
+        let origins =
+            self.needed_origins(&directory).into_iter().filter(|_| M::KIND == Kind::RANGES);
         // A shard must not lose this node's vote because the node's replica of root is damaged or behind.
-        for group in named.chain(self.volumes.noted(M::KIND)).collect::<Vec<_>>() {
+        for group in named.chain(origins).chain(self.volumes.noted(M::KIND)).collect::<Vec<_>>() {
             self.unread = self.recover(group, cx).err().or(self.unread.take());
         }
         self.has_pending = self.unread.is_some();
@@ -189,13 +191,15 @@ impl<M: Model> Shards<M> {
 
     fn remove_former(&mut self, directory: &Directory, cx: &mut Context<'_>) {
         let shards: BTreeMap<_, _> = directory.all().map(|shard| (shard.group(), shard)).collect();
+        let origins = self.needed_origins(directory);
         let is_former = |group: &GroupId, replica: &mut Replica<M>| {
             let is_unwanted = match shards.get(group) {
                 Some(shard) => !shard.is_at(self.config.raft.me),
                 None => directory.was_dropped(*group),
             };
             // The view of a backup reads the volume's files.
-            let is_needed = replica.state.is_retained() || Arc::strong_count(&replica.pins) > 1;
+            let is_pinned = Arc::strong_count(&replica.pins) > 1;
+            let is_needed = is_pinned || replica.state.is_retained() || origins.contains(group);
             self.has_pending |= is_unwanted && is_needed;
             is_unwanted
                 && !is_needed
@@ -206,7 +210,9 @@ impl<M: Model> Shards<M> {
         let mut former: Vec<_> = former.map(|(group, it)| (group, it.state.close())).collect();
         self.has_pending |= former.len() == most;
         let mut inventory = self.volumes.inventory();
-        let dropped = inventory.unclaimed.extract_if(.., |group, _| directory.was_dropped(*group));
+        let is_useless =
+            |group: &GroupId| directory.was_dropped(*group) && !origins.contains(group);
+        let dropped = inventory.unclaimed.extract_if(.., |group, _| is_useless(group));
         former.extend(dropped.map(|(group, (volume, _))| (group, volume)));
         drop(inventory);
         for (group, volume) in former {

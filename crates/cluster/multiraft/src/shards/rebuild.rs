@@ -22,7 +22,7 @@ use crate::model::{Committed, Export, Import, Stop};
 use crate::recovery::lease_over;
 use crate::router::sessions::Header;
 use crate::wire::encode_snapshot;
-use crate::{Context, Model};
+use crate::{Context, Model, Replica};
 
 const CHUNK_BYTES: usize = 1 << 20;
 /// How many chunks are copied at one tick. The node's other work goes on between two ticks.
@@ -67,12 +67,22 @@ impl<M: Model> Shards<M> {
         let recoveries = directory.shards_of(M::KIND).filter_map(ShardEntry::recovery);
         let kept = recoveries.flat_map(Recovery::kept);
         self.replaced = kept.filter(|group| directory.shard(*group).is_none()).collect();
+        let origins = self.needed_origins(directory).into_iter();
+        self.replaced.extend(origins.filter(|group| directory.was_dropped(*group)));
         for (group, rebuild) in self.rebuilds.extract_if(.., |it, _| directory.shard(*it).is_none())
         {
             drop(rebuild.phase);
             self.volumes.inventory().factory.remove(group, rebuild.state.close());
             cx.forget(group);
         }
+    }
+
+    /// The origins of the ranges that this node should have, and has no state of. A replica of one may be the last copy of their
+    /// keys. A model that shares the volumes of the ranges finds all origins, and so leaves them alone.
+    pub(super) fn needed_origins(&self, directory: &Directory) -> BTreeSet<GroupId> {
+        let wanted = directory.ranges().iter().filter(|it| it.is_at(self.config.raft.me));
+        let lacking = wanted.filter(|it| !self.get(it.group()).is_some_and(Replica::is_survivor));
+        lacking.flat_map(ShardEntry::origins).collect()
     }
 
     /// The next directory, if the new group of a shard has its first leader here.

@@ -20,7 +20,7 @@
 //! |---|---|---|
 //! | `b` lease key | nothing | a key that is bound to a lease |
 //! | `c` | the lease clock, 8 bytes | |
-//! | `l` lease | time to live in seconds and deadline, 8 bytes each | a lease |
+//! | `l` lease | time to live in seconds, deadline, and perhaps the revision at its grant, 8 bytes each | a lease |
 //!
 //! The leases themselves are in memory too; the keys bound to them are not.
 
@@ -39,7 +39,7 @@ use super::write::Step;
 use crate::error::Error;
 use crate::request::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseId, LeaseRenewResponse, LeaseRevokeResponse,
-    LeaseStatus, LeasesResponse, TickRequest,
+    LeaseStatus, LeasesResponse, Level, Revision, TickRequest,
 };
 
 /// How much one tick counts at most, in milliseconds.
@@ -47,6 +47,9 @@ pub const TICK_MS_MAX: u64 = 500;
 
 /// How much longer than its time to live a lease is kept, so that it never ends early.
 pub const SLACK_MS: u64 = 2 * TICK_MS_MAX;
+
+/// The feature level from which a store with shards notes the revision at each grant.
+const NOTES_GRANTS: Level = Level(9);
 
 pub(super) const BINDING: u8 = b'b';
 const CLOCK_KEY: &[u8] = b"c";
@@ -58,6 +61,8 @@ struct Lease {
     ttl_seconds: i64,
     /// By the lease clock, in milliseconds.
     deadline_ms: u64,
+    /// The store's revision at the grant, if it was noted.
+    granted_at: Option<Revision>,
 }
 
 /// All leases, as the engine has them too.
@@ -89,7 +94,8 @@ impl Leases {
             let mut rest = record;
             let ttl_seconds = rest.try_get_i64().map_err(cut_short)?;
             let deadline_ms = rest.try_get_u64().map_err(cut_short)?;
-            leases.set(id, Lease { ttl_seconds, deadline_ms });
+            let granted_at = rest.try_get_i64().ok().map(Revision);
+            leases.set(id, Lease { ttl_seconds, deadline_ms, granted_at });
         }
         Ok(leases)
     }
@@ -168,8 +174,16 @@ impl<E: Engine> Store<E> {
     }
 
     /// Whether a key may be bound to this lease: it was granted, or is none.
-    pub fn lease_exists(&self, lease: LeaseId) -> bool {
+    pub(super) fn lease_exists(&self, lease: LeaseId) -> bool {
         lease == LeaseId(0) || self.leases.by_id.contains_key(&lease)
+    }
+
+    /// Whether the lease has ended that a key was bound to at a revision. Its id may have been granted again since.
+    pub fn has_lease_ended(&self, lease: LeaseId, bound_at: Revision) -> bool {
+        self.leases
+            .by_id
+            .get(&lease)
+            .is_none_or(|it| it.granted_at.is_some_and(|at| bound_at <= at))
     }
 
     /// Whether the time of a lease is over; none if there is no such lease.
@@ -187,29 +201,42 @@ impl<E: Engine> Store<E> {
         &mut self,
         request: &LeaseGrantRequest,
     ) -> Result<LeaseGrantResponse, Error> {
+        // The survivor of a lost shard may have keys of an earlier lease with this id.
+        let is_noted = self.ledger.is_some() && self.level() >= NOTES_GRANTS;
+        self.add_lease(request, is_noted.then_some(self.meta.revision))
+    }
+
+    pub(super) fn add_lease(
+        &mut self,
+        request: &LeaseGrantRequest,
+        granted_at: Option<Revision>,
+    ) -> Result<LeaseGrantResponse, Error> {
         let LeaseGrantRequest { id, ttl_seconds } = *request;
         if self.leases.by_id.contains_key(&id) {
             return Err(Error::LeaseExists);
         }
-        self.set_lease(id, ttl_seconds);
+        self.set_lease(id, ttl_seconds, granted_at);
         Ok(LeaseGrantResponse { revision: self.meta.revision, id, ttl_seconds })
     }
 
     pub(super) fn renew_lease(&mut self, id: LeaseId) -> Result<LeaseRenewResponse, Error> {
         let lease = self.leases.by_id.get(&id).copied().ok_or(Error::LeaseNotFound)?;
         if !self.mutants.has("renewals_change_nothing") {
-            self.set_lease(id, lease.ttl_seconds);
+            self.set_lease(id, lease.ttl_seconds, lease.granted_at);
         }
         let ttl_seconds = lease.ttl_seconds;
         Ok(LeaseRenewResponse { revision: self.meta.revision, ttl_seconds })
     }
 
-    fn set_lease(&mut self, id: LeaseId, ttl_seconds: i64) {
+    fn set_lease(&mut self, id: LeaseId, ttl_seconds: i64, granted_at: Option<Revision>) {
         let deadline_ms = self.leases.deadline_ms(ttl_seconds);
-        self.leases.set(id, Lease { ttl_seconds, deadline_ms });
-        let mut record = Vec::with_capacity(16);
+        self.leases.set(id, Lease { ttl_seconds, deadline_ms, granted_at });
+        let mut record = Vec::with_capacity(24);
         record.put_i64(ttl_seconds);
         record.put_u64(deadline_ms);
+        if let Some(revision) = granted_at {
+            record.put_i64(revision.0);
+        }
         self.pending.set(lease_key(id), Some(record.into()));
     }
 

@@ -100,7 +100,7 @@ impl<E: Engine> Load<E> {
     /// # Errors
     /// If there are two with one id.
     pub fn grant(&mut self, id: LeaseId, ttl_seconds: i64) -> Result<(), Error> {
-        self.store.grant_lease(&LeaseGrantRequest { id, ttl_seconds })?;
+        self.store.add_lease(&LeaseGrantRequest { id, ttl_seconds }, None)?;
         Ok(())
     }
 

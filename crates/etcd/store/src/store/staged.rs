@@ -16,9 +16,9 @@ use bytes::{Buf, Bytes};
 use prost::Message;
 use quorate_engine::{Engine, EngineError};
 
-use super::Store;
 use super::layout::{Bounds, damaged};
 use super::write::Step;
+use super::{Binding, Store};
 use crate::error::Error;
 use crate::ledger::{Advance, Due, Stage};
 use crate::request::{Command, LeaseId, Operation, Response, Revision};
@@ -116,12 +116,18 @@ impl<E: Engine> Store<E> {
         Ok(())
     }
 
-    /// The next lease from `from` on to which keys are bound. Leases are in the order of their ids as unsigned numbers.
+    /// The next binding from a lease and key on, with the revision of the key's last write; none if a range tombstone hides the
+    /// key. Leases are in the order of their ids as unsigned numbers.
     ///
     /// # Errors
     /// What the engine could not read.
-    pub fn next_bound_lease(&self, from: LeaseId) -> Result<Option<LeaseId>, EngineError> {
-        Ok(self.map().next_binding(from, &[])?.map(|(lease, _)| lease))
+    pub fn next_bound_key(
+        &self,
+        from: &Binding,
+    ) -> Result<Option<(Binding, Option<Revision>)>, EngineError> {
+        let Some((lease, key)) = self.map().next_binding(from.0, &from.1)? else { return Ok(None) };
+        let version = self.map().live(&key)?.filter(|it| it.lease == lease);
+        Ok(Some(((lease, key), version.map(|it| it.place.revision))))
     }
 
     fn floor(&self) -> Result<i64, EngineError> {
