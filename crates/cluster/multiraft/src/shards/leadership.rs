@@ -9,7 +9,7 @@ use quorate_raft::{self as raft, Term};
 use super::{Event, FIRST_INDEX, SURVEY_TICKS, Shards, members};
 use crate::directory::ShardEntry;
 use crate::host::Leader;
-use crate::replica::WAKING_READ;
+use crate::replica::{Replica, WAKING_READ};
 use crate::{Context, Groups, Host, Model, Notice};
 
 /// The shortest and the longest pause between two transfers by one replica, in ticks.
@@ -138,14 +138,17 @@ impl<M: Model> Shards<M> {
 
     /// Starts the first election of a new shard without waiting for a timeout. Returns whether it did.
     pub(super) fn campaign_if_new(&mut self, group: GroupId, cx: &mut Context<'_>) -> bool {
-        let is_eager =
-            self.get(group).is_some_and(|it| it.applied() == FIRST_INDEX && it.leader().is_none())
-                && self
-                    .leadership
-                    .get(&group)
-                    .is_some_and(|it| self.ticks <= it.started_at + EAGER_TICKS)
-                && cx.host.directory().shard(group).and_then(ShardEntry::preferred_leader)
-                    == Some(self.config.raft.me);
+        // Once an election has begun, it may have a winner already, whom a further term would depose.
+        let is_new = |it: &Replica<M>| {
+            it.applied() == FIRST_INDEX && it.leader().is_none() && it.raft.term() <= Term(1)
+        };
+        let is_eager = self.get(group).is_some_and(is_new)
+            && self
+                .leadership
+                .get(&group)
+                .is_some_and(|it| self.ticks <= it.started_at + EAGER_TICKS)
+            && cx.host.directory().shard(group).and_then(ShardEntry::preferred_leader)
+                == Some(self.config.raft.me);
         if is_eager {
             self.step(group, Input::Fire(raft::Timer::Election), cx);
         }
