@@ -213,10 +213,8 @@ impl Volume {
     }
 
     fn begin_import(&mut self, is_snapshot: bool) -> LogImport {
-        if self.is_loaded {
-            // An earlier import was interrupted, or the checkpoint is lost. Now it is known that another replica has the records.
-            self.remove_strays();
-        }
+        // Now it is known that another replica has the records, and the disk may have no room for them twice.
+        self.remove_strays();
         LogImport::new(self, is_snapshot)
     }
 
@@ -338,7 +336,6 @@ impl Volume {
         // After an error either checkpoint may be on the disk. The replica then asks for a snapshot again.
         self.newest = batch;
         is_installed?;
-        self.remove_strays();
         self.discard_received(i64::MAX);
         (self.state, self.is_loaded, self.is_changed) = (state, true, false);
         (self.wanted, self.durable) = (self.newest, self.newest);

@@ -114,3 +114,16 @@ fn an_import_keeps_the_reserve_and_frees_what_the_leader_has_trimmed() {
     assert!(follower.receive(&chunks));
     assert_eq!(follower.all(), leader.all());
 }
+
+#[test]
+fn a_replica_with_a_damaged_checkpoint_needs_no_room_for_a_second_copy() {
+    let disk = MemoryVfs::new();
+    filled(&disk).settle().unwrap();
+    disk.corrupt(Path::new("p/7/checkpoint"), 2, 1);
+    disk.set_capacity(Some(disk.used_bytes() * 5 / 4));
+    let (mut leader, mut follower) = (filled(&MemoryVfs::new()), Replica::open(&disk));
+    assert!(follower.stop.is_some());
+    let chunks = leader.snapshot_for(&mut follower);
+    assert!(follower.receive(&chunks));
+    assert_eq!(follower.all(), leader.all());
+}
