@@ -22,7 +22,7 @@ use quorate_node::recovery;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-use crate::event_loops::await_recoveries;
+use crate::event_loops::KnownRecoveries;
 
 const RENEW_EVERY: Duration = Duration::from_millis(500);
 
@@ -37,8 +37,7 @@ pub(crate) struct AuthCache {
     /// The end of the lease in steady time, which also runs while the machine is suspended.
     valid_until_ms: AtomicU64,
     renewals: watch::Sender<()>,
-    /// Names the last recovery of a shard that all event loops know: see [`await_recoveries`].
-    recovered: AtomicU64,
+    recoveries: KnownRecoveries,
 }
 
 impl AuthCache {
@@ -50,7 +49,7 @@ impl AuthCache {
             version: AtomicU64::new(0),
             valid_until_ms: AtomicU64::new(0),
             renewals: watch::Sender::new(()),
-            recovered: AtomicU64::new(0),
+            recoveries: KnownRecoveries::default(),
         })
     }
 
@@ -102,9 +101,7 @@ impl AuthCache {
         if self.table().is_none_or(|table| (table.revision(), table.is_enabled()) != newest) {
             self.load().await?;
         }
-        let recovered =
-            await_recoveries(&self.node, self.recovered.load(Ordering::Acquire)).await?;
-        self.recovered.fetch_max(recovered, Ordering::Release);
+        self.recoveries.refresh(&self.node).await?;
         self.valid_until_ms.fetch_max(valid_until.0, Ordering::Release);
         self.renewals.send_replace(());
         Ok(())

@@ -11,6 +11,7 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -245,27 +246,47 @@ async fn keep_informed(first: Loop, other: Loop) {
     }
 }
 
-/// Waits until all loops know what the first one knows of recovered shards. An older directory may lead to their old groups.
-/// Returns a number that rises with each recovery. There is no wait unless it is above `known`.
-pub(crate) async fn await_recoveries(node: &NodeClient, known: u64) -> Result<u64, NodeError> {
-    let directory = Directory::read(node.root_state().await?.directory).unwrap_or_default();
-    let recovered = directory.last_raised_token();
-    if recovered <= known || directory.event_loops() == 1 {
-        return Ok(recovered);
+/// What all loops know of recovered shards.
+#[derive(Debug, Default)]
+pub(crate) struct KnownRecoveries {
+    /// A number that rises with each recovery.
+    last: AtomicU64,
+    /// A version of the directory that has no later recovery.
+    directory_version: AtomicU64,
+}
+
+impl KnownRecoveries {
+    /// Waits until all loops know what the first one knows of recovered shards. An older directory may lead to their old groups.
+    pub(crate) async fn refresh(&self, node: &NodeClient) -> Result<(), NodeError> {
+        let root = node.root_state().await?;
+        // Each attempt to log in comes here, and a directory of thousands of partitions takes long to read.
+        if root.directory_version <= self.directory_version.load(Ordering::Acquire) {
+            return Ok(());
+        }
+        let directory = Directory::read(root.directory).unwrap_or_default();
+        let last = directory.last_raised_token();
+        if last > self.last.load(Ordering::Acquire) && directory.event_loops() != 1 {
+            await_directory(node, directory.version).await?;
+        }
+        self.last.fetch_max(last, Ordering::Release);
+        self.directory_version.fetch_max(root.directory_version, Ordering::Release);
+        Ok(())
     }
+}
+
+/// Waits until all loops have a version of the directory.
+async fn await_directory(node: &NodeClient, version: u64) -> Result<(), NodeError> {
     node.event_loops().started().await;
     for other in node.event_loops().running() {
         loop {
             match other.node.ask(request(LoopRequest::Replicas)).await {
-                Ok(NodeResponse::Replicas(it)) if it.directory.version >= directory.version => {
-                    break;
-                }
+                Ok(NodeResponse::Replicas(it)) if it.directory.version >= version => break,
                 Ok(_) => tokio::time::sleep(TELL_EVERY / 4).await,
                 Err(_) => return Err(NodeError::Stopped),
             }
         }
     }
-    Ok(recovered)
+    Ok(())
 }
 
 /// None if the first loop has stopped.
