@@ -50,6 +50,8 @@ def start(cluster, count, replicas, arguments=("--redis", "--redis-shards", "2")
     placement = ["shards", "placement", "--replicas", str(replicas)]
     cluster.until("the replica count is set", lambda: nodes[0].command(*placement) is not None)
     await_replicas(cluster, nodes[0], replicas)
+    if "--shards" in arguments:
+        await_ranges(cluster, nodes[0], int(arguments[arguments.index("--shards") + 1]), replicas)
     set_balancer(cluster, nodes[0], "off")
     await_replicas(cluster, nodes[0], replicas)
     return {node.member_id(): node for node in nodes}
