@@ -165,6 +165,8 @@ pub(crate) fn run(
     let etcd = RangeTrial::new(plan, REPLICAS);
     let etcd = if setting.has_users { etcd.with_users(mutants) } else { etcd };
     let clocks = WrongClocks::new(seed, machines);
+    // Producers and records expire by cluster time, which is only as right as a majority of the clocks.
+    let clocks = if kafka.is_some() { clocks.of_one_machine() } else { clocks };
     let heartbeat_interval = slots::election_timeout(seed) / 10;
     let parts = Ensemble::of(SlotTrial::new(plan.bounds.operations, REPLICAS, growth, machines))
         .with(if setting.is_calm { etcd.without_faults() } else { etcd })

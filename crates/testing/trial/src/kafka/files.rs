@@ -105,6 +105,7 @@ impl FileFaults {
     }
 
     /// A file with data of a replica that its node does not have. After an error, such a file may stay until the next start.
+    /// A replica that was moved away before it ever ran leaves its first checkpoint, which has no record and goes with the topic.
     fn find_stray(&self, cluster: &Cluster<'_, Node>) -> Option<String> {
         cluster.live().filter(|(id, _)| self.disks[id].errors() == 0).find_map(|(id, node)| {
             let is_stray = |path: &Path| {
@@ -112,8 +113,17 @@ impl FileFaults {
                 let group = folder.and_then(|it| it.parse().ok()).map(GroupId);
                 folder != Some(FOLDER) && group.is_none_or(|it| node.partition(it).is_none())
             };
-            let mut files = self.disks[&id].files().into_iter();
-            let (path, _) = files.find(|(path, bytes)| *bytes > 0 && is_stray(path))?;
+            let files = self.disks[&id].files();
+            let is_alone =
+                |path: &Path| files.iter().all(|it| it.0 == path || it.0.parent() != path.parent());
+            let is_first = |path: &Path| {
+                path.ends_with("checkpoint")
+                    && path.parent().is_some_and(|it| it.extension().is_none())
+                    && is_alone(path)
+            };
+            let (path, _) = files
+                .iter()
+                .find(|(path, bytes)| *bytes > 0 && is_stray(path) && !is_first(path))?;
             Some(format!("{id} keeps {} of a replica that it does not have", path.display()))
         })
     }

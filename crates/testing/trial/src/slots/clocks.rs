@@ -86,6 +86,11 @@ impl WrongClocks {
         }
     }
 
+    /// Only a minority is wrong. When all clocks are set back, nodes follow at different times, and differ by a day meanwhile.
+    pub(crate) fn of_one_machine(self) -> Self {
+        WrongClocks { wrong: self.wrong.or(Some(NodeId(1))), ..self }
+    }
+
     pub(crate) fn set_right(self) -> Self {
         WrongClocks { is_any_wrong: false, read_every: Duration::from_millis(100), ..self }
     }

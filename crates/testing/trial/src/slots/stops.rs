@@ -13,7 +13,7 @@ use quorate_node::error::Error;
 use quorate_node::event_loops::LoopRequest;
 use quorate_node::kafka::KafkaResponse;
 use quorate_node::service::{NodeRequest, NodeResponse, RequestBody};
-use quorate_node::{Config, DEFAULT_GROUP, Node};
+use quorate_node::{Config, DEFAULT_GROUP, Failure, Node};
 use quorate_raft::Raft;
 use quorate_redis::Slot;
 use quorate_sim::{Clients, Cluster, Fault, Machines, Outcome, Plan, Ppm, Workload};
@@ -210,7 +210,10 @@ impl Part for PlannedStops {
                 self.complain(format!("a Redis client of {node} is told: {error}"))
             }
             NodeResponse::Kafka(response) => {
-                if let KafkaResponse::Coordinator(Err(failure)) = &**response {
+                // An event loop may have yet to hear of new coordinators. Clients repeat such a request, as they do with Kafka.
+                if let KafkaResponse::Coordinator(Err(failure)) = &**response
+                    && *failure != Failure::NoShard
+                {
                     self.complain(format!("a group's member at {node} is told: {failure:?}"));
                 }
             }

@@ -83,6 +83,16 @@ fn the_whole_database_with_kafka_breaks_no_rule() {
 }
 
 #[test]
+fn seeds_with_rare_orders_of_events_break_no_rule() {
+    for (seed, what) in [
+        (201_963_743_320, "a replica is moved away while it is created"),
+        (719_642_704_342, "a member asks before the second event loop knows the coordinators"),
+    ] {
+        KAFKA.run(Mutants::NONE, seed).result.unwrap_or_else(|it| panic!("{what}: {it}"));
+    }
+}
+
+#[test]
 fn records_survive_moves_crashes_and_faulty_disks() {
     PARTITIONS.stand().into_iter().for_each(assert_all_seen);
 }
