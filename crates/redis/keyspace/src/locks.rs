@@ -118,7 +118,7 @@ impl Lock {
         (self.idle_ticks, self.is_inherited) = (0, false);
     }
 
-    /// If each new leader began the lease anew, a dead coordinator would keep its keys for as long as a rolling restart lasts.
+    /// A new leader does not restart an old lease. Otherwise a dead coordinator would keep its keys through a rolling restart.
     fn age(&mut self, now: UnixMillis) {
         self.idle_ticks = self.idle_ticks.saturating_add(1);
         if self.is_inherited && now.0.saturating_sub(self.since.0) > LEASE_MS {

@@ -40,7 +40,7 @@ pub(crate) async fn find_coordinator(
         };
         cx.check(Operation::Describe, resource).map_err(|code| (code, None))?;
         if request.key_type != GROUP_KEY {
-            // After any other error, librdkafka asks again for ever and shows no message.
+            // After any other error, librdkafka keeps retrying and shows no message.
             let code = match request.key_type {
                 TRANSACTION_KEY if cx.session.is_librdkafka.load(Relaxed) => {
                     ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED
