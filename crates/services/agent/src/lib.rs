@@ -1,0 +1,1 @@
+//! The service registry's HTTP and TCP health checks.

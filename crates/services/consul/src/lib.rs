@@ -1,0 +1,1 @@
+//! The service registry's HTTP API, as Consul has it.

@@ -1,0 +1,1 @@
+//! The service registry, as etcd keys and leases.
