@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from functools import cache
 from pathlib import Path
 
-from local_cluster import CACHE, free_base_port, node_modules_with, python_with
+from local_cluster import CACHE, free_base_port, maven_jars, node_modules_with, python_with
 from servers import install_from_debian
 
 HERE = Path(__file__).resolve().parent
@@ -49,16 +49,7 @@ def go_clients() -> Path:
 @cache
 def jars() -> Path:
     """The folder of the jars of Apache Kafka: its broker, client and tools."""
-    home, project = CACHE / "apache-kafka", (HERE / "apache" / "pom.xml").read_text()
-    installed = home / "installed"
-    if not installed.exists() or installed.read_text() != project:
-        shutil.rmtree(home, ignore_errors=True)
-        home.mkdir(parents=True)
-        (home / "pom.xml").write_text(project)
-        command = [required("mvn"), "-q", "-B", "dependency:copy-dependencies", "-DoutputDirectory=libs"]
-        subprocess.run(command, cwd=home, stdin=subprocess.DEVNULL, check=True)
-        installed.write_text(project)
-    return home / "libs"
+    return maven_jars("apache-kafka", HERE / "apache" / "pom.xml")
 
 
 def java(main_class: str, *arguments: str, options: Sequence[str] = JAVA_OPTIONS) -> list[str]:

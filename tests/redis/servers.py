@@ -13,7 +13,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools"))
 
-from local_cluster import CACHE
+from local_cluster import conda_program
 from wire import Connection, Status
 
 REDIS = "redis-server"
@@ -113,17 +113,7 @@ def redis_program() -> str:
 
 def valkey_program() -> str:
     """The program of a real Valkey: the one on PATH, or else that of conda-forge, which is installed in the cache once."""
-    home = CACHE / f"valkey-{VALKEY_VERSION}"
-    program = shutil.which(VALKEY) or shutil.which(VALKEY, path=home / "bin")
-    if program is not None:
-        return program
-    if not shutil.which("micromamba"):
-        raise ServerError(f"there is no {VALKEY}; put Valkey {VALKEY_VERSION} on PATH, or micromamba, which installs it")
-    for outdated in CACHE.glob("valkey-*"):
-        shutil.rmtree(outdated)
-    command = ["micromamba", "create", "-y", "-q", "-p", str(home.resolve()), "-c", "conda-forge", f"{VALKEY}={VALKEY_VERSION}"]
-    subprocess.run(command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, check=True)
-    return str(home / "bin" / VALKEY)
+    return conda_program("valkey", VALKEY, VALKEY_VERSION)
 
 
 def valkey(port: int, directory: Path) -> list[str]:

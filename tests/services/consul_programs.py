@@ -1,0 +1,82 @@
+"""Installs Consul and its stock clients in the cache, and runs that Consul on 127.0.0.1."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import subprocess
+from collections.abc import Mapping, Sequence
+from functools import cache
+from pathlib import Path
+
+from kafka_programs import required
+from local_cluster import CACHE, conda_program, maven_jars, python_with
+from servers import install_from_debian
+
+HERE = Path(__file__).resolve().parent
+CONSUL_VERSION = "1.7.3"
+# How far above a node's first port it serves DNS.
+DNS_PORT_OFFSET = 7
+
+
+def consul_program() -> str:
+    return conda_program("consul", "consul", CONSUL_VERSION)
+
+
+def traefik_program() -> str:
+    return conda_program("traefik", "traefik", "3.7.1")
+
+
+def prometheus_program() -> str:
+    return conda_program("prometheus", "prometheus", "2.34.0")
+
+
+def dig() -> str:
+    if not shutil.which("dig"):
+        install_from_debian("bind9-dnsutils")
+    return required("dig")
+
+
+@cache
+def python_clients() -> Path:
+    """An interpreter with py-consul and dnspython."""
+    return python_with("consul-clients", "py-consul==1.8.0", "dnspython==2.9.2")
+
+
+@cache
+def go_clients() -> Path:
+    """The folder of the programs `recipes` and `load`."""
+    home = CACHE / "consul-go"
+    subprocess.run([required("go"), "build", "-o", f"{home}/", "./..."], cwd=HERE / "go-clients", check=True)
+    return home
+
+
+@cache
+def spring_jars() -> Path:
+    """The folder of the jars of Spring Boot and Spring Cloud Consul."""
+    return maven_jars("spring-consul", HERE / "spring" / "pom.xml")
+
+
+def consul_server(directory: Path, ports: Sequence[int], index: int, more: Mapping[str, object] | None = None) -> list[str]:
+    """The command of one of the servers whose HTTP ports are `ports`. It talks to these servers only, on 127.0.0.1."""
+    port, name = ports[index], f"n{index + 1}"
+    settings = {
+        "server": True,
+        "node_name": name,
+        "data_dir": str(directory / f"consul-{name}"),
+        "bootstrap_expect": len(ports),
+        "retry_join": [f"127.0.0.1:{other + 2}" for other in ports if other != port],
+        "retry_interval": "200ms",
+        **dict.fromkeys(("bind_addr", "client_addr", "advertise_addr", "advertise_addr_wan"), "127.0.0.1"),
+        "ports": {"http": port, "server": port + 1, "serf_lan": port + 2, "dns": port + DNS_PORT_OFFSET, "serf_wan": -1},
+        "disable_update_check": True,
+        # What Consul's manual advises for production.
+        "performance": {"raft_multiplier": 1},
+        # All clients come from one address.
+        "limits": {"http_max_conns_per_client": 10_000},
+        "log_level": "warn",
+        **(more or {}),
+    }
+    file = directory / f"consul-{name}.json"
+    file.write_text(json.dumps(settings))
+    return [consul_program(), "agent", f"-config-file={file}"]

@@ -1,0 +1,110 @@
+"""A running registry, Consul or Quorate, as its HTTP clients see it."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+from collections.abc import Mapping, Sequence
+from contextlib import closing
+from http.client import HTTPConnection, HTTPException
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from clusters import Cluster
+from consul_programs import consul_server
+from local_cluster import PORTS_PER_NODE, free_base_port
+from nodes import WITHIN_S
+
+LOOPBACK_PROBES = ("--probe-networks", "127.0.0.0/8")
+
+
+class Reply(NamedTuple):
+    """An HTTP response. The names of its headers are in lower case. The status is 0 if the node did not answer."""
+
+    status: int
+    headers: Mapping[str, str]
+    body: bytes
+
+    def json(self) -> Any:
+        assert self.status == 200, self
+        return json.loads(self.body)
+
+    @property
+    def consul_index(self) -> int:
+        return int(self.headers["x-consul-index"])
+
+
+class Agent(NamedTuple):
+    """One node's HTTP API. Paths begin behind `/v1/`."""
+
+    port: int
+    token: str | None = None
+
+    @property
+    def address(self) -> str:
+        return f"127.0.0.1:{self.port}"
+
+    def call(self, method: str, path: str, body: object = None, headers: Mapping[str, str] | None = None) -> Reply:
+        """Sends one request. A body that is not bytes is sent as JSON."""
+        data = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
+        token = {"X-Consul-Token": self.token} if self.token else {}
+        try:
+            with closing(HTTPConnection("127.0.0.1", self.port, timeout=WITHIN_S)) as connection:
+                connection.request(method, f"/v1/{path}", data, token | dict(headers or {}))
+                response = connection.getresponse()
+                return Reply(response.status, {name.lower(): value for name, value in response.getheaders()}, response.read())
+        except (OSError, HTTPException) as error:
+            return Reply(0, {}, str(error).encode())
+
+    def get(self, path: str) -> Any:
+        """The JSON of a read that must succeed."""
+        return self.call("GET", path).json()
+
+    def put(self, path: str, body: object = None) -> Any:
+        """The JSON of a write that must succeed; None if the response is empty."""
+        reply = self.call("PUT", path, body)
+        return None if (reply.status, reply.body) == (200, b"") else reply.json()
+
+    def register(self, name: str, instance: str, port: int = 1, **fields: object) -> None:
+        self.put("agent/service/register", {"Name": name, "ID": instance, "Address": "127.0.0.1", "Port": port, **fields})
+
+    def passing(self, name: str) -> set[str] | None:
+        """The ids of a service's healthy instances; None if the node cannot say."""
+        reply = self.call("GET", f"health/service/{name}?passing")
+        return {entry["Service"]["ID"] for entry in reply.json()} if reply.status == 200 else None
+
+
+def launch(cluster: Cluster, name: str, command: Sequence[str | Path], **options: Any) -> subprocess.Popen[bytes]:
+    """Starts a program that ends with the cluster. Its output is in `NAME.log`."""
+    with (cluster.directory / f"{name}.log").open("ab") as log:
+        process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, **options)
+    cluster.cleanup.callback(process.wait)
+    cluster.cleanup.callback(process.kill)
+    return process
+
+
+def start_consul(cluster: Cluster, count: int = 1) -> list[Agent]:
+    """Starts real Consul servers. Each serves DNS on its port plus `DNS_PORT_OFFSET`."""
+    base = free_base_port(count)
+    ports = [base + PORTS_PER_NODE * index for index in range(count)]
+    servers = [launch(cluster, f"consul-{index + 1}", consul_server(cluster.directory, ports, index)) for index in range(count)]
+    agents = [Agent(port) for port in ports]
+
+    def is_ready() -> bool:
+        assert all(server.poll() is None for server in servers), "Consul has ended"
+        # A server registers itself some time after the election.
+        return all(len(agent.passing("consul") or ()) == 1 for agent in agents) and len(agents[0].get("catalog/nodes")) == count
+
+    cluster.until("Consul has a leader", is_ready)
+    return agents
+
+
+def start_quorate(cluster: Cluster, count: int = 1, arguments: Sequence[str] = ()) -> list[Agent]:
+    """Starts nodes with `--consul`, in the order of `cluster.nodes`."""
+    agents = [Agent(node.port) for node in cluster.start(count, ("--consul", *arguments))]
+    await_registry(cluster, agents)
+    return agents
+
+
+def await_registry(cluster: Cluster, agents: Sequence[Agent]) -> None:
+    cluster.until("the registry answers", lambda: all(agent.call("GET", "catalog/services").status == 200 for agent in agents))
