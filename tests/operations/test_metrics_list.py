@@ -32,7 +32,7 @@ def names_in_source():
 
 def test_the_page_lists_all_metrics(cluster):
     quotas = ["--quota-backend-bytes", "1000000000", "--redis-quota-bytes", "1000000000"]
-    node, _, lost = cluster.start(3, ["--redis", "--kafka", "--kafka-port-offset", "6", "--shards", "1", *quotas])
+    node, _, lost = cluster.start(3, ["--redis", "--consul", "--kafka", "--kafka-port-offset", "6", "--shards", "1", *quotas])
     cluster.until("a key is written", lambda: node.command("put", "key", "value"))
     cluster.until("the keys are in shards", lambda: node.metric("quorate_etcd_shards ") > 0)
     lost.kill()

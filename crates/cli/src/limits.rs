@@ -127,7 +127,7 @@ fn lab() -> Vec<Row> {
 }
 
 const ELSEWHERE: &str = "
-## Shards and the Redis API
+## Shards and the other APIs
 
 The requests above are those of the etcd API. These pages have the other limits:
 
@@ -142,6 +142,7 @@ The requests above are those of the etcd API. These pages have the other limits:
 | messages | [redis/pubsub.md](../redis/pubsub.md#limits) |
 | locks and rate limits | [redis/locks.md](../redis/locks.md#limits) |
 | imports and exports | [redis/migration.md](../redis/migration.md#limits) |
+| the service registry | [internals/registry.md](../internals/registry.md#limits) |
 ";
 
 fn page() -> String {

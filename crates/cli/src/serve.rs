@@ -261,6 +261,12 @@ pub(crate) struct ServeArgs {
     #[arg(default_value_t = false, value_name = "BOOL")]
     audit: bool,
 
+    /// Serve Consul's HTTP API under /v1/ of the client port: services, health checks, configuration keys and sessions
+    #[arg(long, env = "QUORATE_CONSUL", action = ArgAction::Set)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(default_value_t = false, value_name = "BOOL")]
+    consul: bool,
+
     /// The hosts that HTTP clients may call this node by where TLS isn't spoken, without ports; * for any
     ///
     /// A page can give its own host this node's address once it is loaded, and then speak to the node as if it came from
@@ -358,6 +364,7 @@ impl ServeArgs {
             auth_token_ttl: self.auth_token_ttl,
             bcrypt_cost: self.bcrypt_cost,
             audit: self.audit,
+            consul: self.consul,
             host_whitelist: self.host_whitelist.clone(),
             cors: self.cors.clone(),
             spans: self.traces.spans(),

@@ -4,7 +4,7 @@
 //! Metrics with etcd's names have etcd's meaning, so that dashboards for etcd keep working. Metrics that etcd does not have
 //! begin with `quorate_`.
 
-mod encode;
+pub mod encode;
 pub mod grpc;
 mod health;
 mod process;

@@ -11,7 +11,8 @@
 //! | [`password`], [`scram`] | hash and check passwords |
 //! | [`access`] | checks that a user may send a request that names no keys |
 //! | [`users`] | logs a connection in, and tells when its access ends |
-//! | [`plain_http`] | builds HTTP responses |
+//! | [`plain_http`] | builds HTTP responses, and lets another API share the client port |
+//! | [`duration`] | parses durations like `1h30m` |
 //! | [`node_client`] | asks the node for one user |
 //! | [`kafka`] | asks the node for topics, partitions and coordinators |
 //! | [`backups`] | asks the server for a backup of all keyspaces |
@@ -32,6 +33,7 @@ pub mod access;
 pub mod backups;
 mod blocking;
 pub mod clock;
+pub mod duration;
 pub mod event_loops;
 pub mod head_timeout;
 pub mod kafka;

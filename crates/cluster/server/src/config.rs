@@ -172,6 +172,8 @@ pub struct Settings {
     pub bcrypt_cost: u32,
     /// `--audit`
     pub audit: bool,
+    /// `--consul`
+    pub consul: bool,
     /// `--host-whitelist`
     pub host_whitelist: Vec<String>,
     /// `--cors`
@@ -235,6 +237,7 @@ impl Default for Settings {
             auth_token_ttl: 300,
             bcrypt_cost: 10,
             audit: false,
+            consul: false,
             host_whitelist: vec!["*".into()],
             cors: Vec::new(),
             spans: None,
@@ -362,6 +365,8 @@ pub struct Config {
     pub bcrypt_cost: u32,
     /// Whether each change is logged, with its user and its outcome.
     pub audit: bool,
+    /// Whether the client port serves Consul's HTTP API.
+    pub consul: bool,
     /// The hosts that HTTP clients may call the node by where TLS isn't spoken; any if it is empty or has `*`.
     pub host_whitelist: Vec<String>,
     /// The origins whose pages may use the JSON gateway. The node's own always may. Any may if this is empty or has `*`.
@@ -497,6 +502,7 @@ impl Config {
             bcrypt_cost: limits::check_range("bcrypt-cost", settings.bcrypt_cost as usize, 4, 31)?
                 as u32,
             audit: settings.audit,
+            consul: settings.consul,
             host_whitelist: settings.host_whitelist,
             cors: settings.cors,
             spans: settings.spans,

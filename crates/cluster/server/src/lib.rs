@@ -36,6 +36,7 @@ mod change_tickets;
 mod clocks;
 mod codec;
 mod compactor;
+mod consul;
 mod corruption_check;
 mod drain;
 mod engines;

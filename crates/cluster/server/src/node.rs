@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_agent::Agent;
 use quorate_api_etcd::{ClientListener, Face, FaceConfig, TokenKind};
 use quorate_core::NodeId;
 use quorate_engine::LsmEngine;
@@ -332,6 +333,8 @@ async fn run(
     let face = face.with_vitals(vitals.clone()).with_backups(backups);
     tokio::spawn(ranges::keep(client.clone(), config.shards, !config.zone.is_empty()));
     tokio::spawn(zones::log_risks(client.clone(), !config.zone.is_empty()));
+    let agent = Agent::start(&client, me, config.consul);
+    let face = crate::consul::attach(face, &config, (agent, cluster), &auth, &stopped);
     let (mut faces, node) = (JoinSet::new(), (client.clone(), me, cluster, vitals.clone()));
     let users = (auth.clone(), barrier);
     let kafka =

@@ -13,6 +13,7 @@ use quorate_frontend::event_loops::EventLoops;
 use quorate_frontend::memory_budget::MemoryBudget;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::password::{BCRYPT_COST, Passwords};
+use quorate_frontend::plain_http::HttpApi;
 use quorate_frontend::store_readers::{LONG_ANSWERS_MAX, READERS_MAX, StoreReaders};
 use quorate_frontend::vitals::Vitals;
 use quorate_frontend::watch_server::WatchServer;
@@ -156,6 +157,7 @@ pub struct Face {
     pub(crate) backups: Option<Backups>,
     pub(crate) auth_barrier: Option<AuthBarrier>,
     pub(crate) serves_kafka: bool,
+    pub(crate) other_api: Option<Arc<dyn HttpApi>>,
     /// Limits the log lines about refused hosts.
     pub(crate) log_throttle: Arc<LogThrottle>,
     /// Whether the node has been told to stop.
@@ -213,6 +215,7 @@ impl Face {
             backups: None,
             auth_barrier: None,
             serves_kafka: false,
+            other_api: None,
             log_throttle: Arc::default(),
             is_stopping: watch::Sender::new(false),
         }
@@ -236,6 +239,11 @@ impl Face {
     /// The same, for a node that may also serve Kafka's clients. New passwords then get SCRAM verifiers.
     pub fn with_kafka(self, serves_kafka: bool) -> Self {
         Face { serves_kafka, ..self }
+    }
+
+    /// The same, with another API on the client port.
+    pub fn with_other_api(self, api: Arc<dyn HttpApi>) -> Self {
+        Face { other_api: Some(api), ..self }
     }
 
     /// The same, with the state that `/readyz` and `/metrics` report.

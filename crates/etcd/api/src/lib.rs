@@ -44,6 +44,7 @@ mod long_read;
 mod maintenance;
 mod metadata;
 mod method;
+mod other_api;
 mod outbound;
 mod pages;
 mod refusal;

@@ -58,11 +58,10 @@ pub(crate) fn admit(
         );
         return ControlFlow::Break(text(StatusCode::MISDIRECTED_REQUEST, TEXT, why));
     }
-    let origin = head.headers.get(header::ORIGIN);
     let allowed = if allows_all(config) {
         Some(HeaderValue::from_static(ANY))
     } else {
-        origin.filter(|origin| config.cors.iter().any(|known| **origin == *known)).cloned()
+        named_origin(config, head)
     };
     // A WebSocket is opened by a GET, but the messages over it may change data.
     let is_safe = head.method.is_safe() && !websocket::is_asked_for(&head.headers);
@@ -84,9 +83,13 @@ pub(crate) fn admit(
 /// Whether a page of another origin has sent a request, and `--cors` does not list that origin. A browser sends the user's
 /// certificate with such a request without asking, so the certificate must not log the user in.
 pub(crate) fn is_from_unlisted_origin(config: &FaceConfig, head: &Parts) -> bool {
+    named_origin(config, head).is_none() && is_cross_origin(&head.headers, &called(head))
+}
+
+/// The origin of the page that has sent a request, if `--cors` lists it by name.
+pub(crate) fn named_origin(config: &FaceConfig, head: &Parts) -> Option<HeaderValue> {
     let origin = head.headers.get(header::ORIGIN);
-    let is_named = origin.is_some_and(|origin| config.cors.iter().any(|known| *origin == *known));
-    !is_named && is_cross_origin(&head.headers, &called(head))
+    origin.filter(|origin| config.cors.iter().any(|known| **origin == *known)).cloned()
 }
 
 fn allows_all(config: &FaceConfig) -> bool {

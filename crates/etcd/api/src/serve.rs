@@ -26,6 +26,7 @@ use crate::face::Face;
 use crate::gateway;
 use crate::grpc::{self, Payload};
 use crate::metadata::Metadata;
+use crate::other_api;
 use crate::pages;
 use crate::websocket;
 
@@ -280,6 +281,9 @@ async fn respond_with_page(
         ControlFlow::Continue(origin) => origin,
     };
     let common_name = common_name.filter(|_| !pages::is_from_unlisted_origin(&face.config, &head));
+    if let Some(api) = face.other_api.as_deref().filter(|api| path.starts_with(api.prefix())) {
+        return other_api::respond(&face, api, head, body, caller.address, common_name).await;
+    }
     let mut answer = if is_grpc {
         grpc::call(&face, path, Metadata::of(&head.headers, common_name), body).await
     } else if path.starts_with(gateway::PREFIX) {

@@ -1,1 +1,21 @@
-//! The service registry's HTTP and TCP health checks.
+//! The service registry on a running node: what its HTTP API and its DNS server share.
+//!
+//! | module | what it does |
+//! |---|---|
+//! | `agent` | the handle: reads the view, waits for changes, and executes writes |
+//! | `follower` | the thread that keeps the view current |
+//! | `waiters` | wakes the queries that a change concerns |
+//! | `leader` | follows root's leadership, and runs the registry's duties on the leader |
+//!
+//! What must never live here: a rule about the registry's data (`quorate-registry`), and the wire formats of HTTP and DNS.
+//!
+//! Open first: `agent.rs`, `follower.rs`, `leader.rs`.
+
+mod agent;
+mod follower;
+mod leader;
+mod waiters;
+
+pub use agent::{Agent, Authority, WriteError};
+pub use leader::Leadership;
+pub use waiters::Waiter;

@@ -1,1 +1,29 @@
-//! The service registry's HTTP API, as Consul has it.
+//! Consul's HTTP API, under `/v1/` of the client port.
+//!
+//! | module | what it does |
+//! |---|---|
+//! | [`decode`] | turns a request into a [`Call`](call::Call), without I/O |
+//! | `service` | checks access, executes the call, and builds the response |
+//! | `access` | turns a token into a user, and a call into the permissions that it needs |
+//! | `answers` | shares one encoded answer between the requests with the same query |
+//! | `select`, `json`, `members` | take a query's records from the view, and encode them |
+//!
+//! What must never live here: a rule about the registry's data (`quorate-registry`), and anything that DNS needs too
+//! (`quorate-agent`).
+//!
+//! Open first: `decode.rs`, `service.rs`, `select.rs`.
+
+mod access;
+mod answers;
+mod audit;
+pub mod call;
+pub mod decode;
+mod failure;
+mod json;
+mod members;
+mod metrics;
+mod select;
+mod service;
+
+pub use failure::Failure;
+pub use service::{BODY_BYTES_MAX, Config, Service};

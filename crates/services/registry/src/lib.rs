@@ -1,1 +1,47 @@
-//! The service registry, as etcd keys and leases.
+//! The service registry as etcd keys and leases: instances, health checks, configuration keys and sessions.
+//!
+//! | module | what it does |
+//! |---|---|
+//! | [`layout`] | names the keys |
+//! | [`records`] | encodes their values |
+//! | [`view`] | a node's indexed copy of them, built from a range read and the changes after it |
+//! | [`topic`] | says which queries a change concerns |
+//! | [`mod@write`] | the writes, and the [`Writer`](write::Writer) that turns one into etcd commands |
+//! | [`duties`] | finds the writes that root's leader makes by itself |
+//!
+//! What must never live here: I/O, a clock, randomness, and the wire formats of HTTP and DNS.
+//!
+//! Open first: `layout.rs`, `view.rs`, `write.rs`.
+
+pub mod duties;
+pub mod layout;
+mod plan;
+pub mod records;
+pub mod topic;
+pub mod view;
+pub mod write;
+
+/// The catalog's only node. The cluster is one agent, so every instance belongs to it.
+pub const NODE: &str = "quorate";
+/// The only datacenter.
+pub const DATACENTER: &str = "dc1";
+
+/// The deliberate bugs that `tests/seeds` must catch.
+pub const MUTANTS: &[&str] = &[
+    "deletion_leaves_no_tombstone",
+    "pruning_leaves_the_floor",
+    "one_index_for_all_services",
+    "change_wakes_no_prefix",
+    "renewal_rewrites_the_check",
+    "answers_from_a_stale_view",
+    "acquires_unconditionally",
+    "acquire_ignores_a_new_delay",
+    "release_starts_no_delay",
+    "ends_any_delay",
+    "releases_unconditionally",
+    "expired_check_stays_passing",
+    "expires_a_renewed_check",
+    "reaps_unconditionally",
+    "session_ignores_its_checks",
+    "deregistration_misses_a_new_check",
+];

@@ -8,7 +8,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use quorate_runtime::metrics::Durations;
 
 /// A histogram of durations, at one moment.
-pub(super) struct Histogram {
+pub struct Histogram {
     /// The sum of all durations.
     seconds: f64,
     /// The upper bound of each bucket, and the count in it.
@@ -16,7 +16,8 @@ pub(super) struct Histogram {
 }
 
 impl Histogram {
-    pub(super) fn of(durations: &Durations) -> Self {
+    /// The durations so far.
+    pub fn of(durations: &Durations) -> Self {
         let (buckets, took) = durations.read();
         Histogram { seconds: took.as_secs_f64(), buckets }
     }
@@ -25,27 +26,29 @@ impl Histogram {
         self.buckets.iter().map(|(_, count)| count).sum()
     }
 
-    pub(super) fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
+    /// Encodes it.
+    ///
+    /// # Errors
+    /// Only those of the encoder.
+    pub fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
         encoder.encode_histogram::<NoLabelSet>(self.seconds, self.count(), &self.buckets, None)
     }
 }
 
-pub(super) fn gauge(
-    encoder: &mut DescriptorEncoder,
-    name: &str,
-    help: &str,
-    value: i64,
-) -> fmt::Result {
+/// Encodes a gauge without labels.
+///
+/// # Errors
+/// Only those of the encoder.
+pub fn gauge(encoder: &mut DescriptorEncoder, name: &str, help: &str, value: i64) -> fmt::Result {
     let metric = ConstGauge::new(value);
     metric.encode(encoder.encode_descriptor(name, help, None, metric.metric_type())?)
 }
 
-pub(super) fn counter(
-    encoder: &mut DescriptorEncoder,
-    name: &str,
-    help: &str,
-    value: u64,
-) -> fmt::Result {
+/// Encodes a counter without labels.
+///
+/// # Errors
+/// Only those of the encoder.
+pub fn counter(encoder: &mut DescriptorEncoder, name: &str, help: &str, value: u64) -> fmt::Result {
     let metric = ConstCounter::new(value);
     metric.encode(encoder.encode_descriptor(name, help, None, metric.metric_type())?)
 }

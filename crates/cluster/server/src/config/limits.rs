@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+pub use quorate_frontend::duration::parse as read_duration;
 use thiserror::Error;
 
 use super::Settings;
@@ -104,34 +105,6 @@ fn bad(flag: &'static str, value: &str, fault: &'static str) -> BadValue {
 pub(super) fn duration(flag: &'static str, text: &str) -> Result<Duration, BadValue> {
     let fault = "write a time with its unit, such as 10m, 90s or 500ms";
     read_duration(text).ok_or_else(|| bad(flag, text, fault))
-}
-
-/// Parses a duration in Go's notation, such as `1h30m`; none if the text is not one.
-pub fn read_duration(text: &str) -> Option<Duration> {
-    if text == "0" {
-        return Some(Duration::ZERO);
-    }
-    let mut rest = text;
-    let mut total = Duration::ZERO;
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(rest.len());
-        let (number, behind) = rest.split_at(digits);
-        let letters = behind.find(|c: char| c.is_ascii_digit()).unwrap_or(behind.len());
-        let (unit, behind) = behind.split_at(letters);
-        let seconds = match unit {
-            "h" => 3600.0,
-            "m" => 60.0,
-            "s" => 1.0,
-            "ms" => 1e-3,
-            "us" | "µs" => 1e-6,
-            "ns" => 1e-9,
-            _ => return None,
-        };
-        let part = Duration::try_from_secs_f64(number.parse::<f64>().ok()? * seconds).ok()?;
-        total = total.checked_add(part)?;
-        rest = behind;
-    }
-    (!text.is_empty()).then_some(total)
 }
 
 /// How history is compacted by itself; none if it is not.

@@ -119,7 +119,10 @@ impl History {
     }
 
     /// The same, of the keys that are wanted.
-    pub(super) fn read_wanted(
+    ///
+    /// # Errors
+    /// What the engine could not read.
+    pub fn read_wanted(
         &self,
         from: Revision,
         upto: Revision,

@@ -1,0 +1,212 @@
+//! The handle of the registry on one node.
+
+use std::hash::{BuildHasher, RandomState};
+use std::sync::{Arc, PoisonError, RwLock};
+use std::time::Duration;
+
+use quorate_core::{Mutants, NodeId};
+use quorate_frontend::node_client::NodeClient;
+use quorate_kv::auth::{AuthAnswer, AuthQuery, Principal, ROOT};
+use quorate_kv::error::Error as StoreError;
+use quorate_kv::request::{Query, Response, Revision};
+use quorate_kv::store::AuthTable;
+use quorate_node::error::Error;
+use quorate_registry::topic::{Changed, Topic};
+use quorate_registry::view::View;
+use quorate_registry::write::{Outcome, Refusal, Step, Write, Writer};
+use tokio::sync::{Notify, watch};
+use tokio::time::timeout;
+
+use crate::leader::{self, Leadership};
+use crate::waiters::{Waiter, Waiters};
+
+/// How long a request waits for the view to catch up with the node's store.
+const CATCH_UP_WITHIN: Duration = Duration::from_secs(7);
+
+/// The registry on one node.
+#[derive(Debug)]
+pub struct Agent {
+    me: NodeId,
+    anonymous: NodeClient,
+    root: NodeClient,
+    view: RwLock<View>,
+    /// The view's revision.
+    revision: watch::Sender<Revision>,
+    /// The users and roles in the node's store, at least as new as the view.
+    users: watch::Sender<Arc<AuthTable>>,
+    waiters: Arc<Waiters>,
+    /// Ends the follower's pause, because a request waits for it.
+    pub(crate) hurry: Notify,
+    pub(crate) leadership: watch::Sender<Leadership>,
+}
+
+/// The right by which a write is made.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Authority {
+    /// None. The write is refused with `UserEmpty` if authentication is enabled.
+    Anonymous,
+    /// The caller has checked the user's permissions after an [`Agent::sync`].
+    Checked,
+    /// The node's own.
+    Node,
+}
+
+/// Why a write has no outcome.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum WriteError {
+    /// It did not happen.
+    #[error(transparent)]
+    Refused(Refusal),
+    /// The node's error says whether it may have happened.
+    #[error(transparent)]
+    Node(#[from] Error),
+}
+
+impl Agent {
+    /// Starts the agent of a node. It runs until the node stops.
+    ///
+    /// Every node has one, because any node can lead. Unless it `serves` clients, it loads its view only once it leads a
+    /// cluster whose registry has keys.
+    pub fn start(node: &NodeClient, me: NodeId, serves: bool) -> Arc<Self> {
+        let agent = Arc::new(Agent {
+            me,
+            anonymous: node.clone(),
+            root: node.on_behalf_of(Principal { user: ROOT.into(), checked_at: None }),
+            view: RwLock::new(View::new(Mutants::NONE)),
+            revision: watch::Sender::default(),
+            users: watch::Sender::default(),
+            waiters: Arc::default(),
+            hurry: Notify::new(),
+            leadership: watch::Sender::default(),
+        });
+        leader::start(&agent, serves);
+        agent
+    }
+
+    /// This node.
+    pub fn me(&self) -> NodeId {
+        self.me
+    }
+
+    /// Asks the node with root's permissions.
+    pub fn node(&self) -> &NodeClient {
+        &self.root
+    }
+
+    /// Reads the view as it is, also without a majority. Changes wait meanwhile, so `read` must be short.
+    pub fn read<T>(&self, read: impl FnOnce(&View) -> T) -> T {
+        read(&self.view.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// A waiter that is woken by each change of a topic from now on. Get it before reading the view.
+    pub fn waiter(&self, topic: Topic) -> Waiter {
+        self.waiters.add(topic)
+    }
+
+    /// The users and roles. They mean nothing before the view is [loaded](Agent::loaded).
+    pub fn users(&self) -> watch::Receiver<Arc<AuthTable>> {
+        self.users.subscribe()
+    }
+
+    /// Root's leader, as this node has lately seen it.
+    pub fn leadership(&self) -> watch::Receiver<Leadership> {
+        self.leadership.subscribe()
+    }
+
+    /// Waits until the view is loaded. That needs no majority.
+    ///
+    /// # Errors
+    /// `TimedOut` if the node cannot read the registry's keys.
+    pub async fn loaded(&self) -> Result<(), Error> {
+        self.reach(Revision(1)).await
+    }
+
+    /// Waits until the view and the users have all changes that are committed now. A read after this is linearizable.
+    ///
+    /// # Errors
+    /// Those of a linearizable read.
+    pub async fn sync(&self) -> Result<(), Error> {
+        // This query needs no user and no shard. There is a key if authentication is enabled.
+        let read = match self.anonymous.query(Query::Auth(AuthQuery::TokenKey), false).await?.1 {
+            Response::Auth(read) => read,
+            other => unreachable!("the node answered a query about users with {other:?}"),
+        };
+        let users = (read.auth_revision, matches!(read.answer, AuthAnswer::TokenKey(Some(_))));
+        self.catch_up(&self.users, |known| (known.revision(), known.is_enabled()) >= users).await?;
+        self.reach(read.revision).await
+    }
+
+    /// Waits until the view has reached a revision.
+    ///
+    /// # Errors
+    /// `TimedOut` if that takes too long.
+    pub async fn reach(&self, revision: Revision) -> Result<(), Error> {
+        self.catch_up(&self.revision, |reached| *reached >= revision).await
+    }
+
+    /// Executes a write. Afterwards the view has it.
+    ///
+    /// # Errors
+    /// See [`WriteError`].
+    pub async fn write(&self, write: Write, authority: Authority) -> Result<Outcome, WriteError> {
+        self.loaded().await?;
+        let node = if authority == Authority::Anonymous { &self.anonymous } else { &self.root };
+        let random = RandomState::new().hash_one(self.me);
+        let mut writer = Writer::new(write, random, authority == Authority::Checked);
+        loop {
+            match self.read(|view| writer.step(view)) {
+                Step::Command(command) => writer.answered(match node.command(command).await {
+                    Ok((_, response)) => Ok(response),
+                    Err(Error::Store(error)) => Err(error),
+                    Err(error) => return writer.abandon().ok_or(error.into()),
+                }),
+                Step::Sync => {
+                    self.sync().await?;
+                    if authority == Authority::Anonymous && self.users.borrow().is_enabled() {
+                        return Err(WriteError::Refused(Refusal::Store(StoreError::UserEmpty)));
+                    }
+                }
+                Step::Reach(revision) => {
+                    if let Err(error) = self.reach(revision).await {
+                        return writer.abandon().ok_or(error.into());
+                    }
+                }
+                Step::Done(result) => return result.map_err(WriteError::Refused),
+            }
+        }
+    }
+
+    /// Changes the view, and wakes those who wait for that.
+    pub(crate) fn update(&self, change: impl FnOnce(&mut View) -> Changed) {
+        let mut view = self.view.write().unwrap_or_else(PoisonError::into_inner);
+        let (changed, revision) = (change(&mut view), view.revision());
+        drop(view);
+        self.waiters.wake(&changed);
+        self.revision.send_replace(revision);
+    }
+
+    pub(crate) fn update_users(&self, users: &Arc<AuthTable>) {
+        if users.version() > self.users.borrow().version() {
+            self.users.send_replace(users.clone());
+        }
+    }
+
+    async fn catch_up<T>(
+        &self,
+        progress: &watch::Sender<T>,
+        is_enough: impl Fn(&T) -> bool,
+    ) -> Result<(), Error> {
+        if is_enough(&progress.borrow()) {
+            return Ok(());
+        }
+        let mut progress = progress.subscribe();
+        let caught_up = async {
+            while !is_enough(&progress.borrow_and_update()) {
+                self.hurry.notify_one();
+                // The wait cannot fail, because `self` owns the sender.
+                let _ = progress.changed().await;
+            }
+        };
+        timeout(CATCH_UP_WITHIN, caught_up).await.map_err(|_| Error::TimedOut)
+    }
+}

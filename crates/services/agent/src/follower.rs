@@ -1,0 +1,144 @@
+//! The thread that keeps the view current. It reads from the disk, so it is no task of an event loop.
+//!
+//! It reads the store's history as a watch does, but at its own pace, so that other etcd writes pay little for the registry:
+//!
+//! - after a round without a change of the registry it pauses, unless a request waits;
+//! - until the registry has had a key, it reads no changes, but only the empty range;
+//! - if the keys are in shards, it asks only the shards that hold the registry.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_frontend::node_client::Ranged;
+use quorate_kv::error::Error as StoreError;
+use quorate_kv::request::{KeyValue, RangeRequest, Revision};
+use quorate_kv::store::{Changes, Portion};
+use quorate_kv::watch::{History, Known};
+use quorate_node::error::Error;
+use quorate_node::ranges::{RangesReply, RangesRequest};
+use quorate_registry::layout::{self, PREFIX, Section};
+use quorate_registry::view::View;
+use tokio::time::{sleep, timeout};
+
+use crate::agent::Agent;
+
+const IDLE_PAUSE: Duration = Duration::from_millis(10);
+const ERROR_PAUSE: Duration = Duration::from_millis(100);
+/// Readers of the view wait while one portion is applied.
+const PORTION: Portion = Portion { changes: 1024, bytes: 4 << 20 };
+
+struct Follower {
+    agent: Arc<Agent>,
+    /// None before the first load.
+    known: Option<Known>,
+    has_seen_keys: bool,
+}
+
+pub(crate) fn start(agent: Arc<Agent>) {
+    let follower = Follower { agent, known: None, has_seen_keys: false };
+    let run = || match tokio::runtime::Builder::new_current_thread().enable_time().build() {
+        Ok(runtime) => runtime.block_on(follower.run()),
+        Err(error) => tracing::error!(%error, "cannot follow the service registry"),
+    };
+    if let Err(error) = std::thread::Builder::new().name("registry".into()).spawn(run) {
+        tracing::error!(%error, "cannot follow the service registry; raise the limit on threads");
+    }
+}
+
+impl Follower {
+    async fn run(mut self) {
+        let mut is_failing = false;
+        loop {
+            let round = self.round().await;
+            match &round {
+                Ok(true) => {}
+                Ok(false) => drop(timeout(IDLE_PAUSE, self.agent.hurry.notified()).await),
+                Err(Error::Stopped) => return,
+                Err(error) => {
+                    if !is_failing {
+                        tracing::info!(%error, "the service registry waits for its keys to be readable");
+                    }
+                    sleep(ERROR_PAUSE).await;
+                }
+            }
+            is_failing = round.is_err();
+        }
+    }
+
+    /// Waits for news in the store, and takes them. Returns whether the registry has changed.
+    async fn round(&mut self) -> Result<bool, Error> {
+        let history = self.agent.node().history(self.known).await?;
+        self.agent.update_users(&history.auth);
+        let mut has_changed = false;
+        while let from = self.agent.read(View::revision).next()
+            && from <= history.now
+        {
+            let is_kept = from > history.compacted || from > history.whole_after;
+            let read = (self.has_seen_keys && is_kept).then(|| self.changes(&history, from));
+            match read {
+                None | Some(Err(Error::Store(StoreError::Compacted))) => {
+                    has_changed |= self.load().await?;
+                    break;
+                }
+                Some(changes) => {
+                    let Changes { events, upto } = changes?;
+                    has_changed |= !events.is_empty();
+                    self.agent.update(|view| view.apply(&events, upto));
+                }
+            }
+        }
+        let revision = self.agent.read(View::revision);
+        self.known = Some(Known { revision, auth: history.auth.version() });
+        Ok(has_changed)
+    }
+
+    fn changes(&self, history: &History, from: Revision) -> Result<Changes, Error> {
+        let upto = history.now;
+        if !history.is_sharded {
+            let is_wanted = |key: &Bytes| key.starts_with(PREFIX.as_bytes());
+            return Ok(history.read_wanted(from, upto, PORTION, false, &is_wanted)?);
+        }
+        let keys = layout::everything();
+        let request = RangesRequest::Changes { from, upto, portion: PORTION, prev_kv: false, keys };
+        match self.agent.node().fetch()(request)? {
+            RangesReply::Changes(changes) => Ok(changes),
+            other => unreachable!("the node answered a request for changes with {other:?}"),
+        }
+    }
+
+    /// Reads all keys as this node has them, so that a node without a majority has a view too. Returns whether there are any.
+    async fn load(&mut self) -> Result<bool, Error> {
+        let request = RangeRequest { serializable: true, ..RangeRequest::of(layout::everything()) };
+        let (mut kvs, mut has_keys) = (Vec::new(), false);
+        let mut take = |kv| {
+            has_keys = true;
+            kvs.extend(needed(kv));
+            ControlFlow::<()>::Continue(())
+        };
+        let revision = match self.agent.node().read(request).await? {
+            Ranged::Answer { range, .. } => {
+                let _ = range.kvs.into_iter().try_for_each(&mut take);
+                range.revision
+            }
+            Ranged::Long(read) => {
+                let mut reader = read.reader();
+                let revision = reader.measure(&mut |_| 0)?.revision;
+                reader.read(&mut take)?;
+                revision
+            }
+        };
+        self.has_seen_keys |= has_keys;
+        self.agent.update(|view| view.load(&kvs, revision));
+        Ok(has_keys)
+    }
+}
+
+/// Drops what the view would skip, so that the keys of others take no memory meanwhile.
+fn needed(mut kv: KeyValue) -> Option<KeyValue> {
+    if !Section::of(&kv.key)?.0.keeps(&kv.value) {
+        kv.value = Bytes::new();
+    }
+    Some(kv)
+}

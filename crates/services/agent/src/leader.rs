@@ -1,0 +1,103 @@
+//! Follows root's leadership, and runs the registry's duties while this node leads.
+//!
+//! A duty is a conditional write, so two nodes that both believe that they lead do no harm.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_core::NodeId;
+use quorate_frontend::node_client::Ranged;
+use quorate_kv::request::RangeRequest;
+use quorate_registry::duties::{Duties, TOMBSTONES_MAX};
+use quorate_registry::layout;
+use quorate_registry::write::Write;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+use crate::agent::{Agent, Authority};
+use crate::follower;
+
+const LEADERSHIP_EVERY: Duration = Duration::from_millis(200);
+const DUTIES_EVERY: Duration = Duration::from_millis(100);
+const DUTIES_IN_FLIGHT_MAX: usize = 128;
+
+/// Root's leader, as one node sees it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Leadership {
+    /// The leader, if the node knows one.
+    pub leader: Option<NodeId>,
+    /// The node's term.
+    pub term: u64,
+    /// Since when the node has known no leader; none while it knows one.
+    pub lost_at: Option<Instant>,
+}
+
+pub(crate) fn start(agent: &Arc<Agent>, serves: bool) {
+    if serves {
+        start_view(agent);
+    }
+    tokio::spawn(follow_leadership(agent.clone(), serves));
+}
+
+fn start_view(agent: &Arc<Agent>) {
+    follower::start(agent.clone());
+    tokio::spawn(lead(agent.clone()));
+}
+
+async fn follow_leadership(agent: Arc<Agent>, mut has_view: bool) {
+    // The last revision at which the registry was found empty.
+    let mut empty_at = None;
+    while let Ok(status) = agent.node().status().await {
+        let lost_at = agent.leadership.borrow().lost_at.unwrap_or_else(Instant::now);
+        let lost_at = status.leader.is_none().then_some(lost_at);
+        let now = Leadership { leader: status.leader, term: status.term, lost_at };
+        agent.leadership.send_if_modified(|known| std::mem::replace(known, now) != now);
+        if !has_view && now.leader == Some(agent.me()) && empty_at != Some(status.revision) {
+            let all = RangeRequest::of(layout::everything());
+            let count = RangeRequest { serializable: true, count_only: true, ..all };
+            match agent.node().read(count).await {
+                Ok(Ranged::Answer { range, .. }) if range.count == 0 => {
+                    empty_at = Some(range.revision);
+                }
+                Ok(_) => {
+                    has_view = true;
+                    start_view(&agent);
+                }
+                Err(_) => {}
+            }
+        }
+        sleep(LEADERSHIP_EVERY).await;
+    }
+}
+
+async fn lead(agent: Arc<Agent>) {
+    let mut leadership = agent.leadership();
+    loop {
+        let leads = leadership.borrow_and_update().leader == Some(agent.me());
+        tokio::select! {
+            _ = leadership.changed() => {}
+            () = run_duties(&agent), if leads => {}
+        }
+    }
+}
+
+/// Never returns. A duty that fails is due again in the next round.
+async fn run_duties(agent: &Arc<Agent>) {
+    let (mut duties, began) = (Duties::new(TOMBSTONES_MAX), Instant::now());
+    loop {
+        let mut in_flight = JoinSet::new();
+        for duty in agent.read(|view| duties.due(view, began.elapsed().as_millis() as u64)) {
+            if in_flight.len() >= DUTIES_IN_FLIGHT_MAX {
+                in_flight.join_next().await;
+            }
+            let agent = agent.clone();
+            in_flight.spawn(async move {
+                if let Err(error) = agent.write(Write::Duty(duty), Authority::Node).await {
+                    tracing::debug!(%error, "a duty of the service registry has failed");
+                }
+            });
+        }
+        while in_flight.join_next().await.is_some() {}
+        sleep(DUTIES_EVERY).await;
+    }
+}

@@ -1,0 +1,153 @@
+//! Shares the work of a query between all requests that have it at the same time: its index is computed once for each revision,
+//! and its answer is encoded once for each index.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use quorate_agent::Agent;
+use quorate_frontend::memory_budget::{MemoryBudget, Reservation};
+use quorate_kv::request::Revision;
+use quorate_registry::topic::Topic;
+use quorate_registry::view::View;
+
+use crate::call::Query;
+use crate::failure::Failure;
+use crate::json::Node;
+use crate::select::{Selection, select};
+
+/// A longer answer is encoded on another thread than the event loop.
+const SHORT_BYTES: usize = 512 << 10;
+/// The memory for all answers that clients have not read yet.
+const UNSENT_BYTES_MAX: usize = 1 << 30;
+
+/// The queries in flight.
+#[derive(Debug)]
+pub(crate) struct Answers {
+    agent: Arc<Agent>,
+    pub(crate) node: Arc<Node>,
+    /// Each with the number of its requests.
+    queries: Mutex<HashMap<Query, (Arc<Cache>, usize)>>,
+    budget: Arc<MemoryBudget>,
+    /// How many answers were encoded.
+    pub(crate) encoded: AtomicU64,
+}
+
+#[derive(Debug, Default)]
+struct Cache {
+    /// A revision of the view, and the index at it.
+    index: Mutex<(Revision, u64)>,
+    answer: tokio::sync::Mutex<Option<Answer>>,
+}
+
+/// One request's share in a query.
+pub(crate) struct Share<'a> {
+    answers: &'a Answers,
+    query: &'a Query,
+    pub(crate) topic: Topic,
+    cache: Arc<Cache>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Answer {
+    pub(crate) index: u64,
+    /// None for 404.
+    pub(crate) body: Option<Bytes>,
+}
+
+/// A body that counts against the budget until its last client has it.
+struct Counted {
+    bytes: Vec<u8>,
+    _reservation: Reservation,
+}
+
+impl AsRef<[u8]> for Counted {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+impl Answers {
+    pub(crate) fn new(agent: Arc<Agent>, node: Node) -> Self {
+        Answers {
+            agent,
+            node: Arc::new(node),
+            queries: Mutex::default(),
+            budget: Arc::new(MemoryBudget::new(UNSENT_BYTES_MAX)),
+            encoded: AtomicU64::new(0),
+        }
+    }
+
+    pub(crate) fn share<'a>(&'a self, query: &'a Query) -> Share<'a> {
+        let mut queries = lock(&self.queries);
+        let (cache, requests) = queries.entry(query.clone()).or_default();
+        *requests += 1;
+        Share { answers: self, query, topic: query.topic(), cache: cache.clone() }
+    }
+
+    async fn encode(&self, Selection { bytes, encode }: Selection) -> Result<Bytes, Failure> {
+        let (mut reservation, node) = (self.budget.reservation(), self.node.clone());
+        reservation.grow_to(bytes)?;
+        self.encoded.fetch_add(1, Relaxed);
+        let work = move || {
+            let mut bytes = encode(&node);
+            bytes.shrink_to_fit();
+            reservation.shrink_to(bytes.len());
+            reservation.grow_to(bytes.len())?;
+            Ok(Bytes::from_owner(Counted { bytes, _reservation: reservation }))
+        };
+        if bytes <= SHORT_BYTES {
+            return work();
+        }
+        let readers = self.agent.node().readers();
+        readers.run(readers.begin_to_read().await?, work).await?
+    }
+}
+
+impl Share<'_> {
+    /// The query's index now.
+    pub(crate) fn index(&self) -> u64 {
+        self.answers.agent.read(|view| self.index_in(view))
+    }
+
+    /// The query's answer now.
+    pub(crate) async fn answer(&self) -> Result<Answer, Failure> {
+        let needed = self.index();
+        let mut cached = self.cache.answer.lock().await;
+        if let Some(answer) = cached.as_ref().filter(|answer| answer.index >= needed) {
+            return Ok(answer.clone());
+        }
+        let agent = &self.answers.agent;
+        let (index, selection) = agent.read(|view| (self.index_in(view), select(view, self.query)));
+        let body = match selection {
+            Some(selection) => Some(self.answers.encode(selection).await?),
+            None => None,
+        };
+        Ok(cached.insert(Answer { index, body }).clone())
+    }
+
+    fn index_in(&self, view: &View) -> u64 {
+        let mut known = lock(&self.cache.index);
+        if known.0 != view.revision() {
+            *known = (view.revision(), view.index(&self.topic).0.cast_unsigned());
+        }
+        known.1
+    }
+}
+
+impl Drop for Share<'_> {
+    fn drop(&mut self) {
+        let mut queries = lock(&self.answers.queries);
+        if let Some((_, requests)) = queries.get_mut(self.query) {
+            *requests -= 1;
+            if *requests == 0 {
+                queries.remove(self.query);
+            }
+        }
+    }
+}
+
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,152 @@
+//! A decoded request.
+
+use std::time::Duration;
+
+use quorate_registry::records::Status;
+use quorate_registry::topic::Topic;
+use quorate_registry::write::Write;
+
+/// What a request asks for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Call {
+    /// A read of the registry.
+    Read(Query, ReadOptions),
+    /// A read of what this node knows about the cluster.
+    Cluster(ClusterQuery),
+    /// A write.
+    Write(Write),
+}
+
+/// A read of the registry. Equal queries have equal answers. Names of services are [folded](quorate_registry::topic::fold).
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum Query {
+    /// `agent/services`
+    AgentServices,
+    /// `agent/service/ID`
+    AgentService(String),
+    /// `agent/checks`
+    AgentChecks,
+    /// `catalog/nodes`
+    Nodes,
+    /// `catalog/node/NODE`
+    Node,
+    /// `catalog/services`
+    Services,
+    /// `catalog/service/NAME`
+    Catalog {
+        /// The service.
+        service: String,
+        /// Only instances with all these tags.
+        tags: Vec<String>,
+    },
+    /// `health/service/NAME`
+    Health {
+        /// The service.
+        service: String,
+        /// Only instances with all these tags.
+        tags: Vec<String>,
+        /// Only instances whose checks all pass.
+        is_passing: bool,
+    },
+    /// `health/checks/NAME`
+    ServiceChecks(String),
+    /// `health/state/STATE` and `health/node/NODE`
+    Checks(Option<Status>),
+    /// `kv/KEY`
+    Key(String),
+    /// `kv/KEY?raw`
+    RawKey(String),
+    /// `kv/PREFIX?recurse`
+    Tree(String),
+    /// `kv/PREFIX?keys`
+    Keys {
+        /// The beginning of the keys.
+        prefix: String,
+        /// Keys are cut after its first occurrence behind the prefix, unless it is empty.
+        separator: String,
+    },
+    /// `session/info/ID`
+    Session(String),
+    /// `session/list` and `session/node/NODE`
+    Sessions,
+    /// A query about a node that the catalog does not have, with its JSON.
+    NoNode(&'static str),
+}
+
+/// A read that needs no majority.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClusterQuery {
+    /// `agent/self`
+    Agent,
+    /// `agent/members`
+    Members,
+    /// `catalog/datacenters`
+    Datacenters,
+    /// `status/leader`
+    Leader,
+    /// `status/peers`
+    Peers,
+}
+
+/// How a query is answered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReadOptions {
+    /// How new the answer must be.
+    pub consistency: Consistency,
+    /// What the client has seen, if the query blocks.
+    pub seen: Option<Seen>,
+    /// How long it blocks at most.
+    pub wait: Duration,
+    /// Whether the JSON is indented.
+    pub is_pretty: bool,
+}
+
+/// How new an answer must be.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Consistency {
+    /// It has every write that was committed before the request.
+    Linearizable,
+    /// It is from the node's view, if the node knows a leader. Otherwise it is linearizable.
+    Bounded,
+    /// It is from the node's view.
+    Stale,
+}
+
+/// What a blocking query waits to see changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Seen {
+    /// It waits for a greater index.
+    Index(u64),
+    /// It waits for another content hash. The hash of an instance is its index.
+    Hash(u64),
+}
+
+impl Query {
+    /// What its answer depends on.
+    pub fn topic(&self) -> Topic {
+        match self {
+            Query::Nodes | Query::NoNode(_) => Topic::Constant,
+            Query::AgentServices | Query::Node | Query::Services => Topic::Instances,
+            Query::AgentService(id) => Topic::Instance(id.clone()),
+            Query::AgentChecks | Query::Checks(_) => Topic::Checks,
+            Query::Catalog { service, .. } => Topic::Catalog(service.clone()),
+            Query::Health { service, .. } | Query::ServiceChecks(service) => {
+                Topic::Health(service.clone())
+            }
+            Query::Key(key) | Query::RawKey(key) => Topic::Key(key.clone()),
+            Query::Tree(prefix) | Query::Keys { prefix, .. } => Topic::Prefix(prefix.clone()),
+            Query::Session(id) => Topic::Session(id.clone()),
+            Query::Sessions => Topic::Sessions,
+        }
+    }
+}
+
+impl Seen {
+    /// Whether an answer with this index is news.
+    pub fn is_older_than(self, index: u64) -> bool {
+        match self {
+            Seen::Index(seen) => seen < index,
+            Seen::Hash(seen) => seen != index,
+        }
+    }
+}

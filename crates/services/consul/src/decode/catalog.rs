@@ -1,0 +1,200 @@
+//! The bodies that register instances and checks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use quorate_registry::records::{Address, Check, Instance, Pair, Probe, Status};
+use quorate_registry::write::{CHECKS_MAX, Refusal, Write};
+
+use super::fields::Fields;
+use super::params::Params;
+use super::{NODE_CHECK, Request, limited, name};
+use crate::failure::Failure;
+
+const OUTPUT_BYTES_MAX: usize = 4096;
+/// As in Consul. A new check is critical, so a shorter time could remove an instance that is still starting.
+const DEREGISTER_AFTER_MS_MIN: u64 = 60_000;
+
+pub(super) fn register(request: Request<'_>, replaces_checks: bool) -> Result<Write, Failure> {
+    let mut fields = Fields::of_body(request.body)?;
+    let instance = instance(&mut fields, request.caller)?;
+    let id = or_else(fields.take("ID")?, || instance.service.clone());
+    let mut definitions = vec![fields.object("Check")?];
+    definitions.extend(fields.objects("Checks")?);
+    definitions.retain(|definition| !definition.is_blank());
+    fields.finish()?;
+    if definitions.len() > CHECKS_MAX {
+        return Err(Failure::invalid(Refusal::TooManyChecks.to_string()));
+    }
+    let (is_numbered, mut checks) = (definitions.len() > 1, Vec::new());
+    for (place, mut fields) in definitions.into_iter().enumerate() {
+        let check_id = or_else(given_id(&mut fields)?, || match is_numbered {
+            true => format!("service:{id}:{}", place + 1),
+            false => format!("service:{id}"),
+        });
+        let name =
+            or_else(fields.take("Name")?, || format!("Service '{}' check", instance.service));
+        // The check belongs to the instance that it comes with.
+        fields.take::<String>("ServiceID")?;
+        checks.push((self::check_id(&check_id)?, Check { name, ..check(fields)? }));
+    }
+    if checks.iter().map(|(id, _)| id).collect::<BTreeSet<_>>().len() < checks.len() {
+        return Err(Failure::invalid("Invalid check: two checks have the same CheckID"));
+    }
+    let (id, instance) = (name(&id, "service ID")?, Box::new(instance));
+    Ok(Write::Register { id, instance, checks, replaces_checks })
+}
+
+pub(super) fn register_check(body: &[u8]) -> Result<Write, Failure> {
+    let mut fields = Fields::of_body(body)?;
+    let name = name(&fields.take::<String>("Name")?, "check name")?;
+    let id = check_id(&or_else(given_id(&mut fields)?, || name.clone()))?;
+    let instance = limited(&fields.take::<String>("ServiceID")?)?.into();
+    Ok(Write::RegisterCheck(id, Box::new(Check { name, instance, ..check(fields)? })))
+}
+
+pub(super) fn update_check(id: String, body: &[u8]) -> Result<Write, Failure> {
+    let mut fields = Fields::of_body(body)?;
+    let status = status(&fields.take::<String>("Status")?)?;
+    let output = output(&fields.take::<String>("Output")?);
+    fields.finish()?;
+    Ok(Write::UpdateCheck { id, status, output })
+}
+
+pub(super) fn maintenance(id: String, params: &Params) -> Result<Write, Failure> {
+    if params.get("enable").is_none_or(str::is_empty) {
+        return Err(Failure::invalid("Missing value for enable"));
+    }
+    let reason = output(params.get("reason").unwrap_or_default());
+    let reason = or_else(reason, || "Maintenance mode is enabled, and no reason was given.".into());
+    Ok(Write::Maintenance(id, params.switch("enable")?.then_some(reason)))
+}
+
+pub(super) fn status(word: &str) -> Result<Status, Failure> {
+    let invalid = || format!("Invalid check status {word:?}: write passing, warning or critical");
+    Status::of_word(word).ok_or_else(|| Failure::invalid(invalid()))
+}
+
+/// Cuts a long text, and says so.
+pub(super) fn output(text: &str) -> String {
+    match text.floor_char_boundary(OUTPUT_BYTES_MAX) {
+        end if end == text.len() => text.into(),
+        end => format!("{} ... (captured {end} of {} bytes)", &text[..end], text.len()),
+    }
+}
+
+fn instance(fields: &mut Fields, caller: IpAddr) -> Result<Instance, Failure> {
+    let service = name(&fields.take::<String>("Name")?, "service name")?;
+    let address = or_else(fields.take("Address")?, || caller.to_string());
+    if address.trim_matches(['[', ']']).parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()) {
+        return Err(Failure::invalid("Invalid service address: no client can connect to it"));
+    }
+    let (passing_weight, warning_weight) = match fields.optional("Weights")?.map(Fields::of) {
+        None => (1, 1),
+        Some(mut given) => {
+            let weights: (u16, u16) = (given.take("Passing")?, given.take("Warning")?);
+            given.finish()?;
+            weights
+        }
+    };
+    if passing_weight == 0 {
+        return Err(Failure::invalid("Invalid Weights: Passing must be greater than 0"));
+    }
+    let mut tagged_addresses = BTreeMap::new();
+    for (tag, given) in fields.take::<BTreeMap<String, _>>("TaggedAddresses")? {
+        let mut given = Fields::of(given);
+        let (address, port) = (given.take("Address")?, given.take::<u16>("Port")?.into());
+        given.finish()?;
+        tagged_addresses.insert(tag, Address { address, port });
+    }
+    let meta = fields.take::<BTreeMap<String, String>>("Meta")?;
+    Ok(Instance {
+        service,
+        tags: fields.take("Tags")?,
+        address,
+        port: fields.take::<u16>("Port")?.into(),
+        meta: meta.into_iter().map(|(name, value)| Pair { name, value }).collect(),
+        passing_weight: passing_weight.into(),
+        warning_weight: warning_weight.into(),
+        tagged_addresses,
+        enable_tag_override: fields.take("EnableTagOverride")?,
+    })
+}
+
+/// A check without its name and its instance.
+fn check(mut fields: Fields) -> Result<Check, Failure> {
+    let status = match fields.take::<String>("Status")?.as_str() {
+        "" => Status::Critical,
+        word => status(word)?,
+    };
+    let (notes, ttl_ms) = (fields.take("Notes")?, fields.milliseconds("TTL")?);
+    let deregister_after_ms = match fields.milliseconds("DeregisterCriticalServiceAfter")? {
+        0 => 0,
+        given => given.max(DEREGISTER_AFTER_MS_MIN),
+    };
+    let probe = probe(&mut fields)?;
+    fields.finish()?;
+    let targets = usize::from(!probe.http.is_empty()) + usize::from(!probe.tcp.is_empty());
+    let probe = match (targets, ttl_ms, probe.interval_ms) {
+        (0, 1.., 0) => None,
+        (1, 0, 1..) => Some(Box::new(probe)),
+        _ => {
+            let why =
+                "Invalid check: it needs either a TTL, or an Interval with one of HTTP and TCP";
+            return Err(Failure::invalid(why));
+        }
+    };
+    Ok(Check {
+        notes,
+        status: status.into(),
+        ttl_ms,
+        probe,
+        deregister_after_ms,
+        ..Check::default()
+    })
+}
+
+fn probe(fields: &mut Fields) -> Result<Probe, Failure> {
+    let mut headers = Vec::new();
+    for (name, values) in fields.take::<BTreeMap<String, Vec<String>>>("Header")? {
+        // Each value repeats the name, so the body's size does not bound theirs.
+        if values.len() > CHECKS_MAX {
+            return Err(Failure::invalid(format!("a header has at most {CHECKS_MAX} values")));
+        }
+        let name = limited(&name)?;
+        headers.extend(values.into_iter().map(|value| Pair { name: name.into(), value }));
+    }
+    // Probes follow no redirect in any case.
+    fields.take::<bool>("DisableRedirects")?;
+    Ok(Probe {
+        http: fields.take("HTTP")?,
+        tcp: fields.take("TCP")?,
+        interval_ms: fields.milliseconds("Interval")?,
+        timeout_ms: fields.milliseconds("Timeout")?,
+        method: fields.take("Method")?,
+        headers,
+        body: fields.take("Body")?,
+        tls_skip_verify: fields.take("TLSSkipVerify")?,
+        success_before_passing: fields.take("SuccessBeforePassing")?,
+        failures_before_critical: fields.take("FailuresBeforeCritical")?,
+    })
+}
+
+/// Consul's documentation has both names for the field.
+fn given_id(fields: &mut Fields) -> Result<String, Failure> {
+    let other = fields.take("CheckID")?;
+    Ok(or_else(fields.take("ID")?, || other))
+}
+
+fn check_id(id: &str) -> Result<String, Failure> {
+    match id {
+        NODE_CHECK => {
+            Err(Failure::invalid(format!("Invalid check: the ID {NODE_CHECK} is reserved")))
+        }
+        id => name(id, "check ID"),
+    }
+}
+
+fn or_else(text: String, default: impl FnOnce() -> String) -> String {
+    if text.is_empty() { default() } else { text }
+}

@@ -1,0 +1,123 @@
+//! The fields of a JSON object in a request. Names ignore case and underscores, and `null` counts as absent.
+
+use std::time::Duration;
+
+use quorate_frontend::duration;
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value};
+
+use crate::failure::Failure;
+
+/// The longest TTL, interval or other time.
+const DURATION_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
+
+/// The fields that were not taken yet.
+#[derive(Default)]
+pub(super) struct Fields(Map<String, Value>);
+
+impl Fields {
+    /// An empty body has no fields.
+    pub(super) fn of_body(body: &[u8]) -> Result<Self, Failure> {
+        if body.trim_ascii().is_empty() {
+            return Ok(Fields::default());
+        }
+        Ok(Fields(parse::<Option<_>>(body)?.unwrap_or_default()))
+    }
+
+    pub(super) fn of(object: Map<String, Value>) -> Self {
+        Fields(object)
+    }
+
+    /// Whether no field says anything.
+    pub(super) fn is_blank(&self) -> bool {
+        self.0.values().all(is_blank)
+    }
+
+    pub(super) fn optional<T: DeserializeOwned>(
+        &mut self,
+        name: &str,
+    ) -> Result<Option<T>, Failure> {
+        let Some(value) = self.remove(name) else { return Ok(None) };
+        serde_json::from_value(value).map_err(|error| malformed(format_args!("{name}: {error}")))
+    }
+
+    /// A field, or its type's default.
+    pub(super) fn take<T: DeserializeOwned + Default>(&mut self, name: &str) -> Result<T, Failure> {
+        Ok(self.optional(name)?.unwrap_or_default())
+    }
+
+    pub(super) fn object(&mut self, name: &str) -> Result<Fields, Failure> {
+        self.take(name).map(Fields)
+    }
+
+    pub(super) fn objects(&mut self, name: &str) -> Result<Vec<Fields>, Failure> {
+        let objects: Vec<Option<_>> = self.take(name)?;
+        Ok(objects.into_iter().flatten().map(Fields).collect())
+    }
+
+    /// A text like `10s`, or a number of nanoseconds.
+    pub(super) fn duration(&mut self, name: &str) -> Result<Option<Duration>, Failure> {
+        let time = match self.remove(name) {
+            None => return Ok(None),
+            Some(Value::String(text)) if text.is_empty() => return Ok(None),
+            Some(Value::String(text)) => duration::parse(&text),
+            Some(other) => other.as_u64().map(Duration::from_nanos),
+        };
+        match time.filter(|time| *time <= DURATION_MAX) {
+            None => {
+                Err(malformed(format_args!("{name}: write a time like 10s, of at most a year")))
+            }
+            time => Ok(time),
+        }
+    }
+
+    /// The same, rounded up to milliseconds; 0 if it is absent.
+    pub(super) fn milliseconds(&mut self, name: &str) -> Result<u64, Failure> {
+        Ok(self.duration(name)?.map_or(0, milliseconds))
+    }
+
+    /// Refuses a remaining field, unless it has its type's zero value: clients send those for what they do not use.
+    pub(super) fn finish(self) -> Result<(), Failure> {
+        match self.0.iter().find(|(_, value)| !is_blank(value)) {
+            Some((name, _)) => Err(Failure::unsupported(format_args!("the field {name:?}"))),
+            None => Ok(()),
+        }
+    }
+
+    fn remove(&mut self, name: &str) -> Option<Value> {
+        let wanted = || name.bytes().map(|byte| byte.to_ascii_lowercase());
+        let mut found = None;
+        self.0.retain(|given, value| {
+            let letters = given.bytes().filter(|byte| *byte != b'_');
+            let is_it = letters.map(|byte| byte.to_ascii_lowercase()).eq(wanted());
+            if is_it && !value.is_null() {
+                found = Some(value.take());
+            }
+            !is_it
+        });
+        found
+    }
+}
+
+pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failure> {
+    serde_json::from_slice(body).map_err(malformed)
+}
+
+pub(super) fn malformed(why: impl std::fmt::Display) -> Failure {
+    Failure::invalid(format!("Request decode failed: {why}"))
+}
+
+pub(super) fn milliseconds(time: Duration) -> u64 {
+    time.as_nanos().div_ceil(1_000_000) as u64
+}
+
+fn is_blank(value: &Value) -> bool {
+    match value {
+        Value::Null => true,
+        Value::Bool(is_on) => !is_on,
+        Value::Number(number) => number.as_u64() == Some(0),
+        Value::String(text) => text.is_empty(),
+        Value::Array(values) => values.is_empty(),
+        Value::Object(fields) => fields.values().all(is_blank),
+    }
+}

@@ -1,0 +1,111 @@
+//! The calls about configuration keys.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use http::{Method, StatusCode};
+use quorate_registry::records::Value;
+use quorate_registry::write::{KeyOperation, Verb, Write};
+
+use super::fields::{self, Fields, malformed};
+use super::params::Params;
+use super::{Request, limited, name, not_allowed};
+use crate::call::{Call, Query};
+use crate::failure::Failure;
+
+/// As in Consul.
+const OPERATIONS_MAX: usize = 64;
+
+pub(super) fn call(request: Request<'_>, key: &str, params: &Params) -> Result<Call, Failure> {
+    let (verb, value) = match *request.method {
+        Method::GET => return params.read(query(key, params)?),
+        Method::PUT => {
+            let flags = params.number("flags")?.unwrap_or_default();
+            (put(params)?, Value { data: Bytes::copy_from_slice(request.body), flags })
+        }
+        Method::DELETE => (delete(params)?, Value::default()),
+        _ => return Err(not_allowed(request.method)),
+    };
+    Ok(Call::Write(Write::Key(operation(verb, key, value)?)))
+}
+
+pub(super) fn transaction(body: &[u8]) -> Result<Write, Failure> {
+    let given: Vec<_> = fields::parse::<Option<_>>(body)?.unwrap_or_default();
+    if given.len() > OPERATIONS_MAX {
+        let why = format!(
+            "Transaction contains too many operations ({} > {OPERATIONS_MAX})",
+            given.len()
+        );
+        return Err(Failure::new(StatusCode::PAYLOAD_TOO_LARGE, why));
+    }
+    let operations = given.into_iter().map(|object| {
+        let mut outer = Fields::of(object);
+        let inner = outer.object("KV")?;
+        outer.finish()?;
+        transaction_operation(inner)
+    });
+    operations.collect::<Result<_, _>>().map(Write::Transaction)
+}
+
+fn query(key: &str, params: &Params) -> Result<Query, Failure> {
+    Ok(if params.has("keys") {
+        let separator = params.get("separator").unwrap_or_default().into();
+        Query::Keys { prefix: key.into(), separator }
+    } else if params.has("recurse") {
+        Query::Tree(key.into())
+    } else if params.has("raw") {
+        Query::RawKey(name(key, "key name")?)
+    } else {
+        Query::Key(name(key, "key name")?)
+    })
+}
+
+fn put(params: &Params) -> Result<Verb, Failure> {
+    match (params.number("cas")?, params.get("acquire"), params.get("release")) {
+        (None, None, None) => Ok(Verb::Set),
+        (Some(index), None, None) => Ok(Verb::Cas(index)),
+        (None, Some(session), None) => Ok(Verb::Lock(name(session, "session")?)),
+        (None, None, Some(session)) => Ok(Verb::Unlock(name(session, "session")?)),
+        _ => Err(Failure::invalid("Conflicting flags: give one of cas, acquire and release")),
+    }
+}
+
+fn delete(params: &Params) -> Result<Verb, Failure> {
+    match (params.number("cas")?, params.has("recurse")) {
+        (None, false) => Ok(Verb::Delete),
+        (None, true) => Ok(Verb::DeleteTree),
+        (Some(index), false) => Ok(Verb::DeleteCas(index)),
+        (Some(_), true) => Err(Failure::invalid("Conflicting flags: give one of cas and recurse")),
+    }
+}
+
+fn transaction_operation(mut fields: Fields) -> Result<KeyOperation, Failure> {
+    let (index, session) = (fields.take("Index")?, fields.take::<String>("Session")?);
+    let verb = match fields.take::<String>("Verb")?.as_str() {
+        "set" => Verb::Set,
+        "cas" => Verb::Cas(index),
+        "lock" => Verb::Lock(name(&session, "session")?),
+        "unlock" => Verb::Unlock(name(&session, "session")?),
+        "get" => Verb::Get,
+        "get-tree" => Verb::GetTree,
+        "check-index" => Verb::CheckIndex(index),
+        "check-session" => Verb::CheckSession(limited(&session)?.into()),
+        "check-not-exists" => Verb::CheckNotExists,
+        "delete" => Verb::Delete,
+        "delete-tree" => Verb::DeleteTree,
+        "delete-cas" => Verb::DeleteCas(index),
+        other => return Err(Failure::unsupported(format_args!("the KV verb {other:?}"))),
+    };
+    let data = STANDARD.decode(fields.take::<String>("Value")?);
+    let data = data.map_err(|error| malformed(format_args!("Value is not Base64: {error}")))?;
+    let value = Value { data: data.into(), flags: fields.take("Flags")? };
+    let key: String = fields.take("Key")?;
+    fields.finish()?;
+    operation(verb, limited(&key)?, value)
+}
+
+fn operation(verb: Verb, key: &str, value: Value) -> Result<KeyOperation, Failure> {
+    let is_prefix = matches!(verb, Verb::GetTree | Verb::DeleteTree);
+    let key = if is_prefix { key.into() } else { name(key, "key name")? };
+    Ok(KeyOperation { verb, key, value })
+}

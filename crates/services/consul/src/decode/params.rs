@@ -1,0 +1,145 @@
+//! The parameters of a request's URL.
+
+use std::time::Duration;
+
+use http::Uri;
+use quorate_frontend::duration;
+use quorate_registry::DATACENTER;
+
+use crate::call::{Call, Consistency, Query, ReadOptions, Seen};
+use crate::failure::Failure;
+use crate::json::NODE_META;
+
+const WAIT_DEFAULT: Duration = Duration::from_secs(5 * 60);
+const WAIT_MAX: Duration = Duration::from_secs(10 * 60);
+const PARAMS_MAX: usize = 128;
+
+/// As in Consul, a call ignores those that are meant for other calls. `near` and `wan` change nothing with one node.
+const KNOWN: [&str; 29] = [
+    "acquire",
+    "cached",
+    "cas",
+    "consistent",
+    "dc",
+    "enable",
+    "flags",
+    "hash",
+    "index",
+    "keys",
+    "leader",
+    "max_stale",
+    "near",
+    "node-meta",
+    "note",
+    "passing",
+    "pretty",
+    "raw",
+    "reason",
+    "recurse",
+    "release",
+    "replace-existing-checks",
+    "segment",
+    "separator",
+    "stale",
+    "tag",
+    "token",
+    "wait",
+    "wan",
+];
+/// Not supported, but clients send them empty when they are not used.
+const UNUSED_IF_EMPTY: [&str; 4] = ["filter", "ns", "partition", "peer"];
+
+pub(super) struct Params(Vec<(String, String)>);
+
+impl Params {
+    pub(super) fn of(uri: &Uri) -> Result<Self, Failure> {
+        let pairs = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes());
+        let params = Params(pairs.into_owned().take(PARAMS_MAX + 1).collect());
+        if params.0.len() > PARAMS_MAX {
+            return Err(Failure::invalid(format!("a request has at most {PARAMS_MAX} parameters")));
+        }
+        for (name, value) in &params.0 {
+            let is_unused = value.is_empty() && UNUSED_IF_EMPTY.contains(&name.as_str());
+            if !is_unused && !KNOWN.contains(&name.as_str()) {
+                return Err(Failure::unsupported(format_args!("the parameter {name:?}")));
+            }
+        }
+        match params.get("dc") {
+            None | Some("" | DATACENTER) => Ok(params),
+            Some(_) => {
+                Err(Failure::internal(format!("No path to datacenter: there is only {DATACENTER}")))
+            }
+        }
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
+        self.all(name).next()
+    }
+
+    /// For flags whose value Consul ignores.
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.get(name).is_some()
+    }
+
+    /// A flag that is true without a value.
+    pub(super) fn switch(&self, name: &str) -> Result<bool, Failure> {
+        match self.get(name) {
+            Some("" | "1" | "t" | "T" | "true" | "True" | "TRUE") => Ok(true),
+            None | Some("0" | "f" | "F" | "false" | "False" | "FALSE") => Ok(false),
+            Some(_) => {
+                Err(Failure::invalid(format!("Invalid value for ?{name}: write true or false")))
+            }
+        }
+    }
+
+    pub(super) fn number(&self, name: &str) -> Result<Option<u64>, Failure> {
+        let invalid =
+            |_| Failure::invalid(format!("Invalid {name}: write a number from 0 to 2^64 - 1"));
+        self.get(name).map(|text| text.parse().map_err(invalid)).transpose()
+    }
+
+    pub(super) fn tags(&self) -> Vec<String> {
+        self.all("tag").map(String::from).collect()
+    }
+
+    /// Whether the node has all pairs of `node-meta`.
+    pub(super) fn matches_node(&self) -> bool {
+        self.all("node-meta").all(|pair| pair.split_once(':').unwrap_or((pair, "")) == NODE_META)
+    }
+
+    pub(super) fn read(&self, query: Query) -> Result<Call, Failure> {
+        let consistency = match (self.has("stale") || self.has("cached"), self.has("consistent")) {
+            (true, true) => {
+                return Err(Failure::invalid(
+                    "Cannot specify ?stale or ?cached with ?consistent, conflicting semantics.",
+                ));
+            }
+            (_, false) if self.duration("max_stale")?.is_some() => Consistency::Bounded,
+            (true, false) => Consistency::Stale,
+            (false, _) => Consistency::Linearizable,
+        };
+        let seen = match (&query, self.get("index")) {
+            (Query::AgentService(_), _) => {
+                self.get("hash").and_then(|hash| u64::from_str_radix(hash, 16).ok()).map(Seen::Hash)
+            }
+            (Query::AgentServices | Query::AgentChecks, _) | (_, None | Some("")) => None,
+            _ => self.number("index")?.map(Seen::Index),
+        };
+        let wait = self.duration("wait")?.map_or(WAIT_DEFAULT, |wait| wait.min(WAIT_MAX));
+        Ok(Call::Read(
+            query,
+            ReadOptions { consistency, seen, wait, is_pretty: self.has("pretty") },
+        ))
+    }
+
+    /// None if it is absent, empty or zero.
+    fn duration(&self, name: &str) -> Result<Option<Duration>, Failure> {
+        let Some(text) = self.get(name).filter(|text| !text.is_empty()) else { return Ok(None) };
+        let invalid = || Failure::invalid(format!("Invalid {name} time: write it like 30s"));
+        Ok(Some(duration::parse(text).ok_or_else(invalid)?).filter(|time| !time.is_zero()))
+    }
+
+    fn all<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a str> {
+        self.0.iter().filter(move |(known, _)| known == name).map(|(_, value)| value.as_str())
+    }
+}

@@ -1,0 +1,86 @@
+//! Errors, with Consul's status codes.
+
+use std::fmt;
+
+use http::StatusCode;
+use quorate_agent::WriteError;
+use quorate_kv::error::Error as StoreError;
+use quorate_node::error::Error;
+use quorate_registry::write::Refusal;
+
+/// An error response. Its text never has a token.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Failure {
+    /// Its status.
+    pub status: StatusCode,
+    /// Its body.
+    pub text: String,
+}
+
+impl Failure {
+    pub(crate) fn new(status: StatusCode, text: impl Into<String>) -> Self {
+        Failure { status, text: text.into() }
+    }
+
+    pub(crate) fn invalid(text: impl Into<String>) -> Self {
+        Failure::new(StatusCode::BAD_REQUEST, text)
+    }
+
+    pub(crate) fn unsupported(what: impl fmt::Display) -> Self {
+        Failure::invalid(format!("{what} is not supported by Quorate's registry"))
+    }
+
+    /// Clients look for the first two words.
+    pub(crate) fn denied(why: &str) -> Self {
+        Failure::new(StatusCode::FORBIDDEN, format!("Permission denied: {why}"))
+    }
+
+    pub(crate) fn internal(text: impl Into<String>) -> Self {
+        Failure::new(StatusCode::INTERNAL_SERVER_ERROR, text)
+    }
+
+    pub(crate) fn no_token() -> Self {
+        Failure::denied("users are enabled; send user:password as the token")
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::NoLeader => Failure::internal("No cluster leader"),
+            Error::TimedOut | Error::Stopped => {
+                Failure::internal(format!("{error}; a write may have happened"))
+            }
+            Error::TooManyRequests | Error::Store(StoreError::Conflict) => {
+                Failure::new(StatusCode::TOO_MANY_REQUESTS, error.to_string())
+            }
+            Error::NoSpace => Failure::new(StatusCode::INSUFFICIENT_STORAGE, error.to_string()),
+            Error::Store(StoreError::UserEmpty) => Failure::no_token(),
+            Error::Store(StoreError::TooManyOperations) => Failure::new(
+                StatusCode::PAYLOAD_TOO_LARGE,
+                "the request needs more etcd operations than --max-txn-ops allows; send it in parts",
+            ),
+            other => Failure::internal(other.to_string()),
+        }
+    }
+}
+
+impl From<WriteError> for Failure {
+    fn from(error: WriteError) -> Self {
+        let refusal = match error {
+            WriteError::Node(error) => return error.into(),
+            WriteError::Refused(Refusal::Store(error)) => return Error::from(error).into(),
+            WriteError::Refused(refusal) => refusal,
+        };
+        let status = match refusal {
+            Refusal::UnknownInstance(_) | Refusal::UnknownCheck(_) | Refusal::UnknownSession(_) => {
+                StatusCode::NOT_FOUND
+            }
+            Refusal::TooManyChecks => StatusCode::BAD_REQUEST,
+            Refusal::Full => StatusCode::INSUFFICIENT_STORAGE,
+            Refusal::Contended => StatusCode::TOO_MANY_REQUESTS,
+            _ => StatusCode::INTERNAL_SERVER_ERROR,
+        };
+        Failure::new(status, refusal.to_string())
+    }
+}

@@ -1,0 +1,379 @@
+//! The JSON of the registry's records, with the fields that Consul has.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use quorate_registry::records::{self, Status};
+use quorate_registry::view::{Entry, Stored};
+use quorate_registry::{DATACENTER, NODE};
+use serde::{Serialize, Serializer};
+
+use crate::decode::NODE_CHECK;
+
+/// The only pair in the node's metadata. Every node of Consul has it.
+pub(crate) const NODE_META: (&str, &str) = ("consul-network-segment", "");
+
+/// The catalog's only node.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct Node {
+    #[serde(rename = "ID")]
+    pub(crate) id: String,
+    node: &'static str,
+    pub(crate) address: String,
+    datacenter: &'static str,
+    tagged_addresses: BTreeMap<&'static str, String>,
+    meta: BTreeMap<&'static str, &'static str>,
+    #[serde(flatten)]
+    indexes: Indexes,
+}
+
+#[derive(Clone, Copy, Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Indexes {
+    create_index: i64,
+    modify_index: i64,
+}
+
+#[derive(Serialize)]
+struct Empty {}
+
+#[derive(Clone, Copy, Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Address<'a> {
+    address: &'a str,
+    port: u32,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Weights {
+    passing: u32,
+    warning: u32,
+}
+
+struct Meta<'a>(&'a [records::Pair]);
+
+/// An instance, as `agent/` shows it.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct AgentService<'a> {
+    #[serde(rename = "ID")]
+    id: &'a str,
+    service: &'a str,
+    tags: &'a [String],
+    meta: Meta<'a>,
+    port: u32,
+    address: &'a str,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    tagged_addresses: BTreeMap<&'a str, Address<'a>>,
+    weights: Weights,
+    enable_tag_override: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) content_hash: Option<String>,
+}
+
+/// An instance, as `health/service` and `catalog/node` show it.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct NodeService<'a> {
+    #[serde(flatten)]
+    service: AgentService<'a>,
+    proxy: Empty,
+    connect: Empty,
+    #[serde(flatten)]
+    indexes: Indexes,
+}
+
+/// An instance, as `catalog/service` shows it.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct CatalogService<'a> {
+    #[serde(rename = "ID")]
+    id: &'a str,
+    node: &'static str,
+    address: &'a str,
+    datacenter: &'static str,
+    tagged_addresses: &'a BTreeMap<&'static str, String>,
+    node_meta: &'a BTreeMap<&'static str, &'static str>,
+    service_kind: &'static str,
+    #[serde(rename = "ServiceID")]
+    service_id: &'a str,
+    service_name: &'a str,
+    service_tags: &'a [String],
+    service_address: &'a str,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    service_tagged_addresses: BTreeMap<&'a str, Address<'a>>,
+    service_weights: Weights,
+    service_meta: Meta<'a>,
+    service_port: u32,
+    service_enable_tag_override: bool,
+    service_proxy: Empty,
+    service_connect: Empty,
+    #[serde(flatten)]
+    indexes: Indexes,
+}
+
+/// An instance with its checks.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct Health<'a> {
+    pub(crate) node: &'a Node,
+    pub(crate) service: NodeService<'a>,
+    pub(crate) checks: Vec<Check<'a>>,
+}
+
+/// The node with its instances.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct NodeServices<'a> {
+    pub(crate) node: &'a Node,
+    pub(crate) services: BTreeMap<&'a str, NodeService<'a>>,
+}
+
+/// A check. Its definition is left out, as Consul does for checks of agents: the headers of a probe may hold secrets.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct Check<'a> {
+    node: &'static str,
+    #[serde(rename = "CheckID")]
+    id: &'a str,
+    name: &'a str,
+    status: &'static str,
+    notes: &'a str,
+    output: &'a str,
+    #[serde(rename = "ServiceID")]
+    service_id: &'a str,
+    service_name: &'a str,
+    service_tags: &'a [String],
+    #[serde(rename = "Type")]
+    kind: &'static str,
+    definition: Empty,
+    #[serde(flatten)]
+    indexes: Indexes,
+}
+
+/// A configuration key.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct Key<'a> {
+    lock_index: u64,
+    key: &'a str,
+    flags: u64,
+    value: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    session: Option<&'a str>,
+    #[serde(flatten)]
+    indexes: Indexes,
+}
+
+/// A session.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct Session<'a> {
+    #[serde(rename = "ID")]
+    id: &'a str,
+    name: &'a str,
+    node: &'static str,
+    lock_delay: u64,
+    behavior: &'static str,
+    #[serde(rename = "TTL")]
+    ttl: &'a str,
+    node_checks: Vec<&'a str>,
+    service_checks: Option<Empty>,
+    #[serde(flatten)]
+    indexes: Indexes,
+}
+
+impl Indexes {
+    const FIRST: Indexes = Indexes { create_index: 1, modify_index: 1 };
+
+    fn of<T>(stored: &Stored<T>) -> Self {
+        Indexes { create_index: stored.created.0, modify_index: stored.modified.0 }
+    }
+}
+
+impl Serialize for Meta<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(self.0.iter().map(|pair| (&pair.name, &pair.value)))
+    }
+}
+
+impl Node {
+    pub(crate) fn new(id: String, address: String) -> Self {
+        Node {
+            id,
+            node: NODE,
+            tagged_addresses: ["lan", "wan"].map(|tag| (tag, address.clone())).into(),
+            address,
+            datacenter: DATACENTER,
+            meta: [NODE_META].into(),
+            indexes: Indexes::FIRST,
+        }
+    }
+}
+
+impl<'a> AgentService<'a> {
+    pub(crate) fn of(instance: &'a Stored<records::Instance>) -> Self {
+        let (address, port) = (instance.address.as_str(), instance.port);
+        // Consul adds these for an IP address.
+        let implied: &[&str] = match address.parse() {
+            Ok(IpAddr::V4(_)) => &["lan_ipv4", "wan_ipv4"],
+            Ok(IpAddr::V6(_)) => &["lan_ipv6", "wan_ipv6"],
+            Err(_) => &[],
+        };
+        let mut tagged_addresses: BTreeMap<_, _> =
+            implied.iter().map(|tag| (*tag, Address { address, port })).collect();
+        for (tag, given) in &instance.tagged_addresses {
+            tagged_addresses
+                .insert(tag.as_str(), Address { address: &given.address, port: given.port });
+        }
+        AgentService {
+            id: &instance.id,
+            service: &instance.service,
+            tags: &instance.tags,
+            meta: Meta(&instance.meta),
+            port,
+            address,
+            tagged_addresses,
+            weights: Weights { passing: instance.passing_weight, warning: instance.warning_weight },
+            enable_tag_override: instance.enable_tag_override,
+            content_hash: None,
+        }
+    }
+}
+
+impl<'a> NodeService<'a> {
+    pub(crate) fn of(instance: &'a Stored<records::Instance>) -> Self {
+        let (service, indexes) = (AgentService::of(instance), Indexes::of(instance));
+        NodeService { service, proxy: Empty {}, connect: Empty {}, indexes }
+    }
+}
+
+impl<'a> CatalogService<'a> {
+    pub(crate) fn of(node: &'a Node, instance: &'a Stored<records::Instance>) -> Self {
+        let service = AgentService::of(instance);
+        CatalogService {
+            id: &node.id,
+            node: NODE,
+            address: &node.address,
+            datacenter: DATACENTER,
+            tagged_addresses: &node.tagged_addresses,
+            node_meta: &node.meta,
+            service_kind: "",
+            service_id: service.id,
+            service_name: service.service,
+            service_tags: service.tags,
+            service_address: service.address,
+            service_tagged_addresses: service.tagged_addresses,
+            service_weights: service.weights,
+            service_meta: service.meta,
+            service_port: service.port,
+            service_enable_tag_override: service.enable_tag_override,
+            service_proxy: Empty {},
+            service_connect: Empty {},
+            indexes: Indexes::of(instance),
+        }
+    }
+}
+
+impl<'a> Check<'a> {
+    /// `service_tags` are those of its instance.
+    pub(crate) fn of(check: &'a Stored<records::Check>, service_tags: &'a [String]) -> Self {
+        let kind = match &check.probe {
+            Some(probe) if probe.http.is_empty() => "tcp",
+            Some(_) => "http",
+            None if check.ttl_ms > 0 => "ttl",
+            None => "maintenance",
+        };
+        Check {
+            node: NODE,
+            id: &check.id,
+            name: &check.name,
+            status: check.status().word(),
+            notes: &check.notes,
+            output: &check.output,
+            service_id: &check.instance,
+            service_name: &check.service,
+            service_tags,
+            kind,
+            definition: Empty {},
+            indexes: Indexes::of(check),
+        }
+    }
+
+    pub(crate) fn of_node() -> Self {
+        Check {
+            node: NODE,
+            id: NODE_CHECK,
+            name: "Serf Health Status",
+            status: Status::Passing.word(),
+            notes: "",
+            output: "Agent alive and reachable",
+            service_id: "",
+            service_name: "",
+            service_tags: &[],
+            kind: "",
+            definition: Empty {},
+            indexes: Indexes::FIRST,
+        }
+    }
+}
+
+impl<'a> Key<'a> {
+    pub(crate) fn of(entry: &'a Entry) -> Self {
+        let Entry { value, lock } = entry;
+        Key {
+            lock_index: lock.as_ref().map_or(0, |lock| lock.index),
+            key: &value.id,
+            flags: value.flags,
+            value: (!value.data.is_empty()).then(|| STANDARD.encode(&value.data)),
+            session: entry.holder(),
+            indexes: Indexes::of(value),
+        }
+    }
+}
+
+impl<'a> Session<'a> {
+    pub(crate) fn of(session: &'a Stored<records::Session>) -> Self {
+        let of_node = session.names_node_check.then_some(NODE_CHECK);
+        Session {
+            id: &session.id,
+            name: &session.name,
+            node: NODE,
+            lock_delay: session.lock_delay_ms.saturating_mul(1_000_000),
+            behavior: if session.deletes_keys { "delete" } else { "release" },
+            ttl: &session.ttl_text,
+            node_checks: of_node
+                .into_iter()
+                .chain(session.checks.iter().map(String::as_str))
+                .collect(),
+            service_checks: None,
+            indexes: Indexes::of(session),
+        }
+    }
+}
+
+pub(crate) fn encode(value: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).expect("all keys of maps are strings")
+}
+
+/// Encodes the items one by one, without a list of them in memory.
+pub(crate) fn list<T: Serialize>(items: impl Iterator<Item = T>) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    serde_json::Serializer::new(&mut bytes)
+        .collect_seq(items)
+        .expect("all keys of maps are strings");
+    bytes
+}
+
+/// The same for an object.
+pub(crate) fn map<'a, T: Serialize>(pairs: impl Iterator<Item = (&'a str, T)>) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    serde_json::Serializer::new(&mut bytes)
+        .collect_map(pairs)
+        .expect("all keys of maps are strings");
+    bytes
+}

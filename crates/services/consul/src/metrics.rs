@@ -1,0 +1,100 @@
+//! The families `quorate_consul_…` and `quorate_registry_…`.
+
+use std::fmt;
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
+
+use http::StatusCode;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::counter::ConstCounter;
+use quorate_admin::metrics::ApiMetrics;
+use quorate_admin::metrics::encode::{Histogram, counter, gauge};
+use quorate_frontend::request_stats::BUCKETS;
+use quorate_registry::layout::Section;
+use quorate_runtime::metrics::Durations;
+
+use crate::service::Service;
+
+/// Every status that the API answers with.
+const CODES: [u16; 10] = [200, 400, 403, 404, 405, 409, 413, 429, 500, 507];
+
+const SECTIONS: [(Section, &str, &str); 4] = [
+    (Section::Instance, "quorate_registry_instances", "Registered instances of services"),
+    (Section::Check, "quorate_registry_checks", "Registered health checks"),
+    (Section::Value, "quorate_registry_keys", "Configuration keys"),
+    (Section::Session, "quorate_registry_sessions", "Sessions"),
+];
+
+#[derive(Debug)]
+pub(crate) struct Stats {
+    responses: [AtomicU64; CODES.len()],
+    pub(crate) durations: Durations,
+    pub(crate) wakeups: AtomicU64,
+    blocked: AtomicI64,
+}
+
+/// Counts as a blocked query until it is dropped.
+pub(crate) struct Blocked<'a>(&'a Stats);
+
+impl Stats {
+    pub(crate) fn new() -> Self {
+        Stats {
+            responses: Default::default(),
+            durations: Durations::new(&BUCKETS),
+            wakeups: AtomicU64::new(0),
+            blocked: AtomicI64::new(0),
+        }
+    }
+
+    pub(crate) fn count(&self, status: StatusCode) {
+        if let Some(place) = CODES.iter().position(|code| status == *code) {
+            self.responses[place].fetch_add(1, Relaxed);
+        }
+    }
+
+    pub(crate) fn block(&self) -> Blocked<'_> {
+        self.blocked.fetch_add(1, Relaxed);
+        Blocked(self)
+    }
+}
+
+impl Drop for Blocked<'_> {
+    fn drop(&mut self) {
+        self.0.blocked.fetch_sub(1, Relaxed);
+    }
+}
+
+impl ApiMetrics for Service {
+    fn encode(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
+        let Stats { responses, durations, wakeups, blocked } = &self.stats;
+        let (name, help) =
+            ("quorate_consul_requests", "Requests that were answered, by their status");
+        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
+        for (code, count) in CODES.iter().zip(responses) {
+            ConstCounter::new(count.load(Relaxed))
+                .encode(family.encode_family(&[("code", *code)])?)?;
+        }
+        let name = "quorate_consul_request_duration_seconds";
+        let help = "How long a request took, without blocking queries";
+        let family = encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
+        Histogram::of(durations).encode(family)?;
+
+        let help = "Blocking queries that wait for a change";
+        gauge(encoder, "quorate_consul_blocking_queries", help, blocked.load(Relaxed))?;
+        let help = "How often a change has woken a blocking query";
+        counter(encoder, "quorate_consul_wakeups", help, wakeups.load(Relaxed))?;
+        let help = "Answers that were encoded; requests with the same query share one";
+        counter(
+            encoder,
+            "quorate_consul_encoded_answers",
+            help,
+            self.answers.encoded.load(Relaxed),
+        )?;
+
+        for (section, name, help) in SECTIONS {
+            gauge(encoder, name, help, self.agent.read(|view| view.count(section)) as i64)?;
+        }
+        let help = "The size of the registry, as its limit counts it";
+        gauge(encoder, "quorate_registry_bytes", help, self.agent.read(|view| view.bytes()) as i64)
+    }
+}

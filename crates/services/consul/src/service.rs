@@ -1,0 +1,360 @@
+//! Answers one request: decodes it, checks access, executes it, and builds the response.
+
+use std::fmt;
+use std::net::{IpAddr, Ipv4Addr};
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use bytes::Bytes;
+use http::{HeaderValue, Response, StatusCode, header};
+use quorate_agent::{Agent, Authority};
+use quorate_frontend::plain_http::{HttpApi, HttpRequest, Responding, TEXT, text};
+use quorate_frontend::users::Users;
+use quorate_kv::auth::Principal;
+use quorate_kv::store::AuthTable;
+use quorate_registry::write::{Outcome, Write};
+use serde_json::json;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use crate::access::{self, Logins};
+use crate::answers::{Answer, Answers, Share};
+use crate::call::{Call, Consistency, Query, ReadOptions, Seen};
+use crate::decode::{self, PREFIX, Request};
+use crate::failure::Failure;
+use crate::metrics::Stats;
+use crate::{audit, json, members};
+
+/// The longest body of a request, and so the longest value of a configuration key, as in Consul.
+pub const BODY_BYTES_MAX: usize = 512 << 10;
+/// A longer answer is not indented.
+const PRETTY_BYTES_MAX: usize = 256 << 10;
+const JSON: &str = "application/json";
+
+/// The settings of the API on one node.
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// The cluster's id. The catalog's node has it too.
+    pub cluster_id: u64,
+    /// The host at which clients reach this node. The catalog's node has it as its address.
+    pub host: String,
+    /// The longest body; at most [`BODY_BYTES_MAX`].
+    pub body_bytes_max: usize,
+    /// Whether writes go to the audit log.
+    pub audit: bool,
+}
+
+/// The API on one node.
+pub struct Service {
+    pub(crate) agent: Arc<Agent>,
+    pub(crate) answers: Answers,
+    pub(crate) stats: Stats,
+    config: Config,
+    logins: Logins,
+    users: watch::Receiver<Arc<AuthTable>>,
+    stopped: watch::Receiver<()>,
+}
+
+/// How the outcome of a write is shown.
+enum Reply {
+    Empty,
+    True,
+    SessionId(String),
+}
+
+impl Service {
+    /// Blocking queries answer when `stopped` changes or its sender is gone.
+    pub fn new(
+        agent: Arc<Agent>,
+        users: Arc<dyn Users>,
+        config: Config,
+        stopped: watch::Receiver<()>,
+    ) -> Self {
+        let node = json::Node::new(decode::uuid(config.cluster_id.into()), config.host.clone());
+        Service {
+            answers: Answers::new(agent.clone(), node),
+            stats: Stats::new(),
+            config,
+            logins: Logins::new(users, random().unwrap_or_default()),
+            users: agent.users(),
+            agent,
+            stopped,
+        }
+    }
+
+    async fn answer(&self, request: HttpRequest) -> Result<Response<Bytes>, Failure> {
+        let HttpRequest { head, body, caller, certified_user, is_from_page } = request;
+        if is_from_page && !head.method.is_safe() {
+            return Err(Failure::denied(
+                "a web page has sent this request, and --cors does not name its origin",
+            ));
+        }
+        let caller = match caller.ip().to_canonical() {
+            // The client of a Unix socket.
+            address if address.is_unspecified() => IpAddr::V4(Ipv4Addr::LOCALHOST),
+            address => address,
+        };
+        let call = decode::decode(Request {
+            method: &head.method,
+            uri: &head.uri,
+            body: &body,
+            caller,
+            random,
+        })?;
+        let token = access::token(&head);
+        // A blocking query must not keep them for minutes.
+        drop((head, body));
+        let is_blocking = matches!(call, Call::Read(_, ReadOptions { seen: Some(_), .. }));
+        let began = Instant::now();
+        let response = self.execute(call, token, certified_user).await;
+        if !is_blocking {
+            self.stats.durations.add(began.elapsed());
+        }
+        response
+    }
+
+    async fn execute(
+        &self,
+        call: Call,
+        token: Option<String>,
+        certified_user: Option<Arc<str>>,
+    ) -> Result<Response<Bytes>, Failure> {
+        let mut line = match &call {
+            Call::Write(write) if self.config.audit => audit::Line::of(write),
+            _ => None,
+        };
+        let admitted = async {
+            let has_credentials = token.is_some() || certified_user.is_some();
+            let is_synced = self.catch_up(&call, has_credentials).await?;
+            let user = self.identify(token, certified_user).await?;
+            if let Some((line, user)) = line.as_mut().zip(user.as_ref()) {
+                line.user.clone_from(&user.user);
+            }
+            access::authorize(&self.table(), user.as_ref(), || access::demands(&call))?;
+            Ok::<_, Failure>((user, is_synced))
+        };
+        let admitted = admitted.await;
+        match call {
+            Call::Cluster(query) => {
+                admitted?;
+                let answer = members::answer(&self.agent, &self.answers.node, query).await?;
+                Ok(text(StatusCode::OK, JSON, json::encode(&answer)))
+            }
+            Call::Read(query, options) => self.read(&query, options, admitted?.0).await,
+            Call::Write(write) => {
+                let reply = Reply::to(&write);
+                let is_transaction = matches!(write, Write::Transaction(_));
+                let result = match admitted {
+                    Ok((_, is_synced)) => {
+                        let authority =
+                            if is_synced { Authority::Checked } else { Authority::Anonymous };
+                        self.agent.write(write, authority).await.map_err(Failure::from)
+                    }
+                    Err(failure) => Err(failure),
+                };
+                if let Some(line) = line {
+                    line.log(&result);
+                }
+                Ok(reply.with(result?, is_transaction))
+            }
+        }
+    }
+
+    /// Brings the view and the users as far as the call needs them. Returns whether they have all that is committed.
+    async fn catch_up(&self, call: &Call, has_credentials: bool) -> Result<bool, Failure> {
+        self.agent.loaded().await?;
+        let needs_sync = match call {
+            Call::Cluster(_) => false,
+            Call::Read(_, options) => match options.consistency {
+                Consistency::Linearizable => true,
+                Consistency::Bounded => self.agent.leadership().borrow().leader.is_none(),
+                Consistency::Stale => false,
+            },
+            // The store itself refuses an anonymous write if users have been enabled meanwhile.
+            Call::Write(_) => has_credentials || self.table().is_enabled(),
+        };
+        if needs_sync {
+            self.agent.sync().await?;
+        }
+        Ok(needs_sync)
+    }
+
+    /// The request's user. A token is ignored while users are not enabled.
+    async fn identify(
+        &self,
+        token: Option<String>,
+        certified_user: Option<Arc<str>>,
+    ) -> Result<Option<Principal>, Failure> {
+        let table = self.table();
+        let Some(token) = token.filter(|_| table.is_enabled()) else {
+            return Ok(
+                certified_user.map(|user| Principal { user: user.to_string(), checked_at: None })
+            );
+        };
+        if let Some(known) = self.logins.known(&token, &table) {
+            return Ok(Some(known));
+        }
+        let user = self.logins.log_in(&token).await?;
+        // The user may be newer than this node's copy.
+        self.agent.sync().await?;
+        Ok(Some(user))
+    }
+
+    async fn read(
+        &self,
+        query: &Query,
+        options: ReadOptions,
+        user: Option<Principal>,
+    ) -> Result<Response<Bytes>, Failure> {
+        let share = self.answers.share(query);
+        let authorize =
+            || access::authorize(&self.table(), user.as_ref(), || access::of_read(&share.topic));
+        if let Some(seen) = options.seen {
+            self.block(&share, seen, options, &authorize).await?;
+        }
+        let Answer { index, body } = share.answer().await?;
+        // The users are at least as new as the answer, so it has nothing that was written after a revocation.
+        authorize()?;
+        let mut response = match (body, query) {
+            (None, Query::AgentService(id)) => {
+                text(StatusCode::NOT_FOUND, TEXT, format!("unknown service ID: {id:?}"))
+            }
+            (None, _) => text(StatusCode::NOT_FOUND, TEXT, ""),
+            (Some(body), Query::RawKey(_)) => text(StatusCode::OK, TEXT, body),
+            (Some(body), _) if options.is_pretty => text(StatusCode::OK, JSON, pretty(body)),
+            (Some(body), _) => text(StatusCode::OK, JSON, body),
+        };
+        let is_confirmed =
+            options.consistency == Consistency::Linearizable && options.seen.is_none();
+        let lost_at = self.agent.leadership().borrow().lost_at.filter(|_| !is_confirmed);
+        let headers = response.headers_mut();
+        headers.insert("x-consul-index", index.into());
+        let has_leader = if lost_at.is_none() { "true" } else { "false" };
+        headers.insert("x-consul-knownleader", HeaderValue::from_static(has_leader));
+        headers.insert(
+            "x-consul-lastcontact",
+            lost_at.map_or(0, |at| at.elapsed().as_millis() as u64).into(),
+        );
+        if let (Query::AgentService(_), Ok(hash)) = (query, format!("{index:x}").try_into()) {
+            headers.insert("x-consul-contenthash", hash);
+        }
+        Ok(response)
+    }
+
+    /// Waits until the query has news, its time is over, or the node stops.
+    async fn block(
+        &self,
+        share: &Share<'_>,
+        seen: Seen,
+        options: ReadOptions,
+        authorize: &(impl Fn() -> Result<(), Failure> + Sync),
+    ) -> Result<(), Failure> {
+        let (mut waiter, mut users) = (self.agent.waiter(share.topic.clone()), self.agent.users());
+        let (mut stopped, mut time_is_over) = (self.stopped.clone(), pin!(sleep(options.wait)));
+        let _blocked = self.stats.block();
+        while !seen.is_older_than(share.index()) {
+            authorize()?;
+            tokio::select! {
+                () = waiter.changed() => {
+                    self.stats.wakeups.fetch_add(1, Relaxed);
+                }
+                _ = users.changed() => {}
+                () = &mut time_is_over => break,
+                _ = stopped.changed() => break,
+            }
+        }
+        Ok(())
+    }
+
+    fn table(&self) -> Arc<AuthTable> {
+        self.users.borrow().clone()
+    }
+}
+
+impl HttpApi for Service {
+    fn prefix(&self) -> &'static str {
+        PREFIX
+    }
+
+    fn body_bytes_max(&self) -> usize {
+        self.config.body_bytes_max
+    }
+
+    fn respond(&self, request: Result<HttpRequest, (StatusCode, String)>) -> Responding<'_> {
+        Box::pin(async move {
+            let answered = match request {
+                Ok(request) => self.answer(request).await,
+                Err((status, why)) => Err(Failure::new(status, why)),
+            };
+            let mut response = answered.unwrap_or_else(|it| text(it.status, TEXT, it.text));
+            // Values and names come from users, so a browser must not take them for a page.
+            response
+                .headers_mut()
+                .insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+            self.stats.count(response.status());
+            response
+        })
+    }
+}
+
+impl fmt::Debug for Service {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Service").field("config", &self.config).finish_non_exhaustive()
+    }
+}
+
+impl Reply {
+    fn to(write: &Write) -> Self {
+        match write {
+            Write::Key(_) | Write::DestroySession(_) => Reply::True,
+            Write::CreateSession(id, _) => Reply::SessionId(id.clone()),
+            _ => Reply::Empty,
+        }
+    }
+
+    fn with(self, outcome: Outcome, is_transaction: bool) -> Response<Bytes> {
+        let (status, body) = match (outcome, self) {
+            (Outcome::Done, Reply::Empty) => return Response::new(Bytes::new()),
+            (Outcome::Done, Reply::True) => (StatusCode::OK, json!(true)),
+            (Outcome::Done, Reply::SessionId(id)) => (StatusCode::OK, json!({ "ID": id })),
+            (Outcome::Session(session), _) => {
+                (StatusCode::OK, json!([json::Session::of(&session)]))
+            }
+            (Outcome::Entries(entries), _) => {
+                let results: Vec<_> =
+                    entries.iter().map(|it| json!({ "KV": json::Key::of(it) })).collect();
+                (StatusCode::OK, json!({ "Results": results, "Errors": null }))
+            }
+            (Outcome::Failed(failures), _) if is_transaction => {
+                let errors =
+                    failures.iter().map(|(place, why)| json!({ "OpIndex": place, "What": why }));
+                (
+                    StatusCode::CONFLICT,
+                    json!({ "Results": null, "Errors": errors.collect::<Vec<_>>() }),
+                )
+            }
+            (Outcome::Failed(_), _) => (StatusCode::OK, json!(false)),
+        };
+        let mut response = text(status, JSON, json::encode(&body));
+        if is_transaction {
+            let headers = response.headers_mut();
+            headers.insert("x-consul-knownleader", HeaderValue::from_static("true"));
+            headers.insert("x-consul-lastcontact", HeaderValue::from_static("0"));
+        }
+        response
+    }
+}
+
+fn random() -> Result<u128, Failure> {
+    let mut bytes = [0; 16];
+    getrandom::fill(&mut bytes)
+        .map_err(|error| Failure::internal(format!("no random bytes: {error}")))?;
+    Ok(u128::from_le_bytes(bytes))
+}
+
+fn pretty(body: Bytes) -> Bytes {
+    let short = Some(&body).filter(|body| body.len() <= PRETTY_BYTES_MAX);
+    let value = short.and_then(|body| serde_json::from_slice::<serde_json::Value>(body).ok());
+    value.map_or(body, |value| format!("{value:#}\n").into())
+}

@@ -1,0 +1,213 @@
+//! The writes of instances and checks.
+
+use quorate_kv::request::Revision;
+
+use super::Draft;
+use crate::layout::Section;
+use crate::records::{Check, Instance, Status};
+use crate::topic::fold;
+use crate::view::Stored;
+use crate::write::{CHECKS_MAX, Refusal};
+
+/// The id of an instance's maintenance check begins with this, as in Consul.
+const MAINTENANCE: &str = "_service_maintenance:";
+
+impl Draft<'_> {
+    pub(super) fn register(
+        &mut self,
+        id: &str,
+        instance: &Instance,
+        checks: &[(String, Check)],
+        replaces_checks: bool,
+    ) -> Result<(), Refusal> {
+        let view = self.view;
+        self.read_instance(id);
+        let old = view.instance(id);
+        if old.is_none_or(|old| old.record != *instance) {
+            self.put(Section::Instance, id, instance);
+            self.grows = true;
+        }
+        if let Some(old) = old.filter(|old| fold(&old.service) != fold(&instance.service)) {
+            self.tombstone(Section::GoneInstance, &fold(&old.service));
+        }
+        let mut count = checks.len();
+        let is_named = |other: &str| checks.iter().any(|(id, _)| id == other);
+        for other in view.checks_of(id).filter(|other| !is_named(&other.id)) {
+            if replaces_checks && !other.id.starts_with(MAINTENANCE) {
+                self.deregister_check(&other.id);
+                continue;
+            }
+            count += 1;
+            if other.service != instance.service {
+                let service = instance.service.clone();
+                self.store_check(&other.id, Check { service, ..other.record.clone() });
+            }
+        }
+        if count > CHECKS_MAX {
+            return Err(Refusal::TooManyChecks);
+        }
+        for (check_id, check) in checks {
+            let service = instance.service.clone();
+            self.define_check(check_id, Check { instance: id.into(), service, ..check.clone() });
+        }
+        Ok(())
+    }
+
+    pub(super) fn deregister(&mut self, id: &str) -> Result<(), Refusal> {
+        let view = self.view;
+        let instance = view.instance(id).ok_or_else(|| Refusal::UnknownInstance(id.into()))?;
+        self.read_instance(id);
+        for check in view.checks_of(id) {
+            self.deregister_check(&check.id);
+        }
+        self.delete(Section::Instance, id);
+        self.delete(Section::Attached, id);
+        self.tombstone(Section::GoneInstance, &fold(&instance.service));
+        Ok(())
+    }
+
+    pub(super) fn register_check(&mut self, id: &str, check: &Check) -> Result<(), Refusal> {
+        let service = match (self.view.instance(&check.instance), check.instance.is_empty()) {
+            (Some(instance), _) => instance.service.clone(),
+            (None, true) => String::new(),
+            (None, false) => return Err(Refusal::UnknownInstance(check.instance.clone())),
+        };
+        self.read_instance(&check.instance);
+        if self.view.checks_of(&check.instance).filter(|it| *it.id != *id).count() >= CHECKS_MAX {
+            return Err(Refusal::TooManyChecks);
+        }
+        self.define_check(id, Check { service, ..check.clone() });
+        Ok(())
+    }
+
+    pub(super) fn deregister_check(&mut self, id: &str) {
+        let Some(check) = self.view.check(id) else { return };
+        self.read(Section::Check, id);
+        self.delete(Section::Check, id);
+        if check.ttl_ms > 0 {
+            self.revoke(Section::CheckLease, id);
+        }
+        self.tombstone(Section::GoneCheck, &fold(&check.service));
+    }
+
+    pub(super) fn update_check(
+        &mut self,
+        id: &str,
+        status: Status,
+        output: &str,
+    ) -> Result<(), Refusal> {
+        let old = self.view.check(id).ok_or_else(|| Refusal::UnknownCheck(id.into()))?;
+        if old.ttl_ms == 0 {
+            return Err(Refusal::NoTtl(id.into()));
+        }
+        let check = Check { status: status.into(), output: output.into(), ..old.record.clone() };
+        self.restart_ttl(id, &check);
+        self.store_check(id, check);
+        Ok(())
+    }
+
+    pub(super) fn maintenance(&mut self, id: &str, reason: Option<&str>) -> Result<(), Refusal> {
+        self.view.instance(id).ok_or_else(|| Refusal::UnknownInstance(id.into()))?;
+        let check_id = format!("{MAINTENANCE}{id}");
+        match reason {
+            None => self.deregister_check(&check_id),
+            Some(_) if self.view.check(&check_id).is_some() => {}
+            Some(reason) => {
+                let check = Check {
+                    name: "Service Maintenance Mode".into(),
+                    instance: id.into(),
+                    notes: reason.into(),
+                    status: Status::Critical.into(),
+                    ..Check::default()
+                };
+                self.register_check(&check_id, &check)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn expire_check(&mut self, id: &str) {
+        let view = self.view;
+        let Some(old) = view.check(id).filter(|_| view.expired_checks.contains(id)) else { return };
+        if !view.mutants.has("expires_a_renewed_check") {
+            self.read(Section::CheckLease, id);
+        }
+        let output = match old.output.as_str() {
+            "" => "TTL expired".into(),
+            last => format!("TTL expired (last output before timeout follows): {last}"),
+        };
+        self.store_check(
+            id,
+            Check { status: Status::Critical.into(), output, ..old.record.clone() },
+        );
+    }
+
+    pub(super) fn reap(&mut self, id: &str, since: Revision) {
+        let view = self.view;
+        let is_due = |it: &Stored<Check>| it.since == since.0 && view.fatal_checks.contains(id);
+        let Some(check) = view.check(id).filter(|check| is_due(check)) else { return };
+        if self.deregister(&check.instance).is_err() {
+            // An etcd client has deleted the instance.
+            self.deregister_check(id);
+        }
+        if view.mutants.has("reaps_unconditionally") {
+            self.conditions.clear();
+        }
+    }
+
+    /// Demands that an instance is unchanged, and has gained no check.
+    fn read_instance(&mut self, id: &str) {
+        self.read(Section::Instance, id);
+        if !self.view.mutants.has("deregistration_misses_a_new_check") {
+            self.read(Section::Attached, id);
+        }
+    }
+
+    /// Stores the definition of a check. One that exists keeps its status, so that a repeated registration takes no instance out.
+    fn define_check(&mut self, id: &str, mut check: Check) {
+        let old = self.view.check(id);
+        if let Some(old) = old {
+            (check.status, check.output) = (old.status, old.output.clone());
+        }
+        self.grows |= old.is_none();
+        // A new instance needs no mark: every plan that could miss the check has read the instance.
+        let is_new = !check.instance.is_empty() && self.view.instance(&check.instance).is_none();
+        if !is_new && old.is_none_or(|old| old.instance != check.instance) {
+            self.touch(Section::Attached, &check.instance);
+        }
+        self.restart_ttl(id, &check);
+        self.store_check(id, check);
+    }
+
+    /// A TTL check has a lease unless it is critical.
+    fn restart_ttl(&mut self, id: &str, check: &Check) {
+        let old_ttl_ms = self.view.check(id).map_or(0, |old| old.ttl_ms);
+        if check.ttl_ms == 0 || check.is_critical() {
+            if self.view.check(id).is_some_and(|old| old.ttl_ms > 0 && !old.is_critical()) {
+                self.revoke(Section::CheckLease, id);
+            }
+        } else if old_ttl_ms != check.ttl_ms || !self.renew(Section::CheckLease, id) {
+            // Otherwise a slow write could replace a newer lease by its own, which ends earlier.
+            self.read(Section::CheckLease, id);
+            self.grant(Section::CheckLease, id, check.ttl_ms);
+        }
+    }
+
+    /// Writes a check if it differs from the stored one.
+    fn store_check(&mut self, id: &str, mut check: Check) {
+        self.read(Section::Check, id);
+        let old = self.view.check(id);
+        let is_alike = |old: &Check| {
+            old.is_critical() == check.is_critical() && old.instance == check.instance
+        };
+        check.since = old.filter(|old| is_alike(old)).map_or(0, |old| old.since);
+        if let Some(old) = old.filter(|old| fold(&old.service) != fold(&check.service)) {
+            self.tombstone(Section::GoneCheck, &fold(&old.service));
+        }
+        if old.is_none_or(|old| old.record != check)
+            || self.view.mutants.has("renewal_rewrites_the_check")
+        {
+            self.put(Section::Check, id, &check);
+        }
+    }
+}

@@ -1,0 +1,247 @@
+//! The values of the registry's keys: one byte for the format, then a protobuf message.
+//!
+//! A later version may add fields. A value of another format, or one that cannot be decoded, counts as absent.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use prost::{Enumeration, Message};
+
+pub(crate) const FORMAT: u8 = 1;
+
+/// The health of a check. A worse one is greater.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Enumeration)]
+#[repr(i32)]
+pub enum Status {
+    /// Healthy.
+    Passing = 0,
+    /// DNS names the instance, but a query for passing instances does not.
+    Warning = 1,
+    /// Not healthy.
+    Critical = 2,
+}
+
+/// One instance of a service.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Instance {
+    /// The service's name, as it was registered.
+    #[prost(string, tag = "1")]
+    pub service: String,
+    /// Its tags.
+    #[prost(string, repeated, tag = "2")]
+    pub tags: Vec<String>,
+    /// An IP address or a host name.
+    #[prost(string, tag = "3")]
+    pub address: String,
+    /// 0 for none.
+    #[prost(uint32, tag = "4")]
+    pub port: u32,
+    /// Pairs that mean nothing to the registry.
+    #[prost(message, repeated, tag = "5")]
+    pub meta: Vec<Pair>,
+    /// Its weight in SRV records while it is passing.
+    #[prost(uint32, tag = "6")]
+    pub passing_weight: u32,
+    /// The same while it has a warning.
+    #[prost(uint32, tag = "7")]
+    pub warning_weight: u32,
+    /// Further addresses, by name.
+    #[prost(btree_map = "string, message", tag = "8")]
+    pub tagged_addresses: BTreeMap<String, Address>,
+    /// Only stored and shown: nothing but a registration changes tags.
+    #[prost(bool, tag = "9")]
+    pub enable_tag_override: bool,
+}
+
+/// A name with a value.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Pair {
+    /// The name.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// The value.
+    #[prost(string, tag = "2")]
+    pub value: String,
+}
+
+/// A further address of an instance.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Address {
+    /// An IP address or a host name.
+    #[prost(string, tag = "1")]
+    pub address: String,
+    /// 0 for none.
+    #[prost(uint32, tag = "2")]
+    pub port: u32,
+}
+
+/// A health check with its status. One with neither a TTL nor a probe marks maintenance.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Check {
+    /// Its name for people.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// The id of its instance. Empty for a check of the node, which counts for all instances.
+    #[prost(string, tag = "2")]
+    pub instance: String,
+    /// The service of that instance.
+    #[prost(string, tag = "3")]
+    pub service: String,
+    /// Text for people.
+    #[prost(string, tag = "4")]
+    pub notes: String,
+    /// A [`Status`].
+    #[prost(enumeration = "Status", tag = "5")]
+    pub status: i32,
+    /// What came with the status.
+    #[prost(string, tag = "6")]
+    pub output: String,
+    /// The revision since which it has been critical, or has not been. Stored as 0 by the write that changes this; a
+    /// [`View`](crate::view::View) fills that in.
+    #[prost(int64, tag = "7")]
+    pub since: i64,
+    /// It turns critical if it is not updated for so long. 0 for no TTL.
+    #[prost(uint64, tag = "8")]
+    pub ttl_ms: u64,
+    /// How a member probes the instance.
+    #[prost(message, optional, boxed, tag = "9")]
+    pub probe: Option<Box<Probe>>,
+    /// Its instance is deregistered when it has been critical for so long. 0 for never.
+    #[prost(uint64, tag = "10")]
+    pub deregister_after_ms: u64,
+}
+
+/// The definition of an HTTP or TCP check. Exactly one of `http` and `tcp` is set.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Probe {
+    /// A URL.
+    #[prost(string, tag = "1")]
+    pub http: String,
+    /// `HOST:PORT`.
+    #[prost(string, tag = "2")]
+    pub tcp: String,
+    /// The time between two probes.
+    #[prost(uint64, tag = "3")]
+    pub interval_ms: u64,
+    /// 0 for the default.
+    #[prost(uint64, tag = "4")]
+    pub timeout_ms: u64,
+    /// Empty for GET.
+    #[prost(string, tag = "5")]
+    pub method: String,
+    /// A name may occur several times.
+    #[prost(message, repeated, tag = "6")]
+    pub headers: Vec<Pair>,
+    /// The request's body.
+    #[prost(string, tag = "7")]
+    pub body: String,
+    /// Whether any certificate is accepted.
+    #[prost(bool, tag = "8")]
+    pub tls_skip_verify: bool,
+    /// How many successes in a row make the check pass. 0 counts as 1.
+    #[prost(uint32, tag = "9")]
+    pub success_before_passing: u32,
+    /// How many failures in a row make it critical. 0 counts as 1.
+    #[prost(uint32, tag = "10")]
+    pub failures_before_critical: u32,
+}
+
+/// The value of a configuration key.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Value {
+    /// The client's bytes.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub data: Bytes,
+    /// The client's number.
+    #[prost(uint64, tag = "2")]
+    pub flags: u64,
+}
+
+/// The lock of a configuration key that was acquired at least once.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Lock {
+    /// How often it was acquired.
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+    /// The holder; empty if there is none.
+    #[prost(string, tag = "2")]
+    pub session: String,
+    /// A copy from the session, whose record is gone when this is needed.
+    #[prost(bool, tag = "3")]
+    pub deletes_key: bool,
+    /// The same.
+    #[prost(uint64, tag = "4")]
+    pub delay_ms: u64,
+}
+
+/// A lock delay that has begun.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Delay {
+    /// How long it lasts at least.
+    #[prost(uint64, tag = "1")]
+    pub delay_ms: u64,
+}
+
+/// A session, which can hold locks.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Session {
+    /// Its name for people.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// Whether its end deletes its keys. Otherwise they are released.
+    #[prost(bool, tag = "2")]
+    pub deletes_keys: bool,
+    /// For how long after its end its keys cannot be acquired.
+    #[prost(uint64, tag = "3")]
+    pub lock_delay_ms: u64,
+    /// It ends if it is not renewed for so long. 0 for no TTL.
+    #[prost(uint64, tag = "4")]
+    pub ttl_ms: u64,
+    /// The TTL as the client wrote it.
+    #[prost(string, tag = "5")]
+    pub ttl_text: String,
+    /// It ends when one of these checks turns critical or is removed.
+    #[prost(string, repeated, tag = "6")]
+    pub checks: Vec<String>,
+    /// Whether the client has also named the node's own check, which always passes.
+    #[prost(bool, tag = "7")]
+    pub names_node_check: bool,
+}
+
+impl Status {
+    /// Consul's word for it.
+    pub fn word(self) -> &'static str {
+        match self {
+            Status::Passing => "passing",
+            Status::Warning => "warning",
+            Status::Critical => "critical",
+        }
+    }
+
+    /// The status with this [word](Status::word).
+    pub fn of_word(word: &str) -> Option<Status> {
+        [Status::Passing, Status::Warning, Status::Critical]
+            .into_iter()
+            .find(|it| it.word() == word)
+    }
+}
+
+impl Check {
+    /// Whether its status is critical.
+    pub fn is_critical(&self) -> bool {
+        self.status() == Status::Critical
+    }
+}
+
+/// The stored bytes of a record.
+pub fn encode(record: &impl Message) -> Bytes {
+    let mut bytes = Vec::with_capacity(1 + record.encoded_len());
+    bytes.push(FORMAT);
+    record.encode_raw(&mut bytes);
+    bytes.into()
+}
+
+/// The record in stored bytes. It shares no memory with them.
+pub fn decode<T: Message + Default>(bytes: &[u8]) -> Option<T> {
+    T::decode(bytes.strip_prefix(&[FORMAT])?).ok()
+}

@@ -1,0 +1,280 @@
+//! Brings a view up to date. Any etcd client may write under the prefix, so no key or value is trusted.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_kv::request::{Event, KeyValue, Revision};
+
+use super::{Name, Records, Stamp, Stored, View};
+use crate::layout::Section;
+use crate::records::{self, Check, Delay, Instance, Lock, Status, Value};
+use crate::topic::{Changed, Topic, fold};
+
+/// About what the maps take for each key, in bytes.
+const KEY_OVERHEAD_BYTES: usize = 256;
+
+/// A put or a deletion of one key.
+#[derive(Clone, Copy)]
+struct Change<'a> {
+    name: &'a Name,
+    /// None for a deletion.
+    kv: Option<&'a KeyValue>,
+    at: Revision,
+}
+
+/// What is collected while some changes are applied.
+#[derive(Default)]
+struct Batch {
+    topics: BTreeSet<Topic>,
+    deleted_keys: Vec<(Name, Revision)>,
+}
+
+impl Change<'_> {
+    fn decode<T: prost::Message + Default>(self) -> Option<T> {
+        records::decode(&self.kv?.value)
+    }
+
+    /// Stores or removes the record. Returns the one that was there.
+    fn replace<T>(self, map: &mut Records<T>, record: Option<T>) -> Option<Arc<Stored<T>>> {
+        let Some((kv, record)) = self.kv.zip(record) else { return map.remove(self.name) };
+        let (created, modified) = (kv.create_revision, kv.mod_revision);
+        let stored = Stored { id: self.name.clone(), record, created, modified };
+        map.insert(self.name.clone(), Arc::new(stored))
+    }
+}
+
+impl View {
+    /// Applies all changes after [`View::revision`] up to a revision. Keys of others are skipped.
+    pub fn apply(&mut self, events: &[Event], upto: Revision) -> Changed {
+        let mut batch = Batch::default();
+        for Event { is_deletion, kv, .. } in events {
+            if let Some((section, name)) = Section::of(&kv.key) {
+                let put = (!is_deletion).then_some(kv);
+                self.change(section, name, put, kv.mod_revision, &mut batch);
+            }
+        }
+        self.finish(batch, upto)
+    }
+
+    /// Takes all keys of the registry at a revision: at the start, and when the changes up to it are compacted.
+    pub fn load(&mut self, kvs: &[KeyValue], revision: Revision) -> Changed {
+        let mut batch = Batch::default();
+        if revision <= self.revision {
+            return self.finish(batch, revision);
+        }
+        let found: BTreeMap<_, _> =
+            kvs.iter().filter_map(|kv| Some((Section::of(&kv.key)?, kv))).collect();
+        for section in Section::all() {
+            let names = self.stamps(section).keys();
+            let gone = names.filter(|name| !found.contains_key(&(section, &***name)));
+            for name in gone.cloned().collect::<Vec<_>>() {
+                // The earliest revision that is possible. A tombstone tells the true one.
+                self.change(section, &name, None, self.revision.next(), &mut batch);
+            }
+        }
+        for ((section, name), kv) in &found {
+            if self.stamp(*section, name).is_none_or(|it| it.modified != kv.mod_revision) {
+                self.change(*section, name, Some(kv), kv.mod_revision, &mut batch);
+            }
+        }
+        self.finish(batch, revision)
+    }
+
+    fn change(
+        &mut self,
+        section: Section,
+        name: &str,
+        kv: Option<&KeyValue>,
+        at: Revision,
+        batch: &mut Batch,
+    ) {
+        let name = &self.set_stamp(section, name, kv);
+        let change = Change { name, kv, at };
+        match section {
+            Section::Instance => self.change_instance(change, batch),
+            Section::Check => self.change_check(change, batch),
+            Section::CheckLease => self.classify_check(name),
+            Section::Value => {
+                let value = change.decode::<Value>();
+                if kv.is_none() {
+                    batch.deleted_keys.push((name.clone(), at));
+                }
+                change.replace(&mut self.values, value);
+                batch.topics.insert(Topic::Key(name.to_string()));
+            }
+            Section::Lock => self.change_lock(change, batch),
+            Section::Delay => match change.decode::<Delay>() {
+                Some(delay) => drop(self.delays.insert(name.clone(), delay.delay_ms)),
+                None => drop(self.delays.remove(name)),
+            },
+            Section::Session => {
+                change.replace(&mut self.sessions, change.decode());
+                self.sessions_index = self.sessions_index.max(at);
+                batch.topics.extend([Topic::Sessions, Topic::Session(name.to_string())]);
+            }
+            Section::Probes => {
+                let value = kv.map(|kv| Bytes::copy_from_slice(&kv.value));
+                change.replace(&mut self.probe_keys, value);
+                batch.topics.insert(Topic::Probes);
+            }
+            _ => self.change_tombstone(section, change, batch),
+        }
+    }
+
+    /// Returns the name, which shares its text with the map.
+    fn set_stamp(&mut self, section: Section, name: &str, kv: Option<&KeyValue>) -> Name {
+        let stamps = &mut self.stamps[section as usize];
+        let old = stamps.remove_entry(name);
+        self.bytes -= old.as_ref().map_or(0, |(_, stamp)| stamp.bytes);
+        let name = old.map_or_else(|| name.into(), |(name, _)| name);
+        if let Some(kv) = kv {
+            let kept = if section.keeps(&kv.value) { kv.value.len() } else { 0 };
+            let bytes = KEY_OVERHEAD_BYTES + name.len() + kept;
+            self.bytes += bytes;
+            stamps
+                .insert(name.clone(), Stamp { modified: kv.mod_revision, lease: kv.lease, bytes });
+        }
+        name
+    }
+
+    fn change_instance(&mut self, change: Change<'_>, batch: &mut Batch) {
+        let is_valid = |it: &Instance| !it.service.is_empty() && u16::try_from(it.port).is_ok();
+        let instance = change.decode().filter(|it| is_valid(it) && !change.name.is_empty());
+        let service = instance.as_ref().map(|it| fold(&it.service));
+        if let Some(old) = change.replace(&mut self.instances, instance) {
+            let service = fold(&old.service);
+            self.touch_catalog(&service, change.at, batch);
+            self.services.entry(service).or_default().instances.remove(change.name);
+        }
+        if let Some(service) = service {
+            self.touch_catalog(&service, change.at, batch);
+            self.services.entry(service).or_default().instances.insert(change.name.clone());
+        }
+        batch.topics.insert(Topic::Instance(change.name.to_string()));
+    }
+
+    fn change_check(&mut self, change: Change<'_>, batch: &mut Batch) {
+        let mut check = change.decode::<Check>().filter(|it| Status::try_from(it.status).is_ok());
+        if let Some(check) = check.as_mut().filter(|check| check.since == 0) {
+            check.since = change.at.0;
+        }
+        let old = change.replace(&mut self.checks, check);
+        let new = self.checks.get(change.name).cloned();
+        if let Some(old) = &old
+            && let Some(ids) = self.checks_by_instance.get_mut(&*old.instance)
+        {
+            ids.retain(|id| id != change.name);
+            if ids.is_empty() {
+                self.checks_by_instance.remove(&*old.instance);
+            }
+        }
+        if let Some(new) = &new {
+            let ids = self.checks_by_instance.entry(new.instance.as_str().into()).or_default();
+            ids.insert(ids.partition_point(|id| id < change.name), change.name.clone());
+        }
+        for check in old.iter().chain(&new) {
+            self.touch_health(&fold(&check.service), change.at, batch);
+            batch.topics.extend(check.probe.is_some().then_some(Topic::Probes));
+        }
+        self.classify_check(change.name);
+    }
+
+    fn classify_check(&mut self, id: &Name) {
+        let check = self.checks.get(id);
+        let has_lease = self.stamp(Section::CheckLease, id).is_some();
+        let is_expired = check.is_some_and(|it| it.ttl_ms > 0 && !it.is_critical() && !has_lease);
+        let is_fatal = check.is_some_and(|it| {
+            it.deregister_after_ms > 0 && it.is_critical() && !it.instance.is_empty()
+        });
+        for (set, is_member) in
+            [(&mut self.expired_checks, is_expired), (&mut self.fatal_checks, is_fatal)]
+        {
+            if is_member {
+                set.insert(id.clone());
+            } else {
+                set.remove(id);
+            }
+        }
+    }
+
+    fn change_lock(&mut self, change: Change<'_>, batch: &mut Batch) {
+        if let Some(old) = self.locks.remove(change.name)
+            && let Some(keys) = self.keys_by_holder.get_mut(&*old.session)
+        {
+            keys.remove(change.name);
+            if keys.is_empty() {
+                self.keys_by_holder.remove(&*old.session);
+            }
+        }
+        if let Some(lock) = change.decode::<Lock>() {
+            if !lock.session.is_empty() {
+                let keys = self.keys_by_holder.entry(lock.session.as_str().into()).or_default();
+                keys.insert(change.name.clone());
+            }
+            self.locks.insert(change.name.clone(), Arc::new(lock));
+        }
+        batch.topics.insert(Topic::Key(change.name.to_string()));
+    }
+
+    fn change_tombstone(&mut self, section: Section, change: Change<'_>, batch: &mut Batch) {
+        let Change { name, at, .. } = change;
+        match (section, change.kv.is_some()) {
+            (Section::GoneInstance, true) => self.touch_catalog(name, at, batch),
+            (Section::GoneCheck, true) => self.touch_health(name, at, batch),
+            (Section::GoneInstance | Section::GoneCheck, false) => self.sweep_service(name),
+            (Section::GoneSession, true) => self.sessions_index = self.sessions_index.max(at),
+            (Section::ServicesFloor, true) => self.services_floor = self.services_floor.max(at),
+            (Section::KeysFloor, true) => self.keys_floor = self.keys_floor.max(at),
+            _ => {}
+        }
+    }
+
+    fn touch_catalog(&mut self, service: &str, at: Revision, batch: &mut Batch) {
+        self.touch_health(service, at, batch);
+        let known = self.services.entry(service.into()).or_default();
+        known.catalog_index = known.catalog_index.max(at);
+        self.instances_index = self.instances_index.max(at);
+        batch.topics.extend([Topic::Instances, Topic::Catalog(service.into())]);
+    }
+
+    fn touch_health(&mut self, service: &str, at: Revision, batch: &mut Batch) {
+        let known = self.services.entry(service.into()).or_default();
+        known.health_index = known.health_index.max(at);
+        self.checks_index = self.checks_index.max(at);
+        batch.topics.extend([Topic::Checks, Topic::Health(service.into())]);
+    }
+
+    /// Notes whether a service is vacant, and forgets it once its tombstones are gone too.
+    fn sweep_service(&mut self, name: &str) {
+        self.vacant_services.remove(name);
+        let Some(service) = self.services.get(name) else { return };
+        if name.is_empty() || !service.instances.is_empty() {
+            return;
+        }
+        let tombstones = [Section::GoneInstance, Section::GoneCheck];
+        if tombstones.into_iter().any(|section| self.stamp(section, name).is_some()) {
+            self.vacant_services.insert(name.into());
+        } else {
+            // The stored floor is at least as high, unless an etcd client has deleted the keys.
+            self.services_floor = self.services_floor.max(service.health_index);
+            self.services.remove(name);
+        }
+    }
+
+    fn finish(&mut self, Batch { topics, deleted_keys }: Batch, upto: Revision) -> Changed {
+        for topic in &topics {
+            if let Topic::Health(service) = topic {
+                self.sweep_service(service);
+            }
+        }
+        for (key, at) in deleted_keys {
+            // An etcd client leaves no tombstone.
+            if self.stamp(Section::Value, &key).is_none() && self.deleted_at(&key) < at {
+                self.keys_floor = at;
+            }
+        }
+        self.revision = self.revision.max(upto);
+        Changed { topics, mutants: self.mutants }
+    }
+}

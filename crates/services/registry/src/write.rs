@@ -1,0 +1,312 @@
+//! The registry's writes, and the state machine that executes one.
+//!
+//! A write is planned on a view, which may be stale. Its transaction has a condition for each key that the plan has read. If one
+//! fails, the view catches up and the write is planned again. A plan without a transaction proves nothing about the store, so its
+//! outcome counts only if the view has every change that was committed before the write began.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use quorate_kv::error::Error as StoreError;
+use quorate_kv::request::{Command, LeaseId, Response, Revision};
+
+use crate::layout::Section;
+use crate::plan::{self, Leases, Plan};
+use crate::records::{Check, Instance, Session, Status, Value};
+use crate::view::{Entry, Name, Stored, View};
+
+/// The most checks of one instance, of the node, or of one session. Their number bounds that of a transaction's operations.
+pub const CHECKS_MAX: usize = 32;
+/// Past this [size](View::bytes), a write that makes the registry larger is refused.
+pub const REGISTRY_BYTES_MAX: usize = 256 << 20;
+/// How often a write is planned again after a conflict.
+const CONFLICTS_MAX: u32 = 100;
+
+/// A change of the registry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Write {
+    /// Adds or replaces an instance and some of its checks. A check that exists keeps its status.
+    Register {
+        /// The instance's id.
+        id: String,
+        /// The instance.
+        instance: Box<Instance>,
+        /// The checks by their ids. Their `instance` and `service` are filled in.
+        checks: Vec<(String, Check)>,
+        /// Whether the instance's other checks are removed.
+        replaces_checks: bool,
+    },
+    /// Removes an instance with its checks.
+    Deregister(String),
+    /// Adds or replaces a check. Its `service` is filled in.
+    RegisterCheck(String, Box<Check>),
+    /// Removes a check.
+    DeregisterCheck(String),
+    /// Sets the status of a TTL check, and restarts its TTL.
+    UpdateCheck {
+        /// The check.
+        id: String,
+        /// Its status.
+        status: Status,
+        /// Its output.
+        output: String,
+    },
+    /// Begins the maintenance of an instance with a reason, or ends it.
+    Maintenance(String, Option<String>),
+    /// One operation on configuration keys. Its outcome has no entries.
+    Key(KeyOperation),
+    /// Operations on configuration keys: all, or none.
+    Transaction(Vec<KeyOperation>),
+    /// Creates a session with a new id.
+    CreateSession(String, Session),
+    /// Restarts the TTL of a session.
+    RenewSession(String),
+    /// Ends a session, and releases or deletes its keys.
+    DestroySession(String),
+    /// What the leader does by itself.
+    Duty(Duty),
+}
+
+/// A write that [`Duties`](crate::duties::Duties) asks for. It does nothing if its reason is gone, so it is safe to repeat, and
+/// safe on a node that does not lead any more.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Duty {
+    /// Makes a TTL check critical that has lost its lease.
+    ExpireCheck(Name),
+    /// Deregisters the instance of a check that has been critical since a revision.
+    Reap(Name, Revision),
+    /// Ends a session that has lost its lease or a check. Releases the keys of one that has ended.
+    EndSession(Name),
+    /// Ends the lock delay of a key that began at a revision.
+    EndDelay(Name, Revision),
+    /// Deletes tombstones that were written at these revisions.
+    Prune(Vec<(Section, Name, Revision)>),
+}
+
+/// An operation on a configuration key, or on a prefix.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeyOperation {
+    /// What is done.
+    pub verb: Verb,
+    /// The key or the prefix.
+    pub key: String,
+    /// The new value, for verbs that write one.
+    pub value: Value,
+}
+
+/// The verbs of Consul's transactions. An index is a key's revision of its last write.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verb {
+    /// Writes the value.
+    Set,
+    /// Writes it if the key has this index; 0 for an absent key.
+    Cas(u64),
+    /// Writes it, and acquires the key for a session.
+    Lock(String),
+    /// Writes it, and releases the key that a session holds.
+    Unlock(String),
+    /// Reads the key, which must exist.
+    Get,
+    /// Reads all keys with the prefix.
+    GetTree,
+    /// Demands this index.
+    CheckIndex(u64),
+    /// Demands this holder.
+    CheckSession(String),
+    /// Demands that the key is absent.
+    CheckNotExists,
+    /// Deletes the key.
+    Delete,
+    /// Deletes all keys with the prefix.
+    DeleteTree,
+    /// Deletes the key if it has this index.
+    DeleteCas(u64),
+}
+
+/// The result of a write that was not refused.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Outcome {
+    /// It has happened.
+    #[default]
+    Done,
+    /// The entries that a transaction has read or written. Only those of reads have data.
+    Entries(Vec<Entry>),
+    /// The session that was renewed.
+    Session(Arc<Stored<Session>>),
+    /// Nothing has happened, because the operations at these places have failed, for these reasons.
+    Failed(Vec<(usize, String)>),
+}
+
+/// Why a write did not happen.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    /// No instance has this id.
+    #[error("Unknown service ID {0:?}")]
+    UnknownInstance(String),
+    /// No check has this id.
+    #[error("Unknown check ID {0:?}")]
+    UnknownCheck(String),
+    /// The check is of another kind.
+    #[error("CheckID {0:?} does not have associated TTL")]
+    NoTtl(String),
+    /// The session to renew does not exist.
+    #[error("Session id '{}' not found", .0.escape_debug())]
+    UnknownSession(String),
+    /// The session that is to acquire a key does not exist.
+    #[error("invalid session {0:?}")]
+    InvalidSession(String),
+    /// A new session names a check that is critical or absent.
+    #[error("Check {0:?} is missing or in critical state")]
+    UnhealthyCheck(String),
+    /// See [`CHECKS_MAX`].
+    #[error("an instance, the node and a session have at most {CHECKS_MAX} checks each")]
+    TooManyChecks,
+    /// See [`REGISTRY_BYTES_MAX`].
+    #[error("the registry is full: it holds {} MiB; delete keys or instances", REGISTRY_BYTES_MAX >> 20)]
+    Full,
+    /// Other writes have kept changing what this one reads.
+    #[error("the request has kept meeting other writes; try again")]
+    Contended,
+    /// The store has refused a command.
+    #[error(transparent)]
+    Store(StoreError),
+}
+
+/// What the caller of a [`Writer`] does next.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Has the store execute a command, and passes the result to [`Writer::answered`]. If the result is unknown, so is the write's.
+    Command(Command),
+    /// Waits until the view has all that is committed now.
+    Sync,
+    /// Waits until the view has reached a revision.
+    Reach(Revision),
+    /// The write is over.
+    Done(Result<Outcome, Refusal>),
+}
+
+/// Executes one write.
+#[derive(Debug)]
+pub struct Writer {
+    write: Write,
+    leases: Leases,
+    steps: VecDeque<Step>,
+    /// The lease of the renewal in flight.
+    renewing: Option<LeaseId>,
+    /// Whether the view has, or will have after the `steps`, all that was committed before the write began.
+    is_synced: bool,
+    is_committed: bool,
+    conflicts: u32,
+}
+
+impl Verb {
+    /// Whether it can change a key.
+    pub fn writes(&self) -> bool {
+        use Verb::{CheckIndex, CheckNotExists, CheckSession, Get, GetTree};
+        !matches!(self, Get | GetTree | CheckIndex(_) | CheckSession(_) | CheckNotExists)
+    }
+}
+
+impl Writer {
+    /// New leases get ids that follow from `random`. `is_synced` says that the caller has just done a [`Step::Sync`].
+    pub fn new(write: Write, random: u64, is_synced: bool) -> Self {
+        let (leases, steps) = (Leases::new(random), VecDeque::new());
+        Writer {
+            write,
+            leases,
+            steps,
+            renewing: None,
+            is_synced,
+            is_committed: false,
+            conflicts: 0,
+        }
+    }
+
+    /// The next step. The previous one must be complete.
+    pub fn step(&mut self, view: &View) -> Step {
+        if self.steps.is_empty() {
+            self.plan(view);
+        }
+        let step = self.steps.pop_front().expect("a plan has a step");
+        if let Step::Command(Command::LeaseRenew(lease)) = step {
+            self.renewing = Some(lease);
+        }
+        step
+    }
+
+    /// Takes the result of a [`Step::Command`].
+    pub fn answered(&mut self, result: Result<Response, StoreError>) {
+        match (result, self.renewing.take()) {
+            (Ok(Response::LeaseRenew(renewal)), Some(lease)) => {
+                self.leases.renewed.push(lease);
+                // A renewal goes through the log, so it saves the linearizable read.
+                if self.steps.is_empty() {
+                    self.reach(renewal.revision);
+                }
+            }
+            (Ok(Response::Txn(answer)), _) if answer.succeeded => self.committed(answer.revision),
+            (Ok(Response::Txn(answer)), _) => {
+                self.conflict();
+                self.reach(answer.revision);
+            }
+            (Ok(_), _) => {}
+            // Only revocations follow a commit, and a lease ends by itself too.
+            (Err(_), _) if self.is_committed => {}
+            (Err(StoreError::LeaseNotFound), Some(lease)) => {
+                self.leases.ended.push(lease);
+                self.conflict();
+            }
+            (Err(StoreError::LeaseNotFound | StoreError::LeaseExists), _) => self.conflict(),
+            (Err(error), _) => self.steps = [Step::Done(Err(Refusal::Store(error)))].into(),
+        }
+    }
+
+    /// Ends a write whose step has failed. Returns its outcome if it has happened all the same.
+    pub fn abandon(mut self) -> Option<Outcome> {
+        match self.steps.pop_back() {
+            Some(Step::Done(Ok(outcome))) if self.is_committed => Some(outcome),
+            _ => None,
+        }
+    }
+
+    fn plan(&mut self, view: &View) {
+        self.is_committed = false;
+        if self.conflicts > CONFLICTS_MAX {
+            return self.steps.push_back(Step::Done(Err(Refusal::Contended)));
+        }
+        let outcome = match plan::plan(view, &self.write, &mut self.leases) {
+            Ok(Plan { commands, outcome }) if !commands.is_empty() => {
+                self.steps.extend(commands.into_iter().map(Step::Command));
+                return self.steps.extend(outcome.map(|outcome| Step::Done(Ok(outcome))));
+            }
+            planned => planned.map(|plan| plan.outcome.unwrap_or_default()),
+        };
+        let is_final = self.is_synced
+            || matches!(self.write, Write::Duty(_))
+            || view.mutants.has("answers_from_a_stale_view");
+        self.steps.push_back(if is_final { Step::Done(outcome) } else { Step::Sync });
+        self.is_synced = true;
+    }
+
+    /// The view catches up before the answer, so that a stale read on the same node sees the write.
+    fn committed(&mut self, revision: Revision) {
+        self.is_committed = true;
+        self.reach(revision);
+        let Some(Step::Done(Ok(Outcome::Entries(entries)))) = self.steps.back_mut() else { return };
+        for entry in entries.iter_mut().filter(|entry| entry.value.modified == plan::PENDING) {
+            let value = Arc::make_mut(&mut entry.value);
+            value.modified = revision;
+            value.created = value.created.min(revision);
+        }
+    }
+
+    fn conflict(&mut self) {
+        self.conflicts += 1;
+        self.steps.clear();
+    }
+
+    fn reach(&mut self, revision: Revision) {
+        self.is_synced = true;
+        self.steps.push_front(Step::Reach(revision));
+    }
+}
