@@ -254,8 +254,8 @@ class QuorateCluster(Cluster):
         where = ["--dir", str(self.directory / "cluster"), "--base-port", str(self.base_port)]
         shards = ["--shards", self.shards] if self.shards else []
         command = [str(self.binary), "up", "--nodes", str(self.nodes), *where, *shards, *self.flags]
-        # Comparisons with etcd run without the Redis API. Earlier releases know the variable, but not the flag.
-        self.launch(command, "up.log", {"QUORATE_REDIS": "false", **os.environ})
+        # Comparisons with etcd run without the other APIs. Variables, because earlier releases refuse the flags.
+        self.launch(command, "up.log", {"QUORATE_REDIS": "false", "QUORATE_CONSUL": "false", **os.environ})
 
     def switch(self, shards):
         """Starts all nodes again, so that their keys go into so many shards. Returns when these are at rest."""

@@ -10,6 +10,6 @@ COPY --from=build /src/target/dist/quorate /usr/local/bin/quorate
 RUN ln -s quorate /usr/local/bin/etcd
 ENV QUORATE_DATA_DIR=/var/lib/quorate
 VOLUME /var/lib/quorate
-# 6379 and 6380 are open with --redis, and 9092 with --kafka.
-EXPOSE 2379 2380 6379 6380 9092
+# 6379 and 6380 are open with --redis, 9092 with --kafka, and 8600 with --consul --listen-dns 0.0.0.0:8600.
+EXPOSE 2379 2380 6379 6380 8600 8600/udp 9092
 CMD ["quorate", "serve"]

@@ -1,6 +1,7 @@
 # Three members, each with a disk of its own: kubectl apply -f deploy/kubernetes/quorate.yaml
 # Clients connect to http://quorate:2379. With QUORATE_REDIS, Redis clients connect to quorate:6379, and cluster clients to quorate:6380.
 # With QUORATE_KAFKA, Kafka clients begin at quorate:9092, and are sent to quorate-0.quorate-peers:9092 and so on.
+# With QUORATE_CONSUL, Consul clients connect to quorate:2379. With QUORATE_LISTEN_DNS too, resolvers ask quorate:8600.
 apiVersion: v1
 kind: Service
 metadata:
@@ -13,6 +14,8 @@ spec:
     - {name: redis, port: 6379}
     - {name: redis-cluster, port: 6380}
     - {name: kafka, port: 9092}
+    - {name: dns, port: 8600, protocol: UDP}
+    - {name: dns-tcp, port: 8600}
 ---
 # Gives each member a DNS name, also before it is ready: members need each other to start.
 apiVersion: v1
@@ -91,6 +94,10 @@ spec:
             - {name: QUORATE_LISTEN_METRICS_URLS, value: "http://0.0.0.0:2381"}
             - {name: QUORATE_REDIS, value: "false"}
             - {name: QUORATE_KAFKA, value: "false"}
+            - {name: QUORATE_CONSUL, value: "false"}
+            # - {name: QUORATE_LISTEN_DNS, value: "0.0.0.0:8600"}
+            # The network of the pods, for HTTP and TCP checks.
+            # - {name: QUORATE_PROBE_NETWORKS, value: 10.244.0.0/16}
             - {name: QUORATE_INITIAL_CLUSTER_TOKEN, value: quorate}
             - {name: QUORATE_INITIAL_CLUSTER_STATE, value: new}
             - name: QUORATE_INITIAL_CLUSTER
@@ -103,6 +110,8 @@ spec:
             - {name: redis, containerPort: 6379}
             - {name: redis-cluster, containerPort: 6380}
             - {name: kafka, containerPort: 9092}
+            - {name: dns, containerPort: 8600, protocol: UDP}
+            - {name: dns-tcp, containerPort: 8600}
           readinessProbe:
             httpGet: {path: /readyz, port: metrics}
             periodSeconds: 5

@@ -11,9 +11,12 @@ from contextlib import closing
 
 import pytest
 from clusters import Cluster
+from consul_programs import dig
 from kafka_programs import kcat
 from local_cluster import free_base_port
 from nodes import WITHIN_S
+from probed import Probed
+from registries import Agent
 
 
 class Up:
@@ -71,7 +74,7 @@ def test_the_printed_commands_use_each_api_and_restart_a_killed_node(cluster):
     name = up.printed(r"n\d(?= was ended)")
     shell(up.printed("(?<=to restart it: ).*"))
     up.printed(f"{name} was started again")
-    port = up.printed(rf"{name} +\d+ +http.*").split()[-1]
+    port = up.printed(rf"{name} +\d+ +http.*").split()[-2]
     cluster.until(f"{name} serves again", lambda: shell(f"redis-cli -p {port} get greeting || true") == "hello")
 
 
@@ -112,15 +115,16 @@ def test_redis_can_be_switched_off_and_stays_off(cluster, flags, variable):
     assert "redis-cli" not in up.log.read_text()
 
 
-def test_a_cluster_of_an_earlier_release_serves_redis_only_on_request(cluster):
+def test_a_cluster_of_an_earlier_release_serves_redis_and_the_registry_only_on_request(cluster):
     up = Up(cluster)
     member = {"name": "n1", "client_port": up.port, "peer_port": up.port + 1, "pid": None}
     up.file.parent.mkdir()
     up.file.write_text(json.dumps({"version": 1, "base_port": up.port, "token": "quorate-up", "members": [member]}))
     up.start()
-    assert "redis-cli" not in up.log.read_text()
+    assert not re.search("redis-cli|DNS", up.log.read_text())
     up.stop()
-    up.start(QUORATE_REDIS="true", QUORATE_REDIS_PORT_OFFSET="2")
+    up.start("--consul", QUORATE_REDIS="true", QUORATE_REDIS_PORT_OFFSET="2")
+    up.printed("DNS port")
     assert shell(f"redis-cli -p {up.port + 2} set k v") == "OK"
 
 
@@ -153,3 +157,22 @@ def test_another_base_port_serves_kafka_on_request_and_within_its_own_ports(clus
     up.printed(f"port {up.port + 16}.*--kafka-port-offset 7")
     shell(up.printed("echo hello .*").replace("kcat", kcat()))
     assert shell(f"{cluster.binary} topic consume orders --brokers 127.0.0.1:{up.port + 17}") == "hello"
+
+
+def test_the_registry_is_served_with_dns_and_probes_of_this_machine(cluster):
+    up, service = Up(cluster), Probed(cluster)
+    with closing(socket.socket(type=socket.SOCK_DGRAM)) as taken:
+        taken.bind(("127.0.0.1", up.port + 8))
+        up.launch("--dns-port-offset=8")
+        assert up.process.wait(WITHIN_S) == 1
+        up.printed("in use.*--consul=false")
+        up.start("--redis=false")
+    up.printed(f"port {up.port + 8}.*--dns-port-offset 9")
+    shell(up.printed("curl .*"))
+    lookup = up.printed("dig .*").replace("dig", dig())
+    cluster.until("DNS has the instance", lambda: shell(lookup).startswith("1 1 8080 "))
+    Agent(up.port).register("probed", "probed", Check=service.check("/"))
+    cluster.until("the check passes", lambda: Agent(up.port).passing("probed"))
+    up.stop()
+    up.start("--consul=false", "--dns-port-offset=7")
+    up.printed("--dns-port-offset has no effect")

@@ -156,6 +156,8 @@ def on_loopback(nodes, base):
     hosts = {url.search(said["QUORATE_ADVERTISE_CLIENT_URLS"])[1]: first_ports[name] for name, said in nodes.items()}
 
     def moved(name, value):
+        if value == "0.0.0.0:8600":
+            return f"127.0.0.1:{first_ports[name] + 8}"
         # A node may listen at 127.0.0.1 as well, which needs a port of its own.
         known = hosts | {"0.0.0.0": first_ports[name], "127.0.0.1": first_ports[name] + 5}
         return url.sub(lambda found: f"//127.0.0.1:{known[found[1]] + int(found[2]) - 2379}", value)

@@ -5,6 +5,7 @@ import re
 from pathlib import Path
 
 from clusters import http
+from local_cluster import free_base_port
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGE = ROOT / "docs" / "reference" / "metrics.md"
@@ -32,7 +33,9 @@ def names_in_source():
 
 def test_the_page_lists_all_metrics(cluster):
     quotas = ["--quota-backend-bytes", "1000000000", "--redis-quota-bytes", "1000000000"]
-    node, _, lost = cluster.start(3, ["--redis", "--consul", "--kafka", "--kafka-port-offset", "6", "--shards", "1", *quotas])
+    apis = ["--redis", "--kafka", "--kafka-port-offset", "6", "--consul"]
+    dns = {"QUORATE_LISTEN_DNS": f"127.0.0.1:{free_base_port(1) + 7}"}
+    node, _, lost = cluster.start(3, [*apis, "--shards", "1", *quotas], lambda index: {} if index else dns)
     cluster.until("a key is written", lambda: node.command("put", "key", "value"))
     cluster.until("the keys are in shards", lambda: node.metric("quorate_etcd_shards ") > 0)
     lost.kill()

@@ -1,7 +1,7 @@
 //! `quorate get`, `put` and `del`: reads and writes keys, as in etcdctl.
 
 pub(crate) mod lines;
-mod pages;
+pub(crate) mod pages;
 pub(crate) mod request;
 
 use clap::Args;

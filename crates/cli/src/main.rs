@@ -43,6 +43,7 @@ mod recover;
 mod redis;
 mod role;
 mod serve;
+mod service;
 mod shard_health;
 mod shards;
 mod snapshot;
@@ -128,6 +129,7 @@ enum Command {
     Topic(Box<topic::TopicArgs>),
     Group(Box<group::GroupArgs>),
     Acl(Box<acl::AclArgs>),
+    Service(Box<service::ServiceArgs>),
     Auth(Box<auth::AuthArgs>),
     User(Box<user::UserArgs>),
     Role(Box<role::RoleArgs>),
@@ -184,6 +186,7 @@ fn carry_out(cli: Cli) -> Result<ExitCode, CliError> {
         Command::Topic(args) => topic::run(*args),
         Command::Group(args) => group::run(*args),
         Command::Acl(args) => acl::run(*args),
+        Command::Service(args) => service::run(*args),
         Command::Auth(args) => auth::run(*args),
         Command::User(args) => user::run(*args),
         Command::Role(args) => role::run(*args),

@@ -9,6 +9,7 @@ mod logging;
 pub(crate) mod numbers;
 #[cfg(test)]
 mod page;
+mod services;
 mod tls;
 mod traces;
 
@@ -267,6 +268,9 @@ pub(crate) struct ServeArgs {
     #[arg(default_value_t = false, value_name = "BOOL")]
     consul: bool,
 
+    #[command(flatten)]
+    services: services::ServicesFlags,
+
     /// The hosts that HTTP clients may call this node by where TLS isn't spoken, without ports; * for any
     ///
     /// A page can give its own host this node's address once it is loaded, and then speak to the node as if it came from
@@ -365,6 +369,8 @@ impl ServeArgs {
             bcrypt_cost: self.bcrypt_cost,
             audit: self.audit,
             consul: self.consul,
+            listen_dns: self.services.listen_dns.clone(),
+            probe_networks: self.services.probe_networks.clone(),
             host_whitelist: self.host_whitelist.clone(),
             cors: self.cors.clone(),
             spans: self.traces.spans(),

@@ -14,6 +14,7 @@ pub(crate) mod layout;
 mod node;
 mod redis;
 mod roles;
+mod services;
 
 use std::ffi::OsString;
 use std::io::IsTerminal;
@@ -50,6 +51,7 @@ const RESTART_AFTER: Duration = Duration::from_secs(1);
     after_help = "Node k has client port base + 10(k - 1), and its peer port is the next one.\n\
 Its Redis port is 4000 higher, and cluster clients use the next one. If one is taken, all nodes get another offset.\n\
 The Kafka ports are 9092, 9102 and so on. With another base port, --kafka serves them 6 above the client ports.\n\
+Consul's HTTP API is on the client ports, and DNS on 8600, 8610 and so on; with another base port, 8 above the client ports.\n\
 Everything is under DIR: nK/data, nK/log and cluster.json. A second `up` with the same DIR goes on with the same data.\n\
 Settings of every node can be given by environment variables, such as QUORATE_LOG_LEVEL; see `quorate serve --help`."
 )]
@@ -76,6 +78,9 @@ pub(crate) struct UpArgs {
     #[command(flatten)]
     kafka: kafka::KafkaFlags,
 
+    #[command(flatten)]
+    services: services::ServicesFlags,
+
     /// Start a node again when it dies; without this flag, SIGUSR1 starts the dead nodes
     #[arg(long)]
     restart: bool,
@@ -86,10 +91,12 @@ pub(crate) fn run(args: UpArgs) -> Result<(), CliError> {
     wait_for(async {
         let mut stop = Stop::listen()?;
         let restart_requests = signal(SignalKind::user_defined1()).map_err(CliError::Runtime)?;
-        let UpArgs { nodes, dir, base_port, shards, redis, kafka, restart } = args;
+        let UpArgs { nodes, dir, base_port, shards, redis, kafka, services, restart } = args;
         let mut layout = Layout::open(&dir, nodes, base_port)?;
         layout.check_ports()?;
-        for notice in [redis.apply(&mut layout)?, kafka.apply(&mut layout)?].into_iter().flatten() {
+        let notices =
+            [redis.apply(&mut layout)?, kafka.apply(&mut layout)?, services.apply(&mut layout)?];
+        for notice in notices.into_iter().flatten() {
             print(&notice)?;
         }
         layout.write(&dir)?;
@@ -310,6 +317,7 @@ impl Cluster {
                 let mut row = vec![member.name.clone(), pid, member.client_url(), role];
                 row.extend(self.layout.redis_port(member).map(|port| port.to_string()));
                 row.extend(self.layout.kafka_port(member).map(|port| port.to_string()));
+                row.extend(self.layout.dns_port(member).map(|port| port.to_string()));
                 row
             })
             .collect();
@@ -321,6 +329,7 @@ impl Cluster {
         ];
         header.extend(self.layout.redis.then_some(("Redis port", Align::Right)));
         header.extend(self.layout.kafka.then_some(("Kafka port", Align::Right)));
+        header.extend(self.layout.consul.then_some(("DNS port", Align::Right)));
         table::render(&header, &rows)
     }
 
@@ -354,13 +363,13 @@ impl Cluster {
         let kafka = self.layout.kafka_port(first).map_or_else(String::new, |port| {
             format!("  echo hello | kcat -b 127.0.0.1:{port} -P -t orders\n")
         });
-        let console = first.client_url();
+        let (registry, console) = (services::examples(&self.layout), first.client_url());
         format!(
             "{ready} ready after {:.1} s; data and logs are in {} (nK/data, nK/log).\n\n{}\n\
              Try in another terminal:\n  \
              {quorate} put greeting hello{named}\n  {quorate} get greeting{named}\n  \
              etcdctl --endpoints {etcd} put greeting hello\n  \
-             etcdctl --endpoints {etcd} get greeting\n{redis}{kafka}{kill}\n\
+             etcdctl --endpoints {etcd} get greeting\n{redis}{kafka}{registry}{kill}\n\
              Open {console}/ in a browser to see the cluster.\n\
              Ctrl-C stops all nodes. Changes from here on:\n",
             took.as_secs_f64(),

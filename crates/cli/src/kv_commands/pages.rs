@@ -16,7 +16,7 @@ const KEYS_MAX: i64 = 1 << 16;
 const PAGE_BYTES: i64 = 8 << 20;
 
 /// The receiver of the pages.
-pub(super) trait Reader {
+pub(crate) trait Reader {
     /// Is given the first page, before its keys.
     fn begin(&mut self, first: &RangeResponse) -> Result<(), CliError>;
 
@@ -28,7 +28,7 @@ pub(super) trait Reader {
 }
 
 /// The source of the pages.
-pub(super) trait Source {
+pub(crate) trait Source {
     /// One page.
     async fn range(&self, request: RangeRequest) -> Result<RangeResponse, ClientError>;
 }
@@ -40,7 +40,7 @@ impl Source for Client {
 }
 
 /// Reads what `request` asks for, whose limit is that of all pages together; 0 is none. A sorted answer is one page.
-pub(super) async fn walk(
+pub(crate) async fn walk(
     source: &impl Source,
     mut request: RangeRequest,
     reader: &mut impl Reader,

@@ -3,8 +3,6 @@
 //! Only the cluster on the default ports serves it unasked, and only that one takes Kafka's port 9092. So clusters on other
 //! base ports can run side by side, each within its own ports.
 
-use std::net::{Ipv4Addr, TcpListener};
-
 use clap::{ArgAction, Args};
 use quorate_server::Settings;
 
@@ -68,18 +66,5 @@ impl KafkaFlags {
 
 /// Checks the Kafka port of every node. The error continues a sentence that begins with "the Kafka API".
 fn check_offset(layout: &Layout, offset: u16) -> Result<(), String> {
-    for member in &layout.members {
-        let port = member.client_port.checked_add(offset);
-        let port = port.ok_or_else(|| format!("needs ports beyond 65535 with offset {offset}"))?;
-        let owner = layout.members.iter().find(|it| {
-            let is_redis = layout.redis_port(it).is_some_and(|at| port.wrapping_sub(at) < 2);
-            is_redis || [it.client_port, it.peer_port].contains(&port)
-        });
-        if let Some(owner) = owner {
-            return Err(format!("cannot use port {port}, which {} needs", owner.name));
-        }
-        TcpListener::bind((Ipv4Addr::LOCALHOST, port))
-            .map_err(|error| format!("cannot use port {port}: {error}"))?;
-    }
-    Ok(())
+    layout.members.iter().try_for_each(|member| layout.free_port(member, offset).map(drop))
 }

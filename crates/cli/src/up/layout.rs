@@ -41,6 +41,11 @@ pub(crate) struct Layout {
     pub(crate) kafka: bool,
     /// `--kafka-port-offset` of all nodes, once it is chosen.
     pub(crate) kafka_port_offset: Option<u16>,
+    /// Whether the nodes serve the service registry. A file of an earlier release does not say, and its cluster stays without.
+    #[serde(default)]
+    pub(crate) consul: bool,
+    /// How far above its client port each node's DNS port is, once it is chosen.
+    pub(crate) dns_port_offset: Option<u16>,
     /// One per node, in order.
     pub(crate) members: Vec<Member>,
 }
@@ -180,6 +185,8 @@ impl Layout {
             redis_port_offset: None,
             kafka: base_port == DEFAULT_BASE_PORT,
             kafka_port_offset: None,
+            consul: true,
+            dns_port_offset: None,
             members,
         })
     }
@@ -197,6 +204,28 @@ impl Layout {
     /// A node's port for Kafka clients, if the cluster serves them.
     pub(crate) fn kafka_port(&self, member: &Member) -> Option<u16> {
         member.client_port.checked_add(self.kafka_port_offset.filter(|_| self.kafka)?)
+    }
+
+    /// A node's port for DNS, if the cluster serves the registry.
+    pub(crate) fn dns_port(&self, member: &Member) -> Option<u16> {
+        member.client_port.checked_add(self.dns_port_offset.filter(|_| self.consul)?)
+    }
+
+    /// The TCP port at an offset from a node's client port, unless it is in use, or is a client, peer or Redis port of the
+    /// cluster. The error continues a sentence that begins with the name of an API.
+    pub(crate) fn free_port(&self, member: &Member, offset: u16) -> Result<u16, String> {
+        let port = member.client_port.checked_add(offset);
+        let port = port.ok_or_else(|| format!("needs ports beyond 65535 with offset {offset}"))?;
+        let owner = self.members.iter().find(|it| {
+            let is_redis = self.redis_port(it).is_some_and(|at| port.wrapping_sub(at) < 2);
+            is_redis || [it.client_port, it.peer_port].contains(&port)
+        });
+        if let Some(owner) = owner {
+            return Err(format!("cannot use port {port}, which {} needs", owner.name));
+        }
+        TcpListener::bind((Ipv4Addr::LOCALHOST, port))
+            .map_err(|error| format!("cannot use port {port}: {error}"))?;
+        Ok(port)
     }
 
     /// What `--initial-cluster` says.

@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 use crate::error::CliError;
 use crate::quoting;
 use crate::up::layout::{Layout, Member};
-use crate::up::redis;
+use crate::up::{redis, services};
 
 /// How many of its last lines a dead node is quoted with.
 const LAST_LINES: usize = 5;
@@ -189,6 +189,7 @@ fn arguments(layout: &Layout, member: &Member, cluster: &Path) -> Vec<std::ffi::
     arguments.extend(
         layout.kafka_port_offset.map(|offset| format!("--kafka-port-offset={offset}").into()),
     );
+    arguments.extend(services::arguments(layout, member).into_iter().map(Into::into));
     arguments.push("--exit-with-stdin".into());
     arguments
 }

@@ -68,9 +68,13 @@ impl RedisFlags {
 
 /// The argument that gives a node its first number of shards. There is none if the node inherits a variable for that.
 pub(super) fn shards_argument() -> Option<String> {
-    let is_set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
-    let is_inherited = is_set("QUORATE_REDIS_SHARDS") || is_set("ETCD_REDIS_SHARDS");
-    (!is_inherited).then(|| format!("--redis-shards={SHARDS}"))
+    (!is_inherited("REDIS_SHARDS")).then(|| format!("--redis-shards={SHARDS}"))
+}
+
+/// Whether the nodes inherit a variable for this setting.
+pub(super) fn is_inherited(name: &str) -> bool {
+    let value = |prefix| std::env::var_os(format!("{prefix}_{name}"));
+    ["QUORATE", "ETCD"].into_iter().filter_map(value).any(|value| !value.is_empty())
 }
 
 /// The value of a flag, or else of its variable, as `serve` would read it.

@@ -7,6 +7,7 @@
 pub mod encode;
 pub mod grpc;
 mod health;
+pub mod probes;
 mod process;
 pub mod requests;
 mod scrape;

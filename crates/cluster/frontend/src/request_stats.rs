@@ -48,6 +48,13 @@ impl RequestStats {
         self.connections.load(Relaxed)
     }
 
+    /// Counts an error that a client is sent. The code is one of those of [`RequestStats::new`].
+    pub fn count_error(&self, code: &str) {
+        if let Some((_, count)) = self.errors.iter().find(|(known, _)| *known == code) {
+            count.fetch_add(1, Relaxed);
+        }
+    }
+
     /// The number of errors with each code.
     pub fn errors(&self) -> impl Iterator<Item = (&'static str, u64)> {
         self.errors.iter().map(|(code, count)| (*code, count.load(Relaxed)))
@@ -55,11 +62,9 @@ impl RequestStats {
 }
 
 impl OpenConnection {
-    /// Counts an error that the client is sent. The code is one of those of [`RequestStats::new`].
+    /// As [`RequestStats::count_error`].
     pub fn count_error(&self, code: &str) {
-        if let Some((_, count)) = self.0.errors.iter().find(|(known, _)| *known == code) {
-            count.fetch_add(1, Relaxed);
-        }
+        self.0.count_error(code);
     }
 }
 

@@ -19,6 +19,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use quorate_admin::spans::SpanConfig;
+use quorate_agent::Networks;
 use quorate_core::NodeId;
 use quorate_node::directory::{RANGES_MAX, SHARDS_MAX};
 use quorate_node::event_loops::EVENT_LOOPS_MAX;
@@ -32,6 +33,7 @@ mod kafka;
 mod limits;
 mod members;
 mod pages;
+mod services;
 mod tls;
 mod url;
 
@@ -174,6 +176,10 @@ pub struct Settings {
     pub audit: bool,
     /// `--consul`
     pub consul: bool,
+    /// `--listen-dns`
+    pub listen_dns: Vec<String>,
+    /// `--probe-networks`
+    pub probe_networks: Vec<String>,
     /// `--host-whitelist`
     pub host_whitelist: Vec<String>,
     /// `--cors`
@@ -238,6 +244,8 @@ impl Default for Settings {
             bcrypt_cost: 10,
             audit: false,
             consul: false,
+            listen_dns: Vec::new(),
+            probe_networks: Vec::new(),
             host_whitelist: vec!["*".into()],
             cors: Vec::new(),
             spans: None,
@@ -367,6 +375,10 @@ pub struct Config {
     pub audit: bool,
     /// Whether the client port serves Consul's HTTP API.
     pub consul: bool,
+    /// Where the registry's DNS is served; nowhere without `consul`.
+    pub listen_dns: Vec<SocketAddr>,
+    /// What HTTP and TCP checks may connect to.
+    pub probe_networks: Networks,
     /// The hosts that HTTP clients may call the node by where TLS isn't spoken; any if it is empty or has `*`.
     pub host_whitelist: Vec<String>,
     /// The origins whose pages may use the JSON gateway. The node's own always may. Any may if this is empty or has `*`.
@@ -444,6 +456,7 @@ impl Config {
             &mut warnings,
         )?;
         let kafka = kafka::read(&settings, &listen_client, &advertise_client_urls, &mut warnings)?;
+        let (listen_dns, probe_networks) = services::read(&settings)?;
         listen_client.extend(http);
         let client_tls = client_side(&settings)?.plan(&settings, &data_dir, &mut warnings)?;
         let peer_tls = peer_side(&settings)?.plan(&settings, &data_dir, &mut warnings)?;
@@ -503,6 +516,8 @@ impl Config {
                 as u32,
             audit: settings.audit,
             consul: settings.consul,
+            listen_dns,
+            probe_networks,
             host_whitelist: settings.host_whitelist,
             cors: settings.cors,
             spans: settings.spans,

@@ -30,6 +30,7 @@ pub(crate) fn attach(
         host: url.map_or_else(|| config.peer_url.host.clone(), |url| url.host),
         body_bytes_max: config.max_request_bytes.min(BODY_BYTES_MAX),
         audit: config.audit,
+        probe_networks: config.probe_networks.clone(),
     };
     let passwords = Passwords::new(config.bcrypt_cost);
     let users = Arc::new(NodeUsers { cache: auth.clone(), passwords, roles: None });

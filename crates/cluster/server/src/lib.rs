@@ -38,6 +38,7 @@ mod codec;
 mod compactor;
 mod consul;
 mod corruption_check;
+mod discovery;
 mod drain;
 mod engines;
 mod event_loops;

@@ -48,7 +48,7 @@ use crate::service_manager::ServiceManager;
 use crate::survey::Surveyor;
 use crate::tokens::{self, TokenError};
 use crate::wal_dir::{self, WalDirError};
-use crate::{census, clocks, drain, founders, memory_size, readiness, zones};
+use crate::{census, clocks, discovery, drain, founders, memory_size, readiness, zones};
 
 /// How long one that is no member any more may still be told so.
 const HANG_UP_AFTER: Duration = Duration::from_secs(5);
@@ -334,14 +334,16 @@ async fn run(
     tokio::spawn(ranges::keep(client.clone(), config.shards, !config.zone.is_empty()));
     tokio::spawn(zones::log_risks(client.clone(), !config.zone.is_empty()));
     let agent = Agent::start(&client, me, config.consul);
-    let face = crate::consul::attach(face, &config, (agent, cluster), &auth, &stopped);
+    let face = crate::consul::attach(face, &config, (agent.clone(), cluster), &auth, &stopped);
     let (mut faces, node) = (JoinSet::new(), (client.clone(), me, cluster, vitals.clone()));
     let users = (auth.clone(), barrier);
     let kafka =
         kafka::serve(ports.kafka, &config, connections_max, node, users, &stopped, &mut faces);
     let node = (client, me, auth, vitals);
     let redis = redis::serve(ports.redis, &config, connections_max, node, &stopped, &mut faces);
-    let face = face.with_api_metrics(redis.into_iter().chain(kafka));
+    let discovery =
+        discovery::serve(ports.dns, &config, connections_max, &agent, &stopped, &mut faces);
+    let face = face.with_api_metrics(redis.into_iter().chain(kafka).chain(discovery));
     serve_clients(ports.clients, ports.metrics, face, &stopped, &mut faces);
     let mut end = End::Asked;
     let run = driver.run(async {
@@ -405,8 +407,9 @@ fn connections_max(
 ) -> usize {
     let peers = node.peer_urls().len().max(identity.addresses.len());
     let loops = config.event_loops.max(node.directory().event_loops()) as usize;
-    let apis =
-        1 + usize::from(!config.listen_redis.is_empty()) + usize::from(config.kafka.is_some());
+    let has_discovery = !config.listen_dns.is_empty() || !config.probe_networks.is_empty();
+    let others = [!config.listen_redis.is_empty(), config.kafka.is_some(), has_discovery];
+    let apis = 1 + others.into_iter().filter(|is_served| *is_served).count();
     open_files::for_clients(files_max, peers * loops) / apis
 }
 

@@ -6,9 +6,10 @@ use std::path::Path;
 
 use quorate_api_etcd::ClientListener;
 use quorate_api_redis::Port;
+use quorate_dns::Sockets;
 use quorate_runtime::PeerListener;
 use quorate_tls::{Acceptor, Dialer, PortOrSocket, self_signed};
-use tokio::net::{TcpListener, TcpSocket, UnixListener};
+use tokio::net::{TcpListener, TcpSocket, UdpSocket, UnixListener};
 
 use crate::config::{Config, SelfSigned, TlsConfig};
 use crate::node::ServerError;
@@ -26,6 +27,8 @@ pub(crate) struct Ports {
     pub(crate) redis: Vec<(Port, ClientListener)>,
     /// For clients of the Kafka API.
     pub(crate) kafka: Vec<ClientListener>,
+    /// For DNS queries.
+    pub(crate) dns: Vec<Sockets>,
     /// The configuration has at least one; connections are alike, whichever address they came to.
     pub(crate) peers: Vec<PeerListener>,
     pub(crate) dialer: Option<Dialer>,
@@ -59,6 +62,8 @@ impl Ports {
             let listener = listen("clients of the Kafka API", "kafka-listen", at.address)?;
             kafka.push((PortOrSocket::from(listener), at.is_tls));
         }
+        let dns =
+            config.listen_dns.iter().copied().map(listen_for_dns).collect::<Result<_, _>>()?;
         let mut peers = Vec::new();
         for at in &config.listen_peer {
             peers.push((listen("peers", "listen-peer-urls", at.address)?, at.is_tls));
@@ -81,7 +86,7 @@ impl Ports {
             Some(tls) if is_tls => PeerListener::with_tls(listener, tls.clone()),
             _ => PeerListener::from(listener),
         });
-        Ok(Ports { clients, metrics, redis, kafka, peers: peers.collect(), dialer })
+        Ok(Ports { clients, metrics, redis, kafka, dns, peers: peers.collect(), dialer })
     }
 }
 
@@ -113,17 +118,38 @@ fn listen(
         socket.bind(address)?;
         socket.listen(BACKLOG)
     };
-    bind().map_err(|source| {
-        let advice = match (source.kind(), flag) {
-            (io::ErrorKind::AddrInUse, flag) => {
-                format!(
-                    "stop what is listening there, or give this node another port with --{flag}"
-                )
-            }
-            _ => "the address must be one of this machine's".into(),
-        };
-        ServerError::Listen { whom, address: address.to_string(), source, advice }
-    })
+    bind().map_err(|source| cannot_listen(whom, flag, address, source))
+}
+
+fn listen_for_dns(address: SocketAddr) -> Result<Sockets, ServerError> {
+    let (whom, flag) = ("DNS queries", "listen-dns");
+    let bind = || {
+        let socket = std::net::UdpSocket::bind(address)?;
+        socket.set_nonblocking(true)?;
+        UdpSocket::from_std(socket)
+    };
+    let udp = bind().map_err(|source| cannot_listen(whom, flag, address, source))?;
+    Ok(Sockets { udp, tcp: listen(whom, flag, address)? })
+}
+
+fn cannot_listen(
+    whom: &'static str,
+    flag: &str,
+    address: SocketAddr,
+    source: io::Error,
+) -> ServerError {
+    let advice = match source.kind() {
+        io::ErrorKind::AddrInUse => {
+            format!("stop what is listening there, or give this node another port with --{flag}")
+        }
+        io::ErrorKind::PermissionDenied => {
+            format!(
+                "give a port above 1023 with --{flag}, or allow the process CAP_NET_BIND_SERVICE"
+            )
+        }
+        _ => "the address must be one of this machine's".into(),
+    };
+    ServerError::Listen { whom, address: address.to_string(), source, advice }
 }
 
 /// Listens at a Unix socket. Replaces the file of an earlier process, but not one at which another process still listens.

@@ -6,6 +6,7 @@
 //! | `follower` | the thread that keeps the view current |
 //! | `waiters` | wakes the queries that a change concerns |
 //! | `leader` | follows root's leadership, and runs the registry's duties on the leader |
+//! | `probes` | runs HTTP and TCP checks, within the allowed networks |
 //!
 //! What must never live here: a rule about the registry's data (`quorate-registry`), and the wire formats of HTTP and DNS.
 //!
@@ -14,8 +15,10 @@
 mod agent;
 mod follower;
 mod leader;
+mod probes;
 mod waiters;
 
 pub use agent::{Agent, Authority, WriteError};
 pub use leader::Leadership;
+pub use probes::{Networks, start_probes};
 pub use waiters::Waiter;

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
-use quorate_agent::{Agent, Authority};
+use quorate_agent::{Agent, Authority, Networks};
 use quorate_frontend::plain_http::{HttpApi, HttpRequest, Responding, TEXT, text};
 use quorate_frontend::users::Users;
 use quorate_kv::auth::Principal;
@@ -43,6 +43,8 @@ pub struct Config {
     pub body_bytes_max: usize,
     /// Whether writes go to the audit log.
     pub audit: bool,
+    /// What the HTTP and TCP checks of a registration may connect to.
+    pub probe_networks: Networks,
 }
 
 /// The API on one node.
@@ -132,6 +134,9 @@ impl Service {
                 line.user.clone_from(&user.user);
             }
             access::authorize(&self.table(), user.as_ref(), || access::demands(&call))?;
+            if let Call::Write(write) = &call {
+                self.config.probe_networks.admit(write).map_err(Failure::invalid)?;
+            }
             Ok::<_, Failure>((user, is_synced))
         };
         let admitted = admitted.await;

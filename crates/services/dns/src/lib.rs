@@ -1,1 +1,16 @@
-//! The service registry's DNS server.
+//! The service registry's DNS server: A, AAAA and SRV records of healthy instances, in the domain `consul`.
+//!
+//! It answers from the node's own view of the registry and asks no other node, so it works without a majority.
+//!
+//! What must never live here: recursion, a cache, or a write to the registry.
+//!
+//! Open first: `name.rs`, `records.rs`, `message.rs`.
+
+mod message;
+mod name;
+mod records;
+mod server;
+
+pub use message::{Response, Transport, respond};
+pub use records::Source;
+pub use server::{Server, Sockets};

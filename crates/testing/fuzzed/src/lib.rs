@@ -13,6 +13,7 @@ pub mod mutate;
 
 mod cluster;
 mod disk;
+mod dns;
 mod face;
 mod kafka;
 mod peer;
@@ -63,6 +64,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "redis_snapshot", seeds: redis::snapshots, run: redis::snapshot, rounds: 5_000 },
     Target { name: "kafka_frame", seeds: kafka::frames, run: kafka::frame, rounds: 20_000 },
     Target { name: "kafka_batch", seeds: kafka::batches, run: kafka::batch, rounds: 5_000 },
+    Target { name: "dns", seeds: dns::queries, run: dns::query, rounds: 5_000 },
 ];
 
 /// The target of this name.

@@ -65,6 +65,26 @@ pub enum ConfigError {
         /// As it was written.
         value: String,
     },
+    /// A flag of the service registry on a node that does not serve it.
+    #[error("--{flag} has no effect without --consul; give both, or neither")]
+    NeedsConsul {
+        /// Which.
+        flag: &'static str,
+    },
+    /// An address for DNS that cannot be listened on.
+    #[error("--listen-dns {value:?}: write IP:PORT, as in 127.0.0.1:8600")]
+    DnsAddress {
+        /// As it was written.
+        value: String,
+    },
+    /// A network for probes that cannot be read.
+    #[error(
+        "--probe-networks {value:?}: write an IPv4 network as in 10.0.1.0/24, or an IPv6 network as in fd00:1::/64"
+    )]
+    ProbeNetwork {
+        /// As it was written.
+        value: String,
+    },
     /// A name that could not be written in `--initial-cluster`.
     #[error("--name {name:?}: a name must not be empty nor contain '=', ',' or white space")]
     BadName {

@@ -1,0 +1,175 @@
+//! Runs one probe.
+
+use std::future::poll_fn;
+use std::io;
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::pin::{Pin, pin};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use http::{Request, StatusCode};
+use hyper::body::{Body, Incoming};
+use hyper::client::conn::http1;
+use hyper_util::rt::TokioIo;
+use quorate_registry::records::{Probe, Status};
+use quorate_tls::{Allowed, Authorities, Caller, Dialer, Stream, Versions};
+use rustix::io::Errno;
+use tokio::net::TcpStream;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::Networks;
+use super::target::{Target, Trust, not_allowed};
+
+/// The longest head of a response, and how much of its body is read and dropped.
+const RESPONSE_BYTES_MAX: usize = 64 << 10;
+/// How long the body may take. A connection that is closed before it would fill the service's log with errors.
+const BODY_WITHIN: Duration = Duration::from_millis(100);
+/// The most name lookups in flight. Each takes a thread, and cannot be cancelled.
+const LOOKUPS_MAX: usize = 256;
+/// The errors that mean that this machine is short of files or memory.
+const SHORTAGES: [Errno; 4] = [Errno::MFILE, Errno::NFILE, Errno::NOBUFS, Errno::NOMEM];
+
+/// The status that a probe has found, and the check's output. The output has no text that the service chose.
+pub(super) type Finding = (Status, String);
+
+/// What all probes of a node share.
+#[derive(Debug)]
+pub(super) struct Connector {
+    networks: Networks,
+    lookups: Arc<Semaphore>,
+    /// One for each [`Trust`]. The system's authorities are read when a check first needs them.
+    dialers: [OnceLock<Result<Dialer, String>>; 2],
+}
+
+impl Connector {
+    pub(super) fn new(networks: Networks) -> Self {
+        let lookups = Arc::new(Semaphore::new(LOOKUPS_MAX));
+        Connector { networks, lookups, dialers: Default::default() }
+    }
+
+    /// Probes once. None if this machine lacks the resources, which says nothing about the service.
+    pub(super) async fn probe(&self, probe: &Probe, limit: Duration) -> Option<Finding> {
+        let target = match Target::of(probe) {
+            Ok(target) => target,
+            Err(why) => return Some((Status::Critical, why)),
+        };
+        let what = match &target.request {
+            Some(request) => format!("HTTP {} {}", request.method(), probe.http),
+            None => format!("TCP connect {}", probe.tcp),
+        };
+        let (status, detail) = match self.run(target, Instant::now() + limit).await {
+            Ok(None) => (Status::Passing, "Success".into()),
+            Ok(Some(code)) if code.is_success() => (Status::Passing, code.to_string()),
+            Ok(Some(code @ StatusCode::TOO_MANY_REQUESTS)) => (Status::Warning, code.to_string()),
+            Ok(Some(code)) if code.is_redirection() => {
+                (Status::Critical, format!("{code}; redirects are not followed"))
+            }
+            Ok(Some(code)) => (Status::Critical, code.to_string()),
+            Err(error)
+                if Errno::from_io_error(&error).is_some_and(|it| SHORTAGES.contains(&it)) =>
+            {
+                return None;
+            }
+            Err(error) => (Status::Critical, error.to_string()),
+        };
+        Some((status, format!("{what}: {detail}")))
+    }
+
+    /// The status code of the response; none for a TCP check.
+    async fn run(&self, target: Target, deadline: Instant) -> io::Result<Option<StatusCode>> {
+        let addresses = timeout_at(deadline, self.resolve(&target.host)).await??;
+        let tcp = self.connect(addresses, target.port, deadline).await?;
+        let Some(request) = target.request else { return Ok(None) };
+        let stream = match target.tls {
+            Some(trust) => {
+                timeout_at(deadline, self.dialer(trust)?.connect(&target.host, tcp)).await??
+            }
+            None => Stream::Plain(tcp),
+        };
+        exchange(stream, request, deadline).await.map(Some)
+    }
+
+    async fn resolve(&self, host: &str) -> io::Result<Vec<IpAddr>> {
+        if let Ok(address) = host.parse() {
+            return Ok(vec![address]);
+        }
+        let permit = self.lookups.clone().acquire_owned().await.map_err(io::Error::other)?;
+        let host = host.to_owned();
+        let lookup = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            Ok((host, 0).to_socket_addrs()?.map(|address| address.ip()).collect())
+        });
+        lookup.await?
+    }
+
+    /// Connects to the first allowed address that accepts. The name is not resolved again, so it cannot change in between.
+    async fn connect(
+        &self,
+        all: Vec<IpAddr>,
+        port: u16,
+        deadline: Instant,
+    ) -> io::Result<TcpStream> {
+        let allowed: Vec<_> = all.iter().filter_map(|it| self.networks.allowed(*it)).collect();
+        let why = all.first().map_or("the name has no address".into(), |it| not_allowed(*it));
+        let mut error = io::Error::other(why);
+        for (tried, address) in allowed.iter().enumerate() {
+            // An address that does not answer must leave time for the others.
+            let left = deadline.saturating_duration_since(Instant::now());
+            let share = left.div_f64((allowed.len() - tried) as f64);
+            match timeout(share, TcpStream::connect(SocketAddr::new(*address, port))).await {
+                Ok(Ok(tcp)) => return Ok(tcp),
+                Ok(Err(refused)) => error = refused,
+                Err(elapsed) => error = elapsed.into(),
+            }
+        }
+        Err(error)
+    }
+
+    /// A dialer that shows no certificate: the node's own would let any user who may register a check act as the node.
+    fn dialer(&self, trust: Trust) -> io::Result<&Dialer> {
+        let dialer = self.dialers[trust as usize].get_or_init(|| {
+            let authorities = match trust {
+                Trust::System => Authorities::System,
+                Trust::Anyone => Authorities::Anyone,
+            };
+            let (allowed, versions) = (Allowed::default(), Versions::default());
+            let caller =
+                Caller { pair: None, authorities, allowed, versions, protocols: &["http/1.1"] };
+            Dialer::new(&caller).map_err(|error| error.to_string())
+        });
+        dialer.as_ref().map_err(|why| io::Error::other(why.clone()))
+    }
+}
+
+async fn exchange(
+    stream: Stream,
+    request: Request<String>,
+    deadline: Instant,
+) -> io::Result<StatusCode> {
+    let mut builder = http1::Builder::new();
+    builder.title_case_headers(true).max_buf_size(RESPONSE_BYTES_MAX);
+    let handshake = builder.handshake(TokioIo::new(stream));
+    let (mut sender, connection) = handshake.await.map_err(io::Error::other)?;
+    let mut exchange = pin!(async {
+        let response = timeout_at(deadline, sender.send_request(request)).await?;
+        let (head, body) = response.map_err(io::Error::other)?.into_parts();
+        // The status is known, whatever becomes of the body.
+        let _ = timeout(BODY_WITHIN, discard(body)).await;
+        Ok(head.status)
+    });
+    tokio::select! {
+        status = &mut exchange => status,
+        // The exchange learns how the connection has ended.
+        _ = connection => exchange.await,
+    }
+}
+
+async fn discard(mut body: Incoming) {
+    let mut bytes = 0;
+    while bytes < RESPONSE_BYTES_MAX
+        && let Some(Ok(frame)) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await
+    {
+        bytes += frame.data_ref().map_or(0, |data| data.len());
+    }
+}

@@ -1,0 +1,113 @@
+//! Checks a query, and encodes its response within the size that the client accepts.
+
+use hickory_proto::op::{
+    Edns, Header, Message, MessageType, Metadata, OpCode, Query, ResponseCode, emit_message_parts,
+};
+use hickory_proto::rr::{DNSClass, RecordType};
+use hickory_proto::serialize::binary::{BinDecodable, BinEncoder};
+
+use crate::records::{self, Answer, Source};
+
+/// The longest query that is read. A name has at most 255 bytes; the rest is for EDNS options.
+pub(crate) const QUERY_BYTES_MAX: usize = 4096;
+/// The longest response over UDP. HAProxy asks for this size, and does not retry over TCP.
+const DATAGRAM_BYTES_MAX: u16 = 8192;
+/// The size that every client accepts (RFC 1035, section 4.2.1).
+const DATAGRAM_BYTES_MIN: u16 = 512;
+/// The shortest record: an A record with a compressed name.
+const RECORD_BYTES_MIN: usize = 16;
+/// The byte of the header that has the truncation bit, and that bit.
+const TRUNCATION: (usize, u8) = (2, 0b10);
+
+/// How a query has arrived.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Transport {
+    /// In a datagram.
+    Udp,
+    /// On a connection.
+    Tcp,
+}
+
+/// An encoded response.
+#[derive(Debug)]
+pub struct Response {
+    /// The message, without the length that precedes it over TCP.
+    pub bytes: Vec<u8>,
+    pub(crate) code: ResponseCode,
+}
+
+/// The response to a packet.
+///
+/// There is none for a packet without a whole header, or for one that is itself a response: two servers would answer each
+/// other without end.
+pub fn respond(packet: &[u8], transport: Transport, source: Source) -> Option<Response> {
+    let header = Header::from_bytes(packet).ok()?;
+    if header.message_type == MessageType::Response {
+        return None;
+    }
+    // The counts are checked first, because thousands of compressed names fit into one packet.
+    let counts = header.counts;
+    let is_plain = (counts.queries, counts.answers) == (1, 0)
+        && counts.authorities <= 1
+        && counts.additionals <= 2
+        && packet.len() <= QUERY_BYTES_MAX;
+    let request = is_plain.then(|| Message::from_vec(packet).ok()).flatten();
+    let query = request.as_ref().and_then(|request| request.queries.first());
+    let edns = request.as_ref().and_then(|request| request.edns.as_ref());
+    let bytes_max = match transport {
+        Transport::Udp => {
+            edns.map_or(0, Edns::max_payload).clamp(DATAGRAM_BYTES_MIN, DATAGRAM_BYTES_MAX)
+        }
+        Transport::Tcp => u16::MAX,
+    };
+    let answer = match query {
+        _ if header.op_code != OpCode::Query => Answer::error(ResponseCode::NotImp),
+        None => Answer::error(ResponseCode::FormErr),
+        Some(_) if edns.is_some_and(|edns| edns.version() > 0) => {
+            Answer::error(ResponseCode::BADVERS)
+        }
+        Some(query) if !matches!(query.query_class, DNSClass::IN | DNSClass::ANY) => {
+            Answer::error(ResponseCode::Refused)
+        }
+        Some(query) if matches!(query.query_type, RecordType::AXFR | RecordType::IXFR) => {
+            Answer::error(ResponseCode::NotImp)
+        }
+        Some(query) => records::answer(query, source, usize::from(bytes_max) / RECORD_BYTES_MIN),
+    };
+    encode(&header.metadata, query, edns, &answer, bytes_max)
+}
+
+fn encode(
+    request: &Metadata,
+    query: Option<&Query>,
+    edns: Option<&Edns>,
+    answer: &Answer,
+    bytes_max: u16,
+) -> Option<Response> {
+    let mut metadata = Metadata::response_from_request(request);
+    metadata.response_code = answer.code;
+    metadata.authoritative = matches!(answer.code, ResponseCode::NoError | ResponseCode::NXDomain);
+    let edns = edns.map(|asked| {
+        let mut edns = Edns::new();
+        edns.set_max_payload(QUERY_BYTES_MAX as u16).set_dnssec_ok(asked.flags().dnssec_ok);
+        edns
+    });
+    let mut bytes = Vec::with_capacity(DATAGRAM_BYTES_MIN.into());
+    let mut encoder = BinEncoder::new(&mut bytes);
+    encoder.set_max_size(bytes_max);
+    let written = emit_message_parts(
+        &metadata,
+        &mut query.into_iter(),
+        &mut answer.records.iter(),
+        &mut answer.authority.iter(),
+        &mut answer.additional.iter(),
+        edns.as_ref(),
+        None,
+        &mut encoder,
+    );
+    // Additional records that do not fit are no reason to ask again (RFC 2181, section 9).
+    if usize::from(written.ok()?.counts.answers) == answer.records.len() {
+        bytes[TRUNCATION.0] &= !TRUNCATION.1;
+    }
+    Some(Response { bytes, code: answer.code })
+}

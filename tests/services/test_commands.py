@@ -1,0 +1,66 @@
+"""`quorate service list`, and the registry's flags of `quorate serve`."""
+
+from __future__ import annotations
+
+import json
+import socket
+import subprocess
+
+import pytest
+from local_cluster import free_base_port
+from nodes import WITHIN_S
+from registries import start_quorate
+
+
+def run(binary, *words):
+    return subprocess.run([binary, *words], capture_output=True, text=True, check=False, timeout=WITHIN_S)
+
+
+def test_the_list_shows_instances_and_their_health(cluster):
+    (agent,), (node,) = start_quorate(cluster), cluster.nodes
+    assert json.loads(node.command("service", "list", "--json")) == []
+    agent.register("web", "web-1", 80, Tags=["v1", "\x1b[2Jblue"])
+    agent.register("web", "web-2", 81, Address="::1", Check={"TTL": "1h"})
+    agent.put("agent/check/warn/service:web-2?note=slow%0Adisk")
+    agent.register("db", "db-1", 82, Check={"TTL": "1h"})
+
+    text = node.command("service", "list")
+    assert [line.split()[:4] for line in text.splitlines()] == [
+        ["service", "instance", "address", "health"],
+        ["db", "db-1", "127.0.0.1:82", "critical"],
+        ["web", "web-1", "127.0.0.1:80", "passing"],
+        ["web", "web-2", "[::1]:81", "warning"],
+    ]
+    assert "\x1b" not in text and "blue" in text and "service:web-2: slow" in text
+    first, second = json.loads(node.command("service", "list", "WEB", "--json"))
+    assert (first["instance"], first["tags"], first["checks"]) == ("web-1", ["v1", "\x1b[2Jblue"], [])
+    assert second["checks"] == [{"check": "service:web-2", "status": "warning", "output": "slow\ndisk"}]
+    missing = run(cluster.binary, "service", "list", "none", "--endpoints", agent.address)
+    assert (missing.returncode, missing.stdout) == (1, "") and "none" in missing.stderr
+
+    for words in (["user", "add", "root:secret"], ["user", "grant-role", "root", "root"], ["auth", "enable"]):
+        assert node.command(*words) is not None
+    assert node.command("service", "list") is None
+    assert node.command("service", "list", "--user", "root:secret") == text
+
+
+@pytest.mark.parametrize(
+    ("flags", "said"),
+    [
+        (["--listen-dns=127.0.0.1:{dns}"], "--listen-dns has no effect without --consul"),
+        (["--probe-networks=127.0.0.1"], "--probe-networks has no effect without --consul"),
+        (["--consul", "--listen-dns=localhost"], '--listen-dns "localhost"'),
+        (["--consul", "--probe-networks=127.0.0.1,127/8"], '--probe-networks "127/8"'),
+        (["--consul", "--listen-dns=127.0.0.1:{dns}"], "another port with --listen-dns"),
+        (["--config={file}"], '--probe-networks "loopback"'),
+    ],
+)
+def test_a_flag_that_cannot_work_stops_the_start(binary, tmp_path, flags, said):
+    port, file, data = free_base_port(1), tmp_path / "node.toml", tmp_path / "data"
+    file.write_text('consul = true\nprobe-networks = ["127.0.0.1", "loopback"]\n')
+    client, peer = f"http://127.0.0.1:{port}", f"http://127.0.0.1:{port + 1}"
+    usual = [f"--data-dir={data}", f"--listen-client-urls={client}", f"--listen-peer-urls={peer}"]
+    with socket.socket(type=socket.SOCK_DGRAM) as taken:
+        taken.bind(("127.0.0.1", port + 7))
+        done = run(binary, "serve", *usual, *(flag.format(dns=port + 7, file=file) for flag in flags))
+    assert done.returncode != 0 and said in done.stderr and not data.exists(), done.stderr

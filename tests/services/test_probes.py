@@ -1,0 +1,217 @@
+"""HTTP and TCP checks. Every probe goes to a server of the test, on 127.0.0.1."""
+
+from __future__ import annotations
+
+import re
+import signal
+import ssl
+import subprocess
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from probed import SECRET, Probed
+from registries import LOOPBACK_PROBES, Agent, await_registry, start_quorate
+
+WITHOUT_THE_SERVICE = "127.0.0.2/32"
+
+
+def checks(agent):
+    """The checks by their instance; none if the node cannot say."""
+    reply = agent.call("GET", "health/checks/web")
+    return {check["ServiceID"]: check for check in reply.json()} if reply.status == 200 else {}
+
+
+def await_statuses(cluster, agent, **expected):
+    """Waits until probes have given these instances these statuses."""
+
+    def is_so():
+        found = {name: check["Status"] for name, check in checks(agent).items() if check["Output"]}
+        return expected.items() <= found.items()
+
+    cluster.until(f"the statuses are {expected}", is_so)
+
+
+def await_probes(cluster, service, path, count):
+    before = service.count(path)
+    cluster.until(f"{path} is probed {count} times", lambda: service.count(path) >= before + count)
+
+
+def refusal(agent, check):
+    reply = agent.call("PUT", "agent/service/register", {"Name": "web", "Check": {"Interval": "1s", **check}})
+    assert reply.status == 400, (check, reply)
+    return reply.body.decode()
+
+
+def keys(node):
+    return node.command("get", "", "--prefix", "--keys-only")
+
+
+def probing(nodes):
+    return [node for node in nodes if node.metric("quorate_probed_checks") > 0]
+
+
+def test_a_response_gives_the_status_and_only_changes_are_written(cluster):
+    (agent,), service, stopped = start_quorate(cluster, 1, LOOPBACK_PROBES), Probed(cluster), Probed(cluster)
+    service.statuses = {"/busy": 429, "/moved": 302, "/broken": 500, "/silent": 0}
+    for name in ("fine", "busy", "moved", "broken"):
+        agent.register("web", name, Check=service.check(f"/{name}", Status="warning" if name != "busy" else "passing"))
+    agent.register("web", "silent", Check=service.check("/silent", Timeout="100ms", Status="passing"))
+    request = {"Method": "POST", "Header": {"Host": ["web.example"], "X-Key": ["k"]}, "Body": "ping"}
+    agent.register("web", "posted", Check=service.check("/posted?a=b", **request))
+    agent.register("web", "tcp", Check={"TCP": f"localhost:{stopped.server_port}", "Interval": "1s"})
+    await_statuses(cluster, agent, fine="passing", busy="warning", posted="passing", tcp="passing")
+    stopped.stop()
+    await_statuses(cluster, agent, moved="critical", broken="critical", silent="critical", tcp="critical")
+
+    posted = next(request for request in service.requests if request.path == "/posted?a=b")
+    assert (posted.method, posted.headers["Host"], posted.headers["X-Key"], posted.body) == ("POST", "web.example", "k", b"ping")
+    assert service.count("/elsewhere") == 0 and SECRET not in str(checks(agent))
+    assert "redirects are not followed" in checks(agent)["moved"]["Output"]
+
+    before = checks(agent)
+    service.statuses["/fine"], service.statuses["/broken"] = 204, 503
+    await_probes(cluster, service, "/broken", 2)
+    assert checks(agent) == before
+
+    service.statuses["/broken"] = 200
+    await_statuses(cluster, agent, broken="passing")
+    for name in before:
+        agent.put(f"agent/service/deregister/{name}")
+    cluster.until("the prober's keys are gone", lambda: not re.search("probers|suspicions", keys(cluster.nodes[0])))
+
+
+def test_probes_are_off_by_default(cluster):
+    (agent,), service = start_quorate(cluster), Probed(cluster)
+    assert "--probe-networks" in refusal(agent, service.check("/"))
+    reply = agent.call("PUT", "agent/check/register", {"Name": "alone", "TCP": service.address, "Interval": "1s"})
+    assert (reply.status, b"--probe-networks" in reply.body) == (400, True)
+    assert agent.get("agent/checks") == {} and service.connections == 0
+
+
+def test_no_probe_leaves_the_allowed_networks(cluster):
+    (agent,), service = start_quorate(cluster, 1, ("--probe-networks", WITHOUT_THE_SERVICE)), Probed(cluster)
+    port = service.server_port
+    for host in ("127.0.0.1", "[::ffff:127.0.0.1]"):
+        assert "--probe-networks" in refusal(agent, {"HTTP": f"http://{host}:{port}/"})
+        assert "--probe-networks" in refusal(agent, {"TCP": f"{host}:{port}"})
+    # The system's resolver reads each of these as 127.0.0.1.
+    hosts = {"name": "localhost", "short": "127.1", "number": "2130706433"}
+    for name, host in hosts.items():
+        agent.register("web", name, Check={"HTTP": f"http://{host}:{port}/", "Interval": "1s", "Status": "passing"})
+    await_statuses(cluster, agent, **dict.fromkeys(hosts, "critical"))
+    assert all("is not in --probe-networks" in check["Output"] for check in checks(agent).values())
+    assert service.connections == 0
+
+    for field, check in [
+        ("HTTP", {"HTTP": f"ftp://localhost:{port}/"}),
+        ("HTTP", {"HTTP": "http://localhost:99999/"}),
+        ("HTTP", {"HTTP": f"http://user:password@localhost:{port}/"}),
+        ("TCP", {"TCP": "localhost"}),
+        ("Method", {"HTTP": f"http://localhost:{port}/", "Method": "GET / HTTP/1.1"}),
+        ("Header", {"HTTP": f"http://localhost:{port}/", "Header": {"A": ["b\r\nC: d"]}}),
+        ("Header", {"HTTP": f"http://localhost:{port}/", "Header": {"Content-Length": ["1"]}}),
+    ]:
+        assert field in refusal(agent, check)
+
+
+@pytest.mark.full
+def test_https_needs_a_trusted_certificate_unless_the_check_says_otherwise(cluster):
+    services = {}
+    for name in ("trusted", "unknown"):
+        cert, key = (cluster.directory / f"{name}.{kind}" for kind in ("crt", "key"))
+        extensions = ["-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=CA:FALSE"]
+        command = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", f"/CN={name}", *extensions]
+        subprocess.run([*command, "-out", cert, "-keyout", key], check=True, capture_output=True)
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_cert_chain(cert, key)
+        services[name] = Probed(cluster, context).server_port
+    variables = {"SSL_CERT_FILE": str(cluster.directory / "trusted.crt")}
+    (node,) = cluster.start(1, ("--consul", *LOOPBACK_PROBES), lambda _: variables)
+    agent = Agent(node.port)
+    await_registry(cluster, [agent])
+    for name, address, skips in [
+        ("trusted", f"127.0.0.1:{services['trusted']}", False),
+        ("misnamed", f"localhost:{services['trusted']}", False),
+        ("unknown", f"127.0.0.1:{services['unknown']}", False),
+        ("skipped", f"127.0.0.1:{services['unknown']}", True),
+    ]:
+        check = {"HTTP": f"https://{address}", "Interval": "1s", "TLSSkipVerify": skips, "Status": "warning"}
+        agent.register("web", name, Check=check)
+    await_statuses(cluster, agent, trusted="passing", misnamed="critical", unknown="critical", skipped="passing")
+
+
+@pytest.mark.parametrize("arguments", [(), pytest.param(("--shards", "2"), marks=pytest.mark.full)])
+def test_a_failure_is_marked_and_no_healthy_instance_leaves_when_the_leader_is_killed(cluster, arguments):
+    agents, service = start_quorate(cluster, 3, (*LOOPBACK_PROBES, *arguments)), Probed(cluster)
+    for name in ("stays", "fails"):
+        agents[0].register("web", name, Check=service.check(f"/{name}"))
+    await_statuses(cluster, agents[0], stays="passing", fails="passing")
+    before = checks(agents[0])["stays"]
+    leader = max(cluster.nodes, key=lambda node: node.metric("etcd_server_is_leader"))
+    leader.kill()
+    service.statuses["/fails"] = 500
+    agent = next(agent for agent in agents if agent.port != leader.port)
+    await_statuses(cluster, agent, fails="critical")
+    assert checks(agent)["stays"] == before
+
+
+@pytest.mark.full
+def test_another_node_takes_over_from_a_paused_prober(cluster):
+    agents, service = start_quorate(cluster, 3, LOOPBACK_PROBES), Probed(cluster)
+    for name in ("stays", "fails"):
+        agents[0].register("web", name, Check=service.check(f"/{name}"))
+    await_statuses(cluster, agents[0], stays="passing", fails="passing")
+    before = checks(agents[0])["stays"]
+    paused = max(cluster.nodes, key=lambda node: node.metric("quorate_probed_checks"))
+    paused.process.send_signal(signal.SIGSTOP)
+    service.statuses["/fails"] = 500
+    agent = next(agent for agent in agents if agent.port != paused.port)
+    await_statuses(cluster, agent, fails="critical")
+    paused.process.send_signal(signal.SIGCONT)
+    await_probes(cluster, service, "/stays", 3)
+    await_statuses(cluster, agent, fails="critical", stays="passing")
+    assert checks(agent)["stays"] == before
+
+
+@pytest.mark.full
+def test_a_prober_that_cannot_reach_an_instance_does_not_remove_it(cluster):
+    networks = [WITHOUT_THE_SERVICE, "127.0.0.1", "127.0.0.1"]
+    cut_off, *others = cluster.start(3, ("--consul",), lambda index: {"QUORATE_PROBE_NETWORKS": networks[index]})
+    agent, service = Agent(others[0].port), Probed(cluster)
+    await_registry(cluster, [agent])
+    agent.register("web", "stays", Check=service.check("/"))
+    await_statuses(cluster, agent, stays="passing")
+    before = checks(agent)
+
+    def probes_first():
+        # A node that starts again is the newest prober.
+        if cut_off.metric('quorate_probes_total{result="critical"}') > 0:
+            return True
+        for node in probing(others):
+            node.stop()
+            node.start()
+            cluster.await_ready(node)
+        return False
+
+    cluster.until("the node without access probes", probes_first)
+    await_probes(cluster, service, "/", 5)
+    assert checks(agent) == before
+    service.statuses["/"] = 500
+    await_statuses(cluster, agent, stays="critical")
+
+
+@pytest.mark.full
+def test_ten_thousand_silent_instances_do_not_hide_the_failure_of_another(cluster):
+    (agent,), service = start_quorate(cluster, 1, LOOPBACK_PROBES), Probed(cluster)
+    # Its socket listens, and accepts no connection.
+    silent = Probed(cluster)
+    silent.shutdown()
+    with ThreadPoolExecutor(16) as pool:
+        list(pool.map(lambda number: agent.register("many", f"m{number}", Check=silent.check("/", Timeout="2s")), range(10_000)))
+    node = cluster.nodes[0]
+    agent.register("web", "one", Check=service.check("/"))
+    for code, status in [(200, "passing"), (500, "critical")]:
+        service.statuses["/"] = code
+        await_statuses(cluster, agent, one=status)
+        assert node.metric("quorate_probes_in_flight") <= 1024
+    assert node.metric("quorate_probed_checks") == 10_001
