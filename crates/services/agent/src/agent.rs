@@ -155,11 +155,12 @@ impl Agent {
         let mut writer = Writer::new(write, random, authority == Authority::Checked);
         loop {
             match self.read(|view| writer.step(view)) {
-                Step::Command(command) => writer.answered(match node.command(command).await {
-                    Ok((_, response)) => Ok(response),
-                    Err(Error::Store(error)) => Err(error),
+                Step::Command(command) => match node.command(command).await {
+                    Ok((_, response)) => writer.answered(Ok(response)),
+                    Err(Error::Store(error)) => writer.answered(Err(error)),
+                    Err(Error::NoSpace) if writer.lacks_space() => {}
                     Err(error) => return writer.abandon().ok_or(error.into()),
-                }),
+                },
                 Step::Sync => {
                     self.sync().await?;
                     if authority == Authority::Anonymous && self.users.borrow().is_enabled() {

@@ -67,7 +67,7 @@ impl Follower {
         }
     }
 
-    /// Waits for news in the store, and takes them. Returns whether the registry has changed.
+    /// Waits for news in the store, and takes them. Returns whether there were changes of the registry.
     async fn round(&mut self) -> Result<bool, Error> {
         let history = self.agent.node().history(self.known).await?;
         self.agent.update_users(&history.auth);
@@ -79,7 +79,7 @@ impl Follower {
             let read = (self.has_seen_keys && is_kept).then(|| self.changes(&history, from));
             match read {
                 None | Some(Err(Error::Store(StoreError::Compacted))) => {
-                    has_changed |= self.load().await?;
+                    self.load().await?;
                     break;
                 }
                 Some(changes) => {
@@ -96,20 +96,23 @@ impl Follower {
 
     fn changes(&self, history: &History, from: Revision) -> Result<Changes, Error> {
         let upto = history.now;
+        let is_wanted = |key: &Bytes| key.starts_with(PREFIX.as_bytes());
         if !history.is_sharded {
-            let is_wanted = |key: &Bytes| key.starts_with(PREFIX.as_bytes());
             return Ok(history.read_wanted(from, upto, PORTION, false, &is_wanted)?);
         }
         let keys = layout::everything();
         let request = RangesRequest::Changes { from, upto, portion: PORTION, prev_kv: false, keys };
         match self.agent.node().fetch()(request)? {
-            RangesReply::Changes(changes) => Ok(changes),
+            RangesReply::Changes(mut changes) => {
+                changes.events.retain(|event| is_wanted(&event.kv.key));
+                Ok(changes)
+            }
             other => unreachable!("the node answered a request for changes with {other:?}"),
         }
     }
 
-    /// Reads all keys as this node has them, so that a node without a majority has a view too. Returns whether there are any.
-    async fn load(&mut self) -> Result<bool, Error> {
+    /// Reads all keys as this node has them, so that a node without a majority has a view too.
+    async fn load(&mut self) -> Result<(), Error> {
         let request = RangeRequest { serializable: true, ..RangeRequest::of(layout::everything()) };
         let (mut kvs, mut has_keys) = (Vec::new(), false);
         let mut take = |kv| {
@@ -131,7 +134,7 @@ impl Follower {
         };
         self.has_seen_keys |= has_keys;
         self.agent.update(|view| view.load(&kvs, revision));
-        Ok(has_keys)
+        Ok(())
     }
 }
 

@@ -40,6 +40,13 @@ pub struct Request<'a> {
     pub random: fn() -> Result<u128, Failure>,
 }
 
+impl<'a> Request<'a> {
+    /// The body of a write. A wrong method is refused before a malformed body.
+    fn put_body(self) -> Result<&'a [u8], Failure> {
+        if self.method == Method::PUT { Ok(self.body) } else { Err(not_allowed(self.method)) }
+    }
+}
+
 /// Decodes a request.
 ///
 /// # Errors
@@ -54,7 +61,7 @@ pub fn decode(request: Request<'_>) -> Result<Call, Failure> {
         "agent" => agent(request, rest, &params)?,
         "catalog" | "health" | "status" => read(area, rest, &params)?,
         "kv" => return keys::call(request, limited(rest)?, &params),
-        "txn" if rest.is_empty() => Some(Call::Write(keys::transaction(request.body)?)),
+        "txn" if rest.is_empty() => Some(Call::Write(keys::transaction(request.put_body()?)?)),
         "session" => sessions::call(request, rest, &params)?,
         _ => None,
     };
@@ -88,9 +95,9 @@ fn agent(request: Request<'_>, path: &str, params: &Params) -> Result<Option<Cal
         ("service", _) => {
             return params.read(Query::AgentService(name(rest, "service ID")?)).map(Some);
         }
-        ("check", "register") if id.is_empty() => catalog::register_check(request.body)?,
+        ("check", "register") if id.is_empty() => catalog::register_check(request.put_body()?)?,
         ("check", "deregister") => Write::DeregisterCheck(name(id, "check ID")?),
-        ("check", "update") => catalog::update_check(name(id, "check ID")?, request.body)?,
+        ("check", "update") => catalog::update_check(name(id, "check ID")?, request.put_body()?)?,
         ("check", "pass" | "warn" | "fail") => {
             let status = match verb {
                 "pass" => Status::Passing,

@@ -49,7 +49,7 @@ impl From<Error> for Failure {
         match error {
             Error::NoLeader => Failure::internal("No cluster leader"),
             Error::TimedOut | Error::Stopped => {
-                Failure::internal(format!("{error}; a write may have happened"))
+                Failure::internal(format!("{error}; if it was a write, it may have happened"))
             }
             Error::TooManyRequests | Error::Store(StoreError::Conflict) => {
                 Failure::new(StatusCode::TOO_MANY_REQUESTS, error.to_string())

@@ -203,10 +203,11 @@ impl Serialize for Meta<'_> {
 
 impl Node {
     pub(crate) fn new(id: String, address: String) -> Self {
+        let implied = implied_tags(&address).iter().chain(&["lan", "wan"]);
         Node {
             id,
             node: NODE,
-            tagged_addresses: ["lan", "wan"].map(|tag| (tag, address.clone())).into(),
+            tagged_addresses: implied.map(|tag| (*tag, address.clone())).collect(),
             address,
             datacenter: DATACENTER,
             meta: [NODE_META].into(),
@@ -218,14 +219,8 @@ impl Node {
 impl<'a> AgentService<'a> {
     pub(crate) fn of(instance: &'a Stored<records::Instance>) -> Self {
         let (address, port) = (instance.address.as_str(), instance.port);
-        // Consul adds these for an IP address.
-        let implied: &[&str] = match address.parse() {
-            Ok(IpAddr::V4(_)) => &["lan_ipv4", "wan_ipv4"],
-            Ok(IpAddr::V6(_)) => &["lan_ipv6", "wan_ipv6"],
-            Err(_) => &[],
-        };
         let mut tagged_addresses: BTreeMap<_, _> =
-            implied.iter().map(|tag| (*tag, Address { address, port })).collect();
+            implied_tags(address).iter().map(|tag| (*tag, Address { address, port })).collect();
         for (tag, given) in &instance.tagged_addresses {
             tagged_addresses
                 .insert(tag.as_str(), Address { address: &given.address, port: given.port });
@@ -353,6 +348,15 @@ impl<'a> Session<'a> {
             service_checks: None,
             indexes: Indexes::of(session),
         }
+    }
+}
+
+/// The tagged addresses that Consul adds for an IP address.
+fn implied_tags(address: &str) -> &'static [&'static str] {
+    match address.parse() {
+        Ok(IpAddr::V4(_)) => &["lan_ipv4", "wan_ipv4"],
+        Ok(IpAddr::V6(_)) => &["lan_ipv6", "wan_ipv6"],
+        Err(_) => &[],
     }
 }
 

@@ -22,6 +22,7 @@ mod failure;
 mod json;
 mod members;
 mod metrics;
+mod reply;
 mod select;
 mod service;
 

@@ -13,7 +13,11 @@ use quorate_frontend::request_stats::BUCKETS;
 use quorate_registry::layout::Section;
 use quorate_runtime::metrics::Durations;
 
+use crate::failure::Failure;
 use crate::service::Service;
+
+/// One HTTP/2 connection can bring that many, so the limit on connections does not bound them.
+const BLOCKED_MAX: i64 = 65_536;
 
 /// Every status that the API answers with.
 const CODES: [u16; 10] = [200, 400, 403, 404, 405, 409, 413, 429, 500, 507];
@@ -52,9 +56,12 @@ impl Stats {
         }
     }
 
-    pub(crate) fn block(&self) -> Blocked<'_> {
-        self.blocked.fetch_add(1, Relaxed);
-        Blocked(self)
+    pub(crate) fn block(&self) -> Result<Blocked<'_>, Failure> {
+        let (before, blocked) = (self.blocked.fetch_add(1, Relaxed), Blocked(self));
+        let why = || format!("a node holds at most {BLOCKED_MAX} blocking queries");
+        (before < BLOCKED_MAX)
+            .then_some(blocked)
+            .ok_or_else(|| Failure::new(StatusCode::TOO_MANY_REQUESTS, why()))
     }
 }
 

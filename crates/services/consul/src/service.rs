@@ -13,8 +13,6 @@ use quorate_frontend::plain_http::{HttpApi, HttpRequest, Responding, TEXT, text}
 use quorate_frontend::users::Users;
 use quorate_kv::auth::Principal;
 use quorate_kv::store::AuthTable;
-use quorate_registry::write::{Outcome, Write};
-use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -24,13 +22,13 @@ use crate::call::{Call, Consistency, Query, ReadOptions, Seen};
 use crate::decode::{self, PREFIX, Request};
 use crate::failure::Failure;
 use crate::metrics::Stats;
+use crate::reply::{JSON, Reply};
 use crate::{audit, json, members};
 
 /// The longest body of a request, and so the longest value of a configuration key, as in Consul.
 pub const BODY_BYTES_MAX: usize = 512 << 10;
 /// A longer answer is not indented.
 const PRETTY_BYTES_MAX: usize = 256 << 10;
-const JSON: &str = "application/json";
 
 /// The settings of the API on one node.
 #[derive(Clone, Debug)]
@@ -56,13 +54,6 @@ pub struct Service {
     logins: Logins,
     users: watch::Receiver<Arc<AuthTable>>,
     stopped: watch::Receiver<()>,
-}
-
-/// How the outcome of a write is shown.
-enum Reply {
-    Empty,
-    True,
-    SessionId(String),
 }
 
 impl Service {
@@ -149,7 +140,6 @@ impl Service {
             Call::Read(query, options) => self.read(&query, options, admitted?.0).await,
             Call::Write(write) => {
                 let reply = Reply::to(&write);
-                let is_transaction = matches!(write, Write::Transaction(_));
                 let result = match admitted {
                     Ok((_, is_synced)) => {
                         let authority =
@@ -161,7 +151,7 @@ impl Service {
                 if let Some(line) = line {
                     line.log(&result);
                 }
-                Ok(reply.with(result?, is_transaction))
+                Ok(reply.with(result?))
             }
         }
     }
@@ -257,7 +247,8 @@ impl Service {
     ) -> Result<(), Failure> {
         let (mut waiter, mut users) = (self.agent.waiter(share.topic.clone()), self.agent.users());
         let (mut stopped, mut time_is_over) = (self.stopped.clone(), pin!(sleep(options.wait)));
-        let _blocked = self.stats.block();
+        let mut is_cut_off = pin!(self.cut_off());
+        let _blocked = self.stats.block()?;
         while !seen.is_older_than(share.index()) {
             authorize()?;
             tokio::select! {
@@ -265,11 +256,26 @@ impl Service {
                     self.stats.wakeups.fetch_add(1, Relaxed);
                 }
                 _ = users.changed() => {}
+                error = &mut is_cut_off, if options.consistency != Consistency::Stale => return Err(error),
                 () = &mut time_is_over => break,
                 _ = stopped.changed() => break,
             }
         }
         Ok(())
+    }
+
+    /// Ends when the node has lost its majority, so that the holder of a lock does not go on waiting for news that cannot come.
+    /// An election does not end it.
+    async fn cut_off(&self) -> Failure {
+        let mut leadership = self.agent.leadership();
+        loop {
+            let is_lost = leadership.borrow_and_update().lost_at.is_some();
+            if is_lost && let Err(error) = Box::pin(self.agent.sync()).await {
+                return error.into();
+            }
+            // The wait cannot fail, because the agent owns the sender.
+            let _ = leadership.changed().await;
+        }
     }
 
     fn table(&self) -> Arc<AuthTable> {
@@ -306,48 +312,6 @@ impl HttpApi for Service {
 impl fmt::Debug for Service {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Service").field("config", &self.config).finish_non_exhaustive()
-    }
-}
-
-impl Reply {
-    fn to(write: &Write) -> Self {
-        match write {
-            Write::Key(_) | Write::DestroySession(_) => Reply::True,
-            Write::CreateSession(id, _) => Reply::SessionId(id.clone()),
-            _ => Reply::Empty,
-        }
-    }
-
-    fn with(self, outcome: Outcome, is_transaction: bool) -> Response<Bytes> {
-        let (status, body) = match (outcome, self) {
-            (Outcome::Done, Reply::Empty) => return Response::new(Bytes::new()),
-            (Outcome::Done, Reply::True) => (StatusCode::OK, json!(true)),
-            (Outcome::Done, Reply::SessionId(id)) => (StatusCode::OK, json!({ "ID": id })),
-            (Outcome::Session(session), _) => {
-                (StatusCode::OK, json!([json::Session::of(&session)]))
-            }
-            (Outcome::Entries(entries), _) => {
-                let results: Vec<_> =
-                    entries.iter().map(|it| json!({ "KV": json::Key::of(it) })).collect();
-                (StatusCode::OK, json!({ "Results": results, "Errors": null }))
-            }
-            (Outcome::Failed(failures), _) if is_transaction => {
-                let errors =
-                    failures.iter().map(|(place, why)| json!({ "OpIndex": place, "What": why }));
-                (
-                    StatusCode::CONFLICT,
-                    json!({ "Results": null, "Errors": errors.collect::<Vec<_>>() }),
-                )
-            }
-            (Outcome::Failed(_), _) => (StatusCode::OK, json!(false)),
-        };
-        let mut response = text(status, JSON, json::encode(&body));
-        if is_transaction {
-            let headers = response.headers_mut();
-            headers.insert("x-consul-knownleader", HeaderValue::from_static("true"));
-            headers.insert("x-consul-lastcontact", HeaderValue::from_static("0"));
-        }
-        response
     }
 }
 

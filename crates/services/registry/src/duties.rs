@@ -59,6 +59,7 @@ impl Duties {
         due.extend(self.fatal_checks.run(checks, now_ms, Duty::Reap));
 
         self.prune(view, &mut due);
+        due.extend(view.has_unwritten_floor().then_some(Duty::RaiseFloor));
         due
     }
 

@@ -28,7 +28,7 @@ pub const NODE: &str = "quorate";
 /// The only datacenter.
 pub const DATACENTER: &str = "dc1";
 
-/// The deliberate bugs that `tests/seeds` must catch.
+/// The deliberate bugs that `tests/registry` must catch.
 pub const MUTANTS: &[&str] = &[
     "deletion_leaves_no_tombstone",
     "pruning_leaves_the_floor",

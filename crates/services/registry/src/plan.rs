@@ -48,7 +48,9 @@ struct Draft<'a> {
     deleted_trees: Vec<KeyRange>,
     before: Vec<Command>,
     revoked: Vec<LeaseId>,
+    has_space: bool,
     grows: bool,
+    /// Whether another plan follows this one.
     is_partial: bool,
 }
 
@@ -63,8 +65,13 @@ impl Leases {
     }
 }
 
-pub(crate) fn plan(view: &View, write: &Write, leases: &mut Leases) -> Result<Plan, Refusal> {
-    let mut draft = Draft::new(view, leases);
+pub(crate) fn plan(
+    view: &View,
+    write: &Write,
+    leases: &mut Leases,
+    has_space: bool,
+) -> Result<Plan, Refusal> {
+    let mut draft = Draft::new(view, leases, has_space);
     let mut outcome = Outcome::Done;
     match write {
         Write::Register { id, instance, checks, replaces_checks } => {
@@ -85,6 +92,7 @@ pub(crate) fn plan(view: &View, write: &Write, leases: &mut Leases) -> Result<Pl
         Write::Duty(Duty::EndSession(id)) => draft.end_dead_session(id),
         Write::Duty(Duty::EndDelay(key, began)) => draft.end_delay(key, *began),
         Write::Duty(Duty::Prune(tombstones)) => draft.prune(tombstones),
+        Write::Duty(Duty::RaiseFloor) => draft.raise_floor(),
     }
     if matches!(outcome, Outcome::Failed(_)) {
         return Ok(Plan { commands: Vec::new(), outcome: Some(outcome) });
@@ -96,7 +104,7 @@ pub(crate) fn plan(view: &View, write: &Write, leases: &mut Leases) -> Result<Pl
 }
 
 impl<'a> Draft<'a> {
-    fn new(view: &'a View, leases: &'a mut Leases) -> Self {
+    fn new(view: &'a View, leases: &'a mut Leases, has_space: bool) -> Self {
         Draft {
             view,
             leases,
@@ -105,6 +113,7 @@ impl<'a> Draft<'a> {
             deleted_trees: Vec::new(),
             before: Vec::new(),
             revoked: Vec::new(),
+            has_space,
             grows: false,
             is_partial: false,
         }
@@ -139,7 +148,7 @@ impl<'a> Draft<'a> {
     }
 
     fn tombstone(&mut self, section: Section, name: &str) {
-        if !self.view.mutants.has("deletion_leaves_no_tombstone") {
+        if self.has_space && !self.view.mutants.has("deletion_leaves_no_tombstone") {
             self.touch(section, name);
         }
     }
@@ -192,6 +201,13 @@ impl<'a> Draft<'a> {
             if !self.view.mutants.has("pruning_leaves_the_floor") {
                 self.touch(if is_of_key { Section::KeysFloor } else { Section::ServicesFloor }, "");
             }
+        }
+    }
+
+    fn raise_floor(&mut self) {
+        if self.view.has_unwritten_floor() {
+            self.read(Section::KeysFloor, "");
+            self.touch(Section::KeysFloor, "");
         }
     }
 

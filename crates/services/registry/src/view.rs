@@ -255,6 +255,12 @@ impl View {
                 || self.mutants.has("session_ignores_its_checks"))
     }
 
+    /// Whether the floor of configuration keys is higher in memory than in the store. A registry that was emptied stays empty.
+    pub(crate) fn has_unwritten_floor(&self) -> bool {
+        let stored = self.stamp(Section::KeysFloor, "").map(|it| it.modified).unwrap_or_default();
+        self.keys_floor > stored && !self.is_empty()
+    }
+
     pub(crate) fn stamps(&self, section: Section) -> &BTreeMap<Name, Stamp> {
         &self.stamps[section as usize]
     }

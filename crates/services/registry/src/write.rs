@@ -81,6 +81,8 @@ pub enum Duty {
     EndDelay(Name, Revision),
     /// Deletes tombstones that were written at these revisions.
     Prune(Vec<(Section, Name, Revision)>),
+    /// Writes the floor of configuration keys, after one was deleted without a tombstone.
+    RaiseFloor,
 }
 
 /// An operation on a configuration key, or on a prefix.
@@ -196,6 +198,7 @@ pub struct Writer {
     /// Whether the view has, or will have after the `steps`, all that was committed before the write began.
     is_synced: bool,
     is_committed: bool,
+    has_space: bool,
     conflicts: u32,
 }
 
@@ -218,6 +221,7 @@ impl Writer {
             renewing: None,
             is_synced,
             is_committed: false,
+            has_space: true,
             conflicts: 0,
         }
     }
@@ -261,6 +265,15 @@ impl Writer {
         }
     }
 
+    /// Takes the refusal of a command for lack of space. Returns whether the write goes on: a deletion of keys must make room,
+    /// so it does without its tombstone.
+    pub fn lacks_space(&mut self) -> bool {
+        let Write::Key(KeyOperation { verb, .. }) = &self.write else { return false };
+        let deletes = matches!(verb, Verb::Delete | Verb::DeleteCas(_) | Verb::DeleteTree);
+        self.steps.clear();
+        deletes && std::mem::take(&mut self.has_space)
+    }
+
     /// Ends a write whose step has failed. Returns its outcome if it has happened all the same.
     pub fn abandon(mut self) -> Option<Outcome> {
         match self.steps.pop_back() {
@@ -274,7 +287,7 @@ impl Writer {
         if self.conflicts > CONFLICTS_MAX {
             return self.steps.push_back(Step::Done(Err(Refusal::Contended)));
         }
-        let outcome = match plan::plan(view, &self.write, &mut self.leases) {
+        let outcome = match plan::plan(view, &self.write, &mut self.leases, self.has_space) {
             Ok(Plan { commands, outcome }) if !commands.is_empty() => {
                 self.steps.extend(commands.into_iter().map(Step::Command));
                 return self.steps.extend(outcome.map(|outcome| Step::Done(Ok(outcome))));

@@ -12,6 +12,7 @@
 pub mod mutate;
 
 mod cluster;
+mod consul;
 mod disk;
 mod dns;
 mod face;
@@ -49,6 +50,8 @@ pub const TARGETS: &[Target] = &[
     Target { name: "call", seeds: face::calls, run: face::call, rounds: 500 },
     Target { name: "gateway", seeds: face::bodies, run: face::gateway, rounds: 500 },
     Target { name: "http", seeds: face::heads, run: face::http, rounds: 500 },
+    Target { name: "consul_request", seeds: consul::requests, run: consul::request, rounds: 5_000 },
+    Target { name: "registry_record", seeds: consul::records, run: consul::record, rounds: 500 },
     Target { name: "settings", seeds: people::settings, run: people::setting, rounds: 5_000 },
     Target { name: "endpoint", seeds: people::endpoints, run: people::endpoint, rounds: 5_000 },
     Target {

@@ -16,7 +16,7 @@ const OUTPUT_BYTES_MAX: usize = 4096;
 const DEREGISTER_AFTER_MS_MIN: u64 = 60_000;
 
 pub(super) fn register(request: Request<'_>, replaces_checks: bool) -> Result<Write, Failure> {
-    let mut fields = Fields::of_body(request.body)?;
+    let mut fields = Fields::of_body(request.put_body()?)?;
     let instance = instance(&mut fields, request.caller)?;
     let id = or_else(fields.take("ID")?, || instance.service.clone());
     let mut definitions = vec![fields.object("Check")?];
@@ -107,18 +107,32 @@ fn instance(fields: &mut Fields, caller: IpAddr) -> Result<Instance, Failure> {
         given.finish()?;
         tagged_addresses.insert(tag, Address { address, port });
     }
-    let meta = fields.take::<BTreeMap<String, String>>("Meta")?;
     Ok(Instance {
         service,
         tags: fields.take("Tags")?,
         address,
         port: fields.take::<u16>("Port")?.into(),
-        meta: meta.into_iter().map(|(name, value)| Pair { name, value }).collect(),
+        meta: meta(fields.take("Meta")?)?,
         passing_weight: passing_weight.into(),
         warning_weight: warning_weight.into(),
         tagged_addresses,
         enable_tag_override: fields.take("EnableTagOverride")?,
     })
+}
+
+/// The rules are Consul's. Clients make labels and DNS records of these names.
+fn meta(pairs: BTreeMap<String, String>) -> Result<Vec<Pair>, Failure> {
+    let is_letter = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
+    let is_valid = |(name, value): (&String, &String)| {
+        (1..=128).contains(&name.len()) && name.bytes().all(is_letter) && value.len() <= 512
+    };
+    if pairs.len() > 64 || !pairs.iter().all(is_valid) {
+        return Err(Failure::invalid(
+            "Invalid Service Meta: it has at most 64 pairs, each with a key of up to 128 letters, digits, _ and -, \
+             and a value of up to 512 bytes",
+        ));
+    }
+    Ok(pairs.into_iter().map(|(name, value)| Pair { name, value }).collect())
 }
 
 /// A check without its name and its instance.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use http::Uri;
 use quorate_frontend::duration;
 use quorate_registry::DATACENTER;
+use quorate_registry::layout::NAME_BYTES_MAX;
 
 use crate::call::{Call, Consistency, Query, ReadOptions, Seen};
 use crate::failure::Failure;
@@ -108,6 +109,14 @@ impl Params {
     }
 
     pub(super) fn read(&self, query: Query) -> Result<Call, Failure> {
+        // A blocking query keeps them in memory.
+        if self.all("tag").chain(self.all("separator")).map(str::len).sum::<usize>()
+            > NAME_BYTES_MAX
+        {
+            return Err(Failure::invalid(format!(
+                "the tags or the separator have at most {NAME_BYTES_MAX} bytes"
+            )));
+        }
         let consistency = match (self.has("stale") || self.has("cached"), self.has("consistent")) {
             (true, true) => {
                 return Err(Failure::invalid(

@@ -26,9 +26,10 @@ pub(super) fn call(
 ) -> Result<Option<Call>, Failure> {
     let (verb, id) = split(path);
     Ok(Some(match (verb, id) {
-        ("create", "") => {
-            Call::Write(Write::CreateSession(uuid((request.random)()?), session(request.body)?))
-        }
+        ("create", "") => Call::Write(Write::CreateSession(
+            uuid((request.random)()?),
+            session(request.put_body()?)?,
+        )),
         ("renew", _) => Call::Write(Write::RenewSession(name(id, "session")?)),
         ("destroy", _) => Call::Write(Write::DestroySession(name(id, "session")?)),
         ("info", _) => params.read(Query::Session(name(id, "session")?))?,

@@ -1,5 +1,6 @@
 //! The writes of instances and checks.
 
+use prost::Message;
 use quorate_kv::request::Revision;
 
 use super::Draft;
@@ -7,7 +8,7 @@ use crate::layout::Section;
 use crate::records::{Check, Instance, Status};
 use crate::topic::fold;
 use crate::view::Stored;
-use crate::write::{CHECKS_MAX, Refusal};
+use crate::write::{CHECKS_MAX, REGISTRY_BYTES_MAX, Refusal};
 
 /// The id of an instance's maintenance check begins with this, as in Consul.
 const MAINTENANCE: &str = "_service_maintenance:";
@@ -100,6 +101,9 @@ impl Draft<'_> {
         if old.ttl_ms == 0 {
             return Err(Refusal::NoTtl(id.into()));
         }
+        // A full registry still takes the status.
+        let fits = self.view.bytes() <= REGISTRY_BYTES_MAX || output.len() <= old.output.len();
+        let output = if fits { output } else { "" };
         let check = Check { status: status.into(), output: output.into(), ..old.record.clone() };
         self.restart_ttl(id, &check);
         self.store_check(id, check);
@@ -169,7 +173,7 @@ impl Draft<'_> {
         if let Some(old) = old {
             (check.status, check.output) = (old.status, old.output.clone());
         }
-        self.grows |= old.is_none();
+        self.grows |= old.is_none_or(|old| old.encoded_len() < check.encoded_len());
         // A new instance needs no mark: every plan that could miss the check has read the instance.
         let is_new = !check.instance.is_empty() && self.view.instance(&check.instance).is_none();
         if !is_new && old.is_none_or(|old| old.instance != check.instance) {

@@ -207,14 +207,14 @@ impl<'a, 'b> Overlay<'a, 'b> {
         id: &str,
     ) -> Result<(), Failure> {
         let view = self.draft.view;
-        let session = view.session(id).filter(|session| view.is_alive(session));
-        let session =
-            session.ok_or_else(|| Failure::Refused(Refusal::InvalidSession(id.into())))?;
-        self.draft.read(Section::Session, id);
         let fail = |why| Err(Failure::Condition(format!("failed to lock key {key:?}{why}")));
         if view.delays.contains_key(key) {
             return fail(" due to lock delay");
         }
+        let session = view.session(id).filter(|session| view.is_alive(session));
+        let session =
+            session.ok_or_else(|| Failure::Refused(Refusal::InvalidSession(id.into())))?;
+        self.draft.read(Section::Session, id);
         // A delay begins with a write of the key. Only a key that is absent again hides that write.
         if view.entry(key).is_none() && !view.mutants.has("acquire_ignores_a_new_delay") {
             self.draft.read(Section::Delay, key);

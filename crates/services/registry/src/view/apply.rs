@@ -269,7 +269,7 @@ impl View {
             }
         }
         for (key, at) in deleted_keys {
-            // An etcd client leaves no tombstone.
+            // An etcd client leaves no tombstone, and neither does a deletion in a full store.
             if self.stamp(Section::Value, &key).is_none() && self.deleted_at(&key) < at {
                 self.keys_floor = at;
             }

@@ -1,0 +1,58 @@
+//! The registry's plans, views and duties on a real etcd store.
+
+mod checks;
+mod cluster;
+mod examples;
+mod workload;
+
+use quorate_core::Mutants;
+use quorate_registry::MUTANTS;
+
+/// `REGISTRY_SEEDS=1000` runs more.
+const SEEDS: u64 = 8;
+const MUTANT_SEEDS: u64 = 400;
+
+/// Each mutant with the guarantee that it breaks, and a seed to try first.
+const CAUGHT: [(&str, &str, u64); 16] = [
+    ("deletion_leaves_no_tombstone", "index", 0),
+    ("pruning_leaves_the_floor", "index", 0),
+    ("one_index_for_all_services", "index", 0),
+    ("change_wakes_no_prefix", "wakeup", 0),
+    ("renewal_rewrites_the_check", "renewal", 0),
+    ("answers_from_a_stale_view", "outcome", 0),
+    ("acquires_unconditionally", "lock", 0),
+    ("acquire_ignores_a_new_delay", "lock delay", 0),
+    ("release_starts_no_delay", "lock delay", 0),
+    ("ends_any_delay", "lock delay", 0),
+    ("releases_unconditionally", "lock", 0),
+    ("expired_check_stays_passing", "expiry", 0),
+    ("expires_a_renewed_check", "health", 0),
+    ("reaps_unconditionally", "health", 0),
+    ("session_ignores_its_checks", "expiry", 0),
+    ("deregistration_misses_a_new_check", "orphan", 0),
+];
+
+#[test]
+fn the_guarantees_hold_under_stale_views_slow_writes_and_compaction() {
+    let seeds = std::env::var_os("REGISTRY_SEEDS").and_then(|text| text.to_str()?.parse().ok());
+    for seed in 0..seeds.unwrap_or(SEEDS) {
+        if let Err(violation) = cluster::run(seed, Mutants::NONE) {
+            panic!("seed {seed}: {violation:?}");
+        }
+    }
+}
+
+#[test]
+fn each_mutant_breaks_its_guarantee() {
+    assert_eq!(CAUGHT.map(|(mutant, ..)| mutant), MUTANTS);
+    let mut missed = Vec::new();
+    for (mutant, guarantee, first) in CAUGHT {
+        let is_caught = |seed: &u64| {
+            cluster::run(*seed, Mutants::only(mutant)).is_err_and(|it| it.guarantee == guarantee)
+        };
+        let seed = (first..first + MUTANT_SEEDS).find(is_caught);
+        println!("{mutant}: seed {seed:?}");
+        missed.extend(seed.is_none().then_some(mutant));
+    }
+    assert_eq!(missed, [""; 0]);
+}

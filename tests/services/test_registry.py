@@ -1,0 +1,135 @@
+"""The registry as a part of a node: its etcd keys, its leader, its stop, web pages, the audit log and the quota."""
+
+import json
+import time
+from base64 import b64encode
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from clusters import http
+from registries import Agent, await_registry, start_quorate
+
+PREFIX = "/quorate/registry/"
+
+
+def etcd(node, path, **fields):
+    status, text = http(node, f"/v3/{path}", json.dumps(fields).encode())
+    assert status == 200, text
+    return json.loads(text)
+
+
+def revision(node):
+    return int(etcd(node, "kv/range", key="AA==")["header"]["revision"])
+
+
+def block(cluster, node, agent, paths):
+    """Begins a blocking query for each path, and waits until the node holds all of them."""
+    indexes = {path: agent.call("GET", path).consul_index for path in set(paths)}
+    pool = ThreadPoolExecutor(len(paths))
+    replies = [pool.submit(agent.call, "GET", f"{path}?index={indexes[path]}") for path in paths]
+    pool.shutdown(wait=False)
+    cluster.until("the queries wait", lambda: node.metric("quorate_consul_blocking_queries ") == len(paths))
+    return replies
+
+
+def test_reads_and_renewals_write_no_key_and_garbage_does_no_harm(cluster):
+    (agent,) = start_quorate(cluster)
+    node = cluster.nodes[0]
+    assert agent.get("catalog/services") == {} and agent.call("DELETE", "kv/?recurse").json()
+    assert revision(node) == 1 and "leases" not in etcd(node, "lease/leases")
+
+    for key in ("catalog/instance/web", "catalog/check/service:web", "kv/a", "other"):
+        assert node.command("put", PREFIX + key, "garbage") is not None
+    assert agent.get("agent/services") == {} and agent.call("GET", "kv/a").status == 404
+    agent.register("web", "web", Check={"TTL": "10m", "Status": "passing"})
+    before = revision(node)
+    agent.put("agent/check/pass/service:web")
+    assert agent.passing("web") == {"web"} and revision(node) == before
+
+
+def test_waiters_share_an_answer_and_are_answered_when_the_node_stops(cluster):
+    (agent,) = start_quorate(cluster)
+    node = cluster.nodes[0]
+    replies = block(cluster, node, agent, ["health/service/web"] * 8 + ["health/service/db", "kv/web"])
+    encoded = node.metric("quorate_consul_encoded_answers_total")
+    agent.register("web", "web")
+    assert [len(reply.result().json()) for reply in replies[:8]] == [1] * 8
+    assert node.metric("quorate_consul_wakeups_total") == 8
+    assert node.metric("quorate_consul_encoded_answers_total") == encoded + 1
+    assert node.stop() == 0
+    assert [reply.result().status for reply in replies[8:]] == [200, 404]
+
+
+def test_only_pages_that_are_named_may_write_and_read(cluster):
+    friend = "https://app.example"
+    (agent,) = start_quorate(cluster, 1, ("--cors", f"*,{friend}"))
+    # The second is a page whose host name now points to the node.
+    for origin in ("https://other.example", f"http://{agent.address}"):
+        assert agent.call("PUT", "kv/a", b"x", {"Origin": origin}).status == 403
+        assert "access-control-allow-origin" not in agent.call("GET", "catalog/nodes", None, {"Origin": origin}).headers
+    for method in ("GET", "POST"):
+        assert agent.call(method, "agent/service/deregister/web").status == 405
+    assert agent.call("GET", "kv/a").status == 404
+    reply = agent.call("PUT", "kv/a", b"<script>", {"Origin": friend})
+    assert reply.json() and reply.headers["access-control-allow-origin"] == friend
+    headers = agent.call("GET", "kv/a?raw").headers
+    assert headers["content-type"].startswith("text/plain") and headers["x-content-type-options"] == "nosniff"
+
+
+def test_writes_are_audited_and_a_new_password_ends_a_blocking_query(cluster):
+    (anonymous,) = start_quorate(cluster, 1, ("--audit", "--bcrypt-cost", "4"))
+    node = cluster.nodes[0]
+    for words in ("user add root:hunter2", "user grant-role root root", "auth enable"):
+        assert node.command(*words.split()) is not None
+    assert anonymous.put("kv/a%0Ab?token=root:hunter2", b"confidential")
+    assert anonymous.call("PUT", "kv/c?token=root:hunter3", b"confidential").status == 403
+    agent = anonymous._replace(token="root:hunter2")
+    (reply,) = block(cluster, node, agent, ["kv/a"])
+    token = etcd(node, "auth/authenticate", name="root", password="hunter2")["token"]
+    change = json.dumps({"name": "root", "password": "hunter4"}).encode()
+    assert http(node, "/v3/auth/user/changepw", change, {"Authorization": token})[0] == 200
+    assert reply.result().status == 403 and agent.call("GET", "kv/a").status == 403
+    log = node.log.read_text()
+    done, refused = (line for line in log.splitlines() if "KeyWrite" in line)
+    assert 'user="root"' in done and 'code="Ok"' in done and 'code="403"' in refused
+    assert "hunter" not in log and "confidential" not in log
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("arguments", [(), ("--shards", "1")], ids=["root", "shards"])
+def test_a_leader_without_the_flag_expires_checks_and_ends_lock_delays(cluster, arguments):
+    follower, *others = cluster.start(3, arguments, lambda index: {"QUORATE_CONSUL": str(index == 0).lower()})
+    agent = Agent(follower.port)
+    await_registry(cluster, [agent])
+    assert Agent(others[0].port).call("GET", "catalog/services").status == 404
+
+    def another_leads():
+        status = etcd(follower, "maintenance/status")
+        if status.get("leader") == status["header"]["member_id"]:
+            http(follower, "/v3/maintenance/transfer-leadership", json.dumps({"targetID": others[0].member_id()}).encode())
+        return status.get("leader") not in (None, status["header"]["member_id"])
+
+    cluster.until("another node leads", another_leads)
+    agent.register("web", "web", Check={"TTL": "10m", "Status": "passing"})
+    holder = agent.put("session/create", {"NodeChecks": ["service:web"], "LockDelay": "2s"})["ID"]
+    successor = agent.put("session/create")["ID"]
+    assert agent.put(f"kv/lock?acquire={holder}")
+    began = time.monotonic()
+    agent.register("web", "web", Check={"TTL": "2s"})
+    cluster.until("the lock is free", lambda: agent.call("PUT", f"kv/lock?acquire={successor}").body == b"true")
+    assert time.monotonic() - began >= 4 and agent.passing("web") == set()
+
+
+@pytest.mark.full
+def test_a_store_over_its_quota_refuses_writes_and_takes_deletions(cluster):
+    (agent,) = start_quorate(cluster, 1, ("--quota-backend-bytes", "1000000"))
+    assert agent.put("kv/a", b"x")
+    agent.register("web", "web", Check={"TTL": "10m", "Status": "passing"})
+    filler = b64encode(b"x" * 500_000).decode()
+    body = json.dumps({"key": "AA==", "value": filler}).encode()
+    cluster.until("the store is full", lambda: "space exceeded" in http(cluster.nodes[0], "/v3/kv/put", body)[1])
+    assert agent.call("PUT", "kv/b", b"x").status == 507
+    agent.put("agent/check/pass/service:web")
+    before = agent.call("GET", "kv/a").consul_index
+    assert agent.call("DELETE", "kv/a").json()
+    assert agent.call("GET", "kv/a").consul_index > before
