@@ -21,6 +21,8 @@ struct Change<'a> {
     /// None for a deletion.
     kv: Option<&'a KeyValue>,
     at: Revision,
+    /// When the previous record was replaced. A load knows only the earliest possible revision; a tombstone tells the rest.
+    replaced_at: Revision,
 }
 
 /// What is collected while some changes are applied.
@@ -69,13 +71,12 @@ impl View {
             let names = self.stamps(section).keys();
             let gone = names.filter(|name| !found.contains_key(&(section, &***name)));
             for name in gone.cloned().collect::<Vec<_>>() {
-                // The earliest revision that is possible. A tombstone tells the true one.
                 self.change(section, &name, None, self.revision.next(), &mut batch);
             }
         }
         for ((section, name), kv) in &found {
             if self.stamp(*section, name).is_none_or(|it| it.modified != kv.mod_revision) {
-                self.change(*section, name, Some(kv), kv.mod_revision, &mut batch);
+                self.change(*section, name, Some(kv), self.revision.next(), &mut batch);
             }
         }
         self.finish(batch, revision)
@@ -86,11 +87,12 @@ impl View {
         section: Section,
         name: &str,
         kv: Option<&KeyValue>,
-        at: Revision,
+        replaced_at: Revision,
         batch: &mut Batch,
     ) {
         let name = &self.set_stamp(section, name, kv);
-        let change = Change { name, kv, at };
+        let at = kv.map_or(replaced_at, |kv| kv.mod_revision);
+        let change = Change { name, kv, at, replaced_at };
         match section {
             Section::Instance => self.change_instance(change, batch),
             Section::Check => self.change_check(change, batch),
@@ -144,7 +146,7 @@ impl View {
         let service = instance.as_ref().map(|it| fold(&it.service));
         if let Some(old) = change.replace(&mut self.instances, instance) {
             let service = fold(&old.service);
-            self.touch_catalog(&service, change.at, batch);
+            self.touch_catalog(&service, change.replaced_at, batch);
             self.services.entry(service).or_default().instances.remove(change.name);
         }
         if let Some(service) = service {
@@ -173,8 +175,9 @@ impl View {
             let ids = self.checks_by_instance.entry(new.instance.as_str().into()).or_default();
             ids.insert(ids.partition_point(|id| id < change.name), change.name.clone());
         }
-        for check in old.iter().chain(&new) {
-            self.touch_health(&fold(&check.service), change.at, batch);
+        for (check, at) in [(old, change.replaced_at), (new, change.at)] {
+            let Some(check) = check else { continue };
+            self.touch_health(&fold(&check.service), at, batch);
             batch.topics.extend(check.probe.is_some().then_some(Topic::Probes));
         }
         self.classify_check(change.name);

@@ -9,7 +9,7 @@ use quorate_core::Mutants;
 use quorate_registry::MUTANTS;
 
 /// `REGISTRY_SEEDS=1000` runs more.
-const SEEDS: u64 = 8;
+const SEEDS: u64 = 12;
 const MUTANT_SEEDS: u64 = 400;
 
 /// Each mutant with the guarantee that it breaks, and a seed to try first.
@@ -20,26 +20,30 @@ const CAUGHT: [(&str, &str, u64); 16] = [
     ("change_wakes_no_prefix", "wakeup", 0),
     ("renewal_rewrites_the_check", "renewal", 0),
     ("answers_from_a_stale_view", "outcome", 0),
-    ("acquires_unconditionally", "lock", 0),
-    ("acquire_ignores_a_new_delay", "lock delay", 0),
-    ("release_starts_no_delay", "lock delay", 0),
-    ("ends_any_delay", "lock delay", 0),
-    ("releases_unconditionally", "lock", 0),
+    ("acquires_unconditionally", "lock", 1),
+    ("acquire_ignores_a_new_delay", "lock delay", 16),
+    ("release_starts_no_delay", "lock delay", 1),
+    ("ends_any_delay", "lock delay", 4),
+    ("releases_unconditionally", "lock", 7),
     ("expired_check_stays_passing", "expiry", 0),
-    ("expires_a_renewed_check", "health", 0),
+    ("expires_a_renewed_check", "health", 109),
     ("reaps_unconditionally", "health", 0),
-    ("session_ignores_its_checks", "expiry", 0),
-    ("deregistration_misses_a_new_check", "orphan", 0),
+    ("session_ignores_its_checks", "expiry", 3),
+    ("deregistration_misses_a_new_check", "orphan", 3),
 ];
 
 #[test]
 fn the_guarantees_hold_under_stale_views_slow_writes_and_compaction() {
     let seeds = std::env::var_os("REGISTRY_SEEDS").and_then(|text| text.to_str()?.parse().ok());
-    for seed in 0..seeds.unwrap_or(SEEDS) {
-        if let Err(violation) = cluster::run(seed, Mutants::NONE) {
-            panic!("seed {seed}: {violation:?}");
-        }
+    let mut violations = Vec::new();
+    // With the seeds of the mutants, so that none is caught by a fault that is there without it.
+    let of_mutants = CAUGHT.map(|(.., seed)| seed).into_iter().filter(|seed| *seed >= SEEDS);
+    for seed in (0..seeds.unwrap_or(SEEDS)).chain(of_mutants) {
+        violations.extend(
+            cluster::run(seed, Mutants::NONE).err().map(|it| format!("seed {seed}: {it:?}")),
+        );
     }
+    assert!(violations.is_empty(), "{}", violations.join("\n"));
 }
 
 #[test]
