@@ -3,7 +3,7 @@
 
 # call SCRIPT STATEMENTS: runs Python with the names of a script.
 call() {
-  PYTHONPATH=$(dirname "$1"):tools:tests/redis python3 -c "from $(basename "$1" .py) import *; $2"
+  PYTHONPATH=$(dirname "$1"):tools:tests/redis:tests/kafka python3 -c "from $(basename "$1" .py) import *; $2"
 }
 
 # installed python_with|node_modules_with HOME PACKAGE...: installs packages in the cache, and prints the path that uses them.
@@ -35,6 +35,7 @@ install_for_main_cases() {
     call tests/redis/clients.py 'from local_cluster import python_with; python_with("redis-py", PACKAGE)' &&
     call tests/redis/libraries.py 'install_libraries(); install_channels(); install_sidekiq()' &&
     call tests/kafka/kafka_programs.py 'python_clients(); kcat()' &&
+    call tests/services/consul_programs.py 'consul_program(); python_clients(); dig()' &&
     call tests/deploy/check.py 'promtool(); python_with("deploy-checkers", *PACKAGES)' &&
     call tests/interop/certificates.py 'python_with("certificates", *PACKAGES)' &&
     call tests/interop/python_clients.py '[python_with(f"client-{name}", *pins) for name, pins in PACKAGES.items()]' &&
@@ -45,6 +46,7 @@ install_for_main_cases() {
 install_for_other_cases() {
   call tests/interop/patroni.py 'postgres_binaries()' &&
     call tests/kafka/kafka_programs.py 'jars(); kafkajs(); go_clients()' &&
+    call tests/services/consul_programs.py 'traefik_program(); prometheus_program(); go_clients(); spring_application()' &&
     dependencies restore tests/redis/rust-client "$target/redis-clients" &&
     call tests/redis/other_clients.py 'install_phpredis(); build_rust_client((TARGET / "redis-clients").resolve())' &&
     dependencies save tests/redis/rust-client "$target/redis-clients"

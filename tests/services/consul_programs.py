@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import shutil
 import subprocess
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from functools import cache
 from pathlib import Path
 
@@ -39,8 +39,8 @@ def dig() -> str:
 
 @cache
 def python_clients() -> Path:
-    """An interpreter with py-consul and dnspython."""
-    return python_with("consul-clients", "py-consul==1.8.0", "dnspython==2.9.2")
+    """An interpreter with py-consul."""
+    return python_with("consul-clients", "py-consul==1.8.0")
 
 
 @cache
@@ -52,17 +52,21 @@ def go_clients() -> Path:
 
 
 @cache
-def spring_jars() -> Path:
-    """The folder of the jars of Spring Boot and Spring Cloud Consul."""
-    return maven_jars("spring-consul", HERE / "spring" / "pom.xml")
+def spring_application() -> str:
+    """The class path of `greeter.Greeter`, with Spring Boot and Spring Cloud Consul."""
+    jars = maven_jars("spring-consul", HERE / "spring" / "pom.xml")
+    classes = jars.with_name("classes")
+    subprocess.run([required("javac"), "-cp", f"{jars}/*", "-d", classes, HERE / "spring" / "Greeter.java"], check=True)
+    return f"{classes}:{jars}/*"
 
 
-def consul_server(directory: Path, ports: Sequence[int], index: int, more: Mapping[str, object] | None = None) -> list[str]:
+def consul_server(directory: Path, ports: Sequence[int], index: int) -> list[str]:
     """The command of one of the servers whose HTTP ports are `ports`. It talks to these servers only, on 127.0.0.1."""
     port, name = ports[index], f"n{index + 1}"
     settings = {
         "server": True,
-        "node_name": name,
+        # A single server is named as the node of Quorate's catalog, so that both give the same replies.
+        "node_name": name if len(ports) > 1 else "quorate",
         "data_dir": str(directory / f"consul-{name}"),
         "bootstrap_expect": len(ports),
         "retry_join": [f"127.0.0.1:{other + 2}" for other in ports if other != port],
@@ -75,7 +79,6 @@ def consul_server(directory: Path, ports: Sequence[int], index: int, more: Mappi
         # All clients come from one address.
         "limits": {"http_max_conns_per_client": 10_000},
         "log_level": "warn",
-        **(more or {}),
     }
     file = directory / f"consul-{name}.json"
     file.write_text(json.dumps(settings))

@@ -14,8 +14,13 @@ from clusters import Cluster
 from consul_programs import consul_server
 from local_cluster import PORTS_PER_NODE, free_base_port
 from nodes import WITHIN_S
+from restoring import ranges
 
 LOOPBACK_PROBES = ("--probe-networks", "127.0.0.0/8")
+# A check that passes for as long as a test takes.
+PASSING = {"TTL": "10m", "Status": "passing"}
+# The beginning of the registry's etcd keys.
+PREFIX = "/quorate/registry/"
 
 
 class Reply(NamedTuple):
@@ -39,6 +44,8 @@ class Agent(NamedTuple):
 
     port: int
     token: str | None = None
+    # The node's first process.
+    process: subprocess.Popen[bytes] | None = None
 
     @property
     def address(self) -> str:
@@ -74,6 +81,11 @@ class Agent(NamedTuple):
         return {entry["Service"]["ID"] for entry in reply.json()} if reply.status == 200 else None
 
 
+def after(path: str, reply: Reply) -> str:
+    """The blocking query for a result that is newer than this reply."""
+    return f"{path}{'&' if '?' in path else '?'}index={reply.consul_index}&wait=10m"
+
+
 def launch(cluster: Cluster, name: str, command: Sequence[str | Path], **options: Any) -> subprocess.Popen[bytes]:
     """Starts a program that ends with the cluster. Its output is in `NAME.log`."""
     with (cluster.directory / f"{name}.log").open("ab") as log:
@@ -88,7 +100,7 @@ def start_consul(cluster: Cluster, count: int = 1) -> list[Agent]:
     base = free_base_port(count)
     ports = [base + PORTS_PER_NODE * index for index in range(count)]
     servers = [launch(cluster, f"consul-{index + 1}", consul_server(cluster.directory, ports, index)) for index in range(count)]
-    agents = [Agent(port) for port in ports]
+    agents = [Agent(port, process=server) for port, server in zip(ports, servers)]
 
     def is_ready() -> bool:
         assert all(server.poll() is None for server in servers), "Consul has ended"
@@ -100,11 +112,52 @@ def start_consul(cluster: Cluster, count: int = 1) -> list[Agent]:
 
 
 def start_quorate(cluster: Cluster, count: int = 1, arguments: Sequence[str] = ()) -> list[Agent]:
-    """Starts nodes with `--consul`, in the order of `cluster.nodes`."""
-    agents = [Agent(node.port) for node in cluster.start(count, ("--consul", *arguments))]
+    """Starts nodes with `--consul`, in the order of `cluster.nodes`. With `--shards`, the registry spans three shards."""
+    agents = [Agent(node.port, process=node.process) for node in cluster.start(count, ("--consul", *arguments))]
+    if "--shards" in arguments:
+        split_registry(cluster)
     await_registry(cluster, agents)
     return agents
 
 
+def split_registry(cluster: Cluster) -> None:
+    """Puts checks, instances and configuration keys into different shards, so that a write of the registry spans several."""
+    node = cluster.nodes[0]
+    for key in ("catalog/instance/", "kv/"):
+
+        def is_split(first: str = PREFIX + key) -> bool:
+            node.command("shards", "split", "--before", first)
+            shards = ranges(node)
+            return first in json.dumps(shards) and not any(shard["is_beginning"] for shard in shards)
+
+        cluster.until(f"a shard begins at {key}", is_split)
+
+
 def await_registry(cluster: Cluster, agents: Sequence[Agent]) -> None:
     cluster.until("the registry answers", lambda: all(agent.call("GET", "catalog/services").status == 200 for agent in agents))
+
+
+def leader_of(cluster: Cluster, agents: Sequence[Agent]) -> Agent:
+    """The one of these agents that has just been the leader."""
+    leaders: list[Agent] = []
+
+    def is_known() -> bool:
+        # The address is that for peers, whose port follows the one for clients.
+        named = agents[0].call("GET", "status/leader").body
+        leaders.extend(agent for agent in agents if f":{agent.port + 1}".encode() in named)
+        return bool(leaders)
+
+    cluster.until("there is a leader", is_known)
+    return leaders[0]
+
+
+def patiently(cluster: Cluster, agent: Agent, method: str, path: str, body: object = None) -> Reply:
+    """Repeats a request while it fails as it may during an election."""
+    replies: list[Reply] = []
+
+    def is_answered() -> bool:
+        replies.append(agent.call(method, path, body))
+        return 0 < replies[-1].status < 500
+
+    cluster.until(f"{method} {path} is answered", is_answered)
+    return replies[-1]

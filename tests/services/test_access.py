@@ -1,0 +1,79 @@
+"""With users enabled, each call needs a token, and the token's roles apply."""
+
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from deployments import consul_command
+from documented_calls import calls, example
+from registries import PREFIX, patiently, start_quorate
+
+# A valid body for each call that needs one, so that only the token decides.
+BODIES = {
+    "agent/service/register": {"Name": "intruder"},
+    "agent/check/register": {"Name": "intruder", "TTL": "10m"},
+    "agent/check/update/ID": {"Status": "passing"},
+    "txn": [{"KV": {"Verb": "get", "Key": "secret"}}],
+}
+STATE = ("agent/services", "agent/checks", "kv/?recurse", "session/list")
+
+
+@pytest.fixture
+def anonymous(cluster):
+    """An agent without a token. The users are root, `nobody` without a role, and `reader`, who may read the keys under `app/`."""
+    (agent,) = start_quorate(cluster)
+    agent.register("secret", "secret", Check={"CheckID": "secret", "TTL": "10m"})
+    for key in ("secret", "app/setting"):
+        agent.put(f"kv/{key}", b"value")
+    for words in (
+        *(f"user add {user}:{user}-password" for user in ("root", "nobody", "reader")),
+        *("role add reader", f"role grant-permission reader read {PREFIX}kv/app/ --prefix"),
+        *("user grant-role reader reader", "user grant-role root root", "auth enable"),
+    ):
+        assert cluster.nodes[0].command(*words.split()) is not None, words
+    return agent
+
+
+def as_user(agent, user):
+    return agent._replace(token=f"{user}:{user}-password")
+
+
+def test_no_call_is_served_without_a_token_or_without_a_role(anonymous):
+    root = as_user(anonymous, "root")
+    session = root.put("session/create", {"Name": "secret"})["ID"]
+    before = [root.get(path) for path in STATE]
+    for method, path in calls("Calls"):
+        target = example(path.replace("SESSION", session)) + ("?enable=true" if "maintenance" in path else "")
+        for token in (None, "root", "root:wrong", "stranger:root-password"):
+            for option in ("", "?stale") if method == "GET" else ("",):
+                reply = anonymous._replace(token=token).call(method, target + option, BODIES.get(path))
+                assert reply.status == 403 and b"secret" not in reply.body, (token, method, target + option, reply)
+        reply = as_user(anonymous, "nobody").call(method, target, BODIES.get(path))
+        # Each user may ask about the cluster itself.
+        assert reply.status == 403 or (method == "GET" and b"secret" not in reply.body), (method, target, reply)
+    assert [root.get(path) for path in STATE] == before
+
+
+def test_a_token_is_taken_in_each_of_consuls_ways(anonymous):
+    token = "root:root-password"
+    assert anonymous.call("GET", "kv/secret?raw", headers={"Authorization": f"Bearer {token}"}).body == b"value"
+    assert anonymous.call("GET", f"kv/secret?raw&token={token}").body == b"value"
+    assert consul_command(as_user(anonymous, "root"), "kv", "get", "secret") == "value"
+    assert "403" in consul_command(anonymous, "kv", "get", "secret", code=1)
+
+
+def test_a_role_permits_its_keys_only_and_until_it_is_revoked(anonymous, cluster):
+    reader, root = as_user(anonymous, "reader"), as_user(anonymous, "root")
+    assert reader.get("kv/app/?keys") == ["app/setting"]
+    for method, path, body in (
+        *(("GET", path, None) for path in ("kv/secret", "kv/?recurse", "kv/?keys", "catalog/services", "session/list")),
+        *((method, "kv/app/setting", None) for method in ("PUT", "DELETE")),
+        *(("PUT", "txn", [{"KV": {"Verb": verb, "Key": "secret"}}]) for verb in ("get", "get-tree", "check-not-exists")),
+        ("PUT", "txn", [{"KV": {"Verb": "set", "Key": "app/setting"}}]),
+    ):
+        assert reader.call(method, path, body).status == 403, (method, path, body)
+    index = reader.call("GET", "kv/app/setting").consul_index
+    with ThreadPoolExecutor() as pool:
+        waiting = pool.submit(reader.call, "GET", f"kv/app/setting?index={index}")
+        assert cluster.nodes[0].command("user", "revoke-role", "reader", "reader", "--user", root.token) is not None
+        patiently(cluster, root, "PUT", "kv/app/setting", b"after the revocation")
+        assert waiting.result().status == 403
