@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Measures Quorate's registry beside Consul, on this machine: benches/beside-consul.py [BINARY]
 
-Each system has three nodes with disks. One generator registers instances with TTL checks, and keeps blocking queries waiting for
-the health of their services. Then it renews the checks, and then it changes their status.
+Each system has three servers with disks, and Consul also has client agents. One generator registers instances with TTL checks, and
+keeps blocking queries waiting for the health of their services. Then it renews the checks, and then it changes their status.
 docs/services/performance.md has the method.
 
 What to read: the ratios, and above all the servers' CPU time, which a busy machine disturbs least. Figures of different runs do
@@ -35,11 +35,13 @@ from local_cluster import TARGET, ClusterError, stop_when_terminated
 from registries import Agent, start_consul, start_quorate
 
 NODES = 3
-QUORATE, CONSUL = "Quorate", "Consul"
+QUORATE, CONSUL, WITH_AGENTS = "Quorate", "Consul", "Consul with its agents"
 # A phase that takes longer than this has lost a change.
 PHASE_WITHIN_S = 600
 
 Figures = dict[str, float]
+# The name of a figure, its value for the servers, and that for servers and agents together if it has one.
+Figure = tuple[str, float, float | None]
 
 
 class Generator:
@@ -48,7 +50,8 @@ class Generator:
     def __init__(self, agents: list[Agent], instances: int, args: argparse.Namespace) -> None:
         self.pids = [agent.process.pid for agent in agents if agent.process]
         flags = {
-            "agents": ",".join(agent.address for agent in agents),
+            "servers": ",".join(agent.address for agent in agents[:NODES]),
+            "agents": ",".join(agent.address for agent in agents[NODES:] or agents),
             "instances": instances,
             "services": instances // args.instances_per_service,
             "queries": args.queries,
@@ -63,20 +66,17 @@ class Generator:
     def run(self, phase: str) -> Figures:
         """The figures of a phase, with what the servers have used meanwhile."""
         assert self.process.stdin and self.process.stdout
-        before = self.cpu_s()
+        before = list(map(cpu_s, self.pids))
         print(phase, file=self.process.stdin, flush=True)
         line = self.process.stdout.readline()
         if not line:
             raise ClusterError(f"the generator ended in the phase {phase}")
-        return json.loads(line) | {"cpu_s": self.cpu_s() - before}
-
-    def cpu_s(self) -> float:
-        fields = (Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13] for pid in self.pids)
-        return sum(int(ticks) for each in fields for ticks in each) / os.sysconf("SC_CLK_TCK")
+        used = [cpu_s(pid) - earlier for pid, earlier in zip(self.pids, before)]
+        return json.loads(line) | {"servers_s": sum(used[:NODES]), "all_s": sum(used)}
 
     def memory_mib(self, field: str) -> float:
         """The mean of a field of the servers' `/proc/PID/status`."""
-        texts = (Path(f"/proc/{pid}/status").read_text() for pid in self.pids)
+        texts = (Path(f"/proc/{pid}/status").read_text() for pid in self.pids[:NODES])
         return statistics.mean(int(text.partition(f"{field}:")[2].split()[0]) for text in texts) / 1024
 
     def close(self) -> None:
@@ -84,32 +84,41 @@ class Generator:
         self.process.wait()
 
 
-def measure(generator: Generator, instances: int) -> Iterator[tuple[str, float]]:
+def cpu_s(pid: int) -> float:
+    ticks = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13]
+    return sum(map(int, ticks)) / os.sysconf("SC_CLK_TCK")
+
+
+def cpu_ms(name: str, found: Figures, count: float) -> Figure:
+    return name, 1e3 * found["servers_s"] / count, 1e3 * found["all_s"] / count
+
+
+def measure(generator: Generator, instances: int) -> Iterator[Figure]:
     found = generator.run("register")
-    yield "registering: time, s", found["seconds"]
-    yield "registering: CPU, ms for an instance", 1e3 * found["cpu_s"] / instances
+    yield "registering: time, s", found["seconds"], None
+    yield cpu_ms("registering: CPU, ms for an instance", found, instances)
     generator.run("watch")
     found = generator.run("renew")
-    yield "renewing: renewals a second", found["renewals"] / found["seconds"]
-    yield "renewing: CPU, ms for a renewal", 1e3 * found["cpu_s"] / found["renewals"]
-    yield "renewing: queries that woke needlessly", found["needless"]
+    yield "renewing: renewals a second", found["renewals"] / found["seconds"], None
+    yield cpu_ms("renewing: CPU, ms for a renewal", found, found["renewals"])
+    yield "renewing: queries that woke needlessly", found["needless"], None
     found = generator.run("change")
-    yield "changing: CPU, ms for a change", 1e3 * found["cpu_s"] / found["changes"]
-    yield "changing: time until it is seen, p50, ms", 1e3 * found["p50"]
-    yield "changing: time until it is seen, p99, ms", 1e3 * found["p99"]
-    yield "changing: queries that woke needlessly", found["needless"]
-    yield "memory of a node: peak, MiB", generator.memory_mib("VmHWM")
-    yield "memory of a node: at the end, without mapped files, MiB", generator.memory_mib("RssAnon")
+    yield cpu_ms("changing: CPU, ms for a change", found, found["changes"])
+    yield "changing: time until it is seen, p50, ms", 1e3 * found["p50"], None
+    yield "changing: time until it is seen, p99, ms", 1e3 * found["p99"], None
+    yield "changing: queries that woke needlessly", found["needless"], None
+    yield "memory of a server: peak, MiB", generator.memory_mib("VmHWM"), None
+    yield "memory of a server: at the end, without mapped files, MiB", generator.memory_mib("RssAnon"), None
 
 
-def run(system: str, instances: int, args: argparse.Namespace) -> Iterator[tuple[str, float]]:
+def run(system: str, instances: int, args: argparse.Namespace) -> Iterator[Figure]:
     # Under target/, so that both write to the disk that the build is on.
     directory = TARGET / "beside-consul"
     shutil.rmtree(directory, ignore_errors=True)
     directory.mkdir(parents=True)
     cluster = Cluster(args.binary, directory)
     with cluster.cleanup:
-        agents = start_quorate(cluster, NODES) if system == QUORATE else start_consul(cluster, NODES)
+        agents = start_quorate(cluster, NODES) if system == QUORATE else start_consul(cluster, NODES, args.agents)
         with closing(Generator(agents, instances, args)) as generator:
             yield from measure(generator, instances)
     shutil.rmtree(directory)
@@ -121,11 +130,13 @@ def number(figure: float) -> str:
 
 
 def table(rows: dict[tuple[int, str], Figures]) -> Iterator[str]:
-    yield f"| instances | figure | {QUORATE} | {CONSUL} | ratio |\n|--:|---|--:|--:|--:|"
+    yield f"| instances | figure | {QUORATE} | {CONSUL} | {WITH_AGENTS} | ratio | ratio with agents |"
+    yield "|--:|---|--:|--:|--:|--:|--:|"
     for (instances, name), found in rows.items():
-        cells = [number(found[system]) if system in found else "" for system in (QUORATE, CONSUL)]
-        ratio = f"{found[QUORATE] / found[CONSUL]:.2f}" if QUORATE in found and found.get(CONSUL) else ""
-        yield f"| {instances:,} | {name} | {' | '.join(cells)} | {ratio} |"
+        cells = [number(found[system]) if system in found else "" for system in (QUORATE, CONSUL, WITH_AGENTS)]
+        for peer in (CONSUL, WITH_AGENTS):
+            cells.append(f"{found[QUORATE] / found[peer]:.2f}" if QUORATE in found and found.get(peer) else "")
+        yield f"| {instances:,} | {name} | {' | '.join(cells)} |"
 
 
 def setting(args: argparse.Namespace) -> str:
@@ -134,7 +145,8 @@ def setting(args: argparse.Namespace) -> str:
     versions = (subprocess.check_output(command, text=True).splitlines()[0] for command in commands)
     return (f"{' beside '.join(versions)}, {time.strftime('%Y-%m-%d')}, {platform.system()} {platform.release()}, "
             f"{os.cpu_count()} cores, which the generator shares; load before the start {os.getloadavg()[0]:.2f}. "
-            f"{args.queries:,} blocking queries, phases of {args.seconds} s. CPU is that of all nodes together.\n")
+            f"{args.queries:,} blocking queries, phases of {args.seconds} s, {args.agents} agents of Consul. "
+            "CPU is that of all servers together.\n")
 
 
 def arguments() -> argparse.Namespace:
@@ -144,13 +156,16 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--systems", nargs="+", default=["quorate", "consul"], choices=["quorate", "consul"])
     parser.add_argument("--instances", nargs="+", type=int, default=[1000, 10_000], help="[default: 1000 10000]")
     parser.add_argument("--instances-per-service", type=int, default=10, help="[default: 10]")
+    parser.add_argument("--agents", type=int, default=20, help="Consul's client agents; 0 for none [default: 20]")
     parser.add_argument("--queries", type=int, default=1000, help="spread evenly over the services [default: 1000]")
     parser.add_argument("--renewal", type=int, default=10, help="seconds between the renewals of a check [default: 10]")
     parser.add_argument("--rate", type=int, default=20, help="changes a second [default: 20]")
     parser.add_argument("--seconds", type=int, default=10, help="how long renewing and changing each take [default: 10]")
     args = parser.parse_args()
-    if min(args.instances_per_service, args.renewal, args.rate, args.seconds) < 1:
-        parser.error("--instances-per-service, --renewal, --rate and --seconds must be at least 1")
+    if min(args.instances_per_service, args.renewal, args.rate, args.seconds) < 1 or args.agents < 0:
+        parser.error("--instances-per-service, --renewal, --rate and --seconds must be at least 1, and --agents at least 0")
+    if any(instances % args.instances_per_service for instances in args.instances):
+        parser.error("--instances must be multiples of --instances-per-service")
     if not all(1 <= instances // args.instances_per_service <= args.queries for instances in args.instances):
         parser.error("there must be at least one service, and a query for each")
     if "quorate" in args.systems and shutil.which(args.binary) is None:
@@ -169,9 +184,11 @@ def main() -> None:
     rows: dict[tuple[int, str], Figures] = defaultdict(dict)
     for instances in args.instances:
         for system in map(str.capitalize, args.systems):
-            for name, figure in run(system, instances, args):
+            for name, figure, with_agents in run(system, instances, args):
                 print(f"{system}: {instances:,}: {name}: {number(figure)}", file=sys.stderr)
                 rows[instances, name][system] = figure
+                if system == CONSUL and args.agents and with_agents is not None:
+                    rows[instances, name][WITH_AGENTS] = with_agents
     report = "\n".join([heading, *table(rows), ""])
     (TARGET / "beside-consul.md").write_text(report, encoding="utf-8")
     print(f"\n{report}\nwritten to {TARGET / 'beside-consul.md'}")

@@ -60,16 +60,13 @@ def spring_application() -> str:
     return f"{classes}:{jars}/*"
 
 
-def consul_server(directory: Path, ports: Sequence[int], index: int) -> list[str]:
-    """The command of one of the servers whose HTTP ports are `ports`. It talks to these servers only, on 127.0.0.1."""
-    port, name = ports[index], f"n{index + 1}"
+def consul_agent(directory: Path, name: str, port: int, servers: Sequence[int]) -> list[str]:
+    """The command of the agent with this HTTP port, a server if it is one of `servers`. It joins these only, on 127.0.0.1."""
     settings = {
-        "server": True,
-        # A single server is named as the node of Quorate's catalog, so that both give the same replies.
-        "node_name": name if len(ports) > 1 else "quorate",
+        **({"server": True, "bootstrap_expect": len(servers)} if port in servers else {}),
+        "node_name": name,
         "data_dir": str(directory / f"consul-{name}"),
-        "bootstrap_expect": len(ports),
-        "retry_join": [f"127.0.0.1:{other + 2}" for other in ports if other != port],
+        "retry_join": [f"127.0.0.1:{other + 2}" for other in servers if other != port],
         "retry_interval": "200ms",
         **dict.fromkeys(("bind_addr", "client_addr", "advertise_addr", "advertise_addr_wan"), "127.0.0.1"),
         "ports": {"http": port, "server": port + 1, "serf_lan": port + 2, "dns": port + DNS_PORT_OFFSET, "serf_wan": -1},

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from clusters import Cluster
-from consul_programs import consul_server
+from consul_programs import consul_agent
 from local_cluster import PORTS_PER_NODE, free_base_port
 from nodes import WITHIN_S
 from restoring import ranges
@@ -95,17 +95,24 @@ def launch(cluster: Cluster, name: str, command: Sequence[str | Path], **options
     return process
 
 
-def start_consul(cluster: Cluster, count: int = 1) -> list[Agent]:
-    """Starts real Consul servers. Each serves DNS on its port plus `DNS_PORT_OFFSET`."""
-    base = free_base_port(count)
-    ports = [base + PORTS_PER_NODE * index for index in range(count)]
-    servers = [launch(cluster, f"consul-{index + 1}", consul_server(cluster.directory, ports, index)) for index in range(count)]
-    agents = [Agent(port, process=server) for port, server in zip(ports, servers)]
+def start_consul(cluster: Cluster, count: int = 1, clients: int = 0) -> list[Agent]:
+    """Starts real Consul servers, and then client agents. Each serves DNS on its port plus `DNS_PORT_OFFSET`."""
+    base = free_base_port(count + clients)
+    ports = [base + PORTS_PER_NODE * index for index in range(count + clients)]
+    # The first is named as the node of Quorate's catalog, so that both give the same replies.
+    names = ["quorate", *(f"n{index + 1}" for index in range(1, len(ports)))]
+    commands = (consul_agent(cluster.directory, name, port, ports[:count]) for name, port in zip(names, ports))
+    processes = [launch(cluster, f"consul-{number}", command) for number, command in enumerate(commands, 1)]
+    agents = [Agent(port, process=process) for port, process in zip(ports, processes)]
+
+    def is_in_catalog(agent: Agent) -> bool:
+        reply = agent.call("GET", "catalog/nodes")
+        # An agent adds these addresses when it first synchronises, some time after the election.
+        return reply.status == 200 and sum(bool(node["TaggedAddresses"]) for node in reply.json()) == len(agents)
 
     def is_ready() -> bool:
-        assert all(server.poll() is None for server in servers), "Consul has ended"
-        # A server registers itself some time after the election.
-        return all(len(agent.passing("consul") or ()) == 1 for agent in agents) and len(agents[0].get("catalog/nodes")) == count
+        assert all(process.poll() is None for process in processes), "Consul has ended"
+        return all(agent.passing("consul") and is_in_catalog(agent) for agent in agents)
 
     cluster.until("Consul has a leader", is_ready)
     return agents

@@ -20,7 +20,8 @@ import (
 )
 
 var (
-	addresses = flag.String("agents", "", "HOST:PORT of each node, with commas between them")
+	addresses = flag.String("servers", "", "HOST:PORT of each node that takes queries, with commas between them")
+	hosts     = flag.String("agents", "", "the same for the nodes that take the requests of instances")
 	instances = flag.Int("instances", 1000, "how many instances are registered")
 	services  = flag.Int("services", 100, "how many services they belong to")
 	queries   = flag.Int("queries", 1000, "how many blocking queries wait")
@@ -44,6 +45,7 @@ type change struct {
 }
 
 type generator struct {
+	servers  []string
 	agents   []string
 	client   *http.Client
 	changes  []atomic.Pointer[change]
@@ -55,11 +57,12 @@ type generator struct {
 
 func main() {
 	flag.Parse()
-	if *addresses == "" || *services < 1 || *instances < *services || *queries < *services || *rate < 1 {
-		log.Fatal("-agents is required, and each service needs an instance and a query")
+	if *addresses == "" || *hosts == "" || *services < 1 || *instances < *services || *queries < *services || *rate < 1 {
+		log.Fatal("-servers and -agents are required, and each service needs an instance and a query")
 	}
 	g := &generator{
-		agents:  strings.Split(*addresses, ","),
+		servers: strings.Split(*addresses, ","),
+		agents:  strings.Split(*hosts, ","),
 		client:  &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: *queries + writers, DisableCompression: true}},
 		changes: make([]atomic.Pointer[change], *services),
 		warning: make([]bool, *instances),
@@ -83,7 +86,11 @@ func main() {
 
 // call sends a request to a node. An instance always uses the same node, because in Consul only that one knows its check.
 func (g *generator) call(node int, method, path, body string) ([]byte, string) {
-	request, err := http.NewRequest(method, "http://"+g.agents[node%len(g.agents)]+"/v1/"+path, strings.NewReader(body))
+	nodes := g.agents
+	if method == "GET" {
+		nodes = g.servers
+	}
+	request, err := http.NewRequest(method, "http://"+nodes[node%len(nodes)]+"/v1/"+path, strings.NewReader(body))
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -117,10 +124,12 @@ func each(count int, interval time.Duration, work func(int)) {
 
 // register returns when the catalog has all instances.
 func (g *generator) register() figures {
+	// Neighbours belong to one service, so its instances are on different agents.
+	perService := *instances / *services
 	each(*instances, 0, func(number int) {
 		g.call(number, "PUT", "agent/service/register", fmt.Sprintf(
 			`{"Name":"s%d","ID":"i%d","Address":"127.0.0.1","Port":%d,"Tags":["v1"],"Check":{"TTL":"%s","Status":"passing"}}`,
-			number%*services, number, 1+number%60000, *ttl))
+			number/perService, number, 1+number%60000, *ttl))
 	})
 	for {
 		checks, _ := g.call(0, "GET", "health/state/passing", "")
@@ -134,10 +143,10 @@ func (g *generator) register() figures {
 // watch starts the blocking queries, and returns when each has its first result.
 func (g *generator) watch() figures {
 	each(*queries, 0, func(number int) {
-		node, service := number/(*services), number%*services
+		service := number % *services
 		path := fmt.Sprintf("health/service/s%d?wait=10m", service)
-		_, index := g.call(node, "GET", path, "")
-		go g.follow(node, service, path, index)
+		_, index := g.call(number, "GET", path, "")
+		go g.follow(number, service, path, index)
 	})
 	return figures{}
 }
@@ -186,7 +195,8 @@ func (g *generator) change() figures {
 		if earlier := g.changes[service].Load(); earlier != nil {
 			earlier.unseen.Wait()
 		}
-		instance := service + *services*random.IntN(*instances / *services)
+		perService := *instances / *services
+		instance := service*perService + random.IntN(perService)
 		g.warning[instance] = !g.warning[instance]
 		verb := map[bool]string{true: "warn", false: "pass"}[g.warning[instance]]
 		next := &change{began: time.Now(), marker: fmt.Appendf(nil, "change-%d.", number)}
