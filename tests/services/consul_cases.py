@@ -215,6 +215,15 @@ def transactions(t: Transcript) -> None:
 
 
 @case
+def a_key_that_a_transaction_deletes_and_sets(t: Transcript) -> None:
+    session = t.session(NO_DELAY)
+    t.put(f"kv/renewed?acquire={session}&flags=1", b"old")
+    t.get("kv/renewed")
+    t.put("txn", [operation("delete", "renewed"), operation("set", "renewed", b"new")])
+    t.get("kv/renewed")
+
+
+@case
 def bad_transactions(t: Transcript) -> None:
     too_many = [operation("set", f"txn/{number}") for number in range(129)]
     bad_value = {"KV": {"Verb": "set", "Key": "txn/a", "Value": "not base64"}}
@@ -402,11 +411,10 @@ def random_operations(t: Transcript, seed: int, steps: int) -> None:
         key = draw.choice(keys)
         verbs = "set set set cas lock unlock get get-tree delete delete-tree delete-cas"
         verbs += " check-index check-session check-not-exists"
-        value = draw.choice([b"", b"x", b"y"])
-        return operation(draw.choice(verbs.split()), key, value, Index=index_of(key), Session=draw.choice(sessions[-3:]))
+        return operation(draw.choice(verbs.split()), key, draw.randbytes(4), Index=index_of(key), Session=draw.choice(sessions[-3:]))
 
     for _ in range(steps):
-        key, session, value = draw.choice(keys), draw.choice(sessions[-3:]), draw.choice([b"", b"x", b"y"])
+        key, session, value = draw.choice(keys), draw.choice(sessions[-3:]), draw.randbytes(4)
         service = draw.choice(services)
         instance, tags = f"{service}-{draw.randrange(3)}", draw.sample(["v1", "v2"], draw.randrange(3))
         match draw.randrange(13):

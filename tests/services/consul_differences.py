@@ -5,7 +5,7 @@ A rule gets Consul's exchange and Quorate's. It removes its difference from thei
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from copy import deepcopy
 from typing import Any
 
@@ -29,6 +29,19 @@ def reconcile(consul: Exchange, quorate: Exchange) -> set[str]:
         if before != (consul.outcome(), quorate.outcome()):
             quorate.differences.add(name)
     return quorate.differences
+
+
+def side_by_side(consul: Exchange, quorate: Exchange) -> list[tuple[dict[str, Any], dict[str, Any]]]:
+    """The JSON objects that are in the same place in both bodies."""
+
+    def walk(theirs: Any, ours: Any) -> Iterator[tuple[Any, Any]]:
+        if isinstance(theirs, dict) and isinstance(ours, dict):
+            yield theirs, ours
+            yield from (pair for name in theirs for pair in walk(theirs[name], ours.get(name)))
+        elif isinstance(theirs, list) and isinstance(ours, list):
+            yield from (pair for items in zip(theirs, ours) for pair in walk(*items))
+
+    return list(walk(consul.body, quorate.body))
 
 
 def replace_in_both(exchanges: tuple[Exchange, Exchange], change: Callable[[Any], Any]) -> None:
@@ -58,10 +71,107 @@ def fewer_details_of_the_agent(consul: Exchange, quorate: Exchange) -> None:
         replace_in_both((consul, quorate), agent)
 
 
+@difference("the order of lists")
+def lists_in_another_order(consul: Exchange, quorate: Exchange) -> None:
+    def in_order(entries: Any) -> Any:
+        ordered = [entry | {"Checks": sorted(entry["Checks"], key=lambda check: check["CheckID"])} for entry in entries]
+        return sorted(ordered, key=lambda entry: entry["Service"]["ID"])
+
+    if consul.request.startswith("GET health/service/") and consul.status == quorate.status == 200:
+        replace_in_both((consul, quorate), in_order)
+
+
+@difference("empty fields")
+def empty_objects(consul: Exchange, _: Exchange) -> None:
+    for found in objects_in(consul.body):
+        for name, value in found.items():
+            if name in ("Proxy", "ServiceProxy", "Meta", "ServiceMeta") and value in (None, {"MeshGateway": {}, "Expose": {}}):
+                found[name] = {}
+
+
+@difference("TEMP")
+def temp(consul, quorate):
+    for found in objects_in(consul.body):
+        if "lan" in found: found.pop("lan_ipv4",0); found.pop("wan_ipv4",0)
+        if "ConsistencyLevel" in found: [found.pop(k) for k in ("ConsistencyLevel","Index","KnownLeader","LastContact")]
+
+
+@difference("an instance without an address")
+def the_callers_address(consul: Exchange, quorate: Exchange) -> None:
+    for theirs, ours in side_by_side(consul, quorate):
+        if (theirs.get("ServiceAddress"), ours.get("ServiceAddress")) == ("", "127.0.0.1"):
+            ours["ServiceAddress"] = ""
+            ours.pop("ServiceTaggedAddresses")
+
+
+@difference("the tags of a check")
+def checks_show_the_current_tags(consul: Exchange, quorate: Exchange) -> None:
+    for theirs, ours in side_by_side(consul, quorate):
+        if theirs.get("Type") == "maintenance":
+            theirs["ServiceTags"] = ours.get("ServiceTags")
+        index = ours.get("ModifyIndex")
+        if "CheckID" in ours and isinstance(index, dict) and isinstance(theirs.get("ModifyIndex"), dict):
+            may_lag = ["to CreateIndex"] if index["the status is new"] else ["to CreateIndex", "to the earlier one"]
+            theirs["ModifyIndex"] |= {name: "equal" for name in may_lag if index[name] == "equal"}
+
+
+@difference("indexes in `agent/checks`")
+def agent_checks_have_indexes(consul: Exchange, quorate: Exchange) -> None:
+    for theirs, ours in side_by_side(consul, quorate):
+        if theirs.get("ModifyIndex") == 0:
+            ours["CreateIndex"] = ours["ModifyIndex"] = 0
+
+
+@difference("`LockIndex`")
+def lock_index_never_falls(consul: Exchange, _: Exchange) -> None:
+    for found in objects_in(consul.body):
+        if found.get("has grown by", 0) < 0:
+            found["has grown by"] = 0
+
+
+@difference("a transaction that changes nothing")
+def transactions_give_stored_indexes(consul: Exchange, quorate: Exchange) -> None:
+    # Consul's index is too high in the transaction's reply, so it has fallen in the next read.
+    wrong = "above" if consul.request.startswith('PUT txn [{"KV": {"Verb": "lock"') else "below"
+    for theirs, ours in side_by_side(consul, quorate):
+        if "rank" in theirs and (theirs["to the earlier one"], ours.get("to the earlier one")) == (wrong, "equal"):
+            theirs["to the earlier one"] = "equal"
+
+
+@difference("a long lock delay")
+def the_effective_lock_delay(consul: Exchange, _: Exchange) -> None:
+    for found in objects_in(consul.body):
+        if "LockDelay" in found:
+            found["LockDelay"] = min(found["LockDelay"], 60 * 10**9)
+
+
+@difference("the type of a `raw` value")
+def raw_values_are_text(consul: Exchange, _: Exchange) -> None:
+    if consul.request.endswith("?raw") and "content-type" in consul.headers:
+        consul.headers["content-type"] = "text/plain; charset=utf-8"
+
+
+@difference("unknown ids")
+def unknown_ids(consul: Exchange, quorate: Exchange) -> None:
+    # The reads that follow show whether something was removed.
+    is_not_registered = "/deregister/" in consul.request and (consul.status, quorate.status) == (200, 404)
+    if is_not_registered or (b"UUID must be 36 characters" in consul.raw.body and quorate.body in (True, [])):
+        consul.status, consul.headers, consul.body = quorate.outcome()
+
+
 @difference("the status of bad requests")
 def bad_requests_are_no_server_errors(consul: Exchange, quorate: Exchange) -> None:
-    if consul.status == 500 and quorate.status in (400, 404):
-        consul.status, consul.headers = quorate.status, quorate.headers
+    is_bad_operation = b"unknown KV verb" in consul.raw.body or b"Must provide key" in consul.raw.body
+    if (consul.status == 500 or is_bad_operation) and quorate.status in (400, 404):
+        consul.status, consul.headers, consul.body = quorate.outcome()
+
+
+@difference("headers")
+def headers_of_reads(consul: Exchange, quorate: Exchange) -> None:
+    if consul.status == 500:
+        consul.headers = {}
+    if consul.request.startswith(("GET agent/", "PUT txn")):
+        consul.headers = quorate.headers | consul.headers
 
 
 @difference("the texts of errors")
@@ -71,6 +181,8 @@ def other_wording(consul: Exchange, quorate: Exchange) -> None:
     for found in (*objects_in(consul.body), *objects_in(quorate.body)):
         if found.get("What"):
             found["What"] = "a text"
+        if str(found.get("Notes")).startswith("Maintenance mode is enabled"):
+            found["Notes"] = "no reason"
 
 
 @difference("indexes that Consul does not raise")

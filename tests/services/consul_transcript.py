@@ -19,6 +19,8 @@ UNKNOWN_SESSION = "00000000-0000-0000-0000-000000000001"
 BLOCKING_OPTIONS = re.compile(r"[?&](index|wait)=[^&]*")
 # The fields that identify an object with indexes, in the order in which they are looked for.
 IDENTITIES = ("Key", "CheckID", "ServiceID", "ID")
+INDEXES = ("CreateIndex", "ModifyIndex")
+NODE_ID = "the node's id"
 
 
 @dataclass
@@ -45,7 +47,7 @@ class Transcript:
         self.exchanges: list[Exchange] = []
         self.sessions: dict[str, str] = {}
         self.reads: dict[str, Reply] = {}
-        self.indexes: dict[tuple[str, str], tuple[int, int]] = {}
+        self.objects: dict[tuple[str, str], dict[str, Any]] = {}
 
     def call(self, method: str, path: str, body: object = None, headers: Mapping[str, str] | None = None) -> Reply:
         return self.record(method, path, body, self.agent.call(method, path, body, headers))
@@ -117,13 +119,14 @@ class Transcript:
     def body(self, path: str, reply: Reply) -> Any:
         if not reply.body or not reply.headers.get("content-type", "").startswith("application/json"):
             return reply.body
-        text = UUID.sub(lambda found: self.sessions.get(found[0], "the node's id"), reply.body.decode())
+        text = UUID.sub(lambda found: self.sessions.get(found[0], NODE_ID), reply.body.decode())
         parsed = json.loads(text.replace(f"127.0.0.1:{self.agent.port + 1}", "the address for peers"))
         if path.startswith("catalog/services"):
             return {service: sorted(tags) for service, tags in parsed.items()}
         objects = list(objects_in(parsed))
-        order = sorted({each[name] for each in objects if "Key" in each for name in ("CreateIndex", "ModifyIndex")})
-        for each in objects:
+        order = sorted({each[name] for each in objects if "Key" in each for name in INDEXES})
+        # The agent's own lists have no indexes in Consul, so they must not count as an earlier sight of an object.
+        for each in objects if not path.startswith("agent/checks") else []:
             self.relate_indexes(each, order)
         if path.startswith("session/") and isinstance(parsed, list):
             # Both sort them by their random ids.
@@ -133,17 +136,26 @@ class Transcript:
     def relate_indexes(self, found: dict[str, Any], order: list[int]) -> None:
         """Says how the indexes relate to each other, to the object's earlier ones, and to those of the reply's other keys."""
         kind = next((name for name in IDENTITIES if name in found), None)
+        if "ContentHash" in found:
+            found["ContentHash"] = "a hash"
         if kind is None or "ModifyIndex" not in found:
             return
-        if found[kind] in ("the node's id", "serfHealth"):
+        if found[kind] in (NODE_ID, "serfHealth"):
             # They depend on how the server has started.
             found["CreateIndex"] = found["ModifyIndex"] = "an index"
             return
-        identity, now = (kind, found[kind]), (found["CreateIndex"], found["ModifyIndex"])
-        before, self.indexes[identity] = self.indexes.get(identity, (0, 0)), now
-        for name, earlier, index in zip(("CreateIndex", "ModifyIndex"), before, now):
-            found[name] = f"{relation(index, earlier)} before" + (f", rank {order.index(index)}" if kind == "Key" else "")
-        found["ModifyIndex"] += f", {relation(now[1], now[0])} CreateIndex"
+        now = dict(found)
+        before = self.objects.get((kind, found[kind]), {})
+        self.objects[kind, found[kind]] = now
+        for name in INDEXES:
+            found[name] = {"to the earlier one": relation(now[name], before.get(name, 0))}
+            found[name] |= {"rank": order.index(now[name])} if kind == "Key" else {}
+        found["ModifyIndex"]["to CreateIndex"] = relation(now["ModifyIndex"], now["CreateIndex"])
+        if kind == "CheckID":
+            found["ModifyIndex"]["the status is new"] = now["Status"] != before.get("Status")
+        if kind == "Key":
+            is_same_key = before.get("CreateIndex") == now["CreateIndex"]
+            found["LockIndex"] = {"has grown by": now["LockIndex"] - (before["LockIndex"] if is_same_key else 0)}
 
 
 def objects_in(value: Any) -> Iterator[dict[str, Any]]:
@@ -155,7 +167,7 @@ def objects_in(value: Any) -> Iterator[dict[str, Any]]:
 
 
 def relation(index: int, other: int) -> str:
-    return "above" if index > other else "below" if index < other else "as"
+    return "above" if index > other else "below" if index < other else "equal"
 
 
 def index_verdict(earlier: Reply | None, reply: Reply) -> str:

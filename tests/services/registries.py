@@ -14,7 +14,7 @@ from clusters import Cluster
 from consul_programs import consul_agent
 from local_cluster import PORTS_PER_NODE, free_base_port
 from nodes import WITHIN_S
-from restoring import ranges
+from restoring import b64, ranges
 
 LOOPBACK_PROBES = ("--probe-networks", "127.0.0.0/8")
 # A check that passes for as long as a test takes.
@@ -135,7 +135,7 @@ def split_registry(cluster: Cluster) -> None:
         def is_split(first: str = PREFIX + key) -> bool:
             node.command("shards", "split", "--before", first)
             shards = ranges(node)
-            return first in json.dumps(shards) and not any(shard["is_beginning"] for shard in shards)
+            return any(shard["start"] == b64(first) for shard in shards) and not any(shard["is_beginning"] for shard in shards)
 
         cluster.until(f"a shard begins at {key}", is_split)
 

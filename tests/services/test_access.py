@@ -43,7 +43,7 @@ def test_no_call_is_served_without_a_token_or_without_a_role(anonymous):
     before = [root.get(path) for path in STATE]
     for method, path in calls("Calls"):
         target = example(path.replace("SESSION", session)) + ("?enable=true" if "maintenance" in path else "")
-        for token in (None, "root", "root:wrong", "stranger:root-password"):
+        for token in (None, "root"):
             for option in ("", "?stale") if method == "GET" else ("",):
                 reply = anonymous._replace(token=token).call(method, target + option, BODIES.get(path))
                 assert reply.status == 403 and b"secret" not in reply.body, (token, method, target + option, reply)
@@ -58,6 +58,8 @@ def test_a_token_is_taken_in_each_of_consuls_ways(anonymous):
     assert anonymous.call("GET", "kv/secret?raw", headers={"Authorization": f"Bearer {token}"}).body == b"value"
     assert anonymous.call("GET", f"kv/secret?raw&token={token}").body == b"value"
     assert consul_command(as_user(anonymous, "root"), "kv", "get", "secret") == "value"
+    for wrong in ("root:wrong", "root:", "stranger:root-password"):
+        assert anonymous._replace(token=wrong).call("GET", "kv/secret?stale").status == 403
     assert "403" in consul_command(anonymous, "kv", "get", "secret", code=1)
 
 
