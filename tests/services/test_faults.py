@@ -10,7 +10,8 @@ from registries import LOOPBACK_PROBES, PASSING, Agent, await_registry, launch, 
 from restoring import at, restore, run
 
 SHARDS = ("--shards", "3")
-STATE = ("catalog/services", "health/service/web", "health/state/any", "kv/?recurse", "session/list")
+HEALTH = "health/service/web"
+STATE = ("catalog/services", HEALTH, "health/state/any", "kv/?recurse", "session/list")
 
 
 @contextmanager
@@ -69,7 +70,7 @@ def test_traffic_leaves_a_killed_instance_while_the_leader_is_killed_too(cluster
 
     cluster.until("all instances get requests", lambda: answering() == {*healthy, instances[0].name})
     before = healthy_checks()
-    with watching(others, "health/service/web?passing") as histories:
+    with watching(others, f"{HEALTH}?passing") as histories:
         cluster.until("the watches have begun", lambda: all(histories))
         instances[0].process.kill()
         kill(leader)
@@ -159,10 +160,12 @@ def test_the_registry_outlasts_the_end_of_all_nodes(cluster, fault, arguments):
         for node in cluster.nodes:
             node.start()
     await_registry(cluster, agents)
+    # A restored cluster has a new id, and so has the catalog's node.
+    ids = [reply.json()[0]["Node"]["ID"].encode() for reply in (before[HEALTH], patiently(cluster, agents[0], "GET", HEALTH))]
     for agent in agents:
         for path, old in before.items():
             new = patiently(cluster, agent, "GET", path)
-            assert new.json() == old.json() and new.consul_index >= old.consul_index, path
+            assert new.body == old.body.replace(*ids) and new.consul_index >= old.consul_index, path
 
     def put(path, body=None):
         return patiently(cluster, agents[2], "PUT", path, body)
@@ -183,7 +186,7 @@ def test_a_node_without_a_majority_answers_only_stale_reads(cluster):
     before = {path: patiently(cluster, agents[0], "GET", path).json() for path in STATE}
     for node in cluster.nodes[1:]:
         node.kill()
-    for method, path in (("PUT", "kv/setting"), ("GET", "kv/setting?consistent"), ("GET", "health/service/web")):
+    for method, path in (("PUT", "kv/setting"), ("GET", "kv/setting?consistent"), ("GET", HEALTH)):
         assert agents[0].call(method, path).status >= 500, path
     for path, old in before.items():
         assert agents[0].get(f"{path}{'&' if '?' in path else '?'}stale") == old
