@@ -388,6 +388,26 @@ def an_expired_check(t: Transcript) -> None:
     t.get("health/service/brief?passing", "catalog/service/brief")
 
 
+@case
+def a_lock_delay_ends(t: Transcript) -> None:
+    first, second = t.session({"LockDelay": "1s"}), t.session()
+    t.put(f"kv/delay?acquire={first}")
+    t.put(f"session/destroy/{first}")
+    t.await_reply("kv/delay", lambda _: t.agent.put(f"kv/delay?acquire={second}"))
+
+
+@case
+def probes(t: Transcript) -> None:
+    """Each system probes its own port."""
+    for kind, target in (("HTTP", f"http://{t.agent.address}/v1/status/peers"), ("TCP", t.agent.address)):
+        t.register(kind, kind, Check={kind: target, "Interval": "1s", "Timeout": "1m"})
+        t.put(f"agent/check/pass/service:{kind}")
+    for kind in ("HTTP", "TCP"):
+        t.await_reply(f"health/checks/{kind}", lambda reply: reply.json()[0]["Status"] == "passing")
+    for check in ({"TCP": t.agent.address}, {"TCP": t.agent.address, "Interval": "1s", **TTL}):
+        t.register("bad", "bad", Check=check)
+
+
 def an_expired_session(t: Transcript) -> None:
     """Consul's shortest TTL is 10 s, and it waits twice as long."""
     kept, deleted = t.session({"TTL": "10s"}), t.session({"TTL": "10s", "Behavior": "delete"})

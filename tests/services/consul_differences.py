@@ -138,6 +138,13 @@ def transactions_give_stored_indexes(consul: Exchange, quorate: Exchange) -> Non
             theirs["to the earlier one"] = "equal"
 
 
+@difference("the output of a probe")
+def probes_store_no_body(consul: Exchange, quorate: Exchange) -> None:
+    for theirs, ours in side_by_side(consul, quorate):
+        if theirs.get("Type") in ("http", "tcp"):
+            theirs["Output"] = ours.get("Output")
+
+
 @difference("a long lock delay")
 def the_effective_lock_delay(consul: Exchange, _: Exchange) -> None:
     for found in objects_in(consul.body):
@@ -174,7 +181,7 @@ def headers_of_reads(consul: Exchange, quorate: Exchange) -> None:
         consul.headers = quorate.headers | consul.headers
 
 
-@difference("the texts of errors")
+@difference("texts")
 def other_wording(consul: Exchange, quorate: Exchange) -> None:
     if consul.status == quorate.status >= 400 and isinstance(quorate.body, bytes) and quorate.body:
         consul.body = quorate.body

@@ -176,11 +176,6 @@ def index_verdict(earlier: Reply | None, reply: Reply) -> str:
         return "below 1"
     if earlier and reply.consul_index < earlier.consul_index:
         return "has fallen"
-    if earlier and reply.consul_index == earlier.consul_index and content(reply) != content(earlier):
+    if earlier and reply.consul_index == earlier.consul_index and reply.body != earlier.body:
         return "has not risen with the result"
     return "right"
-
-
-def content(reply: Reply) -> object:
-    """The body, without the order of tags, which Consul's list of services draws at random."""
-    return sorted(reply.body)

@@ -1,4 +1,4 @@
-"""Blocking queries: what wakes them, and their indexes after compaction."""
+"""Reads: what they see, what wakes a blocking query, and indexes after compaction."""
 
 from concurrent.futures import ThreadPoolExecutor
 
@@ -72,3 +72,15 @@ def test_a_node_that_learns_of_deletions_after_compaction_gives_higher_indexes(c
         replies = [patiently(cluster, agent, "GET", after(path, old)) for agent in agents]
         assert replies[0].consul_index > old.consul_index and replies[0].body != old.body, path
         assert len({(reply.consul_index, reply.body) for reply in replies}) == 1, (path, replies)
+
+
+def test_a_read_at_any_node_sees_the_last_write(cluster):
+    agents = start_quorate(cluster, 3)
+    patiently(cluster, agents[0], "PUT", "agent/service/register", {"Name": "web", "Check": PASSING})
+    for number in range(30):
+        writer, reader = agents[number % 3], agents[(number + 1) % 3]
+        verb, status = ("fail", "critical") if number % 2 else ("pass", "passing")
+        patiently(cluster, writer, "PUT", f"agent/check/{verb}/service:web")
+        assert patiently(cluster, reader, "GET", "health/checks/web").json()[0]["Status"] == status
+        patiently(cluster, writer, "PUT", "kv/count", number)
+        assert patiently(cluster, reader, "GET", "kv/count?raw").json() == number

@@ -12,7 +12,7 @@ from consul_cases import CASES, an_expired_session, random_operations
 from consul_differences import DIFFERENCES, reconcile
 from consul_transcript import Transcript
 from documented_calls import calls, example, pattern, section
-from registries import start_consul, start_quorate
+from registries import LOOPBACK_PROBES, start_consul, start_quorate
 
 REFUSED_IN_SERVICES = {"Kind": "connect-proxy", "Proxy": {"DestinationServiceName": "web"}, "Connect": {"Native": True}}
 REFUSED_IN_CHECKS = {"Args": ["true"], "DockerContainerID": "c", "AliasService": "web", "GRPC": "a", "H2PING": "a", "UDP": "a"}
@@ -22,7 +22,7 @@ REFUSED_IN_CHECKS = {"Args": ["true"], "DockerContainerID": "c", "AliasService":
 def systems(binary, tmp_path_factory):
     """One node of Consul, and one of Quorate."""
     with closing(Cluster(binary, tmp_path_factory.mktemp("nodes"))) as cluster:
-        yield *start_consul(cluster), *start_quorate(cluster)
+        yield *start_consul(cluster), *start_quorate(cluster, 1, LOOPBACK_PROBES)
 
 
 def transcribe(case, agent):
@@ -91,7 +91,7 @@ def test_a_session_expires_as_in_consul(systems):
 
 @pytest.mark.full
 def test_replies_are_the_same_with_shards(cluster, consul):
-    systems = consul, *start_quorate(cluster, 1, ("--shards", "3"))
+    systems = consul, *start_quorate(cluster, 1, (*LOOPBACK_PROBES, "--shards", "3"))
     for case in (*CASES.values(), partial(random_operations, seed=4, steps=300)):
         compare(run_on_both(systems, case))
 
