@@ -334,8 +334,8 @@ def maintenance(t: Transcript) -> None:
     for query in ("enable=true&reason=upgrade", "enable=true", "enable=false", "enable=false", "enable=1", "enable=maybe", ""):
         t.put(f"agent/service/maintenance/cache?{query}")
         t.get("health/service/cache?passing", "health/checks/cache")
-    t.register("cache", "cache", Check=PASSING)
-    t.get("health/service/cache?passing")
+    t.register("cache", "cache", Tags=["new"], Check=PASSING)
+    t.get("health/service/cache?passing", "health/checks/cache")
     t.put("agent/service/maintenance/nothing?enable=true")
 
 
