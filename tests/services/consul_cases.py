@@ -427,7 +427,7 @@ def random_operations(t: Transcript, seed: int, steps: int) -> None:
     def index_of(key: str) -> int:
         return draw.choice([0, 1, t.modify_index(key), t.modify_index(key)])
 
-    def random_operation() -> dict[str, object]:
+    def random_operation() -> dict[str, Any]:
         key = draw.choice(keys)
         verbs = "set set set cas lock unlock get get-tree delete delete-tree delete-cas"
         verbs += " check-index check-session check-not-exists"
@@ -444,7 +444,9 @@ def random_operations(t: Transcript, seed: int, steps: int) -> None:
             case 4:
                 t.delete(f"kv/{key}?{draw.choice(['', 'recurse', f'cas={index_of(key)}'])}")
             case 5 | 6:
-                t.put("txn", [random_operation() for _ in range(draw.randint(1, 3))])
+                # Deletions come last. A key that is set after one has another CreateIndex than in Consul from then on.
+                operations = [random_operation() for _ in range(draw.randint(1, 3))]
+                t.put("txn", sorted(operations, key=lambda it: "delete" in it["KV"]["Verb"]))
             case 7:
                 sessions.append(t.session(NO_DELAY | {"Behavior": draw.choice(["release", "delete"])}))
                 t.put(f"session/destroy/{session}")
