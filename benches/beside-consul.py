@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Measures Quorate's registry beside Consul, on this machine: benches/beside-consul.py [BINARY]
 
-Each system has three servers with disks, and Consul also has client agents. One generator registers instances with TTL checks, and
-keeps blocking queries waiting for the health of their services. Then it renews the checks, and then it changes their status.
+Each system has three servers with disks, and Consul also has client agents. One generator registers instances with TTL checks,
+and keeps blocking queries waiting for the health of their services. Then it renews the checks, and then it changes their status.
 docs/services/performance.md has the method.
 
 What to read: the ratios, and above all the servers' CPU time, which a busy machine disturbs least. Figures of different runs do

@@ -121,6 +121,7 @@ def sessions(t: Transcript) -> None:
 
 @case
 def bad_sessions(t: Transcript) -> None:
+    body: object
     for body in ({"TTL": "25h"}, {"TTL": "soon"}, {"Behavior": "keep"}, {"LockDelay": "long"}, {"Name": 1}, b"{", []):
         t.session(body)
     for call in ("renew", "destroy"):
@@ -431,7 +432,8 @@ def random_operations(t: Transcript, seed: int, steps: int) -> None:
         key = draw.choice(keys)
         verbs = "set set set cas lock unlock get get-tree delete delete-tree delete-cas"
         verbs += " check-index check-session check-not-exists"
-        return operation(draw.choice(verbs.split()), key, draw.randbytes(4), Index=index_of(key), Session=draw.choice(sessions[-3:]))
+        verb, value = draw.choice(verbs.split()), draw.randbytes(4)
+        return operation(verb, key, value, Index=index_of(key), Session=draw.choice(sessions[-3:]))
 
     for _ in range(steps):
         key, session, value = draw.choice(keys), draw.choice(sessions[-3:]), draw.randbytes(4)
