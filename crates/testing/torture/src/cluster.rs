@@ -6,6 +6,7 @@
 //! processes, and leaves the directory where it is, with its path printed; one that succeeds removes it.
 
 mod observe;
+mod partitions;
 mod ports;
 
 use std::fmt;
@@ -22,6 +23,7 @@ use crate::command::run_to_end;
 use crate::error::TortureError;
 use crate::http;
 use crate::process::Process;
+use partitions::Relays;
 use ports::Claim;
 
 /// How long a node may take to become ready, to stop, or to find a leader. A machine that is busy building takes
@@ -54,6 +56,15 @@ struct Node {
     is_paused: bool,
     /// What `--initial-cluster` says to a node that joined; none for those that were there from the beginning.
     joins: Option<String>,
+    /// What stands before its ports, if it can be cut off.
+    relays: Option<Relays>,
+}
+
+impl Node {
+    fn new() -> Result<Self, TortureError> {
+        let (client, peer) = (ports::claim()?, ports::claim()?);
+        Ok(Node { client, peer, process: None, is_paused: false, joins: None, relays: None })
+    }
 }
 
 /// Nodes that run as processes of their own on loopback.
@@ -82,7 +93,7 @@ impl Cluster {
         size: usize,
         flags: &[&str],
     ) -> Result<Self, TortureError> {
-        Self::start_on(binary.into(), size, flags, None).await
+        Self::start_on(binary.into(), size, flags, None, Node::new).await
     }
 
     /// Makes the directories of `size` nodes from a backup, each by itself, and then as [`Cluster::start`].
@@ -91,7 +102,7 @@ impl Cluster {
         size: usize,
         backup: &Path,
     ) -> Result<Self, TortureError> {
-        Self::start_on(binary.into(), size, &[], Some(backup)).await
+        Self::start_on(binary.into(), size, &[], Some(backup), Node::new).await
     }
 
     async fn start_on(
@@ -99,10 +110,12 @@ impl Cluster {
         size: usize,
         flags: &[&str],
         backup: Option<&Path>,
+        new_node: fn() -> Result<Node, TortureError>,
     ) -> Result<Self, TortureError> {
         let mut starts = 1;
         loop {
-            let mut cluster = Self::prepare(binary.clone(), size, flags)?;
+            let nodes = (0..size).map(|_| new_node()).collect::<Result<_, _>>()?;
+            let mut cluster = Self::prepare(binary.clone(), nodes, flags)?;
             match cluster.launch_all(backup).await {
                 // Another process has taken the port between our check and the node's start.
                 Err(TortureError::Ended { log, .. })
@@ -118,19 +131,14 @@ impl Cluster {
         }
     }
 
-    /// Takes ports and makes a directory.
-    fn prepare(binary: PathBuf, size: usize, flags: &[&str]) -> Result<Self, TortureError> {
+    /// Makes a directory.
+    fn prepare(binary: PathBuf, nodes: Vec<Node>, flags: &[&str]) -> Result<Self, TortureError> {
         let dir = tempfile::Builder::new().prefix("quorate-torture-").tempdir();
         let dir = dir.map_err(|source| TortureError::File {
             action: "make a directory in",
             path: std::env::temp_dir(),
             source,
         })?;
-        let nodes = (0..size).map(|_| {
-            let (client, peer) = (ports::claim()?, ports::claim()?);
-            Ok(Node { client, peer, process: None, is_paused: false, joins: None })
-        });
-        let nodes = nodes.collect::<Result<Vec<_>, TortureError>>()?;
         // Another token for each, so that a node that dials into the wrong cluster is told so.
         let token = format!("torture-{}", nodes[0].client.port);
         let flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
@@ -215,7 +223,10 @@ impl Cluster {
         command.arg("serve").arg("--name").arg(node.to_string());
         command.arg("--data-dir").arg(self.data_dir(node));
         command.arg("--listen-client-urls").arg(self.client_url(node));
-        command.arg("--listen-peer-urls").arg(self.peer_url(node));
+        command.arg("--listen-peer-urls").arg(format!("http://{}", self.peer_address(node)));
+        if let Some(relays) = &self.nodes[node.0].relays {
+            command.args(relays.flags());
+        }
         let state = if members.is_some() { "existing" } else { "new" };
         command.arg("--initial-cluster-state").arg(state);
         command.arg("--initial-cluster").arg(members.unwrap_or_else(|| self.founders()));
@@ -241,7 +252,8 @@ impl Cluster {
 
     /// Where a node's peers reach it.
     pub fn peer_url(&self, node: NodeIndex) -> String {
-        format!("http://{}", self.peer_address(node))
+        let relay = self.nodes[node.0].relays.as_ref().map(Relays::peer_address);
+        format!("http://{}", relay.unwrap_or_else(|| self.peer_address(node)))
     }
 
     /// The founding members, in the form of `--initial-cluster`.
@@ -255,14 +267,7 @@ impl Cluster {
     /// Has a new node taken in through another one. It is yet to be launched.
     pub async fn add_member(&mut self, through: NodeIndex) -> Result<NodeIndex, TortureError> {
         let node = NodeIndex(self.nodes.len());
-        let (client, peer) = (ports::claim()?, ports::claim()?);
-        self.nodes.push(Node {
-            client,
-            peer,
-            process: None,
-            is_paused: false,
-            joins: Some(String::new()),
-        });
+        self.nodes.push(Node { joins: Some(String::new()), ..Node::new()? });
         let url = self.peer_url(node);
         let endpoint = self.client_url(through);
         let failed = |source| TortureError::Client { endpoints: endpoint.clone(), source };

@@ -15,6 +15,7 @@
 //! | [`load_test`] | the steps that load tests share |
 //! | [`command`] | one run of the binary that is expected to end by itself |
 //! | [`process`] | a process that runs beside the test |
+//! | [`relay`] | a TCP relay that stalls, mutes or resets connections, for partitions |
 //! | [`http`] | plain HTTP: GET for probes and metrics, POST for the JSON gateway |
 //!
 //! What must never live here: code of the database, or a dependency on it. Everything is seen from outside, through the
@@ -32,6 +33,7 @@ pub mod http;
 pub mod load;
 pub mod load_test;
 pub mod process;
+pub mod relay;
 pub mod verdict;
 pub mod watch_workload;
 

@@ -39,6 +39,23 @@ pub(super) fn claim() -> Result<Claim, TortureError> {
     Err(TortureError::NoPorts { from: FIRST, to: FIRST + COUNT - 1 })
 }
 
+/// Claims ports in a row.
+pub(super) fn claim_row<const N: usize>() -> Result<[Claim; N], TortureError> {
+    let mut row: Vec<Claim> = Vec::new();
+    for _ in 0..COUNT {
+        let next = claim()?;
+        if row.last().is_some_and(|last| last.port + 1 != next.port) {
+            row.clear();
+        }
+        row.push(next);
+        row = match row.try_into() {
+            Ok(whole) => return Ok(whole),
+            Err(part) => part,
+        };
+    }
+    Err(TortureError::NoPorts { from: FIRST, to: FIRST + COUNT - 1 })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
