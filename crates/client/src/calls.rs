@@ -12,9 +12,9 @@ type ClusterClient = pb::cluster_client::ClusterClient<Connection>;
 type MaintenanceClient = pb::maintenance_client::MaintenanceClient<Connection>;
 type AuthClient = pb::auth_client::AuthClient<Connection>;
 
-/// `ask` is for calls that change nothing, and may be sent twice. `change` is for all others.
+/// `ask` is for calls that change nothing, and may be sent twice. `change` is for all others. `[caches]` marks those that change keys.
 macro_rules! calls {
-    ($($(#[$doc:meta])* $name:ident: $kind:ident $service:ident.$method:ident($request:ident) -> $answer:ident;)*) => {
+    ($($(#[$doc:meta])* $name:ident: $kind:ident $service:ident.$method:ident($request:ident) -> $answer:ident $([$caches:ident])?;)*) => {
         impl Client {
             $(
                 $(#[$doc])*
@@ -23,6 +23,7 @@ macro_rules! calls {
                     request: pb::$request,
                 ) -> BoxFuture<'_, Result<pb::$answer, ClientError>> {
                     Box::pin(async move {
+                        $(let _writing = self.$caches().during(&request);)?
                         self.$kind(|connection| {
                             let request = request.clone();
                             async move {
@@ -38,21 +39,36 @@ macro_rules! calls {
     };
 }
 
+impl Client {
+    /// Executes a transaction that only reads, and so may be sent twice.
+    pub(crate) async fn read_txn(
+        &self,
+        request: pb::TxnRequest,
+    ) -> Result<pb::TxnResponse, ClientError> {
+        self.ask(|connection| {
+            let request = request.clone();
+            let service = KvClient::new(connection);
+            async move { service.max_decoding_message_size(ANSWER_BYTES_MAX).txn(request).await }
+        })
+        .await
+    }
+}
+
 calls! {
     /// Reads keys. Tries every endpoint before it fails.
     range: ask KvClient.range(RangeRequest) -> RangeResponse;
     /// Writes a key.
-    put: change KvClient.put(PutRequest) -> PutResponse;
+    put: change KvClient.put(PutRequest) -> PutResponse [caches];
     /// Carries out a transaction.
-    txn: change KvClient.txn(TxnRequest) -> TxnResponse;
+    txn: change KvClient.txn(TxnRequest) -> TxnResponse [caches];
     /// Removes keys.
-    delete_range: change KvClient.delete_range(DeleteRangeRequest) -> DeleteRangeResponse;
+    delete_range: change KvClient.delete_range(DeleteRangeRequest) -> DeleteRangeResponse [caches];
     /// Removes the history before a revision.
     compact: change KvClient.compact(CompactionRequest) -> CompactionResponse;
     /// Grants a lease under an id of the caller's choice, or, with 0, of the server's.
     lease_grant: change LeaseClient.lease_grant(LeaseGrantRequest) -> LeaseGrantResponse;
     /// Ends a lease. If there is no such lease, this fails; [`Client::revoke_lease`] does not.
-    lease_revoke: change LeaseClient.lease_revoke(LeaseRevokeRequest) -> LeaseRevokeResponse;
+    lease_revoke: change LeaseClient.lease_revoke(LeaseRevokeRequest) -> LeaseRevokeResponse [caches];
     /// The remaining time to live of a lease, and its keys.
     lease_time_to_live: ask LeaseClient.lease_time_to_live(LeaseTimeToLiveRequest) -> LeaseTimeToLiveResponse;
     /// Lists the leases.

@@ -7,9 +7,10 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tonic::transport::Channel;
-use tonic::{Code, Response, Status, Streaming};
+use tonic::{Code, Response, Status};
 
 use crate::Endpoint;
+use crate::cache::writes::Caches;
 use crate::endpoint::ANSWER_BYTES_MAX;
 use crate::error::{ClientError, Outcome};
 use crate::login::{Connection, Credentials, Login, Token};
@@ -18,9 +19,11 @@ use crate::proto::backup::backup_client::BackupClient;
 use crate::proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use crate::proto::etcdserverpb::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberPromoteRequest,
-    MemberRemoveRequest, MemberUpdateRequest, MoveLeaderRequest, SnapshotRequest, SnapshotResponse,
-    StatusRequest, StatusResponse,
+    MemberRemoveRequest, MemberUpdateRequest, MoveLeaderRequest, SnapshotRequest, StatusRequest,
+    StatusResponse,
 };
+use crate::resilience::{Gate, Pass, Policy, Retries, is_shed};
+pub use crate::snapshot::Snapshot;
 
 /// What an operation returns, to be awaited. Not an `async fn`: each crate that awaits one compiles all that it calls.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -48,6 +51,13 @@ pub(crate) enum Repeat {
     /// It may, but a full node refuses it.
     HarmlessButTakesSpace,
     OnlyIfItDidNotHappen,
+}
+
+impl Repeat {
+    /// Whether the operation may be sent again after this error.
+    pub(crate) fn allows_after(self, error: &ClientError) -> bool {
+        self != Repeat::OnlyIfItDidNotHappen || error.outcome() == Outcome::DidNotHappen
+    }
 }
 
 struct Node {
@@ -79,11 +89,19 @@ struct Inner {
     preferred: AtomicUsize,
     /// None if the client does not log in.
     login: Option<Login>,
+    caches: Caches,
+}
+
+/// The state of a [`Policy`].
+struct Resilience {
+    retries: Retries,
+    /// One for each node.
+    gates: Vec<Gate>,
 }
 
 /// Speaks to a cluster through any of its nodes. Cheap to clone; clones share their connections.
 #[derive(Clone)]
-pub struct Client(Arc<Inner>);
+pub struct Client(Arc<Inner>, Option<Arc<Resilience>>);
 
 impl Client {
     /// A client of these endpoints, the first of them preferred. Nothing is connected yet.
@@ -134,7 +152,30 @@ impl Client {
             .collect();
         let Options { connect_timeout, timeout } = options;
         let preferred = AtomicUsize::new(0);
-        Ok(Client(Arc::new(Inner { nodes, connect_timeout, timeout, preferred, login })))
+        let caches = Caches::default();
+        Ok(Client(
+            Arc::new(Inner { nodes, connect_timeout, timeout, preferred, login, caches }),
+            None,
+        ))
+    }
+
+    /// A client on the same connections, with retries, and a breaker and a bulkhead for each endpoint. One attempt tries each
+    /// endpoint, which is all that a client without a policy does.
+    pub fn with_policy(&self, policy: Policy) -> Self {
+        let gates = self.0.nodes.iter().map(|_| Gate::new(&policy)).collect();
+        Client(self.0.clone(), Some(Arc::new(Resilience { retries: Retries::new(policy), gates })))
+    }
+
+    pub(crate) fn without_policy(&self) -> Self {
+        Client(self.0.clone(), None)
+    }
+
+    pub(crate) fn caches(&self) -> &Caches {
+        &self.0.caches
+    }
+
+    pub(crate) fn timeout(&self) -> Duration {
+        self.0.timeout
     }
 
     /// Who the members are, as all have agreed.
@@ -274,7 +315,18 @@ impl Client {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        self.try_each(repeat, Some(self.0.timeout), operation).await
+        let mut attempts = self.1.as_ref().map(|resilience| resilience.retries.begin());
+        loop {
+            let error = match self.try_each(repeat, Some(self.0.timeout), &operation).await {
+                Ok(answer) => return Ok(answer),
+                Err(error) => error,
+            };
+            let may_retry = error.is_transient() && repeat.allows_after(&error) && !is_shed(&error);
+            let Some(attempts) = attempts.as_mut().filter(|_| may_retry) else { return Err(error) };
+            if !attempts.retry().await {
+                return Err(error);
+            }
+        }
     }
 
     /// As [`call`](Self::call), for an operation that changes nothing.
@@ -307,7 +359,8 @@ impl Client {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        self.try_each(Repeat::OnlyIfItDidNotHappen, None, operation).await
+        // A long wait is no load, and must not fill a bulkhead or be a breaker's only probe.
+        self.without_policy().try_each(Repeat::OnlyIfItDidNotHappen, None, operation).await
     }
 
     async fn try_each<T, F>(
@@ -363,7 +416,7 @@ impl Client {
                     }
                 }
             }
-            let error = match self.attempt_within(timeout, index, &operation).await {
+            let error = match self.attempt_gated(timeout, index, &operation).await {
                 Ok(answer) => {
                     self.0.preferred.store(index, Ordering::Relaxed);
                     return Ok(answer);
@@ -373,9 +426,7 @@ impl Client {
             if error.is_about_the_endpoint() || error.is_lack_of_space() {
                 node.is_able.store(false, Ordering::Relaxed);
             }
-            let may_repeat =
-                repeat != Repeat::OnlyIfItDidNotHappen || error.outcome() == Outcome::DidNotHappen;
-            if nodes == 1 || !may_repeat || !error.is_about_the_endpoint() {
+            if nodes == 1 || !repeat.allows_after(&error) || !error.is_about_the_endpoint() {
                 return Err(error);
             }
             failures.push(error);
@@ -385,7 +436,18 @@ impl Client {
 
     /// Finds out whether a node answers in time, and has a leader and space. Nothing is changed.
     async fn standing(&self, index: usize, within: Duration) -> Standing {
-        match self.attempt_within(Some(within), index, status).await {
+        let pass = match self.admit(index) {
+            Ok(pass) => pass,
+            Err(error) => return Standing::Away(error),
+        };
+        let answer = self.attempt_within(Some(within), index, status).await;
+        // A status is no success for the breaker: a node can tell it, and still fail every write.
+        if let Some(pass) = pass
+            && answer.as_ref().is_err_and(ClientError::is_about_the_endpoint)
+        {
+            pass.end(true);
+        }
+        match answer {
             Ok(status) if status.leader == 0 => Standing::Leaderless,
             Ok(status) if status.is_learner || is_full(&status) => Standing::Limited,
             Err(ClientError::Uncertain { endpoint, message }) => {
@@ -406,6 +468,29 @@ impl Client {
         F: Future<Output = Result<Response<T>, Status>>,
     {
         self.attempt_within(Some(self.0.timeout), index, operation).await
+    }
+
+    /// Passes the breaker and the bulkhead of a node, if the client has a policy.
+    fn admit(&self, index: usize) -> Result<Option<Pass>, ClientError> {
+        let endpoint = &self.0.nodes[index].endpoint;
+        self.1.as_ref().map(|resilience| resilience.gates[index].admit(endpoint)).transpose()
+    }
+
+    async fn attempt_gated<T, F>(
+        &self,
+        timeout: Option<Duration>,
+        index: usize,
+        operation: impl Fn(Connection) -> F,
+    ) -> Result<T, ClientError>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        let pass = self.admit(index)?;
+        let answer = self.attempt_within(timeout, index, operation).await;
+        if let Some(pass) = pass {
+            pass.end(answer.as_ref().is_err_and(ClientError::is_about_the_endpoint));
+        }
+        answer
     }
 
     /// Asks one node. If the node refuses an outdated token, the client logs in and tries again.
@@ -486,6 +571,12 @@ impl Client {
         self.0.preferred.load(Ordering::Relaxed)
     }
 
+    /// Turns from an endpoint that is silent. It gets no write until it has told its status.
+    pub(crate) fn suspect(&self, index: usize) {
+        self.0.nodes[index].is_able.store(false, Ordering::Relaxed);
+        self.turn_from(index);
+    }
+
     /// Makes the next operation begin with another endpoint, because the stream from this one broke.
     pub(crate) fn turn_from(&self, index: usize) {
         let next = (index + 1) % self.0.nodes.len();
@@ -504,33 +595,4 @@ fn is_full(status: &StatusResponse) -> bool {
     let Some(header) = &status.header else { return false };
     let own_alarm = format!("memberID:{} alarm:NOSPACE", header.member_id);
     status.errors.iter().any(|error| error.trim() == own_alarm)
-}
-
-/// A backup that is being received.
-pub struct Snapshot {
-    pieces: Streaming<SnapshotResponse>,
-    endpoint: String,
-    timeout: Duration,
-}
-
-impl Snapshot {
-    /// The next piece; none after the last.
-    #[expect(clippy::should_implement_trait, reason = "an iterator cannot be awaited")]
-    pub fn next(&mut self) -> BoxFuture<'_, Result<Option<SnapshotResponse>, ClientError>> {
-        Box::pin(async move {
-            match tokio::time::timeout(self.timeout, self.pieces.message()).await {
-                Ok(Ok(piece)) => Ok(piece),
-                Ok(Err(status)) => Err(ClientError::from_status(&self.endpoint, &status)),
-                Err(_) => {
-                    let message =
-                        format!("nothing more came within {} ms", self.timeout.as_millis());
-                    Err(ClientError::Refused {
-                        endpoint: self.endpoint.clone(),
-                        code: Code::DeadlineExceeded,
-                        message,
-                    })
-                }
-            }
-        })
-    }
 }

@@ -109,6 +109,14 @@ impl Endpoint {
         self.dialer.is_some()
     }
 
+    pub(crate) fn is_socket(&self) -> bool {
+        self.socket.is_some()
+    }
+
+    pub(crate) fn dialer(&self) -> Option<&Dialer> {
+        self.dialer.as_ref()
+    }
+
     /// The same endpoint with TLS, unless it says `http://` or is a Unix socket.
     pub fn with_tls(mut self, dialer: &Dialer) -> Self {
         if self.scheme != Some(Scheme::Http)

@@ -97,6 +97,11 @@ impl ClientError {
         )
     }
 
+    /// Whether a later attempt may do better. The same caution applies.
+    pub(crate) fn is_transient(&self) -> bool {
+        self.is_about_the_endpoint() || matches!(self, ClientError::AllFailed(_))
+    }
+
     /// Whether a full disk or the quota was the reason.
     pub(crate) fn is_lack_of_space(&self) -> bool {
         matches!(self, ClientError::Refused { message, .. } if message == "etcdserver: mvcc: database space exceeded")

@@ -1,4 +1,14 @@
-//! A thin client for the etcd v3 API: endpoints, failover, and errors that say what may have happened.
+//! The Rust client: failover, routing, caches and coordination, with errors that say what may have happened.
+//!
+//! | to | use |
+//! |---|---|
+//! | call the etcd v3 API, and administer a cluster | [`Client`] |
+//! | read and write the Redis keyspace at each slot's leader | [`RedisClient`] |
+//! | cache keys until they change | [`Client::cache`], [`RedisOptions::cache`] |
+//! | retry with backoff, and spare a failing endpoint | [`Policy`] |
+//! | take a lock, lead an election, share a semaphore, meet at a barrier | [`Session`] |
+//!
+//! `docs/services/rust-client.md` is the manual, and `examples/` has programs to run.
 //!
 //! A [`Client`] has one connection to each endpoint. It is opened when it is first needed, and again when it has broken. If
 //! an endpoint cannot serve an operation, the client tries the next one, **but only if the operation cannot happen twice**:
@@ -12,25 +22,42 @@
 //! What must never live here: a retry that hides an unknown outcome, or any output.
 //!
 //! A client may log in as a [user](Client::for_user). Most calls are in `calls.rs`, one method each. Calls with rules of their
-//! own are in [`client`], `session.rs` and `watch.rs`.
+//! own are in [`client`], `lease.rs` and `watch.rs`.
 //!
-//! Open first: [`client`], then [`error`], then `session.rs`.
+//! Open first: [`client`], then [`error`], then `recipes/mod.rs`.
 
+mod cache;
 mod calls;
 pub mod client;
 mod connector;
 pub mod endpoint;
 pub mod error;
+mod lease;
 mod login;
-mod session;
+mod recipes;
+mod requests;
+mod resilience;
+mod routed;
 mod shards;
+mod snapshot;
 mod watch;
 
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+pub use cache::{CacheOptions, CacheStats, PrefixCache};
 pub use client::{BoxFuture, Client, Options, Snapshot};
 pub use endpoint::Endpoint;
 pub use error::{ClientError, Outcome};
+pub use lease::Leaders;
 pub use login::Credentials;
 pub use quorate_etcd_proto as proto;
 pub use quorate_tls::Dialer;
-pub use session::Leaders;
+pub use recipes::{Entered, FencingToken, Guard, Leadership, Observer, RecipeError, Session};
+pub use resilience::Policy;
+pub use routed::{RedisClient, RedisOptions};
 pub use watch::Watch;
+
+/// Locks a mutex. No code of a caller runs under these locks, so a panic elsewhere leaves their data whole.
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

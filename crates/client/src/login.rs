@@ -1,7 +1,7 @@
 //! Logs a client in: it exchanges a user's password for a token, and sends that with each later call.
 
 use std::fmt;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
@@ -10,6 +10,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 use crate::error::ClientError;
+use crate::locked;
 use crate::proto::etcdserverpb::auth_client::AuthClient;
 use crate::proto::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
 
@@ -63,12 +64,12 @@ impl Login {
     }
 
     pub(crate) fn token(&self) -> Option<Token> {
-        self.token.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        locked(&self.token).clone()
     }
 
     /// Drops the token, so that the next operation logs in again.
     pub(crate) fn forget(&self) {
-        *self.token.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *locked(&self.token) = None;
     }
 
     /// Asks for a token.
@@ -100,7 +101,7 @@ impl Login {
             }
             Err(error) => return Err(error),
         };
-        *self.token.lock().unwrap_or_else(PoisonError::into_inner) = Some(token.clone());
+        *locked(&self.token) = Some(token.clone());
         Ok(token)
     }
 

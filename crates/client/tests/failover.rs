@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_api_etcd::{Face, FaceConfig};
 use quorate_client::proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
-use quorate_client::{Client, ClientError, Endpoint, Options, Outcome};
+use quorate_client::{Client, ClientError, Endpoint, Options, Outcome, Policy};
 use quorate_core::NodeId;
 use quorate_kv::auth::{AuthAnswer, AuthResponse};
 use quorate_kv::error::Error as StoreError;
@@ -410,4 +410,61 @@ async fn the_status_of_every_endpoint_is_asked_even_of_those_that_do_not_answer(
     let statuses = client.statuses().await;
     assert!(matches!(statuses[0].1, Err(ClientError::Unreachable { .. })));
     assert_eq!(statuses[1].1.as_ref().unwrap().raft_term, 3);
+}
+
+/// Retries without a noticeable pause, and a breaker that stays open once it has opened.
+fn policy(change: impl FnOnce(&mut Policy)) -> Policy {
+    let mut policy = Policy::default();
+    (policy.backoff, policy.cool_down) = (Duration::from_micros(10), Duration::from_secs(3600));
+    (policy.attempts_max, policy.failures_max) = (3, 0);
+    change(&mut policy);
+    policy
+}
+
+#[tokio::test]
+async fn a_policy_repeats_a_write_only_if_it_did_not_happen() {
+    for (refusal, puts) in [(Error::NoLeader, 3), (Error::TimedOut, 1)] {
+        let node = Node::refusing(refusal);
+        let client = client(&[node.listen().await]).with_policy(policy(|_| {}));
+        client.put(PutRequest::default()).await.unwrap_err();
+        assert_eq!(node.asked(), puts);
+        client.range(RangeRequest::default()).await.unwrap_err();
+        assert_eq!(node.asked(), puts + 3);
+    }
+}
+
+#[tokio::test]
+async fn retries_end_with_their_budget() {
+    let node = Node::refusing(Error::NoLeader);
+    let policy = policy(|it| (it.retry_burst, it.retry_percent) = (3, 0));
+    let client = client(&[node.listen().await]).with_policy(policy);
+    for _ in 0..10 {
+        client.put(PutRequest::default()).await.unwrap_err();
+    }
+    assert_eq!(node.asked(), 10 + 3);
+}
+
+#[tokio::test]
+async fn failures_open_a_breaker_and_refusals_do_not() {
+    for (refusal, asked) in [(Error::TimedOut, 2), (Error::Store(StoreError::EmptyKey), 5)] {
+        let node = Node::refusing(refusal);
+        let client = client(&[node.listen().await]).with_policy(policy(|it| it.failures_max = 2));
+        for _ in 0..4 {
+            client.put(PutRequest::default()).await.unwrap_err();
+        }
+        let error = client.put(PutRequest::default()).await.unwrap_err();
+        assert_eq!((node.asked(), error.outcome()), (asked, Outcome::DidNotHappen), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_full_bulkhead_refuses_without_sending() {
+    let client = client(&[keeps_silent().await]).with_policy(policy(|it| it.in_flight_max = 1));
+    let error = tokio::select! {
+        biased;
+        _ = client.put(PutRequest::default()) => panic!("the node is silent"),
+        second = client.put(PutRequest::default()) => second.unwrap_err(),
+    };
+    assert_eq!(error.outcome(), Outcome::DidNotHappen);
+    assert!(error.to_string().contains("too many requests are in flight"), "{error}");
 }

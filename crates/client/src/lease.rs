@@ -1,4 +1,4 @@
-//! Leases, and the locks and leaderships that are attached to them.
+//! Leases, and the nodes' services for locks and elections. A [`Session`](crate::Session) renews a lease, and has recipes on it.
 //!
 //! Waiting for a lock has no timeout: it takes as long as the clients ahead in the queue need. **If the connection breaks
 //! during the wait, do not wait again under the same lease.** The node removes the client's place in the queue when it
@@ -65,8 +65,10 @@ impl Client {
     /// Ends a lease, and with it whatever is bound to it. One that has ended is well.
     pub fn revoke_lease(&self, id: i64) -> BoxFuture<'_, Result<(), ClientError>> {
         Box::pin(async move {
+            let request = LeaseRevokeRequest { id };
+            let _writing = self.caches().during(&request);
             let revocation = self.call(Repeat::Harmless, |channel| async move {
-                LeaseClient::new(channel).lease_revoke(LeaseRevokeRequest { id }).await
+                LeaseClient::new(channel).lease_revoke(request).await
             });
             match revocation.await {
                 Err(ClientError::Refused { code: tonic::Code::NotFound, .. }) => Ok(()),
@@ -82,8 +84,10 @@ impl Client {
         lease: i64,
     ) -> BoxFuture<'a, Result<LockResponse, ClientError>> {
         Box::pin(async move {
+            let request = LockRequest { name: name.to_vec().into(), lease };
+            let _writing = self.caches().during(&request);
             let waiting = self.wait(|channel| {
-                let request = LockRequest { name: name.to_vec().into(), lease };
+                let request = request.clone();
                 async move { LockClient::new(channel).lock(request).await }
             });
             waiting.await
@@ -96,6 +100,7 @@ impl Client {
         request: CampaignRequest,
     ) -> BoxFuture<'_, Result<CampaignResponse, ClientError>> {
         Box::pin(async move {
+            let _writing = self.caches().during(&request);
             let waiting = self.wait(|channel| {
                 let request = request.clone();
                 async move { ElectionClient::new(channel).campaign(request).await }

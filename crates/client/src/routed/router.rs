@@ -1,0 +1,255 @@
+//! Sends a command to the leader of its slot, and decides whether it may be sent again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+
+use quorate_tls::Dialer;
+use redis::{Cmd, Value};
+
+use super::connection::{Connection, Setup};
+use super::slots::{SlotMap, moved_to, slot_of};
+use crate::cache::Source;
+use crate::client::{Options, Repeat};
+use crate::endpoint::Endpoint;
+use crate::error::ClientError;
+use crate::locked;
+use crate::resilience::{Gate, Policy, Retries, is_bulkhead_full, is_shed};
+
+/// How often one attempt follows `MOVED`. Nodes disagree about a leader for a moment, and more requests would not help.
+const REDIRECTS_MAX: usize = 2;
+/// With so many nodes, the idle ones that lead nothing are forgotten.
+const NODES_KEPT: usize = 256;
+
+/// A reply, and the connection that it came on.
+pub(super) struct Reply {
+    pub(super) value: Value,
+    pub(super) source: Option<Source>,
+    pub(super) endpoint: String,
+}
+
+struct Node {
+    endpoint: String,
+    gate: Gate,
+    /// Held while connecting, so that requests share one connection.
+    connection: tokio::sync::Mutex<Option<Arc<Connection>>>,
+}
+
+#[derive(Default)]
+struct Routes {
+    slots: SlotMap,
+    nodes: BTreeMap<String, Arc<Node>>,
+    /// How often a refresh of `slots` has ended, and why the last one failed.
+    refreshes: usize,
+    failure: Option<ClientError>,
+}
+
+pub(super) struct Router {
+    seeds: Vec<String>,
+    /// For all nodes, also those that the cluster names: a password never goes out in the clear because of a redirection.
+    dialer: Option<Dialer>,
+    pub(super) setup: Setup,
+    timeouts: Options,
+    policy: Policy,
+    retries: Retries,
+    routes: Mutex<Routes>,
+    /// Held during a refresh.
+    refreshing: tokio::sync::Mutex<()>,
+}
+
+impl Router {
+    pub(super) fn new(seeds: &[Endpoint], timeouts: Options, policy: Policy, setup: Setup) -> Self {
+        Router {
+            seeds: seeds.iter().map(Endpoint::to_string).collect(),
+            dialer: seeds.iter().find_map(Endpoint::dialer).cloned(),
+            setup,
+            timeouts,
+            policy,
+            retries: Retries::new(policy),
+            routes: Mutex::default(),
+            refreshing: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// Sends a command about a key until it is answered, or the policy or `repeat` allow no further attempt.
+    pub(super) async fn call(
+        &self,
+        key: &[u8],
+        command: Cmd,
+        repeat: Repeat,
+    ) -> Result<Reply, ClientError> {
+        let (slot, command) = (slot_of(key), Arc::new(command));
+        let mut attempts = self.retries.begin();
+        loop {
+            let (leader, refreshes) = self.leader(slot);
+            let error = match self.attempt(slot, leader.clone(), refreshes, &command).await {
+                Ok(reply) => return Ok(reply),
+                Err(error) => error,
+            };
+            if !error.is_transient() || is_bulkhead_full(&error) {
+                return Err(error);
+            }
+            // The slot may have another leader now. Also a write that is not repeated must leave a better map behind.
+            let refreshed = match &leader {
+                Some(failed) => self.refresh(refreshes, failed).await,
+                None => Err(error.clone()),
+            };
+            // Behind a leader's open breaker the call waits for an election, unless all nodes are shed.
+            let is_hopeless = refreshed.is_err_and(|error| is_shed(&error));
+            if is_hopeless || !repeat.allows_after(&error) || !attempts.retry().await {
+                return Err(error);
+            }
+        }
+    }
+
+    fn leader(&self, slot: u16) -> (Option<String>, usize) {
+        let routes = locked(&self.routes);
+        (routes.slots.leader(slot).map(String::from), routes.refreshes)
+    }
+
+    async fn attempt(
+        &self,
+        slot: u16,
+        leader: Option<String>,
+        refreshes: usize,
+        command: &Arc<Cmd>,
+    ) -> Result<Reply, ClientError> {
+        let mut endpoint = match leader {
+            Some(leader) => leader,
+            None => {
+                self.refresh(refreshes, "").await?;
+                self.leader(slot).0.ok_or_else(|| ClientError::NotServing {
+                    endpoint: self.seeds.join(","),
+                    message: format!("slot {slot} has no leader; try again later"),
+                })?
+            }
+        };
+        for _ in 0..=REDIRECTS_MAX {
+            let reply = self.send(&endpoint, command).await?;
+            let Value::ServerError(moved) = &reply.value else { return Ok(reply) };
+            let Some(next) = moved.details().and_then(|it| moved_to(it, &endpoint)) else { break };
+            // A leader has changed or a shard has split, so other slots have moved too. This node knows which.
+            if let Ok(_refreshing) = self.refreshing.try_lock()
+                && let Ok(slots) = self.ask_slots(&endpoint).await
+            {
+                self.finish_refresh(Ok(slots));
+            }
+            endpoint = next;
+        }
+        let message =
+            format!("the nodes disagree about the leader of slot {slot}; try again later");
+        Err(ClientError::NotServing { endpoint, message })
+    }
+
+    /// Reads the slots again, unless that was done after `seen` refreshes. `failed` is asked last.
+    async fn refresh(&self, seen: usize, failed: &str) -> Result<(), ClientError> {
+        let _refreshing = self.refreshing.lock().await;
+        let mut candidates = {
+            let routes = locked(&self.routes);
+            if routes.refreshes != seen {
+                return routes.failure.clone().map_or(Ok(()), Err);
+            }
+            let known = routes.slots.leaders().chain(self.seeds.iter().map(String::as_str));
+            Vec::from_iter(BTreeSet::from_iter(known).into_iter().map(String::from))
+        };
+        // A node that is cut off answers with an old map, so each refresh begins at another one.
+        let first = seen % candidates.len();
+        candidates.rotate_left(first);
+        candidates.sort_by_key(|endpoint| endpoint == failed);
+        let mut failures = Vec::new();
+        for endpoint in &candidates {
+            match self.ask_slots(endpoint).await {
+                Ok(slots) => {
+                    self.finish_refresh(Ok(slots));
+                    return Ok(());
+                }
+                // A wrong password is wrong at every node.
+                Err(error @ ClientError::Refused { .. }) => {
+                    self.finish_refresh(Err(error.clone()));
+                    return Err(error);
+                }
+                Err(error) => failures.push(error),
+            }
+        }
+        let error = ClientError::AllFailed(failures);
+        self.finish_refresh(Err(error.clone()));
+        Err(error)
+    }
+
+    async fn ask_slots(&self, endpoint: &str) -> Result<SlotMap, ClientError> {
+        let mut command = redis::cmd("CLUSTER");
+        command.arg("SLOTS");
+        let reply = self.send(endpoint, &Arc::new(command)).await;
+        let reply = reply.map_err(ClientError::of_a_question)?;
+        SlotMap::parse(&reply.value, endpoint).ok_or_else(|| ClientError::NotServing {
+            endpoint: endpoint.into(),
+            message: "its reply to CLUSTER SLOTS is malformed; is this a Redis port?".into(),
+        })
+    }
+
+    fn finish_refresh(&self, result: Result<SlotMap, ClientError>) {
+        let routes = &mut *locked(&self.routes);
+        routes.refreshes = routes.refreshes.wrapping_add(1);
+        routes.failure = result.map(|slots| routes.slots = slots).err();
+    }
+
+    /// Sends a command to one node, once.
+    async fn send(&self, endpoint: &str, command: &Arc<Cmd>) -> Result<Reply, ClientError> {
+        let node = self.node(endpoint);
+        let pass = node.gate.admit(&endpoint)?;
+        let connection = match self.connect(&node).await {
+            Ok(connection) => connection,
+            Err(error) => {
+                pass.end(error.is_transient());
+                return Err(error);
+            }
+        };
+        let (source, command, within) =
+            (connection.source(), command.clone(), self.timeouts.timeout);
+        // A request stays on the connection if its caller is dropped, so it must stay in the bulkhead too.
+        let request = tokio::spawn(async move {
+            let reply = connection.request(&command, within).await;
+            // An error reply is about one shard. The node may serve its others well.
+            pass.end(reply.is_err() && !connection.is_usable());
+            reply
+        });
+        let value = request.await.unwrap_or_else(|error| {
+            Err(ClientError::Uncertain { endpoint: endpoint.into(), message: error.to_string() })
+        })?;
+        Ok(Reply { value, source, endpoint: endpoint.into() })
+    }
+
+    fn node(&self, endpoint: &str) -> Arc<Node> {
+        let Routes { nodes, slots, .. } = &mut *locked(&self.routes);
+        if let Some(node) = nodes.get(endpoint) {
+            return node.clone();
+        }
+        if nodes.len() >= NODES_KEPT {
+            let leaders = BTreeSet::from_iter(slots.leaders());
+            nodes.retain(|name, node| Arc::strong_count(node) > 1 || leaders.contains(&**name));
+        }
+        let (gate, connection) = (Gate::new(&self.policy), tokio::sync::Mutex::default());
+        let node = Arc::new(Node { endpoint: endpoint.into(), gate, connection });
+        nodes.insert(endpoint.into(), node.clone());
+        node
+    }
+
+    async fn connect(&self, node: &Node) -> Result<Arc<Connection>, ClientError> {
+        let connect = async {
+            let mut current = node.connection.lock().await;
+            if let Some(connection) = current.take().filter(|it| it.is_usable()) {
+                return Ok(current.insert(connection).clone());
+            }
+            let opened =
+                Connection::open(&node.endpoint, self.dialer.as_ref(), &self.setup).await?;
+            Ok(current.insert(opened).clone())
+        };
+        // A login hashes the password and needs the cluster, so it gets the time of a request.
+        let Options { connect_timeout, timeout } = self.timeouts;
+        let has_login = self.setup.user.is_some();
+        let within = if has_login { timeout.max(connect_timeout) } else { connect_timeout };
+        tokio::time::timeout(within, connect).await.unwrap_or_else(|_| {
+            let reason = format!("no answer within {} ms", within.as_millis());
+            Err(ClientError::Unreachable { endpoint: node.endpoint.clone(), reason })
+        })
+    }
+}
