@@ -3,19 +3,14 @@
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use clap::Args;
-use quorate_client::proto::v3electionpb::{CampaignRequest, LeaderResponse};
-use quorate_client::{Client, ClientError};
+use quorate_client::{Client, Guard, Leadership, Session};
 use quorate_terminal::Stop;
 
 use crate::error::CliError;
-use crate::hold::{self, HoldArgs, Token};
+use crate::hold::{self, HoldArgs};
 use crate::print_bytes;
-
-/// How long to wait before asking another node, since the one before may have gone because there is no leader yet.
-const PAUSE: Duration = Duration::from_millis(100);
 
 /// Lead while a command runs, or see who leads
 #[derive(Debug, Args)]
@@ -48,47 +43,25 @@ pub(crate) fn run(args: ElectArgs) -> Result<ExitCode, CliError> {
         if only_listen {
             return listen(client, &name).await;
         }
-        let campaign = async |client: Client, lease| {
-            let (name, value) = (name.clone().into(), value.clone().into());
-            campaign(&client, CampaignRequest { name, lease, value }).await
-        };
-        let show = |token: &Token| print_leader(&token.key, &value);
-        hold::hold(client, &args, campaign, show).await
+        let campaign = async |session: &Session| session.campaign_at_node(&name, &value).await;
+        let show = |leader: &Guard| print_leader(leader.key(), &value);
+        hold::hold(client, &args, campaign, Leadership::guard, show).await
     })
-}
-
-async fn campaign(client: &Client, request: CampaignRequest) -> Result<Option<Token>, ClientError> {
-    let leader = client.campaign(request).await?.leader;
-    Ok(leader.map(|leader| Token { key: leader.key.to_vec(), revision: leader.rev }))
 }
 
 fn print_leader(key: &[u8], value: &[u8]) -> Result<(), CliError> {
     print_bytes(&[key, b"\n", value, b"\n"].concat())
 }
 
-/// Prints each leader until it is interrupted. When the node that tells goes away, another is asked.
+/// Prints each leader until it is interrupted.
 async fn listen(client: &Client, name: &[u8]) -> Result<ExitCode, CliError> {
     let mut stop = Stop::listen()?;
-    let mut seen = None;
+    let mut observer = client.observer(name);
     loop {
-        let mut leaders = client.observe(name).await?;
-        loop {
-            let told = tokio::select! {
-                _ = stop.asked() => return Ok(ExitCode::SUCCESS),
-                told = leaders.next() => told,
-            };
-            match told {
-                Ok(Some(LeaderResponse { kv: Some(leader), .. })) => {
-                    // The next node begins with what the one before may have told.
-                    if seen != Some(leader.mod_revision) {
-                        print_leader(&leader.key, &leader.value)?;
-                        seen = Some(leader.mod_revision);
-                    }
-                }
-                Err(error @ ClientError::Refused { .. }) => return Err(error.into()),
-                Ok(_) | Err(_) => break,
-            }
-        }
-        tokio::time::sleep(PAUSE).await;
+        let leader = tokio::select! {
+            _ = stop.asked() => return Ok(ExitCode::SUCCESS),
+            leader = observer.next() => leader?,
+        };
+        print_leader(&leader.key, &leader.value)?;
     }
 }

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use quorate_client::ClientError;
+use quorate_client::{ClientError, RecipeError};
 use quorate_server::rebuild::RebuildError;
 use quorate_server::restore::RestoreError;
 use quorate_server::{ConfigError, ServerError};
@@ -95,6 +95,16 @@ impl From<CommandError> for CliError {
             CommandError::NotDone(why) => CliError::NotDone(why),
             CommandError::Runtime(error) => CliError::Runtime(error),
             CommandError::Output(error) => CliError::Output(error),
+        }
+    }
+}
+
+impl From<RecipeError> for CliError {
+    fn from(error: RecipeError) -> Self {
+        match error {
+            RecipeError::Client(error) => error.into(),
+            RecipeError::BadCount(_) => CliError::Misuse(error.to_string()),
+            _ => CliError::NotDone(error.to_string()),
         }
     }
 }

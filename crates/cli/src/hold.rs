@@ -1,4 +1,4 @@
-//! Runs a command while a lock or a leadership is held, which lasts as long as its lease.
+//! Runs a command while a lock, a leadership or a place in a barrier is held, which lasts as long as its [`Session`].
 //!
 //! When the lease ends, the cluster gives the lock to the next client, whether the command knows it or not. So the command
 //! gets a signal to end when two thirds of the lease's time have passed without a renewal, and is killed at the end of that
@@ -15,7 +15,7 @@ use std::process::{ExitCode, ExitStatus};
 use std::time::Duration;
 
 use clap::Args;
-use quorate_client::{Client, ClientError, Outcome};
+use quorate_client::{Client, Guard, Outcome, RecipeError, Session};
 use quorate_terminal::Stop;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
@@ -50,6 +50,13 @@ pub(crate) struct HoldArgs {
     command: Vec<OsString>,
 }
 
+/// How a command has ended.
+pub(crate) struct Ended {
+    pub(crate) code: ExitCode,
+    /// Whether this process was told to stop meanwhile.
+    pub(crate) was_stopped: bool,
+}
+
 impl HoldArgs {
     /// Sets the command, if there is none yet.
     pub(crate) fn or_command(mut self, command: Vec<OsString>) -> Self {
@@ -66,172 +73,134 @@ impl HoldArgs {
     ) -> Result<T, CliError> {
         self.endpoints.ask(async |nodes| command(&nodes.client()?).await)
     }
-}
 
-/// What shows that something is held: the key, which is there as long as it is, and the revision at which it was created.
-pub(crate) struct Token {
-    pub(crate) key: Vec<u8>,
-    pub(crate) revision: i64,
-}
-
-/// A lease, as far as this process knows.
-struct Lease {
-    id: i64,
-    ttl: Duration,
-    /// When the last request was sent that was answered with its renewal.
-    renewed: Instant,
-}
-
-impl Lease {
-    async fn grant(client: &Client, ttl: Duration) -> Result<Self, CliError> {
-        let renewed = Instant::now();
-        let grant = client.grant_lease(ttl).await?;
-        let granted = Duration::from_secs(u64::try_from(grant.ttl).unwrap_or(0));
-        // The server may have granted more than was asked for. Less it never does.
-        Ok(Lease { id: grant.id, ttl: granted.max(ttl), renewed })
+    /// Whether there is a command to run.
+    pub(crate) fn has_command(&self) -> bool {
+        !self.command.is_empty()
     }
 
-    /// Renews it for as long as that can be done. Returns when there is reason to fear for it.
-    async fn keep(&mut self, client: &Client) {
-        loop {
-            let next = self.renewed + self.ttl / 3;
-            tokio::time::sleep_until(next.max(Instant::now() + self.ttl / 30)).await;
-            let began = Instant::now();
-            let last_moment = self.renewed + self.ttl * 2 / 3;
-            match tokio::time::timeout_at(last_moment, client.renew_lease(self.id)).await {
-                Ok(Ok(true)) => self.renewed = began,
-                Ok(Ok(false)) => return,
-                Ok(Err(error)) => tracing::debug!(%error, "the lease is not renewed"),
-                Err(_) => return,
-            }
-            if Instant::now() >= self.renewed + self.ttl * 2 / 3 {
-                return;
-            }
+    /// Opens a session with the lease of `--ttl`.
+    pub(crate) async fn session(&self, client: &Client) -> Result<Session, CliError> {
+        Ok(client.session(Duration::from_secs(self.ttl)).await?)
+    }
+
+    /// Runs the command for as long as the session lives, with the variables of a lock if there is one. Without a command, waits
+    /// until this process is told to stop.
+    pub(crate) async fn run(
+        &self,
+        session: &Session,
+        stop: &mut Stop,
+        lock: Option<&Guard>,
+    ) -> Result<Ended, CliError> {
+        let Some((program, arguments)) = self.command.split_first() else {
+            return tokio::select! {
+                _ = stop.asked() => Ok(Ended { code: ExitCode::SUCCESS, was_stopped: true }),
+                () = session.lost() => Err(lost()),
+            };
+        };
+        let mut command = Command::new(program);
+        command.args(arguments).kill_on_drop(true);
+        if let Some(lock) = lock {
+            let (key, revision) = (OsStr::from_bytes(lock.key()), lock.token().to_string());
+            command.env("QUORATE_LOCK_KEY", key).env("QUORATE_LOCK_REVISION", &revision);
+            command.env("ETCD_LOCK_KEY", key).env("ETCD_LOCK_REV", &revision);
         }
-    }
-
-    /// Ends it. If that cannot be done, it ends by itself.
-    async fn end(self, client: &Client) {
-        if let Err(error) = client.revoke_lease(self.id).await {
-            complain(&format!(
-                "what was held is free in at most {} s: {error}",
-                self.ttl.as_secs()
-            ));
+        let failed =
+            |action| move |error| CliError::File { action, path: PathBuf::from(program), error };
+        let mut child = command.spawn().map_err(failed("run"))?;
+        let mut was_stopped = false;
+        loop {
+            tokio::select! {
+                status = child.wait() => {
+                    let code = ended_with(status.map_err(failed("wait for"))?);
+                    return Ok(Ended { code, was_stopped });
+                }
+                signal = stop.asked() => {
+                    was_stopped = true;
+                    // A terminal has sent its interrupt to the command too.
+                    if signal == Signal::TERM {
+                        send(&child, signal);
+                    }
+                }
+                () = session.lost() => {
+                    end(child, session).await;
+                    return Err(lost());
+                }
+            }
         }
     }
 }
 
 /// Takes what is to be held, by `take`, and holds it while the command runs, or until this process is told to stop.
 ///
-/// `take` is given a lease, and returns none if what it has taken is lost already; `show` prints what was taken, if there
-/// is no command.
-pub(crate) async fn hold(
+/// `show` prints what was taken, if there is no command.
+pub(crate) async fn hold<T>(
     client: &Client,
     args: &HoldArgs,
-    take: impl AsyncFn(Client, i64) -> Result<Option<Token>, ClientError>,
-    show: impl Fn(&Token) -> Result<(), CliError>,
+    take: impl AsyncFn(&Session) -> Result<T, RecipeError>,
+    guard: fn(&T) -> &Guard,
+    show: impl Fn(&Guard) -> Result<(), CliError>,
 ) -> Result<ExitCode, CliError> {
     let mut stop = Stop::listen()?;
     let mut failures = 0;
     loop {
-        let mut lease = Lease::grant(client, Duration::from_secs(args.ttl)).await?;
-        let (id, began) = (lease.id, Instant::now());
+        let session = args.session(client).await?;
+        let began = Instant::now();
         let taken = tokio::select! {
-            taken = take(client.clone(), id) => taken,
-            () = lease.keep(client) => Ok(None),
-            signal = stop.asked() => {
-                lease.end(client).await;
-                return Ok(code(SIGNALED + signal.as_raw()));
-            }
+            taken = take(&session) => Ok(taken),
+            signal = stop.asked() => Err(signal),
         };
         failures = if began.elapsed() > AT_ONCE { 0 } else { failures + 1 };
-        match taken {
-            Ok(Some(token)) => {
-                let mut holding = Holding { client, lease, stop };
-                let ended = match args.command.split_first() {
-                    Some((program, arguments)) => holding.run(program, arguments, &token).await,
-                    None => match show(&token) {
-                        Ok(()) => holding.wait().await,
-                        Err(error) => Err(error),
-                    },
-                };
-                holding.lease.end(client).await;
-                return ended;
+        let ended = match &taken {
+            Err(signal) => Some(Ok(interrupted_by(*signal))),
+            Ok(Ok(taken)) => {
+                let lock = guard(taken);
+                Some(match if args.has_command() { Ok(()) } else { show(lock) } {
+                    Ok(()) => {
+                        args.run(&session, &mut stop, Some(lock)).await.map(|ended| ended.code)
+                    }
+                    Err(error) => Err(error),
+                })
             }
-            // Under another lease: see the client's `session`.
-            Ok(None) => lease.end(client).await,
-            Err(error)
+            // A wait at a node is repeated only in a new session.
+            Ok(Err(RecipeError::SessionLost | RecipeError::KeyLost)) => None,
+            Ok(Err(RecipeError::Client(error)))
                 if error.outcome() == Outcome::MayHaveHappened && failures < FAILURES_MAX =>
             {
                 complain(&format!("asking for the lock again: {error}"));
-                lease.end(client).await;
+                None
             }
-            Err(error) => {
-                lease.end(client).await;
-                return Err(error.into());
-            }
+            Ok(Err(error)) => Some(Err(error.clone().into())),
+        };
+        close(&session).await;
+        if let Some(ended) = ended {
+            return ended;
         }
     }
 }
 
-/// Something is held.
-struct Holding<'a> {
-    client: &'a Client,
-    lease: Lease,
-    stop: Stop,
+/// Ends a session. If that cannot be done, its lease ends by itself.
+pub(crate) async fn close(session: &Session) {
+    if let Err(error) = session.close().await {
+        let seconds = session.ttl().as_secs();
+        complain(&format!("what was held is free in at most {seconds} s: {error}"));
+    }
 }
 
-impl Holding<'_> {
-    /// Holds it until this process is told to stop.
-    async fn wait(&mut self) -> Result<ExitCode, CliError> {
-        tokio::select! {
-            _ = self.stop.asked() => Ok(ExitCode::SUCCESS),
-            () = self.lease.keep(self.client) => Err(lost()),
-        }
-    }
+/// What this process ends with when a signal has ended its wait.
+pub(crate) fn interrupted_by(signal: Signal) -> ExitCode {
+    code(SIGNALED + signal.as_raw())
+}
 
-    /// Holds it while a command runs.
-    async fn run(
-        &mut self,
-        program: &OsStr,
-        arguments: &[OsString],
-        token: &Token,
-    ) -> Result<ExitCode, CliError> {
-        let (key, revision) = (OsStr::from_bytes(&token.key), token.revision.to_string());
-        let mut command = Command::new(program);
-        command.args(arguments).kill_on_drop(true);
-        command.env("QUORATE_LOCK_KEY", key).env("QUORATE_LOCK_REVISION", &revision);
-        command.env("ETCD_LOCK_KEY", key).env("ETCD_LOCK_REV", &revision);
-        let failed =
-            |action| move |error| CliError::File { action, path: PathBuf::from(program), error };
-        let mut child = command.spawn().map_err(failed("run"))?;
-        loop {
-            tokio::select! {
-                status = child.wait() => return status.map(ended_with).map_err(failed("wait for")),
-                signal = self.stop.asked() => {
-                    // A terminal has sent its interrupt to the command too.
-                    if signal == Signal::TERM {
-                        send(&child, signal);
-                    }
-                }
-                () = self.lease.keep(self.client) => {
-                    self.end(child).await;
-                    return Err(lost());
-                }
-            }
-        }
-    }
-
-    /// Ends the command before the lease does, or soon if it has ended already.
-    async fn end(&self, mut child: Child) {
-        send(&child, Signal::TERM);
-        let ttl = self.lease.ttl;
-        let last_moment = (self.lease.renewed + ttl).min(Instant::now() + ttl / 3);
-        if tokio::time::timeout_at(last_moment, child.wait()).await.is_err()
-            && let Err(error) = child.kill().await
-        {
-            complain(&format!("the command cannot be killed: {error}"));
-        }
+/// Ends the command before the lease does, or soon if it has ended already.
+async fn end(mut child: Child, session: &Session) {
+    send(&child, Signal::TERM);
+    let last_moment =
+        Instant::from_std(session.expires_at()).min(Instant::now() + session.ttl() / 3);
+    if tokio::time::timeout_at(last_moment, child.wait()).await.is_err()
+        && let Err(error) = child.kill().await
+    {
+        complain(&format!("the command cannot be killed: {error}"));
     }
 }
 

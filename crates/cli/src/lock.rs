@@ -5,12 +5,11 @@ use std::os::unix::ffi::OsStringExt;
 use std::process::ExitCode;
 
 use clap::Args;
-use quorate_client::proto::etcdserverpb::RangeRequest;
-use quorate_client::{Client, ClientError};
+use quorate_client::{Guard, Session};
 
 use crate::arguments::is_etcdctl;
 use crate::error::CliError;
-use crate::hold::{self, HoldArgs, Token};
+use crate::hold::{self, HoldArgs};
 use crate::print_bytes;
 
 /// Hold a lock while a command runs
@@ -40,23 +39,12 @@ pub(crate) fn run(args: LockArgs) -> Result<ExitCode, CliError> {
     let LockArgs { name, bare_command, hold: args } = args;
     let (name, args) = (name.into_vec(), args.or_command(bare_command));
     args.ask(async |client| {
-        let take = async |client: Client, lease| take(&client, &name, lease).await;
-        let show = |token: &Token| {
+        let take = async |session: &Session| session.lock_at_node(&name).await;
+        let show = |lock: &Guard| {
             // etcdctl prints the key with its value, which is empty.
-            let second = if is_etcdctl() { String::new() } else { token.revision.to_string() };
-            print_bytes(&[&token.key[..], b"\n", second.as_bytes(), b"\n"].concat())
+            let second = if is_etcdctl() { String::new() } else { lock.token().to_string() };
+            print_bytes(&[lock.key(), b"\n", second.as_bytes(), b"\n"].concat())
         };
-        hold::hold(client, &args, take, show).await
+        hold::hold(client, &args, take, |lock| lock, show).await
     })
-}
-
-/// Waits for the lock; none if it was lost as soon as it was held.
-async fn take(client: &Client, name: &[u8], lease: i64) -> Result<Option<Token>, ClientError> {
-    let lock = client.lock(name, lease).await?;
-    // The header's revision is the token only if the lock was free.
-    let request = RangeRequest { key: lock.key.clone(), ..RangeRequest::default() };
-    let holder = client.range(request).await?;
-    let token =
-        holder.kvs.first().map(|kv| Token { key: lock.key.to_vec(), revision: kv.create_revision });
-    Ok(token)
 }

@@ -6,8 +6,8 @@
 //!
 //! What must never live here: a rule of the database. A command asks a node, and prints the answer.
 //!
-//! Exit codes: 0 for success, 1 for a failure, 2 for a wrong command line. `lock` and `elect` return that of the command
-//! that they run.
+//! Exit codes: 0 for success, 1 for a failure, 2 for a wrong command line. `lock`, `elect` and `barrier` return that of the
+//! command that they run.
 //!
 //! Open first: [`serve`], [`up`], [`kv_commands`].
 
@@ -15,6 +15,7 @@ mod acl;
 mod arguments;
 mod auth;
 mod bad_value;
+mod barrier;
 mod bench;
 mod check;
 mod completion;
@@ -110,6 +111,7 @@ enum Command {
     Lease(Box<lease::LeaseArgs>),
     Lock(Box<lock::LockArgs>),
     Elect(Box<elect::ElectArgs>),
+    Barrier(Box<barrier::BarrierArgs>),
     Status(Box<status::StatusArgs>),
     Health(Box<endpoint::HealthArgs>),
     Member(Box<member::MemberArgs>),
@@ -158,9 +160,10 @@ fn main() -> ExitCode {
 
 fn carry_out(cli: Cli) -> Result<ExitCode, CliError> {
     let done = match cli.command {
-        // The first two return the exit code of the command that they run. `serve` may have logged its error already.
+        // The first three return the exit code of the command that they run. `serve` may have logged its error already.
         Command::Lock(args) => return lock::run(*args),
         Command::Elect(args) => return elect::run(*args),
+        Command::Barrier(args) => return barrier::run(*args),
         Command::Serve(args) => return serve::run(*args),
         Command::Up(args) => up::run(args),
         Command::Get(args) => kv_commands::get(*args),
