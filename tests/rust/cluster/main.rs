@@ -5,6 +5,7 @@
 
 mod auth;
 mod bad_input;
+mod client;
 mod compaction;
 mod corruption;
 mod crash;

@@ -1,0 +1,36 @@
+//! The examples run, and the manual's code is theirs.
+
+#[path = "../../../../crates/client/examples/coordination.rs"]
+#[expect(dead_code, reason = "its `main` reads the command line")]
+mod coordination;
+#[path = "../../../../crates/client/examples/keys.rs"]
+#[expect(dead_code, reason = "its `main` reads the command line")]
+mod keys;
+
+use super::{FIRST, endpoint, in_time, redis_endpoints, start_with_redis};
+
+const PAGE: &str = include_str!("../../../../docs/services/rust-client.md");
+const EXAMPLES: [&str; 2] = [
+    include_str!("../../../../crates/client/examples/coordination.rs"),
+    include_str!("../../../../crates/client/examples/keys.rs"),
+];
+
+#[tokio::test]
+async fn the_examples_run() {
+    let cluster = start_with_redis(&[]).await;
+    let etcd = [endpoint(cluster.client_address(FIRST))];
+    in_time(keys::etcd(&etcd)).await.expect("it runs");
+    in_time(keys::redis(&redis_endpoints(&cluster))).await.expect("it runs");
+    in_time(coordination::run(&etcd)).await.expect("it runs");
+}
+
+#[test]
+fn all_code_of_the_manual_is_in_an_example() {
+    let words = |code: &str| Vec::from_iter(code.split_whitespace()).join(" ");
+    let blocks = PAGE.split("```rust\n").skip(1).filter_map(|rest| rest.split("```").next());
+    let blocks = Vec::from_iter(blocks);
+    assert!(blocks.len() > 5, "the blocks are found");
+    for block in blocks {
+        assert!(EXAMPLES.iter().any(|example| words(example).contains(&words(block))), "{block}");
+    }
+}
