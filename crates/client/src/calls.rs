@@ -12,7 +12,8 @@ type ClusterClient = pb::cluster_client::ClusterClient<Connection>;
 type MaintenanceClient = pb::maintenance_client::MaintenanceClient<Connection>;
 type AuthClient = pb::auth_client::AuthClient<Connection>;
 
-/// `ask` is for calls that change nothing, and may be sent twice. `change` is for all others. `[caches]` marks those that change keys.
+/// `ask` is for calls that change nothing, and may be sent twice. `change` is for all others.
+/// `[caches]` marks those that change keys.
 macro_rules! calls {
     ($($(#[$doc:meta])* $name:ident: $kind:ident $service:ident.$method:ident($request:ident) -> $answer:ident $([$caches:ident])?;)*) => {
         impl Client {

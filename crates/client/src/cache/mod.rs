@@ -89,7 +89,7 @@ impl<V: Clone> Cache<V> {
         }
     }
 
-    /// The cached value, or else the result of `fetch`, which must be a linearizable read. Callers that miss together share reads.
+    /// The cached value, or else the result of `fetch`, which must be a linearizable read. Concurrent misses share reads.
     pub(crate) async fn get(
         &self,
         key: &[u8],

@@ -1,4 +1,4 @@
-//! A double barrier, in the layout of etcd's: a key for each participant under `NAME/waiters/`, and `NAME/ready` once all are there.
+//! A double barrier in etcd's layout: a key for each participant under `NAME/waiters/`, and `NAME/ready` once all are there.
 //!
 //! A participant arrives in two writes: it creates its key with the value `joining`, and then replaces that by the count. A key
 //! that a put with an unknown outcome creates late stays `joining`, so no participant counts twice.

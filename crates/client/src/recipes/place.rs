@@ -1,6 +1,6 @@
 //! A key of a session, which stands for a place in a queue or at a barrier.
 //!
-//! A forgotten key would block all other clients for as long as the session lives. So it is deleted when its [`Place`] is dropped.
+//! A forgotten key would block all other clients while the session lives. So it is deleted when its [`Place`] is dropped.
 //! A put with an unknown outcome can also create it later. So no name is used twice, and such a key is looked for until it has
 //! appeared or the session is over.
 

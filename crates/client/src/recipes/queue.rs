@@ -22,7 +22,8 @@ const WATCHES_MAX: usize = 8;
 
 /// The revision at which a holder's key was created. Each holder of a lock or a leadership has a larger one than all before.
 ///
-/// A holder can be paused, and act after its lease has ended. A resource is safe if it refuses a token below the largest it has seen.
+/// A holder can be paused, and act after its lease has ended. A resource is safe if it refuses a token below the largest
+/// that it has seen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FencingToken(pub i64);
 
