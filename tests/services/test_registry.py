@@ -106,7 +106,8 @@ def test_a_leader_without_the_flag_expires_checks_and_ends_lock_delays(cluster, 
     def another_leads():
         status = etcd(follower, "maintenance/status")
         if status.get("leader") == status["header"]["member_id"]:
-            http(follower, "/v3/maintenance/transfer-leadership", json.dumps({"targetID": others[0].member_id()}).encode())
+            target = json.dumps({"targetID": others[0].member_id()}).encode()
+            http(follower, "/v3/maintenance/transfer-leadership", target)
         return status.get("leader") not in (None, status["header"]["member_id"])
 
     cluster.until("another node leads", another_leads)

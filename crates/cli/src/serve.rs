@@ -256,7 +256,7 @@ pub(crate) struct ServeArgs {
     #[arg(default_value_t = Settings::default().bcrypt_cost)]
     bcrypt_cost: u32,
 
-    /// Log each change through the etcd or Redis API with its user and its outcome
+    /// Log each change through a client API with its user and its outcome
     #[arg(long, env = "QUORATE_AUDIT", action = ArgAction::Set)]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(default_value_t = false, value_name = "BOOL")]

@@ -177,7 +177,7 @@ pub enum Refusal {
 /// What the caller of a [`Writer`] does next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Has the store execute a command, and passes the result to [`Writer::answered`]. If the result is unknown, so is the write's.
+    /// Has the store execute a command, and passes the result to [`Writer::answered`].
     Command(Command),
     /// Waits until the view has all that is committed now.
     Sync,

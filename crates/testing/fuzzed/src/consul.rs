@@ -24,7 +24,8 @@ const REQUESTS: [&str; 10] = [
     "PUT /v1/session/create\n{\"TTL\":\"15s\",\"LockDelay\":5,\"Behavior\":\"delete\",\"NodeChecks\":[]}",
     "PUT /v1/kv/a%2Fb?flags=18446744073709551615&cas=0\nvalue",
     r#"PUT /v1/txn
-    [{"KV":{"Verb":"set","Key":"a/1","Value":"eA=="}},{"KV":{"Verb":"delete-tree","Key":"a"}},{"KV":{"Verb":"set","Key":"a/2"}}]"#,
+    [{"KV":{"Verb":"set","Key":"a/1","Value":"eA=="}},{"KV":{"Verb":"delete-tree","Key":"a"}},
+    {"KV":{"Verb":"set","Key":"a/2"}}]"#,
     "DELETE /v1/kv/a?recurse\n",
     "GET /v1/kv/a?keys&separator=/&index=7&wait=1m30s&stale=\n",
     "GET /v1/health/service/web?passing=1&tag=a&node-meta=k:v&dc=dc1\n",
