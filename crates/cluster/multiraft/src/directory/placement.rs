@@ -156,7 +156,8 @@ impl Directory {
     ///
     /// A shard that starts without a live majority needs an operator, and a member may have died a moment ago. But a majority of
     /// root's voters is alive if this directory commits. So shards start on the voters, and the balancer spreads them later. If a
-    /// voter is draining or the balancer is off, they start on any members that are not recorded as unavailable.
+    /// voter is draining or the balancer is off, they start on any members. Those that are recorded as unavailable come last,
+    /// and only fill up the replica count: with fewer replicas, the loss of one disk could end the shard.
     pub(super) fn place_new(
         &self,
         kind: Kind,
@@ -178,8 +179,13 @@ impl Directory {
         if starts_on_voters && placed.iter().all(|nodes| nodes.len() == members.len()) {
             return placed;
         }
-        members.retain(|it| !is_unavailable(it));
-        balancer::place_new(&members, &shards, count, replicas, &servers)
+        members.sort_by_key(|it| (is_unavailable(it), !root.is_voter(it.node)));
+        let available = members.partition_point(|it| !is_unavailable(it));
+        let is_full =
+            |nodes: &Vec<Vec<NodeId>>| nodes.first().map(Vec::len) == placed.first().map(Vec::len);
+        let on_first =
+            |so_many| balancer::place_new(&members[..so_many], &shards, count, replicas, &servers);
+        (available..members.len()).map(on_first).find(is_full).unwrap_or(placed)
     }
 
     /// This directory, with a record of which members are not up. The version stays. It needs level 8.
@@ -379,6 +385,14 @@ mod tests {
         assert_starts_on(changed(PlacementChange::Drain(NodeId(1))), &mixed, &[4, 5], [2, 3, 6]);
         assert_starts_on(changed(PlacementChange::Balancing(false)), &mixed, &[2, 4, 5], [1, 3, 6]);
         assert_starts_on(empty, &root(5), &[1, 2], [3, 4, 5]);
+    }
+
+    #[test]
+    fn silent_members_fill_up_the_replica_count_of_new_shards() {
+        let (empty, mixed) = (Directory::default().with_placement(3), with_data_nodes(3, 6));
+        let unbalanced = empty.change_placement(PlacementChange::Balancing(false), &mixed);
+        assert_starts_on(unbalanced.expect("it is valid"), &mixed, &[2, 3, 4, 5], [1, 2, 6]);
+        assert_starts_on(empty, &root(4), &[1, 4], [1, 2, 3]);
     }
 
     #[test]
