@@ -14,6 +14,9 @@
 //! - the backlog doubles after the transfer, plus a margin: this follower is slower than the writes.
 //!
 //! Writes are never throttled instead. That would let one slow member stop a group whose majority is healthy.
+//!
+//! A follower whose state is damaged still takes entries and helps to commit them, but cannot apply them before its snapshot. So
+//! the same limits bound what it gets meanwhile. The later entries wait in its backlog.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -140,6 +143,7 @@ impl Raft {
     /// Abandons each backlog above `bytes_max`. A host calls this to share its memory among groups.
     pub fn limit_backlog(&mut self, bytes_max: usize) {
         let Role::Leader(leader) = &mut self.role else { return };
+        leader.progress.values_mut().for_each(|it| it.limit_room(bytes_max));
         let too_long = leader.progress.values_mut().filter(|it| it.backlog_bytes() > bytes_max);
         too_long.for_each(Progress::abandon_catch_up);
     }

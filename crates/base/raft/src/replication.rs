@@ -70,6 +70,8 @@ pub(super) struct Progress {
     looks_unasked: u32,
     /// Whether its application needs a snapshot, though its log does not.
     needs_snapshot: bool,
+    /// Meanwhile: how many more bytes of entries it gets. It cannot apply them, so they stay in its memory.
+    room_bytes: usize,
     /// The snapshot that is being sent to it.
     transfer: Option<Box<Transfer>>,
     /// The compacted entries after that snapshot, until the follower has caught up.
@@ -94,6 +96,7 @@ impl Progress {
             asked: 0,
             looks_unasked: LOOKS_UNASKED_MAX,
             needs_snapshot: false,
+            room_bytes: 0,
             transfer: None,
             backlog: None,
         }
@@ -224,9 +227,16 @@ impl Progress {
         self.transfer = None;
     }
 
+    /// Limits the further entries for a follower whose application needs a snapshot.
+    pub(super) fn limit_room(&mut self, bytes_max: usize) {
+        self.room_bytes = self.room_bytes.min(bytes_max);
+    }
+
     /// The last entry of the next message; below `next` if it is to carry none.
-    fn send_up_to(&self, config: &Config, last: Index) -> Index {
-        let is_full = self.bytes_in_flight >= config.bytes_in_flight_max;
+    fn send_up_to(&self, config: &Config, last: Index, is_term_open: bool) -> Index {
+        // Its snapshot waits until the term is open, and the term may need this follower for that.
+        let has_no_room = self.needs_snapshot && self.room_bytes == 0 && is_term_open;
+        let is_full = has_no_room || self.bytes_in_flight >= config.bytes_in_flight_max;
         if is_full || (self.is_probing && !self.in_flight.is_empty()) {
             return self.next.previous();
         }
@@ -242,6 +252,8 @@ impl Progress {
             self.next = sent.last.next();
         }
         self.bytes_in_flight += sent.bytes;
+        let entries = (sent.last.0 - sent.previous.0.0) as usize;
+        self.room_bytes = self.room_bytes.saturating_sub(sent.bytes + entries * size_of::<Entry>());
         self.in_flight.push_back(sent);
     }
 
@@ -356,7 +368,7 @@ impl Raft {
     pub(super) fn replicate(&mut self, config: &Config, out: &mut Out<'_, Self>) {
         self.look_after_transfers();
         let Role::Leader(leader) = &mut self.role else { return };
-        let round = leader.reads.round();
+        let (round, is_term_open) = (leader.reads.round(), self.commit >= leader.opened_at);
         let log = &self.log;
         let (term, boot, memory) = (self.term, self.boot, &self.memory);
         let mut send = |peer: NodeId, previous: (Index, Term), entries, commit| {
@@ -387,7 +399,7 @@ impl Raft {
                 }
             }
             loop {
-                let last = progress.send_up_to(config, self.log.last_index());
+                let last = progress.send_up_to(config, self.log.last_index(), is_term_open);
                 let entries = if last >= progress.next {
                     let unsent = progress.source(log, progress.next).slice(progress.next..=last);
                     unsent[..count_within(unsent, config.append_bytes_max)].to_vec()
@@ -448,6 +460,7 @@ impl Raft {
                 if needs_snapshot && !progress.needs_snapshot {
                     // What we send it is for its log, and may be older than what its application had.
                     progress.end_transfer();
+                    progress.room_bytes = config.backlog_bytes_max;
                 }
                 progress.needs_snapshot = needs_snapshot;
                 if progress.next <= last

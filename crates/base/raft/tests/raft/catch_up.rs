@@ -3,7 +3,7 @@
 //! An entry is as large as a chunk, and a connection carries 100 of them in a second.
 
 use quorate_core::{Mutants, NodeId};
-use quorate_raft::{Config, Index, Raft};
+use quorate_raft::{Config, Entry, Index, Raft};
 
 use crate::member::{Deeds, Member};
 use crate::replica::PADDING;
@@ -217,6 +217,31 @@ fn writes_go_on_at_the_memory_limit() {
     assert_eq!(load.leader().commit().0 - commit.0, 330);
     load.percent = 5;
     assert!(load.catch_up() > 1);
+}
+
+#[test]
+fn a_damaged_follower_gets_a_limited_amount_of_entries_until_it_is_repaired() {
+    const BYTES_MAX: usize = 400 * (PADDING.len() + size_of::<Entry>());
+    for is_needed_for_a_majority in [false, true] {
+        let mut load = Load::start(1, |config| config.backlog_bytes_max = BYTES_MAX);
+        load.catch_up();
+        if is_needed_for_a_majority {
+            let is_third = |id: &NodeId| ![load.leader, load.follower].contains(id);
+            let third = (1..=MEMBERS).map(NodeId).find(is_third).expect("there are three");
+            load.cluster.crash(third);
+        }
+        load.cluster.act(load.leader, |member| member.pad(3 * CHUNKS));
+        load.cluster.act(load.follower, Member::damage);
+        let last = |load: &Load| load.cluster.raft(load.follower).log().last_index().0 as usize;
+        let before = last(&load);
+        load.run(15_000);
+        assert!(load.cluster.raft(load.follower).needs_snapshot());
+        let held = last(&load) - before;
+        assert!((400..410).contains(&held), "{held} entries");
+        load.percent = 1;
+        load.run_until("repaired", |it| !it.cluster.raft(it.follower).needs_snapshot());
+        load.catch_up();
+    }
 }
 
 #[test]
