@@ -1,5 +1,6 @@
 """Consumer groups on three nodes: failovers, static members, the life of offsets, and `quorate group`."""
 
+import json
 import subprocess
 from contextlib import closing, suppress
 from itertools import chain
@@ -319,6 +320,9 @@ def test_the_command_line_shows_lag_resets_offsets_and_deletes(shared):
     broker = connect(shared, shared.nodes[0])
     member = stable_member(broker, "cli")
     assert ["cli", "Stable", "consumer"] in quorate(shared, "group list")
+    assert {"group": "cli", "state": "Stable", "type": "consumer"} in json.loads(" ".join(quorate(shared, "group list --json")[0]))
+    described = json.loads(" ".join(quorate(shared, "group describe cli --json")[0]))
+    assert len(described["members"]) == 1 and [it["lag"] for it in described["partitions"]] == [0]
     for refused in ("reset-offsets cli --to-earliest", "delete cli"):
         assert "members;" in quorate(shared, f"group {refused}", 1)[0]
     broker.ask("LeaveGroup", 0, GroupId="cli", MemberId=member["MemberId"])

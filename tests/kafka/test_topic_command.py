@@ -1,5 +1,6 @@
 """`quorate topic`, and the addresses that brokers advertise."""
 
+import json
 import re
 import socket
 import subprocess
@@ -40,6 +41,19 @@ def test_a_topic_is_created_used_changed_and_deleted_through_any_node(cluster):
     topic(first, "produce", "prices", "--partition", "3", "a", "b", "c")
     assert topic(second, "consume", "prices", "--partition", "3", "--offset", "1", "--follow", "--count", "1") == "b\n"
     assert "OFFSET_OUT_OF_RANGE" in topic(second, "consume", "prices", "--partition", "3", "--offset", "4", code=1)
+
+    trim = ["delete-records", "prices", "--partition", "3"]
+    assert topic(third, *trim, "--before-time", "1") == "Partition 3 begins at offset 0\n"
+    assert topic(third, *trim, "--before-offset", "1") == "Partition 3 begins at offset 1\n"
+    assert "OFFSET_OUT_OF_RANGE" in topic(third, *trim, "--before-offset", "4", code=1)
+    assert topic(second, "consume", "prices", "--partition", "3") == "b\nc\n"
+    assert topic(third, *trim, "--before-time", str(2**62)) == "Partition 3 begins at offset 3\n"
+    assert len(topic(second, "consume", "prices").splitlines()) == 60
+    topic(first, "delete-records", "prices", "--all")
+    assert topic(second, "consume", "prices") == ""
+    described = json.loads(topic(second, "describe", "prices", "--json"))
+    assert described["configs"] == {"segment.ms": "3600000"} and [len(it["replicas"]) for it in described["partitions"]] == [3] * 4
+    assert json.loads(topic(third, "list", "--json")) == [{"topic": "prices", "partitions": 4, "replicas": 3}]
 
     assert "majority" in topic(first, "alter", "prices", "--config", "min.insync.replicas=3", code=1)
     assert "can only grow" in topic(first, "alter", "prices", "--partitions", "2", "--config", "flush.ms=1", code=1)

@@ -10,8 +10,10 @@ use quorate_kafka_wire::messages::{
     OffsetFetchRequest,
 };
 use quorate_kafka_wire::{ErrorCode, Request};
+use serde_json::json;
 
 use crate::error::CliError;
+use crate::kafka::rows::{self, Format};
 use crate::kafka::{Brokers, EARLIEST, KafkaArgs, LATEST, Retry, address, check};
 use crate::quoting::printable;
 use crate::table::{self, Align};
@@ -35,11 +37,13 @@ pub(crate) struct GroupArgs {
 #[derive(Debug, Subcommand)]
 enum GroupCommand {
     /// List the groups
-    List,
+    List(Format),
     /// Show a group's members, offsets and lag
     Describe {
         /// The group
         group: String,
+        #[command(flatten)]
+        format: Format,
     },
     /// Delete a group that has no members, with its offsets
     Delete {
@@ -95,15 +99,15 @@ pub(crate) fn run(GroupArgs { command, cluster }: GroupArgs) -> Result<(), CliEr
     wait_for(async {
         let brokers = &mut cluster.connect().await?;
         match command {
-            GroupCommand::List => list(brokers).await,
-            GroupCommand::Describe { group } => describe(brokers, &group).await,
+            GroupCommand::List(format) => list(brokers, format).await,
+            GroupCommand::Describe { group, format } => describe(brokers, &group, format).await,
             GroupCommand::Delete { group } => delete(brokers, &group).await,
             GroupCommand::ResetOffsets(args) => reset(brokers, &args).await,
         }
     })
 }
 
-async fn list(brokers: &mut Brokers) -> Result<(), CliError> {
+async fn list(brokers: &mut Brokers, format: Format) -> Result<(), CliError> {
     let retry = Retry::begin();
     let rows = loop {
         match list_once(brokers).await {
@@ -112,27 +116,26 @@ async fn list(brokers: &mut Brokers) -> Result<(), CliError> {
         }
     };
     let header = [("group", Align::Left), ("state", Align::Left), ("type", Align::Left)];
-    print(&table::render(&header, &Vec::from_iter(rows)))
+    let row =
+        |[group, state, kind]: [String; 3]| json!({ "group": group, "state": state, "type": kind });
+    format.print(&header, rows.into_iter().map(row).collect())
 }
 
 /// Any broker may list groups.
-async fn list_once(brokers: &mut Brokers) -> Result<BTreeSet<Vec<String>>, CliError> {
+async fn list_once(brokers: &mut Brokers) -> Result<BTreeSet<[String; 3]>, CliError> {
     let mut rows = BTreeSet::new();
     for broker in brokers.metadata(Some(&[])).await?.brokers {
         let answer = brokers
             .at(&address(&broker.host, broker.port), 4, &ListGroupsRequest::default())
             .await?;
         check(answer.error_code, "the list of groups")?;
-        let groups = answer.groups.iter();
-        rows.extend(
-            groups
-                .map(|it| vec![text(&it.group_id), text(&it.group_state), text(&it.protocol_type)]),
-        );
+        let groups = answer.groups.into_iter();
+        rows.extend(groups.map(|it| [it.group_id, it.group_state, it.protocol_type]));
     }
     Ok(rows)
 }
 
-async fn describe(brokers: &mut Brokers, name: &str) -> Result<(), CliError> {
+async fn describe(brokers: &mut Brokers, name: &str, format: Format) -> Result<(), CliError> {
     let (group, committed) = (description(brokers, name).await?, committed(brokers, name).await?);
     let members = || group.members.iter().filter(|_| group.protocol_type == "consumer");
     let owners: BTreeMap<Partition, &DescribedGroupMember> = members()
@@ -154,27 +157,27 @@ async fn describe(brokers: &mut Brokers, name: &str) -> Result<(), CliError> {
         let offset = committed.get(partition).copied();
         let end = ends.get(topic).and_then(|it| it.get(index)).copied();
         let lag = end.zip(offset).map(|(end, offset)| end.saturating_sub(offset).max(0));
-        let owner = owners.get(partition).map_or("", |it| &it.member_id);
-        vec![text(topic), index.to_string(), number(offset), number(end), number(lag), text(owner)]
+        let owner = owners.get(partition).map(|it| &it.member_id);
+        json!({ "topic": topic, "partition": index, "offset": offset, "end": end, "lag": lag, "member": owner })
     };
+    let partitions: Vec<_> = partitions.into_iter().map(row).collect();
+    let members = Vec::from_iter(group.members.iter().map(|it| {
+        let host = it.client_host.trim_start_matches('/');
+        json!({ "member": it.member_id, "instance": it.group_instance_id, "client": it.client_id, "host": host })
+    }));
+    let mut summary =
+        json!({ "group": name, "state": group.group_state, "protocol": group.protocol_data });
+    if format.json {
+        (summary["members"], summary["partitions"]) = (members.into(), partitions.into());
+        return print(&format!("{summary}\n"));
+    }
+    summary["members"] = members.len().into();
     let (left, right) = (Align::Left, Align::Right);
     let header = [("group", left), ("state", left), ("protocol", left), ("members", right)];
-    let summary = vec![
-        text(name),
-        text(&group.group_state),
-        text(&group.protocol_data),
-        group.members.len().to_string(),
-    ];
-    let mut tables = vec![table::render(&header, &[summary])];
-    if !group.members.is_empty() {
-        let row = |it: &DescribedGroupMember| {
-            let instance = it.group_instance_id.as_deref().unwrap_or_default();
-            [&it.member_id, instance, &it.client_id, it.client_host.trim_start_matches('/')]
-                .map(text)
-                .into()
-        };
+    let mut tables = vec![rows::render(&header, &[summary])];
+    if !members.is_empty() {
         let header = [("member", left), ("instance", left), ("client", left), ("host", left)];
-        tables.push(table::render(&header, &group.members.iter().map(row).collect::<Vec<_>>()));
+        tables.push(rows::render(&header, &members));
     }
     if !partitions.is_empty() {
         let header = [
@@ -185,7 +188,7 @@ async fn describe(brokers: &mut Brokers, name: &str) -> Result<(), CliError> {
             ("lag", right),
             ("member", left),
         ];
-        tables.push(table::render(&header, &partitions.into_iter().map(row).collect::<Vec<_>>()));
+        tables.push(rows::render(&header, &partitions));
     }
     print(&tables.join("\n"))
 }

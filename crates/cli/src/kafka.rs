@@ -1,6 +1,7 @@
 //! A small client of the Kafka API, for `quorate topic`, `quorate group` and `quorate acl`.
 
 mod login;
+pub(crate) mod rows;
 
 use std::collections::BTreeMap;
 use std::io;

@@ -2,6 +2,7 @@
 
 mod consume;
 mod produce;
+mod trim;
 
 use clap::{Args, Subcommand, value_parser};
 use quorate_kafka_wire::ErrorCode;
@@ -10,8 +11,10 @@ use quorate_kafka_wire::messages::{
     CreateTopicsRequest, DeleteTopicsRequest, DescribeConfigsRequest, DescribeConfigsResource,
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResource, IncrementalAlterableConfig,
 };
+use serde_json::{Value, json};
 
 use crate::error::CliError;
+use crate::kafka::rows::{self, Format};
 use crate::kafka::{Brokers, EARLIEST, KafkaArgs, LATEST, TIMEOUT_MS, check_message};
 use crate::table::{self, Align};
 use crate::{print, wait_for};
@@ -39,7 +42,7 @@ enum TopicCommand {
     /// Create a topic
     Create(CreateArgs),
     /// List the topics
-    List,
+    List(Format),
     /// Show a topic's partitions, offsets and configs
     Describe {
         /// The topic
@@ -47,6 +50,8 @@ enum TopicCommand {
         /// Also show the configs that have their default
         #[arg(long)]
         all: bool,
+        #[command(flatten)]
+        format: Format,
     },
     /// Add partitions to a topic, or change its configs
     Alter(AlterArgs),
@@ -55,6 +60,8 @@ enum TopicCommand {
         /// The topic
         topic: String,
     },
+    /// Delete the oldest records of a topic
+    DeleteRecords(trim::TrimArgs),
     /// Write records: the arguments, or else each line of the standard input
     Produce(produce::ProduceArgs),
     /// Print the records of a topic, one in each line
@@ -108,10 +115,13 @@ pub(crate) fn run(TopicArgs { command, cluster }: TopicArgs) -> Result<(), CliEr
         let brokers = &mut cluster.connect().await?;
         match command {
             TopicCommand::Create(args) => create(brokers, args).await,
-            TopicCommand::List => list(brokers).await,
-            TopicCommand::Describe { topic, all } => describe(brokers, &topic, all).await,
+            TopicCommand::List(format) => list(brokers, format).await,
+            TopicCommand::Describe { topic, all, format } => {
+                describe(brokers, &topic, all, format).await
+            }
             TopicCommand::Alter(args) => alter(brokers, args).await,
             TopicCommand::Delete { topic } => delete(brokers, &topic).await,
+            TopicCommand::DeleteRecords(args) => trim::run(brokers, args).await,
             TopicCommand::Produce(args) => produce::run(brokers, args).await,
             TopicCommand::Consume(args) => consume::run(brokers, args).await,
         }
@@ -138,34 +148,46 @@ async fn create(brokers: &mut Brokers, args: CreateArgs) -> Result<(), CliError>
     print(&format!("Topic {name} created\n"))
 }
 
-async fn list(brokers: &mut Brokers) -> Result<(), CliError> {
-    let topics = brokers.metadata(None).await?.topics.into_iter().map(|topic| {
+async fn list(brokers: &mut Brokers, format: Format) -> Result<(), CliError> {
+    let mut topics = brokers.metadata(None).await?.topics;
+    topics.sort_by(|a, b| a.name.cmp(&b.name));
+    let rows = topics.iter().map(|topic| {
         let replicas = topic.partitions.first().map_or(0, |it| it.replica_nodes.len());
-        let partitions = topic.partitions.len();
-        vec![topic.name.unwrap_or_default(), partitions.to_string(), replicas.to_string()]
+        json!({ "topic": topic.name, "partitions": topic.partitions.len(), "replicas": replicas })
     });
-    let mut rows: Vec<_> = topics.collect();
-    rows.sort();
     let header = [("topic", Align::Left), ("partitions", Align::Right), ("replicas", Align::Right)];
-    print(&table::render(&header, &rows))
+    format.print(&header, rows.collect())
 }
 
-async fn describe(brokers: &mut Brokers, name: &str, all: bool) -> Result<(), CliError> {
+async fn describe(
+    brokers: &mut Brokers,
+    name: &str,
+    all: bool,
+    format: Format,
+) -> Result<(), CliError> {
     let (topic, leaders) = brokers.topic(name).await?;
     let starts = brokers.offsets_at(name, &leaders, EARLIEST).await;
     let ends = brokers.offsets_at(name, &leaders, LATEST).await;
-    let ids = |ids: &[i32]| ids.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
-    let known = |text: Option<String>| text.unwrap_or("-".into());
     let partitions = topic.partitions.iter().map(|partition| {
-        let index = partition.partition_index;
-        vec![
-            index.to_string(),
-            known(leaders.get(&index).map(|at| format!("{} ({at})", partition.leader_id))),
-            ids(&partition.replica_nodes),
-            known(starts.get(&index).map(i64::to_string)),
-            known(ends.get(&index).map(i64::to_string)),
-        ]
+        let (index, id) = (partition.partition_index, partition.leader_id);
+        let leader = leaders.get(&index).map(|at| match format.json {
+            true => json!({ "broker": id, "address": at }),
+            false => format!("{id} ({at})").into(),
+        });
+        json!({
+            "partition": index,
+            "leader": leader,
+            "replicas": partition.replica_nodes,
+            "start": starts.get(&index),
+            "end": ends.get(&index),
+        })
     });
+    let partitions: Vec<_> = partitions.collect();
+    if format.json {
+        let configs = configs(brokers, name, all).await?.map(Value::from_iter);
+        let topic = json!({ "topic": name, "partitions": partitions, "configs": configs });
+        return print(&format!("{topic}\n"));
+    }
     let header = [
         ("partition", Align::Right),
         ("leader", Align::Left),
@@ -173,8 +195,24 @@ async fn describe(brokers: &mut Brokers, name: &str, all: bool) -> Result<(), Cl
         ("start", Align::Right),
         ("end", Align::Right),
     ];
-    print(&table::render(&header, &partitions.collect::<Vec<_>>()))?;
+    print(&rows::render(&header, &partitions))?;
+    match configs(brokers, name, all).await? {
+        None => print("\nThe user may not see the topic's configs.\n"),
+        Some(configs) if configs.is_empty() => Ok(()),
+        Some(configs) => {
+            let rows: Vec<_> = configs.into_iter().map(|(name, value)| vec![name, value]).collect();
+            let header = [("config", Align::Left), ("value", Align::Left)];
+            print(&format!("\n{}", table::render(&header, &rows)))
+        }
+    }
+}
 
+/// The names and values of a topic's own configs, or of `all`; none if the user may not see them.
+async fn configs(
+    brokers: &mut Brokers,
+    name: &str,
+    all: bool,
+) -> Result<Option<Vec<(String, String)>>, CliError> {
     let resource = DescribeConfigsResource {
         resource_type: TOPIC_RESOURCE,
         resource_name: name.into(),
@@ -183,16 +221,11 @@ async fn describe(brokers: &mut Brokers, name: &str, all: bool) -> Result<(), Cl
     let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
     let result = brokers.any(4, &request).await?.results.pop().unwrap_or_default();
     if result.error_code == ErrorCode::TOPIC_AUTHORIZATION_FAILED {
-        return print("\nThe user may not see the topic's configs.\n");
+        return Ok(None);
     }
     check_message(result.error_code, result.error_message, &format!("topic {name}"))?;
     let shown = result.configs.into_iter().filter(|it| all || it.config_source == TOPIC_SOURCE);
-    let rows: Vec<_> = shown.map(|it| vec![it.name, it.value.unwrap_or_default()]).collect();
-    if rows.is_empty() {
-        return Ok(());
-    }
-    let header = [("config", Align::Left), ("value", Align::Left)];
-    print(&format!("\n{}", table::render(&header, &rows)))
+    Ok(Some(shown.map(|it| (it.name, it.value.unwrap_or_default())).collect()))
 }
 
 async fn alter(brokers: &mut Brokers, args: AlterArgs) -> Result<(), CliError> {

@@ -31,6 +31,10 @@ pub(super) fn read(
     warnings: &mut Vec<String>,
 ) -> Result<Option<KafkaConfig>, ConfigError> {
     if !settings.kafka {
+        let addresses =
+            [("listen", &settings.kafka_listen), ("advertise", &settings.kafka_advertise)];
+        let given = addresses.into_iter().filter(|(_, value)| value.is_some());
+        warnings.extend(given.map(|(it, _)| format!("--kafka-{it} has no effect without --kafka")));
         return Ok(None);
     }
     let listen = listeners(settings, clients)?;
@@ -114,6 +118,13 @@ mod tests {
         assert_eq!(kafka(everywhere), at("0.0.0.0:9092", "db.example:9092"));
         let mapped = |it: &mut Settings| it.kafka_advertise = Some("gate.example:19092".into());
         assert_eq!(kafka(mapped), at("127.0.0.1:9092", "gate.example:19092"));
+    }
+
+    #[test]
+    fn an_address_without_the_api_gets_a_warning() {
+        let settings = Settings { kafka_listen: Some("[::1]:7".into()), ..Settings::default() };
+        let warnings = Config::from_settings(settings).unwrap().warnings;
+        assert!(warnings.contains(&"--kafka-listen has no effect without --kafka".into()));
     }
 
     #[test]
