@@ -157,3 +157,18 @@ def test_a_broker_whose_clock_is_a_month_ahead_trims_no_record_and_expires_no_of
 
         cluster.until("retention works", is_trimmed)
     assert topic.contents() == before
+
+
+@pytest.mark.full
+def test_two_brokers_start_and_the_clock_of_one_is_a_month_behind(cluster, clocks):
+    right, wrong, _ = cluster.start_kafka(3, (), clocks.environment)
+    topic = Topic(cluster, "orders", 4, configs={"message.timestamp.type": "LogAppendTime"})
+    topic.advance(2)
+    for node in cluster.nodes:
+        node.kill()
+    clocks.set(1, -30 * DAY_S)
+    right.start()
+    wrong.start()
+    for partition in range(4):
+        written = topic.at_leader(partition, lambda it, at=partition: it.produce("orders", topic.next_batch(at), partition=at))
+        assert abs(written["LogAppendTimeMs"] / 1000 - time.time()) < 600

@@ -146,6 +146,7 @@ impl<E: Engine> Models<E> {
                 NodeResponse::DueDirectory(self.due_directory(cx.host))
             }
             (LoopRequest::Clock(reading), _) => {
+                self.slots.note_data_times(self.partitions.append_times());
                 NodeResponse::Clock(self.slots.on_clock_reading(reading, cx))
             }
             (LoopRequest::Votes { directory_version }, _) => {

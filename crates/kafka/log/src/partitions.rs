@@ -77,6 +77,12 @@ impl Partitions {
         self.clients.len()
     }
 
+    /// When each local replica with records has got its last one.
+    pub fn append_times(&self) -> impl Iterator<Item = UnixMillis> {
+        let last = self.shards.iter().filter_map(|(_, it)| it.state.volume.log().segments.last());
+        last.map(|it| UnixMillis(it.span.last_time_ms))
+    }
+
     /// Handles events until a client is to be answered. The node repeats this at the end of each step until there is none.
     pub fn run(&mut self, cx: &mut Context<'_>) -> Option<(RequestId, Answer)> {
         while self.answers.is_empty() {

@@ -132,6 +132,8 @@ pub struct Slots<E: Engine> {
     clock: Clock,
     /// Whether the clock may stamp entries yet.
     has_time: bool,
+    /// The time that the data of other keyspaces has reached here.
+    others_data_time: UnixMillis,
     /// The latest cluster time. Small corrections do not move it back.
     now: UnixMillis,
     pace: Pace,
@@ -155,6 +157,7 @@ impl<E: Engine> Slots<E> {
             options,
             clock: Clock::new(me),
             has_time: !options.has_clock_readings,
+            others_data_time: UnixMillis(0),
             now: UnixMillis(0),
             pace: Pace::default(),
             working: BTreeSet::new(),

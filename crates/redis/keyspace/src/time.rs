@@ -22,6 +22,9 @@ const CLOCKS_LEVEL: u32 = 7;
 
 /// How long a starting node waits for agreement before it makes do with the clocks that it has sampled.
 const STAMP_AFTER_MS: u64 = 1_000;
+/// The same for other keyspaces. A Redis shard ignores a stamp that is behind its own time. A Kafka partition does not: what has
+/// such a stamp expires early.
+const OTHERS_STAMP_AFTER_MS: u64 = 5_000;
 /// How long a starting node rewinds nothing. After a power cut all clocks may be behind until their time service has set them.
 const REWIND_AFTER_MS: u64 = 15_000;
 
@@ -37,8 +40,18 @@ impl<E: Engine> Slots<E> {
     /// Cluster time for other keyspaces; none until enough clocks were compared.
     pub fn cluster_time(&self, host: &Host) -> Option<UnixMillis> {
         let is_sampled = || host.root().members.has_majority(|it| self.clock.has_sampled(it));
-        let is_known = self.has_time || (self.clock.uptime_ms() >= STAMP_AFTER_MS && is_sampled());
+        let may_guess = self.clock.uptime_ms() >= OTHERS_STAMP_AFTER_MS;
+        let is_known = !self.options.has_clock_readings
+            || self.clock.is_checked()
+            || (may_guess && (self.has_time || is_sampled()));
         is_known.then(|| self.clock.now())
+    }
+
+    /// Notes the times of the local shards of other keyspaces. They count until the clocks have agreed for the first time.
+    pub fn note_data_times(&mut self, times: impl Iterator<Item = UnixMillis>) {
+        if !self.clock.was_agreed() {
+            self.others_data_time = median(times);
+        }
     }
 
     /// Takes a reading of this process's clocks, probes those of the peers, and rewinds the shards that need it.
@@ -76,10 +89,7 @@ impl<E: Engine> Slots<E> {
 
     fn adjust_clock(&mut self, cx: &mut Context<'_>) {
         let was_checked = self.has_time && self.clock.was_agreed();
-        // The median, because some shards may have been idle for long, and others may be in the future.
-        let mut times: Vec<_> = self.shard_times().collect();
-        times.sort_unstable();
-        let data_time = times.iter().rev().nth(times.len() / 2).copied().unwrap_or_default();
+        let data_time = median(self.shard_times()).max(self.others_data_time);
         self.clock.adjust(&cx.host.root().members, data_time, self.config.mutants());
         if self.clock.now().after(TOLERANCE_MS) < self.now {
             if was_checked {
@@ -133,4 +143,11 @@ impl<E: Engine> Slots<E> {
             self.propose(group, id, entry, Replies::Applied, cx);
         }
     }
+}
+
+/// The time that most shards have reached. Some may have been idle for long, and others may be in the future.
+fn median(times: impl Iterator<Item = UnixMillis>) -> UnixMillis {
+    let mut times: Vec<_> = times.collect();
+    times.sort_unstable();
+    times.iter().rev().nth(times.len() / 2).copied().unwrap_or_default()
 }
