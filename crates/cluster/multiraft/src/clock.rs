@@ -167,6 +167,11 @@ impl Clock {
         self.samples.contains_key(&node)
     }
 
+    /// How far the latest of the sampled clocks is ahead of cluster time.
+    pub fn latest_ahead_ms(&self) -> i64 {
+        self.samples.values().map(|it| it.system.ms - self.correction_ms).max().unwrap_or(0)
+    }
+
     /// Whether a node's clock is due to be read again.
     pub fn needs_probe(&self, node: NodeId) -> bool {
         self.samples.get(&node).is_none_or(|it| it.taken.after(SAMPLE_EVERY_MS) <= self.steady)

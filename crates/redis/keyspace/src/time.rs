@@ -25,6 +25,8 @@ const STAMP_AFTER_MS: u64 = 1_000;
 /// The same for other keyspaces. A Redis shard ignores a stamp that is behind its own time. A Kafka partition does not: what has
 /// such a stamp expires early.
 const OTHERS_STAMP_AFTER_MS: u64 = 5_000;
+/// Without data of theirs, nothing shows which of two clocks is wrong. The earlier one then counts only within this difference.
+const OTHERS_DOUBT_MS_MAX: i64 = 600_000;
 /// How long a starting node rewinds nothing. After a power cut all clocks may be behind until their time service has set them.
 const REWIND_AFTER_MS: u64 = 15_000;
 
@@ -40,10 +42,12 @@ impl<E: Engine> Slots<E> {
     /// Cluster time for other keyspaces; none until enough clocks were compared.
     pub fn cluster_time(&self, host: &Host) -> Option<UnixMillis> {
         let is_sampled = || host.root().members.has_majority(|it| self.clock.has_sampled(it));
-        let may_guess = self.clock.uptime_ms() >= OTHERS_STAMP_AFTER_MS;
+        let is_bounded =
+            || self.others_data_time.0 > 0 || self.clock.latest_ahead_ms() <= OTHERS_DOUBT_MS_MAX;
+        let may_guess = || self.clock.uptime_ms() >= OTHERS_STAMP_AFTER_MS && is_bounded();
         let is_known = !self.options.has_clock_readings
             || self.clock.is_checked()
-            || (may_guess && (self.has_time || is_sampled()));
+            || (may_guess() && (self.has_time || is_sampled()));
         is_known.then(|| self.clock.now())
     }
 
