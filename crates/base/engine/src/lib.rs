@@ -29,7 +29,7 @@ use bytes::Bytes;
 use thiserror::Error;
 
 pub use disk::DiskSpace;
-pub use lsm::{EngineOptions, FlushObserver, Limits, LsmEngine, Resources};
+pub use lsm::{EngineOptions, FlushObserver, Limits, LsmEngine, RangeLimits, Resources};
 pub use memory::{MemoryDisk, MemoryEngine};
 pub use reclaim::{Effort, Reclaim};
 

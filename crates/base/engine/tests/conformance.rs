@@ -1,14 +1,14 @@
 //! Tests the contract on every engine: random operations and crashes, compared with a model.
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
+use std::ops::{Bound, RangeBounds};
 
 use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_engine::memory::MemoryDisk;
 use quorate_engine::{
-    Batch, BatchNumber, Engine, EngineOptions, Import, Limits, LsmEngine, MemoryEngine, Resources,
-    View,
+    Batch, BatchNumber, Engine, EngineOptions, Import, Limits, LsmEngine, MemoryEngine,
+    RangeLimits, Resources, View,
 };
 
 type Map = BTreeMap<Bytes, Bytes>;
@@ -28,8 +28,14 @@ impl Disk for MemoryDisk {
     }
 }
 
-/// With the size of its cache of rows.
-struct RealDisk(tempfile::TempDir, u64);
+/// With the size of its cache of rows, and the settings of its cache of ranges.
+struct RealDisk(tempfile::TempDir, u64, RangeLimits);
+
+impl RealDisk {
+    fn new(rows_bytes: u64, ranges: RangeLimits) -> Self {
+        RealDisk(tempfile::tempdir().expect("a directory"), rows_bytes, ranges)
+    }
+}
 
 impl Disk for RealDisk {
     type Engine = LsmEngine;
@@ -39,7 +45,8 @@ impl Disk for RealDisk {
         let options = EngineOptions {
             memtable_bytes: 4 << 10,
             resources: Resources::new(Limits { cache_bytes: 64 << 10, ..Limits::default() })
-                .with_rows(self.1),
+                .with_rows(self.1)
+                .with_ranges(self.2),
             ..EngineOptions::default()
         };
         LsmEngine::open(self.0.path(), options).expect("the engine opens")
@@ -57,6 +64,17 @@ enum Step {
     Crash,
     Adopt(Map),
     BeginImportOnly(Map),
+    Read(Read),
+}
+
+/// A scan that may end early, of the engine and of each view.
+#[derive(Clone, Debug)]
+struct Read {
+    range: (Bound<Bytes>, Bound<Bytes>),
+    /// For each pair, whether it is taken from the front.
+    ends: Vec<bool>,
+    /// Whether everything is read while the scan is open.
+    is_interrupted: bool,
 }
 
 fn key() -> impl Strategy<Value = Bytes> {
@@ -74,6 +92,38 @@ fn value() -> impl Strategy<Value = Bytes> {
 
 fn map() -> impl Strategy<Value = Map> {
     prop::collection::btree_map(key(), value(), 0..20)
+}
+
+fn read() -> impl Strategy<Value = Read> {
+    let bound = || {
+        prop_oneof![
+            3 => key().prop_map(Bound::Included),
+            3 => key().prop_map(Bound::Excluded),
+            2 => Just(Bound::Unbounded),
+        ]
+    };
+    let ends = prop_oneof![
+        (any::<bool>(), 1_usize..20).prop_map(|(end, count)| vec![end; count]),
+        prop::collection::vec(any::<bool>(), 1..20),
+    ];
+    ((bound(), bound()), ends, prop::bool::weighted(0.1))
+        .prop_map(|(range, ends, is_interrupted)| Read { range, ends, is_interrupted })
+}
+
+/// So low that a few keys are cached, split, joined and evicted.
+fn range_limits() -> impl Strategy<Value = RangeLimits> {
+    (prop::sample::select(vec![5 << 10, 16 << 10, 1 << 20]), 1_usize..8, 0_u64..4)
+        .prop_map(|(bytes, span_pairs, waste_min)| RangeLimits { bytes, span_pairs, waste_min })
+}
+
+/// Mostly deletions and short scans, so that the cache of ranges has holes.
+fn step_of_queue() -> impl Strategy<Value = Step> {
+    let change = (key(), prop::option::weighted(0.4, value()));
+    prop_oneof![
+        2 => prop::collection::vec(change, 0..12).prop_map(Step::Write),
+        3 => read().prop_map(Step::Read),
+        2 => step(),
+    ]
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -143,6 +193,27 @@ fn check(view: &impl View, map: &Map) {
     }
 }
 
+fn check_read(view: &impl View, map: &Map, read: &Read) {
+    let inside = || pairs(map).into_iter().filter(|(key, _)| read.range.contains(key));
+    let (mut scan, mut expected) = (view.scan(read.range.clone()), inside());
+    for is_front in &read.ends {
+        match is_front {
+            true => assert_eq!(scan.next().transpose(), Ok(expected.next())),
+            false => assert_eq!(scan.next_back().transpose(), Ok(expected.next_back())),
+        }
+    }
+    if read.is_interrupted {
+        assert_eq!(everything(view), pairs(map));
+    }
+    drop(scan);
+    // A pass may be broken off at a deleted key.
+    let mut expected = inside().peekable();
+    for passed in view.pass(read.range.clone()).take(read.ends.len() / 4) {
+        let (key, value) = passed.expect("sound");
+        assert_eq!(value.map(|value| (key.clone(), value)), expected.next_if(|it| it.0 <= key));
+    }
+}
+
 fn wait_until_durable<E: Engine>(engine: &mut E, upto: BatchNumber) {
     engine.flush();
     while engine.poll().expect("the disk is well") < upto {
@@ -150,32 +221,43 @@ fn wait_until_durable<E: Engine>(engine: &mut E, upto: BatchNumber) {
     }
 }
 
-fn live<D: Disk>(disk: &D, steps: Vec<Step>) {
+/// Writes a batch, and returns its number.
+fn write(
+    engine: &mut impl Engine,
+    map: &mut Map,
+    changes: Vec<(Bytes, Option<Bytes>)>,
+) -> BatchNumber {
+    let mut batch = Batch::default();
+    for (key, value) in changes {
+        match value {
+            Some(value) => {
+                batch.put(key.clone(), value.clone());
+                map.insert(key, value);
+            }
+            None => {
+                batch.delete(key.clone());
+                map.remove(&key);
+            }
+        }
+    }
+    let number = engine.write(&mut batch);
+    assert!(batch.is_empty());
+    number
+}
+
+/// Reads everything after each so many steps.
+fn live<D: Disk>(disk: &D, steps: Vec<Step>, checked_every: usize) {
     let mut engine = disk.open();
     // What the map was after each batch since the engine was opened.
     let mut history = vec![Map::new()];
     let mut durable = BatchNumber(0);
     let mut views: Vec<(<D::Engine as Engine>::View, Map)> = Vec::new();
-    for step in steps {
+    for (number, step) in (1_usize..).zip(steps) {
         let now = history.last().expect("there is a first").clone();
         match step {
             Step::Write(changes) => {
                 let mut next = now;
-                let mut batch = Batch::default();
-                for (key, value) in changes {
-                    match value {
-                        Some(value) => {
-                            batch.put(key.clone(), value.clone());
-                            next.insert(key, value);
-                        }
-                        None => {
-                            batch.delete(key.clone());
-                            next.remove(&key);
-                        }
-                    }
-                }
-                assert_eq!(engine.write(&mut batch), BatchNumber(history.len() as u64));
-                assert!(batch.is_empty());
+                assert_eq!(write(&mut engine, &mut next, changes).0, history.len() as u64);
                 history.push(next);
             }
             Step::Flush => engine.flush(),
@@ -215,6 +297,13 @@ fn live<D: Disk>(disk: &D, steps: Vec<Step>) {
                     import.add(key, value).expect("a pair is added");
                 }
             }
+            Step::Read(read) => {
+                views.iter().for_each(|(view, map)| check_read(view, map, &read));
+                check_read(&engine, &now, &read);
+            }
+        }
+        if !number.is_multiple_of(checked_every) {
+            continue;
         }
         check(&engine, history.last().expect("there is a first"));
         for (view, map) in &views {
@@ -232,12 +321,12 @@ proptest! {
 
     #[test]
     fn the_engine_in_memory_lives_as_the_model_does(steps in prop::collection::vec(step(), 1..60)) {
-        live(&MemoryDisk::new(), steps);
+        live(&MemoryDisk::new(), steps, 1);
     }
 
     #[test]
     fn the_engine_on_a_disk_lives_as_the_model_does(steps in prop::collection::vec(step(), 1..60)) {
-        live(&RealDisk(tempfile::tempdir().expect("a directory"), 0), steps);
+        live(&RealDisk::new(0, RangeLimits::default()), steps, 1);
     }
 
     /// Some caches hold all keys, and others few.
@@ -246,6 +335,14 @@ proptest! {
         steps in prop::collection::vec(step(), 1..60),
         rows_bytes in prop::sample::select(vec![300, 2_000, 1 << 20]),
     ) {
-        live(&RealDisk(tempfile::tempdir().expect("a directory"), rows_bytes), steps);
+        live(&RealDisk::new(rows_bytes, RangeLimits::default()), steps, 1);
+    }
+
+    #[test]
+    fn it_does_so_while_ranges_are_cached_and_evicted(
+        steps in prop::collection::vec(step_of_queue(), 1..120),
+        ranges in range_limits(),
+    ) {
+        live(&RealDisk::new(0, ranges), steps, 15);
     }
 }

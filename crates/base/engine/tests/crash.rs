@@ -10,7 +10,9 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_engine::{Batch, BatchNumber, Engine, EngineOptions, Import, LsmEngine, View};
+use quorate_engine::{
+    Batch, BatchNumber, Engine, EngineOptions, Import, LsmEngine, RangeLimits, Resources, View,
+};
 
 type Map = BTreeMap<Bytes, Bytes>;
 
@@ -28,7 +30,10 @@ fn main() {
 }
 
 fn open(dir: &Path) -> LsmEngine {
-    let options = EngineOptions { memtable_bytes: 64 << 10, ..EngineOptions::default() };
+    // Low limits: the imports copy what scans find, so a wrong range in the cache would be found after a crash.
+    let ranges = RangeLimits { bytes: 128 << 10, span_pairs: 8, waste_min: 2 };
+    let resources = Resources::default().with_ranges(ranges);
+    let options = EngineOptions { memtable_bytes: 64 << 10, resources, ..EngineOptions::default() };
     LsmEngine::open(dir, options).expect("what a crash leaves can be opened")
 }
 
@@ -48,6 +53,9 @@ fn changes(number: u64) -> Vec<(Bytes, Option<Bytes>)> {
             (key, (!dice.is_multiple_of(5)).then_some(value))
         })
         .collect();
+    // A queue. A flush must write the tombstones of the jobs that an earlier flush has written, and may leave out the others.
+    changes.push((format!("job {number}").into(), Some("new".into())));
+    changes.push((format!("job {}", number.saturating_sub(5)).into(), None));
     changes.push(("last".into(), Some(number.to_string().into())));
     changes
 }
@@ -70,6 +78,8 @@ fn write_until_killed(dir: &Path) {
             engine.write(&mut batch)
         };
         assert_eq!(written, BatchNumber(number - base));
+        let from = Bytes::from(format!("key {}", random(number) % KEYS));
+        assert!(engine.scan(..from).rev().take(10).all(|pair| pair.is_ok()));
         if random(number).is_multiple_of(20) {
             engine.flush();
         }

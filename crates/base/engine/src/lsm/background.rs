@@ -15,8 +15,9 @@ use lsm_tree::compaction::Leveled;
 use lsm_tree::{AbstractTree, AnyTree, InternalValue, SeqNo, Table, ValueType};
 
 use super::fault;
-use super::garbage::Garbage;
+use super::garbage::{Garbage, TombstoneFilter};
 use super::memtable::Memtable;
+use super::ranges::Ranges;
 use super::scan::Merge;
 use super::steps::{Orders, Steps, stopped};
 use super::tables::Tables;
@@ -107,6 +108,7 @@ enum Merged {
 pub(super) struct Retired {
     pub(super) memtables: Vec<Arc<Memtable>>,
     pub(super) tables: Vec<Arc<Tables>>,
+    pub(super) ranges: Vec<Arc<Ranges>>,
     pub(super) reclaimed: Vec<Completion>,
 }
 
@@ -251,6 +253,7 @@ impl Background {
         let mut state = self.shared.state();
         state.retired.memtables.extend(retired.memtables);
         state.retired.tables.extend(retired.tables);
+        state.retired.ranges.extend(retired.ranges);
         state.retired.reclaimed.extend(retired.reclaimed);
         self.shared.schedule(&mut state);
     }
@@ -303,8 +306,8 @@ impl Shared {
 
     /// Queues the jobs that have work.
     fn schedule(self: &Arc<Self>, state: &mut State) {
-        let Retired { memtables, tables, reclaimed } = &state.retired;
-        let has_retired = !(memtables.is_empty() && tables.is_empty() && reclaimed.is_empty());
+        let Retired { memtables, tables, ranges, reclaimed } = &state.retired;
+        let has_retired = memtables.len() + tables.len() + ranges.len() + reclaimed.len() > 0;
         let is_flush_due = match self.is_stopped() {
             true => !state.sealed.is_empty(),
             false => state.may_flush(),
@@ -372,6 +375,7 @@ impl Shared {
         let retired = std::mem::take(&mut self.state().retired);
         drop(retired.tables);
         drop(retired.reclaimed);
+        drop(retired.ranges);
         retired.memtables.into_iter().for_each(|memtable| self.free(memtable));
         let mut state = self.state();
         if self.is_stopped() {
@@ -422,8 +426,16 @@ impl Shared {
                 None => InternalValue::new_tombstone(key, number),
             })
         });
+        // A flush that has failed may have left values on the disk that the tree does not know of.
+        let has_failed = self.state().flushing.error.is_some();
+        let mut filter = TombstoneFilter::over(Tables::of(&self.tree), resources.steps.clone());
+        let changes = changes.filter(move |change| match change {
+            Ok(change) if change.is_tombstone() => has_failed || filter.keeps(&change.key.user_key),
+            _ => true,
+        });
         let tables = write_tables(&self.tree, changes)?;
-        // There are none if all batches were empty.
+        resources.steps.add(sealed.iter().map(|sealed| sealed.memtable.entries()).sum());
+        // There are none if the batches have left nothing to write.
         if tables.is_empty() { Ok(()) } else { take_up(&self.tree, &tables) }
     }
 
@@ -526,6 +538,7 @@ impl Shared {
             if tables.version() >= state.tables.version() {
                 state.has_new_tables |= tables.version() != state.tables.version();
                 state.known.extend(tables.ids());
+                self.tree.resources.steps.add(state.tables.entries_not_in(&tables));
                 let old = std::mem::replace(&mut state.tables, tables);
                 state.retired.tables.push(old);
                 return state;

@@ -1,4 +1,4 @@
-//! Estimates which share of a tree's bytes belongs to deleted and overwritten values.
+//! Estimates which share of a tree's bytes belongs to deleted and overwritten values, and keeps needless tombstones out of it.
 //!
 //! A tombstone does not say how long its value was, so counting tombstones misses a few long values among many short ones.
 //! Instead, blocks are sampled at even distances through all files, and each block's key is looked up in the newer runs.
@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::index::DataBlock;
 use super::memtable::Memtable;
+use super::resources::StepCounter;
 use super::tables::Tables;
 use crate::{Effort, Result};
 
@@ -17,6 +18,8 @@ const LONG_BLOCK_BYTES: u64 = 16 << 10;
 const FREED_BYTES_MIN: u64 = 1 << 20;
 /// What a rewrite needs beside the estimated size of its tables.
 const MARGIN_BYTES: u64 = 1 << 20;
+/// After so many needed tombstones in a row, only one in so many is looked up. A large deletion would read all that it deletes.
+const NEEDED_IN_A_ROW_MAX: u64 = 64;
 
 /// What the samples of one set of tables have shown.
 #[derive(Default)]
@@ -28,6 +31,30 @@ pub(super) struct Garbage {
     freed: u64,
     /// How many were replaced by a value of about their size.
     replaced: u64,
+}
+
+/// Decides which tombstones a flush writes. A merge drops a tombstone only in the last level, even if it hides nothing.
+pub(super) struct TombstoneFilter {
+    /// All that is older than the flush. Merges may replace these tables meanwhile, but they change no key's value.
+    older: Tables,
+    needed_in_a_row: u64,
+    steps: StepCounter,
+}
+
+impl TombstoneFilter {
+    pub(super) fn over(older: Tables, steps: StepCounter) -> Self {
+        TombstoneFilter { older, needed_in_a_row: 0, steps }
+    }
+
+    /// Whether the tombstone of a key is written. It is left out only if the key certainly has no value to hide.
+    pub(super) fn keeps(&mut self, key: &[u8]) -> bool {
+        let is_looked_up = self.needed_in_a_row < NEEDED_IN_A_ROW_MAX
+            || self.needed_in_a_row.is_multiple_of(NEEDED_IN_A_ROW_MAX);
+        self.steps.add(is_looked_up.into());
+        let is_needless = is_looked_up && matches!(self.older.get(key), Ok(None | Some(None)));
+        self.needed_in_a_row = if is_needless { 0 } else { self.needed_in_a_row + 1 };
+        !is_needless
+    }
 }
 
 impl Garbage {

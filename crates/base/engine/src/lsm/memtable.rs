@@ -112,6 +112,11 @@ impl Memtable {
         self.bytes
     }
 
+    /// How many keys it changes.
+    pub(super) fn entries(&self) -> u64 {
+        self.entries
+    }
+
     /// About what it takes of memory.
     pub(super) fn footprint(&self) -> u64 {
         self.bytes + self.deleted_bytes + self.entries * ENTRY_BYTES

@@ -21,6 +21,9 @@
 //! (`garbage`), or tombstones are a quarter of all entries, the whole tree is rewritten without them. That waits until there is
 //! no other work, and the disk has room for what remains. A memtable whose deletions free so much is flushed early.
 //!
+//! *Scans do not slow down with history.* A range in which a scan has met many dead entries is cached without them (`ranges`).
+//! A flush leaves out the tombstones of keys that no table has, so a short-lived key never reaches the disk (`garbage`).
+//!
 //! *Damage.* Every block of a table carries a checksum, the list of tables another, the pointer to the tree a third. The
 //! library that reads tables panics on some inconsistencies. These panics are caught and reported as damage. A scrub checks a
 //! whole table.
@@ -29,15 +32,19 @@
 
 mod background;
 mod budget;
+mod cursor;
+mod cut;
 mod fault;
 mod garbage;
 mod import;
 mod index;
 mod memtable;
+mod ranges;
 mod resources;
 mod rows;
 mod scan;
 mod scrub;
+mod span;
 mod steps;
 mod tables;
 mod tree_dir;
@@ -57,14 +64,17 @@ use lsm_tree::{CompressionType, Config, SequenceNumberCounter};
 use crate::{Batch, BatchNumber, Effort, Engine, Reclaim, Result, Size, View};
 use background::{Background, OpenTree, Retired, Sealed};
 use budget::Account;
+use cut::Cut;
 use memtable::Memtable;
 use memtable::prefetch::GROUP;
+use ranges::{Ranges, Share};
 use rows::Rows;
 use scan::Snapshot;
 use steps::{MergeInSteps, Orders};
 use tree_dir::TreeDir;
 
 pub use import::LsmImport;
+pub use ranges::RangeLimits;
 pub use resources::{Limits, Resources};
 
 /// How often an engine that is written to checks whether a flush would free much space.
@@ -72,6 +82,9 @@ const CHECK_GARBAGE_EVERY: Duration = Duration::from_secs(3);
 
 /// Up to how many sealed memtables a reclaim that is only tried adds one. They pile up on a full disk, and reads look into each.
 const SEALED_MAX: usize = 64;
+
+/// How many keys a poll passes of a range that a view has asked to be cached: some tens of microseconds of work.
+const HINTED_KEYS_MAX: usize = 256;
 
 /// How values are kept in files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -136,6 +149,8 @@ pub struct LsmEngine {
     dir: PathBuf,
     options: EngineOptions,
     account: Account,
+    /// Of the memory for cached ranges.
+    share: Share,
     /// The map as it is now. The first memtable is the one written to.
     now: Snapshot,
     /// Some of its keys once more, to be found faster.
@@ -166,10 +181,13 @@ impl LsmEngine {
         }
         tree_dir::remove_others(&dir, &tree.tree_dir)?;
         let (background, tables) = Background::start(tree, BatchNumber(0));
-        let now = Snapshot { memtables: vec![Arc::default()], tables };
+        let share = options.resources.ranges.share();
+        let (ranges, steps) = (share.open(), options.resources.steps.clone());
+        let now = Snapshot { memtables: vec![Arc::default()], tables, ranges, steps };
         Ok(LsmEngine {
             dir,
             account: options.resources.budget.account(),
+            share,
             rows: options.resources.open_rows(),
             options,
             now,
@@ -234,6 +252,16 @@ impl LsmEngine {
         self.account.report(self.active().footprint(), sealed);
     }
 
+    /// Passes some keys of a range in which a view has met many dead entries, so that the range is cached.
+    fn follow_hint(&self) {
+        let Some((start, end)) = self.now.ranges.take_hint() else { return };
+        // An error ends the hint. If it is damage, the tree remembers it.
+        let mut passed = self.now.pass(start.upto(&end)).map_while(Result::ok);
+        if let Some((last, _)) = passed.nth(HINTED_KEYS_MAX) {
+            self.now.ranges.hint(&Cut::past(last, true), &end);
+        }
+    }
+
     /// Whether the memtable deletes so much of the tables that it should not wait until it is full.
     fn frees_much(&mut self) -> bool {
         if self.active().bytes() == 0 || self.garbage_checked_at.elapsed() < CHECK_GARBAGE_EVERY {
@@ -287,6 +315,8 @@ impl Engine for LsmEngine {
     }
 
     fn write(&mut self, batch: &mut Batch) -> BatchNumber {
+        self.now.steps.add(batch.changes().len() as u64);
+        Ranges::write(&mut self.now.ranges, batch.changes());
         let active = Arc::make_mut(&mut self.now.memtables[0]);
         for (key, value) in batch.drain() {
             if let Some(rows) = &self.rows {
@@ -318,6 +348,8 @@ impl Engine for LsmEngine {
 
     fn poll(&mut self) -> Result<BatchNumber> {
         let picked_up = self.pick_up();
+        self.follow_hint();
+        self.share.settle(&self.now.ranges);
         self.report();
         if self.active().footprint() >= self.options.memtable_bytes
             || self.account.is_due()
@@ -369,13 +401,15 @@ impl Engine for LsmEngine {
             return Err(error);
         }
         let old = std::mem::replace(&mut self.background, background);
-        let new = Snapshot { memtables: vec![Arc::default()], tables };
+        let (ranges, steps) = (self.share.open(), self.now.steps.clone());
+        let new = Snapshot { memtables: vec![Arc::default()], tables, ranges, steps };
         let now = std::mem::replace(&mut self.now, new);
         self.rows = self.options.resources.open_rows();
         old.tree_dir().give_up(true);
         old.retire(Retired {
             memtables: now.memtables,
             tables: vec![now.tables],
+            ranges: vec![now.ranges],
             ..Retired::default()
         });
         old.stop();

@@ -3,10 +3,12 @@
 use std::fmt;
 use std::num::NonZero;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use lsm_tree::{Cache, DescriptorTable};
 
 use super::budget::Budget;
+use super::ranges::{Pool, RangeLimits};
 use super::rows::{RowCache, Rows};
 use super::workers::Workers;
 
@@ -43,9 +45,23 @@ pub struct Resources {
     pub(super) blocks: Arc<Cache>,
     pub(super) files: Arc<DescriptorTable>,
     rows: Option<Arc<RowCache>>,
+    pub(super) ranges: Arc<Pool>,
+    pub(super) steps: StepCounter,
     pub(super) budget: Arc<Budget>,
     pub(super) flushers: Arc<Workers>,
     pub(super) mergers: Arc<Workers>,
+}
+
+/// What [`Resources::steps`] returns. A clone is a handle on the same number.
+#[derive(Clone, Default)]
+pub(super) struct StepCounter(Arc<AtomicU64>);
+
+impl StepCounter {
+    pub(super) fn add(&self, steps: u64) {
+        if steps > 0 {
+            self.0.fetch_add(steps, Ordering::Relaxed);
+        }
+    }
 }
 
 impl Resources {
@@ -65,11 +81,18 @@ impl Resources {
         Resources { rows: RowCache::new(bytes), ..self }
     }
 
+    /// The same, with other settings for the cache of ranges.
+    pub fn with_ranges(self, limits: RangeLimits) -> Self {
+        Resources { ranges: Pool::new(limits), ..self }
+    }
+
     fn with_files(limits: Limits, files: Arc<DescriptorTable>) -> Self {
         Resources {
             blocks: Arc::new(Cache::with_capacity_bytes(limits.cache_bytes)),
             files,
             rows: None,
+            ranges: Pool::new(RangeLimits::default()),
+            steps: StepCounter::default(),
             budget: Budget::new(limits.memtables_bytes),
             flushers: Workers::new("engine-flush", limits.threads.get()),
             mergers: Workers::new("engine-merge", limits.threads.get()),
@@ -89,6 +112,17 @@ impl Resources {
     /// About what the cached rows take of memory, in bytes.
     pub fn rows_bytes(&self) -> u64 {
         self.rows.as_ref().map_or(0, |rows| rows.used_bytes())
+    }
+
+    /// About what the cached ranges took of memory when their engines were last polled, in bytes.
+    pub fn ranges_bytes(&self) -> u64 {
+        self.ranges.used_bytes()
+    }
+
+    /// How many entries the engines have written, scanned, cached, flushed and merged, dead ones included. It measures their
+    /// work without a clock. A scan counts when it is dropped. Reads of single keys do not count.
+    pub fn steps(&self) -> u64 {
+        self.steps.0.load(Ordering::Relaxed)
     }
 
     /// Room for the rows of another map, if rows are cached.

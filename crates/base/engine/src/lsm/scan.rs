@@ -5,7 +5,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::cursor::Cursor;
+use super::cut::Cut;
 use super::memtable::{Change, Memtable};
+use super::ranges::Ranges;
+use super::resources::StepCounter;
 use super::tables::Tables;
 use crate::Result;
 
@@ -15,6 +19,9 @@ pub(super) struct Snapshot {
     /// Newest first. The first may still be written to.
     pub(super) memtables: Vec<Arc<Memtable>>,
     pub(super) tables: Arc<Tables>,
+    /// Some ranges of the above once more, without their dead entries.
+    pub(super) ranges: Arc<Ranges>,
+    pub(super) steps: StepCounter,
 }
 
 type Source<'a> = Box<dyn Iterator<Item = Result<Change>> + 'a>;
@@ -31,8 +38,8 @@ impl Snapshot {
     pub(super) fn scan(&self, range: (Bound<Bytes>, Bound<Bytes>)) -> Scan<'_> {
         Scan {
             snapshot: self,
-            is_over: !crate::may_hold_a_key(&range),
-            range,
+            is_over: false,
+            range: Cut::around(range),
             rising: None,
             falling: None,
             low: None,
@@ -40,16 +47,16 @@ impl Snapshot {
         }
     }
 
-    /// The newest change to each key of a range, keys rising.
+    /// The pairs of a range and the deletions that have to be stepped over, keys rising.
     pub(super) fn pass(
         &self,
         range: (Bound<Bytes>, Bound<Bytes>),
     ) -> impl Iterator<Item = Result<Change>> + '_ {
-        let merge = crate::may_hold_a_key(&range).then(|| self.merge(&range, true));
-        merge.into_iter().flatten()
+        Cursor::new(self, Cut::around(range), true)
     }
 
-    fn merge(&self, range: &(Bound<Bytes>, Bound<Bytes>), is_rising: bool) -> Merge<'_> {
+    /// The newest change to each key of a range, from memtables and tables.
+    pub(super) fn merge(&self, range: &(Bound<Bytes>, Bound<Bytes>), is_rising: bool) -> Merge<'_> {
         let in_memory = self.memtables.iter().map(|memtable| -> Source<'_> {
             if is_rising {
                 Box::new(memtable.ascending(range).map(Ok))
@@ -61,13 +68,13 @@ impl Snapshot {
     }
 }
 
-/// The pairs of a range, from both ends. Each end has a merge of its own, begun when it is first asked; they are over
+/// The pairs of a range, from both ends. Each end has a cursor of its own, begun when it is first asked; they are over
 /// where they meet.
 pub(super) struct Scan<'a> {
     snapshot: &'a Snapshot,
-    range: (Bound<Bytes>, Bound<Bytes>),
-    rising: Option<Merge<'a>>,
-    falling: Option<Merge<'a>>,
+    range: (Cut, Cut),
+    rising: Option<Cursor<'a>>,
+    falling: Option<Cursor<'a>>,
     /// The last key given at each end.
     low: Option<Bytes>,
     high: Option<Bytes>,
@@ -79,9 +86,10 @@ impl Scan<'_> {
         if self.is_over {
             return None;
         }
-        let merge = if is_rising { &mut self.rising } else { &mut self.falling };
-        let merge = merge.get_or_insert_with(|| self.snapshot.merge(&self.range, is_rising));
-        let found = merge.find(|change| !matches!(change, Ok((_, None))));
+        let cursor = if is_rising { &mut self.rising } else { &mut self.falling };
+        let cursor =
+            cursor.get_or_insert_with(|| Cursor::new(self.snapshot, self.range.clone(), is_rising));
+        let found = cursor.find(|change| !matches!(change, Ok((_, None))));
         let (key, value) = match found {
             Some(Ok((key, Some(value)))) => (key, value),
             Some(Err(error)) => {
@@ -126,17 +134,30 @@ pub(super) struct Merge<'a> {
     sources: Vec<(Source<'a>, Option<Change>)>,
     is_rising: bool,
     has_begun: bool,
+    entries_read: u64,
+    entries_hidden: u64,
 }
 
 impl<'a> Merge<'a> {
     pub(super) fn new(sources: impl Iterator<Item = Source<'a>>, is_rising: bool) -> Self {
         let sources = sources.map(|source| (source, None)).collect();
-        Merge { sources, is_rising, has_begun: false }
+        Merge { sources, is_rising, has_begun: false, entries_read: 0, entries_hidden: 0 }
+    }
+
+    /// How many entries the sources have yielded.
+    pub(super) fn entries_read(&self) -> u64 {
+        self.entries_read
+    }
+
+    /// How many entries were skipped for a newer change to their key.
+    pub(super) fn entries_hidden(&self) -> u64 {
+        self.entries_hidden
     }
 
     fn advance(&mut self, index: usize) -> Result<Option<Change>> {
         let (source, head) = &mut self.sources[index];
         let next = source.next().transpose()?;
+        self.entries_read += u64::from(next.is_some());
         Ok(std::mem::replace(head, next))
     }
 
@@ -164,6 +185,7 @@ impl<'a> Merge<'a> {
         for index in first + 1..self.sources.len() {
             let is_older = self.sources[index].1.as_ref().is_some_and(|head| head.0 == change.0);
             if is_older {
+                self.entries_hidden += 1;
                 self.advance(index)?;
             }
         }

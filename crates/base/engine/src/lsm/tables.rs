@@ -4,6 +4,7 @@
 //! reads bypass the tree: they go to its tables, which never change, and whose files stay for as long as a handle to
 //! them exists. Only this file knows how the library lays out a tree; this is why the library's version is pinned.
 
+use std::collections::HashSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -109,6 +110,13 @@ impl Tables {
     /// The ids of the tables.
     pub(super) fn ids(&self) -> impl Iterator<Item = TableId> + '_ {
         self.runs.iter().flatten().map(|table| table.id())
+    }
+
+    /// How many entries the tables have that merges have replaced in a later set.
+    pub(super) fn entries_not_in(&self, later: &Tables) -> u64 {
+        let kept: HashSet<TableId> = later.ids().collect();
+        let merged = self.runs.iter().flatten().filter(|table| !kept.contains(&table.id()));
+        merged.map(|table| table.metadata.item_count).sum()
     }
 
     /// The newest change to a key, if there is one.
