@@ -57,6 +57,17 @@ impl<'a> Cursor<'a> {
         Cursor { snapshot, is_rising, at, end, part: None, steps: 0 }
     }
 
+    /// The key of the pair that it has just given.
+    pub(super) fn last_key(&self) -> Option<&Bytes> {
+        match self.part.as_ref()? {
+            Part::Cached(span, places) => {
+                let place = if self.is_rising { places.start.checked_sub(1)? } else { places.end };
+                span.pairs().get(place).map(|pair| &pair.key)
+            }
+            Part::Merged { stretch, .. } => stretch.last.as_ref().or(stretch.from.key()),
+        }
+    }
+
     /// Whether the scan comes to one cut before another.
     fn precedes(&self, one: &Cut, other: &Cut) -> bool {
         if self.is_rising { one < other } else { one > other }

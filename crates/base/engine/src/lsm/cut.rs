@@ -63,11 +63,15 @@ impl Cut {
         }
     }
 
-    pub(super) fn key_bytes(&self) -> usize {
+    pub(super) fn key(&self) -> Option<&Bytes> {
         match self {
-            Cut::At(key, _) => key.len(),
-            Cut::End => 0,
+            Cut::At(key, _) => Some(key),
+            Cut::End => None,
         }
+    }
+
+    pub(super) fn key_bytes(&self) -> usize {
+        self.key().map_or(0, Bytes::len)
     }
 
     /// The same cut in memory of its own. A key from a table keeps its whole block in memory.

@@ -42,8 +42,6 @@ impl Snapshot {
             range: Cut::around(range),
             rising: None,
             falling: None,
-            low: None,
-            high: None,
         }
     }
 
@@ -75,9 +73,6 @@ pub(super) struct Scan<'a> {
     range: (Cut, Cut),
     rising: Option<Cursor<'a>>,
     falling: Option<Cursor<'a>>,
-    /// The last key given at each end.
-    low: Option<Bytes>,
-    high: Option<Bytes>,
     is_over: bool,
 }
 
@@ -102,15 +97,14 @@ impl Scan<'_> {
             }
         };
         let has_met = if is_rising {
-            self.high.as_ref().is_some_and(|high| key >= *high)
+            self.falling.as_ref().and_then(Cursor::last_key).is_some_and(|high| key >= *high)
         } else {
-            self.low.as_ref().is_some_and(|low| key <= *low)
+            self.rising.as_ref().and_then(Cursor::last_key).is_some_and(|low| key <= *low)
         };
         if has_met {
             self.is_over = true;
             return None;
         }
-        *(if is_rising { &mut self.low } else { &mut self.high }) = Some(key.clone());
         Some(Ok((key, value)))
     }
 }

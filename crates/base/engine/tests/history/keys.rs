@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_engine::{Batch, Engine, Import, LsmEngine, RangeLimits, Resources, Size, View};
 
-use crate::{FEW, Pattern, Subject, open, period, removals, scatter, settle};
+use crate::{FEW, Pattern, SMALL, Subject, open, period, removals, scatter, settle};
 
 impl Subject for LsmEngine {
     fn open(engine: LsmEngine) -> Self {
@@ -62,7 +62,7 @@ fn without_the_cache_of_ranges_the_cost_grows() {
     let none = RangeLimits { bytes: 0, ..RangeLimits::default() };
     // The time that it takes grows with the square of the history.
     if removals() <= 10_000 {
-        let (early, late) = SCATTERED.costs(none, FEW, false);
+        let (early, late) = SCATTERED.costs(none, SMALL);
         assert!(late > 2.0 * early, "a round took {early} steps, and later {late}");
     }
 }
@@ -99,7 +99,7 @@ fn a_queue_that_only_outdated_views_read() {
             read_few(view.scan(..));
         },
     };
-    let (_, late) = queue.costs(RangeLimits::default(), FEW, false);
+    let (_, late) = queue.costs(RangeLimits::default(), SMALL);
     assert!(late < 350.0, "a round took {late} steps");
 }
 

@@ -32,12 +32,24 @@ struct Pattern<S> {
     remove: fn(&mut S, u64, u64),
 }
 
+/// The conditions under which a pattern runs.
+#[derive(Clone, Copy, Debug)]
+struct Setting {
+    /// How many elements there are at the start.
+    live: u64,
+    /// Whether the memtable is flushed long before it is full, as on a node with many busy shards.
+    is_flushed: bool,
+    /// Whether rounds add no element.
+    is_drained: bool,
+}
+
+const SMALL: Setting = Setting { live: FEW, is_flushed: false, is_drained: false };
+
 /// A pattern in progress.
 struct Run<'a, S> {
     pattern: &'a Pattern<S>,
     resources: Resources,
-    live: u64,
-    is_flushed: bool,
+    setting: Setting,
     removed: u64,
 }
 
@@ -76,13 +88,16 @@ impl<S: Subject> Run<'_, S> {
         let mut subject = S::open(engine);
         settle(&mut subject, &self.resources);
         let before = self.resources.steps();
+        let Setting { live, is_flushed, is_drained } = self.setting;
         for round in 1..=rounds {
-            (self.pattern.add)(&mut subject, self.removed + self.live);
-            subject.end_turn();
-            (self.pattern.remove)(&mut subject, self.removed, self.live);
+            if !is_drained {
+                (self.pattern.add)(&mut subject, self.removed + live);
+                subject.end_turn();
+            }
+            (self.pattern.remove)(&mut subject, self.removed, live);
             subject.end_turn();
             self.removed += 1;
-            if self.is_flushed && round.is_multiple_of(rounds / FLUSHES) {
+            if is_flushed && round.is_multiple_of(rounds / FLUSHES) {
                 subject.flush();
                 settle(&mut subject, &self.resources);
             }
@@ -96,12 +111,12 @@ impl<S: Subject> Run<'_, S> {
 impl<S: Subject> Pattern<S> {
     /// The cost of a round after the short history, and the highest of three later costs: on the way to the long history, after
     /// it, and after a restart.
-    fn costs(&self, ranges: RangeLimits, live: u64, is_flushed: bool) -> (f64, f64) {
+    fn costs(&self, ranges: RangeLimits, setting: Setting) -> (f64, f64) {
         let dir = tempfile::tempdir().expect("a directory");
         let resources = Resources::default().with_ranges(ranges);
         let mut subject = S::open(open(dir.path(), &resources));
-        (0..live).for_each(|number| (self.add)(&mut subject, number));
-        let mut run = Run { pattern: self, resources, live, is_flushed, removed: 0 };
+        (0..setting.live).for_each(|number| (self.add)(&mut subject, number));
+        let mut run = Run { pattern: self, resources, setting, removed: 0 };
         let (subject, _) = run.measure(subject, period());
         let (subject, early) = run.measure(subject, period());
         let (subject, between) = run.measure(subject, removals() - run.removed);
@@ -109,17 +124,27 @@ impl<S: Subject> Pattern<S> {
         subject.into_engine().close().expect("the disk is well");
         let (_, restarted) = run.measure(S::open(open(dir.path(), &run.resources)), period());
         println!(
-            "{live} live, flushed {is_flushed}: {early:.1} steps, then {between:.1}, {late:.1}, restarted {restarted:.1}"
+            "{setting:?}: {early:.1} steps, then {between:.1}, {late:.1}, restarted {restarted:.1}"
         );
         (early, between.max(late).max(restarted))
     }
 
     fn check(&self) {
-        let many = (removals() / 30).max(150);
-        for (live, is_flushed) in [(FEW, false), (many, false), (many, true)] {
-            let (early, late) = self.costs(RangeLimits::default(), live, is_flushed);
-            assert!(late <= 2.0 * early, "a round took {early} steps, and later {late}");
+        let large = Setting { live: (removals() / 30).max(150), ..SMALL };
+        for setting in [SMALL, large, Setting { is_flushed: true, ..large }] {
+            self.check_in(setting);
         }
+    }
+
+    /// A backlog is worked off until few elements are left.
+    fn check_drained(&self) {
+        let live = removals() + 2 * period() + FEW;
+        self.check_in(Setting { live, is_drained: true, ..SMALL });
+    }
+
+    fn check_in(&self, setting: Setting) {
+        let (early, late) = self.costs(RangeLimits::default(), setting);
+        assert!(late <= 2.0 * early, "{setting:?}: a round took {early} steps, and later {late}");
     }
 }
 

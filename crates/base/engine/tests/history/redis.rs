@@ -115,26 +115,38 @@ fn id(number: u64) -> Id {
     Id { ms: number + 1, sequence: 0 }
 }
 
+const SET: Pattern<Shard> = Pattern {
+    add: |shard, number| {
+        shard.collection(Collection::Add { key: KEY, members: vec![name(number)] });
+    },
+    remove: |shard, oldest, _| {
+        shard.collection(Collection::Draw { key: KEY, count: 1, seed: scatter(oldest) });
+    },
+};
+
 #[test]
 fn sadd_and_spop() {
-    Pattern::<Shard> {
-        add: |shard, number| {
-            shard.collection(Collection::Add { key: KEY, members: vec![name(number)] });
-        },
-        remove: |shard, oldest, _| {
-            shard.collection(Collection::Draw { key: KEY, count: 1, seed: scatter(oldest) });
-        },
-    }
-    .check();
+    SET.check();
 }
 
 #[test]
+fn spop_of_a_backlog() {
+    SET.check_drained();
+}
+
+const SORTED_SET: Pattern<Shard> = Pattern {
+    add: |shard, number| shard.add_with_equal_score(name(number)),
+    remove: |shard, _, _| shard.pop(Kind::SortedSet, End::First),
+};
+
+#[test]
 fn zadd_and_zpopmin_with_equal_scores() {
-    Pattern::<Shard> {
-        add: |shard, number| shard.add_with_equal_score(name(number)),
-        remove: |shard, _, _| shard.pop(Kind::SortedSet, End::First),
-    }
-    .check();
+    SORTED_SET.check();
+}
+
+#[test]
+fn zpopmin_of_a_backlog() {
+    SORTED_SET.check_drained();
 }
 
 #[test]
@@ -265,13 +277,10 @@ fn keys_that_expire_in_one_slot() {
     .check();
 }
 
-/// The first round sets a limit that the keys just exceed. From then on each new key evicts another.
+/// The first round sets a limit for about `live` keys. Once it is reached, each new key evicts another.
 fn evict(shard: &mut Shard, oldest: u64, live: u64, policy: Policy) {
-    let mut configure = |bytes| {
-        shard.ask(Eviction::Configure { bytes_max: Some(bytes), policy: Some(policy) }.into());
-    };
     if oldest == 0 {
-        configure(live * 50);
+        shard.ask(Eviction::Configure { bytes_max: Some(live * 50), policy: Some(policy) }.into());
     }
     assert!(shard.store.keys() <= 2 * live);
 }
