@@ -19,6 +19,8 @@
 //! | `01llllll llllllll` | l + 1 | 0 |
 //! | `1vvvvvll` | l + 1 | v + 1 |
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 
 use crate::reply::Refusal;
@@ -74,14 +76,13 @@ impl Sketch {
             Some(body) => (SPARSE, body),
             None => (DENSE, encode_dense(&self.registers)),
         };
-        [MAGIC, &[encoding, 0, 0, 0], &STALE_COUNT.to_le_bytes(), &body].concat().into()
+        with_header(encoding, &body)
     }
 
     /// Adds an element, and returns whether a register has changed.
     pub(crate) fn add(&mut self, element: &[u8]) -> bool {
-        let hash = murmur_hash(element);
-        let rank = ((hash >> INDEX_BITS).trailing_zeros() + 1).min(RANK_MAX as u32) as u8;
-        let register = &mut self.registers[hash as usize % REGISTERS];
+        let (index, rank) = register_of(element);
+        let register = &mut self.registers[index];
         let is_higher = rank > *register;
         *register = rank.max(*register);
         is_higher
@@ -105,6 +106,53 @@ impl Sketch {
         let alpha = 0.5 / std::f64::consts::LN_2;
         (alpha * m * m / (sum + m * sigma(histogram[0] / m))).round() as i64
     }
+}
+
+/// Adds elements to the sketch in a string. Returns the new string if a register has changed. A dense string is not unpacked.
+pub(crate) fn add_to_string(string: &[u8], elements: &[Bytes]) -> Result<Option<Bytes>, Refusal> {
+    let Some(body) = dense_body(string).filter(|body| has_valid_ranks(body)) else {
+        let mut sketch = Sketch::decode(string)?;
+        let raised = elements.iter().filter(|element| sketch.add(element)).count();
+        return Ok((raised > 0).then(|| sketch.encode()));
+    };
+    let mut body = Cow::Borrowed(body);
+    for (index, rank) in elements.iter().map(|element| register_of(element)) {
+        let mut four = unpack(&body.as_chunks().0[index / 4]);
+        if rank > four[index % 4] {
+            four[index % 4] = rank;
+            body.to_mut().as_chunks_mut().0[index / 4] = pack(&four);
+        }
+    }
+    Ok(matches!(body, Cow::Owned(_)).then(|| with_header(DENSE, &body)))
+}
+
+/// The register that an element falls into, and the value that it gives.
+fn register_of(element: &[u8]) -> (usize, u8) {
+    let hash = murmur_hash(element);
+    let rank = ((hash >> INDEX_BITS).trailing_zeros() + 1).min(RANK_MAX as u32) as u8;
+    (hash as usize % REGISTERS, rank)
+}
+
+fn with_header(encoding: u8, body: &[u8]) -> Bytes {
+    [MAGIC, &[encoding, 0, 0, 0], &STALE_COUNT.to_le_bytes(), body].concat().into()
+}
+
+/// The packed registers of a string, if it is dense and has the right length.
+fn dense_body(string: &[u8]) -> Option<&[u8]> {
+    let is_dense = string.len() == HEADER_BYTES + DENSE_BYTES
+        && string.starts_with(MAGIC)
+        && string[MAGIC.len()] == DENSE;
+    is_dense.then(|| &string[HEADER_BYTES..])
+}
+
+/// Whether no packed register is above [`RANK_MAX`], 51. It tests eight at a time: 52 to 63 are `1101xx` and `111xxx`.
+fn has_valid_ranks(body: &[u8]) -> bool {
+    const LOWEST_BITS: u64 = 0x0410_4104_1041;
+    let too_high = body.as_chunks().0.iter().fold(0, |found, &[a, b, c, d, e, f]| {
+        let eight = u64::from_le_bytes([a, b, c, d, e, f, 0, 0]);
+        found | (eight >> 5 & eight >> 4 & (eight >> 3 | eight >> 2))
+    });
+    too_high & LOWEST_BITS == 0
 }
 
 /// Ertl's correction for the share `x` of the registers that are 0.
@@ -157,18 +205,23 @@ fn murmur_hash(bytes: &[u8]) -> u64 {
     fold(fold(hash).wrapping_mul(FACTOR))
 }
 
-/// Three bytes hold four registers. None if a register has a value that no hash gives.
+/// Three bytes hold four registers.
+fn unpack([a, b, c]: &[u8; 3]) -> [u8; 4] {
+    [a & 63, a >> 6 | b << 2 & 63, b >> 4 | c << 4 & 63, c >> 2]
+}
+
+fn pack([a, b, c, d]: &[u8; 4]) -> [u8; 3] {
+    [a | b << 6, b >> 2 | c << 4, c >> 4 | d << 2]
+}
+
+/// None if a register has a value that no hash gives.
 fn decode_dense(body: &[u8]) -> Option<Vec<u8>> {
-    let mut registers = Vec::with_capacity(REGISTERS);
-    for [a, b, c] in body.as_chunks::<3>().0 {
-        registers.extend_from_slice(&[a & 63, a >> 6 | b << 2 & 63, b >> 4 | c << 4 & 63, c >> 2]);
-    }
-    registers.iter().all(|rank| usize::from(*rank) <= RANK_MAX).then_some(registers)
+    let registers = || body.as_chunks().0.iter().map(unpack).collect::<Vec<_>>().into_flattened();
+    has_valid_ranks(body).then(registers)
 }
 
 fn encode_dense(registers: &[u8]) -> Vec<u8> {
-    let pack = |[a, b, c, d]: &[u8; 4]| [a | b << 6, b >> 2 | c << 4, c >> 4 | d << 2];
-    registers.as_chunks::<4>().0.iter().flat_map(pack).collect()
+    registers.as_chunks().0.iter().map(pack).collect::<Vec<_>>().into_flattened()
 }
 
 /// None if the runs do not add up to all registers.
@@ -231,6 +284,29 @@ mod tests {
     }
 
     #[test]
+    fn adding_to_a_string_gives_the_string_of_the_sketch_whether_sparse_or_dense() {
+        let (mut sketch, mut string) = (Sketch::default(), Sketch::default().encode());
+        for first in (0..6_000_u32).step_by(60) {
+            let elements: Vec<Bytes> =
+                (first..first + 60).map(|it| it.to_string().into()).collect();
+            elements.iter().for_each(|element| _ = sketch.add(element));
+            string = add_to_string(&string, &elements).unwrap().unwrap();
+            assert_eq!(string, sketch.encode());
+            assert_eq!(add_to_string(&string, &elements), Ok(None));
+        }
+        assert!(dense_body(&string).is_some());
+    }
+
+    #[test]
+    fn each_rank_that_no_hash_gives_is_found_in_each_place() {
+        for (place, rank) in (0..16).flat_map(|place| (0..64).map(move |rank| (place, rank))) {
+            let mut registers = [RANK_MAX as u8; 16];
+            registers[place] = rank;
+            assert_eq!(has_valid_ranks(&encode_dense(&registers)), usize::from(rank) <= RANK_MAX);
+        }
+    }
+
+    #[test]
     fn damaged_strings_are_refused() {
         for length in 0..ABC.len() {
             assert!(Sketch::decode(&ABC[..length]).is_err(), "{length}");
@@ -238,6 +314,7 @@ mod tests {
         let too_high = [b"HYLL", &[0; 12][..], &[0xff; DENSE_BYTES]].concat();
         for string in [[ABC, b"\x80"].concat(), too_high] {
             assert_eq!(Sketch::decode(&string), Err(Refusal::DamagedHyperLogLog));
+            assert_eq!(add_to_string(&string, &[]), Err(Refusal::DamagedHyperLogLog));
         }
     }
 }

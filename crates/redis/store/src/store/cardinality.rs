@@ -7,7 +7,7 @@ use super::elements::Outcome;
 use super::value::Value;
 use super::{Found, Store};
 use crate::cardinality::Cardinality;
-use crate::cardinality::sketch::{REGISTERS, Sketch};
+use crate::cardinality::sketch::{REGISTERS, Sketch, add_to_string};
 use crate::command::UnixMillis;
 use crate::reply::{Refusal, Reply};
 
@@ -20,18 +20,20 @@ impl<E: Engine> Store<E> {
     pub(super) fn change_cardinality(&mut self, command: &Cardinality) -> Outcome {
         match command {
             Cardinality::Add { key, elements } => {
-                let is_written = self.change_sketch(key, |sketch| {
-                    elements.iter().filter(|element| sketch.add(element)).count() > 0
+                let is_written = self.change_sketch(key, |string| match string {
+                    Some(string) => add_to_string(string, elements),
+                    None => {
+                        let mut sketch = Sketch::default();
+                        elements.iter().for_each(|element| _ = sketch.add(element));
+                        Ok(Some(sketch.encode()))
+                    }
                 })?;
                 Ok(Reply::Integer(is_written.into()))
             }
             Cardinality::Merge { to, from } => {
                 // The target is one of the sources, and is the first whose damage is reported.
                 let merged = self.merged_sketch(self.meta.now, [to].into_iter().chain(from))?;
-                self.change_sketch(to, |sketch| {
-                    *sketch = merged;
-                    true
-                })?;
+                self.change_sketch(to, |_| Ok(Some(merged.encode())))?;
                 Ok(Reply::Done)
             }
             Cardinality::Count { .. } => Err(Refusal::Unsupported.into()),
@@ -55,23 +57,19 @@ impl<E: Engine> Store<E> {
         Ok(merged)
     }
 
-    /// Writes a sketch if it is new, or if `change` says that it has changed it. Returns whether it was written.
+    /// Writes the string that `change` makes of the present one, if it makes any. Returns whether it was written.
     fn change_sketch(
         &mut self,
         key: &Bytes,
-        change: impl FnOnce(&mut Sketch) -> bool,
+        change: impl FnOnce(Option<&[u8]>) -> Result<Option<Bytes>, Refusal>,
     ) -> Outcome<bool> {
         let Found { stored, live } = self.find(key)?;
-        let mut sketch = match &live {
-            Some(value) => Sketch::decode(&self.string_bytes(key, value)?)?,
-            None => Sketch::default(),
-        };
+        let string = live.as_ref().map(|value| self.string_bytes(key, value)).transpose()?;
+        let changed = change(string.as_deref())?;
         self.count_bytes(REGISTERS);
-        let is_due = change(&mut sketch) || live.is_none();
-        if is_due {
-            let value = Value::string(sketch.encode(), live.and_then(|value| value.deadline));
-            self.write(key, stored.as_ref(), Some(value))?;
-        }
-        Ok(is_due)
+        let Some(changed) = changed else { return Ok(false) };
+        let value = Value::string(changed, live.and_then(|value| value.deadline));
+        self.write(key, stored.as_ref(), Some(value))?;
+        Ok(true)
     }
 }
