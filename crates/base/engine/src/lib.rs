@@ -129,7 +129,7 @@ pub trait View {
     ) -> impl DoubleEndedIterator<Item = Result<(Bytes, Bytes)>>;
 
     /// As [`View::scan`], but also gives keys without a value: keys that were deleted, as long as the engine has to pass over
-    /// them. After large deletions these may be millions, and a caller that must not take long can break off.
+    /// them. The first pass after large deletions may meet millions, and a caller that must not take long can break off.
     fn pass(
         &self,
         range: impl RangeBounds<Bytes>,
