@@ -7,8 +7,8 @@
 //!
 //! *Views.* The cache describes the content of the map, so flushes and merges do not touch it. An engine shares it with its views
 //! until the next write. Then the engine goes on with a copy, which shares the spans that do not change, and the views' cache is
-//! *stale*: still right for them, and no longer added to. A stale view that meets very many dead entries leaves a hint, and the
-//! engine scans that range in short steps when it is polled.
+//! *stale*: still right for them, but what they add does not reach the engine. So a stale view that meets very many dead entries
+//! leaves a hint, and the engine scans that range in short steps when it is polled.
 //!
 //! *Memory.* The engines that have spans get equal shares of one budget. Spans are evicted one at a time, by CLOCK.
 
@@ -25,6 +25,8 @@ use super::span::{Pair, Span};
 const HINTS_MAX: usize = 64;
 /// A stale view leaves a hint from so many times [`RangeLimits::waste_min`] on. Most views read a range only once.
 const HINT_WASTE_FACTOR: u64 = 16;
+/// How much is added to a stale cache at most, beside the budget. A script may scan one range of its view again and again.
+const STALE_BYTES_MAX: u64 = 32 << 10;
 /// How much a poll evicts at most, in bytes, when the engine's share has shrunk.
 const EVICTED_BYTES_MAX: u64 = 256 << 10;
 
@@ -56,9 +58,9 @@ pub(super) struct Share {
 /// The cache of a map as it is after one batch.
 pub(super) struct Ranges {
     pub(super) limits: RangeLimits,
-    /// Held for one search or change, and never during a read from the disk.
+    /// Held for one search or batch, and never during a read from the disk.
     spans: Mutex<Spans>,
-    /// The ranges that stale views would have cached. All copies share them.
+    /// The ranges that stale views have asked the engine to cache. All copies share them.
     hints: Arc<Mutex<VecDeque<(Cut, Cut)>>>,
 }
 
@@ -142,7 +144,7 @@ impl Ranges {
         if Arc::get_mut(this).is_none() {
             let mut shared = lock(&this.spans);
             let spans = Mutex::new(shared.clone());
-            shared.is_stale = true;
+            (shared.is_stale, shared.bytes_max) = (true, shared.bytes + STALE_BYTES_MAX);
             drop(shared);
             *this = Arc::new(Ranges { limits: this.limits, spans, hints: this.hints.clone() });
         }
@@ -169,11 +171,12 @@ impl Ranges {
         }
         let mut spans = lock(&self.spans);
         if spans.is_stale {
-            drop(spans);
             if waste >= self.limits.waste_min.saturating_mul(HINT_WASTE_FACTOR) {
                 self.hint(start, end);
             }
-            return false;
+            if spans.bytes >= spans.bytes_max {
+                return false;
+            }
         }
         // Other scans may have cached parts of the range meanwhile.
         let mut start = start.clone();
@@ -193,7 +196,9 @@ impl Ranges {
             spans.join_around(place, self.limits.span_pairs);
             start = upto;
         }
-        spans.evict();
+        if !spans.is_stale {
+            spans.evict();
+        }
         true
     }
 
