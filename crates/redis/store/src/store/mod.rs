@@ -59,7 +59,6 @@ mod execute;
 mod extended;
 mod field_deadlines;
 mod field_expiry;
-mod gaps;
 mod garbage;
 mod geo;
 mod hashes;

@@ -11,7 +11,6 @@ use bytes::Bytes;
 use quorate_engine::Batch;
 
 use super::budget::{Budget, cost};
-use super::gaps::Gaps;
 use super::tombstone_runs::TombstoneRuns;
 
 /// The new value of a record, or none if the record is to go.
@@ -38,7 +37,6 @@ pub(super) struct Pending {
     overwritten: Vec<(Bytes, Option<Change>)>,
     mark: u64,
     pub(super) budget: Budget,
-    pub(super) gaps: Gaps,
     pub(super) runs: TombstoneRuns,
 }
 
@@ -81,7 +79,6 @@ impl Pending {
     /// Takes back all but so many of the present command's [changes](Pending::changes).
     pub(super) fn roll_back_to(&mut self, kept: usize) {
         let mark = self.mark;
-        self.gaps = Gaps::default();
         self.runs = TombstoneRuns::default();
         self.mark();
         for (key, before) in self.overwritten.drain(kept..).rev() {
@@ -102,7 +99,6 @@ impl Pending {
     pub(super) fn set_charging(&mut self, key: Bytes, change: Change, charge: u64) {
         self.budget.add_traffic(cost(&key, change.as_deref().unwrap_or_default()));
         if change.is_some() {
-            self.gaps.fill(&key);
             self.runs.split(&key, &self.changes);
         }
         let charged = if self.budget.is_charging() { charge } else { 0 };

@@ -17,11 +17,10 @@ use std::ops::Bound;
 use bytes::Bytes;
 use quorate_engine::{Engine, EngineError};
 
+use super::Store;
 use super::elements::{Elements, SCORES};
-use super::gaps::Gap;
 use super::layout::{self, Bounds, damaged};
 use super::random::mix;
-use super::{Store, map};
 use crate::score::Score;
 
 const LEVELS_MAX: u8 = 3;
@@ -67,41 +66,6 @@ impl<E: Engine> Store<E> {
         let upto = Bound::Included(set.key(level, &[place]));
         let found = self.records_back((set.family(level).0, upto)).next();
         mark(found.ok_or_else(no_first_mark)??)
-    }
-
-    /// As [`Store::mark_upto`], and skips the tombstones that the previous call has passed. It counts the same one record.
-    fn mark_across_gap(
-        &self,
-        set: &Elements,
-        level: u8,
-        place: &[u8],
-    ) -> Result<Mark, EngineError> {
-        let key = set.key(level, &[place]);
-        let last_in = |start, end: &Bytes| {
-            map::scan_back(&self.engine, &self.pending, (start, Bound::Included(end.clone())))
-                .next()
-        };
-        let found = match self.pending.gaps.around(&key) {
-            Some(Gap::Between(low, high)) if low <= key => {
-                let after_gap =
-                    (high < key).then(|| last_in(Bound::Excluded(high), &key)).flatten();
-                after_gap
-                    .or_else(|| {
-                        let record = map::get(&self.engine, &self.pending, &low).transpose()?;
-                        Some(record.map(|record| (low.clone(), record)))
-                    })
-                    .or_else(|| last_in(set.family(level).0, &low))
-            }
-            _ => last_in(set.family(level).0, &key),
-        };
-        let found = found.ok_or_else(no_first_mark)?;
-        self.count_scanned(&found);
-        let found = found?;
-        // A mark at the key itself is about to be removed, and then the known gap grows.
-        if found.0 != key {
-            self.pending.gaps.remember(Gap::Between(found.0.clone(), key));
-        }
-        mark(found)
     }
 
     fn set_mark(&mut self, set: &Elements, level: u8, place: &[u8], count: u64) {
@@ -162,12 +126,7 @@ impl<E: Engine> Store<E> {
         }
         let start = set.key(SCORES, &[place.max(&set.lowest.to_be_bytes()[..])]);
         let end = set.key(SCORES, &[&set.highest.behind()]);
-        match self.pending.gaps.around(&start) {
-            Some(Gap::Outside(first, last)) if start <= last && last < end => {
-                (Bound::Included(start.max(first)), Bound::Included(last))
-            }
-            _ => (Bound::Included(start), Bound::Excluded(end)),
-        }
+        (Bound::Included(start), Bound::Excluded(end))
     }
 
     /// Puts a new member into the order. The set's length does not count it yet.
@@ -219,12 +178,12 @@ impl<E: Engine> Store<E> {
         let place = place_of(score, name);
         let height = height(name);
         for level in 1..=set.levels {
-            let mut mark = self.mark_across_gap(set, level, &place)?;
+            let mut mark = self.mark_upto(set, level, &place)?;
             if level <= height {
                 // Its members now belong to the mark before it.
                 self.pending.set(set.key(level, &[&place]), None);
                 let count = mark.count;
-                mark = self.mark_across_gap(set, level, &place)?;
+                mark = self.mark_upto(set, level, &place)?;
                 mark.count += count;
             }
             self.set_mark(set, level, &mark.place, mark.count - 1);
@@ -238,10 +197,6 @@ impl<E: Engine> Store<E> {
     pub(super) fn find_ends(&self, set: &mut Elements) -> Result<(), EngineError> {
         let first = self.records(self.members_from(set, &[])).next().transpose()?;
         let last = self.records_back(self.members_from(set, &[])).next().transpose()?;
-        if let Some(((first, _), (last, _))) = first.clone().zip(last.clone()) {
-            // Removed members may have had the same scores as the ends.
-            self.pending.gaps.remember(Gap::Outside(first, last));
-        }
         let score = |record: Option<(Bytes, Bytes)>, none| match record {
             Some((key, _)) => score_of(&place_in(&key)),
             None => Ok(none),

@@ -59,7 +59,6 @@ impl<E: Engine> Store<E> {
         let mut store = Box::new(Store::unloaded(Frozen::of(&self.engine)));
         store.meta = self.meta.clone();
         store.meta.now = at.max(self.meta.now);
-        store.pending.gaps = self.pending.gaps.clone();
         if is_whole {
             store.counts = self.counts.clone();
         }
