@@ -13,6 +13,8 @@ use quorate_engine::{Engine, EngineOptions, LsmEngine, RangeLimits, Resources, S
 
 /// The elements of a small collection.
 const FEW: u64 = 20;
+/// The fewest of a large one. `SPOP` reads all members of a smaller set, and only some of a larger one.
+const MANY_MIN: u64 = 150;
 /// How often a test that flushes does so in each period that it measures: enough for merges to happen in each.
 const FLUSHES: u64 = 8;
 
@@ -130,15 +132,15 @@ impl<S: Subject> Pattern<S> {
     }
 
     fn check(&self) {
-        let large = Setting { live: (removals() / 30).max(150), ..SMALL };
+        let large = Setting { live: (removals() / 30).max(MANY_MIN), ..SMALL };
         for setting in [SMALL, large, Setting { is_flushed: true, ..large }] {
             self.check_in(setting);
         }
     }
 
-    /// A backlog is worked off until few elements are left.
+    /// A backlog is worked off until it is nearly gone.
     fn check_drained(&self) {
-        let live = removals() + 2 * period() + FEW;
+        let live = removals() + 2 * period() + MANY_MIN;
         self.check_in(Setting { live, is_drained: true, ..SMALL });
     }
 
