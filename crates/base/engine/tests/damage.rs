@@ -102,6 +102,24 @@ fn finds_damage(dir: &Path, map: &Map, what: &str) -> bool {
 }
 
 #[test]
+fn a_trailer_that_points_outside_its_table_is_damage() {
+    let damages: [fn(&mut Vec<u8>); 2] = [
+        |bytes| bytes.truncate(10),
+        |bytes| bytes.iter_mut().rev().take(16).for_each(|it| *it = 0xff),
+    ];
+    for damage in damages {
+        let dir = tempfile::tempdir().expect("a directory");
+        let map = make(dir.path());
+        for path in files(&dir.path().join("1/tables")) {
+            let mut bytes = fs::read(&path).expect("it is there");
+            damage(&mut bytes);
+            fs::write(&path, &bytes).expect("it can be written");
+        }
+        assert!(finds_damage(dir.path(), &map, "the trailer"));
+    }
+}
+
+#[test]
 fn a_wrong_byte_anywhere_is_damage_or_does_no_harm() {
     let whole = tempfile::tempdir().expect("a directory");
     let map = make(whole.path());

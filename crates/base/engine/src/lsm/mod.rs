@@ -473,6 +473,7 @@ fn open_tree(tree_dir: Arc<TreeDir>, options: &EngineOptions) -> Result<OpenTree
             .index_block_partitioning_policy(PartitioningPolicy::new([false, true]))
             .with_compaction_filter_factory(Some(Arc::new(merges)))
             .open()
+            .map_err(|error| fault::of_opening(error, &tree_dir.tables()))
     })?;
     Ok(OpenTree { tree, tree_dir, orders, observer: options.observer.clone(), resources })
 }
