@@ -197,6 +197,8 @@ fn xpending_with_one_stuck_entry() {
                 shard.group(GroupAction::Acknowledge(vec![id(oldest + 1)])),
                 Reply::Integer(1)
             );
+            // Otherwise the stream would grow, and merges take longer with more live data.
+            shard.stream(Action::Delete { ids: vec![id(oldest + 1)] });
             shard.group(GroupAction::PendingSummary);
             let (from, to) = (Id::ZERO, Id::MAX);
             shard.group(GroupAction::Pending {
