@@ -6,6 +6,7 @@ import re
 import socket
 import struct
 import subprocess
+import time
 from contextlib import closing
 from typing import NamedTuple
 
@@ -15,6 +16,7 @@ from local_cluster import PORTS_PER_NODE, free_base_port
 from nodes import WITHIN_S
 from registries import Agent, await_registry
 
+APPLIED = "etcd_server_proposals_applied_total"
 FORMERR, NOTIMP, REFUSED = 1, 4, 5
 QUESTION = b"\x03web\x07service\x06consul\x00\x00\x01\x00\x01"
 
@@ -180,6 +182,9 @@ def test_a_node_answers_without_a_majority_and_after_a_restart_without_one(clust
     await_name(cluster, port, "web.service.consul")
     agents[1].put("agent/service/deregister/gone")
     await_name(cluster, port, "gone.service.consul", "NXDOMAIN")
+    # The node records the commit with one more entry. On a slow machine it may have done so already.
+    applied, deadline = survivor.metric(APPLIED), time.monotonic() + 10
+    cluster.until("the commit is recorded", lambda: survivor.metric(APPLIED) > applied or time.monotonic() > deadline)
     expected = ["web.service.consul. 0 IN A 127.0.0.1"]
     for node in others:
         node.kill()
@@ -195,6 +200,7 @@ def test_a_node_answers_without_a_majority_and_after_a_restart_without_one(clust
         end()
         survivor.start()
         cluster.until("the restarted node answers", is_loaded)
+        assert ask(port, "gone.service.consul").status == "SERVFAIL"
 
 
 @pytest.mark.full

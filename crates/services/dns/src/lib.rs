@@ -2,7 +2,7 @@
 //!
 //! It answers from the node's own view of the registry and asks no other node, so it works without a majority.
 //!
-//! What must never live here: recursion, a cache, or a write to the registry.
+//! What must never live here: recursion, a cache, or a change of the registry.
 //!
 //! Open first: `name.rs`, `records.rs`, `message.rs`.
 

@@ -9,7 +9,9 @@ use hickory_proto::op::ResponseCode;
 use quorate_agent::Agent;
 use quorate_frontend::listener::{ClientListener, Connection};
 use quorate_frontend::request_stats::RequestStats;
+use quorate_kv::request::{Command, LeaseId};
 use quorate_node::error::Error;
+use quorate_registry::topic::Topic;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::sync::Semaphore;
@@ -25,6 +27,8 @@ const CONNECTIONS_MAX: u64 = 512;
 const EXCHANGE_WITHIN: Duration = Duration::from_secs(5);
 /// The pause after an error, so that a lasting one does not keep the thread busy.
 const ERROR_PAUSE: Duration = Duration::from_millis(50);
+/// The least time between two entries of [`record_commits`].
+const RECORD_EVERY: Duration = Duration::from_secs(1);
 /// The response codes that metrics count, with their labels.
 const ERRORS: [(ResponseCode, &str); 6] = [
     (ResponseCode::FormErr, "FORMERR"),
@@ -60,6 +64,7 @@ impl Server {
         let files = Arc::new(Semaphore::new(files_max.min(Semaphore::MAX_PERMITS)));
         let server = Server { agent, has_synced: Arc::default(), files, stats };
         tokio::spawn(server.clone().await_sync());
+        tokio::spawn(record_commits(server.agent.clone()));
         server
     }
 
@@ -148,5 +153,19 @@ impl Server {
             self.stats.count_error(label);
         }
         Some(response.bytes)
+    }
+}
+
+/// A node's log says that an entry is committed only in the record of a later entry. So after a crash, a node without a majority
+/// would lack the last change of an idle cluster. This follows changes of the catalog with an entry that has no effect.
+async fn record_commits(agent: Arc<Agent>) {
+    let mut waiter = agent.waiter(Topic::Checks);
+    loop {
+        waiter.changed().await;
+        sleep(RECORD_EVERY).await;
+        // No lease has this id. Without a majority the command fails too, and the next leader's first entry has the same use.
+        if let Err(Error::Stopped) = agent.node().command(Command::LeaseRenew(LeaseId(0))).await {
+            return;
+        }
     }
 }

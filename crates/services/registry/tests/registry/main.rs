@@ -3,6 +3,7 @@
 mod checks;
 mod cluster;
 mod examples;
+mod probes;
 mod workload;
 
 use quorate_core::Mutants;
