@@ -177,9 +177,9 @@ def test_a_node_answers_without_a_majority_and_after_a_restart_without_one(clust
     survivor, *others = cluster.nodes
     if arguments:
         cluster.until("the keys are in shards", lambda: survivor.metric("quorate_etcd_shards ") > 0)
-    for name in ("gone", "web"):
+    for name in ("web", "gone"):
         agents[1].register(name, name)
-    await_name(cluster, port, "web.service.consul")
+        await_name(cluster, port, f"{name}.service.consul")
     agents[1].put("agent/service/deregister/gone")
     await_name(cluster, port, "gone.service.consul", "NXDOMAIN")
     # The node records the commit with one more entry. On a slow machine it may have done so already.
@@ -200,7 +200,8 @@ def test_a_node_answers_without_a_majority_and_after_a_restart_without_one(clust
         end()
         survivor.start()
         cluster.until("the restarted node answers", is_loaded)
-        assert ask(port, "gone.service.consul").status == "SERVFAIL"
+        # A shard may have lost the last change.
+        assert ask(port, "gone.service.consul").status in (("SERVFAIL", "NOERROR") if arguments else ("SERVFAIL",))
 
 
 @pytest.mark.full

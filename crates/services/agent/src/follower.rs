@@ -26,6 +26,8 @@ use crate::agent::Agent;
 
 const IDLE_PAUSE: Duration = Duration::from_millis(10);
 const ERROR_PAUSE: Duration = Duration::from_millis(100);
+/// A read that takes longer waits for a shard that has no majority.
+const LOCAL_READ_WITHIN: Duration = Duration::from_secs(1);
 /// Readers of the view wait while one portion is applied.
 const PORTION: Portion = Portion { changes: 1024, bytes: 4 << 20 };
 
@@ -79,7 +81,10 @@ impl Follower {
             let read = (self.has_seen_keys && is_kept).then(|| self.changes(&history, from));
             match read {
                 None | Some(Err(Error::Store(StoreError::Compacted))) => {
-                    self.load().await?;
+                    if let Err(error) = self.load(None).await {
+                        self.load_older(&history).await?;
+                        return Err(error);
+                    }
                     break;
                 }
                 Some(changes) => {
@@ -111,9 +116,27 @@ impl Follower {
         }
     }
 
+    /// After a restart without a majority, a shard may not know that its last entries are committed, and cannot be read at root's
+    /// revision. A node without a view then takes the newest revision that it can read.
+    async fn load_older(&mut self, history: &History) -> Result<(), Error> {
+        if !history.is_sharded || self.agent.read(View::is_loaded) {
+            return Ok(());
+        }
+        let (mut low, mut high, mut newest) = (history.compacted.0.max(1), history.now.0, None);
+        while low <= high {
+            let middle = low + (high - low) / 2;
+            let count = RangeRequest { count_only: true, ..local_read(Some(Revision(middle))) };
+            match timeout(LOCAL_READ_WITHIN, self.agent.node().read(count)).await {
+                Ok(Ok(_)) => (low, newest) = (middle + 1, Some(Revision(middle))),
+                _ => high = middle - 1,
+            }
+        }
+        if newest.is_some() { self.load(newest).await } else { Ok(()) }
+    }
+
     /// Reads all keys as this node has them, so that a node without a majority has a view too.
-    async fn load(&mut self) -> Result<(), Error> {
-        let request = RangeRequest { serializable: true, ..RangeRequest::of(layout::everything()) };
+    async fn load(&mut self, at: Option<Revision>) -> Result<(), Error> {
+        let request = local_read(at);
         let (mut kvs, mut has_keys) = (Vec::new(), false);
         let mut take = |kv| {
             has_keys = true;
@@ -133,9 +156,13 @@ impl Follower {
             }
         };
         self.has_seen_keys |= has_keys;
-        self.agent.update(|view| view.load(&kvs, revision));
+        self.agent.update(|view| view.load(&kvs, at.unwrap_or(revision)));
         Ok(())
     }
+}
+
+fn local_read(revision: Option<Revision>) -> RangeRequest {
+    RangeRequest { serializable: true, revision, ..RangeRequest::of(layout::everything()) }
 }
 
 /// Drops what the view would skip, so that the keys of others take no memory meanwhile.
