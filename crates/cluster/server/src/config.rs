@@ -423,11 +423,7 @@ impl Config {
     /// Checks every rule, and computes the ids. The first rule that does not hold is the error.
     pub fn from_settings(settings: Settings) -> Result<Self, ConfigError> {
         check_name(&settings.name)?;
-        let cluster_state = match settings.initial_cluster_state.as_str() {
-            "new" => ClusterState::New,
-            "existing" => ClusterState::Existing,
-            other => return Err(ConfigError::UnknownClusterState { value: other.into() }),
-        };
+        let cluster_state = cluster_state(&settings)?;
         check_timing(&settings)?;
         let max_request_bytes = max_request_bytes(&settings)?;
         if settings.snapshot_count == 0 {
@@ -523,6 +519,14 @@ impl Config {
             spans: settings.spans,
             warnings,
         })
+    }
+}
+
+fn cluster_state(settings: &Settings) -> Result<ClusterState, ConfigError> {
+    match settings.initial_cluster_state.as_str() {
+        "new" => Ok(ClusterState::New),
+        "existing" => Ok(ClusterState::Existing),
+        other => Err(ConfigError::UnknownClusterState { value: other.into() }),
     }
 }
 
