@@ -29,6 +29,10 @@ pub trait Codec<P: Protocol> {
     fn is_bulk(_message: &P::Message) -> bool {
         false
     }
+    /// Whether a message has the context of a trace, for an [`Observer`](crate::trace::Observer).
+    fn is_traced(_message: &P::Message) -> bool {
+        false
+    }
 }
 
 /// What its protocol's state tells of a node: whom it talks to, and whether it can go on.

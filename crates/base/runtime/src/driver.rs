@@ -41,6 +41,7 @@ use crate::peer::incoming::{Acceptor, Caller, PeerListener};
 use crate::peer::port::PeerPort;
 use crate::recovered::Recovered;
 use crate::timers::Timers;
+use crate::trace::{Observed, Observer};
 
 /// The messages, or requests, that one turn takes at most.
 const BATCH_MAX: usize = 1024;
@@ -104,6 +105,7 @@ struct Running<P: Protocol, C, V: Vfs> {
     answers: HashMap<RequestId, oneshot::Sender<P::Response>>,
     random: u64,
     metrics: Arc<Metrics>,
+    observed: Observed<P>,
     codec: std::marker::PhantomData<fn() -> C>,
 }
 
@@ -175,6 +177,7 @@ where
             // The only randomness is that of timers; the system's hash seed is random enough to tell nodes apart.
             random: RandomState::new().hash_one(0),
             metrics,
+            observed: Observed::new(None),
             codec: std::marker::PhantomData,
         };
         let last = world.journal.last();
@@ -191,6 +194,12 @@ where
             port: port.clone(),
         };
         (driver, handle)
+    }
+
+    /// The same, with an observer of the traced requests or without.
+    pub fn with_observer(mut self, observer: Option<Box<dyn Observer<P>>>) -> Self {
+        self.world.observed = Observed::new(observer);
+        self
     }
 
     /// What further event loops of this process need.
@@ -244,13 +253,11 @@ where
             }
             take_waiting(&mut self.questions, &mut questions);
             let (has_requests, persisted) = (!questions.is_empty(), self.host.persisted());
-            for Question { request, answer } in questions.drain(..) {
-                let id = RequestId(self.next_request);
-                self.next_request += 1;
-                self.world.answers.insert(id, answer);
-                self.host.step(&self.config, Input::Ask { id, request }, &mut self.world);
+            for question in questions.drain(..) {
+                self.take_question(question);
             }
             self.settle()?;
+            self.world.observed.end_turn(self.host.state());
             if has_requests {
                 is_writing = self.host.persisted() > persisted;
             }
@@ -259,9 +266,33 @@ where
         Ok(self.host.into_state())
     }
 
+    fn take_question(&mut self, question: Question<P::Request, P::Response>) {
+        let Question { request, answer, span } = question;
+        let id = RequestId(self.next_request);
+        self.next_request += 1;
+        self.world.answers.insert(id, answer);
+        let Some(span) = span else {
+            return self.host.step(&self.config, Input::Ask { id, request }, &mut self.world);
+        };
+        self.world.observed.activate(self.host.state());
+        if let Some(observer) = &mut self.world.observed.active {
+            observer.before_request(id, span);
+        }
+        self.host.step(&self.config, Input::Ask { id, request }, &mut self.world);
+        if let Some(observer) = &mut self.world.observed.active {
+            observer.after_request();
+        }
+    }
+
     fn take_event(&mut self, event: PeerEvent<P::Message>) {
         match event {
             PeerEvent::Message { from, message } => {
+                if C::is_traced(&message) {
+                    self.world.observed.activate(self.host.state());
+                }
+                if let Some(observer) = &mut self.world.observed.active {
+                    observer.on_message(from, &message, self.world.journal.last_slow_sync());
+                }
                 self.host.step(&self.config, Input::Deliver { from, message }, &mut self.world);
             }
             PeerEvent::Called { peer, address } => self.world.connections.called(peer, address),
@@ -289,7 +320,13 @@ where
         self.follow_roster();
         self.world.connections.flush();
         if self.host.persisted() > self.host.durable() {
+            if let Some(observer) = &mut self.world.observed.active {
+                observer.before_sync();
+            }
             if let Some(upto) = self.world.journal.sync()? {
+                if let Some(observer) = &mut self.world.observed.active {
+                    observer.after_sync(self.host.state(), upto - self.host.durable());
+                }
                 self.host.synced(&self.config, upto, &mut self.world);
                 self.fire_due();
                 self.follow_roster();
@@ -341,16 +378,25 @@ where
     V: Vfs,
 {
     fn persist(&mut self, record: P::Record) {
+        if let Some(observer) = &mut self.observed.active {
+            observer.on_record(&record);
+        }
         self.journal.append::<P, C>(&record);
     }
 
     fn emit(&mut self, visible: Visible<P>) {
         match visible {
-            Visible::Send { to, message } => {
+            Visible::Send { to, mut message } => {
+                if let Some(observer) = &mut self.observed.active {
+                    observer.on_send(to, &mut message);
+                }
                 let is_bulk = C::is_bulk(&message);
                 self.connections.push(to, is_bulk, |buffer| C::encode_message(&message, buffer));
             }
             Visible::Reply { id, response } => {
+                if let Some(observer) = &mut self.observed.active {
+                    observer.on_reply(id);
+                }
                 if let Some(answer) = self.answers.remove(&id) {
                     // The client may have left; the answer is dropped then.
                     let _ = answer.send(response);

@@ -3,6 +3,8 @@
 use thiserror::Error;
 use tokio::sync::{mpsc, oneshot};
 
+use crate::trace::{self, SpanContext};
+
 /// The node has stopped. What was asked *may have* happened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("the node has stopped")]
@@ -15,6 +17,8 @@ pub struct Question<Q, A> {
     pub request: Q,
     /// Where the answer goes. Its receiver may be gone: a client that left before it was answered.
     pub answer: oneshot::Sender<A>,
+    /// The span of the task that asks, if its request is sampled.
+    pub span: Option<SpanContext>,
 }
 
 /// Asks the node that an event loop drives. Cheap to clone.
@@ -45,7 +49,7 @@ impl<Q, A> Handle<Q, A> {
     pub fn post(&self, request: Q) -> impl Future<Output = Result<A, Stopped>> + use<Q, A> {
         let (answer, answered) = oneshot::channel();
         // If the inbox is gone, the question is, and with it the other end of the answer.
-        let _ = self.inbox.send(Question { request, answer });
+        let _ = self.inbox.send(Question { request, answer, span: trace::current() });
         async { answered.await.map_err(|_| Stopped) }
     }
 }

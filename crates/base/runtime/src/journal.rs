@@ -1,5 +1,6 @@
 //! A protocol's records in the log.
 
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,6 +19,8 @@ use crate::metrics::Metrics;
 const REST_AFTER: Duration = Duration::from_millis(500);
 /// How long after it found no room on the disk the log tries again.
 const ROOM_AFTER: Duration = Duration::from_millis(100);
+/// A sync that takes so long is remembered, for the traces of the messages that arrive meanwhile.
+const SLOW_SYNC: Duration = Duration::from_millis(50);
 
 /// The log of a node, and the buffer that records are encoded in.
 pub(crate) struct Journal<V: Vfs> {
@@ -28,6 +31,7 @@ pub(crate) struct Journal<V: Vfs> {
     failure: Option<LogError>,
     metrics: Arc<Metrics>,
     last_sync: Instant,
+    last_slow_sync: Option<Range<Instant>>,
     /// When to try again to write what there was no room for.
     retry_at: Option<Instant>,
     is_full: bool,
@@ -65,6 +69,7 @@ impl<V: Vfs> Journal<V> {
             failure: None,
             metrics,
             last_sync: Instant::now(),
+            last_slow_sync: None,
             retry_at: None,
             is_full: false,
         };
@@ -109,7 +114,11 @@ impl<V: Vfs> Journal<V> {
             Ok(last) => {
                 self.retry_at = None;
                 self.last_sync = Instant::now();
-                self.metrics.syncs.add(self.last_sync - started);
+                let took = self.last_sync - started;
+                self.metrics.syncs.add(took);
+                if took >= SLOW_SYNC {
+                    self.last_slow_sync = Some(started..self.last_sync);
+                }
                 Ok(Some(last.0))
             }
             Err(LogError::Full { .. }) => {
@@ -119,6 +128,11 @@ impl<V: Vfs> Journal<V> {
             }
             Err(error) => Err(error.into()),
         }
+    }
+
+    /// When the last slow sync began and ended.
+    pub(crate) fn last_slow_sync(&self) -> Option<Range<Instant>> {
+        self.last_slow_sync.clone()
     }
 
     /// When to call [`Journal::sync`] again, if the last call found no room.

@@ -24,7 +24,7 @@ pub(crate) struct TraceArgs {
     #[arg(default_value = "etcd")]
     distributed_tracing_service_name: String,
 
-    /// The name of this node in traces
+    /// The name of this node in traces; by default its --name
     #[arg(long, value_name = "NAME", env = "QUORATE_DISTRIBUTED_TRACING_INSTANCE_ID")]
     #[arg(default_value = "")]
     distributed_tracing_instance_id: String,

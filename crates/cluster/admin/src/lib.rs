@@ -6,7 +6,7 @@
 //! | [`command`] | executes the commands of operators, such as a split of a shard | the encoded request, and its user |
 //! | [`metrics`] | counts, and encodes for Prometheus | an [`ApiMetrics`](metrics::ApiMetrics) |
 //! | [`audit`] | writes the audit log | the method, user, subject and outcome of a change |
-//! | [`spans`] | exports spans to an OpenTelemetry collector | the name and status of a call |
+//! | [`spans`] | follows sampled requests through the event loops, and exports all spans | the span of each sampled request |
 //!
 //! What must never live here: a dependency on a client API, the name of one of its methods, or a listener. The etcd API owns
 //! the HTTP port, and identifies users. Probes and metrics keep etcd's formats, so that tools for etcd work.

@@ -12,6 +12,7 @@ mod process;
 pub mod requests;
 mod scrape;
 mod shards;
+mod spans;
 mod storage;
 mod vitals;
 
@@ -111,6 +112,7 @@ pub(crate) async fn open_metrics(endpoints: &Endpoints) -> Result<String, Error>
     registry.register_collector(Box::new(health::HealthMetrics(health)));
     registry.register_collector(Box::new(vitals::VitalsMetrics(vitals.clone())));
     registry.register_collector(Box::new(storage::StorageMetrics(vitals.clone())));
+    registry.register_collector(Box::new(spans::SpanMetrics(node.spans().cloned())));
     let mut text = String::with_capacity(16 * 1024);
     text::encode(&mut text, &registry).expect("a string takes what is written to it");
     Ok(text.lines().flat_map(|line| [with_bound_last(line), "\n".into()]).collect())

@@ -1,29 +1,47 @@
-//! Sends spans to an OpenTelemetry collector (OTLP over gRPC). A span is the method, duration and outcome of one call.
+//! Traces requests across nodes, and sends the spans to an OpenTelemetry collector (OTLP over gRPC).
 //!
-//! As in etcd, a call with a `traceparent` header (W3C Trace Context) has a span if the header's "sampled" flag is set. Of the
-//! calls without the header, a configured share has one. Calls never wait for the collector: if it is too slow, spans are
-//! dropped.
+//! | file | what it does |
+//! |---|---|
+//! | [`quorate_frontend::spans`] | samples requests, and queues all spans |
+//! | this one, `spans/otlp.rs` | export the queue, on a thread of their own |
+//! | `spans/tracer.rs` | observes an event loop |
+//! | `spans/requests.rs` | follows a request to its shards |
+//! | `spans/entries.rs` | follows its entries to each replica's disk and state |
 
-use std::fmt;
-use std::sync::OnceLock;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+mod entries;
+mod otlp;
+mod requests;
+mod tracer;
 
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant, SystemTime};
+
+use quorate_core::NodeId;
+use quorate_frontend::spans::{Span, Spans};
 use quorate_tls::LogThrottle;
-use tokio::sync::mpsc::{Receiver, Sender, channel};
+use tokio::sync::mpsc::Receiver;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 use tonic_prost::ProstCodec;
 
-/// How many spans may wait to be sent.
-const QUEUED_MAX: usize = 2048;
+pub use tracer::observer;
+
 /// The most spans in one request.
-const BATCH: usize = 512;
+const BATCH: usize = 1024;
 /// How long spans are gathered before they are sent.
-const BATCH_DELAY: Duration = Duration::from_secs(5);
+const BATCH_DELAY: Duration = Duration::from_millis(500);
 /// How long the collector may take to answer.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a stopping node waits for the collector.
+const FLUSH_WITHIN: Duration = Duration::from_secs(2);
 const EXPORT: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
-const MILLION: u32 = 1_000_000;
+/// The instrumentation scope of all spans.
+const SCOPE: &str = "quorate";
 
 /// Where spans are sent, and how many.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,380 +50,159 @@ pub struct SpanConfig {
     pub collector: String,
     /// The service's name, the same for all nodes.
     pub service: String,
-    /// The id of this instance; may be empty.
+    /// The id of this instance; empty for the node's name.
     pub instance: String,
-    /// How many of a million calls without a trace have a span.
+    /// How many of a million requests without a trace are sampled.
     pub per_million: u32,
 }
 
-/// The kind of call that a span measures, in OpenTelemetry's terms for RPC.
-#[derive(Clone, Copy, Debug)]
-pub struct Operation {
-    /// The protocol, such as `grpc`.
-    pub system: &'static str,
-    /// The full name of the service.
-    pub service: &'static str,
-    /// The name of the method.
-    pub method: &'static str,
-}
-
-/// Records spans, and sends them.
-pub struct Spans {
-    config: SpanConfig,
-    scope: &'static str,
-    queue: OnceLock<Sender<wire::Span>>,
-}
-
-impl fmt::Debug for Spans {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Spans").field("config", &self.config).finish_non_exhaustive()
-    }
-}
-
-/// The span of a call that has not ended.
+/// Sends the spans of a node. Dropping it sends those that are left, and blocks for that, but not for long.
 #[derive(Debug)]
-pub struct OpenSpan {
-    span: wire::Span,
-    queue: Sender<wire::Span>,
+pub struct Exporter {
+    spans: Arc<Spans>,
+    stop: watch::Sender<bool>,
+    thread: Option<JoinHandle<()>>,
 }
 
-impl Spans {
-    /// An exporter for one client API. `scope` names the instrumentation scope: the API's crate.
-    pub fn new(config: SpanConfig, scope: &'static str) -> Self {
-        Spans { config, scope, queue: OnceLock::new() }
-    }
+/// The exporter's thread.
+struct Export {
+    address: String,
+    resource: otlp::Resource,
+    spans: Arc<Spans>,
+    log_throttle: LogThrottle,
+}
 
-    /// Begins the span of a call; none if the call is not sampled.
-    pub fn begin(&self, operation: Operation, traceparent: Option<&str>) -> Option<OpenSpan> {
-        let parent = traceparent.and_then(Trace::read);
-        let is_sampled = match &parent {
-            Some(trace) => trace.is_sampled,
-            None => random::<4>()
-                .is_some_and(|drawn| u32::from_ne_bytes(drawn) % MILLION < self.config.per_million),
+impl Exporter {
+    /// Starts to export the spans of the node with this name and id.
+    ///
+    /// # Errors
+    /// If the system refuses a thread.
+    pub fn start(config: &SpanConfig, name: &str, me: NodeId) -> io::Result<Self> {
+        let (spans, ended) = Spans::new(config.per_million);
+        let instance = if config.instance.is_empty() { name } else { &config.instance };
+        let attributes = vec![
+            otlp::KeyValue::of("service.name", &config.service),
+            otlp::KeyValue::of("service.instance.id", instance),
+            otlp::KeyValue::of("quorate.node", &format!("{:x}", me.0)),
+        ];
+        let export = Export {
+            address: config.collector.clone(),
+            resource: otlp::Resource { attributes },
+            spans: spans.clone(),
+            log_throttle: LogThrottle::default(),
         };
-        let span_id = random::<8>().filter(|_| is_sampled)?;
-        let (trace_id, parent_span_id) = match parent {
-            Some(Trace { trace, span, .. }) => (trace, span),
-            None => (random::<16>()?.to_vec(), Vec::new()),
-        };
-        let attribute = |key: &str, value: &str| wire::KeyValue::of(key, value);
-        let span = wire::Span {
-            trace_id,
-            span_id: span_id.to_vec(),
-            parent_span_id,
-            name: format!("{}/{}", operation.service, operation.method),
-            kind: wire::SERVER,
-            start_time_unix_nano: now(),
-            attributes: vec![
-                attribute("rpc.system", operation.system),
-                attribute("rpc.service", operation.service),
-                attribute("rpc.method", operation.method),
-            ],
-            ..Default::default()
-        };
-        let queue = self.queue.get_or_init(|| {
-            let (queue, spans) = channel(QUEUED_MAX);
-            tokio::spawn(send_all(self.config.clone(), self.scope, spans));
-            queue
-        });
-        Some(OpenSpan { span, queue: queue.clone() })
-    }
-}
-
-impl OpenSpan {
-    /// Adds a numeric attribute, such as the status code of a protocol.
-    pub fn add_attribute(&mut self, key: &str, value: i64) {
-        let value = Some(wire::AnyValue { int: Some(value), ..Default::default() });
-        self.span.attributes.push(wire::KeyValue { key: key.to_owned(), value });
-    }
-
-    /// Ends the span and queues it for export. `error` describes the failure, if the call failed.
-    pub fn end(mut self, error: Option<&str>) {
-        self.span.end_time_unix_nano = now();
-        self.span.status =
-            error.map(|error| wire::Status { message: error.to_owned(), code: wire::ERROR });
-        // The span is lost if the queue is full, or the node stops.
-        let _ = self.queue.try_send(self.span);
-    }
-}
-
-/// The content of a `traceparent` header.
-#[derive(Debug, PartialEq, Eq)]
-struct Trace {
-    trace: Vec<u8>,
-    span: Vec<u8>,
-    is_sampled: bool,
-}
-
-impl Trace {
-    /// Reads `00-TRACE-SPAN-FLAGS`, in hexadecimal. Later versions may have more fields at the end.
-    fn read(text: &str) -> Option<Self> {
-        let mut parts = text.trim().split('-').map(bytes_of);
-        let (version, trace, span, flags) =
-            (parts.next()??, parts.next()??, parts.next()??, parts.next()??);
-        let is_whole = (version.len(), trace.len(), span.len(), flags.len()) == (1, 16, 8, 1);
-        let is_some = |id: &[u8]| id.iter().any(|byte| *byte != 0);
-        let is_valid = is_whole && version[0] != 0xff && is_some(&trace) && is_some(&span);
-        is_valid.then(|| Trace { trace, span, is_sampled: flags[0] & 1 == 1 })
-    }
-}
-
-fn bytes_of(hex: &str) -> Option<Vec<u8>> {
-    let digits = hex.as_bytes().chunks(2);
-    digits.map(|pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok()).collect()
-}
-
-fn random<const BYTES: usize>() -> Option<[u8; BYTES]> {
-    let mut drawn = [0; BYTES];
-    getrandom::fill(&mut drawn).ok().map(|()| drawn)
-}
-
-fn now() -> u64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(now.as_nanos()).unwrap_or(u64::MAX)
-}
-
-/// Sends spans in batches, until the queue is closed and empty.
-async fn send_all(config: SpanConfig, scope: &'static str, mut spans: Receiver<wire::Span>) {
-    let collector = match Endpoint::from_shared(format!("http://{}", config.collector)) {
-        Ok(endpoint) => {
-            endpoint.timeout(EXPORT_TIMEOUT).connect_timeout(EXPORT_TIMEOUT).connect_lazy()
-        }
-        Err(error) => {
-            tracing::error!(collector = config.collector, %error, "no spans are sent: the collector's address is invalid");
-            return;
-        }
-    };
-    let log_throttle = LogThrottle::default();
-    let mut is_open = true;
-    while is_open {
-        let mut batch = Vec::new();
-        let gathered = async {
-            while batch.len() < BATCH {
-                match spans.recv().await {
-                    Some(span) => batch.push(span),
-                    None => return false,
-                }
+        let (stop, stopped) = watch::channel(false);
+        let run = move || match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+            Ok(runtime) => {
+                runtime.block_on(export.run(ended, stopped));
+                // A lookup of the collector's name may hang.
+                runtime.shutdown_background();
             }
-            true
+            Err(error) => tracing::error!(%error, "no spans are sent: their thread cannot run"),
         };
-        is_open = tokio::time::timeout(BATCH_DELAY, gathered).await.unwrap_or(true);
-        if !batch.is_empty()
-            && let Err(refused) = export(collector.clone(), &config, scope, batch).await
-            && log_throttle.is_news("collector")
-        {
-            let why = refused.message();
-            tracing::warn!(collector = config.collector, why, "the trace collector refuses spans");
-        }
+        let thread = thread::Builder::new().name("spans".into()).spawn(run)?;
+        Ok(Exporter { spans, stop, thread: Some(thread) })
+    }
+
+    /// Records the spans that it sends.
+    pub fn spans(&self) -> &Arc<Spans> {
+        &self.spans
     }
 }
 
-async fn export(
+impl Drop for Exporter {
+    fn drop(&mut self) {
+        self.stop.send_replace(true);
+        // A panic of the thread was printed when it happened.
+        let _ = self.thread.take().map(JoinHandle::join);
+    }
+}
+
+impl Export {
+    async fn run(self, mut ended: Receiver<Span>, mut stopped: watch::Receiver<bool>) {
+        let collector = match Endpoint::from_shared(format!("http://{}", self.address)) {
+            Ok(endpoint) => endpoint.connect_timeout(EXPORT_TIMEOUT).connect_lazy(),
+            Err(error) => {
+                let collector = self.address;
+                tracing::error!(collector, %error, "no spans are sent: the collector's address is invalid");
+                return;
+            }
+        };
+        let mut flushing = stopped.clone();
+        let send_all = async {
+            loop {
+                let mut batch = Vec::new();
+                tokio::select! {
+                    () = gather(&mut ended, &mut batch) => {}
+                    _ = flushing.wait_for(|is_stopped| *is_stopped) => {}
+                }
+                batch
+                    .extend(std::iter::from_fn(|| ended.try_recv().ok()).take(BATCH - batch.len()));
+                if batch.is_empty() {
+                    return;
+                }
+                self.send(collector.clone(), batch).await;
+            }
+        };
+        let overdue = async {
+            let _ = stopped.changed().await;
+            sleep(FLUSH_WITHIN).await;
+        };
+        tokio::select! {
+            () = send_all => {}
+            () = overdue => tracing::warn!(collector = self.address, "the last spans are lost: the trace collector is too slow"),
+        }
+    }
+
+    /// Sends a batch once, and counts what became of it.
+    async fn send(&self, collector: Channel, batch: Vec<Span>) {
+        let (count, now) = (batch.len() as u64, (Instant::now(), SystemTime::now()));
+        let spans = batch.into_iter().map(|span| otlp::Span::of(span, now)).collect();
+        let scope = Some(otlp::Scope { name: SCOPE.to_owned() });
+        let (resource, scope_spans) =
+            (Some(self.resource.clone()), vec![otlp::ScopeSpans { scope, spans }]);
+        let resource_spans = vec![otlp::ResourceSpans { resource, scope_spans }];
+        let answer =
+            timeout(EXPORT_TIMEOUT, call(collector, otlp::ExportRequest { resource_spans }));
+        let late = |_| Err(Status::deadline_exceeded("no answer in time"));
+        let lost = match answer.await.unwrap_or_else(late) {
+            Ok(answer) => {
+                answer.partial_success.map_or(0, |it| it.rejected_spans.max(0) as u64).min(count)
+            }
+            Err(status) => {
+                if self.log_throttle.is_news("collector") {
+                    let why = status.message();
+                    tracing::warn!(
+                        collector = self.address,
+                        why,
+                        "the trace collector refuses spans"
+                    );
+                }
+                count
+            }
+        };
+        self.spans.counts.exported.fetch_add(count - lost, Relaxed);
+        self.spans.counts.export_failed.fetch_add(lost, Relaxed);
+    }
+}
+
+/// Waits for a span, and then until the batch is full or its time is over.
+async fn gather(ended: &mut Receiver<Span>, batch: &mut Vec<Span>) {
+    ended.recv_many(batch, BATCH).await;
+    let until = Instant::now() + BATCH_DELAY;
+    // It polls, so that recording a span never has to wake this thread.
+    while batch.len() + ended.len() < BATCH && Instant::now() < until {
+        sleep(BATCH_DELAY / 50).await;
+    }
+}
+
+async fn call(
     collector: Channel,
-    config: &SpanConfig,
-    scope: &str,
-    spans: Vec<wire::Span>,
-) -> Result<(), Status> {
-    let instance = Some(&config.instance).filter(|instance| !instance.is_empty());
-    let instance = instance.map(|instance| wire::KeyValue::of("service.instance.id", instance));
-    let service = wire::KeyValue::of("service.name", &config.service);
-    let resource = wire::Resource { attributes: [service].into_iter().chain(instance).collect() };
-    let scope = wire::Scope { name: scope.to_owned() };
-    let request = wire::ExportRequest {
-        resource_spans: vec![wire::ResourceSpans {
-            resource: Some(resource),
-            scope_spans: vec![wire::ScopeSpans { scope: Some(scope), spans }],
-        }],
-    };
+    request: otlp::ExportRequest,
+) -> Result<otlp::ExportResponse, Status> {
     let mut client = tonic::client::Grpc::new(collector);
     client.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
-    let codec = ProstCodec::<wire::ExportRequest, wire::ExportResponse>::default();
+    let codec = ProstCodec::<otlp::ExportRequest, otlp::ExportResponse>::default();
     let path = http::uri::PathAndQuery::from_static(EXPORT);
-    client.unary(tonic::Request::new(request), path, codec).await.map(|_| ())
-}
-
-/// The fields of OTLP's messages that are sent.
-mod wire {
-    /// The kind of a span on the server's side.
-    pub(super) const SERVER: i32 = 2;
-    /// The status of a call that failed.
-    pub(super) const ERROR: i32 = 2;
-
-    #[derive(Clone, PartialEq, prost::Message)]
-    pub(super) struct ExportRequest {
-        #[prost(message, repeated, tag = "1")]
-        pub(super) resource_spans: Vec<ResourceSpans>,
-    }
-
-    #[derive(Clone, PartialEq, prost::Message)]
-    pub(super) struct ExportResponse {}
-
-    #[derive(Clone, PartialEq, prost::Message)]
-    pub(super) struct ResourceSpans {
-        #[prost(message, optional, tag = "1")]
-        pub(super) resource: Option<Resource>,
-        #[prost(message, repeated, tag = "2")]
-        pub(super) scope_spans: Vec<ScopeSpans>,
-    }
-
-    #[derive(Clone, PartialEq, prost::Message)]
-    pub(super) struct Resource {
-        #[prost(message, repeated, tag = "1")]
-        pub(super) attributes: Vec<KeyValue>,
-    }
-
-    #[derive(Clone, PartialEq, prost::Message)]
-    pub(super) struct ScopeSpans {
-        #[prost(message, optional, tag = "1")]
-        pub(super) scope: Option<Scope>,
-        #[prost(message, repeated, tag = "2")]
-        pub(super) spans: Vec<Span>,
-    }
-
-    #[derive(Clone, PartialEq, prost::Message)]
-    pub(super) struct Scope {
-        #[prost(string, tag = "1")]
-        pub(super) name: String,
-    }
-
-    #[derive(Clone, PartialEq, prost::Message)]
-    pub(super) struct Span {
-        #[prost(bytes = "vec", tag = "1")]
-        pub(super) trace_id: Vec<u8>,
-        #[prost(bytes = "vec", tag = "2")]
-        pub(super) span_id: Vec<u8>,
-        #[prost(bytes = "vec", tag = "4")]
-        pub(super) parent_span_id: Vec<u8>,
-        #[prost(string, tag = "5")]
-        pub(super) name: String,
-        #[prost(int32, tag = "6")]
-        pub(super) kind: i32,
-        #[prost(fixed64, tag = "7")]
-        pub(super) start_time_unix_nano: u64,
-        #[prost(fixed64, tag = "8")]
-        pub(super) end_time_unix_nano: u64,
-        #[prost(message, repeated, tag = "9")]
-        pub(super) attributes: Vec<KeyValue>,
-        #[prost(message, optional, tag = "15")]
-        pub(super) status: Option<Status>,
-    }
-
-    #[derive(Clone, PartialEq, prost::Message)]
-    pub(super) struct Status {
-        #[prost(string, tag = "2")]
-        pub(super) message: String,
-        #[prost(int32, tag = "3")]
-        pub(super) code: i32,
-    }
-
-    #[derive(Clone, PartialEq, prost::Message)]
-    pub(super) struct KeyValue {
-        #[prost(string, tag = "1")]
-        pub(super) key: String,
-        #[prost(message, optional, tag = "2")]
-        pub(super) value: Option<AnyValue>,
-    }
-
-    /// Exactly one of these fields is set.
-    #[derive(Clone, PartialEq, prost::Message)]
-    pub(super) struct AnyValue {
-        #[prost(string, optional, tag = "1")]
-        pub(super) text: Option<String>,
-        #[prost(int64, optional, tag = "3")]
-        pub(super) int: Option<i64>,
-    }
-
-    impl KeyValue {
-        pub(super) fn of(key: &str, value: &str) -> Self {
-            let value = AnyValue { text: Some(value.to_owned()), int: None };
-            KeyValue { key: key.to_owned(), value: Some(value) }
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::convert::Infallible;
-    use std::future::poll_fn;
-    use std::pin::pin;
-
-    use bytes::Buf;
-    use http::{Request, Response};
-    use hyper::body::{Body, Incoming};
-    use hyper::service::service_fn;
-    use hyper_util::rt::{TokioExecutor, TokioIo};
-    use prost::Message;
-    use tokio::net::TcpListener;
-
-    use super::*;
-
-    /// The length of the prefix of a gRPC message.
-    const PREFIX_BYTES: usize = 5;
-    const GET: Operation = Operation { system: "test", service: "Map", method: "Get" };
-
-    /// A collector for one connection. It passes on the spans that it gets.
-    async fn collect(listener: TcpListener, exported: Sender<(String, wire::ExportRequest)>) {
-        let (stream, _) = listener.accept().await.expect("it is called");
-        let service = service_fn(|request: Request<Incoming>| {
-            let exported = exported.clone();
-            async move {
-                let path = request.uri().path().to_owned();
-                let mut body = pin!(request.into_body());
-                let mut message = bytes::BytesMut::new();
-                while let Some(frame) = poll_fn(|context| body.as_mut().poll_frame(context)).await {
-                    message.extend(frame.expect("it is whole").into_data().ok());
-                }
-                message.advance(PREFIX_BYTES);
-                let request = wire::ExportRequest::decode(message).expect("it is a request");
-                exported.send((path, request)).await.expect("the test waits");
-                Ok::<_, Infallible>(Response::new(String::new()))
-            }
-        });
-        let server = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
-        // This fails when the client leaves.
-        let _ = server.serve_connection(TokioIo::new(stream), service).await;
-    }
-
-    #[tokio::test]
-    async fn a_collector_receives_the_spans_of_sampled_calls() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback has a free port");
-        let collector = listener.local_addr().expect("it is bound").to_string();
-        let (exported, mut received) = channel(1);
-        tokio::spawn(collect(listener, exported));
-        let (service, instance) = ("etcd".to_owned(), "n1".to_owned());
-        let spans = Spans::new(SpanConfig { collector, service, instance, per_million: 0 }, "api");
-        assert!(spans.begin(GET, None).is_none(), "no span was requested");
-        let unsampled = SAMPLED.replace("-01", "-00");
-        assert!(spans.begin(GET, Some(&unsampled)).is_none());
-        spans.begin(GET, Some(SAMPLED)).expect("it is sampled").end(Some("not found"));
-        // Gathered spans are also sent at the end.
-        drop(spans);
-        let (path, request) = received.recv().await.expect("it is exported");
-        assert_eq!(path, EXPORT);
-        let resource = &request.resource_spans[0];
-        let named = &resource.resource.as_ref().expect("it is named").attributes;
-        assert_eq!(named[1], wire::KeyValue::of("service.instance.id", "n1"));
-        let [span] = &resource.scope_spans[0].spans[..] else { panic!("{request:?}") };
-        assert_eq!(span.name, "Map/Get");
-        assert_eq!(resource.scope_spans[0].scope, Some(wire::Scope { name: "api".into() }));
-        assert_eq!((span.trace_id[0], span.parent_span_id[7]), (0x4b, 0xb7));
-        assert_eq!(span.status.as_ref().map(|status| status.code), Some(wire::ERROR));
-        assert!(span.start_time_unix_nano <= span.end_time_unix_nano);
-    }
-
-    const SAMPLED: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
-
-    #[test]
-    fn a_trace_is_read_as_the_standard_writes_it_and_nothing_else_is_one() {
-        let trace = Trace::read(SAMPLED).expect("it is the standard's example");
-        assert_eq!((trace.trace[0], trace.span[7], trace.is_sampled), (0x4b, 0xb7, true));
-        assert!(!Trace::read(&SAMPLED.replace("-01", "-00")).expect("it is one").is_sampled);
-        assert!(Trace::read(&format!("{}-more", SAMPLED.replacen("00", "01", 1))).is_some());
-        let none = SAMPLED.replace("00f067aa0ba902b7", "0000000000000000");
-        for text in
-            ["", "00", "nonsense-x-y-z", &SAMPLED[..50], &SAMPLED.replacen("00", "ff", 1), &none]
-        {
-            assert_eq!(Trace::read(text), None, "{text}");
-        }
-    }
+    client.unary(tonic::Request::new(request), path, codec).await.map(tonic::Response::into_inner)
 }

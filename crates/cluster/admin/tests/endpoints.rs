@@ -33,7 +33,7 @@ impl FakeNode {
     fn start(self) -> Endpoints {
         let (handle, mut inbox) = Handle::channel();
         tokio::spawn(async move {
-            while let Some(Question { request, answer }) = inbox.recv().await {
+            while let Some(Question { request, answer, .. }) = inbox.recv().await {
                 // The send fails if the caller has left.
                 let _ = answer.send(self.answer(request));
             }

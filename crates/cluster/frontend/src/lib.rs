@@ -22,6 +22,7 @@
 //! | [`clock`] | reads steady time and cluster time |
 //! | [`vitals`] | the node's votes, the members' clocks and the health of shards, for probes and metrics |
 //! | [`request_stats`] | counts the commands, errors and latencies of a protocol |
+//! | [`spans`] | samples requests, and records their spans |
 //! | [`process_stats`] | memory, files and processor time of this process |
 //!
 //! What must never live here: the bytes, codes or texts of one protocol, a rule about data (`quorate-kv`, `quorate-node`), and
@@ -46,6 +47,7 @@ pub mod process_stats;
 pub mod replicas;
 pub mod request_stats;
 pub mod scram;
+pub mod spans;
 pub mod store_readers;
 pub mod subscription;
 pub mod users;

@@ -32,6 +32,7 @@ use quorate_redis::Slot;
 use quorate_runtime::{Handle, Metrics};
 
 use crate::event_loops::EventLoops;
+use crate::spans::Spans;
 use crate::store_readers::StoreReaders;
 use crate::{blocking, clock, kafka};
 
@@ -57,6 +58,7 @@ pub struct NodeClient {
     user: Option<Principal>,
     readers: StoreReaders,
     runtime: Arc<Metrics>,
+    spans: Option<Arc<Spans>>,
     pub(crate) kafka: Arc<kafka::Shared>,
 }
 
@@ -82,12 +84,22 @@ impl NodeClient {
         runtime: Arc<Metrics>,
     ) -> Self {
         let (loops, kafka) = (EventLoops::default(), Arc::default());
-        NodeClient { node, loops, shard, user: None, readers, runtime, kafka }
+        NodeClient { node, loops, shard, user: None, readers, runtime, spans: None, kafka }
     }
 
     /// The same, for a node that may have more event loops than the one that this client asks.
     pub fn with_event_loops(self, loops: EventLoops) -> Self {
         NodeClient { loops, ..self }
+    }
+
+    /// The same, for a node that may record spans.
+    pub fn with_spans(self, spans: Option<Arc<Spans>>) -> Self {
+        NodeClient { spans, ..self }
+    }
+
+    /// The node's spans; none if tracing is off.
+    pub fn spans(&self) -> Option<&Arc<Spans>> {
+        self.spans.as_ref()
     }
 
     /// The node's event loops.

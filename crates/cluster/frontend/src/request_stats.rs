@@ -1,7 +1,7 @@
 //! Counters for a protocol whose clients send commands over a connection. `quorate-admin` shows them as metrics.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use quorate_runtime::metrics::Durations;
 
@@ -24,7 +24,11 @@ pub struct RequestStats {
 
 /// Counts as a connection until it is dropped.
 #[derive(Debug)]
-pub struct OpenConnection(Arc<RequestStats>);
+pub struct OpenConnection {
+    stats: Arc<RequestStats>,
+    /// The place of its last error among the codes; beyond them if there is none.
+    last_error: AtomicUsize,
+}
 
 impl RequestStats {
     /// Counts errors with these codes. The set is fixed, so that clients cannot create series.
@@ -40,7 +44,7 @@ impl RequestStats {
     /// Counts a new connection.
     pub fn open_connection(self: &Arc<Self>) -> OpenConnection {
         self.connections.fetch_add(1, Relaxed);
-        OpenConnection(self.clone())
+        OpenConnection { stats: self.clone(), last_error: AtomicUsize::new(usize::MAX) }
     }
 
     /// The number of open connections.
@@ -64,12 +68,19 @@ impl RequestStats {
 impl OpenConnection {
     /// As [`RequestStats::count_error`].
     pub fn count_error(&self, code: &str) {
-        self.0.count_error(code);
+        self.stats.count_error(code);
+        let place = self.stats.errors.iter().position(|(known, _)| *known == code);
+        self.last_error.store(place.unwrap_or(usize::MAX), Relaxed);
+    }
+
+    /// The code of the last error since the previous call, for a span.
+    pub fn take_error(&self) -> Option<&'static str> {
+        self.stats.errors.get(self.last_error.swap(usize::MAX, Relaxed)).map(|(code, _)| *code)
     }
 }
 
 impl Drop for OpenConnection {
     fn drop(&mut self) {
-        self.0.connections.fetch_sub(1, Relaxed);
+        self.stats.connections.fetch_sub(1, Relaxed);
     }
 }

@@ -1,5 +1,7 @@
 //! The unit in which nodes exchange messages.
 
+use std::num::NonZeroU64;
+
 use bytes::Bytes;
 use quorate_core::{GroupId, UnixMillis};
 use quorate_raft::{self as raft, Index};
@@ -16,6 +18,8 @@ pub struct Envelope {
     pub relays: Vec<Relay>,
     /// Messages about the nodes themselves.
     pub notices: Vec<Notice>,
+    /// The parts that belong to sampled traces. The process adds them as the envelope leaves; the node never reads them.
+    pub traced: Vec<Traced>,
     /// The receiver's [steady time](crate::clock) when it arrived. It is not sent.
     pub arrived_at_ms: u64,
     /// How many more there were that this version can't read. They are lost, as any message may be.
@@ -35,6 +39,28 @@ impl Envelope {
     pub fn is_bulk(&self) -> bool {
         self.messages.iter().any(|(_, message)| message.is_bulk())
     }
+}
+
+/// Says that a part of an envelope belongs to a trace. Versions that do not know traces skip it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Traced {
+    /// The part.
+    pub part: TracedPart,
+    /// The trace's id.
+    pub trace: [u8; 16],
+    /// The sender's span, which is the parent of the receiver's.
+    pub span: NonZeroU64,
+}
+
+/// A part of an envelope.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum TracedPart {
+    /// The [`Relay::Forward`] with this id.
+    Forward(u64),
+    /// The entry or the submitted proposal with this origin.
+    Entry(GroupId, raft::Origin),
+    /// The question for a read index with this ticket.
+    ReadIndex(GroupId, raft::Ticket),
 }
 
 /// A message between nodes that is no part of Raft. Versions that do not know notices skip them.

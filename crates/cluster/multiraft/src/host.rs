@@ -17,6 +17,7 @@ pub mod readiness;
 mod releases;
 mod sleepers;
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -24,6 +25,7 @@ use bytes::Bytes;
 use quorate_core::{GroupId, NodeId};
 use quorate_raft::{self as raft, Membership};
 
+use crate::activity::{Activity, Observer};
 use crate::directory::{Directory, Kind};
 use crate::router::sessions::KeptBytes;
 use crate::{Config, LEVEL, Notice};
@@ -124,6 +126,7 @@ pub struct Host {
     drain: Option<Drain>,
     /// The shards that had no replica here when root had first caught up. Readiness does not wait for them.
     elsewhere_at_start: Option<BTreeSet<GroupId>>,
+    observer: RefCell<Option<Observer>>,
     strays: u64,
     unread: u64,
 }
@@ -174,6 +177,7 @@ impl Host {
             sleepers: Sleepers::default(),
             drain: None,
             elsewhere_at_start: None,
+            observer: RefCell::default(),
             strays: 0,
             unread: 0,
         }
@@ -212,6 +216,25 @@ impl Host {
     /// Sends a notice at the end of the step.
     pub fn notify(&mut self, to: NodeId, notice: Notice) {
         self.outbox.push_notice(to, notice);
+    }
+
+    /// Sets or removes the observer. That is no change of the node's state.
+    pub fn set_observer(&self, observer: Option<Observer>) {
+        self.observer.replace(observer);
+    }
+
+    /// Tells the observer of an activity, if there is one.
+    #[inline]
+    pub fn tell(&mut self, activity: Activity) {
+        if let Some(observer) = self.observer.get_mut() {
+            observer(activity);
+        }
+    }
+
+    /// Whether there is an observer.
+    #[inline]
+    pub(crate) fn is_observed(&mut self) -> bool {
+        self.observer.get_mut().is_some()
     }
 
     /// Whether all members know [`LEVEL`].

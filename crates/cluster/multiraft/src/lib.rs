@@ -11,11 +11,13 @@
 //! | [`backup`] | takes views of replicas, and makes them the first states of a new cluster |
 //! | [`recovery`] | lets a shard that has lost its majority go on from what is left |
 //! | [`tasks`] | a deterministic executor, for requests that take several steps |
+//! | [`activity`] | tells the process what is done for a request, for its traces |
 //!
 //! What must never live here: a store, a command of any data model, or reading a clock, a socket, a file or randomness.
 //!
 //! Open first: `model.rs`, `shards.rs`, and the counters in `tests/counter/model.rs`.
 
+pub mod activity;
 pub mod backup;
 pub mod care;
 pub mod clock;
@@ -36,7 +38,7 @@ mod volumes;
 pub mod wire;
 
 pub use config::{Config, EVENT_LOOPS_MAX, EventLoop};
-pub use envelope::{Envelope, Notice};
+pub use envelope::{Envelope, Notice, Traced, TracedPart};
 pub use failure::Failure;
 pub use host::{Context, Groups, Host, Logs, Record, RootState, Timer};
 pub use model::Model;

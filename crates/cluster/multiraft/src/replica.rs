@@ -16,6 +16,7 @@ use quorate_core::{GroupId, Input, NodeId, Out, Protocol, RequestId};
 use quorate_engine::EngineError;
 use quorate_raft::{self as raft, Index, Raft, Snapshot};
 
+use crate::activity::Activity;
 use crate::model::{StateMachine, Stop};
 use crate::router::sessions::Sessions;
 use crate::wire::decode_snapshot;
@@ -272,18 +273,26 @@ impl<S: StateMachine> Replica<S> {
 
     /// Proposes an entry. The ids of proposals must rise.
     pub fn propose(&mut self, id: RequestId, payload: Bytes, cx: &mut Context<'_>) {
+        if cx.host.is_observed() {
+            let (node, boot) = (self.config.raft.me, self.raft.boot());
+            cx.host.tell(Activity::Proposes(self.group, raft::Origin { node, boot, request: id }));
+        }
         self.step(Input::Ask { id, request: raft::Request::Propose(payload) }, cx);
     }
 
     /// Begins a linearizable read.
     pub fn read(&mut self, id: RequestId, query: S::Query, cx: &mut Context<'_>) {
         self.queries.insert(id, query);
+        cx.host.tell(Activity::Reads(self.group, id));
         self.step(Input::Ask { id, request: raft::Request::Read }, cx);
     }
 
     /// Gives Raft a request that does not concern the state, unless one with this id is in flight.
     pub fn control(&mut self, id: RequestId, request: raft::Request, cx: &mut Context<'_>) {
         if self.controls.insert(id) {
+            if matches!(request, raft::Request::Read) && id < LEADER_TRANSFER {
+                cx.host.tell(Activity::Reads(self.group, id));
+            }
             self.step(Input::Ask { id, request }, cx);
         }
     }

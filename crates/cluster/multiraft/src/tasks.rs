@@ -9,6 +9,8 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
+use crate::activity::Activity;
+
 /// The body of a task.
 pub type Work<T> = Pin<Box<dyn Future<Output = T>>>;
 
@@ -41,6 +43,13 @@ pub struct Tasks<C, A, T> {
     running: BTreeMap<u64, (Work<T>, Mailbox<C, A>)>,
     last: u64,
     ready: VecDeque<u64>,
+}
+
+impl CallId {
+    /// What an observer is told before the call is executed.
+    pub fn activity(self) -> Activity {
+        Activity::Calls { task: self.task, is_first: self.call == 1 }
+    }
 }
 
 impl<C, A> Mailbox<C, A> {

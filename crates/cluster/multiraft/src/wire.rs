@@ -20,6 +20,7 @@ pub mod newer;
 mod notice;
 mod relay;
 mod snapshot;
+mod traced;
 
 use std::sync::Arc;
 
@@ -56,7 +57,8 @@ pub fn encode_envelope(envelope: &Envelope, buffer: &mut impl BufMut) {
         .collect();
     let relays = envelope.relays.iter().map(Into::into).collect();
     let notices = envelope.notices.iter().map(Into::into).collect();
-    append(&WireEnvelope { parts, relays, notices }, buffer);
+    let traced = envelope.traced.iter().map(Into::into).collect();
+    append(&WireEnvelope { parts, relays, notices, traced }, buffer);
 }
 
 /// Appends a message to a buffer. A short one is encoded on the stack, since `BytesMut` needs two calls for each varint byte.
@@ -73,9 +75,10 @@ fn append(message: &impl prost::Message, buffer: &mut impl BufMut) {
 
 /// Reads an envelope; large payloads share the memory of `bytes`. Parts of a kind that this version doesn't know are counted.
 pub fn decode_envelope(bytes: Bytes) -> Result<Envelope, WireError> {
-    let WireEnvelope { parts, relays, notices } = WireEnvelope::decode(bytes)?;
+    let WireEnvelope { parts, relays, notices, traced } = WireEnvelope::decode(bytes)?;
     let messages = Vec::with_capacity(parts.len());
-    let mut envelope = Envelope { messages, ..Envelope::default() };
+    let traced = traced.into_iter().filter_map(traced::traced).collect();
+    let mut envelope = Envelope { messages, traced, ..Envelope::default() };
     for part in parts {
         match part.message.and_then(|message| raft::Message::try_from(message).ok()) {
             Some(message) => envelope.messages.push((GroupId(part.group), detached(message))),
@@ -201,6 +204,8 @@ struct WireEnvelope {
     relays: Vec<WireRelay>,
     #[prost(message, repeated, tag = "3")]
     notices: Vec<notice::WireNotice>,
+    #[prost(message, repeated, tag = "4")]
+    traced: Vec<traced::WireTraced>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

@@ -16,6 +16,7 @@ use quorate_etcd_keyspace::{Progress, RangeShard, Ranges};
 use quorate_kafka_groups::{self as groups, Coordinators};
 use quorate_kafka_log::{Partitions, Volume};
 use quorate_kv::request::Level;
+use quorate_multiraft::activity::Observer;
 use quorate_multiraft::directory::{Directory, Kind};
 use quorate_multiraft::{Context, Envelope, Groups, Host, ROOT, Record, Timer, Volumes, member};
 use quorate_raft::Raft;
@@ -87,6 +88,19 @@ impl<E: Engine> Node<E> {
     /// The Raft members of all replicas.
     pub fn rafts(&self) -> impl Iterator<Item = &Raft> {
         self.models.rafts()
+    }
+
+    /// The Raft member of a group's replica.
+    pub fn raft(&self, group: GroupId) -> Option<&Raft> {
+        let Models { roots, slots, ranges, partitions, coordinators, .. } = &self.models;
+        let owners: [&dyn Groups; 5] =
+            [roots, &slots.shards, &ranges.shards, &partitions.shards, &coordinators.shards];
+        owners.into_iter().find_map(|owner| owner.raft(group))
+    }
+
+    /// Sets or removes the observer of the node's [activities](crate::activity).
+    pub fn set_observer(&self, observer: Option<Observer>) {
+        self.host.set_observer(observer);
     }
 
     /// Which shards there are, as far as this node knows.

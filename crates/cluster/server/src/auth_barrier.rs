@@ -22,7 +22,7 @@ pub(crate) fn start(
 ) -> AuthBarrier {
     let (barrier, mut requests) = Handle::channel();
     tokio::spawn(async move {
-        while let Some(Question { request: (), answer }) = requests.recv().await {
+        while let Some(Question { request: (), answer, .. }) = requests.recv().await {
             let (membership, node) = (membership.clone(), node.clone());
             tokio::spawn(async move {
                 if caches_users || may_others_cache(&node).await {

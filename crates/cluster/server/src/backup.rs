@@ -75,7 +75,7 @@ pub(crate) fn start(views: Views, surveyor: Surveyor) -> Backups {
 async fn serve(
     views: Views,
     surveyor: Surveyor,
-    Question { request, mut answer }: Question<Scope, Result<Cut, String>>,
+    Question { request, mut answer, .. }: Question<Scope, Result<Cut, String>>,
 ) {
     let taken = tokio::select! {
         taken = take(&views, &surveyor, request) => taken,

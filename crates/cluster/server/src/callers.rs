@@ -40,7 +40,7 @@ impl Callers {
         mut callers: UnboundedReceiver<Question<Caller, Result<(), String>>>,
     ) {
         let judge = Arc::new(self);
-        while let Some(Question { request, answer }) = callers.recv().await {
+        while let Some(Question { request, answer, .. }) = callers.recv().await {
             let judge = judge.clone();
             tokio::spawn(async move {
                 // Who called may have hung up.

@@ -36,6 +36,10 @@ impl Codec<Node<LsmEngine>> for NodeCodec {
     fn is_bulk(message: &Envelope) -> bool {
         message.is_bulk()
     }
+
+    fn is_traced(message: &Envelope) -> bool {
+        !message.traced.is_empty()
+    }
 }
 
 impl Roster<Node<LsmEngine>> for NodeCodec {

@@ -15,9 +15,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use quorate_admin::spans::observer;
 use quorate_engine::LsmEngine;
 use quorate_frontend::event_loops::{EventLoops, RunningLoop};
 use quorate_frontend::node_client::NodeClient;
+use quorate_frontend::spans::Spans;
 use quorate_node::directory::Directory;
 use quorate_node::error::Error as NodeError;
 use quorate_node::event_loops::{EventLoop, LoopRequest, RootState};
@@ -75,6 +77,7 @@ pub(crate) struct Setup {
     pub(crate) port: PeerPort<Envelope>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) resources: EngineResources,
+    pub(crate) spans: Option<Arc<Spans>>,
 }
 
 /// The threads of the loops.
@@ -210,7 +213,8 @@ fn serve(
     started: oneshot::Sender<RunningLoop>,
     mut stopped: watch::Receiver<()>,
 ) -> Result<(), ServerError> {
-    let Setup { config, port, metrics, resources, .. } = setup;
+    let Setup { config, port, metrics, resources, spans, .. } = setup;
+    let observer = spans.map(|spans| observer(&spans, config.raft.me));
     let config = node::Config { groups: Vec::new(), event_loop, ..config };
     let is_alone = |_: &DataDir<DiskVfs>| Ok(root.has_only_copy(config.raft.me, event_loop));
     let recovered =
@@ -224,6 +228,7 @@ fn serve(
         // If the receiver is gone, the node stops already.
         let _ = started.send(RunningLoop { node, thread: runtime::Handle::current() });
         driver
+            .with_observer(observer)
             .run(async {
                 let _ = stopped.changed().await;
             })

@@ -82,7 +82,7 @@ impl MembershipService {
     pub(crate) fn tell_clocks(self) -> Clocks {
         let (clocks, mut asked) = Handle::channel();
         tokio::spawn(async move {
-            while let Some(Question { request, answer }) = asked.recv().await {
+            while let Some(Question { request, answer, .. }) = asked.recv().await {
                 let membership = self.clone();
                 tokio::spawn(async move {
                     // The send fails if the caller has left.
@@ -186,7 +186,7 @@ impl MembershipService {
         let membership = Arc::new(self);
         let for_nodes = membership.clone();
         tokio::spawn(async move {
-            while let Some(Question { request, answer }) = enquiries.recv().await {
+            while let Some(Question { request, answer, .. }) = enquiries.recv().await {
                 let membership = for_nodes.clone();
                 tokio::spawn(async move {
                     if let Some(peer_request) = peer_rpc::read(membership.cluster, request) {
@@ -198,7 +198,7 @@ impl MembershipService {
             }
         });
         tokio::spawn(async move {
-            while let Some(Question { request, answer }) = requests.recv().await {
+            while let Some(Question { request, answer, .. }) = requests.recv().await {
                 let membership = membership.clone();
                 tokio::spawn(async move {
                     let response = match request.body {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_agent::Agent;
+use quorate_admin::spans::{Exporter, observer};
 use quorate_api_etcd::{ClientListener, Face, FaceConfig, TokenKind};
 use quorate_core::NodeId;
 use quorate_engine::LsmEngine;
@@ -149,6 +150,9 @@ pub enum ServerError {
     /// An event loop beside the first could not start.
     #[error(transparent)]
     EventLoop(#[from] EventLoopError),
+    /// The system has refused the thread that sends spans.
+    #[error("cannot start the thread that sends traces: {0}")]
+    Exporter(io::Error),
     /// The client port was lost.
     #[error(transparent)]
     Face(#[from] quorate_api_etcd::Error),
@@ -227,6 +231,11 @@ async fn run(
     }
     wal_dir::prepare(&data_dir, config.wal_dir.as_deref())?;
 
+    // It is dropped after all that records spans, and sends the last ones then.
+    let exporter =
+        config.spans.as_ref().map(|it| Exporter::start(it, &config.name, node_identity.node()));
+    let exporter = exporter.transpose().map_err(ServerError::Exporter)?;
+    let spans = exporter.as_ref().map(|exporter| exporter.spans().clone());
     let metrics = Arc::new(Metrics::default());
     let mut node_config = node_config(&config, &node_identity);
     let resources = EngineResources::new(&metrics, crate::cache_size::choose(&config));
@@ -263,6 +272,7 @@ async fn run(
     };
     let (driver, handle) =
         Driver::<_, NodeCodec, _>::start(node_config.clone(), recovered, options);
+    let driver = driver.with_observer(spans.as_ref().map(|it| observer(it, node_identity.node())));
     check_state(&config, driver.node())?;
     log_start(&config, &node_identity);
     let connections_max = connections_max(&config, files_max, driver.node(), &node_identity);
@@ -276,6 +286,7 @@ async fn run(
         port: driver.peer_port(),
         metrics: metrics.clone(),
         resources,
+        spans: spans.clone(),
     });
     let loop_failed = threads.run(handle.clone(), loops.clone());
     let vitals = Vitals::default();
@@ -284,7 +295,8 @@ async fn run(
     let (leader, changes) = Handle::channel();
     let client =
         NodeClient::new(handle.clone(), DEFAULT_GROUP, StoreReaders::default(), metrics.clone())
-            .with_event_loops(loops.clone());
+            .with_event_loops(loops.clone())
+            .with_spans(spans.clone());
     let awaits_broker = crate::brokers::start(&config, &client, node_identity.node());
     readiness::start(
         handle.clone(),
@@ -329,7 +341,7 @@ async fn run(
     let face_config = face_config(&config, &node_identity, auth_token, connections_max);
     let face = Face::new(face_config, handle.clone(), leader, metrics).with_clocks(clock, clocks);
     let face = face.with_event_loops(loops.clone()).with_auth_barrier(barrier.clone());
-    let face = face.with_kafka(config.kafka.is_some());
+    let face = face.with_kafka(config.kafka.is_some()).with_spans(spans);
     let face = face.with_vitals(vitals.clone()).with_backups(backups);
     tokio::spawn(ranges::keep(client.clone(), config.shards, !config.zone.is_empty()));
     tokio::spawn(zones::log_risks(client.clone(), !config.zone.is_empty()));
@@ -603,7 +615,6 @@ fn face_config(
         audit: config.audit,
         host_whitelist: config.host_whitelist.clone(),
         cors: config.cors.clone(),
-        spans: config.spans.clone(),
         group: DEFAULT_GROUP,
         request_bytes_max: config.max_request_bytes,
         calls_per_connection_max: config.calls_per_connection_max,

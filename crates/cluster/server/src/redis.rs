@@ -68,6 +68,7 @@ pub(crate) fn serve(
     let (looks, looked) = watch::channel(());
     tokio::spawn(keep_up(keyspace.clone(), auth, me, looks));
     let service = Service::new(keyspace, Some(users), limits).with_event_loops(loops);
+    let service = service.with_spans(client.spans().cloned());
     let service = Arc::new(service.with_audit(config.audit.then_some(redis_audit::log)));
     for (port, listener) in listeners {
         let (mut stopped, mut looked, service) = (stopped.clone(), looked.clone(), service.clone());

@@ -6,7 +6,6 @@ use std::time::Duration;
 use quorate_admin::endpoints::Endpoints;
 use quorate_admin::metrics::ApiMetrics;
 use quorate_admin::metrics::grpc::GrpcMetrics;
-use quorate_admin::spans::{SpanConfig, Spans};
 use quorate_core::{GroupId, NodeId};
 use quorate_frontend::backups::Backups;
 use quorate_frontend::event_loops::EventLoops;
@@ -14,6 +13,7 @@ use quorate_frontend::memory_budget::MemoryBudget;
 use quorate_frontend::node_client::NodeClient;
 use quorate_frontend::password::{BCRYPT_COST, Passwords};
 use quorate_frontend::plain_http::HttpApi;
+use quorate_frontend::spans::Spans;
 use quorate_frontend::store_readers::{LONG_ANSWERS_MAX, READERS_MAX, StoreReaders};
 use quorate_frontend::vitals::Vitals;
 use quorate_frontend::watch_server::WatchServer;
@@ -90,8 +90,6 @@ pub struct FaceConfig {
     pub audit: bool,
     /// The hosts that HTTP clients may call the node by where TLS isn't spoken; any if it is empty or has `*`.
     pub host_whitelist: Vec<String>,
-    /// The trace collector that spans are sent to, if there is one.
-    pub spans: Option<SpanConfig>,
     /// The origins whose pages may use the JSON gateway. The node's own always may. Any may if this is empty or has `*`.
     pub cors: Vec<String>,
 }
@@ -120,7 +118,6 @@ impl FaceConfig {
             audit: false,
             host_whitelist: Vec::new(),
             cors: Vec::new(),
-            spans: None,
         }
     }
 }
@@ -138,7 +135,6 @@ pub struct Face {
     pub(crate) config: Arc<FaceConfig>,
     pub(crate) admin: Arc<Endpoints>,
     pub(crate) grpc_metrics: Arc<GrpcMetrics>,
-    pub(crate) spans: Option<Arc<Spans>>,
     pub(crate) watch_server: Arc<WatchServer>,
     pub(crate) leader_monitor: Arc<LeaderMonitor>,
     pub(crate) tokens: Arc<Tokens>,
@@ -193,11 +189,9 @@ impl Face {
             error_text: |error| Error::from(error).to_string(),
             log_throttle: Arc::default(),
         };
-        let spans = config.spans.clone().map(|config| Spans::new(config, env!("CARGO_PKG_NAME")));
         Face {
             admin: Arc::new(admin),
             grpc_metrics,
-            spans: spans.map(Arc::new),
             watch_server,
             leader_monitor: Arc::new(leader_monitor),
             tokens: tokens(&config, RunClock::start()),
@@ -258,6 +252,13 @@ impl Face {
         others: impl IntoIterator<Item = Arc<dyn ApiMetrics>>,
     ) -> Self {
         Arc::make_mut(&mut self.admin).api_metrics.extend(others);
+        self
+    }
+
+    /// The same, for a node that may record spans.
+    pub fn with_spans(mut self, spans: Option<Arc<Spans>>) -> Self {
+        self.node = self.node.with_spans(spans);
+        Arc::make_mut(&mut self.admin).node = self.node.clone();
         self
     }
 

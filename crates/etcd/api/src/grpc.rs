@@ -31,6 +31,7 @@ use crate::outbound::Outbound;
 use crate::proto::{etcdserverpb as wire, health, v3electionpb};
 use quorate_frontend::backups::Scope;
 use quorate_frontend::memory_budget::Reservation;
+use quorate_frontend::spans::{self, OpenSpan};
 
 /// What stands before a message: whether it is compressed, and its length.
 pub(crate) const PREFIX_BYTES: usize = 5;
@@ -137,10 +138,18 @@ where
         face.grpc_metrics.count_unknown_call();
         return refusal(Method::absence(path));
     };
-    let trace = metadata.trace.as_ref().and_then(|trace| trace.to_str().ok());
-    let span = face.spans.as_ref().and_then(|spans| spans.begin(method.operation(), trace));
+    let span = face.node.spans().and_then(|spans| {
+        let trace = metadata.trace.as_ref().map(HeaderValue::as_bytes);
+        let span = spans.sample(trace, || method.operation())?;
+        Some(span.may_wait(method.waits_for_turn() || method.shape() != Shape::Unary))
+    });
+    let context = span.as_ref().map(OpenSpan::context);
     let call = face.grpc_metrics.open_call(method.index(), span);
-    let mut answer = begin(face, method, metadata, body).await;
+    let mut answer = match context {
+        None => begin(face, method, metadata, body).await,
+        // Boxed, so that the future of an unsampled call stays small.
+        Some(_) => Box::pin(spans::within(context, begin(face, method, metadata, body))).await,
+    };
     match answer.as_mut().map(Response::body_mut) {
         Err(error) => call.end(error.code()),
         Ok(Payload::Whole { data, .. }) => {

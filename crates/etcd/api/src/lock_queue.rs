@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_frontend::spans;
 use quorate_kv::lock_queue::{self, Joined, Seen, Waiter};
 use quorate_kv::request::{KeyRange, KeyValue, LeaseId, Operation, PutRequest, RangeEnd, Revision};
 use quorate_node::error::Error as NodeError;
@@ -39,7 +40,8 @@ impl Face {
         let (answer, turn) = oneshot::channel();
         let (face, prefix) = (self.clone(), lock_queue::prefix(name));
         // If the client leaves, its call is dropped. This task goes on, so that it can delete the key.
-        tokio::spawn(async move { face.stand_in_line(prefix, lease, value, answer).await });
+        let queueing = async move { face.stand_in_line(prefix, lease, value, answer).await };
+        tokio::spawn(spans::within(spans::current(), queueing));
         turn.await.map_err(|_| NodeError::Stopped)?
     }
 

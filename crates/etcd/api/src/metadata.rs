@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use http::{HeaderMap, HeaderValue};
+use quorate_frontend::spans::TRACEPARENT;
 
 use crate::compression::Encoding;
 
@@ -16,8 +17,6 @@ const REQUIRES_LEADER: (&str, &str) = ("hasleader", "true");
 const ACCEPTS_LOCAL_LOGIN: &str = "quorate-local-login";
 /// Names the compression method.
 const ENCODING: &str = "grpc-encoding";
-/// Names the trace that a call belongs to (W3C Trace Context).
-const TRACE: &str = "traceparent";
 /// The prefix that clients of the JSON gateway may put before the names above, as in etcd.
 const OF_GATEWAY: &str = "grpc-metadata-";
 
@@ -48,7 +47,7 @@ impl Metadata {
             requires_leader: headers.get(name).is_some_and(|said| said == value),
             accepts_local_login: headers.contains_key(ACCEPTS_LOCAL_LOGIN),
             encoding: Encoding::named(headers.get(ENCODING)),
-            trace: headers.get(TRACE).cloned(),
+            trace: headers.get(TRACEPARENT).cloned(),
         }
     }
 
@@ -61,6 +60,7 @@ impl Metadata {
             token: TOKEN.iter().find_map(|name| field(name)).map(token).or(plain.token),
             requires_leader: plain.requires_leader || field(name).is_some_and(|said| said == value),
             encoding: Encoding::Identity,
+            trace: field(TRACEPARENT).cloned().or(plain.trace),
             ..plain
         }
     }

@@ -2,8 +2,8 @@
 
 use quorate_admin::command::Command;
 use quorate_admin::metrics::grpc::MethodLabels;
-use quorate_admin::spans::Operation;
 use quorate_frontend::access::OpenTo;
+use quorate_frontend::spans::Operation;
 
 use crate::error::Error;
 

@@ -11,6 +11,7 @@ use quorate_engine::Engine;
 use quorate_kv::auth::AuthQuery;
 use quorate_kv::request::{LeaseId, Query, Response, Revision};
 use quorate_kv::store::Store;
+use quorate_multiraft::activity::Activity;
 use quorate_multiraft::directory::{self, Directory};
 use quorate_multiraft::tasks::{CallId, Polled};
 use quorate_multiraft::{Context, Failure, ROOT, Timer};
@@ -75,7 +76,11 @@ impl<E: Engine> Ranges<E> {
             Some(Polled::Done(Output::Ranges(id, reply))) => return Progress::Reply(id, reply),
             Some(Polled::Done(Output::Background(job))) => self.background.end(job),
             Some(Polled::Calls(calls)) => {
-                calls.into_iter().for_each(|(id, call)| self.call(id, call, root, cx))
+                for (id, call) in calls {
+                    cx.host.tell(id.activity());
+                    self.call(id, call, root, cx);
+                    cx.host.tell(Activity::Called);
+                }
             }
         }
         Progress::Made

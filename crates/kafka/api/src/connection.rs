@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorate_frontend::memory_budget::Reservation;
+use quorate_frontend::spans::{self, OpenSpan, Operation};
 use quorate_kafka_wire::{ApiKey, RequestHeader};
 use quorate_tls::Stream;
 use tokio::io::{ReadHalf, WriteHalf};
@@ -20,7 +21,7 @@ use tokio::time::sleep;
 
 use crate::access::sasl;
 use crate::apis::{self, Replying};
-use crate::context::{Context, Session};
+use crate::context::{Context, Reply, Session};
 use crate::errors::Close;
 use crate::frames::{self, Frames, SMALL_BYTES};
 
@@ -125,8 +126,29 @@ async fn begin<'a>(
     }
     let may_wait = matches!(api.key, ApiKey::Fetch | ApiKey::JoinGroup | ApiKey::SyncGroup);
     let began = (!may_wait).then(Instant::now);
-    let reply = (api.begin)(Context::new(session.clone(), header), body).await?;
+    let operation = || Operation { system: "kafka", service: "kafka", method: api.key.name() };
+    let span = session.service.node.spans().and_then(|spans| spans.sample(None, operation));
+    let beginning = (api.begin)(Context::new(session.clone(), header), body);
+    let reply = match span {
+        None => beginning.await?,
+        Some(span) => {
+            let reply = spans::within(Some(span.context()), beginning).await?;
+            Box::pin(reply_sampled(session.clone(), reply, span.may_wait(may_wait)))
+        }
+    };
     Ok(InFlight { reply, needs_access, began, _share, _memory })
+}
+
+/// Ends a request's span with its reply. A connection makes one reply at a time, so the errors meanwhile are this request's.
+async fn reply_sampled(
+    session: Arc<Session>,
+    reply: Replying,
+    span: OpenSpan,
+) -> Result<Option<Reply>, Close> {
+    session.take_error();
+    let reply = spans::within(Some(span.context()), reply).await;
+    span.end(session.take_error().or(reply.is_err().then_some("connection closed")));
+    reply
 }
 
 async fn write_replies(

@@ -140,6 +140,11 @@ impl Session {
         }
     }
 
+    /// The last error code that was counted since the previous call.
+    pub(crate) fn take_error(&self) -> Option<&'static str> {
+        self.stats.take_error()
+    }
+
     /// Begins a line of the audit log.
     pub(crate) fn audit(&self, method: &'static str, object: &[&str]) -> Entry {
         Entry(self.service.config.audit.map(|log| {

@@ -15,12 +15,14 @@ use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Fuse};
 use quorate_frontend::memory_budget::Reservation;
+use quorate_frontend::spans::{self, Attribute, OpenSpan, Operation};
 use quorate_redis::command::VALUE_BYTES_MAX;
 use quorate_tls::Stream;
 use tokio::io::{AsyncReadExt, ReadHalf};
 use tokio::sync::watch;
 use tokio::task::coop::unconstrained;
 
+use crate::commands::table;
 use crate::output::Output;
 use crate::resp::request::{Limits, ProtocolError, RequestReader};
 use crate::resp::value::Value;
@@ -50,6 +52,8 @@ pub(crate) struct Connection {
     requests: RequestReader,
     /// Requests that wait while the session is blocked.
     postponed: Vec<Vec<Bytes>>,
+    /// The span of the sampled command that the session is blocked by.
+    blocked_span: Option<OpenSpan>,
     /// Why nothing more can be read, once everything before is answered.
     broken: Option<ProtocolError>,
     /// The memory of the request that has not arrived whole.
@@ -82,6 +86,7 @@ impl Connection {
             last_reads: [0; 2],
             requests: RequestReader::default(),
             postponed: Vec::new(),
+            blocked_span: None,
             broken: None,
             reservation: service.request_memory.reservation(),
             output: Output::new(
@@ -106,7 +111,9 @@ impl Connection {
                 Box::pin(self.session.push(&mut self.output)).await?;
             }
             if self.session.blocked.is_some() {
-                Box::pin(self.wait()).await?;
+                let span = self.blocked_span.take();
+                Box::pin(spans::within(span.as_ref().map(OpenSpan::context), self.wait())).await?;
+                self.end_or_keep(span);
                 continue;
             }
             if !self.session.is_over && !self.output.is_full() {
@@ -116,7 +123,12 @@ impl Connection {
                 };
                 if !requests.is_empty() {
                     let began = Instant::now();
-                    self.postponed = self.session.serve(requests, &mut self.output).await?;
+                    let spans = self.session.service.spans.as_ref();
+                    let span = spans.and_then(|spans| spans.sample(None, || operation(&requests)));
+                    self.postponed = match span {
+                        None => self.session.serve(requests, &mut self.output).await?,
+                        Some(span) => Box::pin(self.serve_sampled(requests, span)).await?,
+                    };
                     self.session.service.stats.durations.add(began.elapsed());
                     self.follow_change()?;
                     continue;
@@ -132,6 +144,31 @@ impl Connection {
             } else {
                 self.read().await?;
             }
+        }
+    }
+
+    /// As [`Session::serve`]. Requests that have arrived together have one span, because they share their entries.
+    async fn serve_sampled(
+        &mut self,
+        requests: Vec<Vec<Bytes>>,
+        span: OpenSpan,
+    ) -> io::Result<Vec<Vec<Bytes>>> {
+        let span = span.with("quorate.batch", Attribute::Number(requests.len() as u64));
+        self.output.take_error();
+        let serving = self.session.serve(requests, &mut self.output);
+        let postponed = spans::within(Some(span.context()), serving).await?;
+        self.end_or_keep(Some(span));
+        Ok(postponed)
+    }
+
+    /// Ends a span, unless its command is blocked.
+    fn end_or_keep(&mut self, span: Option<OpenSpan>) {
+        match span {
+            Some(span) if self.session.blocked.is_some() => {
+                self.blocked_span = Some(span.may_wait(true));
+            }
+            Some(span) => span.end(self.output.take_error()),
+            None => {}
         }
     }
 
@@ -257,4 +294,13 @@ impl Connection {
         }
         Ok(())
     }
+}
+
+/// Names requests for their span. The name is from the table of commands, never from the client.
+fn operation(requests: &[Vec<Bytes>]) -> Operation {
+    let method = match requests {
+        [request] => table::find(&request[0]).map_or("unknown", |spec| spec.name),
+        _ => "pipeline",
+    };
+    Operation { system: "redis", service: "redis", method }
 }

@@ -56,6 +56,11 @@ impl Output {
         self.buffer.is_empty() && self.is_flushed
     }
 
+    /// The code of the last error among the replies since the previous call.
+    pub(crate) fn take_error(&self) -> Option<&'static str> {
+        self.stats.take_error()
+    }
+
     /// Adds a reply, and waits for the client while there are too many.
     pub(crate) async fn put(&mut self, value: &Value, resp: Resp) -> io::Result<()> {
         if self.buffer.is_empty() {

@@ -8,6 +8,7 @@ use quorate_frontend::event_loops::EventLoops;
 use quorate_frontend::listener::KeepAlive;
 use quorate_frontend::memory_budget::MemoryBudget;
 use quorate_frontend::request_stats::RequestStats;
+use quorate_frontend::spans::Spans;
 use quorate_tls::LogThrottle;
 use tokio::sync::Semaphore;
 
@@ -79,6 +80,7 @@ pub struct Service {
     pub(crate) reply_memory: Arc<MemoryBudget>,
     pub(crate) stats: Arc<RequestStats>,
     pub(crate) audit: Option<AuditLog>,
+    pub(crate) spans: Option<Arc<Spans>>,
     log_throttle: LogThrottle,
     pub(crate) started: Instant,
 }
@@ -112,6 +114,7 @@ impl Service {
             config,
             stats: Arc::new(RequestStats::new(error_code::all())),
             audit: None,
+            spans: None,
             log_throttle: LogThrottle::default(),
             started: Instant::now(),
         }
@@ -132,6 +135,11 @@ impl Service {
     /// The same, with an audit log or without.
     pub fn with_audit(self, audit: Option<AuditLog>) -> Self {
         Service { audit, ..self }
+    }
+
+    /// The same, for a node that may record spans.
+    pub fn with_spans(self, spans: Option<Arc<Spans>>) -> Self {
+        Service { spans, ..self }
     }
 
     /// How many commands have been answered.

@@ -8,12 +8,12 @@ use std::time::Instant;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
+use quorate_frontend::spans::{Attribute, OpenSpan};
 use quorate_runtime::metrics::Durations;
 use tonic::Code;
 
 use super::ApiMetrics;
 use super::encode::{Histogram, counter};
-use crate::spans::OpenSpan;
 
 /// gRPC's codes by number, as its metrics spell them.
 const CODES: [&str; 17] = [
@@ -201,8 +201,8 @@ impl Drop for OpenCall {
         let (calls, code) = (&self.metrics.methods[self.method], self.code);
         calls.handled[code as usize].fetch_add(1, Relaxed);
         calls.durations.add(self.began.elapsed());
-        if let Some(mut span) = self.span.take() {
-            span.add_attribute("rpc.grpc.status_code", code as i64);
+        if let Some(span) = self.span.take() {
+            let span = span.with("rpc.grpc.status_code", Attribute::Number(code as u64));
             span.end((code != Code::Ok).then(|| code.description()));
         }
     }

@@ -4,6 +4,7 @@ use quorate_core::RequestId;
 use quorate_raft::Index;
 
 use super::{Replica, Waiting};
+use crate::activity::Activity;
 use crate::model::{Committed, StateMachine, Stop};
 use crate::router::sessions::Header;
 use crate::wire::encode_snapshot;
@@ -16,6 +17,7 @@ impl<S: StateMachine> Replica<S> {
         if self.applied >= self.raft.commit() || self.is_blocked() || self.raft.needs_snapshot() {
             return;
         }
+        cx.host.tell(Activity::Applies(self.applied));
         while self.applied < self.raft.commit() && !self.is_blocked() {
             if self.state.is_saturated() {
                 self.is_throttled = true;
@@ -39,6 +41,7 @@ impl<S: StateMachine> Replica<S> {
         if let Some(snapshot) = self.applied_snapshot() {
             self.state.commit(Some(&encode_snapshot(&snapshot)));
         }
+        cx.host.tell(Activity::Applied(self.group, self.applied));
         assert!(
             self.committed.is_empty()
                 || self.is_throttled
@@ -88,6 +91,7 @@ impl<S: StateMachine> Replica<S> {
                 self.readable.insert((last, id), Waiting { is_postponed: true, ..waiting });
                 continue;
             }
+            cx.host.tell(Activity::Readable(self.group, id));
             let result = self.state.query(&waiting.query, &self.raft);
             if let Err(error) = &result {
                 self.fail(error.clone(), cx);

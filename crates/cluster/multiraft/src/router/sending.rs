@@ -8,6 +8,7 @@ use quorate_engine::EngineError;
 use quorate_raft::Index;
 
 use super::{Access, Forward, Inquiry, Origin, Outcome, Relay, Router, Sender};
+use crate::activity::Activity;
 use crate::host::Leader;
 use crate::{Context, Event, Failure, Host, Model, Shards, Timer};
 
@@ -35,6 +36,8 @@ pub(super) struct Open<M: Model> {
     attempt: Option<Attempt>,
     /// The node that was last asked without being known to lead.
     guessed: Option<NodeId>,
+    /// The id of the last attempt.
+    last_id: Option<u64>,
 }
 
 /// Where a request was sent.
@@ -83,7 +86,16 @@ impl<M: Model> Shards<M> {
         let access = M::access(&command);
         self.route(
             None,
-            Open { caller, command, access, ticks_left, hops: 0, attempt: None, guessed: None },
+            Open {
+                caller,
+                command,
+                access,
+                ticks_left,
+                hops: 0,
+                attempt: None,
+                guessed: None,
+                last_id: None,
+            },
             cx,
         );
         cx.arm_once(Timer::Requests, self.request_interval());
@@ -148,6 +160,8 @@ impl<M: Model> Shards<M> {
         {
             return self.events.push_back(Event::Finished(open.caller, Err(failure)));
         }
+        let (earlier, to) = (open.last_id.replace(id), open.attempt.map(|it| it.to.node));
+        cx.host.tell(Activity::Routes { id, earlier, group, to });
         let is_local = open.is_at(me);
         if is_local {
             let sender = Sender { node: me, run: 0, id, settled_below: 0, recorded_in: None };

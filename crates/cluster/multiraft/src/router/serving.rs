@@ -7,6 +7,7 @@ use quorate_raft::Index;
 use super::relay::Arrival;
 use super::sessions::{Header, Recorded};
 use super::{Access, Forward, Inquiry, Origin, Outcome, Relay, Sender};
+use crate::activity::Activity;
 use crate::model::StateMachine;
 use crate::{Context, Event, Failure, Host, Model, Shards};
 
@@ -87,6 +88,12 @@ impl<M: Model> Shards<M> {
             .get(group)
             .filter(|it| binds || it.state.requires_term())
             .map(|_| self.leads_in(group).unwrap_or(0));
+        if cx.host.is_observed() {
+            self.tell_whom(group, id, cx.host);
+            if let Replies::Evaluated(_, replies) = replies {
+                replies.iter().for_each(|(id, _)| self.tell_whom(group, *id, cx.host));
+            }
+        }
         let header = match replies {
             Replies::Applied => Header::of(sender(id), false),
             Replies::LeaderOnly => Header::of(sender(id), true),
@@ -102,7 +109,19 @@ impl<M: Model> Shards<M> {
 
     /// Begins a linearizable read for an accepted request.
     pub fn read(&mut self, group: GroupId, id: RequestId, query: M::Query, cx: &mut Context<'_>) {
+        if cx.host.is_observed() {
+            self.tell_whom(group, id, cx.host);
+        }
         self.with(group, cx, |replica, cx| replica.read(id, query, cx));
+    }
+
+    /// Tells the observer for whom a replica is about to propose or read.
+    fn tell_whom(&self, group: GroupId, id: RequestId, host: &mut Host) {
+        if let Some(Origin::Router(Sender { node, id, .. })) = self.origin(id)
+            && self.get(group).is_some()
+        {
+            host.tell(Activity::Serves { node, id });
+        }
     }
 
     /// Answers an accepted request. The result of one of the model's own is given back.

@@ -341,7 +341,7 @@ fn the_later_version_adds_to_every_message_that_there_is() {
     let messages: usize = sources.iter().map(|s| s.matches("#[prost(message, ").count()).sum();
     let listed = include_str!("newer.rs").matches("\n    (Kind::").count();
     // The fields of the envelope are put together by hand.
-    assert_eq!(messages, listed + 3, "newer.rs doesn't know in which fields a message lies");
+    assert_eq!(messages, listed + 4, "newer.rs doesn't know in which fields a message lies");
 }
 
 /// Field 15, a varint: a kind that no version has yet.
@@ -420,4 +420,23 @@ proptest! {
         let [(_, Message::Append(append))] = &messages[..] else { panic!("{messages:?}") };
         prop_assert!(append.entries.iter().all(|it| !buffer.as_ptr_range().contains(&it.payload.as_ptr())));
     }
+}
+
+#[test]
+fn the_context_of_traces_is_read_as_it_was_written_and_an_envelope_without_any_is_no_longer() {
+    use crate::{Traced, TracedPart};
+
+    let origin = Origin { node: NodeId(2), boot: 3, request: RequestId(4) };
+    let parts = [
+        TracedPart::Forward(5),
+        TracedPart::Entry(GroupId(1), origin),
+        TracedPart::ReadIndex(GroupId(6), Ticket { boot: 7, number: 8 }),
+    ];
+    let traced = parts.map(|part| Traced { part, trace: [9; 16], span: std::num::NonZeroU64::MAX });
+    let (envelope, mut buffer) =
+        (Envelope { traced: traced.into(), ..Envelope::default() }, Vec::new());
+    encode_envelope(&Envelope::default(), &mut buffer);
+    assert_eq!(buffer.len(), 0);
+    encode_envelope(&envelope, &mut buffer);
+    assert_eq!(decode_envelope(buffer.into()), Ok(envelope));
 }

@@ -62,7 +62,7 @@ impl FakeNode {
         let (node, mut inbox): (Node, Inbox) = Handle::channel();
         tokio::spawn(async move {
             let mut map = Map { revision: Revision(1), ..Map::default() };
-            while let Some(Question { request, answer }) = inbox.recv().await {
+            while let Some(Question { request, answer, .. }) = inbox.recv().await {
                 self.asked.lock().expect("no test panics with the lock").push(request.clone());
                 // The send fails if the caller has left.
                 let _ = answer.send(self.answer(&mut map, request));

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use quorate_frontend::spans;
 use quorate_redis::command::UnixMillis;
 use quorate_redis::script::{Call, Cancellation};
 use quorate_redis::{Command, Reply, Slot, SlotRange};
@@ -69,7 +70,10 @@ impl Coordinator {
             })?;
         if let Some(completion) = completion {
             let this = self.clone();
-            tokio::spawn(async move { completion.run(&*this).await });
+            tokio::spawn(spans::within(
+                spans::current(),
+                async move { completion.run(&*this).await },
+            ));
         }
         Ok(reply)
     }

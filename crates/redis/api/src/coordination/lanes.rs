@@ -7,6 +7,7 @@
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::{Arc, Mutex};
 
+use quorate_frontend::spans::{self, SpanContext};
 use quorate_redis::collection::{Collection, ListAction};
 use quorate_redis::footprint::Footprint;
 use quorate_redis::script::Cancellation;
@@ -42,6 +43,7 @@ struct Waiting {
     footprint: Footprint,
     cancellation: Option<Cancellation>,
     outcome: oneshot::Sender<Result<Reply, Unavailable>>,
+    span: Option<SpanContext>,
 }
 
 impl Lanes {
@@ -61,9 +63,13 @@ impl Lanes {
             return self.coordinator.execute(&request, site, Vec::from_iter(cancellation)).await;
         };
         let (outcome, awaited) = oneshot::channel();
-        if let Some(lane) =
-            lock(&self.table).join(Waiting { request, footprint, cancellation, outcome })
-        {
+        if let Some(lane) = lock(&self.table).join(Waiting {
+            request,
+            footprint,
+            cancellation,
+            outcome,
+            span: spans::current(),
+        }) {
             tokio::spawn(self.clone().run(lane));
         }
         awaited.await.unwrap_or_else(|_| Err(Unavailable::Unknown("the node has stopped".into())))
@@ -85,7 +91,8 @@ impl Lanes {
             group.iter().flat_map(|waiting| waiting.request.commands()).cloned().collect(),
         );
         let cancellations = group.iter().filter_map(|it| it.cancellation.clone()).collect();
-        match self.coordinator.execute(&all, ScriptSite::Coordinator, cancellations).await {
+        let executing = self.coordinator.execute(&all, ScriptSite::Coordinator, cancellations);
+        match spans::within(group.iter().find_map(|it| it.span), executing).await {
             Ok(Reply::List(replies)) => {
                 let mut replies = replies.into_iter();
                 for Waiting { request, outcome, .. } in group {
@@ -138,10 +145,11 @@ impl Table {
 
 async fn run_alone(
     coordinator: Arc<Coordinator>,
-    Waiting { request, cancellation, outcome, .. }: Waiting,
+    Waiting { request, cancellation, outcome, span, .. }: Waiting,
 ) {
     let cancellations = Vec::from_iter(cancellation);
-    outcome.send(coordinator.execute(&request, ScriptSite::Coordinator, cancellations).await).ok();
+    let executing = coordinator.execute(&request, ScriptSite::Coordinator, cancellations);
+    outcome.send(spans::within(span, executing).await).ok();
 }
 
 /// Whether a request means the same as a part of a batch, and is a short write. Reads share their locks anyway.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::Shared;
+use quorate_frontend::spans;
 use quorate_redis::script::Cancellation;
 use quorate_redis::{Command, Refusal, Reply};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -30,7 +31,8 @@ impl Transaction {
     fn start(keyspace: Arc<impl Keyspace>, command: Command) -> Self {
         let cancellation = Cancellation::default();
         let of_task = cancellation.clone();
-        let task = tokio::spawn(async move { keyspace.transact_unless(command, of_task).await });
+        let attempt = async move { keyspace.transact_unless(command, of_task).await };
+        let task = tokio::spawn(spans::within(spans::current(), attempt));
         let reply =
             task.map(|ended| ended.map_err(|error| Unavailable::Unknown(error.to_string()))?);
         Transaction { reply: reply.boxed().shared(), cancellation }

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use bytes::Bytes;
+use quorate_frontend::spans;
 
 use super::state::{Replies, Session};
 use crate::access::NO_AUTH;
@@ -110,6 +111,10 @@ impl Session {
     /// Has a command share a batch with those of other clients. None if it did not happen, and is to be sent by itself.
     async fn ask_with_others(&self, keyed: &Keyed) -> Option<Value> {
         if !Batcher::takes(&keyed.command) || self.signs() || !self.access.is_confirmed() {
+            return None;
+        }
+        // A batch belongs to no trace.
+        if self.service.spans.is_some() && spans::current().is_some() {
             return None;
         }
         Some(match self.batcher.ask(keyed.command.clone()).await? {
