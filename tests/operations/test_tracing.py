@@ -6,14 +6,15 @@ import json
 import secrets
 import subprocess
 import time
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
+from urllib.request import Request, urlopen
 
 import pytest
 from clusters import http
 from kafka_protocol import batch
 from local_cluster import python_with
-from nodes import ask
+from nodes import WITHIN_S, ask
 from tracked_topic import Topic
 
 HERE = Path(__file__).parent
@@ -121,9 +122,10 @@ def put(node, flags="01"):
     return etcd(node, "put", flags, key=PRIVATE, value=PRIVATE)
 
 
-def at_all(nodes, request):
-    """One of the nodes leads, and the others forward."""
-    return lambda: [request(node) for node in nodes]
+def consul_put(node):
+    request = Request(f"http://127.0.0.1:{node.port}/v1/kv/{PRIVATE}", PRIVATE.encode(), method="PUT")
+    with suppress(OSError):
+        urlopen(request, timeout=WITHIN_S).close()
 
 
 def assert_slow_follower_shows(collector, disks, name, write, entries=1):
@@ -156,9 +158,9 @@ def assert_slow_follower_shows(collector, disks, name, write, entries=1):
     collector.cluster.until(f"{name} shows a slow follower", shows)
 
 
-def test_writes_and_reads_of_root_redis_and_kafka_show_on_all_nodes(cluster, disks):
+def test_writes_and_reads_of_all_apis_show_on_all_nodes(cluster, disks):
     collector = Collector(cluster)
-    arguments = ["--redis", "--redis-shards", "2", "--event-loops", "2", *collector.flags, *SAMPLE_ALL]
+    arguments = ["--consul", "--redis", "--redis-shards", "2", "--event-loops", "2", *collector.flags, *SAMPLE_ALL]
     first, *_ = nodes = cluster.start_kafka(3, arguments, disks.environment)
     topic = Topic(cluster, PRIVATE)
     # These tags are in the first and in the second event loop.
@@ -174,14 +176,18 @@ def test_writes_and_reads_of_root_redis_and_kafka_show_on_all_nodes(cluster, dis
     def requests(node):
         put(node)
         etcd(node, "range", key=PRIVATE)
+        consul_put(node)
         for words in [("SET", near, PRIVATE), ("GET", far), ("MSET", near, 1, far, 2), ("AUTH", PRIVATE, PRIVATE), (PRIVATE,)]:
             ask(node, *words)
         ask(node, "EVAL", f"redis.call('INCR', KEYS[1]) return {{err='{PRIVATE}'}}", 1, near)
 
+    # One of the nodes leads, and the others forward.
     *_, unknown = collector.expect(
-        at_all(nodes, requests),
+        lambda: (topic.commit(), *map(requests, nodes)),
         "etcdserverpb.KV/Put > forward > leader sync",
         "etcdserverpb.KV/Range > read index > confirm leader",
+        "consul.kv/PUT > forward > replicate > follower sync",
+        "kafka/OffsetCommit > replicate > follower sync",
         "redis/set > forward > serve > replicate > follower sync",
         "redis/get > forward > serve > read index",
         "redis/mset > forward > serve > leader sync",

@@ -5,8 +5,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_agent::Agent;
 use quorate_admin::spans::{Exporter, observer};
+use quorate_agent::Agent;
 use quorate_api_etcd::{ClientListener, Face, FaceConfig, TokenKind};
 use quorate_core::NodeId;
 use quorate_engine::LsmEngine;

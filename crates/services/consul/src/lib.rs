@@ -25,6 +25,7 @@ mod metrics;
 mod reply;
 mod select;
 mod service;
+mod span;
 
 pub use failure::Failure;
 pub use service::{BODY_BYTES_MAX, Config, Service};

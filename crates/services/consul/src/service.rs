@@ -10,6 +10,7 @@ use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
 use quorate_agent::{Agent, Authority, Networks};
 use quorate_frontend::plain_http::{HttpApi, HttpRequest, Responding, TEXT, text};
+use quorate_frontend::spans::{self, OpenSpan};
 use quorate_frontend::users::Users;
 use quorate_kv::auth::Principal;
 use quorate_kv::store::AuthTable;
@@ -23,7 +24,7 @@ use crate::decode::{self, PREFIX, Request};
 use crate::failure::Failure;
 use crate::metrics::Stats;
 use crate::reply::{JSON, Reply};
-use crate::{audit, json, members};
+use crate::{audit, json, members, span};
 
 /// The longest body of a request, and so the longest value of a configuration key, as in Consul.
 pub const BODY_BYTES_MAX: usize = 512 << 10;
@@ -96,11 +97,22 @@ impl Service {
             random,
         })?;
         let token = access::token(&head);
+        let span = self.agent.node().spans().and_then(|spans| span::begin(spans, &head));
         // A blocking query must not keep them for minutes.
         drop((head, body));
         let is_blocking = matches!(call, Call::Read(_, ReadOptions { seen: Some(_), .. }));
         let began = Instant::now();
-        let response = self.execute(call, token, certified_user).await;
+        let response = match span {
+            None => self.execute(call, token, certified_user).await,
+            // Boxed, so that the future of an unsampled request stays small.
+            Some(span) => {
+                Box::pin(traced(
+                    span.may_wait(is_blocking),
+                    self.execute(call, token, certified_user),
+                ))
+                .await
+            }
+        };
         if !is_blocking {
             self.stats.durations.add(began.elapsed());
         }
@@ -313,6 +325,16 @@ impl fmt::Debug for Service {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Service").field("config", &self.config).finish_non_exhaustive()
     }
+}
+
+/// Executes a request within its span. The span has a failure's status, but not its text, which may quote the request.
+async fn traced(
+    span: OpenSpan,
+    executing: impl Future<Output = Result<Response<Bytes>, Failure>>,
+) -> Result<Response<Bytes>, Failure> {
+    let response = spans::within(Some(span.context()), executing).await;
+    span.end(response.as_ref().err().and_then(|failure| failure.status.canonical_reason()));
+    response
 }
 
 fn random() -> Result<u128, Failure> {
