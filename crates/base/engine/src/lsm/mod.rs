@@ -150,7 +150,7 @@ pub struct LsmEngine {
     options: EngineOptions,
     account: Account,
     /// Of the memory for cached ranges.
-    share: Share,
+    share: Arc<Share>,
     /// The map as it is now. The first memtable is the one written to.
     now: Snapshot,
     /// Some of its keys once more, to be found faster.
@@ -349,7 +349,7 @@ impl Engine for LsmEngine {
     fn poll(&mut self) -> Result<BatchNumber> {
         let picked_up = self.pick_up();
         self.follow_hint();
-        self.share.settle(&self.now.ranges);
+        self.share.settle();
         self.report();
         if self.active().footprint() >= self.options.memtable_bytes
             || self.account.is_due()

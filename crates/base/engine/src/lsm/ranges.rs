@@ -10,11 +10,12 @@
 //! *stale*: still right for them, but what they add does not reach the engine. So a stale view that meets very many dead entries
 //! leaves a hint, and the engine scans that range in short steps when it is polled.
 //!
-//! *Memory.* The engines that have spans get equal shares of one budget. Spans are evicted one at a time, by CLOCK.
+//! *Memory.* The engines that have spans get equal shares of one budget. Spans are evicted one at a time, by CLOCK. An idle
+//! engine is not polled, but may be read. So scans report what they add, and an engine that needs room evicts the spans of others.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use bytes::Bytes;
 
@@ -27,7 +28,7 @@ const HINTS_MAX: usize = 64;
 const HINT_WASTE_FACTOR: u64 = 16;
 /// How much is added to a stale cache at most, beside the budget. A script may scan one range of its view again and again.
 const STALE_BYTES_MAX: u64 = 32 << 10;
-/// How much a poll evicts at most, in bytes, when the engine's share has shrunk.
+/// How much is evicted in one step at most, in bytes, when an engine's share has shrunk.
 const EVICTED_BYTES_MAX: u64 = 256 << 10;
 
 /// The settings of the cache of ranges, which spares scans the entries that were deleted or overwritten.
@@ -44,15 +45,18 @@ pub struct RangeLimits {
 /// The memory that the caches of many engines share.
 pub(super) struct Pool {
     pub(super) limits: RangeLimits,
-    /// How many engines had spans when they were last polled.
+    /// How many engines have spans.
     users: AtomicU64,
     used_bytes: AtomicU64,
+    shares: Mutex<Vec<Weak<Share>>>,
 }
 
 /// What one engine takes of a pool, until this is dropped.
 pub(super) struct Share {
     pool: Arc<Pool>,
-    used_bytes: u64,
+    used_bytes: AtomicU64,
+    /// The engine's present cache. This lock is taken before that of the spans, and is held while `used_bytes` changes.
+    ranges: Mutex<Weak<Ranges>>,
 }
 
 /// The cache of a map as it is after one batch.
@@ -62,6 +66,7 @@ pub(super) struct Ranges {
     spans: Mutex<Spans>,
     /// The ranges that stale views have asked the engine to cache. All copies share them.
     hints: Arc<Mutex<VecDeque<(Cut, Cut)>>>,
+    share: Weak<Share>,
 }
 
 #[derive(Clone, Default)]
@@ -84,42 +89,75 @@ impl Default for RangeLimits {
 impl Pool {
     pub(super) fn new(limits: RangeLimits) -> Arc<Self> {
         let limits = RangeLimits { span_pairs: limits.span_pairs.max(1), ..limits };
-        Arc::new(Pool { limits, users: AtomicU64::new(0), used_bytes: AtomicU64::new(0) })
+        let (users, used_bytes) = (AtomicU64::new(0), AtomicU64::new(0));
+        Arc::new(Pool { limits, users, used_bytes, shares: Mutex::default() })
     }
 
-    pub(super) fn share(self: &Arc<Self>) -> Share {
-        Share { pool: self.clone(), used_bytes: 0 }
+    pub(super) fn share(self: &Arc<Self>) -> Arc<Share> {
+        let (used_bytes, ranges) = (AtomicU64::new(0), Mutex::default());
+        let share = Arc::new(Share { pool: self.clone(), used_bytes, ranges });
+        let mut shares = lock(&self.shares);
+        shares.retain(|it| it.strong_count() > 0);
+        shares.push(Arc::downgrade(&share));
+        share
     }
 
     /// What all caches take, as last reported.
     pub(super) fn used_bytes(&self) -> u64 {
         self.used_bytes.load(Ordering::Relaxed)
     }
+
+    fn largest_share(&self) -> Option<Arc<Share>> {
+        lock(&self.shares).iter().filter_map(Weak::upgrade).max_by_key(|it| it.used_bytes())
+    }
 }
 
 impl Share {
-    /// An empty cache.
-    pub(super) fn open(&self) -> Arc<Ranges> {
+    /// An empty cache, which replaces the engine's earlier one.
+    pub(super) fn open(self: &Arc<Self>) -> Arc<Ranges> {
+        let mut present = lock(&self.ranges);
         let spans = Mutex::new(Spans { bytes_max: self.bytes_max(), ..Spans::default() });
-        Arc::new(Ranges { limits: self.pool.limits, spans, hints: Arc::default() })
+        let (limits, share) = (self.pool.limits, Arc::downgrade(self));
+        let ranges = Arc::new(Ranges { limits, spans, hints: Arc::default(), share });
+        *present = Arc::downgrade(&ranges);
+        ranges
     }
 
-    /// Tells the pool what a cache takes, and moves the cache's limit towards the share that is due to it.
-    pub(super) fn settle(&mut self, ranges: &Ranges) {
+    /// Trims the engine's cache. If the pool is still too full, it trims the largest cache too, whose engine may be idle.
+    pub(super) fn settle(&self) {
+        self.trim();
+        if self.pool.used_bytes() > self.pool.limits.bytes
+            && let Some(largest) = self.pool.largest_share()
+        {
+            largest.trim();
+        }
+    }
+
+    /// Moves the cache's limit towards the share that is due to it, and tells the pool what the cache takes.
+    fn trim(&self) {
+        let present = lock(&self.ranges);
+        let Some(ranges) = present.upgrade() else { return };
         let mut spans = lock(&ranges.spans);
-        spans.bytes_max = self.bytes_max().max(spans.bytes.saturating_sub(EVICTED_BYTES_MAX));
-        spans.evict();
-        self.report(spans.bytes);
+        // A stale one is about to be replaced by a write on another thread.
+        if !spans.is_stale {
+            spans.bytes_max = self.bytes_max().max(spans.bytes.saturating_sub(EVICTED_BYTES_MAX));
+            spans.evict();
+            self.report(spans.bytes);
+        }
+    }
+
+    fn used_bytes(&self) -> u64 {
+        self.used_bytes.load(Ordering::Relaxed)
     }
 
     fn bytes_max(&self) -> u64 {
-        let users = self.pool.users.load(Ordering::Relaxed) + u64::from(self.used_bytes == 0);
+        let users = self.pool.users.load(Ordering::Relaxed) + u64::from(self.used_bytes() == 0);
         self.pool.limits.bytes / users
     }
 
-    fn report(&mut self, bytes: u64) {
+    fn report(&self, bytes: u64) {
         let Pool { users, used_bytes, .. } = &*self.pool;
-        let before = std::mem::replace(&mut self.used_bytes, bytes);
+        let before = self.used_bytes.swap(bytes, Ordering::Relaxed);
         if before == bytes {
             return;
         }
@@ -141,12 +179,16 @@ impl Drop for Share {
 impl Ranges {
     /// Makes the cache that of the map after these changes. Views keep the one that they have.
     pub(super) fn write(this: &mut Arc<Self>, changes: &[(Bytes, Option<Bytes>)]) {
-        if Arc::get_mut(this).is_none() {
+        if Arc::strong_count(this) > 1 {
             let mut shared = lock(&this.spans);
             let spans = Mutex::new(shared.clone());
             (shared.is_stale, shared.bytes_max) = (true, shared.bytes + STALE_BYTES_MAX);
             drop(shared);
-            *this = Arc::new(Ranges { limits: this.limits, spans, hints: this.hints.clone() });
+            let (hints, share) = (this.hints.clone(), this.share.clone());
+            *this = Arc::new(Ranges { limits: this.limits, spans, hints, share });
+            if let Some(share) = this.share.upgrade() {
+                *lock(&share.ranges) = Arc::downgrade(this);
+            }
         }
         let mut spans = lock(&this.spans);
         for (key, value) in changes {
@@ -198,6 +240,10 @@ impl Ranges {
         }
         if !spans.is_stale {
             spans.evict();
+            drop(spans);
+            if let Some(share) = self.share.upgrade() {
+                share.settle();
+            }
         }
         true
     }

@@ -114,7 +114,7 @@ impl Resources {
         self.rows.as_ref().map_or(0, |rows| rows.used_bytes())
     }
 
-    /// About what the cached ranges took of memory when their engines were last polled, in bytes.
+    /// About what the cached ranges take of memory, in bytes. Writes count once their engine is polled.
     pub fn ranges_bytes(&self) -> u64 {
         self.ranges.used_bytes()
     }

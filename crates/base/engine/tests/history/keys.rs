@@ -180,3 +180,40 @@ fn engines_keep_to_one_budget_for_their_ranges() {
     drop(engines);
     assert_eq!(resources.ranges_bytes(), 0);
 }
+
+/// A node does not poll the engine of a shard that is only read.
+#[test]
+fn idle_engines_keep_to_the_budget_too() {
+    const BYTES: u64 = 64 << 10;
+    let limits = RangeLimits { bytes: BYTES, ..RangeLimits::default() };
+    let resources = Resources::default().with_ranges(limits);
+    let dirs = [(); 4].map(|()| tempfile::tempdir().expect("a directory"));
+    let mut engines = dirs.each_ref().map(|dir| open(dir.path(), &resources));
+    for engine in &mut engines {
+        write(engine, (0..2_000).map(|it| 2 * it), Some(b"value"));
+        write(engine, (0..2_000).map(|it| 2 * it + 1), None);
+    }
+    for engine in &engines {
+        assert_eq!(engine.scan(..).count(), 2_000);
+        let bytes = resources.ranges_bytes();
+        assert!((BYTES / 2..=BYTES).contains(&bytes), "{bytes}");
+    }
+
+    // One engine's scans evict the spans of another, which is written and read on its own thread meanwhile.
+    std::thread::scope(|threads| {
+        for engine in &mut engines {
+            threads.spawn(move || {
+                for removed in 0..10 {
+                    let view = engine.view();
+                    write(engine, [2 * (1_999 - removed)], None);
+                    assert_eq!(view.scan(..).count() as u64, 2_000 - removed);
+                    assert_eq!(engine.scan(..).count() as u64, 1_999 - removed);
+                    engine.end_turn();
+                }
+            });
+        }
+    });
+    assert!(resources.ranges_bytes() <= BYTES);
+    drop(engines);
+    assert_eq!(resources.ranges_bytes(), 0);
+}
