@@ -11,7 +11,7 @@
 //! leaves a hint, and the engine scans that range in short steps when it is polled.
 //!
 //! *Memory.* The engines that have spans get equal shares of one budget. Spans are evicted one at a time, by CLOCK. An idle
-//! engine is not polled, but may be read. So scans report what they add, and an engine that needs room evicts the spans of others.
+//! engine is not polled, but may be read. So scans report what they add, and may evict the spans of other engines.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
