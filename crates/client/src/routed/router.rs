@@ -1,6 +1,7 @@
 //! Sends a command to the leader of its slot, and decides whether it may be sent again.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use quorate_tls::Dialer;
@@ -11,7 +12,7 @@ use super::slots::{SlotMap, moved_to, slot_of};
 use crate::cache::Source;
 use crate::client::{Options, Repeat};
 use crate::endpoint::Endpoint;
-use crate::error::ClientError;
+use crate::error::{ClientError, Outcome};
 use crate::locked;
 use crate::resilience::{Gate, Policy, Retries, is_bulkhead_full, is_shed};
 
@@ -32,6 +33,8 @@ struct Node {
     gate: Gate,
     /// Held while connecting, so that requests share one connection.
     connection: tokio::sync::Mutex<Option<Arc<Connection>>>,
+    /// Whether a connection was ever made. Until then, no command has gone to it.
+    was_reached: AtomicBool,
 }
 
 #[derive(Default)]
@@ -124,20 +127,63 @@ impl Router {
             }
         };
         for _ in 0..=REDIRECTS_MAX {
-            let reply = self.send(&endpoint, command).await?;
+            let reply = match self.send(&endpoint, command).await {
+                Err(error) if self.is_out_of_reach(&endpoint, &error) => {
+                    return self.send_to_seed(&endpoint, error, command).await;
+                }
+                reply => reply?,
+            };
             let Value::ServerError(moved) = &reply.value else { return Ok(reply) };
             let Some(next) = moved.details().and_then(|it| moved_to(it, &endpoint)) else { break };
             // A leader has changed or a shard has split, so other slots have moved too. This node knows which.
-            if let Ok(_refreshing) = self.refreshing.try_lock()
-                && let Ok(slots) = self.ask_slots(&endpoint).await
-            {
-                self.finish_refresh(Ok(slots));
-            }
+            self.learn_slots(&endpoint).await;
             endpoint = next;
         }
         let message =
             format!("the nodes disagree about the leader of slot {slot}; try again later");
         Err(ClientError::NotServing { endpoint, message })
+    }
+
+    /// Whether a leader's address may be of no use to this client, as behind a load balancer or a mapped port.
+    ///
+    /// A leader that was reached before has failed instead. Waiting for the next one then leaves fewer outcomes unknown.
+    fn is_out_of_reach(&self, leader: &str, error: &ClientError) -> bool {
+        let is_unsent = error.is_transient() && error.outcome() == Outcome::DidNotHappen;
+        is_unsent
+            && !is_bulkhead_full(error)
+            && !self.node(leader).was_reached.load(Ordering::Relaxed)
+    }
+
+    /// Sends a command to the first seed that takes it: a node's first port forwards it. Returns `unsent` if none does.
+    async fn send_to_seed(
+        &self,
+        leader: &str,
+        unsent: ClientError,
+        command: &Arc<Cmd>,
+    ) -> Result<Reply, ClientError> {
+        for seed in self.seeds.iter().filter(|seed| *seed != leader) {
+            match self.send(seed, command).await {
+                Ok(Reply { value: Value::ServerError(_), .. }) => {}
+                Err(error) if error.is_transient() && error.outcome() == Outcome::DidNotHappen => {}
+                answer => {
+                    // The leader may be dead, and replaced. Its breaker limits how often this is asked.
+                    if answer.is_ok() && !is_shed(&unsent) {
+                        self.learn_slots(seed).await;
+                    }
+                    return answer;
+                }
+            }
+        }
+        Err(unsent)
+    }
+
+    /// Takes the slots from one node, unless a refresh is in flight.
+    async fn learn_slots(&self, endpoint: &str) {
+        if let Ok(_refreshing) = self.refreshing.try_lock()
+            && let Ok(slots) = self.ask_slots(endpoint).await
+        {
+            self.finish_refresh(Ok(slots));
+        }
     }
 
     /// Reads the slots again, unless that was done after `seen` refreshes. `failed` is asked last.
@@ -228,7 +274,8 @@ impl Router {
             nodes.retain(|name, node| Arc::strong_count(node) > 1 || leaders.contains(&**name));
         }
         let (gate, connection) = (Gate::new(&self.policy), tokio::sync::Mutex::default());
-        let node = Arc::new(Node { endpoint: endpoint.into(), gate, connection });
+        let was_reached = AtomicBool::new(false);
+        let node = Arc::new(Node { endpoint: endpoint.into(), gate, connection, was_reached });
         nodes.insert(endpoint.into(), node.clone());
         node
     }
@@ -241,6 +288,7 @@ impl Router {
             }
             let opened =
                 Connection::open(&node.endpoint, self.dialer.as_ref(), &self.setup).await?;
+            node.was_reached.store(true, Ordering::Relaxed);
             Ok(current.insert(opened).clone())
         };
         // A login hashes the password and needs the cluster, so it gets the time of a request.

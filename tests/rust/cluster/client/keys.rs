@@ -8,8 +8,8 @@ use quorate_client::proto::etcdserverpb::{
     TxnRequest,
 };
 use quorate_client::{
-    CacheOptions, Client, ClientError, Credentials, Dialer, Endpoint, Outcome, RedisClient,
-    RedisOptions,
+    CacheOptions, Client, ClientError, Credentials, Dialer, Endpoint, Options, Outcome,
+    RedisClient, RedisOptions,
 };
 use quorate_tls::{Allowed, Authorities, Caller, Versions};
 use quorate_torture::command::with_flag;
@@ -46,6 +46,19 @@ async fn a_write_whose_reply_is_lost_is_not_repeated() {
     let long = vec![0; (16 << 20) + 1];
     assert_eq!(code(writer.put(b"k", &long).await), Some(Code::InvalidArgument));
     assert_eq!(code(writer.get(&long).await), Some(Code::InvalidArgument));
+}
+
+#[tokio::test]
+async fn a_leader_that_is_out_of_reach_gets_its_commands_through_a_first_port() {
+    let cluster = start_with_redis(&[]).await;
+    cluster.redis_relay(FIRST).stall();
+    let mut first_port = cluster.client_address(FIRST);
+    first_port.set_port(first_port.port() + 1);
+    let mut options = RedisOptions::default();
+    options.timeouts = Options { connect_timeout: Duration::from_millis(200), ..PATIENT };
+    let client = RedisClient::new(&[endpoint(first_port)], options).expect("a client");
+    until("a write", async || client.put(b"k", b"v").await.is_ok()).await;
+    until("a read", async || client.get(b"k").await == Ok(Some("v".into()))).await;
 }
 
 #[tokio::test]
