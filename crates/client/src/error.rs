@@ -5,6 +5,9 @@ use std::error::Error as _;
 use thiserror::Error;
 use tonic::{Code, Status};
 
+/// How a node's refusal ends if a transaction has taken effect, but has read too much to be answered.
+const ANSWER_IS_TOO_LARGE: &str = "what it writes is written";
+
 /// What is known about an operation that has no answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
@@ -76,6 +79,10 @@ impl ClientError {
     pub fn outcome(&self) -> Outcome {
         match self {
             ClientError::Uncertain { .. } => Outcome::MayHaveHappened,
+            // Only the answer is refused.
+            ClientError::Refused { message, .. } if message.ends_with(ANSWER_IS_TOO_LARGE) => {
+                Outcome::MayHaveHappened
+            }
             // An operation goes on to another endpoint only where the attempt before had no effect.
             ClientError::AllFailed(_)
             | ClientError::BadEndpoint { .. }
@@ -99,7 +106,11 @@ impl ClientError {
 
     /// Whether a later attempt may do better. The same caution applies.
     pub(crate) fn is_transient(&self) -> bool {
-        self.is_about_the_endpoint() || matches!(self, ClientError::AllFailed(_))
+        match self {
+            ClientError::AllFailed(_) => true,
+            ClientError::Refused { message, .. } => message == "etcdserver: too many requests",
+            _ => self.is_about_the_endpoint(),
+        }
     }
 
     /// Whether a full disk or the quota was the reason.

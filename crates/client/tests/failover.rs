@@ -5,7 +5,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use quorate_api_etcd::{Face, FaceConfig};
-use quorate_client::proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
+use quorate_client::proto::etcdserverpb::{
+    DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest,
+};
 use quorate_client::{Client, ClientError, Endpoint, Options, Outcome, Policy};
 use quorate_core::NodeId;
 use quorate_kv::auth::{AuthAnswer, AuthResponse};
@@ -423,7 +425,8 @@ fn policy(change: impl FnOnce(&mut Policy)) -> Policy {
 
 #[tokio::test]
 async fn a_policy_repeats_a_write_only_if_it_did_not_happen() {
-    for (refusal, puts) in [(Error::NoLeader, 3), (Error::TimedOut, 1)] {
+    for (refusal, puts) in [(Error::NoLeader, 3), (Error::TooManyRequests, 3), (Error::TimedOut, 1)]
+    {
         let node = Node::refusing(refusal);
         let client = client(&[node.listen().await]).with_policy(policy(|_| {}));
         client.put(PutRequest::default()).await.unwrap_err();
@@ -467,4 +470,21 @@ async fn a_full_bulkhead_refuses_without_sending() {
     };
     assert_eq!(error.outcome(), Outcome::DidNotHappen);
     assert!(error.to_string().contains("too many requests are in flight"), "{error}");
+}
+
+#[tokio::test]
+async fn a_transaction_that_is_not_answered_for_its_size_may_have_happened() {
+    let node = Node::refusing(Error::Store(StoreError::AnswerTooLarge));
+    let client = client(&[node.listen().await]).with_policy(policy(|_| {}));
+    let error = client.txn(TxnRequest::default()).await.unwrap_err();
+    assert_eq!((node.asked(), error.outcome()), (1, Outcome::MayHaveHappened), "{error}");
+}
+
+#[tokio::test]
+async fn an_observer_fails_if_no_node_answers() {
+    let options = Options { timeout: Duration::from_millis(100), ..Options::default() };
+    let client = Client::new(&[keeps_silent().await, nobody().await], options).unwrap();
+    let mut observer = client.observer(b"e");
+    let next = tokio::time::timeout(Duration::from_secs(60), observer.next()).await;
+    assert!(matches!(next, Ok(Err(ClientError::AllFailed(_)))), "{next:?}");
 }

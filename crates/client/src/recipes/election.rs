@@ -113,7 +113,7 @@ impl Observer {
     /// The present leader at first, and then each new leader or value. Leaders that come and go quickly may be skipped.
     ///
     /// # Errors
-    /// If no endpoint can be reached, or the user may not read the election. It can be called again.
+    /// If no endpoint answers, or the user may not read the election. It can be called again.
     #[expect(clippy::should_implement_trait, reason = "an iterator cannot be awaited")]
     pub fn next(&mut self) -> BoxFuture<'_, Result<KeyValue, ClientError>> {
         Box::pin(async move {
@@ -127,7 +127,9 @@ impl Observer {
                 }
                 let Some(watch) = &mut self.watch else {
                     match self.begin().await {
-                        Err(error) if error.is_transient() && !is_unreachable(&error) => {
+                        Err(error)
+                            if error.is_transient() && is_any_node_there(&self.client).await =>
+                        {
                             pause(&mut backoff).await;
                         }
                         begun => begun?,
@@ -177,9 +179,8 @@ impl Observer {
     }
 }
 
-fn is_unreachable(error: &ClientError) -> bool {
-    match error {
-        ClientError::AllFailed(errors) => errors.iter().all(is_unreachable),
-        _ => matches!(error, ClientError::Unreachable { .. }),
-    }
+/// Whether waiting can help. A node without a leader may let a read time out, as a hanging one does, but it tells its status.
+async fn is_any_node_there(client: &Client) -> bool {
+    let statuses = client.statuses().await;
+    statuses.iter().any(|(_, status)| matches!(status, Ok(_) | Err(ClientError::Refused { .. })))
 }

@@ -147,7 +147,7 @@ async fn delete(lease: &Lease, key: &Bytes, since: i64) -> Result<(), ClientErro
     }
 }
 
-/// Deletes a dropped key. No caller is left to hear of a refusal, such as that of an overloaded node, so it keeps trying.
+/// Deletes a dropped key. No caller is left to hear of a refusal, so it keeps trying.
 async fn remove(lease: &Lease, key: &Bytes, mut since: i64) {
     // The longest pause is about a quarter of the lease's time.
     let mut patience = Backoff::new(lease.ttl.min(Duration::from_secs(60)) / 64);
