@@ -11,7 +11,7 @@ use quorate_torture::{Cluster, NodeIndex};
 use tokio::task::JoinSet;
 
 use super::workloads::{self, Cached, PARTICIPANTS, PERMITS, Run};
-use super::{HASTY, checks, endpoint, in_time, redis, start, until};
+use super::{FIRST, HASTY, checks, endpoint, in_time, redis, start, until};
 
 const ROUTERS: [&str; 2] = ["first router", "second router"];
 const OTHERS: [&str; 7] =
@@ -40,8 +40,8 @@ struct Trial {
 }
 
 impl Trial {
-    async fn start() -> Self {
-        let cluster = start(3, &["--redis", "--redis-shards=3"]).await;
+    async fn start(flags: &[&str]) -> Self {
+        let cluster = start(3, &[&["--redis", "--redis-shards=3"], flags].concat()).await;
         let (run, workloads) = (Arc::default(), JoinSet::new());
         let mut trial = Trial { cluster, run, workloads, caches: Vec::new() };
         trial.spawn_recipes();
@@ -190,7 +190,7 @@ impl Trial {
 }
 
 async fn survive(faults: &[Fault]) {
-    let mut trial = Trial::start().await;
+    let mut trial = Trial::start(&[]).await;
     for fault in faults {
         trial.inflict(*fault).await;
     }
@@ -207,4 +207,16 @@ async fn all_guarantees_hold_through_a_kill_and_a_partition() {
 async fn all_guarantees_hold_through_many_faults() {
     use Fault::{Isolate, Kill, KillAll, Pause, Reset, Split};
     survive(&[Split, Kill, Reset, Isolate, Pause, KillAll].repeat(3)).await;
+}
+
+#[tokio::test]
+#[ignore = "of the tier full"]
+async fn all_guarantees_hold_with_etcds_keys_in_shards() {
+    let mut trial = Trial::start(&["--shards=3"]).await;
+    let in_shards = trial.cluster.wait_for_metric(FIRST, "quorate_etcd_shards", |it| it > 0.0);
+    in_shards.await.expect("the keys are in shards");
+    for fault in [Fault::Kill, Fault::Reset, Fault::Isolate, Fault::Pause] {
+        trial.inflict(fault).await;
+    }
+    trial.finish().await;
 }

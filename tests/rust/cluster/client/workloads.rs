@@ -118,7 +118,9 @@ pub(super) async fn observe(run: Arc<Run>, client: Client) {
     let mut observer = client.observer(b"election");
     while run.goes_on().await {
         tokio::select! {
-            Ok(leader) = observer.next() => {
+            leader = observer.next() => {
+                // On a slow machine no node may answer in time.
+                let Ok(leader) = leader else { continue };
                 run.records().observed.push(leader.create_revision);
                 run.advance("observer");
             }

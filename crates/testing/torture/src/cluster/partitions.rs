@@ -35,7 +35,13 @@ impl Relays {
 }
 
 impl Node {
+    /// A process that another thread spawns holds copies of our sockets until its `exec`. One may be the listener that has
+    /// checked a claim, and then a relay cannot have that port.
     fn relayed() -> Result<Self, TortureError> {
+        Self::try_relayed().or_else(|_| Self::try_relayed()).or_else(|_| Self::try_relayed())
+    }
+
+    fn try_relayed() -> Result<Self, TortureError> {
         let [client, redis, cluster, peer, to_client, unused, to_cluster, to_peer] =
             ports::claim_row()?;
         let relay = |from: &Claim, to: &Claim| {
