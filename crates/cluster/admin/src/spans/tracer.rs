@@ -107,7 +107,9 @@ impl<E: Engine> Observer<Node<E>> for Tracer {
         // The loop reads no socket during a sync. Without this span, a disk that was stalled by another write would be a gap.
         let waited_for = slow_sync
             .filter(|sync| sync.end.elapsed() < (sync.end - sync.start) / READ_WITHIN_PART);
-        for &Traced { part, trace, span } in envelope.traced.iter().take(FOLLOWED_MAX) {
+        // A turn takes many messages, and only its end gives anything up.
+        let room = (2 * FOLLOWED_MAX).saturating_sub(requests.len() + entries.len());
+        for &Traced { part, trace, span } in envelope.traced.iter().take(room) {
             let parent = SpanContext { trace, span };
             if let Some(sync) = waited_for.clone() {
                 spans.child(parent, Subject::Step("earlier sync")).took(sync);
