@@ -45,9 +45,11 @@ def test_a_topic_is_created_used_changed_and_deleted_through_any_node(cluster):
     trim = ["delete-records", "prices", "--partition", "3"]
     assert topic(third, *trim, "--before-time", "1") == "Partition 3 begins at offset 0\n"
     assert topic(third, *trim, "--before-offset", "1") == "Partition 3 begins at offset 1\n"
-    assert "OFFSET_OUT_OF_RANGE" in topic(third, *trim, "--before-offset", "4", code=1)
+    assert "ends before that offset" in topic(third, *trim, "--before-offset", "4", code=1)
     assert topic(second, "consume", "prices", "--partition", "3") == "b\nc\n"
-    assert topic(third, *trim, "--before-time", str(2**62)) == "Partition 3 begins at offset 3\n"
+    # Microseconds would delete everything.
+    assert "milliseconds" in topic(third, *trim, "--before-time", str(10**15), code=2)
+    assert topic(third, *trim, "--before-time", str(10**14)) == "Partition 3 begins at offset 3\n"
     assert len(topic(second, "consume", "prices").splitlines()) == 60
     topic(first, "delete-records", "prices", "--all")
     assert topic(second, "consume", "prices") == ""

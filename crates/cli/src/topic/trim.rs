@@ -1,14 +1,18 @@
 //! `quorate topic delete-records`: moves the start of partitions forward.
 
 use clap::{ArgGroup, Args, value_parser};
+use quorate_kafka_wire::ErrorCode;
 use quorate_kafka_wire::messages::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
 
 use super::is_transient;
 use crate::error::CliError;
-use crate::kafka::{Brokers, LATEST, Retry, TIMEOUT_MS, check, no_leader};
+use crate::kafka::{Brokers, LATEST, Retry, TIMEOUT_MS, check_message, no_leader};
 use crate::print;
+
+/// The end of the year 9999. A later time is most likely in microseconds or nanoseconds, and would delete all records.
+const TIME_MS_MAX: i64 = 253_402_300_799_999;
 
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("records").required(true)))]
@@ -25,9 +29,9 @@ pub(super) struct TrimArgs {
     #[arg(value_parser = value_parser!(i64).range(0..))]
     before_offset: Option<i64>,
 
-    /// Delete the records before the first one from this time on, in milliseconds since 1970
+    /// Delete records up to the first one that is not older than this time, in milliseconds since 1970
     #[arg(long, group = "records", value_name = "MS")]
-    #[arg(value_parser = value_parser!(i64).range(0..))]
+    #[arg(value_parser = milliseconds)]
     before_time: Option<i64>,
 
     /// Delete all present records
@@ -72,10 +76,30 @@ async fn trim(
         };
         match response.and_then(|mut it| it.topics.pop()?.partitions.pop()) {
             Some(result) if !is_transient(result.error_code) => {
-                check(result.error_code, &format!("partition {partition_index} of topic {name}"))?;
+                let what = format!("partition {partition_index} of topic {name}");
+                check_message(result.error_code, reason(result.error_code), &what)?;
                 return Ok(result.low_watermark);
             }
             _ => retry.after(no_leader(name, partition_index)).await?,
         }
     }
+}
+
+/// The response has only a code.
+fn reason(code: ErrorCode) -> Option<String> {
+    let reason = match code {
+        ErrorCode::OFFSET_OUT_OF_RANGE => {
+            "it ends before that offset; `quorate topic describe` shows its end"
+        }
+        ErrorCode::POLICY_VIOLATION => {
+            "records can be deleted only if cleanup.policy includes delete"
+        }
+        _ => return None,
+    };
+    Some(reason.into())
+}
+
+fn milliseconds(text: &str) -> Result<i64, &'static str> {
+    let time = text.parse().ok().filter(|time| (0..=TIME_MS_MAX).contains(time));
+    time.ok_or("write milliseconds since 1970, such as 1767225600000 for the start of 2026")
 }
