@@ -9,7 +9,7 @@ import subprocess
 import pytest
 from local_cluster import free_base_port
 from nodes import WITHIN_S
-from registries import start_quorate
+from registries import Agent, start_quorate
 
 
 def run(binary, *words):
@@ -42,6 +42,16 @@ def test_the_list_shows_instances_and_their_health(cluster):
         assert node.command(*words) is not None
     assert node.command("service", "list") is None
     assert node.command("service", "list", "--user", "root:secret") == text
+
+
+def test_a_missing_flag_and_an_empty_name_are_pointed_out(cluster):
+    (node,) = cluster.start(1)
+    reply = Agent(node.port).call("GET", "catalog/services")
+    assert reply.status == 404 and b"--consul" in reply.body
+    # Once the registry has keys, these commands would wait without a word.
+    for words in (["lock", ""], ["elect", "", "me"]):
+        done = run(cluster.binary, *words, "--endpoints", f"127.0.0.1:{node.port}", "--", "true")
+        assert done.returncode == 0 and "the name is empty" in done.stderr, done.stderr
 
 
 @pytest.mark.parametrize(

@@ -39,6 +39,7 @@ pub(crate) struct ElectArgs {
 pub(crate) fn run(args: ElectArgs) -> Result<ExitCode, CliError> {
     let ElectArgs { name, value, listen: only_listen, hold: args } = args;
     let (name, value) = (name.into_vec(), value.unwrap_or_default().into_vec());
+    hold::warn_if_empty(&name);
     args.ask(async |client| {
         if only_listen {
             return listen(client, &name).await;

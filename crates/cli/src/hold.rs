@@ -179,6 +179,13 @@ pub(crate) async fn hold<T>(
     }
 }
 
+/// An empty name is most often a variable that is not set. It works as in etcd, so the keys of the service registry hold it.
+pub(crate) fn warn_if_empty(name: &[u8]) {
+    if name.is_empty() {
+        complain("the name is empty, so every key that begins with / counts as a holder");
+    }
+}
+
 /// Ends a session. If that cannot be done, its lease ends by itself.
 pub(crate) async fn close(session: &Session) {
     if let Err(error) = session.close().await {

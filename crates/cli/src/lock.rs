@@ -38,6 +38,7 @@ pub(crate) struct LockArgs {
 pub(crate) fn run(args: LockArgs) -> Result<ExitCode, CliError> {
     let LockArgs { name, bare_command, hold: args } = args;
     let (name, args) = (name.into_vec(), args.or_command(bare_command));
+    hold::warn_if_empty(&name);
     args.ask(async |client| {
         let take = async |session: &Session| session.lock_at_node(&name).await;
         let show = |lock: &Guard| {

@@ -40,10 +40,27 @@ impl TraceArgs {
     /// None if there are no traces.
     pub(crate) fn spans(&self) -> Option<SpanConfig> {
         self.enable_distributed_tracing.then(|| SpanConfig {
-            collector: self.distributed_tracing_address.clone(),
+            collector: authority(&self.distributed_tracing_address).into(),
             service: self.distributed_tracing_service_name.clone(),
             instance: self.distributed_tracing_instance_id.clone(),
             per_million: self.distributed_tracing_sampling_rate,
         })
+    }
+}
+
+/// OpenTelemetry's own settings name a collector by a URL, so that form is taken too.
+fn authority(address: &str) -> &str {
+    address.strip_prefix("http://").map_or(address, |rest| rest.trim_end_matches('/'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_collector_may_be_named_by_a_url() {
+        for address in ["127.0.0.1:4317", "http://127.0.0.1:4317", "http://127.0.0.1:4317/"] {
+            assert_eq!(authority(address), "127.0.0.1:4317");
+        }
     }
 }

@@ -127,6 +127,11 @@ impl Endpoints {
 }
 
 fn not_found(path: &str) -> Response<Bytes> {
+    // A client port with Consul's API answers these paths itself.
+    if path.starts_with("/v1/") {
+        let hint = "Consul's API is not here; it is on the client port of a node with --consul\n";
+        return text(StatusCode::NOT_FOUND, TEXT, hint.to_owned());
+    }
     let hint = format!(
         "nothing at {path}; there are / for people, /health, /livez, /readyz, /version and /metrics, \
          the gRPC services of etcd v3 over HTTP/2, and the same in JSON below /v3/\n"
