@@ -184,3 +184,37 @@ tests:
             exp_annotations:
               summary: n1 needs 1s for one Kafka request in a hundred
               description: Look at the disks, and at the network between the members. Requests that wait for other clients do not count.
+  - name: the registry is nearly full, and one member refuses requests and probes late
+    interval: 1m
+    input_series:
+      - {series: 'quorate_registry_bytes{job="quorate", instance="n1"}', values: "251658240x20"}
+      - {series: 'quorate_registry_bytes{job="quorate", instance="n2"}', values: "251658240x20"}
+      - {series: 'quorate_consul_requests_total{job="quorate", instance="n1", code="200"}', values: "0+900x20"}
+      - {series: 'quorate_consul_requests_total{job="quorate", instance="n1", code="507"}', values: "0+100x20"}
+      - {series: 'quorate_consul_requests_total{job="quorate", instance="n2", code="404"}', values: "0+100x20"}
+      - {series: 'quorate_probe_delay_seconds_sum{job="quorate", instance="n1"}', values: "0+600x20"}
+      - {series: 'quorate_probe_delay_seconds_count{job="quorate", instance="n1"}', values: "0+60x20"}
+      - {series: 'quorate_probe_delay_seconds_sum{job="quorate", instance="n2"}', values: "0x20"}
+      - {series: 'quorate_probe_delay_seconds_count{job="quorate", instance="n2"}', values: "0x20"}
+    alert_rule_test:
+      - eval_time: 18m
+        alertname: QuorateRegistryNearLimit
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate}
+            exp_annotations:
+              summary: The service registry has used 93.75% of its 256 MiB
+              description: Above the limit, new instances and keys are refused. Deregister dead instances, or delete configuration keys.
+      - eval_time: 18m
+        alertname: QuorateConsulRequestsFail
+        exp_alerts:
+          - exp_labels: {severity: critical, job: quorate, instance: n1}
+            exp_annotations:
+              summary: n1 fails 10% of its Consul requests
+              description: Look for a lost majority, a full disk or quota, or the limits of the registry.
+      - eval_time: 18m
+        alertname: QuorateProbesLate
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: n1}
+            exp_annotations:
+              summary: n1 begins HTTP and TCP checks 10s late on average
+              description: The health of instances is out of date. Deregister dead instances, shorten timeouts, or allow more open files.

@@ -144,3 +144,27 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} needs {{ $value | humanizeDuration }} for one Kafka request in a hundred"
           description: "Look at the disks, and at the network between the members. Requests that wait for other clients do not count."
+      - alert: QuorateRegistryNearLimit
+        expr: max by (job) (quorate_registry_bytes{job="quorate"}) / 2^28 > 0.9
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The service registry has used {{ $value | humanizePercentage }} of its 256 MiB"
+          description: "Above the limit, new instances and keys are refused. Deregister dead instances, or delete configuration keys."
+      - alert: QuorateConsulRequestsFail
+        expr: >-
+          sum by (job, instance) (rate(quorate_consul_requests_total{job="quorate", code=~"429|500|507"}[5m]))
+          / sum by (job, instance) (rate(quorate_consul_requests_total{job="quorate"}[5m])) > 0.01
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} fails {{ $value | humanizePercentage }} of its Consul requests"
+          description: "Look for a lost majority, a full disk or quota, or the limits of the registry."
+      - alert: QuorateProbesLate
+        expr: >-
+          rate(quorate_probe_delay_seconds_sum{job="quorate"}[5m]) / rate(quorate_probe_delay_seconds_count{job="quorate"}[5m]) > 5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} begins HTTP and TCP checks {{ $value | humanizeDuration }} late on average"
+          description: "The health of instances is out of date. Deregister dead instances, shorten timeouts, or allow more open files."
