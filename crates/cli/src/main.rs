@@ -85,7 +85,7 @@ use crate::without_lab::{
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// A distributed database in one binary, spoken to with the clients of etcd v3, Redis and Kafka.
+/// A distributed database in one binary, for the clients of etcd v3, Redis, Kafka and Consul.
 #[derive(Debug, Parser)]
 #[command(name = "quorate", version, arg_required_else_help = true)]
 #[command(args_override_self = true)] // The last value wins, as in etcd's commands.
