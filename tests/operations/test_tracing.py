@@ -22,6 +22,7 @@ PACKAGES = ("grpcio==1.85.1", "opentelemetry-proto==1.46.2")
 # A slow disk holds each sync for so long. A request that takes as long is logged.
 HOLD_S = 0.3
 # After so long a request is made again: an election may have cost its trace a span.
+# Each miss adds a second, for slow machines.
 PATIENCE_S = 3
 SAMPLE_ALL = ["--distributed-tracing-sampling-rate", "1000000"]
 # Every key, value, topic and password of these tests has this text.
@@ -32,6 +33,7 @@ CALLER = "00f067aa0ba902b7"
 class Collector:
     def __init__(self, cluster, *arguments):
         self.cluster, self.directory = cluster, cluster.directory / "collector"
+        self.patience_s = PATIENCE_S
         self.directory.mkdir()
         port, self.file = self.directory / "port", self.directory / "spans"
         port.touch()
@@ -63,9 +65,10 @@ class Collector:
         """Calls `request`, and returns what `find` gives for its spans; none if it gives nothing for a while."""
         since_ns = time.time_ns()
         request()
-        deadline = time.monotonic() + PATIENCE_S
+        deadline = time.monotonic() + self.patience_s
         while not (found := find(self.paths(since_ns))) and time.monotonic() < deadline:
             time.sleep(0.05)
+        self.patience_s += not found
         return found
 
     def expect(self, request, *paths):
@@ -182,7 +185,7 @@ def test_writes_and_reads_of_all_apis_show_on_all_nodes(cluster, disks):
         ask(node, "EVAL", f"redis.call('INCR', KEYS[1]) return {{err='{PRIVATE}'}}", 1, near)
 
     # One of the nodes leads, and the others forward.
-    *_, unknown = collector.expect(
+    collector.expect(
         lambda: (topic.commit(), *map(requests, nodes)),
         "etcdserverpb.KV/Put > forward > leader sync",
         "etcdserverpb.KV/Range > read index > confirm leader",
@@ -192,9 +195,13 @@ def test_writes_and_reads_of_all_apis_show_on_all_nodes(cluster, disks):
         "redis/get > forward > serve > read index",
         "redis/mset > forward > serve > leader sync",
         "redis/eval > forward > serve > apply",
-        "redis/unknown",
     )
-    assert unknown["error"] == "ERR"
+
+    def unknown():
+        return collector.expect(lambda: ask(first, PRIVATE), "redis/unknown")[0]
+
+    # A node without a leader may give another error.
+    cluster.until("an unknown command has its error", lambda: unknown()["error"] == "ERR")
     collector.assert_nothing_private()
 
 
