@@ -13,6 +13,7 @@ mod otlp;
 mod requests;
 mod tracer;
 
+use std::error::Error as _;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -120,6 +121,15 @@ impl Drop for Exporter {
 
 impl Export {
     async fn run(self, mut ended: Receiver<Span>, mut stopped: watch::Receiver<bool>) {
+        // A scheme would be taken for the host's name.
+        if self.address.contains("://") {
+            let collector = self.address;
+            tracing::error!(
+                collector,
+                "no spans are sent: write the collector as HOST:PORT; TLS is not spoken"
+            );
+            return;
+        }
         let collector = match Endpoint::from_shared(format!("http://{}", self.address)) {
             Ok(endpoint) => endpoint.connect_timeout(EXPORT_TIMEOUT).connect_lazy(),
             Err(error) => {
@@ -171,11 +181,12 @@ impl Export {
             }
             Err(status) => {
                 if self.log_throttle.is_news("collector") {
-                    let why = status.message();
+                    let causes = std::iter::successors(status.source(), |&cause| cause.source());
+                    let why = causes.last().map_or(status.message().into(), ToString::to_string);
                     tracing::warn!(
                         collector = self.address,
                         why,
-                        "the trace collector refuses spans"
+                        "the trace collector refuses spans; it must take OTLP over gRPC without TLS, usually at port 4317"
                     );
                 }
                 count
