@@ -1,6 +1,10 @@
 """With users enabled, each call needs a token, and the token's roles apply."""
 
+import ssl
+import subprocess
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from http.client import HTTPSConnection
 
 import pytest
 from deployments import consul_command
@@ -79,3 +83,35 @@ def test_a_role_permits_its_keys_only_and_until_it_is_revoked(anonymous, cluster
         assert cluster.nodes[0].command("user", "revoke-role", "reader", "reader", "--user", root.token) is not None
         patiently(cluster, root, "PUT", "kv/app/setting", b"after the revocation")
         assert waiting.result().status == 403
+
+
+@pytest.mark.full
+def test_a_client_certificate_is_a_login(anonymous, cluster):
+    node, directory = cluster.nodes[0], cluster.directory
+    for name in ("ca", "server", "reader", "stranger"):
+        command = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", f"/CN={name}"]
+        signed = ["-CA", "ca.crt", "-CAkey", "ca.key", "-addext", "basicConstraints=CA:FALSE"] if name != "ca" else []
+        files = ["-addext", "subjectAltName=IP:127.0.0.1", "-out", f"{name}.crt", "-keyout", f"{name}.key"]
+        subprocess.run([*command, *signed, *files], cwd=directory, check=True, capture_output=True)
+    node.kill()
+    node.arguments.append("--client-cert-auth")
+    for flag, file in (("--cert-file", "server.crt"), ("--key-file", "server.key"), ("--trusted-ca-file", "ca.crt")):
+        node.flags[flag] = str(directory / file)
+    node.flags["--listen-client-urls"] = node.flags["--advertise-client-urls"] = f"https://{anonymous.address}"
+    node.start()
+
+    def status(user, method, path):
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.load_verify_locations(directory / "ca.crt")
+        context.load_cert_chain(directory / f"{user}.crt", directory / f"{user}.key")
+        try:
+            with closing(HTTPSConnection("127.0.0.1", node.port, context=context)) as connection:
+                connection.request(method, f"/v1/{path}")
+                return connection.getresponse().status
+        except ConnectionError:
+            return 0
+
+    cluster.until("the reader reads", lambda: status("reader", "GET", "kv/app/setting") == 200)
+    assert status("reader", "GET", "kv/secret") == status("reader", "PUT", "kv/app/setting") == 403
+    assert status("stranger", "GET", "kv/app/setting") == status("stranger", "GET", "agent/self") == 403
+    assert status("reader", "GET", "kv/secret?token=root:root-password") == 200

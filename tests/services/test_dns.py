@@ -224,3 +224,11 @@ def test_a_node_that_has_never_seen_the_registry_denies_no_name(cluster):
         return status == "NOERROR"
 
     cluster.until("the node has caught up", has_caught_up)
+
+
+def test_an_address_that_is_no_host_name_is_left_out(cluster):
+    (agent,), (port,) = start(cluster)
+    agent.register("web", "with-port", Address="10.0.0.1:80")
+    agent.register("last", "last")
+    await_name(cluster, port, "last.service.consul")
+    assert ask(port, "web.service.consul", "A").records == ask(port, "web.service.consul", "SRV").records == []

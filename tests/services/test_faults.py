@@ -1,12 +1,13 @@
 """The registry while instances and nodes are killed."""
 
+import signal
 import threading
 from contextlib import contextmanager
 
 import pytest
 from consul_programs import consul_program
 from deployments import environment, fetch, start_instance, start_traefik
-from registries import LOOPBACK_PROBES, PASSING, Agent, await_registry, launch, leader_of, patiently, start_quorate
+from registries import LOOPBACK_PROBES, PASSING, Agent, after, await_registry, launch, leader_of, patiently, start_quorate
 from restoring import at, restore, run
 
 SHARDS = ("--shards", "3")
@@ -191,3 +192,25 @@ def test_a_node_without_a_majority_answers_only_stale_reads(cluster):
     for path, old in before.items():
         assert agents[0].get(f"{path}{'&' if '?' in path else '?'}stale") == old
     cluster.until("it knows no leader", lambda: agents[0].call("GET", "kv/lock?stale").headers["x-consul-knownleader"] == "false")
+
+
+@pytest.mark.full
+def test_a_view_follows_a_snapshot(cluster):
+    agents = start_quorate(cluster, 3, ("--snapshot-count", "20"))
+    fill(cluster, agents[0])
+    leader, (late, _) = leader_and_others(cluster, agents)
+    before = patiently(cluster, late, "GET", HEALTH)
+    late.process.send_signal(signal.SIGSTOP)
+    # Large values, so that the buffers of the connection cannot hold what the node misses.
+    for number in range(200):
+        patiently(cluster, leader, "PUT", "kv/setting", b"%d" % number * 100_000)
+    patiently(cluster, leader, "PUT", "agent/service/deregister/web-0")
+    revision = patiently(cluster, leader, "GET", HEALTH).consul_index
+    cluster.nodes[agents.index(leader)].command("compact", str(revision))
+    for number in range(200):
+        patiently(cluster, leader, "PUT", "kv/setting", b"%d" % number * 100_000)
+    late.process.send_signal(signal.SIGCONT)
+    assert "web-0" not in instances_in(patiently(cluster, late, "GET", after(f"{HEALTH}?stale", before)))
+    for path in STATE:
+        new, expected = (patiently(cluster, agent, "GET", path) for agent in (late, leader))
+        assert (new.body, new.consul_index) == (expected.body, expected.consul_index), path

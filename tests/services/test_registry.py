@@ -126,6 +126,8 @@ def test_a_store_over_its_quota_refuses_writes_and_takes_deletions(cluster):
     (agent,) = start_quorate(cluster, 1, ("--quota-backend-bytes", "1000000"))
     assert agent.put("kv/a", b"x")
     agent.register("web", "web", Check={"TTL": "10m", "Status": "passing"})
+    for name in ("fails", "expires", "leaves"):
+        agent.register("web", name, Check={"TTL": "10m", "Status": "passing"})
     filler = b64encode(b"x" * 500_000).decode()
     body = json.dumps({"key": "AA==", "value": filler}).encode()
     cluster.until("the store is full", lambda: "space exceeded" in http(cluster.nodes[0], "/v3/kv/put", body)[1])
@@ -134,3 +136,44 @@ def test_a_store_over_its_quota_refuses_writes_and_takes_deletions(cluster):
     before = agent.call("GET", "kv/a").consul_index
     assert agent.call("DELETE", "kv/a").json()
     assert agent.call("GET", "kv/a").consul_index > before
+
+    node = cluster.nodes[0]
+    agent.put("agent/check/fail/service:fails")
+    agent.put("agent/service/deregister/leaves")
+    (bound,) = etcd(node, "kv/range", key=b64encode(f"{PREFIX}internal/lease/check/service:expires".encode()).decode())["kvs"]
+    etcd(node, "lease/revoke", ID=bound["lease"])
+    assert agent.passing("web") == {"web"}
+    index = agent.call("GET", "health/service/web").consul_index
+    node.kill()
+    node.start()
+    await_registry(cluster, [agent])
+    assert agent.passing("web") == {"web"} and agent.call("GET", "health/service/web").consul_index >= index
+
+    node.kill()
+    node.arguments = ["--consul"]
+    node.start()
+    cluster.until("the alarm is cleared", lambda: node.command("alarm", "disarm") is not None)
+    cluster.until("there is space", lambda: agent.call("PUT", "agent/check/pass/service:fails").status == 200)
+    cluster.until("the expiry is stored", lambda: agent.get("agent/checks")["service:expires"]["Output"] == "TTL expired")
+    assert agent.passing("web") == {"web", "fails"}
+
+
+def test_a_mistake_in_a_registration_is_named(cluster):
+    (agent,) = start_quorate(cluster)
+    for fields, words in (
+        ({"Check": {"TTL": 30}}, b"TTL: write a time"),
+        ({"Port": "80"}, b"0 to 65535"),
+        ({"Check": {"TTL": "1m", "Notes": "x" * 40_000}}, b"32 KiB"),
+        ({"Check": {"HTTP": "http://127.0.0.1:1", "Interval": "1s", "Header": {"x" * 2000: [""] * 20}}}, b"32 KiB"),
+    ):
+        reply = agent.call("PUT", "agent/service/register", {"Name": "web", **fields})
+        assert reply.status == 400 and words in reply.body, reply
+    assert b"use PUT" in agent.call("POST", "agent/service/register", {"Name": "web"}).body
+    agent.put("agent/service/register", '\ufeff{"Name": "web"}'.encode())
+
+
+def test_a_transaction_locks_64_new_keys(cluster):
+    (agent,) = start_quorate(cluster)
+    sessions = [agent.put("session/create")["ID"] for _ in range(40)]
+    locks = [{"KV": {"Verb": "lock", "Key": f"lock/{number}", "Session": sessions[number % 40]}} for number in range(64)]
+    assert len(agent.put("txn", locks)["Results"]) == 64

@@ -1,7 +1,9 @@
 //! Follows root's leadership, and runs the registry's duties while this node leads.
 //!
-//! A duty is a conditional write, so two nodes that both believe that they lead do no harm.
+//! A duty is a conditional write, so two nodes that both believe that they lead do no harm. A leader of an earlier version
+//! runs no duties, so each other node with a view runs those that stay undone.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +21,10 @@ use crate::follower;
 
 const LEADERSHIP_EVERY: Duration = Duration::from_millis(200);
 const DUTIES_EVERY: Duration = Duration::from_millis(100);
+/// Also the pause of a node that does not lead.
+const DUTIES_EVERY_MAX: Duration = Duration::from_secs(1);
+/// The search for duties shares its thread with the node. After a long one, the pause is so many times as long.
+const DUTIES_PAUSE_FACTOR: u32 = 20;
 const DUTIES_IN_FLIGHT_MAX: usize = 128;
 
 /// Root's leader, as one node sees it.
@@ -73,20 +79,30 @@ async fn follow_leadership(agent: Arc<Agent>, mut has_view: bool) {
 async fn lead(agent: Arc<Agent>) {
     let mut leadership = agent.leadership();
     loop {
-        let leads = leadership.borrow_and_update().leader == Some(agent.me());
+        let leader = leadership.borrow_and_update().leader;
         tokio::select! {
             _ = leadership.changed() => {}
-            () = run_duties(&agent), if leads => {}
+            () = run_duties(&agent, leader == Some(agent.me())), if leader.is_some() => {}
         }
     }
 }
 
 /// Never returns. A duty that fails is due again in the next round.
-async fn run_duties(agent: &Arc<Agent>) {
+async fn run_duties(agent: &Arc<Agent>, leads: bool) {
+    let pause_min = if leads { DUTIES_EVERY } else { DUTIES_EVERY_MAX };
+    let mut due_before = BTreeSet::new();
     let (mut duties, began) = (Duties::new(TOMBSTONES_MAX), Instant::now());
     loop {
         let mut in_flight = JoinSet::new();
-        for duty in agent.read(|view| duties.due(view, began.elapsed().as_millis() as u64)) {
+        let search_began = Instant::now();
+        let mut due = agent.read(|view| duties.due(view, began.elapsed().as_millis() as u64));
+        let pause =
+            (search_began.elapsed() * DUTIES_PAUSE_FACTOR).clamp(pause_min, DUTIES_EVERY_MAX);
+        if !leads {
+            let earlier = std::mem::replace(&mut due_before, due.iter().cloned().collect());
+            due.retain(|duty| earlier.contains(duty));
+        }
+        for duty in due {
             if in_flight.len() >= DUTIES_IN_FLIGHT_MAX {
                 in_flight.join_next().await;
             }
@@ -98,6 +114,6 @@ async fn run_duties(agent: &Arc<Agent>) {
             });
         }
         while in_flight.join_next().await.is_some() {}
-        sleep(DUTIES_EVERY).await;
+        sleep(pause).await;
     }
 }

@@ -43,7 +43,11 @@ pub struct Request<'a> {
 impl<'a> Request<'a> {
     /// The body of a write. A wrong method is refused before a malformed body.
     fn put_body(self) -> Result<&'a [u8], Failure> {
-        if self.method == Method::PUT { Ok(self.body) } else { Err(not_allowed(self.method)) }
+        if self.method == Method::PUT {
+            Ok(self.body)
+        } else {
+            Err(not_allowed(self.method, "PUT"))
+        }
     }
 }
 
@@ -70,7 +74,11 @@ pub fn decode(request: Request<'_>) -> Result<Call, Failure> {
         return Err(Failure::new(StatusCode::NOT_FOUND, text));
     };
     let expected = if matches!(call, Call::Write(_)) { Method::PUT } else { Method::GET };
-    if *request.method == expected { Ok(call) } else { Err(not_allowed(request.method)) }
+    if *request.method == expected {
+        Ok(call)
+    } else {
+        Err(not_allowed(request.method, expected.as_str()))
+    }
 }
 
 /// A UUID in its usual form.
@@ -166,6 +174,9 @@ fn limited(name: &str) -> Result<&str, Failure> {
     }
 }
 
-fn not_allowed(method: &Method) -> Failure {
-    Failure::new(StatusCode::METHOD_NOT_ALLOWED, format!("method {method} not allowed"))
+fn not_allowed(method: &Method, expected: &str) -> Failure {
+    Failure::new(
+        StatusCode::METHOD_NOT_ALLOWED,
+        format!("method {method} not allowed; use {expected}"),
+    )
 }

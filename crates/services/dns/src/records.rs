@@ -59,8 +59,12 @@ impl Endpoint<'_> {
         bare.unwrap_or(self.address).parse().ok().map(|ip: IpAddr| ip.to_canonical())
     }
 
-    /// The address as a name; none if DNS cannot express it.
+    /// The address as a name; none if it is no host name, as with a port or a scheme.
     fn host(&self) -> Option<Name> {
+        if !self.address.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+        {
+            return None;
+        }
         let labels = self.address.strip_suffix('.').unwrap_or(self.address).split('.');
         Name::from_labels(labels.map(str::as_bytes)).ok()
     }

@@ -40,11 +40,11 @@ impl Duties {
     /// The duties that are due. `now_ms` is from a monotonic clock, and was read after the view's last change.
     pub fn due(&mut self, view: &View, now_ms: u64) -> Vec<Duty> {
         let mut due = Vec::new();
-        if self.sessions_clean_at != Some(view.revision()) {
+        if self.sessions_clean_at != Some(view.changed_at) {
             let dead = view.sessions().filter(|it| !view.is_alive(it)).map(|it| &it.id);
             let ended = view.keys_by_holder.keys().filter(|id| view.session(id).is_none());
             due.extend(dead.chain(ended).cloned().map(Duty::EndSession));
-            self.sessions_clean_at = due.is_empty().then_some(view.revision());
+            self.sessions_clean_at = due.is_empty().then_some(view.changed_at);
         }
         if !view.mutants.has("expired_check_stays_passing") {
             due.extend(view.expired_checks.iter().cloned().map(Duty::ExpireCheck));
@@ -54,7 +54,9 @@ impl Duties {
             Some((key, view.stamp(Section::Delay, key)?.modified, *delay_ms))
         });
         due.extend(self.delays.run(delays, now_ms, Duty::EndDelay));
-        let checks = view.fatal_checks.iter().filter_map(|id| view.check(id));
+        // In a full store, an instance cannot report that it is healthy again. Its time starts again afterwards.
+        let fatal = (!view.is_incomplete()).then_some(&view.fatal_checks);
+        let checks = fatal.into_iter().flatten().filter_map(|id| view.check(id));
         let checks = checks.map(|it| (&it.id, Revision(it.since), it.deregister_after_ms));
         due.extend(self.fatal_checks.run(checks, now_ms, Duty::Reap));
 

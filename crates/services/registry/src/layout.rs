@@ -46,11 +46,17 @@ pub enum Section {
     ServicesFloor,
     /// The same for tombstones of configuration keys.
     KeysFloor,
+    /// Without a name. Written after deletions that have left no tombstone, and stands for them in all lists.
+    Floor,
+    /// Without a name. Written by the first write, together with [`Section::Complete`].
+    Used,
+    /// Without a name. A full store takes only deletions, so deleting this key records that other keys could not be written.
+    Complete,
     /// What the members that run HTTP and TCP checks tell each other.
     Probes,
 }
 
-const PATHS: [(Section, &str); 17] = [
+const PATHS: [(Section, &str); 20] = [
     (Section::Instance, "catalog/instance/"),
     (Section::Check, "catalog/check/"),
     (Section::Value, "kv/"),
@@ -67,6 +73,9 @@ const PATHS: [(Section, &str); 17] = [
     (Section::GoneSession, "internal/gone/session/"),
     (Section::ServicesFloor, "internal/floor/services/"),
     (Section::KeysFloor, "internal/floor/keys/"),
+    (Section::Floor, "internal/floor/all/"),
+    (Section::Used, "internal/used/"),
+    (Section::Complete, "internal/complete/"),
     (Section::Probes, "internal/probes/"),
 ];
 

@@ -20,8 +20,8 @@ use crate::write::{Duty, Outcome, REGISTRY_BYTES_MAX, Refusal, Write};
 /// Stands for the revision that the planned transaction will make.
 pub(crate) const PENDING: Revision = Revision::LAST;
 
-/// The operations in each nested transaction, where one block cannot hold all.
-const NESTED_OPERATIONS: usize = 24;
+/// The operations in each nested transaction, where one block cannot hold all. The conditions must leave room for them.
+const NESTED_OPERATIONS: usize = 16;
 
 /// Renewals and grants, then at most one transaction, then revocations.
 pub(crate) struct Plan {
@@ -87,6 +87,7 @@ pub(crate) fn plan(
         Write::CreateSession(id, session) => draft.create_session(id, session)?,
         Write::RenewSession(id) => outcome = draft.renew_session(id)?,
         Write::DestroySession(id) => draft.end_session(id),
+        Write::Duty(Duty::ExpireCheck(_) | Duty::Reap(..)) if !has_space => draft.note_gap(),
         Write::Duty(Duty::ExpireCheck(id)) => draft.expire_check(id),
         Write::Duty(Duty::Reap(id, since)) => draft.reap(id, *since),
         Write::Duty(Duty::EndSession(id)) => draft.end_dead_session(id),
@@ -121,7 +122,7 @@ impl<'a> Draft<'a> {
 
     /// Demands that a key is as the view has it.
     fn read(&mut self, section: Section, name: &str) {
-        let modified = self.view.stamp(section, name).map(|it| it.modified).unwrap_or_default();
+        let modified = self.view.written_at(section, name);
         self.demand(KeyRange::only(&section.key(name)), Relation::Equal, modified);
     }
 
@@ -148,8 +149,17 @@ impl<'a> Draft<'a> {
     }
 
     fn tombstone(&mut self, section: Section, name: &str) {
-        if self.has_space && !self.view.mutants.has("deletion_leaves_no_tombstone") {
+        if !self.has_space {
+            self.delete(Section::Complete, "");
+        } else if !self.view.mutants.has("deletion_leaves_no_tombstone") {
             self.touch(section, name);
+        }
+    }
+
+    /// Records that a full store has refused a duty.
+    fn note_gap(&mut self) {
+        if !self.view.is_incomplete() {
+            self.delete(Section::Complete, "");
         }
     }
 
@@ -206,12 +216,18 @@ impl<'a> Draft<'a> {
 
     fn raise_floor(&mut self) {
         if self.view.has_unwritten_floor() {
-            self.read(Section::KeysFloor, "");
-            self.touch(Section::KeysFloor, "");
+            self.read(Section::Floor, "");
+            for section in [Section::Floor, Section::Used, Section::Complete] {
+                self.touch(section, "");
+            }
         }
     }
 
     fn finish(mut self, outcome: Outcome) -> Plan {
+        if self.view.count(Section::Used) == 0 && self.changes.values().any(Option::is_some) {
+            self.touch(Section::Used, "");
+            self.touch(Section::Complete, "");
+        }
         let mut success = self.operations();
         let mut commands = self.before;
         if success.is_empty() {

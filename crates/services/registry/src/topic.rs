@@ -36,12 +36,17 @@ pub enum Topic {
 pub struct Changed {
     /// A key stands for its prefixes too, and the health of the empty name for that of all services.
     pub(crate) topics: BTreeSet<Topic>,
+    /// Whether any topic may have changed.
+    pub(crate) is_everything: bool,
     pub(crate) mutants: Mutants,
 }
 
 impl Changed {
     /// Those of the `waiting` topics that have changed. The time that this takes does not depend on the others.
     pub fn among<'a, T>(&self, waiting: &'a BTreeMap<Topic, T>) -> BTreeMap<&'a Topic, &'a T> {
+        if self.is_everything {
+            return waiting.iter().collect();
+        }
         let mut found = BTreeMap::new();
         for topic in &self.topics {
             found.extend(waiting.get_key_value(topic));

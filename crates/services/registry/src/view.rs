@@ -1,9 +1,11 @@
 //! A node's copy of the registry at one revision.
 //!
 //! An index is the newest revision among the records and tombstones of a [`Topic`]. So it is a function of the stored keys: all
-//! nodes give the same one, also after a restart or a compaction. A *floor* stands for the tombstones that were pruned.
+//! nodes give the same one, also after a restart or a compaction. A *floor* stands for the tombstones that were pruned,
+//! or never written.
 
 mod apply;
+mod gaps;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, Deref};
@@ -83,6 +85,8 @@ type Records<T> = BTreeMap<Name, Arc<Stored<T>>>;
 pub struct View {
     pub(crate) mutants: Mutants,
     revision: Revision,
+    /// The revision of the registry's last change. Other etcd writes do not move it.
+    pub(crate) changed_at: Revision,
     bytes: usize,
     stamps: [BTreeMap<Name, Stamp>; Section::COUNT],
     instances: Records<Instance>,
@@ -99,6 +103,8 @@ pub struct View {
     pub(crate) keys_by_holder: BTreeMap<Name, BTreeSet<Name>>,
     /// The TTL checks that have lost their lease, and are not critical yet.
     pub(crate) expired_checks: BTreeSet<Name>,
+    /// The stored records of expired checks that `checks` shows as critical, because a full store cannot record that.
+    pub(crate) masked_checks: Records<Check>,
     /// The critical checks that will deregister their instance.
     pub(crate) fatal_checks: BTreeSet<Name>,
     /// The services that have only tombstones.
@@ -108,6 +114,9 @@ pub struct View {
     sessions_index: Revision,
     services_floor: Revision,
     keys_floor: Revision,
+    floor: Revision,
+    /// The revision of the last deletion that has left no tombstone.
+    unrecorded_at: Revision,
 }
 
 impl View {
@@ -213,15 +222,24 @@ impl View {
     }
 
     /// The index of a topic. It is at least 1, never falls, and rises with each change of the topic. It also rises when
-    /// tombstones are pruned, unless the topic is one thing that exists.
+    /// a floor is written, unless the topic is one thing that exists.
     pub fn index(&self, topic: &Topic) -> Revision {
-        let index = match topic {
+        let own = match topic {
+            Topic::Constant => Some(Revision(1)),
+            Topic::Instance(id) => self.instance(id).map(|it| it.modified),
+            Topic::Key(key) => self.stamp(Section::Value, key).map(|it| it.modified),
+            Topic::Session(id) => self.session(id).map(|it| it.modified),
+            _ => None,
+        };
+        own.unwrap_or_else(|| self.newest_change(topic).max(self.floor)).max(Revision(1))
+    }
+
+    /// The newest revision among the records and tombstones of a list, or of one thing that is absent.
+    fn newest_change(&self, topic: &Topic) -> Revision {
+        match topic {
             Topic::Constant => Revision(1),
-            Topic::Instances => self.instances_index.max(self.services_floor),
+            Topic::Instances | Topic::Instance(_) => self.instances_index.max(self.services_floor),
             Topic::Checks => self.checks_index.max(self.services_floor),
-            Topic::Instance(id) => {
-                self.instance(id).map_or_else(|| self.index(&Topic::Instances), |it| it.modified)
-            }
             Topic::Catalog(name) => self.service_index(name, |it| it.catalog_index),
             Topic::Health(_) if self.mutants.has("one_index_for_all_services") => {
                 self.index(&Topic::Checks)
@@ -230,19 +248,15 @@ impl View {
                 let of_node = self.services.get("").map(|it| it.health_index).unwrap_or_default();
                 self.service_index(name, |it| it.health_index).max(of_node)
             }
-            Topic::Key(key) => self
-                .stamp(Section::Value, key)
-                .map_or_else(|| self.deleted_at(key), |it| it.modified),
+            Topic::Key(key) => self.deleted_at(key),
             Topic::Prefix(prefix) => [Section::Value, Section::GoneKey, Section::GoneTree]
                 .into_iter()
                 .flat_map(|section| under(self.stamps(section), prefix))
                 .map(|(_, stamp)| stamp.modified)
                 .fold(self.deleted_at(prefix), Revision::max),
-            Topic::Session(id) => self.session(id).map_or(self.sessions_index, |it| it.modified),
-            Topic::Sessions => self.sessions_index,
+            Topic::Session(_) | Topic::Sessions => self.sessions_index,
             Topic::Probes => self.revision,
-        };
-        index.max(Revision(1))
+        }
     }
 
     /// Whether a session has its lease, and none of its checks has been critical or absent since it was created.
@@ -255,10 +269,9 @@ impl View {
                 || self.mutants.has("session_ignores_its_checks"))
     }
 
-    /// Whether the floor of configuration keys is higher in memory than in the store. A registry that was emptied stays empty.
-    pub(crate) fn has_unwritten_floor(&self) -> bool {
-        let stored = self.stamp(Section::KeysFloor, "").map(|it| it.modified).unwrap_or_default();
-        self.keys_floor > stored && !self.is_empty()
+    /// The revision of a key's last write; 0 if it is absent.
+    pub(crate) fn written_at(&self, section: Section, name: &str) -> Revision {
+        self.stamp(section, name).map(|it| it.modified).unwrap_or_default()
     }
 
     pub(crate) fn stamps(&self, section: Section) -> &BTreeMap<Name, Stamp> {

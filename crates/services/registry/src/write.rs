@@ -69,7 +69,7 @@ pub enum Write {
 
 /// A write that [`Duties`](crate::duties::Duties) asks for. It does nothing if its reason is gone, so it is safe to repeat, and
 /// safe on a node that does not lead any more.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Duty {
     /// Makes a TTL check critical that has lost its lease.
     ExpireCheck(Name),
@@ -81,7 +81,7 @@ pub enum Duty {
     EndDelay(Name, Revision),
     /// Deletes tombstones that were written at these revisions.
     Prune(Vec<(Section, Name, Revision)>),
-    /// Writes the floor of configuration keys, after one was deleted without a tombstone.
+    /// Writes the floor of all indexes, after a deletion without a tombstone or a time without space.
     RaiseFloor,
 }
 
@@ -195,6 +195,10 @@ pub struct Writer {
     steps: VecDeque<Step>,
     /// The lease of the renewal in flight.
     renewing: Option<LeaseId>,
+    /// The leases that were granted for the next transaction.
+    granted: Vec<LeaseId>,
+    /// Those whose transaction has failed. A TTL can be a year, so they are revoked. The last one's revocation is in flight.
+    unused: Vec<LeaseId>,
     /// Whether the view has, or will have after the `steps`, all that was committed before the write began.
     is_synced: bool,
     is_committed: bool,
@@ -219,6 +223,8 @@ impl Writer {
             leases,
             steps,
             renewing: None,
+            granted: Vec::new(),
+            unused: Vec::new(),
             is_synced,
             is_committed: false,
             has_space: true,
@@ -228,6 +234,9 @@ impl Writer {
 
     /// The next step. The previous one must be complete.
     pub fn step(&mut self, view: &View) -> Step {
+        if let Some(lease) = self.unused.last() {
+            return Step::Command(Command::LeaseRevoke(*lease));
+        }
         if self.steps.is_empty() {
             self.plan(view);
         }
@@ -240,7 +249,11 @@ impl Writer {
 
     /// Takes the result of a [`Step::Command`].
     pub fn answered(&mut self, result: Result<Response, StoreError>) {
+        if self.unused.pop().is_some() {
+            return;
+        }
         match (result, self.renewing.take()) {
+            (Ok(Response::LeaseGrant(grant)), _) => self.granted.push(grant.id),
             (Ok(Response::LeaseRenew(renewal)), Some(lease)) => {
                 self.leases.renewed.push(lease);
                 // A renewal goes through the log, so it saves the linearizable read.
@@ -261,17 +274,20 @@ impl Writer {
                 self.conflict();
             }
             (Err(StoreError::LeaseNotFound | StoreError::LeaseExists), _) => self.conflict(),
-            (Err(error), _) => self.steps = [Step::Done(Err(Refusal::Store(error)))].into(),
+            (Err(error), _) => {
+                self.drop_plan();
+                self.steps.push_back(Step::Done(Err(Refusal::Store(error))));
+            }
         }
     }
 
-    /// Takes the refusal of a command for lack of space. Returns whether the write goes on: a deletion of keys must make room,
-    /// so it does without its tombstone.
+    /// Takes the refusal of a command for lack of space. Returns whether the write goes on: it is planned once more, with only
+    /// deletions if those are enough.
     pub fn lacks_space(&mut self) -> bool {
-        let Write::Key(KeyOperation { verb, .. }) = &self.write else { return false };
-        let deletes = matches!(verb, Verb::Delete | Verb::DeleteCas(_) | Verb::DeleteTree);
-        self.steps.clear();
-        deletes && std::mem::take(&mut self.has_space)
+        self.drop_plan();
+        // Only tombstones show that a tree which was read has lost a key.
+        let reads_tree = matches!(&self.write, Write::Transaction(all) if all.iter().any(|it| it.verb == Verb::GetTree));
+        !reads_tree && std::mem::take(&mut self.has_space)
     }
 
     /// Ends a write whose step has failed. Returns its outcome if it has happened all the same.
@@ -304,6 +320,7 @@ impl Writer {
     /// The view catches up before the answer, so that a stale read on the same node sees the write.
     fn committed(&mut self, revision: Revision) {
         self.is_committed = true;
+        self.granted.clear();
         self.reach(revision);
         let Some(Step::Done(Ok(Outcome::Entries(entries)))) = self.steps.back_mut() else { return };
         for entry in entries.iter_mut().filter(|entry| entry.value.modified == plan::PENDING) {
@@ -315,7 +332,12 @@ impl Writer {
 
     fn conflict(&mut self) {
         self.conflicts += 1;
+        self.drop_plan();
+    }
+
+    fn drop_plan(&mut self) {
         self.steps.clear();
+        self.unused.append(&mut self.granted);
     }
 
     fn reach(&mut self, revision: Revision) {

@@ -71,6 +71,12 @@ pub enum ConfigError {
         /// Which.
         flag: &'static str,
     },
+    /// The registry's own transactions would be refused, so that the locks of a session might never be released.
+    #[error("--consul needs --max-txn-ops {needed} or more")]
+    ConsulOperations {
+        /// The least that is enough.
+        needed: usize,
+    },
     /// An address for DNS that cannot be listened on.
     #[error("--listen-dns {value:?}: write IP:PORT, as in 127.0.0.1:8600")]
     DnsAddress {

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use quorate_agent::Networks;
+use quorate_kv::request::TXN_OPERATIONS_MAX;
 
 use super::{ConfigError, Settings};
 
@@ -13,6 +14,9 @@ pub(super) fn read(settings: &Settings) -> Result<(Vec<SocketAddr>, Networks), C
         if !settings.consul && !values.is_empty() {
             return Err(ConfigError::NeedsConsul { flag });
         }
+    }
+    if settings.consul && settings.max_txn_ops < TXN_OPERATIONS_MAX {
+        return Err(ConfigError::ConsulOperations { needed: TXN_OPERATIONS_MAX });
     }
     let address = |value: &String| {
         let address = value.parse().ok().filter(|address: &SocketAddr| address.port() != 0);

@@ -3,15 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use prost::Message;
 use quorate_registry::records::{Address, Check, Instance, Pair, Probe, Status};
 use quorate_registry::write::{CHECKS_MAX, Refusal, Write};
 
-use super::fields::Fields;
+use super::fields::{Fields, malformed};
 use super::params::Params;
 use super::{NODE_CHECK, Request, limited, name};
 use crate::failure::Failure;
 
 const OUTPUT_BYTES_MAX: usize = 4096;
+/// The longest definition of a check. One transaction may write all checks of an instance, and must fit into a log entry.
+const CHECK_BYTES_MAX: usize = 32 << 10;
 /// As in Consul. A new check is critical, so a shorter time could remove an instance that is still starting.
 const DEREGISTER_AFTER_MS_MIN: u64 = 60_000;
 
@@ -36,7 +39,7 @@ pub(super) fn register(request: Request<'_>, replaces_checks: bool) -> Result<Wr
             or_else(fields.take("Name")?, || format!("Service '{}' check", instance.service));
         // The check belongs to the instance that it comes with.
         fields.take::<String>("ServiceID")?;
-        checks.push((self::check_id(&check_id)?, Check { name, ..check(fields)? }));
+        checks.push((self::check_id(&check_id)?, check(name, fields)?));
     }
     if checks.iter().map(|(id, _)| id).collect::<BTreeSet<_>>().len() < checks.len() {
         return Err(Failure::invalid("Invalid check: two checks have the same CheckID"));
@@ -50,7 +53,7 @@ pub(super) fn register_check(body: &[u8]) -> Result<Write, Failure> {
     let name = name(&fields.take::<String>("Name")?, "check name")?;
     let id = check_id(&or_else(given_id(&mut fields)?, || name.clone()))?;
     let instance = limited(&fields.take::<String>("ServiceID")?)?.into();
-    Ok(Write::RegisterCheck(id, Box::new(Check { name, instance, ..check(fields)? })))
+    Ok(Write::RegisterCheck(id, Box::new(Check { instance, ..check(name, fields)? })))
 }
 
 pub(super) fn update_check(id: String, body: &[u8]) -> Result<Write, Failure> {
@@ -84,7 +87,8 @@ pub(super) fn output(text: &str) -> String {
 }
 
 fn instance(fields: &mut Fields, caller: IpAddr) -> Result<Instance, Failure> {
-    let service = name(&fields.take::<String>("Name")?, "service name")?;
+    let service =
+        name(&fields.take::<String>("Name")?, "service name: the body needs the field \"Name\"")?;
     let address = or_else(fields.take("Address")?, || caller.to_string());
     if address.trim_matches(['[', ']']).parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()) {
         return Err(Failure::invalid("Invalid service address: no client can connect to it"));
@@ -103,7 +107,7 @@ fn instance(fields: &mut Fields, caller: IpAddr) -> Result<Instance, Failure> {
     let mut tagged_addresses = BTreeMap::new();
     for (tag, given) in fields.take::<BTreeMap<String, _>>("TaggedAddresses")? {
         let mut given = Fields::of(given);
-        let (address, port) = (given.take("Address")?, given.take::<u16>("Port")?.into());
+        let (address, port) = (given.take("Address")?, port(&mut given)?);
         given.finish()?;
         tagged_addresses.insert(tag, Address { address, port });
     }
@@ -111,13 +115,18 @@ fn instance(fields: &mut Fields, caller: IpAddr) -> Result<Instance, Failure> {
         service,
         tags: fields.take("Tags")?,
         address,
-        port: fields.take::<u16>("Port")?.into(),
+        port: port(fields)?,
         meta: meta(fields.take("Meta")?)?,
         passing_weight: passing_weight.into(),
         warning_weight: warning_weight.into(),
         tagged_addresses,
         enable_tag_override: fields.take("EnableTagOverride")?,
     })
+}
+
+fn port(fields: &mut Fields) -> Result<u32, Failure> {
+    let port = fields.take::<u16>("Port").map(u32::from);
+    port.map_err(|_| malformed("Port: write a number from 0 to 65535, without quotes"))
 }
 
 /// The rules are Consul's. Clients make labels and DNS records of these names.
@@ -135,8 +144,8 @@ fn meta(pairs: BTreeMap<String, String>) -> Result<Vec<Pair>, Failure> {
     Ok(pairs.into_iter().map(|(name, value)| Pair { name, value }).collect())
 }
 
-/// A check without its name and its instance.
-fn check(mut fields: Fields) -> Result<Check, Failure> {
+/// A check without its instance.
+fn check(name: String, mut fields: Fields) -> Result<Check, Failure> {
     let status = match fields.take::<String>("Status")?.as_str() {
         "" => Status::Critical,
         word => status(word)?,
@@ -158,22 +167,32 @@ fn check(mut fields: Fields) -> Result<Check, Failure> {
             return Err(Failure::invalid(why));
         }
     };
-    Ok(Check {
+    let check = Check {
+        name,
         notes,
         status: status.into(),
         ttl_ms,
         probe,
         deregister_after_ms,
         ..Check::default()
-    })
+    };
+    if check.encoded_len() > CHECK_BYTES_MAX { Err(too_long()) } else { Ok(check) }
+}
+
+fn too_long() -> Failure {
+    Failure::invalid(format!(
+        "Invalid check: its texts and headers have at most {} KiB",
+        CHECK_BYTES_MAX >> 10
+    ))
 }
 
 fn probe(fields: &mut Fields) -> Result<Probe, Failure> {
-    let mut headers = Vec::new();
+    let (mut headers, mut name_bytes) = (Vec::new(), 0);
     for (name, values) in fields.take::<BTreeMap<String, Vec<String>>>("Header")? {
         // Each value repeats the name, so the body's size does not bound theirs.
-        if values.len() > CHECKS_MAX {
-            return Err(Failure::invalid(format!("a header has at most {CHECKS_MAX} values")));
+        name_bytes += name.len().saturating_mul(values.len());
+        if name_bytes > CHECK_BYTES_MAX {
+            return Err(too_long());
         }
         let name = limited(&name)?;
         headers.extend(values.into_iter().map(|value| Pair { name: name.into(), value }));

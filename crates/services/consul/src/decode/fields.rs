@@ -71,9 +71,15 @@ impl Fields {
         }
     }
 
-    /// The same, rounded up to milliseconds; 0 if it is absent.
+    /// The same, rounded up to milliseconds; 0 if it is absent. Less than one is refused: the client has meant seconds.
     pub(super) fn milliseconds(&mut self, name: &str) -> Result<u64, Failure> {
-        Ok(self.duration(name)?.map_or(0, milliseconds))
+        let time = self.duration(name)?.unwrap_or_default();
+        if !time.is_zero() && time < Duration::from_millis(1) {
+            return Err(malformed(format_args!(
+                "{name}: write a time like \"30s\"; a number counts nanoseconds"
+            )));
+        }
+        Ok(milliseconds(time))
     }
 
     /// Refuses a remaining field, unless it has its type's zero value: clients send those for what they do not use.
@@ -100,7 +106,9 @@ impl Fields {
 }
 
 pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failure> {
-    serde_json::from_slice(body).map_err(malformed)
+    // Some editors and shells begin a file with a byte order mark.
+    serde_json::from_slice(body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body))
+        .map_err(malformed)
 }
 
 pub(super) fn malformed(why: impl std::fmt::Display) -> Failure {

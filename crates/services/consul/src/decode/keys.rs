@@ -24,7 +24,7 @@ pub(super) fn call(request: Request<'_>, key: &str, params: &Params) -> Result<C
             (put(params)?, Value { data: Bytes::copy_from_slice(request.body), flags })
         }
         Method::DELETE => (delete(params)?, Value::default()),
-        _ => return Err(not_allowed(request.method)),
+        _ => return Err(not_allowed(request.method, "GET, PUT or DELETE")),
     };
     Ok(Call::Write(Write::Key(operation(verb, key, value)?)))
 }

@@ -101,6 +101,10 @@ impl Draft<'_> {
         if old.ttl_ms == 0 {
             return Err(Refusal::NoTtl(id.into()));
         }
+        if !self.has_space && (status == old.status() || status == Status::Critical) {
+            self.update_without_space(old, status);
+            return Ok(());
+        }
         // A full registry still takes the status.
         let fits = self.view.bytes() <= REGISTRY_BYTES_MAX || output.len() <= old.output.len();
         let output = if fits { output } else { "" };
@@ -108,6 +112,16 @@ impl Draft<'_> {
         self.restart_ttl(id, &check);
         self.store_check(id, check);
         Ok(())
+    }
+
+    /// A full store keeps the old output. It takes a failure as the end of the check's lease.
+    fn update_without_space(&mut self, old: &Stored<Check>, status: Status) {
+        self.read(Section::Check, &old.id);
+        if status != old.status() {
+            self.read(Section::CheckLease, &old.id);
+            self.delete(Section::Complete, "");
+        }
+        self.restart_ttl(&old.id, &Check { status: status.into(), ..old.record.clone() });
     }
 
     pub(super) fn maintenance(&mut self, id: &str, reason: Option<&str>) -> Result<(), Refusal> {
@@ -132,7 +146,8 @@ impl Draft<'_> {
 
     pub(super) fn expire_check(&mut self, id: &str) {
         let view = self.view;
-        let Some(old) = view.check(id).filter(|_| view.expired_checks.contains(id)) else { return };
+        let stored = view.masked_checks.get(id).or_else(|| view.check(id));
+        let Some(old) = stored.filter(|_| view.expired_checks.contains(id)) else { return };
         if !view.mutants.has("expires_a_renewed_check") {
             self.read(Section::CheckLease, id);
         }

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_kv::request::{KeyRange, Relation, Revision};
+use quorate_kv::request::{KeyRange, Relation, Revision, TXN_OPERATIONS_MAX};
 
-use super::{Draft, PENDING};
+use super::{Draft, NESTED_OPERATIONS, PENDING};
 use crate::layout::Section;
 use crate::records::{Lock, Value};
 use crate::view::{Entry, Name, Stored, under};
@@ -63,6 +63,7 @@ pub(super) fn transaction(
             Err(Failure::Refused(refusal)) => failures.push((place, refusal.to_string())),
         }
     }
+    overlay.draft.merge_conditions();
     Ok(if failures.is_empty() {
         Outcome::Entries(overlay.results)
     } else {
@@ -80,9 +81,25 @@ impl Draft<'_> {
     /// Demands that no key with a prefix was written or deleted after the view's revision.
     fn read_tree(&mut self, prefix: &str) {
         let trees = [Section::Value.tree(prefix), Section::GoneKey.tree(prefix)];
-        let all = [Section::GoneTree.tree(""), Section::KeysFloor.tree("")];
+        let all = [Section::GoneTree, Section::KeysFloor, Section::Floor].map(|it| it.tree(""));
         for range in trees.into_iter().chain(all) {
             self.demand(range, Relation::Less, self.view.revision().next());
+        }
+    }
+
+    /// If etcd would refuse so many conditions, demands instead that no lock delay and no tombstone at all is new.
+    fn merge_conditions(&mut self) {
+        self.conditions.sort();
+        self.conditions.dedup();
+        for tree in [Section::Delay.tree(""), Section::GoneKey.tree("")] {
+            let count = self.conditions.len();
+            if count + NESTED_OPERATIONS <= TXN_OPERATIONS_MAX {
+                return;
+            }
+            self.conditions.retain(|condition| !tree.holds(&condition.range.start));
+            if self.conditions.len() < count {
+                self.demand(tree, Relation::Less, self.view.revision().next());
+            }
         }
     }
 }

@@ -50,6 +50,10 @@ impl Draft<'_> {
             self.revoke(Section::SessionLease, id);
             self.tombstone(Section::GoneSession, "");
         }
+        if !self.has_space {
+            // Nothing can acquire a key in a full store. The leader releases these keys when there is space.
+            return;
+        }
         for key in view.keys_by_holder.get(id).into_iter().flatten().take(RELEASES_MAX) {
             if let Some(lock) = view.locks.get(key) {
                 self.release(key, lock);

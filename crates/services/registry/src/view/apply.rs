@@ -8,11 +8,13 @@ use quorate_kv::request::{Event, KeyValue, Revision};
 
 use super::{Name, Records, Stamp, Stored, View};
 use crate::layout::Section;
-use crate::records::{self, Check, Delay, Instance, Lock, Status, Value};
+use crate::records::{self, Check, Delay, Instance, Lock, Session, Status, Value};
 use crate::topic::{Changed, Topic, fold};
 
 /// About what the maps take for each key, in bytes.
 const KEY_OVERHEAD_BYTES: usize = 256;
+/// The same for each text in a list of a record. A short tag takes many times its stored size.
+const TEXT_OVERHEAD_BYTES: usize = 48;
 
 /// A put or a deletion of one key.
 #[derive(Clone, Copy)]
@@ -27,9 +29,12 @@ struct Change<'a> {
 
 /// What is collected while some changes are applied.
 #[derive(Default)]
-struct Batch {
+pub(super) struct Batch {
     topics: BTreeSet<Topic>,
-    deleted_keys: Vec<(Name, Revision)>,
+    is_everything: bool,
+    has_changes: bool,
+    /// For each deletion, the key that should stand for it, and its revision.
+    pub(super) deletions: Vec<(Section, Name, Revision)>,
 }
 
 impl Change<'_> {
@@ -79,6 +84,10 @@ impl View {
                 self.change(*section, name, Some(kv), self.revision.next(), &mut batch);
             }
         }
+        if self.is_incomplete() {
+            // Nothing tells when records were deleted, or when checks expired.
+            (self.floor, self.changed_at, batch.is_everything) = (revision, revision, true);
+        }
         self.finish(batch, revision)
     }
 
@@ -93,6 +102,7 @@ impl View {
         let name = &self.set_stamp(section, name, kv);
         let at = kv.map_or(replaced_at, |kv| kv.mod_revision);
         let change = Change { name, kv, at, replaced_at };
+        (self.changed_at, batch.has_changes) = (self.changed_at.max(at), true);
         match section {
             Section::Instance => self.change_instance(change, batch),
             Section::Check => self.change_check(change, batch),
@@ -100,7 +110,7 @@ impl View {
             Section::Value => {
                 let value = change.decode::<Value>();
                 if kv.is_none() {
-                    batch.deleted_keys.push((name.clone(), at));
+                    batch.deletions.push((Section::GoneKey, name.clone(), at));
                 }
                 change.replace(&mut self.values, value);
                 batch.topics.insert(Topic::Key(name.to_string()));
@@ -111,7 +121,12 @@ impl View {
                 None => drop(self.delays.remove(name)),
             },
             Section::Session => {
-                change.replace(&mut self.sessions, change.decode());
+                let session = change.decode::<Session>();
+                self.count_texts(section, name, session.as_ref().map_or(0, |it| it.checks.len()));
+                let is_gone = session.is_none();
+                if change.replace(&mut self.sessions, session).is_some() && is_gone {
+                    batch.deletions.push((Section::GoneSession, "".into(), at));
+                }
                 self.sessions_index = self.sessions_index.max(at);
                 batch.topics.extend([Topic::Sessions, Topic::Session(name.to_string())]);
             }
@@ -140,14 +155,30 @@ impl View {
         name
     }
 
+    fn count_texts(&mut self, section: Section, name: &str, texts: usize) {
+        if let Some(stamp) = self.stamps[section as usize].get_mut(name) {
+            stamp.bytes += texts * TEXT_OVERHEAD_BYTES;
+            self.bytes += texts * TEXT_OVERHEAD_BYTES;
+        }
+    }
+
     fn change_instance(&mut self, change: Change<'_>, batch: &mut Batch) {
         let is_valid = |it: &Instance| !it.service.is_empty() && u16::try_from(it.port).is_ok();
         let instance = change.decode().filter(|it| is_valid(it) && !change.name.is_empty());
         let service = instance.as_ref().map(|it| fold(&it.service));
+        let texts = |it: &Instance| it.tags.len() + 2 * (it.meta.len() + it.tagged_addresses.len());
+        self.count_texts(Section::Instance, change.name, instance.as_ref().map_or(0, texts));
         if let Some(old) = change.replace(&mut self.instances, instance) {
-            let service = fold(&old.service);
-            self.touch_catalog(&service, change.replaced_at, batch);
-            self.services.entry(service).or_default().instances.remove(change.name);
+            let left = fold(&old.service);
+            if service.as_ref() != Some(&left) {
+                batch.deletions.push((
+                    Section::GoneInstance,
+                    left.as_str().into(),
+                    change.replaced_at,
+                ));
+            }
+            self.touch_catalog(&left, change.replaced_at, batch);
+            self.services.entry(left).or_default().instances.remove(change.name);
         }
         if let Some(service) = service {
             self.touch_catalog(&service, change.at, batch);
@@ -161,8 +192,20 @@ impl View {
         if let Some(check) = check.as_mut().filter(|check| check.since == 0) {
             check.since = change.at.0;
         }
+        let headers = check.as_ref().and_then(|it| Some(it.probe.as_ref()?.headers.len()));
+        self.count_texts(Section::Check, change.name, 2 * headers.unwrap_or(0));
+        self.masked_checks.remove(change.name);
         let old = change.replace(&mut self.checks, check);
         let new = self.checks.get(change.name).cloned();
+        if let Some(old) = &old
+            && new.as_ref().is_none_or(|new| !new.service.eq_ignore_ascii_case(&old.service))
+        {
+            batch.deletions.push((
+                Section::GoneCheck,
+                fold(&old.service).into(),
+                change.replaced_at,
+            ));
+        }
         if let Some(old) = &old
             && let Some(ids) = self.checks_by_instance.get_mut(&*old.instance)
         {
@@ -184,7 +227,7 @@ impl View {
     }
 
     fn classify_check(&mut self, id: &Name) {
-        let check = self.checks.get(id);
+        let check = self.masked_checks.get(id).or_else(|| self.checks.get(id));
         let has_lease = self.stamp(Section::CheckLease, id).is_some();
         let is_expired = check.is_some_and(|it| it.ttl_ms > 0 && !it.is_critical() && !has_lease);
         let is_fatal = check.is_some_and(|it| {
@@ -222,6 +265,15 @@ impl View {
 
     fn change_tombstone(&mut self, section: Section, change: Change<'_>, batch: &mut Batch) {
         let Change { name, at, .. } = change;
+        let stands_in = match section {
+            Section::GoneInstance | Section::GoneCheck => Some(Section::ServicesFloor),
+            Section::GoneKey | Section::GoneTree => Some(Section::KeysFloor),
+            Section::Attached | Section::SessionLease => None,
+            _ => Some(Section::Floor),
+        };
+        if let Some(floor) = stands_in.filter(|_| change.kv.is_none()) {
+            batch.deletions.push((floor, "".into(), at));
+        }
         match (section, change.kv.is_some()) {
             (Section::GoneInstance, true) => self.touch_catalog(name, at, batch),
             (Section::GoneCheck, true) => self.touch_health(name, at, batch),
@@ -229,6 +281,10 @@ impl View {
             (Section::GoneSession, true) => self.sessions_index = self.sessions_index.max(at),
             (Section::ServicesFloor, true) => self.services_floor = self.services_floor.max(at),
             (Section::KeysFloor, true) => self.keys_floor = self.keys_floor.max(at),
+            // A node that has restarted since a deletion learns of it only now.
+            (Section::Floor, true) => {
+                (self.floor, batch.is_everything) = (self.floor.max(at), true)
+            }
             _ => {}
         }
     }
@@ -241,7 +297,7 @@ impl View {
         batch.topics.extend([Topic::Instances, Topic::Catalog(service.into())]);
     }
 
-    fn touch_health(&mut self, service: &str, at: Revision, batch: &mut Batch) {
+    pub(super) fn touch_health(&mut self, service: &str, at: Revision, batch: &mut Batch) {
         let known = self.services.entry(service.into()).or_default();
         known.health_index = known.health_index.max(at);
         self.checks_index = self.checks_index.max(at);
@@ -265,19 +321,18 @@ impl View {
         }
     }
 
-    fn finish(&mut self, Batch { topics, deleted_keys }: Batch, upto: Revision) -> Changed {
+    fn finish(&mut self, mut batch: Batch, upto: Revision) -> Changed {
+        if batch.has_changes {
+            self.note_unrecorded(&mut batch);
+            self.mask_expired_checks(&mut batch);
+        }
+        let Batch { topics, is_everything, .. } = batch;
         for topic in &topics {
             if let Topic::Health(service) = topic {
                 self.sweep_service(service);
             }
         }
-        for (key, at) in deleted_keys {
-            // An etcd client leaves no tombstone, and neither does a deletion in a full store.
-            if self.stamp(Section::Value, &key).is_none() && self.deleted_at(&key) < at {
-                self.keys_floor = at;
-            }
-        }
         self.revision = self.revision.max(upto);
-        Changed { topics, mutants: self.mutants }
+        Changed { topics, is_everything, mutants: self.mutants }
     }
 }

@@ -1,15 +1,17 @@
-//! Cases that the random workload does not reach: large writes, and etcd clients under the prefix.
+//! Cases that the random workload does not reach: large writes, a full store, and etcd clients under the prefix.
 
 use bytes::Bytes;
 use quorate_core::Mutants;
-use quorate_kv::request::{Command, DeleteRangeRequest, LeaseId, PutRequest, TXN_OPERATIONS_MAX};
+use quorate_kv::request::{
+    Command, DeleteRangeRequest, LeaseId, Operation, PutRequest, TXN_OPERATIONS_MAX,
+};
 use quorate_kv::validate::validate;
 use quorate_registry::duties::Duties;
 use quorate_registry::layout::{self, PREFIX, Section};
 use quorate_registry::records::{Check, Session, Status};
 use quorate_registry::topic::Topic;
 use quorate_registry::view::View;
-use quorate_registry::write::{CHECKS_MAX, Outcome, Refusal, Step, Verb, Write, Writer};
+use quorate_registry::write::{CHECKS_MAX, Duty, Outcome, Refusal, Step, Verb, Write, Writer};
 
 use crate::cluster::{Etcd, catch_up};
 use crate::workload::{instance, key};
@@ -18,11 +20,17 @@ struct Registry {
     store: Etcd,
     view: View,
     writes: u64,
+    is_full: bool,
 }
 
 impl Registry {
     fn new() -> Self {
-        Registry { store: Etcd::in_memory(), view: View::new(Mutants::NONE), writes: 0 }
+        Registry {
+            store: Etcd::in_memory(),
+            view: View::new(Mutants::NONE),
+            writes: 0,
+            is_full: false,
+        }
     }
 
     fn write(&mut self, write: Write) -> Result<Outcome, Refusal> {
@@ -31,6 +39,11 @@ impl Registry {
         loop {
             catch_up(&mut self.view, &mut self.store);
             match writer.step(&self.view) {
+                Step::Command(command) if self.is_full && takes_room(&command) => {
+                    if !writer.lacks_space() {
+                        return Err(Refusal::Full);
+                    }
+                }
                 Step::Command(command) => {
                     validate(&command, TXN_OPERATIONS_MAX).unwrap();
                     writer.answered(self.store.apply(&command));
@@ -57,8 +70,54 @@ impl Registry {
         catch_up(&mut self.view, &mut self.store);
     }
 
+    fn update(&mut self, status: Status, output: &str) -> Result<Outcome, Refusal> {
+        self.write(Write::UpdateCheck { id: "check0".into(), status, output: output.into() })
+    }
+
+    fn expire(&mut self, section: Section, name: &str) {
+        let lease = self.view.stamp(section, name).unwrap().lease;
+        self.as_etcd_client(&Command::LeaseRevoke(lease));
+    }
+
+    /// Runs a few rounds of duties. A full store refuses some.
+    fn lead(&mut self) {
+        let mut duties = Duties::new(10);
+        for _ in 0..3 {
+            for duty in duties.due(&self.view, 0) {
+                let _ = self.write(Write::Duty(duty));
+            }
+        }
+    }
+
+    fn restarted(&mut self) -> View {
+        let mut view = View::new(Mutants::NONE);
+        catch_up(&mut view, &mut self.store);
+        view
+    }
+
+    /// Asserts that a change raises the index of a topic, also at a node that starts afterwards.
+    fn assert_raises(&mut self, topic: &Topic, change: impl FnOnce(&mut Self)) {
+        let before = self.restarted().index(topic).max(self.view.index(topic));
+        change(self);
+        let index = self.view.index(topic);
+        assert!(before < index && index <= self.restarted().index(topic), "{topic:?}");
+    }
+
     fn keys(&self) -> Vec<String> {
         self.view.entries("").map(|it| it.value.id.to_string()).collect()
+    }
+}
+
+fn takes_room(command: &Command) -> bool {
+    fn puts(operation: &Operation) -> bool {
+        match operation {
+            Operation::Txn(txn) => txn.success.iter().any(puts),
+            other => matches!(other, Operation::Put(_)),
+        }
+    }
+    match command {
+        Command::Txn(txn) => txn.success.iter().any(puts),
+        other => matches!(other, Command::LeaseGrant(_)),
     }
 }
 
@@ -93,7 +152,7 @@ fn the_largest_writes_fit_into_etcd_transactions() {
 
     let session = Session { deletes_keys: true, lock_delay_ms: 1, ..Session::default() };
     registry.write(Write::CreateSession("s".into(), session)).unwrap();
-    for verb in [Verb::Cas(0), Verb::Delete, Verb::Set, Verb::Lock("s".into())] {
+    for verb in [Verb::Cas(0), Verb::Delete, Verb::Lock("s".into()), Verb::Set] {
         let operations =
             (0..64).map(|number| key(verb.clone(), &number.to_string(), "x")).collect();
         assert!(matches!(registry.write(Write::Transaction(operations)), Ok(Outcome::Entries(_))));
@@ -142,6 +201,7 @@ fn garbage_counts_as_absent_and_is_overwritten() {
             }));
         }
         assert_eq!((registry.view.instances().count(), registry.keys().len()), (0, 0));
+        registry.lead();
         assert_eq!(Duties::new(10).due(&registry.view, u64::MAX), []);
         assert_eq!(registry.register("web", 1), Ok(Outcome::Done));
         assert_eq!(registry.write(Write::Key(key(Verb::Cas(0), "k", "x"))), Ok(Outcome::Done));
@@ -183,4 +243,146 @@ fn indexes_rise_when_an_etcd_client_deletes_the_registry() {
     ] {
         assert_eq!(registry.view.index(&topic), registry.store.revision(), "{topic:?}");
     }
+}
+
+#[test]
+fn what_an_etcd_client_deletes_is_not_forgotten_by_a_restart() {
+    let web = Topic::Health("web".into());
+    for (range, topic) in [
+        (Section::Instance.tree("one"), &web),
+        (Section::Check.tree("check0"), &web),
+        (Section::Session.tree("s"), &Topic::Sessions),
+    ] {
+        let mut registry = Registry::new();
+        registry.write(Write::CreateSession("s".into(), Session::default())).unwrap();
+        let (id, instance) = ("two".into(), instance("web"));
+        registry
+            .write(Write::Register { id, instance, checks: Vec::new(), replaces_checks: false })
+            .unwrap();
+        registry.register("web", 1).unwrap();
+        registry.assert_raises(topic, |it| {
+            it.as_etcd_client(&Command::DeleteRange(DeleteRangeRequest { range, prev_kv: false }));
+            // A node that starts before the leader has acted wakes its waiters afterwards.
+            let mut early = it.restarted();
+            it.lead();
+            assert_eq!(
+                catch_up(&mut early, &mut it.store).among(&[(topic.clone(), ())].into()).len(),
+                1
+            );
+        });
+        assert_eq!(Duties::new(10).due(&registry.view, 0), []);
+    }
+}
+
+#[test]
+fn a_full_store_takes_deletions_and_keeps_locks_until_it_has_space() {
+    let mut registry = Registry::new();
+    registry.register("web", 2).unwrap();
+    let session = Session { ttl_ms: 10_000, lock_delay_ms: 1000, ..Session::default() };
+    registry.write(Write::CreateSession("s".into(), session)).unwrap();
+    let operations = vec![key(Verb::Lock("s".into()), "lock", ""), key(Verb::Set, "k", "")];
+    registry.write(Write::Transaction(operations)).unwrap();
+    registry.is_full = true;
+    assert_eq!(registry.write(Write::Key(key(Verb::Set, "new", ""))), Err(Refusal::Full));
+    for (write, topic) in [
+        (Write::DeregisterCheck("check1".into()), Topic::Health("web".into())),
+        (Write::Deregister("one".into()), Topic::Catalog("web".into())),
+        (Write::Transaction(vec![key(Verb::Delete, "k", "")]), Topic::Key("k".into())),
+        (Write::DestroySession("s".into()), Topic::Sessions),
+    ] {
+        registry.assert_raises(&topic, |it| drop(it.write(write).unwrap()));
+    }
+    registry.lead();
+    assert_eq!(
+        (registry.store.leases(), registry.view.entry("lock").unwrap().holder()),
+        (0, Some("s"))
+    );
+
+    (registry.is_full, registry.view) = (false, registry.restarted());
+    registry.assert_raises(&Topic::Instances, Registry::lead);
+    assert_eq!(registry.view.entry("lock").unwrap().holder(), None);
+    assert_eq!(registry.view.count(Section::Delay), 1);
+    assert_eq!(Duties::new(10).due(&registry.view, 0), []);
+}
+
+#[test]
+fn a_ttl_check_turns_critical_in_a_full_store() {
+    for is_reported in [false, true] {
+        let (mut registry, web) = (Registry::new(), Topic::Health("web".into()));
+        registry.register("web", 1).unwrap();
+        registry.is_full = true;
+        assert_eq!(registry.update(Status::Passing, "another output"), Ok(Outcome::Done));
+        registry.assert_raises(&web, |it| {
+            if is_reported {
+                it.update(Status::Critical, "down").unwrap();
+            } else {
+                it.expire(Section::CheckLease, "check0");
+                it.lead();
+            }
+        });
+        assert_eq!(registry.update(Status::Passing, ""), Err(Refusal::Full));
+        // Space alone does not bring the instance back, whichever duty comes first.
+        for is_full in [true, false] {
+            registry.is_full = is_full;
+            for duty in [Duty::RaiseFloor, Duty::ExpireCheck("check0".into()), Duty::RaiseFloor] {
+                let _ = registry.write(Write::Duty(duty));
+                assert_eq!(registry.view.status_of("one"), Status::Critical);
+                assert_eq!(registry.restarted().status_of("one"), Status::Critical);
+            }
+        }
+        assert_eq!(Duties::new(10).due(&registry.view, 0), []);
+        registry.assert_raises(&web, |it| drop(it.update(Status::Passing, "").unwrap()));
+        assert_eq!(registry.view.status_of("one"), Status::Passing);
+    }
+}
+
+#[test]
+fn an_instance_that_a_full_store_keeps_critical_is_not_deregistered() {
+    let mut registry = Registry::new();
+    registry.register("web", 0).unwrap();
+    let (instance, status) = ("one".into(), Status::Critical.into());
+    let check =
+        Check { instance, status, ttl_ms: 1000, deregister_after_ms: 10, ..Check::default() };
+    registry.write(Write::RegisterCheck("check0".into(), Box::new(check))).unwrap();
+    let mut duties = Duties::new(10);
+    for now_ms in (0..=70).step_by(10) {
+        registry.is_full = now_ms < 40;
+        for duty in duties.due(&registry.view, now_ms) {
+            let _ = registry.write(Write::Duty(duty));
+        }
+        assert_eq!(registry.view.instance("one").is_some(), now_ms < 70, "{now_ms}");
+    }
+}
+
+#[test]
+fn a_write_that_meets_another_leaves_no_lease_behind() {
+    let mut registry = Registry::new();
+    registry.register("web", 1).unwrap();
+    registry.update(Status::Critical, "").unwrap();
+    let mut view = registry.view.clone();
+    registry.update(Status::Passing, "").unwrap();
+    let write =
+        Write::UpdateCheck { id: "check0".into(), status: Status::Passing, output: String::new() };
+    let mut writer = Writer::new(write, 7, false);
+    loop {
+        match writer.step(&view) {
+            Step::Command(command) => writer.answered(registry.store.apply(&command)),
+            Step::Sync | Step::Reach(_) => drop(catch_up(&mut view, &mut registry.store)),
+            Step::Done(result) => break assert_eq!(result, Ok(Outcome::Done)),
+        }
+    }
+    assert_eq!(registry.store.leases(), 1);
+}
+
+#[test]
+fn short_tags_count_with_the_memory_that_they_take() {
+    let (mut registry, mut instance) = (Registry::new(), instance("web"));
+    instance.tags = vec!["a".into(); 10_000];
+    let id = "one".into();
+    registry
+        .write(Write::Register { id, instance, checks: Vec::new(), replaces_checks: false })
+        .unwrap();
+    assert!(registry.view.bytes() > 10_000 * size_of::<String>());
+    registry.write(Write::Deregister("one".into())).unwrap();
+    assert!(registry.view.bytes() < 10_000);
 }
