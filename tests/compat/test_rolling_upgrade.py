@@ -1,9 +1,10 @@
-"""A rolling upgrade under load, and one that brings the Kafka API. `EARLIER_QUORATE` names the binary of an earlier release."""
+"""A rolling upgrade under load, and those that bring an API. `EARLIER_QUORATE` names the binary of an earlier release."""
 
 import base64
 import json
 import os
 from collections import Counter
+from urllib.request import Request, urlopen
 
 import pytest
 from clusters import broker_count, http
@@ -87,3 +88,18 @@ def test_kafka_is_served_once_the_last_member_has_it(cluster):
     topic = Topic(cluster, "orders", 3)
     topic.advance()
     topic.check()
+
+
+@pytest.mark.skipif(not EARLIER, reason="EARLIER_QUORATE is not set")
+def test_a_check_expires_while_an_earlier_release_leads(cluster):
+    newer, cluster.binary = cluster.binary, EARLIER
+    node, *_ = cluster.start(3)
+    node.kill()
+    node.program = newer
+    node.arguments += ["--consul"]
+    cluster.until("an earlier release leads", lambda: increment_in_etcd(cluster.nodes[1], "key"))
+    node.start()
+    cluster.await_ready(node)
+    check = json.dumps({"Name": "web", "Check": {"TTL": "2s", "Status": "passing"}}).encode()
+    urlopen(Request(f"http://127.0.0.1:{node.port}/v1/agent/service/register", check, method="PUT"), timeout=60).close()
+    cluster.until("it is critical", lambda: "TTL expired" in http(node, "/v1/health/checks/web")[1])

@@ -7,7 +7,17 @@ from contextlib import contextmanager
 import pytest
 from consul_programs import consul_program
 from deployments import environment, fetch, start_instance, start_traefik
-from registries import LOOPBACK_PROBES, PASSING, Agent, after, await_registry, launch, leader_of, patiently, start_quorate
+from registries import (
+    LOOPBACK_PROBES,
+    PASSING,
+    Agent,
+    after,
+    await_registry,
+    launch,
+    leader_of,
+    patiently,
+    start_quorate,
+)
 from restoring import at, restore, run
 
 SHARDS = ("--shards", "3")
