@@ -143,6 +143,7 @@ The requests above are those of the etcd API. These pages have the other limits:
 | locks and rate limits | [redis/locks.md](../redis/locks.md#limits) |
 | imports and exports | [redis/migration.md](../redis/migration.md#limits) |
 | the service registry | [internals/registry.md](../internals/registry.md#limits) |
+| DNS and probes | [services/dns.md](../services/dns.md#limits), [services/checks.md](../services/checks.md#which-node-probes) |
 ";
 
 fn page() -> String {
@@ -157,7 +158,8 @@ fn page() -> String {
          Made from the limits themselves; `QUORATE_RECORD=1 cargo test -p quorate limits` writes this page. Limits without \
          a flag are fixed. [reference/flags.md](flags.md) has the flags.\n\n\
          A read is long if it answers with {short}. The conditions of a transaction that writes are long if they pass \
-         over more than {conditions} keys. All of them count, reached or not, and so do keys that were deleted lately.\n"
+         over more than {conditions} keys. All of them count, reached or not, and so do deleted keys that the engine \
+         [still steps over](../internals/resources.md#scans-after-deletions).\n"
     );
     for (title, rows) in [("Requests", requests()), ("A node", node()), ("The lab", lab())] {
         page +=

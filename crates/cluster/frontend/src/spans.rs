@@ -1,7 +1,7 @@
 //! Samples requests, and records their spans. `quorate-admin` adds the spans of the event loops, and exports them all.
 //!
-//! As in etcd, a request with a `traceparent` header (W3C Trace Context) is sampled if the header says so. Of the other requests, a
-//! configured share is. Recording never waits: a span that finds the queue full is dropped and counted.
+//! As in etcd, a request with a `traceparent` header (W3C Trace Context) is sampled if the header says so. Of the other requests,
+//! a configured share is. Recording never waits: a span that finds the queue full is dropped and counted.
 //!
 //! Every text of a span is a `&'static str`, so a span cannot hold a key, a value or anything else that a client has sent.
 
