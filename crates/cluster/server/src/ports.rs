@@ -6,7 +6,7 @@ use std::path::Path;
 
 use quorate_api_etcd::ClientListener;
 use quorate_api_redis::Port;
-use quorate_dns::Sockets;
+use quorate_dns::{Datagrams, Sockets};
 use quorate_runtime::PeerListener;
 use quorate_tls::{Acceptor, Dialer, PortOrSocket, self_signed};
 use tokio::net::{TcpListener, TcpSocket, UdpSocket, UnixListener};
@@ -126,7 +126,7 @@ fn listen_for_dns(address: SocketAddr) -> Result<Sockets, ServerError> {
     let bind = || {
         let socket = std::net::UdpSocket::bind(address)?;
         socket.set_nonblocking(true)?;
-        UdpSocket::from_std(socket)
+        Datagrams::new(UdpSocket::from_std(socket)?)
     };
     let udp = bind().map_err(|source| cannot_listen(whom, flag, address, source))?;
     Ok(Sockets { udp, tcp: listen(whom, flag, address)? })

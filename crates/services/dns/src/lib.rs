@@ -6,11 +6,13 @@
 //!
 //! Open first: `name.rs`, `records.rs`, `message.rs`.
 
+mod datagrams;
 mod message;
 mod name;
 mod records;
 mod server;
 
+pub use datagrams::Datagrams;
 pub use message::{Response, Transport, respond};
 pub use records::Source;
 pub use server::{Server, Sockets};

@@ -13,11 +13,12 @@ use quorate_kv::request::{Command, LeaseId};
 use quorate_node::error::Error;
 use quorate_registry::topic::Topic;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::{TcpListener, UdpSocket};
+use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
+use crate::datagrams::Datagrams;
 use crate::message::{QUERY_BYTES_MAX, Transport, respond};
 use crate::records::Source;
 
@@ -43,7 +44,7 @@ const ERRORS: [(ResponseCode, &str); 6] = [
 #[derive(Debug)]
 pub struct Sockets {
     /// For datagrams.
-    pub udp: UdpSocket,
+    pub udp: Datagrams,
     /// For connections.
     pub tcp: TcpListener,
 }
@@ -107,17 +108,17 @@ impl Server {
         self.has_synced.store(true, Relaxed);
     }
 
-    async fn serve_datagrams(&self, socket: &UdpSocket) -> std::convert::Infallible {
+    async fn serve_datagrams(&self, socket: &Datagrams) -> std::convert::Infallible {
         // One byte more, so that a datagram that was cut off is seen to be too long.
         let mut packet = vec![0; QUERY_BYTES_MAX + 1];
         loop {
-            let Ok((length, client)) = socket.recv_from(&mut packet).await else {
+            let Ok((length, route)) = socket.receive(&mut packet).await else {
                 sleep(ERROR_PAUSE).await;
                 continue;
             };
             if let Some(response) = self.respond(&packet[..length], Transport::Udp) {
                 // A client whose response is lost asks again.
-                let _ = socket.send_to(&response, client).await;
+                let _ = socket.reply(&response, &route).await;
             }
             // The thread also runs the node, whose heartbeats must not wait for a flood of queries.
             yield_now().await;
