@@ -93,6 +93,13 @@ def conda_program(name, program, version):
     return str(home / "bin" / program)
 
 
+def go_programs(home: str, module: Path) -> Path:
+    """The folder in the cache with the programs of a Go module."""
+    go = shutil.which("go") or sys.exit("go is missing; see CONTRIBUTING.md")
+    subprocess.run([go, "build", "-o", f"{CACHE / home}/", "./..."], cwd=module, check=True)
+    return CACHE / home
+
+
 def maven_jars(home, pom):
     """A folder in the cache with the jars that this `pom.xml` depends on."""
     home, project = CACHE / home, pom.read_text()

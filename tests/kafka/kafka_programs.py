@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from functools import cache
 from pathlib import Path
 
-from local_cluster import CACHE, free_base_port, maven_jars, node_modules_with, python_with
+from local_cluster import free_base_port, go_programs, maven_jars, node_modules_with, python_with
 from servers import install_from_debian
 
 HERE = Path(__file__).resolve().parent
@@ -41,9 +41,7 @@ def kafkajs() -> Path:
 @cache
 def go_clients() -> Path:
     """The folder of the programs `franz`, `sarama` and `load`."""
-    home = CACHE / "kafka-go"
-    subprocess.run([required("go"), "build", "-o", f"{home}/", "./..."], cwd=HERE / "go-clients", check=True)
-    return home
+    return go_programs("kafka-go", HERE / "go-clients")
 
 
 @cache

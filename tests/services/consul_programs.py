@@ -10,7 +10,7 @@ from functools import cache
 from pathlib import Path
 
 from kafka_programs import required
-from local_cluster import CACHE, conda_program, maven_jars, python_with
+from local_cluster import conda_program, go_programs, maven_jars, python_with
 from servers import install_from_debian
 
 HERE = Path(__file__).resolve().parent
@@ -46,9 +46,7 @@ def python_clients() -> Path:
 @cache
 def go_clients() -> Path:
     """The folder of the programs `recipes` and `load`."""
-    home = CACHE / "consul-go"
-    subprocess.run([required("go"), "build", "-o", f"{home}/", "./..."], cwd=HERE / "go-clients", check=True)
-    return home
+    return go_programs("consul-go", HERE / "go-clients")
 
 
 @cache
