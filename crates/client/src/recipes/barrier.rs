@@ -4,7 +4,7 @@
 //! that a put with an unknown outcome creates late stays `joining`, so no participant counts twice.
 //!
 //! The value of `ready` is the revision of the last arrival. It names the members of the round, so a name can be used again while
-//! slow members are still leaving, and a `ready` that crashed members have left behind lets nobody pass.
+//! slow members are still leaving, and a `ready` that crashed members have left behind opens no round.
 
 use bytes::Bytes;
 

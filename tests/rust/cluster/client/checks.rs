@@ -66,7 +66,7 @@ pub(super) fn in_order(observed: &[i64]) -> Result<(), String> {
     if observed.is_sorted() { Ok(()) } else { Err(format!("an old leader returned: {observed:?}")) }
 }
 
-/// In each round, nobody passes before all have arrived, nobody leaves before all have finished, and all leave.
+/// In each round, participants pass only after all have arrived, and leave only after all have finished. All of them leave.
 pub(super) fn together(count: usize, stages: &[(u64, Stage)]) -> Result<(), String> {
     let mut seen = BTreeMap::new();
     for &(round, stage) in stages {
