@@ -46,7 +46,8 @@ use crate::{Config, Root};
 /// | 7 | in the Redis keyspace: bounded entries, transactions that abort whole, exact `WATCH`, and rewinding a shard's time |
 /// | 8 | named keyspaces; directory deltas; zones; data nodes; forwarded writes in the log; leader announcements |
 /// | 9 | recovered shards; Kafka; in Redis: transactions across shards, databases, a shared memory limit, and long bitmaps |
-pub const LEVEL: Level = Level(9);
+/// | 10 | in the Redis keyspace: small collections as one record, tasks, and event logs |
+pub const LEVEL: Level = Level(10);
 
 /// The level from which on there may be a Redis keyspace.
 pub(crate) const HASH_KEYSPACE: Level = Level(1);
@@ -67,7 +68,10 @@ pub const KEYSPACES: Level = Level(quorate_multiraft::LEVEL);
 const RECOVERY: Level = Level(quorate_multiraft::recovery::LEVEL);
 
 /// The level that a cluster with a Redis keyspace rises to.
-pub const REDIS: Level = Level(9);
+pub const REDIS: Level = Level(10);
+
+/// The level from which on Redis shards take locks, for transactions and for the cut of a backup.
+pub const REDIS_LOCKS: Level = Level(9);
 
 /// The level from which on there may be topics, coordinators, brokers, producer ids, ACLs and SCRAM verifiers.
 pub const KAFKA: Level = quorate_kv::auth::kafka::LEVEL;

@@ -27,7 +27,7 @@ pub use quorate_node::directory::{COORDINATOR_KEYSPACE, TOPIC_PREFIX};
 use quorate_node::directory::{Directory, Kind};
 use quorate_node::error::Error;
 use quorate_node::exports::{Selection, StateInfo};
-use quorate_node::levels::REDIS;
+use quorate_node::levels::REDIS_LOCKS;
 use quorate_runtime::handle::Question;
 use tokio::sync::mpsc::{Sender, channel};
 use tokio::time::{Instant, sleep, timeout};
@@ -134,7 +134,7 @@ async fn take(views: &Views, surveyor: &Surveyor, scope: Scope) -> Result<Taken,
         let root = node.backup().await.map_err(text)?;
         return Ok(Taken { root, manifest: None, views: Vec::new(), session });
     }
-    let has_locks = directory.is_empty() || root.level() >= REDIS;
+    let has_locks = directory.is_empty() || root.level() >= REDIS_LOCKS;
     let reason = match scope {
         Scope::Salvage => Some(Reason::Asked),
         _ if !finds_leader(node).await => Some(Reason::NoLeader),

@@ -44,15 +44,18 @@ pub enum StoreLevel {
     ShardWide = 8,
     /// Transactions across shards, and databases. A batch ends at a command that needs another shard.
     CrossShard = 9,
+    /// A small collection is one record. Queues of tasks, and event logs.
+    Packed = 10,
 }
 
 impl StoreLevel {
     /// The highest level that this version knows.
-    pub const LATEST: StoreLevel = StoreLevel::CrossShard;
+    pub const LATEST: StoreLevel = StoreLevel::Packed;
 
     /// The level to use in a cluster with this feature level.
     pub fn of_cluster(number: u64) -> StoreLevel {
         let levels = [
+            StoreLevel::Packed,
             StoreLevel::CrossShard,
             StoreLevel::ShardWide,
             StoreLevel::Bounded,

@@ -13,8 +13,9 @@ use crate::slot::{Slot, SlotRange};
 
 /// The version of everything that the store writes to its engine: 1 before it first held a value with elements, 2 since then,
 /// 3 once the memory limit or its policy was set, 4 once keyspace notifications were, 5 once its level was raised,
-/// and 6 once it may have other databases.
-const FORMAT: u16 = 6;
+/// 6 once it may have other databases, and 7 once it may have packed collections, tasks and event logs.
+const FORMAT: u16 = 7;
+const FORMAT_OF_DATABASES: u16 = 6;
 const FORMAT_OF_LEVEL: u16 = 5;
 const FORMAT_OF_NOTIFICATIONS: u16 = 4;
 const FORMAT_OF_LIMIT: u16 = 3;
@@ -45,8 +46,9 @@ impl Meta {
     pub(super) fn encode(&self, applied: &[u8]) -> Bytes {
         let mut record = Vec::with_capacity(200 + 4 * self.slots.len() + applied.len());
         let format = match self.numbers {
+            _ if self.level >= StoreLevel::Packed => FORMAT,
             _ if self.level >= StoreLevel::CrossShard || self.databases != Databases::default() => {
-                FORMAT
+                FORMAT_OF_DATABASES
             }
             _ if self.level > StoreLevel::default() => FORMAT_OF_LEVEL,
             _ if self.notifications.version > 0 => FORMAT_OF_NOTIFICATIONS,
@@ -74,7 +76,7 @@ impl Meta {
         if format >= FORMAT_OF_LEVEL {
             record.put_u8(self.level as u8);
         }
-        if format >= FORMAT {
+        if format >= FORMAT_OF_DATABASES {
             self.databases.encode(&mut record);
         }
         record.extend_from_slice(applied);
@@ -110,8 +112,11 @@ impl Meta {
             }
             let level = if format >= FORMAT_OF_LEVEL { rest.try_get_u8().ok()? } else { 0 };
             let level = StoreLevel::of_cluster(level.into());
-            let databases =
-                if format < FORMAT { Databases::default() } else { Databases::decode(&mut rest)? };
+            let databases = if format < FORMAT_OF_DATABASES {
+                Databases::default()
+            } else {
+                Databases::decode(&mut rest)?
+            };
             Some(Meta { now, slots, numbers, limit, notifications, level, databases })
         };
         let meta = read().ok_or_else(|| damaged(WHAT, "it is cut short"))?;

@@ -55,6 +55,7 @@ variants!(StoreLevel, "feature level" {
     7 => Bounded {},
     8 => ShardWide {},
     9 => CrossShard {},
+    10 => Packed {},
 });
 
 impl Field for Database {
