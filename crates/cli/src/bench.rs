@@ -9,18 +9,25 @@
 //! and the end of the measured window, and divided by the operations completed in between. On a machine that the generator
 //! shares with the servers, it is the steadiest figure.
 //!
+//! The generator often shares its cores with the servers, so it has its own small codecs: [`grpc`] and [`resp`].
+//!
 //! [`watches`] and [`leases`] measure the effect of a very large number of them on a node.
 //!
-//! Open first: [`load`], [`figures`].
+//! Open first: [`load`], [`lane`], [`figures`].
 
+mod connection;
 mod figures;
 mod fill;
+mod grpc;
+mod hpack;
 mod keys;
+mod lane;
 mod leases;
 mod load;
 mod pace;
 mod processes;
 mod report;
+mod resp;
 mod transaction;
 mod watches;
 
@@ -34,7 +41,7 @@ use serde_json::json;
 
 use crate::bench::figures::Figures;
 use crate::bench::keys::Keys;
-use crate::bench::load::{Operation, Plan, Target};
+use crate::bench::load::{Api, Operation, Plan, Target};
 use crate::endpoints::{UP_ENDPOINTS, parse, positive_seconds};
 use crate::error::CliError;
 use crate::status::Role;
@@ -47,6 +54,15 @@ const ROUNDS_BESIDE_A_PEER: usize = 3;
 const WINDOWS_MAX: f64 = 1000.0;
 /// More connections than this save no time: each carries many requests at a time.
 const CONNECTIONS_DEFAULT: usize = 8;
+
+/// The values of `--api`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum ApiName {
+    /// Put, Range and Txn in gRPC
+    Etcd,
+    /// SET and GET, for put, get, mixed and fill
+    Redis,
+}
 
 /// What is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -73,12 +89,21 @@ enum Workload {
     after_help = "It writes keys such as _0000042, ~0000042, ^0000042 and ~meanwhile, replaces keys of these names, \
 and leaves most of them behind. Run it on a cluster whose data you do not need.\n\n\
 Examples:\n  quorate bench put\n  quorate bench put --rate 10000 --seconds 30\n  \
+quorate bench mixed --api redis --read-share 0.9 --rate 10000\n  \
 quorate bench get --clients 1000 --target-leader\n  quorate bench fill --keys 1000000\n  \
 quorate bench put --against 127.0.0.1:12379,127.0.0.1:22379 --against-pids 4711,4712"
 )]
 pub(crate) struct BenchArgs {
     /// What to measure
     workload: Workload,
+
+    /// Which API to load; --endpoints are ports of that API
+    #[arg(long, default_value = "etcd")]
+    api: ApiName,
+
+    /// redis: follow each SET with WAITAOF for so many replicas, which Redis and Valkey do not wait for by themselves
+    #[arg(long, value_name = "N")]
+    wait_aof: Option<u32>,
 
     /// Nodes to load, HOST:PORT,… [default: those of the cluster in --dir, else as `quorate up` has them]
     #[arg(long, value_name = "LIST", value_delimiter = ',', env = "QUORATE_ENDPOINTS")]
@@ -90,13 +115,17 @@ pub(crate) struct BenchArgs {
     #[arg(value_parser = clap::value_parser!(u32).range(1..=100_000))]
     clients: u32,
 
-    /// How many connections carry them [default: 8, or fewer with few clients; one for each endpoint at least]
+    /// How many connections carry them [default: up to 8, for redis one a client; one for each endpoint at least]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     conns: Option<u32>,
 
     /// Begin this many operations a second, evenly, however long each takes [default: each client as fast as it can]
     #[arg(long, value_name = "R", value_parser = positive_rate)]
     rate: Option<f64>,
+
+    /// End the measurement as overloaded when an operation has waited so long for a free client [default: never]
+    #[arg(long, value_name = "SECONDS", requires = "rate", value_parser = positive_seconds)]
+    max_lag: Option<f64>,
 
     /// How long to measure
     #[arg(long, value_name = "SECONDS", default_value_t = 5.0, value_parser = positive_seconds)]
@@ -197,6 +226,7 @@ fn share(text: &str) -> Result<f64, String> {
 
 /// `quorate bench`
 pub(crate) fn run(args: BenchArgs) -> Result<(), CliError> {
+    args.check_api()?;
     match args.workload {
         Workload::Fill => return run_fill(&args),
         Workload::Watches | Workload::Leases => return run_multitude(&args),
@@ -221,7 +251,7 @@ pub(crate) fn run(args: BenchArgs) -> Result<(), CliError> {
         }
         if plan.operation != Operation::Put {
             progress("writing the keys that are to be read");
-            fill::fill(plan.keys, plan.value_bytes, target)?;
+            fill::fill(&plan, target)?;
         }
     }
     let Some(theirs) = theirs else {
@@ -251,11 +281,12 @@ fn run_fill(args: &BenchArgs) -> Result<(), CliError> {
     if !args.against.is_empty() {
         return Err(CliError::Misuse("fill has no --against; fill each cluster by itself".into()));
     }
-    let keys = args.key_space()?;
+    let plan = args.plan()?;
+    let keys = plan.keys;
     let target = wait_for(args.target())?;
     progress("writing keys");
     let began = Instant::now();
-    let written = fill::fill(keys, args.value_size as usize, &target)?;
+    let written = fill::fill(&plan, &target)?;
     let seconds = began.elapsed().as_secs_f64();
     print(&if args.json {
         format!("{}\n", json!({ "keys": keys.count(), "written": written, "seconds": seconds }))
@@ -288,6 +319,24 @@ fn run_multitude(args: &BenchArgs) -> Result<(), CliError> {
 }
 
 impl BenchArgs {
+    /// Refuses what only the other API has.
+    fn check_api(&self) -> Result<(), CliError> {
+        let is_redis = self.api == ApiName::Redis;
+        let refused = match self.workload {
+            _ if !is_redis && self.wait_aof.is_some() => "--wait-aof needs --api redis",
+            _ if !is_redis => return Ok(()),
+            Workload::Txn | Workload::Watches | Workload::Leases => {
+                "txn, watches and leases need --api etcd"
+            }
+            _ if self.serializable => "--serializable needs --api etcd",
+            _ if self.target_leader => {
+                "--target-leader needs --api etcd; name the leader's Redis port with --endpoints"
+            }
+            Workload::Put | Workload::Get | Workload::Mixed | Workload::Fill => return Ok(()),
+        };
+        Err(CliError::Misuse(refused.into()))
+    }
+
     fn plan(&self) -> Result<Plan, CliError> {
         let keys = self.key_space()?;
         if self.window.is_some_and(|window| self.seconds / window > WINDOWS_MAX) {
@@ -301,12 +350,18 @@ impl BenchArgs {
             Workload::Txn => Operation::Txn,
             Workload::Mixed => Operation::Mixed { read_share: self.read_share },
         };
+        let (api, connections) = match self.api {
+            ApiName::Etcd => (Api::Etcd, CONNECTIONS_DEFAULT),
+            ApiName::Redis => (Api::Redis { wait_aof: self.wait_aof }, self.clients as usize),
+        };
         Ok(Plan {
+            api,
             operation,
             clients: self.clients as usize,
-            connections: self.conns.map_or(CONNECTIONS_DEFAULT, |conns| conns as usize),
+            connections: self.conns.map_or(connections, |conns| conns as usize),
             threads: self.threads.into(),
             rate: self.rate,
+            lag_max: self.max_lag.map(Duration::from_secs_f64),
             warmup: Duration::from_secs_f64(self.warmup),
             measured: Duration::from_secs_f64(self.seconds),
             window: self.window.map(Duration::from_secs_f64),
@@ -329,10 +384,16 @@ impl BenchArgs {
     /// The endpoints to load, and the processes behind them.
     async fn target(&self) -> Result<Target, CliError> {
         let layout = Layout::read(&self.dir)?;
+        let local = layout.as_ref().map_or_else(Vec::new, |layout| self.endpoints_of(layout));
         let endpoints = if !self.endpoints.is_empty() {
             parse(&self.endpoints)?
-        } else if let Some(layout) = &layout {
-            parse(&layout.endpoints())?
+        } else if !local.is_empty() {
+            parse(&local)?
+        } else if self.api == ApiName::Redis {
+            // The default port may well be that of another Redis, whose keys are needed.
+            return Err(CliError::Misuse(
+                "--dir has no cluster that serves the Redis API; name the Redis ports with --endpoints".into(),
+            ));
         } else {
             let all: Vec<String> = UP_ENDPOINTS.split(',').map(String::from).collect();
             reachable(parse(&all)?).await?
@@ -340,12 +401,21 @@ impl BenchArgs {
         let mut pids = self.pids.clone();
         if let Some(layout) = layout.filter(|_| pids.is_empty()) {
             // Named endpoints may belong to another cluster than the one that --dir is about.
-            let is_ours = endpoints.iter().any(|at| layout.endpoints().contains(&at.to_string()));
+            let is_ours = endpoints.iter().any(|at| local.contains(&at.to_string()));
             if is_ours {
                 pids = processes::of_local_cluster(&layout);
             }
         }
         Ok(Target { endpoints: narrow(endpoints, self.target_leader).await?, pids })
+    }
+
+    /// Where a local cluster serves the API.
+    fn endpoints_of(&self, layout: &Layout) -> Vec<String> {
+        let redis_ports = layout.members.iter().filter_map(|member| layout.redis_port(member));
+        match self.api {
+            ApiName::Etcd => layout.endpoints(),
+            ApiName::Redis => redis_ports.map(|port| format!("127.0.0.1:{port}")).collect(),
+        }
     }
 }
 

@@ -36,6 +36,8 @@ pub(crate) struct Figures {
     pub(crate) errors: BTreeMap<String, u64>,
     /// Reads that found no key.
     pub(crate) misses: u64,
+    /// After how many seconds the round was cut short, because it had fallen too far behind. Medians have the earliest.
+    pub(crate) overloaded_after_s: Option<f64>,
     /// The parts of the round, if they were asked for. Medians have none.
     pub(crate) windows: Vec<Window>,
 }
@@ -67,6 +69,10 @@ impl Figures {
             longest_gap_ms: of(|f| f.longest_gap_ms),
             errors,
             misses: rounds.iter().map(|round| round.misses).sum(),
+            overloaded_after_s: rounds
+                .iter()
+                .filter_map(|it| it.overloaded_after_s)
+                .reduce(f64::min),
             windows: Vec::new(),
         }
     }
@@ -95,6 +101,7 @@ impl Figures {
             "errors": self.error_count(),
             "errors_by_kind": self.errors,
             "read_misses": self.misses,
+            "overloaded_after_s": self.overloaded_after_s.map(round),
             "windows": self.windows.iter().map(window).collect::<Vec<_>>(),
         })
     }

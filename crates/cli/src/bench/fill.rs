@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 use quorate_client::proto::etcdserverpb::{
     PutRequest, RangeRequest, RequestOp, TxnRequest, request_op,
 };
-use quorate_client::{Client, ClientError, Options};
+use quorate_client::{Client, ClientError, Endpoint, Options};
 
 use crate::bench::keys::{Keys, Random, Values};
-use crate::bench::load::Target;
+use crate::bench::load::{Api, Plan, Target};
 use crate::error::CliError;
 
 /// How many transactions are under way at a time.
@@ -25,7 +25,52 @@ const TXN_BYTES: u64 = 512 << 10;
 const SAY_EVERY: Duration = Duration::from_secs(2);
 
 /// Writes every key, unless all are there. Returns how many it wrote.
-pub(crate) fn fill(keys: Keys, value_bytes: usize, target: &Target) -> Result<u64, CliError> {
+pub(crate) fn fill(plan: &Plan, target: &Target) -> Result<u64, CliError> {
+    if plan.api == Api::Etcd {
+        return fill_etcd(plan.keys, plan.value_bytes, target);
+    }
+    let endpoint = target.endpoints.first().ok_or(ClientError::NoEndpoints)?;
+    fill_redis(plan, endpoint).map_err(|error| {
+        let said = error.to_string().replace(char::is_control, " ");
+        CliError::Bench(format!(
+            "{endpoint} did not take the keys: {said}; is it a Redis port that takes writes?"
+        ))
+    })
+}
+
+fn keys_per_request(value_bytes: usize) -> u64 {
+    (TXN_BYTES / (value_bytes as u64).max(1)).clamp(1, KEYS_PER_TXN)
+}
+
+/// Writes the keys that are missing, in pipelines.
+fn fill_redis(plan: &Plan, endpoint: &Endpoint) -> redis::RedisResult<u64> {
+    let endpoint = endpoint.to_string();
+    let scheme = if endpoint.starts_with("unix://") { "" } else { "redis://" };
+    let client = redis::Client::open(format!("{scheme}{endpoint}"))?;
+    let mut connection = client.get_connection_with_timeout(plan.timeout)?;
+    connection.set_read_timeout(Some(plan.timeout))?;
+    connection.set_write_timeout(Some(plan.timeout))?;
+    let (values, mut random) = (Values::new(plan.value_bytes), Random::new(0));
+    let (step, mut written) = (keys_per_request(plan.value_bytes), 0);
+    for first in (0..plan.keys.count()).step_by(step as usize) {
+        let keys = (first..plan.keys.count()).take(step as usize).map(|index| plan.keys.key(index));
+        let (mut asking, mut writing) = (redis::pipe(), redis::pipe());
+        for key in keys.clone() {
+            asking.cmd("EXISTS").arg(&key[..]);
+        }
+        let found: Vec<bool> = asking.query(&mut connection)?;
+        for (key, _) in keys.zip(found).filter(|(_, is_there)| !is_there) {
+            writing.cmd("SET").arg(&key[..]).arg(&values.pick(&mut random)[..]);
+            written += 1;
+        }
+        if !writing.is_empty() {
+            writing.exec(&mut connection)?;
+        }
+    }
+    Ok(written)
+}
+
+fn fill_etcd(keys: Keys, value_bytes: usize, target: &Target) -> Result<u64, CliError> {
     crate::wait_for(async {
         let client = Client::new(&target.endpoints, Options::default())?;
         let (key, range_end) = keys.range();
@@ -38,7 +83,7 @@ pub(crate) fn fill(keys: Keys, value_bytes: usize, target: &Target) -> Result<u6
             client,
             keys,
             values: Values::new(value_bytes),
-            keys_per_txn: (TXN_BYTES / (value_bytes as u64).max(1)).clamp(1, KEYS_PER_TXN),
+            keys_per_txn: keys_per_request(value_bytes),
             next: AtomicU64::new(0),
         });
         let writers: Vec<_> =

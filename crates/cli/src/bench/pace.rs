@@ -5,6 +5,7 @@
 //! Otherwise a stall of a second would count as one slow operation, and not as the thousands that it delayed.
 
 use std::io;
+use std::task::Context;
 use std::time::{Duration, Instant};
 
 /// The due times of one thread of the generator: every `of`-th of all, from the `first` on.
@@ -32,12 +33,28 @@ impl Schedule {
     pub(crate) fn advance(&mut self) {
         self.next += self.of;
     }
+
+    /// Goes on to the first that is not due before this time. Returns how many it has left out.
+    pub(crate) fn skip_until(&mut self, time: Instant) -> u64 {
+        let end = (time.saturating_duration_since(self.start).as_secs_f64() * self.rate).ceil();
+        let mut skipped = (end as u64).saturating_sub(self.next).div_ceil(self.of);
+        self.next += skipped * self.of;
+        // The two ways to compute it may round differently.
+        if self.due() < time {
+            self.advance();
+            skipped += 1;
+        }
+        skipped
+    }
 }
 
 /// Wakes up at a given time, more exactly than the runtime's own timers, whose millisecond is longer than what a
 /// quick operation takes.
 #[cfg(target_os = "linux")]
-pub(crate) struct Alarm(tokio::io::unix::AsyncFd<rustix::fd::OwnedFd>);
+pub(crate) struct Alarm {
+    timer: tokio::io::unix::AsyncFd<rustix::fd::OwnedFd>,
+    set_for: Option<Instant>,
+}
 
 #[cfg(target_os = "linux")]
 impl Alarm {
@@ -51,48 +68,48 @@ impl Alarm {
             reason = "its successor is unsafe because a type may lie about its descriptor; an OwnedFd does not"
         )]
         let timer = tokio::io::unix::AsyncFd::new(timer)?;
-        Ok(Alarm(timer))
+        Ok(Alarm { timer, set_for: None })
     }
 
-    /// Returns at that time, or immediately if it has passed.
-    pub(crate) async fn wait_until(&mut self, time: Instant) -> io::Result<()> {
+    /// Wakes the task at that time. If it has passed, the runtime still looks at its sockets first.
+    pub(crate) fn wake_at(&mut self, time: Instant, context: &mut Context<'_>) -> io::Result<()> {
         use rustix::time::{Itimerspec, TimerfdTimerFlags, Timespec, timerfd_settime};
-        let wait = time.saturating_duration_since(Instant::now());
-        if wait.is_zero() {
+        // Setting the timer also resets it, so it is never read.
+        while let std::task::Poll::Ready(ready) = self.timer.poll_read_ready(context) {
+            ready?.clear_ready();
+            self.set_for = None;
+        }
+        if self.set_for.replace(time) == Some(time) {
             return Ok(());
         }
+        // Zero would switch it off.
+        let wait = time.saturating_duration_since(Instant::now()).max(Duration::from_nanos(1));
         let zero = Timespec { tv_sec: 0, tv_nsec: 0 };
         let value =
             Timespec { tv_sec: wait.as_secs() as i64, tv_nsec: i64::from(wait.subsec_nanos()) };
         let once = Itimerspec { it_interval: zero, it_value: value };
-        timerfd_settime(&self.0, TimerfdTimerFlags::empty(), &once)?;
-        loop {
-            let mut ready = self.0.readable_mut().await?;
-            let mut expirations = [0; 8];
-            let read = |timer: &mut tokio::io::unix::AsyncFd<rustix::fd::OwnedFd>| {
-                Ok(rustix::io::read(timer.get_ref(), &mut expirations)?)
-            };
-            // Not ready after all means that the kernel's word came too early: wait on.
-            if let Ok(read) = ready.try_io(read) {
-                return read.map(|_: usize| ());
-            }
-        }
+        timerfd_settime(&self.timer, TimerfdTimerFlags::empty(), &once)?;
+        Ok(())
     }
 }
 
 /// Wakes up at a given time, to the millisecond.
 #[cfg(not(target_os = "linux"))]
-pub(crate) struct Alarm;
+pub(crate) struct Alarm(std::pin::Pin<Box<tokio::time::Sleep>>);
 
 #[cfg(not(target_os = "linux"))]
 impl Alarm {
+    /// Must be called within a runtime.
     pub(crate) fn new() -> io::Result<Self> {
-        Ok(Alarm)
+        Ok(Alarm(Box::pin(tokio::time::sleep(Duration::ZERO))))
     }
 
-    /// Returns at that time, or immediately if it has passed.
-    pub(crate) async fn wait_until(&mut self, time: Instant) -> io::Result<()> {
-        tokio::time::sleep_until(time.into()).await;
+    /// Wakes the task at that time, or immediately if it has passed.
+    pub(crate) fn wake_at(&mut self, time: Instant, context: &mut Context<'_>) -> io::Result<()> {
+        self.0.as_mut().reset(time.into());
+        if self.0.as_mut().poll(context).is_ready() {
+            context.waker().wake_by_ref();
+        }
         Ok(())
     }
 }
@@ -134,14 +151,29 @@ mod tests {
         assert_eq!(schedule.due(), start + Duration::from_secs(1_000_000));
     }
 
+    #[test]
+    fn what_is_left_out_is_counted() {
+        let start = Instant::now();
+        let mut schedule = Schedule::new(start, 1000.0, 1, 2);
+        assert_eq!(schedule.skip_until(start + Duration::from_micros(9500)), 5);
+        assert_eq!(schedule.skip_until(start), 0);
+        assert_eq!(schedule.due(), start + Duration::from_millis(11));
+    }
+
     #[tokio::test]
-    async fn an_alarm_does_not_go_off_early_and_can_be_set_again() {
+    async fn an_alarm_can_be_set_again_and_for_the_past() {
         let mut alarm = Alarm::new().unwrap();
-        for _ in 0..2 {
-            let time = Instant::now() + Duration::from_micros(300);
-            alarm.wait_until(time).await.unwrap();
-            assert!(Instant::now() >= time);
+        for wait_us in [300, 300, 0, 0] {
+            let time = Instant::now() + Duration::from_micros(wait_us);
+            let mut is_set = false;
+            let woken = std::future::poll_fn(|context| {
+                if std::mem::replace(&mut is_set, true) && Instant::now() >= time {
+                    return std::task::Poll::Ready(());
+                }
+                alarm.wake_at(time, context).unwrap();
+                std::task::Poll::Pending
+            });
+            woken.await;
         }
-        alarm.wait_until(Instant::now()).await.unwrap();
     }
 }

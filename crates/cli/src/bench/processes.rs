@@ -58,11 +58,12 @@ fn usage_of(pid: &str) -> Option<Usage> {
     })
 }
 
-/// utime and stime. They are the 14th and 15th field, but the second is a name that may hold blanks and brackets.
+/// utime and stime, with those of children that have ended: Valkey rewrites its file in a child. They are the 14th to 17th
+/// field, but the second is a name that may hold blanks and brackets.
 fn cpu_ticks(stat: &str) -> Option<u64> {
     let after_name = &stat[stat.rfind(')')? + 1..];
-    let mut fields = after_name.split_ascii_whitespace().skip(11).map(str::parse::<u64>);
-    Some(fields.next()?.ok()? + fields.next()?.ok()?)
+    let mut fields = after_name.split_ascii_whitespace().skip(11);
+    (0..4).map(|_| fields.next()?.parse::<u64>().ok()).sum()
 }
 
 fn resident_kib(status: &str) -> Option<u64> {
@@ -77,7 +78,7 @@ mod tests {
     #[test]
     fn cpu_time_is_found_behind_any_name() {
         let stat = "77 (a) b (c)) S 1 77 77 0 -1 4194304 9 9 9 9 120 34 5 6 20 0 1 0 88 99 11";
-        assert_eq!(cpu_ticks(stat), Some(154));
+        assert_eq!(cpu_ticks(stat), Some(165));
         assert_eq!(cpu_ticks("77 (short) S 1"), None);
     }
 

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::bench::figures::{Figures, Window};
-use crate::bench::load::{Operation, Plan, Target};
+use crate::bench::load::{Api, Operation, Plan, Target};
 use crate::table::{self, Align};
 
 /// One cluster's figures, for people.
@@ -103,8 +103,9 @@ pub(crate) fn pair_as_json(
 /// A figure's name with its unit, and how to find it.
 type Named = (&'static str, fn(&Figures) -> Option<f64>);
 
-const FIGURES: [Named; 11] = [
+const FIGURES: [Named; 12] = [
     ("operations/s", |f| Some(f.per_second)),
+    ("overloaded, and cut short after, s", |f| f.overloaded_after_s),
     ("errors", |f| Some(f.error_count() as f64)),
     ("latency p50, ms", |f| Some(f.p50_us / 1e3)),
     ("latency p99, ms", |f| Some(f.p99_us / 1e3)),
@@ -128,12 +129,19 @@ fn number(figure: f64) -> String {
 }
 
 fn operation(plan: &Plan) -> String {
-    let reads = if plan.is_serializable { "serializable reads" } else { "linearizable reads" };
+    let (writes, reads) = match plan.api {
+        Api::Etcd if plan.is_serializable => ("puts", "serializable reads"),
+        Api::Etcd => ("puts", "linearizable reads"),
+        Api::Redis { wait_aof: None } => ("SETs", "GETs"),
+        Api::Redis { wait_aof: Some(_) } => ("SETs and WAITAOFs", "GETs"),
+    };
     match plan.operation {
-        Operation::Put => "puts".into(),
+        Operation::Put => writes.into(),
         Operation::Get => reads.into(),
         Operation::Txn => "transactions".into(),
-        Operation::Mixed { read_share } => format!("puts with {:.0} % {reads}", read_share * 100.0),
+        Operation::Mixed { read_share } => {
+            format!("{writes} with {:.0} % {reads}", read_share * 100.0)
+        }
     }
 }
 
@@ -188,6 +196,7 @@ fn plan_as_json(plan: &Plan) -> Value {
         Operation::Mixed { read_share } => ("mixed", read_share),
     };
     json!({
+        "api": if plan.api == Api::Etcd { "etcd" } else { "redis" },
         "workload": workload,
         "read_share": read_share,
         "serializable": plan.is_serializable,
@@ -208,11 +217,13 @@ mod tests {
 
     fn plan() -> Plan {
         Plan {
+            api: Api::Etcd,
             operation: Operation::Put,
             clients: 100,
             connections: 8,
             threads: 1,
             rate: Some(10_000.0),
+            lag_max: None,
             warmup: Duration::ZERO,
             measured: Duration::from_secs(5),
             window: None,

@@ -1,0 +1,178 @@
+//! One connection of the generator: a socket, its buffers, and the state of its protocol.
+
+use std::io;
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, ready};
+use std::time::{Duration, Instant};
+
+use bytes::{Bytes, BytesMut};
+use quorate_client::{ClientError, Endpoint};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
+use tokio::net::{TcpStream, UnixStream};
+
+use crate::bench::grpc::Grpc;
+use crate::bench::load::{Api, CONNECT_TIMEOUT};
+use crate::bench::resp::Resp;
+
+/// More than the largest value that `--value-size` allows, with all around it.
+pub(super) const REPLY_BYTES_MAX: usize = 64 << 20;
+const READ_BYTES: usize = 16 << 10;
+
+/// What an operation asks for.
+#[derive(Debug)]
+pub(super) enum Request {
+    Put { key: Bytes, value: Bytes },
+    Get { key: Bytes, is_serializable: bool },
+    Txn { keys: [Bytes; 2], value: Bytes },
+}
+
+/// An operation in flight.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Call {
+    /// Where its latency counts from: when it was due, in a paced round.
+    pub(super) begun: Instant,
+    /// When it was handed to its connection.
+    pub(super) sent: Instant,
+}
+
+/// A call that has ended: whether it found what it looked for, or why it failed.
+pub(super) type Answer = (Call, Result<bool, String>);
+
+trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
+
+enum Socket {
+    /// Nothing happens before it is polled, which waits for the next request.
+    Connecting(Pin<Box<dyn Future<Output = io::Result<Box<dyn Io>>> + Send>>),
+    Open(Box<dyn Io>),
+}
+
+enum Codec {
+    Grpc(Box<Grpc>),
+    Resp(Resp),
+}
+
+/// After a failure it connects again for the next request.
+pub(super) struct Connection {
+    endpoint: String,
+    api: Api,
+    socket: Socket,
+    codec: Codec,
+    input: BytesMut,
+    out: Vec<u8>,
+    /// How much of `out` the socket has taken.
+    written: usize,
+}
+
+impl Connection {
+    /// Connects now.
+    pub(super) async fn open(endpoint: &Endpoint, api: Api) -> Result<Self, ClientError> {
+        let endpoint = endpoint.to_string();
+        match dial(endpoint.clone()).await {
+            Ok(io) => Ok(Connection { socket: Socket::Open(io), ..Self::closed(endpoint, api) }),
+            Err(error) => Err(ClientError::Unreachable { endpoint, reason: error.to_string() }),
+        }
+    }
+
+    fn closed(endpoint: String, api: Api) -> Self {
+        let mut out = Vec::new();
+        let codec = match api {
+            Api::Etcd => {
+                let authority =
+                    if endpoint.starts_with("unix://") { "localhost" } else { &endpoint };
+                Codec::Grpc(Box::new(Grpc::new(authority.into(), &mut out)))
+            }
+            Api::Redis { wait_aof } => Codec::Resp(Resp::new(wait_aof)),
+        };
+        let socket = Socket::Connecting(Box::pin(dial(endpoint.clone())));
+        Connection { endpoint, api, socket, codec, input: BytesMut::new(), out, written: 0 }
+    }
+
+    /// Queues a request. The next [`poll`](Self::poll) sends it.
+    pub(super) fn send(&mut self, call: Call, request: Request) {
+        match &mut self.codec {
+            Codec::Grpc(grpc) => grpc.send(call, request, &mut self.out),
+            Codec::Resp(resp) => resp.send(call, request, &mut self.out),
+        }
+    }
+
+    /// Reads and writes what it can without waiting.
+    pub(super) fn poll(&mut self, context: &mut Context<'_>, answers: &mut Vec<Answer>) {
+        if let Poll::Ready(Err(said)) = self.exchange(context, answers) {
+            self.close(&said, answers);
+        }
+    }
+
+    /// Fails all calls if the oldest has waited too long: it holds up those behind it.
+    pub(super) fn expire(&mut self, now: Instant, timeout: Duration, answers: &mut Vec<Answer>) {
+        if self.oldest().is_some_and(|sent| now.saturating_duration_since(sent) >= timeout) {
+            self.close("no answer in time", answers);
+        }
+    }
+
+    fn oldest(&self) -> Option<Instant> {
+        match &self.codec {
+            Codec::Grpc(grpc) => grpc.oldest(),
+            Codec::Resp(resp) => resp.oldest(),
+        }
+    }
+
+    fn close(&mut self, said: &str, answers: &mut Vec<Answer>) {
+        let next = Self::closed(self.endpoint.clone(), self.api);
+        let calls = match std::mem::replace(self, next).codec {
+            Codec::Grpc(grpc) => grpc.into_calls(),
+            Codec::Resp(resp) => resp.into_calls(),
+        };
+        answers.extend(calls.into_iter().map(|call| (call, Err(said.to_string()))));
+    }
+
+    fn exchange(
+        &mut self,
+        context: &mut Context<'_>,
+        answers: &mut Vec<Answer>,
+    ) -> Poll<Result<(), String>> {
+        let broken = |error: io::Error| format!("the connection broke: {error}");
+        let is_needed = matches!(self.socket, Socket::Open(_)) || self.oldest().is_some();
+        let io = match &mut self.socket {
+            Socket::Open(io) => io,
+            Socket::Connecting(_) if !is_needed => return Poll::Pending,
+            Socket::Connecting(connecting) => {
+                let connected = ready!(connecting.as_mut().poll(context));
+                let io = connected.map_err(|error| format!("cannot connect: {error}"))?;
+                self.socket = Socket::Open(io);
+                return self.exchange(context, answers);
+            }
+        };
+        loop {
+            self.input.reserve(READ_BYTES);
+            let Poll::Ready(read) = pin!(io.read_buf(&mut self.input)).poll(context) else { break };
+            if read.map_err(broken)? == 0 {
+                return Poll::Ready(Err("the server has closed the connection".into()));
+            }
+            match &mut self.codec {
+                Codec::Grpc(grpc) => grpc.receive(&mut self.input, &mut self.out, answers)?,
+                Codec::Resp(resp) => resp.receive(&mut self.input, answers)?,
+            }
+        }
+        while self.written < self.out.len() {
+            let written = ready!(Pin::new(&mut *io).poll_write(context, &self.out[self.written..]));
+            self.written += written.map_err(broken)?;
+            if self.written >= self.out.len() / 2 {
+                self.out.drain(..std::mem::take(&mut self.written));
+            }
+        }
+        Poll::Pending
+    }
+}
+
+async fn dial(endpoint: String) -> io::Result<Box<dyn Io>> {
+    let connecting = async {
+        if let Some(path) = endpoint.strip_prefix("unix://") {
+            return io::Result::<Box<dyn Io>>::Ok(Box::new(UnixStream::connect(path).await?));
+        }
+        let stream = TcpStream::connect(&endpoint).await?;
+        stream.set_nodelay(true)?;
+        Ok(Box::new(stream))
+    };
+    tokio::time::timeout(CONNECT_TIMEOUT, connecting).await?
+}
