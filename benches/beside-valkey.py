@@ -13,28 +13,36 @@ What to read: the ratios, and above all the servers' CPU time per operation, whi
 generator takes a whole core, it is the limit. Figures of different runs do not compare. The table is also written to
 target/beside-valkey.md.
 
-Needs Linux, redis-benchmark, redis-cli and valkey-server (`micromamba create -p DIR -c conda-forge valkey-server`).
+Needs Linux, redis-benchmark, redis-cli and valkey-server or micromamba, which installs it.
 """
 
 import argparse
 import csv
 import itertools
 import os
-import platform
 import random
 import resource
 import shutil
-import statistics
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
 sys.dont_write_bytecode = True
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tools"))
-from local_cluster import READY_WITHIN_S, TARGET, Cluster, ClusterError, QuorateCluster, stop_when_terminated
+from local_cluster import TARGET, ClusterError, QuorateCluster, stop_when_terminated
+from measuring import (
+    REDIS_PORT_OFFSET,
+    Valkey,
+    cell,
+    cpu_s,
+    machine,
+    number,
+    valkey_program,
+    version,
+    wait_until_it_writes,
+)
 
 # The words of each command, in which redis-benchmark replaces __rand_int__. None stands for its own test of that name. A command
 # that reads or removes comes after the one that writes.
@@ -63,8 +71,6 @@ CLIENTS = 50
 VALUE_BYTES = 256
 # A round with pipelines has so many times the requests, so that it is not over in a moment.
 PIPELINED_TIMES = 4
-# Quorate's Redis ports are so far above its client ports: between those of two nodes.
-REDIS_PORT_OFFSET = 4
 
 HEADER = """\
 | | operations/s | of Valkey's | p50, ms | p99, ms | servers' CPU, µs | generator's CPU, µs |
@@ -88,33 +94,6 @@ class Round(NamedTuple):
     generator_cpu_us: float
 
 
-class Valkey(Cluster):
-    """One Valkey that syncs its append-only file before it answers a write."""
-
-    def __init__(self, binary: str, directory: Path) -> None:
-        super().__init__(directory, 1)
-        self.binary = binary
-
-    def start(self) -> None:
-        where = ["--bind", "127.0.0.1", "--port", str(self.base_port), "--dir", str(self.directory)]
-        self.launch([self.binary, *where, "--appendonly", "yes", "--appendfsync", "always", "--save", ""], "valkey.log")
-
-    def wait_until_healthy(self) -> None:
-        wait_until_it_writes(self.base_port)
-
-    def pids(self) -> list[int]:
-        return [process.pid for process, _ in self.processes]
-
-
-def wait_until_it_writes(port: int) -> None:
-    deadline = time.monotonic() + READY_WITHIN_S
-    command = ["redis-cli", "-p", str(port), "set", "ready", "1"]
-    while subprocess.run(command, capture_output=True, check=False).stdout != b"OK\n":
-        if time.monotonic() > deadline:
-            raise ClusterError(f"port {port} took no write within {READY_WITHIN_S} s")
-        time.sleep(0.1)
-
-
 def fill(server: Server, keys: int) -> None:
     """Writes every key that redis-benchmark may choose."""
     wait_until_it_writes(server.port)
@@ -126,12 +105,6 @@ def fill(server: Server, keys: int) -> None:
             pipe.stdin.write(b"*3\r\n$3\r\nSET\r\n$16\r\nkey:%012d\r\n$%d\r\n%s\r\n" % (key, VALUE_BYTES, value))
     if pipe.returncode != 0:
         raise ClusterError(f"port {server.port} did not take all keys")
-
-
-def cpu_s(pids: list[int]) -> float:
-    """The CPU time of processes, with that of their children that have ended: Valkey rewrites its file in a child."""
-    fields = (Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:15] for pid in pids)
-    return sum(int(ticks) for each in fields for ticks in each) / os.sysconf("SC_CLK_TCK")
 
 
 def generator_cpu_s() -> float:
@@ -153,16 +126,6 @@ def measure(server: Server, name: str, pipeline: int, args: argparse.Namespace) 
     found = next(csv.DictReader(done.stdout.splitlines()))
     rate, p50_ms, p99_ms = (float(found[column]) for column in ("rps", "p50_latency_ms", "p99_latency_ms"))
     return Round(rate, p50_ms, p99_ms, 1e6 * server_s / requests, 1e6 * generator_s / requests)
-
-
-def number(figure: float) -> str:
-    """Three digits where there is a fraction to show, and all of them otherwise."""
-    return f"{figure:,.0f}" if figure >= 100 else f"{figure:.3g}"
-
-
-def cell(figures: list[float]) -> str:
-    """The median, with the lowest and the highest."""
-    return f"{number(statistics.median(figures))} ({number(min(figures))}–{number(max(figures))})"
 
 
 def row(name: str, rounds: list[Round], ratio: str) -> str:
@@ -223,14 +186,8 @@ def memory(args: argparse.Namespace) -> Iterator[str]:
 
 def setting(args: argparse.Namespace) -> str:
     """What was measured, and on what."""
-    def version(binary: str) -> str:
-        return subprocess.run([binary, "--version"], capture_output=True, text=True, check=True).stdout.strip()
-
-    # Valkey says "Valkey server v=9.1.2 sha=…", we say "quorate 0.1.0".
-    valkey = version(args.valkey).partition("v=")[2].partition(" ")[0]
-    return (f"{version(args.binary)} beside Valkey {valkey}, {time.strftime('%Y-%m-%d')}, {platform.system()} "
-            f"{platform.release()}, {os.cpu_count()} cores, which the generator shares; load before the start "
-            f"{os.getloadavg()[0]:.2f}. {args.keys:,} keys. Medians of {args.rounds} rounds (lowest–highest) of {args.requests:,} "
+    return (f"Quorate {version(args.binary)} beside Valkey {version(args.valkey)}, {machine()}. "
+            f"{args.keys:,} keys. Medians of {args.rounds} rounds (lowest–highest) of {args.requests:,} "
             f"requests, with pipelines {PIPELINED_TIMES * args.requests:,}. CPU is per operation; that of the servers is of "
             f"all of them together.\n")
 
@@ -239,7 +196,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("binary", nargs="?", default=str(TARGET / "release" / "quorate"),
                         help="a release build [default: target/release/quorate]")
-    parser.add_argument("--valkey", default="valkey-server", help="Valkey's server [default: valkey-server on PATH]")
+    parser.add_argument("--valkey", help="Valkey's server [default: valkey-server on PATH, or else that of conda-forge]")
     parser.add_argument("--nodes", type=int, nargs="+", default=[1, 5], help="the sizes of Quorate's clusters [default: 1 5]")
     parser.add_argument("--event-loops", type=int, nargs="+", default=[1], help="those of each node [default: 1]")
     parser.add_argument("--keys", type=int, default=1_000_000, help="how many keys there are [default: 1000000]")
@@ -251,6 +208,7 @@ def main() -> None:
     args.commands = [name for name in COMMANDS if name in args.commands or "all" in args.commands]
     if min(args.keys, args.requests, args.rounds, *args.nodes, *args.event_loops) < 1:
         parser.error("--nodes, --event-loops, --keys, --requests and --rounds must be at least 1")
+    args.valkey = args.valkey or valkey_program()
     for program, advice in [
         (args.binary, "`cargo build --release` makes it"),
         (args.valkey, "install Valkey, or name its server with --valkey"),

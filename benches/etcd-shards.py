@@ -8,26 +8,20 @@ from __future__ import annotations
 
 import argparse
 import contextlib
-import json
 import statistics
-import subprocess
 import sys
 from pathlib import Path
 
 sys.dont_write_bytecode = True
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tools"))
-from local_cluster import TARGET, Cluster, EtcdCluster, QuorateCluster, stop_when_terminated
+from local_cluster import TARGET, Cluster, QuorateCluster, stop_when_terminated
+from measuring import Etcd, bench, etcd_program, version
 
 NODES = 3
 ROUNDS = 3
 # What `quorate bench` is asked for, with how many clients, and which of its figures is shown.
 CASES = [("put", 1, "p50_us"), ("get", 1, "p50_us"), ("txn", 1, "p50_us"), ("put", 200, "ops_per_s"), ("get", 200, "ops_per_s")]
 HEADER = "| | put, µs | read, µs | transaction, µs | puts/s | reads/s | puts/s over etcd's |\n|---|--:|--:|--:|--:|--:|--:|"
-
-
-def bench(binary: Path, cluster: Cluster, *words: str) -> str:
-    command = [str(binary), "bench", *words, "--json", "--endpoints", ",".join(cluster.endpoints())]
-    return subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=True).stdout
 
 
 def main() -> None:
@@ -37,27 +31,28 @@ def main() -> None:
     args = parser.parse_args()
     stop_when_terminated()
     folder = TARGET / "etcd-shards"
+    etcd = f"etcd {version(etcd_program())}"
     with contextlib.ExitStack() as stack:
-        clusters: dict[str, Cluster] = {"etcd": stack.enter_context(EtcdCluster(folder / "etcd", NODES))}
+        clusters: dict[str, Cluster] = {etcd: stack.enter_context(Etcd(folder / "etcd", NODES))}
         for shards in (0, 1, 4, 32):
             cluster = stack.enter_context(QuorateCluster(args.binary, folder / str(shards), NODES))
             if shards:
                 # The keys are there first, so that the shards share them evenly.
-                bench(args.binary, cluster, "fill")
+                bench(args.binary, cluster.endpoints(), "fill")
                 cluster.switch(shards)
-            clusters[f"`--shards {shards}`"] = cluster
+            clusters[f"{shards} shard{'s' * (shards > 1)}" if shards else "no shards"] = cluster
         found: dict[str, list[list[float]]] = {name: [[] for _ in CASES] for name in clusters}
         for _ in range(ROUNDS):
             for place, (workload, clients, figure) in enumerate(CASES):
                 for name, measured in clusters.items():
                     words = [workload, "--clients", str(clients), "--seconds", args.seconds, "--warmup", "0.3"]
-                    figures = json.loads(bench(args.binary, measured, *words))["figures"]
+                    figures = bench(args.binary, measured.endpoints(), *words)["figures"]
                     assert not figures["errors"], f"{name}, {workload}: {figures}"
                     found[name][place].append(figures[figure])
     print(HEADER)
     medians = {name: [statistics.median(rounds) for rounds in cases] for name, cases in found.items()}
     for name, row in medians.items():
-        print(f"| {name} | {' | '.join(f'{figure:,.0f}' for figure in row)} | {row[3] / medians['etcd'][3]:.2f} |")
+        print(f"| {name} | {' | '.join(f'{figure:,.0f}' for figure in row)} | {row[3] / medians[etcd][3]:.2f} |")
 
 
 if __name__ == "__main__":

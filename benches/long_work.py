@@ -20,7 +20,6 @@ import os
 import signal
 import socket
 import sys
-import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -29,7 +28,8 @@ from typing import Any, Self
 
 sys.dont_write_bytecode = True
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tools"))
-from local_cluster import TARGET, EtcdCluster, QuorateCluster, stop_when_terminated
+from local_cluster import TARGET, QuorateCluster, stop_when_terminated
+from measuring import DiskProbe, Etcd
 from resharding import wait_for_rest
 
 DIRECTORY = TARGET / "long_work"
@@ -120,37 +120,10 @@ class Others:
             thread.join()
 
 
-class DiskProbe:
-    """Syncs a small file again and again, and notes how long the slowest sync took."""
-
-    def __init__(self, directory: Path) -> None:
-        self.directory = directory
-        self.is_over = False
-        self.longest = 0.0
-        self.thread = threading.Thread(target=self.work)
-
-    def work(self) -> None:
-        with tempfile.TemporaryFile(dir=self.directory) as file:
-            while not self.is_over:
-                began = time.monotonic()
-                os.pwrite(file.fileno(), b"x", 0)
-                os.fdatasync(file.fileno())
-                self.longest = max(self.longest, time.monotonic() - began)
-                time.sleep(0.01)
-
-    def __enter__(self) -> Self:
-        self.thread.start()
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.is_over = True
-        self.thread.join()
-
-
 class Cases:
     """What is asked for. Each case leaves the cluster fit for the next."""
 
-    def __init__(self, cluster: EtcdCluster | QuorateCluster, keys: int) -> None:
+    def __init__(self, cluster: Etcd | QuorateCluster, keys: int) -> None:
         self.cluster = cluster
         self.keys = keys
         self.endpoints: list[str] = cluster.endpoints()
@@ -440,7 +413,7 @@ def main() -> None:
     # Both read this variable.
     os.environ["ETCD_MAX_REQUEST_BYTES"] = str(2 * MISSED_BYTES)
     flags = ["--shards", arguments.shards] if arguments.shards else []
-    cluster = EtcdCluster(DIRECTORY, NODES) if arguments.etcd else QuorateCluster(arguments.binary, DIRECTORY, NODES, flags)
+    cluster = Etcd(DIRECTORY, NODES) if arguments.etcd else QuorateCluster(arguments.binary, DIRECTORY, NODES, flags)
     lines = []
     with cluster:
         if arguments.shards:

@@ -20,7 +20,8 @@ from pathlib import Path
 
 sys.dont_write_bytecode = True
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tools"))
-from local_cluster import TARGET, etcd_binaries, free_base_port, is_healthy, stop_when_terminated
+from local_cluster import TARGET, free_base_port, is_healthy, stop_when_terminated
+from measuring import etcd_program
 
 ROUNDS = 3
 HEALTHY_WITHIN_S = 600
@@ -102,7 +103,7 @@ def main():
     directory = TARGET / "restart"
     nodes = {
         "quorate": Node([str(args.binary.resolve()), "serve"], {}, directory / "quorate"),
-        "etcd": Node([str(etcd_binaries() / "etcd")], {"--quota-backend-bytes": str(64 << 30)}, directory / "etcd"),
+        "etcd": Node([str(etcd_program())], {"--quota-backend-bytes": str(64 << 30)}, directory / "etcd"),
     }
     rows = {}
     try:

@@ -295,10 +295,13 @@ class EtcdCluster(Cluster):
 
     def another(self, directory):
         """A cluster of the same size."""
-        return EtcdCluster(directory, self.nodes)
+        return type(self)(directory, self.nodes)
+
+    def program(self):
+        return etcd_binaries() / "etcd"
 
     def start(self):
-        binary = etcd_binaries() / "etcd"
+        binary = self.program()
         members = {f"n{k + 1}": self.base_port + PORTS_PER_NODE * k for k in range(self.nodes)}
         together = ",".join(f"{name}=http://127.0.0.1:{port + 1}" for name, port in members.items())
         for name, port in members.items():

@@ -1,0 +1,222 @@
+"""What the benchmarks share: the peers, `quorate bench`, the host's own stalls, and the format of figures."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import json
+import os
+import platform
+import re
+import shutil
+import statistics
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+from typing import Any, Self
+
+sys.dont_write_bytecode = True
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tools"))
+from local_cluster import (
+    PORTS_PER_NODE,
+    READY_WITHIN_S,
+    Cluster,
+    ClusterError,
+    EtcdCluster,
+    conda_program,
+    go_programs,
+)
+
+VALKEY_VERSION = "9.1.0"
+# Quorate's Redis ports are so far above its client ports: between those of two nodes.
+REDIS_PORT_OFFSET = 4
+# Every stall that is longer than this is seen by the probes.
+PROBE_INTERVAL_S = 0.01
+
+
+@functools.cache
+def etcd_program() -> Path:
+    """The etcd of benches/etcd/go.mod. Go builds it into the cache, which takes some minutes the first time."""
+    if not shutil.which("go"):
+        sys.exit("the benchmarks build etcd from benches/etcd, and need Go for that; put `go` on PATH")
+    return go_programs("benchmark-etcd", Path(__file__).resolve().parent / "etcd") / "etcd"
+
+
+def valkey_program() -> str:
+    """The Valkey on PATH, or else that of conda-forge."""
+    return conda_program("valkey", "valkey-server", VALKEY_VERSION)
+
+
+class Etcd(EtcdCluster):
+    """Members of the etcd that the benchmarks compare with. It is later than that of the tests, which must not need Go."""
+
+    def program(self) -> Path:
+        return etcd_program()
+
+
+class Valkey(Cluster):
+    """A Valkey that syncs its append-only file before it answers a write. All nodes but the first are its replicas, and do the same."""
+
+    def __init__(self, binary: str, directory: Path, nodes: int = 1) -> None:
+        super().__init__(directory, nodes)
+        self.binary = binary
+
+    def start(self) -> None:
+        for node in range(self.nodes):
+            home = self.directory / f"n{node + 1}"
+            home.mkdir()
+            command = [self.binary, "--bind", "127.0.0.1", "--port", str(self.base_port + PORTS_PER_NODE * node), "--dir", str(home)]
+            command += ["--appendonly", "yes", "--appendfsync", "always", "--save", ""]
+            command += ["--replicaof", "127.0.0.1", str(self.base_port)] if node else ["--repl-diskless-sync-delay", "0"]
+            self.launch(command, f"{home.name}.log")
+
+    def wait_until_healthy(self) -> None:
+        wait_until_it_writes(self.base_port)
+        if self.nodes > 1:
+            replicas = str(self.nodes - 1)
+            said = redis_cli(self.base_port, "SET ready 1", f"WAITAOF 1 {replicas} {1000 * READY_WITHIN_S}")
+            if said != ["OK", "1", replicas]:
+                raise ClusterError(f"Valkey's replicas did not sync within {READY_WITHIN_S} s; see {self.directory}")
+
+    def pids(self) -> list[int]:
+        return [process.pid for process, _ in self.processes]
+
+
+def redis_cli(port: int, *commands: str) -> list[str]:
+    """The words of the replies to some commands on one connection."""
+    lines = "".join(f"{command}\n" for command in commands)
+    return subprocess.run(["redis-cli", "-p", str(port)], input=lines, capture_output=True, text=True, check=False).stdout.split()
+
+
+def wait_until_it_writes(port: int) -> None:
+    deadline = time.monotonic() + READY_WITHIN_S
+    while redis_cli(port, "SET ready 1") != ["OK"]:
+        if time.monotonic() > deadline:
+            raise ClusterError(f"port {port} took no write within {READY_WITHIN_S} s")
+        time.sleep(0.1)
+
+
+def bench(binary: Path | str, endpoints: Iterable[str], *words: object) -> dict[str, Any]:
+    """What one `quorate bench` prints."""
+    command = [str(word) for word in (binary, "bench", *words, "--json", "--endpoints", commas(endpoints))]
+    done = subprocess.run(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True, check=False)
+    if done.returncode != 0:
+        raise ClusterError(f"`{' '.join(command)}` ended with status {done.returncode}")
+    found: dict[str, Any] = json.loads(done.stdout)
+    return found
+
+
+def cpu_s(pids: list[int]) -> float:
+    """The CPU time of processes, with that of their children that have ended: Valkey rewrites its file in a child."""
+    fields = (Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:15] for pid in pids)
+    return sum(int(ticks) for each in fields for ticks in each) / os.sysconf("SC_CLK_TCK")
+
+
+class Probe:
+    """Does something small again and again in a thread, and notes the longest time that it took, in seconds.
+
+    The thread has real-time priority if it may. Then it does not wait for a core behind the benchmark's own processes.
+    """
+
+    def __init__(self) -> None:
+        self.is_over = False
+        self.has_priority = False
+        self.longest = 0.0
+        self.thread = threading.Thread(target=self.work)
+
+    def once(self) -> float:
+        """Takes at least `PROBE_INTERVAL_S`, and returns the time that counts."""
+        raise NotImplementedError
+
+    def work(self) -> None:
+        with contextlib.suppress(OSError, AttributeError):
+            os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(1))
+            self.has_priority = True
+        while not self.is_over:
+            self.longest = max(self.longest, self.once())
+
+    def __enter__(self) -> Self:
+        self.thread.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.is_over = True
+        self.thread.join()
+
+
+class Sleeper(Probe):
+    """How late a thread wakes up."""
+
+    def once(self) -> float:
+        began = time.monotonic()
+        time.sleep(PROBE_INTERVAL_S)
+        return time.monotonic() - began - PROBE_INTERVAL_S
+
+
+class DiskProbe(Probe):
+    """How long the sync of a small file takes."""
+
+    def __init__(self, directory: Path) -> None:
+        super().__init__()
+        self.directory = directory
+
+    def work(self) -> None:
+        with tempfile.TemporaryFile(dir=self.directory) as self.file:
+            super().work()
+
+    def once(self) -> float:
+        time.sleep(PROBE_INTERVAL_S)
+        began = time.monotonic()
+        os.pwrite(self.file.fileno(), b"x", 0)
+        os.fdatasync(self.file.fileno())
+        return time.monotonic() - began
+
+
+def stolen_s() -> float:
+    """For how long the hypervisor has withheld cores from this machine, of all cores together."""
+    return int(Path("/proc/stat").read_text().split()[8]) / os.sysconf("SC_CLK_TCK")
+
+
+def throttled_s() -> float | None:
+    """For how long limits of CPU time have stopped this process's cgroup, or one above it. None if no cgroup tells."""
+    found = []
+    for line in Path("/proc/self/cgroup").read_text().splitlines():
+        _, controllers, group = line.split(":", 2)
+        for level in (Path(group), *Path(group).parents):
+            with contextlib.suppress(OSError):
+                stat = Path(f"/sys/fs/cgroup/{controllers}{level}/cpu.stat").read_text()
+                # Version 2 of cgroups counts microseconds, and version 1 nanoseconds.
+                for unit, count in re.findall(r"^throttled_(usec|time) (\d+)", stat, re.MULTILINE):
+                    found.append(int(count) / (1e6 if unit == "usec" else 1e9))
+    return sum(found) if found else None
+
+
+def version(program: Path | str) -> str:
+    """The number in "quorate 0.1.0", "etcd Version: 3.7.4" or "Valkey server v=9.1.0"."""
+    said = subprocess.run([program, "--version"], capture_output=True, text=True, check=True).stdout
+    found = re.search(r"\d+\.\d+\.\d+", said)
+    return found[0] if found else "of an unknown version"
+
+
+def machine() -> str:
+    """When and on what a benchmark runs."""
+    return (f"{time.strftime('%Y-%m-%d')}, {platform.system()} {platform.release()}, {os.cpu_count()} cores, which the generator "
+            f"shares; load before the start {os.getloadavg()[0]:.2f}")
+
+
+def commas(items: Iterable[object]) -> str:
+    return ",".join(str(item) for item in items)
+
+
+def number(figure: float) -> str:
+    """Three digits where there is a fraction to show, and all of them otherwise."""
+    return f"{figure:,.0f}" if figure >= 100 else f"{figure:.3g}"
+
+
+def cell(figures: Sequence[float]) -> str:
+    """The median, with the lowest and the highest."""
+    return f"{number(statistics.median(figures))} ({number(min(figures))}–{number(max(figures))})"
