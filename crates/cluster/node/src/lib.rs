@@ -26,8 +26,8 @@ pub use quorate_multiraft::{
     VolumeFactory, activity, care, clock, directory, health, recovery, wire,
 };
 pub use quorate_redis_keyspace::{
-    CLOCK_MUTANTS, EVICTION_MUTANTS, FEED_MUTANTS, MUTANTS as SLOT_MUTANTS, PLACEMENT_MUTANTS,
-    SlotShard, TIME_MUTANTS, TRANSACTION_MUTANTS, WAIT_MUTANTS,
+    CLOCK_MUTANTS, EVENT_MUTANTS, EVICTION_MUTANTS, FEED_MUTANTS, MUTANTS as SLOT_MUTANTS,
+    PLACEMENT_MUTANTS, SlotShard, TIME_MUTANTS, TRANSACTION_MUTANTS, WAIT_MUTANTS,
 };
 pub use quorate_root::{
     ENDED_PER_TICK as LEASES_ENDED_PER_TICK, PlacementConfig, Root as Shard, backup, error, levels,

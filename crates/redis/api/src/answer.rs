@@ -299,7 +299,7 @@ pub(crate) fn unavailable(error: &Unavailable) -> Value {
     }
 }
 
-fn stream_refused(refusal: StreamRefusal) -> &'static str {
+pub(crate) fn stream_refused(refusal: StreamRefusal) -> &'static str {
     match refusal {
         StreamRefusal::IdTooLow => {
             "ERR The ID specified in XADD is equal or smaller than the target stream top item"
@@ -326,6 +326,25 @@ fn stream_refused(refusal: StreamRefusal) -> &'static str {
         StreamRefusal::NoGroup => "NOGROUP No such consumer group",
         StreamRefusal::GroupExists => "BUSYGROUP Consumer Group name already exists",
         StreamRefusal::Inconsistent => "ERR Bad data format",
+        StreamRefusal::AppendOnly => {
+            "WRONGTYPE the stream is an event log: only EVENT.APPEND adds to it, and no event can be removed"
+        }
+        StreamRefusal::NotALog => {
+            "WRONGTYPE the stream is not an event log: it has had entries that EVENT.APPEND did not add"
+        }
+        StreamRefusal::WrongVersion => "WRONGVERSION the stream is at another version",
+        StreamRefusal::PartialRepeat => {
+            "EVENTCONFLICT some of these ids are in the stream already; repeat an append with the same events in the same order"
+        }
+        StreamRefusal::IdReused => {
+            "EVENTCONFLICT an event with this id is in the stream already, with another type or other data"
+        }
+        StreamRefusal::IdRepeated => "ERR two events of the append have the same id",
+        StreamRefusal::EventTooLong => "ERR the data of an event has at most 1 MiB",
+        StreamRefusal::TooManyEvents => "ERR an append has at most 4096 events",
+        StreamRefusal::EventName => {
+            "ERR the name of a stream, and the id and the type of an event, have 1 to 1024 bytes"
+        }
     }
 }
 

@@ -88,6 +88,14 @@ pub const FEED_MUTANTS: &[&str] = &[
 pub const PLACEMENT_MUTANTS: &[&str] =
     &["follows_old_directories", "never_cancels_a_copy", "removes_a_member_that_a_shard_needs"];
 
+/// The names of the deliberate bugs in event logs.
+pub const EVENT_MUTANTS: &[&str] = &[
+    "ignores_the_expected_version",
+    "leaves_a_gap_in_versions",
+    "compares_versions_before_repeats",
+    "appends_a_repeat_again",
+];
+
 /// The names of the deliberate bugs that show under a memory limit.
 pub const EVICTION_MUTANTS: &[&str] = &["evicts_without_the_log"];
 

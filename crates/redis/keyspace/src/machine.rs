@@ -351,7 +351,8 @@ impl<E: Engine> Model for SlotState<E> {
     type Purpose = Purpose;
 
     fn open(engine: E, mutants: &Mutants) -> Opened<Self> {
-        let (store, failed) = Store::open_anyway(engine);
+        let (mut store, failed) = Store::open_anyway(engine);
+        store.set_mutants(*mutants);
         let state = SlotState {
             store,
             mutants: *mutants,

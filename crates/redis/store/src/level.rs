@@ -399,6 +399,7 @@ fn stream_entries(command: &Action) -> StoreLevel {
         | Action::FullInfo { .. }
         | Action::Groups
         | Action::Trim(_) => StoreLevel::Extended,
+        Action::Append { .. } | Action::Events { .. } => StoreLevel::Packed,
     }
 }
 

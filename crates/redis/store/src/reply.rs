@@ -182,7 +182,7 @@ impl Refusal {
             | Refusal::OtherShard
             | Refusal::Slow
             | Refusal::ScriptAborted => true,
-            Refusal::Stream(refusal) => refusal == StreamRefusal::EntryTooLong,
+            Refusal::Stream(refusal) => StreamRefusal::LIMITS.contains(&refusal),
             Refusal::WrongType
             | Refusal::NotAnInteger
             | Refusal::NotANumber

@@ -10,10 +10,10 @@ use quorate_redis::eviction::{Eviction, Policy};
 use quorate_redis::score::Score;
 use quorate_redis::slot::Position;
 use quorate_redis::store::eviction::Evictor;
-use quorate_redis::stream::{Action, GroupAction, GroupPosition, Id, NewId, Stream, Trim};
+use quorate_redis::stream::{Action, Event, GroupAction, GroupPosition, Id, NewId, Stream, Trim};
 use quorate_redis::{Command, Reply, Slot, SlotRange, Store, StoreLevel};
 
-use crate::{FEW, Pattern, Subject, scatter};
+use crate::{FEW, Pattern, SMALL, Subject, scatter};
 
 const KEY: Bytes = Bytes::from_static(b"jobs");
 const GROUP: Bytes = Bytes::from_static(b"workers");
@@ -176,6 +176,26 @@ fn hset_hdel_and_hgetall_or_hscan() {
         },
     }
     .check();
+}
+
+/// A log only grows, so a round appends an event, repeats an old one, and reads it.
+#[test]
+fn event_append_and_read() {
+    fn stream(number: u64) -> Bytes {
+        name(scatter(number / 4))
+    }
+    fn append(shard: &mut Shard, number: u64) {
+        let events = vec![Event { id: name(number), kind: "type".into(), data: "data".into() }];
+        shard.stream(Action::Append { stream: stream(number), expected: Some(number % 4), events });
+    }
+    Pattern::<Shard> {
+        add: append,
+        remove: |shard, oldest, _| {
+            append(shard, oldest / 2);
+            shard.stream(Action::Events { stream: stream(oldest / 2), from: 1, count: 1 });
+        },
+    }
+    .check_in(SMALL);
 }
 
 #[test]

@@ -16,7 +16,7 @@ use quorate_redis::{Command, Slot, StoreLevel};
 use super::spec::{Category, Flag, Keys, Parser, Spec};
 use crate::answer::CROSS_SLOT;
 use crate::operation::{Control, Keyed, Local, Operation};
-use crate::parse::stream::{entries, groups, reads};
+use crate::parse::stream::{entries, events, groups, reads};
 use crate::parse::words::{SYNTAX, wrong_arity};
 use crate::parse::{
     bitmap, blocking, cardinality, databases, dump, field_expiry, geo, hashes, keys, lists, lock,
@@ -121,6 +121,9 @@ pub(super) static SPECS: &[Spec] = table! {
         "cache.get" -3 [Blocking DenyOom Write] First, Extended, Blocking(lock::cache_get),
             "Reads a string, or grants one client the lease to load it";
         "cache.set" -4 [DenyOom Write] First, Extended, Keyed(lock::cache_set), "Sets a string if the lease on it still holds";
+        "event.append" -7 [DenyOom Fast Write] First, Packed, Keyed(events::append),
+            "Appends events to a stream of an event log, if it has the expected version";
+        "event.read" -4 [ReadOnly] First, Packed, Keyed(events::read), "Reads the events of one stream of an event log";
         "lock.acquire" 4 [DenyOom Fast Write] First, Extended, Keyed(lock::acquire), "Takes a lock, and tells its fencing token";
         "lock.extend" 4 [Fast Write] First, Extended, Keyed(lock::extend), "Holds a lock for longer";
         "lock.info" 2 [Fast ReadOnly] First, Extended, Keyed(lock::info),

@@ -124,6 +124,7 @@ pub fn is_addition(command: &Command) -> bool {
         (_, Some(Stream::Entries { action: Action::Add { trim, .. }, .. })) => {
             trim.as_ref().is_none_or(|trim| trim.length >= KEPT_MIN)
         }
+        (_, Some(Stream::Entries { action: Action::Append { .. }, .. })) => true,
         _ => false,
     }
 }

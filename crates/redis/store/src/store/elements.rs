@@ -12,7 +12,7 @@
 //! | `p` | number | page | paged string: `pages.rs` |
 //! | `s` | score, name | | sorted set |
 //! | 1 to 3 | score, name | how many are from there on | sorted set: `ranks.rs` |
-//! | `b`, `e`, `g`, `h`, `m` | | | stream: `stream/records.rs` |
+//! | `b`, `e`, `g`, `h`, `k`, `l`, `m`, `v` | | | stream: `stream/records.rs` |
 //!
 //! | bytes | of the value's record |
 //! |---|---|

@@ -96,6 +96,7 @@ mod watches;
 use std::cell::Cell;
 
 use bytes::Bytes;
+use quorate_core::Mutants;
 use quorate_engine::{BatchNumber, Engine, EngineError, MemoryEngine};
 
 use crate::command::{Command, KEY_BYTES_MAX, UnixMillis};
@@ -156,6 +157,7 @@ pub struct Store<E: Engine = MemoryEngine> {
     uncommitted_traffic: u64,
     /// The bytes that the engine had yet to flush at the last poll, and those committed since.
     unflushed_bytes: u64,
+    mutants: Mutants,
 }
 
 /// What a command finds under a key.
@@ -221,6 +223,7 @@ impl<E: Engine> Store<E> {
             written: BatchNumber(0),
             uncommitted_traffic: 0,
             unflushed_bytes: 0,
+            mutants: Mutants::NONE,
         }
     }
 
@@ -253,6 +256,11 @@ impl<E: Engine> Store<E> {
         (self.meta, self.applied) = (meta, applied.to_vec());
         self.find_given_up();
         self.load_journal()
+    }
+
+    /// Switches a deliberate bug on, in a build for tests.
+    pub fn set_mutants(&mut self, mutants: Mutants) {
+        self.mutants = mutants;
     }
 
     /// The engine it lies in.

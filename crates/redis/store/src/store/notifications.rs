@@ -195,6 +195,7 @@ impl Change {
             Stream::Entries { action, .. } => match action {
                 Action::Add { .. } if length(&self.after) > length(&self.before) => &["xadd"],
                 Action::Add { .. } => &["xadd", "xtrim"],
+                Action::Append { .. } => &["xadd"],
                 Action::SetId { .. } => &["xsetid"],
                 _ if length(&self.after) == length(&self.before) => &[],
                 Action::Delete { .. } => &["xdel"],

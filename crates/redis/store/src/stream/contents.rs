@@ -12,7 +12,7 @@ pub struct Contents {
     pub entries: Vec<Entry>,
     /// A new entry must have a higher id. No entry has one.
     pub last_id: Id,
-    /// The highest id that was deleted by name. Trimming does not count.
+    /// The highest id that was deleted by name. Trimming does not count. An event log has its mark here.
     pub max_deleted_id: Id,
     /// How many entries were ever added.
     pub entries_added: u64,

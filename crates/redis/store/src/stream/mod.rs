@@ -4,6 +4,7 @@
 //! group answers a list of [`StreamRefusal::NoGroup`], the key and the group's name, since the client's error names both.
 
 mod contents;
+mod events;
 mod id;
 
 use bytes::Bytes;
@@ -12,6 +13,10 @@ use thiserror::Error;
 use crate::extended::{Extended, Family};
 use crate::{Command, Refusal};
 pub use contents::{Consumer, Contents, Delivery, Entry, Group};
+pub(crate) use events::is_event_name;
+pub use events::{
+    APPENDED_EVENTS_MAX, EVENT_DATA_BYTES_MAX, EVENT_NAME_BYTES_MAX, Event, check_events,
+};
 pub use id::Id;
 
 /// A command on streams.
@@ -119,6 +124,25 @@ pub enum Action {
     },
     /// Answers for each group its name, the numbers of consumers and pending entries, its last id, the entries read, and its lag.
     Groups,
+    /// Appends [`Event`]s to a log, all or none, and answers the version and the position of the last. If they are there already,
+    /// it answers the same again. A wrong version gets a list of [`StreamRefusal::WrongVersion`] and the present one.
+    Append {
+        /// The name of their stream.
+        stream: Bytes,
+        /// The version that the stream must have, if any. A stream without events has 0.
+        expected: Option<u64>,
+        /// The events.
+        events: Vec<Event>,
+    },
+    /// Answers the version, the position, the id, the type and the data of events in a log.
+    Events {
+        /// The name of their stream.
+        stream: Bytes,
+        /// The lowest version.
+        from: u64,
+        /// How many at most.
+        count: u64,
+    },
 }
 
 /// What is done with one consumer group.
@@ -280,6 +304,43 @@ pub enum StreamRefusal {
     /// [`Contents`] break one of their rules.
     #[error("the contents are those of no stream")]
     Inconsistent,
+    /// The command would alter the entries of an event log.
+    #[error("the stream is an event log")]
+    AppendOnly,
+    /// The stream has had entries that are no events.
+    #[error("the stream is no event log")]
+    NotALog,
+    /// The stream of events has another version than the expected one.
+    #[error("the stream has another version")]
+    WrongVersion,
+    /// Some of the events are in the log already, but not all of them in this order.
+    #[error("some of the events were appended before")]
+    PartialRepeat,
+    /// An event with this id has another type or other data.
+    #[error("another event has the id")]
+    IdReused,
+    /// Two events of one append have the same id.
+    #[error("two events have one id")]
+    IdRepeated,
+    /// The data of an event is longer than [`EVENT_DATA_BYTES_MAX`].
+    #[error("the event is too long")]
+    EventTooLong,
+    /// An append has no event, or more than [`APPENDED_EVENTS_MAX`].
+    #[error("there are too many events")]
+    TooManyEvents,
+    /// The name of a stream, an id or a type is empty, or longer than [`EVENT_NAME_BYTES_MAX`].
+    #[error("a name is empty or too long")]
+    EventName,
+}
+
+impl StreamRefusal {
+    /// The refusals whose cause is a [limit](Refusal::is_limit).
+    pub const LIMITS: [StreamRefusal; 4] = [
+        StreamRefusal::EntryTooLong,
+        StreamRefusal::EventTooLong,
+        StreamRefusal::TooManyEvents,
+        StreamRefusal::EventName,
+    ];
 }
 
 impl From<StreamRefusal> for Refusal {
@@ -326,7 +387,11 @@ impl Family for Stream {
         match self {
             Stream::Entries { action, .. } => !matches!(
                 action,
-                Action::Add { .. } | Action::Delete { .. } | Action::Trim(_) | Action::SetId { .. }
+                Action::Add { .. }
+                    | Action::Append { .. }
+                    | Action::Delete { .. }
+                    | Action::Trim(_)
+                    | Action::SetId { .. }
             ),
             Stream::Group { action, .. } => matches!(
                 action,
@@ -353,7 +418,7 @@ impl Family for Stream {
     fn takes_room(&self) -> bool {
         matches!(
             self,
-            Stream::Entries { action: Action::Add { .. }, .. }
+            Stream::Entries { action: Action::Add { .. } | Action::Append { .. }, .. }
                 | Stream::Group {
                     action: GroupAction::Create { .. } | GroupAction::AddConsumer(_),
                     ..
@@ -377,6 +442,11 @@ impl Family for Stream {
                 fields.iter().map(|(name, value)| name.len() + value.len() + 2).sum()
             }
             Stream::Entries { action: Action::Delete { ids }, .. } => of_ids(ids.len()),
+            Stream::Entries { action: Action::Append { stream, events, .. }, .. } => {
+                let bytes = |it: &Event| it.id.len() + it.kind.len() + it.data.len() + 3;
+                stream.len() + events.iter().map(bytes).sum::<usize>()
+            }
+            Stream::Entries { action: Action::Events { stream, .. }, .. } => stream.len(),
             Stream::Entries { .. } => 0,
             Stream::Group { group, action, .. } => {
                 let ids = match action {

@@ -70,6 +70,15 @@ const REFUSALS: &[Refusal] = &[
     Refusal::Locked,
     Refusal::LockLost,
     Refusal::Killed,
+    Refusal::Stream(StreamRefusal::AppendOnly),
+    Refusal::Stream(StreamRefusal::NotALog),
+    Refusal::Stream(StreamRefusal::WrongVersion),
+    Refusal::Stream(StreamRefusal::PartialRepeat),
+    Refusal::Stream(StreamRefusal::IdReused),
+    Refusal::Stream(StreamRefusal::IdRepeated),
+    Refusal::Stream(StreamRefusal::EventTooLong),
+    Refusal::Stream(StreamRefusal::TooManyEvents),
+    Refusal::Stream(StreamRefusal::EventName),
 ];
 
 pub(super) fn encode(reply: &Reply, into: &mut BytesMut) {

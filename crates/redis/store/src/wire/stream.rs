@@ -6,7 +6,7 @@ use super::WireError;
 use super::collection::{Field, fields, variants};
 use super::token::Reader;
 use crate::stream::{
-    Action, Claim, ClaimOptions, GroupAction, GroupPosition, Id, NewId, Start, Stream, Trim,
+    Action, Claim, ClaimOptions, Event, GroupAction, GroupPosition, Id, NewId, Start, Stream, Trim,
 };
 
 variants!(Stream, "kind of command on a stream" {
@@ -26,6 +26,8 @@ variants!(Action, "action on a stream" {
     6 => Info {},
     7 => FullInfo { count },
     8 => Groups {},
+    10 => Append { stream, expected, events },
+    11 => Events { stream, from, count },
     = 9 => Trim(trim),
 });
 
@@ -56,6 +58,7 @@ variants!(Start, "start of a read" {
 });
 
 fields!(Id { ms, sequence });
+fields!(Event { id, kind, data });
 fields!(Trim { length, min_id, limit });
 fields!(GroupPosition { id, entries_read });
 fields!(Claim { consumer, idle_ms_min, only_ids });

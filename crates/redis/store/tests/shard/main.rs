@@ -4,6 +4,7 @@ mod bitmap;
 mod collections;
 mod databases;
 mod dump;
+mod events;
 mod eviction;
 mod field_expiry;
 mod journal;

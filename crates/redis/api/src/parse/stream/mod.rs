@@ -2,6 +2,7 @@
 
 mod arguments;
 pub(crate) mod entries;
+pub(crate) mod events;
 pub(crate) mod groups;
 pub(crate) mod reads;
 mod replies;

@@ -8,7 +8,7 @@
 use bytes::Bytes;
 use quorate_engine::{Engine, EngineError};
 
-use super::records::{State, decode_block, encode_block, encode_entry};
+use super::records::{Role, State, decode_number, encode_entry, encode_number};
 use super::{ById, at_most, first_id, id_reply, number_reply};
 use crate::command::UnixMillis;
 use crate::reply::{Refusal, Reply};
@@ -36,6 +36,10 @@ impl<E: Engine> Store<E> {
                 _ => Ok(Reply::Integer(0)),
             };
         };
+        if stream.head.role == Role::Log {
+            return Err(StreamRefusal::AppendOnly.into());
+        }
+        stream.head.role = Role::Plain;
         let reply = match action {
             Action::Add { id, fields, trim, .. } => {
                 let id = new_id(*id, stream.head.last_id, self.meta.now)?;
@@ -155,7 +159,7 @@ impl<E: Engine> Store<E> {
         let (mut removed, mut cut) = (0, None);
         for block in self.blocks_between(stream, first, upto) {
             let (end, record) = block?;
-            let entries = decode_block(record)?;
+            let entries = decode_number(record)?;
             if entries > most - removed {
                 break;
             }
@@ -197,7 +201,7 @@ impl<E: Engine> Store<E> {
 
     fn block_of(&self, stream: &State, id: Id) -> Result<Block, EngineError> {
         Ok(match self.blocks_between(stream, id, Id::MAX).next().transpose()? {
-            Some((end, record)) => Block { end: Some(end), entries: decode_block(record)? },
+            Some((end, record)) => Block { end: Some(end), entries: decode_number(record)? },
             None => Block { end: None, entries: stream.head.tail },
         })
     }
@@ -206,7 +210,7 @@ impl<E: Engine> Store<E> {
     fn count_block(&mut self, stream: &mut State, end: Option<Id>, entries: u64) {
         match end {
             Some(end) => {
-                let record = (entries > 0).then(|| encode_block(entries));
+                let record = (entries > 0).then(|| encode_number(entries));
                 self.pending.set(stream.block_key(end), record);
             }
             None => stream.head.tail = entries,
@@ -228,7 +232,7 @@ impl<E: Engine> Store<E> {
     }
 }
 
-fn new_id(wanted: NewId, last: Id, now: UnixMillis) -> Result<Id, StreamRefusal> {
+pub(super) fn new_id(wanted: NewId, last: Id, now: UnixMillis) -> Result<Id, StreamRefusal> {
     let next = last.next().ok_or(StreamRefusal::NoIdLeft)?;
     let id = match wanted {
         NewId::Next => next.max(Id { ms: now.0, sequence: 0 }),

@@ -6,6 +6,7 @@
 //! | file | what it does |
 //! |---|---|
 //! | `entries.rs` | adds, reads, deletes and trims entries |
+//! | `events.rs` | appends and reads the events of an event log |
 //! | `groups.rs` | keeps groups, consumers and pending entries |
 //! | `delivery.rs` | gives entries to readers and consumers |
 //! | `lag.rs` | counts how far a group has come |
@@ -14,6 +15,7 @@
 
 mod delivery;
 mod entries;
+mod events;
 mod groups;
 mod info;
 mod lag;
@@ -103,6 +105,9 @@ impl<E: Engine> Store<E> {
 
     fn answer_on_stream(&self, now: UnixMillis, command: &Stream) -> Outcome {
         match command {
+            Stream::Entries { key, action: Action::Events { stream, from, count } } => {
+                self.read_events(now, key, stream, *from, *count)
+            }
             Stream::Entries { key, action } => match (self.look_stream(now, key)?, action) {
                 (None, Action::Length) => Ok(Reply::Integer(0)),
                 (None, Action::Range { .. }) => Ok(Reply::List(Vec::new())),
@@ -137,6 +142,9 @@ impl<E: Engine> Store<E> {
 
     fn carry_out_on_stream(&mut self, command: &Stream) -> Outcome {
         match command {
+            Stream::Entries { key, action: Action::Append { stream, expected, events } } => {
+                self.append_events(key, stream, *expected, events)
+            }
             Stream::Entries { key, action } => self.change_entries(key, action),
             Stream::Group { key, group, action } => {
                 check_names([group].into_iter().chain(action.consumer()))?;

@@ -6,13 +6,13 @@ use quorate_rdb::{self as rdb, Element};
 
 use super::Budget;
 use super::groups::OpenGroup;
-use super::records::{Head, PendingRecord, State, decode_entry, encode_entry};
+use super::records::{Head, PendingRecord, Role, State, decode_entry, encode_entry};
 use crate::command::UnixMillis;
 use crate::reply::{Refusal, Reply};
 use crate::store::Store;
 use crate::store::dump::{Page, PageLimit};
 use crate::store::elements::{Elements, Outcome};
-use crate::stream::{GroupPosition, Id};
+use crate::stream::{GroupPosition, Id, StreamRefusal};
 
 impl<E: Engine> Store<E> {
     /// The entries from an id on. The page with the last of them has the counters and all groups.
@@ -36,8 +36,8 @@ impl<E: Engine> Store<E> {
             bytes += entry.bytes();
             page.elements.push(entry);
         }
-        let Head { last_id, max_deleted_id, entries_added: added, .. } = stream.head;
-        let (last_id, last_deleted_id) = (exported(last_id), exported(max_deleted_id));
+        let Head { last_id, entries_added: added, .. } = stream.head;
+        let [last_id, last_deleted_id] = [last_id, stream.head.exported_deleted_id()].map(exported);
         page.elements.push(Element::Counters { last_id, last_deleted_id, added });
         self.list_groups(&stream, &mut page.elements)?;
         Ok(page)
@@ -77,17 +77,22 @@ impl<E: Engine> Store<E> {
         {
             return Err(Refusal::PayloadFormat.into());
         }
+        let is_log = stream.head.role == Role::Log;
+        if is_log && matches!(part.first(), Some(Element::Entry { .. })) {
+            return Err(StreamRefusal::AppendOnly.into());
+        }
         for section in part
             .chunk_by(|_, next| matches!(next, Element::Consumer { .. } | Element::Pending { .. }))
         {
             match &section[0] {
                 Element::Entry { id, fields } => {
+                    self.index_copied_entry(&mut stream, imported(*id), fields)?;
                     self.append_entry(&mut stream, imported(*id), encode_entry(fields)?)?;
                 }
-                Element::Counters { last_id, last_deleted_id, added } => {
+                Element::Counters { last_id, last_deleted_id, added } if !is_log => {
                     let head = &mut stream.head;
                     head.last_id = head.last_id.max(imported(*last_id));
-                    head.max_deleted_id = imported(*last_deleted_id);
+                    head.import_deleted_id(imported(*last_deleted_id));
                     head.entries_added = stream.elements.length.max(*added);
                 }
                 Element::Group { name, last_id, read } => {

@@ -9,6 +9,9 @@
 //! | `m` | group's number, `c`, name | a [`ConsumerRecord`] |
 //! | `m` | group's number, `p`, id | a [`PendingRecord`] |
 //! | `m` | group's number, `o`, consumer's number, id | nothing: finds the pending entries of one consumer |
+//! | `l` | stream | of an event log (`events.rs`): the stream's last version |
+//! | `v` | stream behind its length in 2 bytes, version | the position of an event |
+//! | `k` | stream behind its length in 2 bytes, event's id | the same |
 
 use std::ops::Bound;
 
@@ -25,6 +28,9 @@ const ENTRIES: u8 = b'e';
 const BLOCKS: u8 = b'b';
 const GROUPS: u8 = b'g';
 const MEMBERS: u8 = b'm';
+const LAST_VERSIONS: u8 = b'l';
+const VERSIONS: u8 = b'v';
+const EVENT_IDS: u8 = b'k';
 
 /// The most fields of an entry. With more, it might not fit into any reply.
 const FIELDS_MAX: usize = 1 << 19;
@@ -55,6 +61,17 @@ pub(super) struct Head {
     pub(super) groups: u64,
     /// The last number that a group or a consumer was given.
     pub(super) numbers: u64,
+    pub(super) role: Role,
+}
+
+/// Whether a stream is an event log. Its number ends the head, unless it is 0.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Role {
+    #[default]
+    Plain = 0,
+    /// It was restored, and all its entries are indexed as events. Only its last part tells whether it is a log.
+    Indexed = 1,
+    Log = 2,
 }
 
 /// A consumer group.
@@ -128,6 +145,22 @@ impl State {
         self.elements.key(MEMBERS, &[&number, b"o", &consumer.to_be_bytes(), &id.to_be_bytes()])
     }
 
+    pub(super) fn last_version_key(&self, stream: &[u8]) -> Bytes {
+        self.elements.key(LAST_VERSIONS, &[stream])
+    }
+
+    pub(super) fn version_key(&self, stream: &[u8], version: u64) -> Bytes {
+        self.event_key(VERSIONS, stream, &version.to_be_bytes())
+    }
+
+    pub(super) fn event_id_key(&self, stream: &[u8], id: &[u8]) -> Bytes {
+        self.event_key(EVENT_IDS, stream, id)
+    }
+
+    fn event_key(&self, family: u8, stream: &[u8], rest: &[u8]) -> Bytes {
+        self.elements.key(family, &[&(stream.len() as u16).to_be_bytes(), stream, rest])
+    }
+
     fn member_key(&self, group: &GroupRecord, kind: u8, rest: &[u8]) -> Bytes {
         self.elements.key(MEMBERS, &[&group.number.to_be_bytes(), &[kind], rest])
     }
@@ -141,12 +174,20 @@ impl Head {
 
     pub(super) fn encode(&self) -> Bytes {
         let ids = [self.first_id, self.last_id, self.max_deleted_id, self.blocks_end];
-        encode(&ids, &[self.entries_added, self.epoch, self.tail, self.groups, self.numbers], &[])
+        let numbers = [self.entries_added, self.epoch, self.tail, self.groups, self.numbers];
+        let role = (self.role != Role::Plain).then_some(self.role as u8);
+        encode(&ids, &numbers, role.as_slice())
     }
 
     pub(super) fn decode(mut record: Bytes) -> Result<Self, EngineError> {
         let [first_id, last_id, max_deleted_id, blocks_end] = take_ids(&mut record)?;
         let [entries_added, epoch, tail, groups, numbers] = take_numbers(&mut record)?;
+        let role = match record[..] {
+            [] => Role::Plain,
+            [1] => Role::Indexed,
+            [2] => Role::Log,
+            _ => return Err(damaged("the head of a stream", "its role is not known")),
+        };
         Ok(Head {
             first_id,
             last_id,
@@ -157,6 +198,7 @@ impl Head {
             tail,
             groups,
             numbers,
+            role,
         })
     }
 }
@@ -204,12 +246,12 @@ impl PendingRecord {
     }
 }
 
-pub(super) fn encode_block(entries: u64) -> Bytes {
-    encode(&[], &[entries], &[])
+pub(super) fn encode_number(number: u64) -> Bytes {
+    encode(&[], &[number], &[])
 }
 
-pub(super) fn decode_block(mut record: Bytes) -> Result<u64, EngineError> {
-    take_numbers(&mut record).map(|[entries]| entries)
+pub(super) fn decode_number(mut record: Bytes) -> Result<u64, EngineError> {
+    take_numbers(&mut record).map(|[number]| number)
 }
 
 /// The record of an entry. It is no longer than that of a string, which a snapshot relies on.
@@ -239,7 +281,7 @@ pub(super) fn decode_entry(mut record: Bytes) -> Result<Vec<(Bytes, Bytes)>, Eng
     Ok(fields)
 }
 
-/// The id at the end of a key.
+/// The id at the end of a key or record.
 pub(super) fn id_in(key: &[u8]) -> Result<Id, EngineError> {
     key.last_chunk().copied().map(Id::from_be_bytes).ok_or_else(cut_short)
 }

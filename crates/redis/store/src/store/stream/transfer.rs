@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use quorate_engine::Engine;
 
 use super::Budget;
+use super::events::LOG_MARK;
 use super::groups::OpenGroup;
 use super::records::{GroupRecord, Head, PendingRecord, State, encode_entry};
 use crate::collection::ELEMENTS_MAX;
@@ -37,7 +38,8 @@ impl<E: Engine> Store<E> {
             let GroupRecord { last_id: last_delivered_id, entries_read, .. } = group;
             groups.push(Group { name, last_delivered_id, entries_read, consumers });
         }
-        let Head { last_id, max_deleted_id, entries_added, .. } = stream.head;
+        let Head { last_id, entries_added, .. } = stream.head;
+        let max_deleted_id = stream.head.exported_deleted_id();
         Ok(Contents { entries, last_id, max_deleted_id, entries_added, groups })
     }
 
@@ -78,13 +80,17 @@ impl<E: Engine> Store<E> {
         let elements = self.new_elements(Kind::Stream, slot);
         let mut stream = State { elements, head: Head::default() };
         for (entry, record) in contents.entries.iter().zip(records) {
+            if contents.max_deleted_id == LOG_MARK {
+                self.index_copied_entry(&mut stream, entry.id, &entry.fields)?;
+            }
             self.append_entry(&mut stream, entry.id, record)?;
         }
         for group in &contents.groups {
             self.import_group(&mut stream, group)?;
         }
         let Contents { last_id, max_deleted_id, entries_added, .. } = *contents;
-        let head = Head { last_id, max_deleted_id, entries_added, ..stream.head };
+        let mut head = Head { last_id, entries_added, ..stream.head };
+        head.import_deleted_id(max_deleted_id);
         self.pending.set(State::head_key(&stream.elements), Some(head.encode()));
         Ok(stream.elements)
     }

@@ -1,0 +1,251 @@
+//! Event logs: streams whose entries are [events](crate::stream::Event), with an index by version and one by id.
+//!
+//! A stream that has never had an entry becomes a log with its first event, so a subscriber can create its group before that.
+//!
+//! A payload or an RDB file has no room for the index, and must stay readable for Redis. So a copy has only the entries, and
+//! [`LOG_MARK`] as its highest deleted id. The index is built again as the entries arrive.
+
+use std::ops::Bound;
+
+use bytes::Bytes;
+use quorate_engine::{Engine, EngineError};
+
+use super::entries::new_id;
+use super::records::{
+    Head, Role, State, decode_entry, decode_number, encode_entry, encode_number, id_in,
+};
+use super::{Budget, at_most, id_reply, number_reply};
+use crate::command::{Kind, UnixMillis};
+use crate::level::StoreLevel;
+use crate::number::parse_integer;
+use crate::reply::{Refusal, Reply};
+use crate::store::Store;
+use crate::store::elements::{Elements, Outcome};
+use crate::store::layout::damaged;
+use crate::store::value::Value;
+use crate::stream::{Event, Id, NewId, StreamRefusal, check_events, is_event_name};
+
+/// The names of an event's fields, in order.
+const FIELDS: [&str; 5] = ["stream", "version", "id", "type", "data"];
+
+/// Marks the copy of a log. No entry of a log is ever deleted, and Redis keeps this counter as it is.
+pub(super) const LOG_MARK: Id = Id { ms: 0, sequence: u32::from_be_bytes(*b"EVNT") as u64 };
+
+/// An event with its place in a log.
+struct Recorded {
+    stream: Bytes,
+    version: u64,
+    position: Id,
+    event: Event,
+}
+
+impl Recorded {
+    /// The event in an entry, if it is one.
+    fn of(position: Id, fields: &[(Bytes, Bytes)]) -> Option<Self> {
+        if !fields.iter().map(|(name, _)| name).eq(FIELDS.iter()) {
+            return None;
+        }
+        let [stream, version, id, kind, data] = std::array::from_fn(|at| fields[at].1.clone());
+        let version = u64::try_from(parse_integer(&version)?).ok()?;
+        Some(Recorded { stream, version, position, event: Event { id, kind, data } })
+    }
+
+    fn fields(&self) -> [(Bytes, Bytes); 5] {
+        let (Event { id, kind, data }, version) = (&self.event, self.version.to_string().into());
+        let values = [&self.stream, &version, id, kind, data];
+        std::array::from_fn(|at| (FIELDS[at].into(), values[at].clone()))
+    }
+
+    /// The reply to the append that ended with it.
+    fn receipt(&self) -> Reply {
+        Reply::List(vec![number_reply(self.version), id_reply(self.position)])
+    }
+}
+
+impl Head {
+    /// Whether the stream has never had an entry.
+    fn is_blank(&self) -> bool {
+        self.epoch == 0 && self.entries_added == 0
+    }
+
+    /// The highest deleted id of a copy.
+    pub(super) fn exported_deleted_id(&self) -> Id {
+        if self.role == Role::Log { LOG_MARK } else { self.max_deleted_id }
+    }
+
+    /// Takes the highest deleted id of a copy, after all its entries.
+    pub(super) fn import_deleted_id(&mut self, id: Id) {
+        match (self.role, id) {
+            (Role::Indexed, LOG_MARK) => self.role = Role::Log,
+            _ => self.max_deleted_id = id,
+        }
+    }
+}
+
+impl<E: Engine> Store<E> {
+    pub(super) fn append_events(
+        &mut self,
+        key: &Bytes,
+        stream: &Bytes,
+        expected: Option<u64>,
+        events: &[Event],
+    ) -> Outcome {
+        check_events(stream, events)?;
+        let log = self.look_log(self.meta.now, key)?;
+        let mut version = log.as_ref().map_or(Ok(0), |log| self.last_version(log, stream))?;
+        let is_expected = expected.is_none_or(|expected| expected == version)
+            || self.mutants.has("ignores_the_expected_version");
+        // A repeat finds the version that it has made itself, so it must be recognised first.
+        let skips_repeats = self.mutants.has("appends_a_repeat_again")
+            || (!is_expected && self.mutants.has("compares_versions_before_repeats"));
+        if let Some(log) = log.as_ref().filter(|_| version > 0 && !skips_repeats)
+            && let Some(last) = self.find_repeat(log, stream, events)?
+        {
+            return Ok(last.receipt());
+        }
+        if !is_expected {
+            let refused = Reply::Refused(StreamRefusal::WrongVersion.into());
+            return Ok(Reply::List(vec![refused, number_reply(version)]));
+        }
+        let mut position = log.map_or(Id::ZERO, |log| log.head.last_id);
+        let mut entries = Vec::with_capacity(events.len());
+        for event in events {
+            let skips =
+                version % 3 == 0 && version > 0 && self.mutants.has("leaves_a_gap_in_versions");
+            version += 1 + u64::from(skips);
+            position = new_id(NewId::Next, position, self.meta.now)?;
+            let recorded =
+                Recorded { stream: stream.clone(), version, position, event: event.clone() };
+            entries.push((encode_entry(&recorded.fields())?, recorded));
+        }
+        let (open, mut log) = self.open_stream(key, true)?.ok_or(Refusal::NoSuchKey)?;
+        (log.head.role, log.head.max_deleted_id) = (Role::Log, Id::ZERO);
+        for (record, recorded) in &entries {
+            self.append_entry(&mut log, recorded.position, record.clone())?;
+            self.index_event(&log, recorded);
+        }
+        self.close_stream(open, log)?;
+        Ok(entries.last().map_or(Reply::Missing, |(_, last)| last.receipt()))
+    }
+
+    pub(super) fn read_events(
+        &self,
+        now: UnixMillis,
+        key: &Bytes,
+        stream: &Bytes,
+        from: u64,
+        count: u64,
+    ) -> Outcome {
+        if !is_event_name(stream) {
+            return Err(StreamRefusal::EventName.into());
+        }
+        let Some(log) = self.look_log(now, key)? else { return Ok(Reply::List(Vec::new())) };
+        let [first, last] = [from, u64::MAX].map(|it| Bound::Included(log.version_key(stream, it)));
+        let (mut replies, mut budget) = (Vec::new(), Budget::of_reply());
+        for record in self.records((first, last)).take(at_most(count)) {
+            let Recorded { version, position, event, .. } = self.load_event(&log, &record?.1)?;
+            budget
+                .spend(event.id.len() + event.kind.len() + event.data.len() + Budget::ITEM_BYTES)?;
+            let mut reply = vec![number_reply(version), id_reply(position)];
+            reply.extend([event.id, event.kind, event.data].map(Reply::Value));
+            replies.push(Reply::List(reply));
+        }
+        Ok(Reply::List(replies))
+    }
+
+    /// Whether a value is an event log that has not expired.
+    pub(in crate::store) fn is_event_log(
+        &self,
+        key: &[u8],
+        value: &Value,
+    ) -> Result<bool, EngineError> {
+        if value.kind != Kind::Stream
+            || self.rules() < StoreLevel::Packed
+            || !value.is_live(self.meta.now)
+        {
+            return Ok(false);
+        }
+        let stream = Elements::of(key, value)?.map(|it| self.load_stream(it)).transpose()?;
+        Ok(stream.is_some_and(|stream| stream.head.role == Role::Log))
+    }
+
+    /// Indexes the next entry of a copy, as long as the copy may be that of a log. To be called before the entry is added.
+    pub(super) fn index_copied_entry(
+        &mut self,
+        copy: &mut State,
+        id: Id,
+        fields: &[(Bytes, Bytes)],
+    ) -> Result<(), EngineError> {
+        let is_first = copy.head.is_blank() && self.rules() >= StoreLevel::Packed;
+        if !is_first && copy.head.role != Role::Indexed {
+            return Ok(());
+        }
+        copy.head.role = Role::Plain;
+        if let Some(recorded @ Recorded { stream, version, event, .. }) = &Recorded::of(id, fields)
+            && check_events(stream, std::slice::from_ref(event)).is_ok()
+            && self.last_version(copy, stream)? + 1 == *version
+            && self.get(&copy.event_id_key(stream, &event.id))?.is_none()
+        {
+            self.index_event(copy, recorded);
+            copy.head.role = Role::Indexed;
+        }
+        Ok(())
+    }
+
+    /// The log under a key, or the stream that can become one; none if there is no value.
+    fn look_log(&self, now: UnixMillis, key: &[u8]) -> Outcome<Option<State>> {
+        match self.look_stream(now, key)? {
+            Some(log) if log.head.role != Role::Log && !log.head.is_blank() => {
+                Err(StreamRefusal::NotALog.into())
+            }
+            log => Ok(log),
+        }
+    }
+
+    fn last_version(&self, log: &State, stream: &[u8]) -> Result<u64, EngineError> {
+        self.get(&log.last_version_key(stream))?.map_or(Ok(0), decode_number)
+    }
+
+    /// The last of the events, if all are in the log one after the other; none if no id is known.
+    fn find_repeat(
+        &self,
+        log: &State,
+        stream: &[u8],
+        events: &[Event],
+    ) -> Outcome<Option<Recorded>> {
+        let mut last: Option<Recorded> = None;
+        for (place, event) in events.iter().enumerate() {
+            let Some(position) = self.get(&log.event_id_key(stream, &event.id))? else {
+                if last.is_some() {
+                    return Err(StreamRefusal::PartialRepeat.into());
+                }
+                continue;
+            };
+            let known = self.load_event(log, &position)?;
+            if known.event != *event {
+                return Err(StreamRefusal::IdReused.into());
+            }
+            if last.map_or(place > 0, |last| last.version + 1 != known.version) {
+                return Err(StreamRefusal::PartialRepeat.into());
+            }
+            last = Some(known);
+        }
+        Ok(last)
+    }
+
+    /// The event that a record of the index names.
+    fn load_event(&self, log: &State, position: &[u8]) -> Result<Recorded, EngineError> {
+        let position = id_in(position)?;
+        let fields = self.load_entry(log, position)?.map(decode_entry).transpose()?;
+        let recorded = fields.and_then(|fields| Recorded::of(position, &fields));
+        recorded.ok_or_else(|| damaged("an event log", "its index names no event"))
+    }
+
+    fn index_event(&mut self, log: &State, recorded: &Recorded) {
+        let Recorded { stream, version, position, event } = recorded;
+        let position = Bytes::copy_from_slice(&position.to_be_bytes());
+        self.pending.set(log.version_key(stream, *version), Some(position.clone()));
+        self.pending.set(log.event_id_key(stream, &event.id), Some(position));
+        self.pending.set(log.last_version_key(stream), Some(encode_number(*version)));
+    }
+}
