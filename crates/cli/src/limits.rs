@@ -141,6 +141,7 @@ The requests above are those of the etcd API. These pages have the other limits:
 | bitmaps, HyperLogLog and geo | [redis/types.md](../redis/types.md#limits) |
 | messages | [redis/pubsub.md](../redis/pubsub.md#limits) |
 | locks and rate limits | [redis/locks.md](../redis/locks.md#limits) |
+| tasks and sagas | [services/tasks.md](../services/tasks.md#limits) |
 | imports and exports | [redis/migration.md](../redis/migration.md#limits) |
 | the service registry | [internals/registry.md](../internals/registry.md#limits) |
 | DNS and probes | [services/dns.md](../services/dns.md#limits), [services/checks.md](../services/checks.md#which-node-probes) |

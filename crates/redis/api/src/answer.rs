@@ -193,6 +193,7 @@ fn type_name(kind: Kind) -> &'static str {
         Kind::Set => "set",
         Kind::SortedSet => "zset",
         Kind::Stream => "stream",
+        Kind::Tasks => "tasks",
     }
 }
 
@@ -214,6 +215,7 @@ fn encoding(described: &[Reply]) -> &'static str {
         Kind::SortedSet if longest <= 64 && *length <= 128 => "listpack",
         Kind::SortedSet => "skiplist",
         Kind::Stream => "stream",
+        Kind::Tasks => "tasks",
     }
 }
 
@@ -253,6 +255,7 @@ fn refused(refusal: Refusal, form: Form) -> &'static str {
         Refusal::ImportOvertaken => "ERR a later import has written to this slot",
         Refusal::NoSuchIndex => "ERR index out of range",
         Refusal::Stream(refusal) => stream_refused(refusal),
+        Refusal::Task(refusal) => crate::parse::task::refused(refusal),
         Refusal::NotAScore => "ERR resulting score is not a number (NaN)",
         Refusal::TooManyElements => {
             "ERR the value has too many elements for this command, which takes up to 1048576"

@@ -9,7 +9,7 @@ pub(crate) const UNCERTAIN: &str = "UNCERTAIN";
 /// The code of an error whose first word is not among the codes.
 const OTHER: &str = "OTHER";
 
-const FIRST_WORDS: [&str; 14] = [
+const FIRST_WORDS: [&str; 16] = [
     "BUSY",
     "CLUSTERDOWN",
     "CROSSSLOT",
@@ -20,7 +20,9 @@ const FIRST_WORDS: [&str; 14] = [
     "NOAUTH",
     "NOPERM",
     "NOSCRIPT",
+    "NOTASK",
     "OOM",
+    "STALETOKEN",
     "TRYAGAIN",
     "WRONGPASS",
     "WRONGTYPE",

@@ -154,7 +154,9 @@ impl<E: Engine> Slots<E> {
             Block::Poll(_) if !self.has_time => answers.push((id, Err(Failure::Unavailable))),
             Block::Poll(poll) => {
                 joined = waiters.join(&poll, node, now).then_some(poll.id);
-                match state.mutants.has("waits_only_for_later_writes") {
+                match state.mutants.has("waits_only_for_later_writes")
+                    || state.mutants.has("sleeps_through_a_due_time")
+                {
                     true => waiters.poll(poll.id, id, &|_| Some(Reply::Missing)),
                     false => waiters.poll(poll.id, id, &reader(&state.store, now)),
                 }
@@ -341,6 +343,9 @@ impl<E: Engine> Slots<E> {
         let is_busy =
             waiters.tick() || !parked.is_empty() || !withheld.is_empty() || !refused.is_empty();
         waiters.has_changed |= !parked.is_empty();
+        if !state.mutants.has("sleeps_through_a_due_time") {
+            waiters.look_for_due_tasks();
+        }
         withheld.iter_mut().for_each(|reply| reply.ticks += 1);
         let is_late = |it: &mut Parked| {
             it.ticks += 1;

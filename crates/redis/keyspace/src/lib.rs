@@ -71,6 +71,18 @@ pub const CLOCK_MUTANTS: &[&str] =
 /// The names of the deliberate bugs that show where clients wait for elements.
 pub const WAIT_MUTANTS: &[&str] = &["waits_only_for_later_writes", "overtakes_blocked_clients"];
 
+/// The names of the deliberate bugs in tasks and sagas.
+pub const TASK_MUTANTS: &[&str] = &[
+    "takes_a_stale_token",
+    "reuses_tokens",
+    "claims_a_leased_task",
+    "skips_the_undo_of_a_failed_step",
+    "undoes_in_forward_order",
+    "repeats_a_period",
+    "adds_a_known_id",
+    "sleeps_through_a_due_time",
+];
+
 /// The names of the deliberate bugs that show in Pub/Sub and client tracking.
 pub const FEED_MUTANTS: &[&str] = &[
     "hides_a_gap",
@@ -152,6 +164,8 @@ pub struct Slots<E: Engine> {
     census: Censuses,
     /// How many of the requests in flight are polls of blocked clients.
     polls: usize,
+    /// Whether the last tick has found queues of tasks to sweep. Then the next one looks again.
+    is_sweeping: bool,
 }
 
 impl<E: Engine> Slots<E> {
@@ -172,6 +186,7 @@ impl<E: Engine> Slots<E> {
             parents: BTreeSet::new(),
             census: Censuses::default(),
             polls: 0,
+            is_sweeping: false,
         }
     }
 
@@ -213,6 +228,9 @@ impl<E: Engine> Slots<E> {
         let is_survey = self.shards.ticks().is_multiple_of(SURVEY_TICKS);
         if is_survey || self.has_listeners() {
             self.propose_removals(cx);
+        }
+        if is_survey || self.is_sweeping {
+            self.is_sweeping = self.propose_sweeps(cx);
         }
         if is_survey {
             self.measure(cx.host);

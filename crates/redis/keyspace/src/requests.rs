@@ -37,7 +37,7 @@ pub enum Purpose {
     Split,
     /// For what a round of scripts has written.
     Scripts,
-    /// To remove expired keys or decisions, to evict, to rewind the shard's time, or to raise the store's level.
+    /// To remove expired keys or decisions, to sweep, to evict, to rewind the shard's time, or to raise the store's level.
     Background,
 }
 
@@ -217,6 +217,22 @@ impl<E: Engine> Slots<E> {
         for group in self.shards.iter().filter(is_due).map(|(group, _)| group).collect::<Vec<_>>() {
             self.serve(group, BACKGROUND, Command::Tick, cx);
         }
+    }
+
+    /// Has the shards that are led from here sweep the queues of tasks that need it. Returns whether there may be some.
+    pub(crate) fn propose_sweeps(&mut self, cx: &mut Context<'_>) -> bool {
+        let now = self.now;
+        let is_due = |(group, replica): &(GroupId, &SlotShard<E>)| {
+            replica.state.store.may_need_sweeps(now) && self.shards.can_serve(*group, Access::Write)
+        };
+        let groups: Vec<_> = self.shards.iter().filter(is_due).map(|(group, _)| group).collect();
+        for group in &groups {
+            let sweeps = self.shards.get_mut(*group).map(|it| it.state.store.due_sweeps(now));
+            for sweep in sweeps.unwrap_or_default() {
+                self.serve(*group, BACKGROUND, sweep, cx);
+            }
+        }
+        !groups.is_empty()
     }
 
     /// Passes on the answers of a replica, except those that wait for listeners.

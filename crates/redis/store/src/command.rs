@@ -341,6 +341,8 @@ pub enum Kind {
     SortedSet,
     /// Entries in the order of their ids, and the groups that read them.
     Stream,
+    /// A queue of tasks.
+    Tasks,
 }
 
 impl Command {

@@ -17,6 +17,7 @@ use crate::rate_limit::RateLimit;
 use crate::script::Script;
 use crate::sort::Sort;
 use crate::stream::Stream;
+use crate::task::Task;
 
 /// Why a node refuses a command that some member does not know yet.
 pub const BEFORE_UPGRADE: &str = "the command is known only once all members are upgraded";
@@ -72,6 +73,8 @@ pub enum Extended {
     Sort(Sort),
     /// On streams.
     Stream(Stream),
+    /// On queues of tasks.
+    Task(Task),
 }
 
 impl Extended {
@@ -93,6 +96,7 @@ impl Extended {
             Extended::Script(command) => command,
             Extended::Sort(command) => command,
             Extended::Stream(command) => command,
+            Extended::Task(command) => command,
         }
     }
 }

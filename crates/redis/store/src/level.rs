@@ -8,6 +8,7 @@
 
 use crate::all_keys::AllKeys;
 use crate::bitmap::{Access, Bitmap};
+use crate::blocking::Block;
 use crate::cardinality::Cardinality;
 use crate::collection::{Collection, HashAction, ListAction, Named, SortedAction};
 use crate::command::{Command, Kind, ONLY_LIVE};
@@ -25,6 +26,7 @@ use crate::script::{Scope, Script};
 use crate::slot::Slot;
 use crate::sort::Sort;
 use crate::stream::{Action, GroupAction, Stream};
+use crate::task::Task;
 
 /// The cluster's feature levels that changed the Redis keyspace.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -176,6 +178,7 @@ fn kind(kind: Kind) -> StoreLevel {
         Kind::String => StoreLevel::Strings,
         Kind::Hash | Kind::List | Kind::Set | Kind::SortedSet => StoreLevel::Collections,
         Kind::Stream => StoreLevel::Extended,
+        Kind::Tasks => StoreLevel::Packed,
     }
 }
 
@@ -247,7 +250,7 @@ fn extended(command: &Extended) -> StoreLevel {
         ) => StoreLevel::ShardWide,
         Extended::AllKeys(AllKeys::ClearAll | AllKeys::Swap { .. }) => StoreLevel::CrossShard,
         Extended::Bitmap(command) => bitmap(command),
-        Extended::Block(_) => StoreLevel::CrossShard,
+        Extended::Block(command) => block(command),
         Extended::Cardinality(command) => cardinality(command),
         Extended::CrossShard(CrossShard::Step { step: Step::Run(run), .. }) => {
             highest(StoreLevel::CrossShard, &run.commands)
@@ -264,6 +267,7 @@ fn extended(command: &Extended) -> StoreLevel {
         Extended::Script(command) => script(command),
         Extended::Sort(command) => sort(command),
         Extended::Stream(command) => stream(command),
+        Extended::Task(command) => task(command),
         Extended::RateLimit(command) => rate_limit(&command.algorithm),
     }
 }
@@ -276,6 +280,14 @@ fn bitmap(command: &Bitmap) -> StoreLevel {
         | Bitmap::Count { .. }
         | Bitmap::Find { .. }
         | Bitmap::Combine { .. } => StoreLevel::Extended,
+    }
+}
+
+fn block(command: &Block) -> StoreLevel {
+    match command {
+        Block::Poll(poll) => StoreLevel::CrossShard.max(poll.attempt.level()),
+        Block::Take { attempt, .. } => StoreLevel::CrossShard.max(attempt.level()),
+        Block::Leave(_) | Block::Settle(_) => StoreLevel::CrossShard,
     }
 }
 
@@ -385,6 +397,23 @@ fn stream(command: &Stream) -> StoreLevel {
         }
         Stream::Entries { action, .. } => stream_entries(action),
         Stream::Group { action, .. } => stream_group(action),
+    }
+}
+
+fn task(command: &Task) -> StoreLevel {
+    match command {
+        Task::Add { .. }
+        | Task::Claim { .. }
+        | Task::Extend { .. }
+        | Task::Done { .. }
+        | Task::Fail { .. }
+        | Task::Cancel { .. }
+        | Task::Retry { .. }
+        | Task::Info { .. }
+        | Task::Count { .. }
+        | Task::List { .. }
+        | Task::Await { .. }
+        | Task::Sweep { .. } => StoreLevel::Packed,
     }
 }
 

@@ -39,6 +39,7 @@ pub mod slot;
 pub mod sort;
 pub mod store;
 pub mod stream;
+pub mod task;
 pub mod wire;
 
 pub use command::Command;

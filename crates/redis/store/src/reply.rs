@@ -7,6 +7,7 @@ use crate::command::Kind;
 use crate::score::Score;
 use crate::slot::{Position, Slot};
 use crate::stream::StreamRefusal;
+use crate::task::TaskRefusal;
 
 /// The reply to a [`Command`](crate::Command).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -126,6 +127,9 @@ pub enum Refusal {
     /// A command on a stream breaks one of its rules.
     #[error(transparent)]
     Stream(StreamRefusal),
+    /// A command on a task breaks one of its rules.
+    #[error(transparent)]
+    Task(TaskRefusal),
     /// The sum of two scores is no number.
     #[error("the score is not a number")]
     NotAScore,
@@ -183,6 +187,8 @@ impl Refusal {
             | Refusal::Slow
             | Refusal::ScriptAborted => true,
             Refusal::Stream(refusal) => StreamRefusal::LIMITS.contains(&refusal),
+            // No program for Redis uses tasks, and a script may handle each of these.
+            Refusal::Task(_) => false,
             Refusal::WrongType
             | Refusal::NotAnInteger
             | Refusal::NotANumber

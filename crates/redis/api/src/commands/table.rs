@@ -20,7 +20,8 @@ use crate::parse::stream::{entries, events, groups, reads};
 use crate::parse::words::{SYNTAX, wrong_arity};
 use crate::parse::{
     bitmap, blocking, cardinality, databases, dump, field_expiry, geo, hashes, keys, lists, lock,
-    message, object, ranges, rate_limit, sets, sort, sorted_sets, stateless, strings, wait, walks,
+    message, object, ranges, rate_limit, sets, sort, sorted_sets, stateless, strings, task, wait,
+    walks,
 };
 use crate::resp::value::ErrorText;
 
@@ -134,6 +135,15 @@ pub(super) static SPECS: &[Spec] = table! {
             "Counts a request against a token bucket";
         "rate.window" -4 [DenyOom Fast Write] First, Extended, Keyed(rate_limit::window),
             "Counts a request against a sliding window";
+        "task.add" -4 [DenyOom Fast Write] First, Packed, Keyed(task::add), "Adds a task or a saga to a queue, once for each id";
+        "task.cancel" 3 [Fast Write] First, Packed, Keyed(task::cancel), "Stops a task, and undoes a saga that has begun";
+        "task.claim" -3 [Blocking Write] First, Packed, Mixed(task::claim), "Leases a task that is due, and may wait for one";
+        "task.done" -4 [Fast Write] First, Packed, Keyed(task::done), "Records the result of a step if its lease still holds";
+        "task.extend" 5 [Fast Write] First, Packed, Keyed(task::extend), "Holds the lease on a task for longer";
+        "task.fail" -4 [Fast Write] First, Packed, Keyed(task::fail), "Records a failed try if its lease still holds";
+        "task.info" -2 [ReadOnly] First, Packed, Keyed(task::info), "Describes a task, or counts the tasks in each state";
+        "task.list" -3 [ReadOnly] First, Packed, Keyed(task::list), "Lists the tasks in one state";
+        "task.retry" 3 [Fast Write] First, Packed, Keyed(task::retry), "Gives a dead or stuck task its tries again";
     }
     Transactions {
         "discard" 1 [AllowBusy Fast Loading NoScript Stale] None, Strings, Transaction(Control::Discard), "Drops a transaction";

@@ -90,7 +90,7 @@ pub(crate) fn set_fenced(request: &Request) -> Parsed {
     Ok(told(Lock::SetFenced { lock, token, key, value, expiry }, Form::Plain))
 }
 
-fn token(text: &[u8]) -> Result<u64, ErrorText> {
+pub(super) fn token(text: &[u8]) -> Result<u64, ErrorText> {
     let token = integer(text).ok().and_then(|token| u64::try_from(token).ok());
     token.ok_or("ERR a token is a positive integer".into())
 }

@@ -23,6 +23,7 @@ pub(crate) mod sorted_sets;
 pub(crate) mod stateless;
 pub(crate) mod stream;
 pub(crate) mod strings;
+pub(crate) mod task;
 pub(crate) mod wait;
 pub(crate) mod walks;
 pub(crate) mod words;

@@ -52,6 +52,7 @@ fn kind_of(name: &[u8]) -> Option<Kind> {
         b"set" => Some(Kind::Set),
         b"zset" => Some(Kind::SortedSet),
         b"stream" => Some(Kind::Stream),
+        b"tasks" => Some(Kind::Tasks),
         _ => None,
     }
 }

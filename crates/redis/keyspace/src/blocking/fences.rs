@@ -84,6 +84,7 @@ impl Waiters {
         is_atomic: bool,
         id: Option<RequestId>,
     ) {
+        self.wake_claimers(writes);
         let keys = self.fed_keys(writes);
         // Waiters are served between the commands of a batch, but `SWAPDB` feeds several keys by itself.
         let feeds_several =
@@ -98,6 +99,15 @@ impl Waiters {
             }
         }
         id.into_iter().for_each(|id| self.end_feed(id, &keys));
+    }
+
+    fn wake_claimers(&mut self, writes: &[Command]) {
+        let mut keys = Vec::new();
+        for fed in writes.iter().take_while(|_| self.claimers > 0).map(fed_by) {
+            let unfenced = self.all_queues_in(&fed).filter(|(_, queue)| !queue.needs_fence());
+            keys.extend(unfenced.map(|(key, _)| *key));
+        }
+        keys.into_iter().for_each(|key| self.mark_ready(key));
     }
 
     /// The reply to a request as if waiters had taken the elements of earlier pushes already. None if that changes nothing.
@@ -125,7 +135,7 @@ impl Waiters {
             && let Command::Batch(commands) = request
         {
             commands.truncate(uninterrupted_length(commands, |key| {
-                self.queues.get(&key).map(Queue::demand)
+                self.queues.get(&key).filter(|queue| queue.needs_fence()).map(Queue::demand)
             }));
         }
     }
@@ -179,7 +189,15 @@ impl Waiters {
         keys.iter().filter_map(|key| self.queues.get(key)).any(Queue::reaches_other_keys)
     }
 
+    /// The queues of these keys that can have a fence.
     fn queues_in<'a>(
+        &'a self,
+        footprint: &'a Footprint,
+    ) -> impl Iterator<Item = (&'a Position, &'a Queue)> {
+        self.all_queues_in(footprint).filter(|(_, queue)| queue.needs_fence())
+    }
+
+    fn all_queues_in<'a>(
         &'a self,
         footprint: &'a Footprint,
     ) -> impl Iterator<Item = (&'a Position, &'a Queue)> {

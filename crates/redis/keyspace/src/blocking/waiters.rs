@@ -33,6 +33,8 @@ pub(crate) struct Waiters {
     /// The waiters that have left lately, with their ages in ticks. A late poll must not bring one back.
     departed: BTreeMap<WaiterId, u32>,
     last_ticket: u64,
+    /// How many waiters claim tasks.
+    pub(super) claimers: usize,
     /// Replies to be sent.
     pub(super) replies: Vec<(RequestId, Reply)>,
     /// Whether a request that waits for a fence may be able to go on.
@@ -94,6 +96,11 @@ struct Line {
 }
 
 impl Queue {
+    /// Workers are promised no turn, so a queue of tasks has no fence, and all its writes share their commits.
+    pub(super) fn needs_fence(&self) -> bool {
+        self.demands.keys().any(|demand| !demand.has(Demand::CLAIMS))
+    }
+
     pub(super) fn demand(&self) -> Demand {
         self.demands.keys().fold(Demand::default(), |all, demand| all.with(*demand, true))
     }
@@ -183,6 +190,7 @@ impl Waiters {
             *queue.demands.entry(waiter.demand_at(place)).or_default() += 1;
             waiter.keys.push((key, name, place));
         }
+        self.claimers += usize::from(demand.has(Demand::CLAIMS));
         self.by_id.insert(poll.id, waiter);
         true
     }
@@ -290,6 +298,7 @@ impl Waiters {
 
     fn remove(&mut self, id: WaiterId) {
         let Some(mut waiter) = self.by_id.remove(&id) else { return };
+        self.claimers -= usize::from(waiter.demand.has(Demand::CLAIMS));
         self.replies.extend(waiter.release());
         for (key, name, place) in take(&mut waiter.keys) {
             let Some(queue) = self.queues.get_mut(&key) else { continue };
@@ -320,6 +329,13 @@ impl Waiters {
             (queue.ready_ticks, queue.was_only_added_to) = (Some(0), true);
             self.ready.push(key);
         }
+    }
+
+    /// Has the next offers ask the queues of tasks again. No write announces that a task is due, or that a lease has ended.
+    pub(super) fn look_for_due_tasks(&mut self) {
+        let queues = self.queues.iter().take_while(|_| self.claimers > 0);
+        let keys = queues.filter(|(_, queue)| !queue.needs_fence()).map(|(key, _)| *key);
+        keys.collect::<Vec<_>>().into_iter().for_each(|key| self.mark_ready(key));
     }
 
     /// Makes the next offers for each ready key whose earlier offers have ended. A key without any is no longer ready.

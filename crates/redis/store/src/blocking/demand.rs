@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{elements_max, questions};
+use super::{claimed_queue, elements_max, questions};
 use crate::collection::{Collection, End, ListAction, SortedAction};
 use crate::command::{Command, Kind};
 use crate::footprint::Footprint;
@@ -31,6 +31,8 @@ impl Demand {
     pub const SPANS_SHARDS: Demand = Demand(32);
     /// A waiter would rather pop from a key in another shard, whose offer may be in flight.
     pub const PREFERS_ELSEWHERE: Demand = Demand(64);
+    /// A waiter claims a task. Time can feed it, and other requests need not wait for it.
+    pub const CLAIMS: Demand = Demand(128);
 
     /// The demand of one attempt, without the flags that depend on shards.
     pub fn of(attempt: &Command) -> Demand {
@@ -43,6 +45,7 @@ impl Demand {
             _ => (Demand::default(), false),
         };
         end.with(Demand::MOVES, moves)
+            .with(Demand::CLAIMS, claimed_queue(attempt.unwrapped().1).is_some())
             .with(Demand::TAKES_SEVERAL, elements_max(attempt) > 1)
             .with(Demand::CHOOSES, questions(attempt).nth(1).is_some())
     }
@@ -104,7 +107,7 @@ pub fn fed_by(command: &Command) -> Footprint {
         | (_, Some(Stream::Group { action: GroupAction::Acknowledge(_), .. })) => {
             Footprint::default()
         }
-        _ if command.is_read() => Footprint::default(),
+        _ if command.is_read() || claimed_queue(command).is_some() => Footprint::default(),
         _ => Footprint::of(command),
     }
 }

@@ -13,6 +13,7 @@ use crate::footprint::Footprint;
 use crate::reply::Reply;
 use crate::slot::SlotRange;
 use crate::stream::{Id, Start, Stream};
+use crate::task::Task;
 pub use demand::{Demand, correct_lengths, fed_by, is_addition, uninterrupted_length};
 
 /// Names one registration of a blocked client. Its node draws it at random.
@@ -163,7 +164,7 @@ pub fn question(attempt: &Command, since: u64) -> Option<Command> {
             let streams = streams.iter().map(|(key, _)| (key.clone(), Id::ZERO)).collect();
             Stream::Await { group: Some(group.clone()), streams, since }.into()
         }
-        _ => return None,
+        _ => Task::Await { key: claimed_queue(attempt)?.clone() }.into(),
     };
     Some(question.in_database(database))
 }
@@ -181,6 +182,11 @@ pub fn elements_max(attempt: &Command) -> u64 {
         | (_, Some(Stream::ReadGroup { count, .. } | Stream::Read { count, .. })) => *count,
         _ => 1,
     }
+}
+
+/// The key of an attempt that claims a task.
+fn claimed_queue(attempt: &Command) -> Option<&Bytes> {
+    if let Task::Claim { key, .. } = Task::of(attempt)? { Some(key) } else { None }
 }
 
 fn attempt_on_key(attempt: &Command, place: usize) -> Option<Command> {
@@ -206,6 +212,7 @@ fn attempt_on_key(attempt: &Command, place: usize) -> Option<Command> {
             let streams = vec![streams.get(place)?.clone()];
             Stream::ReadGroup { group, consumer, streams, count, needs_ack }.into()
         }
+        _ if place == 0 && claimed_queue(attempt).is_some() => attempt.clone(),
         _ => return None,
     };
     Some(narrowed.in_database(database))

@@ -13,6 +13,7 @@
 //! | `s` | score, name | | sorted set |
 //! | 1 to 3 | score, name | how many are from there on | sorted set: `ranks.rs` |
 //! | `b`, `e`, `g`, `h`, `k`, `l`, `m`, `v` | | | stream: `stream/records.rs` |
+//! | `h`, `i`, `p`, `r`, `t` | | | queue of tasks: `task/queue.rs` |
 //!
 //! | bytes | of the value's record |
 //! |---|---|
@@ -20,6 +21,7 @@
 //! | 8 | a number that is another after each change |
 //! | 8 | how many elements there are |
 //! | 8 | list: the place of the first element |
+//! | 8 | queue of tasks: when it needs a sweep |
 //! | 4 | paged string: its length in bytes. Its elements are its pages. |
 //! | 1, 8, 8 | sorted set: the levels of its ranks, the lowest and the highest score |
 //! | 8, 1, 8, 8 | hash, only if fields have deadlines: how many, and the same of their order |
@@ -35,6 +37,7 @@ use crate::command::{BITMAP_BYTES_MAX, Kind, UnixMillis};
 use crate::reply::{Refusal, Reply};
 use crate::score::Score;
 use crate::slot::Slot;
+use crate::task::records::NEVER;
 
 /// Where the elements are that are found by their names.
 pub(super) const NAMES: u8 = b'n';
@@ -87,6 +90,8 @@ pub(super) struct Elements {
     pub(super) length: u64,
     /// The place of a list's first element. The others follow without a gap.
     pub(super) first: i64,
+    /// A queue of tasks needs no sweep before this time.
+    pub(super) sweep_at: UnixMillis,
     /// How many bytes a paged string has.
     pub(super) string_bytes: u32,
     /// How many levels the ranks of a sorted set have.
@@ -111,6 +116,7 @@ impl Elements {
             version: id,
             length: 0,
             first: 0,
+            sweep_at: NEVER,
             string_bytes: 0,
             levels: 0,
             lowest: Score::HIGHEST,
@@ -141,6 +147,7 @@ impl Elements {
                     elements.string_bytes = bytes.filter(|it| *it as usize <= BITMAP_BYTES_MAX)?;
                 }
                 Kind::List => elements.first = rest.try_get_i64_le().ok()?,
+                Kind::Tasks => elements.sweep_at = UnixMillis(rest.try_get_u64_le().ok()?),
                 kind if kind == Kind::SortedSet || elements.expiring > 0 => {
                     elements.levels = rest.try_get_u8().ok()?;
                     elements.lowest = Score::from_be_bytes(rest.try_get_u64().ok()?.to_be_bytes())?;
@@ -166,6 +173,7 @@ impl Elements {
         match self.kind {
             Kind::String => record.put_u32_le(self.string_bytes),
             Kind::List => record.put_i64_le(self.first),
+            Kind::Tasks => record.put_u64_le(self.sweep_at.0),
             kind if kind == Kind::SortedSet || self.expiring > 0 => {
                 record.put_u8(self.levels);
                 record.put_slice(&self.lowest.to_be_bytes());

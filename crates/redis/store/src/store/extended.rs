@@ -25,6 +25,7 @@ impl<E: Engine> Store<E> {
             Extended::Script(command) => self.read_script(now, command),
             Extended::Sort(command) => self.read_sort(now, command),
             Extended::Stream(command) => self.read_stream(now, command),
+            Extended::Task(command) => self.read_task(now, command),
         }
     }
 
@@ -45,6 +46,7 @@ impl<E: Engine> Store<E> {
             Extended::Script(command) => self.change_script(command),
             Extended::Sort(command) => self.change_sort(command),
             Extended::Stream(command) => self.change_stream(command),
+            Extended::Task(command) => self.change_task(command),
         }
     }
 }

@@ -105,8 +105,11 @@ impl<E: Engine> Store<E> {
         let Elements { slot, id, length, .. } = *elements;
         self.drop_size(elements);
         let is_busy = self.is_bounded() && self.pending.budget.entry_traffic() > STEP_BYTES;
-        // The length of a stream says nothing of its groups.
-        if length > REMOVED_AT_ONCE || elements.kind == Kind::Stream || is_busy {
+        // The length of a stream says nothing of its groups, nor that of a queue of its tombstones.
+        if length > REMOVED_AT_ONCE
+            || matches!(elements.kind, Kind::Stream | Kind::Tasks)
+            || is_busy
+        {
             self.note_garbage(slot, id, Bytes::new());
             return Ok(());
         }

@@ -86,6 +86,7 @@ mod sort;
 mod sorted_sets;
 mod stream;
 mod strings;
+mod task;
 mod time;
 mod tombstone_runs;
 mod value;
@@ -116,6 +117,7 @@ use meta::Meta;
 pub use notifications::stored_event;
 use pending::Pending;
 use removal::Deadlines;
+use task::Sweeps;
 use value::Value;
 use watches::Watches;
 
@@ -127,6 +129,7 @@ pub struct Store<E: Engine = MemoryEngine> {
     pending: Pending,
     counts: Counts,
     deadlines: Deadlines,
+    sweeps: Sweeps,
     feed: Feed,
     changes: Changes,
     garbage: Garbage,
@@ -205,6 +208,7 @@ impl<E: Engine> Store<E> {
             pending: Pending::default(),
             counts: Counts::default(),
             deadlines: Deadlines::default(),
+            sweeps: Sweeps::default(),
             feed: Feed::default(),
             changes: Changes::default(),
             garbage: Garbage::default(),
@@ -232,6 +236,7 @@ impl<E: Engine> Store<E> {
         let (meta, applied) = read_meta(&self.engine)?;
         self.counts = Counts::default();
         self.deadlines = Deadlines::default();
+        self.sweeps = Sweeps::default();
         self.garbage = Garbage::default();
         self.watches = Watches::default();
         let mut next = Some(Slot::FIRST);
@@ -247,6 +252,9 @@ impl<E: Engine> Store<E> {
             }
             if self.counts.is_pinned(slot) && meta.owns(slot) {
                 self.load_watches(slot)?;
+                if meta.level >= StoreLevel::Packed {
+                    self.sweeps.expect(slot, UnixMillis(0));
+                }
             }
             next = slot.next();
         }
@@ -563,6 +571,7 @@ impl<E: Engine> Store<E> {
     /// As [`Store::put`], and leaves a watch as it is.
     fn put_record(&mut self, key: &Bytes, stored: Option<&Value>, value: Option<Value>) {
         self.note_change(key, stored, value.as_ref());
+        self.relist_queue(key, stored, value.as_ref());
         let (id, slot) = (self.selected_id(), Slot::of(key));
         let before = stored.and_then(Value::next_removal);
         let after = value.as_ref().and_then(Value::next_removal);

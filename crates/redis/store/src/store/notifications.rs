@@ -14,6 +14,7 @@ use crate::extended::Extended;
 use crate::field_expiry::FieldExpiry;
 use crate::lock::Lock;
 use crate::stream::{Action, GroupAction, Stream};
+use crate::task::Task;
 
 /// The letter of an event's class, and its name.
 pub(super) type Name = (u8, &'static str);
@@ -176,6 +177,7 @@ impl Change {
             Extended::Stream(command) => {
                 self.of_stream(command, now).iter().map(|name| (b't', *name)).collect()
             }
+            Extended::Task(command) => self.then_deleted(of_task(command).as_slice()),
             // A script's writes come as commands of their own.
             Extended::AllKeys(_)
             | Extended::Block(_)
@@ -249,6 +251,21 @@ pub fn stored_event(command: &Command) -> Bytes {
 fn replaces_key(command: &Command) -> bool {
     let Command::Extended(command) = command else { return false };
     matches!(**command, Extended::Dump(Dump::Restore { existing: Existing::Replace, .. }))
+}
+
+/// Commands on tasks have the class that Redis gives to modules.
+fn of_task(command: &Task) -> Option<Name> {
+    let name = match command {
+        Task::Add { .. } => "task.add",
+        Task::Claim { .. } => "task.claim",
+        Task::Extend { .. } => "task.extend",
+        Task::Done { .. } => "task.done",
+        Task::Fail { .. } => "task.fail",
+        Task::Cancel { .. } => "task.cancel",
+        Task::Retry { .. } => "task.retry",
+        _ => return None,
+    };
+    Some((b'd', name))
 }
 
 fn of_sorted_set(action: &SortedAction) -> &'static str {

@@ -87,8 +87,9 @@ impl<E: Engine> Store<E> {
     }
 
     /// Whether a read at a time may find something expired that a command with an earlier time would still find.
+    /// The lease of a task counts too.
     pub fn may_see_expiry(&self, at: UnixMillis, read: &Command) -> bool {
-        if at <= self.meta.now || self.deadlines.due(at).is_none() {
+        if at <= self.meta.now || (self.deadlines.due(at).is_none() && !self.sweeps.is_due(at)) {
             return false;
         }
         let any = |reads: &[Command]| reads.iter().any(|read| self.may_see_expiry(at, read));
@@ -107,7 +108,12 @@ impl<E: Engine> Store<E> {
                 any(commands) || versions.iter().any(|it| self.may_see_expiry(at, &watched(it)))
             }
             _ => {
-                let is_due = |value: Value| value.next_removal().is_some_and(|time| time <= at);
+                let is_due = |value: Value| {
+                    [value.next_removal(), value.next_sweep()]
+                        .iter()
+                        .flatten()
+                        .any(|time| *time <= at)
+                };
                 let mut may = false;
                 read.for_each_key(&mut |key| {
                     if !may && key.len() <= KEY_BYTES_MAX {

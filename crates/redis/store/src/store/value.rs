@@ -2,7 +2,7 @@
 //!
 //! | bytes | |
 //! |---|---|
-//! | 1 | the type, from 1 on: string, hash, list, set, sorted set, stream; bit 7: a time follows; bit 6: the string is paged |
+//! | 1 | the type, from 1 on: string, hash, list, set, sorted set, stream, tasks; bit 7: a time follows; bit 6: a paged string |
 //! | 8 | when it expires, little-endian, if it does |
 //! | … | a string's bytes; for a paged string and the other types where their elements are (`elements.rs`) |
 
@@ -14,8 +14,8 @@ use super::layout::damaged;
 use crate::command::{Kind, UnixMillis};
 
 /// The number of a type is its place here, counted from 1.
-const KINDS: [Kind; 6] =
-    [Kind::String, Kind::Hash, Kind::List, Kind::Set, Kind::SortedSet, Kind::Stream];
+const KINDS: [Kind; 7] =
+    [Kind::String, Kind::Hash, Kind::List, Kind::Set, Kind::SortedSet, Kind::Stream, Kind::Tasks];
 const EXPIRES: u8 = 0x80;
 const PAGED: u8 = 0x40;
 /// The longest string that [`Value::summary`] keeps. A lease is shorter.

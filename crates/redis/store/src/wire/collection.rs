@@ -196,6 +196,7 @@ variants!(Kind, "type" {
     4 => Set {},
     5 => SortedSet {},
     6 => Stream {},
+    7 => Tasks {},
 });
 
 variants!(Collection, "kind of command on a collection" {

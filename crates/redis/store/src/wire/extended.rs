@@ -22,6 +22,7 @@ const STREAM: u8 = 12;
 const ALL_KEYS: u8 = 13;
 const CROSS_SHARD: u8 = 14;
 const BLOCK: u8 = 15;
+const TASK: u8 = 16;
 
 fn put_in_family(family: u8, command: &impl Field, into: &mut BytesMut) {
     into.put_u8(family);
@@ -46,6 +47,7 @@ impl Field for Extended {
             Extended::Script(command) => put_in_family(SCRIPT, command, into),
             Extended::Sort(command) => put_in_family(SORT, command, into),
             Extended::Stream(command) => put_in_family(STREAM, command, into),
+            Extended::Task(command) => put_in_family(TASK, command, into),
         }
     }
 
@@ -66,6 +68,7 @@ impl Field for Extended {
             SCRIPT => Field::take(reader).map(Extended::Script),
             SORT => Field::take(reader).map(Extended::Sort),
             STREAM => Field::take(reader).map(Extended::Stream),
+            TASK => Field::take(reader).map(Extended::Task),
             value => Err(WireError::Unknown { field: "family of commands", value: value.into() }),
         }
     }

@@ -28,6 +28,7 @@ mod sort;
 mod stream;
 #[cfg(test)]
 mod tags;
+mod task;
 mod token;
 
 use bytes::{Bytes, BytesMut};
@@ -37,6 +38,7 @@ use crate::command::Command;
 use crate::cross_shard::Record;
 use crate::reply::Reply;
 use collection::Field;
+pub(crate) use task::Stored;
 use token::Reader;
 
 /// Why bytes are no command or reply. They were damaged, or written by a later version.

@@ -23,6 +23,9 @@ const REFUSED: u8 = 9;
 const MOVED: u8 = 10;
 const SCORE: u8 = 11;
 
+/// The number of a [`Refusal::Task`], whose cause follows.
+const TASK_REFUSAL: u8 = 100;
+
 /// The number of a refusal is its place here, counted from 1.
 const REFUSALS: &[Refusal] = &[
     Refusal::WrongType,
@@ -116,6 +119,10 @@ pub(super) fn encode(reply: &Reply, into: &mut BytesMut) {
             put_number(into, *keys);
             put_next(into, *next);
         }
+        Reply::Refused(Refusal::Task(cause)) => {
+            into.put_slice(&[REFUSED, TASK_REFUSAL]);
+            cause.put(into);
+        }
         Reply::Refused(refusal) => {
             let place = REFUSALS.iter().position(|known| known == refusal);
             into.put_slice(&[REFUSED, place.map_or(0, |place| place as u8 + 1)]);
@@ -143,6 +150,9 @@ pub(super) fn decode(reader: &mut Reader, depth_left: usize) -> Result<Reply, Wi
         COUNTED => Reply::Counted { keys: reader.number("count")?, next: reader.next()? },
         REFUSED => {
             let value = reader.byte("refusal")?;
+            if value == TASK_REFUSAL {
+                return Field::take(reader).map(Refusal::Task).map(Reply::Refused);
+            }
             let known = usize::from(value).checked_sub(1).and_then(|place| REFUSALS.get(place));
             let unknown = WireError::Unknown { field: "refusal", value: value.into() };
             Reply::Refused(*known.ok_or(unknown)?)

@@ -7,13 +7,15 @@ use bytes::Bytes;
 use super::collection::Field;
 use super::token::Reader;
 use super::{WireError, command, decode_reply};
-use crate::{StoreLevel, bitmap, collection, eviction, geo, message, rate_limit, sort, stream};
+use crate::{
+    StoreLevel, bitmap, collection, eviction, geo, message, rate_limit, sort, stream, task,
+};
 
 /// The highest released level, and the checksum of all tags up to it. Only a release changes these.
 const RELEASED: (u8, u32) = (6, 2_528_244_553);
 
 /// The bytes before the tag of each kind of command. A zero is an empty key or name.
-const COMMANDS: [(&str, &[u8]); 24] = [
+const COMMANDS: [(&str, &[u8]); 25] = [
     ("command", &[]),
     ("collection", &[27]),
     ("named", &[27, 1, 2, 0]),
@@ -38,6 +40,7 @@ const COMMANDS: [(&str, &[u8]); 24] = [
     ("stream", &[31, 12]),
     ("stream-entries", &[31, 12, 1, 0]),
     ("stream-group", &[31, 12, 2, 0, 0]),
+    ("task", &[31, 16]),
 ];
 
 type Accepts = fn(u8) -> bool;
@@ -72,6 +75,11 @@ const OPTIONS: &[(&str, Accepts)] = &[
     ("lookup", accepts::<sort::Lookup>),
     ("stream-id", accepts::<stream::NewId>),
     ("stream-start", accepts::<stream::Start>),
+    ("task-start", accepts::<task::Start>),
+    ("task-schedule", accepts::<task::Schedule>),
+    ("task-state", accepts::<task::State>),
+    ("task-action", accepts::<task::Action>),
+    ("task-refusal", accepts::<task::TaskRefusal>),
     ("restore", |tag| is_known(decode(&[31, 3, 3, 0, 0, 0, tag]))),
     ("reply", |tag| is_known(decode_reply(vec![tag].into()))),
     ("refusal", |tag| is_known(decode_reply(vec![9, tag].into()))),

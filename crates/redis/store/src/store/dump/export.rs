@@ -111,6 +111,7 @@ impl<E: Engine> Store<E> {
             Kind::SortedSet => (rdb::Kind::SortedSet, NAMES),
             Kind::Hash => (rdb::Kind::Hash, NAMES),
             Kind::Stream => return self.stream_page(value, from, room),
+            Kind::Tasks => return self.queue_page(value, from, room),
             Kind::String => return Err(Refusal::WrongType.into()),
         };
         let start = Bound::Included(value.key(family, &[from]));

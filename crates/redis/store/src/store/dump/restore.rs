@@ -46,9 +46,11 @@ impl<E: Engine> Store<E> {
         }
         let (kind, elements) = self.expand(payload)?;
         check_unique(&elements)?;
+        let tasks =
+            self.queue_part(&elements, live.as_ref().filter(|_| existing == Existing::Extend));
         match existing {
             // All fields so far may have expired. Any other value that is gone has lost its first parts.
-            Existing::Extend if live.is_none() && kind != rdb::Kind::Hash => {
+            Existing::Extend if live.is_none() && (kind != rdb::Kind::Hash || tasks.is_some()) => {
                 return Err(Refusal::NoSuchKey.into());
             }
             Existing::Extend => {}
@@ -59,7 +61,10 @@ impl<E: Engine> Store<E> {
             (_, [Element::Length(length), spans @ ..]) => {
                 self.restore_spans(key, *length as usize, spans)?
             }
-            _ => self.add_elements(key, kind, elements)?,
+            _ => match &tasks {
+                Some(tasks) => self.extend_queue(key, tasks)?,
+                None => self.add_elements(key, kind, elements)?,
+            },
         };
         if matches!(expiry, Expiry::In(_) | Expiry::At(_)) {
             let condition = ExpireCondition::default();

@@ -30,7 +30,7 @@ use quorate_engine::{Engine, EngineError};
 use super::elements::{Outcome, told};
 use super::value::Value;
 use super::{Store, layout};
-use crate::command::UnixMillis;
+use crate::command::{Kind, UnixMillis};
 use crate::eviction::{Eviction, NOT_TRACKED, OTHER_MEASURE, Policy, Settings, Usage};
 use crate::lock::Lock;
 use crate::reply::{Refusal, Reply};
@@ -185,13 +185,17 @@ impl<E: Engine> Store<E> {
     }
 
     /// Whether the value of a key may be evicted. A lock or a lease never is: a second client would get it.
-    /// Nor is an event log, whose versions would begin again.
+    /// Nor is a queue of tasks, or an event log, whose versions would begin again.
     fn may_evict(&self, key: &Bytes, value: &Value) -> Result<bool, EngineError> {
         let policy = self.meta.limit.settings.policy;
         let is_allowed = self.is_limited()
             && policy != Policy::NoEviction
             && (value.deadline.is_some() || !policy.is_volatile());
-        if !is_allowed || value.lease().is_some() || self.is_event_log(key, value)? {
+        if !is_allowed
+            || value.lease().is_some()
+            || value.kind == Kind::Tasks
+            || self.is_event_log(key, value)?
+        {
             return Ok(false);
         }
         let holder = told(self.read_lock(self.meta.now, &Lock::Holder { key: key.clone() }))?;

@@ -1,0 +1,271 @@
+//! Commands on queues of tasks.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use quorate_redis::Reply;
+use quorate_redis::command::UnixMillis;
+use quorate_redis::task::{
+    Cron, ID_BYTES_MAX, LISTED_MAX, PAYLOAD_BYTES_MAX, Place, Plan, REASON_BYTES_MAX,
+    STEP_BYTES_MAX, STEPS_MAX, Schedule, Start, State, TIME_MAX, Task, TaskRefusal,
+};
+
+use super::lock::{above_zero, token};
+use super::words::{Parsed, Request, SYNTAX, integer, timeout_ms, wrong_arity};
+use crate::answer::{self, Form, Teller};
+use crate::operation::{Blocking, Keyed, Operation};
+use crate::resp::value::{ErrorText, Value};
+
+/// How many tasks `TASK.LIST` answers without `COUNT`.
+const LISTED: u32 = 100;
+const OPTIONS: [&str; 8] = ["AT", "IN", "EVERY", "CRON", "TRIES", "BACKOFF", "KEEP", "STEPS"];
+
+/// The names of the fields of a [`Claimed`](quorate_redis::task::Claimed) and an [`Info`](quorate_redis::task::Info).
+const CLAIMED: &[&str] = &["id", "step", "action", "payload", "results", "token", "try", "due"];
+const INFO: &[&str] = &[
+    "id",
+    "state",
+    "step",
+    "action",
+    "try",
+    "due",
+    "until",
+    "runs",
+    "failed-runs",
+    "reason",
+    "payload",
+    "results",
+    "result",
+];
+
+pub(crate) fn add(request: &Request) -> Parsed {
+    let (id, payload) = (id(request)?, text(request.word(3), "payload")?);
+    let (mut start, mut plan, mut given) = (None, Plan::default(), BTreeSet::new());
+    let mut rest = &request[4..];
+    while let [option, arguments @ ..] = rest {
+        let option = option_named(option).ok_or_else(|| {
+            format!("ERR syntax error: the options of TASK.ADD are {}", OPTIONS.join(", "))
+        })?;
+        let [argument, others @ ..] = arguments else {
+            return Err(format!("ERR syntax error: {option} needs an argument").into());
+        };
+        rest = others;
+        if !given.insert(option) {
+            return Err(format!("ERR syntax error: {option} is given twice").into());
+        }
+        match option {
+            "AT" | "IN" if start.is_some() => return Err("ERR AT and IN exclude each other".into()),
+            "EVERY" | "CRON" if plan.schedule.is_some() => {
+                return Err("ERR EVERY and CRON exclude each other".into());
+            }
+            "AT" => start = Some(Start::At(UnixMillis(time(argument, option, 0)?))),
+            "IN" => start = Some(Start::In(time(argument, option, 0)?)),
+            "EVERY" => plan.schedule = Some(Schedule::Every(time(argument, option, 1)?)),
+            "CRON" => {
+                let cron = Cron::parse(argument);
+                let cron = cron.map_err(|why| format!("ERR invalid cron expression: {why}"))?;
+                plan.schedule = Some(Schedule::Cron(cron));
+            }
+            "TRIES" => plan.tries = above_zero(argument, option)?.get(),
+            "BACKOFF" => plan.backoff_ms = time(argument, option, 0)?,
+            "KEEP" => plan.keep_ms = time(argument, option, 0)?,
+            _ => (plan.steps, rest) = (steps(arguments)?, &[]),
+        }
+    }
+    let start = start.unwrap_or(Start::In(0));
+    Ok(Keyed::plain(Task::Add { key: request.key(), id, payload, start, plan }.into()))
+}
+
+/// Without `BLOCK` it is a plain write, which shares a batch with the rest of its pipeline.
+pub(crate) fn claim(request: &Request) -> Parsed<Operation> {
+    let claim = Task::Claim { key: request.key(), lease_ms: lease_ms(&request[2])? };
+    let attempt = told(claim, |reply| map(CLAIMED, reply));
+    match &request[3..] {
+        [] => Ok(Operation::Keyed(attempt)),
+        [option, ms] if option.eq_ignore_ascii_case(b"block") => {
+            let timeout = Some(timeout_ms(ms)?).filter(|timeout| !timeout.is_zero());
+            Ok(Operation::Blocking(Blocking::new(attempt, timeout)))
+        }
+        _ => Err(SYNTAX),
+    }
+}
+
+pub(crate) fn extend(request: &Request) -> Parsed {
+    let (id, token, lease_ms) = (id(request)?, token(&request[3])?, lease_ms(&request[4])?);
+    Ok(Keyed::plain(Task::Extend { key: request.key(), id, token, lease_ms }.into()))
+}
+
+pub(crate) fn done(request: &Request) -> Parsed {
+    let result = match &request[4..] {
+        [] => Bytes::new(),
+        [result] => text(result.clone(), "result")?,
+        _ => return Err(wrong_arity(request.name)),
+    };
+    let (id, token) = (id(request)?, token(&request[3])?);
+    Ok(Keyed::plain(Task::Done { key: request.key(), id, token, result }.into()))
+}
+
+pub(crate) fn fail(request: &Request) -> Parsed {
+    let (mut is_final, mut reason) = (false, Bytes::new());
+    let mut options = request[4..].iter();
+    while let Some(option) = options.next() {
+        match option.to_ascii_lowercase().as_slice() {
+            b"final" => is_final = true,
+            b"reason" => reason = shortened(options.next().ok_or(SYNTAX)?),
+            _ => return Err(SYNTAX),
+        }
+    }
+    let (id, token) = (id(request)?, token(&request[3])?);
+    Ok(Keyed::plain(Task::Fail { key: request.key(), id, token, is_final, reason }.into()))
+}
+
+pub(crate) fn cancel(request: &Request) -> Parsed {
+    Ok(Keyed::plain(Task::Cancel { key: request.key(), id: id(request)? }.into()))
+}
+
+pub(crate) fn retry(request: &Request) -> Parsed {
+    Ok(Keyed::plain(Task::Retry { key: request.key(), id: id(request)? }.into()))
+}
+
+pub(crate) fn info(request: &Request) -> Parsed {
+    let key = request.key();
+    match request.len() {
+        2 => Ok(told(Task::Count { key }, |reply| map(&State::ALL.map(State::name), reply))),
+        3 => Ok(told(Task::Info { key, id: id(request)? }, |reply| map(INFO, reply))),
+        _ => Err(wrong_arity(request.name)),
+    }
+}
+
+pub(crate) fn list(request: &Request) -> Parsed {
+    let states = || format!("ERR a state is one of {}", State::ALL.map(State::name).join(", "));
+    let state = State::named(&request[2]).ok_or_else(states)?;
+    let (mut after, mut count) = (None, LISTED);
+    let mut options = request[3..].iter();
+    while let Some(option) = options.next() {
+        let argument = options.next().ok_or(SYNTAX)?;
+        match option.to_ascii_lowercase().as_slice() {
+            b"after" if argument.is_empty() => after = None,
+            b"after" => after = Some(Place::parse(argument).ok_or("ERR invalid cursor")?),
+            b"count" => {
+                let number = u32::try_from(integer(argument)?).ok();
+                let number = number.filter(|number| (1..=LISTED_MAX).contains(number));
+                count = number.ok_or(format!("ERR COUNT must be between 1 and {LISTED_MAX}"))?;
+            }
+            _ => return Err(SYNTAX),
+        }
+    }
+    Ok(told(Task::List { key: request.key(), state, after, count }, page))
+}
+
+/// What a client is told of a refusal.
+pub(crate) fn refused(refusal: TaskRefusal) -> &'static str {
+    macro_rules! naming {
+        ($state:expr, $before:literal, $after:literal) => {
+            match $state {
+                State::Waiting => concat!($before, "waiting", $after),
+                State::Running => concat!($before, "running", $after),
+                State::Done => concat!($before, "done", $after),
+                State::Dead => concat!($before, "dead", $after),
+                State::Undone => concat!($before, "undone", $after),
+                State::Stuck => concat!($before, "stuck", $after),
+                State::Cancelled => concat!($before, "cancelled", $after),
+            }
+        };
+    }
+    match refusal {
+        TaskRefusal::NoTask => "NOTASK the queue has no task with this id",
+        TaskRefusal::TaskGone => "STALETOKEN the queue has no task with this id",
+        TaskRefusal::LeaseEnded => "STALETOKEN the lease has ended",
+        TaskRefusal::OtherToken => "STALETOKEN this is not the token of the task's latest claim",
+        TaskRefusal::TryEnded(state) => {
+            naming!(state, "STALETOKEN this try has ended, and the task is ", "")
+        }
+        TaskRefusal::NotCancellable(state) => naming!(state, "ERR the task is ", " already"),
+        TaskRefusal::NotRetriable(state) => {
+            naming!(state, "ERR the task is ", "; only a dead or stuck task can be retried")
+        }
+        TaskRefusal::BeyondLimit => {
+            "ERR an argument is beyond its limit, or the schedule has no period before the year 10000"
+        }
+        TaskRefusal::ResultsTooLong => "ERR the results of a saga have at most 8 MiB together",
+        TaskRefusal::Overdue => {
+            "TRYAGAIN more than 10000 leases have just ended, and the queue is catching up"
+        }
+    }
+}
+
+fn told(command: Task, teller: fn(Reply) -> Value) -> Keyed {
+    Keyed::told(command.into(), Form::Own(Teller(teller)))
+}
+
+fn option_named(word: &[u8]) -> Option<&'static str> {
+    OPTIONS.into_iter().find(|name| word.eq_ignore_ascii_case(name.as_bytes()))
+}
+
+fn id(request: &Request) -> Parsed<Bytes> {
+    let id = Some(request.word(2)).filter(|id| (1..=ID_BYTES_MAX).contains(&id.len()));
+    id.ok_or_else(|| format!("ERR the id of a task has between 1 and {ID_BYTES_MAX} bytes").into())
+}
+
+/// A payload or a result. `what` names it in the error.
+fn text(text: Bytes, what: &str) -> Parsed<Bytes> {
+    match text.len() {
+        ..=PAYLOAD_BYTES_MAX => Ok(text),
+        bytes => Err(format!("ERR the {what} has {bytes} bytes, and the limit is 1 MiB").into()),
+    }
+}
+
+fn time(text: &[u8], option: &str, lowest: u64) -> Parsed<u64> {
+    let ms = integer(text).ok().and_then(|ms| u64::try_from(ms).ok());
+    ms.filter(|ms| (lowest..=TIME_MAX).contains(ms)).ok_or_else(|| {
+        format!("ERR {option} takes milliseconds between {lowest} and {TIME_MAX}").into()
+    })
+}
+
+fn lease_ms(text: &[u8]) -> Parsed<u32> {
+    above_zero(text, "the time of a lease").map(|ms| ms.get())
+}
+
+fn steps(names: &[Bytes]) -> Result<Vec<Bytes>, ErrorText> {
+    if names.len() > STEPS_MAX {
+        return Err(format!("ERR a saga has at most {STEPS_MAX} steps").into());
+    }
+    if names.iter().any(|name| !(1..=STEP_BYTES_MAX).contains(&name.len())) {
+        return Err(
+            format!("ERR the name of a step has between 1 and {STEP_BYTES_MAX} bytes").into()
+        );
+    }
+    // `STEPS a b TRIES 3` would otherwise be a saga of four steps.
+    if names.windows(2).any(|it| option_named(&it[0]).is_some() && integer(&it[1]).is_ok())
+        || names.iter().any(|name| name == "CRON")
+    {
+        return Err("ERR syntax error: STEPS must be the last option".into());
+    }
+    if names.iter().collect::<BTreeSet<_>>().len() < names.len() {
+        return Err("ERR two steps have the same name".into());
+    }
+    Ok(names.to_vec())
+}
+
+/// A failure is not refused for its long reason. The cut splits no character of UTF-8.
+fn shortened(reason: &Bytes) -> Bytes {
+    let is_boundary = |at: &usize| reason.get(*at).is_none_or(|byte| byte & 0xc0 != 0x80);
+    let end = (REASON_BYTES_MAX - 3..=REASON_BYTES_MAX).rfind(is_boundary);
+    reason.slice(..end.unwrap_or(REASON_BYTES_MAX).min(reason.len()))
+}
+
+/// Gives the fields of a list their names. A list among them holds the results.
+fn map(names: &[&'static str], reply: Reply) -> Value {
+    let Reply::List(fields) = reply else { return answer::value(reply, Form::Plain) };
+    let values = fields.into_iter().map(|field| answer::value(field, Form::Map));
+    Value::Map(names.iter().map(|name| Value::bulk(*name)).zip(values).collect())
+}
+
+fn page(reply: Reply) -> Value {
+    let Reply::List(parts) = reply else { return answer::value(reply, Form::Plain) };
+    let part = |part| match part {
+        Reply::List(tasks) => Value::Array(tasks.into_iter().map(|it| map(INFO, it)).collect()),
+        cursor => answer::value(cursor, Form::Plain),
+    };
+    Value::Array(parts.into_iter().map(part).collect())
+}

@@ -1,0 +1,287 @@
+//! The records of a queue.
+//!
+//! | family | key | value |
+//! |---|---|---|
+//! | `h` | | the [`Head`] |
+//! | `i` | state, time, number, id | nothing: this is the index |
+//! | `p` | id | the payload, unless it is empty |
+//! | `r` | step, id | the result of a step, unless it is empty |
+//! | `t` | id | the task's [`Record`] |
+
+use std::ops::Bound;
+
+use bytes::Bytes;
+use quorate_engine::{Engine, EngineError};
+
+use crate::command::{Kind, UnixMillis};
+use crate::reply::Refusal;
+use crate::slot::Slot;
+use crate::store::elements::{Elements, Outcome};
+use crate::store::layout::{ELEMENT_PREFIX_BYTES, damaged};
+use crate::store::value::Value;
+use crate::store::{Found, Store};
+use crate::task::life::AHEAD_MS_MAX;
+use crate::task::records::{Head, Index, NEVER, Record};
+use crate::task::{Place, State, Task};
+use crate::wire::Stored;
+
+const HEAD: u8 = b'h';
+const INDEX: u8 = b'i';
+const PAYLOADS: u8 = b'p';
+const RESULTS: u8 = b'r';
+const TASKS: u8 = b't';
+
+/// The states that a task leaves when its time comes.
+pub(super) const TIMED: [State; 4] = [State::Running, State::Done, State::Undone, State::Cancelled];
+
+/// The place of a task in the index, and its id.
+pub(super) type Entry = (Place, Bytes);
+
+/// A queue as one command sees it.
+pub(super) struct Queue {
+    pub(super) elements: Elements,
+    pub(super) head: Head,
+    /// Whether the command has written a task.
+    pub(super) has_changed: bool,
+}
+
+/// A queue that a command may change.
+pub(super) struct OpenQueue {
+    pub(super) queue: Queue,
+    found: Found,
+}
+
+impl Queue {
+    pub(super) fn index(&self, state: State) -> &Index {
+        &self.head.indexes[state as usize]
+    }
+
+    pub(super) fn index_mut(&mut self, state: State) -> &mut Index {
+        &mut self.head.indexes[state as usize]
+    }
+
+    pub(super) fn payload_key(&self, id: &[u8]) -> Bytes {
+        self.elements.key(PAYLOADS, &[id])
+    }
+
+    pub(super) fn result_key(&self, id: &[u8], step: u32) -> Bytes {
+        self.elements.key(RESULTS, &[&[step as u8], id])
+    }
+
+    /// Whether it was last changed at a time from which the shard has been rewound.
+    pub(super) fn is_ahead_of(&self, now: UnixMillis) -> bool {
+        self.head.changed_at > now.after(AHEAD_MS_MAX)
+    }
+
+    /// A time before which a sweep has nothing to do.
+    pub(super) fn next_sweep(&self) -> UnixMillis {
+        let floors = TIMED.into_iter().map(|state| self.index(state).floor.time);
+        floors
+            .fold(if self.head.rewinding_from.is_some() { UnixMillis(0) } else { NEVER }, Ord::min)
+    }
+
+    fn index_key(&self, (state, place): (State, Place), id: &[u8]) -> Bytes {
+        let (time, number) = (place.time.0.to_be_bytes(), place.number.to_be_bytes());
+        self.elements.key(INDEX, &[&[state as u8], &time, &number, id])
+    }
+}
+
+impl<E: Engine> Store<E> {
+    /// The queue under a key at a time; none if there is no value.
+    pub(super) fn look_queue(&self, now: UnixMillis, key: &[u8]) -> Outcome<Option<Queue>> {
+        let elements = self.look(now, Kind::Tasks, key)?;
+        Ok(elements.map(|elements| self.load_queue(elements)).transpose()?)
+    }
+
+    pub(super) fn load_queue(&self, elements: Elements) -> Result<Queue, EngineError> {
+        let head = decode(self.get(&elements.key(HEAD, &[]))?.unwrap_or_default())?;
+        Ok(Queue { elements, head, has_changed: false })
+    }
+
+    /// Begins to change a queue. Returns none if there is none, unless it `creates` one. Nothing is written yet.
+    pub(super) fn open_queue(&mut self, key: &[u8], creates: bool) -> Outcome<Option<OpenQueue>> {
+        let found = self.find(key)?;
+        let mut queue = match &found.live {
+            Some(value) if value.kind == Kind::Tasks => {
+                self.load_queue(Elements::of(key, value)?.ok_or(Refusal::WrongType)?)?
+            }
+            Some(_) => return Err(Refusal::WrongType.into()),
+            None if creates => {
+                let elements = self.new_elements(Kind::Tasks, Slot::of(key));
+                Queue { elements, head: Head::default(), has_changed: false }
+            }
+            None => return Ok(None),
+        };
+        if queue.is_ahead_of(self.meta.now) {
+            queue.head.rewinding_from = Some(Bytes::new());
+            queue.head.changed_at = self.meta.now;
+        }
+        Ok(Some(OpenQueue { queue, found }))
+    }
+
+    /// Writes the head and the record of a queue, or deletes them with its last task.
+    pub(super) fn close_queue(&mut self, key: &Bytes, open: OpenQueue) -> Result<(), EngineError> {
+        let OpenQueue { mut queue, found: Found { stored, live } } = open;
+        let head_key = queue.elements.key(HEAD, &[]);
+        if queue.elements.length == 0 {
+            // No other record is left, and a search for some would pass the tombstones of all tasks.
+            self.pending.set(head_key, None);
+            self.drop_size(&queue.elements);
+            self.put(key, stored.as_ref(), None);
+            return Ok(());
+        }
+        queue.head.changed_at = queue.head.changed_at.max(self.meta.now);
+        self.pending.set(head_key, Some(queue.head.encode()));
+        // Only a sweep puts the next one off, so the slot's list of sweeps seldom changes.
+        queue.elements.sweep_at = queue.elements.sweep_at.min(queue.next_sweep());
+        match live {
+            Some(value) if !queue.has_changed => {
+                let value = Value { data: queue.elements.encode(), ..value };
+                if stored.as_ref() != Some(&value) {
+                    self.put_record(key, stored.as_ref(), Some(value));
+                }
+                Ok(())
+            }
+            live => {
+                self.keep(key, stored.as_ref(), live.and_then(|it| it.deadline), queue.elements)
+            }
+        }
+    }
+
+    /// As [`Store::close_queue`], after a command that has only done the work of a sweep.
+    pub(super) fn close_swept(&mut self, key: &Bytes, open: OpenQueue) -> Result<(), EngineError> {
+        self.close_queue(key, open)?;
+        self.announce(&Task::Sweep { key: key.clone(), limit: 0 }.into());
+        Ok(())
+    }
+
+    /// A task as it is stored, even if its lease has ended or it is forgotten.
+    pub(super) fn load_task(
+        &self,
+        queue: &Queue,
+        id: &[u8],
+    ) -> Result<Option<Record>, EngineError> {
+        self.get(&queue.elements.key(TASKS, &[id]))?.map(decode).transpose()
+    }
+
+    /// The same for a task that is in the index.
+    pub(super) fn indexed_task(&self, queue: &Queue, id: &[u8]) -> Result<Record, EngineError> {
+        let task = self.load_task(queue, id)?;
+        task.ok_or_else(|| damaged("a queue", "its index has a task that is not there"))
+    }
+
+    /// The stored tasks from an id on.
+    pub(super) fn tasks_from(
+        &self,
+        queue: &Queue,
+        id: &[u8],
+    ) -> impl Iterator<Item = Result<(Bytes, Record), EngineError>> + use<'_, E> {
+        let start = Bound::Included(queue.elements.key(TASKS, &[id]));
+        self.records((start, queue.elements.family(TASKS).1)).map(|record| {
+            let (key, record) = record?;
+            Ok((key.slice(ELEMENT_PREFIX_BYTES..), decode(record)?))
+        })
+    }
+
+    /// The entries of a state in order, from a place on and up to a time.
+    pub(super) fn task_entries(
+        &self,
+        queue: &Queue,
+        state: State,
+        from: Place,
+        upto: UnixMillis,
+    ) -> impl Iterator<Item = Result<Entry, EngineError>> + use<'_, E> {
+        let (from, end) = (from.max(queue.index(state).floor), Place::after(upto));
+        let key = |place| queue.index_key((state, place), &[]);
+        let bounds = (from < end).then(|| (Bound::Included(key(from)), Bound::Excluded(key(end))));
+        bounds
+            .into_iter()
+            .flat_map(|bounds| self.records(bounds))
+            .map(|record| entry_in(&record?.0))
+    }
+
+    /// The entries of a state whose time has come.
+    pub(super) fn due_entries(
+        &self,
+        now: UnixMillis,
+        queue: &Queue,
+        state: State,
+    ) -> impl Iterator<Item = Result<Entry, EngineError>> + use<'_, E> {
+        self.task_entries(queue, state, Place::default(), now)
+    }
+
+    /// Writes a task. `before` is the [entry](Record::entry) that it is stored with, unless it is new.
+    pub(super) fn save_task(
+        &mut self,
+        queue: &mut Queue,
+        id: &[u8],
+        before: Option<(State, Place)>,
+        task: &Record,
+    ) {
+        let entry = task.entry();
+        if before != Some(entry) {
+            if let Some(before) = before {
+                self.unlist_task(queue, id, before);
+            }
+            self.pending.set(queue.index_key(entry, id), Some(Bytes::new()));
+            queue.index_mut(entry.0).insert(entry.1);
+            queue.elements.length += 1;
+        }
+        self.pending.set(queue.elements.key(TASKS, &[id]), Some(task.encode()));
+        queue.has_changed = true;
+    }
+
+    /// As [`Store::save_task`] for a stored task, but one that is forgotten is removed.
+    pub(super) fn update_task(
+        &mut self,
+        queue: &mut Queue,
+        id: &[u8],
+        before: (State, Place),
+        task: &Record,
+    ) {
+        if !task.life.is_forgotten(self.meta.now) {
+            return self.save_task(queue, id, Some(before), task);
+        }
+        self.unlist_task(queue, id, before);
+        self.pending.set(queue.elements.key(TASKS, &[id]), None);
+        self.pending.set(queue.payload_key(id), None);
+        if task.result_bytes > 0 || task.life.plan.schedule.is_some() {
+            for step in 0..=task.life.plan.last_step() {
+                self.pending.set(queue.result_key(id, step), None);
+            }
+        }
+        queue.has_changed = true;
+    }
+
+    fn unlist_task(&mut self, queue: &mut Queue, id: &[u8], entry: (State, Place)) {
+        self.pending.set(queue.index_key(entry, id), None);
+        queue.index_mut(entry.0).remove(entry.1);
+        queue.elements.length = queue.elements.length.saturating_sub(1);
+    }
+
+    /// Writes a payload or a result, unless it is empty.
+    pub(super) fn save_text(&mut self, key: Bytes, text: &Bytes) {
+        if !text.is_empty() {
+            self.pending.set_given(key, text);
+        }
+    }
+
+    /// Reads a payload or a result.
+    pub(super) fn load_text(&self, key: &[u8]) -> Result<Bytes, EngineError> {
+        Ok(self.get(key)?.unwrap_or_default())
+    }
+}
+
+fn decode<T: Stored>(record: Bytes) -> Result<T, EngineError> {
+    T::decode(record).map_err(|error| damaged("a record of a queue", error.to_string()))
+}
+
+fn entry_in(key: &Bytes) -> Result<Entry, EngineError> {
+    let read = || {
+        let (time, rest) = key.get(ELEMENT_PREFIX_BYTES + 1..)?.split_first_chunk()?;
+        let (number, id) = rest.split_first_chunk()?;
+        let (time, number) = (UnixMillis(u64::from_be_bytes(*time)), u64::from_be_bytes(*number));
+        Some((Place { time, number }, key.slice_ref(id)))
+    };
+    read().ok_or_else(|| damaged("the index of a queue", "an entry is cut short"))
+}

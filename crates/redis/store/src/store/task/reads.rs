@@ -1,0 +1,166 @@
+//! Describes, counts and lists tasks as they are at the time of the read, whether a sweep has stored that or not.
+
+use bytes::Bytes;
+use quorate_engine::{Engine, EngineError};
+
+use super::is_within_limits;
+use super::queue::Queue;
+use super::sweeps::GAPS_MS;
+use crate::command::UnixMillis;
+use crate::reply::{Refusal, Reply};
+use crate::store::Store;
+use crate::store::elements::Outcome;
+use crate::task::life::Life;
+use crate::task::records::{NEVER, Record};
+use crate::task::{Contents, Info, LISTED_MAX, OVERDUE_MAX, Place, State, Task, TaskRefusal};
+
+/// How many blocked workers are woken together. The others follow when these have made their claims.
+const WOKEN_MAX: usize = 256;
+
+impl<E: Engine> Store<E> {
+    pub(in crate::store) fn read_task(&self, now: UnixMillis, command: &Task) -> Outcome {
+        if !is_within_limits(command) {
+            return Err(TaskRefusal::BeyondLimit.into());
+        }
+        match (command, &self.look_queue(now, command.key())?) {
+            (Task::Info { .. } | Task::Await { .. }, None) => Ok(Reply::Missing),
+            (Task::Count { .. }, None) => {
+                Ok(Reply::List(vec![Reply::Integer(0); State::ALL.len()]))
+            }
+            (Task::List { .. }, None) => Ok(page(None, Vec::new())),
+            (Task::Info { id, .. }, Some(queue)) => self.describe_task(now, queue, id),
+            (Task::Count { .. }, Some(queue)) => self.count_tasks(now, queue),
+            (Task::List { state, after, count, .. }, Some(queue)) => {
+                self.list_tasks(now, queue, *state, *after, (*count).clamp(1, LISTED_MAX) as usize)
+            }
+            (Task::Await { key }, Some(queue)) => {
+                Ok(match self.claims_worth_making(now, queue)? {
+                    0 => Reply::Missing,
+                    count => {
+                        Reply::List(vec![Reply::Value(key.clone()), Reply::Integer(count as i64)])
+                    }
+                })
+            }
+            _ => Err(Refusal::Unsupported.into()),
+        }
+    }
+
+    /// The names and results of the steps that are done.
+    pub(super) fn results_of(
+        &self,
+        queue: &Queue,
+        id: &[u8],
+        life: &Life,
+    ) -> Result<Vec<(Bytes, Bytes)>, EngineError> {
+        let steps = (0..life.steps_done).zip(&life.plan.steps);
+        steps
+            .map(|(step, name)| Ok((name.clone(), self.load_text(&queue.result_key(id, step))?)))
+            .collect()
+    }
+
+    fn describe_task(&self, now: UnixMillis, queue: &Queue, id: &Bytes) -> Outcome {
+        let task = self.load_task(queue, id)?.filter(|task| !task.life.is_forgotten(now));
+        let Some(Record { mut life, .. }) = task else { return Ok(Reply::Missing) };
+        life.advance_to(now, self.mutants);
+        let result = || self.load_text(&queue.result_key(id, life.plan.last_step()));
+        let contents = Contents {
+            payload: self.load_text(&queue.payload_key(id))?,
+            results: self.results_of(queue, id, &life)?,
+            result: life.has_result.then(result).transpose()?,
+        };
+        Ok(self.task_info(id.clone(), life, Some(contents)))
+    }
+
+    fn count_tasks(&self, now: UnixMillis, queue: &Queue) -> Outcome {
+        let mut counts = queue.head.indexes.map(|index| index.count as i64);
+        for (_, task) in self.overdue_tasks(now, queue)? {
+            counts[State::Running as usize] -= 1;
+            counts[task.life.state as usize] += 1;
+        }
+        for state in State::ALL.into_iter().filter(|state| state.is_finished()) {
+            counts[state as usize] -= self.count_due(now, queue, state, OVERDUE_MAX)? as i64;
+        }
+        Ok(Reply::List(counts.map(Reply::Integer).into()))
+    }
+
+    fn list_tasks(
+        &self,
+        now: UnixMillis,
+        queue: &Queue,
+        state: State,
+        after: Option<Place>,
+        count: usize,
+    ) -> Outcome {
+        let next = |last: Place| Place { number: last.number.saturating_add(1), ..last };
+        let (mut from, mut found) = (after.map(next).unwrap_or_default(), Vec::new());
+        if state == State::Running || state.is_finished() {
+            from = from.max(Place::after(now));
+        } else {
+            // A task gets the same place when the end of its lease is stored, so no page repeats or misses it.
+            for (id, task) in self.overdue_tasks(now, queue)? {
+                let (new_state, place) = task.entry();
+                found.extend((new_state == state && place >= from).then_some((place, id, task)));
+            }
+        }
+        for entry in self.task_entries(queue, state, from, NEVER).take(count + 1) {
+            let (place, id) = entry?;
+            let task = self.indexed_task(queue, &id)?;
+            found.push((place, id, task));
+        }
+        found.sort_by_key(|(place, ..)| *place);
+        let cursor = (found.len() > count).then(|| found[count - 1].0);
+        let infos =
+            found.into_iter().take(count).map(|(_, id, it)| self.task_info(id, it.life, None));
+        Ok(page(cursor, infos.collect()))
+    }
+
+    /// The tasks that are stored as running although their leases have ended, as they are now.
+    fn overdue_tasks(&self, now: UnixMillis, queue: &Queue) -> Outcome<Vec<(Bytes, Record)>> {
+        let entries = self.due_entries(now, queue, State::Running).take(OVERDUE_MAX + 1);
+        let entries = entries.collect::<Result<Vec<_>, _>>()?;
+        if entries.len() > OVERDUE_MAX {
+            return Err(TaskRefusal::Overdue.into());
+        }
+        let mut tasks = Vec::with_capacity(entries.len());
+        for (_, id) in entries {
+            let mut task = self.indexed_task(queue, &id)?;
+            task.life.advance_to(now, self.mutants);
+            tasks.push((id, task));
+        }
+        Ok(tasks)
+    }
+
+    /// One for each task that may be due. A single claim is also worth making if it spares the next reads their tombstones, or
+    /// begins to rewind the queue.
+    fn claims_worth_making(&self, now: UnixMillis, queue: &Queue) -> Result<usize, EngineError> {
+        let waiting = queue.index(State::Waiting);
+        let needs_claim = queue.is_ahead_of(now)
+            || (waiting.has_gaps() && waiting.floor.time.after(GAPS_MS) <= now);
+        let due = self.count_due(now, queue, State::Waiting, WOKEN_MAX)?;
+        let ended = self.count_due(now, queue, State::Running, WOKEN_MAX - due)?;
+        Ok((due + ended).max(needs_claim.into()))
+    }
+
+    fn count_due(
+        &self,
+        now: UnixMillis,
+        queue: &Queue,
+        state: State,
+        limit: usize,
+    ) -> Result<usize, EngineError> {
+        let mut entries = self.due_entries(now, queue, state).take(limit);
+        entries.try_fold(0, |count, entry| entry.map(|_| count + 1))
+    }
+
+    fn task_info(&self, id: Bytes, life: Life, contents: Option<Contents>) -> Reply {
+        let step = life.step_name(self.mutants);
+        let Life { state, action, tries, due, until, runs, failed_runs, reason, .. } = life;
+        let until = (!matches!(state, State::Dead | State::Stuck)).then_some(until);
+        Info { id, state, step, action, tries, due, until, runs, failed_runs, reason, contents }
+            .into_reply()
+    }
+}
+
+fn page(cursor: Option<Place>, infos: Vec<Reply>) -> Reply {
+    Reply::List(vec![Reply::Value(cursor.map(Place::text).unwrap_or_default()), Reply::List(infos)])
+}

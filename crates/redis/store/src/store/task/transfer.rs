@@ -1,0 +1,122 @@
+//! Exports and imports queues.
+//!
+//! The RDB format has no queues, and Redis refuses a whole file for one unknown type. So a queue travels as a hash with a field
+//! for each task. A hash whose fields are all such tasks is imported as a queue. The index is built again from the tasks.
+
+use bytes::Bytes;
+use quorate_engine::Engine;
+use quorate_rdb::{self as rdb, Element};
+
+use crate::command::Kind;
+use crate::level::StoreLevel;
+use crate::reply::{Refusal, Reply};
+use crate::store::Store;
+use crate::store::dump::{Page, PageLimit};
+use crate::store::elements::{Elements, Outcome};
+use crate::store::value::Value;
+use crate::task::records::{Exported, Record};
+use crate::task::{ID_BYTES_MAX, PAYLOAD_BYTES_MAX, REASON_BYTES_MAX, RESULTS_BYTES_MAX};
+use crate::wire::Stored;
+
+/// Comes before the id in the name of a field. The number is the version of the field's value.
+const MARK: &[u8] = b"quorate-task-1:";
+/// No imported number is higher, so that counting on from it never overflows.
+const NUMBER_MAX: u64 = 1 << 62;
+
+/// The tasks in a part of a queue, each with its id.
+pub(in crate::store) struct QueuePart(Vec<(Bytes, Exported)>);
+
+impl<E: Engine> Store<E> {
+    /// The tasks from an id on.
+    pub(in crate::store) fn queue_page(
+        &self,
+        elements: &Elements,
+        from: &[u8],
+        room: PageLimit,
+    ) -> Outcome<Page> {
+        let queue = self.load_queue(elements.clone())?;
+        let mut page = Page { kind: rdb::Kind::Hash, elements: Vec::new(), next: None };
+        let mut bytes = 0;
+        for task in self.tasks_from(&queue, from) {
+            let (id, record) = task?;
+            if room.is_filled_by(page.elements.len(), bytes) {
+                page.next = Some(id);
+                break;
+            }
+            let results = (0..=record.life.plan.last_step()).map(|step| {
+                match record.life.has_result_of(step) {
+                    true => self.load_text(&queue.result_key(&id, step)),
+                    false => Ok(Bytes::new()),
+                }
+            });
+            let results = results.collect::<Result<_, _>>()?;
+            let payload = self.load_text(&queue.payload_key(&id))?;
+            let task = Exported { last_token: queue.head.last_token, record, payload, results };
+            let name = [MARK, &id].concat().into();
+            let field = Element::Field { name, value: task.encode(), deadline: None };
+            bytes += field.bytes();
+            page.elements.push(field);
+        }
+        Ok(page)
+    }
+
+    /// The tasks in the elements of a payload, if it is a part of a queue. `extended` is the value that gets the elements.
+    pub(in crate::store) fn queue_part(
+        &self,
+        elements: &[Element],
+        extended: Option<&Value>,
+    ) -> Option<QueuePart> {
+        if self.rules() < StoreLevel::Packed || extended.is_some_and(|it| it.kind != Kind::Tasks) {
+            return None;
+        }
+        let task = |element: &Element| {
+            let Element::Field { name, value, deadline: None } = element else { return None };
+            let id = name.strip_prefix(MARK).filter(|id| (1..=ID_BYTES_MAX).contains(&id.len()))?;
+            Some((name.slice_ref(id), Exported::decode(value.clone()).ok().filter(is_sound)?))
+        };
+        elements.iter().map(task).collect::<Option<_>>().map(QueuePart)
+    }
+
+    /// Adds tasks to a queue, which may be a new one.
+    pub(in crate::store) fn extend_queue(&mut self, key: &Bytes, part: &QueuePart) -> Outcome {
+        let mut open = self.open_queue(key, true)?.ok_or(Refusal::NoSuchKey)?;
+        let queue = &mut open.queue;
+        for (id, _) in &part.0 {
+            if self.load_task(queue, id)?.is_some() {
+                return Err(Refusal::PayloadFormat.into());
+            }
+        }
+        for (id, Exported { last_token, record, payload, results }) in &part.0 {
+            let head = &mut queue.head;
+            head.last_token = head.last_token.max(*last_token);
+            head.next_number = head.next_number.max(record.number + 1);
+            head.changed_at = head.changed_at.max(record.life.changed_at);
+            self.save_text(queue.payload_key(id), payload);
+            for (step, result) in (0..).zip(results) {
+                self.save_text(queue.result_key(id, step), result);
+            }
+            self.save_task(queue, id, None, record);
+        }
+        self.close_queue(key, open)?;
+        Ok(Reply::Done)
+    }
+}
+
+/// Whether a task from a client is within the limits, and its parts agree.
+fn is_sound(Exported { last_token, record, payload, results }: &Exported) -> bool {
+    let Record { number, result_bytes, life } = record;
+    let numbers = [*last_token, *number, life.due.0, life.until.0, life.changed_at.0];
+    // A periodic task also has the last result of an earlier run.
+    let earlier = if life.plan.schedule.is_some() { PAYLOAD_BYTES_MAX as u64 } else { 0 };
+    life.plan.is_valid()
+        && numbers.into_iter().all(|number| number <= NUMBER_MAX)
+        && life.token <= *last_token
+        && life.step <= life.plan.last_step()
+        && life.steps_done as usize <= results.len()
+        && life.reason.as_ref().is_none_or(|reason| reason.len() <= REASON_BYTES_MAX)
+        && results.len() == life.plan.last_step() as usize + 1
+        && results.iter().chain([payload]).all(|text| text.len() <= PAYLOAD_BYTES_MAX)
+        && (0..).zip(results).all(|(step, text)| text.is_empty() || life.has_result_of(step))
+        && *result_bytes <= RESULTS_BYTES_MAX
+        && results.iter().map(|text| text.len() as u64).sum::<u64>() <= result_bytes + earlier
+}

@@ -1,0 +1,280 @@
+//! The life of one task: a state machine that knows nothing of storage.
+//!
+//! Source: Garcia-Molina and Salem, "Sagas", 1987, for the backward recovery.
+//!
+//! ```text
+//!            claim             the last step is done
+//!  waiting ---------> running ------------------------> done
+//!     ^                 |  |   the first step is undone
+//!     |                 |  +--------------------------> undone
+//!     +-----------------+  |   no tries left
+//!     the next try, step,  +--------------------------> dead (a plain task), stuck (an undo)
+//!     undo or period
+//! ```
+//!
+//! A *run* is one pass through the steps, and back if one fails. A periodic task has a run for each period, and waits for the
+//! next period where another task would be done, dead or undone.
+//!
+//! Time changes a task too, without a command. So each use begins with [`Life::advance_to`].
+
+use bytes::Bytes;
+use quorate_core::Mutants;
+
+use super::{Action, BACKOFF_MS_MAX, Plan, Schedule, Start, State, TaskRefusal};
+use crate::command::UnixMillis;
+
+/// A change that lies further than this in the future was made by a wrong clock. A smaller error only delays a task, while a
+/// correction could repeat a period.
+pub(crate) const AHEAD_MS_MAX: u64 = 60_000;
+
+const LEASE_ENDED: &str = "the lease has ended";
+
+/// All that changes in a task, and its plan.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Life {
+    pub(crate) plan: Plan,
+    pub(crate) state: State,
+    /// The number of the present step, from 0.
+    pub(crate) step: u32,
+    pub(crate) action: Action,
+    /// How many tries of this step and action have begun.
+    pub(crate) tries: u32,
+    /// How many steps of this run are done, even if they were undone since.
+    pub(crate) steps_done: u32,
+    /// The time that this run stands for.
+    pub(crate) due: UnixMillis,
+    /// When a waiting task can be claimed, a lease ends, or a finished task is forgotten. Else when the state began.
+    pub(crate) until: UnixMillis,
+    /// The time from which `until` was counted.
+    pub(crate) changed_at: UnixMillis,
+    /// The token of the latest claim.
+    pub(crate) token: u64,
+    /// How many periods have ended.
+    pub(crate) runs: u64,
+    pub(crate) failed_runs: u64,
+    /// The reason of the latest failed try.
+    pub(crate) reason: Option<Bytes>,
+    /// Whether a run has succeeded.
+    pub(crate) has_result: bool,
+    /// Whether the latest lease has run out.
+    pub(crate) has_timed_out: bool,
+    /// Whether this run is the last, whatever the schedule says.
+    pub(crate) is_cancelled: bool,
+    /// Whether the client has named the first due time, so that it did not come from the shard's clock.
+    pub(crate) has_fixed_start: bool,
+}
+
+impl Life {
+    /// A task that waits for its first run. None if its schedule has no period from its start on.
+    pub(crate) fn new(now: UnixMillis, start: Start, plan: Plan) -> Option<Life> {
+        let earliest = match start {
+            Start::In(ms) => now.after(ms),
+            Start::At(time) => time,
+        };
+        let due = plan.schedule.map_or(Some(earliest), |schedule| schedule.first(earliest))?;
+        Some(Life {
+            plan,
+            state: State::Waiting,
+            step: 0,
+            action: Action::Do,
+            tries: 0,
+            steps_done: 0,
+            due,
+            until: due.max(now),
+            changed_at: now,
+            token: 0,
+            runs: 0,
+            failed_runs: 0,
+            reason: None,
+            has_result: false,
+            has_timed_out: false,
+            is_cancelled: false,
+            has_fixed_start: matches!(start, Start::At(_)),
+        })
+    }
+
+    /// Applies what time has done. A lease fails at its own end, so the outcome does not depend on when that is noticed.
+    pub(crate) fn advance_to(&mut self, now: UnixMillis, mutants: Mutants) {
+        if self.changed_at > now.after(AHEAD_MS_MAX) {
+            self.rewind(now);
+        }
+        if self.state == State::Running && self.until <= now {
+            self.fail(self.until, false, LEASE_ENDED.into(), mutants);
+            self.has_timed_out = true;
+        }
+    }
+
+    /// Whether it has finished so long ago that its id is free.
+    pub(crate) fn is_forgotten(&self, now: UnixMillis) -> bool {
+        self.state.is_finished() && self.until <= now
+    }
+
+    /// Begins a try of a task that is due.
+    pub(crate) fn claim(&mut self, now: UnixMillis, token: u64, lease_ms: u32) {
+        if let Some(schedule) = self.plan.schedule.filter(|_| !self.has_begun()) {
+            // Missed periods become this one run.
+            self.due = schedule.latest(self.due, now);
+        }
+        (self.token, self.has_timed_out) = (token, false);
+        self.tries = self.tries.saturating_add(1);
+        self.enter(State::Running, now, lease_ms.into());
+    }
+
+    /// Refuses any token but that of a lease that has not ended. `extend`, `succeed` and `fail` need this check.
+    pub(crate) fn check(&self, token: u64, mutants: Mutants) -> Result<(), TaskRefusal> {
+        match self.state {
+            State::Running | State::Waiting if mutants.has("takes_a_stale_token") => Ok(()),
+            _ if token != self.token || token == 0 => Err(TaskRefusal::OtherToken),
+            State::Running => Ok(()),
+            _ if self.has_timed_out => Err(TaskRefusal::LeaseEnded),
+            state => Err(TaskRefusal::TryEnded(state)),
+        }
+    }
+
+    /// Never shortens the lease, so that a command that arrives late does no harm.
+    pub(crate) fn extend(&mut self, now: UnixMillis, lease_ms: u32) {
+        (self.until, self.changed_at) = (self.until.max(now.after(lease_ms.into())), now);
+    }
+
+    /// Ends the present try, which has done or undone its step.
+    pub(crate) fn succeed(&mut self, now: UnixMillis, mutants: Mutants) {
+        match self.action {
+            Action::Do if self.step < self.plan.last_step() => {
+                self.steps_done = self.step + 1;
+                self.begin_step(now, self.step + 1, Action::Do);
+            }
+            Action::Do => {
+                (self.steps_done, self.has_result) = (self.step + 1, true);
+                self.end_run(now, State::Done, mutants);
+            }
+            Action::Undo => self.undo_earlier_steps(now, mutants),
+        }
+    }
+
+    /// Ends the present try, whose outcome may be unknown.
+    pub(crate) fn fail(&mut self, now: UnixMillis, is_final: bool, why: Bytes, mutants: Mutants) {
+        self.reason = Some(why);
+        match self.action {
+            _ if !is_final && self.tries < self.plan.tries => {
+                self.enter(State::Waiting, now, self.backoff_ms());
+            }
+            Action::Do if self.plan.steps.is_empty() => self.end_run(now, State::Dead, mutants),
+            Action::Do => self.turn_back(now, mutants),
+            Action::Undo => self.enter(State::Stuck, now, 0),
+        }
+    }
+
+    /// Ends the task with its lease and its schedule. A saga that has begun is undone first, unless it is stuck.
+    pub(crate) fn cancel(&mut self, now: UnixMillis, mutants: Mutants) -> Result<(), TaskRefusal> {
+        if self.state.is_finished() {
+            return Err(TaskRefusal::NotCancellable(self.state));
+        }
+        self.is_cancelled = true;
+        if self.plan.steps.is_empty() || !self.has_begun() || self.state == State::Stuck {
+            self.enter(State::Cancelled, now, self.plan.keep_ms);
+        } else if self.action == Action::Do {
+            self.turn_back(now, mutants);
+        }
+        Ok(())
+    }
+
+    /// Gives the step that has run out of tries all of them again.
+    pub(crate) fn retry(&mut self, now: UnixMillis) -> Result<(), TaskRefusal> {
+        if !matches!(self.state, State::Dead | State::Stuck) {
+            return Err(TaskRefusal::NotRetriable(self.state));
+        }
+        self.begin_step(now, self.step, self.action);
+        Ok(())
+    }
+
+    /// The name of the present step; empty for a plain task.
+    pub(crate) fn step_name(&self, mutants: Mutants) -> Bytes {
+        let step = match self.action {
+            Action::Undo if mutants.has("undoes_in_forward_order") => {
+                self.steps_done.saturating_sub(self.step)
+            }
+            _ => self.step,
+        };
+        self.plan.steps.get(step as usize).cloned().unwrap_or_default()
+    }
+
+    /// Whether a step has a result that clients can see.
+    pub(crate) fn has_result_of(&self, step: u32) -> bool {
+        step < self.steps_done || (step == self.plan.last_step() && self.has_result)
+    }
+
+    /// Whether a worker has had any step of this run.
+    fn has_begun(&self) -> bool {
+        self.step > 0 || self.tries > 0 || self.action == Action::Undo
+    }
+
+    /// Begins to undo a saga. A step that was ever tried may have happened, so it is undone too.
+    fn turn_back(&mut self, now: UnixMillis, mutants: Mutants) {
+        if self.tries > 0 && !mutants.has("skips_the_undo_of_a_failed_step") {
+            self.begin_step(now, self.step, Action::Undo);
+        } else {
+            self.undo_earlier_steps(now, mutants);
+        }
+    }
+
+    fn undo_earlier_steps(&mut self, now: UnixMillis, mutants: Mutants) {
+        match self.step.checked_sub(1) {
+            Some(earlier) => self.begin_step(now, earlier, Action::Undo),
+            None => self.end_run(now, State::Undone, mutants),
+        }
+    }
+
+    fn begin_step(&mut self, now: UnixMillis, step: u32, action: Action) {
+        (self.step, self.action, self.tries) = (step, action, 0);
+        self.enter(State::Waiting, now, 0);
+    }
+
+    /// Gives a task its last state, or lets it wait for the next period.
+    fn end_run(&mut self, now: UnixMillis, outcome: State, mutants: Mutants) {
+        if self.plan.schedule.is_some() {
+            self.runs = self.runs.saturating_add(1);
+            self.failed_runs = self.failed_runs.saturating_add(u64::from(outcome != State::Done));
+        }
+        let last = if self.due > now.after(AHEAD_MS_MAX) { now } else { self.due };
+        let schedule = self.plan.schedule.filter(|_| !self.is_cancelled);
+        match schedule.and_then(|schedule| schedule.next(self.due, last)) {
+            Some(next) => {
+                if !(mutants.has("repeats_a_period") && self.runs % 2 == 1) {
+                    self.due = next;
+                }
+                self.steps_done = 0;
+                self.begin_step(now, 0, Action::Do);
+                self.until = self.due.max(now);
+            }
+            None if outcome.is_finished() => self.enter(outcome, now, self.plan.keep_ms),
+            None => self.enter(outcome, now, 0),
+        }
+    }
+
+    fn enter(&mut self, state: State, now: UnixMillis, for_ms: u64) {
+        (self.state, self.changed_at, self.until) = (state, now, now.after(for_ms));
+    }
+
+    /// The pause after the present try.
+    fn backoff_ms(&self) -> u64 {
+        let doubled = 2_u64.saturating_pow(self.tries.saturating_sub(1));
+        let first = self.plan.backoff_ms;
+        first.saturating_mul(doubled).min(BACKOFF_MS_MAX.max(first))
+    }
+
+    /// The shard's time was in the future at the last change. The pause or the lease begins again now.
+    fn rewind(&mut self, now: UnixMillis) {
+        let length = self.until.0.saturating_sub(self.changed_at.0);
+        self.enter(self.state, now, length);
+        if self.state == State::Waiting && !self.has_begun() {
+            self.due = match self.plan.schedule {
+                _ if self.runs == 0 && self.has_fixed_start => self.due,
+                Some(schedule) if self.runs > 0 || matches!(schedule, Schedule::Cron(_)) => {
+                    schedule.next(self.due, now).unwrap_or(self.due)
+                }
+                _ => self.until,
+            };
+            self.until = self.due.max(now);
+        }
+    }
+}

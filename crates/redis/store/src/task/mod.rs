@@ -1,0 +1,417 @@
+//! Commands on queues of tasks. A saga is a task with steps. `docs/internals/tasks.md` has the design.
+//!
+//! | file | what it has |
+//! |---|---|
+//! | `life.rs` | the life of one task, as a state machine |
+//! | `schedule.rs`, `cron.rs` | when the periods of a task begin |
+//! | `records.rs` | what is stored of a task and of a queue |
+//! | `replies.rs` | the replies, as types |
+
+mod cron;
+pub(crate) mod life;
+pub(crate) mod records;
+mod replies;
+mod schedule;
+
+use bytes::Bytes;
+use thiserror::Error;
+
+use crate::command::{Command, UnixMillis};
+use crate::extended::{Extended, Family};
+use crate::reply::Refusal;
+pub use cron::{Cron, CronError};
+pub use replies::{Claimed, Contents, Info};
+pub use schedule::Schedule;
+
+/// The longest id of a task, in bytes.
+pub const ID_BYTES_MAX: usize = 1024;
+/// The longest payload, and the longest result of a step, in bytes.
+pub const PAYLOAD_BYTES_MAX: usize = 1 << 20;
+/// The most bytes of the results of one run together. So a task with all its results is exported as one string.
+pub const RESULTS_BYTES_MAX: u64 = 8 << 20;
+/// The most steps of a saga.
+pub const STEPS_MAX: usize = 32;
+/// The longest name of a step, in bytes.
+pub const STEP_BYTES_MAX: usize = 128;
+/// After how many bytes the reason of a failure is cut.
+pub const REASON_BYTES_MAX: usize = 4096;
+/// The most tasks in one reply to [`Task::List`].
+pub const LISTED_MAX: u32 = 1000;
+/// How many ended leases a read evaluates. With more of them it is refused, until [`Task::Sweep`] has caught up.
+pub const OVERDUE_MAX: usize = 10_000;
+/// The pause between two tries doubles up to this many milliseconds, unless the first pause is longer.
+pub const BACKOFF_MS_MAX: u64 = 3_600_000;
+/// The last millisecond of the year 9999. No due time and no duration is higher.
+pub const TIME_MAX: u64 = 253_402_300_799_999;
+
+/// A command on a queue of tasks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Task {
+    /// Adds a task. Answers 1, or 0 if its id is known.
+    Add {
+        /// The key of the queue.
+        key: Bytes,
+        /// Names the task in its queue.
+        id: Bytes,
+        /// The input of the workers.
+        payload: Bytes,
+        /// When it is first due.
+        start: Start,
+        /// How it is run.
+        plan: Plan,
+    },
+    /// Leases the task that has been due for longest. Answers a [`Claimed`], or `Missing`.
+    Claim {
+        /// The key of the queue.
+        key: Bytes,
+        /// After how many milliseconds the lease ends.
+        lease_ms: u32,
+    },
+    /// Makes a lease last longer, never shorter. Answers `Done`.
+    Extend {
+        /// The key of the queue.
+        key: Bytes,
+        /// The task.
+        id: Bytes,
+        /// The token of the claim.
+        token: u64,
+        /// For how many milliseconds from now the lease lasts at least.
+        lease_ms: u32,
+    },
+    /// Ends a try that has succeeded. Answers the new [`State`].
+    Done {
+        /// The key of the queue.
+        key: Bytes,
+        /// The task.
+        id: Bytes,
+        /// The token of the claim.
+        token: u64,
+        /// The result of the step. That of an undo is not stored.
+        result: Bytes,
+    },
+    /// Ends a try that has failed. Answers the new [`State`].
+    Fail {
+        /// The key of the queue.
+        key: Bytes,
+        /// The task.
+        id: Bytes,
+        /// The token of the claim.
+        token: u64,
+        /// Whether the remaining tries are given up.
+        is_final: bool,
+        /// A text for operators.
+        reason: Bytes,
+    },
+    /// Stops a task. A saga that has begun is undone. Answers the new [`State`].
+    Cancel {
+        /// The key of the queue.
+        key: Bytes,
+        /// The task.
+        id: Bytes,
+    },
+    /// Gives a dead or stuck task all its tries again. Answers the new [`State`].
+    Retry {
+        /// The key of the queue.
+        key: Bytes,
+        /// The task.
+        id: Bytes,
+    },
+    /// Answers an [`Info`] with its contents, or `Missing`.
+    Info {
+        /// The key of the queue.
+        key: Bytes,
+        /// The task.
+        id: Bytes,
+    },
+    /// Answers a list with the number of tasks in each of [`State::ALL`].
+    Count {
+        /// The key of the queue.
+        key: Bytes,
+    },
+    /// Answers a list of a [`Place`] as text, which is empty at the end, and a list of [`Info`]s without contents.
+    List {
+        /// The key of the queue.
+        key: Bytes,
+        /// The state of the tasks.
+        state: State,
+        /// Where the previous page has ended.
+        after: Option<Place>,
+        /// The most tasks to answer.
+        count: u32,
+    },
+    /// The [question](crate::blocking::question) of a blocked claim. Answers `Missing`, or a list of the key and how many claims
+    /// are worth making now.
+    Await {
+        /// The key of the queue.
+        key: Bytes,
+    },
+    /// Stores the ends of leases, and removes finished tasks whose time is over. A shard's leader proposes it. Answers `Done`.
+    Sweep {
+        /// The key of the queue.
+        key: Bytes,
+        /// The most tasks to change.
+        limit: u32,
+    },
+}
+
+/// When a task is first due.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Start {
+    /// So many milliseconds after the command's time.
+    In(u64),
+    /// At a time.
+    At(UnixMillis),
+}
+
+/// How a task is run. It never changes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Plan {
+    /// The names of a saga's steps; none for a plain task.
+    pub steps: Vec<Bytes>,
+    /// How often each step is tried in each direction.
+    pub tries: u32,
+    /// The pause after the first failed try.
+    pub backoff_ms: u64,
+    /// For how long the task is remembered once it has finished.
+    pub keep_ms: u64,
+    /// The periods of a periodic task.
+    pub schedule: Option<Schedule>,
+}
+
+/// The state of a task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum State {
+    /// It waits for its time or for a worker, also between steps, tries and periods.
+    Waiting,
+    /// A worker has its lease.
+    Running,
+    /// All its steps are done.
+    Done,
+    /// A plain task has no tries left.
+    Dead,
+    /// All steps that a saga has begun are undone.
+    Undone,
+    /// An undo has no tries left.
+    Stuck,
+    /// It was cancelled, and nothing more is undone.
+    Cancelled,
+}
+
+/// What a worker is to do with a step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Action {
+    /// Execute it.
+    Do,
+    /// Compensate it. It may never have been executed.
+    Undo,
+}
+
+/// The place of a task among those in its state.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Place {
+    /// See [`Info::until`]. A task that waits for an operator has the time since which it does.
+    pub time: UnixMillis,
+    /// Numbers the tasks of a queue in the order in which they were added.
+    pub number: u64,
+}
+
+/// Why a command on a task was refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+pub enum TaskRefusal {
+    /// The id is not known.
+    #[error("there is no such task")]
+    NoTask,
+    /// A token is stale: the id is not known.
+    #[error("the task of the token is gone")]
+    TaskGone,
+    /// A token is stale: its lease has run out.
+    #[error("the lease has ended")]
+    LeaseEnded,
+    /// A token is stale: the task's latest claim has another one.
+    #[error("the latest claim has another token")]
+    OtherToken,
+    /// A token is stale: its try was ended by a command.
+    #[error("the try has ended, and the task is {}", .0.name())]
+    TryEnded(State),
+    /// A finished task can't be cancelled.
+    #[error("the task is {} already", .0.name())]
+    NotCancellable(State),
+    /// Only a dead or stuck task can be retried.
+    #[error("the task is {}, not dead or stuck", .0.name())]
+    NotRetriable(State),
+    /// An argument breaks a limit. The client protocol names the limit before it sends such a command.
+    #[error("an argument is beyond its limit")]
+    BeyondLimit,
+    /// The results of a run would pass [`RESULTS_BYTES_MAX`].
+    #[error("the results of the steps would be too long together")]
+    ResultsTooLong,
+    /// More than [`OVERDUE_MAX`] leases have ended and are not swept yet.
+    #[error("too many leases have ended at the same time")]
+    Overdue,
+}
+
+impl Default for Plan {
+    fn default() -> Self {
+        Plan { steps: Vec::new(), tries: 5, backoff_ms: 1000, keep_ms: 86_400_000, schedule: None }
+    }
+}
+
+impl Plan {
+    /// Whether it is within all limits.
+    pub(crate) fn is_valid(&self) -> bool {
+        self.steps.len() <= STEPS_MAX
+            && self.steps.iter().all(|name| (1..=STEP_BYTES_MAX).contains(&name.len()))
+            && self.tries > 0
+            && self.backoff_ms.max(self.keep_ms) <= TIME_MAX
+            && self.schedule.is_none_or(Schedule::is_valid)
+    }
+
+    /// The number of the last step. A plain task has one step without a name.
+    pub(crate) fn last_step(&self) -> u32 {
+        self.steps.len().saturating_sub(1) as u32
+    }
+}
+
+impl State {
+    /// All states.
+    pub const ALL: [State; 7] = [
+        State::Waiting,
+        State::Running,
+        State::Done,
+        State::Dead,
+        State::Undone,
+        State::Stuck,
+        State::Cancelled,
+    ];
+
+    /// Its name for clients.
+    pub fn name(self) -> &'static str {
+        match self {
+            State::Waiting => "waiting",
+            State::Running => "running",
+            State::Done => "done",
+            State::Dead => "dead",
+            State::Undone => "undone",
+            State::Stuck => "stuck",
+            State::Cancelled => "cancelled",
+        }
+    }
+
+    /// The state with a name, which may have capitals.
+    pub fn named(name: &[u8]) -> Option<State> {
+        State::ALL.into_iter().find(|state| name.eq_ignore_ascii_case(state.name().as_bytes()))
+    }
+
+    /// Whether a task never leaves it. Such a task is forgotten after [`Plan::keep_ms`].
+    pub fn is_finished(self) -> bool {
+        matches!(self, State::Done | State::Undone | State::Cancelled)
+    }
+}
+
+impl Action {
+    /// Its name for clients.
+    pub fn name(self) -> &'static str {
+        match self {
+            Action::Do => "do",
+            Action::Undo => "undo",
+        }
+    }
+}
+
+impl Place {
+    /// Reads the text of a cursor.
+    pub fn parse(text: &[u8]) -> Option<Place> {
+        let (time, number) = str::from_utf8(text).ok()?.split_once('-')?;
+        Some(Place { time: UnixMillis(time.parse().ok()?), number: number.parse().ok()? })
+    }
+
+    /// Its text as a cursor.
+    pub(crate) fn text(self) -> Bytes {
+        format!("{}-{}", self.time.0, self.number).into()
+    }
+}
+
+impl Task {
+    /// The command of this family that a command is, if it is one.
+    pub fn of(command: &Command) -> Option<&Task> {
+        let Command::Extended(extended) = command else { return None };
+        if let Extended::Task(command) = &**extended { Some(command) } else { None }
+    }
+
+    /// The key of its queue.
+    pub fn key(&self) -> &Bytes {
+        match self {
+            Task::Add { key, .. }
+            | Task::Claim { key, .. }
+            | Task::Extend { key, .. }
+            | Task::Done { key, .. }
+            | Task::Fail { key, .. }
+            | Task::Cancel { key, .. }
+            | Task::Retry { key, .. }
+            | Task::Info { key, .. }
+            | Task::Count { key }
+            | Task::List { key, .. }
+            | Task::Await { key }
+            | Task::Sweep { key, .. } => key,
+        }
+    }
+
+    /// The task that it names, if it names one.
+    pub(crate) fn id(&self) -> Option<&Bytes> {
+        match self {
+            Task::Add { id, .. }
+            | Task::Extend { id, .. }
+            | Task::Done { id, .. }
+            | Task::Fail { id, .. }
+            | Task::Cancel { id, .. }
+            | Task::Retry { id, .. }
+            | Task::Info { id, .. } => Some(id),
+            _ => None,
+        }
+    }
+}
+
+impl From<Task> for Command {
+    fn from(command: Task) -> Self {
+        Extended::Task(command).into()
+    }
+}
+
+impl From<TaskRefusal> for Refusal {
+    fn from(refusal: TaskRefusal) -> Self {
+        Refusal::Task(refusal)
+    }
+}
+
+impl Family for Task {
+    fn is_read(&self) -> bool {
+        matches!(
+            self,
+            Task::Info { .. } | Task::Count { .. } | Task::List { .. } | Task::Await { .. }
+        )
+    }
+
+    fn gives_values(&self) -> bool {
+        matches!(self, Task::Claim { .. } | Task::Info { .. } | Task::List { .. })
+    }
+
+    /// Workers must be able to drain a store that is full, so a result needs no room.
+    fn takes_room(&self) -> bool {
+        matches!(self, Task::Add { .. })
+    }
+
+    fn for_each_key(&self, visit: &mut dyn FnMut(&Bytes)) {
+        visit(self.key());
+    }
+
+    fn bytes(&self) -> usize {
+        self.id().map_or(0, Bytes::len)
+            + match self {
+                Task::Add { payload, plan, .. } => {
+                    payload.len() + plan.steps.iter().map(Bytes::len).sum::<usize>()
+                }
+                Task::Done { result: text, .. } | Task::Fail { reason: text, .. } => text.len(),
+                _ => 0,
+            }
+    }
+}

@@ -1,0 +1,187 @@
+//! The replies to commands on tasks, as types. Each is a list of its fields in their order.
+
+use bytes::Bytes;
+
+use super::{Action, State};
+use crate::command::UnixMillis;
+use crate::reply::Reply;
+
+/// The reply to [`Task::Claim`](super::Task::Claim).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Claimed {
+    /// The task.
+    pub id: Bytes,
+    /// The name of the step; empty for a plain task.
+    pub step: Bytes,
+    /// What is to be done with it.
+    pub action: Action,
+    /// The task's payload.
+    pub payload: Bytes,
+    /// The names and results of the steps that are done in this run, in order.
+    pub results: Vec<(Bytes, Bytes)>,
+    /// The fencing token of the lease.
+    pub token: u64,
+    /// Which try of this step and action it is, from 1.
+    pub tries: u32,
+    /// When the task was due, or the period that this run stands for.
+    pub due: UnixMillis,
+}
+
+/// What an operator is told of a task.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Info {
+    /// The task.
+    pub id: Bytes,
+    /// Its state.
+    pub state: State,
+    /// The name of its present or last step.
+    pub step: Bytes,
+    /// What is or was to be done with that step.
+    pub action: Action,
+    /// How many tries of this step and action have begun.
+    pub tries: u32,
+    /// See [`Claimed::due`].
+    pub due: UnixMillis,
+    /// When a waiting task can be claimed, a lease ends, or a finished task is forgotten. None if it waits for an operator.
+    pub until: Option<UnixMillis>,
+    /// How many periods have ended.
+    pub runs: u64,
+    /// How many of them have failed.
+    pub failed_runs: u64,
+    /// The reason of the latest failed try.
+    pub reason: Option<Bytes>,
+    /// None in a list of tasks.
+    pub contents: Option<Contents>,
+}
+
+/// The long parts of a task.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Contents {
+    /// See [`Claimed::payload`].
+    pub payload: Bytes,
+    /// See [`Claimed::results`].
+    pub results: Vec<(Bytes, Bytes)>,
+    /// The result of the last step, in the latest run that has succeeded.
+    pub result: Option<Bytes>,
+}
+
+impl State {
+    /// The state in a reply, if that is one.
+    pub fn from_reply(reply: &Reply) -> Option<State> {
+        State::named(&text(reply)?)
+    }
+
+    pub(crate) fn to_reply(self) -> Reply {
+        Reply::Value(self.name().into())
+    }
+}
+
+impl Claimed {
+    /// The claim in a reply, if that is one.
+    pub fn from_reply(reply: &Reply) -> Option<Claimed> {
+        let Reply::List(fields) = reply else { return None };
+        let [id, step, action, payload, results, token, tries, due] = &fields[..] else {
+            return None;
+        };
+        Some(Claimed {
+            id: text(id)?,
+            step: text(step)?,
+            action: action_in(action)?,
+            payload: text(payload)?,
+            results: results_in(results)?,
+            token: number(token)?,
+            tries: number(tries)?,
+            due: UnixMillis(number(due)?),
+        })
+    }
+
+    pub(crate) fn into_reply(self) -> Reply {
+        Reply::List(vec![
+            Reply::Value(self.id),
+            Reply::Value(self.step),
+            Reply::Value(self.action.name().into()),
+            Reply::Value(self.payload),
+            results_reply(self.results),
+            integer(self.token),
+            integer(self.tries.into()),
+            integer(self.due.0),
+        ])
+    }
+}
+
+impl Info {
+    /// The description in a reply, if that is one.
+    pub fn from_reply(reply: &Reply) -> Option<Info> {
+        let Reply::List(fields) = reply else { return None };
+        let ([id, state, step, action, tries, due, until, runs, failed_runs, reason], rest) =
+            fields.split_first_chunk()?;
+        let contents = match rest {
+            [payload, results, result] => Some(Contents {
+                payload: text(payload)?,
+                results: results_in(results)?,
+                result: text(result),
+            }),
+            _ => None,
+        };
+        Some(Info {
+            id: text(id)?,
+            state: State::from_reply(state)?,
+            step: text(step)?,
+            action: action_in(action)?,
+            tries: number(tries)?,
+            due: UnixMillis(number(due)?),
+            until: number(until).map(UnixMillis),
+            runs: number(runs)?,
+            failed_runs: number(failed_runs)?,
+            reason: text(reason),
+            contents,
+        })
+    }
+
+    pub(crate) fn into_reply(self) -> Reply {
+        let mut fields = vec![
+            Reply::Value(self.id),
+            self.state.to_reply(),
+            Reply::Value(self.step),
+            Reply::Value(self.action.name().into()),
+            integer(self.tries.into()),
+            integer(self.due.0),
+            self.until.map_or(Reply::Missing, |until| integer(until.0)),
+            integer(self.runs),
+            integer(self.failed_runs),
+            self.reason.map_or(Reply::Missing, Reply::Value),
+        ];
+        if let Some(Contents { payload, results, result }) = self.contents {
+            let result = result.map_or(Reply::Missing, Reply::Value);
+            fields.extend([Reply::Value(payload), results_reply(results), result]);
+        }
+        Reply::List(fields)
+    }
+}
+
+fn integer(number: u64) -> Reply {
+    Reply::Integer(i64::try_from(number).unwrap_or(i64::MAX))
+}
+
+fn results_reply(results: Vec<(Bytes, Bytes)>) -> Reply {
+    let texts = results.into_iter().flat_map(|(step, result)| [step, result]);
+    Reply::List(texts.map(Reply::Value).collect())
+}
+
+fn text(reply: &Reply) -> Option<Bytes> {
+    if let Reply::Value(text) = reply { Some(text.clone()) } else { None }
+}
+
+fn number<T: TryFrom<i64>>(reply: &Reply) -> Option<T> {
+    if let Reply::Integer(number) = reply { T::try_from(*number).ok() } else { None }
+}
+
+fn action_in(reply: &Reply) -> Option<Action> {
+    let name = text(reply)?;
+    [Action::Do, Action::Undo].into_iter().find(|action| name == action.name())
+}
+
+fn results_in(reply: &Reply) -> Option<Vec<(Bytes, Bytes)>> {
+    let Reply::List(texts) = reply else { return None };
+    texts.as_chunks().0.iter().map(|[step, result]| text(step).zip(text(result))).collect()
+}
