@@ -14,6 +14,7 @@ use quorate_lab_commands::{grouped, limits};
 use quorate_node::LEASES_ENDED_PER_TICK;
 use quorate_node::members::{AWAITING_MAX, DATA_NODES_MAX, MEMBER_BYTES_MAX};
 use quorate_raft as raft;
+use quorate_redis::stream::{APPENDED_EVENTS_MAX, EVENT_DATA_BYTES_MAX, EVENT_NAME_BYTES_MAX};
 use quorate_runtime::open_files;
 use quorate_server::{Settings, TICK_EVERY};
 
@@ -105,6 +106,15 @@ fn node() -> Vec<Row> {
     }
 }
 
+fn event_logs() -> Vec<Row> {
+    rows! {
+        "the data of an event", bytes(EVENT_DATA_BYTES_MAX), "", "the error names the limit, and aborts a transaction or script";
+        "the name of a stream; the id and the type of an event", format!("1 byte to {}", bytes(EVENT_NAME_BYTES_MAX)), "", "as above";
+        "events of one append", number(APPENDED_EVENTS_MAX), "", "as above";
+        "the reply to `EVENT.READ`", bytes(quorate_redis::reply::ANSWER_BYTES_MAX), "", "as above; read with `COUNT`";
+    }
+}
+
 fn lab() -> Vec<Row> {
     let under_way = grouped(limits::UNDER_WAY_MAX);
     let traced = grouped(limits::TRACED_MAX);
@@ -162,7 +172,12 @@ fn page() -> String {
          over more than {conditions} keys. All of them count, reached or not, and so do deleted keys that the engine \
          [still steps over](../internals/resources.md#scans-after-deletions).\n"
     );
-    for (title, rows) in [("Requests", requests()), ("A node", node()), ("The lab", lab())] {
+    for (title, rows) in [
+        ("Requests", requests()),
+        ("A node", node()),
+        ("Event logs", event_logs()),
+        ("The lab", lab()),
+    ] {
         page +=
             &format!("\n## {title}\n\n| what | limit | flag | beyond it |\n|---|---|---|---|\n");
         for [what, limit, flag, beyond] in rows {
