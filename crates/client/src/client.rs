@@ -50,6 +50,8 @@ pub(crate) enum Repeat {
     Harmless,
     /// It may, but a full node refuses it.
     HarmlessButTakesSpace,
+    /// A write that the cluster recognises, so that it takes effect once.
+    Idempotent,
     OnlyIfItDidNotHappen,
 }
 

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | call the etcd v3 API, and administer a cluster | [`Client`] |
 //! | read and write the Redis keyspace at each slot's leader | [`RedisClient`] |
+//! | schedule tasks and sagas, keep an event log | [`RedisClient::queue`], [`RedisClient::event_log`] |
 //! | cache keys until they change | [`Client::cache`], [`RedisOptions::cache`] |
 //! | retry with backoff, and spare a failing endpoint | [`Policy`] |
 //! | take a lock, lead an election, share a semaphore, meet at a barrier | [`Session`] |
@@ -54,7 +55,7 @@ pub use quorate_etcd_proto as proto;
 pub use quorate_tls::Dialer;
 pub use recipes::{Entered, FencingToken, Guard, Leadership, Observer, RecipeError, Session};
 pub use resilience::Policy;
-pub use routed::{RedisClient, RedisOptions};
+pub use routed::{RedisClient, RedisOptions, ServiceError, Transaction, events, tasks};
 pub use watch::Watch;
 
 /// Locks a mutex. No code of a caller runs under these locks, so a panic elsewhere leaves their data whole.

@@ -26,7 +26,7 @@ const BULKHEAD_IS_FULL: &str =
 
 /// How often an operation is repeated, and how an endpoint is spared. Begin with the default, and set fields.
 ///
-/// No setting repeats a write whose outcome is unknown.
+/// No setting repeats a write whose outcome is unknown, unless the cluster recognises the repeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Policy {

@@ -10,13 +10,15 @@ use bytes::Bytes;
 use quorate_tls::{Dialer, Stream};
 use redis::aio::MultiplexedConnection;
 use redis::{
-    AsyncConnectionConfig, Cmd, ProtocolVersion, PushInfo, PushKind, RedisConnectionInfo, Value,
+    AsyncConnectionConfig, Cmd, Pipeline, ProtocolVersion, PushInfo, PushKind, RedisConnectionInfo,
+    Value,
 };
 use tokio::net::TcpStream;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tonic::Code;
 
+use super::request::{Commit, Request};
 use crate::cache::{Cache, Source};
 use crate::error::ClientError;
 use crate::login::Credentials;
@@ -112,16 +114,19 @@ impl Connection {
         self.tracking.as_ref().map(|(_, source)| *source)
     }
 
-    /// Sends a command once. The only error reply that is returned as a value is `MOVED`.
+    /// Sends a request once. The only error reply that is returned as a value is `MOVED`.
     pub(super) async fn request(
         &self,
-        command: &Cmd,
+        request: &Request,
         within: Duration,
     ) -> Result<Value, ClientError> {
-        let reply = timeout(within, self.send(command)).await.unwrap_or_else(|_| {
-            let message = format!("no answer within {} ms", within.as_millis());
-            Err(ClientError::Uncertain { endpoint: self.endpoint.clone(), message })
-        });
+        let reply = match request {
+            Request::Shared(command) => self.in_time(within, self.send(command)).await,
+            Request::Blocking(command, wait) => {
+                self.in_time(within.saturating_add(*wait), self.send(command)).await
+            }
+            Request::Commit(commit) => self.commit(commit, within).await,
+        };
         match reply.inspect_err(|_| self.retire())? {
             // Authentication was enabled after this connection was made. The next one logs in.
             Value::ServerError(error) if error.code() == "NOAUTH" && self.has_user => {
@@ -137,9 +142,53 @@ impl Connection {
     }
 
     async fn send(&self, command: &Cmd) -> Result<Value, ClientError> {
-        self.wire.clone().send_packed_command(command).await.map_err(|error| {
-            ClientError::Uncertain { endpoint: self.endpoint.clone(), message: error.to_string() }
-        })
+        let reply = self.wire.clone().send_packed_command(command).await;
+        reply.map_err(|error| self.uncertain(error.to_string()))
+    }
+
+    /// Returns the reply of `EXEC`, or nil if a key has changed, or the first error before that.
+    async fn commit(&self, commit: &Commit, within: Duration) -> Result<Value, ClientError> {
+        if !commit.reads.is_empty() {
+            let watched = self.in_time(within, self.send_all(&commit.watch())).await;
+            let mut watched = watched.map_err(ClientError::of_a_question)?.into_iter();
+            let error = watched.as_slice().iter().find(|it| is_error(it)).cloned();
+            watched.next();
+            if error.is_some() || !commit.is_current(watched) {
+                // The keys are still watched, which would abort the next transaction.
+                self.retire();
+                return Ok(error.unwrap_or(Value::Nil));
+            }
+        }
+        let mut replies = self.in_time(within, self.send_all(&commit.transaction())).await?;
+        let Some(place) = replies.iter().position(is_error) else {
+            let reply = match replies.pop() {
+                Some(Value::Array(mut replies)) if commit.is_one_command => replies.pop(),
+                reply => reply,
+            };
+            return reply.ok_or_else(|| self.uncertain("EXEC has no reply".into()));
+        };
+        if !commit.reads.is_empty() {
+            self.retire();
+        }
+        Ok(replies.swap_remove(place))
+    }
+
+    async fn send_all(&self, pipeline: &Pipeline) -> Result<Vec<Value>, ClientError> {
+        let replies = self.wire.clone().send_packed_commands(pipeline, 0, pipeline.len()).await;
+        replies.map_err(|error| self.uncertain(error.to_string()))
+    }
+
+    async fn in_time<T>(
+        &self,
+        within: Duration,
+        reply: impl Future<Output = Result<T, ClientError>>,
+    ) -> Result<T, ClientError> {
+        let late = |_| Err(self.uncertain(format!("no answer within {} ms", within.as_millis())));
+        timeout(within, reply).await.unwrap_or_else(late)
+    }
+
+    fn uncertain(&self, message: String) -> ClientError {
+        ClientError::Uncertain { endpoint: self.endpoint.clone(), message }
     }
 
     fn retire(&self) {
@@ -155,6 +204,10 @@ impl Drop for Connection {
         self.retire();
         self.driver.abort();
     }
+}
+
+fn is_error(reply: &Value) -> bool {
+    matches!(reply, Value::ServerError(_))
 }
 
 async fn dial(endpoint: &str, dialer: Option<&Dialer>) -> std::io::Result<Stream> {
@@ -206,8 +259,9 @@ fn refusal(endpoint: &str, code: &str, details: Option<&str>) -> ClientError {
         "NOAUTH" | "WRONGPASS" => Code::Unauthenticated,
         "NOPERM" => Code::PermissionDenied,
         "OOM" | "MISCONF" => Code::ResourceExhausted,
-        "WRONGTYPE" => Code::FailedPrecondition,
-        "ERR" => Code::InvalidArgument,
+        "WRONGTYPE" | "WRONGVERSION" | "EVENTCONFLICT" | "STALETOKEN" => Code::FailedPrecondition,
+        "NOTASK" => Code::NotFound,
+        "ERR" | "EXECABORT" | "CROSSSLOT" => Code::InvalidArgument,
         _ => return ClientError::Uncertain { endpoint, message },
     };
     ClientError::Refused { endpoint, code, message }

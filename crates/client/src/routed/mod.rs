@@ -1,15 +1,21 @@
-//! `get`, `put` and `delete` on the Redis keyspace, each sent to the leader of its key's slot.
+//! Strings, transactions, [`tasks`] and [`events`] in the Redis keyspace. A command is sent to the leader of its key's slot.
 //!
-//! `slots.rs` has the map, `router.rs` the retry rule, and `connection.rs` the wire.
+//! `slots.rs` has the map, `router.rs` the retry rule, `request.rs` what one attempt sends, and `connection.rs` the wire.
 
 mod connection;
+pub mod events;
+mod replies;
+mod request;
 mod router;
+mod service_error;
 mod slots;
+pub mod tasks;
+mod transaction;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use redis::{Cmd, Value};
+use redis::{Arg, Cmd, Value};
 
 use crate::cache::{Cache, CacheOptions, CacheStats, Fetched};
 use crate::client::{BoxFuture, Options, Repeat};
@@ -18,10 +24,16 @@ use crate::error::ClientError;
 use crate::login::Credentials;
 use crate::resilience::Policy;
 use connection::{RedisCache, Setup};
+use request::Request;
 use router::{Reply, Router};
+pub use service_error::ServiceError;
+pub use transaction::Transaction;
 
 /// A node closes the connection for a longer word, which would leave all other requests on it with an unknown outcome.
 const WORD_BYTES_MAX: usize = 16 << 20;
+/// The same for all words of a command, each with about the bytes of its header.
+const COMMAND_BYTES_MAX: usize = 31 << 20;
+const HEADER_BYTES: usize = 32;
 /// The longest key that a node stores.
 const KEY_BYTES_MAX: usize = 32 << 10;
 
@@ -39,10 +51,12 @@ pub struct RedisOptions {
     pub cache: Option<CacheOptions>,
 }
 
-/// Reads and writes strings of the Redis keyspace, in database 0. Cheap to clone; clones share their connections and their cache.
+/// Reads and writes strings, tasks and events of the Redis keyspace, in database 0. Cheap to clone; clones share their
+/// connections and their cache.
 ///
 /// It follows leaders and splits by itself. It repeats a read after any failure of a node, and a write only if that certainly did
-/// not happen: see [`ClientError::outcome`]. A write whose future is dropped may still happen.
+/// not happen, or if the cluster recognises the repeat: see [`ClientError::outcome`]. A write whose future is dropped may still
+/// happen.
 #[derive(Clone)]
 pub struct RedisClient(Arc<Router>);
 
@@ -121,7 +135,7 @@ impl RedisClient {
     }
 
     async fn fetch(&self, key: &[u8]) -> Result<Fetched<Option<Bytes>>, ClientError> {
-        let reply = self.0.call(key, command("GET", key)?, Repeat::Harmless).await;
+        let reply = self.0.call(key, Request::Shared(command("GET", key)?), Repeat::Harmless).await;
         let Reply { value, source, endpoint } = reply.map_err(ClientError::of_a_question)?;
         let value = match value {
             Value::BulkString(value) => Some(Bytes::from(value)),
@@ -133,7 +147,27 @@ impl RedisClient {
 
     async fn write(&self, key: &[u8], command: Cmd) -> Result<Reply, ClientError> {
         let _writing = self.cache().map(|cache| Writing { cache, key });
-        self.0.call(key, command, Repeat::OnlyIfItDidNotHappen).await
+        self.0.call(key, Request::Shared(command), Repeat::OnlyIfItDidNotHappen).await
+    }
+
+    /// Sends a command about a key, and reads its reply. [`Repeat::Harmless`] says that it only reads.
+    async fn ask<T>(
+        &self,
+        key: &[u8],
+        request: Request,
+        repeat: Repeat,
+        read: impl FnOnce(Value) -> Option<T>,
+    ) -> Result<T, ServiceError> {
+        check_length("key", key, KEY_BYTES_MAX)?;
+        request.commands().try_for_each(check_command)?;
+        let reply = self.0.call(key, request, repeat).await;
+        let read =
+            reply.and_then(|reply| read(reply.value).ok_or_else(|| unexpected(reply.endpoint)));
+        Ok(if repeat == Repeat::Harmless {
+            read.map_err(ClientError::of_a_question)
+        } else {
+            read
+        }?)
     }
 }
 
@@ -156,18 +190,39 @@ fn command(name: &str, key: &[u8]) -> Result<Cmd, ClientError> {
     Ok(command)
 }
 
+fn words(command: &Cmd) -> impl Iterator<Item = &[u8]> {
+    command
+        .args_iter()
+        .filter_map(|word| if let Arg::Simple(word) = word { Some(word) } else { None })
+}
+
+fn check_command(command: &Cmd) -> Result<(), ClientError> {
+    words(command).try_for_each(|word| check_length("value", word, WORD_BYTES_MAX))?;
+    let bytes: usize = words(command).map(|word| word.len() + HEADER_BYTES).sum();
+    if bytes > COMMAND_BYTES_MAX {
+        return Err(invalid(format!(
+            "a command has at most {COMMAND_BYTES_MAX} bytes, and this one has {bytes}"
+        )));
+    }
+    Ok(())
+}
+
 fn check_length(what: &str, bytes: &[u8], bytes_max: usize) -> Result<(), ClientError> {
     if bytes.len() <= bytes_max {
         return Ok(());
     }
-    Err(ClientError::Refused {
+    Err(invalid(format!(
+        "a {what} has at most {bytes_max} bytes, and this one has {}",
+        bytes.len()
+    )))
+}
+
+fn invalid(message: String) -> ClientError {
+    ClientError::Refused {
         endpoint: "the client".into(),
         code: tonic::Code::InvalidArgument,
-        message: format!(
-            "a {what} has at most {bytes_max} bytes, and this one has {}",
-            bytes.len()
-        ),
-    })
+        message,
+    }
 }
 
 fn unexpected(endpoint: String) -> ClientError {

@@ -5,9 +5,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use quorate_tls::Dialer;
-use redis::{Cmd, Value};
+use redis::Value;
 
 use super::connection::{Connection, Setup};
+use super::request::Request;
+use super::service_error::denies_earlier_attempts;
 use super::slots::{SlotMap, moved_to, slot_of};
 use crate::cache::Source;
 use crate::client::{Options, Repeat};
@@ -20,6 +22,8 @@ use crate::resilience::{Gate, Policy, Retries, is_bulkhead_full, is_shed};
 const REDIRECTS_MAX: usize = 2;
 /// With so many nodes, the idle ones that lead nothing are forgotten.
 const NODES_KEPT: usize = 256;
+/// How many spare connections to a node are kept.
+const SPARES_MAX: usize = 64;
 
 /// A reply, and the connection that it came on.
 pub(super) struct Reply {
@@ -33,6 +37,8 @@ struct Node {
     gate: Gate,
     /// Held while connecting, so that requests share one connection.
     connection: tokio::sync::Mutex<Option<Arc<Connection>>>,
+    /// Idle connections for requests that need one to themselves.
+    spares: Mutex<Vec<Arc<Connection>>>,
     /// Whether a connection was ever made. Until then, no command has gone to it.
     was_reached: AtomicBool,
 }
@@ -73,23 +79,31 @@ impl Router {
         }
     }
 
-    /// Sends a command about a key until it is answered, or the policy or `repeat` allow no further attempt.
+    /// Sends a request about a key until it is answered, or the policy or `repeat` allow no further attempt.
     pub(super) async fn call(
         &self,
         key: &[u8],
-        command: Cmd,
+        request: Request,
         repeat: Repeat,
     ) -> Result<Reply, ClientError> {
-        let (slot, command) = (slot_of(key), Arc::new(command));
-        let mut attempts = self.retries.begin();
-        loop {
-            let (leader, refreshes) = self.leader(slot);
-            let error = match self.attempt(slot, leader.clone(), refreshes, &command).await {
+        let (slot, request) = (slot_of(key), Arc::new(request));
+        let needs_first_port = request.reaches_beyond(slot);
+        let (mut attempts, mut unknown) = (self.retries.begin(), None);
+        let error = loop {
+            let (leader, refreshes) = if needs_first_port { (None, 0) } else { self.leader(slot) };
+            let reply = match needs_first_port {
+                true => self.send_to_first_port(&request).await,
+                false => self.attempt(slot, leader.clone(), refreshes, &request).await,
+            };
+            let error = match reply {
                 Ok(reply) => return Ok(reply),
                 Err(error) => error,
             };
             if !error.is_transient() || is_bulkhead_full(&error) {
-                return Err(error);
+                break error;
+            }
+            if repeat == Repeat::Idempotent && error.outcome() == Outcome::MayHaveHappened {
+                unknown = Some(error.clone());
             }
             // The slot may have another leader now. Also a write that is not repeated must leave a better map behind.
             let refreshed = match &leader {
@@ -99,9 +113,31 @@ impl Router {
             // Behind a leader's open breaker the call waits for an election, unless all nodes are shed.
             let is_hopeless = refreshed.is_err_and(|error| is_shed(&error));
             if is_hopeless || !repeat.allows_after(&error) || !attempts.retry().await {
-                return Err(error);
+                break error;
+            }
+        };
+        // That the last attempt did not happen says nothing about an earlier one.
+        Err(unknown.filter(|_| !denies_earlier_attempts(&error)).unwrap_or(error))
+    }
+
+    /// Sends a request with keys in several slots to the first seed that takes it.
+    async fn send_to_first_port(&self, request: &Arc<Request>) -> Result<Reply, ClientError> {
+        let mut failures = Vec::new();
+        for seed in &self.seeds {
+            match self.send(seed, request).await {
+                Ok(Reply { value: Value::ServerError(_), .. }) => {}
+                Err(ClientError::Refused { message, .. }) if message.starts_with("CROSSSLOT") => {}
+                Err(error) if error.is_transient() && error.outcome() == Outcome::DidNotHappen => {
+                    failures.push(error);
+                }
+                answer => return answer,
             }
         }
+        if failures.is_empty() {
+            let why = "the keys are in several slots; give the client first Redis ports, or give the keys one {tag}";
+            return Err(super::invalid(why.into()));
+        }
+        Err(ClientError::AllFailed(failures))
     }
 
     fn leader(&self, slot: u16) -> (Option<String>, usize) {
@@ -114,7 +150,7 @@ impl Router {
         slot: u16,
         leader: Option<String>,
         refreshes: usize,
-        command: &Arc<Cmd>,
+        request: &Arc<Request>,
     ) -> Result<Reply, ClientError> {
         let mut endpoint = match leader {
             Some(leader) => leader,
@@ -127,9 +163,9 @@ impl Router {
             }
         };
         for _ in 0..=REDIRECTS_MAX {
-            let reply = match self.send(&endpoint, command).await {
+            let reply = match self.send(&endpoint, request).await {
                 Err(error) if self.is_out_of_reach(&endpoint, &error) => {
-                    return self.send_to_seed(&endpoint, error, command).await;
+                    return self.send_to_seed(&endpoint, error, request).await;
                 }
                 reply => reply?,
             };
@@ -159,10 +195,10 @@ impl Router {
         &self,
         leader: &str,
         unsent: ClientError,
-        command: &Arc<Cmd>,
+        request: &Arc<Request>,
     ) -> Result<Reply, ClientError> {
         for seed in self.seeds.iter().filter(|seed| *seed != leader) {
-            match self.send(seed, command).await {
+            match self.send(seed, request).await {
                 Ok(Reply { value: Value::ServerError(_), .. }) => {}
                 Err(error) if error.is_transient() && error.outcome() == Outcome::DidNotHappen => {}
                 answer => {
@@ -224,7 +260,7 @@ impl Router {
     async fn ask_slots(&self, endpoint: &str) -> Result<SlotMap, ClientError> {
         let mut command = redis::cmd("CLUSTER");
         command.arg("SLOTS");
-        let reply = self.send(endpoint, &Arc::new(command)).await;
+        let reply = self.send(endpoint, &Arc::new(Request::Shared(command))).await;
         let reply = reply.map_err(ClientError::of_a_question)?;
         SlotMap::parse(&reply.value, endpoint).ok_or_else(|| ClientError::NotServing {
             endpoint: endpoint.into(),
@@ -239,28 +275,44 @@ impl Router {
     }
 
     /// Sends a command to one node, once.
-    async fn send(&self, endpoint: &str, command: &Arc<Cmd>) -> Result<Reply, ClientError> {
+    async fn send(&self, endpoint: &str, request: &Arc<Request>) -> Result<Reply, ClientError> {
         let node = self.node(endpoint);
         let pass = node.gate.admit(&endpoint)?;
-        let connection = match self.connect(&node).await {
+        let is_shared = matches!(**request, Request::Shared(_));
+        let connection = match self.connect(&node, is_shared).await {
             Ok(connection) => connection,
             Err(error) => {
                 pass.end(error.is_transient());
                 return Err(error);
             }
         };
-        let (source, command, within) =
-            (connection.source(), command.clone(), self.timeouts.timeout);
-        // A request stays on the connection if its caller is dropped, so it must stay in the bulkhead too.
-        let request = tokio::spawn(async move {
-            let reply = connection.request(&command, within).await;
+        let (source, request, within) =
+            (connection.source(), request.clone(), self.timeouts.timeout);
+        let exchange = async move {
+            let reply = connection.request(&request, within).await;
             // An error reply is about one shard. The node may serve its others well.
-            pass.end(reply.is_err() && !connection.is_usable());
+            let has_failed =
+                reply.as_ref().is_err_and(ClientError::is_transient) && !connection.is_usable();
+            pass.end(has_failed);
+            let mut spares = locked(&node.spares);
+            if has_failed {
+                spares.clear();
+            } else if !is_shared && connection.is_usable() && spares.len() < SPARES_MAX {
+                spares.push(connection);
+            }
             reply
-        });
-        let value = request.await.unwrap_or_else(|error| {
-            Err(ClientError::Uncertain { endpoint: endpoint.into(), message: error.to_string() })
-        })?;
+        };
+        // A request stays on a shared connection if its caller is dropped, so it must stay in the bulkhead too. Any other
+        // connection is closed then, which ends a wait at the node.
+        let value = match is_shared {
+            true => tokio::spawn(exchange).await.unwrap_or_else(|error| {
+                Err(ClientError::Uncertain {
+                    endpoint: endpoint.into(),
+                    message: error.to_string(),
+                })
+            }),
+            false => exchange.await,
+        }?;
         Ok(Reply { value, source, endpoint: endpoint.into() })
     }
 
@@ -274,21 +326,35 @@ impl Router {
             nodes.retain(|name, node| Arc::strong_count(node) > 1 || leaders.contains(&**name));
         }
         let (gate, connection) = (Gate::new(&self.policy), tokio::sync::Mutex::default());
-        let was_reached = AtomicBool::new(false);
-        let node = Arc::new(Node { endpoint: endpoint.into(), gate, connection, was_reached });
+        let (spares, was_reached) = (Mutex::default(), AtomicBool::new(false));
+        let node =
+            Arc::new(Node { endpoint: endpoint.into(), gate, connection, spares, was_reached });
         nodes.insert(endpoint.into(), node.clone());
         node
     }
 
-    async fn connect(&self, node: &Node) -> Result<Arc<Connection>, ClientError> {
+    async fn open(&self, node: &Node, setup: &Setup) -> Result<Arc<Connection>, ClientError> {
+        let opened = Connection::open(&node.endpoint, self.dialer.as_ref(), setup).await;
+        opened.inspect(|_| node.was_reached.store(true, Ordering::Relaxed))
+    }
+
+    async fn connect(&self, node: &Node, is_shared: bool) -> Result<Arc<Connection>, ClientError> {
         let connect = async {
+            if !is_shared {
+                let spare =
+                    std::iter::from_fn(|| locked(&node.spares).pop()).find(|it| it.is_usable());
+                return match spare {
+                    Some(spare) => Ok(spare),
+                    None => {
+                        self.open(node, &Setup { user: self.setup.user.clone(), cache: None }).await
+                    }
+                };
+            }
             let mut current = node.connection.lock().await;
             if let Some(connection) = current.take().filter(|it| it.is_usable()) {
                 return Ok(current.insert(connection).clone());
             }
-            let opened =
-                Connection::open(&node.endpoint, self.dialer.as_ref(), &self.setup).await?;
-            node.was_reached.store(true, Ordering::Relaxed);
+            let opened = self.open(node, &self.setup).await?;
             Ok(current.insert(opened).clone())
         };
         // A login hashes the password and needs the cluster, so it gets the time of a request.

@@ -6,13 +6,17 @@ mod coordination;
 #[path = "../../../../crates/client/examples/keys.rs"]
 #[expect(dead_code, reason = "its `main` reads the command line")]
 mod keys;
+#[path = "../../../../crates/client/examples/services.rs"]
+#[expect(dead_code, reason = "its `main` reads the command line")]
+mod services;
 
-use super::{FIRST, endpoint, in_time, redis_endpoints, start_with_redis};
+use super::{FIRST, endpoint, first_port, in_time, redis_endpoints, start_with_redis};
 
 const PAGE: &str = include_str!("../../../../docs/services/rust-client.md");
-const EXAMPLES: [&str; 2] = [
+const EXAMPLES: [&str; 3] = [
     include_str!("../../../../crates/client/examples/coordination.rs"),
     include_str!("../../../../crates/client/examples/keys.rs"),
+    include_str!("../../../../crates/client/examples/services.rs"),
 ];
 
 #[tokio::test]
@@ -21,6 +25,8 @@ async fn the_examples_run() {
     let etcd = [endpoint(cluster.client_address(FIRST))];
     in_time(keys::etcd(&etcd)).await.expect("it runs");
     in_time(keys::redis(&redis_endpoints(&cluster))).await.expect("it runs");
+    in_time(services::tasks(&first_port(&cluster))).await.expect("it runs");
+    in_time(services::events(&first_port(&cluster))).await.expect("it runs");
     in_time(coordination::run(&etcd)).await.expect("it runs");
 }
 

@@ -6,7 +6,7 @@
 //! | `faults` | all workloads together, while nodes are killed, paused and cut off, and shards split |
 //! | `workloads` | clients that use each recipe and cache, and record what they see |
 //! | `checks` | the guarantees, and a wrong history for each |
-//! | `recipes`, `keys` | one trap at a time |
+//! | `recipes`, `keys`, `services` | one trap at a time |
 //! | `manual` | the examples, and the page that quotes them |
 
 mod checks;
@@ -14,6 +14,7 @@ mod faults;
 mod keys;
 mod manual;
 mod recipes;
+mod services;
 mod workloads;
 
 use std::net::SocketAddr;
@@ -57,6 +58,14 @@ fn redis(cluster: &Cluster, change: impl FnOnce(&mut RedisOptions)) -> RedisClie
     options.timeouts = PATIENT;
     change(&mut options);
     RedisClient::new(&redis_endpoints(cluster), options).expect("a client")
+}
+
+/// A client that was given the first Redis port of the first node, which takes keys of several slots.
+fn first_port(cluster: &Cluster) -> RedisClient {
+    let (mut address, mut options) = (cluster.client_address(FIRST), RedisOptions::default());
+    address.set_port(address.port() + 1);
+    options.timeouts = PATIENT;
+    RedisClient::new(&[endpoint(address)], options).expect("a client")
 }
 
 /// Starts one node, and waits until its Redis keyspace serves.

@@ -1,0 +1,77 @@
+//! What one attempt sends to a node.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use redis::{Cmd, Pipeline, Value};
+
+use super::replies::optional_bytes;
+use super::slots::slot_of;
+
+/// The longest that one request blocks. A node that has gone silent is noticed only after this.
+pub(super) const BLOCK_MAX: Duration = Duration::from_secs(5);
+
+pub(super) enum Request {
+    /// A command on the connection that all requests to a node share.
+    Shared(Cmd),
+    /// A command that may wait for so long. It has a connection to itself, since it would hold up all behind it.
+    Blocking(Cmd, Duration),
+    /// It has a connection to itself too, since `WATCH` is a state of the connection.
+    Commit(Commit),
+}
+
+/// Commands in `MULTI`, if some strings still have the values that were read.
+pub(super) struct Commit {
+    pub(super) reads: Vec<(Bytes, Option<Bytes>)>,
+    pub(super) commands: Vec<Cmd>,
+    /// The keys of the commands.
+    pub(super) keys: Vec<Bytes>,
+    /// Whether the reply of its only command stands for all of it, also if that is an error.
+    pub(super) is_one_command: bool,
+}
+
+impl Request {
+    pub(super) fn commands(&self) -> impl Iterator<Item = &Cmd> {
+        match self {
+            Request::Shared(command) | Request::Blocking(command, _) => {
+                std::slice::from_ref(command)
+            }
+            Request::Commit(commit) => &commit.commands,
+        }
+        .iter()
+    }
+
+    /// Whether it has a key outside a slot. Only a node's first port takes it then.
+    pub(super) fn reaches_beyond(&self, slot: u16) -> bool {
+        let Request::Commit(Commit { reads, keys, .. }) = self else { return false };
+        reads.iter().map(|(key, _)| key).chain(keys).any(|key| slot_of(key) != slot)
+    }
+}
+
+impl Commit {
+    /// `WATCH`, and a read of each watched key.
+    pub(super) fn watch(&self) -> Pipeline {
+        let keys = Vec::from_iter(self.reads.iter().map(|(key, _)| &key[..]));
+        let mut pipeline = redis::pipe();
+        pipeline.cmd("WATCH").arg(&keys);
+        for key in keys {
+            pipeline.cmd("GET").arg(key);
+        }
+        pipeline
+    }
+
+    /// Whether those reads have found the values from before.
+    pub(super) fn is_current(&self, replies: impl Iterator<Item = Value>) -> bool {
+        replies.map(optional_bytes).eq(self.reads.iter().map(|(_, value)| Some(value.clone())))
+    }
+
+    pub(super) fn transaction(&self) -> Pipeline {
+        let mut pipeline = redis::pipe();
+        pipeline.cmd("MULTI");
+        for command in &self.commands {
+            pipeline.add_command(command.clone());
+        }
+        pipeline.cmd("EXEC");
+        pipeline
+    }
+}

@@ -1,0 +1,83 @@
+//! Why a call on tasks, events or a transaction has failed.
+
+use thiserror::Error;
+
+use crate::error::{ClientError, Outcome};
+
+/// Why a call on tasks, events or a transaction has failed. [`ServiceError::outcome`] tells what is known about its effect.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum ServiceError {
+    /// The stream has another version than the expected one. Load it again, and decide again.
+    #[error("the stream is at version {present}")]
+    WrongVersion {
+        /// Its version.
+        present: u64,
+    },
+    /// Only some of the events are in the stream already, or an id is there with other contents.
+    #[error("{0}")]
+    EventConflict(String),
+    /// The lease of the claim has ended. Another worker may have the task.
+    #[error("{0}")]
+    StaleToken(String),
+    /// The queue has no task with this id.
+    #[error("{0}")]
+    NoTask(String),
+    /// A key that the transaction has read was changed. Nothing was written.
+    #[error("a key that the transaction has read was changed; read it again")]
+    Conflict,
+    /// A write of a transaction was refused, for example for the type of its key. **All other writes have happened**, as in Redis.
+    #[error(
+        "write {place} of the transaction was refused, and the others have happened: {message}"
+    )]
+    WriteRefused {
+        /// Which write, counted from 0.
+        place: usize,
+        /// The node's error.
+        message: String,
+    },
+    /// Any other failure.
+    #[error(transparent)]
+    Client(ClientError),
+}
+
+impl ServiceError {
+    /// What is known about the effect of the call.
+    pub fn outcome(&self) -> Outcome {
+        match self {
+            ServiceError::Client(error) => error.outcome(),
+            ServiceError::WriteRefused { .. } => Outcome::MayHaveHappened,
+            ServiceError::WrongVersion { .. }
+            | ServiceError::EventConflict(_)
+            | ServiceError::StaleToken(_)
+            | ServiceError::NoTask(_)
+            | ServiceError::Conflict => Outcome::DidNotHappen,
+        }
+    }
+}
+
+impl From<ClientError> for ServiceError {
+    fn from(error: ClientError) -> Self {
+        let ClientError::Refused { message, .. } = &error else {
+            return ServiceError::Client(error);
+        };
+        let typed = message.split_once(' ').and_then(|(code, why)| match code {
+            "WRONGVERSION" => {
+                Some(ServiceError::WrongVersion { present: why.rsplit(' ').next()?.parse().ok()? })
+            }
+            "EVENTCONFLICT" => Some(ServiceError::EventConflict(why.into())),
+            "STALETOKEN" => Some(ServiceError::StaleToken(why.into())),
+            "NOTASK" => Some(ServiceError::NoTask(why.into())),
+            _ => None,
+        });
+        typed.unwrap_or(ServiceError::Client(error))
+    }
+}
+
+/// Whether the error of a repeated write shows that no earlier attempt has happened. An append looks for a repeat first.
+pub(super) fn denies_earlier_attempts(error: &ClientError) -> bool {
+    matches!(
+        error.clone().into(),
+        ServiceError::WrongVersion { .. } | ServiceError::EventConflict(_)
+    )
+}

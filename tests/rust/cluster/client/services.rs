@@ -1,0 +1,171 @@
+//! Tasks, events and transactions: what is repeated, and what happens once.
+
+use std::time::Duration;
+
+use quorate_client::events::{Event, Expected, Position};
+use quorate_client::tasks::{Action, Schedule, State, Task};
+use quorate_client::{CacheOptions, Outcome, RedisClient, ServiceError, Transaction};
+
+use super::{FIRST, LONG, first_port, in_time, redis, start_with_redis, until};
+
+fn event(id: usize) -> Event {
+    Event::new(id.to_string(), "type", "data")
+}
+
+fn counting(client: &RedisClient, key: &str) -> Transaction {
+    let mut writes = client.transaction();
+    writes.increment(key.as_bytes(), 1);
+    writes
+}
+
+async fn count(client: &RedisClient, key: &str) -> usize {
+    let value = client.get(key.as_bytes()).await.expect("a read");
+    value.map_or(0, |value| String::from_utf8_lossy(&value).parse().expect("a number"))
+}
+
+#[tokio::test]
+async fn writes_behind_a_task_or_an_event_happen_once_and_only_with_it() {
+    let cluster = start_with_redis(&["--redis-shards=4"]).await;
+    let client = first_port(&cluster);
+    let (log, queue, counted) =
+        (client.event_log(b"log"), client.queue(b"queue"), || counting(&client, "count"));
+    until("all shards serve", async || {
+        queue.counts().await.is_ok() && log.read(b"a", 1, 1).await.is_ok()
+    })
+    .await;
+    let append = async |expected, id| {
+        log.append_with(b"a", Expected::Version(expected), &[event(id)], counted()).await
+    };
+    let first = append(0, 1).await.expect("an append");
+    assert_eq!(append(0, 1).await, Ok(first));
+    assert_eq!(append(0, 2).await, Err(ServiceError::WrongVersion { present: 1 }));
+    let partial = log.append(b"a", Expected::Any, &[event(1), event(2)]).await;
+    assert!(matches!(partial, Err(ServiceError::EventConflict(_))), "{partial:?}");
+    assert_eq!(count(&client, "count").await, 1);
+
+    let mut task = Task::new("saga", "payload");
+    task.schedule = Some(Schedule::Cron("never".into()));
+    assert_eq!(
+        queue.add_with(&task, counted()).await.map_err(|it| it.outcome()),
+        Err(Outcome::DidNotHappen)
+    );
+    (task.schedule, task.steps) = (None, vec!["one".into(), "two".into()]);
+    assert_eq!(queue.add_with(&task, counted()).await, Ok(true));
+    assert_eq!(queue.add_with(&task, counted()).await, Ok(false));
+    let claim = async || queue.claim(LONG, LONG).await.expect("a claim").expect("a task");
+    let one = in_time(claim()).await;
+    assert_eq!(queue.done_with(&one, b"first", counted()).await, Ok(State::Waiting));
+    let stale = queue.done_with(&one, b"again", counted()).await;
+    assert!(matches!(stale, Err(ServiceError::StaleToken(_))), "{stale:?}");
+    assert_eq!(count(&client, "count").await, 3);
+
+    let two = in_time(claim()).await;
+    assert_eq!(two.work.results, [("one".into(), "first".into())]);
+    assert_eq!(queue.fail_finally(&two, b"why").await, Ok(State::Waiting));
+    for step in ["two", "one"] {
+        let undo = in_time(claim()).await;
+        assert_eq!((undo.work.action, &undo.work.step[..]), (Action::Undo, step.as_bytes()));
+        queue.done(&undo, b"").await.expect("it is recorded");
+    }
+    assert_eq!(queue.list(State::Undone, None, 9).await.expect("a page").tasks.len(), 1);
+    assert!(matches!(queue.retry(b"none").await, Err(ServiceError::NoTask(_))));
+
+    let mut writes = counted();
+    writes.increment(b"log", 1);
+    assert!(matches!(writes.commit().await, Err(ServiceError::WriteRefused { place: 1, .. })));
+    let refused = queue.add_with(&Task::new("next", ""), counting(&client, "log")).await;
+    assert!(matches!(refused, Err(ServiceError::WriteRefused { place: 0, .. })), "{refused:?}");
+
+    let second_port = redis(&cluster, |_| {});
+    let across = second_port.queue(b"queue").add_with(&task, counting(&second_port, "count")).await;
+    assert!(across.expect_err("two slots").to_string().contains("first Redis ports"));
+}
+
+#[tokio::test]
+async fn an_append_whose_reply_is_lost_is_repeated_and_a_lost_done_stays_unknown() {
+    let cluster = start_with_redis(&[]).await;
+    let (writer, relay) = (redis(&cluster, |_| {}), cluster.redis_relay(FIRST));
+    let (log, queue) = (writer.event_log(b"log"), writer.queue(b"queue"));
+    assert_eq!(queue.add(&Task::new("task", "")).await, Ok(true));
+    let claim = queue.claim(LONG, Duration::ZERO).await.expect("a claim").expect("a task");
+    relay.mute();
+    let other = redis(&cluster, |_| {});
+    let reset = async {
+        in_time(other.event_log(b"log").subscribe(Position::default()).next())
+            .await
+            .expect("an event");
+        let state =
+            async || other.queue(b"queue").info(b"task").await.ok().flatten().map(|it| it.state);
+        until("the task is done", async || state().await == Some(State::Done)).await;
+        relay.reset();
+    };
+    let events = [event(1)];
+    let (appended, done, ()) = tokio::join!(
+        log.append(b"a", Expected::Version(0), &events),
+        queue.done(&claim, b""),
+        reset
+    );
+    assert_eq!(appended.map(|place| place.version), Ok(1));
+    assert_eq!(done.map_err(|error| error.outcome()), Err(Outcome::MayHaveHappened));
+}
+
+#[tokio::test]
+async fn competing_projections_count_each_event_once() {
+    const EVENTS: usize = 30;
+    let cluster = start_with_redis(&[]).await;
+    let client = redis(&cluster, |options| options.cache = Some(CacheOptions::default()));
+    let log = client.event_log(b"log");
+    let projection = log.projection(b"{view}checkpoint");
+    let append = async |id| log.append(b"a", Expected::Any, &[event(id)]).await.expect("an append");
+    let next = async || {
+        let (events, mut view) = projection.next().await.expect("events");
+        view.increment(b"{view}count", events.len() as i64);
+        view
+    };
+    append(0).await;
+    assert_eq!(count(&client, "{view}count").await, 0);
+    let (winner, loser) = tokio::join!(next(), next());
+    assert_eq!(
+        (winner.commit().await, loser.commit().await),
+        (Ok(()), Err(ServiceError::Conflict))
+    );
+    assert_eq!(count(&client, "{view}count").await, 1, "the cache sees the commit");
+
+    let project = async || loop {
+        assert!(matches!(next().await.commit().await, Ok(()) | Err(ServiceError::Conflict)));
+    };
+    let write = async {
+        let mut last = Position::default();
+        for id in 1..EVENTS {
+            last = append(id).await.position;
+        }
+        let end = Ok(Some(last.to_string().into()));
+        until("all events have counted", async || client.get(b"{view}checkpoint").await == end)
+            .await;
+    };
+    tokio::select! {
+        () = write => {}
+        _ = async { tokio::join!(project(), project()) } => {}
+    }
+    assert_eq!(count(&first_port(&cluster), "{view}count").await, EVENTS);
+}
+
+#[tokio::test]
+async fn a_stream_is_loaded_in_pages_from_a_snapshot_that_fits_its_log() {
+    let cluster = start_with_redis(&[]).await;
+    let client = redis(&cluster, |_| {});
+    let (log, events) = (client.event_log(b"log"), Vec::from_iter((0..300).map(event)));
+    let place = log.append(b"a", Expected::Any, &events[..2]).await.expect("an append");
+    log.append(b"a", Expected::Any, &events[2..]).await.expect("an append");
+    log.save_snapshot(b"snapshot", place, b"state").await.expect("it is saved");
+    let loaded = log.load(b"a", b"snapshot").await.expect("it loads");
+    assert_eq!((loaded.snapshot, loaded.version), (Some("state".into()), 300));
+    assert!(loaded.events.iter().map(|it| &it.event).eq(&events[2..]));
+
+    // An event before the others moves all positions, also within one millisecond.
+    assert_eq!(client.delete(b"log").await, Ok(true));
+    log.append(b"b", Expected::Any, &events[..2]).await.expect("an append");
+    log.append(b"a", Expected::Any, &events[..3]).await.expect("an append");
+    let loaded = log.load(b"a", b"snapshot").await.expect("it loads");
+    assert_eq!((loaded.snapshot, loaded.version, loaded.events.len()), (None, 3, 3));
+}
