@@ -458,7 +458,7 @@ pub(crate) fn parse(endpoints: &[String]) -> Result<Vec<Endpoint>, ClientError> 
 }
 
 /// A time with its unit, as Go writes it.
-fn time(text: &str) -> Result<Duration, String> {
+pub(crate) fn time(text: &str) -> Result<Duration, String> {
     let time = read_duration(text).filter(|time| !time.is_zero());
     time.ok_or_else(|| "write a time with its unit, such as 5s or 500ms".into())
 }

@@ -50,6 +50,7 @@ mod shards;
 mod snapshot;
 mod status;
 mod survey;
+mod task;
 mod topic;
 mod topology;
 mod txn;
@@ -128,6 +129,7 @@ enum Command {
     Check(Box<check::CheckArgs>),
     MakeMirror(Box<mirror::MirrorArgs>),
     Redis(Box<redis::RedisArgs>),
+    Task(Box<task::TaskArgs>),
     Topic(Box<topic::TopicArgs>),
     Group(Box<group::GroupArgs>),
     Acl(Box<acl::AclArgs>),
@@ -186,6 +188,7 @@ fn carry_out(cli: Cli) -> Result<ExitCode, CliError> {
         Command::Check(args) => check::run(*args),
         Command::MakeMirror(args) => mirror::run(*args),
         Command::Redis(args) => redis::run(*args),
+        Command::Task(args) => task::run(*args),
         Command::Topic(args) => topic::run(*args),
         Command::Group(args) => group::run(*args),
         Command::Acl(args) => acl::run(*args),

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use quorate_client::{Credentials, Dialer};
 use quorate_redis_migrate::{self as migrate, Choice, MigrateError, Server, Target};
 
 use crate::endpoints::{TlsChoice, credentials};
@@ -88,6 +89,14 @@ struct TargetArgs {
     #[arg(long, value_name = "LIST", value_delimiter = ',', default_value = "127.0.0.1:6379")]
     to: Vec<String>,
 
+    #[command(flatten)]
+    login: LoginArgs,
+}
+
+/// The login and the TLS of every command that calls the Redis API.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "The cluster")]
+pub(crate) struct LoginArgs {
     /// The user, if authentication is on; without a password, the command asks for it
     #[arg(long, value_name = "NAME[:PASSWORD]", env = "QUORATE_USER", hide_env_values = true)]
     user: Option<String>,
@@ -113,15 +122,26 @@ struct TargetArgs {
     key: Option<PathBuf>,
 }
 
-impl TargetArgs {
-    /// Connects, and refuses a cluster that has keys unless they may be replaced.
-    fn connect(self, choice: &Choice) -> Result<Target, CliError> {
-        let TargetArgs { to, user, password, tls, cacert, cert, key } = self;
+impl LoginArgs {
+    /// The user and the TLS client, if they are used. Asks for the password if no flag has it.
+    pub(crate) fn resolve(
+        self,
+        is_https: bool,
+    ) -> Result<(Option<Credentials>, Option<Dialer>), CliError> {
+        let LoginArgs { user, password, tls, cacert, cert, key } = self;
         let advice = "give the password with --user NAME:PASSWORD or QUORATE_PASSWORD";
         let user = user.map(|user| credentials(user, || password, advice)).transpose()?;
         let files =
             TlsChoice { cacert, cert, key, trusts_anyone: false, is_plain: true, flags: "--" };
-        let dialer = files.dialer(tls, &[])?;
+        Ok((user, files.dialer(tls || is_https, &[])?))
+    }
+}
+
+impl TargetArgs {
+    /// Connects, and refuses a cluster that has keys unless they may be replaced.
+    fn connect(self, choice: &Choice) -> Result<Target, CliError> {
+        let TargetArgs { to, login } = self;
+        let (user, dialer) = login.resolve(false)?;
         let server = |address| Server::new(address, user.clone(), dialer.clone());
         Ok(migrate::connect(to.into_iter().map(server).collect::<Result<_, _>>()?, choice)?)
     }

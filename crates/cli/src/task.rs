@@ -1,0 +1,308 @@
+//! `quorate task`: a worker for programs in any language, and the operator's commands on a queue. It calls the Redis API.
+
+mod program;
+mod show;
+mod work;
+
+use std::ffi::OsString;
+use std::io::Read;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::time::{Duration, UNIX_EPOCH};
+
+use clap::{Args, Subcommand};
+use quorate_client::tasks::{Queue, Schedule, Start, State, Task};
+use quorate_client::{ClientError, Endpoint, RedisClient, RedisOptions, ServiceError};
+use serde_json::json;
+
+use crate::endpoints::{self, positive_seconds, time};
+use crate::error::CliError;
+use crate::output::print_json;
+use crate::redis::LoginArgs;
+use crate::{print, quoting, wait_for};
+
+/// The most bytes of a payload, and of a result.
+const DATA_BYTES_MAX: usize = 1 << 20;
+/// How many tasks one request lists.
+const PAGE_TASKS: usize = 1000;
+
+/// Run a worker for a queue of tasks; add, inspect, retry and cancel tasks
+#[derive(Debug, Args)]
+#[command(after_help = "The cluster must serve the Redis API:\n\n  \
+quorate task add mail welcome-17 ann@example.com\n  quorate task work mail -- ./send-mail")]
+pub(crate) struct TaskArgs {
+    #[command(subcommand)]
+    command: TaskCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum TaskCommand {
+    /// Run a program for each task of a queue, until Ctrl-C
+    Work(work::WorkArgs),
+    /// Add a task, unless its id is known
+    Add(AddArgs),
+    /// List the tasks of a queue
+    List(ListArgs),
+    /// Describe a task, or count the tasks of a queue by state
+    Info(InfoArgs),
+    /// Give a dead or stuck task new tries
+    Retry(OneTaskArgs),
+    /// Give a task up; a saga that has begun is undone
+    Cancel(OneTaskArgs),
+}
+
+/// A queue, and how its cluster is reached.
+#[derive(Debug, Args)]
+struct QueueArgs {
+    /// The key of the queue
+    queue: OsString,
+
+    /// Redis ports, HOST:PORT,…; the other nodes are learned from them
+    #[arg(long, value_name = "LIST", value_delimiter = ',', default_value = "127.0.0.1:6379")]
+    #[arg(env = "QUORATE_REDIS_ENDPOINTS", help_heading = "The cluster")]
+    redis: Vec<String>,
+
+    /// How long to wait for each node, in seconds
+    #[arg(long, value_name = "SECONDS", default_value = "5", value_parser = positive_seconds)]
+    #[arg(help_heading = "The cluster")]
+    timeout: f64,
+
+    #[command(flatten)]
+    login: LoginArgs,
+}
+
+#[derive(Debug, Args)]
+struct JsonArgs {
+    /// Print JSON; bytes that are not UTF-8 are also given in base64
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Debug, Args)]
+struct AddArgs {
+    #[command(flatten)]
+    target: QueueArgs,
+
+    /// The id of the task
+    #[arg(help_heading = None)]
+    id: OsString,
+
+    /// What its workers get [default: the standard input]
+    #[arg(help_heading = None)]
+    payload: Option<OsString>,
+
+    #[command(flatten)]
+    plan: PlanArgs,
+
+    #[command(flatten)]
+    output: JsonArgs,
+}
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Options")]
+struct PlanArgs {
+    /// It is first due at this time, in milliseconds since 1970
+    #[arg(long, value_name = "UNIX-MS", conflicts_with = "delay")]
+    at: Option<u64>,
+
+    /// It is first due after this time, as in 10m
+    #[arg(long = "in", value_name = "TIME", value_parser = time)]
+    delay: Option<Duration>,
+
+    /// It is due again at this interval
+    #[arg(long, value_name = "TIME", value_parser = time, conflicts_with = "cron")]
+    every: Option<Duration>,
+
+    /// It is due by a cron expression of five fields, in UTC
+    #[arg(long, value_name = "EXPRESSION")]
+    cron: Option<String>,
+
+    /// The tries of each step [default: 5]
+    #[arg(long, value_name = "COUNT")]
+    tries: Option<u32>,
+
+    /// The pause after the first failed try; it doubles with each further one [default: 1s]
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    backoff: Option<Duration>,
+
+    /// How long its id is known after it has finished [default: 24h]
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    keep: Option<Duration>,
+
+    /// The steps that make it a saga, NAME,…
+    #[arg(long, value_name = "LIST", value_delimiter = ',')]
+    steps: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+struct ListArgs {
+    #[command(flatten)]
+    output: JsonArgs,
+
+    /// Only those in this state: waiting, running, done, dead, undone, stuck or cancelled
+    #[arg(long)]
+    state: Option<State>,
+
+    /// At most so many of each state
+    #[arg(long, value_name = "COUNT", default_value_t = 100)]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    limit: u32,
+
+    #[command(flatten)]
+    target: QueueArgs,
+}
+
+#[derive(Debug, Args)]
+struct InfoArgs {
+    #[command(flatten)]
+    output: JsonArgs,
+
+    #[command(flatten)]
+    target: QueueArgs,
+
+    /// The id of a task
+    #[arg(help_heading = None)]
+    id: Option<OsString>,
+}
+
+#[derive(Debug, Args)]
+struct OneTaskArgs {
+    #[command(flatten)]
+    output: JsonArgs,
+
+    #[command(flatten)]
+    target: QueueArgs,
+
+    /// The id of the task
+    #[arg(help_heading = None)]
+    id: OsString,
+}
+
+impl QueueArgs {
+    /// Nothing is connected yet.
+    fn open(self) -> Result<Queue, CliError> {
+        let mut endpoints = endpoints::parse(&self.redis)?;
+        let (user, dialer) = self.login.resolve(endpoints.iter().any(Endpoint::is_https))?;
+        if let Some(dialer) = &dialer {
+            endpoints = endpoints.into_iter().map(|one| one.with_tls(dialer)).collect();
+        }
+        let mut options = RedisOptions::default();
+        options.user = user;
+        options.timeouts.timeout = Duration::from_secs_f64(self.timeout);
+        Ok(RedisClient::new(&endpoints, options)?.queue(self.queue.as_bytes()))
+    }
+}
+
+impl From<ServiceError> for CliError {
+    fn from(error: ServiceError) -> Self {
+        let said = error.to_string();
+        let hint = match &error {
+            ServiceError::Client(ClientError::Unreachable { .. } | ClientError::AllFailed(_)) => {
+                "\nIs the cluster running with the Redis API? Check --redis, and the flags for TLS."
+            }
+            _ if said.contains("NOAUTH") => "\nLog in with --user.",
+            _ => "",
+        };
+        CliError::NotDone(said + hint)
+    }
+}
+
+/// `quorate task`
+pub(crate) fn run(args: TaskArgs) -> Result<(), CliError> {
+    match args.command {
+        TaskCommand::Work(args) => work::run(args),
+        TaskCommand::Add(args) => add(args),
+        TaskCommand::List(args) => list(args),
+        TaskCommand::Info(args) => info(args),
+        TaskCommand::Retry(args) => change(args, async |queue, id| queue.retry(id).await),
+        TaskCommand::Cancel(args) => change(args, async |queue, id| queue.cancel(id).await),
+    }
+}
+
+fn add(AddArgs { target, id, payload, plan, output }: AddArgs) -> Result<(), CliError> {
+    let queue = target.open()?;
+    let payload = payload.map_or_else(read_payload, |payload| Ok(payload.into_vec()))?;
+    let mut task = Task::new(id.into_vec(), payload);
+    let at = plan.at.map(|ms| Start::At(UNIX_EPOCH + Duration::from_millis(ms)));
+    task.start = at.or(plan.delay.map(Start::In));
+    task.schedule = plan.every.map(Schedule::Every).or(plan.cron.map(Schedule::Cron));
+    (task.tries, task.backoff, task.keep) = (plan.tries, plan.backoff, plan.keep);
+    task.steps = plan.steps.into_iter().map(Into::into).collect();
+    match wait_for(async { Ok(queue.add(&task).await?) })? {
+        is_new if output.json => print_json(json!({ "added": is_new })),
+        true => print("added\n"),
+        false => print("the id is known already; its task stays as it is\n"),
+    }
+}
+
+fn read_payload() -> Result<Vec<u8>, CliError> {
+    let mut payload = Vec::new();
+    let mut input = std::io::stdin().take(DATA_BYTES_MAX as u64 + 1);
+    match input.read_to_end(&mut payload).map_err(CliError::Input)? {
+        0..=DATA_BYTES_MAX => Ok(payload),
+        _ => Err(CliError::NotDone("a payload has at most 1 MiB".into())),
+    }
+}
+
+fn list(ListArgs { output, state: only, limit, target }: ListArgs) -> Result<(), CliError> {
+    let (queue, mut tasks) = (target.open()?, Vec::new());
+    wait_for(async {
+        for state in State::ALL.into_iter().filter(|state| only.is_none_or(|only| only == *state)) {
+            let (mut cursor, mut left) = (None, limit as usize);
+            while left > 0 {
+                let page = queue.list(state, cursor.as_deref(), left.min(PAGE_TASKS)).await?;
+                (cursor, left) = (page.next, left.saturating_sub(page.tasks.len()));
+                tasks.extend(page.tasks);
+                if cursor.is_none() {
+                    break;
+                }
+            }
+            if cursor.is_some() {
+                crate::complain(&format!(
+                    "only the first {limit} {state} tasks are listed; --limit shows more"
+                ));
+            }
+        }
+        Ok(())
+    })?;
+    match output.json {
+        true => print_json(tasks.iter().map(show::info_fields).collect()),
+        false => print(&show::table(&tasks)),
+    }
+}
+
+fn info(InfoArgs { output, target, id }: InfoArgs) -> Result<(), CliError> {
+    let queue = target.open()?;
+    let Some(id) = id else {
+        let counts = wait_for(async { Ok(queue.counts().await?) })?.into_iter();
+        return match output.json {
+            true => print_json(counts.map(|(state, count)| (state.name(), count)).collect()),
+            false => {
+                print(&show::lines(counts.map(|(state, count)| (state.name(), count.to_string()))))
+            }
+        };
+    };
+    let task = wait_for(async { Ok(queue.info(id.as_bytes()).await?) })?.ok_or_else(|| {
+        let id = quoting::bytes(id.as_bytes());
+        CliError::NotDone(format!(
+            "the queue has no task {id}; `quorate task list` shows its tasks"
+        ))
+    })?;
+    if !output.json {
+        return print(&show::description(&task));
+    }
+    let mut fields = show::info_fields(&task);
+    show::add_contents(&mut fields, &task);
+    print_json(fields.into())
+}
+
+fn change(
+    OneTaskArgs { output, target, id }: OneTaskArgs,
+    call: impl AsyncFnOnce(&Queue, &[u8]) -> Result<State, ServiceError>,
+) -> Result<(), CliError> {
+    let queue = target.open()?;
+    let state = wait_for(async { Ok(call(&queue, id.as_bytes()).await?) })?;
+    match output.json {
+        true => print_json(json!({ "state": state.name() })),
+        false => print(&format!("{state}\n")),
+    }
+}
