@@ -1,7 +1,7 @@
 //! Runs the program of a worker for one try of a task.
 //!
-//! The program leads a process group of its own. So Ctrl-C at a terminal reaches only the worker, and a program is stopped together
-//! with the processes that it has started.
+//! The program leads a process group of its own. So Ctrl-C at a terminal reaches only the worker, and a program is stopped
+//! together with the processes that it has started.
 
 use std::ffi::{OsStr, OsString};
 use std::io::{self, Write};

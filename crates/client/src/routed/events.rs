@@ -40,7 +40,7 @@ pub enum Expected {
     Version(u64),
 }
 
-/// A place in the order of all events of a log. The default is before the first event. Its text is the id of a Redis stream's entry.
+/// A place in the order of all events of a log. The default is before the first event. Its text is the id of an entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position {
     /// When the event was appended, in milliseconds since 1970.

@@ -26,7 +26,7 @@ pub enum ServiceError {
     /// A key that the transaction has read was changed. Nothing was written.
     #[error("a key that the transaction has read was changed; read it again")]
     Conflict,
-    /// A write of a transaction was refused, for example for the type of its key. **All other writes have happened**, as in Redis.
+    /// A write of a transaction was refused, for example for the type of its key. **All other writes have happened.**
     #[error(
         "write {place} of the transaction was refused, and the others have happened: {message}"
     )]
