@@ -67,7 +67,7 @@ def test_a_log_is_copied_exported_imported_and_restored(cluster):
 @pytest.mark.skipif("EARLIER_QUORATE" not in os.environ, reason="EARLIER_QUORATE is not set")
 def test_events_wait_for_the_end_of_an_upgrade(cluster):
     newer, cluster.binary = cluster.binary, os.environ["EARLIER_QUORATE"]
-    first, *others = cluster.start(3)
+    first, *others = cluster.start(3, FOUR_SHARDS)
 
     def upgrade(node):
         assert node.stop() == 0
@@ -76,8 +76,10 @@ def test_events_wait_for_the_end_of_an_upgrade(cluster):
         cluster.until("the node serves", lambda: ask(node, "DBSIZE") == 0)
 
     upgrade(first)
-    refusal = ask(first, "EVENT.APPEND", "log", "a", "ANY", "1", "t", "")
-    assert refusal.text.startswith("CLUSTERDOWN") and "all members are upgraded" in refusal.text, refusal
+    script = "redis.call('INCR', KEYS[1]) return redis.call('EVENT.APPEND', KEYS[2], 'a', 'NONE', '1', 't', '')"
+    for words in (["EVENT.APPEND", "b", "a", "ANY", "1", "t", ""], ["EVAL", script, 2, "a", "b"]):
+        assert "all members are upgraded" in ask(first, *words).text
     for node in others:
         upgrade(node)
-    cluster.until("the level has risen", lambda: isinstance(ask(first, "EVENT.APPEND", "log", "a", "ANY", "1", "t", ""), list))
+    cluster.until("the level has risen", lambda: isinstance(ask(first, "EVAL", script, 2, "a", "b"), list))
+    assert ask(first, "GET", "a") == b"1"

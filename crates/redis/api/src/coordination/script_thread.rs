@@ -72,8 +72,9 @@ impl Data for Remote {
         self.now
     }
 
+    /// The node refuses to send a command that its cluster does not know, which ends the transaction.
     fn level(&self) -> StoreLevel {
-        StoreLevel::CrossShard
+        StoreLevel::LATEST
     }
 
     fn cancellation(&self) -> Option<Cancellation> {

@@ -12,6 +12,7 @@ use quorate_redis::{Command, Refusal, Reply, Slot, SlotRange, StoreLevel};
 
 use super::runs::Workspace;
 use super::{HeldStep, IN_PROGRESS, LOCK_LOST, knows_locks};
+use crate::levels::store_level;
 use crate::locks::{Lock, Stage};
 use crate::requests::Purpose;
 use crate::{Answer, SlotShard, Slots, machine};
@@ -97,7 +98,8 @@ impl<E: Engine> Slots<E> {
             let coordinator =
                 if let Origin::Router(sender) = origin { Some(sender.node) } else { None };
             state.participant.workspaces.insert(transaction, Workspace::of(coordinator));
-            self.raise_store(group, StoreLevel::CrossShard, false, cx);
+            // The transaction may be this shard's first request at the cluster's level, and may have commands of that level.
+            self.raise_store(group, store_level(cx.host).max(StoreLevel::CrossShard), false, cx);
         }
         Ok(())
     }
