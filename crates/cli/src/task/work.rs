@@ -166,11 +166,24 @@ impl Worker {
         mut since: Instant,
         started: Result<Program, String>,
     ) -> (Bytes, bool) {
-        let verdict = match started {
+        let mut verdict = match started {
             Ok(program) => self.supervise(program, &claim, &mut since).await,
             Err(why) => Verdict::NotStarted(why.into()),
         };
-        let recorded = self.record(&claim, &verdict, since).await;
+        let mut recorded = self.record(&claim, &verdict, since).await;
+        // The results of a saga have a limit together. Each further try would be refused too.
+        if let (
+            Verdict::Done(_),
+            Err(ServiceError::Client(ClientError::Refused {
+                code: Code::InvalidArgument,
+                message,
+                ..
+            })),
+        ) = (&verdict, &recorded)
+        {
+            verdict = Verdict::Final(format!("the result was refused: {message}").into());
+            recorded = self.record(&claim, &verdict, since).await;
+        }
         let outcome = match &verdict {
             Verdict::Done(_) => "succeeded".into(),
             Verdict::Failed(why) | Verdict::Final(why) | Verdict::NotStarted(why) => {
