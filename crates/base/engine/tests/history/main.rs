@@ -6,6 +6,7 @@
 mod etcd;
 mod keys;
 mod redis;
+mod tasks;
 
 use std::path::Path;
 

@@ -19,8 +19,8 @@ const KEY: Bytes = Bytes::from_static(b"jobs");
 const GROUP: Bytes = Bytes::from_static(b"workers");
 
 /// A store with its leader's evictor.
-struct Shard {
-    store: Store<LsmEngine>,
+pub(crate) struct Shard {
+    pub(crate) store: Store<LsmEngine>,
     evictor: Evictor,
 }
 
@@ -50,14 +50,14 @@ impl Subject for Shard {
 }
 
 impl Shard {
-    fn ask_at(&mut self, now: UnixMillis, command: Command) -> Reply {
+    pub(crate) fn ask_at(&mut self, now: UnixMillis, command: Command) -> Reply {
         let reply =
             self.evictor.carry_out(&mut self.store, now, command).expect("the disk is well");
         assert!(!matches!(reply, Reply::Refused(_) | Reply::Moved(_)), "{reply:?}");
         reply
     }
 
-    fn ask(&mut self, command: Command) -> Reply {
+    pub(crate) fn ask(&mut self, command: Command) -> Reply {
         self.ask_at(self.store.now(), command)
     }
 

@@ -14,5 +14,6 @@ mod message;
 mod script;
 mod store;
 mod stream;
+mod task;
 mod time;
 mod watches;
