@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_redis::Reply;
 use quorate_redis::command::UnixMillis;
 use quorate_redis::task::{
-    Cron, ID_BYTES_MAX, LISTED_MAX, PAYLOAD_BYTES_MAX, Place, Plan, REASON_BYTES_MAX,
+    Cron, ID_BYTES_MAX, LISTED_MAX, PAYLOAD_BYTES_MAX, Plan, REASON_BYTES_MAX, Rank,
     STEP_BYTES_MAX, STEPS_MAX, Schedule, Start, State, TIME_MAX, Task, TaskRefusal,
 };
 
@@ -145,7 +145,7 @@ pub(crate) fn list(request: &Request) -> Parsed {
         let argument = options.next().ok_or(SYNTAX)?;
         match option.to_ascii_lowercase().as_slice() {
             b"after" if argument.is_empty() => after = None,
-            b"after" => after = Some(Place::parse(argument).ok_or("ERR invalid cursor")?),
+            b"after" => after = Some(Rank::parse(argument).ok_or("ERR invalid cursor")?),
             b"count" => {
                 let number = u32::try_from(integer(argument)?).ok();
                 let number = number.filter(|number| (1..=LISTED_MAX).contains(number));

@@ -128,14 +128,14 @@ pub enum Task {
         /// The key of the queue.
         key: Bytes,
     },
-    /// Answers a list of a [`Place`] as text, which is empty at the end, and a list of [`Info`]s without contents.
+    /// Answers a list of a [`Rank`] as text, which is empty at the end, and a list of [`Info`]s without contents.
     List {
         /// The key of the queue.
         key: Bytes,
         /// The state of the tasks.
         state: State,
         /// Where the previous page has ended.
-        after: Option<Place>,
+        after: Option<Rank>,
         /// The most tasks to answer.
         count: u32,
     },
@@ -206,9 +206,9 @@ pub enum Action {
     Undo,
 }
 
-/// The place of a task among those in its state.
+/// Orders the tasks that are in one state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub struct Rank {
     /// See [`Info::until`]. A task that waits for an operator has the time since which it does.
     pub time: UnixMillis,
     /// Numbers the tasks of a queue in the order in which they were added.
@@ -318,11 +318,11 @@ impl Action {
     }
 }
 
-impl Place {
+impl Rank {
     /// Reads the text of a cursor.
-    pub fn parse(text: &[u8]) -> Option<Place> {
+    pub fn parse(text: &[u8]) -> Option<Rank> {
         let (time, number) = str::from_utf8(text).ok()?.split_once('-')?;
-        Some(Place { time: UnixMillis(time.parse().ok()?), number: number.parse().ok()? })
+        Some(Rank { time: UnixMillis(time.parse().ok()?), number: number.parse().ok()? })
     }
 
     /// Its text as a cursor.

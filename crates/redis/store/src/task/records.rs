@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::life::Life;
-use super::{Place, State};
+use super::{Rank, State};
 use crate::command::UnixMillis;
 
 /// A time that never comes.
@@ -12,7 +12,7 @@ pub(crate) const NEVER: UnixMillis = UnixMillis(u64::MAX);
 /// A task without its payload and results.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Record {
-    /// See [`Place::number`].
+    /// See [`Rank::number`].
     pub(crate) number: u64,
     /// The bytes of the results of the steps that are done.
     pub(crate) result_bytes: u64,
@@ -34,14 +34,14 @@ pub(crate) struct Head {
     pub(crate) rewinding_from: Option<Bytes>,
 }
 
-/// The tasks in one state. A removed entry is a tombstone in the engine, and the two places keep scans away from those.
+/// The tasks in one state. A removed entry is a tombstone in the engine, and the two ranks keep scans away from those.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Index {
     pub(crate) count: u64,
     /// No entry is before it.
-    pub(crate) floor: Place,
+    pub(crate) floor: Rank,
     /// No entry after it was ever removed.
-    pub(crate) last_removed: Place,
+    pub(crate) last_removed: Rank,
 }
 
 /// A whole task, as it is exported.
@@ -57,26 +57,26 @@ pub(crate) struct Exported {
 
 impl Record {
     /// Its entry in the index.
-    pub(crate) fn entry(&self) -> (State, Place) {
-        (self.life.state, Place { time: self.life.until, number: self.number })
+    pub(crate) fn entry(&self) -> (State, Rank) {
+        (self.life.state, Rank { time: self.life.until, number: self.number })
     }
 }
 
 impl Default for Index {
     fn default() -> Self {
-        Index { count: 0, floor: Place { time: NEVER, number: 0 }, last_removed: Place::default() }
+        Index { count: 0, floor: Rank { time: NEVER, number: 0 }, last_removed: Rank::default() }
     }
 }
 
 impl Index {
-    pub(crate) fn insert(&mut self, place: Place) {
+    pub(crate) fn insert(&mut self, rank: Rank) {
         self.count += 1;
-        self.floor = self.floor.min(place);
+        self.floor = self.floor.min(rank);
     }
 
-    pub(crate) fn remove(&mut self, place: Place) {
+    pub(crate) fn remove(&mut self, rank: Rank) {
         self.count = self.count.saturating_sub(1);
-        self.last_removed = self.last_removed.max(place);
+        self.last_removed = self.last_removed.max(rank);
         if self.count == 0 {
             self.floor = Index::default().floor;
         }
@@ -88,9 +88,9 @@ impl Index {
     }
 }
 
-impl Place {
-    /// The first place after a time.
-    pub(crate) fn after(time: UnixMillis) -> Place {
-        Place { time: time.after(1), number: 0 }
+impl Rank {
+    /// The first rank after a time.
+    pub(crate) fn after(time: UnixMillis) -> Rank {
+        Rank { time: time.after(1), number: 0 }
     }
 }

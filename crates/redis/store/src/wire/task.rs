@@ -7,7 +7,7 @@ use super::collection::{Field, fields, variants};
 use super::token::Reader;
 use crate::task::life::Life;
 use crate::task::records::{Exported, Head, Index, Record};
-use crate::task::{Action, Cron, Place, Plan, Schedule, Start, State, Task, TaskRefusal};
+use crate::task::{Action, Cron, Plan, Rank, Schedule, Start, State, Task, TaskRefusal};
 
 /// A record of a queue.
 pub(crate) trait Stored: Sized {
@@ -90,7 +90,7 @@ variants!(TaskRefusal, "refusal of a command on a task" {
 
 fields!(Plan { steps, tries, backoff_ms, keep_ms, schedule });
 fields!(Cron { minutes, hours, days, months, weekdays, takes_either_day });
-fields!(Place { time, number });
+fields!(Rank { time, number });
 fields!(Record { number, result_bytes, life });
 fields!(Head { indexes, next_number, last_token, changed_at, rewinding_from });
 fields!(Exported { last_token, record, payload, results });

@@ -11,7 +11,7 @@ use quorate_redis::dump::{Dump, Existing};
 use quorate_redis::eviction::{Eviction, Policy};
 use quorate_redis::store::eviction::Evictor;
 use quorate_redis::task::{
-    Action, BACKOFF_MS_MAX, Claimed, Cron, Info, OVERDUE_MAX, PAYLOAD_BYTES_MAX, Place, Plan,
+    Action, BACKOFF_MS_MAX, Claimed, Cron, Info, OVERDUE_MAX, PAYLOAD_BYTES_MAX, Plan, Rank,
     Schedule, Start, State, Task, TaskRefusal,
 };
 use quorate_redis::{Command, Refusal, Reply, SlotRange, Store, wire};
@@ -85,7 +85,7 @@ impl Shard {
             let Reply::List(page) = &reply else { panic!("{reply:?}") };
             let [Reply::Value(cursor), Reply::List(tasks)] = &page[..] else { panic!("{page:?}") };
             all.extend(tasks.iter().map(|task| Info::from_reply(task).unwrap()));
-            after = Place::parse(cursor);
+            after = Rank::parse(cursor);
             if cursor.is_empty() {
                 return all;
             }

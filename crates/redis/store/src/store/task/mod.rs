@@ -23,8 +23,8 @@ use crate::reply::{Refusal, Reply};
 use crate::task::life::Life;
 use crate::task::records::{NEVER, Record};
 use crate::task::{
-    Action, Claimed, ID_BYTES_MAX, PAYLOAD_BYTES_MAX, Place, Plan, REASON_BYTES_MAX,
-    RESULTS_BYTES_MAX, Start, State, Task, TaskRefusal,
+    Action, Claimed, ID_BYTES_MAX, PAYLOAD_BYTES_MAX, Plan, REASON_BYTES_MAX, RESULTS_BYTES_MAX,
+    Rank, Start, State, Task, TaskRefusal,
 };
 use queue::{Entry, Queue};
 pub(super) use sweeps::Sweeps;
@@ -158,12 +158,12 @@ impl<E: Engine> Store<E> {
             let ended = self.sweep_state(queue, State::Running, ENDED_BY_A_CLAIM)?;
             let first = self.due_entries(now, queue, State::Waiting).next().transpose()?;
             let waiting = queue.index_mut(State::Waiting);
-            if let Some((place, _)) = first {
-                waiting.floor = place;
+            if let Some((rank, _)) = first {
+                waiting.floor = rank;
                 return Ok(first);
             }
             if waiting.has_gaps() {
-                waiting.floor = waiting.floor.max(Place::after(now));
+                waiting.floor = waiting.floor.max(Rank::after(now));
             }
             if ended < ENDED_BY_A_CLAIM {
                 break;

@@ -22,7 +22,7 @@ use crate::store::value::Value;
 use crate::store::{Found, Store};
 use crate::task::life::AHEAD_MS_MAX;
 use crate::task::records::{Head, Index, NEVER, Record};
-use crate::task::{Place, State, Task};
+use crate::task::{Rank, State, Task};
 use crate::wire::Stored;
 
 const HEAD: u8 = b'h';
@@ -34,8 +34,8 @@ const TASKS: u8 = b't';
 /// The states that a task leaves when its time comes.
 pub(super) const TIMED: [State; 4] = [State::Running, State::Done, State::Undone, State::Cancelled];
 
-/// The place of a task in the index, and its id.
-pub(super) type Entry = (Place, Bytes);
+/// The rank of a task in the index, and its id.
+pub(super) type Entry = (Rank, Bytes);
 
 /// A queue as one command sees it.
 pub(super) struct Queue {
@@ -80,8 +80,8 @@ impl Queue {
             .fold(if self.head.rewinding_from.is_some() { UnixMillis(0) } else { NEVER }, Ord::min)
     }
 
-    fn index_key(&self, (state, place): (State, Place), id: &[u8]) -> Bytes {
-        let (time, number) = (place.time.0.to_be_bytes(), place.number.to_be_bytes());
+    fn index_key(&self, (state, rank): (State, Rank), id: &[u8]) -> Bytes {
+        let (time, number) = (rank.time.0.to_be_bytes(), rank.number.to_be_bytes());
         self.elements.key(INDEX, &[&[state as u8], &time, &number, id])
     }
 }
@@ -183,16 +183,16 @@ impl<E: Engine> Store<E> {
         })
     }
 
-    /// The entries of a state in order, from a place on and up to a time.
+    /// The entries of a state in order, from a rank on and up to a time.
     pub(super) fn task_entries(
         &self,
         queue: &Queue,
         state: State,
-        from: Place,
+        from: Rank,
         upto: UnixMillis,
     ) -> impl Iterator<Item = Result<Entry, EngineError>> + use<'_, E> {
-        let (from, end) = (from.max(queue.index(state).floor), Place::after(upto));
-        let key = |place| queue.index_key((state, place), &[]);
+        let (from, end) = (from.max(queue.index(state).floor), Rank::after(upto));
+        let key = |rank| queue.index_key((state, rank), &[]);
         let bounds = (from < end).then(|| (Bound::Included(key(from)), Bound::Excluded(key(end))));
         bounds
             .into_iter()
@@ -207,7 +207,7 @@ impl<E: Engine> Store<E> {
         queue: &Queue,
         state: State,
     ) -> impl Iterator<Item = Result<Entry, EngineError>> + use<'_, E> {
-        self.task_entries(queue, state, Place::default(), now)
+        self.task_entries(queue, state, Rank::default(), now)
     }
 
     /// Writes a task. `before` is the [entry](Record::entry) that it is stored with, unless it is new.
@@ -215,7 +215,7 @@ impl<E: Engine> Store<E> {
         &mut self,
         queue: &mut Queue,
         id: &[u8],
-        before: Option<(State, Place)>,
+        before: Option<(State, Rank)>,
         task: &Record,
     ) {
         let entry = task.entry();
@@ -236,7 +236,7 @@ impl<E: Engine> Store<E> {
         &mut self,
         queue: &mut Queue,
         id: &[u8],
-        before: (State, Place),
+        before: (State, Rank),
         task: &Record,
     ) {
         if !task.life.is_forgotten(self.meta.now) {
@@ -253,7 +253,7 @@ impl<E: Engine> Store<E> {
         queue.has_changed = true;
     }
 
-    fn unlist_task(&mut self, queue: &mut Queue, id: &[u8], entry: (State, Place)) {
+    fn unlist_task(&mut self, queue: &mut Queue, id: &[u8], entry: (State, Rank)) {
         self.pending.set(queue.index_key(entry, id), None);
         queue.index_mut(entry.0).remove(entry.1);
         queue.elements.length = queue.elements.length.saturating_sub(1);
@@ -281,7 +281,7 @@ fn entry_in(key: &Bytes) -> Result<Entry, EngineError> {
         let (time, rest) = key.get(ELEMENT_PREFIX_BYTES + 1..)?.split_first_chunk()?;
         let (number, id) = rest.split_first_chunk()?;
         let (time, number) = (UnixMillis(u64::from_be_bytes(*time)), u64::from_be_bytes(*number));
-        Some((Place { time, number }, key.slice_ref(id)))
+        Some((Rank { time, number }, key.slice_ref(id)))
     };
     read().ok_or_else(|| damaged("the index of a queue", "an entry is cut short"))
 }

@@ -12,7 +12,7 @@ use crate::store::Store;
 use crate::store::elements::Outcome;
 use crate::task::life::Life;
 use crate::task::records::{NEVER, Record};
-use crate::task::{Contents, Info, LISTED_MAX, OVERDUE_MAX, Place, State, Task, TaskRefusal};
+use crate::task::{Contents, Info, LISTED_MAX, OVERDUE_MAX, Rank, State, Task, TaskRefusal};
 
 /// How many blocked workers are woken together. The others follow when these have made their claims.
 const WOKEN_MAX: usize = 256;
@@ -88,26 +88,26 @@ impl<E: Engine> Store<E> {
         now: UnixMillis,
         queue: &Queue,
         state: State,
-        after: Option<Place>,
+        after: Option<Rank>,
         count: usize,
     ) -> Outcome {
-        let next = |last: Place| Place { number: last.number.saturating_add(1), ..last };
+        let next = |last: Rank| Rank { number: last.number.saturating_add(1), ..last };
         let (mut from, mut found) = (after.map(next).unwrap_or_default(), Vec::new());
         if state == State::Running || state.is_finished() {
-            from = from.max(Place::after(now));
+            from = from.max(Rank::after(now));
         } else {
-            // A task gets the same place when the end of its lease is stored, so no page repeats or misses it.
+            // A task gets the same rank when the end of its lease is stored, so no page repeats or misses it.
             for (id, task) in self.overdue_tasks(now, queue)? {
-                let (new_state, place) = task.entry();
-                found.extend((new_state == state && place >= from).then_some((place, id, task)));
+                let (new_state, rank) = task.entry();
+                found.extend((new_state == state && rank >= from).then_some((rank, id, task)));
             }
         }
         for entry in self.task_entries(queue, state, from, NEVER).take(count + 1) {
-            let (place, id) = entry?;
+            let (rank, id) = entry?;
             let task = self.indexed_task(queue, &id)?;
-            found.push((place, id, task));
+            found.push((rank, id, task));
         }
-        found.sort_by_key(|(place, ..)| *place);
+        found.sort_by_key(|(rank, ..)| *rank);
         let cursor = (found.len() > count).then(|| found[count - 1].0);
         let infos =
             found.into_iter().take(count).map(|(_, id, it)| self.task_info(id, it.life, None));
@@ -161,6 +161,6 @@ impl<E: Engine> Store<E> {
     }
 }
 
-fn page(cursor: Option<Place>, infos: Vec<Reply>) -> Reply {
-    Reply::List(vec![Reply::Value(cursor.map(Place::text).unwrap_or_default()), Reply::List(infos)])
+fn page(cursor: Option<Rank>, infos: Vec<Reply>) -> Reply {
+    Reply::List(vec![Reply::Value(cursor.map(Rank::text).unwrap_or_default()), Reply::List(infos)])
 }

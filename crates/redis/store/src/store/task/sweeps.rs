@@ -26,7 +26,7 @@ use crate::store::layout::{self, ELEMENT_PREFIX_BYTES, damaged};
 use crate::store::value::Value;
 use crate::store::{Store, map};
 use crate::task::records::NEVER;
-use crate::task::{Place, State, Task};
+use crate::task::{Rank, State, Task};
 
 const QUEUES: u8 = b'q';
 
@@ -179,11 +179,11 @@ impl<E: Engine> Store<E> {
         // The next entry may lie behind the tombstones of many leases that ended early.
         let near = now.after(GAPS_MS);
         let horizon = if index.last_removed.time > near { near } else { NEVER };
-        let (mut floor, mut ids) = (Place::after(horizon), Vec::new());
+        let (mut floor, mut ids) = (Rank::after(horizon), Vec::new());
         for entry in self.due_entries(horizon, queue, state) {
-            let (place, id) = entry?;
-            if place.time > now || ids.len() == limit {
-                floor = place;
+            let (rank, id) = entry?;
+            if rank.time > now || ids.len() == limit {
+                floor = rank;
                 break;
             }
             ids.push(id);
