@@ -9,11 +9,12 @@ pub(crate) const UNCERTAIN: &str = "UNCERTAIN";
 /// The code of an error whose first word is not among the codes.
 const OTHER: &str = "OTHER";
 
-const FIRST_WORDS: [&str; 16] = [
+const FIRST_WORDS: [&str; 18] = [
     "BUSY",
     "CLUSTERDOWN",
     "CROSSSLOT",
     "ERR",
+    "EVENTCONFLICT",
     "EXECABORT",
     "MISCONF",
     "MOVED",
@@ -26,6 +27,7 @@ const FIRST_WORDS: [&str; 16] = [
     "TRYAGAIN",
     "WRONGPASS",
     "WRONGTYPE",
+    "WRONGVERSION",
 ];
 
 /// All codes.
