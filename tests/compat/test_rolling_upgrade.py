@@ -10,9 +10,11 @@ import pytest
 from clusters import broker_count, http
 from nodes import KAFKA_PORT_OFFSET, ask
 from steady_load import TAGS, load
+from tracked_orders import Orders, placing
 from tracked_topic import Topic
 
 EARLIER = os.environ.get("EARLIER_QUORATE")
+TASKS_LEVEL = 10
 
 
 def increment_in_redis(node, key):
@@ -46,6 +48,9 @@ def test_no_acknowledged_write_is_lost_or_repeated(cluster, replicas):
     steps = [*(client(increment_in_redis, tag) for tag in TAGS), *(client(increment_in_etcd, key) for key in "0z")]
     with load(cluster, steps) as await_progress:
         for node in nodes:
+            if node is nodes[-1] and node.metric("quorate_feature_level_known") < TASKS_LEVEL:
+                for command in placing(1)[:2]:
+                    assert "upgrade" in ask(nodes[0], *command).text
             serving.remove(node)
             await_progress()
             assert node.stop() == 0
@@ -57,6 +62,10 @@ def test_no_acknowledged_write_is_lost_or_repeated(cluster, replicas):
         known = nodes[0].metric("quorate_feature_level_known")
         cluster.until("the level has risen", lambda: all(it.metric("quorate_feature_level ") == known for it in nodes))
         await_progress()
+        orders = Orders(cluster)
+        for node in nodes:
+            orders.advance(node)
+        orders.check(nodes[0])
     print(f"{acknowledged.total()} writes were acknowledged, and {failed.total()} failed")
     # Earlier releases lose the requests that are in flight when they stop.
     assert failed.total() <= len(steps) * len(nodes)

@@ -7,6 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
 from clusters import http
+from tracked_orders import DONE, LOG, QUEUE, fields
 
 # One in each shard of `clusters.FOUR_SHARDS`.
 TAGS = "abcd"
@@ -41,6 +42,17 @@ def redis_client(connection, tag):
         assert connection.ask("INCR", f"{{{tag}}}count") == number
         assert connection.ask("LPUSH", tag, number) == 1
         assert connection.ask("BRPOP", tag, 0) == [tag.encode(), b"%d" % number]
+
+    return step
+
+
+def task_client(connection):
+    def step(number):
+        assert connection.ask("EVENT.APPEND", LOG, "steps", number - 1, number, "step", "")[0] == number
+        assert connection.ask("TASK.ADD", QUEUE, number, "") == 1
+        claim = fields(connection.ask("TASK.CLAIM", QUEUE, 10**6, "BLOCK", 0))
+        assert (claim["id"], claim["try"]) == (b"%d" % number, 1)
+        assert connection.ask("TASK.DONE", QUEUE, number, claim["token"]) == DONE
 
     return step
 

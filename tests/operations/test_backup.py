@@ -36,6 +36,7 @@ from restoring import (
     transfers,
 )
 from scripts import has_reply, kill_until_reply
+from tracked_orders import KEYS, Orders
 from wire import Error, Status
 
 # Together these are more than a connection and a node hold of a backup whose client does not read.
@@ -127,7 +128,13 @@ def test_a_backup_under_transfers_splits_moves_and_compactions_restores_onto_few
     redis(cluster, first).ask_all([("SET", key, value) for key, value in list(BALLAST.items())[:40]])
     open_accounts(cluster, first)
     backup = cluster.directory / "backup"
-    with transfers(cluster, [first, second]), stalling_proxy(first.port) as (port, stalled, resume):
+    orders = Orders(cluster)
+    orders.advance(first)
+    with (
+        transfers(cluster, [first, second]),
+        orders.being_placed(second),
+        stalling_proxy(first.port) as (port, stalled, resume),
+    ):
         command = [cluster.binary, "snapshot", "save", backup, "--json", f"--endpoints=127.0.0.1:{port}"]
         command.append(f"--timeout={10 * WITHIN_S}")
         with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as saving:
@@ -140,7 +147,7 @@ def test_a_backup_under_transfers_splits_moves_and_compactions_restores_onto_few
             output, errors = saving.communicate()
     assert saving.returncode == 0, errors
     saved = json.loads(output)
-    assert saved["keyspaces"] == [{"name": "redis", "shards": 4, "keys": len(ACCOUNTS) + 40}]
+    assert saved["keyspaces"] == [{"name": "redis", "shards": 4, "keys": len(ACCOUNTS) + len(KEYS) + 40}]
     assert (saved["etcd_shards"], saved["warnings"]) == (2, [])
 
     restored = restore(cluster, backup, 3)
@@ -148,6 +155,7 @@ def test_a_backup_under_transfers_splits_moves_and_compactions_restores_onto_few
         found = balances(cluster, node)
         assert sum(found) == BALANCE * len(ACCOUNTS) and set(found) != {BALANCE}
         check_etcd_sums(cluster, node)
+    orders.check(restored[0])
     assert BALLAST.items() <= etcd_keys(cluster, restored[0]).items()
     assert redis(cluster, restored[0]).ask("GET", "ballast/039") == BALLAST["ballast/039"].encode()
     assert [len(shard["members"]) for shard in restored[0].shards()] == [3] * 4
@@ -235,13 +243,15 @@ def test_users_settings_history_and_all_kinds_of_values_are_restored_in_shards_a
     writes = ["HSET h f v", "RPUSH l a b", "ZADD z 1 m", "XADD x 1-1 f v", "SET t v EX 100000", "MOVE h 3"]
     redis(cluster, node).ask_all([line.split() for line in [*writes, "CONFIG SET maxmemory 123456789"]])
     script = redis(cluster, node).ask("SCRIPT", "LOAD", "return 7")
+    orders = Orders(cluster)
+    orders.advance(node)
     for words in ["user add root:secret", "user add guest:secret", "auth enable"]:
         run(cluster, *words.split(), *at(node))
     backup = cluster.directory / "backup"
     save = ["snapshot", "save", backup, *at(node)]
     assert "user name is empty" in run(cluster, *save, code=1).stderr
     assert "permission denied" in run(cluster, *save, "--user=guest:secret", code=1).stderr
-    assert "redis: 5 keys in 4 shards" in run(cluster, *save, "--user=root:secret").stdout
+    assert "redis: 8 keys in 4 shards" in run(cluster, *save, "--user=root:secret").stdout
     client = redis(cluster, node)
     client.ask("AUTH", "root", "secret")
     later_token = client.ask("LOCK.ACQUIRE", "lock", "old", 1000)
@@ -260,6 +270,9 @@ def test_users_settings_history_and_all_kinds_of_values_are_restored_in_shards_a
 
     assert "permission denied" in run(cluster, "get", "Mmarked", "--user=guest:secret", *at(node), code=1).stderr
     run(cluster, "auth", "disable", "--user=root:secret", *at(node))
+    orders.check(node)
+    orders.advance(node)
+    assert orders.token > TOKEN_MARGIN
     compacted, last = (last + bump if bump else compacted), last + bump
     for node in cluster.nodes:
         assert int(etcd(cluster, node, "kv/range", key="AA==")["header"]["revision"]) == last

@@ -1,4 +1,4 @@
-"""Wrong system clocks end no Redis key or Kafka record early, and do not stop expiry. libfaketime sets each node's clock."""
+"""Wrong system clocks end no Redis key, lease or Kafka record early, and do not stop expiry. libfaketime sets the clocks."""
 
 import time
 from pathlib import Path
@@ -6,9 +6,11 @@ from pathlib import Path
 import pytest
 from kafka_connection import EARLIEST
 from nodes import PatientConnection, ask, leader_of
+from tracked_orders import QUEUE
 from tracked_topic import Topic
 
 DAY_S = 86_400
+HOUR_MS = 3_600_000
 ONE_SHARD = ["--redis", "--redis-shards", "1"]
 
 
@@ -61,10 +63,17 @@ def assert_expiry_works(cluster, node):
     cluster.until("a key expires", lambda: ask(node, "EXISTS", "short") == 0)
 
 
+def assert_no_task_is_due(node):
+    """A due time and a lease end in an hour."""
+    assert patiently(node, "TASK.CLAIM", QUEUE, 1) is None
+
+
 def start_with_a_follower(cluster, clocks):
     nodes = cluster.start(3, ONE_SHARD, clocks.environment)
     cluster.until("leaders stay", lambda: nodes[0].command("shards", "placement", "--balancer", "off") is not None)
     patiently(nodes[0], "SET", "session", 1, "EX", 3600)
+    tasks = [("TASK.ADD", QUEUE, "later", "", "IN", HOUR_MS), ("TASK.ADD", QUEUE, "held", ""), ("TASK.CLAIM", QUEUE, HOUR_MS)]
+    PatientConnection(nodes[0].redis_port).ask_all(tasks)
     index = (nodes.index(leader_of(nodes)) + 1) % 3
     return index, nodes[index]
 
@@ -75,6 +84,7 @@ def test_a_follower_whose_clock_has_jumped_leads_later(cluster, clocks):
     assert patiently(follower, "GET", "session") == b"1"
     make_leader(cluster, follower)
     assert patiently(follower, "GET", "session") == b"1"
+    assert_no_task_is_due(follower)
 
     offset = f'quorate_clock_offset_seconds{{member="{follower.member_id():x}"}}'
     cluster.until("all export the offset", lambda: all(abs(it.metric(offset) - DAY_S) < 1 for it in cluster.nodes))
@@ -94,6 +104,7 @@ def test_a_node_starts_with_a_wrong_clock_and_leads_without_agreement(cluster, c
     make_leader(cluster, wrong)
     cluster.nodes[index - 1].stop()
     assert patiently(wrong, "GET", "session") == b"1"
+    assert_no_task_is_due(wrong)
     cluster.until("it warns", lambda: "no majority of the members' clocks" in wrong.log.read_text())
     assert_expiry_works(cluster, wrong)
 

@@ -7,6 +7,7 @@ from contextlib import closing, contextmanager
 
 from clusters import FOUR_SHARDS, http
 from nodes import PatientConnection, ask
+from tracked_orders import Orders
 from wire import Error, Status
 
 OK = Status("OK")
@@ -51,6 +52,8 @@ def await_comparisons(cluster, count):
 
 def test_the_scrub_finds_a_flipped_bit_and_the_cluster_repairs_it_and_takes_writes(cluster):
     first, _, third = cluster.start(3, ("--redis", *OFTEN))
+    orders = Orders(cluster)
+    orders.advance(first)
     write(cluster, VALUES)
     flip_a_bit(cluster, third)
     alarm = f"memberID:{third.member_id()} alarm:CORRUPT \n"
@@ -62,6 +65,7 @@ def test_the_scrub_finds_a_flipped_bit_and_the_cluster_repairs_it_and_takes_writ
     await_comparisons(cluster, 2)
     assert first.command("alarm", "list") == ""
     assert third.metric("quorate_damage_found_total") == 1
+    orders.check(third)
 
 
 def test_a_single_node_names_the_damage_and_serves_its_other_shards(cluster):
@@ -132,6 +136,9 @@ def test_healthy_replicas_agree_under_load_and_through_splits(cluster):
                 connection.ask("SET", f"string:{key}", other, "PX", 1 + 10 * other)
                 connection.ask("HSET", f"hash:{key}", other, key)
                 connection.ask("DEL", f"hash:{other}", f"string:{other}")
+                connection.ask("TASK.ADD", f"queue:{key % 5}", other, "", "TRIES", 2, "BACKOFF", 10, "STEPS", "a", "b")
+                connection.ask("TASK.CLAIM", f"queue:{other % 5}", 1 + key)
+                connection.ask("EVENT.APPEND", f"log:{key % 5}", other % 3, "ANY", random.random().hex(), "type", key)
                 http(nodes[1], "/v3/kv/put", b'{"key": "%s", "value": "dg=="}' % random.choice([b"MQ==", b"eg=="]))
 
     thread = threading.Thread(target=load)

@@ -12,6 +12,7 @@ from clusters import FOUR_SHARDS, http
 from kafka_connection import Connection
 from kafka_protocol import batch
 from nodes import WITHIN_S
+from tracked_orders import DONE, QUEUE, Orders, fields
 from wire import Error, Status
 
 RUNBOOK = Path(__file__).parents[2] / "docs/operate/space.md"
@@ -45,6 +46,8 @@ def check_that_only_growth_is_refused(connection, keys, refusal):
         ("MSET", *(word for key in others for word in (key, "v"))),
         ("EVAL", "return redis.call('SET', KEYS[1], 'v')", 1, "other:0"),
         ("LPUSH", "other:0", "v"),
+        ("TASK.ADD", "other:0", "id", "v"),
+        ("EVENT.APPEND", "other:0", "stream", "ANY", "id", "type", "v"),
     ]:
         reply = connection.ask(*command)
         assert isinstance(reply, Error) and reply.text.startswith(refusal), (command, reply)
@@ -60,6 +63,8 @@ def test_the_redis_quota_of_one_member_stops_only_redis_writes_until_keys_are_de
     first, second, third = cluster.start(3, (*FOUR_SHARDS, "--event-loops", "2"), lambda index: quota if index == 2 else {})
     connection = cluster.connect(first)
     assert connection.ask("MSET", "{a}small", "v", "{b}small", "v") == OK
+    orders = Orders(cluster)
+    orders.place(first)
     error, keys = write_until_refused(cluster, connection)
     refusal = "OOM the keyspace has reached its quota"
     assert error.startswith(refusal)
@@ -72,6 +77,9 @@ def test_the_redis_quota_of_one_member_stops_only_redis_writes_until_keys_are_de
 
     cluster.until("all leaders know of the alarm", is_refused_by_all_shards)
     check_that_only_growth_is_refused(connection, keys, refusal)
+    # Workers must be able to empty their queue.
+    claim = fields(connection.ask("TASK.CLAIM", QUEUE, 10**6))
+    assert connection.ask("TASK.DONE", QUEUE, claim["id"], claim["token"]) == DONE
     assert third.command("put", "etcd key", "v") is not None
     assert http(third, "/health")[0] == 200
 

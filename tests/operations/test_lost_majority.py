@@ -27,6 +27,7 @@ from restoring import (
     run,
     transfers,
 )
+from tracked_orders import KEYS, Orders
 
 RUNBOOK = Path(__file__).parents[2] / "docs/operate/lost-majority.md"
 SHARDED = [*FOUR_SHARDS, "--shards", "2", "--event-loops", "2"]
@@ -40,10 +41,13 @@ def await_replicas(cluster, node, keys):
 def test_the_runbook_for_a_lost_majority(cluster):
     survivor, second, third = cluster.start(3, SHARDED)
     await_ranges(cluster, survivor, 2, replicas=3)
+    orders = Orders(cluster)
+    orders.advance(survivor)
+    # These are in all shards, so a replica that has them has the orders too.
     open_accounts(cluster, survivor)
     old_token = redis(cluster, survivor).ask("LOCK.ACQUIRE", "lock", "old", 10**9)
     old = etcd(cluster, survivor, "kv/range", key="AA==")["header"]
-    await_replicas(cluster, survivor, len(ACCOUNTS) + 1)
+    await_replicas(cluster, survivor, len(ACCOUNTS) + len(KEYS) + 1)
     # The survivor's replica of an etcd shard has applied its last commit if it answers while the others are gone.
     keys = etcd_keys(cluster, survivor)
     second.kill()
@@ -69,7 +73,7 @@ def test_the_runbook_for_a_lost_majority(cluster):
         return said
 
     said = follow()
-    assert "redis: 25 keys in 4 shards" in said and "the last writes may be missing" in said
+    assert "redis: 28 keys in 4 shards" in said and "the last writes may be missing" in said
     assert "in use by another process" in run(cluster, "recover", "--data-dir", variables["DATA_DIR"], code=1).stderr
     survivor.kill()
     said = follow()
@@ -85,6 +89,9 @@ def test_the_runbook_for_a_lost_majority(cluster):
     client = redis(cluster, survivor)
     assert client.ask("LOCK.RELEASE", "lock", old_token) == 1
     assert client.ask("LOCK.ACQUIRE", "lock", "new", 10**9) > old_token + TOKEN_MARGIN
+    orders.check(survivor)
+    orders.advance(survivor)
+    assert orders.token > TOKEN_MARGIN
 
     # An old member that comes back gets nothing, and disturbs nothing.
     third.start()
@@ -99,7 +106,7 @@ def test_the_runbook_for_a_lost_majority(cluster):
     second.arguments += ["--initial-cluster-state", "existing"]
     second.start()
     cluster.await_ready(second)
-    await_replicas(cluster, second, len(ACCOUNTS) + 1)
+    await_replicas(cluster, second, len(ACCOUNTS) + len(KEYS) + 1)
     await_ranges(cluster, second, 2, replicas=2)
     assert etcd_keys(cluster, second) == keys | {"new": ""}
     assert next(blocks, None) is None

@@ -45,6 +45,17 @@ class RedisKeys:
         assert self.connection.ask("DEL", *keys) == len(keys)
 
 
+class TaskQueues(RedisKeys):
+    def write(self, pairs):
+        assert self.connection.pipeline([("TASK.ADD", key, "id", value) for key, value in pairs]) == [1] * len(pairs)
+
+
+class EventLogs(RedisKeys):
+    def write(self, pairs):
+        appends = [("EVENT.APPEND", key, "stream", "NONE", "id", "type", value) for key, value in pairs]
+        assert [version for version, _ in self.connection.pipeline(appends)] == [1] * len(pairs)
+
+
 class EtcdKeys:
     arguments = ()
 
@@ -79,7 +90,10 @@ def fill(cluster, keys):
     assert table_bytes(cluster, keys.node) > LONG_BYTES
 
 
-@pytest.mark.parametrize("keyspace", [RedisKeys, EtcdKeys, ShardedEtcdKeys])
+@pytest.mark.parametrize(
+    "keyspace",
+    [RedisKeys, EtcdKeys, ShardedEtcdKeys, *(pytest.param(it, marks=pytest.mark.full) for it in (TaskQueues, EventLogs))],
+)
 def test_space_comes_back_with_defrag_and_by_itself(cluster, keyspace):
     keys = keyspace(cluster)
     fill(cluster, keys)

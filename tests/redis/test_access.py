@@ -90,9 +90,10 @@ def test_auth_before_auth_enable_is_no_login(cluster: Cluster) -> None:
 @pytest.mark.parametrize("has_login", [False, True])
 def test_waiting_clients_get_nothing_and_take_nothing(cluster: Cluster, has_login: bool) -> None:
     start(cluster, with_auth=has_login)
-    subscriber, tracker, queued, blocked = (log_in(cluster, "ann") if has_login else cluster.connect() for _ in range(4))
+    subscriber, tracker, queued, blocked, worker = (log_in(cluster, "ann") if has_login else cluster.connect() for _ in range(5))
     blocked.send("BLPOP", "jobs", 0)
-    cluster.until("the client is blocked", lambda: "blocked_clients:1" in str(queued.ask("INFO", "clients")))
+    worker.send("TASK.CLAIM", "tasks", 10**6, "BLOCK", 0)
+    cluster.until("the clients are blocked", lambda: "blocked_clients:2" in str(queued.ask("INFO", "clients")))
     assert subscriber.ask("SUBSCRIBE", "news") == [b"subscribe", b"news", 1]
     tracker.ask("HELLO", 3)
     assert tracker.ask("CLIENT", "TRACKING", "ON", "BCAST") == OK
@@ -105,6 +106,9 @@ def test_waiting_clients_get_nothing_and_take_nothing(cluster: Cluster, has_logi
     assert [outcome(blocked), outcome(subscriber), outcome(queued, "EXEC")] == [NO_AUTH, CLOSED, CLOSED]
     assert b"jobs" not in rest(tracker)
     assert root.ask("LRANGE", "jobs", 0, -1) == [b"job"]
+    assert root.ask("TASK.ADD", "tasks", "id", "payload") == 1
+    assert outcome(worker) == NO_AUTH
+    assert root.ask("TASK.CLAIM", "tasks", 1) is not None
 
 
 def test_a_stalled_pipeline_does_not_go_on(cluster: Cluster) -> None:

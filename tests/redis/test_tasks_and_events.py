@@ -1,0 +1,223 @@
+"""Tasks and events with redis-py: periods through failures, refusals, transactions across shards, and blocked claims."""
+
+import importlib
+import itertools
+import sysconfig
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+
+import pytest
+from clients import PACKAGE
+from clusters import FOUR_SHARDS
+from local_cluster import python_with
+from nodes import WITHIN_S, leader_of
+from sleeping import await_sleep
+from steady_load import load
+from tracked_orders import KEYS, LOG, PLACED, QUEUE, Orders, fields
+
+PERIOD_MS = 200
+LONG_LEASE_MS = 1000 * WITHIN_S
+BYTES_MAX = 1 << 20
+
+
+@pytest.fixture
+def redis(monkeypatch):
+    """The module of redis-py, from the environment that the other tests of this client use."""
+    home = python_with("redis-py", PACKAGE).parents[1]
+    monkeypatch.syspath_prepend(sysconfig.get_path("purelib", "venv", {"base": str(home)}))
+    return importlib.import_module("redis")
+
+
+@pytest.fixture
+def connect(cluster, redis):
+    """Gives a function that makes a client of a node. It waits as long as a busy machine needs."""
+
+    def connected(node, **options):
+        return cluster.cleanup.enter_context(redis.Redis("127.0.0.1", node.redis_port, socket_timeout=WITHIN_S, **options))
+
+    return connected
+
+
+def ask_for_map(client, *words):
+    reply = client.execute_command(*words)
+    return fields([*itertools.chain(*reply.items())] if isinstance(reply, dict) else reply) if reply else None
+
+
+def server_ms(client):
+    seconds, microseconds = client.time()
+    return seconds * 1000 + microseconds // 1000
+
+
+class Ticks:
+    """What the workers of a periodic task were told. Each run adds its period to a list, in one script with its TASK.DONE."""
+
+    FINISH = "redis.call('TASK.DONE', KEYS[1], 'tick', ARGV[1]) return redis.call('RPUSH', KEYS[2], ARGV[2])"
+
+    def __init__(self, redis):
+        self.errors = redis.RedisError
+        self.claims, self.acknowledged = [], []
+
+    def work(self, client):
+        try:
+            claim = ask_for_map(client, "TASK.CLAIM", QUEUE, 1000, "BLOCK", PERIOD_MS)
+            if claim:
+                self.claims.append((claim["token"], claim["due"]))
+                client.eval(self.FINISH, 2, QUEUE, "{a}runs", claim["token"], claim["due"])
+                self.acknowledged.append(claim["due"])
+        except self.errors:
+            time.sleep(0.05)
+
+    def await_runs(self, cluster):
+        wanted = len(self.acknowledged) + 4
+        cluster.until("the task fires", lambda: len(self.acknowledged) >= wanted)
+
+
+def test_a_periodic_task_fires_once_per_period_through_leader_changes_and_a_restart_of_all_nodes(cluster, redis, connect):
+    nodes = cluster.start(3, ["--redis", "--redis-shards", "1"])
+    clients, ticks, orders = [connect(node) for node in nodes], Ticks(redis), Orders(cluster)
+    first = server_ms(clients[0]) + PERIOD_MS
+    orders.transaction(nodes[0], [("TASK.ADD", QUEUE, "tick", "", "AT", first, "EVERY", PERIOD_MS, "TRIES", 1000, "BACKOFF", 1)])
+    with load(cluster, [lambda _, client=client: ticks.work(client) for client in clients]):
+        ticks.await_runs(cluster)
+        for end in ("stop", "kill"):
+            leader = leader_of(nodes)
+            getattr(leader, end)()
+            ticks.await_runs(cluster)
+            leader.start()
+            cluster.await_ready(leader)
+        for node in nodes:
+            node.kill()
+        down_ms = time.time() * 1000
+        time.sleep(5 * PERIOD_MS / 1000)
+        up_ms = time.time() * 1000
+        for node in nodes:
+            node.start()
+        ticks.await_runs(cluster)
+    for node in nodes:
+        cluster.await_ready(node)
+    runs, task, now = orders.transaction(nodes[0], [("LRANGE", "{a}runs", 0, -1), ("TASK.INFO", QUEUE, "tick"), ("TIME",)])
+    runs, claims = [int(due) for due in runs], sorted(ticks.claims)
+
+    assert runs == sorted(set(runs)) and all((due - first) % PERIOD_MS == 0 for due in runs)
+    assert len(set(ticks.acknowledged)) == len(ticks.acknowledged) and set(ticks.acknowledged) <= set(runs)
+    assert fields(task)["runs"] == len(runs)
+    assert len({token for token, _ in claims}) == len(claims)
+    assert [due for _, due in claims] == sorted(due for _, due in claims)
+    assert {due for _, due in claims[:-1] if due != claims[-1][1]} <= set(runs), "a period that has begun is finished"
+    assert sum(down_ms + PERIOD_MS < due < up_ms for due in runs) <= 1, "missed periods become one run"
+    assert fields(task)["due"] <= (int(now[0]) + 2) * 1000
+
+
+def test_each_period_follows_the_one_before_unless_it_has_passed(cluster, connect):
+    client = connect(cluster.start()[0])
+    client.execute_command("TASK.ADD", QUEUE, "tick", "", "EVERY", PERIOD_MS)
+    claim = ask_for_map(client, "TASK.CLAIM", QUEUE, LONG_LEASE_MS, "BLOCK", 0)
+    for _ in range(5):
+        assert claim["due"] <= server_ms(client)
+        client.execute_command("TASK.DONE", QUEUE, "tick", claim["token"])
+        before, claim = claim, ask_for_map(client, "TASK.CLAIM", QUEUE, LONG_LEASE_MS, "BLOCK", 0)
+        assert before["due"] + PERIOD_MS <= claim["due"]
+        assert claim["due"] == before["due"] + PERIOD_MS or server_ms(client) >= before["due"] + 2 * PERIOD_MS
+
+
+@pytest.mark.full
+def test_a_kill_of_all_nodes_under_load_loses_no_task_result_or_event(cluster):
+    nodes, orders = cluster.start(3, FOUR_SHARDS), Orders(cluster)
+    with load(cluster, [lambda _: orders.place(nodes[0]), lambda _: orders.work(nodes[1])]) as await_progress:
+        cluster.until("tasks are finished", lambda: len(orders.results) >= 10)
+        for node in nodes:
+            node.kill()
+        for node in nodes:
+            node.start()
+        await_progress()
+    orders.check(nodes[2])
+
+
+def contents(client):
+    tasks = [ask_for_map(client, "TASK.INFO", QUEUE, name) for name in ("job", "new")]
+    return sorted(client.keys()), ask_for_map(client, "TASK.INFO", QUEUE), tasks, client.xrange(LOG)
+
+
+def test_a_refusal_names_its_cause_and_changes_nothing(cluster, redis, connect):
+    client = connect(cluster.start(1, FOUR_SHARDS)[0])
+    client.execute_command("TASK.ADD", QUEUE, "job", "payload", "BACKOFF", 1)
+    client.execute_command("EVENT.APPEND", LOG, "order", "NONE", "e1", "placed", "", "e2", "paid", "")
+    old = ask_for_map(client, "TASK.CLAIM", QUEUE, 1)["token"]
+    token = ask_for_map(client, "TASK.CLAIM", QUEUE, LONG_LEASE_MS, "BLOCK", 0)["token"]
+    before, large = contents(client), bytes(BYTES_MAX + 1)
+    refusals = [
+        (("TASK.DONE", QUEUE, "job", old, "result"), "^STALETOKEN .*(token|lease)"),
+        (("TASK.FAIL", QUEUE, "job", old, "FINAL"), "^STALETOKEN .*(token|lease)"),
+        (("TASK.EXTEND", QUEUE, "job", old, 1), "^STALETOKEN .*(token|lease)"),
+        (("TASK.DONE", QUEUE, "job", token + 1), "^STALETOKEN .*(token|lease)"),
+        (("TASK.DONE", QUEUE, "job", token, large), "result.*(1 MiB|1048576)"),
+        *((("EVENT.APPEND", LOG, "order", wrong, "e3", "sent", ""), r"^WRONGVERSION .*\b2\b") for wrong in ("NONE", 1, 3)),
+        (("EVENT.APPEND", "new log", "order", 1, "e1", "placed", ""), r"^WRONGVERSION .*\b0\b"),
+        (("EVENT.APPEND", LOG, "order", 2, "e3", "sent", "", "e4", "large", large), "(1 MiB|1048576)"),
+    ]
+    for queue in (QUEUE, "new queue"):
+        refusals.append((("TASK.ADD", queue, "new", large), "payload.*(1 MiB|1048576)"))
+        for expression in ("", "* * * *", "61 * * * *", "*/0 * * * *", "0 0 31 2 *", "soon * * * *"):
+            refusals.append((("TASK.ADD", queue, "new", "", "CRON", expression), "(?i)cron"))
+    for words, cause in refusals:
+        with pytest.raises(redis.ResponseError, match=cause):
+            client.execute_command(*words)
+        assert contents(client) == before, words[:4]
+
+    client.execute_command("TASK.DONE", QUEUE, "job", token, large[1:])
+    with pytest.raises(redis.ResponseError, match="^STALETOKEN"):
+        client.execute_command("TASK.DONE", QUEUE, "job", token, "again")
+    assert ask_for_map(client, "TASK.INFO", QUEUE, "job")["result"] == large[1:]
+    assert client.execute_command("TASK.ADD", QUEUE, "new", large[1:], "CRON", "*/5 0 * * 1-5") == 1
+    assert client.execute_command("EVENT.APPEND", LOG, "order", 2, "e3", "large", large[1:])[0] == 3
+
+
+@pytest.mark.parametrize("protocol", [2, 3])
+def test_a_task_and_an_event_commit_with_keys_of_other_shards_or_not_at_all(cluster, redis, connect, protocol):
+    (node,) = cluster.start(1, FOUR_SHARDS)
+    client, worker = connect(node, protocol=protocol), connect(node, protocol=protocol)
+
+    def place(is_disturbed):
+        with client.pipeline() as transaction:
+            transaction.watch("{d}stock")
+            if is_disturbed:
+                client.incr("{d}stock")
+            transaction.multi()
+            transaction.execute_command("TASK.ADD", QUEUE, "order", "payload")
+            transaction.execute_command("EVENT.APPEND", LOG, "order", "NONE", "e1", "placed", "data")
+            return transaction.sadd(PLACED, "order").decr("{d}stock").execute()
+
+    def claim_and_read():
+        claim = ask_for_map(worker, "TASK.CLAIM", QUEUE, LONG_LEASE_MS, "BLOCK", 0)
+        return claim["id"], worker.smembers(PLACED), worker.xlen(LOG)
+
+    # If the test fails, the end of the node ends this thread.
+    claimed = ThreadPoolExecutor(1).submit(claim_and_read)
+    cluster.until("the worker is blocked", lambda: client.info("clients")["blocked_clients"] == 1)
+    with pytest.raises(redis.WatchError):
+        place(is_disturbed=True)
+    assert client.exists(*KEYS) == 0 and not claimed.done()
+    added, (version, position), *others = place(is_disturbed=False)
+    assert (added, version, others) == (1, 1, [1, 0])
+    assert claimed.result() == (b"order", {b"order"}, 1)
+    event = {b"stream": b"order", b"version": b"1", b"id": b"e1", b"type": b"placed", b"data": b"data"}
+    assert client.xrange(LOG) == [(position, event)]
+
+
+@pytest.mark.full
+def test_a_blocked_claim_wakes_at_the_due_time_on_a_sleeping_shard(cluster, redis, connect):
+    nodes = cluster.start(3, ["--redis", "--redis-shards", "48"])
+    client = connect(nodes[0])
+    await_sleep(nodes)
+    Orders(cluster).transaction(nodes[0], [("TASK.ADD", QUEUE, "later", "", "IN", 6000, "BACKOFF", 1)])
+    await_sleep(nodes)
+    # Nothing else uses the cluster. The first claim waits for the due time, and the second for the end of a lease.
+    claims = []
+    while len(claims) < 2:
+        # A busy machine may cause an election.
+        with suppress(redis.exceptions.ClusterDownError):
+            claims.append((ask_for_map(client, "TASK.CLAIM", QUEUE, 500, "BLOCK", 0), server_ms(client)))
+    for claim, woken_ms in claims:
+        assert claim["id"] == b"later" and claim["due"] <= woken_ms
+    assert claims[1][0]["try"] > claims[0][0]["try"]
