@@ -1,5 +1,5 @@
-//! What a shard can be asked about hashes, lists, sets and sorted sets. Each element is stored by itself, so that a command on
-//! one of a million costs what it costs on one of ten.
+//! What a shard can be asked about hashes, lists, sets and sorted sets. A small one is one record. In a larger one each
+//! element is stored by itself, so that a command on one of a million costs what it costs on one of a thousand.
 //!
 //! What a client calls a field or a member is a *name* here: the elements of hashes, sets and sorted sets are found by it.
 //! Where chance decides, the command brings a seed, so that all replicas choose the same.
@@ -12,6 +12,12 @@ use crate::score::Score;
 
 /// The most elements that one command reads, copies or builds: other clients wait for it.
 pub const ELEMENTS_MAX: u64 = 1 << 20;
+/// The most fields of a hash that is one record, and keeps the order of their insertion.
+pub const PACKED_FIELDS_MAX: usize = 512;
+/// The most elements of a list, a set or a sorted set that is one record.
+pub const PACKED_ELEMENTS_MAX: usize = 128;
+/// The most bytes of the elements in such a record, with 2 to 4 for the lengths of each. Every change writes all of them.
+pub const PACKED_BYTES_MAX: usize = 8 << 10;
 
 /// A command on values with elements. A key without a value counts as an empty one, and a value that loses its last element is
 /// deleted.

@@ -15,8 +15,9 @@ use quick_cache::unsync::{Cache, DefaultLifecycle};
 use quick_cache::{OptionsBuilder, Weighter};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// The most bytes of a key and its value that are cached. A longer row would displace many short ones.
-const ROW_BYTES_MAX: usize = 4 << 10;
+/// The most bytes of a key and its value that are cached. A longer row would displace many short ones. The longest record
+/// of a packed Redis collection fits.
+const ROW_BYTES_MAX: usize = 9 << 10;
 /// What a row takes beside its bytes, about: its entry in the hash table, and the head of its allocation.
 const ROW_OVERHEAD_BYTES: u64 = 100;
 /// The least that a row counts. The hash table never shrinks, so it must not grow large on many tiny rows.

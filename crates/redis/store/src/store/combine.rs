@@ -143,7 +143,7 @@ impl<E: Engine> Store<E> {
         let score = |source: &Source| -> Outcome<Option<Score>> {
             let record = match source.set.length {
                 0 => None,
-                _ => self.get(&source.set.name_key(name))?,
+                _ => self.named_value(&source.set, name)?,
             };
             record.map(|record| source.score(&record)).transpose()
         };

@@ -8,7 +8,7 @@ use quorate_engine::{Engine, EngineError, View};
 use sha2::{Digest, Sha256};
 
 use super::Store;
-use super::elements::{Elements, NAMES};
+use super::elements::{Elements, NAMES, PACK_OFFSET};
 use super::field_deadlines::DEADLINES;
 use super::layout::{self, ELEMENT_PREFIX_BYTES, RecordKind};
 use super::named::name_in;
@@ -65,8 +65,9 @@ impl<V: View> Walk<'_, V> {
         }
         self.hash.update(database.suffix());
         let head = Value { data: Bytes::new(), ..*value }.encode();
-        let Some(elements) = Elements::of(key, value)? else {
-            self.add([key, &head, &value.data]);
+        let Some(elements) = Elements::apart(key, value)? else {
+            let skipped = if value.is_packed { PACK_OFFSET } else { 0 };
+            self.add([key, &head, value.data.get(skipped..).unwrap_or_default()]);
             return Ok(());
         };
         self.add([key, &head, &elements.string_bytes.to_le_bytes()]);

@@ -1,8 +1,9 @@
 //! Values with elements: hashes, lists, sets, sorted sets and streams.
 //!
-//! The record of such a value has no element, only an *id* and what is needed to find them. Each element has a record of its own
-//! (or two), whose key begins with the id. So a command on one element reads and writes some small records, however many there
-//! are, and a new value under an old key shares nothing with the old elements: these are removed later (`garbage.rs`).
+//! A small collection is *packed* into one record (`pack.rs`). The record of any other such value has no element, only an *id*
+//! and what is needed to find them. Each element has a record of its own (or two), whose key begins with the id. So a command on
+//! one element reads and writes some small records, however many there are, and a new value under an old key shares nothing with
+//! the old elements: these are removed later (`garbage.rs`). `forms.rs` hides the difference from the commands.
 //!
 //! | family | key | value | of |
 //! |---|---|---|---|
@@ -10,8 +11,9 @@
 //! | `t` | name | deadline | hash: `field_deadlines.rs`, which also uses the families of a sorted set |
 //! | `i` | place | element | list |
 //! | `p` | number | page | paged string: `pages.rs` |
-//! | `s` | score, name | | sorted set |
-//! | 1 to 3 | score, name | how many are from there on | sorted set: `ranks.rs` |
+//! | `o` | number | node | sorted set: `tree.rs` |
+//! | `s` | score, name | | sorted set from before feature level 10 |
+//! | 1 to 3 | score, name | how many are from there on | the same: `ranks.rs` |
 //! | `b`, `e`, `g`, `h`, `k`, `l`, `m`, `v` | | | stream: `stream/records.rs` |
 //! | `h`, `i`, `p`, `r`, `t` | | | queue of tasks: `task/queue.rs` |
 //!
@@ -19,11 +21,13 @@
 //! |---|---|
 //! | 8 | the id |
 //! | 8 | a number that is another after each change |
+//! | … | packed: the pack, and nothing of the following |
 //! | 8 | how many elements there are |
 //! | 8 | list: the place of the first element |
 //! | 8 | queue of tasks: when it needs a sweep |
 //! | 4 | paged string: its length in bytes. Its elements are its pages. |
 //! | 1, 8, 8 | sorted set: the levels of its ranks, the lowest and the highest score |
+//! | 8 | sorted set, only if it has a tree: the number of its next node |
 //! | 8, 1, 8, 8 | hash, only if fields have deadlines: how many, and the same of their order |
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -31,9 +35,12 @@ use quorate_engine::{Engine, EngineError};
 
 use super::budget::cost;
 use super::layout::{self, Bounds, damaged};
+use super::named::score_in;
+use super::pack::Pack;
 use super::value::Value;
 use super::{Found, Store, map};
 use crate::command::{BITMAP_BYTES_MAX, Kind, UnixMillis};
+use crate::level::StoreLevel;
 use crate::reply::{Refusal, Reply};
 use crate::score::Score;
 use crate::slot::Slot;
@@ -45,6 +52,9 @@ pub(super) const NAMES: u8 = b'n';
 pub(super) const ITEMS: u8 = b'i';
 /// Where the names of a sorted set are in order.
 pub(super) const SCORES: u8 = b's';
+
+/// How many bytes are before the pack in the record of a value: the id and the version.
+pub(super) const PACK_OFFSET: usize = 16;
 
 /// The most bytes that one command copies: all replicas hold them in memory.
 pub(super) const COPIED_BYTES_MAX: usize = 128 << 20;
@@ -96,6 +106,8 @@ pub(super) struct Elements {
     pub(super) string_bytes: u32,
     /// How many levels the ranks of a sorted set have.
     pub(super) levels: u8,
+    /// The number of the next node in the tree of a sorted set; 0 if it has no tree.
+    pub(super) nodes: u64,
     /// The ends of a sorted set. A search that begins there does not pass what was removed.
     pub(super) lowest: Score,
     pub(super) highest: Score,
@@ -105,6 +117,8 @@ pub(super) struct Elements {
     pub(super) expiring: u64,
     /// The time of the command that uses them. It is not stored.
     pub(super) seen_at: UnixMillis,
+    /// The elements themselves, while they have no records of their own.
+    pub(super) pack: Option<Pack>,
 }
 
 impl Elements {
@@ -119,11 +133,13 @@ impl Elements {
             sweep_at: NEVER,
             string_bytes: 0,
             levels: 0,
+            nodes: 0,
             lowest: Score::HIGHEST,
             highest: Score::LOWEST,
             has_lost_end: false,
             expiring: 0,
             seen_at: UnixMillis(0),
+            pack: None,
         }
     }
 
@@ -137,6 +153,9 @@ impl Elements {
             let id = rest.try_get_u64_le().ok()?;
             let mut elements = Elements::new(value.kind, Slot::of(key), id);
             elements.version = rest.try_get_u64_le().ok()?;
+            if value.is_packed {
+                return elements.with_pack(Pack::decode(value.kind, std::mem::take(&mut rest))?);
+            }
             elements.length = rest.try_get_u64_le().ok()?;
             if value.kind == Kind::Hash && !rest.is_empty() {
                 elements.expiring = rest.try_get_u64_le().ok()?;
@@ -156,14 +175,37 @@ impl Elements {
                 }
                 _ => {}
             }
+            if value.kind == Kind::SortedSet && !rest.is_empty() {
+                elements.nodes = rest.try_get_u64_le().ok()?;
+            }
             rest.is_empty().then_some(elements)
         };
         let elements = read();
         elements.map(Some).ok_or_else(|| damaged("the record of a value", "it has a wrong length"))
     }
 
+    /// As [`Elements::of`], if they have records of their own.
+    pub(super) fn apart(key: &[u8], value: &Value) -> Result<Option<Self>, EngineError> {
+        if value.is_packed { Ok(None) } else { Elements::of(key, value) }
+    }
+
+    /// None if a member has no score.
+    fn with_pack(mut self, pack: Pack) -> Option<Self> {
+        if self.kind == Kind::SortedSet
+            && let Some((first, last)) = pack.entries().next().zip(pack.entries().last())
+        {
+            (self.lowest, self.highest) = (score_in(first.1).ok()?, score_in(last.1).ok()?);
+        }
+        Some(Elements { length: pack.length() as u64, pack: Some(pack), ..self })
+    }
+
     pub(super) fn encode(&self) -> Bytes {
-        let mut record = BytesMut::with_capacity(41);
+        if let Some(pack) = &self.pack {
+            return [&self.id.to_le_bytes(), &self.version.to_le_bytes(), &pack.bytes()[..]]
+                .concat()
+                .into();
+        }
+        let mut record = BytesMut::with_capacity(49);
         record.put_u64_le(self.id);
         record.put_u64_le(self.version);
         record.put_u64_le(self.length);
@@ -180,6 +222,9 @@ impl Elements {
                 record.put_slice(&self.highest.to_be_bytes());
             }
             _ => {}
+        }
+        if self.has_tree() {
+            record.put_u64_le(self.nodes);
         }
         record.freeze()
     }
@@ -244,9 +289,11 @@ impl<E: Engine> Store<E> {
         Ok(Open { key: key.clone(), stored, deadline, elements })
     }
 
-    /// Room for the elements of a new value.
+    /// Room for the elements of a new value. A pack has an id too, so that the numbers that a transaction has drawn on a fork
+    /// hold if the level is raised before it commits.
     pub(super) fn new_elements(&mut self, kind: Kind, slot: Slot) -> Elements {
-        Elements::new(kind, slot, self.next_number())
+        let pack = Pack::new(kind).filter(|_| self.rules() >= StoreLevel::Packed);
+        Elements { pack, ..Elements::new(kind, slot, self.next_number()) }
     }
 
     /// A number that no value of this store has had yet.
@@ -283,8 +330,9 @@ impl<E: Engine> Store<E> {
             self.pending.budget.set_charging(was_charging);
         }
         elements.version = self.next_number();
-        let is_paged = elements.kind == Kind::String;
-        let value = Value { kind: elements.kind, deadline, is_paged, data: elements.encode() };
+        let (is_paged, is_packed) = (elements.kind == Kind::String, elements.pack.is_some());
+        let value =
+            Value { kind: elements.kind, deadline, is_paged, is_packed, data: elements.encode() };
         let exists = elements.length > 0 || elements.kind == Kind::Stream;
         self.write(key, stored, exists.then_some(value))
     }
@@ -329,6 +377,9 @@ impl<E: Engine> Store<E> {
 
     /// Copies all elements of a value to a new one in another slot, or in the same.
     pub(super) fn copy_elements(&mut self, from: &Elements, to: Slot) -> Outcome<Elements> {
+        if from.pack.is_some() {
+            return Ok(Elements { slot: to, id: self.next_number(), ..from.clone() });
+        }
         if from.expiring > 0 {
             return self.copy_fields(from, to);
         }

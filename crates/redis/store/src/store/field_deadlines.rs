@@ -2,7 +2,7 @@
 //!
 //! A field with a deadline has two more records. One finds the deadline by the field's name. The other puts the field into an
 //! order by deadline, which is that of a sorted set (`ranks.rs`). So the expired fields are counted without reading them. A hash
-//! without such fields has none of these records, and its own record is not longer.
+//! without such fields has none of these records, and its own record is not longer. The first deadline unpacks a hash.
 //!
 //! A field is gone for every command from its deadline on, and its records are removed later. Replicas do that at different
 //! times. So nothing that a command answers or decides may depend on how many expired fields are still stored: not the version
@@ -46,7 +46,7 @@ fn time_of(score: Score) -> UnixMillis {
 impl Value {
     /// The elements of a hash in which some field has a deadline. Their slot is not known.
     fn expiring_hash(&self) -> Option<Elements> {
-        let is_such = self.kind == Kind::Hash && self.data.len() > PLAIN_BYTES;
+        let is_such = self.kind == Kind::Hash && !self.is_packed && self.data.len() > PLAIN_BYTES;
         is_such.then(|| Elements::of(&[], self).ok().flatten()).flatten()
     }
 
@@ -146,6 +146,9 @@ impl<E: Engine> Store<E> {
         elements: &Elements,
         name: &[u8],
     ) -> Result<Option<(Bytes, bool)>, EngineError> {
+        if elements.pack.is_some() {
+            return Ok(self.named_value(elements, name)?.map(|value| (value, true)));
+        }
         self.count_passed();
         let Some(record) = map::get(&self.engine, &self.pending, &elements.name_key(name))? else {
             return Ok(None);
@@ -187,6 +190,7 @@ impl<E: Engine> Store<E> {
         if before == deadline {
             return Ok(());
         }
+        self.unpack(hash)?;
         let (passed, was_charging) = (self.passed.get(), self.pending.budget.suspend());
         if let Some(before) = before {
             self.remove_ranked(hash, score_at(before), name)?;
@@ -228,7 +232,8 @@ impl<E: Engine> Store<E> {
             }
             fields.push((name_in(&key)?.1, value));
         }
-        let mut copy = self.new_elements(Kind::Hash, to);
+        // Never a pack: a replica that has removed the last field with a deadline copies the records as they are.
+        let mut copy = Elements::new(Kind::Hash, to, self.next_number());
         for (name, value) in fields {
             self.pending.set(copy.name_key(&name), Some(value));
             copy.length += 1;

@@ -1,15 +1,13 @@
 //! Carries out commands on places on the earth. A search reads only the members in the cells around its area.
 
 use std::cmp::Reverse;
-use std::ops::Bound;
 
 use bytes::Bytes;
 use quorate_engine::Engine;
 
 use super::Store;
 use super::budget::Purpose;
-use super::elements::{Elements, Outcome, SCORES};
-use super::ranks::{place_in, score_of};
+use super::elements::{Elements, Outcome};
 use crate::collection::ELEMENTS_MAX;
 use crate::command::{Kind, UnixMillis};
 use crate::geo::sphere::{Position, Shape};
@@ -116,25 +114,22 @@ impl<E: Engine> Store<E> {
         };
         let (mut hits, mut bytes, passed_before) = (Vec::new(), 0, self.passed.get());
         for scores in shape.extent().scores() {
-            let key = |score: Score| set.key(SCORES, &[&score.to_be_bytes()]);
-            let bounds = (Bound::Included(key(scores.start)), Bound::Excluded(key(scores.end)));
-            for record in self.records(bounds) {
+            for member in self.members_scored(set, scores)? {
                 self.passed.set(self.passed.get() + edges_work);
                 if self.passed.get() - passed_before > ELEMENTS_MAX {
                     return Err(Refusal::TooManyElements.into());
                 }
-                let place = place_in(&record?.0);
-                let score = score_of(&place)?;
+                let (name, score) = member?;
                 let metres = shape.metres_to(Point::of_score(score));
                 let distance = metres.and_then(|metres| Score::new(metres / search.unit.metres()));
                 let Some(distance) = distance else { continue };
-                bytes += place.len();
+                bytes += size_of::<Score>() + name.len();
                 let purpose = match search.output {
                     Output::Keep { .. } => Purpose::Internal,
                     Output::Tell { .. } => Purpose::Reply,
                 };
                 purpose.check(self.rules(), bytes)?;
-                hits.push(Hit { name: place.slice(score.to_be_bytes().len()..), score, distance });
+                hits.push(Hit { name, score, distance });
                 if search.takes_any && hits.len() as u64 >= search.limit {
                     return Ok(hits);
                 }

@@ -32,7 +32,7 @@ impl<E: Engine> Store<E> {
                     let is_stored = self.is_stored(hash, name)?;
                     let is_new = !is_stored || self.has_expired(hash, name)?;
                     if is_new || !only_if_missing {
-                        self.pending.set_given(hash.name_key(name), value);
+                        self.put_named(hash, name, value)?;
                         hash.length += u64::from(!is_stored);
                         self.set_field_deadline(hash, name, None)?;
                     }
@@ -74,7 +74,7 @@ impl<E: Engine> Store<E> {
             return self.remove_name(hash, name).map(drop);
         }
         hash.length += u64::from(!self.is_stored(hash, name)?);
-        self.pending.set_given(hash.name_key(name), value);
+        self.put_named(hash, name, value)?;
         Ok(self.set_field_deadline(hash, name, deadline)?)
     }
 

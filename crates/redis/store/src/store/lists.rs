@@ -3,15 +3,12 @@
 //! The elements have places in a row without a gap, so that each is found by its index. Both ends grow and shrink at the cost
 //! of one element. What is inserted or removed between others moves the elements from there to the nearer end.
 
-use std::ops::Bound;
-
 use bytes::Bytes;
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::Engine;
 
 use super::Store;
 use super::budget::Purpose;
-use super::elements::{Elements, Failure, ITEMS, Open, Outcome};
-use super::layout::damaged;
+use super::elements::{Elements, Failure, Open, Outcome};
 use super::sorted_sets::{Row, row};
 use crate::collection::{ELEMENTS_MAX, End, ListAction};
 use crate::command::{Kind, VALUE_BYTES_MAX};
@@ -21,13 +18,6 @@ use crate::reply::{Refusal, Reply};
 const REMOVED_SINGLY: u64 = 64;
 
 impl Elements {
-    /// Where the element with an index is.
-    fn item_key(&self, index: u64) -> Bytes {
-        let place = self.first.wrapping_add_unsigned(index);
-        // Negative places come first.
-        self.key(ITEMS, &[&(place ^ i64::MIN).to_be_bytes()])
-    }
-
     /// The index that a client names, if there is such an element.
     fn index(&self, index: i64) -> Option<u64> {
         let index = if index < 0 { index.checked_add_unsigned(self.length)? } else { index };
@@ -79,7 +69,7 @@ impl<E: Engine> Store<E> {
             ListAction::Push { only_if_exists: true, .. } if length == 0 => Ok(Reply::Integer(0)),
             ListAction::Push { values, to, .. } => {
                 for value in values {
-                    self.push_item(&mut open.elements, *to, value.clone());
+                    self.push_item(&mut open.elements, *to, value)?;
                 }
                 let length = open.elements.length;
                 self.close(open)?;
@@ -91,7 +81,7 @@ impl<E: Engine> Store<E> {
                 if value.len() > VALUE_BYTES_MAX {
                     return Err(Refusal::ValueTooLong.into());
                 }
-                self.pending.set_given(open.elements.item_key(index), value);
+                self.set_item(&mut open.elements, index, value)?;
                 self.close(open)?;
                 Ok(Reply::Done)
             }
@@ -111,11 +101,6 @@ impl<E: Engine> Store<E> {
         }
     }
 
-    pub(super) fn item(&self, list: &Elements, index: u64) -> Result<Bytes, EngineError> {
-        let item = self.get(&list.item_key(index))?;
-        item.ok_or_else(|| damaged("a list", "it has fewer elements than it says"))
-    }
-
     /// Elements in a row.
     fn items(&self, list: &Elements, row: Row, purpose: Purpose) -> Outcome<Vec<Bytes>> {
         if row.count > ELEMENTS_MAX {
@@ -124,11 +109,9 @@ impl<E: Engine> Store<E> {
         if row.count == 0 {
             return Ok(Vec::new());
         }
-        let start = Bound::Included(list.item_key(row.first));
-        let end = Bound::Included(list.item_key(row.first + row.count - 1));
         let (mut items, mut bytes) = (Vec::with_capacity(row.count as usize), 0);
-        for record in self.records((start, end)) {
-            let (_, item) = record?;
+        for item in self.items_in(list, row, End::First) {
+            let item = item?;
             bytes += item.len();
             purpose.check(self.rules(), bytes)?;
             items.push(item);
@@ -148,18 +131,14 @@ impl<E: Engine> Store<E> {
         if list.length == 0 {
             return Ok(Vec::new());
         }
-        let start = Bound::Included(list.item_key(0));
-        let bounds = (start, Bound::Included(list.item_key(list.length - 1)));
-        let records: Box<dyn Iterator<Item = _>> = match is_from_end {
-            true => Box::new(self.records_back(bounds)),
-            false => Box::new(self.records(bounds)),
-        };
+        let from = if is_from_end { End::Last } else { End::First };
+        let items = self.items_in(list, Row { first: 0, count: list.length }, from);
         let mut found = Vec::new();
-        for (passed, record) in (0..limit).zip(records) {
+        for (passed, item) in (0..limit).zip(items) {
             if passed == ELEMENTS_MAX {
                 return Err(Refusal::TooManyElements.into());
             }
-            if record?.1 == value {
+            if item? == value {
                 found.push(if is_from_end { list.length - 1 - passed } else { passed });
                 if found.len() as u64 == wanted {
                     break;
@@ -167,18 +146,6 @@ impl<E: Engine> Store<E> {
             }
         }
         Ok(found)
-    }
-
-    pub(super) fn push_item(&mut self, list: &mut Elements, to: End, item: Bytes) {
-        list.length += 1;
-        let index = match to {
-            End::First => {
-                list.first = list.first.wrapping_sub(1);
-                0
-            }
-            End::Last => list.length - 1,
-        };
-        self.pending.set_given(list.item_key(index), &item);
     }
 
     /// Takes elements off an end.
@@ -203,7 +170,7 @@ impl<E: Engine> Store<E> {
     fn trim(&mut self, list: &mut Elements, kept: Row) -> Outcome<()> {
         let removed = list.length - kept.count;
         if kept.count == 0 {
-            list.length = 0;
+            self.keep_items(list, Row { first: 0, count: 0 });
             return Ok(());
         }
         if removed > kept.count && removed > REMOVED_SINGLY {
@@ -211,8 +178,9 @@ impl<E: Engine> Store<E> {
             match self.items(list, kept, Purpose::Reply) {
                 Ok(items) => {
                     *list = self.new_elements(Kind::List, list.slot);
-                    items.into_iter().for_each(|item| self.push_item(list, End::Last, item));
-                    return Ok(());
+                    return Ok(items
+                        .iter()
+                        .try_for_each(|it| self.push_item(list, End::Last, it))?);
                 }
                 // They are too long to be copied.
                 Err(Failure::Refused(_)) => {}
@@ -222,11 +190,7 @@ impl<E: Engine> Store<E> {
         if removed > ELEMENTS_MAX {
             return Err(Refusal::TooManyElements.into());
         }
-        for index in (0..kept.first).chain(kept.first + kept.count..list.length) {
-            self.pending.set(list.item_key(index), None);
-        }
-        list.first = list.first.wrapping_add_unsigned(kept.first);
-        list.length = kept.count;
+        self.keep_items(list, kept);
         Ok(())
     }
 
@@ -245,23 +209,17 @@ impl<E: Engine> Store<E> {
         let (before, behind) = (index, list.length - index);
         if before < behind {
             let moved = self.items(list, Row { first: 0, count: before }, Purpose::Internal)?;
-            self.push_item(list, End::First, value.clone());
-            self.write_items(list, 0, moved);
+            self.push_item(list, End::First, value)?;
+            self.shift_items(list, 0, moved);
         } else {
             let moved = self.items(list, Row { first: index, count: behind }, Purpose::Internal)?;
-            self.push_item(list, End::Last, value.clone());
-            self.write_items(list, index + 1, moved);
+            self.push_item(list, End::Last, value)?;
+            self.shift_items(list, index + 1, moved);
         }
-        self.pending.set_given(list.item_key(index), value);
+        self.set_item(list, index, value)?;
         let length = list.length;
         self.close(open)?;
         Ok(Reply::Integer(length as i64))
-    }
-
-    fn write_items(&mut self, list: &Elements, from: u64, items: Vec<Bytes>) {
-        for (index, item) in (from..).zip(items) {
-            self.pending.set(list.item_key(index), Some(item));
-        }
     }
 
     fn remove_items(&mut self, mut open: Open, count: i64, value: &Bytes) -> Outcome {
@@ -283,7 +241,7 @@ impl<E: Engine> Store<E> {
         let kept = items.filter(|(index, _)| found.binary_search(index).is_err());
         let kept: Vec<Bytes> = kept.map(|(_, item)| item).collect();
         let rest = Row { first: if is_before { removed } else { 0 }, count: list.length - removed };
-        self.write_items(list, if is_before { removed } else { first }, kept);
+        self.shift_items(list, if is_before { removed } else { first }, kept);
         self.trim(list, rest)?;
         self.close(open)?;
         Ok(Reply::Integer(removed as i64))
@@ -315,7 +273,7 @@ impl<E: Engine> Store<E> {
                 self.open_value(Kind::List, to)?
             }
         };
-        self.push_item(&mut target.elements, put, item.clone());
+        self.push_item(&mut target.elements, put, &item)?;
         self.close(target)?;
         Ok(Reply::Value(item))
     }

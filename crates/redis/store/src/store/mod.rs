@@ -27,7 +27,7 @@
 //! | `s` slot `k` hash key | value | the value of a key (`value.rs`) |
 //! | `s` slot `l` database hash key | value | the same for a database id other than 0 |
 //! | `s` slot `u` id | number, database | the bytes of a value's elements, for the memory limit (`eviction/meter.rs`) |
-//! | `s` slot `v` id family element | | the elements of a value (`elements.rs`) |
+//! | `s` slot `v` id family element | | the elements of a value that is not packed (`elements.rs`) |
 //! | `s` slot `w` hash number | token, age | a key is watched in the database with this number; 0 is left out (`watches.rs`) |
 //!
 //! The hash is the key's CRC-32C. It makes a cursor of `SCAN` a number that stays good however many keys come and go.
@@ -59,6 +59,7 @@ mod execute;
 mod extended;
 mod field_deadlines;
 mod field_expiry;
+mod forms;
 mod garbage;
 mod geo;
 mod hashes;
@@ -72,6 +73,7 @@ mod message;
 mod meta;
 mod named;
 mod notifications;
+mod pack;
 mod page_record;
 mod pages;
 mod pending;
@@ -89,6 +91,7 @@ mod strings;
 mod task;
 mod time;
 mod tombstone_runs;
+mod tree;
 mod value;
 mod versions;
 mod walk;
@@ -547,10 +550,8 @@ impl<E: Engine> Store<E> {
         value: Option<Value>,
     ) -> Result<(), EngineError> {
         let value = value.filter(|value| value.is_live(self.meta.now));
-        let elements = |value: Option<&Value>| match value {
-            Some(value) => Elements::of(key, value),
-            None => Ok(None),
-        };
+        let elements =
+            |value: Option<&Value>| value.map_or(Ok(None), |it| Elements::apart(key, it));
         if let Some((stored, old)) = stored.zip(elements(stored)?)
             && elements(value.as_ref())?.is_none_or(|new| new.id != old.id)
         {

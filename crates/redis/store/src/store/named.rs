@@ -1,6 +1,7 @@
 //! What hashes, sets and sorted sets have in common: elements that are found by their names.
 //!
-//! They are in the order of a hash of the name, so that a page can go on from a number however many came and went.
+//! Their records are in the order of a hash of the name, so that a page can go on from a number however many came and went.
+//! A pack is always one page, so no cursor points into it when it is unpacked.
 
 use std::collections::BTreeSet;
 
@@ -132,9 +133,8 @@ impl<E: Engine> Store<E> {
         }
         let mut bytes = 0;
         let mut found = Vec::with_capacity(elements.length as usize);
-        for record in self.live_records(elements, elements.family(NAMES)) {
-            let (key, record) = record?;
-            let (_, name) = name_in(&key)?;
+        for element in self.all_elements(elements) {
+            let (name, record) = element?;
             bytes += name.len() + record.len();
             if bytes > ANSWER_BYTES_MAX {
                 return Err(Refusal::AnswerTooLong.into());
@@ -145,6 +145,15 @@ impl<E: Engine> Store<E> {
     }
 
     fn page(&self, elements: &Elements, from: u64, limit: u32, pattern: Option<&Bytes>) -> Outcome {
+        let matches = |name: &[u8]| pattern.is_none_or(|pattern| pattern::matches(pattern, name));
+        let page = |next: u64, found| {
+            let found = tell(elements.kind, found, Part::Both)?;
+            Ok(Reply::List(vec![Reply::Value(next.to_string().into()), found]))
+        };
+        if elements.pack.is_some() {
+            let all = self.all_named(elements)?;
+            return page(0, all.into_iter().filter(|(name, _)| matches(name)).collect());
+        }
         let (mut next, mut found, mut bytes) = (0, Vec::new(), 0);
         let (mut left, mut previous) = (limit.clamp(1, PAGE_MAX), None);
         let start = u32::try_from(from).unwrap_or(u32::MAX);
@@ -159,15 +168,14 @@ impl<E: Engine> Store<E> {
                 next = u64::from(hash);
                 break;
             }
-            if pattern.is_none_or(|pattern| pattern::matches(pattern, &name)) {
+            if matches(&name) {
                 bytes += name.len() + record.len();
                 found.push((name, record));
             }
             left = left.saturating_sub(1);
             previous = Some(hash);
         }
-        let found = tell(elements.kind, found, Part::Both)?;
-        Ok(Reply::List(vec![Reply::Value(next.to_string().into()), found]))
+        page(next, found)
     }
 
     /// Elements by chance: so many different ones, or as many as there are; or, if `count` is negative, so many that may repeat.
@@ -184,8 +192,12 @@ impl<E: Engine> Store<E> {
         if wanted.min(if count < 0 { u64::MAX } else { length }) > ELEMENTS_MAX {
             return Err(Refusal::TooManyElements.into());
         }
-        if length <= CHOSEN_FROM || wanted > length / 4 {
+        if length <= CHOSEN_FROM || wanted > length / 4 || elements.pack.is_some() {
             let mut all = self.all_named(elements)?;
+            if elements.pack.is_some() {
+                // The order of records: an `SPOP` that was evaluated before the level was raised takes the same members after it.
+                all.sort_by_cached_key(|(name, _)| (crc32c::crc32c(name), name.clone()));
+            }
             if count < 0 {
                 if self.is_bounded() {
                     self.passed.set(self.passed.get() + wanted);
@@ -218,12 +230,11 @@ impl<E: Engine> Store<E> {
             }
         }
         // Names that all have one hash hide each other from chance. The rest comes in order.
-        for record in self.live_records(elements, elements.family(NAMES)) {
+        for element in self.all_elements(elements) {
             if chosen.len() as u64 == wanted {
                 break;
             }
-            let (key, record) = record?;
-            let (_, name) = name_in(&key)?;
+            let (name, record) = element?;
             if names.insert(name.clone()) {
                 chosen.push((name, record));
             }
@@ -268,11 +279,7 @@ impl<E: Engine> Store<E> {
     pub(super) fn remove_name(&mut self, elements: &mut Elements, name: &[u8]) -> Outcome<bool> {
         let Some(record) = self.live_element(elements, name)? else { return Ok(false) };
         self.set_field_deadline(elements, name, None)?;
-        if elements.kind == Kind::SortedSet {
-            self.remove_ranked(elements, score_in(&record)?, name)?;
-        }
-        self.pending.set(elements.name_key(name), None);
-        elements.length -= 1;
+        self.delete_named(elements, name, &record)?;
         Ok(true)
     }
 }

@@ -97,6 +97,19 @@ impl Pending {
 
     /// As [`Pending::set`], for a record whose size or presence differs between replicas. `charge` must not differ.
     pub(super) fn set_charging(&mut self, key: Bytes, change: Change, charge: u64) {
+        let (charged, charged_before) = self.insert(key, change, charge);
+        self.budget.charge_write(charged, charged_before);
+    }
+
+    /// As [`Pending::set`], for a record that one command may write for each of its elements. Only its growth is charged again.
+    pub(super) fn set_often(&mut self, key: Bytes, change: Change) {
+        let charge = cost(&key, change.as_deref().unwrap_or_default());
+        let (charged, charged_before) = self.insert(key, change, charge);
+        self.budget.charge_write(charged.saturating_sub(charged_before), 0);
+    }
+
+    /// Returns what is to be charged for the record now, and the most that was since the last mark.
+    fn insert(&mut self, key: Bytes, change: Change, charge: u64) -> (u64, u64) {
         self.budget.add_traffic(cost(&key, change.as_deref().unwrap_or_default()));
         if change.is_some() {
             self.runs.split(&key, &self.changes);
@@ -117,7 +130,7 @@ impl Pending {
                 self.overwritten.push((key, None));
             }
         }
-        self.budget.charge_write(charged, charged_before);
+        (charged, charged_before)
     }
 
     /// Sets a record to bytes of a command. Short ones are copied: a slice would keep its whole entry of the log in memory,

@@ -1,5 +1,8 @@
 //! The ranks of a sorted set: how many members are before a place, and which member has a rank, without reading all before it.
 //!
+//! A pack (`pack.rs`) and a tree (`tree.rs`) answer that themselves. Sets from before feature level 10, and the deadlines of
+//! fields, use what follows.
+//!
 //! It is a skip list (Pugh, "Skip lists: a probabilistic alternative to balanced trees", 1990) in the engine's order. About one
 //! member in 128 is a *mark* of the first level, one mark in 128 is one of the second level too, and so on. The record of a mark
 //! says how many members there are from it up to the next mark of its level. A rank is the sum of such numbers, from the highest
@@ -21,6 +24,8 @@ use super::Store;
 use super::elements::{Elements, SCORES};
 use super::layout::{self, Bounds, damaged};
 use super::random::mix;
+use super::sorted_sets::Row;
+use crate::collection::End;
 use crate::score::Score;
 
 const LEVELS_MAX: u8 = 3;
@@ -75,6 +80,12 @@ impl<E: Engine> Store<E> {
 
     /// How many members are before a place.
     pub(super) fn rank(&self, set: &Elements, place: &[u8]) -> Result<u64, EngineError> {
+        if let Some(pack) = &set.pack {
+            return Ok(pack.rank(place) as u64);
+        }
+        if set.has_tree() {
+            return self.tree_rank(set, place);
+        }
         if set.lowest > set.highest {
             return Ok(0);
         }
@@ -136,6 +147,22 @@ impl<E: Engine> Store<E> {
         score: Score,
         name: &[u8],
     ) -> Result<(), EngineError> {
+        if set.has_tree() {
+            self.change_tree(set, score, name, true)?;
+        } else {
+            self.insert_marked(set, score, name)?;
+        }
+        set.lowest = set.lowest.min(score);
+        set.highest = set.highest.max(score);
+        Ok(())
+    }
+
+    fn insert_marked(
+        &mut self,
+        set: &mut Elements,
+        score: Score,
+        name: &[u8],
+    ) -> Result<(), EngineError> {
         let place = place_of(score, name);
         let height = height(name);
         // Marks that are split by the new one: how many members of each are before it.
@@ -162,8 +189,6 @@ impl<E: Engine> Store<E> {
             self.set_mark(set, level, &place, mark.count - before + 1);
         }
         set.levels = set.levels.max(height);
-        set.lowest = set.lowest.min(score);
-        set.highest = set.highest.max(score);
         self.pending.set(set.key(SCORES, &[&place]), Some(Bytes::new()));
         Ok(())
     }
@@ -175,6 +200,10 @@ impl<E: Engine> Store<E> {
         score: Score,
         name: &[u8],
     ) -> Result<(), EngineError> {
+        set.has_lost_end |= score == set.lowest || score == set.highest;
+        if set.has_tree() {
+            return self.change_tree(set, score, name, false);
+        }
         let place = place_of(score, name);
         let height = height(name);
         for level in 1..=set.levels {
@@ -189,19 +218,17 @@ impl<E: Engine> Store<E> {
             self.set_mark(set, level, &mark.place, mark.count - 1);
         }
         self.pending.set(set.key(SCORES, &[&place]), None);
-        set.has_lost_end |= score == set.lowest || score == set.highest;
         Ok(())
     }
 
     /// Finds the lowest and the highest score again.
     pub(super) fn find_ends(&self, set: &mut Elements) -> Result<(), EngineError> {
-        let first = self.records(self.members_from(set, &[])).next().transpose()?;
-        let last = self.records_back(self.members_from(set, &[])).next().transpose()?;
-        let score = |record: Option<(Bytes, Bytes)>, none| match record {
-            Some((key, _)) => score_of(&place_in(&key)),
-            None => Ok(none),
+        let end = |from, none| {
+            let member = self.members_in(set, Row { first: 0, count: 1 }, from)?.next().transpose();
+            member.map(|member| member.map_or(none, |(_, score)| score))
         };
-        (set.lowest, set.highest) = (score(first, Score::HIGHEST)?, score(last, Score::LOWEST)?);
+        let ends = (end(End::First, Score::HIGHEST)?, end(End::Last, Score::LOWEST)?);
+        (set.lowest, set.highest) = ends;
         set.has_lost_end = false;
         Ok(())
     }
@@ -220,6 +247,7 @@ mod tests {
     use super::*;
     use crate::collection::{AddCondition, Collection, Named, Range, SortedAction, Span};
     use crate::command::{Command, Kind, UnixMillis};
+    use crate::level::StoreLevel;
     use crate::reply::Reply;
     use crate::store::random::Random;
 
@@ -235,12 +263,19 @@ mod tests {
 
     #[test]
     fn every_rank_is_that_of_a_sorted_list() {
+        check_ranks(StoreLevel::CrossShard);
+        check_ranks(StoreLevel::Packed);
+    }
+
+    /// The set grows, shrinks to a few members, and grows again.
+    fn check_ranks(level: StoreLevel) {
         let mut store = Store::in_memory();
+        store.meta.level = level;
         let mut model = BTreeMap::<Bytes, Score>::new();
         let random = &mut Random::new(1);
         for step in 0..3000 {
             let member = Bytes::from(format!("member {}", random.below(300)));
-            let command = if random.below(3) > 0 {
+            let command = if random.below(3) > 0 && !(1000..2200).contains(&step) {
                 let score = Score::new(random.below(20) as f64 - 10.0).unwrap();
                 model.insert(member.clone(), score);
                 let members = vec![(score, member)];
@@ -266,7 +301,8 @@ mod tests {
             for (rank, (score, name)) in (0..).zip(&order) {
                 let place = place_of(*score, name);
                 assert_eq!(store.rank(&set, &place).unwrap(), rank, "{name:?} at step {step}");
-                assert_eq!(store.place_at(&set, rank).unwrap(), place, "{rank} at step {step}");
+                let found = store.members_in(&set, Row { first: rank, count: 1 }, End::First);
+                assert_eq!(found.unwrap().next(), Some(Ok((name.clone(), *score))), "step {step}");
             }
             let (start, end) = (random.below(20) as i64 - 25, random.below(15) as i64 - 15);
             for reversed in [false, true] {

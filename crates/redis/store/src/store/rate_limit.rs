@@ -155,7 +155,7 @@ impl<E: Engine> Store<E> {
         self.pop_items(log, End::Last, u64::from(same_time.is_some()))?;
         let before = same_time.map_or(sum, |last| last.before);
         let entry = encode(WINDOW, [now.0, before, sum.wrapping_add(request.cost.into())]);
-        self.push_item(log, End::Last, entry);
+        self.push_item(log, End::Last, &entry)?;
         let stored = self.load_value(&request.key)?;
         Ok(self.keep(&request.key, stored.as_ref(), Some(now.after(window_ms)), open.elements)?)
     }

@@ -27,9 +27,8 @@ impl<E: Engine> Store<E> {
 
     /// Adds a member, unless it is there.
     pub(super) fn add_member(&mut self, set: &mut Elements, member: &[u8]) -> Outcome<()> {
-        let key = set.name_key(member);
-        if set.length == 0 || self.get(&key)?.is_none() {
-            self.pending.set(key, Some(Bytes::new()));
+        if set.length == 0 || self.named_value(set, member)?.is_none() {
+            self.put_named(set, member, &Bytes::new())?;
             set.length += 1;
         }
         Ok(())
@@ -63,7 +62,7 @@ impl<E: Engine> Store<E> {
             return Ok(Reply::Integer(0));
         }
         let mut target = self.open_value(Kind::Set, to)?;
-        if self.get(&source.elements.name_key(member))?.is_none() {
+        if self.named_value(&source.elements, member)?.is_none() {
             return Ok(Reply::Integer(0));
         }
         if from != to {

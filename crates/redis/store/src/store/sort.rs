@@ -51,7 +51,7 @@ impl<E: Engine> Store<E> {
         let (length, stored) = (sorted.len(), self.load_value(to)?);
         let mut list = self.new_elements(Kind::List, Slot::of(to));
         for value in sorted {
-            self.push_item(&mut list, End::Last, value.unwrap_or_default());
+            self.push_item(&mut list, End::Last, &value.unwrap_or_default())?;
         }
         self.keep(to, stored.as_ref(), None, list)?;
         Ok(Reply::Integer(length as i64))

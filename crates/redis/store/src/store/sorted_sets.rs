@@ -1,15 +1,13 @@
 //! Commands on sorted sets. A span becomes one of ranks first, unless it is a span of names among different scores.
 
-use std::ops::Bound;
-
 use bytes::Bytes;
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::Engine;
 
 use super::Store;
 use super::budget::Purpose;
-use super::elements::{Elements, Outcome, SCORES};
+use super::elements::{Elements, Outcome};
 use super::named::{check_names, score_in};
-use super::ranks::{place_in, place_of, score_of};
+use super::ranks::place_of;
 use crate::collection::{AddCondition, ELEMENTS_MAX, Edge, End, Range, SortedAction, Span};
 use crate::command::Kind;
 use crate::reply::{Refusal, Reply};
@@ -34,9 +32,11 @@ pub(super) fn row(start: i64, end: i64, length: u64) -> Row {
     Row { first: start as u64, count }
 }
 
-/// The same members, counted from the other end.
-fn mirror(Row { first, count }: Row, length: u64) -> Row {
-    Row { first: if count == 0 { 0 } else { length - first - count }, count }
+impl Row {
+    /// The same members, counted from the other end.
+    pub(super) fn mirrored(self, length: u64) -> Row {
+        Row { first: if self.count == 0 { 0 } else { length - self.first - self.count }, ..self }
+    }
 }
 
 /// Members as they are told: each is followed by its score.
@@ -61,7 +61,7 @@ impl<E: Engine> Store<E> {
     pub(super) fn read_sorted(&self, set: &Elements, action: &SortedAction) -> Outcome {
         match action {
             SortedAction::Rank { member, reversed } => {
-                let Some(record) = self.get(&set.name_key(member))? else {
+                let Some(record) = self.named_value(set, member)? else {
                     return Ok(Reply::Missing);
                 };
                 let rank = self.rank(set, &place_of(score_in(&record)?, member))?;
@@ -140,27 +140,8 @@ impl<E: Engine> Store<E> {
 
     /// The score of a member, if it is one.
     pub(super) fn score(&self, set: &Elements, member: &[u8]) -> Outcome<Option<Score>> {
-        let record = if set.length == 0 { None } else { self.get(&set.name_key(member))? };
+        let record = if set.length == 0 { None } else { self.named_value(set, member)? };
         Ok(record.map(|record| score_in(&record)).transpose()?)
-    }
-
-    /// Gives a member a score. `old` is the one that it has.
-    fn set_score(
-        &mut self,
-        set: &mut Elements,
-        member: &[u8],
-        old: Option<Score>,
-        score: Score,
-    ) -> Outcome<()> {
-        if let Some(old) = old {
-            self.remove_ranked(set, old, member)?;
-            set.length -= 1;
-        }
-        self.insert_ranked(set, score, member)?;
-        set.length += 1;
-        let record = Bytes::copy_from_slice(&score.to_be_bytes());
-        self.pending.set(set.name_key(member), Some(record));
-        Ok(())
     }
 
     /// The members of a span. If `reversed`, they are counted from the end.
@@ -189,7 +170,7 @@ impl<E: Engine> Store<E> {
             }
         };
         let row = Row { first: start, count: end.saturating_sub(start) };
-        Ok(if reversed { mirror(row, set.length) } else { row })
+        Ok(if reversed { row.mirrored(set.length) } else { row })
     }
 
     /// Whether the members of a span may not be in one row: names are in order only among equal scores.
@@ -239,28 +220,12 @@ impl<E: Engine> Store<E> {
         if row.count == 0 {
             return Ok(Vec::new());
         }
-        let (start, end) = self.members_from(set, &[]);
-        let first = match (row.first, reversed) {
-            (0, _) => None,
-            (rank, false) => Some(self.place_at(set, rank)?),
-            (rank, true) => Some(self.place_at(set, set.length - 1 - rank)?),
-        };
-        let first = first.map(|place| Bound::Included(set.key(SCORES, &[&place])));
-        let count = row.count as usize;
-        let (mut found, mut bytes) = (Vec::with_capacity(count), 0);
-        let mut take = |record: Result<(Bytes, Bytes), EngineError>| -> Outcome<()> {
-            let place = place_in(&record?.0);
-            let score = score_of(&place)?;
-            bytes += place.len();
-            found.push((place.slice(score.to_be_bytes().len()..), score));
-            Ok(purpose.check(self.rules(), bytes)?)
-        };
-        if reversed {
-            let bounds = (start, first.unwrap_or(end));
-            self.records_back(bounds).take(count).try_for_each(&mut take)?;
-        } else {
-            let bounds = (first.unwrap_or(start), end);
-            self.records(bounds).take(count).try_for_each(&mut take)?;
+        let (mut found, mut bytes) = (Vec::with_capacity(row.count as usize), 0);
+        for member in self.members_in(set, row, if reversed { End::Last } else { End::First })? {
+            let (name, score) = member?;
+            bytes += size_of::<Score>() + name.len();
+            purpose.check(self.rules(), bytes)?;
+            found.push((name, score));
         }
         Ok(found)
     }

@@ -2,15 +2,17 @@
 //!
 //! | bytes | |
 //! |---|---|
-//! | 1 | the type, from 1 on: string, hash, list, set, sorted set, stream, tasks; bit 7: a time follows; bit 6: a paged string |
+//! | 1 | the type, from 1 on: string, hash, list, set, sorted set, stream, tasks; bit 7: a time follows; 6: paged; 5: packed |
 //! | 8 | when it expires, little-endian, if it does |
-//! | … | a string's bytes; for a paged string and the other types where their elements are (`elements.rs`) |
+//! | … | a string's bytes; for a paged string and the other types their elements, or where those are (`elements.rs`) |
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quorate_engine::EngineError;
 
 use super::budget;
+use super::elements::PACK_OFFSET;
 use super::layout::damaged;
+use super::pack::Pack;
 use crate::command::{Kind, UnixMillis};
 
 /// The number of a type is its place here, counted from 1.
@@ -18,6 +20,7 @@ const KINDS: [Kind; 7] =
     [Kind::String, Kind::Hash, Kind::List, Kind::Set, Kind::SortedSet, Kind::Stream, Kind::Tasks];
 const EXPIRES: u8 = 0x80;
 const PAGED: u8 = 0x40;
+const PACKED: u8 = 0x20;
 /// The longest string that [`Value::summary`] keeps. A lease is shorter.
 const SUMMARY_BYTES_MAX: usize = 64;
 
@@ -29,12 +32,14 @@ pub(super) struct Value {
     pub(super) deadline: Option<UnixMillis>,
     /// Whether it is a string whose bytes are not in `data`: see `pages.rs`.
     pub(super) is_paged: bool,
+    /// Whether it is a collection whose elements are in `data`: see `pack.rs`.
+    pub(super) is_packed: bool,
     pub(super) data: Bytes,
 }
 
 impl Value {
     pub(super) fn string(data: Bytes, deadline: Option<UnixMillis>) -> Self {
-        Value { kind: Kind::String, deadline, is_paged: false, data }
+        Value { kind: Kind::String, deadline, is_paged: false, is_packed: false, data }
     }
 
     /// Whether it is there at a time.
@@ -48,15 +53,20 @@ impl Value {
         own.into_iter().chain(self.first_field_deadline()).min()
     }
 
-    /// What its record costs under a key. The record of a hash differs between replicas, so only the bytes of strings count.
+    /// What its record costs under a key. That of an unpacked hash differs between replicas, so only strings and packs count.
     pub(super) fn cost(&self, key: &[u8]) -> u64 {
-        budget::cost(key, if self.kind == Kind::String { &self.data } else { &[] })
+        budget::cost(
+            key,
+            if self.kind == Kind::String || self.is_packed { &self.data } else { &[] },
+        )
     }
 
-    /// A small copy that is enough to delete the value or to announce its change. A long string becomes its checksum.
+    /// A small copy that is enough to delete the value or to announce its change. A long string becomes its checksum, and
+    /// a pack becomes empty.
     pub(super) fn summary(&self) -> Value {
         let data = match self.kind == Kind::String && self.data.len() > SUMMARY_BYTES_MAX {
             true => Bytes::copy_from_slice(&crc32c::crc32c(&self.data).to_le_bytes()),
+            false if self.is_packed => self.data.iter().take(PACK_OFFSET).copied().collect(),
             false => Bytes::copy_from_slice(&self.data),
         };
         Value { data, ..*self }
@@ -71,6 +81,7 @@ impl Value {
         let place = KINDS.iter().position(|kind| *kind == self.kind);
         let kind = place.map_or(0, |place| place as u8 + 1);
         let kind = if self.is_paged { kind | PAGED } else { kind };
+        let kind = if self.is_packed { kind | PACKED } else { kind };
         let mut record = BytesMut::with_capacity(self.encoded_bytes());
         match self.deadline {
             Some(deadline) => {
@@ -92,9 +103,13 @@ impl Value {
             _ => Some(record.try_get_u64_le().map_err(|_| why("it is cut short"))?),
         };
         let is_paged = kind & !EXPIRES == PAGED | 1;
-        let kind = if is_paged { 1 } else { kind & !EXPIRES };
+        let is_packed = kind & PACKED != 0;
+        let kind = if is_paged { 1 } else { kind & !(EXPIRES | PACKED) };
         let kind = usize::from(kind).checked_sub(1).and_then(|place| KINDS.get(place));
         let kind = *kind.ok_or_else(|| why("its type is not known"))?;
-        Ok(Value { kind, deadline: deadline.map(UnixMillis), is_paged, data: record })
+        if is_packed && Pack::new(kind).is_none() {
+            return Err(why("its type is never packed"));
+        }
+        Ok(Value { kind, deadline: deadline.map(UnixMillis), is_paged, is_packed, data: record })
     }
 }

@@ -5,8 +5,8 @@ use quorate_engine::{Engine, EngineError};
 use sha2::{Digest, Sha256};
 
 use super::Store;
-use super::elements::{Elements, ITEMS, NAMES};
-use crate::command::{Command, DESCRIBED_MAX, Kind, UnixMillis};
+use super::elements::Elements;
+use crate::command::{Command, DESCRIBED_MAX, UnixMillis};
 use crate::database::{Database, WATCH_VERSION_BYTES};
 use crate::level::StoreLevel;
 use crate::number::parse_integer;
@@ -85,15 +85,11 @@ impl<E: Engine> Store<E> {
         if elements.length > DESCRIBED_MAX || elements.has_field_deadlines() {
             return Ok(describe(elements.length, None));
         }
-        let family = if value.kind == Kind::List { ITEMS } else { NAMES };
         let (mut longest, mut are_integers) = (0, true);
-        // Before a name there are 4 bytes of its hash.
-        let name_at = elements.key(family, &[&[0; 4]]).len();
-        for record in self.live_records(&elements, elements.family(family)) {
-            let (key, record) = record?;
-            let name = if family == NAMES { &key[name_at..] } else { &[] };
-            longest = longest.max(name.len()).max(record.len());
-            are_integers &= parse_integer(name).is_some();
+        for element in self.all_elements(&elements) {
+            let (name, value) = element?;
+            longest = longest.max(name.len()).max(value.len());
+            are_integers &= parse_integer(&name).is_some();
         }
         Ok(describe(elements.length, Some((longest, are_integers))))
     }

@@ -192,8 +192,8 @@ fn a_large_value_goes_immediately_and_its_elements_in_steps() {
 #[test]
 fn elements_go_with_their_slot_and_into_snapshots() {
     let mut store = Store::in_memory();
-    apply(&mut store, set_fields("gone", 0..500));
-    apply(&mut store, set_fields("hash", 0..500));
+    apply(&mut store, set_fields("gone", 0..600));
+    apply(&mut store, set_fields("hash", 0..600));
     apply(&mut store, Command::Delete { keys: vec!["gone".into()] });
     let slot = Slot::of(b"hash");
     let upper = SlotRange { first: slot, last: Slot::LAST };
@@ -208,15 +208,15 @@ fn elements_go_with_their_slot_and_into_snapshots() {
     store.own(&[lower]).unwrap();
     // New values must not get the id of one that was copied.
     for key in ["{hash}1", "{hash}2", "{hash}3"] {
-        apply(&mut child, set_fields(key, 0..10));
-        assert_eq!(length(&mut child, key), Reply::Integer(10));
+        apply(&mut child, set_fields(key, 0..520));
+        assert_eq!(length(&mut child, key), Reply::Integer(520));
     }
     for _ in 0..3 {
         apply(&mut store, Command::Tick);
         apply(&mut child, Command::Tick);
     }
     assert_eq!(records(store), 0);
-    assert_eq!(records(child), 500 + 3 * 10 + 4 + 1);
+    assert_eq!(records(child), 600 + 3 * 520 + 4 + 1);
 }
 
 #[test]

@@ -56,7 +56,7 @@ fn a_flush_hides_all_keys_immediately_and_removes_their_records_in_steps() {
     for number in 0..600 {
         apply(&mut store, within(number % 3, set(number as usize, 1, Expiry::In(1000))));
     }
-    apply(&mut store, within(1, set_fields("hash".into(), 500, 1)));
+    apply(&mut store, within(1, set_fields("hash".into(), 600, 1)));
     apply(&mut store, within(2, AllKeys::Clear));
     assert_eq!(sizes(&store), [200, 201, 0]);
     apply(&mut store, AllKeys::ClearAll.into());

@@ -99,8 +99,9 @@ pub(crate) fn any_write(number: u64) -> Command {
             let action = Named::Remove { names: vec!["0".into(), "1".into()] };
             Command::Collection(Collection::Named { kind: Kind::Hash, key: one, action })
         }
-        5 => Command::Batch(vec![set_fields(one.clone(), 70, 1), set(one, Expiry::Never)]),
-        _ => set_fields(one, mixed >> 30 & 127, mixed >> 40 & 31),
+        5 => Command::Batch(vec![set_fields(one.clone(), 70, 120), set(one, Expiry::Never)]),
+        // About half of these are packed.
+        _ => set_fields(one, mixed >> 30 & 127, mixed >> 40 & 511),
     }
 }
 

@@ -11,6 +11,7 @@ mod journal;
 mod limits;
 mod lock;
 mod message;
+mod packed;
 mod script;
 mod store;
 mod stream;

@@ -114,33 +114,34 @@ impl<E: Engine> Store<E> {
             Kind::Tasks => return self.queue_page(value, from, room),
             Kind::String => return Err(Refusal::WrongType.into()),
         };
-        let start = Bound::Included(value.key(family, &[from]));
         let (mut page, mut bytes) = (Page { kind, elements: Vec::new(), next: None }, 0);
+        if value.pack.is_some() {
+            let elements = self.all_elements(value).map(|it| self.export_element(value, it?));
+            return Ok(Page { elements: elements.collect::<Result<_, _>>()?, ..page });
+        }
+        let start = Bound::Included(value.key(family, &[from]));
         for record in self.live_records(value, (start, value.family(family).1)) {
             let (place, record) = record?;
             if room.is_filled_by(page.elements.len(), bytes) {
                 page.next = Some(place.slice(ELEMENT_PREFIX_BYTES..));
                 break;
             }
-            let element = self.export_element(value, &place, record)?;
+            let name = if family == NAMES { name_in(&place)?.1 } else { Bytes::new() };
+            let element = self.export_element(value, (name, record))?;
             bytes += element.bytes();
             page.elements.push(element);
         }
         Ok(page)
     }
 
-    /// The element in a record of a value.
+    /// An element of a value, by its name and its record.
     fn export_element(
         &self,
         value: &Elements,
-        place: &Bytes,
-        record: Bytes,
+        (name, record): (Bytes, Bytes),
     ) -> Result<Element, EngineError> {
-        if value.kind == Kind::List {
-            return Ok(Element::Item(record));
-        }
-        let (_, name) = name_in(place)?;
         Ok(match value.kind {
+            Kind::List => Element::Item(record),
             Kind::SortedSet => Element::Scored(name, score_in(&record)?.get()),
             Kind::Hash => {
                 let deadline = self.field_deadline(value, &name)?.map(|time| time.min(LAST_TIME).0);

@@ -48,7 +48,8 @@ impl Growth {
         key: &[u8],
         record: &Bytes,
     ) -> Result<(), EngineError> {
-        if let Some(Elements { slot, id, .. }) = Elements::of(key, &Value::decode(record.clone())?)?
+        if let Some(Elements { slot, id, .. }) =
+            Elements::apart(key, &Value::decode(record.clone())?)?
         {
             self.owners.insert((slot, id), owner);
             self.values.entry((slot, id)).or_default();
@@ -179,7 +180,7 @@ impl<E: Engine> Store<E> {
     /// By how much the used bytes fall if a key is deleted.
     pub(super) fn bytes_of(&self, key: &[u8], value: &Value) -> Result<u64, EngineError> {
         let own = (layout::value_key(self.selected_id(), key).len() + value.encoded_bytes()) as u64;
-        match Elements::of(key, value)? {
+        match Elements::apart(key, value)? {
             Some(elements) => {
                 Ok(own
                     .saturating_add(self.size_at(&layout::size_key(elements.slot, elements.id))?.0))

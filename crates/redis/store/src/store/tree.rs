@@ -1,0 +1,344 @@
+//! The order of a large sorted set, from feature level 10 on: a B+ tree whose inner nodes count the members below each child.
+//! A rank, or the member with a rank, takes one point read for each level, and no scan.
+//!
+//! Each node is a record with a [pack](Pack). Its key is its number, which is 0 for the root. An empty set has no node.
+//!
+//! | node | name of an entry | value of an entry |
+//! |---|---|---|
+//! | leaf | member | score |
+//! | inner | name of a separator | its score; how many members the child has; the child's number: 8 bytes each, big-endian |
+//!
+//! A *separator* is a place (`ranks.rs`) behind all members of the child before, and not behind any of its own child. It is as
+//! short as it can be. That of a node's first entry means nothing.
+//!
+//! A node that has grown too large is split in half. One that has become small is joined with a neighbour if they fit together.
+
+use bytes::Bytes;
+use quorate_engine::{Engine, EngineError};
+
+use super::budget::cost;
+use super::elements::Elements;
+use super::forms::scored_in_entry;
+use super::layout::damaged;
+use super::pack::{Entry, Pack};
+use super::ranks::place_of;
+use super::sorted_sets::{Row, Scored};
+use super::{Store, map};
+use crate::collection::End;
+use crate::command::Kind;
+use crate::score::Score;
+
+/// The family of the nodes.
+const NODES: u8 = b'o';
+const ROOT: u64 = 0;
+/// Each change writes a node of each level. In the unit tests small sets have many levels, too.
+const NODE_BYTES_MAX: usize = if cfg!(test) { 128 } else { 1 << 10 };
+/// A node with fewer entries is not split, however long their names are. So the height stays logarithmic.
+const SPLIT_ENTRIES_MIN: usize = 4;
+/// So many bytes of a node count as one of work. Otherwise one command could not store a million members.
+const NODE_BYTES_PER_WORK: u64 = 16;
+
+struct Node {
+    number: u64,
+    /// 0 for a leaf.
+    level: u8,
+    pack: Pack,
+}
+
+/// What an inner node knows of a child.
+#[derive(Clone, Copy)]
+struct Child<'a> {
+    /// The name and the score.
+    separator: Entry<'a>,
+    members: u64,
+    number: u64,
+}
+
+/// What a search goes to.
+#[derive(Clone, Copy)]
+enum Target<'a> {
+    /// The members from this place on.
+    At(&'a [u8]),
+    Rank(u64),
+}
+
+/// The way from the root to a leaf.
+struct Path {
+    /// Each inner node, with the index of the next one in it.
+    above: Vec<(Node, usize)>,
+    leaf: Node,
+    /// How many members are before the leaf.
+    before: u64,
+}
+
+impl Elements {
+    /// Whether it is a sorted set whose order is in a tree.
+    pub(super) fn has_tree(&self) -> bool {
+        self.nodes > 0
+    }
+
+    fn node_key(&self, number: u64) -> Bytes {
+        self.key(NODES, &[&number.to_be_bytes()])
+    }
+
+    fn next_node(&mut self) -> u64 {
+        self.nodes += 1;
+        self.nodes - 1
+    }
+}
+
+impl Node {
+    fn children(&self) -> impl Iterator<Item = Result<Child<'_>, EngineError>> {
+        self.pack.entries().map(|(name, value)| match value.as_chunks() {
+            ([score, members, number], []) => Ok(Child {
+                separator: (name, score),
+                members: u64::from_be_bytes(*members),
+                number: u64::from_be_bytes(*number),
+            }),
+            _ => Err(damaged_node()),
+        })
+    }
+
+    fn child(&self, index: usize) -> Result<Child<'_>, EngineError> {
+        self.children().nth(index).ok_or_else(damaged_node)?
+    }
+
+    /// How many members are in it or below it.
+    fn members(&self) -> Result<u64, EngineError> {
+        match self.level {
+            0 => Ok(self.pack.length() as u64),
+            _ => self.children().try_fold(0, |sum: u64, it| Ok(sum.saturating_add(it?.members))),
+        }
+    }
+
+    /// The index and the number of the child that has a target, and how many members the children before it have.
+    fn search(&self, target: Target) -> Result<(usize, u64, u64), EngineError> {
+        let (mut found, mut passed) = (None, 0_u64);
+        for (index, child) in self.children().enumerate() {
+            let Child { separator: (name, score), members, number } = child?;
+            let is_behind = match target {
+                Target::At(place) => (score, name) > place.split_at(place.len().min(score.len())),
+                Target::Rank(rank) => passed > rank,
+            };
+            if is_behind && index > 0 {
+                break;
+            }
+            found = Some((index, number, passed));
+            passed = passed.saturating_add(members);
+        }
+        found.ok_or_else(damaged_node)
+    }
+
+    /// Inserts a child at an index, or puts it in the place of the one that is there.
+    fn put_child(&mut self, index: usize, is_new: bool, child: Child) {
+        let (name, score) = child.separator;
+        let value = [score, &child.members.to_be_bytes(), &child.number.to_be_bytes()].concat();
+        self.pack.rewrite(index..index + usize::from(!is_new), &[(name, &value)]);
+    }
+
+    /// Notes how many members a child has now.
+    fn recount(&mut self, index: usize, child: &Node) -> Result<(), EngineError> {
+        let before = Node { pack: self.pack.clone(), ..*self };
+        self.put_child(index, false, Child { members: child.members()?, ..before.child(index)? });
+        Ok(())
+    }
+
+    fn is_too_large(&self) -> bool {
+        self.pack.bytes().len() > NODE_BYTES_MAX && self.pack.length() >= SPLIT_ENTRIES_MIN
+    }
+
+    /// Moves the upper half of its entries to a new node, which becomes the child of `parent` at an index.
+    fn split(&mut self, number: u64, parent: &mut Node, index: usize) -> Result<Node, EngineError> {
+        let (half, mut upper) =
+            (self.pack.length() / 2, Node { number, pack: self.pack.clone(), ..*self });
+        upper.pack.keep(half..self.pack.length());
+        self.pack.keep(0..half);
+        let separator = match (self.level, self.pack.entries().last(), upper.pack.entries().next())
+        {
+            (0, Some((_, low)), Some((_, score))) if low != score => (&[][..], score),
+            (0, Some((low, _)), Some((name, score))) => {
+                let shared = low.iter().zip(name).take_while(|(one, other)| one == other).count();
+                (name.get(..=shared).ok_or_else(damaged_node)?, score)
+            }
+            _ => upper.child(0)?.separator,
+        };
+        parent.put_child(index, true, Child { separator, members: upper.members()?, number });
+        Ok(upper)
+    }
+}
+
+impl<E: Engine> Store<E> {
+    /// How many members are before a place.
+    pub(super) fn tree_rank(&self, set: &Elements, place: &[u8]) -> Result<u64, EngineError> {
+        let Path { leaf, before, .. } = self.descend(set, Target::At(place))?;
+        Ok(before.saturating_add(leaf.pack.rank(place) as u64))
+    }
+
+    /// Members in a row, which is counted and read from an end.
+    pub(super) fn tree_members<'a>(
+        &'a self,
+        set: &'a Elements,
+        mut row: Row,
+        from: End,
+    ) -> impl Iterator<Item = Result<Scored, EngineError>> + use<'a, E> {
+        let leaves = std::iter::from_fn(move || {
+            let members = (row.count > 0).then(|| self.leaf_members(set, row, from))?;
+            let taken = members.as_ref().map_or(row.count, |members| members.len() as u64);
+            row = Row { first: row.first + taken, count: row.count - taken };
+            Some(members.unwrap_or_else(|error| vec![Err(error)]))
+        });
+        leaves.flatten()
+    }
+
+    /// The first members of such a row that are in one leaf: at least one.
+    fn leaf_members(
+        &self,
+        set: &Elements,
+        row: Row,
+        from: End,
+    ) -> Result<Vec<Result<Scored, EngineError>>, EngineError> {
+        let rank = if from == End::Last { set.length - 1 - row.first } else { row.first };
+        let Path { leaf, before, .. } = self.descend(set, Target::Rank(rank))?;
+        let (index, length) = (rank - before, leaf.pack.length() as u64);
+        if index >= length {
+            return Err(damaged_node());
+        }
+        let count = row.count.min(if from == End::Last { index + 1 } else { length - index });
+        let first = if from == End::Last { index + 1 - count } else { index };
+        Ok(self.entries_in(&leaf.pack, Row { first, count }, from).map(scored_in_entry).collect())
+    }
+
+    /// Puts a member into the order, or takes it out.
+    pub(super) fn change_tree(
+        &mut self,
+        set: &mut Elements,
+        score: Score,
+        name: &[u8],
+        is_added: bool,
+    ) -> Result<(), EngineError> {
+        let place = place_of(score, name);
+        let Path { above, leaf: mut node, .. } = self.descend(set, Target::At(&place))?;
+        match node.pack.rank(&place) {
+            index if is_added => node.pack.rewrite(index..index, &[(name, &score.to_be_bytes())]),
+            index if index < node.pack.length() => node.pack.remove(index..index + 1),
+            _ => return Err(damaged_node()),
+        }
+        for (mut parent, index) in above.into_iter().rev() {
+            self.write_child(set, &mut parent, index, node, is_added)?;
+            node = parent;
+        }
+        self.write_root(set, node)
+    }
+
+    fn descend(&self, set: &Elements, target: Target) -> Result<Path, EngineError> {
+        let (mut above, mut before) = (Vec::with_capacity(set.levels.into()), 0_u64);
+        let mut node = self.node(set, ROOT, set.levels)?;
+        while node.level > 0 {
+            let (index, number, passed) = node.search(match target {
+                Target::Rank(rank) => Target::Rank(rank - before),
+                place => place,
+            })?;
+            before = before.saturating_add(passed);
+            let child = self.node(set, number, node.level - 1)?;
+            above.push((std::mem::replace(&mut node, child), index));
+        }
+        Ok(Path { above, leaf: node, before })
+    }
+
+    fn node(&self, set: &Elements, number: u64, level: u8) -> Result<Node, EngineError> {
+        self.count_passed();
+        let record = map::get(&self.engine, &self.pending, &set.node_key(number))?;
+        let record =
+            record.or_else(|| (number == ROOT).then(Bytes::new)).ok_or_else(damaged_node)?;
+        self.pending.budget.charge_work(cost(&[], &[]) + record.len() as u64 / NODE_BYTES_PER_WORK);
+        Ok(Node {
+            number,
+            level,
+            pack: Pack::decode(Kind::SortedSet, record).ok_or_else(damaged_node)?,
+        })
+    }
+
+    /// Writes a child that has grown or shrunk, and changes its parent to match.
+    fn write_child(
+        &mut self,
+        set: &mut Elements,
+        parent: &mut Node,
+        mut index: usize,
+        mut node: Node,
+        has_grown: bool,
+    ) -> Result<(), EngineError> {
+        let bytes = node.pack.bytes().len();
+        if bytes == 0 {
+            self.write_node(set, &node);
+            parent.pack.remove(index..index + 1);
+            return Ok(());
+        }
+        if node.is_too_large() {
+            let upper = node.split(set.next_node(), parent, index + 1)?;
+            self.write_node(set, &upper);
+        } else if !has_grown && bytes <= NODE_BYTES_MAX / 4 && parent.pack.length() > 1 {
+            let beside = index.checked_sub(1).unwrap_or(1);
+            let other = self.node(set, parent.child(beside)?.number, node.level)?;
+            // Room is left, so that the next insertion does not split them again.
+            if bytes + other.pack.bytes().len() <= NODE_BYTES_MAX * 3 / 4 {
+                let (lower, upper) = if beside < index { (other, node) } else { (node, other) };
+                index = index.min(beside);
+                node = self.join(set, parent, index + 1, lower, upper)?;
+            }
+        }
+        self.write_node(set, &node);
+        parent.recount(index, &node)
+    }
+
+    /// Moves the entries of the child at an index to the end of the child before it.
+    fn join(
+        &mut self,
+        set: &Elements,
+        parent: &mut Node,
+        index: usize,
+        mut lower: Node,
+        upper: Node,
+    ) -> Result<Node, EngineError> {
+        let end = lower.pack.length();
+        lower.pack.rewrite(end..end, &upper.pack.entries().collect::<Vec<_>>());
+        if lower.level > 0 {
+            let separator = parent.child(index)?.separator;
+            lower.put_child(end, false, Child { separator, ..upper.child(0)? });
+        }
+        parent.pack.remove(index..index + 1);
+        self.pending.set(set.node_key(upper.number), None);
+        Ok(lower)
+    }
+
+    fn write_root(&mut self, set: &mut Elements, mut root: Node) -> Result<(), EngineError> {
+        if root.is_too_large() {
+            let mut child = Node { number: set.next_node(), pack: root.pack.clone(), ..root };
+            root.level = root.level.checked_add(1).ok_or_else(damaged_node)?;
+            root.pack.keep(0..0);
+            let separator = (&[][..], &Score::LOWEST.to_be_bytes()[..]);
+            root.put_child(0, true, Child { separator, members: 0, number: child.number });
+            let upper = child.split(set.next_node(), &mut root, 1)?;
+            root.recount(0, &child)?;
+            self.write_node(set, &child);
+            self.write_node(set, &upper);
+        }
+        while root.level > 0 && root.pack.length() == 1 {
+            let child = self.node(set, root.child(0)?.number, root.level - 1)?;
+            self.pending.set(set.node_key(child.number), None);
+            root = Node { number: ROOT, ..child };
+        }
+        set.levels = root.level;
+        self.write_node(set, &root);
+        Ok(())
+    }
+
+    /// An empty node is removed.
+    fn write_node(&mut self, set: &Elements, node: &Node) {
+        let record = Some(node.pack.bytes().clone()).filter(|bytes| !bytes.is_empty());
+        self.pending.set_often(set.node_key(node.number), record);
+    }
+}
+
+fn damaged_node() -> EngineError {
+    damaged("the order of a sorted set", "a node is missing or does not match its parent")
+}
