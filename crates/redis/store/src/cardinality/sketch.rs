@@ -23,6 +23,7 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 
+use crate::level::StoreLevel;
 use crate::reply::Refusal;
 
 const INDEX_BITS: u32 = 14;
@@ -109,8 +110,15 @@ impl Sketch {
 }
 
 /// Adds elements to the sketch in a string. Returns the new string if a register has changed. A dense string is not unpacked.
-pub(crate) fn add_to_string(string: &[u8], elements: &[Bytes]) -> Result<Option<Bytes>, Refusal> {
-    let Some(body) = dense_body(string).filter(|body| has_valid_ranks(body)) else {
+/// From [`StoreLevel::Packed`] on its other registers are not read, as in Redis: a count still finds their damage.
+pub(crate) fn add_to_string(
+    string: &[u8],
+    elements: &[Bytes],
+    level: StoreLevel,
+) -> Result<Option<Bytes>, Refusal> {
+    let Some(body) =
+        dense_body(string).filter(|body| level >= StoreLevel::Packed || has_valid_ranks(body))
+    else {
         let mut sketch = Sketch::decode(string)?;
         let raised = elements.iter().filter(|element| sketch.add(element)).count();
         return Ok((raised > 0).then(|| sketch.encode()));
@@ -226,7 +234,7 @@ fn encode_dense(registers: &[u8]) -> Vec<u8> {
 
 /// None if the runs do not add up to all registers.
 fn decode_sparse(body: &[u8]) -> Option<Vec<u8>> {
-    let mut registers = Vec::with_capacity(REGISTERS);
+    let (mut registers, mut start) = (vec![0; REGISTERS], 0);
     let mut bytes = body.iter().map(|byte| usize::from(*byte));
     while let Some(byte) = bytes.next() {
         let (rank, more) = match byte >> 6 {
@@ -234,16 +242,28 @@ fn decode_sparse(body: &[u8]) -> Option<Vec<u8>> {
             1 => (0, (byte & 63) << 8 | bytes.next()?),
             _ => ((byte >> 2 & 31) + 1, byte & 3),
         };
-        let end = Some(registers.len() + more + 1).filter(|end| *end <= REGISTERS)?;
-        registers.resize(end, rank as u8);
+        if rank > 0 {
+            registers.get_mut(start..=start + more)?.fill(rank as u8);
+        }
+        start += more + 1;
     }
-    (registers.len() == REGISTERS).then_some(registers)
+    (start == REGISTERS).then_some(registers)
+}
+
+/// The runs of equal registers. Most registers of a sparse string are 0, so eight are compared at a time.
+fn runs(mut rest: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let rank = *rest.first()?;
+        let length = 8 * rest.as_chunks().0.iter().take_while(|eight| **eight == [rank; 8]).count();
+        let length = length + rest[length..].iter().take_while(|other| **other == rank).count();
+        rest.split_off(..length)
+    })
 }
 
 /// None if the string must be dense.
 fn encode_sparse(registers: &[u8]) -> Option<Vec<u8>> {
     let mut body = Vec::new();
-    for run in registers.chunk_by(|one, next| one == next) {
+    for run in runs(registers) {
         let more = run.len() as u16 - 1;
         match run[0] {
             0 if more < 64 => body.push(more as u8),
@@ -290,9 +310,9 @@ mod tests {
             let elements: Vec<Bytes> =
                 (first..first + 60).map(|it| it.to_string().into()).collect();
             elements.iter().for_each(|element| _ = sketch.add(element));
-            string = add_to_string(&string, &elements).unwrap().unwrap();
+            string = add_to_string(&string, &elements, StoreLevel::Packed).unwrap().unwrap();
             assert_eq!(string, sketch.encode());
-            assert_eq!(add_to_string(&string, &elements), Ok(None));
+            assert_eq!(add_to_string(&string, &elements, StoreLevel::Packed), Ok(None));
         }
         assert!(dense_body(&string).is_some());
     }
@@ -314,7 +334,10 @@ mod tests {
         let too_high = [b"HYLL", &[0; 12][..], &[0xff; DENSE_BYTES]].concat();
         for string in [[ABC, b"\x80"].concat(), too_high] {
             assert_eq!(Sketch::decode(&string), Err(Refusal::DamagedHyperLogLog));
-            assert_eq!(add_to_string(&string, &[]), Err(Refusal::DamagedHyperLogLog));
+            assert_eq!(
+                add_to_string(&string, &[], StoreLevel::CrossShard),
+                Err(Refusal::DamagedHyperLogLog)
+            );
         }
     }
 }

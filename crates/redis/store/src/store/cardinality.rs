@@ -20,8 +20,9 @@ impl<E: Engine> Store<E> {
     pub(super) fn change_cardinality(&mut self, command: &Cardinality) -> Outcome {
         match command {
             Cardinality::Add { key, elements } => {
+                let level = self.rules();
                 let is_written = self.change_sketch(key, |string| match string {
-                    Some(string) => add_to_string(string, elements),
+                    Some(string) => add_to_string(string, elements, level),
                     None => {
                         let mut sketch = Sketch::default();
                         elements.iter().for_each(|element| _ = sketch.add(element));
