@@ -1,7 +1,7 @@
 //! The cost of a round of work does not grow with the removals before it. Cost is counted in the engine's steps, not in time.
 //!
 //! The stores of Redis and etcd are tested here too, since only this engine has tombstones. `QUORATE_REMOVALS=300000` runs a
-//! history of that length, with larger collections.
+//! history of that length, with larger collections. `--nocapture` shows the table of all costs.
 
 mod etcd;
 mod keys;
@@ -9,12 +9,14 @@ mod redis;
 mod tasks;
 
 use std::path::Path;
+use std::sync::Once;
 
-use quorate_engine::{Engine, EngineOptions, LsmEngine, RangeLimits, Resources, Size};
+use quorate_engine::{Engine, EngineOptions, LsmEngine, RangeLimits, Resources, Size, View};
 
 /// The elements of a small collection.
 const FEW: u64 = 20;
-/// The fewest of a large one. `SPOP` reads all members of a smaller set, and only some of a larger one.
+/// The fewest of a large one. `SPOP` reads all members of a smaller set, and only some of a larger one. No collection of so
+/// many elements is packed.
 const MANY_MIN: u64 = 150;
 /// How often a test that flushes does so in each period that it measures: enough for merges to happen in each.
 const FLUSHES: u64 = 8;
@@ -22,6 +24,10 @@ const FLUSHES: u64 = 8;
 /// An engine, or a store on top of one.
 trait Subject {
     fn open(engine: LsmEngine) -> Self;
+    /// Prepares an empty one. Returns the fewest records that it must have once it is filled.
+    fn prepare(&mut self, _: Setting) -> u64 {
+        0
+    }
     fn into_engine(self) -> LsmEngine;
     fn flush(&mut self);
     /// Commits and polls, as a node does after each turn.
@@ -44,9 +50,11 @@ struct Setting {
     is_flushed: bool,
     /// Whether rounds add no element.
     is_drained: bool,
+    /// Whether Redis collections are as before feature level 10: never packed, and sorted sets with a skip list.
+    is_old: bool,
 }
 
-const SMALL: Setting = Setting { live: FEW, is_flushed: false, is_drained: false };
+const SMALL: Setting = Setting { live: FEW, is_flushed: false, is_drained: false, is_old: false };
 
 /// A pattern in progress.
 struct Run<'a, S> {
@@ -64,6 +72,25 @@ fn removals() -> u64 {
 /// How many removals the short history has, and how many rounds are measured.
 fn period() -> u64 {
     (removals() / 10).min(1_000)
+}
+
+fn large() -> Setting {
+    Setting { live: (removals() / 30).max(MANY_MIN), ..SMALL }
+}
+
+/// Prints a row of the table: the steps of a round after the short history, and the three later costs.
+fn print_row(setting: Setting, records: u64, costs: [f64; 4]) {
+    static HEADER: Once = Once::new();
+    HEADER.call_once(|| {
+        let (short, long) = (period(), removals());
+        println!("\n| pattern | elements | records | after {short} | on the way | after {long} | restarted |");
+    });
+    let Setting { live, is_flushed, is_drained, is_old } = setting;
+    let notes = [(is_flushed, ", flushed"), (is_drained, ", drained"), (is_old, ", level 9")];
+    let notes: String = notes.iter().filter(|(is_so, _)| *is_so).map(|(_, note)| *note).collect();
+    let costs = costs.map(|steps| format!("{steps:.1}")).join(" | ");
+    let test = std::thread::current();
+    println!("| {}{notes} | {live} | {records} | {costs} |", test.name().unwrap_or_default());
 }
 
 fn open(dir: &Path, resources: &Resources) -> LsmEngine {
@@ -91,7 +118,7 @@ impl<S: Subject> Run<'_, S> {
         let mut subject = S::open(engine);
         settle(&mut subject, &self.resources);
         let before = self.resources.steps();
-        let Setting { live, is_flushed, is_drained } = self.setting;
+        let Setting { live, is_flushed, is_drained, .. } = self.setting;
         for round in 1..=rounds {
             if !is_drained {
                 (self.pattern.add)(&mut subject, self.removed + live);
@@ -118,25 +145,35 @@ impl<S: Subject> Pattern<S> {
         let dir = tempfile::tempdir().expect("a directory");
         let resources = Resources::default().with_ranges(ranges);
         let mut subject = S::open(open(dir.path(), &resources));
+        let records_min = subject.prepare(setting);
         (0..setting.live).for_each(|number| (self.add)(&mut subject, number));
+        let engine = subject.into_engine();
+        let records = engine.scan(..).count() as u64;
+        assert!(
+            records >= records_min,
+            "{setting:?}: the elements are packed into {records} records"
+        );
         let mut run = Run { pattern: self, resources, setting, removed: 0 };
-        let (subject, _) = run.measure(subject, period());
+        let (subject, _) = run.measure(S::open(engine), period());
         let (subject, early) = run.measure(subject, period());
         let (subject, between) = run.measure(subject, removals() - run.removed);
         let (subject, late) = run.measure(subject, period());
         subject.into_engine().close().expect("the disk is well");
         let (_, restarted) = run.measure(S::open(open(dir.path(), &run.resources)), period());
-        println!(
-            "{setting:?}: {early:.1} steps, then {between:.1}, {late:.1}, restarted {restarted:.1}"
-        );
+        print_row(setting, records, [early, between, late, restarted]);
         (early, between.max(late).max(restarted))
     }
 
     fn check(&self) {
-        let large = Setting { live: (removals() / 30).max(MANY_MIN), ..SMALL };
-        for setting in [SMALL, large, Setting { is_flushed: true, ..large }] {
+        for setting in [SMALL, large(), Setting { is_flushed: true, ..large() }] {
             self.check_in(setting);
         }
+    }
+
+    /// A Redis collection, which has other forms if it is from before feature level 10.
+    fn check_all_forms(&self) {
+        self.check();
+        self.check_in(Setting { is_old: true, ..SMALL });
     }
 
     /// A backlog is worked off until it is nearly gone.

@@ -1,7 +1,7 @@
-//! What job queues and caches do with Redis commands.
+//! What job queues and caches do with Redis commands. The full tier gives the tests named `main_…` a long history.
 
 use bytes::Bytes;
-use quorate_engine::{LsmEngine, Size};
+use quorate_engine::{LsmEngine, RangeLimits, Size};
 use quorate_redis::collection::{
     AddCondition, Collection, End, HashAction, ListAction, Named, Part, SortedAction,
 };
@@ -13,7 +13,7 @@ use quorate_redis::store::eviction::Evictor;
 use quorate_redis::stream::{Action, Event, GroupAction, GroupPosition, Id, NewId, Stream, Trim};
 use quorate_redis::{Command, Reply, Slot, SlotRange, Store, StoreLevel};
 
-use crate::{FEW, Pattern, SMALL, Subject, scatter};
+use crate::{FEW, Pattern, SMALL, Setting, Subject, large, scatter};
 
 const KEY: Bytes = Bytes::from_static(b"jobs");
 const GROUP: Bytes = Bytes::from_static(b"workers");
@@ -28,9 +28,16 @@ impl Subject for Shard {
     fn open(engine: LsmEngine) -> Self {
         let mut store = Store::open(engine).expect("the store opens");
         store.own(&[SlotRange::ALL]).expect("the disk is well");
-        let mut shard = Shard { evictor: Evictor::new(store.now()), store };
-        shard.ask(Command::RaiseLevel(StoreLevel::LATEST));
-        shard
+        Shard { evictor: Evictor::new(store.now()), store }
+    }
+
+    fn prepare(&mut self, Setting { live, is_old, .. }: Setting) -> u64 {
+        self.ask(Command::RaiseLevel(if is_old {
+            StoreLevel::CrossShard
+        } else {
+            StoreLevel::LATEST
+        }));
+        if is_old || live > FEW { live } else { 0 }
     }
 
     fn into_engine(mut self) -> LsmEngine {
@@ -125,8 +132,8 @@ const SET: Pattern<Shard> = Pattern {
 };
 
 #[test]
-fn sadd_and_spop() {
-    SET.check();
+fn main_sadd_and_spop() {
+    SET.check_all_forms();
 }
 
 #[test]
@@ -140,8 +147,9 @@ const SORTED_SET: Pattern<Shard> = Pattern {
 };
 
 #[test]
-fn zadd_and_zpopmin_with_equal_scores() {
-    SORTED_SET.check();
+fn main_zadd_and_zpopmin_with_equal_scores() {
+    SORTED_SET.check_all_forms();
+    SORTED_SET.check_in(Setting { is_old: true, ..large() });
 }
 
 #[test]
@@ -159,10 +167,10 @@ fn zadd_and_zpopmax_with_equal_scores_and_names_in_no_order() {
 }
 
 #[test]
-fn hset_hdel_and_hgetall_or_hscan() {
+fn main_hset_hdel_and_hgetall_or_hscan() {
     Pattern::<Shard> {
         add: |shard, number| {
-            let fields = vec![(name(number), "value".into())];
+            let fields = vec![(name(number), vec![b'v'; 40].into())];
             let action = HashAction::Set { fields, only_if_missing: false };
             shard.collection(Collection::Hash { key: KEY, action });
         },
@@ -175,7 +183,27 @@ fn hset_hdel_and_hgetall_or_hscan() {
             );
         },
     }
-    .check();
+    .check_all_forms();
+}
+
+fn add_and_deliver(shard: &mut Shard, number: u64) {
+    shard.add_entry(number);
+    if number == 0 {
+        let position = GroupPosition { id: Some(Id::ZERO), entries_read: None };
+        shard.group(GroupAction::Create { position, creates_stream: false });
+    }
+    let (consumer, streams) = ("ann".into(), vec![(KEY, None)]);
+    shard.ask(
+        Stream::ReadGroup { group: GROUP, consumer, streams, count: 1, needs_ack: true }.into(),
+    );
+}
+
+/// The first entry is never acknowledged.
+fn acknowledge_and_list(shard: &mut Shard, oldest: u64) {
+    assert_eq!(shard.group(GroupAction::Acknowledge(vec![id(oldest + 1)])), Reply::Integer(1));
+    shard.group(GroupAction::PendingSummary);
+    let (from, to) = (Id::ZERO, Id::MAX);
+    shard.group(GroupAction::Pending { from, to, count: 10, idle_ms_min: 0, consumer: None });
 }
 
 /// A log only grows, so a round appends an event, repeats an old one, and reads it.
@@ -199,42 +227,38 @@ fn event_append_and_read() {
 }
 
 #[test]
-fn xpending_with_one_stuck_entry() {
+fn main_xpending_with_one_stuck_entry() {
     Pattern::<Shard> {
-        add: |shard, number| {
-            shard.add_entry(number);
-            if number == 0 {
-                let position = GroupPosition { id: Some(Id::ZERO), entries_read: None };
-                shard.group(GroupAction::Create { position, creates_stream: false });
-            }
-            let (consumer, streams) = ("ann".into(), vec![(KEY, None)]);
-            let read =
-                Stream::ReadGroup { group: GROUP, consumer, streams, count: 1, needs_ack: true };
-            shard.ask(read.into());
-        },
+        add: add_and_deliver,
         remove: |shard, oldest, _| {
-            assert_eq!(
-                shard.group(GroupAction::Acknowledge(vec![id(oldest + 1)])),
-                Reply::Integer(1)
-            );
-            // Otherwise the stream would grow, and merges take longer with more live data.
+            acknowledge_and_list(shard, oldest);
             shard.stream(Action::Delete { ids: vec![id(oldest + 1)] });
-            shard.group(GroupAction::PendingSummary);
-            let (from, to) = (Id::ZERO, Id::MAX);
-            shard.group(GroupAction::Pending {
-                from,
-                to,
-                count: 10,
-                idle_ms_min: 0,
-                consumer: None,
-            });
         },
     }
     .check();
 }
 
+/// A merge rewrites the live entries of its level, however small the flushed tables are. A stream that only grows pays that too,
+/// so its cost is taken off.
 #[test]
-fn scan_after_deletions_in_one_slot() {
+fn main_xpending_while_the_stream_grows() {
+    let growing = Pattern::<Shard> {
+        add: add_and_deliver,
+        remove: |shard, oldest, _| acknowledge_and_list(shard, oldest),
+    };
+    growing.check_in(large());
+    let setting = Setting { is_flushed: true, ..large() };
+    let (early, late) = growing.costs(RangeLimits::default(), setting);
+    let without_removals = Pattern::<Shard> { add: Shard::add_entry, remove: |_, _, _| {} };
+    let (_, merges) = without_removals.costs(RangeLimits::default(), setting);
+    assert!(
+        late - merges <= 2.0 * early,
+        "{early} steps, and later {late}, of which {merges} for growth"
+    );
+}
+
+#[test]
+fn main_scan_after_deletions_in_one_slot() {
     Pattern::<Shard> {
         add: |shard, number| shard.set(number, Expiry::Never),
         remove: |shard, oldest, _| {
