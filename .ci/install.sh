@@ -46,7 +46,8 @@ install_for_main_cases() {
 install_for_other_cases() {
   call tests/interop/patroni.py 'postgres_binaries()' &&
     call tests/kafka/kafka_programs.py 'jars(); kafkajs(); go_clients()' &&
-    call tests/services/consul_programs.py 'traefik_program(); prometheus_program(); go_clients(); spring_application()' &&
+    call tests/services/consul_programs.py 'go_clients(); spring_application()' &&
+    call examples/shop/run.py 'install()' &&
     dependencies restore tests/redis/rust-client "$target/redis-clients" &&
     call tests/redis/other_clients.py 'install_phpredis(); build_rust_client((TARGET / "redis-clients").resolve())' &&
     dependencies save tests/redis/rust-client "$target/redis-clients"

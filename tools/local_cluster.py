@@ -93,6 +93,14 @@ def conda_program(name, program, version):
     return str(home / "bin" / program)
 
 
+def traefik_program() -> str:
+    return conda_program("traefik", "traefik", "3.7.1")
+
+
+def prometheus_program() -> str:
+    return conda_program("prometheus", "prometheus", "2.34.0")
+
+
 def go_programs(home: str, module: Path) -> Path:
     """The folder in the cache with the programs of a Go module."""
     go = shutil.which("go") or sys.exit("go is missing; see CONTRIBUTING.md")

@@ -23,14 +23,6 @@ def consul_program() -> str:
     return conda_program("consul", "consul", CONSUL_VERSION)
 
 
-def traefik_program() -> str:
-    return conda_program("traefik", "traefik", "3.7.1")
-
-
-def prometheus_program() -> str:
-    return conda_program("prometheus", "prometheus", "2.34.0")
-
-
 def dig() -> str:
     if not shutil.which("dig"):
         install_from_debian("bind9-dnsutils")

@@ -11,8 +11,8 @@ from http.client import HTTPException
 from typing import NamedTuple
 
 from clusters import Cluster
-from consul_programs import HERE, consul_program, traefik_program
-from local_cluster import free_base_port
+from consul_programs import HERE, consul_program
+from local_cluster import free_base_port, traefik_program
 from nodes import WITHIN_S
 from registries import Agent, launch
 

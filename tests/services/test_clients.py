@@ -7,10 +7,10 @@ from functools import partial
 
 import pytest
 from clusters import Cluster
-from consul_programs import HERE, consul_program, go_clients, prometheus_program, python_clients, spring_application
+from consul_programs import HERE, consul_program, go_clients, python_clients, spring_application
 from deployments import consul_command, environment, fetch, start_instance, start_traefik
 from kafka_programs import JAVA_OPTIONS, required
-from local_cluster import free_base_port
+from local_cluster import free_base_port, prometheus_program
 from nodes import WITHIN_S
 from registries import LOOPBACK_PROBES, PASSING, launch
 

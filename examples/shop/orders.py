@@ -1,0 +1,103 @@
+"""Takes orders, and shows them on a page."""
+
+import json
+import math
+import re
+import uuid
+from dataclasses import asdict
+from typing import Any
+
+from flask import Response, abort, jsonify, make_response, redirect, render_template, request
+from flask.typing import ResponseReturnValue
+from model import EVENTS, SAGAS, Order
+from opentelemetry import propagate
+from prometheus_client import Counter
+from redis.client import Pipeline
+from service import app, call, db, serve
+
+# Bursts of 10 orders for each customer, and 2 a second in the long run.
+RATE_LIMIT = (10, 2, 1000)
+SAGA = ("TRIES", 12, "BACKOFF", 100, "STEPS", "stock", "payment")
+FIELDS = {"id": "[A-Za-z0-9-]{1,64}", "customer": ".{1,40}", "product": ".+", "quantity": "[1-9][0-9]?", "note": ".{0,200}"}
+PRICE_LOOKUPS = Counter("shop_price_lookups", "Lookups of the price list, by the cache's answer", ["result"])
+
+
+def refusal(status: int, reason: str) -> Response:
+    return make_response(jsonify(error=reason), status)
+
+
+def prices() -> dict[str, int]:
+    """The stock service's prices, cached for a minute. After a miss one instance loads them, and the others wait."""
+    result, found = db.execute_command("CACHE.GET", "prices", 3000, "WAIT", 3000)
+    PRICE_LOOKUPS.labels(result).inc()
+    if result == "hit":
+        return json.loads(found)
+    loaded = call("stock", "GET", "/prices")
+    if result == "load":
+        db.execute_command("CACHE.SET", "prices", found, json.dumps(loaded), "EX", 60)
+    return loaded
+
+
+def order_in_form() -> Order:
+    form = {name: request.form.get(name, "") for name in FIELDS}
+    for name, pattern in FIELDS.items():
+        if not re.fullmatch(pattern, form[name]):
+            abort(refusal(400, f"The field {name} must match {pattern}."))
+    price_cents = prices().get(form["product"])
+    if price_cents is None:
+        abort(refusal(400, "There is no such product."))
+    quantity = int(form["quantity"])
+    return Order(form["id"], form["customer"], form["product"], quantity, quantity * price_cents, form["note"])
+
+
+@app.post("/orders")
+def place() -> ResponseReturnValue:
+    """Places an order. The client chooses the id, so it can repeat a request whose response was lost."""
+    order = order_in_form()
+    allowed, _, wait_ms = db.execute_command("RATE.BUCKET", f"rate:{order.customer}", *RATE_LIMIT)
+    if not allowed:
+        return {"error": "Too many orders. Wait a moment."}, 429, {"Retry-After": str(math.ceil(wait_ms / 1000))}
+    key, trace_context = f"order:{order.id}", dict[str, str]()
+    propagate.inject(trace_context)
+    payload = json.dumps({"order": asdict(order), "trace": trace_context})
+
+    def commit(transaction: Pipeline) -> None:
+        known = transaction.get(key)
+        if known is None:
+            transaction.multi()
+            transaction.set(key, order.to_json())
+            transaction.execute_command("TASK.ADD", SAGAS, order.id, payload, *SAGA)
+            transaction.execute_command("EVENT.APPEND", EVENTS, order.id, "NONE", "placed", "placed", order.to_json())
+        elif known != order.to_json():
+            abort(refusal(409, "Another order has this id."))
+
+    db.transaction(commit, key)
+    return redirect("/", 303)
+
+
+@app.get("/orders/<order_id>")
+def history(order_id: str) -> ResponseReturnValue:
+    """An order's events."""
+    events = re.fullmatch(FIELDS["id"], order_id) and db.execute_command("EVENT.READ", EVENTS, order_id, 1)
+    if not events:
+        return refusal(404, "There is no such order.")
+    return [{"version": version, "type": kind, "order": json.loads(data)} for version, _, _, kind, data in events]
+
+
+@app.get("/")
+def page() -> str:
+    recent: Any = db.lrange("{view}recent", 0, -1)
+    reads = db.pipeline()
+    reads.hgetall("{view}totals")
+    for order_id in recent:
+        reads.hgetall(f"{{view}}order:{order_id}")
+    totals, *orders = reads.execute()
+    stuck = db.execute_command("TASK.INFO", SAGAS)["stuck"]
+    return render_template(
+        "orders.html", prices=prices(), totals=totals, orders=orders, stuck=stuck, new_id=uuid.uuid4().hex[:12]
+    )
+
+
+if __name__ == "__main__":
+    app.config["MAX_CONTENT_LENGTH"] = 16 << 10
+    serve(tags=["traefik.enable=true", "traefik.http.routers.shop.rule=Path(`/`) || PathPrefix(`/orders`)"])
