@@ -19,14 +19,50 @@ const PAUSE_MAX: u64 = 3_000;
 /// At so many of its first ticks, the preferred leader of a new shard campaigns. Clients wait for the shard's first leader.
 const EAGER_TICKS: u64 = 10;
 
+/// A leader that is to leave its shard tries so many transfers, and waits so many ticks for a transferee. Then it removes itself.
+const LEAVING_TRANSFERS_MAX: usize = 3;
+const LEAVING_TICKS_MAX: u64 = 30;
+
 /// The history of one replica's leadership. Times are ticks.
 #[derive(Debug, Default)]
 pub(super) struct Leadership {
     started_at: u64,
     transferred_at: u64,
     pause: u64,
-    /// The term in which it has tried a transfer because it is leaving the shard.
-    left_in: Term,
+    leaving: Leaving,
+}
+
+/// What a leader has tried in one term in order to leave its shard.
+#[derive(Debug, Default)]
+struct Leaving {
+    term: Term,
+    transfers: usize,
+    ticks_waited: u64,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Departure {
+    Transfer(NodeId),
+    Wait,
+    RemoveItself,
+}
+
+impl Leaving {
+    /// What to do at a tick at which these nodes could take over. One that has failed to do so may fail again, so they take turns.
+    fn next(&mut self, term: Term, transferees: &[NodeId]) -> Departure {
+        if self.term != term {
+            *self = Leaving { term, ..Leaving::default() };
+        }
+        if self.transfers >= LEAVING_TRANSFERS_MAX || self.ticks_waited >= LEAVING_TICKS_MAX {
+            return Departure::RemoveItself;
+        }
+        if transferees.is_empty() {
+            self.ticks_waited += 1;
+            return Departure::Wait;
+        }
+        self.transfers += 1;
+        Departure::Transfer(transferees[(self.transfers - 1) % transferees.len()])
+    }
 }
 
 impl Leadership {
@@ -155,22 +191,21 @@ impl<M: Model> Shards<M> {
         is_eager
     }
 
-    /// Has a leader that is to leave its shard transfer first, once in a term. It then still learns what became of the requests
-    /// that it has accepted. Returns whether a transfer has begun.
-    pub(super) fn transfer_to_leave(
-        &mut self,
-        shard: &ShardEntry,
-        term: Term,
-        host: &Host,
-    ) -> bool {
+    /// Has a leader that is to leave its shard transfer first. It then still learns what became of the requests that it has
+    /// accepted, and subscribers stay connected. Returns false once it has given that up.
+    pub(super) fn transfer_to_leave(&mut self, shard: &ShardEntry, host: &Host) -> bool {
         let group = shard.group();
-        let Some(to) = self.transferee(shard, host) else { return false };
-        let leadership = self.leadership.entry(group).or_default();
-        let is_first = std::mem::replace(&mut leadership.left_in, term) != term;
-        if is_first {
-            self.events.push_back(Event::Transfer(group, to));
+        let Some(raft) = self.raft(group) else { return false };
+        if raft.is_transferring_leadership() {
+            return true;
         }
-        is_first
+        let (term, transferees) = (raft.term(), Vec::from_iter(self.transferees(shard, host)));
+        match self.leadership.entry(group).or_default().leaving.next(term, &transferees) {
+            Departure::Transfer(to) => self.events.push_back(Event::Transfer(group, to)),
+            Departure::Wait => {}
+            Departure::RemoveItself => return false,
+        }
+        true
     }
 
     /// Has a leader that serves no clients of its shard transfer, also while the balancer is off.
@@ -181,7 +216,7 @@ impl<M: Model> Shards<M> {
             return;
         }
         let Some(shard) = host.directory().shard(group) else { return };
-        let Some(to) = self.transferee(shard, host) else { return };
+        let Some(to) = self.transferees(shard, host).next() else { return };
         let leadership = self.leadership.entry(group).or_default();
         if self.ticks >= leadership.transferred_at + PAUSE_MIN {
             leadership.transferred_at = self.ticks;
@@ -208,9 +243,12 @@ impl<M: Model> Shards<M> {
         }
     }
 
-    fn transferee(&self, shard: &ShardEntry, host: &Host) -> Option<NodeId> {
-        let mut nodes = shard.preferred_leader().into_iter().chain(shard.nodes());
-        nodes.find(|node| self.can_take_over(shard.group(), *node, host))
+    /// The nodes that could take over, beginning with the preferred one.
+    fn transferees(&self, shard: &ShardEntry, host: &Host) -> impl Iterator<Item = NodeId> {
+        let preferred = shard.preferred_leader();
+        let others = shard.nodes().filter(move |node| Some(*node) != preferred);
+        let nodes = preferred.into_iter().chain(others);
+        nodes.filter(move |node| self.can_take_over(shard.group(), *node, host))
     }
 
     fn can_take_over(&self, group: GroupId, node: NodeId, host: &Host) -> bool {
@@ -219,5 +257,33 @@ impl<M: Model> Shards<M> {
         !host.peers().is_stopping(node)
             && host.directory().may_lead(M::KIND, node)
             && self.raft(group).is_some_and(is_ready)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const BOTH: [NodeId; 2] = [NodeId(1), NodeId(2)];
+
+    #[test]
+    fn a_leaving_leader_tries_another_transferee_before_it_removes_itself() {
+        let mut leaving = Leaving::default();
+        for node in [1, 2, 1] {
+            assert_eq!(leaving.next(Term(3), &BOTH), Departure::Transfer(NodeId(node)));
+        }
+        assert_eq!(leaving.next(Term(3), &BOTH), Departure::RemoveItself);
+        assert_eq!(leaving.next(Term(5), &BOTH), Departure::Transfer(NodeId(1)));
+    }
+
+    #[test]
+    fn a_leaving_leader_waits_for_a_transferee_but_not_for_ever() {
+        let mut leaving = Leaving::default();
+        assert_eq!(leaving.next(Term(3), &[]), Departure::Wait);
+        assert_eq!(leaving.next(Term(3), &BOTH), Departure::Transfer(NodeId(1)));
+        for _ in 1..LEAVING_TICKS_MAX {
+            assert_eq!(leaving.next(Term(3), &[]), Departure::Wait);
+        }
+        assert_eq!(leaving.next(Term(3), &[]), Departure::RemoveItself);
     }
 }

@@ -79,7 +79,7 @@ impl<M: Model> Shards<M> {
         let is_leaving =
             change == removal || matches!(&change, Change::All(all) if all.contains(&removal));
         let request = noting(&self.config, raft, change, directory.version);
-        if !(is_leaving && self.transfer_to_leave(shard, raft.term(), cx.host)) {
+        if !(is_leaving && self.transfer_to_leave(shard, cx.host)) {
             // The outcome shows in the membership. If nothing came of it, it is proposed again.
             self.with(group, cx, |replica, cx| replica.control(MEMBER_CHANGE, request, cx));
         }
