@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
 /// The first bytes of each HTTP/2 connection (RFC 9113, section 3.4).
@@ -56,8 +56,9 @@ pub struct HeadTimeout<S> {
     stream: S,
     within: Duration,
     requests: Arc<Requests>,
-    /// How many bytes of [`PREFACE`] have arrived; none if the client does not speak HTTP/2.
-    preface: Option<usize>,
+    is_http2: bool,
+    /// The bytes that were read in search of [`PREFACE`], and are the beginning of an HTTP/1.1 request.
+    unread: Vec<u8>,
     /// While a head is awaited: the number of requests before it, and the timeout.
     head: Option<(u64, Pin<Box<Sleep>>)>,
 }
@@ -66,23 +67,37 @@ impl<S> HeadTimeout<S> {
     /// Limits the time for each head on this stream. `requests` counts the requests that are read from it.
     pub fn new(stream: S, within: Duration, requests: Arc<Requests>) -> Self {
         let head = Some((0, Box::pin(tokio::time::sleep(within))));
-        HeadTimeout { stream, within, requests, preface: Some(0), head }
+        HeadTimeout { stream, within, requests, is_http2: false, unread: Vec::new(), head }
     }
 
     fn note(&mut self, read: &[u8]) {
-        if let Some(come) = self.preface {
-            let expected = &PREFACE[come..PREFACE.len().min(come + read.len())];
-            self.preface = read.starts_with(expected).then_some(come + expected.len());
-        }
         let begun = self.requests.begun.load(Relaxed);
         let is_idle = begun == self.requests.ended.load(Relaxed);
-        if self.head.is_none() && is_idle && !self.is_http2() && !read.is_empty() {
+        if self.head.is_none() && is_idle && !read.is_empty() {
             self.head = Some((begun, Box::pin(tokio::time::sleep(self.within))));
         }
     }
+}
 
-    fn is_http2(&self) -> bool {
-        self.preface == Some(PREFACE.len())
+impl<S: AsyncRead + Unpin> HeadTimeout<S> {
+    /// Reads the preface of HTTP/2, and returns whether the client sent it. Other bytes are left for the next read.
+    ///
+    /// # Errors
+    /// If the stream fails, or the client takes too long.
+    pub async fn read_preface(&mut self) -> io::Result<bool> {
+        let (mut bytes, mut length) = ([0; PREFACE.len()], 0);
+        while length < PREFACE.len() && bytes[..length] == PREFACE[..length] {
+            match self.read(&mut bytes[length..]).await? {
+                0 => break,
+                read => length += read,
+            }
+        }
+        self.is_http2 = bytes == PREFACE;
+        match self.is_http2 {
+            true => self.head = None,
+            false => self.unread = bytes[..length].to_vec(),
+        }
+        Ok(self.is_http2)
     }
 }
 
@@ -92,14 +107,19 @@ impl<S: AsyncRead + Unpin> AsyncRead for HeadTimeout<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if !self.unread.is_empty() {
+            let length = self.unread.len().min(buffer.remaining());
+            buffer.put_slice(self.unread.drain(..length).as_slice());
+            return Poll::Ready(Ok(()));
+        }
         let is_whole = |(at, _): &(u64, _)| self.requests.begun.load(Relaxed) > *at;
-        if self.is_http2() || self.head.as_ref().is_some_and(is_whole) {
+        if self.head.as_ref().is_some_and(is_whole) {
             self.head = None;
         }
         let before = buffer.filled().len();
         let polled = Pin::new(&mut self.stream).poll_read(context, buffer);
         if polled.is_ready() {
-            if !self.is_http2() {
+            if !self.is_http2 {
                 self.note(&buffer.filled()[before..]);
             }
             return polled;
@@ -200,12 +220,22 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn the_search_for_a_preface_loses_no_byte_and_waits_for_none_that_is_not_needed() {
+        for said in [&b"G"[..], b"PO", b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r and more"] {
+            let (mut client, mut served, _) = connection();
+            client.write_all(said).await.expect("there is room");
+            assert!(!served.read_preface().await.expect("it differs"));
+            let mut heard = vec![0; said.len()];
+            served.read_exact(&mut heard).await.expect("it is there");
+            assert_eq!(heard, said);
+        }
+    }
+
+    #[tokio::test]
     async fn who_speaks_http_2_may_be_silent() {
         let (mut client, mut served, _) = connection();
-        for piece in PREFACE.chunks(5) {
-            client.write_all(piece).await.expect("there is room");
-            read(&mut served, piece.len()).await;
-        }
+        client.write_all(PREFACE).await.expect("there is room");
+        assert!(served.read_preface().await.expect("it is there"));
         client.write_all(b"a frame").await.expect("there is room");
         read(&mut served, 7).await;
         may_be_silent(&mut served).await;

@@ -53,3 +53,10 @@ pub mod subscription;
 pub mod users;
 pub mod vitals;
 pub mod watch_server;
+
+/// Makes a future in a box, for a rare branch of a frequent one. Neither the size of the caller's future nor that of its stack
+/// frame then depends on it.
+#[inline(never)]
+pub fn boxed<F: Future>(make: impl FnOnce() -> F) -> std::pin::Pin<Box<F>> {
+    Box::pin(make())
+}

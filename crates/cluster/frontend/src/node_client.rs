@@ -4,6 +4,8 @@
 //! full disk refuses is decided here too, since the node's state machine does not see the log's disk: the rule itself is
 //! [`quorate_node::takes_room`].
 
+mod long_write;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,16 +14,13 @@ use bytes::Bytes;
 use quorate_core::{GroupId, NodeId};
 use quorate_kv::auth::Principal;
 use quorate_kv::error::Error as StoreError;
-use quorate_kv::request::{
-    Command, Query, RangeRequest, RangeResponse, Response, Revision, TxnRequest, TxnResponse,
-};
-use quorate_kv::store::{Findings, answer_of_guarded, answer_of_narrowed};
+use quorate_kv::request::{Command, Query, RangeRequest, RangeResponse, Response, Revision};
 use quorate_kv::watch::{History, Known};
 use quorate_node::backup::Backup;
 use quorate_node::directory::{Directory, Placement, PlacementChange};
 use quorate_node::error::Error;
 use quorate_node::event_loops::{EventLoop, LoopRequest, RootState};
-use quorate_node::long_read::{LongDigest, LongRead, LongWork};
+use quorate_node::long_read::{LongDigest, LongRead};
 use quorate_node::ranges::remote::{self, Fetch};
 use quorate_node::ranges::{RangeStatus, RangesReply, RangesRequest};
 use quorate_node::service::{
@@ -34,7 +33,7 @@ use quorate_runtime::{Handle, Metrics};
 use crate::event_loops::EventLoops;
 use crate::spans::Spans;
 use crate::store_readers::StoreReaders;
-use crate::{blocking, clock, kafka};
+use crate::{blocking, boxed, clock, kafka};
 
 /// How long a command waits for its event loop to start.
 const LOOP_STARTS_WITHIN: Duration = Duration::from_secs(5);
@@ -44,8 +43,6 @@ const DIRECTORY_PAUSE: Duration = Duration::from_millis(20);
 
 /// How often a command with long conditions is put to the node, if others keep writing to the keys that they are about.
 pub const LONG_WRITE_TRIES: usize = 100;
-/// After so many of these, conditions that are not very long are judged in the log.
-const GUARDED_TRIES: usize = 3;
 
 /// Asks one shard of a node. Cheap to clone.
 ///
@@ -131,67 +128,16 @@ impl NodeClient {
     ///
     /// # Errors
     /// Also [`Error::NoSpace`] if the command takes room and the disk is full.
-    pub async fn command(&self, mut command: Command) -> Result<(u64, Response), Error> {
+    pub async fn command(&self, command: Command) -> Result<(u64, Response), Error> {
         if quorate_node::takes_room(&command) && self.runtime.is_disk_full() {
             // The rest of the log's disk is for requests under way, and for commands that make room.
             return Err(Error::NoSpace);
         }
-        for _ in 0..LONG_WRITE_TRIES {
-            // Boxed, so that the future of every other command stays small.
-            match self.send(RequestBody::Command(command)).await? {
-                NodeResponse::LongConditions(txn, work) => {
-                    let (term, answer) = Box::pin(self.judge_and_carry_out(txn, work)).await?;
-                    return Ok((term, Response::Txn(answer)));
-                }
-                NodeResponse::LongDeletion(deletion, work) => {
-                    match Box::pin(self.narrow_and_delete(work)).await {
-                        // The user may have lost only the permission to read. The node knows that now.
-                        Err(Error::Store(StoreError::PermissionDenied)) => {}
-                        outcome => return outcome,
-                    }
-                    command = Command::DeleteRange(deletion);
-                }
-                answer => return self.done(answer).await,
-            }
-        }
-        Err(Error::TooManyRequests)
-    }
-
-    /// Carries out a transaction whose conditions pass over many keys.
-    async fn judge_and_carry_out(
-        &self,
-        txn: TxnRequest,
-        work: LongWork<Findings>,
-    ) -> Result<(u64, TxnResponse), Error> {
-        let mut findings = self.compute(work).await?;
-        for tried in 0..LONG_WRITE_TRIES {
-            if tried >= GUARDED_TRIES {
-                findings.give_up_guards();
-            }
-            match self.send(RequestBody::Judged(txn.clone(), findings.clone())).await? {
-                NodeResponse::LongConditions(_, work) => findings = self.compute(work).await?,
-                answer => {
-                    let (term, answer) = self.done_txn(answer).await?;
-                    if let Some(answer) = answer_of_guarded(answer) {
-                        return Ok((term, answer));
-                    }
-                }
-            }
-        }
-        Err(Error::TooManyRequests)
-    }
-
-    /// Carries out a deletion that passes over many deleted keys.
-    async fn narrow_and_delete(
-        &self,
-        work: LongWork<TxnRequest>,
-    ) -> Result<(u64, Response), Error> {
-        let txn = Command::Txn(self.compute(work).await?);
-        let (term, answer) = match self.send(RequestBody::Command(txn)).await? {
-            NodeResponse::LongConditions(txn, work) => self.judge_and_carry_out(txn, work).await?,
-            answer => self.done_txn(answer).await?,
+        let long = match self.send(RequestBody::Command(command)).await? {
+            NodeResponse::Done { term, outcome } => return Ok((term, outcome?)),
+            answer => boxed(|| self.finish_long_command(answer)),
         };
-        Ok((term, answer_of_narrowed(answer)))
+        long.await
     }
 
     /// Has the node carry out a command now. The answer may be awaited later: the replica's term, and the outcome.
@@ -223,12 +169,16 @@ impl NodeClient {
     pub async fn read(&self, request: RangeRequest) -> Result<Ranged, Error> {
         let serializable = request.serializable;
         let query = Query::Range(request);
-        match self.send(RequestBody::Query { query, serializable }).await? {
-            NodeResponse::LongRead(read) => Ok(Ranged::Long(read)),
-            answer => match self.done(answer).await? {
-                (term, Response::Range(range)) => Ok(Ranged::Answer { term, range }),
-                (_, other) => unreachable!("the node answered a read with {other:?}"),
-            },
+        let rest = match self.send(RequestBody::Query { query, serializable }).await? {
+            NodeResponse::Done { term, outcome: Ok(Response::Range(range)) } => {
+                return Ok(Ranged::Answer { term, range });
+            }
+            NodeResponse::LongRead(read) => return Ok(Ranged::Long(read)),
+            answer => boxed(|| self.done(answer)),
+        };
+        match rest.await? {
+            (term, Response::Range(range)) => Ok(Ranged::Answer { term, range }),
+            (_, other) => unreachable!("the node answered a read with {other:?}"),
         }
     }
 
@@ -550,8 +500,10 @@ impl NodeClient {
         NodeRequest { shard: self.shard, user: self.user.clone(), body }
     }
 
-    async fn send(&self, body: RequestBody) -> Result<NodeResponse, Error> {
-        self.pass_on(self.request(body)).await
+    /// Sends now, so that the future need not hold the request.
+    fn send(&self, body: RequestBody) -> impl Future<Output = Result<NodeResponse, Error>> + use<> {
+        let answer = self.node.post(self.request(body));
+        async { answer.await.map_err(|_| Error::Stopped) }
     }
 
     /// Asks the loop at a place of [`EventLoops::running`], or the first.
@@ -562,19 +514,6 @@ impl NodeClient {
     ) -> Result<NodeResponse, Error> {
         let node = place.map_or(&self.node, |place| &self.loops.running()[place].node);
         node.ask(self.request(body)).await.map_err(|_| Error::Stopped)
-    }
-
-    /// Does long work on a thread that reads the store.
-    async fn compute<T: Send + 'static>(&self, work: LongWork<T>) -> Result<T, Error> {
-        let permit = self.readers.await_permit().await;
-        self.readers.run(permit, move || work.compute()).await?
-    }
-
-    async fn done_txn(&self, answer: NodeResponse) -> Result<(u64, TxnResponse), Error> {
-        match self.done(answer).await? {
-            (term, Response::Txn(answer)) => Ok((term, answer)),
-            (_, other) => unreachable!("the node answered a transaction with {other:?}"),
-        }
     }
 
     /// The answer to a command or a query, which is put together first if that takes long.

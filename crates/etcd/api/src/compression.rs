@@ -6,7 +6,6 @@ use std::io::Read;
 
 use bytes::Bytes;
 use flate2::read::{MultiGzDecoder, ZlibDecoder};
-use http::HeaderValue;
 
 use crate::error::Error;
 
@@ -29,8 +28,8 @@ pub(crate) enum Encoding {
 
 impl Encoding {
     /// The encoding that a `grpc-encoding` header names. Without the header, messages are plain.
-    pub(crate) fn named(name: Option<&HeaderValue>) -> Self {
-        match name.map(HeaderValue::as_bytes) {
+    pub(crate) fn named(name: Option<&[u8]>) -> Self {
+        match name {
             None | Some(b"identity") => Encoding::Identity,
             Some(b"gzip") => Encoding::Gzip,
             Some(b"deflate") => Encoding::Deflate,

@@ -155,7 +155,6 @@ where
         // A message without fields may be left out altogether.
         None => Some(schema.request(b"{}")?),
     };
-    let path = format!("/{}/{}", method.service(), method.name());
     let (requests, sent) = channel(QUEUED_MAX);
     if let Some(first) = first {
         // The queue has room for one.
@@ -163,14 +162,14 @@ where
     }
     let request = Payload::stream(sent);
     if is_stream {
-        let answer = grpc::call(face, &path, metadata, request).await;
+        let answer = grpc::call(face, method, metadata, request).await?;
         let sending = send_all(values, requests, schema.clone());
-        return Ok(stream(schema, sending, messages_of(answer)?));
+        return Ok(stream(schema, sending, messages_of(answer)));
     }
     drop(requests);
-    let answer = grpc::call(face, &path, metadata, request).await;
+    let answer = grpc::call(face, method, metadata, request).await?;
     if method.shape() == Shape::ServerStream {
-        return Ok(stream(schema, std::future::ready(Ok(())), messages_of(answer)?));
+        return Ok(stream(schema, std::future::ready(Ok(())), messages_of(answer)));
     }
     let json = schema.answer(whole(answer).await?)?;
     let mut response = Response::new(Payload::plain(json));
@@ -181,11 +180,8 @@ where
 const JSON: &str = "application/json";
 
 /// The one message that was answered.
-async fn whole(answer: Response<Payload>) -> Result<Bytes, Status> {
-    if let Some(status) = Status::from_header_map(answer.headers()) {
-        return Err(status);
-    }
-    let mut framed = match answer.into_body() {
+async fn whole(answer: Payload) -> Result<Bytes, Status> {
+    let mut framed = match answer {
         Payload::Whole { data, .. } => data,
         Payload::Stream { mut messages, .. } => {
             let mut gathered = BytesMut::new();
@@ -200,12 +196,9 @@ async fn whole(answer: Response<Payload>) -> Result<Bytes, Status> {
 }
 
 /// The messages that are answered, as they come.
-fn messages_of(answer: Response<Payload>) -> Result<Outbound, Status> {
-    if let Some(status) = Status::from_header_map(answer.headers()) {
-        return Err(status);
-    }
-    match answer.into_body() {
-        Payload::Stream { messages, .. } => Ok(messages),
+fn messages_of(answer: Payload) -> Outbound {
+    match answer {
+        Payload::Stream { messages, .. } => messages,
         Payload::Whole { .. } => unreachable!("a stream was answered with one message"),
     }
 }

@@ -5,8 +5,10 @@
 //! write by hand: one message comes in, after five bytes with its length; one message goes out, followed by trailers with
 //! the status.
 //!
-//! Keys and values are slices of the buffer that the connection read them into. They are copied only where a message
-//! came in pieces.
+//! Keys and values are slices of the message.
+//!
+//! Each call in flight is one future, which is as large as its largest state. So whatever a plain read or write does not need is
+//! in a box of its own.
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -29,7 +31,9 @@ use crate::metadata::Metadata;
 use crate::method::{Method, Shape};
 use crate::outbound::Outbound;
 use crate::proto::{etcdserverpb as wire, health, v3electionpb};
+use quorate_frontend::access::OpenTo;
 use quorate_frontend::backups::Scope;
+use quorate_frontend::boxed;
 use quorate_frontend::memory_budget::Reservation;
 use quorate_frontend::spans::{self, OpenSpan};
 
@@ -42,8 +46,8 @@ const COMPRESSED: u8 = 1;
 /// The content of a response.
 #[derive(Debug)]
 pub(crate) enum Payload {
-    /// Data, then perhaps trailers.
-    Whole { data: Bytes, trailers: Option<HeaderMap> },
+    /// Data; then, if it `has_status`, the trailers of a call that has succeeded.
+    Whole { data: Bytes, has_status: bool },
     /// Messages with their prefixes, or pieces of one, as they come; then the status. The connection takes one when it has
     /// room for it, and the producer waits until then.
     Stream { messages: Outbound, is_over: bool },
@@ -64,7 +68,7 @@ impl From<Bytes> for Payload {
 impl Payload {
     /// Data without trailers.
     pub(crate) fn plain(data: impl Into<Bytes>) -> Self {
-        Payload::Whole { data: data.into(), trailers: None }
+        Payload::Whole { data: data.into(), has_status: false }
     }
 
     /// Messages with what stands before them, as they come, and the verdict.
@@ -74,9 +78,7 @@ impl Payload {
 
     /// A message with what stands before it, and the verdict that all went well.
     pub(crate) fn unary(framed: Bytes) -> Self {
-        let mut trailers = HeaderMap::with_capacity(1);
-        trailers.insert(Status::GRPC_STATUS, HeaderValue::from_static("0"));
-        Payload::Whole { data: framed, trailers: Some(trailers) }
+        Payload::Whole { data: framed, has_status: true }
     }
 }
 
@@ -92,8 +94,9 @@ impl Body for Payload {
             Payload::Whole { data, .. } if !data.is_empty() => {
                 Poll::Ready(Some(Ok(Frame::data(std::mem::take(data)))))
             }
-            Payload::Whole { trailers, .. } => {
-                Poll::Ready(trailers.take().map(|trailers| Ok(Frame::trailers(trailers))))
+            Payload::Whole { has_status, .. } => {
+                let success = || Ok(Frame::trailers(trailers(&Status::ok(""))));
+                Poll::Ready(std::mem::take(has_status).then(success))
             }
             Payload::Stream { is_over: true, .. } => Poll::Ready(None),
             Payload::Stream { messages, is_over } => {
@@ -110,34 +113,38 @@ impl Body for Payload {
 
     fn is_end_stream(&self) -> bool {
         match self {
-            Payload::Whole { data, trailers } => data.is_empty() && trailers.is_none(),
+            Payload::Whole { data, has_status } => data.is_empty() && !has_status,
             Payload::Stream { is_over, .. } => *is_over,
         }
     }
 
     fn size_hint(&self) -> SizeHint {
         match self {
-            Payload::Whole { data, trailers: None } => SizeHint::with_exact(data.len() as u64),
+            Payload::Whole { data, has_status: false } => SizeHint::with_exact(data.len() as u64),
             // A length known beforehand becomes a header, which only plain HTTP has a use for.
             Payload::Whole { .. } | Payload::Stream { .. } => SizeHint::default(),
         }
     }
 }
 
+/// The method at a path. A call of an unknown one is counted.
+pub(crate) fn method_at(face: &Face, path: &str) -> Result<Method, Error> {
+    Method::at(path).ok_or_else(|| {
+        face.grpc_metrics.count_unknown_call();
+        Method::absence(path)
+    })
+}
+
 /// Carries out one call.
 pub(crate) async fn call<B>(
     face: &Arc<Face>,
-    path: &str,
+    method: Method,
     metadata: Metadata,
     body: B,
-) -> Response<Payload>
+) -> Result<Payload, Error>
 where
     B: Body<Data = Bytes> + Send + Unpin + 'static,
 {
-    let Some(method) = Method::at(path) else {
-        face.grpc_metrics.count_unknown_call();
-        return refusal(Method::absence(path));
-    };
     let span = face.node.spans().and_then(|spans| {
         let trace = metadata.trace.as_ref().map(HeaderValue::as_bytes);
         let span = spans.sample(trace, || method.operation())?;
@@ -145,12 +152,12 @@ where
     });
     let context = span.as_ref().map(OpenSpan::context);
     let call = face.grpc_metrics.open_call(method.index(), span);
-    let mut answer = match context {
-        None => begin(face, method, metadata, body).await,
-        // Boxed, so that the future of an unsampled call stays small.
-        Some(_) => Box::pin(spans::within(context, begin(face, method, metadata, body))).await,
+    let mut answer = if context.is_none() && !metadata.requires_leader {
+        attend_to(face, method, &metadata, body).await
+    } else {
+        boxed(|| spans::within(context, begin(face, method, &metadata, body))).await
     };
-    match answer.as_mut().map(Response::body_mut) {
+    match &mut answer {
         Err(error) => call.end(error.code()),
         Ok(Payload::Whole { data, .. }) => {
             call.count_sent(data.len().saturating_sub(PREFIX_BYTES));
@@ -171,34 +178,22 @@ where
             messages.answer(call, method.shape());
         }
     }
-    answer.unwrap_or_else(refusal)
+    answer
 }
 
 /// Begins to answer a call. A call that requires a leader ends with an error when there is none.
 async fn begin<B>(
     face: &Arc<Face>,
     method: Method,
-    metadata: Metadata,
+    metadata: &Metadata,
     body: B,
-) -> Result<Response<Payload>, Error>
+) -> Result<Payload, Error>
 where
     B: Body<Data = Bytes> + Send + Unpin + 'static,
 {
     if !metadata.requires_leader {
         return attend_to(face, method, metadata, body).await;
     }
-    Box::pin(begin_under_leader(face, method, metadata, body)).await
-}
-
-async fn begin_under_leader<B>(
-    face: &Arc<Face>,
-    method: Method,
-    metadata: Metadata,
-    body: B,
-) -> Result<Response<Payload>, Error>
-where
-    B: Body<Data = Bytes> + Send + Unpin + 'static,
-{
     face.leader_monitor.require().await?;
     let lost = face.leader_monitor.lost();
     if method.waits_for_turn() {
@@ -210,7 +205,7 @@ where
     }
     let mut answer = attend_to(face, method, metadata, body).await?;
     if method.shape() != Shape::Unary
-        && let Payload::Stream { messages, .. } = answer.body_mut()
+        && let Payload::Stream { messages, .. } = &mut answer
     {
         messages.end_when(lost, NodeError::NoLeader);
     }
@@ -221,9 +216,9 @@ where
 async fn attend_to<B>(
     face: &Arc<Face>,
     method: Method,
-    metadata: Metadata,
+    metadata: &Metadata,
     body: B,
-) -> Result<Response<Payload>, Error>
+) -> Result<Payload, Error>
 where
     B: Body<Data = Bytes> + Send + Unpin + 'static,
 {
@@ -236,15 +231,15 @@ where
     if method == Method::Watch {
         let inbound = inbound(body);
         // The user is checked for each watch of the call. If one watch is refused, the others go on.
-        return Ok(answered(Payload::stream(face.watch(metadata, inbound))));
+        return Ok(Payload::stream(face.watch(metadata.clone(), inbound)));
     }
-    let is_unseen = face.needs_no_look(method, &metadata);
+    let is_unseen = face.needs_no_look(method, metadata);
     let mut caller = match is_unseen {
         true => face.clone(),
-        false => face.on_behalf_of(method, &metadata).await?,
+        false => face.on_behalf_of(method, metadata).await?,
     };
     if method == Method::LeaseKeepAlive {
-        return Ok(answered(Payload::stream(caller.lease_keep_alive(inbound(body)))));
+        return Ok(Payload::stream(caller.lease_keep_alive(inbound(body))));
     }
     let reservation = face.memory_budget.reservation();
     let message = read_message(body, encoding, face.config.request_bytes_max, reservation).await?;
@@ -256,11 +251,11 @@ where
     if let Some(message) = again
         && answer.as_ref().is_err_and(Error::asks_for_user)
     {
-        caller = face.on_behalf_of(method, &metadata).await?;
+        caller = face.on_behalf_of(method, metadata).await?;
         answer = carry_out(&caller, method, message).await;
     }
     if let Some(subject) = subject.flatten() {
-        audit::log(&caller, method, &subject, answer.as_ref().map(Response::body));
+        audit::log(&caller, method, &subject, answer.as_ref());
     }
     answer
 }
@@ -281,25 +276,21 @@ fn reserve_long_request(
     Ok(Some(reservation))
 }
 
-async fn carry_out(
-    face: &Arc<Face>,
-    method: Method,
-    message: Bytes,
-) -> Result<Response<Payload>, Error> {
+async fn carry_out(face: &Arc<Face>, method: Method, message: Bytes) -> Result<Payload, Error> {
     if method.is_logged() && message.len() > face.config.request_bytes_max {
         return Err(Error::RequestTooLarge);
     }
-    admit(face, method).await?;
+    if method.open_to() != OpenTo::All {
+        boxed(|| admit(face, method)).await?;
+    }
     let framed = match method {
-        Method::Range => {
-            return Ok(answered(face.range(wire::RangeRequest::decode(message)?).await?));
-        }
+        Method::Range => return face.range(wire::RangeRequest::decode(message)?).await,
         Method::Put => unary(message, |request| face.put(request)).await,
-        Method::Txn => unary(message, |request| face.txn(request)).await,
-        // Boxed, so that the future of a read or a write stays small.
-        _ => return Box::pin(carry_out_rare(face, method, message)).await,
+        Method::DeleteRange => unary(message, |request| face.delete_range(request)).await,
+        Method::Txn => boxed(|| unary(message, |request| face.txn(request))).await,
+        _ => return boxed(|| carry_out_rare(face, method, message)).await,
     };
-    Ok(answered(Payload::unary(framed?)))
+    Ok(Payload::unary(framed?))
 }
 
 /// Carries out what is called less often than reads and writes.
@@ -307,36 +298,37 @@ async fn carry_out_rare(
     face: &Arc<Face>,
     method: Method,
     message: Bytes,
-) -> Result<Response<Payload>, Error> {
+) -> Result<Payload, Error> {
     let framed = match method {
         Method::Snapshot => {
             wire::SnapshotRequest::decode(message)?;
-            return Ok(answered(Payload::stream(face.snapshot(Scope::Etcd).await?)));
+            return Ok(Payload::stream(face.snapshot(Scope::Etcd).await?));
         }
         Method::BackupSave => {
             let request = crate::proto::backup::SaveRequest::decode(message)?;
             let scope = if request.salvage { Scope::Salvage } else { Scope::All };
-            return Ok(answered(Payload::stream(face.snapshot(scope).await?)));
+            return Ok(Payload::stream(face.snapshot(scope).await?));
         }
         Method::Observe => {
             let messages = face.observe(v3electionpb::LeaderRequest::decode(message)?);
-            return Ok(answered(Payload::stream(messages)));
+            return Ok(Payload::stream(messages));
         }
         Method::RangeStream => {
-            return Ok(answered(face.range_stream(wire::RangeRequest::decode(message)?).await?));
+            return face.range_stream(wire::RangeRequest::decode(message)?).await;
         }
         Method::HealthWatch => {
             let messages = face.health_watch(health::HealthCheckRequest::decode(message)?);
-            return Ok(answered(Payload::stream(messages)));
+            return Ok(Payload::stream(messages));
         }
         Method::HealthCheck => unary(message, |request| face.health_check(request)).await,
-        Method::DeleteRange => unary(message, |request| face.delete_range(request)).await,
         Method::Compact => unary(message, |request| face.compact(request)).await,
         Method::LeaseGrant => unary(message, |request| face.lease_grant(request)).await,
         Method::LeaseRevoke => unary(message, |request| face.lease_revoke(request)).await,
         Method::LeaseTimeToLive => unary(message, |request| face.lease_time_to_live(request)).await,
         Method::LeaseLeases => unary(message, |request| face.lease_leases(request)).await,
-        Method::Range | Method::Put | Method::Txn => unreachable!("{method:?} is called often"),
+        Method::Range | Method::Put | Method::DeleteRange | Method::Txn => {
+            unreachable!("{method:?} is called often")
+        }
         Method::Watch | Method::LeaseKeepAlive => {
             unreachable!("in {method:?} both sides say as much as they like")
         }
@@ -396,7 +388,7 @@ async fn carry_out_rare(
             frame_encoded(&command.execute(&face.node, &face.leading_node, vitals, message).await?)
         }
     };
-    Ok(answered(Payload::unary(framed?)))
+    Ok(Payload::unary(framed?))
 }
 
 /// Refuses a user that may not call a method. A node that can't read its users answers `Status` without this check: operators
@@ -425,10 +417,10 @@ where
 /// A message with what stands before it.
 pub(crate) fn frame(message: &impl Message) -> Result<Bytes, Error> {
     let bytes = message.encoded_len();
-    let mut framed = BytesMut::with_capacity(PREFIX_BYTES + bytes);
+    let mut framed = Vec::with_capacity(PREFIX_BYTES + bytes);
     put_prefix(bytes, &mut framed)?;
     message.encode_raw(&mut framed);
-    Ok(framed.freeze())
+    Ok(framed.into())
 }
 
 /// As [`frame`], for a message that is already encoded.
@@ -440,14 +432,15 @@ fn frame_encoded(message: &[u8]) -> Result<Bytes, Error> {
 }
 
 /// Puts what stands before a message of so many bytes.
-pub(crate) fn put_prefix(bytes: usize, buffer: &mut BytesMut) -> Result<(), Error> {
+pub(crate) fn put_prefix(bytes: usize, buffer: &mut impl BufMut) -> Result<(), Error> {
     let length = u32::try_from(bytes).map_err(|_| Error::AnswerTooLarge { bytes })?;
     buffer.put_u8(0);
     buffer.put_u32(length);
     Ok(())
 }
 
-fn answered(payload: Payload) -> Response<Payload> {
+/// The response that carries the answer to a call.
+pub(crate) fn answered(payload: Payload) -> Response<Payload> {
     let mut response = Response::new(payload);
     response
         .headers_mut()
@@ -455,7 +448,8 @@ fn answered(payload: Payload) -> Response<Payload> {
     response
 }
 
-fn refusal(error: Error) -> Response<Payload> {
+/// The response to a call that has failed before its first message.
+pub(crate) fn refusal(error: Error) -> Response<Payload> {
     let mut response = answered(Payload::default());
     if matches!(error, Error::UnknownEncoding) {
         let accepted = HeaderValue::from_static(compression::ACCEPTED);

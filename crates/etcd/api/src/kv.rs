@@ -1,5 +1,6 @@
 //! The KV service: reads go to the node as queries, everything else as commands.
 
+use quorate_frontend::boxed;
 use quorate_frontend::node_client::Ranged;
 use quorate_kv::request::{Command, Operation, Query, Response, TxnRequest, TxnResponse};
 
@@ -19,7 +20,7 @@ impl Face {
                 let answer = wire::RangeResponse { header, ..convert::range_response(range) };
                 Ok(Payload::unary(grpc::frame(&answer)?))
             }
-            Ranged::Long(read) => self.stream(read, Form::Whole).await,
+            Ranged::Long(read) => boxed(|| self.stream(read, Form::Whole)).await,
         }
     }
 

@@ -1,10 +1,9 @@
 //! The etcd v3 API: gRPC services and HTTP endpoints on one port.
 //!
 //! This crate translates requests and decides nothing about data. *Follow one write*: [`serve()`] accepts the connection and
-//! distinguishes gRPC from plain HTTP; `grpc` reads the one message of a unary call and finds the method; [`convert`] turns
+//! distinguishes gRPC from plain HTTP; `http2` reads its frames; `grpc` reads the one message of a unary call; [`convert`] turns
 //! wire fields into the store's types; `kv` sends the command to the node through a [`Handle`](quorate_runtime::Handle); the
-//! answer goes back the same way. Keys and values are never copied, and the only task is the one that the HTTP/2 library
-//! starts for each call.
+//! answer goes back the same way. One task serves a connection with all its unary calls.
 //!
 //! What lives here: the translation of the wire format ([`proto`]), the services, and the port. Plain HTTP requests and
 //! administration commands that arrive there go to [`quorate_admin`].
@@ -33,6 +32,7 @@ mod face;
 mod gateway;
 mod grpc;
 mod health;
+mod http2;
 mod inbound;
 mod kv;
 mod leader;

@@ -38,17 +38,35 @@ pub(crate) struct Metadata {
 }
 
 impl Metadata {
-    /// The metadata of a gRPC call.
-    pub(crate) fn of(headers: &HeaderMap, common_name: Option<Arc<str>>) -> Self {
-        let (name, value) = REQUIRES_LEADER;
-        Metadata {
-            token: TOKEN.iter().find_map(|name| headers.get(*name)).map(token),
-            common_name,
-            requires_leader: headers.get(name).is_some_and(|said| said == value),
-            accepts_local_login: headers.contains_key(ACCEPTS_LOCAL_LOGIN),
-            encoding: Encoding::named(headers.get(ENCODING)),
-            trace: headers.get(TRACEPARENT).cloned(),
+    /// The metadata of a gRPC call, from the names and values of its headers. Of two with one name, the first counts.
+    pub(crate) fn of_fields<'a>(
+        fields: impl Iterator<Item = (&'a [u8], &'a [u8])>,
+        common_name: Option<Arc<str>>,
+    ) -> Self {
+        const NAMES: [&str; 6] =
+            [TOKEN[0], TOKEN[1], REQUIRES_LEADER.0, ACCEPTS_LOCAL_LOGIN, ENCODING, TRACEPARENT];
+        let mut values = [None; NAMES.len()];
+        for (name, value) in fields {
+            if let Some(place) = NAMES.iter().position(|known| known.as_bytes() == name) {
+                values[place].get_or_insert(value);
+            }
         }
+        let [plain_token, authorization, requires_leader, local_login, encoding, trace] = values;
+        Metadata {
+            token: plain_token.or(authorization).map(token),
+            common_name,
+            requires_leader: requires_leader == Some(REQUIRES_LEADER.1.as_bytes()),
+            accepts_local_login: local_login.is_some(),
+            encoding: Encoding::named(encoding),
+            trace: trace.and_then(|trace| HeaderValue::from_bytes(trace).ok()),
+        }
+    }
+
+    /// As [`Metadata::of_fields`], from a map.
+    pub(crate) fn of(headers: &HeaderMap, common_name: Option<Arc<str>>) -> Self {
+        let fields =
+            headers.iter().map(|(name, value)| (name.as_str().as_bytes(), value.as_bytes()));
+        Metadata::of_fields(fields, common_name)
     }
 
     /// The metadata of a call through the JSON gateway. Its messages are never compressed.
@@ -57,7 +75,11 @@ impl Metadata {
         let (name, value) = REQUIRES_LEADER;
         let plain = Metadata::of(headers, common_name);
         Metadata {
-            token: TOKEN.iter().find_map(|name| field(name)).map(token).or(plain.token),
+            token: TOKEN
+                .iter()
+                .find_map(|name| field(name))
+                .map(|said| token(said.as_bytes()))
+                .or(plain.token),
             requires_leader: plain.requires_leader || field(name).is_some_and(|said| said == value),
             encoding: Encoding::Identity,
             trace: field(TRACEPARENT).cloned().or(plain.trace),
@@ -67,11 +89,9 @@ impl Metadata {
 }
 
 /// The token to keep. One that is too long can't be valid, so a short invalid one takes its place.
-fn token(said: &HeaderValue) -> HeaderValue {
-    match said.len() > TOKEN_BYTES_MAX {
-        true => HeaderValue::from_static("longer than any token"),
-        false => said.clone(),
-    }
+fn token(said: &[u8]) -> HeaderValue {
+    let kept = (said.len() <= TOKEN_BYTES_MAX).then(|| HeaderValue::from_bytes(said).ok());
+    kept.flatten().unwrap_or(HeaderValue::from_static("longer than any token"))
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http::request::Parts;
 use http::{Response, StatusCode, header};
-use hyper::body::Incoming;
+use hyper::body::Body;
 use quorate_frontend::plain_http::{HttpApi, HttpRequest};
 
 use crate::face::Face;
@@ -20,7 +20,7 @@ pub(crate) async fn respond(
     face: &Face,
     api: &dyn HttpApi,
     head: Parts,
-    body: Incoming,
+    body: impl Body<Data = Bytes>,
     caller: SocketAddr,
     certified_user: Option<Arc<str>>,
 ) -> Response<Payload> {
@@ -37,7 +37,7 @@ pub(crate) async fn respond(
 
 async fn read(
     face: &Face,
-    body: Incoming,
+    body: impl Body<Data = Bytes>,
     bytes_max: usize,
 ) -> Result<Bytes, (StatusCode, String)> {
     let (mut body, mut whole) = (pin!(body), Vec::new());

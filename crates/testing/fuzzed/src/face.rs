@@ -122,10 +122,11 @@ pub(crate) fn gateway(bytes: &[u8]) {
 }
 
 pub(crate) fn heads() -> Vec<Vec<u8>> {
-    let requests: [&[u8]; 3] = [
+    let requests: [&[u8]; 4] = [
         b"GET /health?serializable=true HTTP/1.1\r\nHost: face\r\nConnection: close\r\n\r\n",
         b"POST /v3/kv/put HTTP/1.1\r\nHost: face\r\nConnection: close\r\nAuthorization: Bearer a.b.c\r\nTransfer-Encoding: chunked\r\n\r\n2\r\n{}\r\n0\r\n\r\n",
         b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0\0\0\x08\x06\0\0\0\0\0\x01\x02\x03\x04\x05\x06\x07\x08",
+        b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0\0\0\x30\x01\x04\0\0\0\x01\x83\x86\x41\x83\xf1\xe3\xc7\x44\x14/etcdserverpb.KV/Put\x0f\x10\x10application/grpc\0\0\x08\0\x01\0\0\0\x01\0\0\0\0\x03\x0a\x01k",
     ];
     requests.map(<[u8]>::to_vec).into()
 }

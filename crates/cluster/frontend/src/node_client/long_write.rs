@@ -1,0 +1,95 @@
+//! Writes that pass over many keys. The node hands that work back, and it is done here, beside the event loop.
+
+use quorate_kv::error::Error as StoreError;
+use quorate_kv::request::{Command, Response, TxnRequest, TxnResponse};
+use quorate_kv::store::{Findings, answer_of_guarded, answer_of_narrowed};
+use quorate_node::error::Error;
+use quorate_node::long_read::LongWork;
+use quorate_node::service::{NodeResponse, RequestBody};
+
+use super::{LONG_WRITE_TRIES, NodeClient};
+
+/// After so many tries, conditions that are not very long are judged in the log.
+const GUARDED_TRIES: usize = 3;
+
+impl NodeClient {
+    /// Does the work that the node has handed back instead of carrying a command out.
+    pub(super) async fn finish_long_command(
+        &self,
+        mut answer: NodeResponse,
+    ) -> Result<(u64, Response), Error> {
+        for _ in 0..LONG_WRITE_TRIES {
+            let deletion = match answer {
+                NodeResponse::LongConditions(txn, work) => {
+                    let (term, answer) = self.judge_and_carry_out(txn, work).await?;
+                    return Ok((term, Response::Txn(answer)));
+                }
+                NodeResponse::LongDeletion(deletion, work) => {
+                    match self.narrow_and_delete(work).await {
+                        // The user may have lost only the permission to read. The node knows that now.
+                        Err(Error::Store(StoreError::PermissionDenied)) => deletion,
+                        outcome => return outcome,
+                    }
+                }
+                answer => return self.done(answer).await,
+            };
+            answer = self.send(RequestBody::Command(Command::DeleteRange(deletion))).await?;
+        }
+        match answer {
+            NodeResponse::LongDeletion(..) | NodeResponse::LongConditions(..) => {
+                Err(Error::TooManyRequests)
+            }
+            answer => self.done(answer).await,
+        }
+    }
+
+    /// Carries out a transaction whose conditions pass over many keys.
+    async fn judge_and_carry_out(
+        &self,
+        txn: TxnRequest,
+        work: LongWork<Findings>,
+    ) -> Result<(u64, TxnResponse), Error> {
+        let mut findings = self.compute(work).await?;
+        for tried in 0..LONG_WRITE_TRIES {
+            if tried >= GUARDED_TRIES {
+                findings.give_up_guards();
+            }
+            match self.send(RequestBody::Judged(txn.clone(), findings.clone())).await? {
+                NodeResponse::LongConditions(_, work) => findings = self.compute(work).await?,
+                answer => {
+                    let (term, answer) = self.done_txn(answer).await?;
+                    if let Some(answer) = answer_of_guarded(answer) {
+                        return Ok((term, answer));
+                    }
+                }
+            }
+        }
+        Err(Error::TooManyRequests)
+    }
+
+    /// Carries out a deletion that passes over many deleted keys.
+    async fn narrow_and_delete(
+        &self,
+        work: LongWork<TxnRequest>,
+    ) -> Result<(u64, Response), Error> {
+        let txn = Command::Txn(self.compute(work).await?);
+        let (term, answer) = match self.send(RequestBody::Command(txn)).await? {
+            NodeResponse::LongConditions(txn, work) => self.judge_and_carry_out(txn, work).await?,
+            answer => self.done_txn(answer).await?,
+        };
+        Ok((term, answer_of_narrowed(answer)))
+    }
+
+    /// Does long work on a thread that reads the store.
+    async fn compute<T: Send + 'static>(&self, work: LongWork<T>) -> Result<T, Error> {
+        let permit = self.readers.await_permit().await;
+        self.readers.run(permit, move || work.compute()).await?
+    }
+
+    async fn done_txn(&self, answer: NodeResponse) -> Result<(u64, TxnResponse), Error> {
+        match self.done(answer).await? {
+            (term, Response::Txn(answer)) => Ok((term, answer)),
+            (_, other) => unreachable!("the node answered a transaction with {other:?}"),
+        }
+    }
+}

@@ -1,0 +1,261 @@
+//! One request with its reply.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+
+use bytes::{Buf, Bytes};
+use http::{Response, header};
+use hyper::body::Body;
+
+use super::body::Link;
+use super::frame::{self, END_STREAM, PAYLOAD_BYTES_MAX, Reason};
+use super::head::Head;
+use super::output::{Output, ReceiveWindow};
+use super::{Reply, Replying};
+use crate::grpc::Payload;
+
+/// How many unread bytes a request may have.
+pub(super) const WINDOW_BYTES: u32 = 1 << 20;
+
+/// A stream that is not closed.
+pub(super) struct Stream {
+    id: u32,
+    link: Arc<Link>,
+    waker: Waker,
+    /// None once the request has ended.
+    receiving: Option<ReceiveWindow>,
+    /// How many bytes the header `content-length` still promises.
+    content_left: Option<u64>,
+    /// The bytes of the request that still take a part of the windows.
+    pub(super) held_bytes: usize,
+    /// What the client takes beyond [`Output::stream_window`], in bytes.
+    credit: i64,
+    /// A reply to `HEAD` has no body.
+    wants_body: bool,
+    state: State,
+    /// The bytes that were taken from the payload and are not sent yet.
+    piece: Bytes,
+    /// Whether the stream is in one of the connection's queues.
+    pub(super) is_queued: bool,
+}
+
+enum State {
+    Replying(Replying),
+    /// The headers are not sent yet.
+    Replied(Reply),
+    Sending(Payload),
+}
+
+/// How far a stream has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Progress {
+    /// It waits for its call, or for its own window, and is woken then.
+    Waits,
+    /// It has more to send, when it is its turn again and the output has room.
+    HasMore,
+    /// It waits for the connection's window.
+    NeedsWindow,
+    /// The reply is complete.
+    Done,
+    /// The call has panicked.
+    Failed,
+}
+
+impl Stream {
+    pub(super) fn new(id: u32, head: &Head<'_>, link: Arc<Link>, replying: Replying) -> Self {
+        Stream {
+            id,
+            waker: link.clone().into(),
+            link,
+            receiving: Some(ReceiveWindow::new(WINDOW_BYTES, 0)),
+            content_left: head.content_length,
+            held_bytes: 0,
+            credit: 0,
+            wants_body: head.method != b"HEAD",
+            state: State::Replying(replying),
+            piece: Bytes::new(),
+            is_queued: false,
+        }
+    }
+
+    pub(super) fn is_receiving(&self) -> bool {
+        self.receiving.is_some()
+    }
+
+    /// Takes a part of the request. With its padding it had `frame_bytes`, which are held even if it is refused.
+    pub(super) fn receive(
+        &mut self,
+        data: &[u8],
+        frame_bytes: usize,
+        is_last: bool,
+    ) -> Result<(), Reason> {
+        self.held_bytes += frame_bytes;
+        if !self.receiving.as_mut().ok_or(Reason::StreamClosed)?.take(frame_bytes) {
+            return Err(Reason::FlowControl);
+        }
+        if let Some(left) = &mut self.content_left {
+            let after = left.checked_sub(data.len() as u64);
+            *left = after.filter(|after| !is_last || *after == 0).ok_or(Reason::Protocol)?;
+        }
+        if is_last {
+            self.receiving = None;
+        }
+        self.link.deliver(data, is_last);
+        if frame_bytes > data.len() {
+            // No reader takes the padding, so none would have it released.
+            self.waker.wake_by_ref();
+        }
+        Ok(())
+    }
+
+    /// Lets the reply have so many more bytes.
+    pub(super) fn grant(&mut self, bytes: u32, output: &Output) -> Result<(), Reason> {
+        self.credit += i64::from(bytes);
+        if bytes == 0 {
+            return Err(Reason::Protocol);
+        }
+        if self.credit + output.stream_window > frame::U31_MAX.into() {
+            return Err(Reason::FlowControl);
+        }
+        self.resume();
+        Ok(())
+    }
+
+    /// Wakes the stream if it may be waiting for its window.
+    pub(super) fn resume(&self) {
+        if !self.piece.is_empty() {
+            self.waker.wake_by_ref();
+        }
+    }
+
+    /// Polls the call, releases what it has read of the request, and sends a part of the reply.
+    pub(super) fn poll(&mut self, output: &mut Output, connection: &mut ReceiveWindow) -> Progress {
+        self.link.begin_poll();
+        if let State::Replying(replying) = &mut self.state {
+            let mut context = Context::from_waker(&self.waker);
+            // The other calls of the connection go on, as they would in tasks of their own.
+            match catch_unwind(AssertUnwindSafe(|| replying.as_mut().poll(&mut context))) {
+                Ok(Poll::Ready(reply)) => self.state = State::Replied(reply),
+                Ok(Poll::Pending) => {}
+                Err(_) => return Progress::Failed,
+            }
+        }
+        if self.held_bytes > 0 {
+            let read = self.held_bytes - self.link.unread_bytes();
+            self.held_bytes -= read;
+            connection.release(read);
+            if let Some(window) = &mut self.receiving {
+                window.release(read);
+                window.update(self.id, output);
+            }
+        }
+        if self.is_queued { Progress::Waits } else { self.send(output) }
+    }
+
+    /// Sends about as much of the reply as one frame holds, so that a long reply does not hold up the others.
+    pub(super) fn send(&mut self, output: &mut Output) -> Progress {
+        if matches!(self.state, State::Replying(_)) {
+            return Progress::Waits;
+        }
+        if output.is_full() {
+            return Progress::HasMore;
+        }
+        if self.send_head(output) == END_STREAM {
+            return Progress::Done;
+        }
+        let State::Sending(payload) = &mut self.state else { return Progress::Waits };
+        let until = output.unwritten().len() + PAYLOAD_BYTES_MAX;
+        loop {
+            while self.piece.is_empty() {
+                match next_piece(self.id, payload, &self.waker, output) {
+                    Poll::Ready(Some(piece)) => self.piece = piece,
+                    Poll::Ready(None) => return Progress::Done,
+                    Poll::Pending => return Progress::Waits,
+                }
+            }
+            let own_window = self.credit + output.stream_window;
+            if own_window <= 0 {
+                return Progress::Waits;
+            } else if output.window <= 0 {
+                return Progress::NeedsWindow;
+            } else if output.unwritten().len() >= until {
+                return Progress::HasMore;
+            }
+            let window = own_window.min(output.window) as usize;
+            let bytes = self.piece.len().min(PAYLOAD_BYTES_MAX).min(window);
+            let is_last = bytes == self.piece.len() && payload.is_end_stream();
+            output.put(
+                frame::DATA,
+                if is_last { END_STREAM } else { 0 },
+                self.id,
+                &self.piece[..bytes],
+            );
+            self.piece.advance(bytes);
+            self.credit -= bytes as i64;
+            output.window -= bytes as i64;
+            if is_last {
+                return Progress::Done;
+            }
+        }
+    }
+
+    /// Sends the headers, unless that is done. Returns their flags.
+    fn send_head(&mut self, output: &mut Output) -> u8 {
+        let State::Replied(reply) = &mut self.state else { return 0 };
+        let flags_for = |payload: &Payload| match self.wants_body && !payload.is_end_stream() {
+            true => 0,
+            false => END_STREAM,
+        };
+        let payload = match reply {
+            Reply::Call(payload) => {
+                output.put_call_head(self.id, flags_for(payload));
+                std::mem::take(payload)
+            }
+            Reply::Other(response) => {
+                let (mut head, payload) = Response::into_parts(std::mem::take(&mut **response));
+                if let Some(bytes) = payload.size_hint().exact().filter(|bytes| *bytes > 0) {
+                    head.headers.entry(header::CONTENT_LENGTH).or_insert(bytes.into());
+                }
+                output.put_headers(self.id, flags_for(&payload), Some(head.status), &head.headers);
+                payload
+            }
+        };
+        let flags = flags_for(&payload);
+        self.state = State::Sending(payload);
+        flags
+    }
+}
+
+impl Drop for Stream {
+    fn drop(&mut self) {
+        if self.is_receiving() || self.held_bytes > 0 {
+            self.link.close();
+        }
+    }
+}
+
+/// The next bytes of a payload. If there are no more, this ends the stream.
+fn next_piece(
+    stream: u32,
+    payload: &mut Payload,
+    waker: &Waker,
+    output: &mut Output,
+) -> Poll<Option<Bytes>> {
+    if let Payload::Whole { data, has_status: true } = payload
+        && data.is_empty()
+    {
+        // The payload would make a map of its one trailer.
+        output.put_call_success(stream);
+        return Poll::Ready(None);
+    }
+    match std::task::ready!(Pin::new(payload).poll_frame(&mut Context::from_waker(waker))) {
+        Some(Ok(part)) => match part.trailers_ref() {
+            Some(trailers) => output.put_headers(stream, END_STREAM, None, trailers),
+            None => return Poll::Ready(part.into_data().ok()),
+        },
+        None => output.put(frame::DATA, END_STREAM, stream, &[]),
+    }
+    Poll::Ready(None)
+}
