@@ -158,8 +158,9 @@ pub trait Engine: View + Sized + 'static {
     /// A map that is being filled, to take this one's place.
     type Import: Import;
 
-    /// A hint that these keys are about to be read. An engine may find them together in less time than one after the other.
-    fn prefetch(&self, _keys: impl Iterator<Item = Bytes>) {}
+    /// A hint that these keys are about to be read, and perhaps written. An engine may find them together in less time than
+    /// one after the other.
+    fn prefetch(&self, _keys: impl Iterator<Item = Bytes>, _will_write: bool) {}
 
     /// Makes a batch visible, and empties it. Its name is its place.
     fn write(&mut self, batch: &mut Batch) -> BatchNumber;

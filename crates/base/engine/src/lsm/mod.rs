@@ -304,10 +304,15 @@ impl Engine for LsmEngine {
     type View = LsmView;
     type Import = LsmImport;
 
-    fn prefetch(&self, mut keys: impl Iterator<Item = Bytes>) {
+    fn prefetch(&self, mut keys: impl Iterator<Item = Bytes>, will_write: bool) {
+        // Most reads end in the cache of rows, if there is one.
+        let needs_memtables = will_write || self.rows.is_none();
         loop {
             let group: ArrayVec<Bytes, GROUP> = keys.by_ref().take(GROUP).collect();
-            self.now.memtables.iter().for_each(|memtable| memtable.prefetch(&group));
+            self.rows.iter().for_each(|rows| rows.prefetch(&group));
+            if needs_memtables {
+                self.now.memtables.iter().for_each(|memtable| memtable.prefetch(&group));
+            }
             if !group.is_full() {
                 return;
             }

@@ -6,14 +6,17 @@
 //! A row is never out of date: each write replaces or removes the row of its key. Only the engine itself reads rows. Its views
 //! show an earlier moment, so they do not.
 
-use std::hash::{BuildHasher, RandomState};
+use std::hash::{BuildHasher, BuildHasherDefault, Hasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use arrayvec::ArrayVec;
 use bytes::Bytes;
 use quick_cache::unsync::{Cache, DefaultLifecycle};
 use quick_cache::{OptionsBuilder, Weighter};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::memtable::prefetch::{GROUP, touch};
 
 /// The most bytes of a key and its value that are cached. A longer row would displace many short ones. The longest record
 /// of a packed Redis collection fits.
@@ -37,7 +40,11 @@ pub(super) struct RowCache {
 }
 
 /// Rows by the hash of owner and key. Keys with the same hash displace each other.
-type Part = Cache<u64, Row, BySize, RandomState>;
+type Part = Cache<u64, Row, BySize, BuildHasherDefault<AsItIs>>;
+
+/// Takes a hash with a random seed for its own hash.
+#[derive(Default)]
+struct AsItIs(u64);
 
 /// One map's access to the cache.
 pub(super) struct Rows {
@@ -69,7 +76,7 @@ impl RowCache {
                 .build()
                 .expect("both capacities are given");
             let lifecycle = DefaultLifecycle::default();
-            Mutex::new(Cache::with_options(options, BySize, RandomState::new(), lifecycle))
+            Mutex::new(Cache::with_options(options, BySize, Default::default(), lifecycle))
         };
         Some(Arc::new(RowCache {
             parts: (0..parts).map(part).collect(),
@@ -119,11 +126,52 @@ impl Rows {
         part.insert(hash, Row { owner: self.owner, key_bytes: key.len(), key_and_value });
     }
 
+    /// Brings the rows of some keys into the processor's caches, as the [memtable](super::memtable::prefetch) does. It does not
+    /// count as their use.
+    pub(super) fn prefetch(&self, keys: &ArrayVec<Bytes, GROUP>) {
+        // To take a lock waits for all earlier loads, so all are taken first. None is waited for, so their order does not matter.
+        let mut parts = ArrayVec::<(usize, MutexGuard<'_, Part>), GROUP>::new();
+        let mut wanted = ArrayVec::<(usize, u64), GROUP>::new();
+        for key in keys {
+            let (place, hash) = self.place_of(key);
+            if let Some(held) = parts.iter().position(|(held, _)| *held == place) {
+                wanted.push((held, hash));
+            } else if let Ok(part) = self.cache.parts[place].try_lock() {
+                wanted.push((parts.len(), hash));
+                parts.push((place, part));
+            }
+        }
+        let rows: ArrayVec<&Row, GROUP> =
+            wanted.iter().filter_map(|(held, hash)| parts[*held].1.peek(hash)).collect();
+        rows.iter().for_each(|row| touch(&row.key_and_value));
+    }
+
     /// Where the row of a key belongs, and under which hash.
     fn part_of(&self, key: &[u8]) -> (MutexGuard<'_, Part>, u64) {
+        let (place, hash) = self.place_of(key);
+        (lock(&self.cache.parts[place]), hash)
+    }
+
+    fn place_of(&self, key: &[u8]) -> (usize, u64) {
         let RowCache { parts, seed, .. } = &*self.cache;
         let hash = xxh3_64_with_seed(key, seed.wrapping_add(self.owner));
-        (lock(&parts[(hash % parts.len() as u64) as usize]), hash)
+        // By the middle bits, because a part's table uses the lowest and the highest.
+        let middle = u64::from((hash >> 24) as u32);
+        (((middle * parts.len() as u64) >> 32) as usize, hash)
+    }
+}
+
+impl Hasher for AsItIs {
+    fn write(&mut self, bytes: &[u8]) {
+        self.0 = xxh3_64_with_seed(bytes, self.0);
+    }
+
+    fn write_u64(&mut self, hash: u64) {
+        self.0 = hash;
+    }
+
+    fn finish(&self) -> u64 {
+        self.0
     }
 }
 
@@ -175,6 +223,19 @@ mod tests {
             assert_eq!(ours.get(b"key 1"), None);
             ours.set(b"key 1", Some(b"other"));
             assert_eq!(ours.get(b"key 1"), Some("other".into()), "it takes the row over");
+        }
+    }
+
+    #[test]
+    fn a_prefetch_changes_nothing_and_waits_for_no_lock() {
+        let rows = rows(3 * PART_BYTES);
+        let keys: ArrayVec<Bytes, GROUP> = (0..GROUP).map(|key| key.to_string().into()).collect();
+        keys.iter().step_by(2).for_each(|key| rows.set(key, Some(key)));
+        let held = rows.part_of(&keys[0]);
+        rows.prefetch(&keys);
+        drop(held);
+        for (place, key) in keys.iter().enumerate() {
+            assert_eq!(rows.get(key), place.is_multiple_of(2).then(|| key.clone()));
         }
     }
 

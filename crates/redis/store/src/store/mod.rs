@@ -346,7 +346,7 @@ impl<E: Engine> Store<E> {
         locked_since: UnixMillis,
         command: Command,
     ) -> Result<Reply, EngineError> {
-        self.prefetch(&command);
+        self.prefetch(&command, true);
         let removals = if let Command::Tick = command { removal::AT_A_TICK } else { 0 };
         self.apply_entry(at, locked_since, removals, |store| {
             store.execute(&command).and_then(|reply| store.meter().map(|()| reply))
@@ -398,12 +398,12 @@ impl<E: Engine> Store<E> {
     /// # Errors
     /// If the engine could not be read.
     pub fn read(&self, at: UnixMillis, command: &Command) -> Result<Reply, EngineError> {
+        self.prefetch(command, false);
         self.execute_read(at.max(self.meta.now), command)
     }
 
-    /// Tells the engine which records the commands of a batch will change first. Reads need no such hint: most of them
-    /// end in the engine's cache of rows.
-    fn prefetch(&self, command: &Command) {
+    /// Tells the engine which records the commands of a batch will use first.
+    fn prefetch(&self, command: &Command, will_write: bool) {
         let Command::Batch(commands) = command else { return };
         let first_record = |command: &Command| {
             let (id, mut first) = (self.id_of(command.unwrapped().0), None);
@@ -412,7 +412,8 @@ impl<E: Engine> Store<E> {
             });
             first
         };
-        self.engine.prefetch(commands.iter().take(PREFETCHED_MAX).filter_map(first_record));
+        self.engine
+            .prefetch(commands.iter().take(PREFETCHED_MAX).filter_map(first_record), will_write);
     }
 
     /// Answers a single read.

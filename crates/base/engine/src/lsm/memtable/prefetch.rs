@@ -58,8 +58,10 @@ impl Memtable {
     }
 }
 
-fn touch(bytes: &[u8]) {
-    for byte in bytes.iter().step_by(CACHE_LINE_BYTES).take(LINES_MAX) {
-        black_box(*byte);
-    }
+/// Loads the beginning of some bytes.
+pub(in crate::lsm) fn touch(bytes: &[u8]) {
+    let Some(last) = bytes.len().min(LINES_MAX * CACHE_LINE_BYTES).checked_sub(1) else { return };
+    // Without a branch that depends on the length. The last byte may lie in a line of its own.
+    let lines = (0..=LINES_MAX).map(|line| bytes[(line * CACHE_LINE_BYTES).min(last)]);
+    black_box(lines.fold(0, |all, byte| all | byte));
 }
