@@ -32,6 +32,8 @@ use crate::session::state::Session;
 /// The most commands and bytes that are carried out together.
 const TOGETHER_COMMANDS: usize = 1024;
 const TOGETHER_BYTES: usize = 8 << 20;
+/// For how many there is room from the start.
+const USUAL_COMMANDS: usize = 16;
 /// How much is read at a time: little while a client sends little, so that thousands of idle ones take little memory.
 const READ_BYTES: usize = 4 << 10;
 const READ_BYTES_BUSY: usize = 64 << 10;
@@ -220,7 +222,7 @@ impl Connection {
 
     /// The requests that are there, up to the limits of what is carried out together.
     async fn take_requests(&mut self) -> io::Result<Vec<Vec<Bytes>>> {
-        let mut found = Vec::new();
+        let mut found = Vec::with_capacity(if self.input.is_empty() { 0 } else { USUAL_COMMANDS });
         let mut bytes = 0;
         while found.len() < TOGETHER_COMMANDS && bytes < TOGETHER_BYTES && self.broken.is_none() {
             let may_ask = self.session.may_ask();

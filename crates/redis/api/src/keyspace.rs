@@ -200,6 +200,9 @@ impl Topology {
 
     /// Whether a command has keys of several shards. Shards never merge, so a newer topology would say so too.
     pub(crate) fn spans_shards(&self, command: &Command) -> bool {
+        if self.shards.len() < 2 {
+            return false;
+        }
         let mut keys = 0;
         command.for_each_key(&mut |_| keys += 1);
         if keys < 2 {

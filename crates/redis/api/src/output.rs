@@ -15,13 +15,15 @@ use crate::resp::value::{Resp, Value};
 
 /// How much each client may leave unread without a share of the common memory.
 const FREE_BYTES: usize = 64 << 10;
-/// The room that the buffer begins with, so that it need not grow for a usual reply.
+/// The least room that the buffer begins with, so that it need not grow for a usual reply.
 const FIRST_BYTES: usize = 1 << 10;
 
 /// What a client has not read yet.
 pub(crate) struct Output {
     writer: WriteHalf<Stream>,
     buffer: BytesMut,
+    /// How long the last replies were together. The next pipeline's are likely to be as long.
+    last_bytes: usize,
     /// Whether the stream may hold back some of what was written.
     is_flushed: bool,
     bytes_max: usize,
@@ -44,7 +46,17 @@ impl Output {
         stats: OpenConnection,
     ) -> Self {
         let (buffer, is_flushed, is_scarce) = (BytesMut::new(), true, false);
-        Output { writer, buffer, is_flushed, bytes_max, patience, reservation, is_scarce, stats }
+        Output {
+            writer,
+            buffer,
+            last_bytes: 0,
+            is_flushed,
+            bytes_max,
+            patience,
+            reservation,
+            is_scarce,
+            stats,
+        }
     }
 
     pub(crate) fn is_full(&self) -> bool {
@@ -64,7 +76,7 @@ impl Output {
     /// Adds a reply, and waits for the client while there are too many.
     pub(crate) async fn put(&mut self, value: &Value, resp: Resp) -> io::Result<()> {
         if self.buffer.is_empty() {
-            self.buffer.reserve(FIRST_BYTES);
+            self.buffer.reserve(self.last_bytes.clamp(FIRST_BYTES, FREE_BYTES));
         }
         if let Some(code) = error_code::of(value) {
             self.stats.count_error(code);
@@ -86,7 +98,7 @@ impl Output {
             if written == 0 {
                 return Err(io::ErrorKind::WriteZero.into());
             }
-            self.is_flushed = false;
+            (self.is_flushed, self.last_bytes) = (false, written);
             self.buffer.advance(written);
             if self.buffer.len() <= FREE_BYTES {
                 self.reservation.clear();

@@ -90,12 +90,9 @@ pub struct SlotState<E: Engine> {
 
 /// The entry for a command that the leader took at a time.
 pub(crate) fn entry(at: UnixMillis, command: &Command) -> Bytes {
-    let command = wire::encode_command(command);
-    let mut entry = BytesMut::with_capacity(1 + size_of::<u64>() + command.len());
-    entry.put_u8(COMMAND);
-    entry.put_u64_le(at.0);
-    entry.put_slice(&command);
-    entry.freeze()
+    let mut head = [COMMAND; 1 + size_of::<u64>()];
+    head[1..].copy_from_slice(&at.0.to_le_bytes());
+    wire::encode_command_after(&head, command)
 }
 
 /// The entry for the writes of scripts that saw the state after an index.

@@ -555,6 +555,9 @@ impl Command {
 
     /// The slot of its first key.
     pub fn slot(&self) -> Option<Slot> {
+        if let Command::Batch(commands) = self {
+            return commands.iter().find_map(Command::slot);
+        }
         let mut first = None;
         self.for_each_slot(&mut |slot| first = first.or(Some(slot)));
         first

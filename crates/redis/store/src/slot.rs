@@ -52,27 +52,32 @@ fn tag(key: &[u8]) -> &[u8] {
     }
 }
 
-/// CRC-16/XMODEM, which Redis Cluster uses.
+/// CRC-16/XMODEM, which Redis Cluster uses. It takes eight bytes in a step, whose lookups do not wait for each other.
 fn crc16(bytes: &[u8]) -> u16 {
-    bytes
-        .iter()
-        .fold(0, |crc: u16, byte| (crc << 8) ^ CRC16_TABLE[usize::from((crc >> 8) as u8 ^ *byte)])
+    let (words, rest) = bytes.as_chunks::<8>();
+    let crc = words.iter().fold(0, |crc: u16, word| {
+        let word = (u64::from_be_bytes(*word) ^ (u64::from(crc) << 48)).to_le_bytes();
+        (0..8).fold(0, |crc, place| crc ^ CRC16_TABLES[place][usize::from(word[place])])
+    });
+    rest.iter()
+        .fold(crc, |crc, byte| (crc << 8) ^ CRC16_TABLES[0][usize::from((crc >> 8) as u8 ^ *byte)])
 }
 
-const CRC16_TABLE: [u16; 256] = {
-    let mut table = [0; 256];
+/// The CRC of each byte, by how many zeros follow it.
+static CRC16_TABLES: [[u16; 256]; 8] = {
+    let mut tables = [[0; 256]; 8];
     let mut byte = 0;
     while byte < 256 {
         let mut crc = (byte as u16) << 8;
         let mut bit = 0;
-        while bit < 8 {
+        while bit < 64 {
             crc = if crc & 0x8000 == 0 { crc << 1 } else { (crc << 1) ^ 0x1021 };
+            tables[bit / 8][byte] = crc;
             bit += 1;
         }
-        table[byte] = crc;
         byte += 1;
     }
-    table
+    tables
 };
 
 /// Some slots in a row, the last one included.
@@ -164,6 +169,17 @@ mod tests {
             ("somekey", 11058),
         ] {
             assert_eq!(Slot::of(key.as_bytes()).number(), slot, "{key}");
+        }
+    }
+
+    #[test]
+    fn the_checksum_is_the_same_as_bit_by_bit() {
+        let shift = |crc: u16, _| if crc & 0x8000 == 0 { crc << 1 } else { (crc << 1) ^ 0x1021 };
+        let bytes: Vec<u8> = (0..=255_u8).map(|byte| byte.wrapping_mul(167)).collect();
+        let mut expected = 0;
+        for (place, byte) in bytes.iter().enumerate() {
+            expected = (0..8).fold(expected ^ (u16::from(*byte) << 8), shift);
+            assert_eq!(crc16(&bytes[..=place]), expected);
         }
     }
 

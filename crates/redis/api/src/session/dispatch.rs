@@ -39,7 +39,10 @@ impl Session {
         output: &mut Output,
     ) -> io::Result<Vec<Vec<Bytes>>> {
         let is_alone = requests.len() == 1;
-        let (mut awaited, mut pipeline) = (Vec::new(), Vec::new());
+        // A command that is alone mostly goes to the batcher, and needs neither.
+        let room = if is_alone { 0 } else { requests.len() };
+        let (mut awaited, mut pipeline) = (Vec::with_capacity(room), Vec::with_capacity(room));
+        self.client.about().last_seen = Instant::now();
         let mut requests = requests.into_iter();
         let (mut has_catalog, mut has_published) = (false, false);
         while let Some(request) = requests.next() {
@@ -168,9 +171,9 @@ impl Session {
 
     /// Parses a request, and queues it if a transaction is open.
     fn plan(&mut self, spec: &'static Spec, request: &[Bytes]) -> Parsed<Operation> {
-        let mut about = self.client.about();
-        (about.last_command, about.last_seen) = (spec.name, Instant::now());
-        drop(about);
+        if std::mem::replace(&mut self.last_command, spec.name) != spec.name {
+            self.client.about().last_command = spec.name;
+        }
         match self.answer_subscriber(spec, request) {
             Some(Value::Error(error)) => return Err(error),
             Some(value) => return Ok(Operation::Reply(value)),

@@ -36,6 +36,8 @@ pub(crate) struct Session {
     pub(crate) subscriber: Subscriber,
     /// Whether the connection ends when the replies are sent.
     pub(crate) is_over: bool,
+    /// What `CLIENT LIST` has as its last command. To write the same again would take a lock for each command.
+    pub(super) last_command: &'static str,
     pub(super) batcher: Arc<Batcher>,
     pub(super) transaction: Transaction,
     pub(super) trail: Trail,
@@ -116,6 +118,7 @@ impl Session {
             wishes: Wishes::default(),
             replies: Replies::All,
             is_over: false,
+            last_command: "",
 
             blocked: None,
         }

@@ -485,11 +485,13 @@ impl<E: Engine> Store<E> {
     /// The reply to a command that is not to be carried out here.
     fn refuse(&self, command: &Command) -> Option<Reply> {
         let mut moved = None;
-        command.for_each_slot(&mut |slot| {
-            if moved.is_none() && !self.meta.owns(slot) {
-                moved = Some(slot);
-            }
-        });
+        if self.meta.slots != [SlotRange::ALL] {
+            command.for_each_slot(&mut |slot| {
+                if moved.is_none() && !self.meta.owns(slot) {
+                    moved = Some(slot);
+                }
+            });
+        }
         let mut is_too_long = false;
         command.for_each_key(&mut |key| is_too_long |= key.len() > KEY_BYTES_MAX);
         let refused = is_too_long.then_some(Reply::Refused(Refusal::KeyTooLong));

@@ -32,9 +32,11 @@ impl Expiry {
 impl<E: Engine> Store<E> {
     pub(super) fn read_string(&self, now: UnixMillis, command: &Command) -> Outcome {
         Ok(match command {
-            Command::Get { key } => {
-                value_or_missing(self.bytes_if_any(key, &self.live(now, key)?)?)
-            }
+            Command::Get { key } => match self.live(now, key)? {
+                // Moved, because the first clone of a record allocates.
+                Some(Value { kind: Kind::String, is_paged: false, data, .. }) => Reply::Value(data),
+                other => value_or_missing(self.bytes_if_any(key, &other)?),
+            },
             Command::GetMany { keys } => {
                 let mut bytes = 0;
                 let mut replies = Vec::with_capacity(keys.len());
@@ -114,15 +116,17 @@ impl<E: Engine> Store<E> {
         if set.value.len() > VALUE_BYTES_MAX {
             return Ok(Reply::Refused(Refusal::ValueTooLong));
         }
-        let Found { stored, live } = self.find(&set.key)?;
-        let old = if set.gives_old { self.bytes_if_any(&set.key, &live)? } else { None };
+        let stored = self.load_value(&set.key)?;
+        let live = stored.as_ref().filter(|value| value.is_live(self.meta.now));
+        let old = live.filter(|_| set.gives_old).map(|old| self.string_bytes(&set.key, old));
+        let old = old.transpose()?;
         let is_due = match set.condition {
             SetCondition::Always => true,
             SetCondition::Missing => live.is_none(),
             SetCondition::Exists => live.is_some(),
         };
         if is_due {
-            let before = live.as_ref().and_then(|value| value.deadline);
+            let before = live.and_then(|value| value.deadline);
             let deadline = set.expiry.deadline(self.meta.now, before);
             let value = Value::string(set.value.clone(), deadline);
             self.write(&set.key, stored.as_ref(), Some(value))?;

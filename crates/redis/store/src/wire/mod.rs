@@ -65,10 +65,17 @@ pub enum WireError {
 
 /// The bytes of a command.
 pub fn encode_command(command: &Command) -> Bytes {
+    encode_command_after(&[], command)
+}
+
+/// Some bytes, and those of a command behind them.
+pub fn encode_command_after(head: &[u8], command: &Command) -> Bytes {
     /// Room for what a simple command has beside its keys and values.
     const OVERHEAD_BYTES: usize = 24;
     let room = |command: &Command| command.bytes() + OVERHEAD_BYTES;
-    let mut bytes = BytesMut::with_capacity(command.parts().iter().map(room).sum());
+    let mut bytes =
+        BytesMut::with_capacity(head.len() + command.parts().iter().map(room).sum::<usize>());
+    bytes.extend_from_slice(head);
     command::encode(command, &mut bytes);
     bytes.freeze()
 }
