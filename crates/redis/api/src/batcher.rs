@@ -2,7 +2,7 @@
 //!
 //! Most clients send one command and wait for its reply. Alone, each command would be a request to the node, an entry of the
 //! log or a read of Raft, and perhaps a message to the leader. Commands that arrive together share all of that, as those of a
-//! pipeline do.
+//! pipeline do. A short pipeline for one shard joins a batch in the same way, in one piece and in its order.
 //!
 //! A batch is not a transaction: each command has its own reply. A command joins before its batch is sent, so it takes effect
 //! between its arrival and its reply. But the commands of a batch wait together and fail together, so only those join that are
@@ -44,7 +44,7 @@ const GATHER_FOR: Duration = Duration::from_millis(1);
 const QUIET_YIELDS: u32 = 2;
 
 /// What became of a command in a batch. None if it certainly did not happen, and is to be sent by itself: its slot has moved, or
-/// the batch has ended before it.
+/// the batch has ended before it. A pipeline gets a list with the replies to its first so many commands, as if it were alone.
 type Outcome = Option<Result<Reply, Unavailable>>;
 
 /// One batcher for each thread that serves connections.
@@ -62,7 +62,8 @@ pub(crate) struct Batcher {
 struct Batch {
     slot: Slot,
     commands: Vec<Command>,
-    outcomes: Vec<oneshot::Sender<Outcome>>,
+    /// With how many of the commands each has.
+    outcomes: Vec<(usize, oneshot::Sender<Outcome>)>,
     written_bytes: usize,
 }
 
@@ -93,7 +94,18 @@ impl Batcher {
         is_simple && command.bytes() <= COMMAND_BYTES_MAX
     }
 
-    /// Adds a command that it [takes](Batcher::takes) to the next batch of its shard.
+    /// The same for the commands of a pipeline, which must be alike. A long one gains nothing by sharing.
+    pub(crate) fn takes_all<'a>(
+        commands: impl ExactSizeIterator<Item = &'a Command> + Clone,
+    ) -> bool {
+        (2..=COMMANDS_MAX / 2).contains(&commands.len())
+            && commands.clone().all(Batcher::takes)
+            && (commands.clone().all(Command::is_read) || !commands.clone().any(Command::is_read))
+            && commands.map(written_bytes).sum::<usize>() <= WRITTEN_BYTES_MAX / 2
+    }
+
+    /// Adds a command that it [takes](Batcher::takes), or a [`Command::Batch`] of [several](Batcher::takes_all), to the next batch
+    /// of its shard.
     pub(crate) fn ask(self: &Arc<Self>, command: Command) -> impl Future<Output = Outcome> + use<> {
         let (sender, outcome) = oneshot::channel();
         let mut waiting = self.waiting();
@@ -112,6 +124,10 @@ impl Batcher {
         lock(&self.waiting)
     }
 
+    fn commands(&self) -> usize {
+        self.waiting().iter().map(|(command, _)| command.parts().len()).sum()
+    }
+
     async fn send_waiting(self: Arc<Self>) {
         if self.waiting().iter().filter(|(command, _)| !command.is_read()).count() > 1 {
             self.gather().await;
@@ -122,10 +138,10 @@ impl Batcher {
     /// Lets the connections run for as long as they bring commands.
     async fn gather(&self) {
         let until = Instant::now() + GATHER_FOR;
-        let (mut known, mut quiet) = (self.waiting().len(), 0);
+        let (mut known, mut quiet) = (self.commands(), 0);
         while quiet < QUIET_YIELDS && known < COMMANDS_MAX && Instant::now() < until {
             tokio::task::yield_now().await;
-            let before = std::mem::replace(&mut known, self.waiting().len());
+            let before = std::mem::replace(&mut known, self.commands());
             quiet = if known > before { 0 } else { quiet + 1 };
         }
     }
@@ -139,7 +155,9 @@ impl Batcher {
         };
         let topology = self.keyspace.topology();
         // A shard may get more than its share.
-        let expected = 2 * waiting.len().min(COMMANDS_MAX).div_ceil(topology.shards().len().max(1));
+        let commands: usize = waiting.iter().map(|(command, _)| command.parts().len()).sum();
+        let expected =
+            (2 * commands).div_ceil(topology.shards().len().max(1)).min(COMMANDS_MAX + 1);
         let (mut batches, mut open) = (Vec::new(), BTreeMap::new());
         for (command, outcome) in waiting {
             let slot = command.slot().unwrap_or(Slot::FIRST);
@@ -150,15 +168,19 @@ impl Batcher {
             let is_read = command.is_read();
             let new = || Batch::new(slot, expected);
             let batch = open.entry((shard, is_read)).or_insert_with(new);
-            let bytes = if is_read { 0 } else { command.bytes() + WRITE_OVERHEAD_BYTES };
-            if batch.commands.len() == COMMANDS_MAX
+            let (count, bytes) =
+                (command.parts().len(), command.parts().iter().map(written_bytes).sum::<usize>());
+            if batch.commands.len() + count > COMMANDS_MAX
                 || batch.written_bytes + bytes > WRITTEN_BYTES_MAX
             {
                 batches.push(std::mem::replace(batch, new()));
             }
             batch.written_bytes += bytes;
-            batch.commands.push(command);
-            batch.outcomes.push(outcome);
+            match command {
+                Command::Batch(commands) => batch.commands.extend(commands),
+                command => batch.commands.push(command),
+            }
+            batch.outcomes.push((count, outcome));
         }
         batches.extend(open.into_values());
         batches
@@ -167,16 +189,19 @@ impl Batcher {
 
 impl Batch {
     fn new(slot: Slot, expected: usize) -> Self {
-        let (commands, outcomes) = (Vec::with_capacity(expected), Vec::with_capacity(expected));
-        Batch { slot, commands, outcomes, written_bytes: 0 }
+        let commands = Vec::with_capacity(expected);
+        Batch { slot, commands, outcomes: Vec::new(), written_bytes: 0 }
     }
 
     /// Has the shard carry it out, and tells each connection what became of its command.
     async fn send(self, keyspace: &dyn Keyspace) {
-        let replies = ask(keyspace, self.slot, self.commands).await;
+        let replies = ask(keyspace, self.slot, self.commands, self.outcomes.len() > 1).await;
         let mut replies = replies.map(Vec::into_iter);
-        for outcome in self.outcomes {
+        for (count, outcome) in self.outcomes {
             let told = match &mut replies {
+                Ok(replies) if count > 1 => {
+                    (replies.len() > 0).then(|| Ok(Reply::List(replies.take(count).collect())))
+                }
                 Ok(replies) => replies
                     .next()
                     .filter(|it| !matches!(it, Reply::Moved(_) | Reply::Refused(Refusal::Locked)))
@@ -191,21 +216,27 @@ impl Batch {
     }
 }
 
+/// What the memory limit counts for a command.
+fn written_bytes(command: &Command) -> usize {
+    if command.is_read() { 0 } else { command.bytes() + WRITE_OVERHEAD_BYTES }
+}
+
 /// The replies to the first so many of some commands that are alike. The others did not happen.
 async fn ask(
     keyspace: &dyn Keyspace,
     slot: Slot,
     mut commands: Vec<Command>,
+    is_shared: bool,
 ) -> Result<Vec<Reply>, Unavailable> {
     if commands.len() == 1 {
         return Ok(vec![keyspace.ask(slot, commands.remove(0)).await?]);
     }
-    let is_read = commands.iter().all(Command::is_read);
-    if is_read {
+    let is_short = is_shared && commands.iter().all(Command::is_read);
+    if is_short {
         commands.insert(0, Command::KEEP_SHORT);
     }
     match keyspace.ask(slot, Command::Batch(commands)).await? {
-        Reply::List(replies) => Ok(replies.into_iter().skip(usize::from(is_read)).collect()),
+        Reply::List(replies) => Ok(replies.into_iter().skip(usize::from(is_short)).collect()),
         // Alone, each may fare better.
         Reply::Moved(_) | Reply::Refused(_) => Ok(Vec::new()),
         _ => Err(Unavailable::Unknown("the shard has answered a batch with no list".into())),

@@ -12,6 +12,7 @@ mod parallel;
 mod whole;
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_redis::dump::Dump;
@@ -21,6 +22,7 @@ use quorate_redis_transaction::ScriptSite;
 use tokio::time::{Instant, sleep};
 
 use crate::answer::{self, Form};
+use crate::batcher::Batcher;
 use crate::keyspace::{Keyspace, Topology, Unavailable};
 use crate::operation::Keyed;
 use crate::port::Port;
@@ -113,6 +115,26 @@ impl Pipeline {
         Pipeline {
             is_ordered: port == Port::Any && !commands.iter().all(is_import),
             ..Pipeline::new(commands)
+        }
+    }
+
+    /// Has all commands share a batch with those of other clients, if they may. Those that did not happen are left.
+    pub(crate) async fn ask_with_others(
+        &mut self,
+        batcher: &Arc<Batcher>,
+        keyspace: &dyn Keyspace,
+    ) {
+        if !Batcher::takes_all(self.parts.iter().map(|part| &part.command)) {
+            return;
+        }
+        let batch = batch(&self.parts);
+        if keyspace.topology().spans_shards(&batch) {
+            return;
+        }
+        let Some(reply) = batcher.ask(batch).await else { return };
+        self.take_first(self.parts.len(), reply);
+        if self.has_failed_write && self.is_ordered {
+            keyspace.break_pipeline();
         }
     }
 

@@ -149,3 +149,28 @@ async fn no_command_of_a_batch_that_may_have_happened_is_given_back() {
     let unknown = Some(Err(Unavailable::Unknown("silence".into())));
     assert_eq!(together(&keyspace, (1..=3).map(increment)).await, vec![unknown; 3]);
 }
+
+#[tokio::test]
+async fn pipelines_share_a_batch_whole_and_each_gets_the_replies_that_there_are() {
+    let pipeline = |first, last| Command::Batch((first..=last).map(increment).collect());
+    let sums = |first, last| Some(Ok(Reply::List((first..=last).map(Reply::Integer).collect())));
+    let whole = keyspace(1, Ok);
+    let asked = [pipeline(1, 128), increment(129), pipeline(130, 257)];
+    let outcomes = together(&whole, asked).await;
+    assert_eq!(outcomes, [sums(1, 128), Some(Ok(Reply::Integer(129))), sums(130, 257)]);
+    assert_eq!(sizes(&whole), [129, 128]);
+
+    let cut = keyspace(1, |_| Ok(Reply::List((1..=3).map(Reply::Integer).collect())));
+    let outcomes = together(&cut, [pipeline(1, 2), pipeline(3, 4), pipeline(5, 6)]).await;
+    assert_eq!(outcomes, [sums(1, 2), sums(3, 3), None]);
+}
+
+#[test]
+fn only_a_short_pipeline_of_alike_commands_shares_a_batch() {
+    let takes = |commands: &[Command]| Batcher::takes_all(commands.iter());
+    assert!(takes(&[get(1), get(2)]) && takes(&[increment(1), set(2, vec![0; 4000])]));
+    assert!(!takes(&[get(1), increment(2)]));
+    assert!(!takes(&[increment(1), Command::Tick]));
+    assert!(!takes(&[set(1, vec![0; 4000]), set(2, vec![0; 4000])]));
+    assert!(!takes(&vec![get(1); COMMANDS_MAX]));
+}

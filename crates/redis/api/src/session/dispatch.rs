@@ -113,11 +113,7 @@ impl Session {
 
     /// Has a command share a batch with those of other clients. None if it did not happen, and is to be sent by itself.
     async fn ask_with_others(&self, keyed: &Keyed) -> Option<Value> {
-        if !Batcher::takes(&keyed.command) || self.signs() || !self.access.is_confirmed() {
-            return None;
-        }
-        // A batch belongs to no trace.
-        if self.service.spans.is_some() && spans::current().is_some() {
+        if !Batcher::takes(&keyed.command) || !self.may_share_batches() {
             return None;
         }
         Some(match self.batcher.ask(keyed.command.clone()).await? {
@@ -131,6 +127,12 @@ impl Session {
         })
     }
 
+    fn may_share_batches(&self) -> bool {
+        // A batch belongs to no trace.
+        let is_traced = self.service.spans.is_some() && spans::current().is_some();
+        !self.signs() && self.access.is_confirmed() && !is_traced
+    }
+
     /// Carries out a pipeline, and adds all awaited replies to the output.
     async fn tell(
         &mut self,
@@ -141,6 +143,9 @@ impl Session {
         self.stamp_pipeline(pipeline);
         let mut pipeline = Pipeline::of_client(self.port, std::mem::take(pipeline));
         self.service.stats.commands.fetch_add(awaited.len() as u64, Ordering::Relaxed);
+        if self.may_share_batches() {
+            pipeline.ask_with_others(&self.batcher, self.keyspace()).await;
+        }
         for Awaited { value, is_silent, audit } in awaited.drain(..) {
             let value = match value {
                 Some(value) => value,
