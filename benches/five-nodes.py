@@ -226,15 +226,20 @@ def main() -> None:
         say(setting(args))
         say(HEADER)
         notes: dict[str, None] = {}
+        failures = []
         for writes, system in itertools.product(args.writes, args.systems):
-            say(row(system, writes, args, notes))
+            # One cluster that fails must not waste the long run.
+            try:
+                say(row(system, writes, args, notes))
+            except ClusterError as error:
+                say(f"| {SYSTEMS[system]} | {writes} | failed |")
+                failures.append(str(error))
         if notes:
             say("".join(f"\n- {note}" for note in notes))
     print(f"\nwritten to {report.name}")
+    if failures:
+        sys.exit("\n".join(failures))
 
 
 if __name__ == "__main__":
-    try:
-        main()
-    except ClusterError as error:
-        sys.exit(f"five-nodes.py: {error}")
+    main()
