@@ -127,6 +127,8 @@ pub struct Log<V: Vfs> {
     durable: Sequence,
     /// Whether everything durable is vouched for by something after it.
     is_marked: bool,
+    /// The bytes that were written to the second half of a segment since the last [`Log::prepare_ahead`].
+    unprepared_bytes: u64,
     poison: Option<String>,
 }
 
@@ -190,6 +192,7 @@ impl<V: Vfs> Log<V> {
             next: tail.next,
             durable: recovered.last,
             is_marked: tail.is_marked,
+            unprepared_bytes: 0,
             poison: None,
             vfs,
             dir,
@@ -230,6 +233,13 @@ impl<V: Vfs> Log<V> {
     /// records it returns immediately. [`LogError::Full`] leaves everything as it was, to be tried
     /// again; any other failure is final.
     pub fn sync(&mut self) -> Result<Sequence> {
+        self.sync_records()?;
+        self.prepare_ahead()?;
+        Ok(self.durable)
+    }
+
+    /// The part of [`Log::sync`] that acknowledgements must wait for. [`Log::prepare_ahead`] is to follow.
+    pub fn sync_records(&mut self) -> Result<Sequence> {
         self.check_alive()?;
         if !self.buffer.is_empty() {
             let outcome = self.write_batch();
@@ -244,6 +254,25 @@ impl<V: Vfs> Log<V> {
             self.durable = Sequence(self.next.0 - 1);
         }
         Ok(self.durable)
+    }
+
+    /// Does what has to be done before the next segment is needed, in pace with the batches since the last call.
+    pub fn prepare_ahead(&mut self) -> Result<()> {
+        self.check_alive()?;
+        match std::mem::take(&mut self.unprepared_bytes) {
+            0 => Ok(()),
+            written => {
+                let outcome = self.keep_pace(written);
+                self.note_failure(outcome)
+            }
+        }
+    }
+
+    /// Whether [`Log::prepare_ahead`] would wait for the disk.
+    pub fn is_preparation_due(&self) -> bool {
+        self.unprepared_bytes > 0
+            && (self.high_water_mark.is_behind(self.active.header.index)
+                || self.pool.is_step_due(self.unprepared_bytes))
     }
 
     /// Syncs, and then writes and syncs a mark that everything so far is durable, so that rot in it
@@ -296,6 +325,13 @@ impl<V: Vfs> Log<V> {
         self.check_alive()?;
         let outcome = self.pool.step(&self.vfs);
         self.note_failure(outcome)
+    }
+
+    /// Whether [`Log::write_watermark`] or [`Log::prepare_step`] has anything to do.
+    pub fn has_idle_work(&self) -> bool {
+        !self.is_marked
+            || self.high_water_mark.is_behind(self.active.header.index)
+            || self.pool.has_step_left()
     }
 
     /// The first record that the log still has, or will have.
@@ -402,7 +438,7 @@ impl<V: Vfs> Log<V> {
         self.active.end = end;
         self.buffer.clear();
         if self.active.end > self.active.header.capacity / 2 {
-            self.prepare_ahead(length as u64)?;
+            self.unprepared_bytes += length as u64;
         }
         Ok(())
     }
@@ -446,9 +482,8 @@ impl<V: Vfs> Log<V> {
         Ok(())
     }
 
-    /// Does what has to be done before the next segment is needed, in pace with a batch that is
-    /// durable already: a full disk is no failure of that.
-    fn prepare_ahead(&mut self, written: u64) -> Result<()> {
+    /// A full disk is no failure here: the batches are durable already.
+    fn keep_pace(&mut self, written: u64) -> Result<()> {
         let index = self.active.header.index;
         if self.high_water_mark.is_behind(index) {
             self.note_high_water_mark()?;

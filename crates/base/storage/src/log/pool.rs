@@ -144,12 +144,27 @@ impl<F: VfsFile> Pool<F> {
     /// four times the log's own pace a segment that is half full when this starts is three quarters
     /// full when the next one is ready.
     pub(super) fn keep_pace<V: Vfs<File = F>>(&mut self, vfs: &V, bytes: u64) -> Result<()> {
-        self.credit = self.credit.saturating_add(bytes.saturating_mul(4));
+        self.credit = self.credit_after(bytes);
         if self.credit >= STEP_BYTES.min(self.segment_bytes) {
             self.credit = 0;
             self.step(vfs)?;
         }
         Ok(())
+    }
+
+    /// Whether [`Pool::keep_pace`] would write zeros for so many bytes.
+    pub(super) fn is_step_due(&self, bytes: u64) -> bool {
+        self.credit_after(bytes) >= STEP_BYTES.min(self.segment_bytes) && self.has_step_left()
+    }
+
+    /// Whether [`Pool::step`] has anything to do.
+    pub(super) fn has_step_left(&self) -> bool {
+        self.free.is_empty()
+            && self.preparing.front().is_none_or(|it| it.zeroed_bytes < self.segment_bytes)
+    }
+
+    fn credit_after(&self, bytes: u64) -> u64 {
+        self.credit.saturating_add(bytes.saturating_mul(4))
     }
 
     /// Does one bounded piece of work towards a file that is ready; returns whether more is left.
