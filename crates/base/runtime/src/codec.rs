@@ -6,6 +6,8 @@ use bytes::{Bytes, BytesMut};
 use quorate_core::{NodeId, Protocol};
 use thiserror::Error;
 
+use crate::Load;
+
 /// Bytes that are not what they should be.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("{what}")]
@@ -35,7 +37,7 @@ pub trait Codec<P: Protocol> {
     }
 }
 
-/// What its protocol's state tells of a node: whom it talks to, and whether it can go on.
+/// What its protocol's state tells of a node: whom it talks to, how busy it is, and whether it can go on.
 pub trait Roster<P: Protocol> {
     /// Counts up whenever what [`Roster::peers`] says changes; 0 for as long as the protocol knows of no peers. It is asked
     /// after every turn, and so must be cheap.
@@ -47,6 +49,14 @@ pub trait Roster<P: Protocol> {
     /// must be cheap.
     fn level(_state: &P) -> u32 {
         0
+    }
+    /// Whether this is the one timer for the end of a batch that may fire late, so that the batch is larger.
+    fn is_paced(_timer: &P::Timer) -> bool {
+        false
+    }
+    /// The node's load while its records are durable up to `durable`. It is asked every turn, and so must be cheap.
+    fn load(_state: &P, _durable: u64) -> Load {
+        Load::default()
     }
     /// Why the node must not go on, if so: the process ends. It is asked every turn, and so must be cheap.
     fn why_halted(_state: &P) -> Option<String> {

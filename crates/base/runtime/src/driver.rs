@@ -8,16 +8,18 @@
 //! The clock is read once for the timers of a turn, after its inputs were taken and before any of its timers fires: a
 //! timer for the end of the batch comes after every timer whose deadline has passed by then.
 //!
-//! The sync happens in the loop. Meanwhile, requests gather for the next batch, so slower disks get larger batches. A node
-//! whose disk stalls stops sending messages, so its peers notice it. A node whose disk is full still takes inputs, and
-//! messages that depend on the disk wait until there is room.
+//! Under load a batch of requests waits briefly for more, and records that no client waits for are synced late (`pace.rs`). A
+//! quick sync happens in the loop, unless the loop has other work: then the log's thread does it (`journal.rs`). Meanwhile,
+//! requests gather for the next sync, so slower disks get larger batches. A node whose disk stalls stops sending messages, so its
+//! peers notice it. A node whose disk is full still takes inputs, and messages that depend on the disk wait until there is room.
 //!
 //! The connections share the loop's thread, so requests may have arrived that no connection has read yet. While several clients
-//! write, a turn begins by letting the connections read those, so that they share its sync. It never waits for a request.
+//! write, a turn begins by letting the connections read those, so that they share its sync.
 
 use std::collections::{BTreeMap, HashMap};
-use std::hash::{BuildHasher, RandomState};
+use std::hash::{BuildHasher, BuildHasherDefault, Hasher, RandomState};
 use std::ops::Range;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
@@ -25,6 +27,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use quorate_core::{Host, Input, NodeId, Protocol, RequestId, Visible, World};
+use quorate_storage::log::Log;
 use quorate_storage::vfs::Vfs;
 use quorate_tls::Dialer;
 use tokio::sync::{mpsc, oneshot};
@@ -35,6 +38,7 @@ use crate::error::DriverError;
 use crate::handle::{Handle, Question};
 use crate::journal::Journal;
 use crate::metrics::Metrics;
+use crate::pace::{Pacer, SyncPlan, SyncPlanner};
 use crate::peer::PeerEvent;
 use crate::peer::connections::Connections;
 use crate::peer::incoming::{Acceptor, Caller, PeerListener};
@@ -87,6 +91,10 @@ pub struct Driver<P: Protocol, C, V: Vfs> {
     questions: mpsc::UnboundedReceiver<Question<P::Request, P::Response>>,
     peer_events: mpsc::Receiver<PeerEvent<P::Message>>,
     next_request: u64,
+    pacer: Pacer,
+    planner: SyncPlanner,
+    /// When the log needs the next turn.
+    sync_at: Option<Instant>,
     /// What [`Roster::version`] said last.
     roster_version: u64,
     /// What [`Roster::level`] said last.
@@ -101,12 +109,32 @@ type PeerEvents<M> = (mpsc::Sender<PeerEvent<M>>, mpsc::Receiver<PeerEvent<M>>);
 struct Running<P: Protocol, C, V: Vfs> {
     journal: Journal<V>,
     timers: Timers<P::Timer>,
+    /// The [paced](Roster::is_paced) timer, while it is set.
+    paced: Option<P::Timer>,
     connections: Connections<P::Message>,
-    answers: HashMap<RequestId, oneshot::Sender<P::Response>>,
+    answers: HashMap<RequestId, oneshot::Sender<P::Response>, BuildHasherDefault<IdHasher>>,
     random: u64,
     metrics: Arc<Metrics>,
     observed: Observed<P>,
     codec: std::marker::PhantomData<fn() -> C>,
+}
+
+/// Hashes the ids of requests with one multiplication. The loop counts them itself, so no client can make them collide.
+#[derive(Default)]
+struct IdHasher(u64);
+
+impl Hasher for IdHasher {
+    fn write(&mut self, bytes: &[u8]) {
+        bytes.iter().for_each(|byte| self.write_u64(u64::from(*byte)));
+    }
+
+    fn write_u64(&mut self, number: u64) {
+        self.0 = (self.0 ^ number).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    }
+
+    fn finish(&self) -> u64 {
+        self.0
+    }
 }
 
 impl<P, C, V> Driver<P, C, V>
@@ -114,7 +142,8 @@ where
     P: Protocol + 'static,
     P::Message: Send + 'static,
     C: Codec<P> + Roster<P> + 'static,
-    V: Vfs,
+    V: Vfs + 'static,
+    Log<V>: Send,
 {
     /// Boots the node with what it found on its disk, and begins to listen for peers and to dial them.
     ///
@@ -172,8 +201,9 @@ where
         let mut world = Running {
             journal,
             timers: Timers::new(),
+            paced: None,
             connections,
-            answers: HashMap::new(),
+            answers: HashMap::default(),
             // The only randomness is that of timers; the system's hash seed is random enough to tell nodes apart.
             random: RandomState::new().hash_one(0),
             metrics,
@@ -189,6 +219,9 @@ where
             questions,
             peer_events,
             next_request: 1,
+            pacer: Pacer::new(Instant::now()),
+            planner: SyncPlanner::default(),
+            sync_at: None,
             roster_version: 0,
             level: Arc::default(),
             port: port.clone(),
@@ -221,12 +254,18 @@ where
         let mut questions = Vec::with_capacity(BATCH_MAX);
         // Whether the last turn with requests wrote to the log.
         let mut is_writing = false;
-        self.settle()?;
+        // These two live across turns: to register them with the runtime in each would cost more than most turns' work.
+        let on_done = self.world.journal.on_done();
+        let mut log_is_back = pin!(on_done.notified());
+        let (mut alarm, mut alarm_at) = (pin!(sleep_until(None)), None);
+        let mut has_work = self.settle()?;
         loop {
-            let retry_at = self.world.journal.retry_at();
-            let wake_at = self.world.timers.next_at().into_iter().chain(retry_at).min();
-            let is_behind = self.host.persisted() > self.host.durable();
-            let has_work = self.world.timers.has_now() || (is_behind && retry_at.is_none());
+            let paced_at = self.world.paced.as_ref().map(|_| self.pacer.due_at());
+            let wake_at =
+                [self.world.timers.next_at(), self.sync_at, paced_at].into_iter().flatten().min();
+            if std::mem::replace(&mut alarm_at, wake_at) != wake_at {
+                alarm.set(sleep_until(wake_at));
+            }
             tokio::select! {
                 biased;
                 _ = shutdown.next() => break,
@@ -237,7 +276,11 @@ where
                     }
                 }
                 () = std::future::ready(()), if has_work => {}
-                () = sleep_until(wake_at) => {}
+                () = &mut log_is_back => log_is_back.set(on_done.notified()),
+                () = &mut alarm => {
+                    alarm.set(sleep_until(None));
+                    alarm_at = None;
+                }
             }
             Metrics::count(&self.world.metrics.turns);
             if is_writing && questions.len() > 1 {
@@ -256,10 +299,10 @@ where
             for question in questions.drain(..) {
                 self.take_question(question);
             }
-            self.settle()?;
+            has_work = self.settle()?;
             self.world.observed.end_turn(self.host.state());
             if has_requests {
-                is_writing = self.host.persisted() > persisted;
+                is_writing = self.host.persisted() > persisted || self.world.paced.is_some();
             }
         }
         self.world.journal.close()?;
@@ -311,30 +354,62 @@ where
         }
     }
 
-    /// Ends a turn: timers, what may leave early, the disk, and what waited for it.
-    fn settle(&mut self) -> Result<(), DriverError> {
-        self.fire_due();
+    /// Ends a turn: timers, what may leave early, the disk, and what waited for it. Returns whether another turn is due now.
+    fn settle(&mut self) -> Result<bool, DriverError> {
+        self.world.journal.collect()?;
+        if self.report_sync() {
+            // Before the next sync takes the log, or a log that is synced without a pause would never get to it.
+            self.world.journal.prepare()?;
+        }
+        let now = Instant::now();
+        self.send(now)?;
+        let mut load = C::load(self.host.state(), self.host.durable());
+        self.planner.note_reads(load.reads, self.host.persisted() > self.host.durable());
+        let (journal, mut later, mut has_work) = (&mut self.world.journal, None, false);
+        if self.host.persisted() == self.host.durable() {
+            journal.rest(now)?;
+        } else if let Some(bytes) = journal.syncable_bytes(now) {
+            let plan = self.planner.plan(now, load, bytes, journal.last_took());
+            if let SyncPlan::Later(at) = plan {
+                later = Some(at);
+            } else {
+                if let Some(observer) = &mut self.world.observed.active {
+                    observer.before_sync();
+                }
+                journal.sync(plan == SyncPlan::Aside)?;
+                if self.report_sync() {
+                    self.send(Instant::now())?;
+                    load = C::load(self.host.state(), self.host.durable());
+                    has_work = self.host.persisted() > self.host.durable();
+                    self.world.journal.prepare()?;
+                }
+            }
+        }
+        self.sync_at = later.or(self.world.journal.wake_at());
+        self.pacer.end_turn(load.in_flight);
+        Ok(has_work)
+    }
+
+    /// Tells the protocol of the records that have become durable. Returns whether there are any.
+    fn report_sync(&mut self) -> bool {
+        let (before, upto) = (self.host.durable(), self.world.journal.last());
+        if upto > before {
+            if let Some(observer) = &mut self.world.observed.active {
+                observer.after_sync(self.host.state(), upto - before);
+            }
+            self.host.synced(&self.config, upto, &mut self.world);
+        }
+        upto > before
+    }
+
+    /// Fires the timers that are due, and writes to the connections.
+    fn send(&mut self, now: Instant) -> Result<(), DriverError> {
+        self.fire_due(now);
         if let Some(why) = C::why_halted(self.host.state()) {
             return Err(DriverError::Halted { why });
         }
         self.follow_roster();
         self.world.connections.flush();
-        if self.host.persisted() > self.host.durable() {
-            if let Some(observer) = &mut self.world.observed.active {
-                observer.before_sync();
-            }
-            if let Some(upto) = self.world.journal.sync()? {
-                if let Some(observer) = &mut self.world.observed.active {
-                    observer.after_sync(self.host.state(), upto - self.host.durable());
-                }
-                self.host.synced(&self.config, upto, &mut self.world);
-                self.fire_due();
-                self.follow_roster();
-                self.world.connections.flush();
-            }
-        } else {
-            self.world.journal.rest()?;
-        }
         Ok(())
     }
 
@@ -348,9 +423,14 @@ where
         }
     }
 
-    fn fire_due(&mut self) {
-        let now = Instant::now();
-        while let Some(timer) = self.world.timers.pop_due(now) {
+    fn fire_due(&mut self, now: Instant) {
+        loop {
+            let held = || C::load(self.host.state(), self.host.durable()).held;
+            if let Some(timer) = self.world.paced.take_if(|_| self.pacer.releases(now, held())) {
+                // Its messages carry what the other timers would send by themselves.
+                self.world.timers.arm_first(timer);
+            }
+            let Some(timer) = self.world.timers.pop_due(now) else { return };
             self.host.step(&self.config, Input::Fire(timer), &mut self.world);
         }
     }
@@ -374,7 +454,7 @@ impl<P, C, V> World<P> for Running<P, C, V>
 where
     P: Protocol,
     P::Message: Send + 'static,
-    C: Codec<P>,
+    C: Codec<P> + Roster<P>,
     V: Vfs,
 {
     fn persist(&mut self, record: P::Record) {
@@ -407,7 +487,10 @@ where
 
     fn arm(&mut self, timer: P::Timer, after: Range<Duration>) {
         if after.end.is_zero() {
-            self.timers.arm_now(timer);
+            match C::is_paced(&timer) {
+                true => self.paced = Some(timer),
+                false => self.timers.arm_now(timer),
+            }
             return;
         }
         let spread = after.end.saturating_sub(after.start).as_nanos() as u64;
@@ -416,6 +499,7 @@ where
     }
 
     fn disarm(&mut self, timer: P::Timer) {
+        self.paced.take_if(|paced| *paced == timer);
         self.timers.disarm(&timer);
     }
 

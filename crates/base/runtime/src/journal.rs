@@ -9,24 +9,42 @@ use bytes::{Bytes, BytesMut};
 use quorate_core::Protocol;
 use quorate_storage::log::{Log, LogError, LogOptions, Sequence};
 use quorate_storage::vfs::Vfs;
+use tokio::sync::Notify;
 use tracing::{info, warn};
 
 use crate::codec::Codec;
 use crate::error::DriverError;
+use crate::log_thread::{Done, Job, LogThread};
 use crate::metrics::Metrics;
 
 /// How long after its last sync a log counts as resting.
 const REST_AFTER: Duration = Duration::from_millis(500);
+/// How often a resting log does a step of its work, at most.
+const REST_STEP_EVERY: Duration = Duration::from_millis(20);
 /// How long after it found no room on the disk the log tries again.
 const ROOM_AFTER: Duration = Duration::from_millis(100);
 /// A sync that takes so long is remembered, for the traces of the messages that arrive meanwhile.
 const SLOW_SYNC: Duration = Duration::from_millis(50);
+/// When the log's thread has waited so long for the disk, the loop waits too. The node falls silent, and its peers notice.
+const STALLED_AFTER: Duration = Duration::from_secs(2);
 
 /// The log of a node, and the buffer that records are encoded in.
 pub(crate) struct Journal<V: Vfs> {
     dir: PathBuf,
-    log: Log<V>,
+    /// None while `thread` has it.
+    log: Option<Box<Log<V>>>,
+    /// It starts with its first job.
+    thread: Option<LogThread<V>>,
+    on_done: Arc<Notify>,
+    /// When the last job began.
+    began: Instant,
+    /// The encoded records that the log has not taken yet, and the length of each.
     buffer: BytesMut,
+    lengths: Vec<usize>,
+    /// The release that the log has not taken yet.
+    release_before: Option<u64>,
+    durable: u64,
+    last_took: Duration,
     /// The first failure to append; the next sync reports it.
     failure: Option<LogError>,
     metrics: Arc<Metrics>,
@@ -64,8 +82,15 @@ impl<V: Vfs> Journal<V> {
         }
         let journal = Journal {
             dir,
-            log,
+            durable: log.durable().0,
+            log: Some(Box::new(log)),
+            thread: None,
+            on_done: Arc::default(),
+            began: Instant::now(),
             buffer: BytesMut::new(),
+            lengths: Vec::new(),
+            release_before: None,
+            last_took: Duration::ZERO,
             failure: None,
             metrics,
             last_sync: Instant::now(),
@@ -77,87 +102,168 @@ impl<V: Vfs> Journal<V> {
     }
 
     pub(crate) fn append<P: Protocol, C: Codec<P>>(&mut self, record: &P::Record) {
-        self.buffer.clear();
+        let before = self.buffer.len();
         C::encode_record(record, &mut self.buffer);
-        if let Err(error) = self.log.append(&self.buffer) {
-            self.failure.get_or_insert(error);
-        }
+        self.lengths.push(self.buffer.len() - before);
+        self.pass_on();
     }
 
     /// The number of the last durable record.
     pub(crate) fn last(&self) -> u64 {
-        self.log.durable().0
+        self.durable
     }
 
     /// Gives up the records before the one of this number.
     pub(crate) fn release(&mut self, before: u64) {
-        // What is given up makes room.
-        self.retry_at = self.retry_at.map(|_| Instant::now());
-        if let Err(error) = self.log.release_before(Sequence(before)) {
-            self.failure.get_or_insert(error);
+        self.release_before = self.release_before.max(Some(before));
+        self.pass_on();
+    }
+
+    /// Gives the log what has waited for it, if it is here.
+    fn pass_on(&mut self) {
+        let Some(log) = &mut self.log else { return };
+        let mut records = &self.buffer[..];
+        for length in self.lengths.drain(..) {
+            let (record, rest) = records.split_at(length);
+            if let Err(error) = log.append(record) {
+                self.failure.get_or_insert(error);
+            }
+            records = rest;
+        }
+        self.buffer.clear();
+        if let Some(before) = self.release_before.take() {
+            // What is given up makes room.
+            self.retry_at = self.retry_at.map(|_| Instant::now());
+            if let Err(error) = log.release_before(Sequence(before)) {
+                self.failure.get_or_insert(error);
+            }
         }
     }
 
-    /// Makes all records durable. Returns the number of the last, or none if there is no room for them: then all are
-    /// kept, and the call is to be repeated (see [`Journal::retry_at`]).
-    pub(crate) fn sync(&mut self) -> Result<Option<u64>, DriverError> {
-        if let Some(failure) = self.failure.take() {
-            return Err(failure.into());
+    /// The bytes that a sync would write now; none while the log is busy, or waits for room.
+    pub(crate) fn syncable_bytes(&self, now: Instant) -> Option<usize> {
+        let log = self.log.as_ref().filter(|_| self.retry_at.is_none_or(|at| at <= now))?;
+        Some(log.buffered_bytes())
+    }
+
+    /// How long the last sync took.
+    pub(crate) fn last_took(&self) -> Duration {
+        self.last_took
+    }
+
+    /// Is notified when [`Journal::collect`] has something to collect.
+    pub(crate) fn on_done(&self) -> Arc<Notify> {
+        self.on_done.clone()
+    }
+
+    /// Makes all records durable, which [`Journal::last`] then shows. If there is no room for them, all are kept, and the call is
+    /// to be repeated (see [`Journal::wake_at`]). A sync that is done `aside` ends in a later [`Journal::collect`].
+    pub(crate) fn sync(&mut self, is_aside: bool) -> Result<(), DriverError>
+    where
+        Log<V>: Send,
+        V: 'static,
+    {
+        self.failure.take().map_or(Ok(()), Err)?;
+        self.begin(Job::Sync, is_aside)?;
+        if self.log.is_some() && self.retry_at.is_none() && self.last_took >= SLOW_SYNC {
+            self.last_slow_sync = Some(self.began..self.last_sync);
         }
-        let started = Instant::now();
-        if self.retry_at.is_some_and(|retry_at| started < retry_at) {
-            return Ok(None);
+        Ok(())
+    }
+
+    /// To be called after a sync, once its acknowledgements have left: prepares the next segment.
+    pub(crate) fn prepare(&mut self) -> Result<(), DriverError>
+    where
+        Log<V>: Send,
+        V: 'static,
+    {
+        match &mut self.log {
+            Some(log) if log.is_preparation_due() => self.begin(Job::Prepare, true),
+            Some(log) => Ok(log.prepare_ahead()?),
+            None => Ok(()),
         }
-        let outcome = self.log.sync();
+    }
+
+    fn begin(&mut self, job: Job, is_aside: bool) -> Result<(), DriverError>
+    where
+        Log<V>: Send,
+        V: 'static,
+    {
+        let Some(log) = self.log.take() else { return Ok(()) };
+        if is_aside && self.thread.is_none() {
+            // If the system refuses a thread, the loop does the job.
+            self.thread = LogThread::start(self.on_done.clone()).ok();
+        }
+        self.began = Instant::now();
+        match self.thread.as_ref().filter(|_| is_aside) {
+            Some(thread) => thread.begin(job, log),
+            None => self.finish(job.run(log))?,
+        }
+        Ok(())
+    }
+
+    /// Takes the log back from its thread, if the job is done or the disk has stalled.
+    pub(crate) fn collect(&mut self) -> Result<(), DriverError> {
+        let Some(thread) = self.thread.as_ref().filter(|_| self.log.is_none()) else {
+            return Ok(());
+        };
+        let is_stalled = self.began.elapsed() >= STALLED_AFTER;
+        let done = if is_stalled { Some(thread.wait()) } else { thread.poll() };
+        done.map_or(Ok(()), |done| self.finish(done))
+    }
+
+    fn finish(&mut self, Done { job, log, outcome, ended }: Done<V>) -> Result<(), DriverError> {
+        self.log = Some(log);
         self.note_room(matches!(outcome, Err(LogError::Full { .. })));
         match outcome {
-            Ok(last) => {
-                self.retry_at = None;
-                self.last_sync = Instant::now();
-                let took = self.last_sync - started;
-                self.metrics.syncs.add(took);
-                if took >= SLOW_SYNC {
-                    self.last_slow_sync = Some(started..self.last_sync);
-                }
-                Ok(Some(last.0))
+            Ok(Some(last)) => {
+                (self.durable, self.retry_at) = (last.0, None);
+                (self.last_sync, self.last_took) = (ended, ended - self.began);
+                self.metrics.syncs.add(self.last_took);
             }
+            Ok(None) => {}
+            Err(LogError::Full { .. }) if !matches!(job, Job::Sync) => {}
             Err(LogError::Full { .. }) => {
-                self.retry_at = Some(started + ROOM_AFTER);
+                self.retry_at = Some(self.began + ROOM_AFTER);
                 Metrics::count(&self.metrics.syncs_put_off);
-                Ok(None)
             }
-            Err(error) => Err(error.into()),
+            Err(error) => return Err(error.into()),
         }
+        self.pass_on();
+        Ok(())
     }
 
-    /// When the last slow sync began and ended.
+    /// When the last slow sync in the loop began and ended.
     pub(crate) fn last_slow_sync(&self) -> Option<Range<Instant>> {
         self.last_slow_sync.clone()
     }
 
-    /// When to call [`Journal::sync`] again, if the last call found no room.
-    pub(crate) fn retry_at(&self) -> Option<Instant> {
-        self.retry_at
+    /// When to try again a sync that found no room, or to give up on the log's thread.
+    pub(crate) fn wake_at(&self) -> Option<Instant> {
+        if self.log.is_some() { self.retry_at } else { Some(self.began + STALLED_AFTER) }
     }
 
     /// To be called when there is nothing to sync: marks a log that rests as durable to its end, so that rot there will
     /// never be taken for a torn tail, and does a bounded piece of the work that can be done ahead.
-    pub(crate) fn rest(&mut self) -> Result<(), DriverError> {
-        if self.last_sync.elapsed() >= REST_AFTER {
-            let outcome = self.log.write_watermark().and_then(|_| self.log.prepare_step());
-            self.note_room(matches!(outcome, Err(LogError::Full { .. })));
-            match outcome {
-                Ok(_) | Err(LogError::Full { .. }) => {}
-                Err(error) => return Err(error.into()),
+    pub(crate) fn rest(&mut self, now: Instant) -> Result<(), DriverError>
+    where
+        Log<V>: Send,
+        V: 'static,
+    {
+        let is_due = now >= self.last_sync + REST_AFTER && now >= self.began + REST_STEP_EVERY;
+        match &self.log {
+            Some(log) if is_due => {
+                let is_aside = log.has_idle_work();
+                self.begin(Job::Rest, is_aside)
             }
+            _ => Ok(()),
         }
-        Ok(())
     }
 
     /// Some file systems have to find room even for what is overwritten. The log, which has all its room allocated, learns of
     /// that only from the write that was refused.
     fn note_room(&mut self, was_refused: bool) {
-        let is_full = was_refused || self.log.is_full();
+        let is_full = was_refused || self.log.as_ref().is_some_and(|log| log.is_full());
         if std::mem::replace(&mut self.is_full, is_full) != is_full {
             self.metrics.note_disk_full(is_full);
             if is_full {
@@ -172,7 +278,10 @@ impl<V: Vfs> Journal<V> {
         }
     }
 
-    pub(crate) fn close(self) -> Result<(), DriverError> {
-        Ok(self.log.close()?)
+    pub(crate) fn close(mut self) -> Result<(), DriverError> {
+        if let Some(thread) = self.thread.take().filter(|_| self.log.is_none()) {
+            self.finish(thread.wait())?;
+        }
+        Ok(self.log.map_or(Ok(()), |log| log.close())?)
     }
 }

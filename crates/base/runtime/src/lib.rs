@@ -18,6 +18,8 @@ pub mod trace;
 
 mod error;
 mod journal;
+mod log_thread;
+mod pace;
 mod peer;
 mod recovered;
 mod rpc;
@@ -30,6 +32,7 @@ pub use driver::{Driver, NodeHandle, Options};
 pub use error::DriverError;
 pub use handle::{Handle, Stopped};
 pub use metrics::Metrics;
+pub use pace::Load;
 pub use peer::incoming::{Caller, PeerListener};
 pub use peer::port::PeerPort;
 pub use recovered::Recovered;

@@ -1,9 +1,10 @@
 //! Deadlines for a protocol's timers.
 //!
 //! A follower resets its election timer with every message of its leader, and it almost never fires. So if a timer is set to
-//! a later time, its old entry stays in the queue, and is moved only when the old time comes.
+//! a later time, its old entry stays in the queue, and is moved only when it is the first.
 
 use std::cmp::Reverse;
+use std::collections::binary_heap::PeekMut;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::time::Instant;
 
@@ -36,6 +37,12 @@ impl<T: Clone + Ord> Timers<T> {
         }
     }
 
+    /// Sets a timer to fire at the end of the batch, before the others.
+    pub(crate) fn arm_first(&mut self, timer: T) {
+        self.disarm(&timer);
+        self.now.insert(0, timer);
+    }
+
     /// Sets a timer.
     pub(crate) fn arm(&mut self, timer: T, at: Instant) {
         self.now.retain(|due| *due != timer);
@@ -58,33 +65,29 @@ impl<T: Clone + Ord> Timers<T> {
     /// deadlines; those for the end of the batch come last, so that work at the end of a batch knows of every deadline that
     /// has passed by `now`.
     pub(crate) fn pop_due(&mut self, now: Instant) -> Option<T> {
-        while self.queue.peek().is_some_and(|Reverse((queued_at, _))| *queued_at <= now) {
-            let Reverse((queued_at, timer)) = self.queue.pop()?;
-            match self.set.get_mut(&timer) {
-                // Even if it is due: others may be that were due before.
-                Some(deadline) if deadline.queued_at == queued_at && deadline.at > queued_at => {
-                    deadline.queued_at = deadline.at;
-                    self.queue.push(Reverse((deadline.at, timer)));
-                }
-                Some(deadline) if deadline.queued_at == queued_at => {
-                    self.set.remove(&timer);
-                    return Some(timer);
-                }
-                // Unset since, or set again for an earlier time.
-                _ => {}
-            }
+        if self.next_at().is_some_and(|at| at <= now) {
+            let Reverse((_, timer)) = self.queue.pop()?;
+            self.set.remove(&timer);
+            return Some(timer);
         }
         if self.now.is_empty() { None } else { Some(self.now.remove(0)) }
     }
 
-    /// When to look again: not after the next deadline.
-    pub(crate) fn next_at(&self) -> Option<Instant> {
-        self.queue.peek().map(|Reverse((at, _))| *at)
-    }
-
-    /// Whether a timer waits for the end of the batch.
-    pub(crate) fn has_now(&self) -> bool {
-        !self.now.is_empty()
+    /// The next deadline.
+    pub(crate) fn next_at(&mut self) -> Option<Instant> {
+        loop {
+            let mut first = self.queue.peek_mut()?;
+            let Reverse((queued_at, timer)) = &*first;
+            match self.set.get_mut(timer).filter(|deadline| deadline.queued_at == *queued_at) {
+                Some(deadline) if deadline.at == *queued_at => return Some(deadline.at),
+                Some(deadline) => {
+                    deadline.queued_at = deadline.at;
+                    first.0.0 = deadline.at;
+                }
+                // Unset since, or set again for an earlier time.
+                None => drop(PeekMut::pop(first)),
+            }
+        }
     }
 }
 

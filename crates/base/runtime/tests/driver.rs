@@ -8,8 +8,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quorate_core::{Input, NodeId, Out, Protocol};
 use quorate_runtime::{
-    Codec, Driver, DriverError, Handle, Identity, Metrics, Options, Recovered, Roster, RpcError,
-    Stopped, Undecodable, enquire,
+    Codec, Driver, DriverError, Handle, Identity, Load, Metrics, Options, Recovered, Roster,
+    RpcError, Stopped, Undecodable, enquire,
 };
 use quorate_storage::log::{LogError, LogId, LogOptions};
 use quorate_storage::vfs::MemoryVfs;
@@ -24,6 +24,7 @@ struct Sum {
     /// Whom it tells, and how often that has changed.
     peers: BTreeMap<NodeId, Vec<String>>,
     peers_version: u64,
+    load: Load,
 }
 
 enum Request {
@@ -35,6 +36,8 @@ enum Request {
     Meet(BTreeMap<NodeId, Vec<String>>),
     /// Says a number to one node.
     Tell(NodeId, u64),
+    /// From here on the load is this.
+    Report(Load),
 }
 
 impl Protocol for Sum {
@@ -51,7 +54,14 @@ impl Protocol for Sum {
     }
 
     fn recover((me, _): &Self::Config, durable: u64, _: &mut Out<'_, Self>) -> Self {
-        Sum { me: *me, total: durable, heard: 0, peers: BTreeMap::new(), peers_version: 0 }
+        Sum {
+            me: *me,
+            total: durable,
+            heard: 0,
+            peers: BTreeMap::new(),
+            peers_version: 0,
+            load: Load::default(),
+        }
     }
 
     fn step(&mut self, (_, members): &Self::Config, input: Input<Self>, out: &mut Out<'_, Self>) {
@@ -72,6 +82,10 @@ impl Protocol for Sum {
             }
             Input::Ask { id, request: Request::Tell(peer, number) } => {
                 out.send(peer, number);
+                out.reply(id, 0);
+            }
+            Input::Ask { id, request: Request::Report(load) } => {
+                self.load = load;
                 out.reply(id, 0);
             }
             Input::Deliver { message, .. } => self.heard += message,
@@ -107,6 +121,9 @@ impl Roster<Sum> for Numbers {
     }
     fn peers(state: &Sum) -> BTreeMap<NodeId, Vec<String>> {
         state.peers.clone()
+    }
+    fn load(state: &Sum, _: u64) -> Load {
+        state.load
     }
     fn why_halted(state: &Sum) -> Option<String> {
         (state.total > TOTAL_MAX).then(|| format!("it can't count beyond {TOTAL_MAX}"))
@@ -211,6 +228,37 @@ async fn a_failed_sync_ends_the_loop_and_nothing_that_waited_for_it_leaves() {
     assert_eq!(node.handle.ask(Request::Add(3)).await, Err(Stopped));
     let ended = node.ended.await.expect("the loop does not panic");
     assert!(matches!(ended, Err(DriverError::Log(LogError::Io { .. }))), "{ended:?}");
+}
+
+#[tokio::test]
+async fn syncs_that_are_late_or_beside_the_loop_hold_answers_back_all_the_same() {
+    let aside = Load { has_work_during_sync: true, in_flight: 100, ..Load::default() };
+    for load in [aside, Load { may_sync_late: true, ..aside }] {
+        let disk = MemoryVfs::new();
+        let node = start_alone(disk.clone()).await;
+        node.handle.ask(Request::Report(load)).await.expect("the node runs");
+        // Several segments, and records that arrive during a sync.
+        let mut answers = Vec::new();
+        for _ in 0..4_000 {
+            answers.push(node.handle.post(Request::Add(1)));
+            tokio::task::yield_now().await;
+        }
+        for (answer, total) in answers.into_iter().zip(1..) {
+            assert_eq!(answer.await, Ok(total));
+        }
+        let copy = disk.duplicate();
+        copy.crash(&mut |_| 0);
+        assert_eq!(start_alone(copy).await.handle.ask(Request::Add(0)).await, Ok(4_000));
+
+        disk.set_writes_left(Some(0));
+        let answer = node.handle.post(Request::Add(1));
+        while node.metrics.syncs_put_off.load(Relaxed) == 0 {
+            tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+        }
+        disk.fail_next_sync();
+        disk.set_writes_left(None);
+        assert_eq!(answer.await, Err(Stopped));
+    }
 }
 
 #[tokio::test]

@@ -51,6 +51,8 @@ pub(super) struct Entries {
     unapplied: BTreeMap<(GroupId, Index), Origin>,
     unacknowledged: BTreeMap<(GroupId, NodeId, Index), Replication>,
     unsynced: BTreeSet<Key>,
+    /// The entries in the sync that has begun. Later ones may be recorded before it ends.
+    syncing: BTreeSet<Key>,
     sync_began: Option<Instant>,
     /// When the replica began to apply entries, and behind which index.
     apply_began: Option<(Instant, Index)>,
@@ -59,8 +61,18 @@ pub(super) struct Entries {
 impl Entries {
     pub(super) fn new(spans: Arc<Spans>, me: NodeId) -> Self {
         let (open, unapplied, unacknowledged, unsynced) = Default::default();
-        let (sync_began, apply_began) = (None, None);
-        Entries { spans, me, open, unapplied, unacknowledged, unsynced, sync_began, apply_began }
+        let (syncing, sync_began, apply_began) = Default::default();
+        Entries {
+            spans,
+            me,
+            open,
+            unapplied,
+            unacknowledged,
+            unsynced,
+            syncing,
+            sync_began,
+            apply_began,
+        }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -140,7 +152,8 @@ impl Entries {
     }
 
     pub(super) fn before_sync(&mut self) {
-        if !self.unsynced.is_empty() {
+        self.syncing.append(&mut self.unsynced);
+        if !self.syncing.is_empty() {
             self.sync_began.get_or_insert_with(Instant::now);
         }
     }
@@ -153,7 +166,7 @@ impl Entries {
     ) {
         let Some(began) = self.sync_began.take() else { return };
         let times = began..Instant::now();
-        for key @ (group, _) in std::mem::take(&mut self.unsynced) {
+        for key @ (group, _) in std::mem::take(&mut self.syncing) {
             let Some(entry) = self.open.get_mut(&key) else { continue };
             let (Some(index), followers) = (entry.index, followers(group)) else { continue };
             let name = if followers.is_some() { "leader sync" } else { "follower sync" };
@@ -197,6 +210,7 @@ impl Entries {
         spans.for_each(|span| span.end(Some(NO_ANSWER)));
         self.unapplied.retain(|(group, _), origin| self.open.contains_key(&(*group, *origin)));
         self.unsynced.retain(|key| self.open.contains_key(key));
+        self.syncing.retain(|key| self.open.contains_key(key));
     }
 
     fn forward(&mut self, to: NodeId, (group, origin): Key, parts: &mut Vec<Traced>) {
