@@ -25,6 +25,10 @@ use tokio::time::{sleep, timeout};
 use crate::agent::Agent;
 
 const IDLE_PAUSE: Duration = Duration::from_millis(10);
+/// The pause while the registry has never had a key, after a round that has passed over [`BUSY_REVISIONS`] of other writes. Each
+/// round takes a view of the store, and the writes after it must copy what the view shares.
+const UNUSED_PAUSE: Duration = Duration::from_millis(200);
+const BUSY_REVISIONS: i64 = 16;
 const ERROR_PAUSE: Duration = Duration::from_millis(100);
 /// A read that takes longer waits for a shard that has no majority.
 const LOCAL_READ_WITHIN: Duration = Duration::from_secs(1);
@@ -53,10 +57,13 @@ impl Follower {
     async fn run(mut self) {
         let mut is_failing = false;
         loop {
+            let before = self.agent.read(View::revision);
             let round = self.round().await;
+            let is_busy = self.agent.read(View::revision).0 >= before.0 + BUSY_REVISIONS;
+            let pause = if is_busy && !self.has_seen_keys { UNUSED_PAUSE } else { IDLE_PAUSE };
             match &round {
                 Ok(true) => {}
-                Ok(false) => drop(timeout(IDLE_PAUSE, self.agent.hurry.notified()).await),
+                Ok(false) => drop(timeout(pause, self.agent.hurry.notified()).await),
                 Err(Error::Stopped) => return,
                 Err(error) => {
                     if !is_failing {
