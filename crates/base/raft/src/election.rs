@@ -206,6 +206,7 @@ impl Raft {
             changes: Default::default(),
             lease: Default::default(),
             own_disk: Default::default(),
+            spares: Default::default(),
             rest: Default::default(),
         }));
         self.follow_membership(config, &Membership::default(), next);

@@ -38,8 +38,13 @@ impl Raft {
         // A message without entries is answered whatever our disk has yet to do, or a follower whose disk is full would pass
         // for dead. What the answer says of our log is durable. And it confirms reads (`reads`): if we have voted in a later
         // term before, that is durable too, and we have refused the message.
-        let is_early =
-            append.entries.is_empty() && self.unsynced_run.is_none() && self.memory.is_durable();
+        let may_be_early = self.unsynced_run.is_none() && self.memory.is_durable();
+        let (is_empty, commit_before) = (append.entries.is_empty(), self.commit);
+        let is_early = is_empty && may_be_early;
+        let is_new_round = config.is_thrifty && (append.term, round) > self.seen_round;
+        if is_new_round {
+            self.seen_round = (append.term, round);
+        }
         let previous = append.previous_index;
         let is_match = self.log.term_at(previous) == Some(append.previous_term)
             || (config.mutants.has("skips_log_matching") && previous <= self.log.last_index());
@@ -55,6 +60,21 @@ impl Raft {
             self.conflict_at(previous)
         };
         let handshake = self.handshake_for(from);
+        if config.is_thrifty && is_match && may_be_early {
+            if is_new_round && !is_empty {
+                // Reads need not wait for the sync: this is the answer to the same message without its entries.
+                let outcome = self.matched(previous.min(self.durable));
+                out.send_early(
+                    from,
+                    Message::Appended { term: self.term, round, outcome, handshake },
+                );
+            }
+            let is_acknowledged = is_empty && !is_new_round && previous <= self.durable;
+            if is_acknowledged && self.commit > commit_before {
+                // The leader has told its commit index. If an earlier answer was lost, the next heartbeat is answered.
+                return;
+            }
+        }
         let message = Message::Appended { term: self.term, round, outcome, handshake };
         if is_early || config.mutants.has("acknowledges_before_durable") {
             out.send_early(from, message);

@@ -13,7 +13,7 @@
 //! lost is submitted again by the member it was put to, never by the client. Changes of membership are made one vote at a
 //! time or by joint consensus, whichever does ([`changes`]). A snapshot travels in pieces, which the application makes and
 //! takes ([`transfer`]); nothing of it is held here. A member whose state is damaged gets one too.
-//! An idle group sends nothing ([`sleep`], off unless asked for).
+//! An idle group sends nothing ([`sleep`], off unless asked for), and a busy one sends less ([`thrift`], likewise).
 //! Omitted: catching up from another follower; what became of own proposals in a part of the log that a snapshot stands
 //! for (their outcome is unknown).
 //! Cost: 2 message delays and 2(n − 1) messages a batch at the leader; a read 2 delays, or none with a lease ([`lease`],
@@ -36,6 +36,7 @@ pub mod proposals;
 pub mod request;
 pub mod sleep;
 pub mod snapshot;
+pub mod thrift;
 pub mod transfer;
 pub mod words;
 
@@ -180,6 +181,8 @@ pub struct Config {
     pub readmit_members: bool,
     /// Whether a new member waits until it has heard from all members of `bootstrap` ([`founding`]).
     pub awaits_founders: bool,
+    /// Whether a busy group saves messages and syncs ([`thrift`]). Members may differ in this.
+    pub is_thrifty: bool,
     /// Deliberate bugs.
     pub mutants: Mutants,
 }
@@ -209,6 +212,7 @@ impl Config {
             nap: Duration::from_secs(60),
             readmit_members: true,
             awaits_founders: false,
+            is_thrifty: false,
             mutants: Mutants::NONE,
         }
     }
@@ -241,6 +245,10 @@ pub enum Timer {
     Lease(u64),
     /// Follower: may vote again.
     Promise,
+    /// The end of a batch of requests. It may fire late, so that the batch is larger.
+    Batch,
+    /// Leader: time to see whether the spare followers are needed.
+    Spares,
 }
 
 /// A member of a Raft group.
@@ -282,6 +290,9 @@ pub struct Raft {
     stands_in: bool,
     proposals: Proposals,
     reads: Reads,
+    /// Follower: the newest round of reads that a leader has sent, with its term. Only a thrifty member keeps it.
+    seen_round: (Term, u64),
+    is_batch_armed: bool,
     is_flush_armed: bool,
     is_retry_armed: bool,
     /// Messages that made no sense, and were ignored.
@@ -323,16 +334,17 @@ struct Leader {
     changes: Changes,
     own_disk: OwnDisk,
     rest: Rest,
+    spares: thrift::Spares,
 }
 
 impl Hash for Leader {
     fn hash<H: Hasher>(&self, state: &mut H) {
         let Leader { progress, opened_at, batch, taken, reads, .. } = self;
-        let Leader { lease, transfer_to, transfers, changes, own_disk, rest, .. } = self;
+        let Leader { lease, transfer_to, transfers, changes, own_disk, rest, spares, .. } = self;
         NodeId::hash_each(progress, state);
         NodeId::hash_each(taken, state);
         (opened_at, batch, reads, lease, transfer_to, transfers, changes, own_disk).hash(state);
-        rest.hash(state);
+        (rest, spares).hash(state);
     }
 }
 
@@ -471,7 +483,7 @@ impl Raft {
             Message::Hello { handshake } => self.on_hello(config, from, handshake, out),
             Message::TimeoutNow { term } => self.on_timeout_now(config, from, term, out),
             Message::Submit(submission) => self.on_submit(config, from, submission, out),
-            Message::ReadIndex { ticket } => self.on_read_index(from, ticket, out),
+            Message::ReadIndex { ticket } => self.on_read_index(config, from, ticket, out),
             Message::Sleep { term, index } => self.on_sleep(config, from, term, index, out),
             Message::Asleep { term, index } => self.on_asleep(config, from, term, index, out),
             Message::ReadIndexAnswer { ticket, index } => {
@@ -484,7 +496,9 @@ impl Raft {
     fn flush(&mut self, config: &Config, out: &mut Out<'_, Self>) {
         self.is_flush_armed = false;
         if self.is_leader() {
-            self.append_batch(config, out);
+            if !self.is_batch_armed {
+                self.append_batch(config, out);
+            }
             self.read_by_lease(config, out);
             self.open_read_round(config);
             self.replicate(config, out);
@@ -578,6 +592,8 @@ impl Protocol for Raft {
             stands_in: false,
             proposals: Proposals::default(),
             reads: Reads::default(),
+            seen_round: Default::default(),
+            is_batch_armed: false,
             is_flush_armed: false,
             is_retry_armed: false,
             nonsense: 0,
@@ -603,6 +619,11 @@ impl Protocol for Raft {
             Input::Fire(Timer::Heartbeat) => self.heartbeat(config, out),
             Input::Fire(Timer::Quorum) => self.check_quorum(config, out),
             Input::Fire(Timer::Flush) => self.flush(config, out),
+            Input::Fire(Timer::Batch) => {
+                self.is_batch_armed = false;
+                self.flush(config, out);
+            }
+            Input::Fire(Timer::Spares) => self.on_spares_timeout(out),
             Input::Fire(Timer::Retry) => self.retry(config, out),
             Input::Fire(Timer::Lease(round)) => self.on_lease_timeout(round),
             Input::Fire(Timer::Promise) => self.has_promised = false,

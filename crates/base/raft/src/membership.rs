@@ -97,9 +97,19 @@ impl Membership {
     /// The largest value that a majority has reached; while there are two majorities to win, both. Of nobody, nothing.
     pub fn reached_by_majority<T: Ord + Copy + Default>(&self, reached: impl Fn(NodeId) -> T) -> T {
         let by_majority_of = |voters: &mut dyn Iterator<Item = NodeId>| {
-            let mut values = Vec::with_capacity(self.members.len());
-            values.extend(voters.map(&reached));
-            if values.is_empty() { T::default() } else { quorum::reached_by_majority(&mut values) }
+            // This runs for each answer of a follower, so groups of the usual sizes need no allocation.
+            let mut few = [T::default(); 8];
+            let count =
+                few.iter_mut().zip(&mut *voters).map(|(it, node)| *it = reached(node)).count();
+            let mut many: Vec<T> = voters.map(&reached).collect();
+            match count {
+                0 => T::default(),
+                _ if many.is_empty() => quorum::reached_by_majority(&mut few[..count]),
+                _ => {
+                    many.extend(few);
+                    quorum::reached_by_majority(&mut many)
+                }
+            }
         };
         let now = by_majority_of(&mut voters_of(&self.members));
         if self.is_joint() {

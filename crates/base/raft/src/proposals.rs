@@ -76,6 +76,11 @@ impl Proposals {
         self.open.len()
     }
 
+    /// How many have not been submitted.
+    pub(super) fn fresh(&self) -> usize {
+        self.fresh.len()
+    }
+
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -93,9 +98,8 @@ impl Proposals {
     /// What was to be sent again in an earlier term, and found no leader before that term was over, waits to be given
     /// back like everything else of that term (rule 2).
     fn submit(&mut self, term: Term) -> Vec<(RequestId, Bytes)> {
-        let fresh = std::mem::take(&mut self.fresh);
-        let mut submitted = Vec::with_capacity(fresh.len());
-        for id in fresh {
+        let mut submitted = Vec::with_capacity(self.fresh.len());
+        while let Some(id) = self.fresh.pop_first() {
             if let Some(open) = self.open.get_mut(&id)
                 && open.submitted.is_none_or(|submitted| submitted == term)
             {
@@ -225,7 +229,7 @@ impl Raft {
     ) {
         self.proposals.open(id, payload);
         self.arm_retry(config, out);
-        self.arm_flush(out);
+        self.arm_batch(config, out);
     }
 
     /// Leader: moves our own proposals and those of others into the log, durably.
@@ -242,7 +246,9 @@ impl Raft {
             batch.push(Entry { term: self.term, origin: Some(origin), payload, membership: None });
         }
         if !batch.is_empty() {
+            let entries = batch.len();
             self.append(config, batch, out);
+            self.choose_spares(config, entries, out);
         }
     }
 
@@ -298,7 +304,7 @@ impl Raft {
                 });
             }
         }
-        self.arm_flush(out);
+        self.arm_batch(config, out);
     }
 
     /// Answers the own proposals among the entries that were just committed, and finds those that were lost.

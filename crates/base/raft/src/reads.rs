@@ -29,6 +29,11 @@ impl Reads {
         self.fresh.len() + self.asked.values().map(BTreeMap::len).sum::<usize>()
     }
 
+    /// How many no question covers yet.
+    pub(super) fn fresh(&self) -> usize {
+        self.fresh.len()
+    }
+
     /// Forgets what was asked: the answers may never come. An index that does come is as good as ever.
     pub(super) fn ask_again(&mut self) {
         for (_, reads) in std::mem::take(&mut self.asked) {
@@ -93,6 +98,11 @@ impl LeaderReads {
         self.round
     }
 
+    /// How many questions no round covers yet.
+    pub(super) fn waiting(&self) -> usize {
+        self.waiting.len()
+    }
+
     /// Whether no read waits for an answer.
     pub(super) fn are_answered(&self) -> bool {
         self.waiting.is_empty() && self.open.is_empty()
@@ -117,7 +127,7 @@ impl Raft {
         }
         self.reads.fresh.insert(id, 0);
         self.arm_retry(config, out);
-        self.arm_flush(out);
+        self.arm_batch(config, out);
     }
 
     /// Follower: asks the leader for an index for all reads that wait.
@@ -128,12 +138,18 @@ impl Raft {
         }
     }
 
-    pub(super) fn on_read_index(&mut self, from: NodeId, ticket: Ticket, out: &mut Out<'_, Self>) {
+    pub(super) fn on_read_index(
+        &mut self,
+        config: &Config,
+        from: NodeId,
+        ticket: Ticket,
+        out: &mut Out<'_, Self>,
+    ) {
         // A member that doesn't lead says nothing: the asker asks again once it knows who does.
         self.stir();
         if let Role::Leader(leader) = &mut self.role {
             leader.reads.waiting.push((from, ticket));
-            self.arm_flush(out);
+            self.arm_batch(config, out);
         }
     }
 

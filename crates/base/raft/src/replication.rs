@@ -144,6 +144,11 @@ impl Progress {
         self.run = run;
     }
 
+    /// Whether it answers, and gets entries from the log as they come.
+    pub(super) fn is_streaming(&self) -> bool {
+        !self.is_probing && self.silence == 0 && !self.needs_snapshot && self.transfer.is_none()
+    }
+
     pub(super) fn round(&self) -> u64 {
         self.round
     }
@@ -389,17 +394,22 @@ impl Raft {
                 }
                 continue;
             }
+            let is_spare = leader.spares.nodes.contains(peer);
+            if is_spare && !progress.owes_message {
+                continue;
+            }
+            let newest = if is_spare { self.commit } else { self.log.last_index() };
             if progress.owes_message && progress.is_congested(config) {
                 // A message that need not wait for what is under way ([`Message::is_bulk`]), so that the follower keeps to
                 // us, and we learn that it does. It asks for nothing that is under way.
                 let oldest = progress.in_flight.front().map(|sent| sent.previous);
-                let newest = || progress.previous_at(log, progress.next.previous());
-                if let Some(previous) = oldest.or_else(newest) {
+                let last_sent = || progress.previous_at(log, progress.next.previous());
+                if let Some(previous) = oldest.or_else(last_sent) {
                     send(*peer, previous, Vec::new(), Index(0));
                 }
             }
             loop {
-                let last = progress.send_up_to(config, self.log.last_index(), is_term_open);
+                let last = progress.send_up_to(config, newest, is_term_open);
                 let entries = if last >= progress.next {
                     let unsent = progress.source(log, progress.next).slice(progress.next..=last);
                     unsent[..count_within(unsent, config.append_bytes_max)].to_vec()
@@ -463,7 +473,7 @@ impl Raft {
                     progress.room_bytes = config.backlog_bytes_max;
                 }
                 progress.needs_snapshot = needs_snapshot;
-                if progress.next <= last
+                if (progress.next <= last && !leader.spares.nodes.contains(&from))
                     || progress.owes_message
                     || progress.needs_snapshot
                     || progress.transfer.is_some()

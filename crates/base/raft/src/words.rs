@@ -124,6 +124,8 @@ pub fn timer(timer: Timer) -> &'static str {
         Timer::Retry => "retry",
         Timer::Lease(_) => "lease",
         Timer::Promise => "promise",
+        Timer::Batch => "batch",
+        Timer::Spares => "spares",
     }
 }
 

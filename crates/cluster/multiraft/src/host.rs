@@ -11,6 +11,7 @@ mod dispatch;
 pub mod drain;
 mod effects;
 pub(crate) mod leaders;
+mod load;
 mod outbox;
 mod peers;
 pub mod readiness;
@@ -64,6 +65,8 @@ pub enum Timer {
     Group(GroupId, raft::Timer),
     /// The snapshots that wait for a storage's work in the background go on.
     Transfers,
+    /// All replicas that have gathered requests send them. It may fire late: see [`raft::thrift`].
+    Batch,
 }
 
 /// A durable write of one replica.
@@ -107,6 +110,13 @@ pub struct Host {
     heartbeats: BTreeMap<GroupId, u32>,
     /// The groups that wait for the end of the batch.
     flushes: BTreeSet<GroupId>,
+    /// The groups that wait for [`Timer::Batch`].
+    batches: BTreeSet<GroupId>,
+    /// The groups for which it has fired last.
+    batched: Vec<GroupId>,
+    /// The number of the last record that holds anything but entries.
+    last_urgent_record: u64,
+    pub(crate) read_rounds: u64,
     /// The groups with requests that wait for their state.
     waiting: BTreeSet<GroupId>,
     /// The groups that wait for [`Timer::Transfers`].
@@ -164,6 +174,10 @@ impl Host {
             groups,
             heartbeats: BTreeMap::new(),
             flushes: BTreeSet::new(),
+            batches: BTreeSet::new(),
+            batched: Vec::new(),
+            last_urgent_record: 0,
+            read_rounds: 0,
             waiting: BTreeSet::new(),
             transfers: BTreeSet::new(),
             unsynced: BTreeMap::new(),

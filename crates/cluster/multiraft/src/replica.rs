@@ -19,7 +19,7 @@ use quorate_raft::{self as raft, Index, Raft, Snapshot};
 use crate::activity::Activity;
 use crate::model::{StateMachine, Stop};
 use crate::router::sessions::Sessions;
-use crate::wire::decode_snapshot;
+use crate::wire::{SnapshotEncoder, decode_snapshot};
 use crate::{Config, Context, Failure};
 use integrity::Integrity;
 use maintenance::Maintenance;
@@ -61,6 +61,7 @@ pub struct Replica<S: StateMachine> {
     pub(crate) group: GroupId,
     pub(crate) config: Arc<Config>,
     applied: Index,
+    marker: SnapshotEncoder,
     /// Own proposals that are committed and not applied, in the order of the log.
     committed: VecDeque<(Index, RequestId)>,
     /// The newest of them when overdue requests were last given up.
@@ -125,6 +126,7 @@ impl<S: StateMachine> Replica<S> {
             group,
             config,
             applied: applied.index,
+            marker: SnapshotEncoder::default(),
             committed: VecDeque::new(),
             overdue: None,
             queries: BTreeMap::new(),
@@ -258,7 +260,9 @@ impl<S: StateMachine> Replica<S> {
         if matches!(input, Input::Fire(raft::Timer::Heartbeat)) {
             self.transfers.on_heartbeat();
         }
+        let round = self.raft.read_round();
         self.with_raft(cx, |raft, config, out| raft.step(config, input, out));
+        cx.host.read_rounds += u64::from(self.raft.read_round() != round);
         let leader = self.leader();
         if leader.is_some() && leader != self.last_leader {
             self.leader_changes += u64::from(self.last_leader.is_some());

@@ -35,6 +35,7 @@ use crate::host::Record;
 use membership::WireMembership;
 use memory::{WireHandshake, WireKnown, born_in, handshake, known, wire_handshake, wire_known};
 use relay::WireRelay;
+pub(crate) use snapshot::SnapshotEncoder;
 use snapshot::{WireChunksTaken, WireCompacted, WireInstallSnapshot, WireSnapshot};
 
 /// Bytes that hold no message or record of this version.
@@ -61,15 +62,19 @@ pub fn encode_envelope(envelope: &Envelope, buffer: &mut impl BufMut) {
     append(&WireEnvelope { parts, relays, notices, traced }, buffer);
 }
 
-/// Appends a message to a buffer. A short one is encoded on the stack, since `BytesMut` needs two calls for each varint byte.
+/// Appends a message to a buffer. It is encoded into a slice first, since `BytesMut` needs two calls for each varint byte. That
+/// does not pay for a long message, which is mostly payloads.
 fn append(message: &impl prost::Message, buffer: &mut impl BufMut) {
-    const SHORT_BYTES: usize = 1024;
-    match [0; SHORT_BYTES].get_mut(..message.encoded_len()) {
-        Some(short) => {
-            message.encode_raw(&mut &mut *short);
-            buffer.put_slice(short);
-        }
-        None => message.encode_raw(buffer),
+    const SHORT_BYTES: usize = 512;
+    const LONG_BYTES: usize = 32 << 10;
+    let mut through = |slice: &mut [u8]| {
+        message.encode_raw(&mut &mut *slice);
+        buffer.put_slice(slice);
+    };
+    match message.encoded_len() {
+        bytes @ ..=SHORT_BYTES => through(&mut [0; SHORT_BYTES][..bytes]),
+        bytes @ ..=LONG_BYTES => through(&mut vec![0; bytes]),
+        _ => message.encode_raw(buffer),
     }
 }
 

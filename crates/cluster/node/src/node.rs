@@ -98,6 +98,11 @@ impl<E: Engine> Node<E> {
         owners.into_iter().find_map(|owner| owner.raft(group))
     }
 
+    /// What the replicas share.
+    pub fn host(&self) -> &Host {
+        &self.host
+    }
+
     /// Sets or removes the observer of the node's [activities](crate::activity).
     pub fn set_observer(&self, observer: Option<Observer>) {
         self.host.set_observer(observer);

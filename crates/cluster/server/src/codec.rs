@@ -6,8 +6,8 @@ use bytes::{Bytes, BytesMut};
 use quorate_core::NodeId;
 use quorate_engine::LsmEngine;
 use quorate_frontend::clock;
-use quorate_node::{Envelope, Node, Record, wire};
-use quorate_runtime::{Codec, Roster, Undecodable};
+use quorate_node::{Envelope, Node, Record, Timer, wire};
+use quorate_runtime::{Codec, Load, Roster, Undecodable};
 
 use crate::config::HttpUrl;
 
@@ -45,6 +45,21 @@ impl Codec<Node<LsmEngine>> for NodeCodec {
 impl Roster<Node<LsmEngine>> for NodeCodec {
     fn why_halted(state: &Node<LsmEngine>) -> Option<String> {
         state.why_halted()
+    }
+
+    fn is_paced(timer: &Timer) -> bool {
+        *timer == Timer::Batch
+    }
+
+    fn load(state: &Node<LsmEngine>, durable: u64) -> Load {
+        let (host, raft) = (state.host(), |group| state.raft(group));
+        Load {
+            held: host.held_requests(raft),
+            in_flight: host.requests_in_flight(raft),
+            may_sync_late: host.may_sync_late(durable, raft),
+            has_work_during_sync: host.leads_unsynced(raft),
+            reads: host.read_rounds(),
+        }
     }
 
     fn level(state: &Node<LsmEngine>) -> u32 {

@@ -524,6 +524,7 @@ fn node_config(config: &Config, node_identity: &NodeIdentity) -> node::Config {
         raft.backlog_bytes_max = (memory / BACKLOG_PART_OF_MEMORY) as usize;
     }
     raft.awaits_founders = !config.founds_with_majority;
+    raft.is_thrifty = true;
     let mut node = node::Config::new(vec![DEFAULT_GROUP], raft);
     node.slot_shards_sleep_after = Some(SLEEPS_AFTER);
     node.evaluator = Some(&quorate_api_redis::LuaEvaluator);

@@ -34,7 +34,7 @@ const SHRINK_RUNS_MAX: usize = 400;
 const SEEDS_DEFAULT: Range<u64> = 0..1_000;
 /// A campaign with a time limit begins at a random seed below this one, so that it tries new runs. The number is large
 /// enough that two campaigns hardly ever overlap, and small enough that a person can copy a seed.
-const SEED_DRAWN_MAX: u64 = 1_000_000_000_000;
+const SEED_DRAWN_MAX: u64 = 2 * quorate_trial::THRIFTY_SEEDS_FROM;
 
 /// Put the database on trial in simulation: faults by seed, every history judged
 #[derive(Debug, Args)]
@@ -247,9 +247,10 @@ fn campaign(args: &SimulateArgs, is_stopped: &AtomicBool) -> Trials {
     }
 }
 
-/// A random seed.
+/// A random seed among those whose nodes are configured as servers are.
 pub(crate) fn drawn_seed() -> u64 {
-    RandomState::new().hash_one(std::process::id()) % SEED_DRAWN_MAX
+    let first = quorate_trial::THRIFTY_SEEDS_FROM;
+    first + RandomState::new().hash_one(std::process::id()) % (SEED_DRAWN_MAX - first)
 }
 
 /// The time that processors have spent on this process.

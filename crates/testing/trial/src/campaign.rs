@@ -110,8 +110,9 @@ fn simulation(suspect: Suspect, plan: &Plan) -> Simulation<Node, NodeDisk, Trial
     }
     plan.mix.batch_max = plan.mix.batch_max.max(inputs_per_turn_min(&setting, &plan.mix));
     let lease = hazards.leases.then_some(Lease { drift_ppm: plan.mix.drift.0 });
-    let configs: Vec<node::Config> =
+    let mut configs: Vec<node::Config> =
         nodes.clone().map(|me| config(&setting, me, lease, suspect)).collect();
+    configs.iter_mut().for_each(|it| it.raft.is_thrifty = is_thrifty(seed, it.raft.me));
     let next_configs =
         configs.iter().map(|config| node::Config { level: NEXT, ..config.clone() }).collect();
     let target = hunted.map(|hunted| match hunted {
@@ -151,6 +152,14 @@ fn inputs_per_turn_min(setting: &Setting, mix: &FaultMix) -> usize {
     let answers = (setting.groups.len() * (setting.nodes - 1)) as u32;
     let mean_turn = mix.linger_max / 2 * mix.linger.0 / 1_000_000;
     (mean_turn * answers * 3).as_nanos().div_ceil(setting.heartbeat_interval().as_nanos()) as usize
+}
+
+/// From this seed on, nodes are [thrifty](raft::thrift), as servers are. The known seeds are below it, and stay the same runs.
+pub const THRIFTY_SEEDS_FROM: u64 = 1_000_000_000_000;
+
+/// One node in seven is not thrifty, as one of an earlier version.
+pub(crate) fn is_thrifty(seed: u64, node: NodeId) -> bool {
+    seed >= THRIFTY_SEEDS_FROM && seed % 7 != node.0 % 7
 }
 
 /// What a node knows before it starts. Nodes that join later know no others, as in production.

@@ -51,7 +51,7 @@ mod watch_workload;
 mod words;
 mod zones;
 
-pub use campaign::{Suspect, bounds, describe, judge, plan, run, run_traced};
+pub use campaign::{Suspect, THRIFTY_SEEDS_FROM, bounds, describe, judge, plan, run, run_traced};
 pub use churn::ChurnTally;
 pub use engines::EngineTally;
 pub use ensemble::Tallies;

@@ -117,6 +117,7 @@ impl Testbed {
         let mut raft = raft::Config::new(me, known);
         raft.append_bytes_max = 2 << 10;
         raft.awaits_founders = true;
+        raft.is_thrifty = crate::campaign::is_thrifty(self.plan.replay.seed, me);
         let mut config = Config::new(vec![DEFAULT_GROUP], raft);
         (config.event_loop, config.event_loops) = (event_loop, self.machines.loops as u32);
         config.groups.retain(|_| event_loop == EventLoop::FIRST);

@@ -50,6 +50,7 @@ fn timer(timer: &Timer) -> Label {
     match timer {
         Timer::Heartbeat => Label::new("heartbeat").routine(),
         Timer::Flush => Label::new("flush").routine(),
+        Timer::Batch => Label::new("batch").routine(),
         Timer::Overdue => Label::new("overdue"),
         Timer::Requests => Label::new("requests").routine(),
         Timer::Model(_) | Timer::Transfers => Label::new("resume").routine(),

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use quorate_sim::{Until, run_seeds};
 use quorate_trace::text;
-use quorate_trial::{Suspect, bounds, judge, plan, run, run_traced};
+use quorate_trial::{Suspect, THRIFTY_SEEDS_FROM, bounds, judge, plan, run, run_traced};
 
 /// As in the binary: simulations are slower with the C library's allocator.
 #[global_allocator]
@@ -47,6 +47,15 @@ fn a_thousand_seeds_break_no_rule() {
     for (name, count) in campaign.counters.each().chain(tallies) {
         assert!(count > 0, "no run saw any {name}");
     }
+}
+
+#[test]
+fn thrifty_nodes_break_no_rule() {
+    let seeds = THRIFTY_SEEDS_FROM..THRIFTY_SEEDS_FROM + 20;
+    let campaign = run_seeds(seeds, threads(), Until::FirstFailure, |seed| {
+        judge(Suspect::default(), &plan(seed, COMMAND)).result
+    });
+    assert!(campaign.failures.is_empty(), "{campaign}");
 }
 
 #[test]

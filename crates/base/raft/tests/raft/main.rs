@@ -16,5 +16,6 @@ mod scenarios;
 mod script;
 mod slow_links;
 mod storm;
+mod thrift;
 mod timed;
 mod weather;

@@ -27,6 +27,8 @@ use crate::{catch_up, lease, own_disk, slow_links};
 
 /// The steps of one storm.
 const STEPS: usize = 1500;
+/// From this seed on, most members are thrifty.
+const THRIFTY: u64 = 1 << 20;
 
 struct Letter {
     from: NodeId,
@@ -97,6 +99,7 @@ impl Storm {
         let members = (1..=size as u64).map(|me| {
             let mut config = Config::new(NodeId(me), voters.clone());
             config.mutants = mutants;
+            config.is_thrifty = seed >= THRIFTY && !(seed + me).is_multiple_of(7);
             config.append_bytes_max = [8, 64, 1 << 20][dice.below(3)];
             config.entries_in_flight_max = [2, 8, 1 << 14][dice.below(3)];
             config.entries_kept = [0, 0, 3, 1000][dice.below(4)];
@@ -430,15 +433,18 @@ impl Storm {
 
     fn some_timer(&mut self, at: usize) -> Result<(), String> {
         let armed: Vec<Timer> = self.members[at].armed().collect();
-        if armed.contains(&Timer::Flush) {
+        // A batch of requests may wait while other things happen.
+        let is_batch = armed.contains(&Timer::Batch) && self.dice.below(2) == 0;
+        if is_batch || armed.contains(&Timer::Flush) {
             // As in every world: timers that are due fire before the end of a batch.
             for timer in armed.into_iter().filter(|timer| matches!(timer, Timer::Lease(_))) {
                 if self.deadlines.get(&(at, timer)).is_some_and(|due| *due <= self.now) {
                     self.fire(at, timer)?;
                 }
             }
-            return self.fire(at, Timer::Flush);
+            return self.fire(at, if is_batch { Timer::Batch } else { Timer::Flush });
         }
+        let armed: Vec<Timer> = armed.into_iter().filter(|timer| *timer != Timer::Batch).collect();
         if armed.is_empty() {
             return Ok(());
         }
@@ -522,6 +528,14 @@ fn members_that_come_and_go_and_lose_their_disks_keep_every_promise() {
     let sum = ride_all(0..300, 3, 2);
     assert!(sum.committed > 2000 && sum.readable > 700, "hardly anything happened: {sum:?}");
     assert!(sum.changes > 100 && sum.wipes > 100, "it was hardly a storm: {sum:?}");
+}
+
+#[test]
+fn thrifty_members_keep_every_promise_among_others() {
+    for (size, spare) in [(3, 0), (5, 0), (3, 2)] {
+        let sum = ride_all(THRIFTY..THRIFTY + 40, size, spare);
+        assert!(sum.committed > 200 && sum.readable > 70, "hardly anything happened: {sum:?}");
+    }
 }
 
 #[test]

@@ -149,6 +149,15 @@ impl Context<'_> {
                     self.step(owners, group, Input::Fire(raft::Timer::Flush));
                 }
             }
+            Timer::Batch => {
+                let mut groups = std::mem::take(&mut self.host.batched);
+                groups.clear();
+                groups.extend(std::iter::from_fn(|| self.host.batches.pop_first()));
+                for group in &groups {
+                    self.step(owners, *group, Input::Fire(raft::Timer::Batch));
+                }
+                self.host.batched = groups;
+            }
             Timer::Overdue => {
                 for group in std::mem::take(&mut self.host.waiting) {
                     if let Some(owner) = owner_of(owners, group) {

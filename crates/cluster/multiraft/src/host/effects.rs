@@ -117,11 +117,15 @@ impl<'a> Context<'a> {
         for timer in [raft::Timer::Election, raft::Timer::Quorum, raft::Timer::Retry] {
             self.out.disarm(Timer::Group(group, timer));
         }
+        if self.host.config.raft.is_thrifty {
+            self.out.disarm(Timer::Group(group, raft::Timer::Spares));
+        }
         self.note_sleep(group, None);
         let host = &mut *self.host;
         host.groups.retain(|other| *other != group);
         host.heartbeats.remove(&group);
         host.flushes.remove(&group);
+        host.batches.remove(&group);
         host.unsynced.remove(&group);
         host.leaders.forget(group);
         host.backlogs.set(group, 0);
@@ -155,11 +159,15 @@ impl Sink<Raft> for GroupSink<'_> {
         let group = *group;
         match effect {
             Effect::Persist(record) => {
+                let is_urgent = !matches!(record, raft::Record::Appended { .. });
                 let record = Record { group, record };
                 let bytes = record.bytes();
                 let number = out.persist(record);
                 host.releases.wrote(number, bytes);
                 host.unsynced.insert(group, number);
+                if is_urgent {
+                    host.last_urgent_record = number;
+                }
             }
             Effect::Send { to, message, gate } => host.outbox.push(to, gate, group, message),
             Effect::Reply { id, response } => answer(id, response),
@@ -172,6 +180,12 @@ impl Sink<Raft> for GroupSink<'_> {
                     out.arm(Timer::Flush, Duration::ZERO..Duration::ZERO);
                 }
                 host.flushes.insert(group);
+            }
+            Effect::Arm { timer: raft::Timer::Batch, .. } => {
+                if host.batches.is_empty() {
+                    out.arm(Timer::Batch, Duration::ZERO..Duration::ZERO);
+                }
+                host.batches.insert(group);
             }
             Effect::Arm { timer, after } => out.arm(Timer::Group(group, timer), after),
             Effect::Disarm(raft::Timer::Heartbeat) => {

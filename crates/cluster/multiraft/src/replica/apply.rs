@@ -7,7 +7,6 @@ use super::{Replica, Waiting};
 use crate::activity::Activity;
 use crate::model::{Committed, StateMachine, Stop};
 use crate::router::sessions::Header;
-use crate::wire::encode_snapshot;
 use crate::{Context, Failure};
 
 impl<S: StateMachine> Replica<S> {
@@ -39,7 +38,7 @@ impl<S: StateMachine> Replica<S> {
             }
         }
         if let Some(snapshot) = self.applied_snapshot() {
-            self.state.commit(Some(&encode_snapshot(&snapshot)));
+            self.state.commit(Some(self.marker.encode(snapshot)));
         }
         cx.host.tell(Activity::Applied(self.group, self.applied));
         assert!(

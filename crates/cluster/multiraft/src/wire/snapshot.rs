@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use prost::Message as _;
 use quorate_core::NodeId;
 use quorate_raft::{self as raft, Index, InstallSnapshot, Snapshot, Term};
 
@@ -130,5 +131,50 @@ impl TryFrom<WireCompacted> for raft::Record {
             vote: compacted.vote.map(NodeId),
             commit: Index(compacted.commit),
         })
+    }
+}
+
+/// Encodes as [`super::encode_snapshot`] does, after each batch that is applied. The membership is encoded only when it has
+/// changed.
+#[derive(Default)]
+pub(crate) struct SnapshotEncoder {
+    membership: Option<Arc<raft::Membership>>,
+    /// The last field, which holds that membership.
+    tail: Vec<u8>,
+    bytes: Vec<u8>,
+}
+
+impl SnapshotEncoder {
+    pub(crate) fn encode(&mut self, snapshot: raft::Snapshot) -> &[u8] {
+        let raft::Snapshot { index, term, membership } = snapshot;
+        if !self.membership.as_ref().is_some_and(|known| Arc::ptr_eq(known, &membership)) {
+            self.membership = Some(membership.clone());
+            self.tail = super::encode_snapshot(&raft::Snapshot {
+                index: Index(0),
+                term: Term(0),
+                membership,
+            });
+        }
+        self.bytes.clear();
+        WireSnapshot { index: index.0, term: term.0, membership: None }.encode_raw(&mut self.bytes);
+        self.bytes.extend_from_slice(&self.tail);
+        &self.bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_encoder_that_remembers_a_membership_gives_the_same_bytes() {
+        let of = |voters| {
+            Arc::new(raft::Membership::of_voters((1..=voters).map(NodeId).collect::<Vec<_>>()))
+        };
+        let (three, mut encoder) = (of(3), SnapshotEncoder::default());
+        for (index, membership) in [(0, of(0)), (1, three.clone()), (300, three), (301, of(4))] {
+            let snapshot = Snapshot { index: Index(index), term: Term(index / 2), membership };
+            assert_eq!(encoder.encode(snapshot.clone()), crate::wire::encode_snapshot(&snapshot));
+        }
     }
 }
