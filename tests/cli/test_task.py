@@ -150,6 +150,7 @@ def test_the_first_signal_lets_programs_finish(queue):
     assert {state: count for state, count in queue.ask("info").items() if count} == {"done": 2, "waiting": 1}
 
 
+@pytest.mark.full
 def test_a_user_logs_in(queue):
     (node,) = queue.cluster.nodes
     for words in (["user", "add", "root:secret"], ["user", "grant-role", "root", "root"], ["auth", "enable"]):

@@ -79,6 +79,10 @@ def test_events_wait_for_the_end_of_an_upgrade(cluster):
     script = "redis.call('INCR', KEYS[1]) return redis.call('EVENT.APPEND', KEYS[2], 'a', 'NONE', '1', 't', '')"
     for words in (["EVENT.APPEND", "b", "a", "ANY", "1", "t", ""], ["EVAL", script, 2, "a", "b"]):
         assert "all members are upgraded" in ask(first, *words).text
+    pipeline = [["SET", "c", 1], ["EVENT.APPEND", "b", "a", "ANY", "1", "t", ""], ["MSETNX", "d", 1, "e", 1], ["GET", "c"]]
+    replies = cluster.connect(first).pipeline(pipeline)
+    assert replies == [OK, replies[1], 1, b"1"] and "all members are upgraded" in replies[1].text
+    assert ask(first, "DEL", "c", "d", "e") == 3
     for node in others:
         upgrade(node)
     cluster.until("the level has risen", lambda: isinstance(ask(first, "EVAL", script, 2, "a", "b"), list))

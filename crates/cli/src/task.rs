@@ -73,7 +73,7 @@ struct QueueArgs {
 #[derive(Debug, Args)]
 struct JsonArgs {
     /// Print JSON; bytes that are not UTF-8 are also given in base64
-    #[arg(long)]
+    #[arg(long, help_heading = None)]
     json: bool,
 }
 
@@ -98,7 +98,7 @@ struct AddArgs {
 }
 
 #[derive(Debug, Args)]
-#[command(next_help_heading = "Options")]
+#[command(next_help_heading = "The task")]
 struct PlanArgs {
     /// It is first due at this time, in milliseconds since 1970
     #[arg(long, value_name = "UNIX-MS", conflicts_with = "delay")]

@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 pub use quorate_frontend::users::{LoggingIn, Login, Users, Waiting};
-use quorate_redis::extended::BEFORE_UPGRADE;
+use quorate_redis::extended::{BEFORE_UPGRADE, PART_BEFORE_UPGRADE};
 use quorate_redis::script::Cancellation;
 use quorate_redis::{Command, Reply, Slot, SlotRange};
 use quorate_redis_transaction::ScriptSite;
@@ -73,6 +73,11 @@ impl Unavailable {
     /// Whether the command was refused because some member does not know it yet. Then no such command has ever happened.
     pub(crate) fn is_before_upgrade(&self) -> bool {
         matches!(self, Unavailable::NotDone(why) if why.contains(BEFORE_UPGRADE))
+    }
+
+    /// Whether a transaction across shards was refused because some member does not know one of its commands yet.
+    pub(crate) fn has_part_before_upgrade(&self) -> bool {
+        matches!(self, Unavailable::NotDone(why) if why.contains(PART_BEFORE_UPGRADE))
     }
 }
 

@@ -237,7 +237,12 @@ impl Pipeline {
         let site = self.parts[0].site.unwrap_or(ScriptSite::Coordinator);
         match keyspace.transact(batch(&self.parts[..count]), site).await {
             Err(error) if error.is_before_upgrade() => self.has_transactions = false,
-            Err(error) if error.lasting_code().is_some() && count > 1 => self.batch_max = 1,
+            Err(error)
+                if (error.lasting_code().is_some() || error.has_part_before_upgrade())
+                    && count > 1 =>
+            {
+                self.batch_max = 1
+            }
             // A limit of one command, or of all together, must not fail the others.
             Ok(Reply::Refused(_)) if count > 1 => self.batch_max = count.div_ceil(4),
             reply => {

@@ -58,7 +58,11 @@ impl<E: Engine> Slots<E> {
             command.for_each_stamp(&mut |stamp| *stamp = None);
         }
         if command.level() > store_level(cx.host) {
-            return Err(Failure::Unsupported(quorate_redis::extended::BEFORE_UPGRADE));
+            let has_transactions = store_level(cx.host) >= StoreLevel::CrossShard;
+            return Err(Failure::Unsupported(match command.as_cross_shard() {
+                Some(_) if has_transactions => quorate_redis::extended::PART_BEFORE_UPGRADE,
+                _ => quorate_redis::extended::BEFORE_UPGRADE,
+            }));
         }
         let is_poll = matches!(command.as_block(), Some(Block::Poll(_) | Block::Leave(_)));
         let load = match is_poll {

@@ -21,6 +21,9 @@ use crate::task::Task;
 
 /// Why a node refuses a command that some member does not know yet.
 pub const BEFORE_UPGRADE: &str = "the command is known only once all members are upgraded";
+/// The same for a command in a transaction across shards. The text differs, since the cluster does know such transactions.
+pub const PART_BEFORE_UPGRADE: &str =
+    "a command of the transaction is known only once all members are upgraded";
 
 /// What a node must know of a command to route it. See the methods of [`Command`](crate::Command) with the same names.
 pub trait Family {
