@@ -131,8 +131,8 @@ async fn competing_projections_count_each_event_once() {
     );
     assert_eq!(count(&client, "{view}count").await, 1, "the cache sees the commit");
 
-    let project = async || loop {
-        assert!(matches!(next().await.commit().await, Ok(()) | Err(ServiceError::Conflict)));
+    let project = async || {
+        while matches!(next().await.commit().await, Ok(()) | Err(ServiceError::Conflict)) {}
     };
     let write = async {
         let mut last = Position::default();
@@ -145,7 +145,8 @@ async fn competing_projections_count_each_event_once() {
     };
     tokio::select! {
         () = write => {}
-        _ = async { tokio::join!(project(), project()) } => {}
+        () = project() => panic!("a commit has failed"),
+        () = project() => panic!("a commit has failed"),
     }
     assert_eq!(count(&first_port(&cluster), "{view}count").await, EVENTS);
 }
