@@ -20,6 +20,7 @@ mod kafka;
 mod peer;
 mod people;
 mod redis;
+mod tasks;
 
 /// One door.
 #[derive(Clone, Copy, Debug)]
@@ -65,6 +66,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "redis_command", seeds: redis::commands, run: redis::command, rounds: 20_000 },
     Target { name: "redis_reply", seeds: redis::replies, run: redis::reply, rounds: 20_000 },
     Target { name: "redis_snapshot", seeds: redis::snapshots, run: redis::snapshot, rounds: 5_000 },
+    Target { name: "redis_payload", seeds: tasks::payloads, run: tasks::payload, rounds: 2_000 },
     Target { name: "kafka_frame", seeds: kafka::frames, run: kafka::frame, rounds: 20_000 },
     Target { name: "kafka_batch", seeds: kafka::batches, run: kafka::batch, rounds: 5_000 },
     Target { name: "dns", seeds: dns::queries, run: dns::query, rounds: 5_000 },

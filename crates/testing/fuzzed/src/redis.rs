@@ -17,6 +17,8 @@ use quorate_redis::wire::{decode_command, decode_reply, encode_command, encode_r
 use quorate_redis::{Command, Refusal, Reply, Slot, SlotRange, Store};
 use tempfile::TempDir;
 
+use crate::tasks;
+
 const ANSWERED_WITHIN: Duration = Duration::from_secs(20);
 
 fn set(key: &'static str) -> Command {
@@ -32,7 +34,8 @@ fn set(key: &'static str) -> Command {
 pub(crate) fn commands() -> Vec<Vec<u8>> {
     let many = Command::GetMany { keys: vec!["a".into(), "b".into()] };
     let batch = Command::Batch(vec![set("a"), many.clone(), Command::Tick]);
-    [set("key"), many, batch].iter().map(|command| encode_command(command).to_vec()).collect()
+    let all = [set("key"), many, batch].into_iter().chain(tasks::commands());
+    all.map(|command| encode_command(&command).to_vec()).collect()
 }
 
 pub(crate) fn command(bytes: &[u8]) {
@@ -45,7 +48,7 @@ pub(crate) fn replies() -> Vec<Vec<u8>> {
     let keys = Reply::Keys { keys: vec!["a".into()], next: None };
     let replies =
         [Reply::List(list), keys, Reply::Refused(Refusal::Overflow), Reply::Moved(Slot::LAST)];
-    replies.iter().map(|reply| encode_reply(reply).to_vec()).collect()
+    replies.iter().chain(&tasks::filled().1).map(|reply| encode_reply(reply).to_vec()).collect()
 }
 
 pub(crate) fn reply(bytes: &[u8]) {
@@ -54,7 +57,7 @@ pub(crate) fn reply(bytes: &[u8]) {
 }
 
 pub(crate) fn snapshots() -> Vec<Vec<u8>> {
-    let mut store = Store::in_memory();
+    let (mut store, _) = tasks::filled();
     for key in ["a", "b", "c"] {
         store.apply(UnixMillis(1), set(key)).expect("memory can be read");
     }
@@ -72,6 +75,7 @@ pub(crate) fn snapshot(bytes: &[u8]) {
     if import.add(&chunk).is_ok() && store.adopt(import).is_ok() {
         // Whatever was adopted can be used.
         let count = Command::Count { from: Slot::FIRST, upto: Slot::LAST };
+        tasks::exercise(&mut store, UnixMillis(120_000));
         let _ = store.apply(UnixMillis(u64::MAX), count);
         let _ = store.own(&[SlotRange::ALL]);
     }
@@ -116,7 +120,7 @@ pub(crate) fn requests() -> Vec<Vec<u8>> {
         b"set a \"b \\x00\" EX 60 NX\r\nscan 0 match a* count 100\nmulti\nincr n\nexec\n",
         b"*2\r\n$7\r\nCLUSTER\r\n$5\r\nNODES\r\n*3\r\n$6\r\nCONFIG\r\n$3\r\nGET\r\n$1\r\n*\r\n",
     ];
-    requests.map(<[u8]>::to_vec).into()
+    requests.into_iter().chain(tasks::REQUESTS).map(<[u8]>::to_vec).collect()
 }
 
 /// What a client of the Redis API sends. Whatever it is, the next client is served.

@@ -36,7 +36,8 @@ pub fn part(kind: Kind, elements: &[Element]) -> Vec<u8> {
     seal(bytes, VERSION_PLAIN)
 }
 
-fn seal(mut bytes: Vec<u8>, version: u16) -> Vec<u8> {
+/// A payload of a type and a value, which get a version and a checksum.
+pub fn seal(mut bytes: Vec<u8>, version: u16) -> Vec<u8> {
     bytes.extend(version.to_le_bytes());
     bytes.extend(crc64(0, &bytes).to_le_bytes());
     bytes
