@@ -53,8 +53,9 @@ pub struct SimulateArgs {
     #[arg(long, value_name = "FROM..[TO]", value_parser = seed_range)]
     seeds: Option<Range<u64>>,
 
-    /// Which runs: `database` has all keyspaces with their shards, `kafka` adds topics and a consumer group to these, `root`
-    /// has etcd's keyspace alone and aims at Raft, and with `all` the seed chooses between `database` and `root`
+    /// Which runs: `database` has all keyspaces with their shards, `kafka` adds topics and a consumer group to these, `tasks`
+    /// adds tasks, sagas and events, `root` has etcd's keyspace alone and aims at Raft, and with `all` the seed chooses between
+    /// `database` and `root`
     #[arg(long, value_name = "NAME", default_value = "all")]
     suite: Suite,
 

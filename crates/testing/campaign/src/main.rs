@@ -14,7 +14,8 @@ use quorate_trial::Suite;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-const USAGE: &str = "usage: quorate-campaign FIRST_SEED COUNT [THREADS] [all|database|kafka|root]";
+const USAGE: &str =
+    "usage: quorate-campaign FIRST_SEED COUNT [THREADS] [all|database|kafka|tasks|root]";
 
 /// After so many seeds, a line says how the campaign stands.
 const SEEDS_PER_LINE: u64 = 500;

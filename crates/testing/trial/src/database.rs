@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use quorate_core::Mutants;
 use quorate_kv::request::Level;
+use quorate_node::Config;
 use quorate_node::levels::LEVEL;
 use quorate_sim::{Bounds, Outcome, Plan, Rng};
 
@@ -17,13 +18,23 @@ use crate::losses::LostDisks;
 use crate::ranges::{self, RangeTrial};
 use crate::slots::transactions::Profile;
 use crate::slots::{
-    self, Growth, PlannedStops, PubSub, Queues, SlotTrial, Timed, Transactions, WrongClocks,
+    self, Growth, PlannedStops, PubSub, Queues, Services, SlotTrial, Timed, Transactions,
+    WrongClocks,
 };
 use crate::testbed::Testbed;
 
 /// Separates these draws from all others of the seed.
 const PURPOSE: u64 = 0x0077_686f_6c65;
 const REPLICAS: u32 = 3;
+
+/// What a suite adds to the runs.
+#[derive(Clone, Copy)]
+pub(crate) enum Addition<'a> {
+    None,
+    Kafka(&'a kafka::Setting),
+    /// Tasks, sagas and events.
+    Tasks,
+}
 
 /// What a seed decides beside its plan.
 struct Setting {
@@ -80,10 +91,27 @@ impl Setting {
     }
 
     fn transactions(&self, plan: &Plan) -> Profile {
-        Profile {
+        let profile = Profile {
             has_mishaps: !self.is_calm,
             has_exact_clocks: self.has_timed,
             ..Profile::of(plan)
+        };
+        if self.has_transactions { profile } else { profile.without_requests() }
+    }
+
+    fn configure(&self, seed: u64, mutants: Mutants, config: &mut Config) {
+        // A listener's lease is counted in ticks, and must be as long as the listener waits for an answer.
+        let tick = config.upkeep_interval;
+        ranges::configure(seed, mutants, config);
+        config.upkeep_interval = tick;
+        slots::configure(seed, mutants, config);
+        config.level = self.upgrade_from.unwrap_or(LEVEL);
+        config.has_clock_readings = !self.has_timed;
+        if self.has_member_changes {
+            Growth::configure(config);
+        }
+        if self.is_calm {
+            PlannedStops::configure(config);
         }
     }
 }
@@ -130,7 +158,12 @@ pub fn describe(seed: u64) -> String {
 
 /// Runs one plan, and checks it.
 pub fn judge(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
-    run(mutants, plan, false, None)
+    run(mutants, plan, false, Addition::None)
+}
+
+/// Runs one plan with tasks and events, and checks it.
+pub fn judge_with_tasks(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
+    run(mutants, plan, false, Addition::Tasks)
 }
 
 /// The worst that may happen to the files of partitions in the run of a seed.
@@ -147,7 +180,7 @@ pub(crate) fn run(
     mutants: Mutants,
     plan: &Plan,
     is_traced: bool,
-    kafka: Option<&kafka::Setting>,
+    addition: Addition<'_>,
 ) -> Outcome<Tallies> {
     let seed = plan.replay.seed;
     let setting = Setting::of(seed);
@@ -165,15 +198,18 @@ pub(crate) fn run(
     let etcd = RangeTrial::new(plan, REPLICAS);
     let etcd = if setting.has_users { etcd.with_users(mutants) } else { etcd };
     let clocks = WrongClocks::new(seed, machines);
-    // Producers and records expire by cluster time, which is only as right as a majority of the clocks.
-    let clocks = if kafka.is_some() { clocks.of_one_machine() } else { clocks };
+    // Records expire and tasks are due by cluster time, which is only as right as a majority of the clocks.
+    let clocks = if matches!(addition, Addition::None) { clocks } else { clocks.of_one_machine() };
+    let has_tasks = matches!(addition, Addition::Tasks);
+    let transactions = || Transactions::new(setting.transactions(plan), mutants);
     let heartbeat_interval = slots::election_timeout(seed) / 10;
     let parts = Ensemble::of(SlotTrial::new(plan.bounds.operations, REPLICAS, growth, machines))
         .with(if setting.is_calm { etcd.without_faults() } else { etcd })
         .with(PubSub::new(plan.bounds.operations, machines, setting.is_calm).starting_at(level))
         .with_if(setting.has_queues, Queues::new())
         .with_if(setting.has_timed, Timed::new())
-        .with_if(setting.has_transactions, Transactions::new(setting.transactions(plan), mutants))
+        .with_if(setting.has_transactions && !has_tasks, transactions())
+        .with_if(has_tasks, Services::new(transactions()))
         .with_if(
             setting.has_stops,
             PlannedStops::new(plan, machines, setting.is_calm).without_puts(),
@@ -191,25 +227,13 @@ pub(crate) fn run(
             setting.upgrade_from.is_some(),
             RollingUpgrade::new(Level(level.0 + 1), testbed.versions.clone()),
         );
-    let parts = match kafka {
-        Some(kafka) => kafka.install(&mut testbed, parts),
-        None => parts,
+    let parts = match addition {
+        Addition::Kafka(kafka) => kafka.install(&mut testbed, parts),
+        Addition::None | Addition::Tasks => parts,
     };
     testbed.run(parts, &|config| {
-        // A listener's lease is counted in ticks, and must be as long as the listener waits for an answer.
-        let tick = config.upkeep_interval;
-        ranges::configure(seed, mutants, config);
-        config.upkeep_interval = tick;
-        slots::configure(seed, mutants, config);
-        config.level = level;
-        config.has_clock_readings = !setting.has_timed;
-        if setting.has_member_changes {
-            Growth::configure(config);
-        }
-        if setting.is_calm {
-            PlannedStops::configure(config);
-        }
-        if let Some(kafka) = kafka {
+        setting.configure(seed, mutants, config);
+        if let Addition::Kafka(kafka) = addition {
             kafka.configure(config);
         }
     })

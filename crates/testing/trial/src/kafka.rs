@@ -200,5 +200,6 @@ pub fn describe(seed: u64) -> String {
 
 pub(crate) fn run(mutants: Mutants, plan: &Plan, is_traced: bool) -> Outcome<Tallies> {
     let seed = plan.replay.seed;
-    database::run(mutants, plan, is_traced, Some(&Setting::draw(seed, database::harm_max(seed))))
+    let setting = Setting::draw(seed, database::harm_max(seed));
+    database::run(mutants, plan, is_traced, database::Addition::Kafka(&setting))
 }

@@ -12,6 +12,7 @@ mod growth;
 mod pubsub;
 mod queues;
 mod scripts;
+pub mod services;
 mod stops;
 mod texts;
 mod timed;
@@ -53,6 +54,7 @@ pub(crate) use {
     growth::{Growth, unbalanced},
     pubsub::PubSub,
     queues::Queues,
+    services::Services,
     stops::PlannedStops,
     timed::Timed,
     transactions::Transactions,

@@ -6,6 +6,7 @@ use quorate_core::Mutants;
 use quorate_sim::{Bounds, Outcome, Plan, Rng};
 
 use crate::campaign::{self, Suspect};
+use crate::database::Addition;
 use crate::ensemble::Tallies;
 use crate::slots::UNDECIDED;
 use crate::{database, kafka};
@@ -25,6 +26,8 @@ pub enum Suite {
     Database,
     /// The same runs with topics and a consumer group: see [`kafka`].
     Kafka,
+    /// The same runs with tasks, sagas and events: see [`services`](crate::slots::services).
+    Tasks,
     /// Etcd's keyspace without shards, under faults that aim at Raft: see [`campaign`].
     Root,
 }
@@ -68,6 +71,7 @@ impl Suite {
             Suite::All => "quorate simulate",
             Suite::Database => "quorate simulate --suite database",
             Suite::Kafka => "quorate simulate --suite kafka",
+            Suite::Tasks => "quorate simulate --suite tasks",
             Suite::Root => "quorate simulate --suite root",
         }
     }
@@ -76,6 +80,7 @@ impl Suite {
     pub fn describe(self, seed: u64) -> String {
         match self {
             Suite::Kafka => kafka::describe(seed),
+            Suite::Tasks => database::describe(seed) + ", tasks and events",
             _ if self.is_database(seed) => database::describe(seed),
             _ => campaign::describe(seed),
         }
@@ -96,7 +101,8 @@ impl Suite {
         if self.is_database(plan.replay.seed) {
             let Outcome { result, trace, workload: mut tallies } = match self {
                 Suite::Kafka => kafka::run(Mutants::NONE, plan, is_traced),
-                _ => database::run(Mutants::NONE, plan, is_traced, None),
+                Suite::Tasks => database::run(Mutants::NONE, plan, is_traced, Addition::Tasks),
+                _ => database::run(Mutants::NONE, plan, is_traced, Addition::None),
             };
             let undecided = tallies.remove(UNDECIDED).unwrap_or_default().min(1);
             // One history for each keyspace.
@@ -115,7 +121,7 @@ impl Suite {
     fn is_database(self, seed: u64) -> bool {
         match self {
             Suite::All => Rng::for_purpose(seed, PURPOSE).below(SEEDS_PER_DATABASE_RUN) == 0,
-            Suite::Database | Suite::Kafka => true,
+            Suite::Database | Suite::Kafka | Suite::Tasks => true,
             Suite::Root => false,
         }
     }
@@ -129,8 +135,9 @@ impl FromStr for Suite {
             "all" => Ok(Suite::All),
             "database" => Ok(Suite::Database),
             "kafka" => Ok(Suite::Kafka),
+            "tasks" => Ok(Suite::Tasks),
             "root" => Ok(Suite::Root),
-            _ => Err("write all, database, kafka or root"),
+            _ => Err("write all, database, kafka, tasks or root"),
         }
     }
 }

@@ -7,7 +7,7 @@ use quorate_trial::kafka::catch_up::{self, Obstacle};
 use quorate_trial::kafka::{self, Focus};
 use quorate_trial::{Suite, database};
 
-use super::{CAUGHT_BY, SEEDS_MAX, Trial, assert_all_seen};
+use super::{SEEDS_MAX, Trial, assert_all_seen};
 
 const KAFKA: Trial = Trial {
     prefix: "KAFKA",
@@ -126,13 +126,7 @@ fn every_mutant_breaks_its_rule() {
     for name in log::MUTANTS.iter().chain(groups::MUTANTS).filter(|name| **name != RESTARTS) {
         let row = MUTANTS.iter().find(|row| row.0 == *name);
         let (_, trial, words) = row.unwrap_or_else(|| panic!("{name} is not in the table"));
-        let known = CAUGHT_BY.iter().filter(|it| it.0 == *name).map(|it| it.1);
-        let mut failures = known
-            .chain(0..SEEDS_MAX)
-            .filter_map(|seed| trial.run(Mutants::only(name), seed).result.err());
-        let caught = failures.find(|it| it.what.contains(words));
-        let caught = caught.unwrap_or_else(|| panic!("{name} was not caught"));
-        println!("{name:40} {:5}  {:.90}", caught.replay.seed, caught.what);
+        trial.catch_by_rule(name, words, SEEDS_MAX);
     }
 }
 

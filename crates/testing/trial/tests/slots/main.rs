@@ -14,9 +14,10 @@
 //! | [`RANGES`] | `RANGES_REPLAY` | `RANGES_SEEDS` |
 //! | [`DATABASE`] | `DATABASE_REPLAY` | `DATABASE_SEEDS` |
 //!
-//! `kafka.rs` has more, whose variables are named in the same way.
+//! `kafka.rs` and `services.rs` have more, whose variables are named in the same way.
 
 mod kafka;
+mod services;
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -201,6 +202,17 @@ impl Trial {
                 failure.rule.to_string()
             );
         }
+    }
+
+    /// Asserts that a mutant breaks the rule with these words within so many seeds.
+    fn catch_by_rule(&self, name: &'static str, words: &str, seeds: u64) {
+        let known = CAUGHT_BY.iter().filter(|it| it.0 == name).map(|it| it.1);
+        let mut failures = known
+            .chain(0..seeds)
+            .filter_map(|seed| self.run(Mutants::only(name), seed).result.err());
+        let caught = failures.find(|it| it.what.contains(words));
+        let caught = caught.unwrap_or_else(|| panic!("{name} was not caught"));
+        println!("{name:40} {:5}  {:.90}", caught.replay.seed, caught.what);
     }
 
     fn run(&self, mutants: Mutants, seed: u64) -> Outcome<Tallies> {

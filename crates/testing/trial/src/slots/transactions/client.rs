@@ -64,7 +64,7 @@ pub(super) enum Mishap {
     Death,
 }
 
-pub(super) struct Client {
+pub(in crate::slots) struct Client {
     mailbox: Mailbox<Call, Answer>,
     process: Rc<Process>,
     mishap: Cell<Option<(Phase, Mishap)>>,
@@ -146,7 +146,7 @@ impl Client {
         }
     }
 
-    async fn route(&self, command: &Command) -> Result<Executed, Failure> {
+    pub(in crate::slots) async fn route(&self, command: &Command) -> Result<Executed, Failure> {
         let slot = command.slot().expect("each request has a key");
         let site = loop {
             let shard = self.shards().into_iter().find(|shard| shard.contains(slot));

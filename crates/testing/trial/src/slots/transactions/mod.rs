@@ -18,6 +18,7 @@ pub mod scenarios;
 pub(super) mod script;
 mod workload;
 
+use std::convert::identity;
 use std::time::Duration;
 
 use quorate_core::Mutants;
@@ -25,9 +26,11 @@ use quorate_node::levels::LEVEL;
 use quorate_sim::{Bounds, NetworkMix, Outcome, Plan};
 
 use super::{PlannedStops, SlotTrial, configure, event_loops};
-use crate::ensemble::{Ensemble, Tallies};
+use crate::ensemble::{Ensemble, Part, Tallies};
 use crate::outages;
 use crate::testbed::Testbed;
+pub(super) use client::Client;
+pub(super) use requests::set;
 pub(crate) use workload::Transactions;
 
 /// The load of a run, and the rules that apply in it.
@@ -57,6 +60,11 @@ impl Profile {
             awaits_forgetting: plan.replay.seed.is_multiple_of(4),
         }
     }
+
+    /// For a run in which only the [clients of another workload](Transactions::start_client) have transactions.
+    pub(crate) fn without_requests(self) -> Self {
+        Profile { clients: 0, requests: 0, awaits_forgetting: false, ..self }
+    }
 }
 
 /// The frame of a seed's plan.
@@ -71,18 +79,20 @@ pub fn bounds(seed: u64, command: &str) -> Bounds {
 
 /// Runs one plan, and checks it.
 pub fn judge(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
-    let plan = &mut plan.clone();
-    // A transaction needs several leaders at one time. Half of the runs have fewer faults, so that many more commit.
+    let plan = &with_fewer_faults_at_times(plan);
+    let profile = Profile { has_large_requests: plan.replay.seed % 13 == 1, ..Profile::of(plan) };
+    run(mutants, plan, profile, identity)
+}
+
+/// A transaction needs several leaders at one time. Half of the runs have fewer faults, so that many more commit.
+pub(super) fn with_fewer_faults_at_times(plan: &Plan) -> Plan {
+    let mut plan = plan.clone();
     if plan.replay.seed % 19 < 10 {
         plan.faults.retain(|fault| fault.index.is_multiple_of(4));
         plan.mix.network =
             NetworkMix { duplicate: plan.mix.network.duplicate, ..NetworkMix::calm() };
     }
-    run(
-        mutants,
-        plan,
-        Profile { has_large_requests: plan.replay.seed % 13 == 1, ..Profile::of(plan) },
-    )
+    plan
 }
 
 /// Runs a seed with a hot key and 10 ms between nodes. Shards split and move, but no fault strikes.
@@ -91,17 +101,22 @@ pub fn judge_hot_key(mutants: Mutants, plan: &Plan) -> Outcome<Tallies> {
     plan.mix.network.delay = Duration::from_millis(10)..Duration::from_millis(11);
     let profile =
         Profile { clients: 12, has_mishaps: false, has_hot_key: true, ..Profile::of(&plan) };
-    run(mutants, &plan, profile)
+    run(mutants, &plan, profile, identity)
 }
 
-fn run(mutants: Mutants, plan: &Plan, profile: Profile) -> Outcome<Tallies> {
+pub(super) fn run<P: Part + 'static>(
+    mutants: Mutants,
+    plan: &Plan,
+    profile: Profile,
+    part: impl FnOnce(Transactions) -> P,
+) -> Outcome<Tallies> {
     let seed = plan.replay.seed;
     let mut testbed = Testbed::new(plan, event_loops(seed), LEVEL);
     if profile.has_large_requests {
         testbed.segment_bytes = 4 << 20;
     }
     let parts = Ensemble::of(SlotTrial::new(plan.bounds.operations / 8, 3, None, testbed.machines))
-        .with(Transactions::new(profile, mutants))
+        .with(part(Transactions::new(profile, mutants)))
         .with_if(profile.has_mishaps && outages::are_drawn(seed), testbed.outages());
     testbed.run(parts, &|config| {
         // Seed 0 has the timeouts of production.

@@ -127,7 +127,7 @@ pub(super) fn database(key: Key) -> Database {
     Database::new(key >= SECOND_DATABASE).expect("there are two databases")
 }
 
-pub(super) fn set(key: Bytes, value: i64, expiry: Expiry) -> Command {
+pub(in crate::slots) fn set(key: Bytes, value: i64, expiry: Expiry) -> Command {
     Command::Set(Set {
         key,
         value: value.to_string().into(),

@@ -13,7 +13,7 @@ use super::requests::{numbers, set};
 pub(in crate::slots) const SOURCE: &str = "transaction";
 
 /// The script as a coroutine. Each time it runs from its start, on the replies so far.
-pub(super) struct Replayed {
+pub(in crate::slots) struct Replayed {
     pub(super) call: Call,
     pub(super) replies: Vec<Option<Reply>>,
 }

@@ -33,7 +33,7 @@ const HOT_LATENCY_MAX: Duration = Duration::from_secs(10);
 
 /// The workload of one run.
 pub(crate) struct Transactions {
-    profile: Profile,
+    pub(in crate::slots) profile: Profile,
     process: Rc<Process>,
     hosts: BTreeMap<NodeId, Host>,
     timers: BTreeMap<u64, Timer>,
@@ -104,6 +104,25 @@ impl Transactions {
             })
         });
         self.poll(node, clients);
+    }
+
+    /// Starts a client of another workload in some node's process. Returns false if that node cannot serve it.
+    pub(in crate::slots) fn start_client<F: Future<Output = ()> + 'static>(
+        &mut self,
+        clients: &mut Clients<'_, Node>,
+        act: impl FnOnce(Client) -> F,
+    ) -> bool {
+        let Some(node) = any_server(clients) else { return false };
+        let mishap = self.strikes(3, clients).then(|| Mishap::draw(clients.rng()));
+        self.hosts.entry(node).or_default().tasks.start(|mailbox| {
+            let acting = act(Client::new(mailbox, self.process.clone(), mishap));
+            Box::pin(async move {
+                acting.await;
+                None
+            })
+        });
+        self.poll(node, clients);
+        true
     }
 
     fn arm(&mut self, after: Duration, timer: Timer, clients: &mut Clients<'_, Node>) {

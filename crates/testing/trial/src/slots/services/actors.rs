@@ -1,0 +1,221 @@
+//! One turn of a client. It runs in a node's process, and the next turn may run in another.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use quorate_redis::blocking::{Block, Poll, Status, WaiterId};
+use quorate_redis::{Command, Reply, SlotRange};
+use quorate_redis_transaction::{Cluster, Failure, Transport};
+use quorate_sim::Rng;
+
+use super::commands;
+use super::history::{
+    Append, Claim, History, Lease, Operation, Outcome, Progress, Queue, Report, ReportKind,
+    STREAMS, Task,
+};
+use crate::slots::transactions::Client;
+
+/// How often a request is sent at most.
+const SENDS_MAX: usize = 3;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    Producer,
+    Worker(Queue),
+    Appender,
+    Auditor,
+}
+
+pub(super) struct Actor {
+    pub(super) client: Client,
+    pub(super) history: Rc<RefCell<History>>,
+    pub(super) rng: Rng,
+}
+
+impl Actor {
+    pub(super) async fn act(mut self, role: Role) {
+        match role {
+            Role::Producer => self.produce().await,
+            Role::Worker(queue) => self.work(queue).await,
+            Role::Appender => self.append().await,
+            Role::Auditor => self.audit().await,
+        }
+    }
+
+    async fn produce(&mut self) {
+        self.pause(1_500).await;
+        let is_plain =
+            |add: &&Operation<usize, bool>| !self.history.borrow().tasks[add.input].has_data;
+        let earlier: Vec<usize> =
+            self.history.borrow().adds.iter().filter(is_plain).map(|add| add.input).collect();
+        let number = if !earlier.is_empty() && self.is_drawn(4) {
+            *self.rng.pick(&earlier)
+        } else {
+            let task = Task {
+                steps: *self.rng.pick(&[None, None, Some(1), Some(2), Some(3), Some(3)]),
+                tries: 1 + self.rng.below(3) as u32,
+                delay_ms: *self.rng.pick(&[0, 0, 100, 900]),
+                has_data: self.is_drawn(2),
+            };
+            let tasks = &mut self.history.borrow_mut().tasks;
+            tasks.push(task);
+            tasks.len() - 1
+        };
+        let add = commands::add(number, self.history.borrow().tasks[number]);
+        self.call(|it| &mut it.adds, number, &add, commands::is_new).await;
+    }
+
+    async fn work(&mut self, queue: Queue) {
+        if !self.history.borrow().has_periodic_task() {
+            let add = commands::add_periodic();
+            self.call(|it| &mut it.periodic_adds, (), &add, commands::is_new).await;
+            return self.pause(300).await;
+        }
+        let lease = Lease { queue, ms: *self.rng.pick(&[100, 300, 800]) };
+        let Some(Claim { task, token, .. }) = self.claim(lease).await else { return };
+        if queue == Queue::Jobs && self.history.borrow().tasks[task].has_data && self.is_drawn(2) {
+            let read = commands::read_task_data(task);
+            self.call(|it| &mut it.data_reads, task, &read, commands::is_there).await;
+        }
+        let report = |kind| Report { queue, task, token, kind };
+        match self.rng.below(10) {
+            0 | 1 => {
+                self.sleep(lease.ms).await;
+                self.pause(600).await;
+            }
+            2 => {
+                self.report(report(ReportKind::Extend { ms: 2 * lease.ms })).await;
+                self.sleep(lease.ms).await;
+            }
+            _ => self.pause(50).await,
+        }
+        for _ in 0..SENDS_MAX {
+            let kind = match self.rng.below(12) {
+                0 => ReportKind::Fail { is_final: queue == Queue::Jobs },
+                1 => ReportKind::Fail { is_final: false },
+                _ => ReportKind::Done(self.history.borrow().reports.len().to_string().into()),
+            };
+            if self.report(report(kind)).await && !self.is_drawn(6) {
+                return;
+            }
+        }
+    }
+
+    /// Waits without a timeout, as the Redis API does. None if a request has failed.
+    async fn claim(&mut self, lease: Lease) -> Option<Claim> {
+        let attempt = commands::claim(lease);
+        let slot = attempt.slot().expect("a claim has a key");
+        let mut command = attempt.clone();
+        loop {
+            let claim = self.call(|it| &mut it.claims, lease, &command, commands::claimed).await?;
+            if claim.is_some() {
+                self.history.borrow_mut().wake_ups += usize::from(command != attempt);
+                return claim;
+            }
+            let (id, slots) = (WaiterId(self.client.random()), SlotRange::ALL);
+            let mut poll = Poll { id, ticket: None, slots, attempt: attempt.clone() };
+            let offer = loop {
+                let reply = self.client.ask(slot, Block::Poll(poll.clone()).into()).await;
+                match reply.ok().as_ref().and_then(Status::from_reply) {
+                    Some(Status { offer: Some(offer), .. }) => break offer,
+                    Some(Status { ticket, .. }) => poll.ticket = Some(ticket),
+                    None => self.pause(300).await,
+                }
+            };
+            command = Block::Take { id, attempt: offer.attempt(&attempt) }.into();
+        }
+    }
+
+    /// Returns whether it was answered.
+    async fn report(&self, report: Report) -> bool {
+        let command = commands::report(&report);
+        self.call(|it| &mut it.reports, report, &command, commands::is_accepted).await.is_some()
+    }
+
+    async fn append(&mut self) {
+        self.pause(1_500).await;
+        let stream = self.rng.below(STREAMS as u64) as usize;
+        let read = commands::read_stream(stream);
+        let events = self.call(|it| &mut it.stream_reads, stream, &read, commands::events).await;
+        self.pause(500).await;
+        // MULTI goes on after a wrong version, so an append with data expects any.
+        let expected =
+            events.filter(|_| self.is_drawn(2)).map(|it| it.last().map_or(0, |it| it.version));
+        let has_data = expected.is_none() && !self.is_drawn(3);
+        let append = Append { stream, expected, events: 1 + self.rng.below(3) as usize, has_data };
+        let number = self.history.borrow().appends.len();
+        self.history.borrow_mut().appends.push(append);
+        let command = commands::append(number, append);
+        for _ in 0..SENDS_MAX {
+            self.call(|it| &mut it.append_tries, number, &command, commands::appended).await;
+            // A repeat would hide that only a part of a transaction has happened.
+            if has_data || self.is_drawn(3) {
+                return;
+            }
+            self.pause(500).await;
+        }
+    }
+
+    async fn audit(&mut self) {
+        let tasks = self.history.borrow().tasks.len();
+        let appends = self.history.borrow().appends.len();
+        let (command, place) =
+            (commands::audit(tasks, appends), self.history.borrow().audits.len());
+        let parse = |reply: &Reply| commands::audited(reply, appends);
+        let Some(audit) = self.call(|it| &mut it.audits, (), &command, parse).await else { return };
+        if audit.tasks.iter().any(|(task, _)| matches!(task, Some(Progress::Open(_)))) {
+            return self.sleep(500).await;
+        }
+        self.history.borrow_mut().audit = Some(place);
+    }
+
+    /// Sends a command, and records it in one list of the history. None if it has no answer.
+    async fn call<I, O: Clone>(
+        &self,
+        list: fn(&mut History) -> &mut Vec<Operation<I, O>>,
+        input: I,
+        command: &Command,
+        parse: impl Fn(&Reply) -> Option<O>,
+    ) -> Option<O> {
+        let (began, ended) = (self.client.uptime(), Duration::MAX);
+        let place = list(&mut self.history.borrow_mut()).len();
+        let operation = Operation { input, began, ended, outcome: Outcome::Unknown };
+        list(&mut self.history.borrow_mut()).push(operation);
+        let (outcome, completion) = match self.client.route(command).await {
+            Err(Failure::Unknown(_)) => return None,
+            Err(Failure::NotDone(_)) => (Outcome::Refused, None),
+            Ok(executed) => {
+                let Some(answer) = parse(&executed.reply) else {
+                    let violation = format!("{command:?} was answered {:?}", executed.reply);
+                    self.history.borrow_mut().violation = Some(violation);
+                    return None;
+                };
+                (Outcome::Answered(answer), executed.completion)
+            }
+        };
+        let answer = {
+            let mut history = self.history.borrow_mut();
+            let operation = &mut list(&mut history)[place];
+            (operation.outcome, operation.ended) = (outcome, self.client.uptime());
+            operation.answer().cloned()
+        };
+        if let Some(completion) = completion {
+            completion.run(&self.client).await;
+        }
+        answer
+    }
+
+    fn is_drawn(&mut self, one_in: u64) -> bool {
+        self.rng.below(one_in) == 0
+    }
+
+    async fn pause(&mut self, ms_max: u64) {
+        let ms = 1 + self.rng.below(ms_max);
+        self.sleep(ms).await;
+    }
+
+    async fn sleep(&self, ms: u64) {
+        self.client.sleep(Duration::from_millis(ms)).await;
+    }
+}

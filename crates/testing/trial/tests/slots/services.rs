@@ -1,0 +1,65 @@
+//! Tasks, sagas and events, in the Redis keyspace alone and in the whole database.
+
+use quorate_trial::database;
+use quorate_trial::slots::services;
+
+use super::{Trial, assert_all_seen};
+
+const TASKS: Trial = Trial {
+    prefix: "TASKS",
+    arguments: "--test slots services::tasks",
+    seeds: 24,
+    bounds: services::bounds,
+    judge: services::judge,
+};
+const ALL_WITH_TASKS: Trial = Trial {
+    prefix: "ALL_WITH_TASKS",
+    arguments: "--test slots services::the_whole",
+    seeds: 4,
+    bounds: database::bounds,
+    judge: database::judge_with_tasks,
+};
+
+/// So many seeds are searched for a mutant.
+const SEEDS_MAX: u64 = 100;
+
+/// Each mutant, and words of the rule that it must break.
+const MUTANTS: &[(&str, &str)] = &[
+    ("takes_a_stale_token", "a token"),
+    ("reuses_tokens", "tokens do not rise"),
+    ("claims_a_leased_task", "during its lease"),
+    ("skips_the_undo_of_a_failed_step", "does not follow from its reports"),
+    ("undoes_in_forward_order", "does not follow from its reports"),
+    ("repeats_a_period", "twice in one period"),
+    ("adds_a_known_id", "was added twice"),
+    ("sleeps_through_a_due_time", "does not reach its blocked workers"),
+    ("ignores_the_expected_version", "another version than it expects"),
+    ("leaves_a_gap_in_versions", "have a gap"),
+    ("compares_versions_before_repeats", "its repeat was refused"),
+    ("appends_a_repeat_again", "its first success"),
+    ("recovers_without_asking", "of its transaction"),
+    ("presumes_a_lost_decision_aborted", "of one transaction"),
+];
+
+#[test]
+fn tasks_sagas_and_events_keep_their_guarantees() {
+    let Some(mut tallies) = TASKS.stand() else { return };
+    // These runs have no other transactions.
+    tallies.retain(|name, _| !name.starts_with("Redis transactions"));
+    assert_all_seen(tallies);
+}
+
+#[test]
+fn the_whole_database_with_tasks_and_events_breaks_no_rule() {
+    ALL_WITH_TASKS.stand();
+}
+
+#[test]
+fn every_mutant_breaks_its_rule() {
+    for name in [quorate_node::TASK_MUTANTS, quorate_node::EVENT_MUTANTS].concat() {
+        assert!(MUTANTS.iter().any(|row| row.0 == name), "{name} is not in the table");
+    }
+    for (name, words) in MUTANTS {
+        TASKS.catch_by_rule(name, words, SEEDS_MAX);
+    }
+}
