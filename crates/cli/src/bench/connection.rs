@@ -41,9 +41,11 @@ pub(super) type Answer = (Call, Result<bool, String>);
 trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 
+type Connecting = Pin<Box<dyn Future<Output = io::Result<Box<dyn Io>>> + Send>>;
+
 enum Socket {
     /// Nothing happens before it is polled, which waits for the next request.
-    Connecting(Pin<Box<dyn Future<Output = io::Result<Box<dyn Io>>> + Send>>),
+    Connecting(Connecting),
     Open(Box<dyn Io>),
 }
 
