@@ -143,7 +143,7 @@ impl Shard {
     }
 
     /// Whether the engine has only the store's own record, and the counts of slots.
-    fn is_empty(mut self) -> bool {
+    fn holds_nothing(mut self) -> bool {
         self.store.commit();
         self.store.into_engine().scan(..).all(|record| record.unwrap().0.len() <= 4)
     }
@@ -266,7 +266,7 @@ fn a_queue_that_nobody_touches_gives_its_space_back_in_any_database() {
     shard.sweep();
     assert_eq!(shard.store.keys(), 2);
     shard.pass(1).sweep();
-    assert!(shard.is_empty());
+    assert!(shard.holds_nothing());
 }
 
 #[test]

@@ -171,6 +171,6 @@ proptest! {
             swept.shard.ask(Task::Cancel { key: KEY, id: id(number) });
         }
         swept.shard.pass(DAY_MS).sweep();
-        prop_assert!(swept.shard.is_empty());
+        prop_assert!(swept.shard.holds_nothing());
     }
 }
