@@ -187,7 +187,8 @@ def memory(args: argparse.Namespace) -> Iterator[str]:
 def setting(args: argparse.Namespace) -> str:
     """What was measured, and on what."""
     return (f"Quorate {version(args.binary)} beside Valkey {version(args.valkey)}, {machine()}. "
-            f"{args.keys:,} keys. Medians of {args.rounds} rounds (lowest–highest) of {args.requests:,} "
+            f"{args.keys:,} keys in {args.shards} shard{'s' * (args.shards > 1)}. "
+            f"Medians of {args.rounds} rounds (lowest–highest) of {args.requests:,} "
             f"requests, with pipelines {PIPELINED_TIMES * args.requests:,}. CPU is per operation; that of the servers is of "
             f"all of them together.\n")
 
@@ -199,6 +200,7 @@ def main() -> None:
     parser.add_argument("--valkey", help="Valkey's server [default: valkey-server on PATH, or else that of conda-forge]")
     parser.add_argument("--nodes", type=int, nargs="+", default=[1, 5], help="the sizes of Quorate's clusters [default: 1 5]")
     parser.add_argument("--event-loops", type=int, nargs="+", default=[1], help="those of each node [default: 1]")
+    parser.add_argument("--shards", type=int, default=1, help="[default: 1, as `quorate serve` has; `quorate up` has 4]")
     parser.add_argument("--keys", type=int, default=1_000_000, help="how many keys there are [default: 1000000]")
     parser.add_argument("--requests", type=int, default=300_000, help="those of a round without pipelines [default: 300000]")
     parser.add_argument("--rounds", type=int, default=3, help="how often each case is measured [default: 3]")
@@ -206,8 +208,8 @@ def main() -> None:
     parser.add_argument("--memory", action="store_true", help="measures the memory of small values instead")
     args = parser.parse_args()
     args.commands = [name for name in COMMANDS if name in args.commands or "all" in args.commands]
-    if min(args.keys, args.requests, args.rounds, *args.nodes, *args.event_loops) < 1:
-        parser.error("--nodes, --event-loops, --keys, --requests and --rounds must be at least 1")
+    if min(args.keys, args.requests, args.rounds, args.shards, *args.nodes, *args.event_loops) < 1:
+        parser.error("--nodes, --event-loops, --shards, --keys, --requests and --rounds must be at least 1")
     args.valkey = args.valkey or valkey_program()
     for program, advice in [
         (args.binary, "`cargo build --release` makes it"),
@@ -218,7 +220,7 @@ def main() -> None:
         if shutil.which(program) is None:
             parser.error(f"{program} cannot be run; {advice}")
     stop_when_terminated()
-    os.environ.update(QUORATE_REDIS="true", QUORATE_REDIS_PORT_OFFSET=str(REDIS_PORT_OFFSET))
+    os.environ.update(QUORATE_REDIS="true", QUORATE_REDIS_PORT_OFFSET=str(REDIS_PORT_OFFSET), QUORATE_REDIS_SHARDS=str(args.shards))
     TARGET.mkdir(exist_ok=True)
     with open(TARGET / "beside-valkey.md", "w", encoding="utf-8") as report:
         def say(text: str) -> None:

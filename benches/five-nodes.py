@@ -92,6 +92,7 @@ def running(system: str, args: argparse.Namespace) -> Iterator[Target]:
     directory = args.dir / f"five-nodes-{os.getpid()}"
     has_redis = system == "quorate-redis"
     os.environ.update(QUORATE_REDIS=str(has_redis).lower(), QUORATE_REDIS_PORT_OFFSET=str(REDIS_PORT_OFFSET))
+    os.environ.update(QUORATE_REDIS_SHARDS=str(args.redis_shards))
     cluster: Etcd | Valkey | QuorateCluster
     if system.startswith("quorate"):
         cluster = QuorateCluster(args.binary, directory, NODES)
@@ -180,9 +181,10 @@ def setting(args: argparse.Namespace) -> str:
     if any(system.startswith("valkey") for system in args.systems):
         programs.append(f"Valkey {version(valkey_program())}")
     where = " Clients talk to the leader." if args.target_leader else ""
+    shards = f" Redis shards: {args.redis_shards}." if "quorate-redis" in args.systems else ""
     search = f" The search has up to {args.steps} steps of {args.step_seconds:g} s." if args.steps else ""
     return (f"{', '.join(programs)}, {machine()}.\n{number(args.rate)} operations a second for {args.seconds:g} s, on "
-            f"{args.keys:,} keys with values of 256 bytes.{where}{search}\n")
+            f"{args.keys:,} keys with values of 256 bytes.{shards}{where}{search}\n")
 
 
 def arguments() -> argparse.Namespace:
@@ -198,11 +200,12 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--steps", type=int, default=5, help="those of the search for the highest rate; 0 for none [default: 5]")
     parser.add_argument("--step-seconds", type=float, default=2, help="how long each step is measured [default: 2]")
     parser.add_argument("--keys", type=int, default=10_000, help="how many keys there are [default: 10000]")
+    parser.add_argument("--redis-shards", type=int, default=1, help="[default: 1, as `quorate serve` has; `quorate up` has 4]")
     parser.add_argument("--target-leader", action="store_true", help="send everything to the leader, as Valkey's clients do")
     parser.add_argument("--dir", type=Path, default=TARGET, help="where the clusters and the table are written [default: target]")
     args = parser.parse_args()
-    if min(args.rate, args.seconds, args.step_seconds, args.keys) <= 0 or args.steps < 0:
-        parser.error("--rate, --seconds, --step-seconds and --keys must be above 0, and --steps at least 0")
+    if min(args.rate, args.seconds, args.step_seconds, args.keys, args.redis_shards) <= 0 or args.steps < 0:
+        parser.error("--rate, --seconds, --step-seconds, --keys and --redis-shards must be above 0, and --steps at least 0")
     if not all(0 <= writes <= 100 for writes in args.writes):
         parser.error("--writes takes percentages, from 0 to 100")
     for binary in args.binary, args.generator or args.binary:
