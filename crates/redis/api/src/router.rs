@@ -124,11 +124,6 @@ impl Pipeline {
         batcher: &Arc<Batcher>,
         keyspace: &dyn Keyspace,
     ) {
-        static IS_OFF: std::sync::LazyLock<bool> =
-            std::sync::LazyLock::new(|| std::env::var_os("NO_SHARE").is_some());
-        if *IS_OFF {
-            return;
-        }
         if !Batcher::takes_all(self.parts.iter().map(|part| &part.command)) {
             return;
         }

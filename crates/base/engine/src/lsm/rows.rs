@@ -129,11 +129,6 @@ impl Rows {
     /// Brings the rows of some keys into the processor's caches, as the [memtable](super::memtable::prefetch) does. It does not
     /// count as their use.
     pub(super) fn prefetch(&self, keys: &ArrayVec<Bytes, GROUP>) {
-        static IS_OFF: std::sync::LazyLock<bool> =
-            std::sync::LazyLock::new(|| std::env::var_os("NO_PREFETCH").is_some());
-        if *IS_OFF {
-            return;
-        }
         // To take a lock waits for all earlier loads, so all are taken first. None is waited for, so their order does not matter.
         let mut parts = ArrayVec::<(usize, MutexGuard<'_, Part>), GROUP>::new();
         let mut wanted = ArrayVec::<(usize, u64), GROUP>::new();
