@@ -23,8 +23,7 @@ fn finish(shard: &mut Shard) {
     for sweep in shard.store.due_sweeps(now) {
         shard.ask_at(now, sweep);
     }
-    shard.ask_at(now, Task::Await { key: KEY }.into());
-    let claim = shard.ask(Task::Claim { key: KEY, lease_ms: u32::MAX }.into());
+    let claim = shard.ask_at(now, Task::Claim { key: KEY, lease_ms: u32::MAX }.into());
     let Claimed { id, token, .. } = Claimed::from_reply(&claim).expect("a task is due");
     shard.ask(Task::Done { key: KEY, id, token, result: KEY }.into());
 }
@@ -36,7 +35,11 @@ fn add_claim_and_done() {
 
 #[test]
 fn a_claim_costs_the_same_with_few_and_with_many_tasks() {
-    let kept = Pattern { add: |shard, number| add(shard, number, 1 << 40), ..WORK };
+    // No worker is blocked beside a backlog. Its question would count the due tasks, up to a limit.
+    let kept = Pattern::<Shard> {
+        add: |shard, number| add(shard, number, 1 << 40),
+        remove: |shard, _, _| finish(shard),
+    };
     let [(few, _), (_, many)] = [FEW, 3 * removals()]
         .map(|live| kept.costs(RangeLimits::default(), Setting { live, ..SMALL }));
     assert!(many <= 2.0 * few, "a round took {few} steps, and with many tasks {many}");
