@@ -10,8 +10,13 @@ use crate::{FEW, Pattern, SMALL, Setting, removals};
 const KEY: Bytes = Bytes::from_static(b"tasks");
 
 /// Each round takes a millisecond. Leases outlast the history, and finished tasks are kept for a few rounds.
-const WORK: Pattern<Shard> =
-    Pattern { add: |shard, number| add(shard, number, 10), remove: |shard, _, _| finish(shard) };
+const WORK: Pattern<Shard> = Pattern {
+    add: |shard, number| add(shard, number, 10),
+    remove: |shard, _, _| {
+        shard.ask(Task::Await { key: KEY }.into());
+        finish(shard);
+    },
+};
 
 fn add(shard: &mut Shard, number: u64, keep_ms: u64) {
     let (id, plan) = (format!("{number:020}").into(), Plan { keep_ms, ..Plan::default() });
