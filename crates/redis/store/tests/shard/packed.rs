@@ -262,7 +262,7 @@ fn replies_do_not_depend_on_the_level_or_on_when_it_is_raised() {
 }
 
 #[test]
-#[ignore = "a minute without optimisation; the full tier runs it"]
+#[ignore = "too long for the main tier; the full tier runs it"]
 fn replies_do_not_depend_on_the_level_with_many_seeds() {
     (8..=u8::MAX).for_each(|seed| compare_levels(seed, 400));
 }
