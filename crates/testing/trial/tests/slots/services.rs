@@ -37,8 +37,9 @@ const MUTANTS: &[(&str, &str)] = &[
     ("leaves_a_gap_in_versions", "have a gap"),
     ("compares_versions_before_repeats", "its repeat was refused"),
     ("appends_a_repeat_again", "its first success"),
-    ("recovers_without_asking", "of its transaction"),
-    ("presumes_a_lost_decision_aborted", "of one transaction"),
+    // It aborts one shard's part of a committed transaction: the data of an append, or a task.
+    ("recovers_without_asking", "of one transaction"),
+    ("recovers_without_asking", "was acknowledged, and is lost"),
 ];
 
 #[test]
