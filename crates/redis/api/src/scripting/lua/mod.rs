@@ -77,3 +77,21 @@ pub(super) fn check_library(source: &[u8]) -> Result<Vec<Declared>, ErrorText> {
 fn new_sandbox() -> Result<Sandbox, ErrorText> {
     Sandbox::new().map_err(|error| format!("ERR Lua could not be started: {error}").into())
 }
+
+#[cfg(test)]
+mod tests {
+    /// See `build.rs`. Keys whose hashes collide are in one chain, so their order in a table does not depend on their bytes.
+    #[test]
+    fn the_hash_of_a_long_string_covers_all_of_its_bytes() {
+        let order = |first: u32| -> String {
+            let script = format!(
+                "local keys, order = {{}}, {{}}
+                for i = 1, 20 do keys[('x'):rep(200) .. ({first} + i) .. 'x'] = i end
+                for _, i in pairs(keys) do order[#order + 1] = i end
+                return table.concat(order, ' ')"
+            );
+            mlua::Lua::new().load(script).eval().unwrap()
+        };
+        assert_ne!(order(100), order(200));
+    }
+}
