@@ -87,6 +87,7 @@ fn node() -> Vec<Row> {
             "`ulimit -n`, `LimitNOFILE`", "the connection is closed";
         "connections of each port for metrics", METRICS_CONNECTIONS_MAX, "", "the connection is closed";
         "the time for the head of an HTTP/1.1 request, or the preface of HTTP/2", "30 s", "", "the connection is closed";
+        "the headers of an HTTP/2 request", "16 MiB, of which 16 KiB may come from HPACK's tables", "", "the connection is closed";
         "calls under way on one connection", grouped(face.calls_per_connection_max.into()), "`--max-concurrent-streams`",
             "the client waits, as HTTP/2 has it";
         "requests that have begun to arrive, together", bytes(face.unfinished_bytes_max), "",
