@@ -48,7 +48,7 @@ enum Departure {
 }
 
 impl Leaving {
-    /// What to do at a tick at which these nodes could take over. One that has failed to do so may fail again, so they take turns.
+    /// What to do at a tick at which these nodes could take over. They take turns, since one that has failed may fail again.
     fn next(&mut self, term: Term, transferees: &[NodeId]) -> Departure {
         if self.term != term {
             *self = Leaving { term, ..Leaving::default() };
