@@ -104,8 +104,8 @@ impl Batcher {
             && commands.map(written_bytes).sum::<usize>() <= WRITTEN_BYTES_MAX / 2
     }
 
-    /// Adds a command that it [takes](Batcher::takes), or a [`Command::Batch`] of [several](Batcher::takes_all), to the next batch
-    /// of its shard.
+    /// Adds a command that it [takes](Batcher::takes), or a [`Command::Batch`] of [several](Batcher::takes_all), to
+    /// the next batch of its shard.
     pub(crate) fn ask(self: &Arc<Self>, command: Command) -> impl Future<Output = Outcome> + use<> {
         let (sender, outcome) = oneshot::channel();
         let mut waiting = self.waiting();
