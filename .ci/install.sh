@@ -36,6 +36,7 @@ install_for_main_cases() {
     call tests/redis/libraries.py 'install_libraries(); install_channels(); install_sidekiq()' &&
     call tests/kafka/kafka_programs.py 'python_clients(); kcat()' &&
     call tests/services/consul_programs.py 'consul_program(); python_clients(); dig()' &&
+    call examples/shop/run.py 'install()' &&
     call tests/deploy/check.py 'promtool(); python_with("deploy-checkers", *PACKAGES)' &&
     call tests/interop/certificates.py 'python_with("certificates", *PACKAGES)' &&
     call tests/interop/python_clients.py '[python_with(f"client-{name}", *pins) for name, pins in PACKAGES.items()]' &&
@@ -47,7 +48,6 @@ install_for_other_cases() {
   call tests/interop/patroni.py 'postgres_binaries()' &&
     call tests/kafka/kafka_programs.py 'jars(); kafkajs(); go_clients()' &&
     call tests/services/consul_programs.py 'go_clients(); spring_application()' &&
-    call examples/shop/run.py 'install()' &&
     dependencies restore tests/redis/rust-client "$target/redis-clients" &&
     call tests/redis/other_clients.py 'install_phpredis(); build_rust_client((TARGET / "redis-clients").resolve())' &&
     dependencies save tests/redis/rust-client "$target/redis-clients"

@@ -132,11 +132,11 @@ def start_gateway(processes: Processes, traefik: Sequence[str], ports: Ports) ->
 
 def start_prometheus(processes: Processes, program: str, ports: Ports) -> None:
     jobs = [
-        {"job_name": "shop", "consul_sd_configs": [{"server": f"{HOST}:{ports.registry}"}]},
+        {"job_name": "shop", "consul_sd_configs": [{"server": f"{HOST}:{ports.registry}", "refresh_interval": "1s"}]},
         {"job_name": "quorate", "static_configs": [{"targets": ports.of_nodes(0)}]},
     ]
     config = processes.directory / "prometheus.yml"
-    config.write_text(json.dumps({"global": {"scrape_interval": "5s"}, "scrape_configs": jobs}, indent=2))
+    config.write_text(json.dumps({"global": {"scrape_interval": "2s"}, "scrape_configs": jobs}, indent=2))
     flags = [f"--config.file={config}", f"--storage.tsdb.path={processes.directory / 'prometheus'}"]
     processes.start("prometheus", [program, *flags, f"--web.listen-address={HOST}:{ports.prometheus}"], {})
 

@@ -17,7 +17,7 @@ from urllib.parse import urlencode
 
 from clusters import Cluster
 from local_cluster import ROOT, free_base_port, python_with
-from nodes import WITHIN_S
+from nodes import WITHIN_S, PatientConnection
 
 SOURCE = ROOT / "examples" / "shop"
 NODES = 5
@@ -39,7 +39,8 @@ class Shop:
 
     def __init__(self, cluster: Cluster, instances: int, source: Path = SOURCE) -> None:
         self.cluster, self.directory, self.port = cluster, cluster.directory, free_base_port(2 + NODES)
-        self.redis_port, self.registry_port, self.prometheus_port = range(self.port + 1, self.port + 4)
+        self.prometheus_port = self.port + 3
+        self.killed: set[int] = set()
         self.node_ports = range(self.port + 20, self.port + 20 + 10 * NODES, 10)
         python = python_with("shop", *(source / "requirements.txt").read_text().split())
         self.launch("collector", [python, ROOT / "tests" / "operations" / "trace_collector.py", self.directory])
@@ -95,10 +96,19 @@ class Shop:
         pids = self.node_pids()
         for index in indexes:
             os.kill(pids[index], signal.SIGKILL)
+        self.killed.update(indexes)
 
     def restart_nodes(self) -> None:
         os.kill(self.pid("quorate"), signal.SIGUSR1)
         self.cluster.until("all nodes are ready", lambda: all(request(port, "/readyz")[0] == 200 for port in self.node_ports))
+        self.killed.clear()
+
+    def live_port(self) -> int:
+        """The client port of a node that is up. The balancer needs a moment to notice a dead one."""
+        return next(port for index, port in enumerate(self.node_ports) if index not in self.killed)
+
+    def connect(self) -> closing[PatientConnection]:
+        return closing(PatientConnection(self.live_port() + 2))
 
     def spans(self) -> list[dict[str, Any]]:
         file = self.directory / "spans"

@@ -6,11 +6,10 @@ import json
 import subprocess
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
-from contextlib import closing
 from typing import Any, NamedTuple
 
 from kafka_programs import kcat
-from nodes import WITHIN_S, PatientConnection
+from nodes import WITHIN_S
 from running_shop import Shop
 
 SAGAS, EVENTS = "{shop}sagas", "{shop}events"
@@ -51,7 +50,7 @@ def pairs(reply: Any) -> dict[str, Any]:
 
 def is_at_rest(shop: Shop) -> bool:
     """Whether no saga has work left, and both subscribers have reached the end of the log."""
-    with closing(PatientConnection(shop.redis_port)) as db:
+    with shop.connect() as db:
         counts = pairs(db.ask("TASK.INFO", SAGAS))
         last = text(db.ask("XREVRANGE", EVENTS, "+", "-", "COUNT", 1))[0][0]
         return (
@@ -65,7 +64,7 @@ class Books:
 
     def __init__(self, shop: Shop, orders: Sequence[Form]) -> None:
         self.orders = orders
-        with closing(PatientConnection(shop.redis_port)) as db:
+        with shop.connect() as db:
 
             def amounts(key: str) -> Counter[str]:
                 return Counter({name: int(amount) for name, amount in pairs(db.ask("HGETALL", key)).items()})
@@ -86,8 +85,8 @@ class Books:
         for order_id, _, kind in self.events:
             self.histories[order_id].append(kind)
         self.confirmed = [order for order, state in zip(orders, self.states) if state == "done"]
-        brokers = ",".join(f"127.0.0.1:{port + 6}" for port in shop.node_ports)
-        topic = subprocess.check_output([kcat(), "-b", brokers, "-C", "-t", "orders", "-e", "-q"], timeout=WITHIN_S)
+        broker = f"127.0.0.1:{shop.live_port() + 6}"
+        topic = subprocess.check_output([kcat(), "-b", broker, "-C", "-t", "orders", "-e", "-q"], timeout=WITHIN_S)
         self.records = [
             (record["order"]["id"], record["version"], record["type"]) for record in map(json.loads, topic.splitlines())
         ]

@@ -29,7 +29,7 @@ def some_orders(count: int) -> list[Form]:
     orders = [Form("sure", MARKUP, "mug", 1, MARKUP), Form("no-stock", "Ada", "kettle", 11), Form("no-money", "Ada", "tea", 26)]
     for number in range(len(orders), count):
         (product,) = chance.choices(["tea", "mug", "kettle"], [6, 3, 1])
-        orders.append(Form(f"order-{number}", f"customer {chance.randrange(count // 6)}", product, chance.randint(1, 3)))
+        orders.append(Form(f"order-{number}", f"customer {chance.randrange(count // 10)}", product, chance.randint(1, 3)))
     return orders
 
 
@@ -89,11 +89,10 @@ def check_a_late_do_is_refused(shop: Shop) -> None:
     late = Form("late", "Ada", "tea", 1)
     body = json.dumps(late._asdict() | {"total_cents": late.total_cents})
     for service in ("stock", "payment"):
-        port = json.loads(request(shop.registry_port, f"/v1/catalog/service/{service}")[1])[0]["ServicePort"]
+        port = json.loads(request(shop.live_port(), f"/v1/catalog/service/{service}")[1])[0]["ServicePort"]
         assert [json.loads(request(port, path, body)[1]) for path in ("/undo", "/do")] == [{"outcome": "undone"}] * 2
 
 
-@pytest.mark.full
 def test_a_few_orders_add_up_after_a_service_and_two_nodes_are_killed(cluster):
     shop = Shop(cluster, instances=1)
     check_orders_under_faults(shop, 20, [partial(shop.kill, "stock-1"), partial(shop.kill_nodes, 0, 1)])
