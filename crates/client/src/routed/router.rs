@@ -88,7 +88,7 @@ impl Router {
     ) -> Result<Reply, ClientError> {
         let (slot, request) = (slot_of(key), Arc::new(request));
         let needs_first_port = request.reaches_beyond(slot);
-        let (mut attempts, mut unknown) = (self.retries.begin(), None);
+        let (mut attempts, mut unknown, mut cause) = (self.retries.begin(), None, None);
         let error = loop {
             let (leader, refreshes) = if needs_first_port { (None, 0) } else { self.leader(slot) };
             let reply = match needs_first_port {
@@ -105,6 +105,9 @@ impl Router {
             if repeat == Repeat::Idempotent && error.outcome() == Outcome::MayHaveHappened {
                 unknown = Some(error.clone());
             }
+            if !is_shed(&error) && error.outcome() == Outcome::DidNotHappen {
+                cause = Some(error.clone());
+            }
             // The slot may have another leader now. Also a write that is not repeated must leave a better map behind.
             let refreshed = match &leader {
                 Some(failed) => self.refresh(refreshes, failed).await,
@@ -116,6 +119,8 @@ impl Router {
                 break error;
             }
         };
+        // An open breaker does not say what is wrong. The failure that has opened it does.
+        let error = cause.filter(|_| is_shed(&error) && !is_bulkhead_full(&error)).unwrap_or(error);
         // That the last attempt did not happen says nothing about an earlier one.
         Err(unknown.filter(|_| !denies_earlier_attempts(&error)).unwrap_or(error))
     }
