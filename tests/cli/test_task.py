@@ -29,10 +29,10 @@ class Queue:
         assert done.returncode == 0, done.stderr
         return json.loads(done.stdout)
 
-    def worker(self, script, *flags):
+    def worker(self, script, *flags, output=None):
         with (self.cluster.directory / "worker.log").open("ab") as log:
             words = [self.cluster.binary, "task", "work", *self.target, *flags, "--", "sh", "-c", script]
-            worker = subprocess.Popen(words, cwd=self.cluster.directory, stdout=log, stderr=log)
+            worker = subprocess.Popen(words, cwd=self.cluster.directory, stdout=output or log, stderr=output or log)
         self.cluster.cleanup.enter_context(worker)
         self.cluster.cleanup.callback(worker.kill)
         self.cluster.cleanup.callback((self.cluster.directory / "go").touch)
@@ -135,6 +135,51 @@ def test_a_program_is_stopped_with_its_lease_its_time_and_the_second_signal(queu
     queue.ask("add", "slow", "", "--tries", "1")
     queue.worker("sleep 600", "--time-limit", "50ms")
     assert "time limit" in queue.when("slow", "dead")["reason"]
+
+
+def test_a_program_ends_with_a_worker_that_is_killed(queue):
+    queue.ask("add", "a", "")
+    # The input ends only after the worker has started the guard.
+    worker = queue.worker('cat; printf %s "$QUORATE_TASK_FILE" >file; trap "" TERM; ' + WAITING)
+    processes = queue.processes("a")
+    worker.kill()
+    queue.await_end(processes)
+    assert not Path((queue.cluster.directory / "file").read_text()).exists()
+
+
+def test_the_standard_error_is_shown_as_text(queue):
+    queue.ask("add", "a", "", "--steps", "one")
+    queue.worker("printf 'first\\n\\033[2Jlast' >&2")
+    queue.when("a", "done")
+    shown = (queue.cluster.directory / "worker.log").read_text()
+    assert "a do one, try 1: first\na do one, try 1: \\u001b[2Jlast\n" in shown
+
+
+def test_a_worker_whose_output_is_not_read_still_stops_its_programs(queue):
+    queue.ask("add", "a", "")
+    queue.ask("add", "loud", "", "--in", "0s")
+    script = '[ "$QUORATE_TASK_ID" = a ] || { head -c 99999 /dev/zero >&2; exit 1; }; ' + WAITING
+    worker = queue.worker(script, "--concurrency", "2", "--lease", "3s", output=subprocess.PIPE)
+    processes = queue.processes("a")
+    assert worker.stderr.read(1)
+    queue.ask("cancel", "a")
+    queue.await_end(processes)
+
+
+def test_an_operator_sees_the_next_try_dead_tasks_and_why_the_cluster_does_not_answer(queue):
+    queue.ask("add", "later", "", "--backoff", "50m")
+    assert queue.run("info", "--check").returncode == 0
+    queue.ask("add", "dead", "", "--tries", "1")
+    queue.worker("exit 1")
+    assert queue.when("dead", "dead")["until"] is None
+    later = queue.ask("info", "later")
+    assert later["until"] >= later["due"] + 3_000_000 and b" min" in queue.run("list", "--state", "waiting").stdout
+    checked = queue.run("info", "--check", "--json")
+    assert (checked.returncode, json.loads(checked.stdout)["dead"]) == (1, 1)
+    assert b"ms, s, m or h" in queue.run("add", "b", "", "--in", "2d").stderr
+    queue.cluster.nodes[0].kill()
+    unanswered = queue.run("info", "--check")
+    assert unanswered.returncode == 1 and b"refused" in unanswered.stderr
 
 
 def test_the_first_signal_lets_programs_finish(queue):

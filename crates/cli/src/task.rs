@@ -12,9 +12,10 @@ use std::time::{Duration, UNIX_EPOCH};
 use clap::{Args, Subcommand};
 use quorate_client::tasks::{Queue, Schedule, Start, State, Task};
 use quorate_client::{ClientError, Endpoint, RedisClient, RedisOptions, ServiceError};
+use quorate_server::config::read_duration;
 use serde_json::json;
 
-use crate::endpoints::{self, positive_seconds, time};
+use crate::endpoints::{self, positive_seconds};
 use crate::error::CliError;
 use crate::output::print_json;
 use crate::redis::LoginArgs;
@@ -162,6 +163,10 @@ struct InfoArgs {
     /// The id of a task
     #[arg(help_heading = None)]
     id: Option<OsString>,
+
+    /// Exit with 1 if the queue has a dead or stuck task
+    #[arg(long, conflicts_with = "id", help_heading = None)]
+    check: bool,
 }
 
 #[derive(Debug, Args)]
@@ -270,17 +275,9 @@ fn list(ListArgs { output, state: only, limit, target }: ListArgs) -> Result<(),
     }
 }
 
-fn info(InfoArgs { output, target, id }: InfoArgs) -> Result<(), CliError> {
+fn info(InfoArgs { output, target, id, check }: InfoArgs) -> Result<(), CliError> {
     let queue = target.open()?;
-    let Some(id) = id else {
-        let counts = wait_for(async { Ok(queue.counts().await?) })?.into_iter();
-        return match output.json {
-            true => print_json(counts.map(|(state, count)| (state.name(), count)).collect()),
-            false => {
-                print(&show::lines(counts.map(|(state, count)| (state.name(), count.to_string()))))
-            }
-        };
-    };
+    let Some(id) = id else { return count(&queue, &output, check) };
     let task = wait_for(async { Ok(queue.info(id.as_bytes()).await?) })?.ok_or_else(|| {
         let id = quoting::bytes(id.as_bytes());
         CliError::NotDone(format!(
@@ -295,6 +292,23 @@ fn info(InfoArgs { output, target, id }: InfoArgs) -> Result<(), CliError> {
     print_json(fields.into())
 }
 
+fn count(queue: &Queue, output: &JsonArgs, check: bool) -> Result<(), CliError> {
+    let counts = wait_for(async { Ok(queue.counts().await?) })?;
+    let named = counts.iter().map(|&(state, count)| (state.name(), count));
+    match output.json {
+        true => print_json(named.collect())?,
+        false => print(&show::lines(named.map(|(name, count)| (name, count.to_string()))))?,
+    }
+    let needs_operator =
+        |&&(state, count): &&(State, u64)| count > 0 && matches!(state, State::Dead | State::Stuck);
+    match counts.iter().find(needs_operator) {
+        Some((state, _)) if check => Err(CliError::NotDone(format!(
+            "the queue has {state} tasks; `quorate task list` shows why, and `retry` or `cancel` resolves them"
+        ))),
+        _ => Ok(()),
+    }
+}
+
 fn change(
     OneTaskArgs { output, target, id }: OneTaskArgs,
     call: impl AsyncFnOnce(&Queue, &[u8]) -> Result<State, ServiceError>,
@@ -305,4 +319,9 @@ fn change(
         true => print_json(json!({ "state": state.name() })),
         false => print(&format!("{state}\n")),
     }
+}
+
+/// It may be 0. The cluster refuses that where it has no meaning.
+fn time(text: &str) -> Result<Duration, String> {
+    read_duration(text).ok_or_else(|| "write a time in ms, s, m or h, such as 90s or 48h".into())
 }

@@ -1,13 +1,14 @@
 //! Runs the program of a worker for one try of a task.
 //!
 //! The program leads a process group of its own. So Ctrl-C at a terminal reaches only the worker, and a program is stopped
-//! together with the processes that it has started.
+//! together with the processes that it has started. A guard in that group kills it if the worker dies.
 
 use std::ffi::{OsStr, OsString};
 use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::process::{ExitStatus, Stdio};
+use std::sync::Once;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,11 +18,12 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use tempfile::NamedTempFile;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, Command};
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::{DATA_BYTES_MAX, show};
 use crate::error::CliError;
-use crate::quoting;
+use crate::{complain, quoting};
 
 /// The exit code of a failure that no further try would fix: `EX_DATAERR` of `sysexits.h`.
 const FINAL_CODE: i32 = 65;
@@ -31,6 +33,12 @@ const NOT_STARTED_CODES: [i32; 2] = [126, 127];
 const REASON_BYTES_MAX: usize = 2000;
 /// How long the processes that a program has left behind may keep its output open.
 const OUTPUT_GRACE: Duration = Duration::from_secs(1);
+/// A line of the standard error is shown without waiting for its end once it is longer.
+const LINE_BYTES_MAX: usize = 16 << 10;
+/// The guard's script. Only the worker has the other end of its input, so `read` returns when the worker has died.
+///
+/// The kernel's signal for a parent's death would need unsafe code, and would not reach the processes that a program has started.
+const GUARD: &str = r#"trap '' HUP INT TERM; read -r line; rm -f -- "$1"; kill -s KILL 0"#;
 
 /// How a try has ended.
 pub(super) enum Verdict {
@@ -48,6 +56,9 @@ pub(super) enum Verdict {
 pub(super) struct Program {
     child: Child,
     group: Group,
+    guard: Option<Child>,
+    /// Names the try in front of each line of the standard error.
+    label: String,
     payload: Bytes,
     /// Deleted when it is dropped.
     _file: NamedTempFile,
@@ -63,6 +74,19 @@ impl Group {
             // The only error is that all have ended.
             let _ = kill_process_group(leader, signal);
         }
+    }
+
+    /// Starts a process in the group that deletes `file` and kills the group when this process dies, even by SIGKILL.
+    fn guard(self, file: &Path) -> Option<Child> {
+        static WARNING: Once = Once::new();
+        let mut command = Command::new("/bin/sh");
+        command.args(["-c", GUARD, "task-guard"]).arg(file).process_group(self.0?.as_raw_pid());
+        command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
+        let warn = |error: &io::Error| {
+            let why = format!("cannot run /bin/sh, so programs may outlive this worker: {error}");
+            WARNING.call_once(|| drop(spawn_blocking(move || complain(&why))));
+        };
+        command.spawn().inspect_err(warn).ok()
     }
 }
 
@@ -86,7 +110,8 @@ impl Program {
         ]);
         let child = command.spawn()?;
         let group = Group(child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)));
-        Ok(Program { child, group, payload: work.payload.clone(), _file: file })
+        let (guard, label) = (group.guard(file.path()), show::label(work));
+        Ok(Program { child, group, guard, label, payload: work.payload.clone(), _file: file })
     }
 
     pub(super) fn group(&self) -> Group {
@@ -95,7 +120,7 @@ impl Program {
 
     /// Feeds the program, collects its output, and waits for its end.
     pub(super) async fn finish(mut self) -> Verdict {
-        let Program { child, group, payload, .. } = &mut self;
+        let Program { child, group, guard, label, payload, .. } = &mut self;
         let (input, stdout, stderr) =
             (child.stdin.take(), child.stdout.take(), child.stderr.take());
         let (mut result, mut errors) = (Vec::new(), Vec::new());
@@ -111,10 +136,7 @@ impl Program {
                 0..=DATA_BYTES_MAX => result.extend_from_slice(chunk),
                 _ => group.send(Signal::KILL),
             });
-            let keep_errors = drain(stderr, |chunk| {
-                errors.extend_from_slice(chunk);
-                errors.drain(..errors.len().saturating_sub(REASON_BYTES_MAX));
-            });
+            let keep_errors = relay(stderr, label, &mut errors);
             let output = async { tokio::join!(keep_result, keep_errors) };
             let mut output = std::pin::pin!(futures_util::future::maybe_done(output));
             let feed_and_read = async { tokio::join!(feed, &mut output).0 };
@@ -127,6 +149,10 @@ impl Program {
             }
             status
         };
+        if let Some(guard) = guard {
+            // The only error is that it has ended with its group.
+            let _ = guard.kill().await;
+        }
         match status {
             _ if result.len() > DATA_BYTES_MAX => {
                 Verdict::Final("the program's output has more than 1 MiB".into())
@@ -158,6 +184,37 @@ async fn drain(pipe: Option<impl AsyncRead + Unpin>, mut take: impl FnMut(&[u8])
     let (Some(mut pipe), mut chunk) = (pipe, vec![0; 16 << 10]) else { return };
     while let Ok(length @ 1..) = pipe.read(&mut chunk).await {
         take(&chunk[..length]);
+    }
+}
+
+/// Copies a program's standard error to the worker's, as text behind a label, and keeps its end in `tail`.
+///
+/// A slow reader holds up the program, and not the thread that extends the leases.
+async fn relay(pipe: Option<impl AsyncRead + Unpin>, label: &str, tail: &mut Vec<u8>) {
+    let (Some(mut pipe), mut chunk) = (pipe, vec![0; 16 << 10]) else { return };
+    let mut unshown = Vec::new();
+    loop {
+        let length = pipe.read(&mut chunk).await.unwrap_or(0);
+        tail.extend_from_slice(&chunk[..length]);
+        tail.drain(..tail.len().saturating_sub(REASON_BYTES_MAX));
+        unshown.extend_from_slice(&chunk[..length]);
+        let end = match unshown.iter().rposition(|byte| *byte == b'\n') {
+            Some(last) => last + 1,
+            None if length == 0 || unshown.len() > LINE_BYTES_MAX => unshown.len(),
+            None => 0,
+        };
+        let lines = unshown[..end].split_inclusive(|byte| *byte == b'\n');
+        let lines =
+            lines.map(|line| format!("{label}: {}\n", quoting::bytes(line.trim_ascii_end())));
+        let text = lines.collect::<Vec<_>>().concat();
+        unshown.drain(..end);
+        if !text.is_empty() {
+            // A closed output is no reason to fail the try.
+            let _ = spawn_blocking(move || io::stderr().write_all(text.as_bytes())).await;
+        }
+        if length == 0 {
+            return;
+        }
     }
 }
 

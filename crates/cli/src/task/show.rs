@@ -26,6 +26,7 @@ pub(super) fn claim_fields(queue: &[u8], claim: &Claim) -> Fields {
 pub(super) fn info_fields(task: &Info) -> Fields {
     let mut fields = work_fields(&task.work);
     fields.insert("state".into(), task.state.name().into());
+    fields.insert("until".into(), task.until_ms.into());
     fields.insert("runs".into(), task.runs.into());
     fields.insert("failed_runs".into(), task.failed_runs.into());
     add_bytes(&mut fields, "reason", task.reason.as_deref());
@@ -84,18 +85,25 @@ pub(super) fn lines(fields: impl Iterator<Item = (&'static str, String)>) -> Str
     fields.map(|(name, value)| format!("{name:<10}{value}\n")).collect::<Vec<_>>().concat()
 }
 
+/// Names one try in the worker's output.
+pub(super) fn label(work: &Work) -> String {
+    let task = format!("{} {}", quoting::bytes(&work.id), step(work));
+    format!("{}, try {}", task.trim_end(), work.attempt)
+}
+
 /// The step of a saga with its direction; empty for another task.
-pub(super) fn step(work: &Work) -> String {
+fn step(work: &Work) -> String {
     match work.step.is_empty() {
         true => String::new(),
         false => format!("{} {}", work.action.name(), quoting::bytes(&work.step)),
     }
 }
 
-/// When a waiting task is due, by this machine's clock.
+/// When a waiting task can be claimed, also after a failed try, by this machine's clock.
 fn due(task: &Info) -> String {
     let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
-    match std::time::Duration::from_millis(task.work.due_ms).saturating_sub(now).as_secs() {
+    let next_ms = task.until_ms.unwrap_or(task.work.due_ms);
+    match std::time::Duration::from_millis(next_ms).saturating_sub(now).as_secs() {
         _ if task.state != State::Waiting => String::new(),
         0 => "now".into(),
         seconds @ 1..120 => format!("in {seconds} s"),

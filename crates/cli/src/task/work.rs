@@ -1,7 +1,9 @@
 //! `quorate task work`: claims tasks, runs a program for each, and keeps its lease meanwhile.
 //!
 //! A lease counts from before the request that has granted or extended it. The cluster began to count later, so the program is
-//! killed before another worker can get its task. One case remains: this process may be paused or killed. The token is for that.
+//! killed before another worker can get its task. One case remains: this process may be paused. The token is for that.
+//!
+//! All output is written by other threads, because a reader that stalls would pause this one.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -19,6 +21,7 @@ use quorate_client::{ClientError, Outcome, ServiceError};
 use quorate_terminal::Stop;
 use rustix::process::Signal;
 use tokio::sync::watch;
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tonic::Code;
 
@@ -42,7 +45,7 @@ const NOT_STARTED_MAX: usize = 3;
     after_help = "The program gets the payload on its standard input, and the variables QUORATE_TASK_QUEUE, _ID, _STEP, \
 _ACTION (do or undo), _TOKEN, _TRY and _DUE. QUORATE_TASK_FILE names a JSON file with these and the results of earlier steps.\n\n\
 Exit code 0: the try is done, and the standard output is its result, at most 1 MiB. 65: it has failed, and gets no further \
-try. Any other: it has failed. The end of the standard error is the reason.\n\n\
+try. Any other: it has failed. The standard error is shown, and its end is the reason.\n\n\
 The first Ctrl-C or SIGTERM lets the running programs finish. The second stops them."
 )]
 pub(super) struct WorkArgs {
@@ -113,9 +116,9 @@ impl Worker {
                     match &claimed {
                         Err(error) if is_lasting(error) => ending.error = Some(error.clone().into()),
                         Err(error) if !is_cut_off => {
-                            complain(&format!("cannot claim a task, and keep trying: {}", CliError::from(error.clone())));
+                            warn(format!("cannot claim a task, and will try again: {}", CliError::from(error.clone())));
                         }
-                        Ok(_) if is_cut_off => complain("the cluster answers again"),
+                        Ok(_) if is_cut_off => warn("the cluster answers again".into()),
                         _ => {}
                     }
                     is_cut_off = claimed.is_err();
@@ -131,7 +134,7 @@ impl Worker {
                     if ending.signals > 1 {
                         self.is_aborted.send_replace(true);
                     } else if !running.is_empty() {
-                        complain("waiting for the running programs; another signal stops them");
+                        warn("waiting for the running programs; another signal stops them".into());
                     }
                     if ending.signals > 1 || is_cut_off {
                         claiming.set(Fuse::terminated());
@@ -190,17 +193,16 @@ impl Worker {
                 format!("failed: {}", quoting::bytes(why))
             }
         };
-        let (id, step) = (quoting::bytes(&claim.work.id), show::step(&claim.work));
-        let line =
-            format!("{}, try {} {outcome}", format!("{id} {step}").trim_end(), claim.work.attempt);
-        match recorded {
-            // A closed output is no reason to leave the other programs alone.
+        let line = format!("{} {outcome}", show::label(&claim.work));
+        let report = move || match recorded {
             Ok(state) => drop(print(&format!("{line}; the task is {state}\n"))),
             Err(error) if error.outcome() == Outcome::DidNotHappen => {
                 complain(&format!("{line}; that was not recorded: {error}"));
             }
             Err(error) => complain(&format!("{line}; that may not be recorded: {error}")),
-        }
+        };
+        // A closed output is no reason to abandon the other programs.
+        let _ = spawn_blocking(report).await;
         (claim.work.id, !matches!(verdict, Verdict::NotStarted(_)))
     }
 
@@ -295,6 +297,10 @@ impl Ending {
             self.error.get_or_insert(CliError::NotDone(why));
         }
     }
+}
+
+fn warn(what: String) {
+    drop(spawn_blocking(move || complain(&what)));
 }
 
 /// Whether a later request would fail in the same way. A full cluster may get room again.

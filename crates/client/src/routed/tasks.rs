@@ -126,6 +126,9 @@ pub struct Info {
     pub state: State,
     /// Where it stands.
     pub work: Work,
+    /// When a waiting task can be claimed, a lease ends, or a finished task is forgotten, in milliseconds since 1970. None
+    /// for a dead or stuck task.
+    pub until_ms: Option<u64>,
     /// Its result, if it has one.
     pub result: Option<Bytes>,
     /// Why its last try has failed.
@@ -458,6 +461,7 @@ fn info(reply: Value) -> Option<Info> {
     Some(Info {
         state: parsed(fields.take("state"))?,
         work: work(&mut fields)?,
+        until_ms: optional(fields.take("until"), number)?,
         result: optional_bytes(fields.take("result"))?,
         reason: optional_bytes(fields.take("reason"))?,
         runs: number(fields.take("runs"))?,
