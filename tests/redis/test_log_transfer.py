@@ -82,8 +82,14 @@ def test_events_wait_for_the_end_of_an_upgrade(cluster):
     pipeline = [["SET", "c", 1], ["EVENT.APPEND", "b", "a", "ANY", "1", "t", ""], ["MSETNX", "d", 1, "e", 1], ["GET", "c"]]
     replies = cluster.connect(first).pipeline(pipeline)
     assert replies == [OK, replies[1], 1, b"1"] and "all members are upgraded" in replies[1].text
-    assert ask(first, "DEL", "c", "d", "e") == 3
+    # A stream with the mark of a log is exported as a log is. It must not arrive as a plain stream.
+    assert ask(first, "XADD", "f", "1-0", "stream", "a", "version", 1, "id", "1", "type", "t", "data", "") == b"1-0"
+    assert ask(first, "XSETID", "f", "1-0", "MAXDELETEDID", "0-1163284052") == OK
+    payload = ask(first, "DUMP", "f")
+    assert "all members are upgraded" in ask(first, "RESTORE", "g", 0, payload).text
+    assert ask(first, "DEL", "c", "d", "e", "f", "g") == 4
     for node in others:
         upgrade(node)
     cluster.until("the level has risen", lambda: isinstance(ask(first, "EVAL", script, 2, "a", "b"), list))
     assert ask(first, "GET", "a") == b"1"
+    assert ask(first, "RESTORE", "g", 0, payload) == OK and len(ask(first, "EVENT.READ", "g", "a", 1)) == 1

@@ -57,7 +57,9 @@ impl<E: Engine> Slots<E> {
         if self.config.mutants().has("publishes_without_a_stamp") {
             command.for_each_stamp(&mut |stamp| *stamp = None);
         }
-        if command.level() > store_level(cx.host) {
+        if command.level() > store_level(cx.host)
+            || command.restores_too_early(store_level(cx.host))
+        {
             let has_transactions = store_level(cx.host) >= StoreLevel::CrossShard;
             return Err(Failure::Unsupported(match command.as_cross_shard() {
                 Some(_) if has_transactions => quorate_redis::extended::PART_BEFORE_UPGRADE,

@@ -189,7 +189,7 @@ pub(crate) fn refused(refusal: TaskRefusal) -> &'static str {
         }
         TaskRefusal::ResultsTooLong => "ERR the results of a saga have at most 8 MiB together",
         TaskRefusal::Overdue => {
-            "TRYAGAIN more than 10000 leases have just ended, and the queue is catching up"
+            "TRYAGAIN more than 10000 leases or finished tasks have just expired, and the queue is catching up"
         }
     }
 }

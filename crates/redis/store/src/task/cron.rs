@@ -115,7 +115,19 @@ impl Cron {
             weekdays: WEEKDAY.parse(weekdays).map(|bits| (bits | bits >> 7) & 0x7f)?,
             takes_either_day: !days.starts_with('*') && !weekdays.starts_with('*'),
         };
-        cron.first_from(UnixMillis(0)).map(|_| cron).ok_or(CronError::Never)
+        cron.ever_fires().then_some(cron).ok_or(CronError::Never)
+    }
+
+    /// Whether any minute matches. If none does, each search takes all of [`SEARCHED_DAYS`].
+    pub(crate) fn ever_fires(self) -> bool {
+        let has_any = |bits: u64, first: u64, last: u64| (first..=last).any(|it| has(bits, it));
+        let months = (1..).zip([31, 29, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31]);
+        let longest = months.filter(|(month, _)| has(self.months, *month)).map(|(_, days)| days);
+        let Some(longest) = longest.max() else { return false };
+        let (by_date, by_weekday) = (has_any(self.days, 1, longest), has_any(self.weekdays, 0, 6));
+        has_any(self.minutes, 0, 59)
+            && has_any(self.hours, 0, 23)
+            && if self.takes_either_day { by_date || by_weekday } else { by_date && by_weekday }
     }
 
     /// The first matching minute that does not begin before a time; none after the year 9999.
@@ -217,6 +229,22 @@ fn month_and_date(day: u64) -> (u64, u64) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn fields_from_a_payload_fire_exactly_if_a_search_finds_a_time() {
+        let leap = Cron::parse(b"0 0 29 2 */7").unwrap();
+        for cron in [
+            leap,
+            Cron { minutes: 1 << 60, ..leap },
+            Cron { hours: 1 << 24, ..leap },
+            Cron { days: 1 | 1 << 30, ..leap },
+            Cron { days: 1 << 30, takes_either_day: true, ..leap },
+            Cron { months: 1, ..leap },
+            Cron { weekdays: 1 << 7, ..leap },
+        ] {
+            assert_eq!(cron.ever_fires(), cron.first_from(UnixMillis(0)).is_some(), "{cron:?}");
+        }
+    }
 
     /// Friday, 2027-01-01.
     const NEW_YEAR: u64 = 1_798_761_600_000;

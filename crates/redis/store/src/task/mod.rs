@@ -37,7 +37,7 @@ pub const STEP_BYTES_MAX: usize = 128;
 pub const REASON_BYTES_MAX: usize = 4096;
 /// The most tasks in one reply to [`Task::List`].
 pub const LISTED_MAX: u32 = 1000;
-/// How many ended leases a read evaluates. With more of them it is refused, until [`Task::Sweep`] has caught up.
+/// How many ended leases or forgotten tasks a read evaluates. With more it may be refused, until [`Task::Sweep`] has caught up.
 pub const OVERDUE_MAX: usize = 10_000;
 /// The pause between two tries doubles up to this many milliseconds, unless the first pause is longer.
 pub const BACKOFF_MS_MAX: u64 = 3_600_000;
@@ -245,8 +245,8 @@ pub enum TaskRefusal {
     /// The results of a run would pass [`RESULTS_BYTES_MAX`].
     #[error("the results of the steps would be too long together")]
     ResultsTooLong,
-    /// More than [`OVERDUE_MAX`] leases have ended and are not swept yet.
-    #[error("too many leases have ended at the same time")]
+    /// More than [`OVERDUE_MAX`] ended leases or forgotten tasks are not swept yet.
+    #[error("too many leases or finished tasks have expired at the same time")]
     Overdue,
 }
 

@@ -16,7 +16,7 @@ impl Schedule {
     pub(crate) fn is_valid(self) -> bool {
         match self {
             Schedule::Every(ms) => (1..=TIME_MAX).contains(&ms),
-            Schedule::Cron(_) => true,
+            Schedule::Cron(cron) => cron.ever_fires(),
         }
     }
 

@@ -253,9 +253,16 @@ fn a_stream_that_only_looks_like_a_log_stays_plain() {
 fn below_its_level_a_log_is_restored_as_older_versions_do() {
     assert_eq!(on("log", append("a", None, &["1"])).level(), StoreLevel::Packed);
     let payload = bytes(&apply(&mut with_log(), Dump::Whole { key: "log".into() }));
+    let is_early = |payload: &Bytes, level| {
+        Command::from(restore("log", payload.clone(), Existing::Refuse)).restores_too_early(level)
+    };
+    assert!(is_early(&payload, StoreLevel::CrossShard) && !is_early(&payload, StoreLevel::Packed));
     let mut old = Store::open(MemoryEngine::default()).expect("it is empty");
     old.own(&[SlotRange::ALL]).expect("memory can be read");
     apply(&mut old, Command::RaiseLevel(StoreLevel::CrossShard));
+    apply(&mut old, on("other", add(&[("EVNT", "EVNT")])));
+    let plain = bytes(&apply(&mut old, Dump::Whole { key: "other".into() }));
+    assert!(!is_early(&plain, StoreLevel::CrossShard));
     for key in ["changed", "kept"] {
         apply(&mut old, restore(key, payload.clone(), Existing::Refuse));
     }

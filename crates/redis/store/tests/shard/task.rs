@@ -1,6 +1,7 @@
 //! Tasks and sagas, at times that the tests choose.
 
 mod random;
+mod transfer;
 
 use bytes::Bytes;
 use quorate_engine::{MemoryEngine, View};
@@ -285,6 +286,26 @@ fn many_ended_leases_are_stored_in_bounded_steps() {
     assert!(matches!(shard.ask(Task::Await { key: KEY }), Reply::List(_)), "some are left");
     let counts = State::ALL.map(|it| if it == State::Dead { OVERDUE_MAX as i64 + 1 } else { 0 });
     assert_eq!(shard.ask(count), Reply::List(counts.map(Reply::Integer).into()));
+}
+
+#[test]
+fn forgotten_tasks_are_never_counted() {
+    let mut shard = Shard::new();
+    for number in 0..2 * (OVERDUE_MAX + 1) {
+        let (id, start) = (Bytes::from(number.to_string()), Start::In(0));
+        let plan = Plan {
+            keep_ms: 1 + number.min(OVERDUE_MAX + 2).saturating_sub(OVERDUE_MAX) as u64,
+            ..tries(1)
+        };
+        let add = Task::Add { key: KEY, id: id.clone(), payload: Bytes::new(), start, plan };
+        for command in [add, Task::Cancel { key: KEY, id }] {
+            shard.store.apply(shard.now, command.into()).unwrap();
+        }
+    }
+    let count = Task::Count { key: KEY };
+    assert_eq!(shard.pass(1).ask(count.clone()), Reply::Refused(TaskRefusal::Overdue.into()));
+    let counts = State::ALL.map(|it| if it == State::Cancelled { OVERDUE_MAX as i64 } else { 0 });
+    assert_eq!(shard.pass(1).ask(count), Reply::List(counts.map(Reply::Integer).into()));
 }
 
 #[test]

@@ -186,7 +186,9 @@ impl<'a> Commands<'a> {
 
     fn execute(&mut self, Keyed { mut command, form, .. }: Keyed) -> mlua::Result<Value> {
         command.adapt_to(self.data.level());
-        if command.names_database() && command.level() > self.data.level() {
+        if (command.names_database() && command.level() > self.data.level())
+            || command.restores_too_early(self.data.level())
+        {
             return Err(self.meter.abort(Abort::BeforeUpgrade));
         }
         if self.call.is_read_only && !command.is_read() {

@@ -38,4 +38,9 @@ impl<E: Engine> Store<E> {
     pub(super) fn next_token(&mut self) -> u64 {
         self.next_number().saturating_sub(self.participation.unwrap_or(0))
     }
+
+    /// Has the later results of [`Store::next_token`] be above a token from another shard, also within a prepared write.
+    pub(super) fn adopt_token(&mut self, token: u64) {
+        self.skip_tokens(token.saturating_add(self.participation.unwrap_or(0)));
+    }
 }

@@ -12,12 +12,17 @@ use crate::command::{
     BITMAP_BYTES_MAX, Command, ExpireCondition, Expiry, Kind, Set, SetCondition, UnixMillis,
     VALUE_BYTES_MAX,
 };
-use crate::dump::{EXPANDED_BYTES_MAX, Existing};
+use crate::cross_shard::{CrossShard, Step};
+use crate::dump::{Dump, EXPANDED_BYTES_MAX, Existing};
+use crate::extended::Extended;
+use crate::level::StoreLevel;
 use crate::reply::{Refusal, Reply};
 use crate::score::Score;
 use crate::store::elements::Outcome;
 use crate::store::named::check_names;
 use crate::store::pages::WHOLE_BYTES_MAX;
+use crate::store::stream::{LOG_MARK_BYTES, is_mark_of_log};
+use crate::store::task::is_exported_task;
 use crate::store::{Found, Store};
 use crate::stream::StreamRefusal;
 
@@ -28,6 +33,31 @@ impl From<rdb::Error> for Refusal {
             rdb::Error::TooLong(_) => Refusal::PayloadTooLong,
             rdb::Error::Module(_) => Refusal::PayloadOfModule,
             _ => Refusal::PayloadFormat,
+        }
+    }
+}
+
+impl Command {
+    /// Whether it restores a queue or an event log, which would become a plain hash or stream at this level.
+    ///
+    /// The sender of such a command refuses it. [`Command::level`] can't say so: older versions send it at any level, and a
+    /// leader takes the level of a forwarded command for the cluster's.
+    pub fn restores_too_early(&self, level: StoreLevel) -> bool {
+        let any = |commands: &[Command]| commands.iter().any(|it| it.restores_too_early(level));
+        match self.unwrapped().1 {
+            _ if level >= StoreLevel::Packed => false,
+            Command::Batch(commands)
+            | Command::Transaction(commands)
+            | Command::Guarded { commands, .. } => any(commands),
+            Command::Extended(extended) => match &**extended {
+                Extended::Dump(Dump::Restore { payload, .. }) => is_queue_or_log(payload),
+                Extended::Dump(Dump::Import { commands, .. }) => any(commands),
+                Extended::CrossShard(CrossShard::Step { step: Step::Run(run), .. }) => {
+                    any(&run.commands)
+                }
+                _ => false,
+            },
+            _ => false,
         }
     }
 }
@@ -49,8 +79,8 @@ impl<E: Engine> Store<E> {
         let tasks =
             self.queue_part(&elements, live.as_ref().filter(|_| existing == Existing::Extend));
         match existing {
-            // All fields so far may have expired. Any other value that is gone has lost its first parts.
-            Existing::Extend if live.is_none() && (kind != rdb::Kind::Hash || tasks.is_some()) => {
+            // All fields or tasks so far may have expired. Any other value that is gone has lost its first parts.
+            Existing::Extend if live.is_none() && kind != rdb::Kind::Hash => {
                 return Err(Refusal::NoSuchKey.into());
             }
             Existing::Extend => {}
@@ -157,6 +187,27 @@ impl<E: Engine> Store<E> {
             rdb::Kind::Stream => Err(Refusal::Unsupported.into()),
         }
     }
+}
+
+/// Whether a payload begins with a task, or has the mark of a log.
+fn is_queue_or_log(encoded: &[u8]) -> bool {
+    let Ok(payload) = Payload::open(encoded) else { return false };
+    // Counters are never compressed, so most streams need not be read.
+    let may_be_log = payload.kind() == rdb::Kind::Stream
+        && encoded.windows(LOG_MARK_BYTES.len()).any(|bytes| bytes == LOG_MARK_BYTES);
+    let mut is_found = false;
+    if may_be_log || payload.kind() == rdb::Kind::Hash {
+        // An error ends the reading at the first element that is no entry of a stream.
+        let _ = payload.elements_within(EXPANDED_BYTES_MAX, &mut |element| {
+            is_found = is_exported_task(&element) || is_mark_of_log(&element);
+            if matches!(element, Element::Entry { .. }) {
+                Ok(())
+            } else {
+                Err(Refusal::Unsupported)
+            }
+        });
+    }
+    is_found
 }
 
 fn check_limits(element: &Element) -> Result<(), Refusal> {

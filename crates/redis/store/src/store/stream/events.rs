@@ -9,6 +9,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use quorate_engine::{Engine, EngineError};
+use quorate_rdb::Element;
 
 use super::entries::new_id;
 use super::records::{
@@ -29,7 +30,9 @@ use crate::stream::{Event, Id, NewId, StreamRefusal, check_events, is_event_name
 const FIELDS: [&str; 5] = ["stream", "version", "id", "type", "data"];
 
 /// Marks the copy of a log. No entry of a log is ever deleted, and Redis keeps this counter as it is.
-pub(super) const LOG_MARK: Id = Id { ms: 0, sequence: u32::from_be_bytes(*b"EVNT") as u64 };
+pub(super) const LOG_MARK: Id = Id { ms: 0, sequence: u32::from_be_bytes(LOG_MARK_BYTES) as u64 };
+/// The bytes of the mark in a payload.
+pub(in crate::store) const LOG_MARK_BYTES: [u8; 4] = *b"EVNT";
 
 /// An event with its place in a log.
 struct Recorded {
@@ -248,4 +251,9 @@ impl<E: Engine> Store<E> {
         self.pending.set(log.event_id_key(stream, &event.id), Some(position));
         self.pending.set(log.last_version_key(stream), Some(encode_number(*version)));
     }
+}
+
+/// Whether an element of a payload has [`LOG_MARK`].
+pub(in crate::store) fn is_mark_of_log(element: &Element) -> bool {
+    matches!(element, Element::Counters { last_deleted_id: id, .. } if Id { ms: id.ms, sequence: id.sequence } == LOG_MARK)
 }

@@ -28,6 +28,7 @@ use crate::task::{
 };
 use queue::{Entry, Queue};
 pub(super) use sweeps::Sweeps;
+pub(super) use transfer::is_exported_task;
 
 /// How many forgotten tasks of each state an addition removes. So they go at least as fast as they come.
 const REMOVED_BY_AN_ADDITION: usize = 2;

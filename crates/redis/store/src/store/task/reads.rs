@@ -78,9 +78,24 @@ impl<E: Engine> Store<E> {
             counts[task.life.state as usize] += 1;
         }
         for state in State::ALL.into_iter().filter(|state| state.is_finished()) {
-            counts[state as usize] -= self.count_due(now, queue, state, OVERDUE_MAX)? as i64;
+            counts[state as usize] -= self.count_forgotten(now, queue, state)? as i64;
         }
         Ok(Reply::List(counts.map(Reply::Integer).into()))
+    }
+
+    /// How many stored tasks of a finished state are forgotten. If they are too many to count, the others may be few.
+    fn count_forgotten(&self, now: UnixMillis, queue: &Queue, state: State) -> Outcome<u64> {
+        let forgotten = self.count_due(now, queue, state, OVERDUE_MAX + 1)?;
+        if forgotten <= OVERDUE_MAX {
+            return Ok(forgotten as u64);
+        }
+        let mut kept =
+            self.task_entries(queue, state, Rank::after(now), NEVER).take(OVERDUE_MAX + 1);
+        let kept = kept.try_fold(0_usize, |count, entry| entry.map(|_| count + 1))?;
+        if kept > OVERDUE_MAX {
+            return Err(TaskRefusal::Overdue.into());
+        }
+        Ok(queue.index(state).count.saturating_sub(kept as u64))
     }
 
     fn list_tasks(

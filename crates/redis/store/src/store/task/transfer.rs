@@ -15,13 +15,15 @@ use crate::store::dump::{Page, PageLimit};
 use crate::store::elements::{Elements, Outcome};
 use crate::store::value::Value;
 use crate::task::records::{Exported, Record};
-use crate::task::{ID_BYTES_MAX, PAYLOAD_BYTES_MAX, REASON_BYTES_MAX, RESULTS_BYTES_MAX};
+use crate::task::{Action, ID_BYTES_MAX, PAYLOAD_BYTES_MAX, REASON_BYTES_MAX, RESULTS_BYTES_MAX};
 use crate::wire::Stored;
 
 /// Comes before the id in the name of a field. The number is the version of the field's value.
 const MARK: &[u8] = b"quorate-task-1:";
 /// No imported number is higher, so that counting on from it never overflows.
 const NUMBER_MAX: u64 = 1 << 62;
+/// An import raises the shard's counter at most to this. Locks share it, and no client may push their tokens out of Lua's range.
+const ADOPTED_TOKEN_MAX: u64 = 1 << 46;
 
 /// The tasks in a part of a queue, each with its id.
 pub(in crate::store) struct QueuePart(Vec<(Bytes, Exported)>);
@@ -69,12 +71,7 @@ impl<E: Engine> Store<E> {
         if self.rules() < StoreLevel::Packed || extended.is_some_and(|it| it.kind != Kind::Tasks) {
             return None;
         }
-        let task = |element: &Element| {
-            let Element::Field { name, value, deadline: None } = element else { return None };
-            let id = name.strip_prefix(MARK).filter(|id| (1..=ID_BYTES_MAX).contains(&id.len()))?;
-            Some((name.slice_ref(id), Exported::decode(value.clone()).ok().filter(is_sound)?))
-        };
-        elements.iter().map(task).collect::<Option<_>>().map(QueuePart)
+        elements.iter().map(task_in).collect::<Option<_>>().map(QueuePart)
     }
 
     /// Adds tasks to a queue, which may be a new one.
@@ -87,6 +84,7 @@ impl<E: Engine> Store<E> {
             }
         }
         for (id, Exported { last_token, record, payload, results }) in &part.0 {
+            self.adopt_token(ADOPTED_TOKEN_MAX.min(*last_token));
             let head = &mut queue.head;
             head.last_token = head.last_token.max(*last_token);
             head.next_number = head.next_number.max(record.number + 1);
@@ -102,13 +100,28 @@ impl<E: Engine> Store<E> {
     }
 }
 
+/// Whether an element of a payload is an exported task.
+pub(in crate::store) fn is_exported_task(element: &Element) -> bool {
+    task_in(element).is_some()
+}
+
+fn task_in(element: &Element) -> Option<(Bytes, Exported)> {
+    let Element::Field { name, value, deadline: None } = element else { return None };
+    let id = name.strip_prefix(MARK).filter(|id| (1..=ID_BYTES_MAX).contains(&id.len()))?;
+    Some((name.slice_ref(id), Exported::decode(value.clone()).ok().filter(is_sound)?))
+}
+
 /// Whether a task from a client is within the limits, and its parts agree.
 fn is_sound(Exported { last_token, record, payload, results }: &Exported) -> bool {
     let Record { number, result_bytes, life } = record;
     let numbers = [*last_token, *number, life.due.0, life.until.0, life.changed_at.0];
     // A periodic task also has the last result of an earlier run.
     let earlier = if life.plan.schedule.is_some() { PAYLOAD_BYTES_MAX as u64 } else { 0 };
+    // A step that ends counts only the results up to its own. Later ones would stay behind when the task is removed.
+    let has_only_earlier_results =
+        life.steps_done == life.step && (!life.has_result || life.plan.schedule.is_some());
     life.plan.is_valid()
+        && (has_only_earlier_results || life.action == Action::Undo || life.state.is_finished())
         && numbers.into_iter().all(|number| number <= NUMBER_MAX)
         && life.token <= *last_token
         && life.step <= life.plan.last_step()

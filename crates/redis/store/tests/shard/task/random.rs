@@ -151,7 +151,7 @@ proptest! {
                 Event::Sweep => swept.shard.sweep(),
                 Event::Copy => swept.shard.move_to_a_copy(),
                 Event::Dump => {
-                    // The new store would count its tokens from 0 again once the queue is gone.
+                    // An empty queue has no payload to take its tokens along.
                     let last_token = swept.shard.store.last_token();
                     swept.shard.move_by_a_dump();
                     swept.shard.store.skip_tokens(last_token);
