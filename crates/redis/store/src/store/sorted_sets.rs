@@ -6,6 +6,7 @@ use quorate_engine::Engine;
 use super::Store;
 use super::budget::Purpose;
 use super::elements::{Elements, Outcome};
+use super::layout::damaged;
 use super::named::{check_names, score_in};
 use super::ranks::place_of;
 use crate::collection::{AddCondition, ELEMENTS_MAX, Edge, End, Range, SortedAction, Span};
@@ -65,6 +66,9 @@ impl<E: Engine> Store<E> {
                     return Ok(Reply::Missing);
                 };
                 let rank = self.rank(set, &place_of(score_in(&record)?, member))?;
+                if rank >= set.length {
+                    return Err(damaged("a sorted set", "its order lacks a member").into());
+                }
                 let rank = if *reversed { set.length - 1 - rank } else { rank };
                 Ok(Reply::Integer(rank as i64))
             }

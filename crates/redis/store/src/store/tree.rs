@@ -171,7 +171,8 @@ impl<E: Engine> Store<E> {
     /// How many members are before a place.
     pub(super) fn tree_rank(&self, set: &Elements, place: &[u8]) -> Result<u64, EngineError> {
         let Path { leaf, before, .. } = self.descend(set, Target::At(place))?;
-        Ok(before.saturating_add(leaf.pack.rank(place) as u64))
+        let rank = before.saturating_add(leaf.pack.rank(place) as u64);
+        if rank > set.length { Err(damaged_node()) } else { Ok(rank) }
     }
 
     /// Members in a row, which is counted and read from an end.
@@ -218,10 +219,13 @@ impl<E: Engine> Store<E> {
     ) -> Result<(), EngineError> {
         let place = place_of(score, name);
         let Path { above, leaf: mut node, .. } = self.descend(set, Target::At(&place))?;
-        match node.pack.rank(&place) {
-            index if is_added => node.pack.rewrite(index..index, &[(name, &score.to_be_bytes())]),
-            index if index < node.pack.length() => node.pack.remove(index..index + 1),
-            _ => return Err(damaged_node()),
+        let (index, entry) = (node.pack.rank(&place), (name, &score.to_be_bytes()[..]));
+        if is_added {
+            node.pack.rewrite(index..index, &[entry]);
+        } else if node.pack.entries().nth(index) == Some(entry) {
+            node.pack.remove(index..index + 1);
+        } else {
+            return Err(damaged_node());
         }
         for (mut parent, index) in above.into_iter().rev() {
             self.write_child(set, &mut parent, index, node, is_added)?;
@@ -341,4 +345,50 @@ impl<E: Engine> Store<E> {
 
 fn damaged_node() -> EngineError {
     damaged("the order of a sorted set", "a node is missing or does not match its parent")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::collection::{Collection, Edge, Named, Range, SortedAction, Span};
+    use crate::command::{Command, UnixMillis};
+
+    const KEY: Bytes = Bytes::from_static(b"key");
+
+    fn sorted(action: SortedAction) -> Command {
+        Command::Collection(Collection::Sorted { key: KEY, action })
+    }
+
+    #[test]
+    fn a_tree_that_does_not_match_its_set_is_reported_as_damage() {
+        let (mut store, now) = (Store::in_memory(), UnixMillis(1));
+        let score = |number: u32| Score::new(number.into()).unwrap();
+        let members = (0..200).map(|it| (score(it), it.to_string().into())).collect();
+        let add =
+            SortedAction::Add { members, condition: Default::default(), counts_changed: false };
+        store.apply(now, sorted(add)).unwrap();
+        let Ok(mut open) = store.open_value(Kind::SortedSet, &KEY) else { panic!("it is a set") };
+        // The tree loses a member, and has more members than the set says.
+        store.change_tree(&mut open.elements, score(0), b"0", false).unwrap();
+        open.elements.length = 99;
+        store.close(open).unwrap();
+
+        let edge = |at| Edge { at: score(at), is_excluded: false };
+        let span = Span::Scores { min: edge(10), max: edge(150) };
+        let remove = Named::Remove { names: vec!["0".into()] };
+        for command in [
+            sorted(SortedAction::Rank { member: "100".into(), reversed: true }),
+            sorted(SortedAction::Range(Range { span, reversed: true, offset: 0, limit: 9 })),
+            Command::Collection(Collection::Named {
+                kind: Kind::SortedSet,
+                key: KEY,
+                action: remove,
+            }),
+        ] {
+            assert!(
+                store.apply(now, command.clone()).is_err_and(|it| it.is_damage()),
+                "{command:?}"
+            );
+        }
+    }
 }
