@@ -11,8 +11,9 @@
 //! | list | empty | element | of the list |
 //!
 //! From [`StoreLevel::Packed`](crate::StoreLevel::Packed) on, each new value of these types is packed. It is *unpacked* into a
-//! record for each element (`forms.rs`) when it outgrows a bound, or when a field gets a deadline, and it is never packed again.
-//! So its form follows from the log alone, whenever a replica removes expired fields. The bounds are a part of that level.
+//! record for each element (`forms.rs`) when it outgrows a bound, or when a field gets a deadline. It is not packed again,
+//! except for the copy that a long trim makes of a list. So its form follows from the log alone, whenever a replica removes
+//! expired fields. The bounds are a part of that level.
 
 use std::ops::Range;
 
