@@ -28,6 +28,8 @@ const RECORD_OVERHEAD_BYTES: u64 = 48;
 #[derive(Debug, Default)]
 pub(super) struct Budget {
     is_charging: Cell<bool>,
+    /// See [`Budget::set_unlimited`].
+    is_unlimited: Cell<bool>,
     /// The bytes that stay in memory until the next commit. A record counts once, with its largest size.
     written: Cell<u64>,
     /// The bytes of all reads and writes.
@@ -133,6 +135,11 @@ impl Budget {
         self.is_charging.set(is_charging);
     }
 
+    /// Lets commands go on past the limits on writes and work. They are still charged, so a step still ends.
+    pub(super) fn set_unlimited(&self, is_unlimited: bool) {
+        self.is_unlimited.set(is_unlimited);
+    }
+
     pub(super) fn is_charging(&self) -> bool {
         self.is_charging.get()
     }
@@ -149,9 +156,8 @@ impl Budget {
 
     /// Fails if the present command has exceeded the budget.
     pub(super) fn check(&self) -> Result<(), EngineError> {
-        let is_exceeded = self.written.get() > WRITTEN_BYTES_MAX
-            || self.work.get() > WORK_BYTES_MAX
-            || self.is_read_slow();
+        let is_spent = self.written.get() > WRITTEN_BYTES_MAX || self.work.get() > WORK_BYTES_MAX;
+        let is_exceeded = (is_spent && !self.is_unlimited.get()) || self.is_read_slow();
         if (is_exceeded && self.is_charging()) || self.slice.get() == Some(0) {
             let why = Refusal::OverBudget.to_string();
             return Err(EngineError::Io { action: "read", what: "a record".into(), why });

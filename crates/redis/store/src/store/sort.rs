@@ -5,12 +5,13 @@ use quorate_engine::Engine;
 
 use super::Store;
 use super::budget::Purpose;
-use super::elements::{Failure, Outcome};
+use super::elements::{Elements, Failure, Outcome};
 use super::pages::StoredString;
 use crate::collection::{
     Collection, ELEMENTS_MAX, End, ListAction, Named, Part, Range, SortedAction, Span,
 };
 use crate::command::{KEY_BYTES_MAX, Kind, UnixMillis};
+use crate::level::StoreLevel;
 use crate::reply::{Refusal, Reply};
 use crate::score::Score;
 use crate::slot::Slot;
@@ -177,11 +178,19 @@ impl<E: Engine> Store<E> {
             return Err(Refusal::OtherShard.into());
         }
         let Some(value) = self.live(now, &key)? else { return Ok(None) };
-        // The record was read, even if it is of no use.
-        self.spend_bytes(total, value.data.len())?;
+        // A string was read, even if it is of no use. A pack counts only against the budget, or small fields would reach this
+        // limit. The record of an unpacked hash differs between replicas.
+        if value.kind == Kind::String || self.rules() < StoreLevel::Packed {
+            self.spend_bytes(total, value.data.len())?;
+        }
         let string = match (value.kind, field) {
             (Kind::String, None) if !value.is_paged => return Ok(Some(value.data)),
             (Kind::String, None) => Some(self.string_bytes(&key, &value)?),
+            // The pack is not read and charged a second time.
+            (Kind::Hash, Some(field)) if value.is_packed => match Elements::of(&key, &value)? {
+                Some(hash) => self.named_value(&hash, field)?,
+                None => None,
+            },
             (kind @ Kind::Hash, Some(field)) => {
                 let action = Named::Get { names: vec![field.clone()] };
                 strings_in(self.read_collection(now, &Collection::Named { kind, key, action })?)

@@ -9,12 +9,14 @@ use quorate_redis::collection::{
     PACKED_BYTES_MAX, PACKED_ELEMENTS_MAX, PACKED_FIELDS_MAX, Part, Range, SortedAction, Span,
     Then,
 };
-use quorate_redis::command::{ExpireCondition, Expiry, Kind, UnixMillis};
+use quorate_redis::command::{ExpireCondition, Expiry, Kind, UnixMillis, WORK_BYTES_MAX};
+use quorate_redis::cross_shard::{Record, TransactionId, WriteSet};
 use quorate_redis::dump::{Dump, Existing};
 use quorate_redis::eviction::Eviction;
 use quorate_redis::extended::Extended;
 use quorate_redis::field_expiry::FieldExpiry;
 use quorate_redis::score::Score;
+use quorate_redis::sort::{Lookup, Sort, Sorting};
 use quorate_redis::{Command, Reply, SlotRange, Store, StoreLevel};
 
 const KINDS: [Kind; 4] = [Kind::Hash, Kind::List, Kind::Set, Kind::SortedSet];
@@ -351,4 +353,52 @@ fn an_aborted_transaction_takes_the_unpacking_back() {
     assert!(matches!(reply, Reply::Refused(_)), "{reply:?}");
     assert_eq!(contents(&mut store, Kind::Set, KEY), [[Reply::Value(name(0))]]);
     assert!(is_packed(&mut store));
+}
+
+/// A name that nearly fills a pack.
+fn long_name() -> Bytes {
+    vec![b'x'; PACKED_BYTES_MAX - 100].into()
+}
+
+#[test]
+fn a_sorting_may_read_short_fields_of_many_full_packs() {
+    // The packs have more than the 256 MiB that the patterns may read of strings.
+    const ELEMENTS: usize = 100;
+    const PATTERNS: usize = 340;
+    let mut store = store_at(StoreLevel::Packed);
+    apply(&mut store, add(Kind::Hash, KEY, vec![long_name(), name(0)], 7));
+    apply(&mut store, add(Kind::List, "list".into(), vec![KEY; ELEMENTS], 0));
+    let field = Lookup::Key { prefix: Bytes::new(), suffix: Bytes::new(), field: Some(name(0)) };
+    let sorting = Sorting {
+        key: "list".into(),
+        by: Some(field.clone()),
+        is_alphabetic: false,
+        is_descending: false,
+        offset: 0,
+        limit: u64::MAX,
+        get: vec![field; PATTERNS],
+        to: None,
+    };
+    let reply = apply(&mut store, Extended::Sort(Sort::Elements(sorting)).into());
+    assert!(reply == Reply::List(vec![Reply::Value("7".into()); ELEMENTS * PATTERNS]));
+}
+
+#[test]
+fn a_prepared_transaction_commits_whole_although_it_costs_more_after_the_level_has_risen() {
+    let mut store = store_at(StoreLevel::CrossShard);
+    // The empty set comes first, so no member is read. But each pack is read whole.
+    let mut keys = vec![KEY; WORK_BYTES_MAX as usize / long_name().len()];
+    keys[0] = "empty".into();
+    let (kind, how, then) = (Kind::Set, How::Difference, Then::Keep { to: KEY });
+    let combine = Combine { kind, how, keys, weights: Vec::new(), aggregate: Aggregate::Sum, then };
+    let commands =
+        [add(kind, KEY, vec![long_name()], 0), Command::Collection(Collection::Combine(combine))];
+    let (now, id) = (store.now(), TransactionId(1));
+    let mut fork = store.fork(now, false);
+    assert_eq!(fork.run(&commands, None), Ok(Reply::List([1, 0].map(Reply::Integer).into())));
+    let writes = WriteSet { id, writes: commands.into(), ..fork.write_set(0) };
+    store.apply_record(now, now, Record::Prepare(writes)).expect("memory can be read");
+    apply(&mut store, Command::RaiseLevel(StoreLevel::Packed));
+    assert_eq!(store.apply_record(now, now, Record::Commit(id)), Ok(Reply::Integer(0)));
+    assert_eq!(apply(&mut store, Command::Exists { keys: vec![KEY] }), Reply::Integer(0));
 }

@@ -17,6 +17,7 @@ use quorate_engine::{Engine, EngineError};
 
 use crate::command::UnixMillis;
 use crate::cross_shard::{Record, TransactionId, Verdict, WriteSet};
+use crate::level::StoreLevel;
 use crate::reply::Reply;
 use crate::slot::Slot;
 use crate::store::Store;
@@ -188,10 +189,13 @@ impl<E: Engine> Store<E> {
     fn replay(&mut self, set: &mut WriteSet, skipped: usize) -> Result<usize, EngineError> {
         let shift = self.meta.numbers.saturating_sub(set.numbers);
         (self.participation, self.changes.author) = (Some(shift), set.author);
+        // The level may have risen since the evaluation, and packs and trees cost more than the records that the fork has
+        // charged. A refusal here would tear the transaction, and leave half of a command.
+        self.pending.budget.set_unlimited(self.rules() >= StoreLevel::Packed);
         let applied = self.at_time(set.at, |store| {
             let (mut applied, mut elements) = (0, 0);
             for command in set.writes.iter().skip(skipped) {
-                // Each command has at least the budget that it had on the fork, so none reaches a limit here.
+                // Each command has at least the budget that it had on the fork, so at the same level none reaches a limit.
                 store.pending.budget.renew();
                 store.passed.set(0);
                 store.execute_single(command)?;
@@ -203,6 +207,7 @@ impl<E: Engine> Store<E> {
             store.meter().map(|()| applied)
         });
         self.participation = None;
+        self.pending.budget.set_unlimited(false);
         applied.inspect(|_| set.numbers = self.meta.numbers - shift)
     }
 
