@@ -499,8 +499,11 @@ impl Raft {
             if !self.is_batch_armed {
                 self.append_batch(config, out);
             }
-            self.read_by_lease(config, out);
-            self.open_read_round(config);
+            // A read must find our earlier proposals in the log: the application may have to wait for them.
+            if !self.is_batch_armed || self.proposals.fresh() == 0 {
+                self.read_by_lease(config, out);
+                self.open_read_round(config);
+            }
             self.replicate(config, out);
             self.confirm_reads(config, out);
             self.ask_to_sleep(config, out);

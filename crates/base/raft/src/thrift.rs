@@ -2,7 +2,7 @@
 //! that a heartbeat could have caused. So safety does not depend on them, and members with and without them work together.
 //!
 //! - **Paced batches.** At the leader, requests wait for [`Timer::Batch`] instead of [`Timer::Flush`]. A driver may fire it late,
-//!   to gather more.
+//!   to gather more. Reads may leave sooner with other messages, but never before the leader's own earlier proposals.
 //! - **Spare followers.** A batch goes only to the followers that a majority needs. The others are *spare*: they get entries that
 //!   are committed already, several batches at a time, and [may sync late](Raft::may_sync_late). If a batch is not committed
 //!   within [`LATE_AFTER`], all followers get it, and those that were late become the spare ones.

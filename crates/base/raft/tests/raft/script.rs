@@ -22,7 +22,15 @@ use crate::replica::{NOBODY, State};
 
 /// Runs every block of a golden file. Returns the file as it should be, or the broken promise.
 pub(crate) fn run(golden: &str, mutants: Mutants) -> Result<String, String> {
-    let mut script = Script::new(mutants);
+    play(Script::new(mutants), golden)
+}
+
+/// Like [`run`], with thrifty members. Their traces differ from those in the file.
+pub(crate) fn run_thrifty(golden: &str, mutants: Mutants) -> Result<String, String> {
+    play(Script { is_thrifty: true, ..Script::new(mutants) }, golden)
+}
+
+fn play(mut script: Script, golden: &str) -> Result<String, String> {
     let mut result = String::new();
     let mut trace = String::new();
     let mut is_trace = false;
@@ -57,6 +65,7 @@ struct Letter {
 
 struct Script {
     mutants: Mutants,
+    is_thrifty: bool,
     members: Vec<Member>,
     letters: Vec<Letter>,
     /// Messages that the network holds back until it is told to release them.
@@ -82,6 +91,7 @@ impl Script {
     fn new(mutants: Mutants) -> Self {
         Script {
             mutants,
+            is_thrifty: false,
             members: Vec::new(),
             letters: Vec::new(),
             kept: Vec::new(),
@@ -272,6 +282,7 @@ impl Script {
         for me in (1..=voters + spare).map(NodeId) {
             let mut config = Config::new(me, (1..=voters).map(NodeId).collect());
             config.mutants = self.mutants;
+            config.is_thrifty = self.is_thrifty;
             set(&mut config);
             self.members.push(Member::new(config));
             self.boot(me)?;
@@ -432,9 +443,11 @@ impl Script {
                 self.log.note(&format!("{id} installs the state at {index}"));
                 self.log.ask(id, NOBODY, "install the state that has arrived");
                 self.take_step(id, Member::install)?;
-            } else if self.member(id).is_armed(Timer::Flush) {
-                self.log.fire(id, words::timer(Timer::Flush));
-                self.take_step(id, |member| member.fire(Timer::Flush))?;
+            } else if let Some(timer) =
+                [Timer::Batch, Timer::Flush].into_iter().find(|it| self.member(id).is_armed(*it))
+            {
+                self.log.fire(id, words::timer(timer));
+                self.take_step(id, |member| member.fire(timer))?;
             } else if self.member(id).unsynced() > 0 && !self.stalled.contains(&id) {
                 let member = self.member(id);
                 let upto = member.last_record() + member.unsynced() as u64;

@@ -7,6 +7,7 @@
 
 mod calm;
 mod idle;
+mod thrifty;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,11 +1,13 @@
 //! What thrifty members save, and that no request is much slower for it. A message takes one millisecond.
 
 use bytes::Bytes;
-use quorate_core::{Input, NodeId, Visible};
+use quorate_core::{Input, Mutants, NodeId, Visible};
 use quorate_raft::thrift::LATE_AFTER;
 use quorate_raft::{Append, Entry, Index, Message, Outcome, Request, Timer};
 
 use crate::member::Deeds;
+use crate::scenarios::{MUTANTS_TOLD, read};
+use crate::script;
 use crate::timed::{Cluster, MEMBERS, Millis};
 
 /// A cluster, its leader, the follower that gets batches first, and the spare one.
@@ -72,6 +74,31 @@ fn proposals_wait_for_their_batch_while_other_messages_leave() {
     cluster.act(leader, |member| member.fire(Timer::Batch));
     let raft = cluster.raft(leader);
     assert_eq!((raft.held_requests(), raft.requests_in_flight()), (0, 1));
+}
+
+/// Or a Redis key could expire for the read, and come back with an earlier write that extends its deadline.
+#[test]
+fn a_read_is_not_confirmed_before_earlier_proposals_are_in_the_log() {
+    let (mut cluster, leader, ..) = start();
+    let seen = |cluster: &Cluster| (last(cluster, leader), cluster.raft(leader).read_round());
+    let (index, round) = seen(&cluster);
+    cluster.propose(leader, 1);
+    cluster.act(leader, |member| member.ask(Request::Read).1);
+    cluster.act(leader, |member| member.fire(Timer::Heartbeat));
+    assert_eq!(seen(&cluster), (index, round));
+    cluster.act(leader, |member| member.fire(Timer::Batch));
+    assert_eq!(seen(&cluster), (index.next(), round + 1));
+}
+
+#[test]
+fn mutants_of_durability_and_reads_break_a_promise_in_their_scenarios() {
+    for mutant in
+        ["votes_before_durable", "counts_itself_before_durable", "counts_answers_to_earlier_terms"]
+    {
+        let (_, name) = MUTANTS_TOLD.iter().find(|(it, _)| *it == mutant).expect("a scenario");
+        assert_eq!(script::run_thrifty(&read(name), Mutants::NONE).err(), None, "{name}");
+        assert!(script::run_thrifty(&read(name), Mutants::only(mutant)).is_err(), "{mutant}");
+    }
 }
 
 /// The rounds and the indexes that a member has acknowledged in one step.
