@@ -25,8 +25,9 @@ use tokio::time::{sleep, timeout};
 use crate::agent::Agent;
 
 const IDLE_PAUSE: Duration = Duration::from_millis(10);
-/// The pause while the registry has never had a key, after a round that has passed over [`BUSY_REVISIONS`] of other writes. Each
-/// round takes a view of the store, and the writes after it must copy what the view shares.
+/// The pause while the registry has never had a key and users are not enabled, after a round that has passed over
+/// [`BUSY_REVISIONS`] of other writes. Each round takes a view of the store, and the writes after it must copy what
+/// the view shares.
 const UNUSED_PAUSE: Duration = Duration::from_millis(200);
 const BUSY_REVISIONS: i64 = 16;
 const ERROR_PAUSE: Duration = Duration::from_millis(100);
@@ -60,7 +61,9 @@ impl Follower {
             let before = self.agent.read(View::revision);
             let round = self.round().await;
             let is_busy = self.agent.read(View::revision).0 >= before.0 + BUSY_REVISIONS;
-            let pause = if is_busy && !self.has_seen_keys { UNUSED_PAUSE } else { IDLE_PAUSE };
+            // Requests that are not linearizable are checked against the users of the last round.
+            let is_unused = !self.has_seen_keys && !self.agent.users().borrow().is_enabled();
+            let pause = if is_busy && is_unused { UNUSED_PAUSE } else { IDLE_PAUSE };
             match &round {
                 Ok(true) => {}
                 Ok(false) => drop(timeout(pause, self.agent.hurry.notified()).await),
@@ -162,6 +165,10 @@ impl Follower {
                 revision
             }
         };
+        if has_keys {
+            // The keys may be newer than this round's users, and a user who has lost access since must not see them.
+            self.agent.update_users(&self.agent.node().history(None).await?.auth);
+        }
         self.has_seen_keys |= has_keys;
         self.agent.update(|view| view.load(&kvs, at.unwrap_or(revision)));
         Ok(())
