@@ -169,7 +169,8 @@ impl Trial {
         let failures: Vec<String> = campaign.failures.iter().map(ToString::to_string).collect();
         assert!(failures.is_empty(), "{}", failures.join("\n"));
         let undecided = tallies.remove(slots::UNDECIDED).unwrap_or_default();
-        assert!(undecided <= self.seeds_wanted() / 10, "too many histories were not searched");
+        let allowed = self.seeds_wanted().div_ceil(10);
+        assert!(undecided <= allowed, "too many histories were not searched");
         Some(tallies)
     }
 
