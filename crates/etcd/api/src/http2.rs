@@ -25,6 +25,7 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use http::Response;
 use quorate_frontend::listener::KeepAlive;
@@ -41,6 +42,8 @@ pub(crate) use head::Head;
 const INPUT_BYTES: std::ops::Range<usize> = 4 << 10..32 << 10;
 /// How many bytes a turn reads before other tasks get the thread.
 const TURN_BYTES: usize = 64 << 10;
+/// How long a client may take to hang up after the last reply.
+const CLOSE_WITHIN: Duration = Duration::from_secs(1);
 
 /// The limits of a connection.
 #[derive(Clone, Copy, Debug)]
@@ -104,7 +107,7 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
         match tokio::task::coop::unconstrained(turn).await {
             Ok(Next::Again) => tokio::task::yield_now().await,
             Ok(Next::ClientLeft) => return Ok(()),
-            Ok(Next::Close) => return Ok(task.socket.shutdown().await?),
+            Ok(Next::Close) => return Ok(task.close().await?),
             Err(Broken::Violation(violation)) => {
                 task.connection.fail(&violation);
                 // The client is told why if its socket has room. It is not waited for.
@@ -156,6 +159,20 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Task<S> {
             ready!(self.connection.poll_work(context));
         }
         Poll::Ready(Ok(Next::Again))
+    }
+
+    /// Ends the output, and discards the input until the client hangs up.
+    ///
+    /// A client sends window updates and pings while it reads. A closed socket would answer them with a TCP reset, which
+    /// destroys the replies that the kernel has not sent yet.
+    async fn close(&mut self) -> io::Result<()> {
+        let closing = async {
+            self.socket.shutdown().await?;
+            // The replies are written, so it does not matter how the client leaves.
+            let _ = tokio::io::copy(&mut self.socket, &mut tokio::io::sink()).await;
+            Ok(())
+        };
+        tokio::time::timeout(CLOSE_WITHIN, closing).await.unwrap_or(Ok(()))
     }
 
     /// Reads and takes frames. It is pending if the socket has no more.

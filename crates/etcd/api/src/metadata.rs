@@ -11,6 +11,8 @@ use crate::compression::Encoding;
 const TOKEN: [&str; 2] = ["token", "authorization"];
 /// No valid token is longer. A call keeps its token in memory for as long as it lasts.
 const TOKEN_BYTES_MAX: usize = 64 << 10;
+/// A longer `traceparent` is ignored, because a call keeps it too. Today's version of that header has 55 bytes.
+const TRACE_BYTES_MAX: usize = 256;
 /// With this header a client asks that the call fail if there is no leader.
 const REQUIRES_LEADER: (&str, &str) = ("hasleader", "true");
 /// With this header a client that logs in accepts a [local login](crate::local_login).
@@ -58,7 +60,7 @@ impl Metadata {
             requires_leader: requires_leader == Some(REQUIRES_LEADER.1.as_bytes()),
             accepts_local_login: local_login.is_some(),
             encoding: Encoding::named(encoding),
-            trace: trace.and_then(|trace| HeaderValue::from_bytes(trace).ok()),
+            trace: trace.and_then(traceparent),
         }
     }
 
@@ -82,7 +84,7 @@ impl Metadata {
                 .or(plain.token),
             requires_leader: plain.requires_leader || field(name).is_some_and(|said| said == value),
             encoding: Encoding::Identity,
-            trace: field(TRACEPARENT).cloned().or(plain.trace),
+            trace: field(TRACEPARENT).and_then(|said| traceparent(said.as_bytes())).or(plain.trace),
             ..plain
         }
     }
@@ -92,6 +94,11 @@ impl Metadata {
 fn token(said: &[u8]) -> HeaderValue {
     let kept = (said.len() <= TOKEN_BYTES_MAX).then(|| HeaderValue::from_bytes(said).ok());
     kept.flatten().unwrap_or(HeaderValue::from_static("longer than any token"))
+}
+
+/// The `traceparent` to keep.
+fn traceparent(said: &[u8]) -> Option<HeaderValue> {
+    (said.len() <= TRACE_BYTES_MAX).then(|| HeaderValue::from_bytes(said).ok()).flatten()
 }
 
 #[cfg(test)]
@@ -106,6 +113,17 @@ mod tests {
         };
         assert_eq!(metadata(TOKEN_BYTES_MAX).token.expect("there is one").len(), TOKEN_BYTES_MAX);
         assert!(metadata(TOKEN_BYTES_MAX + 1).token.expect("it is not valid").len() < 100);
+    }
+
+    #[test]
+    fn a_long_traceparent_is_not_kept() {
+        for name in ["traceparent", "grpc-metadata-traceparent"] {
+            for (length, is_kept) in [(55, true), (TRACE_BYTES_MAX + 1, false)] {
+                let field = (name.parse().unwrap(), "0".repeat(length).parse().unwrap());
+                let metadata = Metadata::of_json(&HeaderMap::from_iter([field]), None);
+                assert_eq!(metadata.trace.is_some(), is_kept, "{name} {length}");
+            }
+        }
     }
 
     fn headers(said: &[(&'static str, &'static str)]) -> HeaderMap {

@@ -255,8 +255,10 @@ impl Method {
         )
     }
 
-    /// What to say of a path at which there is none.
+    /// What to say of a path at which there is none. The reply repeats only the beginning of a long one.
     pub(crate) fn absence(path: &str) -> Error {
+        const SHOWN_BYTES_MAX: usize = 256;
+        let path = &path[..path.floor_char_boundary(SHOWN_BYTES_MAX)];
         let path = path.strip_prefix('/').unwrap_or(path);
         let (service, name) = path.rsplit_once('/').unwrap_or((path, ""));
         let (service, name) = (service.to_owned(), name.to_owned());

@@ -33,6 +33,8 @@ use crate::websocket;
 
 /// How long a client may take to send the preface of HTTP/2, or the head of an HTTP/1.1 request.
 const HEAD_WITHIN: Duration = Duration::from_secs(30);
+/// So much of an HTTP/2 request's head needs none of the memory budget, so that a probe is answered when that is used up.
+const FREE_HEAD_BYTES: usize = 4 << 10;
 /// What a client is sent that speaks plain HTTP to a port of TLS.
 const NOT_TLS: &[u8] =
     b"HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n\
@@ -198,11 +200,19 @@ impl Client {
     fn reply(self: &Arc<Self>, head: &Head<'_>, body: RequestBody) -> Replying {
         let other = |response| Reply::Other(Box::new(response));
         if self.is_for_metrics || !is_grpc(head.content_type) {
+            // Such a request keeps its head, and HPACK lets a few bytes of a client stand for a long one.
+            let mut reservation = self.face.memory_budget.reservation();
+            let long_bytes = head.parts_bytes().saturating_sub(FREE_HEAD_BYTES);
+            if let Err(error) = reservation.grow_to(long_bytes) {
+                let refusal = refusal(StatusCode::TOO_MANY_REQUESTS, &error);
+                return Box::pin(std::future::ready(other(refusal)));
+            }
             let (client, head) = (self.clone(), head.to_parts());
             return Box::pin(async move {
+                let _reservation = reservation;
                 other(match head {
                     Ok(head) => client.respond(Request::from_parts(head, body), None).await,
-                    Err(error) => bad_request(&error),
+                    Err(error) => refusal(StatusCode::BAD_REQUEST, &error),
                 })
             });
         }
@@ -308,9 +318,9 @@ fn is_grpc(content_type: Option<&[u8]>) -> bool {
     content_type.is_some_and(|kind| kind.starts_with(b"application/grpc"))
 }
 
-fn bad_request(error: &http::Error) -> Response<Payload> {
+fn refusal(status: StatusCode, error: &dyn std::error::Error) -> Response<Payload> {
     let mut response = Response::new(Payload::plain(format!("{error}\n")));
-    *response.status_mut() = StatusCode::BAD_REQUEST;
+    *response.status_mut() = status;
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain"));
     response
 }

@@ -125,6 +125,12 @@ impl<'a> Head<'a> {
         self.fields.after(self.pseudo_fields)
     }
 
+    /// About how much memory the result of [`Head::to_parts`] takes, in bytes.
+    pub(crate) fn parts_bytes(&self) -> usize {
+        const MAP_ENTRY_BYTES: usize = 128;
+        self.fields.text.len() + self.fields.count() * MAP_ENTRY_BYTES
+    }
+
     /// The head in the types that HTTP/1.1 has too.
     ///
     /// # Errors

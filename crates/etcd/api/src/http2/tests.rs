@@ -395,6 +395,24 @@ async fn another_implementation_gets_its_headers_and_bodies_back() {
 }
 
 #[tokio::test]
+async fn a_client_may_still_send_while_it_reads_the_last_reply() {
+    let (mut near, far) = tokio::io::duplex(5000);
+    let said = [frame(SETTINGS, 0, 0, &[]), request(1, WHOLE, "/1"), frame(GOAWAY, 0, 0, &[0; 8])];
+    near.write_all(&said.concat()).await.unwrap();
+    let limits = Limits { streams_max: 1, keep_alive: None };
+    let mut served = Box::pin(serve(far, limits, service(Arc::default()), std::future::pending()));
+    let mut heard = Vec::new();
+    tokio::select! {
+        biased;
+        read = near.read_to_end(&mut heard) => assert_ne!(read.unwrap(), 0),
+        ended = &mut served => panic!("the socket is closed before the client has read: {ended:?}"),
+    }
+    near.write_all(&grant(0, 1)).await.unwrap();
+    drop(near);
+    served.await.unwrap();
+}
+
+#[tokio::test]
 async fn a_silent_client_is_pinged_and_given_up_only_if_it_stays_silent() {
     let soon = Duration::from_millis(1);
     for timeout in [soon, Duration::from_secs(3600)] {

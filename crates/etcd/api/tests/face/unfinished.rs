@@ -3,14 +3,18 @@
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use quorate_api_etcd::FaceConfig;
 use quorate_api_etcd::proto::etcdserverpb::{PutRequest, PutResponse};
+use quorate_core::NodeId;
+use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tonic::codegen::tokio_stream::Stream;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
 use crate::fake_node::FakeNode;
-use crate::{Served, UNFINISHED_BYTES_MAX};
+use crate::{Served, UNFINISHED_BYTES_MAX, config};
 
 const VALUE_BYTES: usize = 1 << 20;
 /// Twice as many as there is room for.
@@ -63,4 +67,26 @@ async fn what_is_begun_and_not_ended_takes_no_more_room_than_there_is_and_gives_
     while let Err(refused) = other.put(put(VALUE_BYTES)).await {
         assert_eq!(refused.code(), Code::ResourceExhausted, "{refused}");
     }
+}
+
+#[tokio::test]
+async fn long_heads_over_http_2_need_room_and_a_long_path_is_not_repeated() {
+    let config = FaceConfig { unfinished_bytes_max: 20_000, ..config(NodeId(1)) };
+    let served = Served::start_with(config, FakeNode::default().start()).await;
+    let socket = TcpStream::connect(served.address).await.expect("the face is there");
+    let handshake =
+        hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(socket));
+    let (mut sender, connection) = handshake.await.expect("it speaks HTTP/2");
+    tokio::spawn(connection);
+    for (bytes, status) in [(30_000, 429), (20_000, 200), (20_000, 200)] {
+        let request = http::Request::get(format!("{}/version", served.url()));
+        let request = request.header("long", "v".repeat(bytes)).body(String::new());
+        let answer = sender.send_request(request.expect("it is valid")).await;
+        assert_eq!(answer.expect("it is answered").status(), status, "{bytes}");
+    }
+    let request = http::Request::post(format!("{}/{}", served.url(), "p".repeat(5_000)));
+    let request = request.header("content-type", "application/grpc").body(String::new());
+    let answer = sender.send_request(request.expect("it is valid")).await.expect("it is answered");
+    assert_eq!(answer.headers()["grpc-status"], "12");
+    assert!(answer.headers()["grpc-message"].len() < 300);
 }
