@@ -126,7 +126,9 @@ def put(node, flags="01"):
 
 
 def consul_put(node):
-    request = Request(f"http://127.0.0.1:{node.port}/v1/kv/{PRIVATE}", PRIVATE.encode(), method="PUT")
+    # A put of the value that the key has already writes nothing.
+    value = PRIVATE + secrets.token_hex(8)
+    request = Request(f"http://127.0.0.1:{node.port}/v1/kv/{PRIVATE}", value.encode(), method="PUT")
     with suppress(OSError):
         urlopen(request, timeout=WITHIN_S).close()
 
