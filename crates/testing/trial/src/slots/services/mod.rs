@@ -1,6 +1,6 @@
 //! Tasks, sagas and an event store, as an application uses them. All rules are checked on what its clients were told.
 //!
-//! The clients run in the nodes' processes, beside those of [`transactions`](super::transactions), and die with them.
+//! The clients run in the nodes' processes, beside those of [`transactions`], and die with them.
 //!
 //! | file | what it has |
 //! |---|---|
