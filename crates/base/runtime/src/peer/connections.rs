@@ -163,6 +163,13 @@ impl<M: Send + 'static> Connections<M> {
         }
         // What all have agreed on comes first: what a node says of itself may be out of date.
         let mut wanted: Vec<String> = self.named.get(&peer).cloned().unwrap_or_default();
+        // A further address must not end a working connection: the acknowledgement of that very change may be about to leave.
+        if let Some(connection) = self.connections.get(&peer)
+            && let Some(first) = connection.addresses.borrow().first()
+            && let Some(place) = wanted.iter().position(|address| address == first)
+        {
+            wanted[..=place].rotate_right(1);
+        }
         let said = self.callers.get(&peer).map(|caller| caller.address.clone());
         wanted.extend(said.filter(|address| !address.is_empty() && !wanted.contains(address)));
         if wanted.is_empty() {
