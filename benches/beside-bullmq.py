@@ -32,6 +32,7 @@ from measuring import REDIS_PORT_OFFSET, Valkey, cell, cpu_s, machine, valkey_pr
 
 PAYLOAD_BYTES = 256
 EVENTS_PER_STREAM = 10
+ROUND_MAX = 2_000
 # Under target/, so that all servers write to the disk that the build is on.
 DIRECTORY = TARGET / "beside-bullmq"
 # A node is at rest when it uses less than this part of a core.
@@ -137,8 +138,8 @@ def fill(server: Server, stored: int) -> None:
 def growth(args: argparse.Namespace) -> Iterator[str]:
     """Yields the table of what a claim and an append cost in the two stores."""
     few, many = args.stored
-    # All rounds together claim each task of the small queue once.
-    count = few // (2 * args.rounds)
+    # All rounds together claim each task of the small queue at most once.
+    count = min(few // (2 * args.rounds), ROUND_MAX)
     yield f"\n{count:,} operations in a round. Appends go to random streams, and add to the stored events.\n"
     yield f"| for an operation | | {few:,} stored | {many:,} stored | ratio |\n|---|---|--:|--:|--:|"
     with quorate(args.binary, "small") as small, quorate(args.binary, "large") as large:
