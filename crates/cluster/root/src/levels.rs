@@ -47,7 +47,8 @@ use crate::{Config, Root};
 /// | 8 | named keyspaces; directory deltas; zones; data nodes; forwarded writes in the log; leader announcements |
 /// | 9 | recovered shards; Kafka; in Redis: transactions across shards, databases, a shared memory limit, and long bitmaps |
 /// | 10 | in the Redis keyspace: small collections as one record, tasks, and event logs |
-pub const LEVEL: Level = Level(10);
+/// | 11 | Redis ACLs; in the Redis keyspace: counts of expiring keys, and the write commands of Redis 8 |
+pub const LEVEL: Level = Level(11);
 
 /// The level from which on there may be a Redis keyspace.
 pub(crate) const HASH_KEYSPACE: Level = Level(1);
@@ -68,7 +69,7 @@ pub const KEYSPACES: Level = Level(quorate_multiraft::LEVEL);
 const RECOVERY: Level = Level(quorate_multiraft::recovery::LEVEL);
 
 /// The level that a cluster with a Redis keyspace rises to.
-pub const REDIS: Level = Level(10);
+pub const REDIS: Level = Level(11);
 
 /// The level from which on Redis shards take locks, for transactions and for the cut of a backup.
 pub const REDIS_LOCKS: Level = Level(9);

@@ -48,15 +48,18 @@ pub enum StoreLevel {
     CrossShard = 9,
     /// A small collection is one record. Queues of tasks, and event logs.
     Packed = 10,
+    /// A store counts its expiring keys. The write commands of Redis 8.
+    Counted = 11,
 }
 
 impl StoreLevel {
     /// The highest level that this version knows.
-    pub const LATEST: StoreLevel = StoreLevel::Packed;
+    pub const LATEST: StoreLevel = StoreLevel::Counted;
 
     /// The level to use in a cluster with this feature level.
     pub fn of_cluster(number: u64) -> StoreLevel {
         let levels = [
+            StoreLevel::Counted,
             StoreLevel::Packed,
             StoreLevel::CrossShard,
             StoreLevel::ShardWide,

@@ -56,6 +56,7 @@ variants!(StoreLevel, "feature level" {
     8 => ShardWide {},
     9 => CrossShard {},
     10 => Packed {},
+    11 => Counted {},
 });
 
 impl Field for Database {
