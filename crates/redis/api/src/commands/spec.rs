@@ -4,13 +4,15 @@ use bytes::Bytes;
 use quorate_redis::StoreLevel;
 use quorate_redis::number::parse_integer;
 
+use super::subcommands::Container;
 use crate::operation::{Blocking, Control, Local, Operation, Walk};
 use crate::parse::stream::reads;
-use crate::parse::words::{Parsed, Request};
+use crate::parse::words::{Parsed, Request, wrong_arity};
 use crate::resp::value::{ErrorText, Value};
 
-/// Everything that is known of a command before its arguments are read.
+/// Everything that is known of a command or a subcommand before its arguments are read.
 pub(crate) struct Spec {
+    /// In lower case. That of a subcommand is like `client|list`.
     pub(crate) name: &'static str,
     /// How many words a request has, with the name. A negative number is the least.
     pub(crate) arity: i64,
@@ -82,7 +84,7 @@ pub(crate) enum Flag {
     Write,
 }
 
-/// The group of a command, which gives its ACL category.
+/// The group of a command in `COMMAND DOCS`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Category {
     Bitmap,
@@ -124,6 +126,21 @@ impl Spec {
         matches!(self.parser, Parser::Session(Local::Call))
     }
 
+    /// The subcommands, if it is a container.
+    pub(crate) fn subcommands(&self) -> impl Iterator<Item = &'static Spec> + use<> {
+        Container::of(self).into_iter().flat_map(|container| &container.subcommands)
+    }
+
+    /// The name of the command that a subcommand belongs to.
+    pub(crate) fn container(&self) -> Option<&'static str> {
+        self.name.split_once('|').map(|(container, _)| container)
+    }
+
+    /// The subcommand that a request names, or else the command itself.
+    pub(crate) fn resolve(&'static self, words: &[Bytes]) -> &'static Spec {
+        Container::of(self).and_then(|container| container.find(words.get(1)?)).unwrap_or(self)
+    }
+
     /// The error for a command that is not covered.
     pub(crate) fn refusal(&self) -> ErrorText {
         format!("ERR {} is refused: {}", self.name.to_uppercase(), self.summary).into()
@@ -131,6 +148,15 @@ impl Spec {
 
     /// Parses a request whose length the command [takes](Spec::takes).
     pub(crate) fn parse(&self, words: &[Bytes]) -> Parsed<Operation> {
+        if let Some(container) = Container::of(self)
+            && let [_, word, rest @ ..] = words
+            && word.eq_ignore_ascii_case(b"help")
+        {
+            return match rest {
+                [] => Ok(Operation::Reply(container.help())),
+                _ => Err(wrong_arity(&format!("{}|help", self.name))),
+            };
+        }
         let request = Request { name: self.name, words };
         match self.parser {
             Parser::Keyed(parse) => parse(&request).map(Operation::Keyed),
@@ -142,6 +168,17 @@ impl Spec {
             Parser::Transaction(control) => Ok(Operation::Transaction(control)),
             Parser::Refused => Err(self.refusal()),
         }
+    }
+
+    /// Whether such a request has as many keys as it says.
+    pub(super) fn has_stated_keys(&self, words: &[Bytes]) -> bool {
+        let (at, step) = match self.keys {
+            Keys::Counted(at, step) => (at, step),
+            Keys::FirstAndCounted => (2, 1),
+            _ => return true,
+        };
+        let room = words[at + 1..].len().div_ceil(step) as i64;
+        parse_integer(&words[at]).is_some_and(|count| (1..=room).contains(&count))
     }
 
     /// The keys in such a request. Its other arguments may be invalid.
@@ -176,7 +213,8 @@ impl Keys {
     /// The keys at fixed positions, as `COMMAND` reports them: first, last and step.
     pub(super) fn fixed(self) -> [i64; 3] {
         match self {
-            Keys::None | Keys::Counted(..) | Keys::OfSubcommand | Keys::Streams => [0; 3],
+            Keys::None | Keys::Counted(..) | Keys::Streams => [0; 3],
+            Keys::OfSubcommand => [2, 2, 1],
             Keys::First | Keys::FirstAndCounted | Keys::FirstAndStore => [1; 3],
             Keys::Range(first, last, step) => [first, last, step],
         }
@@ -210,33 +248,39 @@ impl Flag {
 }
 
 impl Category {
-    /// The group in `COMMAND DOCS`, and the ACL category in `COMMAND`.
-    pub(super) fn names(self) -> (&'static str, Option<&'static str>) {
+    pub(super) fn name(self) -> &'static str {
         match self {
-            Category::Bitmap => ("bitmap", Some("@bitmap")),
-            Category::Cluster => ("cluster", None),
-            Category::Connection => ("connection", Some("@connection")),
-            Category::Generic => ("generic", Some("@keyspace")),
-            Category::Geo => ("geo", Some("@geo")),
-            Category::Hash => ("hash", Some("@hash")),
-            Category::HyperLogLog => ("hyperloglog", Some("@hyperloglog")),
-            Category::List => ("list", Some("@list")),
-            Category::PubSub => ("pubsub", None),
-            Category::Quorate => ("quorate", None),
-            Category::Scripting => ("scripting", None),
-            Category::Server => ("server", None),
-            Category::Set => ("set", Some("@set")),
-            Category::SortedSet => ("sorted-set", Some("@sortedset")),
-            Category::Stream => ("stream", Some("@stream")),
-            Category::String => ("string", Some("@string")),
-            Category::Transactions => ("transactions", Some("@transaction")),
+            Category::Bitmap => "bitmap",
+            Category::Cluster => "cluster",
+            Category::Connection => "connection",
+            Category::Generic => "generic",
+            Category::Geo => "geo",
+            Category::Hash => "hash",
+            Category::HyperLogLog => "hyperloglog",
+            Category::List => "list",
+            Category::PubSub => "pubsub",
+            Category::Quorate => "quorate",
+            Category::Scripting => "scripting",
+            Category::Server => "server",
+            Category::Set => "set",
+            Category::SortedSet => "sorted-set",
+            Category::Stream => "stream",
+            Category::String => "string",
+            Category::Transactions => "transactions",
         }
     }
 }
 
+/// The key after the last `STORE` or `STOREDIST`. The argument of an option is skipped, since it may be spelled like one.
 fn destination(options: &[Bytes]) -> Option<&Bytes> {
-    let is_store = |word: &Bytes| {
-        word.eq_ignore_ascii_case(b"store") || word.eq_ignore_ascii_case(b"storedist")
-    };
-    options.windows(2).rfind(|pair| is_store(&pair[0])).map(|pair| &pair[1])
+    let (mut words, mut destination) = (options.iter(), None);
+    while let Some(word) = words.next() {
+        let is = |option: &str| word.eq_ignore_ascii_case(option.as_bytes());
+        if is("store") || is("storedist") {
+            destination = words.next().or(destination);
+        } else if is("by") || is("get") {
+            words.next();
+        }
+    }
+    destination
 }

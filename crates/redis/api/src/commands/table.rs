@@ -1,6 +1,7 @@
 //! The command table: the commands of Redis 7.0, some of Valkey's, and Quorate's own.
 //!
 //! Sessions, scripts, imports, `COMMAND` and `docs/redis/commands.md` all use it. To add a command, add its entry and its parser.
+//! Subcommands are in `subcommands.rs`, and the flags of keys in `key_specs.rs`.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -14,6 +15,7 @@ use quorate_redis::message::TopicKind::{Channel, Pattern, ShardChannel};
 use quorate_redis::{Command, Slot, StoreLevel};
 
 use super::spec::{Category, Flag, Keys, Parser, Spec};
+use super::subcommands::Container;
 use crate::answer::CROSS_SLOT;
 use crate::operation::{Control, Keyed, Local, Operation};
 use crate::parse::stream::{entries, events, groups, reads};
@@ -412,9 +414,9 @@ pub(super) static SPECS: &[Spec] = table! {
         "xautoclaim" -6 [Fast Write] First, Extended, Keyed(groups::auto_claim), "Gives idle pending entries to another consumer";
         "xclaim" -6 [Fast Write] First, Extended, Keyed(groups::claim), "Gives named pending entries to another consumer";
         "xdel" -3 [Fast Write] First, Extended, Keyed(entries::xdel), "Deletes entries of a stream";
-        "xgroup" -2 [Write] Range(2, 2, 1), Extended, Mixed(groups::xgroup),
+        "xgroup" -2 [Write] OfSubcommand, Extended, Keyed(groups::xgroup),
             "Creates, moves and deletes consumer groups and their consumers";
-        "xinfo" -2 [ReadOnly] Range(2, 2, 1), Extended, Mixed(entries::xinfo),
+        "xinfo" -2 [ReadOnly] OfSubcommand, Extended, Keyed(entries::xinfo),
             "Describes a stream, its groups or their consumers";
         "xlen" 2 [Fast ReadOnly] First, Extended, Keyed(entries::xlen), "Counts the entries of a stream";
         "xpending" -3 [ReadOnly] First, Extended, Keyed(groups::pending), "Lists the entries that a group has not acknowledged";
@@ -442,6 +444,19 @@ pub(crate) fn find(name: &[u8]) -> Option<&'static Spec> {
     lower.copy_from_slice(name);
     lower.make_ascii_lowercase();
     BY_NAME.get(&*lower).copied()
+}
+
+/// The entry of a command, or of a subcommand with a name like `client|list`.
+pub(crate) fn find_full(name: &[u8]) -> Option<&'static Spec> {
+    match name.iter().position(|byte| *byte == b'|') {
+        Some(at) => Container::of(find(&name[..at])?)?.find(&name[at + 1..]),
+        None => find(name),
+    }
+}
+
+/// Each command, followed by its subcommands.
+pub(crate) fn all() -> impl Iterator<Item = &'static Spec> {
+    SPECS.iter().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands()))
 }
 
 /// A command within `IMPORT`. It is in database 0, unless `DB number` comes before it.

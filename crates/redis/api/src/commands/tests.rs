@@ -5,7 +5,7 @@ use std::fmt::Write;
 
 use bytes::Bytes;
 
-use super::spec::{Flag, Parser};
+use super::spec::{Flag, Parser, Spec};
 use super::table::{SPECS, find};
 use crate::operation::Operation;
 
@@ -80,6 +80,12 @@ fn reference() -> String {
             refused.entry(spec.summary).or_default().push(format!("`{name}`"));
         }
     }
+    page += "\n## Subcommands\n\n`HELP` shows their arguments, as in `CLIENT HELP`.\n\n| subcommand | what it does |\n|---|---|\n";
+    let is_listed = |spec: &&Spec| spec.is_covered() && !spec.name.ends_with("|help");
+    for spec in SPECS.iter().flat_map(Spec::subcommands).filter(is_listed) {
+        writeln!(page, "| `{}` | {} |", spec.name.to_uppercase().replace('|', " "), spec.summary)
+            .unwrap();
+    }
     page += "\n## Refused\n\n| why | commands |\n|---|---|\n";
     for (why, names) in refused {
         let _ = writeln!(page, "| {why} | {} |", names.join(", "));
@@ -98,6 +104,8 @@ fn keys_are_found_where_the_table_says() {
     assert_eq!(keys("MSET a 1 b 2"), "a b");
     assert_eq!(keys("copy a b REPLACE"), "a b");
     assert_eq!(keys("SORT a ALPHA STORE b"), "a b");
+    assert_eq!(keys("SORT a STORE b GET store ALPHA"), "a b");
+    assert_eq!(keys("SORT a STORE store ALPHA"), "a store");
     assert_eq!(keys("PING a"), "");
     assert_eq!(keys("ZUNION 2 a b WITHSCORES"), "a b");
     assert_eq!(keys("ZINTERSTORE a 2 b c WEIGHTS 1 2"), "a b c");

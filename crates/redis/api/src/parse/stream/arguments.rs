@@ -4,10 +4,9 @@ use bytes::Bytes;
 use quorate_redis::Reply;
 use quorate_redis::stream::{Id, Stream};
 
-use super::replies;
 use crate::answer::{Form, Teller};
-use crate::operation::{Keyed, Operation};
-use crate::parse::words::{Parsed, Request, integer, wrong_arity};
+use crate::operation::Keyed;
+use crate::parse::words::{integer, wrong_arity};
 use crate::resp::value::{ErrorText, Value};
 
 const INVALID_ID: &str = "ERR Invalid stream ID specified as stream command argument";
@@ -80,14 +79,4 @@ pub(super) fn wrong_options(request: &[Bytes]) -> ErrorText {
 pub(super) fn wrong_subcommand_arity(request: &[Bytes]) -> ErrorText {
     let [command, name] = [&request[0], &request[1]].map(|word| String::from_utf8_lossy(word));
     wrong_arity(&format!("{command}|{name}").to_lowercase())
-}
-
-/// Answers the subcommand `HELP`, or parses another one.
-pub(super) fn help_or(request: &Request, parse: fn(&[Bytes]) -> Parsed) -> Parsed<Operation> {
-    match request.words {
-        [_, word] if word.eq_ignore_ascii_case(b"help") => {
-            Ok(Operation::Reply(replies::help(request.name)))
-        }
-        words => parse(words).map(Operation::Keyed),
-    }
 }

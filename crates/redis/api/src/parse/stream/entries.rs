@@ -4,11 +4,11 @@ use bytes::Bytes;
 use quorate_redis::stream::{Action, Id, NewId, Stream, Trim};
 
 use super::arguments::{
-    all_if_zero, help_or, id, ids, not_negative, range_end, range_start, told, unknown_subcommand,
+    all_if_zero, id, ids, not_negative, range_end, range_start, told, unknown_subcommand,
     wrong_options, wrong_subcommand_arity, zero_if_negative,
 };
 use super::{groups, replies};
-use crate::operation::{Keyed, Operation};
+use crate::operation::Keyed;
 use crate::parse::words::{Parsed, Request, SYNTAX, integer, wrong_arity};
 use crate::resp::value::ErrorText;
 
@@ -42,8 +42,8 @@ pub(crate) fn xsetid(request: &Request) -> Parsed {
     Ok(on_entries(request, set_id(request)?))
 }
 
-pub(crate) fn xinfo(request: &Request) -> Parsed<Operation> {
-    help_or(request, info)
+pub(crate) fn xinfo(request: &Request) -> Parsed {
+    info(request)
 }
 
 fn on_entries(request: &Request, action: Action) -> Keyed {
@@ -196,7 +196,7 @@ fn info(request: &[Bytes]) -> Result<Keyed, ErrorText> {
         (b"stream", [_, ..]) => Err(wrong_options(request)),
         (b"groups", [_]) => of_stream(Action::Groups, replies::groups),
         (b"consumers", [key, group]) => Ok(groups::consumers(key, group)),
-        (b"stream" | b"groups" | b"consumers" | b"help", _) => Err(wrong_subcommand_arity(request)),
+        (b"stream" | b"groups" | b"consumers", _) => Err(wrong_subcommand_arity(request)),
         _ => Err(unknown_subcommand(request)),
     }
 }

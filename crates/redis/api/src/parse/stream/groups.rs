@@ -6,11 +6,11 @@ use quorate_redis::number::parse_integer;
 use quorate_redis::stream::{Claim, ClaimOptions, GroupAction, GroupPosition, Id, Stream};
 
 use super::arguments::{
-    help_or, id, id_or_end, ids, quoted, range_end, range_start, told, unknown_subcommand,
-    wrong_options, wrong_subcommand_arity, zero_if_negative,
+    id, id_or_end, ids, quoted, range_end, range_start, told, unknown_subcommand, wrong_options,
+    wrong_subcommand_arity, zero_if_negative,
 };
 use super::replies;
-use crate::operation::{Keyed, Operation};
+use crate::operation::Keyed;
 use crate::parse::words::{Parsed, Request, SYNTAX, integer};
 use crate::resp::value::{ErrorText, Value};
 
@@ -23,11 +23,7 @@ fn on_group(key: &Bytes, group: &Bytes, action: GroupAction, teller: fn(Reply) -
     told(Stream::Group { key: key.clone(), group: group.clone(), action }, teller)
 }
 
-pub(crate) fn xgroup(request: &Request) -> Parsed<Operation> {
-    help_or(request, manage)
-}
-
-fn manage(request: &[Bytes]) -> Result<Keyed, ErrorText> {
+pub(crate) fn xgroup(request: &Request) -> Parsed {
     let action = match (request[1].to_ascii_lowercase().as_slice(), &request[2..]) {
         (b"create", [_, _, start, options @ ..]) => {
             let (entries_read, creates_stream) = position_options(request, options, true)?;
@@ -48,7 +44,7 @@ fn manage(request: &[Bytes]) -> Result<Keyed, ErrorText> {
         (b"destroy", [_, _]) => GroupAction::Destroy,
         (b"createconsumer", [_, _, name]) => GroupAction::AddConsumer(name.clone()),
         (b"delconsumer", [_, _, name]) => GroupAction::RemoveConsumer(name.clone()),
-        (b"create" | b"setid" | b"destroy" | b"createconsumer" | b"delconsumer" | b"help", _) => {
+        (b"create" | b"setid" | b"destroy" | b"createconsumer" | b"delconsumer", _) => {
             return Err(wrong_subcommand_arity(request));
         }
         _ => return Err(unknown_subcommand(request)),

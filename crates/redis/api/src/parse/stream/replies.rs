@@ -109,25 +109,6 @@ pub(super) fn full_stream(reply: Reply) -> Value {
     with_tree(named(each_of_last(plain(reply), group), &names))
 }
 
-/// `XGROUP HELP` or `XINFO HELP`.
-pub(crate) fn help(name: &str) -> Value {
-    let lines: &[&str] = match name {
-        "xgroup" => &[
-            "XGROUP CREATE key group id|$ [MKSTREAM] [ENTRIESREAD count]",
-            "XGROUP SETID key group id|$ [ENTRIESREAD count]",
-            "XGROUP DESTROY key group",
-            "XGROUP CREATECONSUMER key group consumer",
-            "XGROUP DELCONSUMER key group consumer",
-        ],
-        _ => &[
-            "XINFO STREAM key [FULL [COUNT count]]",
-            "XINFO GROUPS key",
-            "XINFO CONSUMERS key group",
-        ],
-    };
-    Value::Array(lines.iter().copied().map(Value::Simple).collect())
-}
-
 fn plain(reply: Reply) -> Value {
     answer::value(reply, Form::Plain)
 }
