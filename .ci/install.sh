@@ -48,6 +48,8 @@ install_for_other_cases() {
   call tests/interop/patroni.py 'postgres_binaries()' &&
     call tests/kafka/kafka_programs.py 'jars(); kafkajs(); go_clients()' &&
     call tests/services/consul_programs.py 'go_clients(); spring_application()' &&
+    call tests/redis/failover_clients.py 'java_class_path(); go_program()' &&
+    call tests/redis/servers.py 'exporter_program()' &&
     dependencies restore tests/redis/rust-client "$target/redis-clients" &&
     call tests/redis/other_clients.py 'install_phpredis(); build_rust_client((TARGET / "redis-clients").resolve())' &&
     dependencies save tests/redis/rust-client "$target/redis-clients"

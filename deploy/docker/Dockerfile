@@ -4,6 +4,20 @@ WORKDIR /src
 COPY . .
 RUN cargo build --profile dist --locked --bin quorate
 
+# With --target redis: an image for the compose files of Redis and Valkey, whose health checks run redis-cli.
+FROM debian:bookworm-slim AS redis
+COPY --from=build /src/target/dist/quorate /usr/local/bin/quorate
+# hadolint ignore=DL3008
+RUN apt-get update && apt-get install -y --no-install-recommends redis-tools && rm -rf /var/lib/apt/lists/* && \
+    ln -s quorate /usr/local/bin/redis-server && ln -s quorate /usr/local/bin/valkey-server && \
+    ln -s /usr/bin/redis-cli /usr/local/bin/valkey-cli
+WORKDIR /data
+VOLUME /data
+EXPOSE 6379
+# A command may be only the server's arguments.
+ENTRYPOINT ["sh", "-c", "case $1 in -* | *.conf) exec redis-server \"$@\" ;; *) exec \"$@\" ;; esac", "sh"]
+CMD ["redis-server"]
+
 FROM debian:bookworm-slim
 COPY --from=build /src/target/dist/quorate /usr/local/bin/quorate
 # Commands for etcd's image work here too: under the name `etcd`, the program runs `quorate serve`.

@@ -13,13 +13,14 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools"))
 
-from local_cluster import conda_program
+from local_cluster import CACHE, conda_program
 from wire import Connection, Status
 
 REDIS = "redis-server"
 # Which of the two it is decides the name by which it is called.
 REDIS_AS_TOOL = "redis-check-rdb"
 VALKEY = "valkey-server"
+EXPORTER = "prometheus-redis-exporter"
 VALKEY_VERSION = "9.1.0"
 READY_WITHIN_S = 60
 # As long as in Quorate, so that both refuse the same strings.
@@ -108,6 +109,20 @@ def redis_program() -> str:
     program = shutil.which(REDIS) or shutil.which(REDIS_AS_TOOL)
     if program is None:
         raise ServerError("there is no redis-server; install it, for instance with `apt-get install redis-server`")
+    return program
+
+
+def exporter_program() -> Path:
+    """Prometheus' exporter for Redis. Debian's package is only unpacked, because its installation would start a service."""
+    home = CACHE / EXPORTER
+    program = Path(shutil.which(EXPORTER) or home / "usr" / "bin" / EXPORTER)
+    if not program.exists() and shutil.which("apt-get"):
+        shutil.rmtree(home, ignore_errors=True)
+        home.mkdir(parents=True)
+        if os.geteuid() == 0:
+            subprocess.run(["apt-get", "-qq", "update"], check=True)
+        subprocess.run(["apt-get", "-qq", "download", EXPORTER], cwd=home, check=True)
+        subprocess.run(["dpkg", "-x", *home.glob("*.deb"), home], check=True)
     return program
 
 

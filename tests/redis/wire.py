@@ -41,10 +41,15 @@ Reply = Error | Status | Unordered | Push | int | float | bytes | None | list["R
 
 
 class Connection:
-    """A connection, in RESP2 until it says HELLO 3."""
+    """A connection, in RESP2 until it says HELLO 3. A text in place of the port is the path of a Unix socket."""
 
-    def __init__(self, port: int, within_s: float = WITHIN_S) -> None:
-        self.socket = socket.create_connection(("127.0.0.1", port), timeout=within_s)
+    def __init__(self, port: int | str, within_s: float = WITHIN_S) -> None:
+        if isinstance(port, str):
+            self.socket = socket.socket(socket.AF_UNIX)
+            self.socket.settimeout(within_s)
+            self.socket.connect(port)
+        else:
+            self.socket = socket.create_connection(("127.0.0.1", port), timeout=within_s)
         self.file = self.socket.makefile("rb")
 
     def close(self) -> None:

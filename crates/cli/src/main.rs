@@ -147,7 +147,11 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    match parse(std::env::args_os().collect()).and_then(carry_out) {
+    let outcome = match serve::redis_server::called_as() {
+        Some(name) => serve::redis_server::run(name, std::env::args_os().skip(1).collect()),
+        None => parse(std::env::args_os().collect()).and_then(carry_out),
+    };
+    match outcome {
         Ok(code) => code,
         // The reader of our output has closed the pipe: it has read enough.
         Err(CliError::Output(error)) if error.kind() == std::io::ErrorKind::BrokenPipe => {

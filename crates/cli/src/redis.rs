@@ -85,7 +85,7 @@ struct FollowArgs {
 #[derive(Debug, Args)]
 #[command(next_help_heading = "The cluster")]
 struct TargetArgs {
-    /// Redis ports for plain clients, HOST:PORT,…; the next one is used when one fails
+    /// Redis ports for plain clients, HOST:PORT or unix://PATH; the next one is used when one fails
     #[arg(long, value_name = "LIST", value_delimiter = ',', default_value = "127.0.0.1:6379")]
     to: Vec<String>,
 

@@ -9,6 +9,8 @@ mod logging;
 pub(crate) mod numbers;
 #[cfg(test)]
 mod page;
+mod redis;
+pub(crate) mod redis_server;
 mod services;
 mod tls;
 mod traces;
@@ -19,7 +21,7 @@ use std::process::ExitCode;
 use clap::builder::TypedValueParser;
 use clap::{ArgAction, Args};
 use quorate_server::{Config, Settings};
-use tokio::runtime::LocalOptions;
+use tokio::runtime::{LocalOptions, LocalRuntime};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::error::CliError;
@@ -190,6 +192,9 @@ pub(crate) struct ServeArgs {
     redis_cache_bytes: Option<u64>,
 
     #[command(flatten)]
+    redis_clients: redis::RedisFlags,
+
+    #[command(flatten)]
     kafka: kafka::KafkaFlags,
 
     /// How many operations a block of a transaction may have
@@ -309,6 +314,16 @@ pub(crate) struct ServeArgs {
 }
 
 impl ServeArgs {
+    /// Checks settings. An error names the variable or the file that is to blame.
+    fn config(&self, settings: Settings) -> Result<Config, CliError> {
+        let mut config = Config::for_start(settings).map_err(|error| {
+            let blamed = self.sources.blame(&error.to_string());
+            blamed.map_or_else(|| error.into(), CliError::Misuse)
+        })?;
+        config.warnings.extend(self.warnings.iter().chain(&self.foreign.warnings).cloned());
+        Ok(config)
+    }
+
     /// What was said about the node, still as text.
     pub(crate) fn settings(&self) -> Settings {
         Settings {
@@ -346,6 +361,9 @@ impl ServeArgs {
             redis_port_offset: self.redis_port_offset,
             redis_shards: self.redis_shards,
             redis_cache_bytes: self.redis_cache_bytes,
+            redis_socket: self.redis_clients.redis_socket.clone(),
+            redis_socket_mode: self.redis_clients.redis_socket_mode.clone(),
+            redis_sentinel_names: self.redis_clients.redis_sentinel_names.clone(),
             kafka: self.kafka.kafka,
             kafka_port_offset: self.kafka.kafka_port_offset,
             kafka_listen: self.kafka.kafka_listen.clone(),
@@ -391,36 +409,37 @@ fn yield_to_event_loop() {
 
 /// Runs a node until it stops. An error goes to the log, once that has started.
 pub(crate) fn run(args: ServeArgs) -> Result<ExitCode, CliError> {
-    let mut config = Config::for_start(args.settings()).map_err(|error| {
-        let blamed = args.sources.blame(&error.to_string());
-        blamed.map_or_else(|| error.into(), CliError::Misuse)
-    })?;
+    let config = args.config(args.settings())?;
     let is_seen = args.log.start()?;
-    config.warnings.extend(args.warnings);
-    config.warnings.extend(args.foreign.warnings);
-    // One thread: what a node does for a request is less than handing it to another thread would cost.
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .on_thread_start(yield_to_event_loop)
-        .build_local(LocalOptions::default())
-        .map_err(CliError::Runtime)?;
+    let runtime = event_loop(yield_to_event_loop)?;
     let (force_new_cluster, exit_with_stdin) = (args.force_new_cluster, args.exit_with_stdin);
-    // The event loop is a task, because the runtime polls the sockets once more before it wakes the future of `block_on`.
-    let node = runtime.spawn_local(async move {
+    let outcome = run_as_task(&runtime, async move {
         if force_new_cluster {
             crate::recover::force_new_cluster(&config.data_dir)?;
         }
         let told_to_stop = told_to_stop(exit_with_stdin).map_err(CliError::Runtime)?;
         quorate_server::serve(config, told_to_stop).await.map_err(CliError::from)
     });
-    let outcome = runtime
-        .block_on(node)
-        .unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
     // Whatever is still running holds nothing that must be kept: what was acknowledged is on the disk.
     runtime.shutdown_background();
     let Err(error) = outcome else { return Ok(ExitCode::SUCCESS) };
     tracing::error!("{error}");
     if is_seen { Ok(ExitCode::from(error.exit_code())) } else { Err(error) }
+}
+
+/// One thread: what a node does for a request is less than handing it to another thread would cost.
+fn event_loop(on_thread_start: fn()) -> Result<LocalRuntime, CliError> {
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .on_thread_start(on_thread_start)
+        .build_local(LocalOptions::default())
+        .map_err(CliError::Runtime)
+}
+
+/// The event loop is a task, because the runtime polls the sockets once more before it wakes the future of `block_on`.
+fn run_as_task<T: 'static>(runtime: &LocalRuntime, node: impl Future<Output = T> + 'static) -> T {
+    let ended = runtime.block_on(runtime.spawn_local(node));
+    ended.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
 }
 
 /// Ends when the process is asked to stop: by Ctrl-C, by SIGTERM, or by the end of its standard input.

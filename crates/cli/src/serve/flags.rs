@@ -46,6 +46,11 @@ enum Source {
 pub(crate) struct Sources(BTreeMap<String, Source>);
 
 impl Sources {
+    /// Whether any source sets a flag.
+    pub(crate) fn has(&self, flag: &str) -> bool {
+        self.0.contains_key(flag)
+    }
+
     /// The error with the variable or the file that set a flag, instead of the flag. None if the error names no flag of a
     /// variable or a file.
     pub(crate) fn blame(&self, error: &str) -> Option<String> {
@@ -245,7 +250,10 @@ pub(crate) fn read(args: &[OsString]) -> Result<Cli, CliError> {
     read_with(args, &variables.collect::<Vec<_>>())
 }
 
-fn read_with(args: &[OsString], variables: &[(String, OsString)]) -> Result<Cli, CliError> {
+pub(super) fn read_with(
+    args: &[OsString],
+    variables: &[(String, OsString)],
+) -> Result<Cli, CliError> {
     let command = Cli::command();
     let known = command.find_subcommand("serve").expect("serve is a subcommand").clone();
     let flags = Flags(&known);

@@ -1,8 +1,9 @@
 //! Where a node's log goes, and in which form.
 
 use std::fmt;
-use std::fs::OpenOptions;
+use std::fs::{File, OpenOptions};
 use std::io::{self, IsTerminal, Write};
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use clap::Args;
@@ -14,6 +15,7 @@ use tracing_subscriber::fmt::format::{Writer, debug_fn};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
+use super::flags::Sources;
 use crate::error::CliError;
 use crate::quoting::{self, printable};
 
@@ -39,9 +41,25 @@ pub(crate) struct LogArgs {
     #[arg(long, value_name = "LOGGER", env = "QUORATE_LOGGER", default_value = "zap")]
     #[arg(value_parser = PossibleValuesParser::new(["zap"]).map(String::from))]
     logger: String,
+
+    /// The `logfile` of a `redis.conf`, which takes the place of the outputs.
+    #[arg(skip)]
+    file: Option<PathBuf>,
 }
 
 impl LogArgs {
+    /// Takes the level and the file of a `redis.conf`, unless `sources` set them. Without a file, Redis logs to the standard
+    /// output.
+    pub(super) fn follow_redis(&mut self, level: &str, file: Option<PathBuf>, sources: &Sources) {
+        if !sources.has("log-level") {
+            self.log_level = level.into();
+        }
+        if !sources.has("log-outputs") {
+            self.log_outputs = file.is_none().then(|| "stdout".into()).into_iter().collect();
+            self.file = file;
+        }
+    }
+
     /// Starts the log. Returns whether errors of this program appear on the standard error.
     pub(crate) fn start(&self) -> Result<bool, CliError> {
         // Levels of etcd's that are beyond the gravest here.
@@ -55,6 +73,7 @@ impl LogArgs {
         })?;
         let to_stderr = matches!(self.log_outputs.as_slice(), [only] if is_stderr(only));
         let outputs = self.log_outputs.iter().map(|name| open(name));
+        let outputs = outputs.chain(self.file.as_deref().map(Reopened::check));
         let outputs = Outputs(Arc::new(Mutex::new(outputs.collect::<Result<_, _>>()?)));
         let log = tracing_subscriber::fmt()
             .with_max_level(LevelFilter::TRACE)
@@ -102,15 +121,42 @@ fn open(name: &str) -> Result<Box<dyn Write + Send>, CliError> {
     match name {
         name if is_stderr(name) => Ok(Box::new(io::stderr())),
         "stdout" => Ok(Box::new(io::stdout())),
-        path => {
-            let file = OpenOptions::new().create(true).append(true).open(path);
-            let file = file.map_err(|error| CliError::File {
-                action: "write the log to",
-                path: path.into(),
-                error,
-            })?;
-            Ok(Box::new(file))
+        path => Ok(Box::new(append_to(path.as_ref()).map_err(|error| unwritable(path, error))?)),
+    }
+}
+
+fn append_to(path: &Path) -> io::Result<File> {
+    OpenOptions::new().create(true).append(true).open(path)
+}
+
+fn unwritable(path: impl Into<PathBuf>, error: io::Error) -> CliError {
+    CliError::File { action: "write the log to", path: path.into(), error }
+}
+
+/// A file that is opened again for each line. Redis does that, so its rules for logrotate rename the file and send no signal.
+struct Reopened {
+    path: PathBuf,
+    /// The file of the last line. It takes the next one too if the process has run out of files.
+    file: File,
+}
+
+impl Reopened {
+    fn check(path: &Path) -> Result<Box<dyn Write + Send>, CliError> {
+        let file = append_to(path).map_err(|error| unwritable(path, error))?;
+        Ok(Box::new(Reopened { path: path.into(), file }))
+    }
+}
+
+impl Write for Reopened {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if let Ok(file) = append_to(&self.path) {
+            self.file = file;
         }
+        self.file.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 

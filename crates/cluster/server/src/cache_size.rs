@@ -16,7 +16,7 @@ const PLAUSIBLE_BYTES_MIN: u64 = 1 << 20;
 pub(crate) fn choose(config: &Config) -> u64 {
     let memory = memory_size::bytes();
     let bytes = config.redis_cache_bytes.unwrap_or_else(|| usual(memory));
-    let has_redis = !config.listen_redis.is_empty();
+    let has_redis = config.redis.is_some();
     if has_redis {
         info!(bytes, "the cache for keys of the Redis API has this size");
     }

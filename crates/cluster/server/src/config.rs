@@ -33,6 +33,7 @@ mod kafka;
 mod limits;
 mod members;
 mod pages;
+mod redis;
 mod services;
 mod tls;
 mod url;
@@ -44,6 +45,7 @@ pub use error::ConfigError;
 pub use identity::{Beginning, cluster_id, member_id};
 pub use kafka::KafkaConfig;
 pub use limits::{AuthToken, AutoCompaction, BadValue, read_duration};
+pub use redis::{RedisConfig, RedisListener, SocketFile};
 pub use tls::{SelfSigned, TlsConfig, TlsFault, TlsSettings};
 pub use url::{HttpUrl, UrlFault};
 
@@ -132,6 +134,12 @@ pub struct Settings {
     pub redis_shards: usize,
     /// `--redis-cache-bytes`
     pub redis_cache_bytes: Option<u64>,
+    /// `--redis-socket`
+    pub redis_socket: Option<PathBuf>,
+    /// `--redis-socket-mode`, in octal.
+    pub redis_socket_mode: String,
+    /// `--redis-sentinel-names`
+    pub redis_sentinel_names: Vec<String>,
     /// `--kafka`
     pub kafka: bool,
     /// `--kafka-port-offset`
@@ -222,6 +230,9 @@ impl Default for Settings {
             redis_port_offset: 4000,
             redis_shards: 1,
             redis_cache_bytes: None,
+            redis_socket: None,
+            redis_socket_mode: "600".into(),
+            redis_sentinel_names: vec![quorate_api_redis::settings::SENTINEL_NAME.into()],
             kafka: false,
             kafka_port_offset: 9092 - 2379,
             kafka_listen: None,
@@ -309,16 +320,14 @@ pub struct Config {
     pub wal_dir: Option<PathBuf>,
     /// The addresses at which the node listens for clients, without duplicates.
     pub listen_client: Vec<Listener>,
-    /// The Unix sockets at which it listens for clients. This and `listen_client` are not both empty.
+    /// The Unix sockets at which it listens for clients.
     pub listen_client_sockets: Vec<PathBuf>,
-    /// Where peers are listened for. At least one, none twice, and none that is for clients.
+    /// Where peers are listened for. None twice, none that is for clients, and none at all for a lone `redis-server`.
     pub listen_peer: Vec<Listener>,
     /// Where metrics are asked for, and nothing else is; none that is listened on otherwise.
     pub listen_metrics: Vec<Listener>,
-    /// Where clients of the Redis API are listened for: any client, and then cluster clients.
-    pub listen_redis: Vec<[Listener; 2]>,
-    /// How far these ports are above those for clients. It is the same at all nodes, so that each knows the ports of the others.
-    pub redis_port_offset: u16,
+    /// The Redis API, if the node serves it.
+    pub redis: Option<RedisConfig>,
     /// The Kafka API, if the node serves it.
     pub kafka: Option<KafkaConfig>,
     /// With how many shards etcd's keyspace begins, if it has none yet; 0 leaves its keys in root.
@@ -442,7 +451,7 @@ impl Config {
         let http = more("listen-client-http-urls", &settings.listen_client_http_urls, taken)?;
         let taken: &[_] = &[taken[0], taken[1], ("listen-client-http-urls", &http[..])];
         let metrics = more("listen-metrics-urls", &settings.listen_metrics_urls, taken)?;
-        let listen_redis = redis_listeners(&settings, &listen_client)?;
+        let redis = redis::read(&settings, &listen_client)?;
 
         let data_dir = settings.data_dir();
         let mut warnings = pages::warnings(&settings);
@@ -480,8 +489,7 @@ impl Config {
             listen_client_sockets,
             listen_peer: peer,
             listen_metrics: metrics,
-            listen_redis,
-            redis_port_offset: settings.redis_port_offset,
+            redis,
             kafka,
             shards: limits::count_or_none("shards", settings.shards, RANGES_MAX)?,
             redis_shards: limits::count("redis-shards", settings.redis_shards, SHARDS_MAX)?,
@@ -535,27 +543,6 @@ fn max_request_bytes(settings: &Settings) -> Result<usize, ConfigError> {
         .ok()
         .filter(|_| (1..=MAX_REQUEST_BYTES_MAX).contains(&settings.max_request_bytes))
         .ok_or(ConfigError::MaxRequestBytes { value: settings.max_request_bytes })
-}
-
-/// The ports of the Redis API beside a port for clients: for any client, and for cluster clients.
-pub(crate) fn redis_ports(client_port: u16, offset: u16) -> Option<[u16; 2]> {
-    let port = client_port.checked_add(offset)?;
-    Some([port, port.checked_add(1)?])
-}
-
-/// Where the Redis API is served: nowhere unless it is asked for.
-fn redis_listeners(
-    settings: &Settings,
-    clients: &[Listener],
-) -> Result<Vec<[Listener; 2]>, ConfigError> {
-    let offset = settings.redis_port_offset;
-    let beside = |client: &Listener| {
-        let port = client.address.port();
-        let at = |port| Listener { address: (client.address.ip(), port).into(), ..*client };
-        let ports = redis_ports(port, offset).map(|ports| ports.map(at));
-        ports.ok_or(ConfigError::NoRedisPort { port, offset })
-    };
-    clients.iter().filter(|_| settings.redis).map(beside).collect()
 }
 
 /// Clients' port as TLS sees it. What listens for metrics shows the same certificate.

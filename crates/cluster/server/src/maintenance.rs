@@ -118,6 +118,10 @@ impl Maintenance {
     /// Looks whether this node is at the peer URL that the cluster knows: it may have been started at another one, or the
     /// URL may have been changed.
     async fn find_self(&self) {
+        if self.whereabouts.listeners.is_empty() {
+            // Another program may have that port.
+            return std::future::pending().await;
+        }
         let mut found_at = Vec::new();
         loop {
             tokio::time::sleep(FIND_SELF_EVERY).await;

@@ -46,6 +46,7 @@ use crate::ranges;
 use crate::recovery::{self, draw_log_id};
 use crate::redis;
 use crate::service_manager::ServiceManager;
+use crate::standalone::Standalone;
 use crate::survey::Surveyor;
 use crate::tokens::{self, TokenError};
 use crate::wal_dir::{self, WalDirError};
@@ -117,6 +118,11 @@ pub enum ServerError {
         /// Where its data is.
         data_dir: String,
     },
+    /// A `redis-server` without a port for peers has the data of a member of a larger cluster.
+    #[error(
+        "{0} belongs to a cluster with other members; set QUORATE_LISTEN_PEER_URLS to this node's peer URL"
+    )]
+    NoPeerPort(String),
     /// The cluster could not be joined.
     #[error(transparent)]
     Join(#[from] JoinError),
@@ -178,7 +184,7 @@ type FaceOutcome = Result<(), quorate_api_etcd::Error>;
 ///
 /// Everything runs as tasks of the current runtime; one thread is best (see [`quorate_runtime`]).
 pub fn serve(config: Config, shutdown: impl Future<Output = ()> + 'static) -> Serving {
-    boxed(config, Box::pin(shutdown))
+    boxed(config, None, Box::pin(shutdown))
 }
 
 /// What [`serve`] returns.
@@ -186,7 +192,11 @@ pub type Serving = Pin<Box<dyn Future<Output = Result<(), ServerError>>>>;
 
 /// An `async fn` is compiled by each crate that awaits it, with all that it awaits. Behind a box it is compiled here, once.
 #[inline(never)]
-fn boxed(config: Config, shutdown: Pin<Box<dyn Future<Output = ()>>>) -> Serving {
+pub(crate) fn boxed(
+    config: Config,
+    standalone: Option<Standalone>,
+    shutdown: Pin<Box<dyn Future<Output = ()>>>,
+) -> Serving {
     let refuse = |refusal: fn(String) -> ServerError| {
         Box::pin(std::future::ready(Err(refusal(config.data_dir.display().to_string()))))
     };
@@ -196,11 +206,12 @@ fn boxed(config: Config, shutdown: Pin<Box<dyn Future<Output = ()>>>) -> Serving
     if crate::rebuild::is_superseded(&config.data_dir) {
         return refuse(ServerError::Superseded);
     }
-    Box::pin(run(config, shutdown))
+    Box::pin(run(config, standalone, shutdown))
 }
 
 async fn run(
     config: Config,
+    standalone: Option<Standalone>,
     mut shutdown: Pin<Box<dyn Future<Output = ()>>>,
 ) -> Result<(), ServerError> {
     for warning in &config.warnings {
@@ -208,7 +219,7 @@ async fn run(
     }
     let files_max = open_files::raise_limit();
     let auth_token = tokens::kind(&config)?;
-    let ports = Ports::open(&config)?;
+    let ports = Ports::open(&config, standalone.as_ref())?;
     let dialer = ports.dialer.clone();
 
     let (vfs, was_there) = (DiskVfs, config.data_dir.exists());
@@ -330,7 +341,7 @@ async fn run(
     tokio::spawn(self::callers(&config, &node_identity, membership.clone()).serve(called));
     crate::space::start(&config, &client, &membership, &metrics, &vitals);
     crate::integrity::start(config.corrupt_check_time, &client, &membership, &vitals);
-    let manager = ServiceManager::start(&membership, &vitals);
+    let manager = ServiceManager::start(&membership, &vitals, standalone.as_ref());
     let (clock, clocks) = (membership.clock, membership.clone().tell_clocks());
     let backups = crate::backup::start(membership.views.clone(), membership.surveyor.clone());
     let maintenance =
@@ -352,7 +363,14 @@ async fn run(
     let kafka =
         kafka::serve(ports.kafka, &config, connections_max, node, users, &stopped, &mut faces);
     let node = (client, me, auth, vitals);
-    let redis = redis::serve(ports.redis, &config, connections_max, node, &stopped, &mut faces);
+    let redis = redis::serve(
+        (ports.redis, standalone),
+        &config,
+        connections_max,
+        node,
+        &stopped,
+        &mut faces,
+    );
     let discovery =
         discovery::serve(ports.dns, &config, connections_max, &agent, &stopped, &mut faces);
     let face = face.with_api_metrics(redis.into_iter().chain(kafka).chain(discovery));
@@ -420,7 +438,7 @@ fn connections_max(
     let peers = node.peer_urls().len().max(identity.addresses.len());
     let loops = config.event_loops.max(node.directory().event_loops()) as usize;
     let has_discovery = !config.listen_dns.is_empty() || !config.probe_networks.is_empty();
-    let others = [!config.listen_redis.is_empty(), config.kafka.is_some(), has_discovery];
+    let others = [config.redis.is_some(), config.kafka.is_some(), has_discovery];
     let apis = 1 + others.into_iter().filter(|is_served| *is_served).count();
     open_files::for_clients(files_max, peers * loops) / apis
 }
@@ -429,6 +447,9 @@ fn connections_max(
 fn check_state(config: &Config, node: &Node<LsmEngine>) -> Result<(), ServerError> {
     if let Some(error) = node.why_unread() {
         return Err(EnginesError::Engine(error.clone()).into());
+    }
+    if config.listen_peer.is_empty() && node.peer_urls().len() > 1 {
+        return Err(ServerError::NoPeerPort(config.data_dir.display().to_string()));
     }
     match node.why_unservable() {
         Some(why) => Err(ServerError::Unservable {
@@ -500,7 +521,7 @@ fn clients_at(config: &Config) -> String {
     ports.into_iter().chain(sockets).collect::<Vec<_>>().join(", ")
 }
 
-fn addresses(listeners: &[Listener]) -> String {
+pub(crate) fn addresses(listeners: &[Listener]) -> String {
     let all: Vec<String> = listeners
         .iter()
         .map(|at| format!("{}{}", at.address, if at.is_tls { " (TLS)" } else { "" }))
@@ -538,7 +559,7 @@ fn node_config(config: &Config, node_identity: &NodeIdentity) -> node::Config {
     node.operations_max = config.txn_operations_max;
     node.learners_max = config.learners_max;
     node.event_loops = config.event_loops;
-    node.level_needed = match (config.shards, config.listen_redis.is_empty()) {
+    node.level_needed = match (config.shards, config.redis.is_none()) {
         (_, false) => levels::REDIS,
         _ if !config.zone.is_empty() => levels::KEYSPACES,
         (0, true) => Level(0),

@@ -2,17 +2,20 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::path::Path;
 
 use quorate_api_etcd::ClientListener;
 use quorate_api_redis::Port;
 use quorate_dns::{Datagrams, Sockets};
 use quorate_runtime::PeerListener;
 use quorate_tls::{Acceptor, Dialer, PortOrSocket, self_signed};
+use rustix::io::Errno;
 use tokio::net::{TcpListener, TcpSocket, UdpSocket, UnixListener};
+use tracing::warn;
 
-use crate::config::{Config, SelfSigned, TlsConfig};
+use crate::config::{Config, RedisConfig, RedisListener, SelfSigned, SocketFile, TlsConfig};
 use crate::node::ServerError;
+use crate::socket_file::{self, Bound};
+use crate::standalone::Standalone;
 
 /// How many connections may wait to be accepted: as many as with etcd, so that thousands of clients can reconnect together
 /// after a node was down. Linux also bounds it by `net.core.somaxconn`.
@@ -29,32 +32,46 @@ pub(crate) struct Ports {
     pub(crate) kafka: Vec<ClientListener>,
     /// For DNS queries.
     pub(crate) dns: Vec<Sockets>,
-    /// The configuration has at least one; connections are alike, whichever address they came to.
+    /// Connections are alike, whichever address they came to.
     pub(crate) peers: Vec<PeerListener>,
     pub(crate) dialer: Option<Dialer>,
+    /// The files of its Unix sockets, which go when the node ends.
+    _files: Vec<Bound>,
 }
 
 impl Ports {
     /// Takes the ports, and reads the certificates. Those that the node makes itself are made now.
-    pub(crate) fn open(config: &Config) -> Result<Self, ServerError> {
-        let mut clients = Vec::new();
+    pub(crate) fn open(
+        config: &Config,
+        standalone: Option<&Standalone>,
+    ) -> Result<Self, ServerError> {
+        let (mut clients, mut files) = (Vec::new(), Vec::new());
         for at in &config.listen_client {
             let listener = listen("clients", "listen-client-urls", at.address)?;
             clients.push((PortOrSocket::from(listener), at.is_tls));
         }
         for path in &config.listen_client_sockets {
-            clients.push((listen_at(path)?.into(), false));
+            let file = SocketFile { path: path.clone(), mode: None, group: None };
+            let (listener, bound) = listen_at("clients", "listen-client-urls", &file)?;
+            clients.push((listener.into(), false));
+            files.push(bound);
         }
         let mut metrics = Vec::new();
         for at in &config.listen_metrics {
             let listener = listen("metrics", "listen-metrics-urls", at.address)?;
             metrics.push((PortOrSocket::from(listener), at.is_tls));
         }
-        let mut redis = Vec::new();
-        for at in &config.listen_redis {
-            for (port, at) in [Port::Any, Port::Cluster].into_iter().zip(at) {
-                let listener = listen("clients of the Redis API", "redis", at.address)?;
-                redis.push((port, (PortOrSocket::from(listener), at.is_tls)));
+        let redis = config.redis.as_ref();
+        let redis = redis.map(|it| listen_for_redis(it, standalone.is_some(), &mut files));
+        let redis = redis.transpose()?.unwrap_or_default();
+        if let Some(file) = standalone.and_then(|it| it.admin_socket.as_ref()) {
+            // Some shared volumes cannot hold a socket, and Redis clients do not need it.
+            match listen_at("administration", "dir", file) {
+                Ok((listener, bound)) => {
+                    clients.push((listener.into(), false));
+                    files.push(bound);
+                }
+                Err(error) => warn!("{error}; for backups, set QUORATE_LISTEN_CLIENT_URLS"),
             }
         }
         let mut kafka = Vec::new();
@@ -80,13 +97,31 @@ impl Ports {
         };
         let clients = clients.into_iter().map(client_listener).collect();
         let metrics = metrics.into_iter().map(client_listener).collect();
-        let redis = redis.into_iter().map(|(port, at)| (port, client_listener(at))).collect();
+        let own_tls = standalone.and_then(|it| it.tls.as_ref()).map(Acceptor::new).transpose();
+        let own_tls =
+            own_tls.map_err(|source| ServerError::Tls { whom: "Redis clients", source })?;
+        let redis = redis.into_iter().map(|(port, at)| match (at, &own_tls) {
+            ((listener, true), Some(_)) => {
+                (port, ClientListener::with_tls(listener, own_tls.clone()))
+            }
+            (at, _) => (port, client_listener(at)),
+        });
+        let redis = redis.collect();
         let kafka = kafka.into_iter().map(client_listener).collect();
         let peers = peers.into_iter().map(|(listener, is_tls)| match &peer_tls {
             Some(tls) if is_tls => PeerListener::with_tls(listener, tls.clone()),
             _ => PeerListener::from(listener),
         });
-        Ok(Ports { clients, metrics, redis, kafka, dns, peers: peers.collect(), dialer })
+        Ok(Ports {
+            clients,
+            metrics,
+            redis,
+            kafka,
+            dns,
+            peers: peers.collect(),
+            dialer,
+            _files: files,
+        })
     }
 }
 
@@ -108,17 +143,22 @@ fn listen(
     flag: &'static str,
     address: SocketAddr,
 ) -> Result<TcpListener, ServerError> {
-    let bind = || {
-        let socket = match address {
-            SocketAddr::V4(_) => TcpSocket::new_v4()?,
-            SocketAddr::V6(_) => TcpSocket::new_v6()?,
-        };
-        // So that a node can be restarted while old connections to its port time out.
-        socket.set_reuseaddr(true)?;
-        socket.bind(address)?;
-        socket.listen(BACKLOG)
+    bind(address, false).map_err(|source| cannot_listen(whom, flag, address, source))
+}
+
+/// With `is_one_family`, `::` leaves IPv4 to another listener.
+fn bind(address: SocketAddr, is_one_family: bool) -> io::Result<TcpListener> {
+    let socket = match address {
+        SocketAddr::V4(_) => TcpSocket::new_v4()?,
+        SocketAddr::V6(_) => TcpSocket::new_v6()?,
     };
-    bind().map_err(|source| cannot_listen(whom, flag, address, source))
+    if is_one_family && address.is_ipv6() {
+        rustix::net::sockopt::set_ipv6_v6only(&socket, true)?;
+    }
+    // So that a node can be restarted while old connections to its port time out.
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
 }
 
 fn listen_for_dns(address: SocketAddr) -> Result<Sockets, ServerError> {
@@ -152,20 +192,55 @@ fn cannot_listen(
     ServerError::Listen { whom, address: address.to_string(), source, advice }
 }
 
-/// Listens at a Unix socket. Replaces the file of an earlier process, but not one at which another process still listens.
-fn listen_at(path: &Path) -> Result<UnixListener, ServerError> {
-    let bind = || {
-        let is_left = std::os::unix::net::UnixStream::connect(path)
-            .is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused);
-        if is_left {
-            std::fs::remove_file(path)?;
+/// Takes the ports and the socket of the Redis API.
+fn listen_for_redis(
+    config: &RedisConfig,
+    is_standalone: bool,
+    files: &mut Vec<Bound>,
+) -> Result<Vec<(Port, (PortOrSocket, bool))>, ServerError> {
+    let whom = "clients of the Redis API";
+    let (port_flag, socket_flag) =
+        if is_standalone { ("port", "unixsocket") } else { ("redis-port-offset", "redis-socket") };
+    let mut listeners = Vec::new();
+    for &RedisListener { port, at, is_optional } in &config.listen {
+        match bind(at.address, is_standalone) {
+            Ok(listener) => listeners.push((port, (listener.into(), at.is_tls))),
+            Err(error) if is_optional && is_missing_address(&error) => {
+                warn!(address = %at.address, %error, "this machine lacks an optional address of `bind`");
+            }
+            Err(error) => return Err(cannot_listen(whom, port_flag, at.address, error)),
         }
-        UnixListener::bind(path)
-    };
-    bind().map_err(|source| ServerError::Listen {
-        whom: "clients",
-        address: format!("unix://{}", path.display()),
+    }
+    if let Some(file) = &config.socket {
+        let (listener, bound) = listen_at(whom, socket_flag, file)?;
+        listeners.push((Port::Any, (listener.into(), false)));
+        files.push(bound);
+    }
+    match config.listen.first().filter(|_| listeners.is_empty()) {
+        Some(first) => {
+            let source = io::ErrorKind::AddrNotAvailable.into();
+            Err(cannot_listen(whom, port_flag, first.at.address, source))
+        }
+        None => Ok(listeners),
+    }
+}
+
+fn is_missing_address(error: &io::Error) -> bool {
+    let missing = [Errno::ADDRNOTAVAIL, Errno::AFNOSUPPORT, Errno::PROTONOSUPPORT];
+    Errno::from_io_error(error).is_some_and(|errno| missing.contains(&errno))
+}
+
+fn listen_at(
+    whom: &'static str,
+    flag: &str,
+    file: &SocketFile,
+) -> Result<(UnixListener, Bound), ServerError> {
+    socket_file::listen(file, BACKLOG).map_err(|source| ServerError::Listen {
+        whom,
+        address: format!("unix://{}", file.path.display()),
         source,
-        advice: "give this node a path of its own with --listen-client-urls, in a directory that is there".into(),
+        advice: format!(
+            "give this node a path of its own with --{flag}, in a directory that is there"
+        ),
     })
 }

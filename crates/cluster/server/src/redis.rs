@@ -28,27 +28,29 @@ use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
 use crate::auth_cache::AuthCache;
-use crate::config::{Config, HttpUrl, redis_ports};
+use crate::config::{Config, RedisConfig};
 use crate::node_users::NodeUsers;
 use crate::shard_log::ShardLog;
-use crate::{redis_audit, zones};
+use crate::standalone::Standalone;
+use crate::{redis_audit, redis_start, zones};
 
 /// How often the directory and the members are read.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Serves the Redis API at its listeners until `stopped` changes or its sender is gone. Returns its metrics, if it has listeners.
 pub(crate) fn serve(
-    listeners: Vec<(Port, ClientListener)>,
+    (listeners, standalone): (Vec<(Port, ClientListener)>, Option<Standalone>),
     config: &Config,
     connections_max: usize,
     (client, me, auth, vitals): (NodeClient, NodeId, Arc<AuthCache>, Vitals),
     stopped: &watch::Receiver<()>,
     serving: &mut JoinSet<Result<(), quorate_api_etcd::Error>>,
 ) -> Option<Arc<dyn ApiMetrics>> {
-    if listeners.is_empty() {
-        return None;
-    }
-    let keep_alive = config.keep_alive_interval;
+    let redis = config.redis.as_ref()?;
+    let standalone = standalone.map(Arc::new);
+    let clients_max = standalone.as_ref().and_then(|it| it.clients_max);
+    let connections_max = connections_max.min(clients_max.unwrap_or(usize::MAX));
+    let keep_alive = standalone.as_ref().map_or(config.keep_alive_interval, |it| it.keep_alive);
     let keep_alive =
         keep_alive.map(|interval| KeepAlive { interval, timeout: config.keep_alive_timeout });
     let limits = ApiConfig { connections_max, keep_alive, ..ApiConfig::default() };
@@ -57,7 +59,7 @@ pub(crate) fn serve(
         topology: Mutex::new(Arc::new(Topology::new(MemberId(me.0), Vec::new(), Vec::new()))),
         is_old: Notify::new(),
         vitals,
-        port_offset: config.redis_port_offset,
+        ports: redis.clone(),
         first_shards: config.redis_shards,
         has_zone: !config.zone.is_empty(),
     });
@@ -66,10 +68,12 @@ pub(crate) fn serve(
     let users =
         Arc::new(NodeUsers { cache: auth.clone(), passwords, roles: Some(&["root", "redis"]) });
     let (looks, looked) = watch::channel(());
-    tokio::spawn(keep_up(keyspace.clone(), auth, me, looks));
-    let service = Service::new(keyspace, Some(users), limits).with_event_loops(loops);
+    let service = Service::new(keyspace.clone(), Some(users), limits).with_event_loops(loops);
     let service = service.with_spans(client.spans().cloned());
+    let service = service.with_startup(redis_start::startup(config, redis, standalone.as_deref()));
     let service = Arc::new(service.with_audit(config.audit.then_some(redis_audit::log)));
+    tokio::spawn(keep_up(keyspace, service.clone(), auth, me, looks));
+    let looked = redis_start::open_after(looked, service.clone(), config, redis, standalone);
     for (port, listener) in listeners {
         let (mut stopped, mut looked, service) = (stopped.clone(), looked.clone(), service.clone());
         serving.spawn(async move {
@@ -90,6 +94,7 @@ pub(crate) fn serve(
 
 async fn keep_up(
     keyspace: Arc<NodeKeyspace>,
+    service: Arc<Service>,
     auth: Arc<AuthCache>,
     me: NodeId,
     looks: watch::Sender<()>,
@@ -100,6 +105,7 @@ async fn keep_up(
         if let Err(Error::Stopped) = keyspace.look(me, &mut log).await {
             return;
         }
+        service.announce_primary();
         // The ports open once the users are known too.
         auth.changed(0).await;
         looks.send_replace(());
@@ -118,7 +124,7 @@ struct NodeKeyspace {
     /// Told when a shard was not where the topology says.
     is_old: Notify,
     vitals: Vitals,
-    port_offset: u16,
+    ports: RedisConfig,
     /// With how many shards the hash keyspace begins.
     first_shards: u32,
     has_zone: bool,
@@ -155,9 +161,9 @@ impl NodeKeyspace {
         let survey = self.vitals.survey.borrow().clone();
         let id = |node: NodeId| MemberId(node.0);
         let member = |member: quorate_node::service::Member| {
-            let url: HttpUrl = member.info.client_urls.first()?.parse().ok()?;
-            let [port, cluster_port] = redis_ports(url.port, self.port_offset)?;
-            Some(Member { id: id(member.node), host: url.host, port, cluster_port })
+            let (host, [port, cluster_port]) =
+                self.ports.address_of(member.node == me, &member.info.client_urls)?;
+            Some(Member { id: id(member.node), host, port, cluster_port })
         };
         let is_open = |node: NodeId| node == me || !survey.without_redis.contains(&node);
         let members: Vec<Member> =

@@ -16,6 +16,7 @@ use tokio::time::timeout;
 use tracing::warn;
 
 use crate::membership::MembershipService;
+use crate::standalone::Standalone;
 
 /// How often a node that is catching up asks for more time.
 const EXTEND_EVERY: Duration = Duration::from_secs(10);
@@ -31,8 +32,22 @@ pub(crate) struct ServiceManager {
 
 impl ServiceManager {
     /// Begins to report to the manager that the environment names, if there is one.
-    pub(crate) fn start(membership: &MembershipService, vitals: &Vitals) -> Option<Arc<Self>> {
+    pub(crate) fn start(
+        membership: &MembershipService,
+        vitals: &Vitals,
+        standalone: Option<&Standalone>,
+    ) -> Option<Arc<Self>> {
         let manager = Arc::new(ServiceManager::of_environment()?);
+        if standalone.is_some_and(|it| it.is_loading) {
+            // The node that serves the data starts later, in the same process.
+            tokio::spawn(async move {
+                loop {
+                    manager.ask_for_time("loading an RDB file");
+                    tokio::time::sleep(EXTEND_EVERY).await;
+                }
+            });
+            return None;
+        }
         let (reporter, membership, vitals) = (manager.clone(), membership.clone(), vitals.clone());
         tokio::spawn(async move { reporter.attend(membership, vitals).await });
         Some(manager)
@@ -61,16 +76,18 @@ impl ServiceManager {
         }
     }
 
+    fn ask_for_time(&self, status: &str) {
+        let micros = (3 * EXTEND_EVERY).as_micros();
+        self.tell(&format!("EXTEND_TIMEOUT_USEC={micros}\nSTATUS={status}"));
+    }
+
     /// Reports when the node is ready. Then sends keep-alive messages for as long as the node answers.
     async fn attend(&self, membership: MembershipService, vitals: Vitals) {
         let mut missing = vitals.missing_votes.subscribe();
         while timeout(EXTEND_EVERY, missing.wait_for(Vec::is_empty)).await.is_err() {
             // A node with a leader may be fetching its data, which can take longer than the manager's time limit.
             if membership.status().await.is_ok_and(|status| status.leader.is_some()) {
-                let micros = (3 * EXTEND_EVERY).as_micros();
-                self.tell(&format!(
-                    "EXTEND_TIMEOUT_USEC={micros}\nSTATUS=regaining data and votes"
-                ));
+                self.ask_for_time("regaining data and votes");
             }
         }
         self.tell("READY=1\nSTATUS=serving clients");

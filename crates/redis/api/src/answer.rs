@@ -10,7 +10,7 @@ use crate::resp::value::Value;
 
 /// The version of Redis whose commands are answered: clients ask for it to find out what they may send. redis-py has no
 /// client-side cache below this one.
-pub(crate) const REDIS_VERSION: &str = "7.4.0";
+pub const REDIS_VERSION: &str = "7.4.0";
 
 pub(crate) const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
 /// How a shard's reply is told to the client, where that is not plain.

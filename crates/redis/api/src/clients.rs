@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
 
@@ -16,6 +16,8 @@ use quorate_redis::database::Database;
 pub(crate) struct Client {
     pub(crate) id: u64,
     address: SocketAddr,
+    /// Where it has reached this node, unless that is a Unix socket.
+    pub(crate) local_ip: Option<IpAddr>,
     connected: Instant,
     about: Mutex<About>,
     pub(crate) inbox: Inbox,
@@ -49,7 +51,7 @@ struct Table {
 }
 
 impl Clients {
-    pub(crate) fn add(&self, address: SocketAddr) -> Arc<Client> {
+    pub(crate) fn add(&self, address: SocketAddr, local_ip: Option<IpAddr>) -> Arc<Client> {
         let mut table = lock(&self.table);
         table.last += 1;
         let now = Instant::now();
@@ -65,7 +67,8 @@ impl Clients {
             is_blocked: false,
         };
         let (about, inbox) = (Mutex::new(about), Inbox::default());
-        let client = Arc::new(Client { id: table.last, address, connected: now, about, inbox });
+        let client =
+            Arc::new(Client { id: table.last, address, local_ip, connected: now, about, inbox });
         table.clients.insert(client.id, client.clone());
         client
     }

@@ -10,6 +10,7 @@
 //! | `serve.rs`, `connection.rs` | accept clients, and read their requests |
 //! | `session/` | executes one connection's commands |
 //! | `service.rs`, `memory.rs` | hold what all connections share; shards in memory, for tests and examples |
+//! | `settings/`, `sentinel.rs` | read and rewrite `redis.conf`; choose the primary for Sentinel clients |
 //! | `coordination/` | runs transactions across shards |
 //! | `scripting/`, `messages/` | run Lua; bring messages and invalidations to this node's clients |
 //! | `router.rs`, `walk.rs`, `batcher.rs`, `loads.rs` | ask the shards: for some keys, all keys, or many clients together |
@@ -51,12 +52,15 @@ mod registration;
 mod resp;
 mod router;
 mod scripting;
+mod sentinel;
 mod serve;
 mod service;
 mod session;
+pub mod settings;
 mod transaction_size;
 mod walk;
 
+pub use answer::REDIS_VERSION;
 pub use commands::table::slot_of_imported;
 pub use keyspace::Keyspace;
 pub use port::Port;

@@ -87,6 +87,8 @@ pub(crate) enum Local {
     Reset,
     Script,
     Select,
+    Sentinel,
+    Shutdown,
     Subscribe(TopicKind),
     Sync,
     Time,

@@ -1,11 +1,14 @@
 //! The port: accepts connections, in TLS or not, and ends them when the node stops.
 
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_frontend::listener::ClientListener;
-use quorate_tls::LogThrottle;
+use quorate_tls::{LogThrottle, Stream};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime;
 use tokio::task::JoinSet;
 
@@ -16,6 +19,13 @@ use crate::session::state::Session;
 
 /// What a client is sent that speaks no TLS to a port of TLS.
 const NOT_TLS: &[u8] = b"-ERR this port speaks TLS only\r\n";
+
+/// What protected mode answers. Clients know it by its first word.
+const DENIED: &[u8] = b"-DENIED Running in protected mode: the default user has no password, so only clients on the server's own \
+    machine are served. Set a password with requirepass. If the network can be trusted, start the server with --protected-mode no, \
+    or send CONFIG SET protected-mode no from its machine.\r\n";
+const DENIED_WITHIN: Duration = Duration::from_secs(1);
+const DENIED_READ_BYTES: u64 = 64 << 10;
 
 /// What [`serve`] returns.
 pub type Serving = Pin<Box<dyn Future<Output = io::Result<()>> + Send>>;
@@ -58,10 +68,13 @@ async fn accept_all(
         let served = async move {
             let _permit = permit;
             let Some((mut stream, caller)) = accepted.open(NOT_TLS).await else { return };
+            if service.is_protected_from(caller.address.ip()) {
+                return deny(stream, caller.address, &service).await;
+            }
             if is_elsewhere {
                 stream.move_to_this_thread();
             }
-            let client = service.clients.add(caller.address);
+            let client = service.clients.add(caller.address, None);
             let _open = Open { service: service.clone(), id: client.id };
             let session = Session::new(service.clone(), port, client);
             let served = Connection::new(&service, session, stream, stopped).serve().await;
@@ -78,6 +91,21 @@ async fn accept_all(
         tracing::info!("cut off connections of the Redis API with commands under way");
     }
     Ok(())
+}
+
+/// Tells a client of protected mode, and closes its connection.
+async fn deny(mut stream: Stream, address: SocketAddr, service: &Service) {
+    if service.log_throttle.is_news("protected mode") {
+        tracing::warn!(%address, "protected mode has refused a client; set requirepass, or protected-mode no");
+    }
+    let told = async {
+        stream.write_all(DENIED).await?;
+        stream.shutdown().await?;
+        // A close with unread input would reset the connection, and the client might never see the error.
+        tokio::io::copy(&mut stream.take(DENIED_READ_BYTES), &mut tokio::io::sink()).await
+    };
+    // The connection ends either way.
+    let _ = tokio::time::timeout(DENIED_WITHIN, told).await;
 }
 
 /// Forgets a client when its connection ends.

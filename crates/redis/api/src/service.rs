@@ -22,6 +22,8 @@ use crate::loads::Loads;
 use crate::messages::hub::Hub;
 use crate::messages::link;
 use crate::scripting::registry::Registry;
+use crate::sentinel::Sentinel;
+use crate::settings::{NodeSettings, Startup};
 
 /// How many exports a node serves at one time.
 const EXPORTS_MAX: usize = 2;
@@ -81,7 +83,9 @@ pub struct Service {
     pub(crate) stats: Arc<RequestStats>,
     pub(crate) audit: Option<AuditLog>,
     pub(crate) spans: Option<Arc<Spans>>,
-    log_throttle: LogThrottle,
+    pub(crate) settings: NodeSettings,
+    pub(crate) sentinel: Sentinel,
+    pub(crate) log_throttle: LogThrottle,
     pub(crate) started: Instant,
 }
 
@@ -115,6 +119,8 @@ impl Service {
             stats: Arc::new(RequestStats::new(error_code::all())),
             audit: None,
             spans: None,
+            settings: NodeSettings::default(),
+            sentinel: Sentinel::default(),
             log_throttle: LogThrottle::default(),
             started: Instant::now(),
         }
@@ -130,6 +136,11 @@ impl Service {
     /// The same, with its connections spread over the threads of these event loops.
     pub fn with_event_loops(self, loops: EventLoops) -> Self {
         Service { loops, ..self }
+    }
+
+    /// The same, for a node that was started with these settings.
+    pub fn with_startup(self, startup: Startup) -> Self {
+        Service { settings: NodeSettings { startup, ..self.settings }, ..self }
     }
 
     /// The same, with an audit log or without.
@@ -158,7 +169,7 @@ impl Service {
     }
 
     /// Whether clients must log in.
-    pub(crate) fn needs_login(&self) -> bool {
+    pub fn needs_login(&self) -> bool {
         self.users.as_ref().is_some_and(|users| !users.permits(None))
     }
 }

@@ -1,6 +1,7 @@
 //! A blocking connection to a server that speaks RESP2, plain or in TLS.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
+use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,11 +10,12 @@ use quorate_quoting as quoting;
 use quorate_redis::number::parse_integer;
 use quorate_tls::{Dialer, Stream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, UnixStream};
 use tokio::runtime::Runtime;
 
 use crate::error::MigrateError;
 
+const UNIX_SCHEME: &str = "unix://";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// For how long the other side may neither send nor take a byte.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(60);
@@ -58,7 +60,7 @@ pub(crate) struct Socket {
 }
 
 impl Server {
-    /// Fails if the address is not `HOST:PORT`.
+    /// Fails if the address is neither `HOST:PORT` nor `unix://PATH`.
     pub fn new(
         address: String,
         user: Option<Credentials>,
@@ -68,6 +70,7 @@ impl Server {
             Some((host, port)) if !host.contains('/') && port.parse::<u16>().is_ok() => {
                 Ok(Server { address, user, dialer })
             }
+            _ if address.starts_with(UNIX_SCHEME) => Ok(Server { address, user, dialer }),
             _ => Err(MigrateError::BadAddress),
         }
     }
@@ -76,6 +79,11 @@ impl Server {
     pub(crate) fn connect(&self) -> io::Result<Link> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let stream = within(&runtime, CONNECT_TIMEOUT, async {
+            if let Some(path) = self.address.strip_prefix(UNIX_SCHEME) {
+                // The system reads and writes both kinds of socket with the same calls.
+                let socket = OwnedFd::from(UnixStream::connect(path).await?.into_std()?);
+                return Ok(Stream::Plain(TcpStream::from_std(socket.into())?));
+            }
             let tcp = TcpStream::connect(&self.address).await?;
             tcp.set_nodelay(true)?;
             let host = self.address.rsplit_once(':').map_or("", |(host, _)| host);

@@ -45,6 +45,14 @@ pub enum ConfigError {
         /// How far above it the others would be.
         offset: u16,
     },
+    /// A flag of the Redis API that cannot be used.
+    #[error("--{flag}: {advice}")]
+    Redis {
+        /// Without its dashes.
+        flag: &'static str,
+        /// What to do.
+        advice: &'static str,
+    },
     /// There is no port for the Kafka API beside a port for clients.
     #[error(
         "--kafka-port-offset {offset}: there is no port so far above {port}, which is for clients; give --kafka-listen"

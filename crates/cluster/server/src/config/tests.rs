@@ -502,9 +502,9 @@ fn other_values_that_cannot_be_meant_are_refused() {
 fn the_redis_api_has_its_ports_beside_each_client_port() {
     let settings = Settings { redis: true, ..second_of_three() };
     let config = Config::from_settings(settings).unwrap();
-    let ports = config.listen_redis.iter().map(|at| at.map(|at| at.address.port()));
-    assert_eq!(ports.collect::<Vec<_>>(), [[6389, 6390]]);
-    assert!(Config::from_settings(second_of_three()).unwrap().listen_redis.is_empty());
+    let ports = config.redis.unwrap().listen.into_iter().map(|it| it.at.address.port());
+    assert_eq!(ports.collect::<Vec<_>>(), [6389, 6390]);
+    assert!(Config::from_settings(second_of_three()).unwrap().redis.is_none());
     let said = complaint(|s| (s.redis, s.redis_port_offset) = (true, 65_000));
     assert_says(&said, &["--redis-port-offset 65000", "2389"]);
 }

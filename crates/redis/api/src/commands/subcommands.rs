@@ -102,6 +102,8 @@ static LINES: &[(&str, &[Line])] = subcommands! {
     }
     "config" {
         "get" -3 [Admin Loading NoScript Stale] "<pattern> [<pattern> ...]", "Shows settings";
+        "resetstat" 2 [Admin Loading NoScript Stale] "", "Resets this node's statistics";
+        "rewrite" 2 [Admin Loading NoScript Stale] "", "Writes the settings into this node's redis.conf";
         "set" -4 [Admin Loading NoScript Stale] "<name> <value> [<name> <value> ...]", "Changes settings";
     }
     "function" {
@@ -144,6 +146,19 @@ static LINES: &[(&str, &[Line])] = subcommands! {
         "kill" 2 [AllowBusy NoScript] "", "Stops the scripts that run for long";
         "load" 3 [NoScript Stale] "<script>", "Loads a script for all nodes, and tells its digest";
         "show" 3 [NoScript Stale] "<digest>", "Tells the text of a script";
+    }
+    "sentinel" {
+        "ckquorum" 3 [Loading NoScript Stale] "<name>", "Tells whether the primary's shard has a majority";
+        "get-master-addr-by-name" 3 [Loading NoScript Stale] "<name>", "Tells the host and port of the primary";
+        "get-primary-addr-by-name" 3 [Loading NoScript Stale] "<name>", "Tells the host and port of the primary";
+        "master" 3 [Loading NoScript Stale] "<name>", "Describes the primary";
+        "masters" 2 [Loading NoScript Stale] "", "Describes the primary under each of its names";
+        "myid" 2 [Loading NoScript Stale] "", "Tells this node's id";
+        "primaries" 2 [Loading NoScript Stale] "", "Describes the primary under each of its names";
+        "primary" 3 [Loading NoScript Stale] "<name>", "Describes the primary";
+        "replicas" 3 [Loading NoScript Stale] "<name>", "Lists no replicas, since every node takes writes";
+        "sentinels" 3 [Loading NoScript Stale] "<name>", "Lists the other live nodes";
+        "slaves" 3 [Loading NoScript Stale] "<name>", "Lists no replicas, since every node takes writes";
     }
     "slowlog" {
         "get" -2 [Admin Loading Stale] "[<count>]", "Lists the latest slow commands";

@@ -188,7 +188,9 @@ pub(super) static SPECS: &[Spec] = table! {
             "Tells master, since every node takes writes";
         "save" 1 [Admin NoAsyncLoading NoMulti NoScript] None, Strings, Refused,
             "every write is durable when it is answered; for a backup, use `quorate snapshot save`";
-        "shutdown" -1 [Admin AllowBusy Loading NoMulti NoScript Stale] None, Strings, Refused, "stop the process instead";
+        "sentinel" -2 [] None, Strings, Session(Local::Sentinel), "Tells Sentinel clients of a live node";
+        "shutdown" -1 [Admin AllowBusy Loading NoMulti NoScript Stale] None, Strings, Session(Local::Shutdown),
+            "Stops a node that runs as `redis-server`; others refuse it";
         "slaveof" 3 [Admin NoAsyncLoading NoScript Stale] None, Strings, Refused, "replicas are placed by the cluster";
         "slowlog" -2 [] None, Strings, Reply(stateless::slowlog), "GET, LEN and RESET find nothing: the slow log is off";
         "swapdb" 3 [Fast Write] None, CrossShard, Keyed(databases::swapdb), "Exchanges the keys of two databases";

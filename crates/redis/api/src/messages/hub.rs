@@ -304,6 +304,19 @@ impl Hub {
         }
     }
 
+    /// Gives a message to this node's subscribers only.
+    pub(crate) fn publish_here(&self, message: &Publication, reaches_patterns: bool) {
+        let reservation = self.limits.memory.reservation();
+        let shared = Arc::new(Shared { message: message.clone(), _reservation: reservation });
+        for (topic, clients) in message.receivers(&lock(&self.table).topics) {
+            let pattern = (topic.kind == TopicKind::Pattern).then_some(&topic.name);
+            for client in clients.values().filter(|_| reaches_patterns || pattern.is_none()) {
+                let push = Push::Message(shared.clone(), pattern.cloned());
+                client.inbox.add(push, &self.limits, false);
+            }
+        }
+    }
+
     /// Makes visible what a link may have missed: caches are flushed, and subscribers are disconnected.
     pub(crate) fn report(&self, first: Slot, gap: Gap) {
         lock(&self.readers).flush(&self.limits);

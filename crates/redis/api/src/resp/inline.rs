@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 /// The words of a line, or none if a quote is not closed or has something right behind it.
-pub(crate) fn words(line: &[u8]) -> Option<Vec<Bytes>> {
+pub fn words(line: &[u8]) -> Option<Vec<Bytes>> {
     let mut words = Vec::new();
     let mut rest = line.trim_ascii_start();
     while !rest.is_empty() {

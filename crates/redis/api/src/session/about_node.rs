@@ -1,13 +1,9 @@
-//! Requests that this node answers by itself: about the connection, the node and its settings.
+//! Requests that this node answers by itself: about the connection and the node.
 
 use bytes::Bytes;
-use quorate_redis::command::VALUE_BYTES_MAX;
-use quorate_redis::database::DATABASES;
-use quorate_redis::pattern;
 
 use super::state::{Replies, Session};
 use crate::parse::words::{integer, wrong_arity};
-use crate::port::Port;
 use crate::resp::value::{ErrorText, Value};
 
 /// `ACL`
@@ -97,39 +93,4 @@ pub(super) fn client(session: &mut Session, subcommand: &[u8], rest: &[Bytes]) -
             Value::error(format!("ERR unknown subcommand '{name}'. Try CLIENT HELP."))
         }
     }
-}
-
-/// `CONFIG`: the settings by which clients judge what the server does with their data.
-pub(super) fn config(session: &Session, subcommand: &[u8], patterns: &[Bytes]) -> Value {
-    match subcommand.to_ascii_lowercase().as_slice() {
-        b"get" if patterns.is_empty() => return Value::Error(wrong_arity("config|get")),
-        b"get" => {}
-        b"set" | b"rewrite" | b"resetstat" => {
-            return Value::error(
-                "ERR settings can't be changed here; use the command line of the node",
-            );
-        }
-        _ => {
-            let name = String::from_utf8_lossy(subcommand);
-            return Value::error(format!("ERR unknown subcommand '{name}'. Try CONFIG HELP."));
-        }
-    }
-    let is_cluster = if session.port == Port::Cluster { "yes" } else { "no" };
-    let settings = [
-        ("appendfsync", "always".to_owned()),
-        ("appendonly", "yes".to_owned()),
-        ("cluster-enabled", is_cluster.to_owned()),
-        ("databases", if session.port == Port::Cluster { 1 } else { DATABASES }.to_string()),
-        ("latency-monitor-threshold", "0".to_owned()),
-        ("maxclients", session.service.config.connections_max.to_string()),
-        ("proto-max-bulk-len", VALUE_BYTES_MAX.to_string()),
-        ("save", String::new()),
-        ("slowlog-log-slower-than", "-1".to_owned()),
-        ("timeout", "0".to_owned()),
-    ];
-    let is_asked_for = |name: &str| {
-        patterns.iter().any(|it| pattern::matches(&it.to_ascii_lowercase(), name.as_bytes()))
-    };
-    let asked_for = settings.into_iter().filter(|(name, _)| is_asked_for(name));
-    Value::Map(asked_for.map(|(name, value)| (Value::bulk(name), Value::bulk(value))).collect())
 }

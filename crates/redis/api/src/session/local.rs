@@ -7,7 +7,7 @@ use quorate_frontend::clock::now;
 
 use super::state::{Replies, Session};
 use super::subscriptions::Subscription;
-use super::{about_node, cluster, export, info, login, notifications};
+use super::{about_node, cluster, config, export, info, login, sentinel, shutdown};
 use crate::answer;
 use crate::commands::describe;
 use crate::keyspace::Keyspace;
@@ -51,7 +51,7 @@ impl Session {
                 Err(walk) => self.walk(self.selection.database(), walk).await,
             },
             Local::Command => describe::respond(request),
-            Local::Config => notifications::config(self, request).await,
+            Local::Config => config::respond(self, request).await,
             Local::Function => self.with_access(functions::respond(registry, request)).await,
             Local::Hello => login::hello(self, request).await,
             Local::Info => info::info(self, request).await,
@@ -68,6 +68,8 @@ impl Session {
                 self.client.about().database = self.selection.database();
                 reply
             }
+            Local::Sentinel => sentinel::respond(self, request),
+            Local::Shutdown => shutdown::respond(self, &request[1..]),
             Local::Subscribe(kind) | Local::Unsubscribe(kind) => {
                 let command = Subscription {
                     name: request.name,

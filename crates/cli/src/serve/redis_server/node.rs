@@ -1,0 +1,223 @@
+//! The configuration of the node behind a `redis-server`.
+//!
+//! The node opens only the ports that Redis would open. So several can run on one machine, and no port lets a client around
+//! `bind` or `unixsocketperm`. The variables of `quorate serve` open the others, and make it a member of a larger cluster.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use quorate_api_redis::Port;
+use quorate_api_redis::settings::Setting;
+use quorate_server::config::{HttpUrl, Listener, RedisConfig, RedisListener, SocketFile};
+use quorate_server::standalone::{Event, Standalone};
+use quorate_server::{Config, Settings};
+use quorate_tls::{Authorities, PairFiles};
+use tokio::sync::mpsc;
+
+use super::options::{Bind, Options};
+use crate::error::CliError;
+use crate::serve::{ServeArgs, flags};
+
+/// The data directory within `dir`.
+pub(super) const DATA_DIR: &str = "redis.quorate";
+/// The socket within `dir` for `quorate snapshot save` and the other commands. Its path stays relative, because the path of a
+/// socket has at most 107 bytes.
+const ADMIN_SOCKET: &str = "quorate.sock";
+/// The flags of `quorate serve` that `redis.conf` replaces.
+const REPLACED_FLAGS: [&str; 4] =
+    ["data-dir", "redis-port-offset", "redis-socket", "redis-socket-mode"];
+
+/// A node that is ready to start.
+#[derive(Debug)]
+pub(super) struct Node {
+    pub(super) options: Options,
+    pub(super) config: Config,
+    tls: Option<quorate_tls::Port>,
+}
+
+/// The flags that the variables `QUORATE_…` set. Those of etcd are meant for another program here.
+pub(super) fn flags_of_variables() -> Result<Box<ServeArgs>, CliError> {
+    let variables = std::env::vars_os();
+    let variables = variables.filter_map(|(name, value)| Some((name.into_string().ok()?, value)));
+    let variables: Vec<_> = variables.filter(|(name, _)| name.starts_with("QUORATE_")).collect();
+    match flags::read_with(&["quorate".into(), "serve".into()], &variables)?.command {
+        crate::Command::Serve(args) => Ok(args),
+        other => unreachable!("the command line of serve was read as {other:?}"),
+    }
+}
+
+/// A socket that only the server's own user may use.
+pub(super) fn private_socket(path: &str) -> SocketFile {
+    SocketFile { path: path.into(), mode: Some(0o600), group: None }
+}
+
+impl Node {
+    /// The working directory must be `options.dir`.
+    pub(super) fn new(mut options: Options, args: &ServeArgs) -> Result<Node, CliError> {
+        options.dir = std::env::current_dir().unwrap_or(options.dir);
+        let has_peers =
+            ["listen-peer-urls", "initial-cluster"].iter().any(|it| args.sources.has(it));
+        let data_dir = Some(options.dir.join(DATA_DIR));
+        let mut settings =
+            Settings { data_dir, redis: false, redis_socket: None, ..args.settings() };
+        let sentinel_names = settings.redis_sentinel_names.clone();
+        if !has_peers && !args.sources.has("listen-client-urls") {
+            settings.listen_client_urls = vec![format!("unix://{ADMIN_SOCKET}")];
+        }
+        let mut config = args.config(settings)?;
+        // The standalone node opens it, with its permissions.
+        config.listen_client_sockets.retain(|path| path != Path::new(ADMIN_SOCKET));
+        for url in &mut config.advertise_client_urls {
+            if url.strip_prefix("unix://") == Some(ADMIN_SOCKET) {
+                *url = format!("unix://{}", options.dir.join(ADMIN_SOCKET).display());
+            }
+        }
+        if !has_peers {
+            config.listen_peer.clear();
+        }
+        let wants_peer_tls = options.tls.for_replication || options.tls.for_cluster;
+        if wants_peer_tls && config.listen_peer.iter().any(|at| !at.is_tls) {
+            let why = "tls-replication, tls-cluster: the members would talk without TLS; write https:// in \
+                QUORATE_LISTEN_PEER_URLS, and set QUORATE_PEER_CERT_FILE and QUORATE_PEER_KEY_FILE";
+            return Err(CliError::Misuse(why.into()));
+        }
+        let urls = config.advertise_client_urls.iter().filter(|_| has_peers);
+        let client_port =
+            urls.filter_map(|url| url.parse::<HttpUrl>().ok()).map(|it| it.port).next();
+        config.redis = Some(redis_config(&mut options, client_port, sentinel_names)?);
+        config.warnings.extend(warnings(&options, args));
+        Ok(Node { tls: tls(&options)?, options, config })
+    }
+
+    /// What the node needs beyond its `config`.
+    pub(super) fn standalone(&self, events: mpsc::UnboundedSender<Event>) -> Standalone {
+        let options = &self.options;
+        // As in Redis, a setting that the file lacks has its default. But one member must not undo a change for all others.
+        let is_alone = self.config.listen_peer.is_empty();
+        let settings = Setting::defaults().into_iter().filter_map(|default| {
+            let given = options.settings.get(default.name()).copied();
+            given.or((is_alone || !default.is_stored()).then_some(default))
+        });
+        let text = |path: &Option<PathBuf>| {
+            path.as_ref().map(|path| path.display().to_string()).unwrap_or_default()
+        };
+        let bind: Vec<String> = options.bind.iter().map(written).collect();
+        Standalone {
+            settings: settings.collect(),
+            facts: vec![
+                ("bind", bind.join(" ")),
+                ("daemonize", if options.daemonize { "yes" } else { "no" }.into()),
+                ("dir", options.dir.display().to_string()),
+                ("logfile", text(&options.log_file)),
+                ("loglevel", options.log_level.into()),
+                ("pidfile", text(&options.pid_file)),
+                ("tls-ca-cert-file", text(&options.tls.ca_file)),
+                ("tls-cert-file", text(&options.tls.cert_file)),
+                ("tls-key-file", text(&options.tls.key_file)),
+            ],
+            file: options.file.clone(),
+            tls: self.tls.clone(),
+            clients_max: Some(options.clients_max),
+            keep_alive: (options.keep_alive_s > 0)
+                .then(|| Duration::from_secs(options.keep_alive_s)),
+            admin_socket: Some(private_socket(ADMIN_SOCKET)),
+            is_loading: false,
+            events,
+        }
+    }
+}
+
+/// An address as `bind` has it.
+fn written(bind: &Bind) -> String {
+    let dash = if bind.is_optional { "-" } else { "" };
+    match bind.ip {
+        IpAddr::V4(ip) if ip.is_unspecified() => format!("{dash}*"),
+        IpAddr::V6(ip) if ip.is_unspecified() => format!("{dash}::*"),
+        ip => format!("{dash}{ip}"),
+    }
+}
+
+/// `client_port` is the advertised port for etcd clients of a node with peers. They find its Redis port from that.
+fn redis_config(
+    options: &mut Options,
+    client_port: Option<u16>,
+    sentinel_names: Vec<String>,
+) -> Result<RedisConfig, CliError> {
+    let ports = [(options.port, false), (options.tls.port, true)];
+    let mut listen = Vec::new();
+    for (port, is_tls) in ports.into_iter().filter(|(port, _)| *port != 0) {
+        listen.extend(options.bind.iter().map(|&Bind { ip, is_optional }| {
+            let at = Listener { address: (ip, port).into(), is_tls };
+            RedisListener { port: Port::Any, at, is_optional }
+        }));
+    }
+    let (mode, group) = (options.socket_mode, options.socket_group);
+    let socket = options.socket.clone().map(|path| SocketFile { path, mode, group });
+    if listen.is_empty() && socket.is_none() {
+        let why = "the server would listen nowhere; set port, tls-port or unixsocket";
+        return Err(CliError::Misuse(why.into()));
+    }
+    if options.port != 0 && options.port == options.tls.port {
+        return Err(CliError::Misuse("port and tls-port are the same; write port 0".into()));
+    }
+    let port = if options.tls.port == 0 { options.port } else { options.tls.port };
+    let (offset, announced) = match client_port {
+        Some(client_port) => {
+            let given = [
+                ("replica-announce-ip", options.announced_host.is_some()),
+                ("replica-announce-port", options.announced_port != 0),
+            ];
+            options.ignored.extend(given.iter().filter(|it| it.1).map(|it| it.0.to_owned()));
+            (i32::from(port) - i32::from(client_port), None)
+        }
+        None => {
+            let ip = listen.first().map_or(Ipv4Addr::LOCALHOST.into(), |it| it.at.address.ip());
+            let host = options.announced_host.clone().unwrap_or(ip.to_string());
+            let port = if options.announced_port == 0 { port } else { options.announced_port };
+            (0, Some((host, port)))
+        }
+    };
+    Ok(RedisConfig { listen, socket, offsets: [offset; 2], announced, sentinel_names })
+}
+
+fn tls(options: &Options) -> Result<Option<quorate_tls::Port>, CliError> {
+    let tls = &options.tls;
+    if tls.port == 0 {
+        return Ok(None);
+    }
+    let lacks = |what: &str| CliError::Misuse(format!("tls-port needs {what}"));
+    let pair = tls.cert_file.clone().zip(tls.key_file.clone());
+    let (cert, key) = pair.ok_or_else(|| lacks("tls-cert-file and tls-key-file"))?;
+    if !tls.lets_anyone_in && tls.ca_file.is_none() {
+        return Err(lacks("tls-ca-cert-file, or tls-auth-clients no"));
+    }
+    Ok(Some(quorate_tls::Port {
+        pair: PairFiles { cert, key },
+        dialing_pair: None,
+        authorities: tls.ca_file.clone().map_or(Authorities::System, Authorities::File),
+        demands_certificate: !tls.lets_anyone_in,
+        allowed: Default::default(),
+        versions: tls.versions,
+        cipher_suites: Default::default(),
+        protocols: &[],
+    }))
+}
+
+fn warnings(options: &Options, args: &ServeArgs) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if !options.ignored.is_empty() {
+        let names: Vec<&str> = options.ignored.iter().map(String::as_str).collect();
+        let mut text = format!("these settings have no effect here: {}", names.join(", "));
+        if names.iter().any(|name| ["save", "appendonly", "appendfsync"].contains(name)) {
+            text += ". Every write is on disk before it is acknowledged, and no RDB file is saved; back up with `quorate \
+                snapshot save` or `redis-cli --rdb`";
+        }
+        warnings.push(text);
+    }
+    for flag in REPLACED_FLAGS.iter().filter(|flag| args.sources.has(flag)) {
+        let variable = flag.to_uppercase().replace('-', "_");
+        warnings.push(format!("QUORATE_{variable} has no effect: dir, port and unixsocket count"));
+    }
+    warnings
+}

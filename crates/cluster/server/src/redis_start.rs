@@ -1,0 +1,137 @@
+//! What happens before the Redis ports accept clients: the settings take effect, and the log names the ports.
+
+use std::path::{self, Path};
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_api_redis::settings::Startup;
+use quorate_api_redis::{Port, Service};
+use quorate_tls::LogThrottle;
+use tokio::sync::watch;
+use tracing::{info, warn};
+
+use crate::config::{Config, RedisConfig, RedisListener};
+use crate::standalone::{Event, Standalone};
+
+/// The pause before the settings are given to shards that did not answer.
+const RETRY_EVERY: Duration = Duration::from_millis(100);
+
+/// What `CONFIG`, `SENTINEL` and `SHUTDOWN` need to know of the node.
+pub(crate) fn startup(
+    config: &Config,
+    redis: &RedisConfig,
+    standalone: Option<&Standalone>,
+) -> Startup {
+    let plain = || redis.listen.iter().filter(|it| it.port == Port::Any).map(|it| it.at);
+    let port = |is_tls| plain().find(|at| at.is_tls == is_tls).map_or(0, |at| at.address.port());
+    let text = |path: &Path| path::absolute(path).unwrap_or(path.into()).display().to_string();
+    let socket = redis.socket.as_ref();
+    let mut facts = vec![
+        ("port", port(false).to_string()),
+        ("tls-port", port(true).to_string()),
+        ("unixsocket", socket.map(|it| it.path.display().to_string()).unwrap_or_default()),
+        ("unixsocketperm", format!("{:o}", socket.and_then(|it| it.mode).unwrap_or(0))),
+    ];
+    let sentinel_names = redis.sentinel_names.clone();
+    let Some(standalone) = standalone else {
+        let hosts: Vec<String> = plain().map(|at| at.address.ip().to_string()).collect();
+        facts.extend([("bind", hosts.join(" ")), ("dir", text(&config.data_dir))]);
+        return Startup { facts, sentinel_names, ..Startup::default() };
+    };
+    facts.extend(standalone.facts.iter().cloned());
+    let events = standalone.events.clone();
+    // Without a receiver, the node is stopping already.
+    let shut_down = Box::new(move || _ = events.send(Event::Shutdown));
+    Startup { facts, sentinel_names, file: standalone.file.clone(), shut_down: Some(shut_down) }
+}
+
+/// Finishes the start once `looked` has changed. The receiver that is returned changes after that.
+pub(crate) fn open_after(
+    mut looked: watch::Receiver<()>,
+    service: Arc<Service>,
+    config: &Config,
+    redis: &RedisConfig,
+    standalone: Option<Arc<Standalone>>,
+) -> watch::Receiver<()> {
+    let (open, opened) = watch::channel(());
+    let tls = match &standalone {
+        Some(standalone) => standalone.tls.as_ref(),
+        None => config.client_tls.as_ref().map(|tls| &tls.port),
+    };
+    let exposed = exposed(&redis.listen, tls.is_some_and(|tls| tls.demands_certificate));
+    let redis = redis.clone();
+    tokio::spawn(async move {
+        // After an error the node is stopping, and the ports must stay closed.
+        if looked.changed().await.is_err() {
+            return open.closed().await;
+        }
+        let throttle = LogThrottle::default();
+        let settings = standalone.as_ref().map_or(&[][..], |it| &it.settings);
+        while let Err(error) = service.configure(settings).await {
+            if throttle.is_news("settings") {
+                info!(%error, "Redis clients wait until the cluster has taken the settings");
+            }
+            tokio::time::sleep(RETRY_EVERY).await;
+        }
+        open.send_replace(());
+        if !exposed.is_empty() && service.is_open_to_all() {
+            warn!(
+                ports = exposed,
+                "the Redis API is open to the network without a login; set a password, or listen on 127.0.0.1"
+            );
+        }
+        match &standalone {
+            Some(standalone) if standalone.is_loading => {}
+            _ => log_ports(&redis),
+        }
+        if let Some(standalone) = standalone {
+            // Without a receiver, the node is stopping already.
+            let _ = standalone.events.send(Event::Serving);
+        }
+    });
+    opened
+}
+
+/// The ports that other machines can reach without a certificate.
+fn exposed(listeners: &[RedisListener], demands_certificate: bool) -> String {
+    addresses(listeners, |it| {
+        let is_guarded = it.at.is_tls && demands_certificate;
+        !is_guarded && !it.at.address.ip().to_canonical().is_loopback()
+    })
+}
+
+fn addresses(listeners: &[RedisListener], is_named: impl Fn(&RedisListener) -> bool) -> String {
+    let named = listeners.iter().filter(|it| is_named(it)).map(|it| it.at);
+    crate::node::addresses(&named.collect::<Vec<_>>())
+}
+
+fn log_ports(redis: &RedisConfig) {
+    let of =
+        |port| Some(addresses(&redis.listen, |it| it.port == port)).filter(|it| !it.is_empty());
+    let socket = redis.socket.as_ref().map(|it| it.path.display().to_string());
+    // Scripts and test containers wait for these words of Redis.
+    info!(
+        ports = of(Port::Any),
+        cluster_ports = of(Port::Cluster),
+        socket,
+        "Ready to accept connections of Redis clients"
+    );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Listener;
+
+    #[test]
+    fn a_port_is_exposed_unless_it_is_local_or_demands_a_certificate() {
+        let all =
+            [("127.0.0.2:1", false), ("[::1]:1", false), ("0.0.0.0:1", false), ("[::]:2", true)];
+        let listeners = all.map(|(address, is_tls)| {
+            let at = Listener { address: address.parse().unwrap(), is_tls };
+            RedisListener { port: Port::Any, at, is_optional: false }
+        });
+        assert_eq!(exposed(&listeners, false), "0.0.0.0:1, [::]:2 (TLS)");
+        assert_eq!(exposed(&listeners, true), "0.0.0.0:1");
+    }
+}

@@ -1,0 +1,48 @@
+//! A node that stands in for a Redis server: what `redis-server` adds to a [`Config`].
+
+use std::time::Duration;
+
+use quorate_api_redis::settings::{ConfigFile, Setting};
+use tokio::sync::mpsc;
+
+use crate::config::{Config, SocketFile};
+use crate::node::{self, Serving};
+
+/// What a `redis.conf` says beyond the [`Config`], and the way back to the program that runs the node.
+#[derive(Debug)]
+pub struct Standalone {
+    /// They hold before the first client is served.
+    pub settings: Vec<Setting>,
+    /// More settings for `CONFIG GET`, which the program has put into effect.
+    pub facts: Vec<(&'static str, String)>,
+    /// For `CONFIG REWRITE`.
+    pub file: Option<ConfigFile>,
+    /// The TLS of the Redis ports that speak it.
+    pub tls: Option<quorate_tls::Port>,
+    /// `maxclients`. The limit on open files may allow fewer.
+    pub clients_max: Option<usize>,
+    /// `tcp-keepalive`
+    pub keep_alive: Option<Duration>,
+    /// Where the etcd API is served too, if the file system allows that.
+    pub admin_socket: Option<SocketFile>,
+    /// Whether the node runs only to take in an RDB file. It then tells no one that it is ready, except through `events`.
+    pub is_loading: bool,
+    /// Each event is sent once, or once for each `SHUTDOWN`.
+    pub events: mpsc::UnboundedSender<Event>,
+}
+
+/// What the program learns from the node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Event {
+    /// Redis clients are served from now on.
+    Serving,
+    /// A client has sent `SHUTDOWN`.
+    Shutdown,
+}
+
+impl Standalone {
+    /// As [`serve`](crate::serve).
+    pub fn serve(self, config: Config, shutdown: impl Future<Output = ()> + 'static) -> Serving {
+        node::boxed(config, Some(self), Box::pin(shutdown))
+    }
+}

@@ -1,0 +1,227 @@
+//! `CONFIG`. It tells only values that are true here, and accepts only changes that take effect.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use quorate_redis::eviction::Eviction;
+use quorate_redis::pattern;
+
+use super::state::Session;
+use super::{memory_limit, notifications};
+use crate::answer;
+use crate::keyspace::{Keyspace, Unavailable};
+use crate::parse::words::{SYNTAX, wrong_arity};
+use crate::port::Port;
+use crate::resp::value::{ErrorText, Value};
+use crate::service::Service;
+use crate::settings::Setting;
+use crate::settings::catalog::{self, Fate};
+
+/// How much of a client's word an error repeats.
+const SHOWN_BYTES_MAX: usize = 128;
+
+/// `CONFIG subcommand …`
+pub(super) async fn respond(session: &mut Session, request: &[Bytes]) -> Value {
+    let outcome = match (request[1].to_ascii_lowercase().as_slice(), &request[2..]) {
+        (b"get", patterns @ [_, ..]) => get(session, patterns).await,
+        (b"set", pairs @ [_, _, ..]) => set(session, pairs).await,
+        (b"rewrite", []) => rewrite(session).await,
+        (b"resetstat", []) => Ok(Value::OK),
+        (name @ (b"get" | b"set" | b"rewrite" | b"resetstat"), _) => {
+            Ok(Value::Error(wrong_arity(&format!("config|{}", shown(name)))))
+        }
+        _ => {
+            let name = shown(&request[1]);
+            Ok(Value::error(format!("ERR unknown subcommand '{name}'. Try CONFIG HELP.")))
+        }
+    };
+    outcome.unwrap_or_else(|error| answer::unavailable(&error))
+}
+
+impl Service {
+    /// Gives settings these values. Stored settings that have them already are not written.
+    ///
+    /// # Errors
+    /// If a shard does not answer. The call can be repeated.
+    pub async fn configure(&self, settings: &[Setting]) -> Result<(), Unavailable> {
+        let present = self.read_settings(&*self.keyspace, settings).await?;
+        let changes: Vec<_> = settings.iter().copied().filter(|it| !present.contains(it)).collect();
+        self.write_settings(&*self.keyspace, &changes).await
+    }
+
+    /// The same settings with their present values. Asks shards only for stored ones.
+    async fn read_settings(
+        &self,
+        keyspace: &dyn Keyspace,
+        settings: &[Setting],
+    ) -> Result<Vec<Setting>, Unavailable> {
+        let is_memory = |it: &Setting| matches!(it, Setting::MemoryLimit(_) | Setting::Policy(_));
+        let memory = match settings.iter().any(is_memory) {
+            true => memory_limit::get(keyspace).await?,
+            false => Default::default(),
+        };
+        let mut present = Vec::new();
+        for setting in settings {
+            present.push(match setting {
+                Setting::MemoryLimit(_) => Setting::MemoryLimit(memory.bytes_max),
+                Setting::Policy(_) => Setting::Policy(memory.policy),
+                Setting::Notifications(_) => {
+                    Setting::Notifications(notifications::get(keyspace).await?)
+                }
+                Setting::IdleTimeout(_) => {
+                    Setting::IdleTimeout(self.settings.idle_timeout_s.load(Ordering::Relaxed))
+                }
+                Setting::ProtectedMode(_) => {
+                    Setting::ProtectedMode(self.settings.is_protected.load(Ordering::Relaxed))
+                }
+            });
+        }
+        Ok(present)
+    }
+
+    /// Writes the stored settings first, because only they can fail.
+    async fn write_settings(
+        &self,
+        keyspace: &dyn Keyspace,
+        settings: &[Setting],
+    ) -> Result<(), Unavailable> {
+        let (mut bytes_max, mut policy, mut classes) = (None, None, None);
+        for setting in settings {
+            match *setting {
+                Setting::MemoryLimit(bytes) => bytes_max = Some(bytes),
+                Setting::Policy(chosen) => policy = Some(chosen),
+                Setting::Notifications(chosen) => classes = Some(chosen),
+                _ => {}
+            }
+        }
+        let has_memory = bytes_max.is_some() || policy.is_some();
+        if has_memory {
+            memory_limit::set(keyspace, Eviction::Configure { bytes_max, policy }).await?;
+        }
+        if let Some(classes) = classes {
+            let partly = |error: Unavailable| Unavailable::Unknown(error.to_string());
+            let written = notifications::set(keyspace, classes).await;
+            if has_memory { written.map_err(partly) } else { written }?;
+        }
+        for setting in settings {
+            match *setting {
+                Setting::MemoryLimit(_) | Setting::Policy(_) | Setting::Notifications(_) => {}
+                Setting::IdleTimeout(seconds) => {
+                    self.settings.idle_timeout_s.store(seconds, Ordering::Relaxed);
+                }
+                Setting::ProtectedMode(is_on) => {
+                    self.settings.is_protected.store(is_on, Ordering::Relaxed);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The settings that never change, as they are on the session's port.
+fn facts(session: &Session) -> Vec<(&'static str, String)> {
+    let (service, is_cluster) = (&session.service, session.port == Port::Cluster);
+    let keep_alive_s = service.config.keep_alive.map_or(0, |it| it.interval.as_secs().max(1));
+    let mut facts = catalog::fixed();
+    facts.extend([
+        ("cluster-enabled", if is_cluster { "yes" } else { "no" }.into()),
+        ("maxclients", service.config.connections_max.to_string()),
+        ("tcp-keepalive", keep_alive_s.to_string()),
+    ]);
+    facts.extend(service.settings.startup.facts.iter().cloned());
+    for (name, value) in facts.iter_mut().filter(|_| is_cluster) {
+        match (*name, value.parse::<u16>()) {
+            ("databases", _) => *value = "1".into(),
+            ("port" | "tls-port", Ok(port @ 1..)) => *value = port.saturating_add(1).to_string(),
+            _ => {}
+        }
+    }
+    facts
+}
+
+async fn get(session: &Session, patterns: &[Bytes]) -> Result<Value, Unavailable> {
+    let lower: Vec<Vec<u8>> = patterns.iter().map(|it| it.to_ascii_lowercase()).collect();
+    // As in Redis, a name without wildcards comes back as the client has written it.
+    let key = |name: &'static str| match lower.iter().position(|it| it == name.as_bytes()) {
+        Some(at) => Some(Value::Bulk(patterns[at].clone())),
+        None => {
+            lower.iter().any(|it| pattern::matches(it, name.as_bytes())).then(|| Value::bulk(name))
+        }
+    };
+    let facts = facts(session).into_iter();
+    let mut found: Vec<_> =
+        facts.filter_map(|(name, value)| Some((key(name)?, Value::bulk(value)))).collect();
+    let mut asked_for = Setting::defaults();
+    asked_for.retain(|setting| setting.names().iter().any(|name| key(name).is_some()));
+    for setting in session.service.read_settings(&*session.access, &asked_for).await? {
+        let keys = setting.names().iter().filter_map(|name| key(name));
+        found.extend(keys.map(|key| (key, Value::Bulk(setting.value()))));
+    }
+    Ok(Value::Map(found))
+}
+
+async fn set(session: &mut Session, pairs: &[Bytes]) -> Result<Value, Unavailable> {
+    let settings = match parse_changes(&facts(session), pairs) {
+        Ok(settings) => settings,
+        Err(error) => return Ok(Value::Error(error)),
+    };
+    session.service.write_settings(&*session.access, &settings).await?;
+    Ok(Value::OK)
+}
+
+/// Checks all names and values of `CONFIG SET`. A setting that cannot change may be given the value that it has.
+fn parse_changes(facts: &[(&str, String)], pairs: &[Bytes]) -> Result<Vec<Setting>, ErrorText> {
+    let (pairs, []) = pairs.as_chunks::<2>() else { return Err(SYNTAX) };
+    let (mut settings, mut seen) = (Vec::new(), BTreeSet::new());
+    for [written, value] in pairs {
+        let (written, name) = (shown(written), shown(written).to_ascii_lowercase());
+        let failed = |name: &str, why: &str| -> ErrorText {
+            format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {why}").into()
+        };
+        let Some(fate) = catalog::fate(&name) else {
+            let text = "ERR Unknown option or number of arguments for CONFIG SET";
+            return Err(format!("{text} - '{written}'").into());
+        };
+        if !seen.insert(Setting::named(&name).map_or(name.clone(), |it| it.name().into())) {
+            return Err(failed(&written, "duplicate parameter"));
+        }
+        let fact = facts.iter().find(|(known, _)| *known == name).map(|(_, fact)| fact);
+        let why = match (fate, fact) {
+            (Fate::Changeable(setting), _) => {
+                settings.push(setting.with_value(value).map_err(|why| failed(&name, &why))?);
+                continue;
+            }
+            (_, Some(fact)) if catalog::is_same_value(value, fact) => continue,
+            (Fate::Fixed(_), Some(fact)) => {
+                format!("can't set immutable config; it is '{fact}' here")
+            }
+            (Fate::Fixed(_) | Fate::AtStart, _) => "can't set immutable config".into(),
+            (Fate::Meaningless(why), _) => format!("it has no meaning here. {why}"),
+            (Fate::Unsafe { advice, .. }, _) => advice.into(),
+        };
+        return Err(failed(&written, &why));
+    }
+    Ok(settings)
+}
+
+async fn rewrite(session: &Session) -> Result<Value, Unavailable> {
+    let service = &session.service;
+    let Some(file) = service.settings.startup.file.clone() else {
+        return Ok(Value::error("ERR The server is running without a config file"));
+    };
+    let _alone = service.settings.rewriting.lock().await;
+    let settings = service.read_settings(&*session.access, &Setting::defaults()).await?;
+    let rewritten = tokio::task::spawn_blocking(move || file.rewrite(&settings)).await;
+    Ok(match rewritten.unwrap_or_else(|error| Err(error.to_string())) {
+        Ok(()) => {
+            tracing::info!(file = ?service.settings.config_file(), "CONFIG REWRITE has succeeded");
+            Value::OK
+        }
+        Err(why) => Value::error(format!("ERR Rewriting config file: {why}")),
+    })
+}
+
+pub(super) fn shown(word: &[u8]) -> String {
+    String::from_utf8_lossy(&word[..word.len().min(SHOWN_BYTES_MAX)]).into_owned()
+}

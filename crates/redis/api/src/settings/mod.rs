@@ -1,0 +1,83 @@
+//! The settings of Redis, as `redis.conf`, the command line of `redis-server` and `CONFIG` name them.
+//!
+//! | module | what it does |
+//! |---|---|
+//! | [`catalog`] | says what becomes of each name |
+//! | [`file`](mod@file) | reads a `redis.conf` |
+//! | `rewrite.rs` | writes the present settings into it |
+//! | `setting.rs` | parses the settings that can change while a node runs |
+
+pub mod catalog;
+pub mod file;
+pub(crate) mod rewrite;
+mod setting;
+
+#[cfg(test)]
+mod tests;
+
+use std::net::IpAddr;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use crate::service::Service;
+pub use rewrite::ConfigFile;
+pub(crate) use setting::policy_name;
+pub use setting::{Setting, integer_in, switch};
+
+/// The primary's name for Sentinel clients, unless a node is given others.
+pub const SENTINEL_NAME: &str = "mymaster";
+
+/// What a node was started with.
+pub struct Startup {
+    /// Settings that never change, with their true values.
+    pub facts: Vec<(&'static str, String)>,
+    /// The names by which Sentinel clients ask for the primary.
+    pub sentinel_names: Vec<String>,
+    /// The file that `CONFIG REWRITE` writes.
+    pub file: Option<ConfigFile>,
+    /// Begins to stop the node. Without it, `SHUTDOWN` is refused.
+    pub shut_down: Option<Box<dyn Fn() + Send + Sync>>,
+}
+
+/// The settings that hold on one node.
+#[derive(Default)]
+pub(crate) struct NodeSettings {
+    pub(crate) startup: Startup,
+    /// `timeout`; 0 for none.
+    pub(crate) idle_timeout_s: AtomicU64,
+    /// `protected-mode`
+    pub(crate) is_protected: AtomicBool,
+    /// Held while the file is rewritten.
+    pub(crate) rewriting: tokio::sync::Mutex<()>,
+}
+
+impl Default for Startup {
+    fn default() -> Self {
+        let sentinel_names = vec![SENTINEL_NAME.into()];
+        Startup { facts: Vec::new(), sentinel_names, file: None, shut_down: None }
+    }
+}
+
+impl Service {
+    /// Whether protected mode refuses a new client at this address.
+    pub(crate) fn is_protected_from(&self, address: IpAddr) -> bool {
+        self.settings.keeps_out(address) && !self.needs_login()
+    }
+
+    /// Whether any client that reaches a port may use the data.
+    pub fn is_open_to_all(&self) -> bool {
+        !self.settings.is_protected.load(Ordering::Relaxed) && !self.needs_login()
+    }
+}
+
+impl NodeSettings {
+    /// The absolute path of the node's `redis.conf`, if it has one.
+    pub(crate) fn config_file(&self) -> Option<&Path> {
+        self.startup.file.as_ref().map(|file| &*file.path)
+    }
+
+    /// Whether protected mode keeps a client at this address out while no login is needed.
+    pub(crate) fn keeps_out(&self, address: IpAddr) -> bool {
+        self.is_protected.load(Ordering::Relaxed) && !address.to_canonical().is_loopback()
+    }
+}

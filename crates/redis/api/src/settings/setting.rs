@@ -1,0 +1,163 @@
+//! The settings that can change while a node runs, and the forms of values. The errors have the texts of Redis.
+
+use std::ops::RangeInclusive;
+
+use bytes::Bytes;
+use quorate_redis::eviction::Policy;
+use quorate_redis::notification::Classes;
+use quorate_redis::number::parse_integer;
+
+const POLICIES: [(&str, Policy); 8] = [
+    ("volatile-lru", Policy::VolatileLru),
+    ("volatile-lfu", Policy::VolatileLfu),
+    ("volatile-random", Policy::VolatileRandom),
+    ("volatile-ttl", Policy::VolatileTtl),
+    ("allkeys-lru", Policy::AllKeysLru),
+    ("allkeys-lfu", Policy::AllKeysLfu),
+    ("allkeys-random", Policy::AllKeysRandom),
+    ("noeviction", Policy::NoEviction),
+];
+
+/// A setting with its value. The first three are stored in the cluster, and the others hold on one node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Setting {
+    /// `maxmemory`, in bytes.
+    MemoryLimit(u64),
+    /// `maxmemory-policy`
+    Policy(Policy),
+    /// `notify-keyspace-events`
+    Notifications(Classes),
+    /// `timeout`, in seconds.
+    IdleTimeout(u64),
+    /// `protected-mode`
+    ProtectedMode(bool),
+}
+
+impl Setting {
+    /// Each setting with the value that it has in Redis unless it is given another.
+    pub fn defaults() -> Vec<Setting> {
+        vec![
+            Setting::MemoryLimit(0),
+            Setting::Policy(Policy::NoEviction),
+            Setting::Notifications(Classes::default()),
+            Setting::IdleTimeout(0),
+            Setting::ProtectedMode(true),
+        ]
+    }
+
+    /// The setting of a name in lower case, with its default value.
+    pub fn named(name: &str) -> Option<Setting> {
+        Self::defaults().into_iter().find(|setting| setting.names().contains(&name))
+    }
+
+    /// Its name in Redis, and then any other that Valkey has for it.
+    pub(crate) fn names(self) -> &'static [&'static str] {
+        match self {
+            Setting::MemoryLimit(_) => &["maxmemory"],
+            Setting::Policy(_) => &["maxmemory-policy"],
+            Setting::Notifications(_) => &["notify-keyspace-events"],
+            Setting::IdleTimeout(_) => &["timeout"],
+            Setting::ProtectedMode(_) => &["protected-mode"],
+        }
+    }
+
+    /// Its name in Redis.
+    pub fn name(self) -> &'static str {
+        self.names()[0]
+    }
+
+    /// Whether it holds for all nodes, and outlasts a restart.
+    pub fn is_stored(self) -> bool {
+        matches!(self, Setting::MemoryLimit(_) | Setting::Policy(_) | Setting::Notifications(_))
+    }
+
+    /// The same setting with another value.
+    ///
+    /// # Errors
+    /// What is wrong with the value.
+    pub fn with_value(self, text: &[u8]) -> Result<Setting, String> {
+        let count = |most: i64| integer_in(text, 0..=most).map(i64::unsigned_abs);
+        Ok(match self {
+            Setting::MemoryLimit(_) => {
+                Setting::MemoryLimit(bytes(text).ok_or("argument must be a memory value")?)
+            }
+            Setting::Policy(_) => Setting::Policy(policy(text)?),
+            Setting::Notifications(_) => Setting::Notifications(classes(text)?),
+            Setting::IdleTimeout(_) => Setting::IdleTimeout(count(i32::MAX.into())?),
+            Setting::ProtectedMode(_) => Setting::ProtectedMode(switch(text)?),
+        })
+    }
+
+    /// Its value, as `CONFIG GET` tells it.
+    pub(crate) fn value(self) -> Bytes {
+        let text = match self {
+            Setting::MemoryLimit(number) | Setting::IdleTimeout(number) => number.to_string(),
+            Setting::Policy(policy) => policy_name(policy).into(),
+            Setting::Notifications(classes) => classes.to_string(),
+            Setting::ProtectedMode(is_on) => if is_on { "yes" } else { "no" }.into(),
+        };
+        text.into()
+    }
+}
+
+/// Parses `yes` or `no`.
+///
+/// # Errors
+/// If it is neither.
+pub fn switch(text: &[u8]) -> Result<bool, String> {
+    match text.to_ascii_lowercase().as_slice() {
+        b"yes" => Ok(true),
+        b"no" => Ok(false),
+        _ => Err("argument must be 'yes' or 'no'".into()),
+    }
+}
+
+/// Parses a decimal number.
+///
+/// # Errors
+/// If it is none, or outside the range.
+pub fn integer_in(text: &[u8], range: RangeInclusive<i64>) -> Result<i64, String> {
+    match parse_integer(text) {
+        Some(number) if range.contains(&number) => Ok(number),
+        Some(_) => {
+            Err(format!("argument must be between {} and {} inclusive", range.start(), range.end()))
+        }
+        None => Err("argument couldn't be parsed into an integer".into()),
+    }
+}
+
+/// A number of bytes with a unit: `k`, `m` and `g` are powers of 1000, and `kb`, `mb` and `gb` of 1024.
+pub(super) fn bytes(text: &[u8]) -> Option<u64> {
+    let (digits, unit) = text.split_at(text.iter().take_while(|it| it.is_ascii_digit()).count());
+    let factor = match unit.to_ascii_lowercase().as_slice() {
+        b"" | b"b" => 1,
+        b"k" => 1_000,
+        b"m" => 1_000_000,
+        b"g" => 1_000_000_000,
+        b"kb" => 1 << 10,
+        b"mb" => 1 << 20,
+        b"gb" => 1 << 30,
+        _ => return None,
+    };
+    let add = |number: u64, digit: &u8| number.checked_mul(10)?.checked_add((digit - b'0').into());
+    digits.iter().try_fold(0, add)?.checked_mul(factor)
+}
+
+pub(crate) fn policy_name(policy: Policy) -> &'static str {
+    POLICIES.iter().find(|(_, known)| *known == policy).map_or("", |(name, _)| name)
+}
+
+fn policy(text: &[u8]) -> Result<Policy, String> {
+    let known = POLICIES.iter().find(|(name, _)| text.eq_ignore_ascii_case(name.as_bytes()));
+    known.map(|(_, policy)| *policy).ok_or_else(|| {
+        let names = POLICIES.map(|(name, _)| name).join(", ");
+        format!("argument(s) must be one of the following: {names}")
+    })
+}
+
+fn classes(letters: &[u8]) -> Result<Classes, &'static str> {
+    Classes::parse(letters).ok_or(match letters.contains(&b'm') {
+        true => "misses of keys (m) are not notified here",
+        false => "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.",
+    })
+}

@@ -1,0 +1,224 @@
+"""The binary under the name redis-server, and CONFIG, SENTINEL and SHUTDOWN, beside a real Valkey."""
+
+import os
+import signal
+import socket
+import ssl
+import stat
+import subprocess
+from contextlib import closing, suppress
+
+import pytest
+from local_cluster import free_base_port
+from nodes import WITHIN_S, ask, wait_until
+from servers import running, valkey_program
+from wire import Connection, Error, Status
+
+OK = Status("OK")
+
+
+class Server:
+    """A `redis-server` on 127.0.0.1 with a directory of its own."""
+
+    def __init__(self, cluster, name="server", port=None):
+        self.cluster, self.dir, self.port = cluster, cluster.directory / name, port or free_base_port(1)
+        self.log, self.program = cluster.directory / f"{name}.log", cluster.directory / "redis-server"
+        self.name = name
+        self.dir.mkdir()
+        if not self.program.exists():
+            self.program.symlink_to(cluster.binary)
+
+    def command(self, *words):
+        return [self.program, *map(str, words), "--bind", "127.0.0.1", "--port", str(self.port), "--dir", self.dir]
+
+    def start(self, *words):
+        self.launch(*words)
+        return self.await_ready()
+
+    def launch(self, *words, **variables):
+        with self.log.open("wb") as log:
+            self.process = subprocess.Popen(self.command(*words), stdout=log, stderr=log, env=os.environ | variables)
+        self.cluster.cleanup.enter_context(self.process)
+        self.cluster.cleanup.callback(self.process.kill)
+
+    def await_ready(self):
+        wait_until([self], "it is ready", lambda: "Ready to accept connections" in self.log.read_text())
+        return self.connect()
+
+    def connect(self, at=None):
+        return self.cluster.cleanup.enter_context(closing(Connection(at or self.port, WITHIN_S)))
+
+    def run(self, *words):
+        """The exit code and the errors of a start that ends by itself."""
+        done = subprocess.run(self.command(*words), capture_output=True, text=True, timeout=WITHIN_S, check=False)
+        return done.returncode, done.stderr
+
+    def shut_down(self, client):
+        with pytest.raises(ConnectionError):
+            client.ask("SHUTDOWN", "NOSAVE")
+        assert self.process.wait(WITHIN_S) == 0
+
+
+def settings(client, pattern="*"):
+    words = [word.decode() for word in client.ask("CONFIG", "GET", pattern)]
+    return dict(zip(words[::2], words[1::2]))
+
+
+def test_all_settings_of_valkey_are_known_and_config_answers_as_valkey_does(cluster):
+    theirs, server = Connection(cluster.start_valkey()), Server(cluster)
+    cluster.cleanup.callback(theirs.close)
+    file = server.dir / "all.conf"
+    given = {name: value for name, value in settings(theirs).items() if value and name != "dir"}
+    file.write_text("".join(f'{name} "{value}"\n' for name, value in given.items()))
+    ours = server.start(file)
+    [listed] = [line for line in server.log.read_text().splitlines() if "no effect" in line]
+    assert listed.count(" hz,") == 1 and " maxmemory," not in listed
+    told = settings(ours)
+    assert told.keys() <= settings(theirs).keys()
+    assert (told["appendfsync"], told["save"], told["port"], told["dir"]) == ("always", "", str(server.port), str(server.dir))
+    for line in """CONFIG SET maxmemory 1gb notify-keyspace-events Ex TIMEOUT 900; CONFIG GET TimeOut; CONFIG GET notify-k*
+        CONFIG SET timeout 7 maxmemory x; CONFIG GET timeout; CONFIG SET timeout x; CONFIG SET timeout -1; CONFIG SET a b
+        CONFIG SET timeout 1 timeout 2; CONFIG SET timeout 1 x; CONFIG SET port; CONFIG SET protected-mode 1
+        CONFIG SET appendonly yes; CONFIG SET daemonize yes; CONFIG GET nothing; CONFIG REWRITE x; CONFIG RESETSTAT
+        SHUTDOWN x; SHUTDOWN ABORT; SHUTDOWN SAVE NOSAVE""".replace("\n", ";").split(";"):
+        assert ours.ask(*line.split()) == theirs.ask(*line.split()), line
+    for name, value in [("appendfsync", "no"), ("hz", "20"), ("dir", "/")]:
+        assert f"'{name}'" in ours.ask("CONFIG", "SET", name, value).text
+
+
+def test_the_file_decides_at_each_start_and_rewrite_changes_it(cluster):
+    server = Server(cluster)
+    file, path = server.dir / "redis.conf", server.dir / "s"
+    file.write_bytes(b"\xef\xbb\xbf# Bob's\r\nMAXMEMORY '96MB'\r\nunixsocket s\r\nunixsocketperm 660\r\n")
+    server.start(file)
+    client = server.connect(str(path))
+    assert stat.S_IMODE(path.stat().st_mode) == 0o660
+    assert settings(client)["maxmemory"] == str(96 << 20)
+    changes = ["CONFIG SET maxmemory-policy allkeys-lru", "CONFIG REWRITE", "CONFIG SET maxmemory 1gb notify-keyspace-events KA"]
+    assert client.pipeline([line.split() for line in [*changes, "SET a 1"]]) == [OK] * 4
+    assert server.run() == (1, f"quorate: another server uses {server.dir}; give each its own --dir\n")
+    # A second server needs no other port than its own.
+    assert Server(cluster, "next", server.port + 1).start().ask("GET", "a") is None
+    server.shut_down(client)
+    assert not path.exists()
+    client = server.start(file)
+    told = settings(client)
+    assert [told[it] for it in ("maxmemory", "maxmemory-policy", "notify-keyspace-events")] == [str(96 << 20), "allkeys-lru", ""]
+    assert client.ask("GET", "a") == b"1"
+
+
+def test_the_files_of_redis_are_loaded_or_refused_and_never_changed(cluster):
+    server, port = Server(cluster), free_base_port(1)
+    dump, aof = server.dir / "dump.rdb", server.dir / "appendonlydir"
+    words = [valkey_program(), "--bind", "127.0.0.1", "--port", str(port), "--dir", str(server.dir), "--appendonly", "yes"]
+    with running(words, port, cluster.directory / "valkey.log"), closing(Connection(port)) as theirs:
+        theirs.pipeline([["SELECT", 3], ["RPUSH", "jobs", "a", "b"], ["SAVE"]])
+    saved = dump.read_bytes()
+    code, said = server.run()
+    assert code == 1 and f"{aof} holds append-only data" in said
+    aof.rename(cluster.directory / "moved")
+    dump.write_bytes(saved[:-12])
+    assert server.run()[0] == 1 and [it.name for it in server.dir.iterdir()] == ["dump.rdb"]
+    dump.write_bytes(saved)
+    for left in (b"a", b"b"):
+        client = server.start()
+        assert client.pipeline([["SELECT", 3], ["LPOP", "jobs"]]) == [OK, left]
+        server.shut_down(client)
+    assert dump.read_bytes() == saved
+    dump.write_bytes(saved + b"other")
+    assert "was never loaded" in server.run()[1]
+    dump.rename(server.dir / "kept")
+    assert server.run("--unixsocket", "kept")[0] == 1 and (server.dir / "kept").read_bytes() == saved + b"other"
+
+
+@pytest.mark.full
+def test_a_daemon_serves_when_its_parent_returns_and_its_log_can_be_rotated(cluster):
+    server = Server(cluster)
+    words, pid_file, log = ["--daemonize", "yes", "--pidfile", "pid", "--logfile", "log"], server.dir / "pid", server.dir / "log"
+    assert server.run(*words) == (0, "")
+    pid = int(pid_file.read_text())
+    try:
+        assert server.connect().ask("PING") == Status("PONG") and os.getsid(pid) == pid
+        code, said = server.run(*words)
+        assert code == 1 and "another server" in said
+        log.rename(server.dir / "log.1")
+        os.kill(pid, signal.SIGHUP)
+        assert server.connect().ask("PING") == Status("PONG")
+    finally:
+        with suppress(ProcessLookupError):
+            os.kill(pid, signal.SIGTERM)
+    wait_until([], "the pidfile is removed", lambda: not pid_file.exists())
+    assert "node stopped" in log.read_text()
+
+
+@pytest.mark.full
+def test_the_tls_port_demands_a_certificate_unless_it_is_told_otherwise(cluster):
+    server = Server(cluster)
+    cert, key, port = str(server.dir / "cert"), str(server.dir / "key"), server.port + 1
+    request = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=test -addext subjectAltName=IP:127.0.0.1"
+    more = ["-addext", "basicConstraints=critical,CA:FALSE", "-out", cert, "-keyout", key]
+    subprocess.run([*request.split(), *more], check=True, capture_output=True)
+    words = ["--tls-port", port, "--tls-cert-file", cert, "--tls-key-file", key, "--tls-ca-cert-file", cert]
+
+    def is_served(shows_certificate):
+        context = ssl.create_default_context(cafile=cert)
+        if shows_certificate:
+            context.load_cert_chain(cert, key)
+        plain = socket.create_connection(("127.0.0.1", port), WITHIN_S)
+        with suppress(OSError), context.wrap_socket(plain, server_hostname="127.0.0.1") as stream:
+            stream.sendall(b"PING\r\n")
+            return stream.recv(7) == b"+PONG\r\n"
+        return False
+
+    client = server.start(*words)
+    assert (is_served(True), is_served(False)) == (True, False)
+    server.shut_down(client)
+    server.start(*words, "--tls-auth-clients", "no")
+    assert is_served(False)
+
+
+@pytest.mark.full
+def test_variables_make_a_cluster_of_such_servers(cluster):
+    ports = [free_base_port(1) for _ in range(3)]
+    members = ",".join(f"n{port}=http://127.0.0.1:{port + 2}" for port in ports)
+    servers = [Server(cluster, f"n{port}", port) for port in ports]
+    for server in servers:
+        variables = {
+            "QUORATE_NAME": server.dir.name,
+            "QUORATE_LISTEN_CLIENT_URLS": f"http://127.0.0.1:{server.port + 1}",
+            "QUORATE_LISTEN_PEER_URLS": f"http://127.0.0.1:{server.port + 2}",
+            "QUORATE_INITIAL_CLUSTER": members,
+        }
+        server.launch("--maxmemory", "1gb", **variables)
+    clients = [server.await_ready() for server in servers]
+    assert clients[0].ask("SET", "a", 1) == OK and clients[2].ask("GET", "a") == b"1"
+    wait_until(servers, "all are known", lambda: len(clients[0].ask("SENTINEL", "SENTINELS", "mymaster")) == 2)
+    assert {int(it[5]) for it in clients[0].ask("SENTINEL", "SENTINELS", "mymaster")} == set(ports[1:])
+    servers[0].shut_down(clients[0])
+    assert "QUORATE_LISTEN_PEER_URLS" in servers[0].run()[1]
+
+
+def test_sentinels_agree_on_a_live_node_and_announce_the_next(cluster):
+    def socket_of(index):
+        return {"QUORATE_REDIS_SOCKET": str(cluster.directory / f"s{index}")}
+
+    def named(node):
+        return ask(node, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "jobs")
+
+    nodes = cluster.start(3, ("--redis", "--redis-sentinel-names", "cache,jobs"), socket_of)
+    with closing(Connection(str(cluster.directory / "s0"))) as local:
+        assert local.ask("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster") is None
+        assert local.ask("SENTINEL", "MASTER", "mymaster") == Error("ERR No such master with that name")
+        assert [it[1] for it in local.ask("SENTINEL", "MASTERS")] == [b"cache", b"jobs"]
+        assert "refused" in local.ask("SENTINEL", "FAILOVER", "jobs").text and "refused" in local.ask("SHUTDOWN").text
+    assert f"127.0.0.1:{nodes[0].redis_port}" in nodes[0].log.read_text()
+    cluster.until("all name one node", lambda: len({repr(named(node)) for node in nodes}) == 1 and isinstance(named(nodes[0]), list))
+    subscribers = {node: cluster.connect(node) for node in nodes}
+    assert all(it.ask("SUBSCRIBE", "+switch-master")[2] == 1 for it in subscribers.values())
+    port = int(named(nodes[0])[1])
+    [old] = [node for node in nodes if node.redis_port == port]
+    assert old.stop() == 0
+    for node in set(nodes) - {old}:
+        while (words := subscribers[node].read()[2].split())[0] != b"jobs" or int(words[4]) == port:
+            pass
+        assert int(words[4]) in [it.redis_port for it in nodes]
