@@ -8,11 +8,12 @@ use std::time::Instant;
 
 use bytes::{Buf, Bytes, BytesMut};
 use prost::Message;
+use quorate_api_etcd::ResponseDecoder;
 use quorate_client::proto::etcdserverpb::{PutRequest, RangeRequest, RangeResponse, TxnResponse};
 use tonic::Code;
 
 use crate::bench::connection::{Answer, Call, REPLY_BYTES_MAX, Request};
-use crate::bench::hpack::{self, Decoder, Encoder, Status};
+use crate::bench::hpack::{self, Encoder, Status};
 use crate::bench::transaction;
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -77,7 +78,7 @@ struct Sending {
 #[derive(Debug)]
 pub(super) struct Grpc {
     encoder: Encoder,
-    decoder: Decoder,
+    decoder: ResponseDecoder,
     unsent: VecDeque<(Stream, Bytes)>,
     sending: Option<Sending>,
     open: BTreeMap<u32, Stream>,
@@ -130,7 +131,7 @@ impl Grpc {
         put_frame(WINDOW_UPDATE, 0, 0, &(OUR_WINDOW - FIRST_WINDOW).to_be_bytes(), out);
         Grpc {
             encoder: Encoder::new(authority),
-            decoder: Decoder::default(),
+            decoder: ResponseDecoder::default(),
             unsent: VecDeque::new(),
             sending: None,
             open: BTreeMap::new(),
@@ -288,7 +289,7 @@ impl Grpc {
         // The headers of a stream that has ended still change the table.
         let mut ignored = Status::default();
         let status = self.open.get_mut(&id).map_or(&mut ignored, |stream| &mut stream.status);
-        self.decoder.read(&self.block, status)?;
+        status.read(&mut self.decoder, &self.block)?;
         self.block.clear();
         Some(self.block_is_last)
     }

@@ -37,6 +37,7 @@ pub(crate) use body::RequestBody;
 use connection::Connection;
 use frame::Violation;
 pub(crate) use head::Head;
+pub use hpack::ResponseDecoder;
 
 /// The size of the buffer for reading. It grows from the first to the second while reads fill it.
 const INPUT_BYTES: std::ops::Range<usize> = 4 << 10..32 << 10;

@@ -58,6 +58,7 @@ pub use error::Error;
 pub use face::{
     AuthBarrier, Clocks, ETCD_VERSION, Face, FaceConfig, MESSAGE_OVERHEAD_BYTES, REQUEST_BYTES_MAX,
 };
+pub use http2::ResponseDecoder;
 pub use pages::is_cross_origin;
 pub use quorate_etcd_proto as proto;
 pub use quorate_frontend::listener::ClientListener;

@@ -107,6 +107,13 @@ struct Entry {
     is_well_formed: bool,
 }
 
+/// Decodes the heads that a server sends on one connection. It is for clients that write their own frames.
+#[derive(Debug)]
+pub struct ResponseDecoder {
+    decoder: Decoder,
+    fields: Fields,
+}
+
 /// Encodes the heads of one connection. It indexes only the [`Common`] fields, so its table never evicts one.
 #[derive(Debug)]
 pub(super) struct Encoder {
@@ -204,6 +211,20 @@ impl Decoder {
         {
             self.table_bytes -= oldest.text.len() + FIELD_OVERHEAD_BYTES;
         }
+    }
+}
+
+impl Default for ResponseDecoder {
+    fn default() -> Self {
+        ResponseDecoder { decoder: Decoder::new(), fields: Fields::default() }
+    }
+}
+
+impl ResponseDecoder {
+    /// The names and values in the next block. None if it is damaged or too long, and the connection must end.
+    pub fn decode(&mut self, block: &[u8]) -> Option<impl Iterator<Item = (&[u8], &[u8])>> {
+        self.decoder.decode(block, &mut self.fields).ok()?;
+        Some(self.fields.after(0))
     }
 }
 
