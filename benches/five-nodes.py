@@ -13,6 +13,8 @@ behind is cut short, and has no percentiles. Then a few short steps search for t
 
 Valkey has four replicas, all with `appendfsync always`. The table is also written to target/five-nodes.md.
 
+Below the table are the counts of each Quorate node in the rows with only writes: turns of its loop, syncs, messages and wake-ups.
+
 Needs Linux and redis-cli; Go for etcd; valkey-server or micromamba for Valkey.
 """
 
@@ -23,8 +25,10 @@ import contextlib
 import itertools
 import math
 import os
+import re
 import shutil
 import sys
+import urllib.request
 from collections import Counter
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -69,7 +73,13 @@ ETCD_CONNECTIONS = NODES
 REDIS_CONNECTIONS = 100
 LAG_MAX_S = 2
 STEP_LAG_MAX_S = 0.3
+WARMUP_S = 1
 STEP_WARMUP_S = 0.3
+COUNTERS = {
+    "turns": "quorate_loop_turns_total",
+    "syncs": "etcd_disk_wal_fsync_duration_seconds_count",
+    "messages": "quorate_peer_messages_sent_total",
+}
 
 HEADER = f"""\
 | | writes, % | operations/s | p50, ms | p99, ms | errors | servers' CPU, µs | generator's CPU, µs \
@@ -84,15 +94,17 @@ class Target(NamedTuple):
 
     endpoints: list[str]
     flags: list[object]
+    # If it is Quorate.
+    ours: QuorateCluster | None
 
 
 @contextlib.contextmanager
-def running(system: str, args: argparse.Namespace) -> Iterator[Target]:
+def running(system: str, shards: int, args: argparse.Namespace) -> Iterator[Target]:
     """Starts a cluster, and removes it with its data afterwards."""
     directory = args.dir / f"five-nodes-{os.getpid()}"
     has_redis = system == "quorate-redis"
     os.environ.update(QUORATE_REDIS=str(has_redis).lower(), QUORATE_REDIS_PORT_OFFSET=str(REDIS_PORT_OFFSET))
-    os.environ.update(QUORATE_REDIS_SHARDS=str(args.redis_shards))
+    os.environ.update(QUORATE_REDIS_SHARDS=str(shards))
     cluster: Etcd | Valkey | QuorateCluster
     if system.startswith("quorate"):
         cluster = QuorateCluster(args.binary, directory, NODES)
@@ -101,12 +113,14 @@ def running(system: str, args: argparse.Namespace) -> Iterator[Target]:
     with cluster:
         flags: list[object] = ["--pids", commas(cluster.pids()), "--dir", directory, "--clients", CLIENTS, "--keys", args.keys]
         redis = [*flags, "--api", "redis", "--conns", REDIS_CONNECTIONS]
+        ours = cluster if isinstance(cluster, QuorateCluster) else None
         if isinstance(cluster, Valkey):
-            yield Target(cluster.endpoints()[:1], [*redis, *(["--wait-aof", NODES // 2] if system == "valkey" else [])])
+            yield Target(cluster.endpoints()[:1], [*redis, *(["--wait-aof", NODES // 2] if system == "valkey" else [])], ours)
         elif has_redis:
-            yield Target([f"127.0.0.1:{port}" for port in redis_ports(cluster, args.target_leader)], redis)
+            yield Target([f"127.0.0.1:{port}" for port in redis_ports(cluster, args.target_leader)], redis, ours)
         else:
-            yield Target(cluster.endpoints(), [*flags, "--conns", ETCD_CONNECTIONS, *["--target-leader"] * args.target_leader])
+            flags += ["--conns", ETCD_CONNECTIONS, *["--target-leader"] * args.target_leader]
+            yield Target(cluster.endpoints(), flags, ours)
     shutil.rmtree(directory)
 
 
@@ -123,6 +137,33 @@ def paced(target: Target, writes: int, args: argparse.Namespace, *flags: object)
     workload = ["put"] if writes == 100 else ["mixed", "--read-share", 1 - writes / 100]
     figures: Figures = bench(args.generator or args.binary, target.endpoints, *workload, *target.flags, *flags)["figures"]
     return figures
+
+
+def counts(cluster: QuorateCluster | None) -> dict[str, list[int]]:
+    """What each node has counted so far."""
+    if cluster is None:
+        return {}
+    pages = []
+    for endpoint in cluster.endpoints():
+        with urllib.request.urlopen(f"http://{endpoint}/metrics", timeout=10) as answer:
+            pages.append(answer.read().decode())
+
+    def total(name: str, text: str) -> int:
+        return sum(map(int, re.findall(rf"^{name}\s(\d+)$", text, re.MULTILINE)))
+
+    found = {what: [total(name, page) for page in pages] for what, name in COUNTERS.items()}
+    threads = ("".join(path.read_text() for path in Path(f"/proc/{pid}/task").glob("*/status")) for pid in cluster.pids())
+    return {**found, "wake-ups": [total("voluntary_ctxt_switches:", text) for text in threads]}
+
+
+def counted(before: dict[str, list[int]], after: dict[str, list[int]], writes: float) -> str:
+    """The counts for 100 writes: of all nodes, and of each."""
+    shares = {what: [100 * (new - old) / writes for old, new in zip(before[what], after[what])] for what in before}
+    return "; ".join(f"{number(sum(each))} {what} ({', '.join(map(number, each))})" for what, each in shares.items())
+
+
+def label(system: str, shards: int) -> str:
+    return SYSTEMS[system] + (f", {shards} shards" if shards > 1 else "")
 
 
 def meets_aim(figures: Figures) -> bool:
@@ -150,26 +191,31 @@ def highest_rate(rate: float, first: Figures, steps: int, measure: Callable[[flo
     return f"{number(met) if met else 'none'} (not {number(missed)})"
 
 
-def row(system: str, writes: int, args: argparse.Namespace, notes: dict[str, None]) -> str:
+def row(system: str, shards: int, writes: int, args: argparse.Namespace, notes: dict[str, None]) -> str:
     """Measures one system with one share of writes. `notes` gets what is to be said below the table."""
-    with running(system, args) as target:
+    with running(system, shards, args) as target:
+        before = counts(target.ours)
         stolen, throttled = stolen_s(), throttled_s()
         with Sleeper() as sleeper, DiskProbe(args.dir) as disk:
-            figures = paced(target, writes, args, "--rate", args.rate, "--seconds", args.seconds, "--max-lag", LAG_MAX_S)
+            flags = ["--rate", args.rate, "--seconds", args.seconds, "--warmup", WARMUP_S, "--max-lag", LAG_MAX_S]
+            figures = paced(target, writes, args, *flags)
         stalls = [number(1e3 * sleeper.longest), number(1e3 * (stolen_s() - stolen))]
         stalls += ["–" if throttled is None else number(1e3 * ((throttled_s() or 0) - throttled)), number(1e3 * disk.longest)]
+        if before and writes == 100 and figures["overloaded_after_s"] is None:
+            said = counted(before, counts(target.ours), args.rate * (WARMUP_S + args.seconds))
+            notes[f"{label(system, shards)}, for 100 writes: {said}"] = None
         step = ["--seconds", args.step_seconds, "--warmup", STEP_WARMUP_S, "--max-lag", STEP_LAG_MAX_S]
         highest = highest_rate(args.rate, figures, args.steps, lambda rate: paced(target, writes, args, "--rate", rate, *step))
     if not sleeper.has_priority:
         notes["The sleeper had no real-time priority, so `late` includes its waits behind the benchmark's own processes."] = None
     failures = Counter(figures["errors_by_kind"]) + Counter({"a read found no key": figures["read_misses"]})
-    notes.update({f"{SYSTEMS[system]}, {writes} % writes: {count:,} × `{said}`": None for said, count in failures.items()})
+    notes.update({f"{label(system, shards)}, {writes} % writes: {count:,} × `{said}`": None for said, count in failures.items()})
     if figures["overloaded_after_s"] is None:
         latency = [number(figures[name] / 1e3) if figures["max_us"] else "–" for name in ("p50_us", "p99_us")]
     else:
         latency = ["overloaded", f"cut short after {figures['overloaded_after_s']:.0f} s"]
     cpu = [number(figures[name]) if figures[name] else "–" for name in ("server_cpu_us_per_op", "generator_cpu_us_per_op")]
-    cells = [SYSTEMS[system], str(writes), number(figures["ops_per_s"]), *latency, f"{figures['errors']:,}", *cpu]
+    cells = [label(system, shards), str(writes), number(figures["ops_per_s"]), *latency, f"{figures['errors']:,}", *cpu]
     return f"| {' | '.join([*cells, highest if args.steps else '–', *stalls])} |"
 
 
@@ -181,10 +227,9 @@ def setting(args: argparse.Namespace) -> str:
     if any(system.startswith("valkey") for system in args.systems):
         programs.append(f"Valkey {version(valkey_program())}")
     where = " Clients talk to the leader." if args.target_leader else ""
-    shards = f" Redis shards: {args.redis_shards}." if "quorate-redis" in args.systems else ""
     search = f" The search has up to {args.steps} steps of {args.step_seconds:g} s." if args.steps else ""
     return (f"{', '.join(programs)}, {machine()}.\n{number(args.rate)} operations a second for {args.seconds:g} s, on "
-            f"{args.keys:,} keys with values of 256 bytes.{shards}{where}{search}\n")
+            f"{args.keys:,} keys with values of 256 bytes.{where}{search}\n")
 
 
 def arguments() -> argparse.Namespace:
@@ -200,11 +245,12 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--steps", type=int, default=5, help="those of the search for the highest rate; 0 for none [default: 5]")
     parser.add_argument("--step-seconds", type=float, default=2, help="how long each step is measured [default: 2]")
     parser.add_argument("--keys", type=int, default=10_000, help="how many keys there are [default: 10000]")
-    parser.add_argument("--redis-shards", type=int, default=1, help="[default: 1, as `quorate serve` has; `quorate up` has 4]")
+    parser.add_argument("--redis-shards", nargs="+", type=int, default=[1],
+                        help="[default: 1, as `quorate serve` has; `quorate up` has 4]")
     parser.add_argument("--target-leader", action="store_true", help="send everything to the leader, as Valkey's clients do")
     parser.add_argument("--dir", type=Path, default=TARGET, help="where the clusters and the table are written [default: target]")
     args = parser.parse_args()
-    if min(args.rate, args.seconds, args.step_seconds, args.keys, args.redis_shards) <= 0 or args.steps < 0:
+    if min(args.rate, args.seconds, args.step_seconds, args.keys, *args.redis_shards) <= 0 or args.steps < 0:
         parser.error("--rate, --seconds, --step-seconds, --keys and --redis-shards must be above 0, and --steps at least 0")
     if not all(0 <= writes <= 100 for writes in args.writes):
         parser.error("--writes takes percentages, from 0 to 100")
@@ -230,12 +276,13 @@ def main() -> None:
         say(HEADER)
         notes: dict[str, None] = {}
         failures = []
-        for writes, system in itertools.product(args.writes, args.systems):
+        clusters = [(it, shards) for it in args.systems for shards in (args.redis_shards if it == "quorate-redis" else [1])]
+        for writes, (system, shards) in itertools.product(args.writes, clusters):
             # One cluster that fails must not waste the long run.
             try:
-                say(row(system, writes, args, notes))
+                say(row(system, shards, writes, args, notes))
             except ClusterError as error:
-                say(f"| {SYSTEMS[system]} | {writes} | failed |")
+                say(f"| {label(system, shards)} | {writes} | failed |")
                 failures.append(str(error))
         if notes:
             say("".join(f"\n- {note}" for note in notes))
