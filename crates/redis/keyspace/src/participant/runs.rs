@@ -150,7 +150,10 @@ impl<E: Engine> Slots<E> {
         fork.see_subscribers(state.store.feed());
         let result = match refuse(state, id, run, &fork) {
             Ok(None) if matches!(admitted, Command::Transaction(_)) => {
-                fork.run_briefly(admitted.commands())
+                match read_pipeline(state, id, run, &fork) {
+                    None => fork.run_briefly(admitted.commands()),
+                    replies => Ok(replies),
+                }
             }
             Ok(None) => Ok(Some(Reply::Refused(Refusal::OutOfMemory))),
             refused => refused,
@@ -184,6 +187,21 @@ impl<E: Engine> Slots<E> {
         }));
         Some(())
     }
+}
+
+/// The replies to a pipeline that only reads named keys, if the store itself can give them.
+fn read_pipeline<E: Engine>(
+    state: &mut SlotState<E>,
+    id: TransactionId,
+    run: &Run,
+    fork: &Fork,
+) -> Option<Reply> {
+    let locked = state.locks.get(id)?.footprint();
+    let has_key = |command: &Command| command.as_message().is_none() && command.slot().is_some();
+    if !run.is_divisible || locked.writes || locked.is_whole || !run.commands.iter().all(has_key) {
+        return None;
+    }
+    state.store.read_locked(fork.now(), &run.commands)
 }
 
 /// The reply to a run whose keys cannot be added to its lock, or whose watched keys have changed.

@@ -8,6 +8,7 @@ use quorate_multiraft::{Context, Failure};
 use quorate_redis::cross_shard::{
     AfterRun, CrossShard, Grant, Granted, Record, Step, TransactionId, WriteSet,
 };
+use quorate_redis::store::Fork;
 use quorate_redis::{Command, Refusal, Reply, Slot, SlotRange, StoreLevel};
 
 use super::runs::Workspace;
@@ -141,7 +142,9 @@ impl<E: Engine> Slots<E> {
                 state.replacements.extend(answer.map(|answer| (id, Some(answer))));
                 match state.locks.get_mut(transaction) {
                     Some(lock @ Lock { stage: Stage::Granted | Stage::Logged(_), .. }) => {
-                        lock.stage = Stage::Logged(Some(id))
+                        lock.stage = Stage::Logged(Some(id));
+                        let workspace = state.participant.workspaces.get_mut(&transaction);
+                        workspace.and_then(|it| it.fork.as_mut()).into_iter().for_each(Fork::close);
                     }
                     _ => state.locks.release(transaction),
                 }

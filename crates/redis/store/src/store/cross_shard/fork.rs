@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_engine::{Engine, EngineError};
+use quorate_engine::{Engine, EngineError, MemoryEngine};
 
 use super::frozen::Frozen;
 use crate::collection::ELEMENTS_MAX;
@@ -79,6 +79,16 @@ impl<E: Engine> Store<E> {
         self.pending.budget.begin_slice();
         let reply = self.read(at, command);
         (!self.pending.budget.end_slice()).then_some(reply).transpose()
+    }
+
+    /// The replies to reads of keys that have been locked since a fork was made, at its time. They are those of the fork, which
+    /// cannot use the engine's cache. None if one is long or fails: then they must be repeated on the fork.
+    pub fn read_locked(&mut self, at: UnixMillis, reads: &[Command]) -> Option<Reply> {
+        let batch = Command::Batch(reads.to_vec());
+        let reply = self.at_time(at, |store| store.read_briefly(at, &batch)).ok()??;
+        let Reply::List(replies) = &reply else { return None };
+        let has_failed = |reply: &Reply| matches!(reply, Reply::Moved(_) | Reply::Refused(_));
+        (replies.len() == reads.len() && !replies.iter().any(has_failed)).then_some(reply)
     }
 
     /// The reply to a [`Command::Guarded`] whose watched keys have changed. `at` may be before the store's time if they have been
@@ -175,6 +185,11 @@ impl Fork {
             return Ok(None);
         }
         reply.map(Some)
+    }
+
+    /// Keeps only the writes; no command may follow. While a fork sees the engine, each write there has to copy a part of it.
+    pub fn close(&mut self) {
+        self.store.engine = Frozen::of(&MemoryEngine::default());
     }
 
     /// How many commands have written.
