@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import random
+import signal
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from test_across_shards import pipeline, start
-from wire import Error, Status
+from test_long_scripts import attempts
+from wire import Error, Status, encode
 
 # Of eight shards, a, b, c and d are in four.
 OK = Status("OK")
@@ -77,6 +79,22 @@ def test_no_reader_sees_a_later_write_of_a_pipeline_without_an_earlier_one(clust
             queue, job = (int(value or 0) for value in pipeline(reader, "GET queue; GET job"))
             assert queue <= job
     assert writing.result()[-1][-1] == 150
+
+
+def test_pipelines_that_arrive_together_share_a_transaction_and_get_their_own_replies(cluster):
+    [node] = start(cluster, 8)
+    clients = [cluster.connect() for _ in range(32)]
+    assert clients[0].ask("MGET", *"abcd") == [None] * 4 and all(client.ask("PING") for client in clients)
+    for command in "INCRBY", "GET":
+        before = attempts(clients[0])
+        node.process.send_signal(signal.SIGSTOP)
+        for number, client in enumerate(clients):
+            amount = [number] if command == "INCRBY" else []
+            client.socket.sendall(b"".join(encode(command, f"{{{tag}}}{number}", *amount) for tag in "abcd"))
+        node.process.send_signal(signal.SIGCONT)
+        for number, client in enumerate(clients):
+            assert [int(client.read()) for _ in "abcd"] == [number] * 4
+        assert attempts(clients[0]) - before < len(clients) / 2
 
 
 def test_a_long_script_holds_up_only_its_own_keys_and_can_be_killed(cluster):

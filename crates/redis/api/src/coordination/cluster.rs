@@ -14,8 +14,9 @@ use quorate_redis_transaction::{
 };
 use tokio::sync::Semaphore;
 
+use super::group::Executor;
 use super::script_thread::ScriptThread;
-use crate::keyspace::{Keyspace, Unavailable};
+use crate::keyspace::{Asking, Keyspace, Unavailable};
 
 /// How many scripts of transactions a node runs at one time. Each takes a thread and an interpreter.
 const SCRIPTS_MAX: usize = 32;
@@ -56,7 +57,7 @@ impl Coordinator {
     }
 
     /// Executes a transaction up to its decision, and leaves the rest to a task.
-    pub(super) async fn execute(
+    async fn execute(
         self: &Arc<Self>,
         request: &Command,
         site: ScriptSite,
@@ -76,6 +77,17 @@ impl Coordinator {
             ));
         }
         Ok(reply)
+    }
+}
+
+impl Executor for Coordinator {
+    fn transact(
+        self: Arc<Self>,
+        request: Command,
+        site: ScriptSite,
+        cancellations: Vec<Cancellation>,
+    ) -> Asking<'static, Reply> {
+        Box::pin(async move { self.execute(&request, site, cancellations).await })
     }
 }
 

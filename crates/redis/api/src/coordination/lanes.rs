@@ -7,17 +7,16 @@
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::{Arc, Mutex};
 
-use quorate_frontend::spans::{self, SpanContext};
 use quorate_redis::collection::{Collection, ListAction};
 use quorate_redis::footprint::Footprint;
 use quorate_redis::script::Cancellation;
 use quorate_redis::slot::Position;
 use quorate_redis::{Command, Reply};
 use quorate_redis_transaction::ScriptSite;
-use tokio::sync::oneshot;
 
 use super::cluster::Coordinator;
-use crate::keyspace::{Keyspace, Unavailable};
+use super::group::{self, Executor, Member};
+use crate::keyspace::{Asking, Keyspace};
 use crate::mutex::lock;
 
 /// The most commands and bytes of a transaction that joins a lane, and the most transactions that run together.
@@ -39,11 +38,8 @@ struct Table {
 }
 
 struct Waiting {
-    request: Command,
+    member: Member,
     footprint: Footprint,
-    cancellation: Option<Cancellation>,
-    outcome: oneshot::Sender<Result<Reply, Unavailable>>,
-    span: Option<SpanContext>,
 }
 
 impl Lanes {
@@ -51,67 +47,36 @@ impl Lanes {
         Lanes { coordinator: Arc::new(Coordinator::new(shards)), table: Mutex::default() }
     }
 
-    pub(super) async fn execute(
-        self: &Arc<Self>,
-        request: Command,
-        site: ScriptSite,
-        cancellation: Option<Cancellation>,
-    ) -> Result<Reply, Unavailable> {
-        let footprint = (site == ScriptSite::Coordinator && can_share(&request))
-            .then(|| Footprint::of(&request));
-        let Some(footprint) = footprint.filter(|footprint| !footprint.is_whole) else {
-            return self.coordinator.execute(&request, site, Vec::from_iter(cancellation)).await;
-        };
-        let (outcome, awaited) = oneshot::channel();
-        if let Some(lane) = lock(&self.table).join(Waiting {
-            request,
-            footprint,
-            cancellation,
-            outcome,
-            span: spans::current(),
-        }) {
-            tokio::spawn(self.clone().run(lane));
-        }
-        awaited.await.unwrap_or_else(|_| Err(Unavailable::Unknown("the node has stopped".into())))
-    }
-
     async fn run(self: Arc<Self>, lane: u64) {
         let mut keys = Vec::new();
         loop {
             let Some(group) = lock(&self.table).next_group(lane, &mut keys) else { return };
-            match <[Waiting; 1]>::try_from(group) {
-                Ok([only]) => run_alone(self.coordinator.clone(), only).await,
-                Err(group) => self.run_together(group).await,
-            }
+            group::run(self.coordinator.clone(), group, None).await;
         }
     }
+}
 
-    async fn run_together(&self, group: Vec<Waiting>) {
-        let all = Command::Batch(
-            group.iter().flat_map(|waiting| waiting.request.commands()).cloned().collect(),
-        );
-        let cancellations = group.iter().filter_map(|it| it.cancellation.clone()).collect();
-        let executing = self.coordinator.execute(&all, ScriptSite::Coordinator, cancellations);
-        match spans::within(group.iter().find_map(|it| it.span), executing).await {
-            Ok(Reply::List(replies)) => {
-                let mut replies = replies.into_iter();
-                for Waiting { request, outcome, .. } in group {
-                    let reply =
-                        request.reply_of(replies.by_ref().take(request.commands().len()).collect());
-                    outcome.send(Ok(reply)).ok();
-                }
+impl Executor for Lanes {
+    fn transact(
+        self: Arc<Self>,
+        request: Command,
+        site: ScriptSite,
+        cancellations: Vec<Cancellation>,
+    ) -> Asking<'static, Reply> {
+        // A lane would not notice that a pool's pipelines have lost their patience.
+        let is_of_pool = matches!(request, Command::Batch(_)) && !cancellations.is_empty();
+        let footprint = (site == ScriptSite::Coordinator && !is_of_pool && can_share(&request))
+            .then(|| Footprint::of(&request));
+        let Some(footprint) = footprint.filter(|footprint| !footprint.is_whole) else {
+            return self.coordinator.clone().transact(request, site, cancellations);
+        };
+        Box::pin(async move {
+            let (member, outcome) = Member::new(request, cancellations);
+            if let Some(lane) = lock(&self.table).join(Waiting { member, footprint }) {
+                tokio::spawn(self.clone().run(lane));
             }
-            Err(unknown @ Unavailable::Unknown(_)) => {
-                for waiting in group {
-                    waiting.outcome.send(Err(unknown.clone())).ok();
-                }
-            }
-            _ => {
-                for waiting in group {
-                    tokio::spawn(run_alone(self.coordinator.clone(), waiting));
-                }
-            }
-        }
+            outcome.await
+        })
     }
 }
 
@@ -130,7 +95,7 @@ impl Table {
     }
 
     /// The transactions that a lane runs next, or none if it ends. `keys` are those that it has in flight.
-    fn next_group(&mut self, lane: u64, keys: &mut Vec<Position>) -> Option<Vec<Waiting>> {
+    fn next_group(&mut self, lane: u64, keys: &mut Vec<Position>) -> Option<Vec<Member>> {
         for key in keys.drain(..) {
             self.by_key.remove(&key);
         }
@@ -139,17 +104,8 @@ impl Table {
         self.waiting.insert(lane, waiting);
         let wanted = group.iter().flat_map(|waiting| &waiting.footprint.keys);
         keys.extend(wanted.filter(|key| *self.by_key.entry(**key).or_insert(lane) == lane));
-        Some(group)
+        Some(group.into_iter().map(|waiting| waiting.member).collect())
     }
-}
-
-async fn run_alone(
-    coordinator: Arc<Coordinator>,
-    Waiting { request, cancellation, outcome, span, .. }: Waiting,
-) {
-    let cancellations = Vec::from_iter(cancellation);
-    let executing = coordinator.execute(&request, ScriptSite::Coordinator, cancellations);
-    outcome.send(spans::within(span, executing).await).ok();
 }
 
 /// Whether a request means the same as a part of a batch, and is a short write. Reads share their locks anyway.

@@ -5,9 +5,13 @@
 //! | `cluster.rs` | gives the coordinator of `quorate-redis-transaction` the shards, timers and threads |
 //! | `script_thread.rs` | runs Lua as a coroutine |
 //! | `lanes.rs` | lets transactions that wait for the same key share one commit |
+//! | `pools.rs` | lets pipelines that need the same shards share one transaction |
+//! | `group.rs` | runs several transactions as one, for both |
 
 mod cluster;
+mod group;
 mod lanes;
+mod pools;
 mod script_thread;
 
 use std::sync::Arc;
@@ -17,17 +21,21 @@ use quorate_redis::{Command, Reply, Slot};
 use quorate_redis_transaction::ScriptSite;
 
 use crate::keyspace::{Asking, Keyspace, Topology};
+use group::Executor;
 use lanes::Lanes;
+use pools::Pools;
 
 /// A keyspace that can [transact](Keyspace::transact).
 pub(crate) struct Coordinated {
     shards: Arc<dyn Keyspace>,
     lanes: Arc<Lanes>,
+    pools: Arc<Pools<Lanes>>,
 }
 
 impl Coordinated {
     pub(crate) fn new(shards: Arc<dyn Keyspace>) -> Self {
-        Coordinated { lanes: Arc::new(Lanes::new(shards.clone())), shards }
+        let lanes = Arc::new(Lanes::new(shards.clone()));
+        Coordinated { pools: Arc::new(Pools::new(lanes.clone())), lanes, shards }
     }
 
     /// How often this node has begun to lock the keys of a transaction.
@@ -42,11 +50,11 @@ impl Keyspace for Coordinated {
     }
 
     fn transact(&self, request: Command, site: ScriptSite) -> Asking<'_, Reply> {
-        Box::pin(self.lanes.execute(request, site, None))
+        Box::pin(async move { self.pools.execute(request, site, &self.topology()).await })
     }
 
     fn transact_unless(&self, request: Command, cancellation: Cancellation) -> Asking<'_, Reply> {
-        Box::pin(self.lanes.execute(request, ScriptSite::Coordinator, Some(cancellation)))
+        self.lanes.clone().transact(request, ScriptSite::Coordinator, vec![cancellation])
     }
 
     fn topology(&self) -> Arc<Topology> {
