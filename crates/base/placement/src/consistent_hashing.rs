@@ -83,12 +83,12 @@ pub fn place(members: &[Member], shards: u32, rules: &Rules) -> Vec<Vec<NodeId>>
 }
 
 /// Where a shard is on the ring. Shards are counted from the other end, since members and shards may have the same numbers.
-pub(super) fn place_of(shard: u32) -> u64 {
+pub fn place_of(shard: u32) -> u64 {
     hash(u64::MAX - u64::from(shard))
 }
 
 /// The points of all members, in order, each with the position of its member.
-pub(super) fn ring(members: &[Member], points: u32) -> Vec<(u64, usize)> {
+pub fn ring(members: &[Member], points: u32) -> Vec<(u64, usize)> {
     let heaviest = members.iter().map(|member| u64::from(member.weight)).max().unwrap_or(1);
     let mut ring = Vec::new();
     for (position, member) in members.iter().enumerate() {

@@ -1,6 +1,7 @@
 //! The catalogue: every row, family by family.
 
 use crate::about::Family;
+use crate::names;
 use crate::refusal::{Refusal, nearest};
 use crate::row::Row;
 use crate::rows::{
@@ -29,10 +30,20 @@ pub static FAMILIES: &[(Family, &[&dyn Row])] = &[
     (Family::System, system::ROWS),
 ];
 
-/// The row of that name.
+/// The row of that name, or the only one that is also [called](names::called) so.
 pub fn row(name: &str) -> Result<&'static dyn Row, Refusal> {
-    rows().find(|row| row.about().name == name).ok_or_else(|| Refusal::Row {
-        name: name.to_owned(),
-        hint: nearest(name, rows().map(|row| row.about().name)).without_all(),
-    })
+    match names::called(name).as_slice() {
+        [row] => Ok(*row),
+        [] => Err(Refusal::Row {
+            name: name.to_owned(),
+            hint: nearest(name, rows().map(|row| row.about().name)).without_all(),
+        }),
+        several => {
+            let names: Vec<&str> = several.iter().map(|row| row.about().name).collect();
+            Err(Refusal::Bound(format!(
+                "{name:?} fits several protocols; choose one of {}",
+                names.join(", ")
+            )))
+        }
+    }
 }

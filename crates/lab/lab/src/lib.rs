@@ -27,8 +27,9 @@
 //!    begins with `about!`, and its setup usually with [`Setup::faulty`].
 //! 3. Its name in `tests/lab/shown.rs`. Then run `QUORATE_RECORD=1 cargo test -p quorate-lab NAME`, and read what was recorded.
 //! 4. Its [`Portrayal`], in `portrayal.rs` beside it, named by [`Harness::PORTRAYAL`]. The page uses it to tell steps, draw nodes
-//!    and label messages. `tests/lab/told.rs` says what people must not read.
+//!    and label messages, and for the picture of the whole cluster. `tests/lab/told.rs` says what people must not read.
 //! 5. A tour, which is a scenario with captions ([`tours`]), and a readable name for each of its numbers ([`settings`]).
+//!    If its first scenario is not its normal case, a line in `tours/normal.rs`. Its other names go into [`names`].
 //! 6. A section of the book, in the chapter of the family.
 //! 7. `QUORATE_RECORD=1 cargo test -p quorate-lab`, which tests the steps above and writes `docs/lab/catalogue.md`.
 //!
@@ -42,6 +43,7 @@
 //! Open first: [`harness`], then `rows/coordination/ricart_agrawala/mod.rs` for an example, then [`setup`].
 
 pub mod about;
+pub mod by_hand;
 pub mod catalogue;
 pub mod caught;
 pub mod curve;
@@ -49,6 +51,7 @@ pub mod drawn;
 mod erased;
 pub mod explored;
 pub mod harness;
+pub mod names;
 pub mod page;
 pub mod plot;
 pub mod portrayal;
@@ -68,7 +71,7 @@ pub use curve::{Curve, Points, Series};
 pub use drawn::{Allowed, Crashes};
 pub use explored::{Found, Shortest};
 pub use harness::{Asking, Broken, Eventually, Goal, Harness, Members, Moment, Scope};
-pub use portrayal::{Moved, Portrayal};
+pub use portrayal::{Moved, Pictured, Portrayal};
 pub use refusal::Refusal;
 pub use row::{Adapter, GoOn, Limits, Row, TO_THE_END};
 pub use scenario::{Expected, Scenario};

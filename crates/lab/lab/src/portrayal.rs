@@ -3,12 +3,13 @@
 //! Until a new row has its [`Portrayal`], its steps are told by sentences that fit any protocol ([`quorate_trace::sentence`]),
 //! and its nodes are drawn by their views.
 
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 
 use quorate_core::{Input, NodeId, Protocol};
 use quorate_explore::Explored;
 use quorate_sim::Describe;
-use quorate_trace::{Fact, named};
+use quorate_trace::{Fact, Shape, named};
 
 use crate::harness::Harness;
 use crate::simulation::printed;
@@ -22,13 +23,62 @@ pub struct Portrayal<P: Protocol> {
     pub draw: fn(&P) -> Vec<Fact>,
     /// How its messages, timers, records, requests and answers are put into words.
     pub describe: fn() -> Describe<P>,
+    /// What a node adds to the picture of the whole cluster, if the row has one.
+    pub picture: fn(&Pictured<'_, P>) -> Vec<Shape>,
 }
 
 impl<P: Explored> Portrayal<P> {
     /// One that shows messages, timers, records, requests and answers as they print.
     pub const fn new(tell: fn(&Moved<'_, P>) -> Option<String>, draw: fn(&P) -> Vec<Fact>) -> Self {
-        Portrayal { tell, draw, describe: printed }
+        Portrayal { tell, draw, describe: printed, picture: |_| Vec::new() }
     }
+
+    /// The same, with words of its own for messages, timers, records, requests and answers.
+    pub const fn described(self, describe: fn() -> Describe<P>) -> Self {
+        Portrayal { describe, ..self }
+    }
+
+    /// The same, with a picture of the whole cluster.
+    pub const fn pictured(self, picture: fn(&Pictured<'_, P>) -> Vec<Shape>) -> Self {
+        Portrayal { picture, ..self }
+    }
+}
+
+/// A node after a step, for the picture of the whole cluster.
+pub struct Pictured<'a, P: Protocol> {
+    /// The node.
+    pub node: NodeId,
+    /// Its configuration.
+    pub config: &'a P::Config,
+    /// Its state now.
+    pub state: &'a P,
+    /// Its state before, and the input that it took. None if it has just started.
+    pub step: Option<(&'a P, &'a Input<P>)>,
+}
+
+impl<'a, P: Protocol> Pictured<'a, P> {
+    /// The things that its state has now, and did not have before the step.
+    pub fn fresh<T: Ord>(&self, things: impl Fn(&'a P) -> BTreeSet<T>) -> BTreeSet<T> {
+        let mut fresh = things(self.state);
+        if let Some((before, _)) = self.step {
+            let old = things(before);
+            fresh.retain(|thing| !old.contains(thing));
+        }
+        fresh
+    }
+
+    /// The message that it has taken in the step, with its state before and the sender.
+    pub fn delivered(&self) -> Option<(&'a P, NodeId, &'a P::Message)> {
+        match self.step? {
+            (before, Input::Deliver { from, message }) => Some((before, *from, message)),
+            _ => None,
+        }
+    }
+}
+
+/// The picture of a row whose nodes draw a log. See [`Shape::Log`] for the words.
+pub(crate) fn aligned(group: &'static str, firm: &'static str, open: &'static str) -> Vec<Shape> {
+    vec![Shape::Log { group, firm, open }]
 }
 
 /// How a row puts messages, timers, records, requests and answers into words.

@@ -88,13 +88,27 @@ impl dyn Row + '_ {
         setup.read(&others.join("&"), self.about())
     }
 
+    /// The scenario that it opens with: a run in which nothing goes wrong.
+    pub fn normal_case(&self) -> &'static Scenario {
+        crate::tours::normal_case(self.about())
+    }
+
+    /// All its scenarios, the normal case first.
+    pub fn scenarios(&self) -> Vec<&'static Scenario> {
+        let normal = self.normal_case();
+        let others = self.about().scenarios.iter().filter(|it| it.name != normal.name);
+        [normal].into_iter().chain(others).collect()
+    }
+
     /// A scenario by its name.
     pub fn scenario(&self, name: &str) -> Result<&'static Scenario, Refusal> {
-        let scenarios = self.about().scenarios;
-        scenarios.iter().find(|scenario| scenario.name == name).ok_or_else(|| Refusal::Scenario {
-            row: self.about().name,
-            name: name.to_owned(),
-            hint: nearest(name, scenarios.iter().map(|scenario| scenario.name)),
+        let scenarios = self.scenarios();
+        scenarios.iter().copied().find(|scenario| scenario.name == name).ok_or_else(|| {
+            Refusal::Scenario {
+                row: self.about().name,
+                name: name.to_owned(),
+                hint: nearest(name, scenarios.iter().map(|scenario| scenario.name)),
+            }
         })
     }
 
@@ -155,7 +169,9 @@ impl Adapter {
     fn harness(&self, setup: &Setup) -> Result<Box<dyn AnyHarness>, Refusal> {
         let struck = setup.faults.iter().flat_map(|(_, fault)| strikes(fault));
         let asked = setup.asks.iter().chain(&setup.also).map(|(_, node, _)| node.0);
-        if let Some(node) = struck.chain(asked).find(|node| *node > setup.nodes) {
+        if let Some(node) =
+            struck.chain(asked).chain(crate::by_hand::nodes(setup)).find(|node| *node > setup.nodes)
+        {
             return Err(Refusal::NoSuchNode { node, nodes: setup.nodes });
         }
         let mutants = match &setup.mutant {

@@ -11,6 +11,7 @@ use quorate_core::NodeId;
 use quorate_sim::{Bounds, Fault, NetworkMix, Plan, Ppm, Rng, Scheduled, Time};
 
 use crate::about::About;
+use crate::by_hand::{self, Dropped, Fired};
 use crate::refusal::{Refusal, nearest};
 
 /// The stream of chance from which the faults of a setup are drawn.
@@ -54,6 +55,10 @@ pub struct Setup {
     pub asks: Vec<(Duration, NodeId, usize)>,
     /// Requests at set times besides all others, which stay as they are.
     pub also: Vec<(Duration, NodeId, usize)>,
+    /// Single messages that are lost.
+    pub drops: Vec<Dropped>,
+    /// Timers that fire early.
+    pub fires: Vec<Fired>,
     /// Until when faults may strike at set times, in milliseconds, if that is longer than what is drawn lasts. A run with a later
     /// end goes as the same run with an earlier one, as far as that one went.
     pub until_ms: u64,
@@ -83,6 +88,8 @@ impl Default for Setup {
             faults: Vec::new(),
             asks: Vec::new(),
             also: Vec::new(),
+            drops: Vec::new(),
+            fires: Vec::new(),
             until_ms: 0,
             mutant: None,
             parameters: BTreeMap::new(),
@@ -172,6 +179,8 @@ impl Setup {
             "delay" => self.delay_ms = delay(value)?,
             "until" => self.until_ms = number(0, 3_600_000)?,
             "faults" => self.faults = faults(value)?,
+            "drop" => self.drops = by_hand::drops(value)?,
+            "fire" => self.fires = by_hand::fires(value)?,
             "also" => self.also = asks(value)?,
             "asks" => {
                 self.asks = asks(value)?;
@@ -193,7 +202,7 @@ impl Setup {
         let Some(parameter) = about.parameters.iter().find(|parameter| parameter.name == name)
         else {
             let known = NUMBERS.iter().map(|(name, _)| *name);
-            let known = known.chain(["faults", "asks", "also", "mutant"]);
+            let known = known.chain(["faults", "asks", "also", "drop", "fire", "mutant"]);
             let known = known.chain(about.parameters.iter().map(|parameter| parameter.name));
             return Err(Refusal::Unknown { name: name.to_owned(), hint: nearest(name, known) });
         };
@@ -313,6 +322,8 @@ impl fmt::Display for Setup {
                 write!(f, "&{name}={}", words.join(","))?;
             }
         }
+        by_hand::write(f, "drop", &self.drops)?;
+        by_hand::write(f, "fire", &self.fires)?;
         if self.until_ms > 0 {
             write!(f, "&until={}", self.until_ms)?;
         }
@@ -352,7 +363,7 @@ fn asks(value: &str) -> Result<Vec<(Duration, NodeId, usize)>, Refusal> {
 }
 
 /// Reads the name of a node, such as `n1`.
-fn node(name: &str) -> Option<NodeId> {
+pub(crate) fn node(name: &str) -> Option<NodeId> {
     Some(NodeId(name.strip_prefix('n')?.parse().ok().filter(|id| *id > 0)?))
 }
 

@@ -80,6 +80,7 @@ pub(crate) fn run(
         given_up: None,
     };
     let simulation = Simulation::new(setup.plan(command), configs, |_| RecordDisk::new(), runner);
+    let simulation = crate::by_hand::added(simulation, setup, describe.timer);
     let simulation = match (is_traced, explain) {
         (false, _) => simulation,
         (true, None) => simulation.tracing(describe),

@@ -60,6 +60,7 @@
 //!
 //! Open first: [`workload`], [`simulation`], [`faults`].
 
+mod by_hand;
 pub mod counters;
 pub mod disk;
 mod disk_faults;

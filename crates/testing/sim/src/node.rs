@@ -9,8 +9,9 @@ use std::ops::Range;
 use std::time::Duration;
 
 use quorate_core::{NodeId, Protocol, RequestId, Visible, World};
-use quorate_trace::{MessageId, StepLog};
+use quorate_trace::{MessageId, StepLog, Why};
 
+use crate::by_hand::{Doomed, IsTimer};
 use crate::counters::Counters;
 use crate::disk::SimDisk;
 use crate::faults::{FaultMix, Scheduled};
@@ -36,6 +37,7 @@ pub(crate) enum Event<P: Protocol> {
     Strike { fault: u32 },
     Cease { fault: u32 },
     Flap { fault: u32, is_cut: bool, until: Time },
+    Hasten { node: u32, name: String, is_it: Box<IsTimer<P>> },
     Wake { token: u64 },
     Heal,
 }
@@ -80,6 +82,8 @@ pub(crate) struct Shared<P: Protocol> {
     pub(crate) faults: Vec<Scheduled>,
     /// The number of faults that the workload has inflicted.
     pub(crate) inflicted: u32,
+    /// The single messages that are to be lost.
+    pub(crate) drops: Vec<Doomed>,
     pub(crate) requests: u64,
     pub(crate) tokens: u64,
     pub(crate) is_healed: bool,
@@ -229,7 +233,7 @@ impl<P: Protocol> Process<P> {
     }
 
     /// Sets a timer to run out at that time.
-    fn set(&mut self, timer: P::Timer, due: Time, shared: &mut Shared<P>) {
+    pub(crate) fn set(&mut self, timer: P::Timer, due: Time, shared: &mut Shared<P>) {
         shared.tokens += 1;
         let token = shared.tokens;
         self.timers.insert(timer.clone(), Armed { token, due: Some(due) });
@@ -335,6 +339,7 @@ where
         let link = (from as usize, place as usize);
         shared.counters.sent += 1;
         self.process.sent += 1;
+        let is_doomed = shared.is_doomed(self.process.id(), to);
         let carried = shared.network.carry(link, shared.now, &mut shared.rng, &mut shared.counters);
         let again = carried.is_ok() && shared.network.duplicates(&mut shared.rng);
         let node = self.process.id();
@@ -371,6 +376,12 @@ where
                     }
                 }
             }
+        }
+        // Last, so that the run draws the same numbers as it does without the drop.
+        if is_doomed {
+            shared.counters.lost += 1;
+            shared.log(|log| log.lose(id, Why::Dropped));
+            return;
         }
         shared.digest.add(passage.at.0 ^ place.rotate_right(16));
         let (to, connection) = (place as u32, passage.connection);

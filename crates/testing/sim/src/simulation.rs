@@ -107,6 +107,7 @@ where
             replies: VecDeque::new(),
             faults: plan.faults.clone(),
             inflicted: 0,
+            drops: Vec::new(),
             requests: 0,
             tokens: 0,
             is_healed: false,
@@ -279,6 +280,10 @@ where
                 self.flap(fault, is_cut, until);
                 Ok(())
             }
+            Event::Hasten { node, name, is_it } => {
+                self.hasten(node as usize, &name, &*is_it);
+                Ok(())
+            }
             Event::Wake { token } => {
                 self.shared.digest.add(token);
                 self.clients(|workload, clients| workload.wake(token, clients));
@@ -437,7 +442,7 @@ where
         }
         refused::<P, D>(id, world.refused)?;
         if let Some(trace) = &mut self.shared.trace {
-            trace.state(id, host.state(), explanation);
+            trace.state(id, config, host.state(), explanation);
         }
         self.after_step(id)
     }
@@ -491,7 +496,7 @@ where
         refused::<P, D>(id, world.refused)?;
         if let Some(trace) = &mut self.shared.trace {
             let explanation = trace.explain.map(|explain| explain(id, None));
-            trace.state(id, host.state(), explanation);
+            trace.state(id, config, host.state(), explanation);
         }
         self.hosts[place] = Some(host);
         self.after_step(id)?;

@@ -64,8 +64,8 @@ where
 /// starting. What comes back looks at the node afterwards.
 pub type Explain<P> = fn(NodeId, Option<(&P, &Input<P>)>) -> Explanation<P>;
 
-/// The second half of an [`Explain`]. It is told as well to which nodes the node has sent something.
-pub type Explanation<P> = Box<dyn FnOnce(&P, &[NodeId]) -> Explained>;
+/// The second half of an [`Explain`]. It also gets the node's configuration, and the nodes to which it has sent something.
+pub type Explanation<P> = Box<dyn FnOnce(&<P as Protocol>::Config, &P, &[NodeId]) -> Explained>;
 
 /// A log in the making.
 pub(crate) struct Trace<P: Protocol> {
@@ -101,9 +101,15 @@ impl<P: Protocol> Trace<P> {
     }
 
     /// The end of a step of a node, which is in that state now.
-    pub(crate) fn state(&mut self, node: NodeId, state: &P, explanation: Option<Explanation<P>>) {
+    pub(crate) fn state(
+        &mut self,
+        node: NodeId,
+        config: &P::Config,
+        state: &P,
+        explanation: Option<Explanation<P>>,
+    ) {
         if let Some(explanation) = explanation {
-            let explained = explanation(state, &self.log.receivers());
+            let explained = explanation(config, state, &self.log.receivers());
             self.log.explain(node, explained);
         }
         self.log.view(node, &state.view());

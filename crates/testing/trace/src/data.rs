@@ -54,6 +54,7 @@ pub(crate) fn data(model: &Model) -> String {
                 Fate::Lost(Why::Reset) => 6,
             });
             json.flag(arrow.is_copy);
+            json.string(&arrow.value);
         });
         marks(json, model);
         spans(json, model);
@@ -93,6 +94,15 @@ fn marks(json: &mut Json, model: &Model) {
         json.number(portrait.row);
         json.number(portrait.lane as u64);
         each(json, &portrait.facts, fact);
+        each(json, &portrait.shapes, |json, shape| shape.write(json));
+    });
+    json.field("timers");
+    each(json, &model.timers, |json, timer| {
+        json.number(timer.row);
+        json.number(timer.lane as u64);
+        json.string(&timer.label.text);
+        json.number(timer.due.map_or(-1, i128::from));
+        json.flag(timer.label.is_routine);
     });
 }
 
@@ -112,11 +122,7 @@ fn fact(json: &mut Json, fact: &Fact) {
             json.string("entries");
             json.string(name);
             json.number(*first);
-            each(json, entries, |json, entry| {
-                json.string(&entry.text);
-                json.number(entry.group);
-                json.flag(entry.is_firm);
-            });
+            each(json, entries, |json, entry| entry.write(json));
         }
         Fact::Nodes { name, nodes, needed } => {
             json.string("nodes");

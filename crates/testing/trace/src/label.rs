@@ -11,6 +11,8 @@ pub struct Label {
     pub text: String,
     /// Whether it comes again and again and seldom matters, as heartbeats do.
     pub is_routine: bool,
+    /// The value that a message proposes or votes for, in a few letters. Empty if it has none.
+    pub value: String,
 }
 
 impl Label {
@@ -22,7 +24,13 @@ impl Label {
 
     /// A label of that kind.
     pub fn of_kind(kind: &str, text: &str) -> Self {
-        Label { kind: printable(kind), text: printable(text), is_routine: false }
+        let (kind, text) = (printable(kind), printable(text));
+        Label { kind, text, is_routine: false, value: String::new() }
+    }
+
+    /// This label, of a message that proposes or votes for that value.
+    pub fn carrying(self, value: &str) -> Self {
+        Label { value: printable(value), ..self }
     }
 
     /// This label, as one that comes again and again.

@@ -5,9 +5,11 @@ use std::ops::Range;
 
 use quorate_core::NodeId;
 
+use crate::label::Label;
 use crate::log::{Clock, Event, MessageId, Reach, StepLog, What, Why};
-use crate::portrait::Fact;
+use crate::portrait::{Explained, Fact};
 use crate::sentence::{Teller, Told};
+use crate::shape::Shape;
 use crate::steps::Step;
 use crate::text;
 
@@ -36,6 +38,16 @@ pub(crate) struct Portrait {
     pub(crate) row: RowIndex,
     pub(crate) lane: usize,
     pub(crate) facts: Vec<Fact>,
+    pub(crate) shapes: Vec<Shape>,
+}
+
+/// A timer is set, to run out at `due` nanoseconds; without that, it has fired or is unset.
+#[derive(Clone, Debug)]
+pub(crate) struct Timer {
+    pub(crate) row: RowIndex,
+    pub(crate) lane: usize,
+    pub(crate) label: Label,
+    pub(crate) due: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +68,7 @@ pub(crate) struct Arrow {
     pub(crate) label: String,
     pub(crate) fate: Fate,
     pub(crate) is_copy: bool,
+    pub(crate) value: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -139,6 +152,7 @@ pub(crate) struct Model {
     pub(crate) states: Vec<State>,
     pub(crate) roles: Vec<String>,
     pub(crate) portraits: Vec<Portrait>,
+    pub(crate) timers: Vec<Timer>,
     pub(crate) spans: Vec<Span>,
     pub(crate) faults: Vec<FaultSpan>,
     pub(crate) kinds: Vec<Kind>,
@@ -189,6 +203,8 @@ impl Model {
         self.portraits.retain(|portrait| is_inside(portrait.row, portrait.row));
         self.portraits.splice(0..0, begins.into_values());
         self.portraits.iter_mut().for_each(|portrait| portrait.row = shift(portrait.row));
+        self.timers.retain(|timer| is_inside(timer.row, timer.row));
+        self.timers.iter_mut().for_each(|timer| timer.row = shift(timer.row));
         self.spans.retain(|span| is_inside(span.rows.start, span.rows.end));
         self.spans.iter_mut().for_each(|span| {
             span.rows = shift(span.rows.start)..shift(span.rows.end);
@@ -248,6 +264,7 @@ impl<'a> Builder<'a> {
                 states: Vec::new(),
                 roles: Vec::new(),
                 portraits: Vec::new(),
+                timers: Vec::new(),
                 spans: Vec::new(),
                 faults: Vec::new(),
                 kinds: Vec::new(),
@@ -280,6 +297,7 @@ impl<'a> Builder<'a> {
         );
         for event in step.events {
             self.event(row, at, event, is_routine);
+            self.timer(row, &event.what);
         }
         self.model.rows.push(Row {
             at,
@@ -348,7 +366,7 @@ impl<'a> Builder<'a> {
             }
             What::Lose { message, why } => self.end(row, *message, Fate::Lost(*why)),
             What::Explain { explained, .. } => {
-                self.portray(row, lane.expect("what is explained has a node"), &explained.facts);
+                self.portray(row, lane.expect("what is explained has a node"), explained);
             }
             What::View { view, .. } => self.view(row, lane.expect("a view has a node"), view),
             What::FaultBegins { fault, what, reach } => {
@@ -373,6 +391,16 @@ impl<'a> Builder<'a> {
             What::Arm { .. } | What::Disarm { .. } | What::Release { .. } | What::Choose { .. } => {
             }
         }
+    }
+
+    fn timer(&mut self, row: RowIndex, what: &What) {
+        let (node, label, due) = match what {
+            What::Arm { node, timer, due } => (node, timer, *due),
+            What::Fire { node, timer } | What::Disarm { node, timer } => (node, timer, None),
+            _ => return,
+        };
+        let due = due.and_then(|due| u64::try_from(due.as_nanos()).ok());
+        self.model.timers.push(Timer { row, lane: self.lanes[node], label: label.clone(), due });
     }
 
     /// Adds a mark at a node. Returns the node's lane.
@@ -425,6 +453,7 @@ impl<'a> Builder<'a> {
                 label: message.label.text.clone(),
                 fate: Fate::Pending,
                 is_copy: message.copy_of.is_some(),
+                value: message.label.value.clone(),
             });
         }
         self.routine[id.0 as usize] = is_routine;
@@ -438,11 +467,16 @@ impl<'a> Builder<'a> {
         }
     }
 
-    fn portray(&mut self, row: RowIndex, lane: usize, facts: &[Fact]) {
-        let known = self.portraits[lane].map(|place| self.model.portraits[place].facts.as_slice());
-        if known.unwrap_or_default() != facts {
+    fn portray(&mut self, row: RowIndex, lane: usize, explained: &Explained) {
+        let Explained { facts, shapes, .. } = explained;
+        let is_known = match self.portraits[lane].map(|place| &self.model.portraits[place]) {
+            Some(known) => known.facts == *facts && known.shapes == *shapes,
+            None => facts.is_empty() && shapes.is_empty(),
+        };
+        if !is_known {
             self.portraits[lane] = Some(self.model.portraits.len());
-            self.model.portraits.push(Portrait { row, lane, facts: facts.to_vec() });
+            let (facts, shapes) = (facts.clone(), shapes.clone());
+            self.model.portraits.push(Portrait { row, lane, facts, shapes });
         }
     }
 

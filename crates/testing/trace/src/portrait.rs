@@ -5,6 +5,9 @@
 
 use quorate_core::NodeId;
 
+use crate::json::Json;
+use crate::shape::Shape;
+
 /// What a protocol says of one step of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Explained {
@@ -12,6 +15,8 @@ pub struct Explained {
     pub sentence: Option<String>,
     /// The node's state after the step. Empty if its view says enough.
     pub facts: Vec<Fact>,
+    /// What the node adds to a picture of the whole cluster. Empty if its protocol has none.
+    pub shapes: Vec<Shape>,
 }
 
 /// One fact of a node's state.
@@ -64,6 +69,17 @@ impl Entry {
     /// A thing that will stay.
     pub fn firm(text: impl ToString, group: u64) -> Self {
         Entry { text: text.to_string(), group, is_firm: true }
+    }
+
+    /// A place in a row that has nothing yet, although a later place has.
+    pub fn gap() -> Self {
+        Entry { text: String::new(), group: 0, is_firm: false }
+    }
+
+    pub(crate) fn write(&self, json: &mut Json) {
+        json.string(&self.text);
+        json.number(self.group);
+        json.flag(self.is_firm);
     }
 }
 

@@ -369,7 +369,7 @@ mod tests {
         let mut log = StepLog::in_order([N1]);
         log.fire(N1, "tick");
         let sentence = Some("n1 counts to one.".to_owned());
-        log.explain(N1, Explained { sentence, facts: Vec::new() });
+        log.explain(N1, Explained { sentence, ..Explained::default() });
         log.view(N1, "one");
         assert_eq!(told(&log), [("n1 counts to one.".to_owned(), false)]);
     }

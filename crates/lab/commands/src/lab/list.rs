@@ -2,7 +2,7 @@
 
 use clap::Args;
 use quorate_lab::tours::{self, CHALLENGES};
-use quorate_lab::{Parameter, Row, Scenario, Setup, catalogue, settings};
+use quorate_lab::{Parameter, Row, Scenario, Setup, catalogue, names, settings};
 use quorate_terminal::table::{self, Align};
 use quorate_terminal::{CommandError, print};
 use serde_json::json;
@@ -10,7 +10,7 @@ use serde_json::json;
 /// List the protocols, each with what its tests found when they last ran
 #[derive(Debug, Args)]
 pub(crate) struct ListArgs {
-    /// Only this protocol, with all that there is to say of it
+    /// A protocol, to see all that there is to say of it; or words to search for, such as 2pc, dht or zookeeper
     protocol: Option<String>,
 
     /// Print one JSON array
@@ -21,16 +21,19 @@ pub(crate) struct ListArgs {
 /// `quorate lab list`
 pub(crate) fn run(args: &ListArgs) -> Result<(), CommandError> {
     let rows = match &args.protocol {
-        Some(name) => vec![super::row(name)?],
+        Some(name) => match names::search(name) {
+            none if none.is_empty() => vec![super::row(name)?],
+            found => found,
+        },
         None => catalogue::rows().collect(),
     };
     if args.json {
         let rows: Vec<_> = rows.iter().map(|row| as_json(*row)).collect();
         return print(&format!("{:#}\n", json!(rows)));
     }
-    match &args.protocol {
-        Some(_) => print(&in_full(rows[0])),
-        None => print(&table(&rows)),
+    match rows.as_slice() {
+        [row] => print(&in_full(*row)),
+        rows => print(&table(rows)),
     }
 }
 
@@ -86,6 +89,9 @@ fn in_full(row: &dyn Row) -> String {
     let about = row.about();
     let header = about.header();
     let mut text = format!("{}: {}\n\n", header.title, header.what);
+    if !names::aliases(row).is_empty() {
+        text += &format!("Also found as: {}\n", names::aliases(row).join(", "));
+    }
     for (part, words) in &header.parts {
         text += &format!("{part}: {words}\n");
     }
@@ -100,7 +106,7 @@ fn in_full(row: &dyn Row) -> String {
         text += &format!("  {}: {} Breaks {}.\n", mutant.name, mutant.what, mutant.breaks);
     }
     text += "\nScenarios (quorate lab run NAME --scenario SCENARIO)\n";
-    for scenario in about.scenarios {
+    for scenario in row.scenarios() {
         text += &format!("  {}: {}\n", scenario.name, scenario.what);
     }
     if !about.parameters.is_empty() {
@@ -172,6 +178,7 @@ pub(super) fn as_json(row: &dyn Row) -> serde_json::Value {
     let named = |name: &str, what: &str| json!({ "name": name, "what": what });
     json!({
         "name": about.name,
+        "aliases": names::aliases(row),
         "family": about.family.name(),
         "title": header.title,
         "what": header.what,
@@ -185,7 +192,7 @@ pub(super) fn as_json(row: &dyn Row) -> serde_json::Value {
         })).collect::<Vec<_>>(),
         "knobs": about.parameters.iter().map(|parameter| knob(row, parameter)).collect::<Vec<_>>(),
         "matters": settings::that_matter(&row.allowed()),
-        "scenarios": about.scenarios.iter().map(|it| scenario(row, it)).collect::<Vec<_>>(),
+        "scenarios": row.scenarios().into_iter().map(|it| scenario(row, it)).collect::<Vec<_>>(),
         "challenges": challenges.map(|it| json!({
             "task": it.task, "breaks": it.breaks, "hint": it.hint,
         })).collect::<Vec<_>>(),

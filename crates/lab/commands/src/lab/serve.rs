@@ -10,6 +10,7 @@
 
 mod book;
 mod bug;
+mod contents;
 pub(crate) mod export;
 mod files;
 mod recording;
@@ -45,6 +46,9 @@ use super::{explore, list, run as runs};
 /// Everything comes from here, and nothing else is asked.
 const POLICY: &str = "default-src 'none'; style-src 'self' 'unsafe-inline'; script-src 'self' 'unsafe-inline'; \
                       connect-src 'self'; frame-src 'self'; img-src 'self' data:; base-uri 'none'; form-action 'none'";
+
+/// The links of the book are relative, so its address needs the last slash.
+const TO_THE_BOOK: &str = "<!doctype html><meta http-equiv=\"refresh\" content=\"0; url=book/\"><a href=\"book/\">The book</a>";
 
 /// How long one question of the page may take. If many runs or states belong to it, what was found until then is the answer.
 pub const PATIENCE: Duration = Duration::from_secs(10);
@@ -139,7 +143,9 @@ where
     }
     let path = request.uri().path().to_owned();
     let host = request.headers().get(header::HOST).and_then(|host| host.to_str().ok());
-    let is_page = path == "/" || path == "/typing.html" || path.starts_with("/book/");
+    let is_book =
+        path.starts_with("/book/") || (path == "/book" && request.uri().query().is_none());
+    let is_page = path == "/" || path == "/typing.html" || is_book;
     if !is_page && is_cross_origin(request.headers(), host.unwrap_or_default()) {
         let why = "a page of another origin asks this; open the lab itself, at /";
         return Ok(response(Answer::refused(StatusCode::FORBIDDEN, why)));
@@ -257,6 +263,7 @@ fn answer(path: &str, query: &str, time: &Time) -> Answer {
     let answered = match path {
         "/" => Ok(Answer::html(files::PAGE.to_owned())),
         "/catalogue" => Ok(Answer::of("application/json", CATALOGUE.as_str())),
+        "/book" if query.0.is_empty() => Ok(Answer::html(TO_THE_BOOK.to_owned())),
         "/book" => in_the_book(&query),
         "/run" => run_once(&query, time),
         "/recording" => recorded(&query, time),
@@ -293,12 +300,13 @@ fn in_the_book(query: &Query<'_>) -> Result<Answer, Refusal> {
     Ok(Answer::json(&book::about_as_json(row, Links::ON_THE_PAGE)))
 }
 
-/// A chapter or a figure of the book.
+/// The first page, a chapter or a figure of the book.
 fn of_the_book(path: &str) -> Option<Answer> {
     let name = path.strip_prefix("/book/")?;
     match name.strip_prefix("figures/") {
         Some(figure) => book::figure(figure).map(|svg| Answer::of("image/svg+xml", svg)),
-        None => book::chapter(name, Links::IN_A_CHAPTER).map(Answer::html),
+        None if name.is_empty() => Some(Answer::html(contents::first_page(Links::IN_A_CHAPTER))),
+        None => contents::chapter(name, Links::IN_A_CHAPTER).map(Answer::html),
     }
 }
 

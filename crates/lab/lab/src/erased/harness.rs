@@ -12,7 +12,7 @@ use super::{AnyConfig, AnyDurable, AnyProtocol, AnyRecord, AnyTimer, AnyValue};
 use crate::about::About;
 use crate::explored::Explorable;
 use crate::harness::{Asking, Broken, Harness, Members, Moment, Predicate, Scope};
-use crate::portrayal::{Moved, describe};
+use crate::portrayal::{Moved, Pictured, describe};
 
 /// A [`Harness`] as simulations and explorations use it. The methods are the same.
 pub(crate) trait AnyHarness: Send + Sync {
@@ -79,14 +79,17 @@ fn explain<E: Harness>(
     let taken = taken.map(|(before, input)| {
         (before.get::<E::Protocol>().clone(), input_of::<E::Protocol>(input))
     });
-    Box::new(move |after, sent_to| {
+    Box::new(move |config: &AnyConfig, after: &AnyProtocol, sent_to: &[NodeId]| {
         let after = after.get::<E::Protocol>();
         let portrayal = E::PORTRAYAL.expect("it is asked only if there is one");
         let moved =
             taken.as_ref().map(|(before, input)| Moved { node, before, input, after, sent_to });
+        let step = taken.as_ref().map(|(before, input)| (before, input));
+        let pictured = Pictured { node, config: config.get(), state: after, step };
         Explained {
             sentence: moved.and_then(|moved| (portrayal.tell)(&moved)),
             facts: (portrayal.draw)(after),
+            shapes: (portrayal.picture)(&pictured),
         }
     })
 }

@@ -232,7 +232,7 @@ impl AnyConfig {
         }
     }
 
-    fn get<T: 'static>(&self) -> &T {
+    pub(super) fn get<T: 'static>(&self) -> &T {
         let config: &dyn Any = &*self.value;
         config.downcast_ref().expect(ANOTHER_TYPE)
     }

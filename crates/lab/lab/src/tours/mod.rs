@@ -11,6 +11,7 @@ mod consensus;
 mod coordination;
 mod crdt;
 mod detector;
+mod normal;
 mod placement;
 mod replication;
 mod snapshot;
@@ -20,6 +21,7 @@ mod transaction;
 use crate::scenario::{Expected, Scenario};
 
 pub use challenges::CHALLENGES;
+pub(crate) use normal::normal_case;
 
 /// What is said at one moment of a tour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

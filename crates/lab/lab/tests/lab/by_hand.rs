@@ -67,3 +67,50 @@ fn a_request_by_hand_is_answered() {
     let ran = row.run(&setup, false, TO_THE_END).expect("it can be run");
     assert_eq!((ran.result, ran.counters.asked, ran.counters.answered), (Ok(()), 2, 2));
 }
+
+fn first_election() -> Setup {
+    let row = catalogue::row("raft").expect("it is in the catalogue");
+    row.named_setup("scenario=a_first_election").expect("it is one of its scenarios")
+}
+
+#[test]
+fn a_drop_loses_one_message_and_changes_nothing_before_it() {
+    let (plain, dropped) = (
+        events("raft", &first_election(), "", 150),
+        events("raft", &first_election(), "drop=n1.n2.3", 150),
+    );
+    let is_loss = |event: &Event| matches!(event.what, What::Lose { .. });
+    assert_eq!(dropped.iter().filter(|it| is_loss(it)).count(), 1);
+    let at = dropped.iter().position(is_loss).expect("one is lost");
+    assert_same(&plain[..at], &dropped[..at], "before the drop");
+    assert!(!plain.iter().any(is_loss));
+}
+
+#[test]
+fn a_timer_fires_early_if_it_is_set() {
+    let fired = |words| {
+        let is_it = |event: &Event| matches!(&event.what, What::Fire { node, timer } if node.0 == 3 && timer.text == "election");
+        events("raft", &first_election(), words, 3).into_iter().find(is_it).map(|event| event.at)
+    };
+    assert_eq!(fired(""), None);
+    assert_eq!(fired("fire=n3.Election@2"), Some(Duration::from_millis(2)));
+    assert_eq!(fired("fire=n3.other@2"), None);
+}
+
+#[test]
+fn drops_and_early_timers_are_read_back_or_refused() {
+    let row = catalogue::row("raft").expect("it is in the catalogue");
+    let setup = row.setup_with("drop=n1.n2.3,n2.n1.1&fire=n3.election@20").expect("it is sound");
+    assert_eq!(row.setup_with(&setup.to_string()), Ok(setup));
+    for words in
+        ["drop=n1.n2", "drop=n1.n1.1", "drop=n1.n2.0", "fire=n1@5", "fire=n1.@5", "fire=n1.a<b@5"]
+    {
+        assert!(
+            row.setup_with(words).is_err_and(|why| why.to_string().contains("such as")),
+            "{words}"
+        );
+    }
+    for words in ["drop=n1.n99.1", "fire=n99.election@5"] {
+        assert!(row.check(&row.setup_with(words).expect("it can be read")).is_err(), "{words}");
+    }
+}

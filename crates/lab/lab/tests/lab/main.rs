@@ -2,6 +2,7 @@
 
 mod by_hand;
 mod compared;
+mod pictures;
 mod rings_and_snapshots;
 mod shown;
 mod system;

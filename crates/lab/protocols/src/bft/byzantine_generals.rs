@@ -140,6 +140,11 @@ pub struct General {
 }
 
 impl General {
+    /// Each report that it has accepted: the generals that have passed it on, and the order.
+    pub fn reports(&self) -> &BTreeSet<(Vec<NodeId>, Order)> {
+        &self.heard
+    }
+
     /// Whether it is a traitor.
     pub fn is_traitor(&self) -> bool {
         self.is_traitor
@@ -291,6 +296,11 @@ impl General {
 }
 
 impl Report {
+    /// The order that it reports.
+    pub fn order(&self) -> Order {
+        self.order
+    }
+
     fn is_valid(&self, config: &Config, round: usize, from: NodeId) -> bool {
         let names: BTreeSet<&NodeId> = self.path.iter().collect();
         // An order that arrives in the last round cannot be relayed. Its m + 1 signatures show that a loyal general has done so.

@@ -59,7 +59,7 @@ pub struct Config {
 
 impl Config {
     /// How many echoes of a value make a node ready: of two such sets, a correct node is in both.
-    fn echo_quorum(&self) -> usize {
+    pub fn echo_quorum(&self) -> usize {
         let n = self.nodes.len();
         if self.mutants.has("echo_quorum_of_half") { n / 2 } else { (n + self.f) / 2 + 1 }
     }
@@ -70,7 +70,7 @@ impl Config {
     }
 
     /// How many ready nodes are enough to deliver: so many of them are correct that all correct nodes will become ready.
-    fn ready_quorum(&self) -> usize {
+    pub fn ready_quorum(&self) -> usize {
         2 * self.f + 1
     }
 
@@ -117,6 +117,20 @@ pub struct Bracha {
 }
 
 impl Bracha {
+    /// The value that this node has echoed.
+    pub fn echoed(&self) -> Option<Value> {
+        self.said.echo
+    }
+
+    /// Whether it would count this echo or ready: only the first of each node counts, and only until enough have come.
+    pub fn would_count(&self, from: NodeId, message: Message) -> bool {
+        match message {
+            Message::Initial(_) => false,
+            Message::Echo(_) => self.said.ready.is_none() && !self.echoes.contains_key(&from),
+            Message::Ready(_) => self.said.delivered.is_none() && !self.readies.contains_key(&from),
+        }
+    }
+
     /// What was delivered here.
     pub fn delivered(&self) -> Option<Value> {
         self.said.delivered

@@ -27,6 +27,11 @@ use super::{Merge, Object};
 pub struct GCounter(BTreeMap<NodeId, u64>);
 
 impl GCounter {
+    /// What each replica has added.
+    pub fn shares(&self) -> &BTreeMap<NodeId, u64> {
+        &self.0
+    }
+
     /// The sum over all replicas.
     pub fn value(&self) -> u128 {
         self.0.values().map(|count| u128::from(*count)).sum()
@@ -58,6 +63,11 @@ pub struct PnCounter {
 }
 
 impl PnCounter {
+    /// Its two counters: of what was added, and of what was subtracted.
+    pub fn halves(&self) -> (&GCounter, &GCounter) {
+        (&self.added, &self.subtracted)
+    }
+
     /// What was added less what was subtracted. Both stay below 2^127 with fewer than 2^63 replicas.
     pub fn value(&self) -> i128 {
         self.added.value() as i128 - self.subtracted.value() as i128

@@ -39,6 +39,11 @@ impl<V> Default for LwwRegister<V> {
 }
 
 impl<V> LwwRegister<V> {
+    /// The stamp of the write that has won.
+    pub fn stamp(&self) -> Stamp {
+        self.stamp
+    }
+
     /// The value; none if nothing was written.
     pub fn get(&self) -> Option<&V> {
         self.value.as_ref()

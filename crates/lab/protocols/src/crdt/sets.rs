@@ -76,6 +76,11 @@ impl<E> Default for TwoPhaseSet<E> {
 }
 
 impl<E: Clone + Ord> TwoPhaseSet<E> {
+    /// The tombstones: elements that can never come back.
+    pub fn removed(&self) -> impl Iterator<Item = &E> {
+        self.removed.iter()
+    }
+
     /// The elements.
     pub fn iter(&self) -> impl Iterator<Item = &E> {
         self.added.iter().filter(|element| !self.removed.contains(element))
@@ -112,6 +117,11 @@ impl<E> Default for LwwSet<E> {
 }
 
 impl<E: Clone + Ord> LwwSet<E> {
+    /// For each element that was ever added or removed, the register that says whether it is there.
+    pub fn registers(&self) -> &BTreeMap<E, LwwRegister<bool>> {
+        &self.0
+    }
+
     /// The elements.
     pub fn iter(&self) -> impl Iterator<Item = &E> {
         self.0

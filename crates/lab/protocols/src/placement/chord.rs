@@ -53,7 +53,8 @@ pub struct Config {
 }
 
 impl Config {
-    fn identifier(&self, node: NodeId) -> u64 {
+    /// A node's position on the ring.
+    pub fn identifier(&self, node: NodeId) -> u64 {
         self.identifiers.get((node.0 as usize).wrapping_sub(1)).copied().unwrap_or_default()
     }
 
@@ -188,6 +189,16 @@ pub struct Chord {
 }
 
 impl Chord {
+    /// Its fingers, each with the power of two by which it reaches ahead.
+    pub fn finger_table(&self) -> &BTreeMap<u32, NodeId> {
+        &self.fingers
+    }
+
+    /// The key of a lookup that a client waits for here.
+    pub fn sought(&self, ticket: Ticket) -> Option<u64> {
+        self.lookups.get(&ticket).map(|(_, key)| *key)
+    }
+
     /// Whether it has joined, and not left.
     pub fn is_member(&self) -> bool {
         !self.successors.is_empty()

@@ -1,12 +1,12 @@
 //! The book on the page: its chapters and figures are in the binary, and each protocol is shown what they say of it.
 
-use std::fmt::Write;
-
 use pulldown_cmark::{CowStr, Event, HeadingLevel, Options, Parser, Tag, TagEnd, html};
 use quorate_lab::{Family, Row, catalogue};
 
+use super::contents::headings;
+
 /// A chapter: its file without the ending, which is the name of a family if it has one, and its text.
-const CHAPTERS: [(&str, &str); 16] = [
+pub(super) const CHAPTERS: [(&str, &str); 16] = [
     ("clock", include_str!("../../../../../../book/src/clock.md")),
     ("broadcast", include_str!("../../../../../../book/src/broadcast.md")),
     ("coordination", include_str!("../../../../../../book/src/coordination.md")),
@@ -104,7 +104,7 @@ pub(super) struct Links {
     /// From the text to the book.
     to_book: &'static str,
     /// From the text to the lab's page.
-    to_page: &'static str,
+    pub(super) to_page: &'static str,
     /// What the address of a chapter ends with.
     ending: &'static str,
 }
@@ -124,32 +124,20 @@ impl Links {
         !self.ending.is_empty()
     }
 
+    /// Whether the text is a page of its own. On the lab's page, a `#` in the address names a run, so headings have no anchors.
+    fn has_anchors(self) -> bool {
+        self.to_book.is_empty()
+    }
+
+    /// The address of the book's first page, from a chapter.
+    pub(super) fn first_page(self) -> &'static str {
+        if self.are_recorded() { "index.html" } else { "./" }
+    }
+
     /// The address of a chapter.
     pub(super) fn chapter(self, name: &str) -> String {
         format!("{}{name}{}", self.to_book, self.ending)
     }
-}
-
-/// A chapter as a page of its own.
-pub(super) fn chapter(name: &str, links: Links) -> Option<String> {
-    let (name, text) = CHAPTERS.iter().find(|(known, _)| *known == name)?;
-    let others: String = CHAPTERS.iter().fold(String::new(), |mut others, (other, text)| {
-        let here = if other == name { " aria-current=\"page\"" } else { "" };
-        write!(others, "<a href=\"{}\"{here}>{}</a> ", links.chapter(other), title(text))
-            .expect("a string takes all");
-        others
-    });
-    Some(format!(
-        "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
-         <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n\
-         <title>{} — How a quorum decides</title>\n<link rel=\"icon\" href=\"data:,\">\n\
-         <link rel=\"stylesheet\" href=\"../lab.css\">\n</head>\n<body class=\"book\">\n\
-         <nav aria-label=\"Chapters\"><a href=\"{}\">Quorate's lab</a> {others}</nav>\n\
-         <main>{}</main>\n</body>\n</html>\n",
-        title(text),
-        links.to_page,
-        rendered(text, links)
-    ))
 }
 
 /// The title of the chapter of a row's family, and the sections of it that speak of the row, as HTML.
@@ -162,7 +150,13 @@ pub(super) fn about(row: &dyn Row, links: Links) -> (&'static str, String) {
 /// The same, with where the whole chapter is, for the page.
 pub(super) fn about_as_json(row: &dyn Row, links: Links) -> serde_json::Value {
     let (chapter, text) = about(row, links);
-    let address = links.chapter(row.about().family.name());
+    let (family, mut address) =
+        (of_family(row.about().family), links.chapter(row.about().family.name()));
+    let first = sections(family).into_iter().find(|section| speaks_of(section, row));
+    let at = first.and_then(|section| family.find(section));
+    if let Some(heading) = headings(family).iter().find(|heading| Some(heading.at) == at) {
+        address = format!("{address}#{}", heading.anchor);
+    }
     serde_json::json!({ "chapter": chapter, "address": address, "text": text })
 }
 
@@ -171,7 +165,7 @@ fn of_family(family: Family) -> &'static str {
     chapter.expect("every family has a chapter").1
 }
 
-fn title(text: &'static str) -> &'static str {
+pub(super) fn title(text: &'static str) -> &'static str {
     text.lines().find_map(|line| line.strip_prefix("# ")).unwrap_or_default()
 }
 
@@ -206,9 +200,11 @@ fn scenario_address(text: &str, at: usize, name: &str, links: Links) -> Option<S
 }
 
 /// Text as HTML. Figures and links lead where the page has them, and a scenario or what a command runs is a link away.
-fn rendered(text: &str, links: Links) -> String {
+pub(super) fn rendered(text: &str, links: Links) -> String {
     let mut events = Vec::new();
     let mut command: Option<String> = None;
+    let headings = if links.has_anchors() { headings(text) } else { Vec::new() };
+    let anchor = |at: usize| headings.iter().find(|it| it.at == at).map(|it| it.anchor.as_str());
     for (event, place) in Parser::new_ext(text, Options::ENABLE_TABLES).into_offset_iter() {
         let event = match event {
             Event::Code(name) => match scenario_address(text, place.start, &name, links) {
@@ -217,6 +213,19 @@ fn rendered(text: &str, links: Links) -> String {
                 ))),
                 None => Event::Code(name),
             },
+            Event::Start(Tag::Heading { level, classes, attrs, .. }) => {
+                let id = anchor(place.start).map(CowStr::from);
+                Event::Start(Tag::Heading { level, id, classes, attrs })
+            }
+            Event::End(TagEnd::Heading(level)) => {
+                let link = |anchor: &str| {
+                    format!(
+                        " <a class=\"anchor\" href=\"#{anchor}\" aria-label=\"Link to this section\">#</a>"
+                    )
+                };
+                events.extend(anchor(place.start).map(|it| Event::InlineHtml(link(it).into())));
+                Event::End(TagEnd::Heading(level))
+            }
             Event::Start(Tag::Image { link_type, dest_url, title, id }) => {
                 let dest_url = CowStr::from(format!("{}{dest_url}", links.to_book));
                 Event::Start(Tag::Image { link_type, dest_url, title, id })
@@ -266,9 +275,9 @@ fn address(command: &str, links: Links) -> Option<String> {
     }
     let is_scenario = setup.starts_with("scenario=") && !setup.contains('&');
     let is_seen = is_scenario || !links.are_recorded();
-    // Without words it is the usual setup.
-    let setup = if setup.is_empty() { setup } else { format!("?{setup}") };
-    is_seen.then(|| format!("{}#{}{setup}", links.to_page, row.about().name))
+    // A command without words runs the usual setup, but an address without words shows the normal case.
+    let setup = if setup.is_empty() { format!("seed={}", row.setup().seed) } else { setup };
+    is_seen.then(|| format!("{}#{}?{setup}", links.to_page, row.about().name))
 }
 
 #[cfg(test)]
@@ -315,7 +324,8 @@ mod tests {
         assert!(text.contains("<a href=\"#redlock?scenario="), "{text}");
         assert!(!text.contains("bully_election"), "{text}");
         for (chapter, _) in CHAPTERS {
-            let page = super::chapter(chapter, Links::IN_A_CHAPTER).expect("it is there");
+            let page =
+                super::super::contents::chapter(chapter, Links::IN_A_CHAPTER).expect("it is there");
             for image in page.split("<img src=\"figures/").skip(1) {
                 let name = image.split('"').next().unwrap_or_default();
                 assert!(figure(name).is_some(), "{chapter}: {name}");

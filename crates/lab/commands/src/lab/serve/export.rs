@@ -11,8 +11,8 @@ use quorate_trace::Diagram;
 use serde_json::json;
 
 use super::book::{self, Links};
-use super::files;
 use super::recording::Recording;
+use super::{contents, files};
 use crate::lab::{list, refused, run as runs};
 
 /// Write the book and all scenarios, with their recorded runs, as a site of plain files
@@ -37,7 +37,7 @@ pub(crate) fn run(args: &ExportArgs) -> Result<(), CommandError> {
     site.write_book()?;
     let mut count = 0;
     for row in catalogue::rows() {
-        for scenario in row.about().scenarios {
+        for scenario in row.scenarios() {
             site.write_run(row, scenario)?;
             count += 1;
         }
@@ -78,18 +78,17 @@ impl Site<'_> {
     fn write_page(&self) -> Result<(), CommandError> {
         // Styles and scripts have no such tag, and stay as they are.
         let marked = |text: &str| text.replacen("<html", "<html data-site=\"recorded\"", 1);
-        let page = marked(files::PAGE);
-        self.write(
-            "index.html",
-            &page.replace("href=\"book/consensus\"", "href=\"book/consensus.html\""),
-        )?;
+        let page = marked(files::PAGE).replace("href=\"book/\"", "href=\"book/index.html\"");
+        self.write("index.html", &page)?;
         files::all().try_for_each(|(name, _, text)| self.write(name, &marked(text)))
     }
 
     fn write_book(&self) -> Result<(), CommandError> {
         let (chapters, figures) = book::contents();
+        self.write("book/index.html", &contents::first_page(Links::IN_A_FILE))?;
         for name in chapters {
-            let page = book::chapter(name, Links::IN_A_FILE).expect("it is one of the chapters");
+            let page =
+                contents::chapter(name, Links::IN_A_FILE).expect("it is one of the chapters");
             self.write(&format!("book/{name}.html"), &page)?;
         }
         for (name, svg) in figures {

@@ -7,14 +7,14 @@ use quorate_protocols::broadcast::{Line, Parcel};
 use quorate_trace::{Entry, Fact};
 
 use super::conversation::Hears;
-use crate::portrayal::{Moved, Portrayal};
+use crate::portrayal::{Moved, Portrayal, aligned};
 
 /// How such a broadcast is told and drawn.
 pub(crate) const fn portrayal<T, P>() -> Portrayal<P>
 where
     P: Hears + Explored<Message = Message<T>, Request = Line>,
 {
-    Portrayal::new(tell, draw)
+    Portrayal::new(tell, draw).pictured(|_| aligned("", "delivered", ""))
 }
 
 fn draw<P: Hears>(node: &P) -> Vec<Fact> {

@@ -1,7 +1,9 @@
 //! Clocks that are wrong by no more than an epsilon, which the nodes know.
 
 use quorate_core::NodeId;
+use quorate_protocols::clock::truetime::{Interval, Moment};
 use quorate_sim::Rng;
+use quorate_trace::Shape;
 
 use crate::about::{About, Parameter};
 use crate::setup::Setup;
@@ -56,4 +58,10 @@ pub(crate) fn are_too_far_apart(clocks: impl Iterator<Item = u64>, epsilon_ms: u
     let widen = |(least, most): (u64, u64), clock: u64| (least.min(clock), most.max(clock));
     let (least, most) = clocks.fold((u64::MAX, 0), widen);
     most.saturating_sub(least) > 2 * epsilon_ms
+}
+
+/// What a node knows of the true time when its clock shows this, for the picture.
+pub(crate) fn interval(clock: Moment, epsilon_ms: u64) -> Shape {
+    let Interval { earliest, latest } = Interval::around(clock, epsilon_ms);
+    Shape::Interval { earliest: earliest.0, latest: latest.0, origin: MORNING_MS }
 }

@@ -4,6 +4,7 @@ mod counters;
 mod delta_state;
 mod operation_based;
 mod or_map;
+mod picture;
 mod registers;
 mod replicated;
 mod sets;

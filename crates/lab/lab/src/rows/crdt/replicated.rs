@@ -53,7 +53,7 @@ pub(super) const BEYOND: Parameter = Parameter::new(
 
 /// A type that replicas keep, with what it takes to show it.
 pub(crate) trait Kind:
-    Object<Operation: Send + Sync, Done: Send + Sync> + Send + Sync + 'static
+    Object<Operation: Send + Sync, Done: Send + Sync> + super::picture::Parts + Send + Sync + 'static
 {
     /// What the row says of itself.
     const ABOUT: About;
@@ -273,7 +273,8 @@ impl<T: Kind> Harness for Replicated<T> {
         know_the_same(members)
     }
 
-    const PORTRAYAL: Option<Portrayal<Replica<T>>> = Some(Portrayal::new(tell, draw));
+    const PORTRAYAL: Option<Portrayal<Replica<T>>> =
+        Some(Portrayal::new(tell, draw).pictured(super::picture::of_states));
 
     fn scopes() -> Vec<Scope<Self>> {
         let scope =

@@ -3,7 +3,7 @@
 mod chord;
 mod consistent_hashing;
 mod kademlia;
-mod portrayal;
+pub(super) mod portrayal;
 mod range_partitioning;
 mod rendezvous_hash;
 mod secondary_indexes;

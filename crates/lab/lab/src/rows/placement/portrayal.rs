@@ -1,14 +1,16 @@
 //! Slots that move between nodes in plain sentences, and the nodes as they are drawn.
 
 use quorate_core::{Input, NodeId};
-use quorate_protocols::placement::slots::{Message, Request, Response, Retry, Slot, Slots};
+use quorate_protocols::placement::consistent_hashing::{Member, place_of, ring};
+use quorate_protocols::placement::slots::{Message, Request, Response, Retry, Scheme, Slot, Slots};
 use quorate_sim::Describe;
-use quorate_trace::{Entry, Fact, named};
+use quorate_trace::{Entry, Fact, Shape, named};
 
-use crate::portrayal::{Moved, Portrayal};
+use crate::portrayal::{Moved, Pictured, Portrayal};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<Slots> = Portrayal { tell, draw, describe };
+pub(super) const PORTRAYAL: Portrayal<Slots> =
+    Portrayal::new(tell, draw).described(describe).pictured(picture);
 
 fn describe() -> Describe<Slots> {
     Describe {
@@ -41,6 +43,39 @@ fn draw(node: &Slots) -> Vec<Fact> {
         Fact::newest("newest", 1, slots.keys().map(entry).collect()),
         Fact::value("members", members.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" ")),
     ]
+}
+
+/// The most slots that the ring shows.
+const SLOTS_DRAWN_MAX: usize = 64;
+
+/// The node's points while it takes itself for a member, and the slots that it has. Other schemes than the ring have no picture.
+fn picture(node: &Pictured<'_, Slots>) -> Vec<Shape> {
+    let Scheme::Ring(rules) = node.config.scheme else { return Vec::new() };
+    let (me, state) = (node.node, node.state);
+    let is_member = state.view().members.contains(&me);
+    let mut shapes = vec![points(me, if is_member { rules.points } else { 0 })];
+    let is_drawn = |slot: &&Slot| (slot.0 as usize) < SLOTS_DRAWN_MAX;
+    let held = state.held().0.keys().map(|slot| (slot, ""));
+    let sent = state.under_way().flat_map(|parcel| parcel.0.keys()).map(|slot| (slot, "sent"));
+    for (slot, value) in held.chain(sent).filter(|(slot, _)| is_drawn(slot)) {
+        let name = slot.0.to_string();
+        let homes = Vec::from_iter(state.owners().get(slot.0 as usize).copied());
+        shapes.push(Shape::Key { name: name.clone(), at: place_of(slot.0), homes });
+        shapes.push(Shape::Holds { key: name, value: value.to_owned(), kept_for: None });
+    }
+    if node.config.slots as usize > SLOTS_DRAWN_MAX {
+        shapes.push(Shape::Note(format!(
+            "The first {SLOTS_DRAWN_MAX} of {} slots are drawn.",
+            node.config.slots
+        )));
+    }
+    shapes
+}
+
+/// The positions of a member that has so many points on the ring.
+pub(crate) fn points(node: NodeId, count: u32) -> Shape {
+    let ring = ring(&[Member { node, weight: 1 }], count);
+    Shape::Points(ring.into_iter().take(count as usize).map(|(at, _)| at).collect())
 }
 
 fn tell(moved: &Moved<'_, Slots>) -> Option<String> {

@@ -64,7 +64,8 @@ pub struct Config {
 }
 
 impl Config {
-    fn f(&self) -> usize {
+    /// How many nodes may be Byzantine.
+    pub fn f(&self) -> usize {
         (self.nodes.len() - 1) / 3
     }
 

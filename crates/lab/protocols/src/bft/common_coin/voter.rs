@@ -20,6 +20,11 @@ pub struct Voter {
 }
 
 impl Voter {
+    /// The nodes that it has heard say each message, itself included.
+    pub fn heard(&self) -> &BTreeMap<Message, BTreeSet<NodeId>> {
+        &self.heard
+    }
+
     /// What it has decided.
     pub fn decided(&self) -> Option<Bit> {
         BITS.into_iter().find(|bit| self.said.contains(&Message::Decided(*bit)))

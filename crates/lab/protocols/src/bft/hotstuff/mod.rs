@@ -146,7 +146,8 @@ impl Config {
         (self.nodes.len() - 1) / 3
     }
 
-    fn quorum(&self) -> usize {
+    /// How many votes make a certificate.
+    pub fn quorum(&self) -> usize {
         self.nodes.len() - self.faults_max()
     }
 

@@ -46,6 +46,11 @@ pub struct Replica {
 }
 
 impl Replica {
+    /// The newest vote of each node, until its block has a certificate.
+    pub fn votes(&self) -> &BTreeMap<NodeId, Branch> {
+        &self.votes
+    }
+
     pub(super) fn recover(config: &Config, mut durable: Durable) -> Self {
         durable.view = durable.view.max(1);
         let mut replica = Replica { durable, ..Replica::default() };

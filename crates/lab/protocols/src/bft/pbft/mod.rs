@@ -82,7 +82,7 @@ impl Config {
     }
 
     /// Any two sets of this size share f + 1 replicas, and so a correct one.
-    fn quorum(&self) -> usize {
+    pub fn quorum(&self) -> usize {
         let quorum = (self.nodes.len() + self.f()) / 2 + 1;
         quorum - usize::from(self.mutants.has("quorum_of_2f"))
     }

@@ -30,6 +30,11 @@ pub struct Replica {
 }
 
 impl Replica {
+    /// The votes that it has counted, each with its signatures.
+    pub fn votes(&self) -> impl Iterator<Item = Signed<Vote>> {
+        self.votes.all().map(|vote| self.votes.of(vote.clone()))
+    }
+
     /// The view that it is in, or wants.
     pub fn view(&self) -> View {
         self.durable.view

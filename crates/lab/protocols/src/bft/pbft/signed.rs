@@ -48,7 +48,7 @@ impl<T> Signed<T> {
     }
 
     /// Whether it has the genuine signature of this replica.
-    pub(super) fn is_by(&self, node: NodeId) -> bool {
+    pub fn is_by(&self, node: NodeId) -> bool {
         !self.is_forged && self.signers & bit(node) != 0
     }
 

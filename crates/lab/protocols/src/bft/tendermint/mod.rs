@@ -127,7 +127,8 @@ impl Config {
         (self.nodes.len() - 1) / 3
     }
 
-    fn quorum(&self) -> usize {
+    /// How many votes make a quorum.
+    pub fn quorum(&self) -> usize {
         self.nodes.len() - self.faults_max()
     }
 

@@ -13,6 +13,10 @@ pub(super) struct Acceptor {
 }
 
 impl Acceptor {
+    pub(super) fn accepted(&self) -> &Accepted {
+        &self.accepted
+    }
+
     pub(super) fn ballot(&self) -> Option<Ballot> {
         self.ballot
     }

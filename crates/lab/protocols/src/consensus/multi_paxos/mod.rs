@@ -141,6 +141,11 @@ fn everybody(config: &Config) -> impl Iterator<Item = NodeId> + '_ {
 }
 
 impl MultiPaxos {
+    /// What the acceptor of this node has accepted.
+    pub fn accepted(&self) -> &Accepted {
+        self.acceptor.accepted()
+    }
+
     /// The replica of this node.
     pub fn replica(&self) -> &Replica {
         &self.replica

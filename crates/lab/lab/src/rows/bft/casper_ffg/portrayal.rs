@@ -3,18 +3,20 @@
 use quorate_core::Input;
 use quorate_protocols::bft::casper_ffg::{Casper, Message, Offence, Timer, Vote};
 use quorate_sim::Describe;
-use quorate_trace::{Fact, Label};
+use quorate_trace::{Fact, Label, Shape, shape};
 
-use crate::portrayal::{Moved, Portrayal};
+use crate::portrayal::{Moved, Pictured, Portrayal};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<Casper> = Portrayal { tell, draw, describe };
+pub(super) const PORTRAYAL: Portrayal<Casper> =
+    Portrayal::new(tell, draw).described(describe).pictured(picture);
 
 fn describe() -> Describe<Casper> {
     Describe {
         message: |message| match message {
             Message::Propose(checkpoint) => format!("Propose({checkpoint:?})").into(),
-            Message::Votes(votes) => format!("Vote({})", links(votes)).into(),
+            Message::Votes(votes) => Label::from(format!("Vote({})", links(votes)))
+                .carrying(&votes.first().map(arrow).unwrap_or_default()),
             Message::Gossip(votes) => {
                 Label::from(format!("Gossip({} votes)", votes.len())).routine()
             }
@@ -42,6 +44,34 @@ fn draw(node: &Casper) -> Vec<Fact> {
         Fact::value("final", format!("{:?}", node.finalised())),
         Fact::nodes("slashable", node.tally().slashable()),
     ]
+}
+
+/// The stake behind each link. Two thirds of all stake justify its target.
+fn picture(node: &Pictured<'_, Casper>) -> Vec<Shape> {
+    let stakes = &node.config.stakes;
+    let total: u64 = stakes.values().sum();
+    let needed = match node.config.mutants.has("half_is_enough") {
+        true => total.div_ceil(2),
+        false => (2 * total).div_ceil(3),
+    };
+    let counted = node
+        .fresh(|state| state.validator().into_iter().flat_map(|it| it.tally().votes()).collect());
+    let shape = |vote: &Vote| {
+        Shape::Vote(shape::Vote {
+            step: format!("stake for a checkpoint at height {}", vote.target.height()),
+            order: [vote.target.height(), 0, 0],
+            value: arrow(vote),
+            voter: vote.validator,
+            weight: stakes.get(&vote.validator).copied().unwrap_or(0),
+            needed,
+        })
+    };
+    let note = node.state.validator().map(|it| Shape::Note(format!("final: {:?}", it.finalised())));
+    counted.into_iter().map(shape).chain(note).collect()
+}
+
+fn arrow(vote: &Vote) -> String {
+    format!("{:?}→{:?}", vote.source, vote.target)
 }
 
 fn tell(moved: &Moved<'_, Casper>) -> Option<String> {

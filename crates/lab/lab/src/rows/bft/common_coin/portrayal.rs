@@ -1,12 +1,22 @@
 //! Agreement with a common coin in plain sentences, and its nodes as they are drawn.
 
-use quorate_core::Input;
+use quorate_core::{Input, NodeId};
 use quorate_protocols::bft::common_coin::{CommonCoin, Message, Seen, Timer, Word};
-use quorate_trace::Fact;
+use quorate_sim::Describe;
+use quorate_trace::{Fact, Shape};
 
-use crate::portrayal::{Moved, Portrayal, listed};
+use crate::portrayal::{Moved, Pictured, Portrayal, listed};
+use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<CommonCoin> = Portrayal::new(tell, draw);
+pub(super) const PORTRAYAL: Portrayal<CommonCoin> =
+    Portrayal::new(tell, draw).described(describe).pictured(picture);
+
+fn describe() -> Describe<CommonCoin> {
+    Describe {
+        message: |it| (printed::<CommonCoin>().message)(it).carrying(&value(*it)),
+        ..printed()
+    }
+}
 
 fn draw(node: &CommonCoin) -> Vec<Fact> {
     let Some(voter) = node.correct() else { return vec![Fact::role("liar")] };
@@ -26,6 +36,37 @@ fn named(message: Message) -> String {
             Word::Share => format!("a share of the coin of round {round}"),
         },
         Message::Decided(bit) => format!("the decision {bit:?}"),
+    }
+}
+
+/// Estimates, votes and confirmations. The shares of the coin carry no value, and are left out.
+fn picture(node: &Pictured<'_, CommonCoin>) -> Vec<Shape> {
+    let (nodes, f) = (node.config.nodes.len(), node.config.f());
+    let counted = node.fresh(|state| {
+        let heard = state.correct().into_iter().flat_map(|voter| voter.heard());
+        heard.flat_map(|(message, nodes)| nodes.iter().map(move |from| (*message, *from))).collect()
+    });
+    let shape = |(message, voter): (Message, NodeId)| {
+        let Message::Round(round, word) = message else { return None };
+        let (phase, name, needed) = match word {
+            Word::Estimate(_) => (0, "estimates", 2 * f + 1),
+            Word::Vote(_) => (1, "votes", nodes - f),
+            Word::Confirm(_) => (2, "confirmations", nodes - f),
+            Word::Share => return None,
+        };
+        let step = format!("{name} in round {round}");
+        Some(Shape::vote(step, [round.into(), phase, 0], value(message), voter, needed))
+    };
+    counted.into_iter().filter_map(shape).collect()
+}
+
+fn value(message: Message) -> String {
+    match message {
+        Message::Round(_, Word::Estimate(bit) | Word::Vote(bit)) | Message::Decided(bit) => {
+            format!("{bit:?}")
+        }
+        Message::Round(_, Word::Confirm(seen)) => format!("{seen:?}"),
+        Message::Round(_, Word::Share) => String::new(),
     }
 }
 

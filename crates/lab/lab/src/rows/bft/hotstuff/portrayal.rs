@@ -1,14 +1,15 @@
 //! HotStuff in plain sentences, and its nodes as they are drawn.
 
 use quorate_core::{Input, NodeId};
-use quorate_protocols::bft::hotstuff::{Block, HotStuff, Message, Replica, Timer, view_of};
+use quorate_protocols::bft::hotstuff::{Block, Branch, HotStuff, Message, Replica, Timer, view_of};
 use quorate_sim::Describe;
-use quorate_trace::{Entry, Fact, Label};
+use quorate_trace::{Entry, Fact, Label, Shape};
 
-use crate::portrayal::{Moved, Portrayal, listed};
+use crate::portrayal::{Moved, Pictured, Portrayal, aligned, listed};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<HotStuff> = Portrayal { tell, draw, describe };
+pub(super) const PORTRAYAL: Portrayal<HotStuff> =
+    Portrayal::new(tell, draw).described(describe).pictured(picture);
 
 fn describe() -> Describe<HotStuff> {
     Describe {
@@ -26,12 +27,16 @@ fn describe() -> Describe<HotStuff> {
 fn label(message: &Message) -> Label {
     match message {
         Message::Propose { block, .. } => {
-            format!("Propose({block:?} on {:?})", block.parent()).into()
+            Label::from(format!("Propose({block:?} on {:?})", block.parent()))
+                .carrying(&format!("{block:?}"))
         }
         Message::NewView(view, high) => format!("NewView({view}, {:?})", high.branch()).into(),
         Message::Decide(proof) => format!("Decide({:?})", proof.branch()).into(),
         Message::Gossip(proof, _) => Label::from(format!("Gossip({:?})", proof.branch())).routine(),
-        Message::Request(_) | Message::Vote(_) => (printed::<HotStuff>().message)(message),
+        Message::Vote(block) => {
+            (printed::<HotStuff>().message)(message).carrying(&format!("{block:?}"))
+        }
+        Message::Request(_) => (printed::<HotStuff>().message)(message),
     }
 }
 
@@ -51,6 +56,48 @@ fn draw(node: &HotStuff) -> Vec<Fact> {
         Fact::value("locked on", format!("{:?}", node.locked())),
         Fact::newest("certified", 1, blocks),
     ]
+}
+
+/// The proposals that a replica gets, and the votes that it collects as a leader.
+fn picture(node: &Pictured<'_, HotStuff>) -> Vec<Shape> {
+    let mut shapes = aligned("", "committed", "certified");
+    let Some(replica) = node.state.replica() else { return shapes };
+    let mut counted = node.fresh(|state| {
+        let votes = state.replica().into_iter().flat_map(Replica::votes);
+        votes.map(|(voter, block)| (block, *voter)).collect()
+    });
+    if let Some((before, from, message)) = node.delivered() {
+        // A leader forgets the votes for a block in the step in which the last of them arrives.
+        let is_certified = |block: &Branch| {
+            replica.high().branch() == block
+                && before.replica().is_some_and(|before| before.high() != replica.high())
+        };
+        match message {
+            Message::Vote(block) if is_certified(block) => {
+                counted.insert((block, from));
+            }
+            Message::Propose { block, .. } => {
+                let (view, value) = (view_of(block), format!("{block:?}"));
+                shapes.push(Shape::vote(
+                    format!("proposal in view {view}"),
+                    [view, 0, 0],
+                    value,
+                    from,
+                    0,
+                ));
+                if is_certified(block) {
+                    counted.insert((block, node.node));
+                }
+            }
+            _ => {}
+        }
+    }
+    shapes.extend(counted.into_iter().map(|(block, voter)| {
+        let (view, needed) = (view_of(block), node.config.quorum());
+        let step = format!("votes in view {view}, at the next leader");
+        Shape::vote(step, [view, 1, 0], format!("{block:?}"), voter, needed)
+    }));
+    shapes
 }
 
 fn tell(moved: &Moved<'_, HotStuff>) -> Option<String> {

@@ -1,21 +1,30 @@
 //! PBFT in plain sentences, and its replicas as they are drawn.
 
+use std::collections::BTreeSet;
+
 use quorate_core::{Input, NodeId};
 use quorate_protocols::bft::pbft::{Message, Pbft, Proposal, Replica, Response, Timer, Vote};
 use quorate_sim::Describe;
-use quorate_trace::{Entry, Fact, Label};
+use quorate_trace::{Entry, Fact, Label, Shape};
 
 use super::facts::name;
-use crate::portrayal::{Moved, Portrayal, listed};
+use crate::portrayal::{Moved, Pictured, Portrayal, aligned, listed};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<Pbft> = Portrayal { tell, draw, describe };
+pub(super) const PORTRAYAL: Portrayal<Pbft> =
+    Portrayal::new(tell, draw).described(describe).pictured(picture);
 
 fn describe() -> Describe<Pbft> {
     Describe {
         message: |message| {
             let label = Label::new(&format!("{message:?}"));
-            if matches!(message, Message::Status(_)) { label.routine() } else { label }
+            match message {
+                Message::Status(_) => label.routine(),
+                Message::PrePrepare(vote) | Message::Vote(vote) => {
+                    label.carrying(&vote.what().proposal().map(value).unwrap_or_default())
+                }
+                _ => label,
+            }
         },
         timer: |timer| match timer {
             Timer::Resend => Label::new("Resend").routine(),
@@ -39,6 +48,39 @@ fn draw(node: &Pbft) -> Vec<Fact> {
         Fact::value("checkpoint", replica.stable()),
         Fact::newest("executed", 1, executed.collect()),
     ]
+}
+
+/// The primary's proposal, and the two rounds of signatures. The pre-prepare counts as the primary's prepare.
+fn picture(node: &Pictured<'_, Pbft>) -> Vec<Shape> {
+    let config = node.config;
+    let shape = |phase: u64, proposal: Proposal, voter: NodeId| {
+        let (name, needed) = match phase {
+            0 => ("pre-prepare", 0),
+            1 => ("prepares", config.quorum()),
+            _ => ("commits", config.quorum()),
+        };
+        let (view, seq) = (proposal.view.0, proposal.seq);
+        let step = format!("{name} for number {seq} in view {view}");
+        Shape::vote(step, [view, seq, phase], value(proposal), voter, needed)
+    };
+    let counted = node.fresh(|state| {
+        let mut counted = BTreeSet::new();
+        for vote in state.correct().into_iter().flat_map(Replica::votes) {
+            let Some(proposal) = vote.what().proposal() else { continue };
+            let phase = if matches!(vote.what(), Vote::Commit(_)) { 2 } else { 1 };
+            let signers = config.nodes.iter().filter(|signer| vote.is_by(**signer));
+            counted.extend(signers.map(|signer| (phase, proposal, *signer)));
+        }
+        let accepted = state.correct().into_iter().flat_map(Replica::accepted);
+        counted.extend(accepted.map(|proposal| (0, proposal, config.primary(proposal.view))));
+        counted
+    });
+    let votes = counted.into_iter().map(|(phase, proposal, voter)| shape(phase, proposal, voter));
+    votes.chain(aligned("", "executed", "")).collect()
+}
+
+fn value(proposal: Proposal) -> String {
+    proposal.operation().map_or("null".to_owned(), |operation| format!("{operation:?}"))
 }
 
 fn tell(moved: &Moved<'_, Pbft>) -> Option<String> {

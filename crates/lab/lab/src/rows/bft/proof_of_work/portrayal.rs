@@ -5,10 +5,12 @@ use quorate_protocols::bft::proof_of_work::{Block, ProofOfWork, Timer};
 use quorate_sim::Describe;
 use quorate_trace::{Entry, Fact};
 
-use crate::portrayal::{Moved, Portrayal};
+use crate::portrayal::{Moved, Portrayal, aligned};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<ProofOfWork> = Portrayal { tell, draw, describe };
+pub(super) const PORTRAYAL: Portrayal<ProofOfWork> = Portrayal::new(tell, draw)
+    .described(describe)
+    .pictured(|_| aligned("", "", "a block, by its miner"));
 
 fn describe() -> Describe<ProofOfWork> {
     Describe { record: |chain| format!("chain up to {chain:?}").into(), ..printed() }

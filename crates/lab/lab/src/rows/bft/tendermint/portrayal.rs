@@ -1,19 +1,23 @@
 //! Tendermint in plain sentences, and its nodes as they are drawn.
 
 use quorate_core::Input;
-use quorate_protocols::bft::tendermint::{Message, Offence, Signed, Tendermint, Timer, Validator};
+use quorate_protocols::bft::tendermint::{
+    Message, Offence, Signed, Statement, Tendermint, Timer, Validator,
+};
 use quorate_sim::Describe;
-use quorate_trace::{Fact, Label};
+use quorate_trace::{Fact, Label, Shape};
 
-use crate::portrayal::{Moved, Portrayal, listed};
+use crate::portrayal::{Moved, Pictured, Portrayal, listed};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<Tendermint> = Portrayal { tell, draw, describe };
+pub(super) const PORTRAYAL: Portrayal<Tendermint> =
+    Portrayal::new(tell, draw).described(describe).pictured(picture);
 
 fn describe() -> Describe<Tendermint> {
     Describe {
         message: |message| match message {
-            Message::Fresh(signed) => distinct(signed).join(" ").into(),
+            Message::Fresh(signed) => Label::from(distinct(signed).join(" "))
+                .carrying(&signed.first().map(value).unwrap_or_default()),
             Message::Gossip(log) => {
                 Label::from(format!("Gossip({} statements)", log.len())).routine()
             }
@@ -42,6 +46,31 @@ fn draw(node: &Tendermint) -> Vec<Fact> {
     facts.extend(node.decision().map(|value| Fact::value("value", format!("{value:?}"))));
     facts.push(Fact::nodes("proved guilty", node.log().culprits()));
     facts
+}
+
+fn picture(node: &Pictured<'_, Tendermint>) -> Vec<Shape> {
+    let counted = node
+        .fresh(|state| state.validator().into_iter().flat_map(|it| it.log().signed()).collect());
+    let vote = |signed: Signed| {
+        let (phase, name, needed) = match signed.statement {
+            Statement::Proposal(..) => (0, "proposal", 0),
+            Statement::Prevote(..) => (1, "prevotes", node.config.quorum()),
+            Statement::Precommit(_) => (2, "precommits", node.config.quorum()),
+        };
+        let step = format!("{name} in round {}", signed.round);
+        Shape::vote(step, [signed.round.into(), phase, 0], value(&signed), signed.signer, needed)
+    };
+    let decision = node.state.validator().and_then(Validator::decision);
+    let decision = decision.map(|value| Shape::Note(format!("decided {value:?}")));
+    counted.into_iter().map(vote).chain(decision).collect()
+}
+
+fn value(signed: &Signed) -> String {
+    let value = match signed.statement {
+        Statement::Proposal(value, _) => Some(value),
+        Statement::Prevote(value, _) | Statement::Precommit(value) => value,
+    };
+    value.map_or("nil".to_owned(), |value| format!("{value:?}"))
 }
 
 fn tell(moved: &Moved<'_, Tendermint>) -> Option<String> {

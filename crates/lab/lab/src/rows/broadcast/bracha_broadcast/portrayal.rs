@@ -3,15 +3,17 @@
 use quorate_core::{Input, NodeId, Protocol};
 use quorate_protocols::broadcast::bracha_broadcast::{Bracha, Message, Repeat};
 use quorate_sim::Describe;
-use quorate_trace::Fact;
+use quorate_trace::{Fact, Shape};
 
-use crate::portrayal::{Moved, Portrayal};
+use crate::portrayal::{Moved, Pictured, Portrayal};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<Bracha> = Portrayal { tell, draw, describe };
+pub(super) const PORTRAYAL: Portrayal<Bracha> =
+    Portrayal::new(tell, draw).described(describe).pictured(picture);
 
 fn describe() -> Describe<Bracha> {
     Describe {
+        message: |message| (printed::<Bracha>().message)(message).carrying(&value(*message)),
         request: |value| format!("broadcast {value:?}").into(),
         response: |value| format!("{value:?} is delivered").into(),
         ..printed()
@@ -39,6 +41,38 @@ fn draw(node: &Bracha) -> Vec<Fact> {
     let value = node.delivered().or(node.ready());
     facts.extend(value.map(|value| Fact::value("value", format!("{value:?}"))));
     facts
+}
+
+/// A node forgets the echoes in the step in which it has enough, so they are taken from what arrives and from what it says.
+fn picture(node: &Pictured<'_, Bracha>) -> Vec<Shape> {
+    if lies(node.state) {
+        return Vec::new();
+    }
+    let (me, config) = (node.node, node.config);
+    let mut counted = node.fresh(|state| {
+        let initial = state.echoed().map(|value| (config.sender, Message::Initial(value)));
+        let echo = state.echoed().map(|value| (me, Message::Echo(value)));
+        let ready = state.ready().map(|value| (me, Message::Ready(value)));
+        [initial, echo, ready].into_iter().flatten().collect()
+    });
+    let arrived =
+        node.delivered().filter(|(before, from, message)| before.would_count(*from, **message));
+    counted.extend(arrived.map(|(_, from, message)| (from, *message)));
+    let shape = |(voter, message): (NodeId, Message)| {
+        let (phase, step, needed) = match message {
+            Message::Initial(_) => (0, "the sender's value", 0),
+            Message::Echo(_) => (1, "echoes", config.echo_quorum()),
+            Message::Ready(_) => (2, "ready", config.ready_quorum()),
+        };
+        Shape::vote(step.to_owned(), [phase, 0, 0], value(message), voter, needed)
+    };
+    let note = node.state.delivered().map(|value| Shape::Note(format!("delivered {value:?}")));
+    counted.into_iter().map(shape).chain(note).collect()
+}
+
+fn value(message: Message) -> String {
+    let (Message::Initial(value) | Message::Echo(value) | Message::Ready(value)) = message;
+    format!("{value:?}")
 }
 
 fn tell(moved: &Moved<'_, Bracha>) -> Option<String> {

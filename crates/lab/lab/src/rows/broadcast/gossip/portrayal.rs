@@ -8,7 +8,7 @@ use quorate_trace::Fact;
 use crate::portrayal::{Moved, Portrayal};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<Gossip> = Portrayal { tell, draw, describe };
+pub(super) const PORTRAYAL: Portrayal<Gossip> = Portrayal::new(tell, draw).described(describe);
 
 fn describe() -> Describe<Gossip> {
     Describe { request: |_| "start a rumour".into(), response: |()| "started".into(), ..printed() }

@@ -10,7 +10,8 @@ use quorate_trace::Fact;
 use crate::portrayal::{Moved, Portrayal, detail, listed};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<MerkleReplica> = Portrayal { tell, draw, describe };
+pub(super) const PORTRAYAL: Portrayal<MerkleReplica> =
+    Portrayal::new(tell, draw).described(describe);
 
 /// Keys are named up to so many, and then counted.
 const NAMED_MAX: usize = 4;

@@ -8,7 +8,7 @@ use quorate_trace::Fact;
 use crate::portrayal::{Moved, Portrayal};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<Clock> = Portrayal { tell, draw, describe };
+pub(super) const PORTRAYAL: Portrayal<Clock> = Portrayal::new(tell, draw).described(describe);
 
 fn describe() -> Describe<Clock> {
     Describe { request: |_| "set the clocks".into(), response: |()| "asked".into(), ..printed() }

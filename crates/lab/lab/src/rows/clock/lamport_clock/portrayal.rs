@@ -8,7 +8,7 @@ use quorate_trace::{Entry, Fact, Label};
 use crate::portrayal::{Moved, Portrayal};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<Lamport> = Portrayal { tell, draw, describe };
+pub(super) const PORTRAYAL: Portrayal<Lamport> = Portrayal::new(tell, draw).described(describe);
 
 fn describe() -> Describe<Lamport> {
     Describe {

@@ -3,12 +3,15 @@
 use quorate_core::Input;
 use quorate_protocols::clock::truetime::{Message, Timer, Transaction, TrueTime};
 use quorate_sim::Describe;
-use quorate_trace::{Entry, Fact};
+use quorate_trace::portrait::ENTRIES_MAX;
+use quorate_trace::{Entry, Fact, Shape};
 
-use crate::portrayal::{Moved, Portrayal};
+use crate::portrayal::{Moved, Pictured, Portrayal};
+use crate::rows::clock::uncertainty::interval;
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<TrueTime> = Portrayal { tell, draw, describe };
+pub(super) const PORTRAYAL: Portrayal<TrueTime> =
+    Portrayal::new(tell, draw).described(describe).pictured(picture);
 
 fn describe() -> Describe<TrueTime> {
     Describe {
@@ -31,6 +34,16 @@ fn draw(node: &TrueTime) -> Vec<Fact> {
         is_firm: it.took_ms.is_some(),
     };
     vec![Fact::role(role), Fact::newest("at", 1, transactions.map(entry).collect())]
+}
+
+fn picture(node: &Pictured<'_, TrueTime>) -> Vec<Shape> {
+    let newest = node.state.transactions().values().rev().take(ENTRIES_MAX);
+    let stamps = newest.map(|it| Shape::Stamp {
+        name: "commit",
+        at: it.timestamp.0,
+        is_firm: it.took_ms.is_some(),
+    });
+    stamps.chain([interval(node.state.clock(), node.config.epsilon_ms)]).collect()
 }
 
 fn tell(moved: &Moved<'_, TrueTime>) -> Option<String> {

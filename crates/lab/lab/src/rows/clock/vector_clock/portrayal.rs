@@ -8,7 +8,7 @@ use quorate_trace::{Entry, Fact, Label};
 use crate::portrayal::{Moved, Portrayal, listed};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<VectorClock> = Portrayal { tell, draw, describe };
+pub(super) const PORTRAYAL: Portrayal<VectorClock> = Portrayal::new(tell, draw).described(describe);
 
 fn describe() -> Describe<VectorClock> {
     Describe {

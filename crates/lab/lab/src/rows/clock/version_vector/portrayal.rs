@@ -10,7 +10,7 @@ use quorate_trace::{Entry, Fact};
 use crate::portrayal::{Moved, Portrayal, listed};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<Node> = Portrayal { tell, draw, describe };
+pub(super) const PORTRAYAL: Portrayal<Node> = Portrayal::new(tell, draw).described(describe);
 
 fn describe() -> Describe<Node> {
     Describe {

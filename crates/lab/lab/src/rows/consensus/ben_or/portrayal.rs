@@ -9,7 +9,7 @@ use quorate_trace::{Fact, Label};
 use crate::portrayal::{Moved, Portrayal};
 use crate::simulation::printed;
 
-pub(crate) const PORTRAYAL: Portrayal<Scheduled> = Portrayal { tell, draw, describe };
+pub(crate) const PORTRAYAL: Portrayal<Scheduled> = Portrayal::new(tell, draw).described(describe);
 
 fn describe() -> Describe<Scheduled> {
     Describe {

@@ -5,10 +5,11 @@ use quorate_protocols::consensus::epaxos::{Attributes, Command, EPaxos, Instance
 use quorate_sim::Describe;
 use quorate_trace::{Entry, Fact};
 
-use crate::portrayal::{Moved, Portrayal, listed};
+use crate::portrayal::{Moved, Portrayal, aligned, listed};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<EPaxos> = Portrayal { tell, draw, describe };
+pub(super) const PORTRAYAL: Portrayal<EPaxos> =
+    Portrayal::new(tell, draw).described(describe).pictured(|_| aligned("", "executed", ""));
 
 pub(super) fn describe() -> Describe<EPaxos> {
     Describe {

@@ -7,10 +7,11 @@ use quorate_protocols::consensus::multi_paxos::{
 use quorate_sim::Describe;
 use quorate_trace::{Entry, Fact, Label};
 
-use crate::portrayal::{Moved, Portrayal, listed};
+use crate::portrayal::{Moved, Portrayal, aligned, listed};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<MultiPaxos> = Portrayal { tell, draw, describe };
+pub(super) const PORTRAYAL: Portrayal<MultiPaxos> =
+    Portrayal::new(tell, draw).described(describe).pictured(|_| aligned("", "chosen", "accepted"));
 
 pub(super) fn describe() -> Describe<MultiPaxos> {
     Describe {
@@ -48,15 +49,18 @@ fn draw(node: &MultiPaxos) -> Vec<Fact> {
     };
     let mut facts = vec![Fact::role(role)];
     facts.extend(bound_to(node).map(|ballot| Fact::value("ballot", ballot)));
-    let decisions = node.replica().decisions();
-    let performed = node.replica().performed();
-    let entry = |command: &Command| Entry {
-        text: format!("{command:?}"),
-        group: command.0,
-        is_firm: performed.contains(command),
+    let (decisions, accepted) = (node.replica().decisions(), node.accepted());
+    let entry = |slot: Slot| {
+        let chosen = decisions.get(&slot);
+        let command: Option<&Command> = chosen.or(accepted.get(&slot).map(|(_, command)| command));
+        command.map_or_else(Entry::gap, |command| Entry {
+            text: format!("{command:?}"),
+            group: command.0,
+            is_firm: chosen.is_some(),
+        })
     };
-    let first = decisions.keys().next().map_or(1, |slot| slot.0);
-    facts.push(Fact::newest("chosen", first, decisions.values().map(entry).collect()));
+    let last = decisions.keys().chain(accepted.keys()).max().map_or(0, |slot| slot.0);
+    facts.push(Fact::newest("slots", 1, (1..=last).map(Slot).map(entry).collect()));
     facts
 }
 

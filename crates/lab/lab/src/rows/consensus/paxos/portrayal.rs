@@ -8,7 +8,7 @@ use quorate_trace::Fact;
 use crate::portrayal::{Moved, Portrayal};
 use crate::simulation::printed;
 
-pub(crate) const PORTRAYAL: Portrayal<Paxos> = Portrayal { tell, draw, describe };
+pub(crate) const PORTRAYAL: Portrayal<Paxos> = Portrayal::new(tell, draw).described(describe);
 
 fn describe() -> Describe<Paxos> {
     Describe {

@@ -6,9 +6,10 @@ use quorate_flawed::raft::{
 };
 use quorate_trace::{Entry, Fact};
 
-use crate::portrayal::{Moved, Portrayal};
+use crate::portrayal::{Moved, Portrayal, aligned};
 
-pub(super) const PORTRAYAL: Portrayal<Raft> = Portrayal::new(tell, draw);
+pub(super) const PORTRAYAL: Portrayal<Raft> =
+    Portrayal::new(tell, draw).pictured(|_| aligned("term", "committed", "not committed yet"));
 
 /// The most letters of a payload that are drawn.
 const LETTERS_MAX: usize = 4;

@@ -8,7 +8,7 @@ use quorate_trace::Fact;
 use crate::portrayal::{Moved, Portrayal, detail};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<General> = Portrayal { tell, draw, describe };
+pub(super) const PORTRAYAL: Portrayal<General> = Portrayal::new(tell, draw).described(describe);
 
 fn describe() -> Describe<General> {
     Describe {

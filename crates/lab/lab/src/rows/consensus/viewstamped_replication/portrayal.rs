@@ -7,10 +7,12 @@ use quorate_protocols::consensus::viewstamped_replication::{
 use quorate_sim::Describe;
 use quorate_trace::{Entry, Fact};
 
-use crate::portrayal::{Moved, Portrayal, listed};
+use crate::portrayal::{Moved, Portrayal, aligned, listed};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<Replica> = Portrayal { tell, draw, describe };
+pub(super) const PORTRAYAL: Portrayal<Replica> = Portrayal::new(tell, draw)
+    .described(describe)
+    .pictured(|_| aligned("", "executed", "not executed yet"));
 
 fn describe() -> Describe<Replica> {
     Describe {

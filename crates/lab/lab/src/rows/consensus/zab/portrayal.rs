@@ -5,10 +5,12 @@ use quorate_protocols::consensus::zab::{Message, Timer, Transaction, Zab};
 use quorate_sim::Describe;
 use quorate_trace::{Entry, Fact};
 
-use crate::portrayal::{Moved, Portrayal, listed};
+use crate::portrayal::{Moved, Portrayal, aligned, listed};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<Zab> = Portrayal { tell, draw, describe };
+pub(super) const PORTRAYAL: Portrayal<Zab> = Portrayal::new(tell, draw)
+    .described(describe)
+    .pictured(|_| aligned("epoch", "delivered", "not delivered yet"));
 
 fn describe() -> Describe<Zab> {
     Describe {

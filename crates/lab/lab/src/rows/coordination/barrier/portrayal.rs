@@ -8,7 +8,7 @@ use quorate_trace::Fact;
 use crate::portrayal::{Moved, Portrayal};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<Barrier> = Portrayal { tell, draw, describe };
+pub(super) const PORTRAYAL: Portrayal<Barrier> = Portrayal::new(tell, draw).described(describe);
 
 fn describe() -> Describe<Barrier> {
     Describe {

@@ -83,7 +83,8 @@ impl Harness for DeltaState {
         ..about!(Crdt, "delta_state", "crdt/delta_state.rs")
     };
 
-    const PORTRAYAL: Option<Portrayal<DeltaReplica>> = Some(Portrayal::new(tell, draw));
+    const PORTRAYAL: Option<Portrayal<DeltaReplica>> =
+        Some(Portrayal::new(tell, draw).pictured(super::picture::of_deltas));
 
     const COUNTS_RECORDS: bool = false;
 

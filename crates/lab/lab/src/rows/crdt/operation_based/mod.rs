@@ -75,7 +75,8 @@ impl Harness for OperationBased {
         ..about!(Crdt, "operation_based", "crdt/operation_based.rs")
     };
 
-    const PORTRAYAL: Option<Portrayal<OperationReplica>> = Some(Portrayal::new(tell, draw));
+    const PORTRAYAL: Option<Portrayal<OperationReplica>> =
+        Some(Portrayal::new(tell, draw).pictured(super::picture::of_operations));
 
     const COUNTS_RECORDS: bool = false;
 

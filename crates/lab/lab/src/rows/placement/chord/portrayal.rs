@@ -7,11 +7,12 @@ use quorate_protocols::placement::chord::{
     Chord, Message, Purpose, Request, Response, Step, Timer,
 };
 use quorate_sim::Describe;
-use quorate_trace::{Fact, Label, named};
+use quorate_trace::{Fact, Label, Shape, named};
 
-use crate::portrayal::{Moved, Portrayal};
+use crate::portrayal::{Moved, Pictured, Portrayal};
 
-pub(super) const PORTRAYAL: Portrayal<Chord> = Portrayal { tell, draw, describe };
+pub(super) const PORTRAYAL: Portrayal<Chord> =
+    Portrayal::new(tell, draw).described(describe).pictured(picture);
 
 fn describe() -> Describe<Chord> {
     Describe {
@@ -56,6 +57,40 @@ fn draw(node: &Chord) -> Vec<Fact> {
         Fact::nodes("successors", node.successors().iter().copied()),
         Fact::nodes("fingers", node.fingers().collect::<BTreeSet<NodeId>>()),
     ]
+}
+
+fn picture(node: &Pictured<'_, Chord>) -> Vec<Shape> {
+    let state = node.state;
+    let mut shapes = vec![Shape::Points(vec![node.config.identifier(node.node)])];
+    if !state.is_member() {
+        return shapes;
+    }
+    shapes.push(Shape::Predecessor(state.predecessor()));
+    shapes.push(Shape::Successors(state.successors().to_vec()));
+    let fingers = state.finger_table().iter().filter(|_| node.config.has_fingers);
+    shapes.extend(fingers.map(|(bit, to)| Shape::Finger { bit: *bit, to: *to }));
+    shapes.extend(lookup(node));
+    shapes
+}
+
+/// How far the step has brought a client's lookup.
+fn lookup(node: &Pictured<'_, Chord>) -> Option<Shape> {
+    let (key, hops, owner) = match node.step? {
+        (_, Input::Ask { request: Request::Lookup(key), .. }) => (*key, 0, None),
+        (_, Input::Deliver { message: Message::Find(it), .. })
+            if matches!(it.purpose, Purpose::Client(_)) =>
+        {
+            (it.key, it.hops, None)
+        }
+        (
+            before,
+            Input::Deliver {
+                message: Message::Found(Purpose::Client(ticket), owner, hops), ..
+            },
+        ) => (before.sought(*ticket)?, *hops, Some(*owner)),
+        _ => return None,
+    };
+    Some(Shape::Lookup { key, hops, owner })
 }
 
 fn tell(moved: &Moved<'_, Chord>) -> Option<String> {

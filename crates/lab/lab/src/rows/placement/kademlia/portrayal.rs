@@ -8,7 +8,7 @@ use quorate_trace::{Fact, named};
 use crate::portrayal::{Moved, Portrayal};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<Kademlia> = Portrayal { tell, draw, describe };
+pub(super) const PORTRAYAL: Portrayal<Kademlia> = Portrayal::new(tell, draw).described(describe);
 
 fn describe() -> Describe<Kademlia> {
     Describe {

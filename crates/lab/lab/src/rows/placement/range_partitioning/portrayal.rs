@@ -10,7 +10,7 @@ use quorate_trace::Fact;
 use crate::portrayal::{Moved, Portrayal};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<Ranges> = Portrayal { tell, draw, describe };
+pub(super) const PORTRAYAL: Portrayal<Ranges> = Portrayal::new(tell, draw).described(describe);
 
 fn describe() -> Describe<Ranges> {
     Describe {

@@ -10,7 +10,8 @@ use quorate_trace::{self as trace, Fact};
 use crate::portrayal::{Moved, Portrayal, listed};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<SecondaryIndexes> = Portrayal { tell, draw, describe };
+pub(super) const PORTRAYAL: Portrayal<SecondaryIndexes> =
+    Portrayal::new(tell, draw).described(describe);
 
 fn describe() -> Describe<SecondaryIndexes> {
     Describe {

@@ -7,9 +7,10 @@ use quorate_protocols::replication::chain_replication::{
 };
 use quorate_trace::{Entry, Fact};
 
-use crate::portrayal::{Moved, Portrayal};
+use crate::portrayal::{Moved, Portrayal, aligned};
 
-pub(super) const PORTRAYAL: Portrayal<Node> = Portrayal::new(tell, draw);
+pub(super) const PORTRAYAL: Portrayal<Node> =
+    Portrayal::new(tell, draw).pictured(|_| aligned("", "committed", "not committed yet"));
 
 fn draw(node: &Node) -> Vec<Fact> {
     match node {

@@ -195,7 +195,7 @@ impl Harness for Dynamo {
             some => Err(format!("{name}={some}, but a key has only {replicas} home nodes")),
         };
         let members: Vec<Member> = setup.ids().map(|node| Member { node, weight: 1 }).collect();
-        let rules = Rules { replicas: nodes, epsilon: None, points: 16 };
+        let rules = Rules { replicas: nodes, epsilon: None, points: portrayal::POINTS };
         Ok(Dynamo {
             orders: place(&members, parameter("keys") as u32, &rules),
             replicas,

@@ -1,12 +1,14 @@
 //! The steps of Dynamo in plain sentences, and its nodes as they are drawn.
 
 use quorate_core::{Input, NodeId};
-use quorate_protocols::replication::dynamo::{Dynamo, Message, Request, Timer};
-use quorate_trace::Fact;
+use quorate_protocols::placement::consistent_hashing::place_of;
+use quorate_protocols::replication::dynamo::{Dynamo, Key, Message, Request, Timer};
+use quorate_trace::{Fact, Shape};
 
-use crate::portrayal::{Moved, Portrayal};
+use crate::portrayal::{Moved, Pictured, Portrayal};
+use crate::rows::placement::portrayal::points;
 
-pub(super) const PORTRAYAL: Portrayal<Dynamo> = Portrayal::new(tell, draw);
+pub(super) const PORTRAYAL: Portrayal<Dynamo> = Portrayal::new(tell, draw).pictured(picture);
 
 fn draw(node: &Dynamo) -> Vec<Fact> {
     let role = if node.waiting() > 0 { "asking" } else { "idle" };
@@ -19,6 +21,26 @@ fn draw(node: &Dynamo) -> Vec<Fact> {
         facts.push(Fact::Value { name: "keeps", value });
     }
     facts
+}
+
+/// How many points on the ring each node has.
+pub(super) const POINTS: u32 = 16;
+
+fn picture(node: &Pictured<'_, Dynamo>) -> Vec<Shape> {
+    let keys = (0..node.config.orders.len() as u32).map(Key).map(|key| Shape::Key {
+        name: format!("{key:?}"),
+        at: place_of(key.0),
+        homes: node.config.home(key).to_vec(),
+    });
+    let own = node.state.data().iter().map(|(key, siblings)| (key, siblings, None));
+    let hints =
+        node.state.hints().iter().map(|((home, key), siblings)| (key, siblings, Some(*home)));
+    let held = own.chain(hints).map(|(key, siblings, kept_for)| Shape::Holds {
+        key: format!("{key:?}"),
+        value: format!("{siblings:?}"),
+        kept_for,
+    });
+    keys.chain(held).chain([points(node.node, POINTS)]).collect()
 }
 
 fn tell(moved: &Moved<'_, Dynamo>) -> Option<String> {

@@ -5,9 +5,10 @@ use quorate_protocols::replication::Request;
 use quorate_protocols::replication::primary_backup::{Entry, Message, Node, Replica, Timer, View};
 use quorate_trace::{self as trace, Fact};
 
-use crate::portrayal::{Moved, Portrayal};
+use crate::portrayal::{Moved, Portrayal, aligned};
 
-pub(super) const PORTRAYAL: Portrayal<Node> = Portrayal::new(tell, draw);
+pub(super) const PORTRAYAL: Portrayal<Node> =
+    Portrayal::new(tell, draw).pictured(|_| aligned("", "stored", ""));
 
 fn draw(node: &Node) -> Vec<Fact> {
     match node {

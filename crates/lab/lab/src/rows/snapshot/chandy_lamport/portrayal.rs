@@ -10,7 +10,8 @@ use crate::portrayal::{Moved, Portrayal};
 use crate::rows::snapshot::payments;
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<ChandyLamport> = Portrayal { tell, draw, describe };
+pub(super) const PORTRAYAL: Portrayal<ChandyLamport> =
+    Portrayal::new(tell, draw).described(describe);
 
 fn describe() -> Describe<ChandyLamport> {
     Describe {

@@ -12,7 +12,8 @@ use crate::portrayal::{Moved, Portrayal};
 use crate::rows::snapshot::payments;
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<CheckpointRecovery> = Portrayal { tell, draw, describe };
+pub(super) const PORTRAYAL: Portrayal<CheckpointRecovery> =
+    Portrayal::new(tell, draw).described(describe);
 
 fn describe() -> Describe<CheckpointRecovery> {
     Describe {

@@ -10,7 +10,7 @@ use quorate_trace::Fact;
 use crate::portrayal::{Moved, Portrayal, listed};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<Bigtable> = Portrayal { tell, draw, describe };
+pub(super) const PORTRAYAL: Portrayal<Bigtable> = Portrayal::new(tell, draw).described(describe);
 
 fn describe() -> Describe<Bigtable> {
     Describe {

@@ -10,7 +10,8 @@ use quorate_trace::Fact;
 use crate::portrayal::{Moved, Portrayal};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<DistributedCache> = Portrayal { tell, draw, describe };
+pub(super) const PORTRAYAL: Portrayal<DistributedCache> =
+    Portrayal::new(tell, draw).described(describe);
 
 fn describe() -> Describe<DistributedCache> {
     Describe {

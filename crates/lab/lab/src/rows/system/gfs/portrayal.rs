@@ -4,9 +4,10 @@ use quorate_core::{Input, NodeId};
 use quorate_protocols::system::gfs::{Chunkserver, Gfs, Master, Message, Phase, Timer, Version};
 use quorate_trace::{Entry, Fact, named};
 
-use crate::portrayal::{Moved, Portrayal, listed};
+use crate::portrayal::{Moved, Portrayal, aligned, listed};
 
-pub(super) const PORTRAYAL: Portrayal<Gfs> = Portrayal::new(tell, draw);
+pub(super) const PORTRAYAL: Portrayal<Gfs> =
+    Portrayal::new(tell, draw).pictured(|_| aligned("", "stored", ""));
 
 fn draw(node: &Gfs) -> Vec<Fact> {
     match node {

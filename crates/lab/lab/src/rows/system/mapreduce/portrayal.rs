@@ -10,7 +10,7 @@ use quorate_trace::{Entry, Fact, named};
 use crate::portrayal::{Moved, Portrayal, listed};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<MapReduce> = Portrayal { tell, draw, describe };
+pub(super) const PORTRAYAL: Portrayal<MapReduce> = Portrayal::new(tell, draw).described(describe);
 
 fn describe() -> Describe<MapReduce> {
     Describe {

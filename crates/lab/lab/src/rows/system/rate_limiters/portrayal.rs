@@ -8,7 +8,7 @@ use quorate_trace::{Fact, Label};
 use crate::portrayal::{Moved, Portrayal};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<RateLimiter> = Portrayal { tell, draw, describe };
+pub(super) const PORTRAYAL: Portrayal<RateLimiter> = Portrayal::new(tell, draw).described(describe);
 
 fn describe() -> Describe<RateLimiter> {
     Describe {

@@ -9,10 +9,12 @@ use quorate_protocols::system::replicated_log::{
 use quorate_sim::Describe;
 use quorate_trace::{Entry, Fact, named};
 
-use crate::portrayal::{Moved, Portrayal, listed};
+use crate::portrayal::{Moved, Portrayal, aligned, listed};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<ReplicatedLog> = Portrayal { tell, draw, describe };
+pub(super) const PORTRAYAL: Portrayal<ReplicatedLog> = Portrayal::new(tell, draw)
+    .described(describe)
+    .pictured(|_| aligned("epoch", "below the high watermark", "above it"));
 
 type Step<'a> = Moved<'a, ReplicatedLog>;
 

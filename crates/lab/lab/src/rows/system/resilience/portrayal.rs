@@ -9,7 +9,7 @@ use super::watched::Watched;
 use crate::portrayal::{Moved, Portrayal};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<Watched> = Portrayal { tell, draw, describe };
+pub(super) const PORTRAYAL: Portrayal<Watched> = Portrayal::new(tell, draw).described(describe);
 
 fn describe() -> Describe<Watched> {
     Describe {

@@ -4,9 +4,10 @@ use quorate_core::{Input, NodeId};
 use quorate_protocols::transaction::calvin::{Calvin, Key, Message, Timer};
 use quorate_trace::{Entry, Fact};
 
-use crate::portrayal::{Moved, Portrayal};
+use crate::portrayal::{Moved, Portrayal, aligned};
 
-pub(super) const PORTRAYAL: Portrayal<Calvin> = Portrayal::new(tell, draw);
+pub(super) const PORTRAYAL: Portrayal<Calvin> =
+    Portrayal::new(tell, draw).pictured(|_| aligned("", "moved the money", "changed nothing"));
 
 fn draw(node: &Calvin) -> Vec<Fact> {
     let role = match (node.collected(), node.results().is_empty()) {

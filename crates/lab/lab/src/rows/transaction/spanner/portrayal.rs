@@ -1,12 +1,13 @@
 //! The steps of Spanner in plain sentences, and its nodes as they are drawn.
 
 use quorate_core::{Input, NodeId};
-use quorate_protocols::transaction::spanner::{Message, Request, Spanner, Stage, Timer};
-use quorate_trace::Fact;
+use quorate_protocols::transaction::spanner::{Message, Moment, Request, Spanner, Stage, Timer};
+use quorate_trace::{Fact, Shape};
 
-use crate::portrayal::{Moved, Portrayal};
+use crate::portrayal::{Moved, Pictured, Portrayal};
+use crate::rows::clock::uncertainty::interval;
 
-pub(super) const PORTRAYAL: Portrayal<Spanner> = Portrayal::new(tell, draw);
+pub(super) const PORTRAYAL: Portrayal<Spanner> = Portrayal::new(tell, draw).pictured(picture);
 
 fn draw(node: &Spanner) -> Vec<Fact> {
     let newest = node.courses().values().next_back();
@@ -32,6 +33,28 @@ fn draw(node: &Spanner) -> Vec<Fact> {
         facts.push(Fact::Nodes { name: "keeps waiting", nodes, needed: 0 });
     }
     facts
+}
+
+fn picture(node: &Pictured<'_, Spanner>) -> Vec<Shape> {
+    let state = node.state;
+    let mut shapes = vec![interval(state.clock(), node.config.epsilon_ms)];
+    let mut stamp =
+        |name, at: Moment, is_firm| shapes.push(Shape::Stamp { name, at: at.0, is_firm });
+    for course in state.courses().values() {
+        match course.stage {
+            Stage::Waiting(at, _) => stamp("commit", at, false),
+            Stage::Telling(Some(at), _) => stamp("commit", at, true),
+            Stage::Reading(at, _) => stamp("read", at, false),
+            Stage::Preparing(..) | Stage::Telling(None, _) => {}
+        }
+    }
+    for (_, vote) in state.prepared().values() {
+        stamp("prepared", vote.prepared_at, false);
+    }
+    for at in state.versions().values().filter_map(|versions| versions.last()) {
+        stamp("written", *at, true);
+    }
+    shapes
 }
 
 fn tell(moved: &Moved<'_, Spanner>) -> Option<String> {

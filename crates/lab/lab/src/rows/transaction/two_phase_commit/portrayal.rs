@@ -12,7 +12,8 @@ use quorate_trace::{Entry, Fact};
 use crate::portrayal::{Moved, Portrayal, listed};
 use crate::simulation::printed;
 
-pub(super) const PORTRAYAL: Portrayal<TwoPhaseCommit> = Portrayal { tell, draw, describe };
+pub(super) const PORTRAYAL: Portrayal<TwoPhaseCommit> =
+    Portrayal::new(tell, draw).described(describe);
 
 fn describe() -> Describe<TwoPhaseCommit> {
     Describe {
