@@ -4,7 +4,7 @@
 const $ = id => document.getElementById(id);
 const D = JSON.parse($('data').textContent);
 const rows = D.rows.map(([at, lane, lines, view, told]) => ({ at, lane, lines, view, told }));
-const arrows = D.arrows.map(([from, to, sent, ends, kind, label, fate, copy]) => ({ from, to, sent, ends, kind, label, fate, copy }));
+const arrows = D.arrows.map(([from, to, sent, ends, kind, label, fate, copy, value]) => ({ from, to, sent, ends, kind, label, fate, copy, value }));
 const marks = D.marks.map(([row, lane, name, label, number]) => ({ row, lane, name, label, number }));
 const states = D.states.map(([row, lane, role, label, detail]) => ({ row, lane, role, label, detail }));
 const kinds = D.kinds.map(([name, timer, routine, count, shown, refuses]) =>
@@ -19,8 +19,10 @@ const isBeside = location.hash === '#beside' && window.parent !== window;
 const ROW = 15, DECADE = 9, GAP_MAX = 60, TOP = 46;
 /// A label up to this width is written whole, even if it reaches over the next lane.
 const WHOLE_MAX = 220;
-/// Where times are written, and where the lanes begin; and the least room of a lane. Beside the stage there is little of it.
-const [TIMES, AXIS, LANE_MIN] = isBeside ? [22, 84, 96] : [34, 118, 110];
+/// Where times are written, and where the lanes begin; beside the stage there is little room.
+const [TIMES, AXIS] = isBeside ? [22, 84] : [34, 118];
+/// Lanes share the width of the window. Only those of a large crowd, which would be narrower than this, scroll sideways.
+const LANE_MIN = 8;
 const show = { disk: false, clients: true, details: true, faults: true };
 const WORDS = { disk: 'writes and syncs', clients: 'requests and answers', details: 'changes of details', faults: 'faults and notes' };
 const canvas = $('canvas'), pen = canvas.getContext('2d'), scroller = $('scroller');
@@ -119,7 +121,7 @@ function fitted(text, room) {
   if (pen.measureText(text).width <= room) return text;
   let low = 0, high = text.length;
   while (low < high) { const mid = (low + high + 1) >> 1; if (pen.measureText(text.slice(0, mid) + '…').width <= room) low = mid; else high = mid - 1; }
-  return low > 2 ? text.slice(0, low) + '…' : '';
+  return text.slice(0, low) + '…';
 }
 
 /// Writes where there is room: at `x`, `y`, and not over what was written before. Says whether it did.
@@ -311,13 +313,13 @@ function labelArrow(i, scroll) {
   const a = arrows[i], [x1, y1, x2, y2, side] = ends(a);
   const isPicked = picked && picked.arrow === i;
   const reach = Math.abs(x2 - x1), slope = (y2 - y1) / (x2 - x1 || 1);
-  const { name, refuses } = kinds[a.kind];
+  const { refuses } = kinds[a.kind], name = `${kinds[a.kind].name} ${a.value}`.trim();
   if (a.fate > 1 && a.sent === a.ends) {
     writeBeside(`⇥ ${D.lanes[a.to]} ${isBeside ? name : a.label}`, x2, y2 + 4, side * 7, { colour: ink.faint, size: 10 });
     return;
   }
   const style = { colour: isPicked ? ink.pick : refuses ? ink.alarm : ink.ink, size: 10.5 };
-  // A narrow diagram has room for the kind of a message, and the rest is a click away.
+  // A narrow diagram has room for the kind of a message and the value that it votes for, and the rest is a click away.
   const label = isBeside && widthOf(a.label, style) > gap - 34 ? name : a.label;
   const room = Math.max(gap - 34, Math.ceil(widthOf(name, style)));
   for (let near = 0; near < Math.max(1, Math.round(reach / gap)); near++) {
@@ -367,7 +369,9 @@ function drawMarks(from, to) {
 function drawHeads() {
   pen.fillStyle = ink.paper; pen.fillRect(0, 0, width, 28); line(0, 28, width, 28, ink.line);
   pen.font = '600 14px system-ui, "DejaVu Sans", sans-serif'; pen.fillStyle = ink.ink; pen.textAlign = 'center';
-  D.lanes.forEach((name, lane) => pen.fillText(name, xOf(lane), 19));
+  if (gap < 36) pen.font = '600 11px system-ui, "DejaVu Sans", sans-serif';
+  const every = Math.ceil((pen.measureText(D.lanes.at(-1) ?? '').width + 3) / gap);
+  D.lanes.forEach((name, lane) => { if (lane % every === 0) pen.fillText(name, xOf(lane), 19); });
   pen.textAlign = 'left'; pen.font = '11px system-ui, sans-serif'; pen.fillStyle = ink.faint;
   pen.fillText(D.timed ? 'time ↓' : 'order ↓', TIMES, 19);
 }

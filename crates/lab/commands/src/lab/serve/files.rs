@@ -10,16 +10,18 @@ macro_rules! parts {
     };
 }
 
-const AT_THE_ROOT: [(&str, &str, &str); 4] = [
+const AT_THE_ROOT: [(&str, &str, &str); 5] = [
     ("lab.css", "text/css; charset=utf-8", include_str!("lab.css")),
     ("lab.js", SCRIPT, include_str!("lab.js")),
+    ("pictures.css", "text/css; charset=utf-8", include_str!("pictures.css")),
     ("typing.html", "text/html; charset=utf-8", include_str!("typing.html")),
     ("typing.js", SCRIPT, include_str!("typing.js")),
 ];
 
-const PARTS: [(&str, &str, &str); 17] = parts! {
-    "beside.js" "card.js" "catalogue.js" "checks.js" "controls.js" "dom.js" "editor.js" "link.js" "menu.js" "narration.js"
-    "player.js" "reading.js" "recording.js" "settings.js" "setup.js" "source.js" "stage.js"
+const PARTS: [(&str, &str, &str); 28] = parts! {
+    "beside.js" "card.js" "catalogue.js" "checks.js" "circle.js" "clocks.js" "controls.js" "dom.js" "editor.js" "events.js"
+    "fingers.js" "link.js" "logs.js" "marks.js" "menu.js" "merges.js" "narration.js" "picture.js" "player.js" "reading.js"
+    "recording.js" "ring.js" "settings.js" "setup.js" "source.js" "stage.js" "views.js" "votes.js"
 };
 
 /// All files but [`PAGE`], each with its path, its type and its text.

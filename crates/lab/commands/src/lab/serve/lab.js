@@ -2,13 +2,15 @@
 // the address, and the address is run; so every run on this page has a link.
 
 import { Diagram } from './page/beside.js';
-import { writeKey } from './page/card.js';
-import { makeCatalogue, markCurrent } from './page/catalogue.js';
+import { spokenFacts, writeKey } from './page/card.js';
+import { called, makeCatalogue, markCurrent } from './page/catalogue.js';
 import { explore, hunt, judge, showBug, showClaims, showVerdict } from './page/checks.js';
 import { control } from './page/controls.js';
 import { $, element, sentence, spoken, writeMarked } from './page/dom.js';
+import { dropping, drops, fires } from './page/events.js';
 import { Menu } from './page/menu.js';
 import { Narration } from './page/narration.js';
+import { Picture } from './page/picture.js';
 import { Player } from './page/player.js';
 import { showBook, showHeader } from './page/reading.js';
 import { Recording } from './page/recording.js';
@@ -16,6 +18,7 @@ import { Settings } from './page/settings.js';
 import { moment, prolonged, read, toldFaults, words } from './page/setup.js';
 import { ask, diagram, isRecorded, recording, spelt } from './page/source.js';
 import { Stage } from './page/stage.js';
+import { offerViews } from './page/views.js';
 
 /** What is shown where the address names nothing. */
 const HOME = 'raft?scenario=a_first_election';
@@ -43,7 +46,7 @@ function parts() {
 }
 
 /** The first run, asked for before the page knows of anything else; it is awaited, and a failure told, when it is shown. */
-let first = { parts: parts(), answer: isRecorded ? null : recording(parts()[0], read(parts()[1])) };
+let first = { parts: parts(), answer: isRecorded || !parts()[1] ? null : recording(parts()[0], read(parts()[1])) };
 first.answer?.catch(() => {});
 
 const scenario = () => row?.scenarios.find(one => one.name === setup.get('scenario'));
@@ -55,6 +58,7 @@ const menu = new Menu($('strike'), (changed, at) => { differsFrom = at; go(chang
 const settings = new Settings(changed => go(changed));
 const beside = new Diagram(player);
 control(player);
+offerViews(player, beside);
 let keyed = null;
 player.listen(({ recording }) => { if (recording !== keyed) writeKey($('marks'), keyed = recording, isRecorded); });
 /** What to try next. That takes a lab that can run something. */
@@ -83,21 +87,46 @@ const struckAt = act => {
   act(moment(spelt(row, setup), now()));
 };
 
+const onNode = (card, lane) => struckAt(when => {
+  const { recording, row: step } = player, { lanes } = recording;
+  menu.openNode(card, {
+    ...when,
+    name: lanes[lane],
+    others: lanes.length > 9 ? [] : lanes.filter((_, other) => other !== lane),
+    plight: recording.plightOf(lane, step),
+    requests: requests[lane] ?? [],
+    timers: fires(player, spelt(row, setup), [lane]).choices,
+    state: card.matches('.cut, .dot, :has(.older)') ? spokenFacts(recording.factsOf(lane, step)) : '',
+  });
+});
+
 new Stage($('stage'), player, {
   isFixed: isRecorded,
-  onNode: (card, lane) => struckAt(when => {
-    const { lanes } = player.recording;
-    const others = lanes.length > 9 ? [] : lanes.filter((_, other) => other !== lane);
-    menu.openNode(card, { ...when, name: lanes[lane], others, plight: player.recording.plightOf(lane, player.row), requests: requests[lane] ?? [] });
-  }),
+  onNode,
   onLink: (event, a, b) => struckAt(when => {
     const { lanes } = player.recording;
     menu.openLink(event, { ...when, ends: [lanes[a], lanes[b]] });
   }),
+  onMessage: (event, arrow) => struckAt(() => {
+    const choice = dropping(player.recording, spelt(row, setup), arrow);
+    menu.openEvents(choice.text, null, [event.clientX + 6, event.clientY + 6], { choices: [{ ...choice, text: 'Drop this message' }] });
+  }),
 });
+new Picture($('picture'), player, isRecorded ? null : onNode);
 
-/** What an address without words shows: the usual setup, or the first run that was recorded. */
-const usual = row => (isRecorded ? `scenario=${row.scenarios[0].name}` : row.setup);
+for (const [id, title, offer, none] of [
+  ['drop', 'Drop one message', drops, 'No message is under way or still to come. Go back a few steps.'],
+  ['fire', 'Fire one timeout now', fires, 'No node has a timer set at this step.'],
+]) {
+  $(id).addEventListener('click', () => struckAt(() => {
+    const { left, top } = $(id).getBoundingClientRect();
+    menu.openEvents(title, $(id), [left, top], { ...offer(player, spelt(row, setup)), none });
+  }));
+}
+player.listen(({ recording }) => { $('drop').disabled = $('fire').disabled = !recording?.isTimed; });
+
+/** What an address without words shows: the normal case. */
+const usual = row => `scenario=${row.scenarios[0].name}`;
 
 // A run that is over can go on: the cluster lives on, and can be struck later.
 player.listen(({ recording, row: at }) => { $('on').hidden = !recording?.isTimed || at < recording.rows.length - 1; });
@@ -112,11 +141,22 @@ function go(changed) {
   if (location.hash === hash) run(); else location.hash = hash;
 }
 
+function titleOf(one) {
+  const title = one.title || sentence(spoken(one.name));
+  return one === row.scenarios[0] && one.name !== 'the_normal_case' ? `Normal case: ${title}` : title;
+}
+
+/** What to try after a scenario. A normal case without a tour leads on to the next scenario. */
+function nextAfter(one) {
+  if (one?.next || one !== row?.scenarios[0] || !row?.scenarios[1]) return one?.next;
+  return `Drop a message, fire a timeout, or choose the scenario “${titleOf(row.scenarios[1])}”.`;
+}
+
 function fillChoices() {
   const scenarios = $('scenario');
   scenarios.replaceChildren();
   for (const one of row.scenarios) {
-    const option = element('option', one.title || sentence(spoken(one.name)), scenarios);
+    const option = element('option', titleOf(one), scenarios);
     option.value = one.name;
     option.title = one.what;
   }
@@ -142,7 +182,7 @@ function showRow() {
 
 /** What to try next: after a tour, and always the protocol's challenges. */
 function showNext() {
-  const next = scenario()?.next;
+  const next = nextAfter(scenario());
   $('next-what').textContent = next ? invitation(next).replace('Try next: ', '') : '';
   $('challenges').replaceChildren();
   for (const one of isRecorded ? [] : row.challenges) {
@@ -203,7 +243,7 @@ function present(said) {
   beside.show(diagram(row.name, setup));
 }
 
-/** Says why there is no such run. The page stays with the run before; or it takes the usual one, if it has shown none of this
+/** Says why there is no such run. The page stays with the run before; or it takes the normal case, if it has shown none of this
     protocol. */
 function refuse(why) {
   const isShown = last.row === row, refused = words(setup);
@@ -215,7 +255,7 @@ function refuse(why) {
     $('caption').textContent = sentence(why);
     return;
   }
-  notify(`This cannot be run: ${why}. ${isShown ? 'The run before is still here.' : 'Here is the usual run instead.'}`);
+  notify(`This cannot be run: ${why}. ${isShown ? 'The run before is still here.' : 'Here is the normal case instead.'}`);
   history.replaceState(null, '', `#${row.name}?${words(setup)}`);
   showSetup();
   if (isShown) judge(row, last.run, told()); else run();
@@ -259,7 +299,7 @@ function tellUnknown(text) {
 /** Shows what the address says. */
 function follow() {
   const [name, said] = parts();
-  const known = catalogue.find(one => one.name === name);
+  const fitting = called(catalogue, name), known = fitting.length === 1 ? fitting[0] : undefined;
   document.body.classList.toggle('home', !location.hash.slice(1));
   document.body.classList.remove('lists');
   menu.close(false);
@@ -271,6 +311,11 @@ function follow() {
     row = null;
     player.pause();
     markCurrent(null, '');
+    if (fitting.length) {
+      tellUnknown(`“${name}” fits several protocols:`);
+      for (const one of fitting) element('a', one.title, $('unknown')).href = `#${one.name}`;
+      return;
+    }
     tellUnknown(`There is no protocol “${name}”.`);
     // The server knows the nearest name. An exported site does not.
     if (!isRecorded) ask('book', { row: name }).catch(error => tellUnknown(sentence(error.message)));
@@ -355,14 +400,6 @@ $('lists').addEventListener('click', () => {
   document.body.classList.toggle('lists');
   if (document.body.classList.contains('lists')) $('find').focus();
 });
-for (const view of ['stage', 'diagram']) {
-  $(`view-${view}`).addEventListener('click', () => {
-    $('show').dataset.view = view;
-    for (const other of ['stage', 'diagram']) $(`view-${other}`).setAttribute('aria-pressed', String(other === view));
-    beside.draw();
-  });
-}
-addEventListener('resize', () => beside.draw());
 addEventListener('hashchange', follow);
 
 ask('catalogue').then(rows => {

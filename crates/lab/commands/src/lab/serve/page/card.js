@@ -1,10 +1,7 @@
 // One node on the stage: what it is, and the few facts of its state, each drawn as what it is.
 
 import { element } from './dom.js';
-import { CROWD } from './recording.js';
-
-/** Okabe and Ito's colours, which people tell apart whatever their eyes. */
-export const COLOURS = ['#0072b2', '#d55e00', '#009e73', '#b8548d', '#3a9bd9', '#c98500'];
+import { COLOURS, CROWD } from './recording.js';
 
 /** The colour of a role; none for a state that is no word, such as a number. */
 export function colourOf(recording, role) {
@@ -21,9 +18,9 @@ const WRITERS = {
     const line = element('span', '', card, 'fact entries');
     element('i', entries.length ? name : `${name}: empty`, line);
     const row = element('span', '', line, 'cells');
-    if (entries.length && first > 1) element('i', '…', row);
+    if (entries.length && first > 1) element('i', '…', row, 'older');
     entries.forEach(([text, group, isFirm], at) => {
-      const cell = element('span', text, row, isFirm ? 'cell firm' : 'cell');
+      const cell = element('span', text || '·', row, isFirm ? 'cell firm' : 'cell');
       cell.style.setProperty('--group', COLOURS[group % COLOURS.length]);
       cell.title = `${first + at}${hasTerms ? `, of term ${group}` : ''}: ${text}${isFirm ? '' : ', not certain yet'}`;
       if (hasTerms) element('small', `${first + at}:${group}`, cell);
@@ -48,7 +45,7 @@ function spokenState(card, name, role, plight, words) {
 }
 
 /** The facts of a node in words. */
-const spokenFacts = facts => facts.filter(([kind]) => kind !== 'role').map(([kind, name, one, many]) =>
+export const spokenFacts = facts => facts.filter(([kind]) => kind !== 'role').map(([kind, name, one, many]) =>
   `${name} ${kind === 'entries' ? many.map(([text]) => text).join(' ') || 'empty' : [one].flat().join(' ') || 'none'}`).join(', ');
 
 /** What a Raft member's election timer is for. All followers give their leader the same time; only the wait after that is random. */
@@ -66,6 +63,7 @@ export function fillCard(card, recording, lane, row) {
   card.className = `node ${plight}`;
   card.style.setProperty('--role', plight ? 'var(--faint)' : colourOf(recording, place));
   spokenState(card, name, role, plight, spokenFacts(facts) || view);
+  card.title = spokenFacts(facts) || view;
   card.replaceChildren();
   const head = element('span', '', card, 'head');
   element('b', name, head);
@@ -85,6 +83,23 @@ export function fillCard(card, recording, lane, row) {
   element('i', '', timeout, 'left');
 }
 
+/** Leaves out what a card has no room for, and marks that: the oldest entries of a row, and then its last lines. */
+export function fit(card) {
+  for (const row of card.querySelectorAll('.cells')) {
+    const cells = [...row.querySelectorAll('.cell')];
+    while (row.scrollWidth > row.clientWidth && cells.length > 1) {
+      cells.shift().remove();
+      if (!row.querySelector('.older')) row.prepend(element('i', '…', null, 'older'));
+    }
+    if (row.scrollWidth > row.clientWidth) cells[0].classList.add('squeezed');
+  }
+  const lines = [...card.querySelectorAll('.fact, .view, .timeout')].filter(line => line.offsetHeight);
+  while (card.scrollHeight > card.clientHeight + 1 && lines.length) {
+    lines.pop().remove();
+    card.classList.add('cut');
+  }
+}
+
 /** Shows in a card how much is left of the node's election timeout. All bars of a run have one scale. */
 export function showTimeout(card, recording, lane, position) {
   const line = card.querySelector('.timeout');
@@ -100,7 +115,7 @@ export function showTimeout(card, recording, lane, position) {
 export function writeKey(parent, recording, isFixed) {
   parent.replaceChildren();
   const isCrowd = recording.lanes.length > CROWD;
-  if (!isFixed && recording.isTimed) element('b', isCrowd ? 'Press a node to break it.' : 'Press a node or a link to break it.', parent);
+  if (!isFixed && recording.isTimed) element('b', isCrowd ? 'Press a node to break it.' : 'Press a node, a link or a message.', parent);
   if (isCrowd) return;
   const explain = (sign, kind, words) => {
     const item = element('span', '', parent);

@@ -1,4 +1,4 @@
-// What people can do to a node or a link, in a menu beside it. Each choice makes another setup, which is then run.
+// What people can do to a node, a link or a message, in a menu beside it. Each choice makes another setup, which is then run.
 
 import { button, element } from './dom.js';
 import { asked, ended, lasting, struck } from './setup.js';
@@ -35,13 +35,15 @@ export class Menu {
     event.stopPropagation();
   }
 
+  /** Opens the menu at a point of the window. */
   #open(title, opener, x, y) {
     this.#opener = opener;
     this.root.replaceChildren();
     this.root.setAttribute('aria-label', title);
     element('b', title, this.root);
     this.root.hidden = false;
-    this.place = [x, y];
+    const frame = this.root.parentElement.getBoundingClientRect();
+    this.place = [x - frame.left, y - frame.top];
   }
 
   /** Moves the menu to where it fits, and goes to its first choice. */
@@ -64,11 +66,12 @@ export class Menu {
     return !!fault;
   }
 
-  /** What can be done to a node at that millisecond. `requests` are those that it may be asked. */
-  openNode(card, { name, others, plight, setup, at, requests }) {
-    this.#open(name, card, card.offsetLeft, card.offsetTop);
-    const box = card.getBoundingClientRect(), frame = this.root.parentElement.getBoundingClientRect();
-    this.place = [box.right - frame.left - 12, box.top - frame.top + 12];
+  /** What can be done to a node at that millisecond. `requests` are those that it may be asked, `timers` the choices to fire one,
+      and `state` is all that its card had no room for. */
+  openNode(card, { name, others, plight, setup, at, requests, timers, state }) {
+    const box = card.getBoundingClientRect();
+    this.#open(name, card, box.right - 12, box.top + 12);
+    if (state) element('p', state, this.root);
     if (plight === 'down' && !lasting(setup, 'crash', name, at)) {
       element('p', 'It is down, and comes back by itself.', this.root);
     } else if (!this.#toggle(setup, at, 'crash', name, 'Crash it', 'Start it again')) {
@@ -77,8 +80,18 @@ export class Menu {
       requests.slice(0, 4).forEach((request, which) => {
         this.#item(`Send a request: ${request}`, () => this.choose(asked(setup, name, which, at), at));
       });
+      for (const timer of timers) this.#item(`Fire its timer ${timer.text.replace(/^\S+ /, '')}`, () => this.choose(timer.setup, timer.at));
     }
     for (const other of others.slice(0, 8)) this.#linkItem(setup, at, name, other);
+    this.#settle();
+  }
+
+  /** Offers single events (`events.js`) at a point of the window. `none` is said if there is no choice. */
+  openEvents(title, opener, [x, y], { choices, more, none }) {
+    this.#open(title, opener, x, y);
+    for (const { text, setup, at } of choices) this.#item(text, () => this.choose(setup, at));
+    if (more) element('p', `… and ${more} more`, this.root);
+    if (!choices.length) this.#item(none, () => {});
     this.#settle();
   }
 
@@ -89,8 +102,7 @@ export class Menu {
 
   /** What can be done to a link at that millisecond. */
   openLink(event, { ends: [a, b], setup, at }) {
-    const frame = this.root.parentElement.getBoundingClientRect();
-    this.#open(`${a} – ${b}`, null, event.clientX - frame.left + 6, event.clientY - frame.top + 6);
+    this.#open(`${a} – ${b}`, null, event.clientX + 6, event.clientY + 6);
     const ends = [a, b].sort().join('.');
     this.#toggle(setup, at, 'link', ends, 'Cut it', 'Mend it');
     this.#toggle(setup, at, 'slow', `${ends}-${SLOWER_MS}`, 'Make it slow', 'Make it quick again');

@@ -13,8 +13,8 @@ const READING = 1.1, PER_LETTER = 0.055;
 const LONGEST = 100;
 /** More nodes than this are watched as a crowd: their steps do not wait for each other. */
 export const CROWD = 9;
-/** What a step's lines say of a node's election timer: it is set to a time in seconds, or it is gone. */
-const TIMER_SET = /^arm election for ([\d.]+)$/, TIMER_GONE = /^(disarm election|\S+ fire election|\S+ boot)$/;
+/** Okabe and Ito's colours, which people tell apart whatever their eyes. */
+export const COLOURS = ['#0072b2', '#d55e00', '#009e73', '#b8548d', '#3a9bd9', '#c98500'];
 
 /** The place of the last of some rising numbers that is not above `limit`; -1 if all are. */
 export function lastUpTo(numbers, limit, of = number => number) {
@@ -33,6 +33,10 @@ const byLane = (lanes, items) => {
 };
 
 export class Recording {
+  /** By kind: the shapes of all steps. */
+  #shapes = new Map();
+  #colours;
+
   /** `data` is what the server says of the steps; `captions` are the moments of a tour, in their order. */
   constructor(data, captions = []) {
     this.lanes = data.lanes;
@@ -41,12 +45,16 @@ export class Recording {
     this.rows = data.rows.map(([at, lane, lines, view, told, quiet]) => ({ at, lane, lines, view, told, isQuiet: !!quiet }));
     this.kinds = data.kinds.map(([name, timer, routine, , , refusal]) =>
       ({ name, isTimer: !!timer, isRoutine: !!routine, isRefusal: !!refusal }));
-    this.arrows = data.arrows.map(([from, to, sent, ends, kind, label, fate]) =>
-      ({ from, to, sent, ends, kind, label, fate, isRoutine: this.kinds[kind].isRoutine, isRefusal: this.kinds[kind].isRefusal }));
+    this.arrows = data.arrows.map(([from, to, sent, ends, kind, label, fate, isCopy, value]) =>
+      ({ from, to, sent, ends, kind, label, fate, isCopy, value, isRoutine: this.kinds[kind].isRoutine, isRefusal: this.kinds[kind].isRefusal }));
     this.arrows.sort((a, b) => a.sent - b.sent);
     this.roles = data.roles;
     this.states = byLane(this.lanes, data.states.map(([row, lane, role]) => ({ row, lane, role })));
-    this.portraits = byLane(this.lanes, data.portraits.map(([row, lane, facts]) => ({ row, lane, facts })));
+    this.portraits = byLane(this.lanes, data.portraits.map(([row, lane, facts, shapes]) => ({ row, lane, facts, shapes })));
+    this.shapeKinds = new Set(data.portraits.flatMap(([, , , shapes]) => shapes.map(([kind]) => kind)));
+    this.timers = byLane(this.lanes, data.timers.map(([row, lane, label, due, isRoutine]) =>
+      ({ row, lane, label, due: due < 0 ? undefined : due, isRoutine })));
+    this.starts = byLane(this.lanes, data.marks.filter(([, , name]) => name === 'boot').map(([row, lane]) => ({ row, lane })));
     this.steps = byLane(this.lanes, this.rows.map(({ lane }, row) => ({ row, lane })).filter(step => step.lane >= 0));
     this.spans = byLane(this.lanes, data.spans.map(([lane, from, to, paused]) => ({ lane, from, to, isPaused: !!paused })));
     this.faults = data.faults.map(([from, to, label, how, nodes]) => ({ from, to, label, how, nodes: nodes ?? [] }));
@@ -56,6 +64,7 @@ export class Recording {
     /** Whether the entries of a log are grouped by their terms. */
     this.hasTerms = data.portraits.some(([, , facts]) => facts.some(([kind, name]) => kind === 'value' && name === 'term'));
     this.#readTimeouts();
+    this.#numberMessages();
     this.#leaveAsItWas(data.marks);
     this.captions = this.#place(captions);
     this.#measure();
@@ -63,20 +72,20 @@ export class Recording {
 
   /** Notes when each node's election timer is due, from each step that changes it on, and the longest that one is set for. */
   #readTimeouts() {
-    this.timeouts = this.lanes.map(() => []);
-    this.longestTimeout = 0;
-    if (!this.isTimed || this.lanes.length > CROWD) return;
-    this.rows.forEach(({ at, lane, lines }, row) => {
-      for (const line of lane < 0 ? [] : lines) {
-        const seconds = TIMER_SET.exec(line)?.[1];
-        if (seconds) {
-          this.timeouts[lane].push({ row, due: seconds * 1e9 });
-          this.longestTimeout = Math.max(this.longestTimeout, seconds * 1e9 - at);
-        } else if (TIMER_GONE.test(line)) {
-          this.timeouts[lane].push({ row });
-        }
-      }
-    });
+    const isShown = this.isTimed && this.lanes.length <= CROWD;
+    this.timeouts = this.timers.map(timers => (isShown ? timers.filter(({ label }) => label === 'election') : []));
+    this.longestTimeout = this.timeouts.flat().reduce((longest, { row, due }) => Math.max(longest, (due ?? 0) - this.rows[row].at), 0);
+  }
+
+  /** Gives each message its number among those that go the same way, and each value that is voted for a colour. */
+  #numberMessages() {
+    const counts = new Map();
+    for (const arrow of this.arrows.filter(({ isCopy }) => !isCopy)) {
+      const way = `${arrow.from} ${arrow.to}`;
+      counts.set(way, arrow.number = (counts.get(way) ?? 0) + 1);
+    }
+    const values = new Set([...this.happened('vote').map(({ fields }) => fields[2]), ...this.arrows.map(({ value }) => value)]);
+    this.#colours = new Map([...values].map((value, at) => [value, COLOURS[at % COLOURS.length]]));
   }
 
   /** A run is healed at its end, for a last look at whether all that was due comes. If it ends there, people never see anything
@@ -183,6 +192,33 @@ export class Recording {
   /** The facts that a node is drawn as; none if its protocol has no such thing. */
   factsOf(lane, row) { return this.#newest(this.portraits, lane, row)?.facts ?? []; }
 
+  /** What a node adds to the picture of the whole cluster. */
+  shapesOf(lane, row) { return this.#newest(this.portraits, lane, row)?.shapes ?? []; }
+
+  /** All shapes of one kind in the run, in their order, each with its step, its node and its fields. */
+  happened(kind) {
+    if (!this.#shapes.has(kind)) {
+      const found = this.portraits.flat().flatMap(({ row, lane, shapes }) =>
+        shapes.filter(([known]) => known === kind).map(shape => ({ row, lane, fields: shape.slice(1) })));
+      this.#shapes.set(kind, found.sort((a, b) => a.row - b.row));
+    }
+    return this.#shapes.get(kind);
+  }
+
+  /** The colour of a value that is voted for. */
+  colourOf(value) { return this.#colours.get(value); }
+
+  /** The step in which a node has last started. */
+  startOf(lane, row) { return this.#newest(this.starts, lane, row)?.row ?? 0; }
+
+  /** The timers that a node has set before that nanosecond, and that are due after it. */
+  timersAt(lane, at) {
+    const row = lastUpTo(this.rows, at - 1, step => step.at), start = this.startOf(lane, row);
+    if (this.plightOf(lane, row) === 'down') return [];
+    const newest = new Map(this.timers[lane].filter(timer => timer.row >= start && timer.row <= row).map(timer => [timer.label, timer]));
+    return [...newest.values()].filter(({ due }) => due > at);
+  }
+
   /** The step from which on a node is drawn as it is; -1 if it is not drawn yet. */
   portraitOf(lane, row) { return this.#newest(this.portraits, lane, row)?.row ?? -1; }
 
@@ -198,8 +234,8 @@ export class Recording {
 
   /** How many nanoseconds are left of a node's election timeout; none if it has no such timer running. */
   timeoutOf(lane, position) {
-    const due = this.#newest(this.timeouts, lane, this.rowAt(position))?.due;
-    return due === undefined ? undefined : Math.max(due - this.timeAt(position), 0);
+    const row = this.rowAt(position), timer = this.#newest(this.timeouts, lane, row);
+    return timer?.due === undefined || timer.row < this.startOf(lane, row) ? undefined : Math.max(timer.due - this.timeAt(position), 0);
   }
 
   /** What a client has just asked a node, or was just answered. */

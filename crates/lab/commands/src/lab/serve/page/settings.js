@@ -14,7 +14,7 @@ const COMMON = new Map([
   ['lasts', ['Trouble lasts (ms)', 0, 20000]], ['patience', ['Then all is well for up to (ms)', 0, 60000]],
 ]);
 /** What is written in words, in one field. */
-const AT_SET_TIMES = ['faults', 'asks', 'also', 'until'];
+const AT_SET_TIMES = ['faults', 'asks', 'also', 'drop', 'fire', 'until'];
 /** A slider has no more values than this; a greater range is typed. */
 const SLIDER_MAX = 200;
 

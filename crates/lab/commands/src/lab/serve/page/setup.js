@@ -50,6 +50,13 @@ export function struck(setup, kind, whom, at) {
   return prolonged(setup, at).set('faults', faults.join(','));
 }
 
+/** The same setup with one more event under `drop` or `fire`. Such an event also applies once the run's trouble is over; a longer
+    trouble would then change what came before it. */
+export function withEvent(setup, name, word, at) {
+  const changed = at <= endOfTrouble(setup) ? prolonged(setup, at) : new Map(setup);
+  return changed.set(name, [...list(setup, name), word].join(','));
+}
+
 /** The fault of that kind that has struck by then and is not over; none if it was not set by hand or by a scenario. */
 export function lasting(setup, kind, whom, at) {
   return list(setup, 'faults').map(parse).find(fault =>
@@ -73,11 +80,14 @@ const DOES = {
   slow: whom => `the link ${whom.replace(/-.*/, '').replace('.', '–')} becomes slow`,
 };
 
-/** The last three such faults of a setup, in a sentence; empty if it has none. */
+/** The last three such faults and single events of a setup, in a sentence; empty if it has none. */
 export function toldFaults(setup) {
-  const faults = list(setup, 'faults').map(parse).filter(fault => Object.hasOwn(DOES, fault.kind));
-  const said = faults.slice(-3).map(({ kind, whom, at }) => `${DOES[kind](whom)} at ${at} ms`).join(', ');
-  return said && `In this run, ${faults.length > 3 ? 'among other faults, ' : ''}${said}.`;
+  const faults = [
+    ...list(setup, 'faults').map(parse).filter(fault => Object.hasOwn(DOES, fault.kind)).map(({ kind, whom, at }) => `${DOES[kind](whom)} at ${at} ms`),
+    ...list(setup, 'drop').map(word => word.split('.')).map(([from, to, number]) => `message ${number} from ${from} to ${to} is dropped`),
+    ...list(setup, 'fire').map(word => word.split(/[.@]/)).map(([node, timer, at]) => `the timer ${timer} of ${node} is fired at ${at} ms`),
+  ];
+  return faults.length ? `In this run, ${faults.length > 3 ? 'among other faults, ' : ''}${faults.slice(-3).join(', ')}.` : '';
 }
 
 /** The same setup with one more request: to that node, and which of those that it may be asked. */

@@ -1,8 +1,9 @@
 // The running cluster: nodes in a ring, the links between them, and the messages that are under way.
 
-import { COLOURS, fillCard, fillDot, showTimeout } from './card.js';
+import { fillCard, fillDot, fit, showTimeout } from './card.js';
 import { element } from './dom.js';
-import { CROWD } from './recording.js';
+import { canDrop } from './events.js';
+import { COLOURS, CROWD } from './recording.js';
 
 /** Up to so many nodes have their names beside their dots. */
 const NAMED_MAX = 60;
@@ -10,6 +11,8 @@ const NAMED_MAX = 60;
 const NEAR = 12;
 /** Half the height of a label, and how far its arrowhead stands out. */
 const HALF_LABEL = 9, HEAD = 15;
+/** The most letters of a state in the label of a message. */
+const LETTERS_MAX = 20;
 /** Among more messages than `FEW`, a label that stands further than `BUSY_REACH` from its link would mislead. */
 const FEW = 6, BUSY_REACH = 18;
 /** The ways in which a label may step aside, the shortest first: to the right, downwards, and how far that is. */
@@ -47,11 +50,14 @@ export class Stage {
   #extent = [0, 0];
   /** The cards and labels of this moment: the middle of each, and half its width and height. */
   #taken = [];
+  /** The messages that have a label at this moment: each arrow, its place, and half its width. */
+  #messages = [];
   #recording = null;
   #player;
 
-  /** `onNode` is called with a node's card and its place, `onLink` with the event and both places; neither if the run `isFixed`. */
-  constructor(root, player, { isFixed, onNode, onLink }) {
+  /** `onNode` is called with a node's card and its place, `onLink` with the event and both places, and `onMessage` with the event and
+      the message; none of them if the run `isFixed`. */
+  constructor(root, player, { isFixed, onNode, onLink, onMessage }) {
     this.root = root;
     this.canvas = element('canvas', '', root);
     this.canvas.setAttribute('aria-hidden', 'true');
@@ -64,11 +70,11 @@ export class Stage {
     matchMedia('(prefers-color-scheme: dark)').addEventListener('change', () => this.#arrange());
     if (isFixed) return;
     this.canvas.addEventListener('click', event => {
-      const link = this.#linkAt(event.offsetX, event.offsetY);
-      if (link) onLink(event, ...link);
+      const message = this.#messageAt(event.offsetX, event.offsetY), link = this.#linkAt(event.offsetX, event.offsetY);
+      if (message) onMessage(event, message); else if (link) onLink(event, ...link);
     });
     this.canvas.addEventListener('mousemove', event => {
-      this.canvas.style.cursor = this.#linkAt(event.offsetX, event.offsetY) ? 'pointer' : '';
+      this.canvas.style.cursor = this.#messageAt(event.offsetX, event.offsetY) || this.#linkAt(event.offsetX, event.offsetY) ? 'pointer' : '';
     });
   }
 
@@ -91,7 +97,6 @@ export class Stage {
       }
       this.#cards.push(card);
     }
-    this.#shown = recording.lanes.map(() => null);
     this.root.classList.toggle('crowd', this.isCrowd);
     this.root.classList.toggle('many', count > 5 && !this.isCrowd);
     this.#arrange();
@@ -103,6 +108,7 @@ export class Stage {
     const width = this.root.clientWidth, height = this.root.clientHeight, count = this.#cards.length;
     const ratio = window.devicePixelRatio || 1;
     this.#extent = [width, height];
+    this.#shown = this.#cards.map(() => null);
     this.canvas.width = width * ratio;
     this.canvas.height = height * ratio;
     this.pen.setTransform(ratio, 0, 0, ratio, 0, 0);
@@ -144,7 +150,8 @@ export class Stage {
     const call = this.isCrowd ? undefined : recording.callOf(lane, position);
     const state = [recording.viewOf(lane, row), recording.plightOf(lane, row), call?.row, recording.portraitOf(lane, row)].join('|');
     const acts = recording.rows[row]?.lane === lane;
-    if (this.#shown[lane] !== state) {
+    const isNew = this.#shown[lane] !== state;
+    if (isNew) {
       this.#shown[lane] = state;
       (this.isCrowd ? fillDot : fillCard)(card, recording, lane, row);
       if (this.isCrowd && this.#cards.length <= NAMED_MAX) element('span', recording.lanes[lane].slice(1), card);
@@ -152,6 +159,7 @@ export class Stage {
     }
     card.classList.toggle('acts', acts);
     if (recording.longestTimeout) showTimeout(card, recording, lane, position);
+    if (isNew && !this.isCrowd) fit(card);
   }
 
   /** Where a link leaves a node's card, on the way to another, with so much room around the card. */
@@ -231,6 +239,18 @@ export class Stage {
     return [x1 + (x2 - x1) * way, y1 + (y2 - y1) * way];
   }
 
+  /** The kind of a message, with the value that it votes for. The state of a replica has no kind, so it is named by its beginning. */
+  #nameOf({ kind, label, value }) {
+    if (this.#recording.shapeKinds.has('part')) return label.length > LETTERS_MAX ? `${label.slice(0, LETTERS_MAX - 1)}…` : label;
+    return `${this.#recording.kinds[kind].name} ${value}`.trim();
+  }
+
+  /** The message whose label is at a point, if it can be dropped. */
+  #messageAt(x, y) {
+    return this.#messages.find(({ arrow, half, place }) =>
+      canDrop(arrow) && Math.abs(x - place[0]) <= half && Math.abs(y - place[1]) <= HALF_LABEL + 2)?.arrow;
+  }
+
   /** Draws the messages that are under way: with their names as far as there is room, and refusals before all others. */
   #drawMessages(position) {
     const { pen, ink } = this;
@@ -239,8 +259,9 @@ export class Stage {
     const labels = [];
     for (const arrow of arrows) {
       const isLost = arrow.fate > 1 && shareOf(arrow, position) > 0.7;
-      const colour = isLost || arrow.isRefusal ? ink.bad : COLOURS[arrow.kind % COLOURS.length];
-      const text = `${isLost ? '✗ ' : ''}${this.#recording.kinds[arrow.kind].name}`;
+      const own = arrow.value ? this.#recording.colourOf(arrow.value) : COLOURS[arrow.kind % COLOURS.length];
+      const colour = isLost || arrow.isRefusal ? ink.bad : own;
+      const text = `${isLost ? '✗ ' : ''}${this.#nameOf(arrow)}`;
       const angle = angleOf(this.#places[arrow.from], this.#places[arrow.to]);
       if (!this.isCrowd && !arrow.isRoutine) {
         const half = this.#halfLabel(text);
@@ -253,6 +274,7 @@ export class Stage {
       this.#point(this.#placeOf(arrow, position, [HEAD / 2, HEAD / 2]), angle, arrow.isRoutine ? 8 : 12, colour);
       pen.globalAlpha = 1;
     }
+    this.#messages = labels;
     // A still picture shows the direction: a line comes from the sender, and a head points to the receiver.
     for (const { arrow, place, colour } of labels) {
       pen.strokeStyle = colour; pen.lineWidth = 2;
