@@ -3,52 +3,14 @@
 
 const assert = require("node:assert/strict");
 const { chromium } = require("playwright-core");
+const { pictures, recordedPictures, sizes } = require("./lab_pictures.cjs");
+const { cards, chip, complaints, holds, open, passed, picture, ran, show, stepTo, told, verdict, watchCanvas } = require("./lab_reader.cjs");
 
 const FLAGS = ["--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking", "--disable-component-update",
   "--disable-sync"];
-const SIZES = [[1440, 900], [1024, 768], [390, 844]];
 /** A message should move within a second, and 60 frames be drawn in each: what is measured is printed. No verdict depends on how
  * busy the machine is, so only what is many times as slow fails. */
 const MOVES_WITHIN_MS = 5000, FRAMES_MIN = 10;
-
-let held = 0;
-function holds(what, claim) {
-  assert.ok(claim, what);
-  held += 1;
-  console.log(`ok      ${what}`);
-}
-
-const complaints = [];
-/** A page that writes down what its browser complains of. */
-async function open(context, home) {
-  const page = await context.newPage();
-  const refused = /status of 400/; // what a refused setup is answered with
-  page.on("console", (message) => {
-    if (message.type() === "error" && !refused.test(message.text())) complaints.push(message.text());
-  });
-  page.on("pageerror", (error) => complaints.push(error.message));
-  page.on("request", (request) => {
-    if (!request.url().startsWith(home) && !request.url().startsWith("data:")) complaints.push(`asks for ${request.url()}`);
-  });
-  return page;
-}
-
-async function picture(page, name) {
-  if (process.env.PICTURES) await page.screenshot({ path: `${process.env.PICTURES}/${name}.png` });
-}
-
-const chip = (page) => page.locator("#chip").innerText();
-const verdict = (page) => page.locator("#verdict").innerText();
-const told = (page) => page.locator("#told .newest").innerText();
-const ran = (page, words) => page.waitForFunction((words) => document.querySelector("#chip").innerText.includes(words), words);
-const cards = (page) => page.locator(".node").allInnerTexts();
-
-/** Opens an address in a page that may be there already, and waits until its run is shown. */
-async function show(page, address) {
-  await page.goto("about:blank");
-  await page.goto(address);
-  await page.waitForSelector(".node");
-}
 
 async function firstSight(context, home) {
   const page = await open(context, home);
@@ -86,6 +48,7 @@ async function player(page, home) {
   const before = await told(page);
   await page.keyboard.press("ArrowRight");
   holds("the arrow keys go from step to step", before !== last && (await told(page)) === last);
+  await page.click("#view-stage");
   const frame = page.frameLocator("#diagram");
   await frame.locator("#canvas").waitFor();
   await frame.locator("#scroller").press("ArrowUp");
@@ -94,19 +57,6 @@ async function player(page, home) {
   await page.locator("#told button").first().click();
   const moved = await told(page);
   holds("a sentence leads to its step", moved !== last);
-}
-
-/** Stands still at the first step whose sentence has these words. */
-async function stepTo(page, words) {
-  await page.keyboard.press("Home");
-  const isFound = await page.evaluate((words) => {
-    for (let step = 0; step < 200; step += 1) {
-      document.querySelector("#forth").click();
-      if (document.querySelector("#told .newest")?.innerText.includes(words)) return true;
-    }
-    return false;
-  }, words);
-  assert.ok(isFound, `a step says “${words}”`);
 }
 
 /** The first screen explains its own marks, and shows why one node asks for votes before the others. */
@@ -140,30 +90,6 @@ async function newcomer(page, home) {
   await stepTo(page, "compensates");
   holds("a long role is not cut off", await page.evaluate(() =>
     [...document.querySelectorAll(".node .head")].every((head) => head.scrollWidth <= head.clientWidth)));
-}
-
-/** In the browser: keeps what each canvas has drawn since it was last wiped, as `window.drawn`. */
-function watchCanvas() {
-  const pen = CanvasRenderingContext2D.prototype;
-  let box = null, corners = [];
-  const watch = (name, note) => {
-    const original = pen[name];
-    pen[name] = function (...given) { note(this, ...given); return original.apply(this, given); };
-  };
-  const wipe = (_, x, y, width, height) => { if (x === 0 && y === 0 && Math.min(width, height) > 100) window.drawn = { texts: [], heads: [] }; };
-  const corner = (on, x, y) => corners.push(on.getTransform().transformPoint({ x, y }));
-  watch("clearRect", wipe);
-  watch("fillRect", wipe);
-  watch("beginPath", () => { corners = []; });
-  watch("moveTo", corner);
-  watch("lineTo", corner);
-  watch("roundRect", (on, x, y, width, height) => { box = { x, y, width, height, fill: on.fillStyle }; });
-  watch("fillText", (_, text) => window.drawn?.texts.push({ text, box }));
-  watch("fill", () => {
-    if (corners.length !== 3) return;
-    const [tip, a, b] = corners;
-    window.drawn?.heads.push({ x: tip.x, y: tip.y, angle: Math.atan2(tip.y - (a.y + b.y) / 2, tip.x - (a.x + b.x) / 2) });
-  });
 }
 
 /** In the browser: what the stage has drawn, and where its cards are. */
@@ -201,7 +127,7 @@ async function stills(browser, home, [width, height]) {
   holds("an arrowhead at the message points to its receiver",
     heads.some((head) => overlap({ ...head, width: 0, height: 0 }, around) && pointsAt(head, boxes[1])));
   await stepTo(page, "n3 hears no leader");
-  if (await page.locator("#view-diagram").isVisible()) await page.click("#view-diagram");
+  await page.click(width > 1200 ? "#view-stage" : "#view-diagram");
   await page.frameLocator("#diagram").locator("#canvas").waitFor();
   const diagram = page.frames()[1];
   // n2 was a pre-candidate a few steps before, so the last lane has the second such label.
@@ -295,7 +221,7 @@ async function links(page, home) {
 }
 
 async function bugs(page, home) {
-  await show(page, `${home}#paxos`);
+  await show(page, `${home}#paxos?seed=0`);
   await ran(page, "Every claim held");
   holds("the usual setup of Paxos holds", (await page.locator(".claim.held").count()) === 3);
   holds("the verdict says what a claim is", /A claim is a promise/.test(await chip(page)));
@@ -321,7 +247,7 @@ async function bugs(page, home) {
   holds("and without the bug it is the scenario again", page.url().endsWith("#raft?scenario=figure_8"));
   await show(page, `${home}#lease_lock?scenario=a_store_without_fencing`);
   holds("a scenario that has a bug of its own names it", (await page.inputValue("#mutant")) !== "");
-  await show(page, `${home}#raft`);
+  await show(page, `${home}#raft?seed=0`);
   for (const [bug, claim] of [["votes_before_durable", "Election safety"], ["truncates_on_old_messages", "Leader completeness"]]) {
     await page.selectOption("#mutant", bug);
     await page.waitForFunction((bug) => location.hash.includes(bug) && document.querySelector("#chip").innerText !== "Running…", bug);
@@ -335,7 +261,7 @@ async function bugs(page, home) {
 }
 
 async function settings(page, home) {
-  await show(page, `${home}#paxos`);
+  await show(page, `${home}#paxos?seed=0`);
   await page.locator("#settings > summary").focus();
   await page.keyboard.press("Enter");
   const loss = page.locator("#settings [data-name=loss]");
@@ -370,8 +296,8 @@ async function settings(page, home) {
   await page.waitForFunction(() => document.querySelector("#notice").innerText.includes("no more and no fewer"));
   holds("what is impossible is explained, and the run before stays", (await page.locator(".node").count()) === 2);
   await show(page, `${home}#raft?nodes=12`);
-  await page.waitForFunction(() => document.querySelector("#notice").innerText.includes("usual run instead"));
-  holds("an address that cannot be run shows the usual run", (await page.locator(".node").count()) === 3);
+  await page.waitForFunction(() => document.querySelector("#notice").innerText.includes("normal case instead"));
+  holds("an address that cannot be run shows the normal case", (await page.locator(".node").count()) === 3);
   await page.goto(`${home}#paxso`);
   await page.waitForFunction(() => /did you mean paxos/.test(document.querySelector("#unknown").innerText));
   holds("an unknown protocol in the address suggests the nearest", !(await page.locator("#unknown").innerText()).includes("`"));
@@ -398,45 +324,6 @@ async function book(page, home) {
   await page.getByRole("link", { name: "a_first_election" }).click();
   await page.waitForSelector(".node");
   holds("the name of a scenario leads to its run", (await page.inputValue("#scenario")) === "a_first_election");
-}
-
-/** What does not fit, of the run that is shown, at that share of it. */
-function misfits(share) {
-  const slider = document.querySelector("#position");
-  slider.value = slider.max * share;
-  slider.dispatchEvent(new Event("input"));
-  const stage = document.querySelector("#stage").getBoundingClientRect();
-  const isOut = (box) => box.left < -1 || box.top < -1 || box.right > innerWidth + 1 || box.bottom > innerHeight + 1;
-  const isOff = (box) => box.left < stage.left - 1 || box.right > stage.right + 1 || box.top < stage.top - 1 || box.bottom > stage.bottom + 1;
-  const nodes = [...document.querySelectorAll(".node")].map((card) => card.getBoundingClientRect());
-  const player = document.querySelector("#player").getBoundingClientRect();
-  const isCrowded = nodes.length < 10 && nodes.some((a, at) => nodes.slice(at + 1).some((b) =>
-    a.left < b.right && b.left < a.right && a.top < b.bottom && b.top < a.bottom));
-  return [["no node", !nodes.length], ["the stage is cut off", isOut(stage)], ["a node is cut off", nodes.some(isOff)],
-    ["nodes overlap", isCrowded], ["the player is cut off", isOut(player)],
-    ["it scrolls sideways", document.documentElement.scrollWidth > innerWidth]].filter(([, is]) => is).map(([what]) => what);
-}
-
-/** The cluster is in view as a whole, on every row and at every size; and nothing is wider than the window. */
-async function sizes(browser, home, rows) {
-  for (const [width, height] of SIZES) {
-    const context = await browser.newContext({ viewport: { width, height }, colorScheme: width < 500 ? "dark" : "light" });
-    const page = await open(context, home);
-    await page.goto(home);
-    await page.waitForSelector(".node");
-    for (const row of rows) {
-      await page.evaluate((name) => { location.hash = name; }, `#${row.name}`);
-      await page.waitForFunction((title) => document.querySelector("#title").innerText === title
-        && document.querySelector("#chip").innerText !== "Running…", row.title);
-      await page.waitForTimeout(50);
-      for (const share of [0, 0.6, 1]) {
-        assert.deepEqual(await page.evaluate(misfits, share), [], `${row.name} at ${width} × ${height}, at ${share} of the run`);
-      }
-      await picture(page, `${width}-${row.name}`);
-    }
-    holds(`at ${width} × ${height} every cluster is in view without scrolling`, true);
-    await context.close();
-  }
 }
 
 async function speed(page, home) {
@@ -532,8 +419,11 @@ async function recorded(page, home) {
   holds("and does not offer to change it", !(await page.locator("#strike").isVisible()) && !(await page.locator("#mutant").isVisible())
     && (await page.locator("button.node").count()) === 0 && !/[Pp]ress/.test(await page.locator("#caption").innerText()));
   holds("nor does its key", !/Press/.test(await page.locator("#key").innerText()));
+  await page.click("#view-stage");
   await page.frameLocator("#diagram").locator("#canvas").waitFor();
-  await page.click("#catalogue a[href*=consensus]");
+  await recordedPictures(page, home);
+  await page.click("#to-book");
+  await page.click(".contents a[href='consensus.html']");
   await page.waitForFunction(() => document.querySelectorAll("main img").length > 5);
   await page.locator(".open a").first().click();
   await page.waitForSelector(".node");
@@ -556,7 +446,7 @@ async function main(home, kind) {
   assert.deepEqual(complaints, []);
   holds("the browser has nothing to complain of, and asks no other server", true);
   await browser.close();
-  console.log(`${held} passed`);
+  console.log(`${passed()} passed`);
 }
 
 async function served(browser, context, home) {
@@ -568,7 +458,7 @@ async function served(browser, context, home) {
   holds("every protocol is on the page", (await page.locator("a.row").count()) === rows.length && rows.length > 2);
   await player(page, home);
   await newcomer(page, home);
-  for (const size of [SIZES[0], SIZES[2]]) await stills(browser, home, size);
+  for (const size of [[1440, 900], [390, 844]]) await stills(browser, home, size);
   await strike(browser, page, home);
   await links(page, home);
   await bugs(page, home);
@@ -578,6 +468,7 @@ async function served(browser, context, home) {
   await access(browser, home);
   await phone(browser, home);
   await typing(browser, home);
+  await pictures(browser, home);
   await sizes(browser, home, rows);
 }
 

@@ -313,7 +313,8 @@ function labelArrow(i, scroll) {
   const a = arrows[i], [x1, y1, x2, y2, side] = ends(a);
   const isPicked = picked && picked.arrow === i;
   const reach = Math.abs(x2 - x1), slope = (y2 - y1) / (x2 - x1 || 1);
-  const { refuses } = kinds[a.kind], name = `${kinds[a.kind].name} ${a.value}`.trim();
+  const { refuses } = kinds[a.kind], brief = `${kinds[a.kind].name} ${a.value}`.trim();
+  const name = a.label.length <= brief.length + 3 ? a.label : `${brief}(…)`;
   if (a.fate > 1 && a.sent === a.ends) {
     writeBeside(`⇥ ${D.lanes[a.to]} ${isBeside ? name : a.label}`, x2, y2 + 4, side * 7, { colour: ink.faint, size: 10 });
     return;

@@ -15,7 +15,6 @@ const LATER: &[(&str, &str)] = &[
     ("hotstuff", "three_certificates_commit"),
     ("tendermint", "one_round"),
     ("casper_ffg", "justified_then_final"),
-    ("chord", "a_lookup_follows_fingers"),
 ];
 
 const fn own(setup: &'static str, what: &'static str) -> Scenario {
@@ -76,7 +75,7 @@ const OWN: &[(&str, Scenario)] = &[
     (
         "swim",
         own(
-            "nodes=3&lasts=400&delay=10-10",
+            "nodes=3&faults=&lasts=400&delay=10-10",
             "In each round a node pings one other node, which answers in time. All stay members.",
         ),
     ),
@@ -218,6 +217,13 @@ const OWN: &[(&str, Scenario)] = &[
         own(
             "nodes=4&slots=12&points=3&asks=n1.1@20&lasts=80&delay=10-10",
             "Each slot belongs to the next point clockwise whose member has room. n4 joins with three points, and most slots stay.",
+        ),
+    ),
+    (
+        "chord",
+        own(
+            "nodes=16&joining=0&period=0&successors=2&asks=n5@10&lasts=50&delay=10-10",
+            "n5 looks up a key. Each hop follows the longest pointer that does not pass the key, until a node finds it before its successor.",
         ),
     ),
     (

@@ -1,7 +1,11 @@
 // One node on the stage: what it is, and the few facts of its state, each drawn as what it is.
 
 import { element } from './dom.js';
+import { lies } from './marks.js';
 import { COLOURS, CROWD } from './recording.js';
+
+/** The colour of a Byzantine node. White letters can be read on it. */
+const LIAR = '#c0302b';
 
 /** The colour of a role; none for a state that is no word, such as a number. */
 export function colourOf(recording, role) {
@@ -14,14 +18,15 @@ const WRITERS = {
     element('i', `${name} `, line);
     element('b', value || '∅', line);
   },
-  entries(card, [, name, first, entries], { hasTerms }) {
+  entries(card, [, name, first, entries], recording) {
+    const { hasTerms } = recording;
     const line = element('span', '', card, 'fact entries');
     element('i', entries.length ? name : `${name}: empty`, line);
     const row = element('span', '', line, 'cells');
     if (entries.length && first > 1) element('i', '…', row, 'older');
     entries.forEach(([text, group, isFirm], at) => {
       const cell = element('span', text || '·', row, isFirm ? 'cell firm' : 'cell');
-      cell.style.setProperty('--group', COLOURS[group % COLOURS.length]);
+      cell.style.setProperty('--group', recording.colourOf(text) ?? COLOURS[group % COLOURS.length]);
       cell.title = `${first + at}${hasTerms ? `, of term ${group}` : ''}: ${text}${isFirm ? '' : ', not certain yet'}`;
       if (hasTerms) element('small', `${first + at}:${group}`, cell);
     });
@@ -61,7 +66,7 @@ export function fillCard(card, recording, lane, row) {
   const facts = recording.factsOf(lane, row), place = recording.roleOf(lane, row);
   const role = facts.find(([kind]) => kind === 'role')?.[1];
   card.className = `node ${plight}`;
-  card.style.setProperty('--role', plight ? 'var(--faint)' : colourOf(recording, place));
+  card.style.setProperty('--role', plight ? 'var(--faint)' : lies({ role }) ? LIAR : colourOf(recording, place));
   spokenState(card, name, role, plight, spokenFacts(facts) || view);
   card.title = spokenFacts(facts) || view;
   card.replaceChildren();

@@ -6,11 +6,14 @@ import { withEvent } from './setup.js';
 
 /** The most choices in a menu. */
 const CHOICES_MAX = 12;
+/** A message with a longer label is named by its kind. */
+const LETTERS_MAX = 40;
 
 /** The choice to drop one message. */
 export function dropping(recording, setup, arrow) {
   const [from, to] = [arrow.from, arrow.to].map(lane => recording.lanes[lane]), at = recording.rows[arrow.sent].at / 1e6;
-  return { text: `${from} → ${to}: ${arrow.label}`, at, setup: withEvent(setup, 'drop', `${from}.${to}.${arrow.number}`, at) };
+  const name = arrow.label.length <= LETTERS_MAX ? arrow.label : `${`${recording.kinds[arrow.kind].name} ${arrow.value}`.trim()} (…)`;
+  return { text: `${from} → ${to}: ${name}`, at, setup: withEvent(setup, 'drop', `${from}.${to}.${arrow.number}`, at) };
 }
 
 /** Whether a message can be dropped. A second copy that the network has made has no number. */
@@ -21,7 +24,9 @@ export function drops({ recording, row }, setup) {
   const open = recording.arrows.filter(arrow => canDrop(arrow) && arrow.ends > row);
   const rank = arrow => (arrow.sent > row) + 2 * arrow.isRoutine;
   const next = open.filter(arrow => arrow.sent > row), soon = next.find(arrow => !arrow.isRoutine) ?? next[0];
-  const near = open.filter(arrow => arrow.sent <= row || arrow.sent === soon?.sent).sort((a, b) => rank(a) - rank(b));
+  // Steps within one millisecond are seen as one.
+  const msOf = arrow => Math.floor(recording.rows[arrow.sent].at / 1e6);
+  const near = open.filter(arrow => arrow.sent <= row || msOf(arrow) === msOf(soon)).sort((a, b) => rank(a) - rank(b));
   const choices = near.slice(0, CHOICES_MAX).map(arrow => {
     const choice = dropping(recording, setup, arrow);
     return arrow.sent > row ? { ...choice, text: `${choice.text} (next, at ${clock(recording, choice.at * 1e6)})` } : choice;

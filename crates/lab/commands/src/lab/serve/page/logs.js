@@ -26,8 +26,9 @@ function draw(root, { recording, nodes }) {
   const disputed = indexes.filter(index => differ(lines, index));
   element('span', from > Math.min(oldest, 1) ? 'index …' : 'index', grid, 'corner');
   for (const index of indexes) element('span', disputed.includes(index) ? `${index} ≠` : index, grid, disputed.includes(index) ? 'index differs' : 'index');
-  for (const line of lines) drawLine(grid, line, indexes, { group, firm, open });
-  legend(root, [['firm', firm], ['open', open], ['', group && `colour: the ${group}`], ['', disputed.length && '≠ the nodes differ here']]);
+  for (const line of lines) drawLine(grid, line, indexes, { group, firm, open }, recording);
+  legend(root, [['firm', firm], ['dashed', open], ['', group && `colour: the ${group}`], ['', lines.some(({ entries }) => entries.some(([text]) => text === '–')) && '– a new leader’s empty entry'],
+    ['', disputed.length && '≠ the nodes differ here']]);
 }
 
 /** Whether two nodes have different entries at an index. */
@@ -36,7 +37,7 @@ function differ(lines, index) {
   return new Set(entries.map(([text, group]) => `${group} ${text}`)).size > 1;
 }
 
-function drawLine(grid, { node, first, last, entries }, indexes, words) {
+function drawLine(grid, { node, first, last, entries }, indexes, words, recording) {
   nameplate(grid, node).classList.toggle('lies', lies(node));
   if (entries.length && last < indexes[0]) {
     element('span', `… ends at ${last}`, grid, 'behind');
@@ -48,7 +49,7 @@ function drawLine(grid, { node, first, last, entries }, indexes, words) {
       element('span', index < first ? '…' : '', grid, 'place');
       continue;
     }
-    const cell = chip(grid, '', groupColour(group), `entry ${isFirm ? 'firm' : 'open'} ${node.plight}`);
+    const cell = chip(grid, '', recording.colourOf(text) ?? groupColour(group), `entry ${isFirm ? 'firm' : 'dashed'} ${node.plight}`);
     element('b', text, cell);
     if (words.group) element('small', `${words.group} ${group}`, cell);
     cell.title = `${node.name}, index ${index}: ${text}${words.group && `, ${words.group} ${group}`}; ${isFirm ? words.firm : words.open}`;

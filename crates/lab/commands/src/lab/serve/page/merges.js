@@ -24,7 +24,7 @@ function draw(root, { recording, row, nodes }) {
   const newest = merged[lastUpTo(merged, row, one => one.row)];
   if (newest) drawMerge(grid, recording, newest, names);
   const entries = nodes.flatMap(node => node.all('part').flatMap(([, entries]) => entries));
-  legend(root, [['fresh', newest && 'new by this merge'], ['open', entries.some(([, , isFirm]) => !isFirm) && 'removed'],
+  legend(root, [['fresh', newest && 'new by this merge'], ['dashed', entries.some(([, , isFirm]) => !isFirm) && 'removed'],
     ['', entries.some(([text]) => text.includes(' @')) && '@ names the update']]);
 }
 
@@ -53,7 +53,7 @@ function drawParts(grid, parts, names, before) {
       // A text may have the same letter twice.
       if (known >= 0) old.splice(known, 1);
       const [value, tag] = text.split(' @');
-      const made = chip(cell, '', group ? groupColour(group) : 'var(--faint)', `${isFirm ? 'firm' : 'open'} ${known < 0 ? 'fresh' : ''}`);
+      const made = chip(cell, '', group ? groupColour(group) : 'var(--faint)', `${isFirm ? 'firm' : 'dashed'} ${known < 0 ? 'fresh' : ''}`);
       element('b', value, made);
       if (tag) element('small', `@${tag}`, made);
     }

@@ -85,7 +85,7 @@ export class Recording {
       counts.set(way, arrow.number = (counts.get(way) ?? 0) + 1);
     }
     const values = new Set([...this.happened('vote').map(({ fields }) => fields[2]), ...this.arrows.map(({ value }) => value)]);
-    this.#colours = new Map([...values].map((value, at) => [value, COLOURS[at % COLOURS.length]]));
+    this.#colours = new Map([...values].filter(Boolean).map((value, at) => [value, COLOURS[at % COLOURS.length]]));
   }
 
   /** A run is healed at its end, for a last look at whether all that was due comes. If it ends there, people never see anything
@@ -205,7 +205,7 @@ export class Recording {
     return this.#shapes.get(kind);
   }
 
-  /** The colour of a value that is voted for. */
+  /** The colour of a value that is voted for; none for any other. */
   colourOf(value) { return this.#colours.get(value); }
 
   /** The step in which a node has last started. */

@@ -45,7 +45,7 @@ function drawSlots({ root, image, side }, slots, points, nodes) {
   const holderOf = ({ copies }) => copies.find(({ value }) => value !== 'sent')?.node;
   for (const slot of spread(slots, slots.length > NAMED_KEYS_MAX ? 8 : 28, 112)) {
     const holder = holderOf(slot), name = slots.length > NAMED_KEYS_MAX ? '' : slot.name;
-    drawKey(image, { ...slot, name }, 112, holder ? nodeColour(holder.name) : 'var(--faint)', holder ? '' : 'open');
+    drawKey(image, { ...slot, name }, 112, holder ? nodeColour(holder.name) : 'var(--faint)', holder ? '' : 'dashed');
   }
   const list = (words, own, colour, kind) => {
     const line = element('div', '', side, 'group');
@@ -57,7 +57,7 @@ function drawSlots({ root, image, side }, slots, points, nodes) {
     list(`${node.name}${node.plight && ` (${node.plight})`} ${isMember || own.length ? `has ${own.length}` : 'is no member'}`, own, nodeColour(node.name), 'firm');
   }
   const moving = slots.filter(slot => !holderOf(slot));
-  if (moving.length) list('On their way', moving, 'var(--faint)', 'open');
+  if (moving.length) list('On their way', moving, 'var(--faint)', 'dashed');
   legend(root, [['firm', 'a slot, in the colour of its node; a full node passes it on'], ['', nodes[0].one('note')?.[0]]]);
   return [];
 }
@@ -80,12 +80,15 @@ function drawReplicas({ root, image, side }, keys, points, nodes) {
     const copyAt = home => copies.find(({ node, keptFor }) => node.name === home && !keptFor) ?? { node: nodes.find(node => node.name === home) };
     for (const { node, value, keptFor } of [...homes.map(copyAt), ...copies.filter(({ node, keptFor }) => keptFor || !homes.includes(node.name))]) {
       const line = element('div', '', table, `copy ${node.plight}`);
-      chip(line, node.name, nodeColour(node.name), keptFor ? 'open' : 'firm');
+      chip(line, node.name, nodeColour(node.name), keptFor ? 'dashed' : 'firm');
       element(value ? 'b' : 'small', value ?? 'nothing', line);
       if (keptFor || node.plight) element('small', [keptFor && `for ${keptFor}`, node.plight].filter(Boolean).join(', '), line);
     }
   }
-  legend(root, [['firm', 'a home node'], ['open', 'a stand-in'], ['', '∥ concurrent values'], ['', `each node has ${nodes[0].one('points')?.length} arcs`]]);
+  const owners = element('div', '', side, 'group');
+  element('p', 'Arcs of', owners);
+  nodes.forEach(({ name }) => chip(owners, name, nodeColour(name), 'firm'));
+  legend(root, [['firm', 'a home node'], ['dashed', 'a stand-in'], ['', '∥ concurrent values'], ['', `each node has ${nodes[0].one('points')?.length} arcs`]]);
   return named;
 }
 

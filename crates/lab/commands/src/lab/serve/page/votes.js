@@ -4,8 +4,8 @@
 import { element, sentence } from './dom.js';
 import { chip, heading, legend, lies, nameplate } from './marks.js';
 
-/** How many steps are drawn before the one that changed last, and how many after it. */
-const BEFORE = 10, AFTER = 3;
+/** How many steps are drawn on each side of the one that changed last, and how many of those that have no votes yet. */
+const AROUND = 10, EMPTY = 3;
 /** With more nodes than this, the columns wrap, and each cell names its node. */
 const COLUMNS_MAX = 5;
 
@@ -32,18 +32,19 @@ function draw(root, { recording, row, nodes }) {
   const starts = nodes.map(({ lane }) => recording.startOf(lane, row));
   const counted = step => step.votes.filter(vote => vote.row <= row && vote.row >= starts[vote.lane] && !lies(nodes[vote.lane]));
   const changed = steps.map(step => counted(step).at(-1)?.row ?? -1);
-  const newest = changed.indexOf(changed.reduce((a, b) => Math.max(a, b), -1));
+  const newest = changed.lastIndexOf(changed.reduce((a, b) => Math.max(a, b), 0));
   heading(root, 'Votes', 'What each correct node has counted, and from whom.');
   const isWrapped = correct.length > COLUMNS_MAX;
   root.style.setProperty('--columns', isWrapped ? 'auto-fill, minmax(7rem, 1fr)' : `${correct.length}, minmax(0, 1fr)`);
   const head = element('div', '', root, 'tallies heads');
-  for (const node of correct) nameplate(head, node, node.one('note')?.[0] ?? node.role);
+  for (const node of correct) nameplate(head, node, node.one('note')?.[0]).classList.toggle('noted', !!node.one('note'));
   const list = element('div', '', root, 'scrolls');
-  const from = Math.max(0, newest - BEFORE), to = Math.max(newest, 0) + AFTER + 1;
+  const last = Math.min(changed.findLastIndex(at => at >= 0) + EMPTY, newest + AROUND);
+  const from = Math.max(0, newest - AROUND), to = Math.max(last, newest) + 1;
   if (from) element('p', `… ${from} earlier steps`, list, 'hint');
   const drawn = steps.slice(from, to).map(step => drawStep(list, step, counted(step), { recording, correct, liars, isWrapped }));
   if (to < steps.length) element('p', `… ${steps.length - to} later steps`, list, 'hint');
-  legend(root, [['firm', 'a quorum'], ['liar', liars.length && `${liars.join(', ')}: Byzantine, which the others cannot see`]]);
+  legend(root, [['firm', steps.some(({ needed }) => needed) && 'a quorum'], ['liar', liars.length && `${liars.join(', ')}: Byzantine`]]);
   const shown = drawn[newest - from];
   if (shown) list.scrollTop = shown.offsetTop + shown.offsetHeight - list.clientHeight + 8;
 }
