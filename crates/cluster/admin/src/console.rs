@@ -1,35 +1,185 @@
-//! The console: a page at `/` that shows the state of the cluster.
+//! The console: a page at `/` that shows the cluster and its data, and the calls that the page makes.
 //!
-//! It has no data of its own. Its scripts ask each member through the JSON API and `/metrics`, so a user sees there what the
-//! same user may see with any client.
+//! | module | what it does |
+//! |---|---|
+//! | `files` | serves the page, whose files are in `page/` |
+//! | `report` | says what this node knows about the cluster |
+//! | `history` | keeps this node's rates and latencies of the last day |
+//! | `events` | keeps the last changes that this node has seen |
+//!
+//! No call here asks another node, so each is answered without a majority. The page asks every member, and combines the answers.
+//! Each client API shows its own data as a [`DataView`], with its own permission checks.
+
+mod events;
+pub(crate) mod files;
+mod history;
+mod report;
+
+use std::fmt::Debug;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
-use http::{HeaderValue, Response, StatusCode, header};
-use quorate_frontend::plain_http::text;
+use quorate_frontend::node_client::NodeClient;
+use quorate_kv::auth::Principal;
+use quorate_node::error::Error;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use tokio::time::{MissedTickBehavior, interval, sleep};
 
-const SCRIPT: &str = "text/javascript; charset=utf-8";
+use crate::endpoints::Endpoints;
+use events::{Look, Observer};
+use history::History;
 
-/// Path, type and content of each file.
-const FILES: [(&str, &str, &str); 5] = [
-    ("/", "text/html; charset=utf-8", include_str!("console/index.html")),
-    ("/console/console.css", "text/css; charset=utf-8", include_str!("console/console.css")),
-    ("/console/console.js", SCRIPT, include_str!("console/console.js")),
-    ("/console/cluster.js", SCRIPT, include_str!("console/cluster.js")),
-    ("/console/draw.js", SCRIPT, include_str!("console/draw.js")),
-];
+/// The beginning of the paths of the console's calls.
+pub const PREFIX: &str = "/console/api/";
+/// How many items a page of a list has.
+pub const PAGE_ITEMS: usize = 50;
+/// How often the node's state is compared with the previous one. A state that lasts less long may give no event.
+const OBSERVE_EVERY: Duration = Duration::from_millis(500);
 
-/// The page runs only its own scripts, and is shown in no frame. It connects to all members.
-const POLICY: &str = "default-src 'self'; img-src data:; connect-src http: https:; \
-                      base-uri 'none'; form-action 'self'; frame-ancestors 'none'";
+/// What [`DataView::answer`] returns.
+pub type Answering<'a> = Pin<Box<dyn Future<Output = Result<Value, Refusal>> + Send + 'a>>;
 
-/// The file at a path, if the console has one there.
-pub(crate) fn file(path: &str) -> Option<Response<Bytes>> {
-    let (_, kind, content) = FILES.iter().find(|(at, ..)| *at == path)?;
-    let mut response = text(StatusCode::OK, kind, *content);
-    let headers = response.headers_mut();
-    // A node of another version has other files.
-    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
-    headers.insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
-    headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    Some(response)
+/// A read-only view of the data of one client API. Its calls are at `PREFIX/NAME/CALL`.
+pub trait DataView: Debug + Send + Sync {
+    /// Its name in paths.
+    fn name(&self) -> &'static str;
+
+    /// Whether its calls fail while the node has no leader.
+    fn needs_leader(&self) -> bool {
+        true
+    }
+
+    /// Whether the page of another member may make this call. Such a call must reveal no key and no value.
+    fn is_open_to_other_origins(&self, _call: &str) -> bool {
+        false
+    }
+
+    /// Answers a call, if its user may read the same data with a client of the API.
+    fn answer(&self, request: ViewRequest) -> Answering<'_>;
+}
+
+/// One call of a [`DataView`].
+pub struct ViewRequest {
+    /// The last part of its path.
+    pub call: String,
+    /// Its JSON.
+    pub body: Bytes,
+    /// The user of its token or certificate.
+    pub user: Option<Principal>,
+    /// The browser's address.
+    pub caller: SocketAddr,
+}
+
+/// Why a call has no answer. No call changes anything, so each may be repeated.
+#[derive(Debug, thiserror::Error)]
+pub enum Refusal {
+    /// The request is malformed.
+    #[error("{0}")]
+    Invalid(String),
+    /// There is no such call.
+    #[error("this node has no such call of the console")]
+    UnknownCall,
+    /// The user lacks a login or a permission.
+    #[error("{0}")]
+    Denied(String),
+    /// The data cannot be read now.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+/// The console of one node.
+#[derive(Debug)]
+pub struct Console {
+    endpoints: Arc<Endpoints>,
+    views: Vec<Arc<dyn DataView>>,
+    started: Instant,
+    /// Tells this run of the node from earlier ones.
+    run: u128,
+    history: Mutex<History>,
+    observer: Mutex<Observer>,
+}
+
+impl Console {
+    /// Begins to record the history and the events. That ends when the node stops.
+    pub fn start(endpoints: Arc<Endpoints>, views: Vec<Arc<dyn DataView>>) -> Arc<Self> {
+        let started = Instant::now();
+        let console = Arc::new(Console {
+            history: Mutex::new(History::new(started, history::read(&endpoints))),
+            observer: Mutex::new(Observer::new(endpoints.member, started)),
+            run: SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros(),
+            endpoints,
+            views,
+            started,
+        });
+        let recorded = console.clone();
+        tokio::spawn(async move {
+            tokio::select! {
+                () = recorded.record_history() => {}
+                () = recorded.record_events() => {}
+            }
+        });
+        console
+    }
+
+    /// The view with this name, if the node serves its API.
+    pub fn view(&self, name: &str) -> Option<&dyn DataView> {
+        self.views.iter().find(|view| view.name() == name).map(Arc::as_ref)
+    }
+
+    /// What this node knows about the cluster, with the events after the one with this number, as the user of `node` may see it.
+    ///
+    /// # Errors
+    /// See [`NodeClient`].
+    pub async fn report(&self, node: &NodeClient, events_after: u64) -> Result<Value, Error> {
+        report::of(self, node, events_after).await
+    }
+
+    /// The rates and latencies of the last so many seconds, or of as many as are kept.
+    pub fn history(&self, seconds: u64) -> Value {
+        lock(&self.history).to_json(Duration::from_secs(seconds), Instant::now())
+    }
+
+    async fn record_history(&self) {
+        let mut ticks = interval(history::STEP);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        // The first tick comes immediately.
+        ticks.tick().await;
+        loop {
+            ticks.tick().await;
+            lock(&self.history).add(Instant::now(), history::read(&self.endpoints));
+        }
+    }
+
+    async fn record_events(&self) {
+        loop {
+            match Look::at(&self.endpoints).await {
+                Ok(look) => lock(&self.observer).observe(look, Instant::now()),
+                Err(Error::Stopped) => return,
+                // The node cannot read its state. The next look finds what has changed meanwhile.
+                Err(_) => {}
+            }
+            sleep(OBSERVE_EVERY).await;
+        }
+    }
+}
+
+/// Parses the JSON of a call.
+///
+/// # Errors
+/// [`Refusal::Invalid`], which says what is wrong.
+pub fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
+    serde_json::from_slice(body)
+        .map_err(|error| Refusal::Invalid(format!("the request is malformed: {error}")))
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

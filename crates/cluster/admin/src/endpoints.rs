@@ -25,7 +25,7 @@ use quorate_node::error::Error;
 use quorate_runtime::Metrics as RuntimeMetrics;
 use quorate_tls::LogThrottle;
 
-use crate::console;
+use crate::console::files;
 use crate::metrics::{self, ApiMetrics, Counters};
 use crate::probes::{self, Check, health, probe};
 
@@ -78,7 +78,7 @@ impl Endpoints {
             ("livez", _) => Check::LIVE,
             ("readyz", _) => Check::READY,
             ("health" | "version" | "metrics", None) => &[],
-            _ if console::file(path).is_some() => &[],
+            _ if files::file(path).is_some() => &[],
             _ => return not_found(path),
         };
         if method != Method::GET {
@@ -86,7 +86,7 @@ impl Endpoints {
             response.headers_mut().insert(header::ALLOW, HeaderValue::from_static("GET"));
             return response;
         }
-        if let Some(file) = console::file(path) {
+        if let Some(file) = files::file(path) {
             return file;
         }
         match (endpoint, check) {

@@ -2,7 +2,8 @@
 //!
 //! | module | what it does | what a client API passes in |
 //! |---|---|---|
-//! | [`endpoints`] | answers plain HTTP: the console, probes and `/metrics` | requests that are not its own |
+//! | [`endpoints`] | answers plain HTTP: the console's files, probes and `/metrics` | requests that are not its own |
+//! | [`console`] | answers the calls of the console, and keeps its history and events | a [`DataView`](console::DataView) |
 //! | [`command`] | executes the commands of operators, such as a split of a shard | the encoded request, and its user |
 //! | [`metrics`] | counts, and encodes for Prometheus | an [`ApiMetrics`](metrics::ApiMetrics) |
 //! | [`audit`] | writes the audit log | the method, user, subject and outcome of a change |
@@ -15,7 +16,7 @@
 
 pub mod audit;
 pub mod command;
-mod console;
+pub mod console;
 pub mod endpoints;
 mod health;
 pub mod metrics;

@@ -22,7 +22,9 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
 use prometheus_client::encoding::{DescriptorEncoder, text};
 use prometheus_client::registry::Registry;
+use quorate_frontend::request_stats::BUCKETS;
 use quorate_node::error::Error;
+use quorate_runtime::metrics::Durations;
 
 use crate::endpoints::Endpoints;
 use scrape::Scrape;
@@ -34,6 +36,39 @@ pub trait ApiMetrics: fmt::Debug + Send + Sync {
     /// # Errors
     /// Only those of the encoder.
     fn encode(&self, encoder: &mut DescriptorEncoder) -> fmt::Result;
+
+    /// The series that the console draws. They are the same in each call, and their buckets are [`BUCKETS`].
+    fn traffic(&self) -> Vec<Traffic> {
+        Vec::new()
+    }
+}
+
+/// The requests of one kind since the node started.
+#[derive(Clone, Debug)]
+pub struct Traffic {
+    /// The name of the series.
+    pub name: &'static str,
+    /// How many were answered.
+    pub requests: u64,
+    /// The upper bound of each bucket of their durations in seconds, and the count in it.
+    pub buckets: Vec<(f64, u64)>,
+}
+
+impl Traffic {
+    /// One request for each duration.
+    pub fn of(name: &'static str, durations: &Durations) -> Self {
+        let (buckets, _) = durations.read();
+        Traffic { name, requests: buckets.iter().map(|(_, count)| count).sum(), buckets }
+    }
+
+    pub(crate) fn none(name: &'static str) -> Self {
+        Traffic::of(name, &Durations::new(&BUCKETS))
+    }
+
+    pub(crate) fn add(&mut self, other: &Traffic) {
+        self.requests += other.requests;
+        self.buckets.iter_mut().zip(&other.buckets).for_each(|(sum, bucket)| sum.1 += bucket.1);
+    }
 }
 
 /// The counters that do not depend on a wire protocol.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use quorate_admin::console::DataView;
 use quorate_admin::metrics::ApiMetrics;
 use quorate_agent::Agent;
 use quorate_api_consul::{BODY_BYTES_MAX, Config as ApiConfig, Service};
@@ -13,16 +14,16 @@ use crate::auth_cache::AuthCache;
 use crate::config::{Config, HttpUrl};
 use crate::node_users::NodeUsers;
 
-/// Adds the API and its metrics to the client port, if it is on.
+/// Adds the API and its metrics to the client port, if it is on. Also returns its view for the console.
 pub(crate) fn attach(
     face: Face,
     config: &Config,
     (agent, cluster_id): (Arc<Agent>, u64),
     auth: &Arc<AuthCache>,
     stopped: &watch::Receiver<()>,
-) -> Face {
+) -> (Face, Option<Arc<dyn DataView>>) {
     if !config.consul {
-        return face;
+        return (face, None);
     }
     let url = config.advertise_client_urls.iter().find_map(|url| url.parse::<HttpUrl>().ok());
     let settings = ApiConfig {
@@ -35,5 +36,6 @@ pub(crate) fn attach(
     let passwords = Passwords::new(config.bcrypt_cost);
     let users = Arc::new(NodeUsers { cache: auth.clone(), passwords, roles: None });
     let service = Arc::new(Service::new(agent, users, settings, stopped.clone()));
-    face.with_other_api(service.clone()).with_api_metrics([service as Arc<dyn ApiMetrics>])
+    let face = face.with_api_metrics([service.clone() as Arc<dyn ApiMetrics>]);
+    (face.with_other_api(service.clone()), Some(service))
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_admin::audit::{self, part};
+use quorate_admin::console::DataView;
 use quorate_admin::metrics::ApiMetrics;
 use quorate_admin::metrics::requests::RequestMetrics;
 use quorate_api_etcd::AuthBarrier;
@@ -21,6 +22,7 @@ use tokio::task::JoinSet;
 
 use crate::auth_cache::AuthCache;
 use crate::config::Config;
+use crate::console::KafkaView;
 use crate::node_users::NodeUsers;
 
 /// How often a node that starts looks whether it is a broker.
@@ -45,7 +47,8 @@ impl UserTable for NodeUserTable {
     }
 }
 
-/// Serves the Kafka API at its listeners until `stopped` changes or its sender is gone. Returns its metrics, if it is on.
+/// Serves the Kafka API at its listeners until `stopped` changes or its sender is gone. Returns its metrics and its view for the
+/// console, if it is on.
 pub(crate) fn serve(
     listeners: Vec<ClientListener>,
     config: &Config,
@@ -54,7 +57,7 @@ pub(crate) fn serve(
     (auth, barrier): (Arc<AuthCache>, AuthBarrier),
     stopped: &watch::Receiver<()>,
     serving: &mut JoinSet<Result<(), quorate_api_etcd::Error>>,
-) -> Option<Arc<dyn ApiMetrics>> {
+) -> Option<(Arc<dyn ApiMetrics>, Arc<dyn DataView>)> {
     let kafka = config.kafka.as_ref()?;
     let timeout = config.keep_alive_timeout;
     let settings = ApiConfig {
@@ -90,7 +93,8 @@ pub(crate) fn serve(
             served.await.map_err(quorate_api_etcd::Error::Accept)
         });
     }
-    Some(Arc::new(RequestMetrics { api: "kafka", stats: service.stats().clone() }))
+    let metrics = RequestMetrics { api: "kafka", stats: service.stats().clone() };
+    Some((Arc::new(metrics), Arc::new(KafkaView(service))))
 }
 
 fn log(Audited { method, user, object, outcome }: &Audited) {

@@ -37,6 +37,7 @@ mod change_tickets;
 mod clocks;
 mod codec;
 mod compactor;
+mod console;
 mod consul;
 mod corruption_check;
 mod discovery;

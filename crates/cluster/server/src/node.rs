@@ -357,7 +357,8 @@ async fn run(
     tokio::spawn(ranges::keep(client.clone(), config.shards, !config.zone.is_empty()));
     tokio::spawn(zones::log_risks(client.clone(), !config.zone.is_empty()));
     let agent = Agent::start(&client, me, config.consul);
-    let face = crate::consul::attach(face, &config, (agent.clone(), cluster), &auth, &stopped);
+    let (face, services) =
+        crate::consul::attach(face, &config, (agent.clone(), cluster), &auth, &stopped);
     let (mut faces, node) = (JoinSet::new(), (client.clone(), me, cluster, vitals.clone()));
     let users = (auth.clone(), barrier);
     let kafka =
@@ -373,7 +374,9 @@ async fn run(
     );
     let discovery =
         discovery::serve(ports.dns, &config, connections_max, &agent, &stopped, &mut faces);
-    let face = face.with_api_metrics(redis.into_iter().chain(kafka).chain(discovery));
+    let (api_metrics, views): (Vec<_>, Vec<_>) = redis.into_iter().chain(kafka).unzip();
+    let face = face.with_api_metrics(api_metrics.into_iter().chain(discovery));
+    let face = face.with_console(views.into_iter().chain(services));
     serve_clients(ports.clients, ports.metrics, face, &stopped, &mut faces);
     let mut end = End::Asked;
     let run = driver.run(async {

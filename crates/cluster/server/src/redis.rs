@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use quorate_admin::console::DataView;
 use quorate_admin::metrics::ApiMetrics;
 use quorate_admin::metrics::requests::RequestMetrics;
 use quorate_api_redis::keyspace::{
@@ -29,6 +30,7 @@ use tokio::task::JoinSet;
 
 use crate::auth_cache::AuthCache;
 use crate::config::{Config, RedisConfig};
+use crate::console::RedisView;
 use crate::node_users::NodeUsers;
 use crate::shard_log::ShardLog;
 use crate::standalone::Standalone;
@@ -37,7 +39,8 @@ use crate::{redis_audit, redis_start, zones};
 /// How often the directory and the members are read.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Serves the Redis API at its listeners until `stopped` changes or its sender is gone. Returns its metrics, if it has listeners.
+/// Serves the Redis API at its listeners until `stopped` changes or its sender is gone. Returns its metrics and its view for the
+/// console, if it has listeners.
 pub(crate) fn serve(
     (listeners, standalone): (Vec<(Port, ClientListener)>, Option<Standalone>),
     config: &Config,
@@ -45,7 +48,7 @@ pub(crate) fn serve(
     (client, me, auth, vitals): (NodeClient, NodeId, Arc<AuthCache>, Vitals),
     stopped: &watch::Receiver<()>,
     serving: &mut JoinSet<Result<(), quorate_api_etcd::Error>>,
-) -> Option<Arc<dyn ApiMetrics>> {
+) -> Option<(Arc<dyn ApiMetrics>, Arc<dyn DataView>)> {
     let redis = config.redis.as_ref()?;
     let standalone = standalone.map(Arc::new);
     let clients_max = standalone.as_ref().and_then(|it| it.clients_max);
@@ -89,7 +92,8 @@ pub(crate) fn serve(
             served.await.map_err(quorate_api_etcd::Error::Accept)
         });
     }
-    Some(Arc::new(RequestMetrics { api: "redis", stats: service.stats().clone() }))
+    let metrics = RequestMetrics { api: "redis", stats: service.stats().clone() };
+    Some((Arc::new(metrics), Arc::new(RedisView(service))))
 }
 
 async fn keep_up(

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_admin::console::{Console, DataView};
 use quorate_admin::endpoints::Endpoints;
 use quorate_admin::metrics::ApiMetrics;
 use quorate_admin::metrics::grpc::GrpcMetrics;
@@ -154,6 +155,7 @@ pub struct Face {
     pub(crate) auth_barrier: Option<AuthBarrier>,
     pub(crate) serves_kafka: bool,
     pub(crate) other_api: Option<Arc<dyn HttpApi>>,
+    pub(crate) console: Option<Arc<Console>>,
     /// Limits the log lines about refused hosts.
     pub(crate) log_throttle: Arc<LogThrottle>,
     /// Whether the node has been told to stop.
@@ -210,6 +212,7 @@ impl Face {
             auth_barrier: None,
             serves_kafka: false,
             other_api: None,
+            console: None,
             log_throttle: Arc::default(),
             is_stopping: watch::Sender::new(false),
         }
@@ -267,6 +270,12 @@ impl Face {
         self.node = self.node.with_event_loops(loops);
         Arc::make_mut(&mut self.admin).node = self.node.clone();
         self
+    }
+
+    /// The same, with the console's calls. It begins to record the metrics that the face has now, so this comes last.
+    pub fn with_console(self, views: impl IntoIterator<Item = Arc<dyn DataView>>) -> Self {
+        let console = Console::start(self.admin.clone(), views.into_iter().collect());
+        Face { console: Some(console), ..self }
     }
 
     /// Reads the clock of another node; none if the answer takes too long.

@@ -287,7 +287,7 @@ struct Broken<'a> {
     http_status: &'a str,
 }
 
-fn refusal(status: &Status) -> Response<Payload> {
+pub(crate) fn refusal(status: &Status) -> Response<Payload> {
     let message = status.message();
     let refusal = Refusal { error: message, code: status.code() as i32, message };
     let json = serde_json::to_vec(&refusal).expect("text and a number make JSON");

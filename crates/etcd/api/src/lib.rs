@@ -26,6 +26,7 @@ mod audit;
 mod auth;
 mod cluster;
 mod compression;
+mod console;
 mod election;
 mod error;
 mod face;

@@ -168,7 +168,13 @@ impl Method {
 
     /// The method's description for metrics.
     pub(crate) fn labels(self) -> MethodLabels {
-        MethodLabels { service: self.service(), name: self.name(), shape: self.shape().name() }
+        let series = match self {
+            Method::Range | Method::RangeStream => Some("etcd-reads"),
+            Method::Put | Method::DeleteRange | Method::Txn => Some("etcd-writes"),
+            _ => None,
+        };
+        let shape = self.shape().name();
+        MethodLabels { service: self.service(), name: self.name(), shape, series }
     }
 
     /// The method at a path.

@@ -35,7 +35,7 @@ pub(crate) async fn respond(
     answer
 }
 
-async fn read(
+pub(crate) async fn read(
     face: &Face,
     body: impl Body<Data = Bytes>,
     bytes_max: usize,

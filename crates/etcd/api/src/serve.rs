@@ -21,6 +21,7 @@ use quorate_tls::{LogThrottle, Stream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinSet;
 
+use crate::console;
 use crate::error::Error;
 use crate::face::Face;
 use crate::gateway;
@@ -275,6 +276,11 @@ impl Client {
                         gateway::respond(face, &head.method, path, metadata, body).await
                     }
                 }
+            } else if let Some(calls) = &face.console
+                && path.starts_with(quorate_admin::console::PREFIX)
+            {
+                let from = (caller.address, common_name);
+                Box::pin(console::respond(face, calls, &head, body, from)).await
             } else {
                 face.admin.respond(&head.method, &head.uri, &head.headers).await.map(Payload::plain)
             };

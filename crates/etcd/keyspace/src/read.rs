@@ -130,6 +130,9 @@ pub(crate) async fn range(
             return Err(StoreError::AnswerTooLarge.into());
         }
         task.hold(Allowance::TXN.bytes - (*room - selection.bytes))?;
+        if request.skips_count && !request.count_only && selection.wanted() == 0 {
+            break;
+        }
     }
     *room -= selection.bytes;
     Ok(selection.finish(at))

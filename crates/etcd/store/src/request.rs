@@ -203,6 +203,9 @@ pub struct RangeRequest {
     pub keys_only: bool,
     /// Count, and return no keys.
     pub count_only: bool,
+    /// Stop once the answer is whole, so that its cost does not depend on the rest of the range. The count is then that of the
+    /// keys that were passed. It is for queries: the log does not store it.
+    pub skips_count: bool,
     /// Leave out keys last written before this revision; 0 is no bound, as for the three below.
     pub min_mod_revision: Revision,
     /// Leave out keys last written after this revision.
@@ -224,6 +227,7 @@ impl RangeRequest {
             serializable: false,
             keys_only: false,
             count_only: false,
+            skips_count: false,
             min_mod_revision: Revision(0),
             max_mod_revision: Revision(0),
             min_create_revision: Revision(0),

@@ -7,6 +7,7 @@
 //! | module | what it does |
 //! |---|---|
 //! | `serve.rs`, `connection.rs`, `frames.rs` | accept clients, read their requests, and answer in order |
+//! | `browse.rs` | runs the reads of the console in a session |
 //! | `apis.rs` | the table of APIs, for dispatch, ApiVersions and the docs |
 //! | `produce.rs`, `backpressure.rs`, `fetch.rs`, `offsets.rs` | write and read partitions |
 //! | `groups/` | consumer groups |
@@ -23,6 +24,7 @@ mod access;
 mod apis;
 pub mod audit;
 mod backpressure;
+pub mod browse;
 mod configs;
 mod connection;
 mod context;

@@ -103,7 +103,7 @@ pub(crate) async fn metadata(cx: &Context, request: MetadataRequest) -> Metadata
     response
 }
 
-fn is_visible(cx: &Context, topic: &str) -> bool {
+pub(crate) fn is_visible(cx: &Context, topic: &str) -> bool {
     cx.may(Operation::Describe, Resource::Topic(topic))
 }
 

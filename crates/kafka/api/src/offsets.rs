@@ -22,8 +22,8 @@ use crate::context::{Context, deadline};
 use crate::errors::{self, Refused};
 
 /// The timestamps that have a meaning of their own in ListOffsets.
-const LATEST: i64 = -1;
-const EARLIEST: i64 = -2;
+pub(crate) const LATEST: i64 = -1;
+pub(crate) const EARLIEST: i64 = -2;
 const MAX_TIMESTAMP: i64 = -3;
 const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;

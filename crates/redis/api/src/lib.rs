@@ -7,6 +7,7 @@
 //!
 //! | module | what it does |
 //! |---|---|
+//! | `browse.rs` | runs the reads of the console in a session |
 //! | `serve.rs`, `connection.rs` | accept clients, and read their requests |
 //! | `session/` | executes one connection's commands |
 //! | `service.rs`, `memory.rs` | hold what all connections share; shards in memory, for tests and examples |
@@ -32,6 +33,7 @@ mod access;
 mod answer;
 pub mod audit;
 mod batcher;
+pub mod browse;
 mod clients;
 mod commands;
 mod connection;

@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use quorate_frontend::memory_budget::Reservation;
 use quorate_frontend::request_stats::OpenConnection;
 use quorate_tls::Stream;
@@ -20,7 +20,8 @@ const FIRST_BYTES: usize = 1 << 10;
 
 /// What a client has not read yet.
 pub(crate) struct Output {
-    writer: WriteHalf<Stream>,
+    /// None if the replies are [taken](Output::take_unread) instead.
+    writer: Option<WriteHalf<Stream>>,
     buffer: BytesMut,
     /// How long the last replies were together. The next pipeline's are likely to be as long.
     last_bytes: usize,
@@ -45,6 +46,20 @@ impl Output {
         reservation: Reservation,
         stats: OpenConnection,
     ) -> Self {
+        Output {
+            writer: Some(writer),
+            patience,
+            ..Output::unconnected(bytes_max, reservation, stats)
+        }
+    }
+
+    /// Keeps all replies, and fails where a client would have to read some.
+    pub(crate) fn unconnected(
+        bytes_max: usize,
+        reservation: Reservation,
+        stats: OpenConnection,
+    ) -> Self {
+        let (writer, patience) = (None, Duration::ZERO);
         let (buffer, is_flushed, is_scarce) = (BytesMut::new(), true, false);
         Output {
             writer,
@@ -57,6 +72,10 @@ impl Output {
             is_scarce,
             stats,
         }
+    }
+
+    pub(crate) fn take_unread(&mut self) -> Bytes {
+        self.buffer.split().freeze()
     }
 
     pub(crate) fn is_full(&self) -> bool {
@@ -93,8 +112,9 @@ impl Output {
 
     /// Writes what the client takes. The future can be dropped without losing anything.
     pub(crate) async fn write(&mut self) -> io::Result<()> {
+        let writer = self.writer.as_mut().ok_or(io::ErrorKind::NotConnected)?;
         if !self.buffer.is_empty() {
-            let written = self.writer.write(&self.buffer).await?;
+            let written = writer.write(&self.buffer).await?;
             if written == 0 {
                 return Err(io::ErrorKind::WriteZero.into());
             }
@@ -110,7 +130,7 @@ impl Output {
             if self.buffer.try_reclaim(2 * FIRST_BYTES) {
                 self.buffer = BytesMut::new();
             }
-            self.writer.flush().await?;
+            writer.flush().await?;
             self.is_flushed = true;
         }
         Ok(())
@@ -125,6 +145,6 @@ impl Output {
     }
 
     pub(crate) async fn end(&mut self) -> io::Result<()> {
-        self.writer.shutdown().await
+        self.writer.as_mut().ok_or(io::ErrorKind::NotConnected)?.shutdown().await
     }
 }

@@ -109,9 +109,9 @@ async fn deny(mut stream: Stream, address: SocketAddr, service: &Service) {
 }
 
 /// Forgets a client when its connection ends.
-struct Open {
-    service: Arc<Service>,
-    id: u64,
+pub(crate) struct Open {
+    pub(crate) service: Arc<Service>,
+    pub(crate) id: u64,
 }
 
 impl Drop for Open {

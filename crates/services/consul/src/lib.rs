@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`decode`] | turns a request into a [`Call`](call::Call), without I/O |
 //! | `service` | checks access, executes the call, and builds the response |
+//! | `browse` | lists services and instances for the console |
 //! | `access` | turns a token into a user, and a call into the permissions that it needs |
 //! | `answers` | shares one encoded answer between the requests with the same query |
 //! | `select`, `json`, `members` | take a query's records from the view, and encode them |
@@ -16,6 +17,7 @@
 mod access;
 mod answers;
 mod audit;
+mod browse;
 pub mod call;
 pub mod decode;
 mod failure;

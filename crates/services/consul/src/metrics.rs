@@ -7,8 +7,8 @@ use http::StatusCode;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
-use quorate_admin::metrics::ApiMetrics;
 use quorate_admin::metrics::encode::{Histogram, counter, gauge};
+use quorate_admin::metrics::{ApiMetrics, Traffic};
 use quorate_frontend::request_stats::BUCKETS;
 use quorate_registry::layout::Section;
 use quorate_runtime::metrics::Durations;
@@ -72,6 +72,10 @@ impl Drop for Blocked<'_> {
 }
 
 impl ApiMetrics for Service {
+    fn traffic(&self) -> Vec<Traffic> {
+        vec![Traffic::of("consul", &self.stats.durations)]
+    }
+
     fn encode(&self, encoder: &mut DescriptorEncoder) -> fmt::Result {
         let Stats { responses, durations, wakeups, blocked } = &self.stats;
         let (name, help) =

@@ -290,7 +290,7 @@ impl Service {
         }
     }
 
-    fn table(&self) -> Arc<AuthTable> {
+    pub(crate) fn table(&self) -> Arc<AuthTable> {
         self.users.borrow().clone()
     }
 }

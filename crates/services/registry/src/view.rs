@@ -171,6 +171,26 @@ impl View {
         ids.filter_map(|id| self.instances.get(id))
     }
 
+    /// The same, from an id on.
+    pub fn instances_from<'a>(
+        &'a self,
+        service: &str,
+        from: &'a str,
+    ) -> impl Iterator<Item = &'a Arc<Stored<Instance>>> + use<'a> {
+        let rest = (Bound::Included(from), Bound::Unbounded);
+        let service = self.services.get(&fold(service)).into_iter();
+        let ids = service.flat_map(move |it| it.instances.range::<str, _>(rest));
+        ids.filter_map(|id| self.instances.get(id))
+    }
+
+    /// The [folded](fold) names of the services from one on, in order, each with the number of its instances.
+    pub fn services_from(&self, from: &str) -> impl Iterator<Item = (&str, usize)> {
+        let services = self.services.range(fold(from)..);
+        services
+            .map(|(name, it)| (name.as_str(), it.instances.len()))
+            .filter(|(_, count)| *count > 0)
+    }
+
     /// A check by its id.
     pub fn check(&self, id: &str) -> Option<&Arc<Stored<Check>>> {
         self.checks.get(id)

@@ -22,6 +22,15 @@ impl Histogram {
         Histogram { seconds: took.as_secs_f64(), buckets }
     }
 
+    /// The same, with the buckets below a bound merged into the one that ends there.
+    pub(super) fn merged_below(mut self, bound: f64) -> Self {
+        let first = self.buckets.partition_point(|(upper, _)| *upper < bound);
+        let merged: u64 = self.buckets.drain(..first).map(|(_, count)| count).sum();
+        // The last bound is infinite, so a bucket is left.
+        self.buckets[0].1 += merged;
+        self
+    }
+
     pub(super) fn count(&self) -> u64 {
         self.buckets.iter().map(|(_, count)| count).sum()
     }

@@ -1,5 +1,6 @@
 //! The standard metrics of a gRPC server, for any table of methods.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -8,12 +9,13 @@ use std::time::Instant;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
+use quorate_frontend::request_stats::BUCKETS;
 use quorate_frontend::spans::{Attribute, OpenSpan};
 use quorate_runtime::metrics::Durations;
 use tonic::Code;
 
-use super::ApiMetrics;
 use super::encode::{Histogram, counter};
+use super::{ApiMetrics, Traffic};
 
 /// gRPC's codes by number, as its metrics spell them.
 const CODES: [&str; 17] = [
@@ -36,8 +38,8 @@ const CODES: [&str; 17] = [
     "Unauthenticated",
 ];
 
-/// The upper bounds of the buckets for the duration of calls, in seconds. They are the defaults of Prometheus' clients.
-const CALL_BUCKETS: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
+/// The first bound that `/metrics` shows, in seconds. From it on, the buckets are the defaults of Prometheus' clients.
+const FIRST_BOUND: f64 = 0.005;
 
 /// The labels of one method.
 #[derive(Clone, Copy, Debug)]
@@ -48,6 +50,8 @@ pub struct MethodLabels {
     pub name: &'static str,
     /// The label `grpc_type`, such as `unary`.
     pub shape: &'static str,
+    /// The console's series that counts its calls, if one does.
+    pub series: Option<&'static str>,
 }
 
 /// The counters of a gRPC server. A `method` is an index into the table given to [`GrpcMetrics::new`].
@@ -64,6 +68,7 @@ pub struct GrpcMetrics {
 #[derive(Debug)]
 struct MethodCalls {
     labels: [(&'static str, &'static str); 3],
+    series: Option<&'static str>,
     started: AtomicU64,
     received: AtomicU64,
     sent: AtomicU64,
@@ -87,13 +92,14 @@ pub struct OpenCall {
 impl GrpcMetrics {
     /// Counters for these methods, all at zero.
     pub fn new(methods: impl Iterator<Item = MethodLabels>) -> Self {
-        let methods = methods.map(|MethodLabels { service, name, shape }| MethodCalls {
+        let methods = methods.map(|MethodLabels { service, name, shape, series }| MethodCalls {
+            series,
             labels: [("grpc_method", name), ("grpc_service", service), ("grpc_type", shape)],
             started: AtomicU64::default(),
             received: AtomicU64::default(),
             sent: AtomicU64::default(),
             handled: Default::default(),
-            durations: Durations::new(&CALL_BUCKETS),
+            durations: Durations::new(&BUCKETS),
         });
         GrpcMetrics { methods: methods.collect(), ..GrpcMetrics::default() }
     }
@@ -168,12 +174,22 @@ impl ApiMetrics for GrpcMetrics {
         let name = "grpc_server_handling_seconds";
         let mut family = encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
         for calls in &self.methods {
-            let histogram = Histogram::of(&calls.durations);
+            let histogram = Histogram::of(&calls.durations).merged_below(FIRST_BOUND);
             if histogram.count() > 0 {
                 histogram.encode(family.encode_family(&calls.labels)?)?;
             }
         }
         Ok(())
+    }
+
+    fn traffic(&self) -> Vec<Traffic> {
+        let mut all = BTreeMap::new();
+        for calls in &self.methods {
+            let Some(name) = calls.series else { continue };
+            let sum = all.entry(name).or_insert_with(|| Traffic::none(name));
+            sum.add(&Traffic::of(name, &calls.durations));
+        }
+        all.into_values().collect()
     }
 }
 

@@ -9,8 +9,8 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use quorate_frontend::request_stats::RequestStats;
 
-use super::ApiMetrics;
 use super::encode::{Histogram, counter, gauge};
+use super::{ApiMetrics, Traffic};
 
 /// The families `quorate_API_…`.
 #[derive(Debug)]
@@ -39,5 +39,10 @@ impl ApiMetrics for RequestMetrics {
         let help = "How long a command took, or a pipeline that arrived together; without the wait of a blocked client";
         let family = encoder.encode_descriptor(&durations, help, None, MetricType::Histogram)?;
         Histogram::of(&stats.durations).encode(family)
+    }
+
+    fn traffic(&self) -> Vec<Traffic> {
+        let requests = self.stats.commands.load(Relaxed);
+        vec![Traffic { requests, ..Traffic::of(self.api, &self.stats.durations) }]
     }
 }

@@ -224,6 +224,9 @@ impl<'a, V: View> Reading<'a, V> {
             if !allowance.spend(1, bytes) {
                 return Ok(None);
             }
+            if matching > limit && self.request.skips_count {
+                break;
+            }
             if let (true, Some(known)) = (matching > limit, known_count) {
                 count = known;
                 break;

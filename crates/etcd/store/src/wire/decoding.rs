@@ -106,6 +106,7 @@ fn range(message: messages::Range) -> Result<RangeRequest, WireError> {
         serializable: message.serializable,
         keys_only: message.keys_only,
         count_only: message.count_only,
+        skips_count: false,
         min_mod_revision: Revision(message.min_mod_revision),
         max_mod_revision: Revision(message.max_mod_revision),
         min_create_revision: Revision(message.min_create_revision),

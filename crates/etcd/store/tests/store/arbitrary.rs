@@ -54,6 +54,7 @@ pub(crate) fn any_get() -> impl Strategy<Value = RangeRequest> {
                 serializable,
                 keys_only,
                 count_only,
+                skips_count: false,
                 min_mod_revision: bounds.0,
                 max_mod_revision: bounds.1,
                 min_create_revision: bounds.2,

@@ -1,0 +1,123 @@
+//! What one node knows about the cluster, from its own state alone.
+//!
+//! Ids are decimal strings, because JavaScript's numbers have too few bits. A figure that the node does not have is null.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use quorate_core::NodeId;
+use quorate_frontend::access::OpenTo;
+use quorate_frontend::node_client::NodeClient;
+use quorate_frontend::process_stats::ProcessStats;
+use quorate_frontend::vitals::Survey;
+use quorate_node::directory::Directory;
+use quorate_node::error::Error;
+use quorate_node::health::{KeyspaceHealth, ShardHealth};
+use quorate_node::service::{Member, Status};
+use serde_json::{Value, json};
+
+use super::{Console, events, lock, millis};
+use crate::topic_names;
+
+pub(super) async fn of(
+    console: &Console,
+    node: &NodeClient,
+    events_after: u64,
+) -> Result<Value, Error> {
+    let endpoints = &console.endpoints;
+    let (status, members) = (node.status().await?, node.members(false).await?.members);
+    let catalog = node.catalog(false).await?;
+    let is_root = OpenTo::Root.check(node).await.is_ok();
+    let Survey { is_pending, mut health, .. } = endpoints.vitals.survey.borrow().clone();
+    topic_names::hide(node, &mut health.keyspaces, |it| &mut it.name).await;
+    let now = Instant::now();
+    let events = lock(&console.observer).events(events_after, is_root, now);
+    let requests_per_second = lock(&console.history).newest_rate();
+    Ok(json!({
+        "id": id(endpoints.member),
+        "run": console.run.to_string(),
+        "uptime_ms": millis(now - console.started),
+        "user": node.user().map(|it| &it.user),
+        "views": Vec::from_iter(console.views.iter().map(|view| view.name())),
+        "leader": status.leader.map(id),
+        "term": status.term,
+        "applied_index": status.applied_index,
+        "used_bytes": status.occupied_bytes,
+        "quota_bytes": status.quota_bytes,
+        "memory_bytes": ProcessStats::read().resident_bytes,
+        "requests_per_second": requests_per_second,
+        "troubles": troubles(console, &status),
+        "members": Vec::from_iter(members.iter().map(|it| member(console, it, now))),
+        "keyspaces": (!is_pending).then(|| Vec::from_iter(health.keyspaces.iter().map(keyspace))),
+        "replica_sets": replica_sets(catalog.directory()),
+        "events": events,
+    }))
+}
+
+fn troubles(console: &Console, status: &Status) -> Vec<String> {
+    let vitals = &console.endpoints.vitals;
+    let lacks_vote = !status.is_learner && !status.is_counted;
+    let known = [
+        (status.is_receiving_snapshot, "it is behind, and receives a snapshot"),
+        (lacks_vote, "its vote does not count yet"),
+        (!status.awaited.is_empty(), "it waits for the other initial members"),
+        (console.endpoints.node.is_disk_full(), "its disk is full"),
+        (vitals.integrity.borrow().damaged() > 0, "one of its replicas is damaged"),
+    ];
+    let known = known.into_iter().filter(|(is_so, _)| *is_so).map(|(_, text)| text.to_owned());
+    known.chain(status.store_trouble.clone()).collect()
+}
+
+fn member(console: &Console, member: &Member, now: Instant) -> Value {
+    let heard_ago = lock(&console.observer).heard_ago(member.node, now);
+    let clocks = console.endpoints.vitals.clocks.borrow();
+    let offset = clocks.offsets.iter().find(|(node, _)| *node == member.node).map(|(_, it)| *it);
+    json!({
+        "id": id(member.node),
+        "name": events::name(member),
+        "has_started": !member.info.name.is_empty(),
+        "zone": member.info.zone,
+        "client_urls": member.info.client_urls,
+        "is_learner": member.is_learner,
+        "is_data_node": member.info.is_data_node,
+        "alarms": Vec::from_iter(member.info.alarms().map(events::alarm_text)),
+        "heard_ms_ago": heard_ago.map(millis),
+        "wrong_clock_ms": offset.filter(|it| it.exceeds_tolerance()).map(|it| it.ms),
+    })
+}
+
+fn keyspace(keyspace: &KeyspaceHealth) -> Value {
+    let ids = |nodes: &[u64]| Vec::from_iter(nodes.iter().map(u64::to_string));
+    let shard = |shard: &ShardHealth| {
+        json!({
+            "id": shard.group.to_string(),
+            "working": shard.working,
+            "wanted": shard.wanted,
+            "missing": ids(&shard.missing),
+            "without_kafka": ids(&shard.without_kafka),
+        })
+    };
+    json!({
+        "name": keyspace.name,
+        "shards": keyspace.shards,
+        "unavailable": Vec::from_iter(keyspace.unavailable.iter().map(shard)),
+        "under_replicated": Vec::from_iter(keyspace.under_replicated.iter().map(shard)),
+    })
+}
+
+/// The sets of members that hold a shard together. They decide how many members may fail.
+fn replica_sets(directory: &Directory) -> Vec<Value> {
+    let mut sets = BTreeMap::<(Vec<NodeId>, Vec<NodeId>), u32>::new();
+    for shard in directory.keyspaces().flat_map(|keyspace| keyspace.shards) {
+        let mut nodes: Vec<NodeId> = shard.nodes().collect();
+        nodes.sort();
+        *sets.entry((nodes, shard.leaving().collect())).or_default() += 1;
+    }
+    let ids = |nodes: Vec<NodeId>| Vec::from_iter(nodes.into_iter().map(id));
+    let to_json = |((nodes, leaving), shards): ((Vec<NodeId>, Vec<NodeId>), u32)| json!({ "members": ids(nodes), "leaving": ids(leaving), "shards": shards });
+    sets.into_iter().map(to_json).collect()
+}
+
+fn id(node: NodeId) -> String {
+    node.0.to_string()
+}
