@@ -1,10 +1,4 @@
-"""The console and the lab in a real Chromium."""
-
-from local_cluster import free_base_port
-
-
-def test_console(script):
-    script("console.py", "--port", str(free_base_port(3)))
+"""The lab in a real Chromium."""
 
 
 def test_lab_served_and_exported(script):

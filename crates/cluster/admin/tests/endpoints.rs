@@ -213,13 +213,14 @@ async fn the_console_and_all_files_that_it_names_are_served_and_may_run_nothing_
     assert_eq!(status, 200, "{page}");
     let mut named: Vec<String> = quoted(&page, "/console/");
     assert!(named.len() >= 2, "{named:?}");
-    let mut seen = 0;
+    let mut seen = std::collections::BTreeSet::new();
     while let Some(path) = named.pop() {
+        if !seen.insert(path.clone()) {
+            continue;
+        }
         let (status, file) = ask(&endpoints, &format!("GET {path}")).await;
         assert_eq!(status, 200, "{path}");
         named.extend(quoted(&file, "./").iter().map(|name| name.replace("./", "/console/")));
-        seen += 1;
-        assert!(seen < 20, "they name each other in a cycle");
     }
     assert_eq!(ask(&endpoints, "POST /").await.0, 405);
     assert_eq!(ask(&endpoints, "GET /console/").await.0, 404);

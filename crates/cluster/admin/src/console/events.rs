@@ -1,7 +1,7 @@
 //! The last changes of the cluster that this node has seen: elections, members, shards and alarms. A restart loses them.
 //!
-//! An event is a difference between two looks at the node's own state. Its text is the same on all nodes that see the same change,
-//! so the page can merge them.
+//! An event is a difference between two looks at the node's own state. Its text is the same on all nodes that see the same
+//! change, so the page can merge them.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

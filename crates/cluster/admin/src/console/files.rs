@@ -7,12 +7,25 @@ use quorate_frontend::plain_http::text;
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// Path, type and content of each file.
-const FILES: [(&str, &str, &str); 5] = [
+const FILES: &[(&str, &str, &str)] = &[
     ("/", "text/html; charset=utf-8", include_str!("page/index.html")),
     ("/console/console.css", "text/css; charset=utf-8", include_str!("page/console.css")),
-    ("/console/console.js", SCRIPT, include_str!("page/console.js")),
+    ("/console/api.js", SCRIPT, include_str!("page/api.js")),
+    ("/console/browse.js", SCRIPT, include_str!("page/browse.js")),
+    ("/console/chart.js", SCRIPT, include_str!("page/chart.js")),
     ("/console/cluster.js", SCRIPT, include_str!("page/cluster.js")),
-    ("/console/draw.js", SCRIPT, include_str!("page/draw.js")),
+    ("/console/console.js", SCRIPT, include_str!("page/console.js")),
+    ("/console/dom.js", SCRIPT, include_str!("page/dom.js")),
+    ("/console/etcd.js", SCRIPT, include_str!("page/etcd.js")),
+    ("/console/members.js", SCRIPT, include_str!("page/members.js")),
+    ("/console/overview.js", SCRIPT, include_str!("page/overview.js")),
+    ("/console/redis.js", SCRIPT, include_str!("page/redis.js")),
+    ("/console/resp.js", SCRIPT, include_str!("page/resp.js")),
+    ("/console/services.js", SCRIPT, include_str!("page/services.js")),
+    ("/console/shards.js", SCRIPT, include_str!("page/shards.js")),
+    ("/console/tasks.js", SCRIPT, include_str!("page/tasks.js")),
+    ("/console/text.js", SCRIPT, include_str!("page/text.js")),
+    ("/console/topics.js", SCRIPT, include_str!("page/topics.js")),
 ];
 
 /// The page runs only its own scripts, and is shown in no frame. It connects to all members.

@@ -43,6 +43,13 @@ fn a_limit_cuts_the_answer_but_not_the_count() {
 }
 
 #[test]
+fn a_read_that_skips_the_count_stops_one_key_after_its_limit() {
+    let request = RangeRequest { limit: 1, skips_count: true, ..get(from("a")) };
+    let one = four_keys().range(request).unwrap();
+    assert_eq!((names(&one).as_str(), one.count, one.more), ("a", 2, true));
+}
+
+#[test]
 fn a_count_ignores_the_limit_and_the_bounds_and_shows_no_keys() {
     let request = RangeRequest {
         count_only: true,

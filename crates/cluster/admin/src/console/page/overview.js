@@ -1,0 +1,148 @@
+// The pages Overview, Metrics and Events. Each is drawn again after every report.
+import { chart } from "./chart.js";
+import { isRunning, leaderOf, mergeEvents, shardHealth, witnessOf } from "./cluster.js";
+import { absent, badge, card, choice, empty, h, heading, patch, table } from "./dom.js";
+import { memberChip, refresh, state } from "./members.js";
+import { UNKNOWN, clock, count, duration, size } from "./text.js";
+
+const WINDOWS = [[300, "5 min"], [3600, "1 hour"], [86_400, "24 hours"]];
+const PERCENTILES = [["p50_ms", "Median"], ["p99_ms", "99th percentile"]];
+/** The title of each series, and what it counts. */
+const SERIES = new Map([
+  ["all", ["All clients", "requests"]], ["etcd-reads", ["etcd reads", "requests"]], ["etcd-writes", ["etcd writes and transactions", "requests"]],
+  ["redis", ["Redis", "commands"]], ["kafka", ["Kafka", "requests"]], ["consul", ["Service registry", "requests"]], ["disk", ["Disk", "syncs of the log"]],
+]);
+const KINDS = [["", "All"], ["election", "Elections"], ["member", "Members"], ["shard", "Shards"], ["alarm", "Alarms"]];
+const EVENTS_IN_OVERVIEW = 6;
+const EVENTS_AT_FIRST = 100;
+/** From this width on, two charts stand side by side. The others are the gap and the padding in the style sheet. */
+const [TWO_CHARTS_PIXELS, GAP_PIXELS, PADDING_PIXELS] = [720, 16, 34];
+
+let seconds = WINDOWS[0][0];
+let percentile = "p99_ms";
+
+export function overviewPage(place) {
+  const draw = () => {
+    state.historySeconds = seconds;
+    patch(place, h("h1.unseen", "Overview"), tiles(), card("Members", undefined, membersTable()),
+      h("header.heading", h("h2", "Load"), windowChoice()), charts(place, ["all"], draw),
+      card("Latest events", h("a", { href: "#/events" }, "All events"), eventsTable(mergeEvents(state.members).slice(0, EVENTS_IN_OVERVIEW))));
+  };
+  return draw;
+}
+
+export function metricsPage(place) {
+  const draw = () => {
+    state.historySeconds = seconds;
+    const served = new Set(state.members.flatMap((member) => member.history?.series.map((series) => series.name) ?? []));
+    const choosePercentile = (chosen) => {
+      percentile = chosen;
+      draw();
+    };
+    patch(place, heading("Metrics", choice("Latency", PERCENTILES, percentile, choosePercentile), windowChoice()),
+      charts(place, [...SERIES.keys()].filter((name) => name === "all" || served.has(name)), draw),
+      h("p.footnote", "Each member measures the requests that it answers, and keeps their history until it restarts."));
+  };
+  return draw;
+}
+
+export function eventsPage(place) {
+  let [kind, shown] = ["", EVENTS_AT_FIRST];
+  const draw = () => {
+    const events = mergeEvents(state.members).filter((event) => !kind || event.kind === kind);
+    const choose = (chosen) => {
+      [kind, shown] = [chosen, EVENTS_AT_FIRST];
+      draw();
+    };
+    const showMore = () => {
+      shown += EVENTS_AT_FIRST;
+      draw();
+    };
+    patch(place, heading("Events", choice("Kind", KINDS, kind, choose)),
+      h("section.card", eventsTable(events.slice(0, shown)), events.length > shown && h("footer", h("button", { onclick: showMore }, "Show older events"))),
+      h("p.footnote", "Each member keeps the last events that it has seen, until it restarts."));
+  };
+  return draw;
+}
+
+function windowChoice() {
+  return choice("Time", WINDOWS, seconds, (chosen) => {
+    state.historySeconds = seconds = chosen;
+    refresh();
+  });
+}
+
+function charts(place, names, redraw) {
+  const columns = place.clientWidth >= TWO_CHARTS_PIXELS ? 2 : 1;
+  const width = Math.floor((place.clientWidth - GAP_PIXELS * (columns - 1)) / columns) - PADDING_PIXELS;
+  const latency = `ms, ${new Map(PERCENTILES).get(percentile).toLowerCase()}`;
+  return h(`div.charts.columns-${columns}`, names.map((series) => {
+    const [title, counted] = SERIES.get(series);
+    return [chart({ title, unit: `${counted} per second`, series, field: "per_second", width, redraw }),
+      chart({ title: `${title}: latency`, unit: latency, series, field: percentile, width, redraw })];
+  }));
+}
+
+function tiles() {
+  const { members } = state;
+  const [leader, health] = [leaderOf(members), shardHealth(members)];
+  const running = members.filter((member) => isRunning(members, member)).length;
+  const rates = members.map((member) => member.report?.requests_per_second).filter((rate) => typeof rate === "number");
+  const isKnown = members.some((member) => member.report);
+  const tile = (name, title, tone, value, note) => h(`div.card.tile.${tone}`, { "data-tile": name }, h("h2", title), h("b", value), h("span", note));
+  const shardsTile = (name, title, tone, number) => (health
+    ? tile(name, title, number ? tone : "", count(number), health.total ? `of ${count(health.total)} shards` : "the cluster has no shards")
+    : tile(name, title, "", UNKNOWN, "not known"));
+  const isShort = members.some((member) => member.contact === "silent" && !isRunning(members, member));
+  return h("div.tiles",
+    leader ? tile("leader", "Leader", "leads", leader.member.name, `in term ${leader.term}`)
+      : tile("leader", "Leader", isKnown ? "bad" : "", isKnown ? "None" : UNKNOWN, isKnown ? "at the members that answer" : "not known"),
+    tile("members", "Members", isShort ? (leader ? "warning" : "bad") : "", `${running} of ${members.length}`, "known to run"),
+    shardsTile("unavailable", "Unavailable", "bad", health?.unavailable),
+    shardsTile("under-replicated", "Under-replicated", "warning", health?.underReplicated),
+    tile("requests", "Requests per second", "", rates.length ? count(rates.reduce((sum, rate) => sum + rate)) : UNKNOWN,
+      rates.length === members.length ? "at all members" : `at ${rates.length} of ${members.length} members`));
+}
+
+function membersTable() {
+  const leader = leaderOf(state.members)?.member;
+  const columns = ["Member", "Role", "State", "Address", "#Uptime", "#Requests/s", "#etcd store", "#Memory", "#Applied index"];
+  return table("members", columns, state.members.map((member) => {
+    const { report } = member;
+    const store = [size(report?.used_bytes), report?.quota_bytes > 0 && absent(` of ${size(report.quota_bytes)}`)];
+    const address = member.origin ?? member.client_urls[0];
+    const cells = [[memberChip(member.id), member.zone && absent(` ${member.zone}`)], role(member, leader), condition(member),
+      report ? h("a", { href: `${member.origin}/${location.hash}` }, new URL(member.origin).host) : absent(address?.replace(/^\w+:\/\//, "") ?? UNKNOWN),
+      duration(report?.uptime_ms), count(report?.requests_per_second), store, size(report?.memory_bytes), report?.applied_index?.toLocaleString("en") ?? UNKNOWN];
+    return { cells, tone: member === leader ? "leads" : (report ? "" : "unheard") };
+  }));
+}
+
+function role(member, leader) {
+  if (member === leader) return badge("leads", "★ Leader");
+  if (member.is_data_node) return "Data node";
+  if (member.is_learner) return "Learner";
+  return member.report?.leader ? "Follower" : "Voter";
+}
+
+function condition(member) {
+  const witness = witnessOf(state.members, member);
+  const why = (text) => h("small", text);
+  if (member.contact === "asking") return badge("info", "Asking …");
+  if (member.contact === "refuses") return [badge("info", "Runs"), why(`It refuses this page: ${member.problem.message}`)];
+  if (member.contact === "silent" && witness) return [badge("info", "Runs"), why(`${witness.name} hears it, but this browser does not`)];
+  if (member.contact === "silent") {
+    const since = member.answeredAt ? `Last answer ${duration(Date.now() - member.answeredAt)} ago` : member.problem.message;
+    return [badge("bad", "No answer"), why(since)];
+  }
+  if (!member.report.leader) return badge("warning", "Runs, no leader");
+  if (member.alarms.length) return badge("bad", "Alarm");
+  return [badge("good", "Runs"), !member.report.run && why("An earlier version, without history and events")];
+}
+
+function eventsTable(events) {
+  if (events.length === 0) return empty("No events.");
+  return table("events", ["Time", "Kind", "Event", "Seen by"], events.map((event) => [
+    h("time", clock(event.at)), badge(event.severity, event.kind), [event.keyspace && h("b", `${event.keyspace}: `), event.text],
+    absent(event.seenBy.join(", "))]));
+}

@@ -1,0 +1,138 @@
+// The view of topics, with the lag of their consumer groups. The node applies Kafka's ACLs.
+//
+// Topics, groups and offsets come from different shards. Each is drawn when it comes, and a figure that is missing stays unknown.
+import { DATA_WITHIN_MS, call, read } from "./api.js";
+import { panes, parameter, searchForm, showPages } from "./browse.js";
+import { nameOf, shardHealth } from "./cluster.js";
+import { absent, badge, empty, facts, fill, h, heading, nameText, notice, table } from "./dom.js";
+import { answering, memberChip, state } from "./members.js";
+import { UNKNOWN, byName, count, decode, encode } from "./text.js";
+
+/** How many calls for groups one page makes at most. */
+const GROUP_CALLS_MAX = 5;
+const GROUPS_IN_LIST = 3;
+const ROWS = 50;
+
+export function topicsPage(place) {
+  const { element, list, link } = panes("Choose a topic to see its partitions and groups.", describe);
+  const search = () => {
+    const prefix = parameter("find") ?? "";
+    showPages(list, prefix, async (from) => {
+      const page = await read("kafka/topics", { from });
+      const topics = page.items.filter((topic) => topic.name.startsWith(prefix));
+      const links = topics.map((topic) => link(encode(topic.name)));
+      const row = (figures) => (topic, at) => [[links[at], healthBadge(topic)], count(topic.partitions.length), total(retained(topic, figures)), lagList(topic, figures)];
+      const content = topics.length === 0 ? empty("No topics that your user may see.")
+        : withFigures(topics, (figures) => table("topics", ["Topic", "#Partitions", "#Offsets", "Lag of groups"], topics.map(row(figures))));
+      return { content, next: page.next?.startsWith(prefix) ? page.next : undefined };
+    });
+  };
+  fill(place, heading("Topics", searchForm("Prefix of a topic", search)), element);
+  search();
+}
+
+/** Draws now, and again whenever more figures have come. */
+function withFigures(topics, draw) {
+  const place = h("div");
+  const figures = { extents: new Map(), laterExtents: new Map(), groups: undefined, problem: undefined };
+  const redraw = () => fill(place, figures.problem && notice("warning", figures.problem), draw(figures));
+  const askLeaders = (extents) => answering().forEach(async (member) => {
+    const request = { topics: topics.map((topic) => topic.name) };
+    const { items } = await call(member.origin, "/console/api/kafka/offsets", request, DATA_WITHIN_MS).catch(() => ({ items: [] }));
+    for (const [topic, partition, start, end] of items) {
+      for (const map of [extents, figures.extents]) map.set(`${topic} ${partition}`, { start, end });
+    }
+    redraw();
+  });
+  askLeaders(figures.extents);
+  readGroups().then(({ groups, problem }) => {
+    Object.assign(figures, { groups, problem });
+    // A lag needs an end that is newer than the commit.
+    if (groups?.length) askLeaders(figures.laterExtents);
+    redraw();
+  });
+  redraw();
+  return place;
+}
+
+async function readGroups() {
+  const groups = [];
+  try {
+    for (let calls = 0, from = ""; from !== null; calls++) {
+      if (calls === GROUP_CALLS_MAX) return { groups, problem: `Only the first ${count(groups.length)} consumer groups are shown.` };
+      const page = await read("kafka/groups", { from });
+      groups.push(...page.items);
+      from = page.next;
+    }
+  } catch (error) {
+    return { problem: `The lag is unknown: ${error.message}.` };
+  }
+  const unread = groups.filter((group) => group.error);
+  return { groups, problem: unread.length > 0 && `The offsets of ${count(unread.length)} of the groups could not be read: ${unread[0].error}.` };
+}
+
+function retained(topic, { extents }) {
+  return topic.partitions.map((_, number) => extents.get(`${topic.name} ${number}`)).map((it) => it && it.end - it.start);
+}
+
+/** The groups that have committed offsets in a topic, each with its lag in those partitions. */
+function consumers(topic, { groups, laterExtents }) {
+  return groups.map((group) => {
+    const commits = (group.offsets ?? []).filter(([name]) => name === topic.name);
+    const lags = new Map(commits.map(([, partition, offset]) => {
+      const end = laterExtents.get(`${topic.name} ${partition}`)?.end;
+      return [partition, end === undefined ? undefined : Math.max(end - offset, 0)];
+    }));
+    return { ...group, lags };
+  }).filter((group) => group.lags.size > 0);
+}
+
+/** The sum of some figures, of which some may be unknown. */
+function total(figures) {
+  const known = figures.filter((figure) => figure !== undefined);
+  if (known.length === 0) return UNKNOWN;
+  return (known.length < figures.length ? "at least " : "") + count(known.reduce((sum, figure) => sum + figure));
+}
+
+function lagList(topic, figures) {
+  if (!figures.groups) return UNKNOWN;
+  const groups = consumers(topic, figures);
+  if (groups.length === 0) return figures.problem ? UNKNOWN : absent("no commits");
+  return [groups.slice(0, GROUPS_IN_LIST).map((group) => h("div.lag", nameText(group.name, 40), h("b", total([...group.lags.values()])))),
+    groups.length > GROUPS_IN_LIST && absent(`and ${count(groups.length - GROUPS_IN_LIST)} more`)];
+}
+
+function healthBadge(topic) {
+  const unhealthy = shardHealth(state.members)?.unhealthy;
+  const states = topic.partitions.map((partition) => unhealthy?.get(partition.shard)).filter(Boolean);
+  const worst = states.find((it) => it.tone === "bad") ?? states[0];
+  return worst && badge(worst.tone, worst.state);
+}
+
+async function describe(bytes) {
+  const name = decode(bytes) ?? "";
+  const topic = (await read("kafka/topics", { from: name })).items.find((it) => it.name === name);
+  if (!topic) return empty("Your user sees no such topic.");
+  return showPages(h("div"), 0, async (first) => ({
+    content: withFigures([topic], (figures) => details(topic, first, figures)),
+    next: first + ROWS < topic.partitions.length ? first + ROWS : undefined,
+  }));
+}
+
+function details(topic, first, figures) {
+  const groups = figures.groups ? consumers(topic, figures) : [];
+  const unhealthy = shardHealth(state.members)?.unhealthy;
+  const groupRow = (group) => [nameText(group.name), badge(group.state === "Stable" ? "good" : "info", group.state),
+    `${group.lags.size} of ${topic.partitions.length}`, total([...group.lags.values()])];
+  const partitionRow = ({ shard, leader, replicas }, at) => {
+    const [number, health] = [first + at, unhealthy?.get(shard)];
+    const extent = figures.extents.get(`${topic.name} ${number}`);
+    const lags = groups.filter((group) => group.lags.has(number)).map((group) => h("div.lag", nameText(group.name, 24), h("b", count(group.lags.get(number)))));
+    const cells = [String(number), leader && health?.tone !== "bad" ? memberChip(leader) : absent("none"),
+      replicas.map((id) => nameOf(state.members, id)).sort(byName).join(" "), count(extent?.start), count(extent?.end), lags.length ? lags : UNKNOWN];
+    return { cells, tone: health?.tone };
+  };
+  return [facts([["Partitions", count(topic.partitions.length)], ["Offsets from start to end", total(retained(topic, figures))]]),
+    groups.length > 0 && table("groups", ["Group", "State", "#Commits", "#Lag"], groups.map(groupRow)),
+    table("partitions", ["Partition", "Leader", "Replicas", "#Start", "#End", "Lag"], topic.partitions.slice(first, first + ROWS).map(partitionRow))];
+}

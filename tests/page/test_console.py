@@ -1,0 +1,297 @@
+"""The console in a real Chromium: a healthy cluster, its data, broken clusters, and users with few permissions."""
+
+import re
+import subprocess
+from contextlib import closing
+
+import pytest
+from clusters import Cluster, http
+from console_browser import Browser, b64, fill_topic, post, put, register
+from nodes import PatientConnection
+
+EVERYTHING = ("--redis", "--redis-shards", "2", "--consul")
+MARKUP = '<img src=x onerror=alert(1)><script>alert("2")</script>'
+# Bytes that are no text, or would change the text around them, and how the page shows them.
+AWKWARD, ESCAPED = b"\n\x1b\xff" + "\u202eé".encode(), r"\n\x1b\xff\u{202e}é"
+PAGE = 50
+SECRET = "s3cr3t"
+
+
+@pytest.fixture(scope="module")
+def chromium():
+    with closing(Browser()) as browser:
+        yield browser
+
+
+@pytest.fixture
+def browser(chromium):
+    yield chromium
+    assert chromium.do("close") == []
+
+
+@pytest.fixture(scope="class")
+def healthy(binary, tmp_path_factory):
+    with closing(Cluster(binary, tmp_path_factory.mktemp("healthy"))) as cluster:
+        cluster.start_kafka(3, (*EVERYTHING, "--shards", "2"))
+        cluster.until("etcd's keys are in shards", lambda: has_settled_ranges(cluster.nodes[0], 2))
+        yield cluster
+
+
+def has_settled_ranges(node, count):
+    ranges = post(node, "/v3/shards/ranges", {})[1].get("ranges", [])
+    return len(ranges) == count and all(it.get("leader") and not it.get("is_beginning") for it in ranges)
+
+
+def redis(node, *commands):
+    with closing(PatientConnection(node.redis_port)) as connection:
+        return connection.ask_all(commands)
+
+
+def run(cluster, node, *commands):
+    for command in commands:
+        cluster.until(command, lambda words=command.split(): node.command(*words) is not None)
+
+
+def assert_text_only(browser):
+    assert browser.texts("main img, main script") == []
+    assert browser.fits()
+
+
+class TestHealthyCluster:
+    def test_the_overview_has_the_leader_and_what_happened_before_the_tab_was_opened(self, healthy, browser):
+        first = healthy.nodes[0]
+
+        def has_counted_a_write():
+            put(healthy, first, {b"counted": b""})
+            series = post(first, "/console/api/history", {"seconds": 300})[1]["series"]
+            return any(next(it for it in series if it["name"] == "etcd-writes")["per_second"])
+
+        healthy.until("a write is in the history", has_counted_a_write)
+        browser.open(first)
+        browser.see("#verdict.good", r"is healthy.*All 3 members run, and n\d leads. One of them may fail")
+        browser.see(".members tr.leads", "★ Leader")
+        browser.see("[data-tile=unavailable]", r"\b0\b")
+        assert browser.fits()
+        browser.go("events")
+        browser.see(".events tr", r"election\s+n\d leads in term \d+")
+        browser.go("metrics")
+        # The page writes nothing, so these latencies are from before it was opened.
+        browser.see("[data-chart='etcd-writes p99_ms'] .y-axis text", "[1-9]")
+        browser.see("[data-chart='etcd-writes per_second'] .x-axis text", r"\d\d:\d\d")
+        assert browser.fits()
+
+    def test_calls_that_hang_or_fail_do_not_make_a_running_member_look_dead(self, healthy, browser):
+        first, _, third = healthy.nodes
+        browser.open(first, unreachable=[f"http://127.0.0.1:{third.port}/**"], hanging=["**/v3/**"])
+        browser.see(".members tr", r"n3.*n\d hears it, but this browser does not")
+        browser.see("#verdict.good", "All 3 members run")
+
+    def test_etcd_keys_and_the_first_keys_of_shards_stay_text(self, healthy, browser):
+        first, key = healthy.nodes[0], b"text/" + MARKUP.encode() + AWKWARD
+        huge = b"a" * 32768 + b"second piece" + b"z" * 1_000_000
+        values = {key: MARKUP.encode(), b"text/binary": bytes(range(256)), b"text/huge": huge, b"text/" + b"l" * 60_000: b""}
+        put(healthy, first, values | {b"text/json": b'{"id":12345678901234567890}'})
+        healthy.until("a shard is split", lambda: post(first, "/v3/shards/splitrange", {"key": b64(key[:-9] + AWKWARD)})[0] == 200)
+        browser.open(first, "etcd?find=text/")
+        browser.see(".keys")
+        shown = [f"text/{it}" for it in (MARKUP + ESCAPED, "binary", "huge", "json", "l" * 115 + "…")]
+        assert browser.texts(".keys button") == shown
+        for item, pattern in [("binary", "0000f0  f0 f1"), ("json", '"id": 12345678901234567890'), ("<img", re.escape(MARKUP))]:
+            browser.choose(item)
+            browser.see(".detail pre", pattern)
+        assert_text_only(browser)
+        browser.choose("huge")
+        browser.see(".detail .pager", "Bytes 1 to 32,768 of 1,032,780")
+        browser.click(".detail button:has-text('Next')")
+        browser.see(".detail pre", "^second piece")
+        browser.go("shards")
+        browser.see(".shards.etcd td", re.escape("text/<img"))
+        browser.see(".shards.redis td", "–16383")
+        browser.see(".shards.kafka td", "kafka-coordinators")
+        assert_text_only(browser)
+
+    def test_redis_keys_of_each_type_and_tasks_stay_text(self, healthy, browser):
+        first, text = healthy.nodes[0], MARKUP.encode() + AWKWARD
+        writes = {
+            "string": ("SET", text), "hash": ("HSET", text, text), "list": ("RPUSH", text, b"x" * 100_000), "set": ("SADD", text),
+            "zset": ("ZADD", 1, text), "stream": ("XADD", "*", text, text), "tasks": ("TASK.ADD", text, text),
+        }  # fmt: skip
+        redis(first, *[(name, f"{kind} {MARKUP}", *rest) for kind, (name, *rest) in writes.items()])
+        browser.open(first, "redis")
+        browser.see(".keys")
+        assert browser.texts(".keys .badge") == sorted(writes)
+        for kind in ("hash", "set", "zset", "stream", "list"):
+            browser.choose(f"{kind} <")
+            browser.see(".detail", rf"Type\s+{kind}.*{re.escape(MARKUP + ESCAPED)}")
+        browser.click(".detail button.more")
+        browser.see(".detail", r"x{32768} \(the first 32.0 KiB of 97.7 KiB\)")
+        assert_text_only(browser)
+        browser.choose("string <")
+        browser.click(".detail button:has-text('Text')")
+        browser.see(".detail pre", re.escape(MARKUP))
+        browser.go("tasks")
+        browser.choose("tasks <")
+        browser.click("table.tasks button")
+        browser.see(".task", rf"State\s+waiting\s+Payload\s+{re.escape(MARKUP + ESCAPED)}")
+        assert_text_only(browser)
+
+    def test_topics_have_the_lag_of_their_groups_and_services_their_health(self, healthy, browser):
+        first = healthy.nodes[0]
+        fill_topic(healthy, "orders", [10, 20, 30], {MARKUP: [10, 15, 0]})
+        register(first, {"Name": "web", "ID": MARKUP, "Tags": [MARKUP], "Check": {"Name": MARKUP, "TTL": "1h"}})
+        browser.open(first, "topics")
+        browser.see(".topics tr", r"orders\s+3\s+60\s+<img.*\s35\s*$")
+        browser.choose("orders")
+        browser.see(".groups tr", rf"{re.escape(MARKUP)}\s+Empty\s+3 of 3\s+35")
+        assert_text_only(browser)
+        browser.go("services")
+        browser.see(".services tr", r"web\s+1\s+1 critical")
+        browser.choose("web")
+        browser.see(".instance", re.escape(MARKUP))
+        assert_text_only(browser)
+        browser.open(first, "topics", unreachable=["**/kafka/offsets"])
+        browser.see(".topics tr", r"orders\s+3\s+–\s+<img.*\s–\s*$")
+
+    def test_the_calls_change_nothing_and_give_no_data_to_pages_of_other_sites(self, healthy):
+        first = healthy.nodes[0]
+        for words in ([b"FLUSHALL"], [b"EVAL", b"return 1", b"0"], [b"ACL", b"LIST"], []):
+            assert post(first, "/console/api/redis/read", {"commands": [[b64(word) for word in words]]})[0] == 400
+        for call in ("redis/read", "etcd/keys", "kafka/topics", "kafka/groups", "services/list"):
+            assert post(first, f"/console/api/{call}", {}, {"Origin": "https://other.example"})[0] == 403
+            assert http(first, f"/console/api/{call}", b"{")[0] == 400
+        assert post(first, "/console/api/nothing", {})[0] == post(first, "/console/api/no/thing", {})[0] == 404
+
+
+def test_a_dead_shard_and_then_a_lost_majority(cluster, browser):
+    nodes = cluster.start(5, ("--redis", "--redis-shards", "5"))
+    run(cluster, nodes[0], "shards placement --balancer off")
+    cluster.until("no replica moves", lambda: not any(it["is_moving"] for it in nodes[0].shards()))
+    redis(nodes[0], *[("SET", f"key{number}", "") for number in range(30)])
+    put(cluster, nodes[0], {b"kept": b"readable"})
+    by_id = {node.member_id(): node for node in nodes}
+    shard = nodes[0].shards()[0]
+    doomed = [by_id[member] for member in shard["members"]]
+    home, other = (node for node in nodes if node not in doomed)
+    # This page must go on without the node that has served it.
+    browser.open(doomed[0])
+    browser.see("#verdict.good", "All 5 members run")
+    for node in doomed[:2]:
+        node.kill()
+    browser.see("#verdict.bad", rf"unavailable.*leads.*Shards of redis that are unavailable: {shard['id']}\b")
+    browser.see("#verdict", rf"No working replica on [^.]*{doomed[0].name}")
+    browser.go("shards")
+    browser.see(".shards.redis tr.bad", rf"{shard['id']}\s+unavailable\s+none.*1 of 3 work")
+    browser.see(".shards.redis tr", "under-replicated")
+    browser.go("events")
+    browser.see(".events tr", rf"redis: Shards? {shard['id']}\b.* unavailable")
+    browser.go("redis")
+    browser.see(".notice", "Open the console of")
+    browser.open(home)
+    browser.see("#verdict.bad", "unavailable")
+    browser.go("redis")
+    browser.see(".list", rf"Shard {shard['id']} is unavailable, so the keys of slots 0–\d+ are left out.*key\d")
+
+    run(cluster, home, f"user add root:{SECRET}", "user grant-role root root", "auth enable")
+    browser.go("")
+    browser.log_in("root", SECRET)
+    browser.see(".members")
+    doomed[2].kill()
+    browser.see("#verdict.bad", "No leader: 2 of 5 voting members answer")
+    browser.go("etcd")
+    browser.choose("kept")
+    browser.see(".detail", "may be out of date.*readable")
+    browser.go("redis")
+    browser.see(".failure", "cannot be read without a majority")
+    # An operator who comes only now can still log in.
+    browser.open(other)
+    browser.log_in("root", SECRET)
+    for node in nodes:
+        browser.see(".members tr", rf"{node.name}\s+Voter\s+" + ("No answer" if node in doomed else "Runs, no leader"))
+    browser.see("#verdict.bad", "No leader: 2 of 5 voting members answer")
+    assert browser.texts(".members tr.leads") == []
+    assert browser.fits()
+
+
+def test_a_user_sees_only_what_a_client_of_that_user_may_read(cluster, browser):
+    (node,) = cluster.start_kafka(1, (*EVERYTHING, "--bcrypt-cost", "4"))
+    put(cluster, node, {b"open/key": b"open value", b"secret/key": b"secret value"})
+    redis(node, ("SET", "secret", "value"), ("TASK.ADD", "secret-queue", "id", "payload"))
+    for topic in ("open", "secret"):
+        fill_topic(cluster, topic, [3], {"secret-group": [1]})
+    register(node, {"Name": "secret"})
+    users = [f"user add root:{SECRET}", "user grant-role root root", f"user add guest:{SECRET}", "role add reader"]
+    rights = ["role grant-permission reader read open/ --prefix", "user grant-role guest reader"]
+    run(cluster, node, *users, *rights)
+    acl = f"acl add guest --topic open --allow describe --brokers 127.0.0.1:{node.kafka_port} --user root:{SECRET}"
+    run(cluster, node, "auth enable")
+    subprocess.run([cluster.binary, *acl.split()], check=True)
+
+    calls = {"report": {}, "history": {"seconds": 1}, "etcd/keys": {"key": "AA==", "range_end": "AA=="}, "services/list": {}}
+    for call, request in (calls | {f"kafka/{it}": {"topics": ["secret"]} for it in ("topics", "groups", "offsets")}).items():
+        assert post(node, f"/console/api/{call}", request)[0] in (400, 403), call
+    guest = {"Authorization": post(node, "/console/api/login", {"name": "guest", "password": SECRET})[1]["token"]}
+    assert post(node, "/console/api/kafka/offsets", {"topics": ["open", "secret"]}, guest)[1] == {"items": [["open", 0, 0, 3]]}
+    assert "NOAUTH" in str(post(node, "/console/api/redis/read", {"commands": [[b64(b"SCAN"), b64(b"0")]]}, guest))
+
+    browser.open(node)
+    browser.log_in("guest", "wrong")
+    browser.see(".refusal", "authentication failed")
+    browser.log_in("guest", SECRET)
+    for page, selector, pattern in [
+        ("", "#verdict.good", "n1 is the only member"),
+        ("shards", ".shards.kafka", "topic/#"),
+        ("events", ".events", "leads"),
+        ("topics", ".topics", r"open\s+1\s+3\s+no commits"),
+        ("services", ".failure", "may not read"),
+        ("tasks", ".login", "Log in to Redis"),
+        ("redis", ".login", "Log in to Redis"),
+        ("etcd", ".failure", "may not read"),
+    ]:
+        browser.go(page)
+        browser.see(selector, pattern)
+        assert "secret" not in browser.texts("body")[0], page
+    browser.click(".offer button")
+    browser.choose("open/key")
+    browser.see(".detail pre", "open value")
+    browser.do("evaluate", f"location.hash = '#/etcd?item={b64(b'secret/key')}'")
+    browser.see(".detail .failure", "may not read")
+    browser.go("redis")
+    browser.log_in("root", SECRET)
+    browser.see(".keys", "secret-queue")
+
+
+@pytest.mark.parametrize(
+    ("keys", "shards"),
+    [(10_000, 0), (10_000, 2), *(pytest.param(1_000_000, it, marks=pytest.mark.full) for it in (0, 2))],
+)
+def test_the_cost_of_a_page_does_not_depend_on_the_number_of_keys(cluster, browser, keys, shards):
+    (node,) = cluster.start(1, ("--redis", "--redis-shards", "2", "--shards", str(shards)))
+    cluster.until("the shards serve", lambda: has_settled_ranges(node, shards))
+    names = [f"key{number:07}" for number in range(keys)]
+    for first in range(0, keys, 125):
+        put(cluster, node, {name.encode(): b"" for name in names[first : first + 125]})
+    for first in range(0, keys, 1000):
+        redis(node, ("MSET", *[word for name in names[first : first + 1000] for word in (name, "")]))
+
+    # A shard passes up to 4,097 keys in one step.
+    for start in (names[0], names[keys // 10]):
+        page = post(node, "/console/api/etcd/keys", {"key": b64(start.encode()), "range_end": b64(b"kez")})[1]
+        assert len(page["keys"]) == PAGE and page["more"]
+        assert page["passed"] <= (4097 if shards else PAGE + 1)
+    browser.open(node, "etcd")
+    browser.click(".pager button:has-text('Next')")
+    browser.see(".pager", "Page 2")
+    assert browser.texts(".keys button") == names[PAGE : 2 * PAGE]
+
+    def commands_for(act, pattern):
+        before = node.metric("quorate_redis_commands_total")
+        act()
+        browser.see(".list", pattern)
+        return node.metric("quorate_redis_commands_total") - before
+
+    # A page takes up to 8 scans, and two commands for each of its keys. A search that finds nothing ends after those scans.
+    assert commands_for(lambda: browser.go("redis"), "Page 1") <= 8 + 2 * PAGE
+    seen = browser.texts(".keys button")
+    assert commands_for(lambda: browser.click(".pager button:has-text('Next')"), "Page 2") <= 8 + 2 * PAGE
+    assert len({*seen, *browser.texts(".keys button")}) == 2 * PAGE
+    assert commands_for(lambda: browser.search("absent*"), "Nothing in this part" if keys > 512_000 else "Nothing was found") <= 8
