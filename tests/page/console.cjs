@@ -7,7 +7,7 @@ const { chromium } = require("playwright-core");
 const FLAGS = ["--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking", "--disable-component-update",
   "--disable-sync"];
 /** Long enough for a machine that is busy with other work. */
-const WITHIN_MS = 120_000;
+const WITHIN_MS = Number(process.env.CONSOLE_WITHIN_MS ?? 120_000);
 
 let browser, page;
 let faults = [];
@@ -27,7 +27,8 @@ const ACTIONS = {
     for (const address of hanging) await page.route(address, () => {});
     // For work on the page without a build.
     if (process.env.CONSOLE_FILES) {
-      await page.route(/\/console\/\w+\.(js|css)$/, (route) => route.fulfill({ path: `${process.env.CONSOLE_FILES}/${route.request().url().split("/").at(-1)}` }));
+      const file = (route) => `${process.env.CONSOLE_FILES}/${route.request().url().split("/").at(-1) || "index.html"}`;
+      await page.route(/^http:..[^/]+\/(console\/\w+\.\w+)?$/, (route) => route.fulfill({ path: file(route) }));
     }
     await page.goto(url);
   },

@@ -26,14 +26,11 @@ const PAGES = [
   { path: "tasks", title: "Tasks", group: "Data", open: tasksPage, view: "redis", flag: "--redis" },
 ];
 const SIGNS = { good: "✓", warning: "!", bad: "✕", info: "…" };
-/** How long a page waits for the first answers of the other members. */
-const FIRST_ANSWERS_MS = 500;
 
 const $ = (id) => document.getElementById(id);
 /** What `#page` holds, and how it is drawn again. */
 let opened = {};
 let isDue = false;
-let foundHomeAt;
 
 const currentPage = () => PAGES.find((page) => page.path === location.hash.slice(2).split("?")[0]) ?? PAGES[0];
 
@@ -71,26 +68,17 @@ function contentFor(page) {
     const origin = () => state.members.find((member) => member.problem?.needsLogin)?.origin ?? location.origin;
     return ["login", (place) => fill(place, clusterLogin(origin, refresh))];
   }
-  if (!needsLogin() && !(state.home && (page.group === "Cluster" || haveAllAnswered()))) return ["nothing", () => undefined];
+  if (!needsLogin() && !state.home) return ["nothing", () => undefined];
   if (page.view && state.home && !state.home.views.includes(page.view)) {
     return [`without ${page.path}`, (place) => fill(place, heading(page.title), h("section.card", empty(`This member runs without ${page.flag}.`)))];
   }
   const others = answering().filter((member) => member.id !== state.home.id);
-  if (page.group === "Data" && others.length === answering().length && others.length > 0) {
+  if (page.group === "Data" && others.length > 0 && state.members.some((it) => it.id === state.home.id && it.contact === "silent")) {
     const links = others.map((member) => h("a", { href: `${member.origin}/${location.hash}` }, member.name));
     const text = "The member that has served this page does not answer, and data is read only through it. Open the console of:";
     return [`elsewhere ${page.path}`, (place) => fill(place, heading(page.title), notice("warning", text, links))];
   }
   return [`page ${page.path}`, page.open];
-}
-
-/** The view of topics asks the members that answer. One that hangs delays it only for a moment. */
-function haveAllAnswered() {
-  if (foundHomeAt === undefined) {
-    foundHomeAt = performance.now();
-    setTimeout(schedule, FIRST_ANSWERS_MS + 10);
-  }
-  return state.members.every((member) => member.contact !== "asking") || performance.now() - foundHomeAt >= FIRST_ANSWERS_MS;
 }
 
 function currentVerdict() {

@@ -87,10 +87,15 @@ function takeMembers(report) {
   state.members = members.sort((one, other) => byName(one.name, other.name));
 }
 
-async function ask(member) {
+/** Where a member may be reached, the likeliest place first. */
+export function originsOf(member) {
   const own = member.id === state.home.id ? [location.origin] : [];
+  return [...new Set([member.origin ?? [], own, reachable(member.client_urls, location.hostname)].flat())];
+}
+
+async function ask(member) {
   let problem = new Error(member.has_started ? "it has no client URL that this browser could reach" : "it was added, and has yet to start");
-  for (const origin of new Set([member.origin ?? [], own, reachable(member.client_urls, location.hostname)].flat())) {
+  for (const origin of originsOf(member)) {
     try {
       const report = await reportOf(member, origin);
       if (report.id !== member.id) throw new Error(`another member answers at ${new URL(origin).host}`);

@@ -4,12 +4,13 @@
 import { DATA_WITHIN_MS, call, read } from "./api.js";
 import { panes, parameter, searchForm, showPages } from "./browse.js";
 import { nameOf, shardHealth } from "./cluster.js";
-import { absent, badge, empty, facts, fill, h, heading, nameText, notice, table } from "./dom.js";
-import { answering, memberChip, state } from "./members.js";
+import { absent, badge, empty, facts, fill, h, heading, nameText, notice, patch, table } from "./dom.js";
+import { memberChip, originsOf, state } from "./members.js";
 import { UNKNOWN, byName, count, decode, encode } from "./text.js";
 
 /** How many calls for groups one page makes at most. */
 const GROUP_CALLS_MAX = 5;
+const EVERY_MS = 5000;
 const GROUPS_IN_LIST = 3;
 const ROWS = 50;
 
@@ -20,8 +21,8 @@ export function topicsPage(place) {
     showPages(list, prefix, async (from) => {
       const page = await read("kafka/topics", { from });
       const topics = page.items.filter((topic) => topic.name.startsWith(prefix));
-      const links = topics.map((topic) => link(encode(topic.name)));
-      const row = (figures) => (topic, at) => [[links[at], healthBadge(topic)], count(topic.partitions.length), total(retained(topic, figures)), lagList(topic, figures)];
+      const row = (figures) => (topic) =>
+        [[link(encode(topic.name)), healthBadge(topic)], count(topic.partitions.length), total(retained(topic, figures)), lagList(topic, figures)];
       const content = topics.length === 0 ? empty("No topics that your user may see.")
         : withFigures(topics, (figures) => table("topics", ["Topic", "#Partitions", "#Offsets", "Lag of groups"], topics.map(row(figures))));
       return { content, next: page.next?.startsWith(prefix) ? page.next : undefined };
@@ -31,28 +32,39 @@ export function topicsPage(place) {
   search();
 }
 
-/** Draws now, and again whenever more figures have come. */
+/** Draws the first figures as they come, and later ones when they are whole, for as long as the place is on the page. */
 function withFigures(topics, draw) {
   const place = h("div");
+  const redraw = (figures) => patch(place, figures.problem && notice("warning", figures.problem), draw(figures));
+  const follow = async () => {
+    await readFigures(topics, redraw);
+    for (;;) {
+      await new Promise((resolve) => setTimeout(resolve, EVERY_MS));
+      if (!place.isConnected) return;
+      if (!document.hidden) redraw(await readFigures(topics, () => {}));
+    }
+  };
+  follow();
+  return place;
+}
+
+async function readFigures(topics, progress) {
   const figures = { extents: new Map(), laterExtents: new Map(), groups: undefined, problem: undefined };
-  const redraw = () => fill(place, figures.problem && notice("warning", figures.problem), draw(figures));
-  const askLeaders = (extents) => answering().forEach(async (member) => {
-    const request = { topics: topics.map((topic) => topic.name) };
-    const { items } = await call(member.origin, "/console/api/kafka/offsets", request, DATA_WITHIN_MS).catch(() => ({ items: [] }));
+  const request = { topics: topics.map((topic) => topic.name) };
+  const origins = state.members.filter((member) => member.contact !== "silent").flatMap((member) => originsOf(member).slice(0, 1));
+  const askLeaders = (extents) => Promise.all(origins.map(async (origin) => {
+    const { items } = await call(origin, "/console/api/kafka/offsets", request, DATA_WITHIN_MS).catch(() => ({ items: [] }));
     for (const [topic, partition, start, end] of items) {
       for (const map of [extents, figures.extents]) map.set(`${topic} ${partition}`, { start, end });
     }
-    redraw();
-  });
-  askLeaders(figures.extents);
-  readGroups().then(({ groups, problem }) => {
-    Object.assign(figures, { groups, problem });
-    // A lag needs an end that is newer than the commit.
-    if (groups?.length) askLeaders(figures.laterExtents);
-    redraw();
-  });
-  redraw();
-  return place;
+    progress(figures);
+  }));
+  progress(figures);
+  const first = askLeaders(figures.extents);
+  progress(Object.assign(figures, await readGroups()));
+  // A lag needs an end that is newer than the commit.
+  await Promise.all([first, figures.groups?.length && askLeaders(figures.laterExtents)]);
+  return figures;
 }
 
 async function readGroups() {
