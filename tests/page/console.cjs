@@ -27,8 +27,8 @@ const ACTIONS = {
     for (const address of hanging) await page.route(address, () => {});
     // For work on the page without a build.
     if (process.env.CONSOLE_FILES) {
-      const file = (route) => `${process.env.CONSOLE_FILES}/${route.request().url().split("/").at(-1) || "index.html"}`;
-      await page.route(/^http:..[^/]+\/(console\/\w+\.\w+)?$/, (route) => route.fulfill({ path: file(route) }));
+      const file = (route) => `${process.env.CONSOLE_FILES}/${route.request().url().split("/").at(-1)}`;
+      await page.route(/\/console\/\w+\.(js|css)$/, (route) => route.fulfill({ path: file(route) }));
     }
     await page.goto(url);
   },

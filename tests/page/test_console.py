@@ -42,6 +42,10 @@ def has_settled_ranges(node, count):
     return len(ranges) == count and all(it.get("leader") and not it.get("is_beginning") for it in ranges)
 
 
+def has_three_replicas(node):
+    return {(len(it["members"]), it["is_moving"]) for it in node.shards()} == {(3, False)}
+
+
 def redis(node, *commands):
     with closing(PatientConnection(node.redis_port)) as connection:
         return connection.ask_all(commands)
@@ -164,8 +168,10 @@ class TestHealthyCluster:
 
 def test_a_dead_shard_and_then_a_lost_majority(cluster, browser):
     nodes = cluster.start(5, ("--redis", "--redis-shards", "5"))
+    run(cluster, nodes[0], "shards placement --replicas 3")
+    cluster.until("each shard has three replicas", lambda: has_three_replicas(nodes[0]))
     run(cluster, nodes[0], "shards placement --balancer off")
-    cluster.until("no replica moves", lambda: not any(it["is_moving"] for it in nodes[0].shards()))
+    cluster.until("no replica moves", lambda: has_three_replicas(nodes[0]))
     redis(nodes[0], *[("SET", f"key{number}", "") for number in range(30)])
     put(cluster, nodes[0], {b"kept": b"readable"})
     by_id = {node.member_id(): node for node in nodes}
@@ -206,7 +212,7 @@ def test_a_dead_shard_and_then_a_lost_majority(cluster, browser):
     browser.open(other)
     browser.log_in("root", SECRET)
     for node in nodes:
-        browser.see(".members tr", rf"{node.name}\s+Voter\s+" + ("No answer" if node in doomed else "Runs, no leader"))
+        browser.see(".members tr", rf"{node.name}\s+Voter\s+" + ("No answer" if node in doomed else "Running, no leader"))
     browser.see("#verdict.bad", "No leader: 2 of 5 voting members answer")
     assert browser.texts(".members tr.leads") == []
     assert browser.fits()

@@ -13,13 +13,18 @@ use quorate_core::NodeId;
 use quorate_frontend::users::Login;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use tokio::sync::watch;
 
 /// How much of a string in a Redis reply is sent. No key, field or member is longer.
 const STRING_BYTES_MAX: usize = 32 << 10;
 /// How many consumer groups one call reads.
 const GROUPS_MAX: usize = 200;
 
-pub(crate) struct RedisView(pub(crate) Arc<quorate_api_redis::Service>);
+pub(crate) struct RedisView {
+    pub(crate) service: Arc<quorate_api_redis::Service>,
+    /// Changes when the Redis ports open. Before that, a password of the configuration may not be in force.
+    pub(crate) opened: watch::Receiver<()>,
+}
 
 pub(crate) struct KafkaView(pub(crate) Arc<quorate_api_kafka::Service>);
 
@@ -52,7 +57,9 @@ impl DataView for RedisView {
             }
             let RedisRequest { login, commands } = console::parse(&request.body)?;
             let commands = commands.into_iter().map(decode).collect::<Result<Vec<_>, _>>()?;
-            match redis::browse(&self.0, request.caller, login, commands).await {
+            let is_open = self.opened.clone().changed().await;
+            is_open.map_err(|_| Refusal::Unavailable("the node is stopping".into()))?;
+            match redis::browse(&self.service, request.caller, login, commands).await {
                 Ok(replies) => Ok(json!({ "replies": reply(&Browsed::List(replies)) })),
                 Err(redis::BrowseError::Login(text)) => Err(Refusal::Denied(text)),
                 Err(error) => Err(Refusal::Invalid(error.to_string())),

@@ -93,7 +93,7 @@ pub(crate) fn serve(
         });
     }
     let metrics = RequestMetrics { api: "redis", stats: service.stats().clone() };
-    Some((Arc::new(metrics), Arc::new(RedisView(service))))
+    Some((Arc::new(metrics), Arc::new(RedisView { service, opened: looked })))
 }
 
 async fn keep_up(

@@ -36,6 +36,8 @@ const COMMANDS: [&str; 19] = [
 ];
 /// The most commands of one call.
 const COMMANDS_MAX: usize = 256;
+const PROTECTED: &str =
+    "DENIED In protected mode, only clients on the server's own machine are served.";
 
 /// A reply, as RESP2 has it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,7 +60,7 @@ pub enum BrowseError {
     /// A command is not one of the console's, or there are too many.
     #[error("the console sends up to {} of these commands: {}", COMMANDS_MAX, COMMANDS.join(", "))]
     NotAllowed,
-    /// The reply to `AUTH`.
+    /// The reply to `AUTH`, or the refusal of protected mode.
     #[error("{0}")]
     Login(String),
     /// The replies would take more memory than a client may leave unread.
@@ -82,7 +84,10 @@ pub async fn browse(
     {
         return Err(BrowseError::NotAllowed);
     }
-    let client = service.clients.add(address);
+    if service.is_protected_from(address.ip()) {
+        return Err(BrowseError::Login(PROTECTED.into()));
+    }
+    let client = service.clients.add(address, None);
     let _open = Open { service: service.clone(), id: client.id };
     let mut session = Session::new(service.clone(), Port::Any, client);
     if let Some((user, password)) = login {

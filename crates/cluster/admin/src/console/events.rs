@@ -144,7 +144,7 @@ impl Observer {
             self.log.compare_members(&self.previous, &look);
             self.log.compare_shards(&self.previous, &look);
         }
-        self.log.compare_health(&self.previous.health, &look.health);
+        self.log.compare_health(&self.previous.health, &look);
         self.replays_upto = self.replays_upto.or(look.leader.map(|_| look.commit_index));
         self.previous = look;
     }
@@ -296,11 +296,11 @@ impl Log {
         }
     }
 
-    fn compare_health(&mut self, before: &Health, now: &Health) {
-        if before == now {
+    fn compare_health(&mut self, before: &Health, now: &Look) {
+        if *before == now.health {
             return;
         }
-        let (old, new) = (troubles(before), troubles(now));
+        let (old, new) = (troubles(before), troubles(&now.health));
         let (mut unavailable, mut short) = (Affected::new(), Affected::new());
         for (shard, (keyspace, is_unavailable)) in &new {
             if old.get(shard).is_none_or(|(_, was)| was != is_unavailable) {
@@ -311,7 +311,9 @@ impl Log {
         self.add_shards(Severity::Bad, "unavailable", unavailable);
         self.add_shards(Severity::Warning, "under-replicated", short);
         // A shard may also have left the lists because it was removed.
-        self.add_shards(Severity::Good, "no longer reported as unhealthy", only_in(&old, &new));
+        let (mut remaining, existing) = (old, placement(&now.catalog));
+        remaining.retain(|shard, _| existing.contains_key(shard));
+        self.add_shards(Severity::Good, "healthy again", only_in(&remaining, &new));
     }
 }
 
@@ -431,7 +433,7 @@ mod tests {
 
     #[test]
     fn a_flood_of_shard_events_keeps_the_election_and_hides_topics_from_other_users() {
-        let flapping = (0..4 * EVENTS_MAX).map(|number| {
+        let flapping = (0..6 * EVENTS_MAX).map(|number| {
             let unavailable = vec![ShardHealth::default(); number % 2];
             let name = "topic/secret".into();
             let keyspaces = vec![KeyspaceHealth { name, unavailable, ..Default::default() }];

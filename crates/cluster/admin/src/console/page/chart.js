@@ -4,10 +4,11 @@ import { colour, state } from "./members.js";
 import { UNKNOWN, clock, count } from "./text.js";
 
 const HEIGHT = 170;
-const [LEFT, RIGHT, TOP, BOTTOM] = [46, 10, 10, 22];
-const TIME_STEPS_MS = [1, 2, 5, 10, 15, 30, 60, 120, 180, 240, 360, 720].map((minutes) => minutes * 60_000);
+const [LEFT, RIGHT, TOP, BOTTOM] = [50, 10, 10, 22];
+const SPAN_MS_MIN = 60_000;
+const TIME_STEPS_MS = [0.25, 0.5, 1, 2, 5, 10, 15, 30, 60, 120, 180, 240, 360, 720].map((minutes) => minutes * 60_000);
 /** The room that a label of the time axis needs. */
-const LABEL_PIXELS = 64;
+const LABEL_PIXELS = 72;
 
 /** The time under the pointer. All charts show their values at that time. */
 let pointedAt;
@@ -15,7 +16,9 @@ let pointedAt;
 /** `field` is one of the lists of a series in the history. */
 export function chart({ title, unit, series, field, width, redraw }) {
   const end = Date.now();
-  const begin = end - 1000 * state.historySeconds;
+  // The axis of a young cluster begins with its first point.
+  const oldest = Math.min(...state.members.map((member) => pointsOf(member, series, field)[0]?.at ?? end));
+  const begin = Math.max(end - 1000 * state.historySeconds, Math.min(oldest, end - SPAN_MS_MIN));
   const lines = state.members.map((member) => ({ member, points: pointsOf(member, series, field).filter((point) => point.at >= begin) }));
   const values = lines.flatMap((line) => line.points.map((point) => point.value)).filter((value) => value !== null);
   const step = roundStep(Math.max(0, ...values) / 4 || 0.25);
@@ -27,13 +30,15 @@ export function chart({ title, unit, series, field, width, redraw }) {
     pointedAt = event.type === "pointermove" && share >= 0 && share <= 1 ? begin + share * (end - begin) : undefined;
     redraw();
   };
+  const times = timeTicks(begin, end, width).filter((at) => x(at) < width - LABEL_PIXELS / 3);
+  const timeStyle = times.some((at) => at % 60_000) ? "medium" : "short";
   const nothing = lines.some((line) => line.points.length) ? "No requests in this time" : "No history yet";
   const picture = svg("svg", { width, height: HEIGHT, role: "img", "aria-label": `${title}, ${unit}`, onpointermove: point, onpointerleave: point },
     svg("g.y-axis", ticks.map((tick) => [svg("line", { x1: LEFT, x2: width - RIGHT, y1: y(tick), y2: y(tick) }),
-      values.length > 0 && svg("text", { x: LEFT - 8, y: y(tick) }, tick.toLocaleString("en", { notation: "compact", maximumSignificantDigits: 3 }))])),
-    svg("g.x-axis", timeTicks(begin, end, width).filter((at) => x(at) < width - 16).map((at) => [
+      values.length > 0 && svg("text", { x: LEFT - 8, y: y(tick) }, tick.toLocaleString("en", { notation: ticks.at(-1) > 50_000 ? "compact" : "standard", maximumSignificantDigits: 3 }))])),
+    svg("g.x-axis", times.map((at) => [
       svg("line", { x1: x(at), x2: x(at), y1: y(0), y2: Number(y(0)) + 4 }),
-      svg("text", { x: x(at), y: HEIGHT - 4 }, new Date(at).toLocaleTimeString("en-GB", { timeStyle: "short" }))])),
+      svg("text", { x: x(at), y: HEIGHT - 4 }, new Date(at).toLocaleTimeString("en-GB", { timeStyle }))])),
     svg("g.lines", lines.map(({ member, points }) => svg(`path.${colour(member.id)}`, { d: path(points, x, y) }))),
     values.length === 0 && svg("text.nothing", { x: (width + LEFT) / 2, y: HEIGHT / 2 - 10 }, nothing),
     pointedAt > begin && svg("line.pointer", { x1: x(pointedAt), x2: x(pointedAt), y1: TOP, y2: y(0) }));

@@ -10,7 +10,7 @@ const homeReport = () => answering().find((member) => member.id === state.home.i
 
 export function etcdPage(place) {
   const { element, list, link } = panes("Choose a key to see its value.", describe);
-  const row = (kv) => [[link(atob(kv.key)), kv.has_lease && badge("info", "lease")], String(kv.version), String(kv.mod_revision)];
+  const row = (kv) => [link(atob(kv.key)), kv.has_lease ? badge("info", "lease") : "", String(kv.version), String(kv.mod_revision)];
   const listRange = (first, end) => showPages(list, first, async (start) => {
     const page = await read("etcd/keys", { key: btoa(start), range_end: btoa(end) }).catch(async (error) => {
       if (error.status === 403) {
@@ -19,7 +19,7 @@ export function etcdPage(place) {
       }
       throw error;
     });
-    const keys = page.keys.length ? table("keys", ["Key", "#Version", "#Revision"], page.keys.map(row)) : empty("No keys.");
+    const keys = page.keys.length ? table("keys", ["Key", "", "#Version", "#Revision"], page.keys.map(row)) : empty("No keys.");
     return { content: [page.is_stale && notice("warning", STALE), keys], next: page.more ? `${atob(page.keys.at(-1).key)}\0` : undefined };
   });
   const search = () => {

@@ -97,9 +97,9 @@ function tiles() {
   return h("div.tiles",
     leader ? tile("leader", "Leader", "leads", leader.member.name, `in term ${leader.term}`)
       : tile("leader", "Leader", isKnown ? "bad" : "", isKnown ? "None" : UNKNOWN, isKnown ? "at the members that answer" : "not known"),
-    tile("members", "Members", isShort ? (leader ? "warning" : "bad") : "", `${running} of ${members.length}`, "known to run"),
-    shardsTile("unavailable", "Unavailable", "bad", health?.unavailable),
-    shardsTile("under-replicated", "Under-replicated", "warning", health?.underReplicated),
+    tile("members", "Members", isShort ? (leader ? "warning" : "bad") : "", `${running} of ${members.length}`, "running"),
+    shardsTile("unavailable", "Unavailable shards", "bad", health?.unavailable),
+    shardsTile("under-replicated", "Under-replicated shards", "warning", health?.underReplicated),
     tile("requests", "Requests per second", "", rates.length ? count(rates.reduce((sum, rate) => sum + rate)) : UNKNOWN,
       rates.length === members.length ? "at all members" : `at ${rates.length} of ${members.length} members`));
 }
@@ -129,15 +129,15 @@ function condition(member) {
   const witness = witnessOf(state.members, member);
   const why = (text) => h("small", text);
   if (member.contact === "asking") return badge("info", "Asking …");
-  if (member.contact === "refuses") return [badge("info", "Runs"), why(`It refuses this page: ${member.problem.message}`)];
-  if (member.contact === "silent" && witness) return [badge("info", "Runs"), why(`${witness.name} hears it, but this browser does not`)];
+  if (member.contact === "refuses") return [badge("info", "Running"), why(`It refuses this page: ${member.problem.message}`)];
+  if (member.contact === "silent" && witness) return [badge("info", "Running"), why(`${witness.name} hears it, but this browser does not`)];
   if (member.contact === "silent") {
     const since = member.answeredAt ? `Last answer ${duration(Date.now() - member.answeredAt)} ago` : member.problem.message;
     return [badge("bad", "No answer"), why(since)];
   }
-  if (!member.report.leader) return badge("warning", "Runs, no leader");
+  if (!member.report.leader) return badge("warning", "Running, no leader");
   if (member.alarms.length) return badge("bad", "Alarm");
-  return [badge("good", "Runs"), !member.report.run && why("An earlier version, without history and events")];
+  return [badge("good", "Running"), !member.report.run && why("An earlier version, without history and events")];
 }
 
 function eventsTable(events) {

@@ -92,7 +92,7 @@ export const record = (flat) => Object.fromEntries(pairs(flat).map(([name, value
 export function bulkText({ bytes, length }, lengthMax = 160) {
   const place = h("span");
   const rest = length > bytes.length && absent(` (the first ${size(bytes.length)} of ${size(length)})`);
-  const expand = h("button.more", { onclick: () => fill(place, bytesText(bytes, Infinity, true), rest) }, `Show ${size(length)}`);
+  const expand = h("button.more", { onclick: () => fill(place, bytesText(bytes, Infinity, true), rest) }, "Show more");
   fill(place, bytes.length > lengthMax ? [bytesText(bytes, lengthMax), expand] : bytesText(bytes, Infinity));
   return place;
 }

@@ -26,7 +26,7 @@ export function shardsPage(place) {
       shown[kind] += 4 * ROWS;
       draw();
     };
-    return card(title, absent(summary(shards)), list.problem && notice("warning", `This list is not up to date: ${list.problem.message}.`),
+    return card(title, absent(`${summary(shards)} · coloured by leader`), list.problem && notice("warning", `This list is not up to date: ${list.problem.message}.`),
       shards.length > 0 && [strip(shards), table(`shards.${kind}`, ["Shard", "State", "Leader", "Replicas", ...columns], rows)],
       shards.length > shown[kind] && h("footer", absent(`${count(shown[kind])} of ${count(shards.length)}, the unhealthy ones first`), h("button", { onclick: showMore }, "Show more")));
   };
