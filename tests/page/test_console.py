@@ -212,7 +212,7 @@ def test_a_dead_shard_and_then_a_lost_majority(cluster, browser):
     browser.open(other)
     browser.log_in("root", SECRET)
     for node in nodes:
-        browser.see(".members tr", rf"{node.name}\s+Voter\s+" + ("No answer" if node in doomed else "Running, no leader"))
+        browser.see(".members tr", rf"{node.name}\s+Voter\s+" + ("No answer" if node in doomed else r"Running\s+It knows no leader"))
     browser.see("#verdict.bad", "No leader: 2 of 5 voting members answer")
     assert browser.texts(".members tr.leads") == []
     assert browser.fits()

@@ -135,7 +135,7 @@ function condition(member) {
     const since = member.answeredAt ? `Last answer ${duration(Date.now() - member.answeredAt)} ago` : member.problem.message;
     return [badge("bad", "No answer"), why(since)];
   }
-  if (!member.report.leader) return badge("warning", "Running, no leader");
+  if (!member.report.leader) return [badge("warning", "Running"), why("It knows no leader")];
   if (member.alarms.length) return badge("bad", "Alarm");
   return [badge("good", "Running"), !member.report.run && why("An earlier version, without history and events")];
 }
