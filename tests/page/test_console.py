@@ -53,7 +53,7 @@ def redis(node, *commands):
 
 def run(cluster, node, *commands):
     for command in commands:
-        cluster.until(command, lambda words=command.split(): node.command(*words) is not None)
+        cluster.until(command, lambda command=command: node.command(*command.split()) is not None)
 
 
 def assert_text_only(browser):
@@ -167,7 +167,7 @@ class TestHealthyCluster:
 
 
 def test_a_dead_shard_and_then_a_lost_majority(cluster, browser):
-    nodes = cluster.start(5, ("--redis", "--redis-shards", "5"))
+    nodes = cluster.start(5, ("--redis", "--redis-shards", "5", "--bcrypt-cost", "4"))
     run(cluster, nodes[0], "shards placement --replicas 3")
     cluster.until("each shard has three replicas", lambda: has_three_replicas(nodes[0]))
     run(cluster, nodes[0], "shards placement --balancer off")
@@ -183,7 +183,7 @@ def test_a_dead_shard_and_then_a_lost_majority(cluster, browser):
     browser.see("#verdict.good", "All 5 members run")
     for node in doomed[:2]:
         node.kill()
-    browser.see("#verdict.bad", rf"unavailable.*leads.*Shards of redis that are unavailable: {shard['id']}\b")
+    browser.see("#verdict.bad", rf"unavailable.*leads.*Shards are unavailable in redis \({shard['id']}\b")
     browser.see("#verdict", rf"No working replica on [^.]*{doomed[0].name}")
     browser.go("shards")
     browser.see(".shards.redis tr.bad", rf"{shard['id']}\s+unavailable\s+none.*1 of 3 work")
@@ -264,11 +264,16 @@ def test_a_user_sees_only_what_a_client_of_that_user_may_read(cluster, browser):
     browser.go("redis")
     browser.log_in("root", SECRET)
     browser.see(".keys", "secret-queue")
+    root = {"Authorization": post(node, "/console/api/login", {"name": "root", "password": SECRET})[1]["token"]}
+    assert post(node, "/v3/maintenance/alarm", {"action": "ACTIVATE", "alarm": "CORRUPT"}, root)[0] == 200
+    browser.go("")
+    browser.see("#verdict.bad", "needs attention.*Alarm on n1")
+    browser.see(".events tr", r"alarm\s+Alarm on n1")
 
 
 @pytest.mark.parametrize(
     ("keys", "shards"),
-    [(10_000, 0), (10_000, 2), *(pytest.param(1_000_000, it, marks=pytest.mark.full) for it in (0, 2))],
+    [(10_000, 2), *(pytest.param(1_000_000, it, marks=pytest.mark.full) for it in (0, 2))],
 )
 def test_the_cost_of_a_page_does_not_depend_on_the_number_of_keys(cluster, browser, keys, shards):
     (node,) = cluster.start(1, ("--redis", "--redis-shards", "2", "--shards", str(shards)))

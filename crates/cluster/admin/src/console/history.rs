@@ -15,6 +15,9 @@ use crate::metrics::Traffic;
 pub(super) const STEP: Duration = Duration::from_secs(2);
 /// For each resolution, how many steps make a point, and how many points are kept: five minutes, an hour and a day.
 const RESOLUTIONS: [(u32, usize); 3] = [(1, 150), (15, 120), (300, 144)];
+/// A point covers at least so many steps, and overlaps with its neighbours if need be. A single step has too few requests for a
+/// steady line.
+const STEPS_COVERED_MIN: u32 = 5;
 
 /// The counters of all series at one moment.
 #[derive(Clone, Debug)]
@@ -51,6 +54,8 @@ struct Resolution {
 #[derive(Debug)]
 pub(super) struct History {
     newest: Reading,
+    /// The [`STEPS_COVERED_MIN`] readings before the newest.
+    recent: VecDeque<Reading>,
     resolutions: [Resolution; RESOLUTIONS.len()],
 }
 
@@ -64,11 +69,14 @@ impl History {
             steps_taken: 0,
             points: VecDeque::new(),
         });
-        History { newest, resolutions }
+        History { newest, recent: VecDeque::new(), resolutions }
     }
 
     pub(super) fn add(&mut self, at: Instant, series: Vec<Traffic>) {
-        self.newest = Reading { at, series };
+        if self.recent.len() == STEPS_COVERED_MIN as usize {
+            self.recent.pop_front();
+        }
+        self.recent.push_back(std::mem::replace(&mut self.newest, Reading { at, series }));
         for resolution in &mut self.resolutions {
             resolution.steps_taken += 1;
             if resolution.steps_taken < resolution.steps {
@@ -77,7 +85,7 @@ impl History {
             if resolution.points.len() == resolution.points_max {
                 resolution.points.pop_front();
             }
-            resolution.points.push_back(Point::between(&resolution.begin, &self.newest));
+            resolution.points.push_back(resolution.next_point(&self.recent, &self.newest));
             (resolution.begin, resolution.steps_taken) = (self.newest.clone(), 0);
         }
     }
@@ -88,7 +96,7 @@ impl History {
         let covers = |it: &&Resolution| STEP * it.steps * it.points_max as u32 >= window;
         let resolution = self.resolutions.iter().find(covers).unwrap_or(coarsest);
         let unfinished =
-            (resolution.steps_taken > 0).then(|| Point::between(&resolution.begin, &self.newest));
+            (resolution.steps_taken > 0).then(|| resolution.next_point(&self.recent, &self.newest));
         let points = resolution.points.iter().chain(&unfinished);
         let points: Vec<&Point> = points.filter(|it| now - it.end <= window).collect();
         let series = self.newest.series.iter().enumerate().map(|(place, traffic)| {
@@ -103,9 +111,16 @@ impl History {
         json!({ "step_ms": millis(STEP * resolution.steps), "ages_ms": ages, "series": Vec::from_iter(series) })
     }
 
-    /// The requests of all clients in each second of the last step; none before the first.
+    /// The requests of all clients per second, at the last point; none before the first.
     pub(super) fn newest_rate(&self) -> Option<f64> {
         Some(self.resolutions[0].points.back()?.measures.first()?.per_second)
+    }
+}
+
+impl Resolution {
+    fn next_point(&self, recent: &VecDeque<Reading>, newest: &Reading) -> Point {
+        let earlier = recent.front().filter(|_| self.steps_taken < STEPS_COVERED_MIN);
+        Point::between(earlier.unwrap_or(&self.begin), newest)
     }
 }
 
@@ -188,6 +203,17 @@ mod tests {
             assert_eq!(json["series"][0]["per_second"], json!(vec![5.0; points]));
             assert_eq!(json["series"][0]["p50_ms"], json!(vec![2.0; points]));
         }
+    }
+
+    #[test]
+    fn a_burst_counts_in_the_points_of_the_next_ten_seconds() {
+        let start = Instant::now();
+        let mut history = History::new(start, traffic(0));
+        for step in 1..=11 {
+            history.add(start + STEP * step, traffic(if step < 6 { 0 } else { 20 }));
+        }
+        let json = history.to_json(Duration::from_secs(13), start + STEP * 11);
+        assert_eq!(json["series"][0]["per_second"], json!([0.0, 2.0, 2.0, 2.0, 2.0, 2.0, 0.0]));
     }
 
     #[test]

@@ -9,9 +9,9 @@ const HEARD_WITHIN_MS = 3000;
 const NUMBERS = ["None", "One", "Two", "Three", "Four"];
 const STATES = [["unavailable", "unavailable", "bad"], ["under_replicated", "under-replicated", "warning"]];
 const CAUSES = [["missing", "No working replica"], ["without_kafka", "No Kafka API"]];
-/** How many shards one line names, and for how many keyspaces there is a line. */
-const SHARDS_NAMED_MAX = 12;
-const KEYSPACES_NAMED_MAX = 4;
+/** How many shards of a keyspace one line names, and how many keyspaces. */
+const SHARDS_NAMED_MAX = 4;
+const KEYSPACES_NAMED_MAX = 3;
 
 const names = (members) => members.map((member) => member.name).join(", ");
 const sum = (numbers) => numbers.reduce((total, number) => total + number, 0);
@@ -60,7 +60,7 @@ export function verdict(members) {
   if (answering.length === 0) {
     return { tone: "bad", title: "No member answers", text: "The state of the cluster is unknown. The page keeps asking.", troubles };
   }
-  if (!leader) return { ...withoutLeader(members), troubles };
+  if (!leader) return withoutLeader(members, troubles);
   const serving = members.filter((member) => !member.is_learner || member.is_data_node);
   const missing = serving.filter((member) => !isRunning(members, member));
   const silent = missing.filter((member) => member.contact === "silent");
@@ -82,15 +82,19 @@ export function verdict(members) {
   return { tone: troubles.some((it) => it.tone === "bad") ? "bad" : "warning", title: "The cluster needs attention", text, troubles };
 }
 
-function withoutLeader(members) {
+function withoutLeader(members, troubles) {
   const voters = members.filter((member) => !member.is_learner);
   const majority = Math.floor(voters.length / 2) + 1;
   const running = voters.filter((member) => isRunning(members, member));
   const silent = voters.filter((member) => !running.includes(member) && member.contact === "silent");
   const needs = `Reads and writes wait until ${majority} of the ${voters.length} voting members reach each other.`;
-  const advice = voters.length - silent.length < majority ? " Start them again. If they are lost for good, see quorate recover --help." : "";
-  const text = silent.length ? `${needs} No answer from ${names(silent)}.${advice}` : needs;
-  return { tone: "bad", title: `No leader: ${running.length} of ${voters.length} voting members answer`, text };
+  const advice = { tone: "bad", text: "Start those members, or repair the network. If they are lost for good, see quorate recover --help." };
+  return {
+    tone: "bad",
+    title: `No leader: ${running.length} of ${voters.length} voting members answer`,
+    text: silent.length ? `${needs} No answer from ${names(silent)}.` : needs,
+    troubles: voters.length - silent.length < majority ? [advice, ...troubles] : troubles,
+  };
 }
 
 function mayFail(members, health, ofWhom) {
@@ -114,20 +118,18 @@ function memberTroubles(members) {
   ]).filter(Boolean).map(([tone, text]) => ({ tone, text }));
 }
 
-/** A line for each keyspace and state, with the shards and the members that they lack. */
+/** A line for each state, with the first shards of the first keyspaces, and the members that they lack. */
 function shardTroubles(members) {
-  const lines = STATES.flatMap(([field, state, tone]) => (bestReport(members)?.keyspaces ?? []).flatMap((keyspace) => {
-    const shards = keyspace[field];
-    const more = shards.length > SHARDS_NAMED_MAX ? ` and ${count(shards.length - SHARDS_NAMED_MAX)} more` : "";
-    const named = shards.slice(0, SHARDS_NAMED_MAX).map((shard) => shard.id).join(", ") + more;
+  const first = (items, most) => items.slice(0, most).join(", ") + (items.length > most ? ` and ${count(items.length - most)} more` : "");
+  return STATES.flatMap(([field, state, tone]) => {
+    const keyspaces = (bestReport(members)?.keyspaces ?? []).filter((keyspace) => keyspace[field].length > 0);
+    const named = keyspaces.map((it) => `${it.name} (${first(it[field].map((shard) => shard.id), SHARDS_NAMED_MAX)})`);
     const causes = CAUSES.map(([list, cause]) => {
-      const lacking = [...new Set(shards.flatMap((shard) => shard[list]))].map((id) => nameOf(members, id)).sort(byName).join(", ");
-      return lacking && ` ${cause} on ${lacking}.`;
+      const ids = new Set(keyspaces.flatMap((keyspace) => keyspace[field]).flatMap((shard) => shard[list]));
+      return ids.size > 0 ? ` ${cause} on ${[...ids].map((id) => nameOf(members, id)).sort(byName).join(", ")}.` : "";
     });
-    return shards.length ? [{ tone, text: `Shards of ${keyspace.name} that are ${state}: ${named}.${causes.join("")}` }] : [];
-  }));
-  const rest = lines.splice(KEYSPACES_NAMED_MAX);
-  return rest.length ? [...lines, { tone: rest[0].tone, text: "The page Shards lists those of the other keyspaces." }] : lines;
+    return named.length ? [{ tone, text: `Shards are ${state} in ${first(named, KEYSPACES_NAMED_MAX)}.${causes.join("")}` }] : [];
+  });
 }
 
 /** Events that several members have seen within this time are one event. */

@@ -132,7 +132,7 @@ function condition(member) {
   if (member.contact === "refuses") return [badge("info", "Running"), why(`It refuses this page: ${member.problem.message}`)];
   if (member.contact === "silent" && witness) return [badge("info", "Running"), why(`${witness.name} hears it, but this browser does not`)];
   if (member.contact === "silent") {
-    const since = member.answeredAt ? `Last answer ${duration(Date.now() - member.answeredAt)} ago` : member.problem.message;
+    const since = member.answeredAt ? `For ${duration(Date.now() - member.answeredAt)}` : member.problem.message;
     return [badge("bad", "No answer"), why(since)];
   }
   if (!member.report.leader) return [badge("warning", "Running"), why("It knows no leader")];

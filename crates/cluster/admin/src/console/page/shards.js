@@ -26,7 +26,7 @@ export function shardsPage(place) {
       shown[kind] += 4 * ROWS;
       draw();
     };
-    return card(title, absent(`${summary(shards)} · coloured by leader`), list.problem && notice("warning", `This list is not up to date: ${list.problem.message}.`),
+    return card(title, shards.length > 0 && absent(summary(shards)), list.problem && notice("warning", `This list is not up to date: ${list.problem.message}.`),
       shards.length > 0 && [strip(shards), table(`shards.${kind}`, ["Shard", "State", "Leader", "Replicas", ...columns], rows)],
       shards.length > shown[kind] && h("footer", absent(`${count(shown[kind])} of ${count(shards.length)}, the unhealthy ones first`), h("button", { onclick: showMore }, "Show more")));
   };
@@ -46,7 +46,8 @@ export function shardsPage(place) {
         (shard) => [shard.keyspace, String(shard.number ?? 0)]),
     ].filter(Boolean);
     const nothing = health?.total === 0 ? "This cluster has no shards: each member has all data." : "No member has listed the shards yet.";
-    patch(place, heading("Shards"), sections.length ? sections : h("section.card", empty(nothing)));
+    patch(place, heading("Shards"), sections.length ? sections : h("section.card", empty(nothing)),
+      sections.length > 0 && h("p.footnote", "In a strip, each shard has the colour of its leader, and is wider with more keys."));
   };
   return draw;
 }
@@ -116,7 +117,7 @@ function replicas({ members = [], leaving = [], health }) {
   const named = (ids) => ids.map((id) => [nameOf(state.members, id), id]).sort(([one], [other]) => byName(one, other));
   const replica = ([name, id]) => [health?.missing.includes(id) ? h("s", { title: "This replica does not work" }, name) : name, " "];
   return [named(members).map(replica), leaving.length > 0 && absent(`(${named(leaving).map(([name]) => name).join(" ")} leaving) `),
-    health && absent(`${health.working} of ${health.wanted} work`)];
+    health && absent(`(${health.working} of ${health.wanted} work)`)];
 }
 
 function firstKey({ start, are_keys_hidden: areKeysHidden }) {
@@ -125,8 +126,9 @@ function firstKey({ start, are_keys_hidden: areKeysHidden }) {
 
 function summary(shards) {
   const known = shards.filter((shard) => shard.keys !== undefined);
-  const keys = many(known.reduce((sum, shard) => sum + shard.keys, 0), "key");
-  return many(shards.length, "shard") + (known.length ? `, ${known.length < shards.length ? "at least " : ""}${keys}` : "");
+  const keys = known.reduce((sum, shard) => sum + shard.keys, 0);
+  if (known.length === shards.length) return `${many(shards.length, "shard")}, ${many(keys, "key")}`;
+  return many(shards.length, "shard") + (keys ? `, at least ${many(keys, "key")}` : "");
 }
 
 /** The shards from left to right, each in the colour of its leader, and wider with more keys. */
