@@ -393,6 +393,9 @@ impl Command {
     /// for nothing, so a version that does not know this meaning answers the batch as any other.
     pub const KEEP_SHORT: Command = Command::Exists { keys: Vec::new() };
 
+    /// Ends a batch or transaction whose reads are not to count as accesses for eviction. It too asks for nothing.
+    pub const NO_TOUCH: Command = Command::GetMany { keys: Vec::new() };
+
     /// Whether it is a batch of reads that begins with [`Command::KEEP_SHORT`].
     pub fn is_short_batch(&self) -> bool {
         matches!(self, Command::Batch(reads) if reads.first() == Some(&Command::KEEP_SHORT))

@@ -16,6 +16,7 @@ use crate::message::Message;
 use crate::rate_limit::RateLimit;
 use crate::script::Script;
 use crate::sort::Sort;
+use crate::statistics::Statistics;
 use crate::stream::Stream;
 use crate::task::Task;
 
@@ -74,6 +75,8 @@ pub enum Extended {
     Script(Script),
     /// On values in another order.
     Sort(Sort),
+    /// For monitoring.
+    Statistics(Statistics),
     /// On streams.
     Stream(Stream),
     /// On queues of tasks.
@@ -98,6 +101,7 @@ impl Extended {
             Extended::RateLimit(command) => command,
             Extended::Script(command) => command,
             Extended::Sort(command) => command,
+            Extended::Statistics(command) => command,
             Extended::Stream(command) => command,
             Extended::Task(command) => command,
         }

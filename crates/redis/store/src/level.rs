@@ -25,6 +25,7 @@ use crate::rate_limit::Algorithm;
 use crate::script::{Scope, Script};
 use crate::slot::Slot;
 use crate::sort::Sort;
+use crate::statistics::Statistics;
 use crate::stream::{Action, GroupAction, Stream};
 use crate::task::Task;
 
@@ -269,6 +270,9 @@ fn extended(command: &Extended) -> StoreLevel {
         Extended::Message(command) => message(command),
         Extended::Script(command) => script(command),
         Extended::Sort(command) => sort(command),
+        Extended::Statistics(Statistics::Slots { .. } | Statistics::Size { .. }) => {
+            StoreLevel::Counted
+        }
         Extended::Stream(command) => stream(command),
         Extended::Task(command) => task(command),
         Extended::RateLimit(command) => rate_limit(&command.algorithm),

@@ -37,6 +37,7 @@ pub mod score;
 pub mod script;
 pub mod slot;
 pub mod sort;
+pub mod statistics;
 pub mod store;
 pub mod stream;
 pub mod task;

@@ -2,6 +2,7 @@
 //!
 //! The record holds the number of keys. A byte may follow that says whether there is garbage, and behind that the slot's bytes.
 //! Both numbers are those of the implicit database id. Each other id follows with three numbers: itself, its keys and its bytes.
+//! If the byte says that keys expire, the numbers of each id are followed by its [`Expiring`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,16 +12,21 @@ use super::databases::{DatabaseId, Partition};
 use super::garbage::Garbage;
 use super::layout::{count_key, damaged};
 use super::pending::Pending;
+use crate::command::UnixMillis;
 use crate::slot::{Slot, SlotRange};
 
 /// Behind the number of keys in the record of a slot that has elements of values that are gone.
 const HAS_GARBAGE: u8 = 1;
 /// In the same byte: the slot has records that outlast its keys.
 const IS_PINNED: u8 = 2;
+/// In the same byte, from feature level 11 on: the slot has keys that expire.
+const HAS_EXPIRING: u8 = 4;
 
 /// The length of a record's part for the implicit id, and for each other one.
 const HEAD_BYTES: usize = 17;
 const OTHER_BYTES: usize = 24;
+/// The length of an [`Expiring`] behind either.
+const EXPIRING_BYTES: usize = 24;
 
 /// The number of keys by slot. Keys that have expired count until they are removed.
 #[derive(Clone, Debug, Default)]
@@ -34,19 +40,78 @@ pub(super) struct Counts {
     /// The slots whose record is not as it is here.
     stale: BTreeSet<Slot>,
     /// What the present command has changed, to be taken back if it fails.
-    changed: Vec<(Partition, i64)>,
+    changed: Vec<(Partition, Change)>,
 }
 
-/// The counts of one database. Neither map holds a 0.
+#[derive(Clone, Copy, Debug)]
+enum Change {
+    Keys(i64),
+    Expiring(Expiring),
+}
+
+/// Keys that expire, or a change of them. The numbers wrap, so that a change can be negative.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Expiring {
+    keys: u64,
+    /// The sum of their deadlines.
+    deadlines_ms: u128,
+}
+
+/// The counts of one database. No map holds a 0.
 #[derive(Clone, Debug, Default)]
 struct Tally {
     keys: BTreeMap<Slot, u64>,
     /// The bytes of the slots that are owned, while there is a memory limit, and their sum.
     bytes: BTreeMap<Slot, u64>,
     all_bytes: u64,
+    expiring: BTreeMap<Slot, Expiring>,
+}
+
+impl Expiring {
+    /// One key with this deadline, or none.
+    pub(super) fn of(deadline: Option<UnixMillis>) -> Self {
+        deadline.map_or_else(Self::default, |it| Expiring { keys: 1, deadlines_ms: it.0.into() })
+    }
+
+    fn plus(self, other: Self) -> Self {
+        Expiring {
+            keys: self.keys.wrapping_add(other.keys),
+            deadlines_ms: self.deadlines_ms.wrapping_add(other.deadlines_ms),
+        }
+    }
+
+    pub(super) fn minus(self, other: Self) -> Self {
+        Expiring {
+            keys: self.keys.wrapping_sub(other.keys),
+            deadlines_ms: self.deadlines_ms.wrapping_sub(other.deadlines_ms),
+        }
+    }
+
+    /// How many keys they are, and their mean time left in milliseconds.
+    pub(super) fn at(self, now: UnixMillis) -> (u64, u64) {
+        let mean = self.deadlines_ms / u128::from(self.keys.max(1));
+        (self.keys, u64::try_from(mean).unwrap_or(u64::MAX).saturating_sub(now.0))
+    }
+
+    /// The three numbers of its stored form.
+    fn numbers(self) -> [u64; 3] {
+        [self.keys, self.deadlines_ms as u64, (self.deadlines_ms >> 64) as u64]
+    }
+
+    fn from_numbers([keys, low, high]: [u64; 3]) -> Self {
+        Expiring { keys, deadlines_ms: u128::from(high) << 64 | u128::from(low) }
+    }
 }
 
 impl Tally {
+    fn add_expiring(&mut self, slot: Slot, by: Expiring) {
+        let expiring = self.expiring.entry(slot).or_default();
+        *expiring = expiring.plus(by);
+        if *expiring == Expiring::default() {
+            self.expiring.remove(&slot);
+        }
+    }
+
     fn set_bytes(&mut self, slot: Slot, bytes: u64) {
         let before =
             if bytes > 0 { self.bytes.insert(slot, bytes) } else { self.bytes.remove(&slot) };
@@ -59,7 +124,7 @@ impl Tally {
     }
 
     fn is_empty(&self) -> bool {
-        self.keys.is_empty() && self.bytes.is_empty()
+        self.keys.is_empty() && self.bytes.is_empty() && self.expiring.is_empty()
     }
 }
 
@@ -72,16 +137,22 @@ impl Counts {
         let number = |at: usize| {
             record.get(at..).and_then(<[u8]>::first_chunk).map_or(0, |it| u64::from_le_bytes(*it))
         };
-        let others = (HEAD_BYTES..record.len())
-            .step_by(OTHER_BYTES)
-            .map(|at| [at, at + 8, at + 16].map(number));
-        for [id, keys, bytes] in others.chain([[DatabaseId::IMPLICIT.0, number(0), number(9)]]) {
+        let numbers = |at: usize| [at, at + 8, at + 16].map(number);
+        let flags = record.get(8).copied().unwrap_or(0);
+        let expiring_bytes = if flags & HAS_EXPIRING != 0 { EXPIRING_BYTES } else { 0 };
+        let others = (HEAD_BYTES + expiring_bytes..record.len())
+            .step_by(OTHER_BYTES + expiring_bytes)
+            .map(|at| (numbers(at), at + OTHER_BYTES));
+        let implicit = ([DatabaseId::IMPLICIT.0, number(0), number(9)], HEAD_BYTES);
+        for ([id, keys, bytes], end) in others.chain([implicit]) {
             self.change(DatabaseId(id), |tally| {
                 tally.keys.extend((keys > 0).then_some((slot, keys)));
                 tally.set_bytes(slot, bytes);
+                if expiring_bytes > 0 {
+                    tally.add_expiring(slot, Expiring::from_numbers(numbers(end)));
+                }
             });
         }
-        let flags = record.get(8).copied().unwrap_or(0);
         self.slots.insert(slot);
         self.pinned.extend((flags & IS_PINNED != 0).then_some(slot));
         Ok(flags & HAS_GARBAGE != 0)
@@ -119,15 +190,31 @@ impl Counts {
 
     /// Takes back all but so many of them.
     pub(super) fn roll_back_to(&mut self, kept: usize) {
-        for (partition, by) in self.changed.split_off(kept).into_iter().rev() {
-            self.shift(partition, -by);
+        for (partition, change) in self.changed.split_off(kept).into_iter().rev() {
+            match change {
+                Change::Keys(by) => self.shift(partition, -by),
+                Change::Expiring(by) => {
+                    self.shift_expiring(partition, Expiring::default().minus(by));
+                }
+            }
         }
     }
 
     /// Counts a key that was added (1) or removed (-1).
     pub(super) fn add(&mut self, partition: Partition, by: i64) {
         self.shift(partition, by);
-        self.changed.push((partition, by));
+        self.changed.push((partition, Change::Keys(by)));
+    }
+
+    /// Counts deadlines that came or went.
+    pub(super) fn add_expiring(&mut self, partition: Partition, by: Expiring) {
+        self.shift_expiring(partition, by);
+        self.changed.push((partition, Change::Expiring(by)));
+    }
+
+    fn shift_expiring(&mut self, (id, slot): Partition, by: Expiring) {
+        self.change(id, |tally| tally.add_expiring(slot, by));
+        self.stale.insert(slot);
     }
 
     fn shift(&mut self, (id, slot): Partition, by: i64) {
@@ -188,6 +275,7 @@ impl Counts {
     pub(super) fn forget(&mut self, slot: Slot) {
         self.change_all(|tally| {
             tally.keys.remove(&slot);
+            tally.expiring.remove(&slot);
         });
         self.slots.remove(&slot);
         self.pinned.remove(&slot);
@@ -199,6 +287,17 @@ impl Counts {
         let Some(tally) = self.databases.get(&id) else { return 0 };
         // A damaged state may say anything.
         tally.keys.range(first..=last).fold(0, |sum, (_, count)| sum.saturating_add(*count))
+    }
+
+    /// The keys of a database in a range of slots that expire, as far as they are counted (`expirations.rs`).
+    pub(super) fn expiring(
+        &self,
+        id: DatabaseId,
+        SlotRange { first, last }: SlotRange,
+    ) -> Expiring {
+        let tally = self.databases.get(&id).into_iter();
+        let slots = tally.flat_map(|tally| tally.expiring.range(first..=last));
+        slots.fold(Expiring::default(), |sum, (_, expiring)| sum.plus(*expiring))
     }
 
     /// The ids that have keys, in order. Flushed ones are included.
@@ -229,18 +328,29 @@ impl Counts {
     pub(super) fn write(&mut self, garbage: &Garbage, pending: &mut Pending) {
         for slot in std::mem::take(&mut self.stale) {
             let (mut count, mut bytes, mut others) = (0, 0, Vec::new());
+            let has_expiring = self.databases.values().any(|it| it.expiring.contains_key(&slot));
+            let mut put = |numbers: [u64; 3]| {
+                others.extend_from_slice(numbers.map(u64::to_le_bytes).as_flattened());
+            };
+            let expiring = |tally: Option<&Tally>| {
+                let own = tally.and_then(|tally| tally.expiring.get(&slot));
+                has_expiring.then(|| own.copied().unwrap_or_default().numbers())
+            };
+            expiring(self.databases.get(&DatabaseId::IMPLICIT)).into_iter().for_each(&mut put);
             for (id, tally) in &self.databases {
                 match tally.of(slot) {
                     counts if *id == DatabaseId::IMPLICIT => [count, bytes] = counts,
                     [0, _] => {}
-                    [keys, bytes] => others.extend_from_slice(
-                        [id.0, keys, bytes].map(u64::to_le_bytes).as_flattened(),
-                    ),
+                    [keys, bytes] => {
+                        put([id.0, keys, bytes]);
+                        expiring(Some(tally)).into_iter().for_each(&mut put);
+                    }
                 }
             }
 
             let has_garbage = if garbage.is_in(slot) { HAS_GARBAGE } else { 0 };
             let flags = has_garbage | if self.pinned.contains(&slot) { IS_PINNED } else { 0 };
+            let flags = flags | if has_expiring { HAS_EXPIRING } else { 0 };
             let parts: [&[u8]; 4] = [&count.to_le_bytes(), &[flags], &bytes.to_le_bytes(), &others];
             let needed = if bytes > 0 || !others.is_empty() {
                 parts.len()
@@ -259,5 +369,11 @@ impl Counts {
 
 /// Whether a record has the form of a slot's counts.
 pub(super) fn is_count_record(record: &[u8]) -> bool {
-    matches!(record.get(8..), Some([] | [1..=3])) || record.len() % OTHER_BYTES == HEAD_BYTES
+    match record.get(8..) {
+        Some([] | [1..=3]) => true,
+        Some([flags, ..]) if flags & HAS_EXPIRING != 0 => {
+            record.len() % (OTHER_BYTES + EXPIRING_BYTES) == HEAD_BYTES + EXPIRING_BYTES
+        }
+        _ => record.len() % OTHER_BYTES == HEAD_BYTES,
+    }
 }

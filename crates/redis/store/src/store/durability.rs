@@ -94,6 +94,7 @@ impl<E: Engine> Store<E> {
         let mut meta = Meta { slots, ..self.meta.clone() };
         if meta.slots != self.meta.slots {
             meta.limit = meta.limit.of_new_shard();
+            meta.expirations.expired_keys = 0;
         }
         Ok(SnapshotReader::new(self.engine.view(), meta, applied, chunk_bytes_max))
     }

@@ -36,6 +36,7 @@ pub(super) struct Savepoint {
     numbers: u64,
     databases: Databases,
     evicted_keys: u64,
+    expired_keys: u64,
 }
 
 impl<E: Engine> Store<E> {
@@ -121,6 +122,7 @@ impl<E: Engine> Store<E> {
             numbers: self.meta.numbers,
             databases: self.meta.databases,
             evicted_keys: self.meta.limit.evicted_keys,
+            expired_keys: self.meta.expirations.expired_keys,
         }
     }
 
@@ -136,6 +138,7 @@ impl<E: Engine> Store<E> {
         self.meta.numbers = savepoint.numbers;
         self.meta.databases = savepoint.databases;
         self.meta.limit.evicted_keys = savepoint.evicted_keys;
+        self.meta.expirations.expired_keys = savepoint.expired_keys;
     }
 
     fn atomically(

@@ -24,6 +24,7 @@ impl<E: Engine> Store<E> {
             Extended::RateLimit(command) => self.read_rate_limit(now, command),
             Extended::Script(command) => self.read_script(now, command),
             Extended::Sort(command) => self.read_sort(now, command),
+            Extended::Statistics(command) => self.read_statistics(now, command),
             Extended::Stream(command) => self.read_stream(now, command),
             Extended::Task(command) => self.read_task(now, command),
         }
@@ -33,7 +34,7 @@ impl<E: Engine> Store<E> {
         match command {
             Extended::AllKeys(command) => self.change_all_keys(command),
             Extended::Bitmap(command) => self.change_bitmap(command),
-            Extended::Block(_) => Err(Refusal::Unsupported.into()),
+            Extended::Block(_) | Extended::Statistics(_) => Err(Refusal::Unsupported.into()),
             Extended::Cardinality(command) => self.change_cardinality(command),
             Extended::CrossShard(command) => self.change_cross_shard(command),
             Extended::Dump(command) => self.change_dump(command),

@@ -33,7 +33,7 @@ impl Row {
 
 impl Elements {
     /// Where the element of a list with an index is.
-    fn item_key(&self, index: u64) -> Bytes {
+    pub(super) fn item_key(&self, index: u64) -> Bytes {
         let place = self.first.wrapping_add_unsigned(index);
         // Negative places come first.
         self.key(ITEMS, &[&(place ^ i64::MIN).to_be_bytes()])

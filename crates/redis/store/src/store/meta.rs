@@ -5,6 +5,7 @@ use quorate_engine::EngineError;
 
 use super::databases::Databases;
 use super::eviction::Limit;
+use super::expirations::Expirations;
 use super::layout::damaged;
 use crate::command::UnixMillis;
 use crate::level::StoreLevel;
@@ -13,8 +14,10 @@ use crate::slot::{Slot, SlotRange};
 
 /// The version of everything that the store writes to its engine: 1 before it first held a value with elements, 2 since then,
 /// 3 once the memory limit or its policy was set, 4 once keyspace notifications were, 5 once its level was raised,
-/// 6 once it may have other databases, and 7 once it may have packed collections, tasks and event logs.
-const FORMAT: u16 = 7;
+/// 6 once it may have other databases, 7 once it may have packed collections, tasks and event logs, and 8 once it counts
+/// the keys that expire.
+const FORMAT: u16 = 8;
+const FORMAT_OF_PACKS: u16 = 7;
 const FORMAT_OF_DATABASES: u16 = 6;
 const FORMAT_OF_LEVEL: u16 = 5;
 const FORMAT_OF_NOTIFICATIONS: u16 = 4;
@@ -39,6 +42,8 @@ pub(super) struct Meta {
     pub(super) level: StoreLevel,
     /// Where the keys of each database are.
     pub(super) databases: Databases,
+    /// How many keys have expired, and how far those that will are counted.
+    pub(super) expirations: Expirations,
 }
 
 impl Meta {
@@ -46,7 +51,8 @@ impl Meta {
     pub(super) fn encode(&self, applied: &[u8]) -> Bytes {
         let mut record = Vec::with_capacity(200 + 4 * self.slots.len() + applied.len());
         let format = match self.numbers {
-            _ if self.level >= StoreLevel::Packed => FORMAT,
+            _ if self.level >= StoreLevel::Counted => FORMAT,
+            _ if self.level >= StoreLevel::Packed => FORMAT_OF_PACKS,
             _ if self.level >= StoreLevel::CrossShard || self.databases != Databases::default() => {
                 FORMAT_OF_DATABASES
             }
@@ -78,6 +84,9 @@ impl Meta {
         }
         if format >= FORMAT_OF_DATABASES {
             self.databases.encode(&mut record);
+        }
+        if format >= FORMAT {
+            self.expirations.encode(&mut record);
         }
         record.extend_from_slice(applied);
         record.into()
@@ -117,7 +126,12 @@ impl Meta {
             } else {
                 Databases::decode(&mut rest)?
             };
-            Some(Meta { now, slots, numbers, limit, notifications, level, databases })
+            let expirations = if format < FORMAT {
+                Expirations::default()
+            } else {
+                Expirations::decode(&mut rest)?
+            };
+            Some(Meta { now, slots, numbers, limit, notifications, level, databases, expirations })
         };
         let meta = read().ok_or_else(|| damaged(WHAT, "it is cut short"))?;
         Ok((meta, rest))

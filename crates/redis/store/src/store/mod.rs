@@ -19,7 +19,7 @@
 //! | key | value | what for |
 //! |---|---|---|
 //! | `m` | meta | what the store knows of itself, and how far its owner has applied |
-//! | `s` slot `c` | number | how many keys and counted bytes the slot has, and whether there is garbage |
+//! | `s` slot `c` | number | how many keys, expiring keys and counted bytes the slot has, and whether there is garbage |
 //! | `s` slot `d` id | | the value with this id is gone, and has elements left (`garbage.rs`) |
 //! | `s` slot `e` deadline key | | finds keys that have expired, or have a field that has |
 //! | `s` slot `f` database deadline key | | the same for a database id other than 0 (`databases.rs`) |
@@ -56,6 +56,7 @@ mod durability;
 mod elements;
 pub mod eviction;
 mod execute;
+mod expirations;
 mod extended;
 mod field_deadlines;
 mod field_expiry;
@@ -86,6 +87,7 @@ mod sets;
 pub mod snapshot;
 mod sort;
 mod sorted_sets;
+mod statistics;
 mod stream;
 mod strings;
 mod task;
@@ -145,6 +147,8 @@ pub struct Store<E: Engine = MemoryEngine> {
     numbers_before: u64,
     /// The same of `meta.limit`.
     limit_before: Limit,
+    /// The same of `meta.expirations.expired_keys`.
+    expired_before: u64,
     /// The same of `meta.databases`.
     databases_before: Databases,
     /// The database of the present command; none for database 0.
@@ -180,6 +184,7 @@ impl Store {
         let mut store = Store::open(MemoryEngine::default()).expect("memory can be read");
         store.own(&[SlotRange::ALL]).expect("memory can be read");
         store.meta.level = StoreLevel::LATEST;
+        store.meta.expirations.uncounted = None;
         store
     }
 }
@@ -220,6 +225,7 @@ impl<E: Engine> Store<E> {
             participation: None,
             meta: Meta::default(),
             numbers_before: 0,
+            expired_before: 0,
             limit_before: Limit::default(),
             databases_before: Databases::default(),
             selected: Cell::new(None),
@@ -388,6 +394,7 @@ impl<E: Engine> Store<E> {
             .fold(self.meta.now.min(locked_since), UnixMillis::min);
         self.at_time(horizon, |store| store.remove_some(steps));
         self.count_some(steps);
+        self.count_some_expiring(steps);
         self.dispatch_events();
         self.uncommitted_traffic += self.pending.budget.traffic() - traffic;
         reply
@@ -506,6 +513,7 @@ impl<E: Engine> Store<E> {
         self.garbage.begin();
         self.watches.begin();
         self.numbers_before = self.meta.numbers;
+        self.expired_before = self.meta.expirations.expired_keys;
         self.databases_before = self.meta.databases;
         self.limit_before = self.meta.limit.clone();
     }
@@ -517,6 +525,7 @@ impl<E: Engine> Store<E> {
         self.garbage.roll_back();
         self.watches.roll_back_to(0);
         self.meta.numbers = self.numbers_before;
+        self.meta.expirations.expired_keys = self.expired_before;
         self.meta.databases = self.databases_before;
         self.meta.limit = self.limit_before.clone();
     }
@@ -577,6 +586,7 @@ impl<E: Engine> Store<E> {
         self.note_change(key, stored, value.as_ref());
         self.relist_queue(key, stored, value.as_ref());
         let (id, slot) = (self.selected_id(), Slot::of(key));
+        self.count_expiry((key, slot), stored, value.as_ref());
         let before = stored.and_then(Value::next_removal);
         let after = value.as_ref().and_then(Value::next_removal);
         if before != after {

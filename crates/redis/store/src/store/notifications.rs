@@ -184,7 +184,8 @@ impl Change {
             | Extended::CrossShard(_)
             | Extended::Eviction(_)
             | Extended::Message(_)
-            | Extended::Script(_) => Vec::new(),
+            | Extended::Script(_)
+            | Extended::Statistics(_) => Vec::new(),
         }
     }
 

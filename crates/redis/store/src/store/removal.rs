@@ -74,12 +74,13 @@ impl Deadlines {
 }
 
 impl<E: Engine> Store<E> {
-    /// When a [`Command::Tick`] could next remove something, if ever. It may be too early. A shard that
+    /// When a [`Command::Tick`] could next remove or count something, if ever. It may be too early. A shard that
     /// has no other commands needs ticks to get rid of expired keys.
     pub fn next_removal(&self) -> Option<UnixMillis> {
         match self.deadlines.given_up.is_empty()
             && self.garbage.is_empty()
             && self.next_flushed().is_none()
+            && !self.is_counting_expiring()
         {
             true => self.deadlines.in_order.first().map(|(deadline, _)| *deadline),
             false => Some(self.meta.now),

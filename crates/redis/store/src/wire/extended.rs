@@ -23,6 +23,7 @@ const ALL_KEYS: u8 = 13;
 const CROSS_SHARD: u8 = 14;
 const BLOCK: u8 = 15;
 const TASK: u8 = 16;
+const STATISTICS: u8 = 17;
 
 fn put_in_family(family: u8, command: &impl Field, into: &mut BytesMut) {
     into.put_u8(family);
@@ -46,6 +47,7 @@ impl Field for Extended {
             Extended::RateLimit(command) => put_in_family(RATE_LIMIT, command, into),
             Extended::Script(command) => put_in_family(SCRIPT, command, into),
             Extended::Sort(command) => put_in_family(SORT, command, into),
+            Extended::Statistics(command) => put_in_family(STATISTICS, command, into),
             Extended::Stream(command) => put_in_family(STREAM, command, into),
             Extended::Task(command) => put_in_family(TASK, command, into),
         }
@@ -67,6 +69,7 @@ impl Field for Extended {
             RATE_LIMIT => Field::take(reader).map(Extended::RateLimit),
             SCRIPT => Field::take(reader).map(Extended::Script),
             SORT => Field::take(reader).map(Extended::Sort),
+            STATISTICS => Field::take(reader).map(Extended::Statistics),
             STREAM => Field::take(reader).map(Extended::Stream),
             TASK => Field::take(reader).map(Extended::Task),
             value => Err(WireError::Unknown { field: "family of commands", value: value.into() }),

@@ -25,6 +25,7 @@ mod rate_limit;
 mod reply;
 mod script;
 mod sort;
+mod statistics;
 mod stream;
 #[cfg(test)]
 mod tags;

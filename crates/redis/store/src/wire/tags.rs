@@ -15,7 +15,7 @@ use crate::{
 const RELEASED: (u8, u32) = (6, 2_528_244_553);
 
 /// The bytes before the tag of each kind of command. A zero is an empty key or name.
-const COMMANDS: [(&str, &[u8]); 25] = [
+const COMMANDS: [(&str, &[u8]); 26] = [
     ("command", &[]),
     ("collection", &[27]),
     ("named", &[27, 1, 2, 0]),
@@ -41,6 +41,7 @@ const COMMANDS: [(&str, &[u8]); 25] = [
     ("stream-entries", &[31, 12, 1, 0]),
     ("stream-group", &[31, 12, 2, 0, 0]),
     ("task", &[31, 16]),
+    ("statistics", &[31, 17]),
 ];
 
 type Accepts = fn(u8) -> bool;

@@ -314,7 +314,9 @@ impl Evictor {
             Command::Batch(commands)
             | Command::Transaction(commands)
             | Command::Guarded { commands, .. } => {
-                commands.iter_mut().for_each(|command| self.observe(store, now, command));
+                let touches = commands.last() != Some(&Command::NO_TOUCH);
+                let counts = |command: &&mut Command| touches || !is_plain_read(command);
+                commands.iter_mut().filter(counts).for_each(|it| self.observe(store, now, it));
             }
             Command::Type { .. }
             | Command::TimeLeft { .. }
@@ -323,6 +325,7 @@ impl Evictor {
             | Command::Version { .. }
             | Command::Watch { .. }
             | Command::Delete { .. } => {}
+            Command::Extended(extended) if matches!(**extended, Extended::Statistics(_)) => {}
             command => {
                 if let Command::Extended(extended) = command
                     && let Extended::Eviction(eviction) = &mut **extended
@@ -356,6 +359,15 @@ impl Step {
         let mut commands: Vec<_> = versions.into_iter().map(evict).collect();
         let command = if commands.len() > 1 { Command::Batch(commands) } else { commands.pop()? };
         Some(Step { command, effect: Effect { added_bytes: 0, freed_bytes: bytes, victims: keys } })
+    }
+}
+
+/// Whether a command only reads data. `TOUCH`, which is [`Command::Exists`], and a question about accesses do more.
+fn is_plain_read(command: &Command) -> bool {
+    match command.unwrapped().1 {
+        Command::Exists { .. } => false,
+        Command::Extended(extended) if matches!(**extended, Extended::Eviction(_)) => false,
+        command => command.is_read(),
     }
 }
 

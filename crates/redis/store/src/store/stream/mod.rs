@@ -36,6 +36,7 @@ use crate::command::{Kind, UnixMillis};
 use crate::reply::{ANSWER_BYTES_MAX, Refusal, Reply};
 use crate::stream::{Action, GroupAction, Id, Stream, StreamRefusal};
 pub(super) use events::{LOG_MARK_BYTES, is_mark_of_log};
+pub(super) use records::ENTRIES;
 use records::{Head, State, decode_entry, id_in};
 
 /// Records whose keys end with ids, each with its id.

@@ -24,7 +24,7 @@ use crate::store::layout::{Bounds, damaged};
 use crate::stream::{Id, StreamRefusal};
 
 const HEAD: u8 = b'h';
-const ENTRIES: u8 = b'e';
+pub(in crate::store) const ENTRIES: u8 = b'e';
 const BLOCKS: u8 = b'b';
 const GROUPS: u8 = b'g';
 const MEMBERS: u8 = b'm';

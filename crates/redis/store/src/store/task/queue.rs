@@ -30,6 +30,8 @@ const INDEX: u8 = b'i';
 const PAYLOADS: u8 = b'p';
 const RESULTS: u8 = b'r';
 const TASKS: u8 = b't';
+/// The families that have up to one record for each task.
+pub(in crate::store) const RECORDS_OF_A_TASK: [u8; 3] = [TASKS, INDEX, PAYLOADS];
 
 /// The states that a task leaves when its time comes.
 pub(super) const TIMED: [State; 4] = [State::Running, State::Done, State::Undone, State::Cancelled];
