@@ -3,6 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use quorate_tls::{Acceptor, LogThrottle, PortOrSocket, Refusal, Stream};
@@ -41,7 +42,7 @@ impl ClientListener {
         keep_alive: Option<KeepAlive>,
         log_throttle: Arc<LogThrottle>,
     ) -> Accepting {
-        Accepting { listener: self, permits, keep_alive, log_throttle }
+        Accepting { listener: self, permits, keep_alive, log_throttle, refused: AtomicU64::new(0) }
     }
 }
 
@@ -67,9 +68,15 @@ pub struct Accepting {
     permits: Arc<Semaphore>,
     keep_alive: Option<KeepAlive>,
     log_throttle: Arc<LogThrottle>,
+    refused: AtomicU64,
 }
 
 impl Accepting {
+    /// How many connections were closed for lack of a permit since the previous call.
+    pub fn take_refused(&self) -> u64 {
+        self.refused.swap(0, Ordering::Relaxed)
+    }
+
     /// The next connection, with its permit, which is to be held for as long as it is open. The future can be dropped without
     /// losing a connection.
     ///
@@ -87,6 +94,7 @@ impl Accepting {
             };
             let Ok(permit) = self.permits.clone().try_acquire_owned() else {
                 drop(tcp);
+                self.refused.fetch_add(1, Ordering::Relaxed);
                 if self.log_throttle.is_news("too many connections") {
                     tracing::warn!(%address, "closed a client's connection: the limit on open files allows no more; if clients \
                         need more, raise it");

@@ -7,6 +7,8 @@ use std::fs;
 pub struct ProcessStats {
     /// Memory that is in RAM.
     pub resident_bytes: Option<i64>,
+    /// The most that was ever in RAM.
+    pub resident_peak_bytes: Option<i64>,
     /// All memory.
     pub virtual_bytes: Option<i64>,
     /// Files that are open.
@@ -22,6 +24,8 @@ pub struct ProcessStats {
 pub struct Times {
     /// For how long processors have worked for the process.
     pub worked: f64,
+    /// The part of that in the kernel.
+    pub in_system: f64,
     /// When the process started, since 1970.
     pub started: f64,
 }
@@ -38,6 +42,7 @@ impl ProcessStats {
         let open = fs::read_dir("/proc/self/fd").map(|files| files.count().saturating_sub(1));
         ProcessStats {
             resident_bytes: bytes_at(&status, "VmRSS:"),
+            resident_peak_bytes: bytes_at(&status, "VmHWM:"),
             virtual_bytes: bytes_at(&status, "VmSize:"),
             open_files: open.ok().and_then(|open| i64::try_from(open).ok()),
             files_max: files_max(&limits),
@@ -68,6 +73,7 @@ fn times(stat: &str, system: &str, ticks_per_second: f64) -> Option<Times> {
         system.lines().find_map(|line| line.strip_prefix("btime "))?.trim().parse().ok()?;
     Some(Times {
         worked: (ticks(14)? + ticks(15)?) / ticks_per_second,
+        in_system: ticks(15)? / ticks_per_second,
         started: booted + ticks(22)? / ticks_per_second,
     })
 }
@@ -85,7 +91,10 @@ mod tests {
         assert_eq!(files_max("Max open files  unlimited  unlimited  files\n"), None);
         let stat = "7 (a ) name) S 1 7 7 0 -1 4194560 1 0 0 0 150 50 0 0 20 0 9 0 3000 9 9";
         let system = "cpu 1 2 3\nbtime 1000\n";
-        assert_eq!(times(stat, system, 100.0), Some(Times { worked: 2.0, started: 1030.0 }));
+        assert_eq!(
+            times(stat, system, 100.0),
+            Some(Times { worked: 2.0, in_system: 0.5, started: 1030.0 })
+        );
         assert_eq!(times("", system, 100.0), None);
     }
 

@@ -13,6 +13,7 @@ use quorate_redis::{Command, Reply, Slot};
 use quorate_redis_transaction::ScriptSite;
 
 use crate::keyspace::{Asking, Keyspace, Topology, Unavailable, Users};
+use crate::no_touch;
 
 pub(crate) const NO_AUTH: &str = "NOAUTH Authentication required.";
 pub(crate) const REVOKED: &str = "the connection's access was revoked";
@@ -24,11 +25,18 @@ pub(crate) struct Access {
     admission: Admission,
     /// See [`Keyspace::break_pipeline`].
     is_broken: AtomicBool,
+    /// `CLIENT NO-TOUCH`
+    no_touch: AtomicBool,
 }
 
 impl Access {
     pub(crate) fn new(keyspace: Arc<dyn Keyspace>, users: Option<Arc<dyn Users>>) -> Self {
-        Access { keyspace, admission: Admission::new(users), is_broken: AtomicBool::new(false) }
+        Access {
+            keyspace,
+            admission: Admission::new(users),
+            is_broken: AtomicBool::new(false),
+            no_touch: AtomicBool::new(false),
+        }
     }
 
     /// Whether the connection may read and write data now.
@@ -38,6 +46,21 @@ impl Access {
 
     pub(crate) fn is_broken(&self) -> bool {
         self.is_broken.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn is_no_touch(&self) -> bool {
+        self.no_touch.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_no_touch(&self, no_touch: bool) {
+        self.no_touch.store(no_touch, Ordering::Relaxed);
+    }
+
+    fn ask_shard(&self, slot: Slot, command: Command) -> Asking<'_, Reply> {
+        match self.is_no_touch() {
+            true => no_touch::ask(&*self.keyspace, slot, command),
+            false => self.keyspace.ask(slot, command),
+        }
     }
 
     /// All requests that have arrived are answered.
@@ -71,11 +94,11 @@ impl Deref for Access {
 impl Keyspace for Access {
     fn ask(&self, slot: Slot, command: Command) -> Asking<'_, Reply> {
         if self.is_confirmed() {
-            return self.keyspace.ask(slot, command);
+            return self.ask_shard(slot, command);
         }
         Box::pin(async move {
             self.admit(&command).await?;
-            self.keyspace.ask(slot, command).await
+            self.ask_shard(slot, command).await
         })
     }
 

@@ -1,74 +1,189 @@
-//! The clients that are connected, for `CLIENT LIST` and `INFO`.
+//! The clients that are connected, as other clients see and control them.
+
+pub(crate) mod filter;
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 use std::net::{IpAddr, SocketAddr};
+use std::os::fd::AsRawFd;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+use quorate_redis::database::Database;
+use quorate_tls::Stream;
+use tokio::sync::oneshot;
 
 use crate::inbox::Inbox;
+use crate::monitoring::counters::{Counters, ThreadCounters, Total};
 use crate::mutex::lock;
 use crate::resp::value::Resp;
-use quorate_redis::database::Database;
 
 /// A connected client.
-#[derive(Debug)]
 pub(crate) struct Client {
     pub(crate) id: u64,
-    address: SocketAddr,
+    pub(crate) endpoints: Endpoints,
     /// Where it has reached this node, unless that is a Unix socket.
     pub(crate) local_ip: Option<IpAddr>,
     connected: Instant,
     about: Mutex<About>,
     pub(crate) inbox: Inbox,
+    /// Those of the connection's thread.
+    pub(crate) counters: Arc<ThreadCounters>,
+    /// By [`Gauge`]. Only the connection writes them.
+    gauges: [AtomicU64; Gauge::Output as usize + 1],
+    is_killed: AtomicBool,
+    is_writing: AtomicBool,
 }
 
-/// What a client has said of itself.
-#[derive(Clone, Debug)]
+/// The two ends of a connection. Neither text has a space or a control character.
+pub(crate) struct Endpoints {
+    pub(crate) address: String,
+    pub(crate) local_address: String,
+    pub(crate) is_unix: bool,
+    /// None for a session within the node, such as the console's.
+    pub(crate) descriptor: Option<i32>,
+}
+
+/// A number of one connection.
+#[derive(Clone, Copy)]
+pub(crate) enum Gauge {
+    Commands,
+    ReadBytes,
+    WrittenBytes,
+    /// The bytes that are read and not parsed, the room beside them, and the memory of an unfinished request.
+    Input,
+    InputRoom,
+    Arguments,
+    /// The bytes of replies that are not written.
+    Output,
+}
+
+/// What a client has said of itself, and what it does.
 pub(crate) struct About {
     pub(crate) name: String,
     pub(crate) user: String,
     pub(crate) library: String,
     pub(crate) library_version: String,
+    /// Whether it has said `CLIENT CAPA redirect`.
+    pub(crate) takes_redirects: bool,
     pub(crate) resp: Resp,
     pub(crate) database: Database,
     pub(crate) last_command: &'static str,
     pub(crate) last_seen: Instant,
-    /// Whether it waits in a command like `BLPOP`.
+    /// Whether its shards know that it waits in a command like `BLPOP`.
     pub(crate) is_blocked: bool,
+    pub(crate) is_paused: bool,
+    pub(crate) wait: Wait,
+    pub(crate) modes: Modes,
+}
+
+/// Where a client is in a command that may wait.
+#[derive(Default)]
+pub(crate) enum Wait {
+    #[default]
+    None,
+    Waiting,
+    /// `CLIENT UNBLOCK` has asked it to stop. The sender is dropped if the command gets its own reply first.
+    Unblocking {
+        with_error: bool,
+        unblocked: oneshot::Sender<()>,
+    },
+}
+
+/// A copy of the state that a connection's commands have set.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Modes {
+    pub(crate) channels: usize,
+    pub(crate) patterns: usize,
+    pub(crate) shard_channels: usize,
+    /// How many commands wait for `EXEC`; none outside `MULTI`.
+    pub(crate) queued: Option<usize>,
+    pub(crate) queued_bytes: usize,
+    pub(crate) watched: usize,
+    /// Who gets its invalidations, or 0 for itself; none if it does not track.
+    pub(crate) redirect: Option<u64>,
+    pub(crate) is_redirect_broken: bool,
+    pub(crate) broadcasts: bool,
+    pub(crate) is_monitor: bool,
+    pub(crate) no_evict: bool,
+    pub(crate) no_touch: bool,
 }
 
 /// All connected clients by their numbers, which rise.
-#[derive(Debug, Default)]
 pub(crate) struct Clients {
+    counters: Arc<Counters>,
     table: Mutex<Table>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 struct Table {
     last: u64,
     clients: BTreeMap<u64, Arc<Client>>,
 }
 
+impl Endpoints {
+    /// Those of a connection. One without a port is at the Unix socket with this path, and has that at both ends, as in Redis.
+    pub(crate) fn of(stream: &Stream, address: SocketAddr, socket_path: &str) -> Self {
+        let local = stream.tcp().local_addr().ok();
+        let (address, local_address) = match local {
+            Some(local) => (address.to_string(), local.to_string()),
+            None => [(); 2].map(|()| format!("{}:0", escaped(socket_path))).into(),
+        };
+        let descriptor = Some(stream.tcp().as_raw_fd());
+        Endpoints { address, local_address, is_unix: local.is_none(), descriptor }
+    }
+}
+
+impl From<SocketAddr> for Endpoints {
+    fn from(address: SocketAddr) -> Self {
+        let (address, local_address) = (address.to_string(), String::new());
+        Endpoints { address, local_address, is_unix: false, descriptor: None }
+    }
+}
+
 impl Clients {
-    pub(crate) fn add(&self, address: SocketAddr, local_ip: Option<IpAddr>) -> Arc<Client> {
-        let mut table = lock(&self.table);
-        table.last += 1;
+    pub(crate) fn new(counters: Arc<Counters>) -> Self {
+        Clients { counters, table: Mutex::default() }
+    }
+
+    /// To be called on the thread that serves the client.
+    pub(crate) fn add(
+        &self,
+        endpoints: impl Into<Endpoints>,
+        local_ip: Option<IpAddr>,
+    ) -> Arc<Client> {
+        let (endpoints, counters) = (endpoints.into(), self.counters.of_this_thread());
+        counters.add(Total::Connections, 1);
         let now = Instant::now();
         let about = About {
             name: String::new(),
             user: "default".into(),
             library: String::new(),
             library_version: String::new(),
+            takes_redirects: false,
             resp: Resp::V2,
             database: Database::FIRST,
             last_command: "NULL",
             last_seen: now,
             is_blocked: false,
+            is_paused: false,
+            wait: Wait::None,
+            modes: Modes::default(),
         };
-        let (about, inbox) = (Mutex::new(about), Inbox::default());
-        let client =
-            Arc::new(Client { id: table.last, address, local_ip, connected: now, about, inbox });
+        let mut table = lock(&self.table);
+        table.last += 1;
+        let client = Arc::new(Client {
+            id: table.last,
+            endpoints,
+            local_ip,
+            connected: now,
+            about: Mutex::new(about),
+            inbox: Inbox::default(),
+            counters,
+            gauges: Default::default(),
+            is_killed: AtomicBool::new(false),
+            is_writing: AtomicBool::new(false),
+        });
         table.clients.insert(client.id, client.clone());
         client
     }
@@ -78,29 +193,21 @@ impl Clients {
     }
 
     pub(crate) fn get(&self, id: u64) -> Option<Arc<Client>> {
-        lock(&self.table).clients.get(&id).cloned()
+        lock(&self.table).clients.get(&id).filter(|client| !client.is_killed()).cloned()
+    }
+
+    /// All but those that were killed, and only get their last replies.
+    pub(crate) fn all(&self) -> Vec<Arc<Client>> {
+        lock(&self.table).clients.values().filter(|client| !client.is_killed()).cloned().collect()
+    }
+
+    /// Those that may have a write in flight, killed or not.
+    pub(crate) fn writing(&self) -> Vec<Arc<Client>> {
+        lock(&self.table).clients.values().filter(|client| client.is_writing()).cloned().collect()
     }
 
     pub(crate) fn count(&self) -> usize {
         lock(&self.table).clients.len()
-    }
-
-    /// How many clients have connected since the node started.
-    pub(crate) fn total(&self) -> u64 {
-        lock(&self.table).last
-    }
-
-    /// How many clients wait in a command like `BLPOP`.
-    pub(crate) fn blocked(&self) -> usize {
-        let clients: Vec<_> = lock(&self.table).clients.values().cloned().collect();
-        clients.iter().filter(|client| client.about().is_blocked).count()
-    }
-
-    /// A line for each client, or for those of some numbers.
-    pub(crate) fn list(&self, ids: Option<&[u64]>) -> String {
-        let clients: Vec<_> = lock(&self.table).clients.values().cloned().collect();
-        let listed = clients.iter().filter(|it| ids.is_none_or(|ids| ids.contains(&it.id)));
-        listed.map(|client| client.line()).collect()
     }
 }
 
@@ -109,30 +216,142 @@ impl Client {
         lock(&self.about)
     }
 
+    pub(crate) fn address(&self) -> &str {
+        &self.endpoints.address
+    }
+
+    fn age(&self) -> Duration {
+        self.connected.elapsed()
+    }
+
+    pub(crate) fn set(&self, gauge: Gauge, number: usize) {
+        self.gauges[gauge as usize].store(number as u64, Ordering::Relaxed);
+    }
+
+    pub(crate) fn raise(&self, gauge: Gauge, by: usize) {
+        self.gauges[gauge as usize].store(self.gauge(gauge) + by as u64, Ordering::Relaxed);
+    }
+
+    fn gauge(&self, gauge: Gauge) -> u64 {
+        self.gauges[gauge as usize].load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn count_read(&self, bytes: usize) {
+        self.raise(Gauge::ReadBytes, bytes);
+        self.counters.add(Total::InputBytes, bytes as u64);
+    }
+
+    pub(crate) fn count_written(&self, bytes: usize) {
+        self.raise(Gauge::WrittenBytes, bytes);
+        self.counters.add(Total::OutputBytes, bytes as u64);
+    }
+
+    /// Has the connection closed. It still gets the replies to the commands in flight, so no popped element is lost.
+    pub(crate) fn kill(&self) {
+        self.is_killed.store(true, Ordering::Release);
+        self.inbox.interrupt();
+    }
+
+    pub(crate) fn is_killed(&self) -> bool {
+        self.is_killed.load(Ordering::Acquire)
+    }
+
+    /// Ends the wait of a command like `BLPOP`. Returns whether that has given the command its reply.
+    pub(crate) async fn unblock(&self, with_error: bool) -> bool {
+        let (unblocked, outcome) = oneshot::channel();
+        match &mut self.about().wait {
+            wait @ Wait::Waiting => *wait = Wait::Unblocking { with_error, unblocked },
+            _ => return false,
+        }
+        self.inbox.interrupt();
+        outcome.await.is_ok()
+    }
+
+    /// The request of `CLIENT UNBLOCK`, if there is one.
+    pub(crate) fn take_unblocking(&self) -> Wait {
+        match &mut self.about().wait {
+            wait @ Wait::Unblocking { .. } => std::mem::take(wait),
+            _ => Wait::None,
+        }
+    }
+
+    /// Says whether it may have a write in flight: see [`pause`](crate::monitoring::pause).
+    pub(crate) fn set_writing(&self, is_writing: bool) {
+        if self.is_writing.load(Ordering::Relaxed) != is_writing {
+            self.is_writing.store(is_writing, Ordering::SeqCst);
+        }
+    }
+
+    pub(crate) fn is_writing(&self) -> bool {
+        self.is_writing.load(Ordering::SeqCst)
+    }
+
+    /// The letters of its state, as Redis has them.
+    fn flags(&self, about: &About) -> String {
+        let modes = &about.modes;
+        let flags = [
+            ('O', modes.is_monitor),
+            ('P', modes.is_subscribed()),
+            ('x', modes.queued.is_some()),
+            ('b', about.is_blocked || about.is_paused),
+            ('t', modes.redirect.is_some()),
+            ('R', modes.is_redirect_broken),
+            ('B', modes.broadcasts),
+            ('U', self.endpoints.is_unix),
+            ('e', modes.no_evict),
+            ('T', modes.no_touch),
+        ];
+        let flags: String = flags.iter().filter(|(_, is_set)| *is_set).map(|it| it.0).collect();
+        if flags.is_empty() { "N".into() } else { flags }
+    }
+
+    /// Its line in `CLIENT LIST`.
     pub(crate) fn line(&self) -> String {
-        let about = self.about().clone();
-        let mut line = String::new();
-        // Writing to a string does not fail.
-        let _ = writeln!(
-            line,
-            "id={} addr={} name={} age={} idle={} db={} resp={} cmd={} user={} lib-name={} lib-ver={}",
+        let (pushes, pushed_bytes) = self.inbox.size();
+        let [input, room, arguments, output] =
+            [Gauge::Input, Gauge::InputRoom, Gauge::Arguments, Gauge::Output]
+                .map(|it| self.gauge(it));
+        let (about, Endpoints { address, local_address, descriptor, .. }) =
+            (self.about(), &self.endpoints);
+        let Modes { channels, patterns, shard_channels, queued_bytes, watched, .. } = about.modes;
+        let descriptor = descriptor.unwrap_or(-1);
+        let unsent = output + pushed_bytes as u64;
+        format!(
+            "id={} addr={address} laddr={local_address} fd={descriptor} name={} age={} idle={} flags={}{} db={} \
+             sub={channels} psub={patterns} ssub={shard_channels} multi={} watch={watched} qbuf={input} qbuf-free={room} \
+             argv-mem={arguments} multi-mem={queued_bytes} obl={output} oll={pushes} omem={unsent} tot-mem={} events={} \
+             cmd={} user={} redir={} resp={} lib-name={} lib-ver={} tot-net-in={} tot-net-out={} tot-cmds={}\n",
             self.id,
-            self.address,
             about.name,
-            self.connected.elapsed().as_secs(),
+            self.age().as_secs(),
             about.last_seen.elapsed().as_secs(),
+            self.flags(&about),
+            // Libraries that were written for Redis refuse a field that only Valkey has.
+            if about.takes_redirects { " capa=r" } else { "" },
             about.database,
-            if about.resp == Resp::V2 { 2 } else { 3 },
+            about.modes.queued.map_or(-1, |count| count as i64),
+            input + room + arguments + queued_bytes as u64 + unsent,
+            if output > 0 { "rw" } else { "r" },
             about.last_command,
             escaped(&about.user),
+            about.modes.redirect.map_or(-1, |id| id as i64),
+            if about.resp == Resp::V2 { 2 } else { 3 },
             about.library,
             about.library_version,
-        );
-        line
+            self.gauge(Gauge::ReadBytes),
+            self.gauge(Gauge::WrittenBytes),
+            self.gauge(Gauge::Commands),
+        )
     }
 }
 
-/// A user's name as one field of a line. The other fields need no escapes: they are checked when they are set.
+impl Modes {
+    pub(crate) fn is_subscribed(&self) -> bool {
+        self.channels + self.patterns + self.shard_channels > 0
+    }
+}
+
+/// A user's name or a path as one field of a line. The other fields need no escapes: they are checked when they are set.
 fn escaped(name: &str) -> String {
     let escape = |character: char| match character {
         ' ' => r"\x20".to_owned(),

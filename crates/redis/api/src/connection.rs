@@ -9,7 +9,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
@@ -21,8 +21,11 @@ use quorate_tls::Stream;
 use tokio::io::{AsyncReadExt, ReadHalf};
 use tokio::sync::watch;
 use tokio::task::coop::unconstrained;
+use tokio::time::{timeout, timeout_at};
 
+use crate::clients::Gauge;
 use crate::commands::table;
+use crate::monitoring::pause::Pause;
 use crate::output::Output;
 use crate::resp::request::{Limits, ProtocolError, RequestReader};
 use crate::resp::value::Value;
@@ -37,6 +40,8 @@ const USUAL_COMMANDS: usize = 16;
 /// How much is read at a time: little while a client sends little, so that thousands of idle ones take little memory.
 const READ_BYTES: usize = 4 << 10;
 const READ_BYTES_BUSY: usize = 64 << 10;
+/// For how long a killed client may go on sending before its socket is closed.
+const LINGER: Duration = Duration::from_secs(1);
 
 /// What a client may send. A request fits into an entry of the log.
 const LIMITS: Limits =
@@ -52,7 +57,7 @@ pub(crate) struct Connection {
     /// How many bytes the last two reads have brought. The last alone may be the short rest of a long pipeline.
     last_reads: [usize; 2],
     requests: RequestReader,
-    /// Requests that wait while the session is blocked.
+    /// Requests that wait while the session is blocked or paused.
     postponed: Vec<Vec<Bytes>>,
     /// The span of the sampled command that the session is blocked by.
     blocked_span: Option<OpenSpan>,
@@ -79,7 +84,7 @@ impl Connection {
         // Either way the port is closed.
         let stopped = async move { stopped.changed().await.unwrap_or_default() }.boxed().fuse();
         let (reader, writer) = tokio::io::split(stream);
-        let config = &service.config;
+        let (config, client) = (&service.config, session.client.clone());
         Connection {
             users_changed: session.access.next_change().boxed(),
             session,
@@ -97,7 +102,8 @@ impl Connection {
                 config.unread_timeout,
                 service.reply_memory.reservation(),
                 service.stats.open_connection(),
-            ),
+            )
+            .counted_for(client),
             is_read: false,
             stopped,
         }
@@ -106,11 +112,19 @@ impl Connection {
     /// Serves the client until it goes, or has done what ends the connection.
     pub(crate) async fn serve(mut self) -> io::Result<()> {
         loop {
+            if self.session.client.inbox.take_interrupt() {
+                Box::pin(self.session.obey(&mut self.output)).await?;
+            }
+            self.session.end_writes();
             if !self.session.is_over && !self.session.may_ask() {
                 Box::pin(self.session.end_access(&mut self.output)).await?;
             }
             if !self.session.is_over && self.session.client.inbox.has_news() {
                 Box::pin(self.session.push(&mut self.output)).await?;
+            }
+            if let Some(pause) = self.session.observer.pause.filter(|_| !self.session.is_over) {
+                Box::pin(self.sit_out(pause)).await?;
+                continue;
             }
             if self.session.blocked.is_some() {
                 let span = self.blocked_span.take();
@@ -139,7 +153,7 @@ impl Connection {
             self.session.subscriber.last_change = None;
             let is_over = self.session.is_over || self.is_read;
             if is_over && self.output.is_done() {
-                return self.output.end().await;
+                return Box::pin(self.close()).await;
             }
             if is_over || self.output.is_full() {
                 self.output.write_in_time().await?;
@@ -147,6 +161,39 @@ impl Connection {
                 self.read().await?;
             }
         }
+    }
+
+    /// Ends the connection. If a killed client's next request met a closed socket, the reset could destroy its last reply.
+    async fn close(&mut self) -> io::Result<()> {
+        self.output.end().await?;
+        if self.session.client.is_killed() {
+            let mut sink = tokio::io::sink();
+            timeout(LINGER, tokio::io::copy(&mut self.reader, &mut sink)).await.ok().transpose()?;
+        }
+        Ok(())
+    }
+
+    /// Waits until a pause may be over, or something else happens. The commands of a client that goes meanwhile are dropped.
+    async fn sit_out(&mut self, pause: Pause) -> io::Result<()> {
+        let (service, client) = (self.session.service.clone(), self.session.client.clone());
+        let timeout = self.session.blocked.as_ref().and_then(|blocked| blocked.timeout_in_pause());
+        let until = timeout.map_or(pause.until, |timeout| timeout.min(pause.until));
+        let may_read = self.input.len() < READ_BYTES_BUSY;
+        tokio::select! {
+            read = self.read(), if may_read => read?,
+            () = client.inbox.news() => {}
+            _ = timeout_at(until, service.monitoring.pauses.changed(pause)) => self.session.set_pause(None),
+        }
+        self.session.is_over |= self.is_read;
+        Ok(())
+    }
+
+    /// Reads what has arrived, without waiting. None if nothing has.
+    fn read_now(&mut self) -> io::Result<Option<usize>> {
+        let read =
+            unconstrained(self.reader.read_buf(&mut self.input)).now_or_never().transpose()?;
+        self.session.client.count_read(read.unwrap_or(0));
+        Ok(read)
     }
 
     /// As [`Session::serve`]. Requests that have arrived together have one span, because they share their entries.
@@ -181,7 +228,7 @@ impl Connection {
             subscriber.change.take().filter(|_| self.session.blocked.is_none());
         if subscriber.last_change.is_some() && self.input.len() < READ_BYTES {
             self.input.reserve(READ_BYTES);
-            unconstrained(self.reader.read_buf(&mut self.input)).now_or_never().transpose()?;
+            self.read_now()?;
         }
         Ok(())
     }
@@ -204,11 +251,12 @@ impl Connection {
                 chance = &mut chance => Some(chance),
                 () = client.inbox.news() => None,
             };
-            if !self.session.may_ask() {
+            if !self.session.may_ask() || client.inbox.is_interrupted() {
                 return Ok(());
             }
             if let Some(due) = due {
                 drop(chance);
+                let Some(due) = self.session.unless_paused(due) else { return Ok(()) };
                 self.session.track_again();
                 return self.session.try_again(due, &mut self.output).await;
             }
@@ -250,6 +298,7 @@ impl Connection {
     async fn refuse(&mut self, why: String) -> io::Result<()> {
         self.session.service.say_closed(&self.session.client, &why);
         self.session.is_over = true;
+        self.session.client.counters.count_error(why.as_bytes());
         self.output.put(&Value::error(why), self.session.resp).await
     }
 
@@ -267,11 +316,15 @@ impl Connection {
             && self.requests.memory() == 0
         {
             // All that has arrived before the error is sent belongs to the same pipeline.
-            match unconstrained(self.reader.read_buf(&mut self.input)).now_or_never().transpose()? {
+            match self.read_now()? {
                 Some(1..) => return Ok(()),
                 _ => self.session.access.end_pipeline(),
             }
         }
+        let client = &self.session.client;
+        client.set(Gauge::Input, self.input.len());
+        client.set(Gauge::InputRoom, self.input.capacity() - self.input.len());
+        client.set(Gauge::Arguments, self.requests.memory());
         let is_writing = !self.output.is_done();
         let read = tokio::select! {
             biased;
@@ -285,6 +338,7 @@ impl Connection {
             () = self.session.client.inbox.news() => return Ok(()),
         };
         self.is_read = read == 0;
+        self.session.client.count_read(read);
         self.last_reads = [self.last_reads[1], read];
         let unfinished = self.input.len() + self.requests.memory();
         if unfinished <= 2 * READ_BYTES_BUSY {

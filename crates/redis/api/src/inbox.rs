@@ -32,6 +32,8 @@ pub(crate) enum Push {
     Invalidation(Option<Bytes>),
     /// The same for another client, which redirects to this one.
     Redirected(Option<Bytes>),
+    /// A line of `MONITOR`, in RESP.
+    Monitored(Bytes),
 }
 
 /// Why a connection is to be closed.
@@ -49,6 +51,8 @@ pub(crate) struct Inbox {
     queue: Mutex<Queue>,
     /// Whether there is a push or an end. A connection looks at this for each request, so it takes no lock.
     has_news: AtomicBool,
+    /// Whether another client has killed or unblocked this one.
+    is_interrupted: AtomicBool,
     waker: AtomicWaker,
 }
 
@@ -81,6 +85,7 @@ impl Push {
                 let bytes = own + key.as_ref().map_or(0, Bytes::len);
                 (bytes, bytes)
             }
+            Push::Monitored(line) => (own + line.len(), own + line.len()),
         }
     }
 }
@@ -123,9 +128,25 @@ impl Inbox {
         self.waker.wake();
     }
 
-    /// How many pushes wait.
-    pub(crate) fn len(&self) -> usize {
-        lock(&self.queue).pushes.len()
+    /// Wakes the connection, so that it sees what another client has done to it.
+    pub(crate) fn interrupt(&self) {
+        self.is_interrupted.store(true, Ordering::Release);
+        self.waker.wake();
+    }
+
+    pub(crate) fn is_interrupted(&self) -> bool {
+        self.is_interrupted.load(Ordering::Acquire)
+    }
+
+    /// Whether it was interrupted since the last call.
+    pub(crate) fn take_interrupt(&self) -> bool {
+        self.is_interrupted() && self.is_interrupted.swap(false, Ordering::AcqRel)
+    }
+
+    /// How many pushes wait, and their bytes.
+    pub(crate) fn size(&self) -> (usize, usize) {
+        let queue = lock(&self.queue);
+        (queue.pushes.len(), queue.bytes)
     }
 
     /// The next push, if there is one. The end comes behind the last.
@@ -163,9 +184,9 @@ impl Inbox {
         self.has_news.load(Ordering::Acquire)
     }
 
-    /// Waits until there is a push or an end.
+    /// Waits until there is a push, an end or an interrupt.
     pub(crate) async fn news(&self) {
-        self.until(|| self.has_news()).await;
+        self.until(|| self.has_news() || self.is_interrupted()).await;
     }
 
     /// Waits until the client has left too much unread.

@@ -16,6 +16,7 @@
 //! | `scripting/`, `messages/` | run Lua; bring messages and invalidations to this node's clients |
 //! | `router.rs`, `walk.rs`, `batcher.rs`, `loads.rs` | ask the shards: for some keys, all keys, or many clients together |
 //! | `port.rs`, `access.rs` | decide which keys a command may combine, and whether a connection may use data |
+//! | `monitoring/` | counts and logs commands, for `INFO`, `SLOWLOG` and `MONITOR` |
 //! | `audit.rs`, `error_code.rs` | describe changes and errors, for the audit log and for metrics |
 //! | `commands/` | the command table: name, arity, flags, keys, category, feature level and parser |
 //! | `parse/`, `operation.rs` | turn a request into an operation |
@@ -45,7 +46,9 @@ pub mod keyspace;
 mod loads;
 pub mod memory;
 mod messages;
+mod monitoring;
 mod mutex;
+mod no_touch;
 mod operation;
 mod output;
 mod parse;

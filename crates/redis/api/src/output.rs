@@ -1,7 +1,8 @@
 //! Replies on their way to a client.
 
 use std::io;
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes, BytesMut};
 use quorate_frontend::memory_budget::Reservation;
@@ -10,6 +11,7 @@ use quorate_tls::Stream;
 use tokio::io::{AsyncWriteExt, WriteHalf};
 use tokio::time::timeout;
 
+use crate::clients::{Client, Gauge};
 use crate::error_code;
 use crate::resp::value::{Resp, Value};
 
@@ -34,6 +36,10 @@ pub(crate) struct Output {
     /// Whether they have taken all of it.
     is_scarce: bool,
     stats: OpenConnection,
+    /// The client whose bytes are counted.
+    client: Option<Arc<Client>>,
+    /// See [`Output::take_wait`].
+    waited: Duration,
 }
 
 impl Output {
@@ -71,6 +77,8 @@ impl Output {
             reservation,
             is_scarce,
             stats,
+            client: None,
+            waited: Duration::ZERO,
         }
     }
 
@@ -92,6 +100,16 @@ impl Output {
         self.stats.take_error()
     }
 
+    /// The same, with its bytes counted as a client's.
+    pub(crate) fn counted_for(self, client: Arc<Client>) -> Self {
+        Output { client: Some(client), ..self }
+    }
+
+    /// For how long replies have waited for the client since the previous call.
+    pub(crate) fn take_wait(&mut self) -> Duration {
+        std::mem::take(&mut self.waited)
+    }
+
     /// Adds a reply, and waits for the client while there are too many.
     pub(crate) async fn put(&mut self, value: &Value, resp: Resp) -> io::Result<()> {
         if self.buffer.is_empty() {
@@ -104,8 +122,11 @@ impl Output {
         if self.buffer.len() > FREE_BYTES {
             self.is_scarce = self.reservation.grow_to(self.buffer.len()).is_err();
         }
+        self.client.iter().for_each(|client| client.set(Gauge::Output, self.buffer.len()));
         while self.is_full() {
+            let began = Instant::now();
             self.write_in_time().await?;
+            self.waited += began.elapsed();
         }
         Ok(())
     }
@@ -120,6 +141,10 @@ impl Output {
             }
             (self.is_flushed, self.last_bytes) = (false, written);
             self.buffer.advance(written);
+            if let Some(client) = &self.client {
+                client.count_written(written);
+                client.set(Gauge::Output, self.buffer.len());
+            }
             if self.buffer.len() <= FREE_BYTES {
                 self.reservation.clear();
                 self.is_scarce = false;

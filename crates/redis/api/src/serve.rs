@@ -11,8 +11,12 @@ use quorate_tls::{LogThrottle, Stream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime;
 use tokio::task::JoinSet;
+use tokio::time::{MissedTickBehavior, interval};
 
+use crate::clients::Endpoints;
 use crate::connection::Connection;
+use crate::monitoring::counters::Total;
+use crate::monitoring::rates::SAMPLE_EVERY;
 use crate::port::Port;
 use crate::service::Service;
 use crate::session::state::Session;
@@ -56,11 +60,19 @@ async fn accept_all(
     // Dropping the set ends every connection.
     let mut connections = JoinSet::new();
     let (stop, stopped) = tokio::sync::watch::channel(false);
+    let mut sampling = interval(SAMPLE_EVERY);
+    sampling.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let (accepted, permit) = tokio::select! {
             () = &mut shutdown => break,
             Some(_) = connections.join_next() => continue,
             accepted = accepting.next() => accepted?,
+            _ = sampling.tick() => {
+                let counters = &service.monitoring.counters;
+                counters.of_this_thread().add(Total::RejectedConnections, accepting.take_refused());
+                service.monitoring.rates.sample(counters);
+                continue;
+            }
         };
         let thread = service.loops.next_thread().cloned();
         let is_elsewhere = thread.is_some();
@@ -74,7 +86,12 @@ async fn accept_all(
             if is_elsewhere {
                 stream.move_to_this_thread();
             }
-            let client = service.clients.add(caller.address, None);
+            let socket =
+                service.settings.startup.facts.iter().find(|(name, _)| *name == "unixsocket");
+            let endpoints =
+                Endpoints::of(&stream, caller.address, socket.map_or("", |(_, path)| path));
+            let local_ip = stream.tcp().local_addr().ok().map(|address| address.ip());
+            let client = service.clients.add(endpoints, local_ip);
             let _open = Open { service: service.clone(), id: client.id };
             let session = Session::new(service.clone(), port, client);
             let served = Connection::new(&service, session, stream, stopped).serve().await;

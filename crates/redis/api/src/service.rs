@@ -21,6 +21,7 @@ use crate::keyspace::{Keyspace, Users};
 use crate::loads::Loads;
 use crate::messages::hub::Hub;
 use crate::messages::link;
+use crate::monitoring::Monitoring;
 use crate::scripting::registry::Registry;
 use crate::sentinel::Sentinel;
 use crate::settings::{NodeSettings, Startup};
@@ -72,6 +73,7 @@ pub struct Service {
     pub(crate) users: Option<Arc<dyn Users>>,
     pub(crate) config: Config,
     pub(crate) clients: Clients,
+    pub(crate) monitoring: Monitoring,
     pub(crate) loads: Loads,
     pub(crate) scripts: Registry,
     pub(crate) hub: Arc<Hub>,
@@ -95,6 +97,7 @@ impl Service {
         let coordinated = Arc::new(Coordinated::new(keyspace));
         let keyspace: Arc<dyn Keyspace> = coordinated.clone();
         let reply_memory = Arc::new(MemoryBudget::new(config.reply_memory_bytes));
+        let monitoring = Monitoring::new();
         Service {
             hub: Arc::new(Hub::new(
                 keyspace.clone(),
@@ -107,9 +110,9 @@ impl Service {
             keyspace,
             coordinated,
             users,
-            clients: Clients::default(),
+            clients: Clients::new(monitoring.counters.clone()),
+            monitoring,
             loads: Loads::default(),
-
             loops: EventLoops::default(),
             permits: Arc::new(Semaphore::new(config.connections_max)),
             exports: Semaphore::new(EXPORTS_MAX),
@@ -166,6 +169,42 @@ impl Service {
     /// How many clients are connected.
     pub fn connections(&self) -> usize {
         self.clients.count()
+    }
+
+    /// `slowlog-log-slower-than`: the time from which on a command is in the slow log. None is if this is negative.
+    pub fn slowlog_slower_than_us(&self) -> i64 {
+        self.monitoring.slow_log.slower_than_us.load(Ordering::Relaxed)
+    }
+
+    /// Sets [`Service::slowlog_slower_than_us`].
+    pub fn set_slowlog_slower_than_us(&self, micros: i64) {
+        self.monitoring.slow_log.slower_than_us.store(micros, Ordering::Relaxed);
+    }
+
+    /// `slowlog-max-len`: how many entries the slow log keeps.
+    pub fn slowlog_max_len(&self) -> u64 {
+        self.monitoring.slow_log.entries_max()
+    }
+
+    /// Sets [`Service::slowlog_max_len`].
+    pub fn set_slowlog_max_len(&self, entries: u64) {
+        self.monitoring.slow_log.set_entries_max(entries);
+    }
+
+    /// `latency-monitor-threshold`: the time from which on a command is an event of `LATENCY`. None is if this is 0.
+    pub fn latency_threshold_ms(&self) -> u64 {
+        self.monitoring.latency.threshold_ms.load(Ordering::Relaxed)
+    }
+
+    /// Sets [`Service::latency_threshold_ms`].
+    pub fn set_latency_threshold_ms(&self, ms: u64) {
+        self.monitoring.latency.threshold_ms.store(ms, Ordering::Relaxed);
+    }
+
+    /// `CONFIG RESETSTAT`: sets this node's counters of `INFO` to 0. Its metrics and the counters of shards stay.
+    pub fn reset_stats(&self) {
+        self.monitoring.counters.reset();
+        self.monitoring.rates.reset();
     }
 
     /// Whether clients must log in.

@@ -44,6 +44,11 @@ impl TransactionSize {
         Ok(())
     }
 
+    /// The memory that is counted.
+    pub(crate) fn memory(&self) -> usize {
+        self.memory
+    }
+
     /// Takes back what was added last.
     pub(crate) fn take_back(&mut self, bytes: usize, overhead: usize) {
         (self.bytes, self.memory) = (self.bytes - bytes, self.memory - bytes - overhead);

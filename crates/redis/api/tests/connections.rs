@@ -91,8 +91,8 @@ async fn wrong_input_ends_its_connection_with_an_error_after_what_came_before() 
         ("*1\r\nPING\r\n", "-ERR Protocol error: expected '$', got 'P'\r\n"),
         ("SET a 1\nQUIT\nSET a 2\n", "+OK\r\n+OK\r\n"),
         (
-            "GET a\nMONITOR\n",
-            "$1\r\n1\r\n-ERR MONITOR is refused: it would slow all clients down\r\n",
+            "GET a\nFAILOVER\n",
+            "$1\r\n1\r\n-ERR FAILOVER is refused: leaders are chosen by the cluster\r\n",
         ),
         (
             "CLIENT REPLY OFF\nPING\nCLIENT REPLY ON\nCLIENT REPLY SKIP\nPING\nECHO a\n",

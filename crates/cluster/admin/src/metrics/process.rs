@@ -25,7 +25,7 @@ pub(super) fn encode(process: &ProcessStats, encoder: &mut DescriptorEncoder) ->
             gauge(encoder, name, help, value)?;
         }
     }
-    let Some(Times { worked, started }) = process.times else { return Ok(()) };
+    let Some(Times { worked, started, .. }) = process.times else { return Ok(()) };
     let (metric, name) = (ConstCounter::new(worked), "process_cpu_seconds");
     let help = "How long processors have worked for the process";
     metric.encode(encoder.encode_descriptor(name, help, None, metric.metric_type())?)?;

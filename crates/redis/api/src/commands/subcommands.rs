@@ -70,9 +70,9 @@ static LINES: &[(&str, &[Line])] = subcommands! {
         "info" 2 [Loading NoScript Stale] "", "Describes the connection";
         "kill" -3 [Admin Loading NoScript Stale] "<address>|<filter> <value> ...", "Closes connections of this node";
         "list" -2 [Admin Loading NoScript Stale] "[<filter> <value> ...]", "Describes the connections of this node";
-        "no-evict" 3 [Admin AllowBusy Loading NoScript Stale] "ON|OFF", "Accepted; connections are never evicted";
-        "no-touch" 3 [AllowBusy Loading NoScript Stale] "ON|OFF", "Accepted";
-        "pause" -3 [Admin Loading NoScript Stale] "<milliseconds> [WRITE|ALL]", "Holds the commands of clients back";
+        "no-evict" 3 [Admin AllowBusy Loading NoScript Stale] "ON|OFF", "Sets the flag e; connections are never evicted";
+        "no-touch" 3 [AllowBusy Loading NoScript Stale] "ON|OFF", "Keeps reads from counting as accesses for eviction";
+        "pause" -3 [Admin Loading NoScript Stale] "<milliseconds> [WRITE|ALL]", "Holds back the commands of this node's clients";
         "reply" 3 [AllowBusy Loading NoMulti NoScript Stale] "ON|OFF|SKIP", "Turns replies on or off";
         "setinfo" 4 [AllowBusy Loading NoScript Stale] "LIB-NAME|LIB-VER <value>", "Records the library of the client";
         "setname" 3 [AllowBusy Loading NoScript Stale] "<name>", "Names the connection";
@@ -114,15 +114,12 @@ static LINES: &[(&str, &[Line])] = subcommands! {
         "load" -3 [DenyOom NoScript Write] "[REPLACE] <code>", "Loads a library for all nodes";
     }
     "latency" {
-        "doctor" 2 [Admin Loading NoScript Stale] "", "Reports on latency in words";
         "histogram" -2 [Admin Loading NoScript Stale] "[<command> ...]", "Tells how long the calls of each command took";
         "history" 3 [Admin Loading NoScript Stale] "<event>", "Lists the samples of an event";
         "latest" 2 [Admin Loading NoScript Stale] "", "Lists the last sample of each event";
         "reset" -2 [Admin Loading NoScript Stale] "[<event> ...]", "Forgets samples";
     }
     "memory" {
-        "doctor" 2 [] "", "Reports on memory in words";
-        "stats" 2 [] "", "Tells how much memory the node uses";
         "usage" -3 [ReadOnly] OfSubcommand "<key> [SAMPLES <count>]", "Tells the bytes that a key takes";
     }
     "module" {

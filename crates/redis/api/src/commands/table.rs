@@ -19,11 +19,11 @@ use super::subcommands::Container;
 use crate::answer::CROSS_SLOT;
 use crate::operation::{Control, Keyed, Local, Operation};
 use crate::parse::stream::{entries, events, groups, reads};
-use crate::parse::words::{SYNTAX, wrong_arity};
+use crate::parse::words::{SYNTAX, quoted, wrong_arity};
 use crate::parse::{
     bitmap, blocking, cardinality, databases, dump, field_expiry, geo, hashes, keys, lists, lock,
-    message, object, ranges, rate_limit, sets, sort, sorted_sets, stateless, strings, task, wait,
-    walks,
+    memory, message, object, ranges, rate_limit, sets, sort, sorted_sets, stateless, strings, task,
+    wait, walks,
 };
 use crate::resp::value::ErrorText;
 
@@ -49,7 +49,7 @@ macro_rules! table {
 pub(super) static SPECS: &[Spec] = table! {
     Connection {
         "auth" -2 [AllowBusy Fast Loading NoAuth NoScript Stale] None, Strings, Session(Local::Auth), "Logs a user in";
-        "client" -2 [] None, Strings, Session(Local::Client), "Names and lists connections; tracks the keys that a client caches";
+        "client" -2 [] None, Strings, Session(Local::Client), "Lists, closes and pauses connections; tracks cached keys";
         "echo" 2 [Fast Loading Stale] None, Strings, Reply(stateless::ping), "Sends the text back";
         "hello" -1 [AllowBusy Fast Loading NoAuth NoScript Stale] None, Strings, Session(Local::Hello), "Chooses RESP2 or RESP3";
         "ping" -1 [Fast] None, Strings, Reply(stateless::ping), "Sends PONG or the text back";
@@ -173,12 +173,12 @@ pub(super) static SPECS: &[Spec] = table! {
             "Carries out commands of `quorate redis import` and `follow` exactly once; Redis does not have it";
         "info" -1 [Loading Stale] None, Strings, Session(Local::Info), "Describes the node";
         "lastsave" 1 [Fast Loading Stale] None, Strings, Reply(stateless::lastsave), "Answers 0, since a node saves no RDB file";
-        "latency" -2 [] None, Strings, Reply(stateless::latency),
-            "LATEST, HISTORY and RESET find nothing: the latency monitor is off";
+        "latency" -2 [] None, Strings, Session(Local::Latency), "Tells how long commands take on this node";
         "lolwut" -1 [Fast ReadOnly] None, Strings, Refused, "it concerns the inside of Redis";
-        "memory" -2 [] None, Strings, Refused, "it concerns the inside of Redis";
+        "memory" -2 [] OfSubcommand, Counted, Keyed(memory::memory), "USAGE tells the bytes of a key; the others are refused";
         "module" -2 [] None, Strings, Reply(stateless::module), "LIST finds nothing: there are no modules";
-        "monitor" 1 [Admin Loading NoScript Stale] None, Strings, Refused, "it would slow all clients down";
+        "monitor" 1 [Admin Loading NoMulti NoScript Stale] None, Strings, Session(Local::Monitor),
+            "Streams the commands of this node's clients";
         "psync" -3 [Admin NoAsyncLoading NoMulti NoScript] None, Strings, Refused, "replicas are placed by the cluster";
         "replconf" -1 [Admin AllowBusy Loading NoScript Stale] None, Strings, Session(Local::ReplConf),
             "Takes the options that `redis-cli --rdb` sends";
@@ -192,7 +192,7 @@ pub(super) static SPECS: &[Spec] = table! {
         "shutdown" -1 [Admin AllowBusy Loading NoMulti NoScript Stale] None, Strings, Session(Local::Shutdown),
             "Stops a node that runs as `redis-server`; others refuse it";
         "slaveof" 3 [Admin NoAsyncLoading NoScript Stale] None, Strings, Refused, "replicas are placed by the cluster";
-        "slowlog" -2 [] None, Strings, Reply(stateless::slowlog), "GET, LEN and RESET find nothing: the slow log is off";
+        "slowlog" -2 [] None, Strings, Session(Local::SlowLog), "Lists the slow commands of this node's clients";
         "swapdb" 3 [Fast Write] None, CrossShard, Keyed(databases::swapdb), "Exchanges the keys of two databases";
         "sync" 1 [Admin NoAsyncLoading NoMulti NoScript] None, Extended, Session(Local::Sync),
             "Sends all keys as an RDB file, for `redis-cli --rdb`";
@@ -459,6 +459,18 @@ pub(crate) fn find_full(name: &[u8]) -> Option<&'static Spec> {
 /// Each command, followed by its subcommands.
 pub(crate) fn all() -> impl Iterator<Item = &'static Spec> {
     SPECS.iter().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands()))
+}
+
+/// The error for a request whose subcommand is unknown, or does not take its number of words.
+pub(crate) fn wrong_subcommand(request: &[Bytes]) -> ErrorText {
+    let named = find(&request[0]).map(|spec| spec.resolve(request));
+    let what = match named.filter(|spec| spec.container().is_some()) {
+        Some(spec) if !spec.takes(request.len()) => return wrong_arity(spec.name),
+        Some(_) => "unknown subcommand or wrong number of arguments for",
+        None => "unknown subcommand",
+    };
+    let (command, name) = (quoted(&request[0]).to_uppercase(), quoted(&request[1]));
+    format!("ERR {what} '{name}'. Try {command} HELP.").into()
 }
 
 /// A command within `IMPORT`. It is in database 0, unless `DB number` comes before it.

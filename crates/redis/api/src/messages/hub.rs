@@ -192,6 +192,13 @@ impl Hub {
     }
 
     /// A link for each shard that is known. If one has been split since, its link finds that out.
+    /// How many topics of a kind have a client here.
+    pub(crate) fn count_topics(&self, kind: TopicKind) -> usize {
+        let table = lock(&self.table);
+        let topics = table.topics.range(Topic { kind, name: Bytes::new() }..);
+        topics.take_while(|(topic, _)| topic.kind == kind).count()
+    }
+
     fn first_links(&self) -> BTreeMap<Slot, Link> {
         let topology = self.keyspace.topology();
         let ranges = topology.shards().iter().flat_map(|shard| &shard.slots);

@@ -13,6 +13,7 @@ pub(crate) mod keys;
 pub(crate) mod limits;
 pub(crate) mod lists;
 pub(crate) mod lock;
+pub(crate) mod memory;
 pub(crate) mod message;
 pub(crate) mod object;
 pub(crate) mod ranges;

@@ -1,9 +1,8 @@
 //! Commands whose reply depends on no state.
 //!
-//! Monitoring tools get the answers of a primary that logs every write, has no modules, and has its slow log and its latency
-//! monitor turned off.
+//! Monitoring tools get the answers of a primary that logs every write and has no modules.
 
-use super::words::{Parsed, Request, integer, wrong_arity};
+use super::words::{Parsed, Request, wrong_arity};
 use crate::resp::value::Value;
 
 const EMPTY: Value = Value::Array(Vec::new());
@@ -34,25 +33,5 @@ pub(crate) fn module(request: &Request) -> Parsed<Value> {
     match (request[1].to_ascii_lowercase().as_slice(), &request[2..]) {
         (b"list", []) => Ok(EMPTY),
         _ => Err("ERR only MODULE LIST is covered; there are no modules".into()),
-    }
-}
-
-pub(crate) fn slowlog(request: &Request) -> Parsed<Value> {
-    match (request[1].to_ascii_lowercase().as_slice(), &request[2..]) {
-        (b"get", [count]) if !integer(count).is_ok_and(|count| count >= -1) => {
-            Err("ERR count should be greater than or equal to -1".into())
-        }
-        (b"get", [] | [_]) => Ok(EMPTY),
-        (b"len", []) => Ok(Value::Integer(0)),
-        (b"reset", []) => Ok(Value::OK),
-        _ => Err("ERR only SLOWLOG GET [count], LEN and RESET are covered".into()),
-    }
-}
-
-pub(crate) fn latency(request: &Request) -> Parsed<Value> {
-    match (request[1].to_ascii_lowercase().as_slice(), &request[2..]) {
-        (b"latest", []) | (b"history", [_]) => Ok(EMPTY),
-        (b"reset", _) => Ok(Value::Integer(0)),
-        _ => Err("ERR only LATENCY LATEST, HISTORY event and RESET are covered".into()),
     }
 }

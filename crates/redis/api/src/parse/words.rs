@@ -55,6 +55,11 @@ pub(crate) fn positive(text: &[u8]) -> Result<u64, ErrorText> {
     number.ok_or("ERR value is out of range, must be positive".into())
 }
 
+/// A client's word, to be quoted in an error.
+pub(crate) fn quoted(word: &[u8]) -> String {
+    String::from_utf8_lossy(&word[..word.len().min(128)]).into_owned()
+}
+
 /// The error of a request with too few or too many words.
 pub(crate) fn wrong_arity(name: &str) -> ErrorText {
     format!("ERR wrong number of arguments for '{name}' command").into()

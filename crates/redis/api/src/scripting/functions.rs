@@ -12,9 +12,9 @@ use quorate_redis::{Reply, pattern, wire};
 use super::catalog::{Catalog, Declared, Library, decode};
 use super::lua;
 use super::registry::{Registry, ask_registry, check, kill};
-use super::source::{self, quoted};
+use super::source;
 use crate::mutex::lock;
-use crate::parse::words::{are_flush_options, wrong_arity};
+use crate::parse::words::{are_flush_options, quoted, wrong_arity};
 use crate::resp::value::{ErrorText, Value};
 
 const CATALOG_BYTES_MAX: usize = 8 << 20;

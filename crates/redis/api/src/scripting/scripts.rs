@@ -8,9 +8,9 @@ use quorate_redis::script::Script;
 use super::cache::{Cache, DIGEST_BYTES};
 use super::lua;
 use super::registry::{Registry, ask_registry, check, kill};
-use super::source::{self, quoted};
+use super::source;
 use crate::mutex::lock;
-use crate::parse::words::{are_flush_options, wrong_arity};
+use crate::parse::words::{are_flush_options, quoted, wrong_arity};
 use crate::resp::value::{ErrorText, Value};
 
 pub(super) const NO_SCRIPT: ErrorText = ErrorText::Borrowed("NOSCRIPT No matching script.");

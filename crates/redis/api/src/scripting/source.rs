@@ -4,6 +4,7 @@ use bytes::Bytes;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
 use crate::parse::limits::SOURCE_TOO_LONG;
+use crate::parse::words::quoted;
 use crate::resp::value::ErrorText;
 
 /// The longest text. The compiler can't be interrupted.
@@ -113,9 +114,4 @@ pub(super) fn check_name(of: &str, name: &[u8]) -> Result<(), ErrorText> {
     }
     let rule = "letters, numbers, or underscores(_) and must be at least one character long";
     Err(format!("ERR {of} names can only contain {rule}").into())
-}
-
-/// A client's word, to be quoted in an error.
-pub(super) fn quoted(word: &[u8]) -> String {
-    String::from_utf8_lossy(&word[..word.len().min(128)]).into_owned()
 }

@@ -4,12 +4,15 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
 use super::attempt::{Transaction, execute};
 use super::state::{Blocked, Chance, Session};
+use crate::clients::Wait;
+use crate::monitoring::call::Call;
 use crate::operation::{Blocking, Keyed};
 use crate::output::Output;
 use crate::registration::Seniority;
@@ -17,9 +20,16 @@ use crate::resp::value::Value;
 use crate::{answer, loads};
 
 /// A time that is not reached.
-const NEVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
+pub(super) const NEVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
+
+const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
 
 impl Blocked {
+    /// When its time is over during a pause. One that waits for a load has no reply without another attempt.
+    pub(crate) fn timeout_in_pause(&self) -> Option<Instant> {
+        self.waiter.is_none().then_some(self.until)
+    }
+
     /// When a postponed attempt ends. The first does not: no shard has said yet that there is nothing.
     fn gives_up_at(&self) -> Instant {
         if self.seniority.was_registered() { self.until } else { Instant::now() + NEVER }
@@ -31,12 +41,16 @@ impl Session {
     pub(crate) async fn block(
         &mut self,
         blocking: Blocking,
+        call: Call,
         is_silent: bool,
         output: &mut Output,
     ) -> io::Result<()> {
         let until = Instant::now() + blocking.timeout.unwrap_or(NEVER).min(NEVER);
         let waiter = self.service.loads.join(&blocking.attempt.command);
         let is_queued = waiter.is_some() && Instant::now() < until;
+        self.show(&call);
+        self.observer.blocked = Some((call, Duration::ZERO));
+        self.client.about().wait = Wait::Waiting;
         self.client.about().is_blocked = waiter.is_some();
         let seniority = Arc::new(Seniority::new());
         self.blocked = Some(Blocked {
@@ -60,7 +74,7 @@ impl Session {
     ) -> io::Result<()> {
         let Some(blocked) = &mut self.blocked else { return Ok(()) };
         let (attempt, keyspace) = (blocked.blocking.attempt.clone(), &self.access);
-        let transaction = &mut blocked.transaction;
+        let (transaction, began) = (&mut blocked.transaction, Instant::now());
         let value = match (&blocked.waiter, &mut chance) {
             // A waiter may take its value from another client's read.
             (Some(waiter), _) => Some(match keyspace.confirm().await {
@@ -76,6 +90,7 @@ impl Session {
             }
             (None, Chance::TimedOut) => Some(Value::NullArray),
         };
+        self.observer.blocked.iter_mut().for_each(|(_, took)| *took += began.elapsed());
         let is_late = blocked.transaction.is_none() && blocked.gives_up_at() <= Instant::now();
         let Some(value) = value.or(is_late.then_some(Value::NullArray)) else {
             blocked.postponed = Some(chance);
@@ -86,22 +101,79 @@ impl Session {
             self.client.about().is_blocked = blocked.waiter.is_some();
             return Ok(());
         }
-        let value = if is_in_vain { Value::NullArray } else { value };
-        let is_silent = blocked.is_silent;
-        self.blocked = None;
+        self.end_wait(if is_in_vain { Value::NullArray } else { value }, output).await
+    }
+
+    /// Gives the command that the client waits for its reply.
+    async fn end_wait(&mut self, value: Value, output: &mut Output) -> io::Result<()> {
+        let is_silent = self.blocked.take().is_none_or(|blocked| blocked.is_silent);
         self.client.about().is_blocked = false;
+        self.client.about().wait = Wait::None;
+        self.service.stats.commands.fetch_add(1, Ordering::Relaxed);
+        if let Some((call, took)) = self.observer.blocked.take()
+            && self.client.counters.count_reply(&call, &value)
+        {
+            self.report_times([&call].into_iter(), took);
+        }
+        self.observer.take_time(output);
         std::mem::take(&mut self.trail.blocked).finish(&value);
         if is_silent { Ok(()) } else { output.put(&value, self.resp).await }
     }
 
+    /// What the client may do with a chance. None if a pause holds it back: then its element is left to others.
+    pub(crate) fn unless_paused(&mut self, chance: Chance) -> Option<Chance> {
+        let blocked = self.blocked.as_ref()?;
+        let is_late = blocked.timeout_in_pause().is_some_and(|until| until <= Instant::now());
+        let may_write = !blocked.blocking.attempt.command.is_read();
+        if blocked.transaction.is_some() || !self.meets_pause(may_write) {
+            return Some(chance);
+        }
+        is_late.then(|| {
+            self.set_pause(None);
+            Chance::TimedOut
+        })
+    }
+
+    /// Does what `CLIENT KILL` or `CLIENT UNBLOCK` of another client has asked for. No attempt runs meanwhile, but for a
+    /// transaction, which is awaited. So an element is either left where it is, or in the client's reply.
+    pub(crate) async fn obey(&mut self, output: &mut Output) -> io::Result<()> {
+        if self.client.is_killed() {
+            self.is_over = true;
+            self.subscriber.leave();
+            return self.stop_waiting(output).await;
+        }
+        let Wait::Unblocking { with_error, unblocked } = self.client.take_unblocking() else {
+            return Ok(());
+        };
+        self.cancel_attempt(output).await?;
+        let Some(blocked) = &mut self.blocked else { return Ok(()) };
+        let waits_for_load = blocked.waiter.is_some();
+        blocked.until = Instant::now();
+        self.set_pause(None);
+        // The other client may have gone.
+        let _ = unblocked.send(());
+        match (with_error, waits_for_load) {
+            (true, _) => self.end_wait(Value::error(UNBLOCKED), output).await,
+            (false, false) => self.end_wait(Value::NullArray, output).await,
+            (false, true) => Ok(()),
+        }
+    }
+
     /// The connection ends. If it is too late to cancel an attempt, the client still gets the reply.
     pub(crate) async fn stop_waiting(&mut self, output: &mut Output) -> io::Result<()> {
+        self.cancel_attempt(output).await?;
+        self.blocked = None;
+        self.client.about().wait = Wait::None;
+        Ok(())
+    }
+
+    /// Ends the transaction of an attempt. If that has found an element, the client is not blocked any more.
+    async fn cancel_attempt(&mut self, output: &mut Output) -> io::Result<()> {
         let transaction = self.blocked.as_ref().and_then(|it| it.transaction.as_ref());
         if let Some(ended) = transaction.map(Transaction::cancel) {
             ended.await;
             self.try_again(Chance::Attempt, output).await?;
         }
-        self.blocked = None;
         Ok(())
     }
 

@@ -2,7 +2,6 @@
 
 use std::io;
 use std::sync::atomic::Ordering;
-use std::time::Instant;
 
 use bytes::Bytes;
 use quorate_frontend::spans;
@@ -15,6 +14,7 @@ use crate::batcher::Batcher;
 use crate::commands::spec::{Flag, Spec};
 use crate::commands::table;
 use crate::keyspace::Keyspace;
+use crate::monitoring::call::{Call, Known};
 use crate::operation::{Blocking, Keyed, Local, Operation};
 use crate::output::Output;
 use crate::parse::words::{Parsed, Request, wrong_arity};
@@ -28,11 +28,13 @@ struct Awaited {
     value: Option<Value>,
     is_silent: bool,
     audit: Pending,
+    /// Its request, until that is reported.
+    call: Option<Call>,
 }
 
 impl Session {
     /// Carries out requests that have arrived together, and adds the replies to the output in their order. Returns those that
-    /// must wait until the session is not blocked any more.
+    /// must wait until the session is not blocked or paused any more.
     pub(crate) async fn serve(
         &mut self,
         requests: Vec<Vec<Bytes>>,
@@ -42,7 +44,7 @@ impl Session {
         // A command that is alone mostly goes to the batcher, and needs neither.
         let room = if is_alone { 0 } else { requests.len() };
         let (mut awaited, mut pipeline) = (Vec::with_capacity(room), Vec::with_capacity(room));
-        self.client.about().last_seen = Instant::now();
+        self.begin_requests(output);
         let mut requests = requests.into_iter();
         let (mut has_catalog, mut has_published) = (false, false);
         while let Some(request) = requests.next() {
@@ -51,9 +53,15 @@ impl Session {
                 self.is_over = true;
                 break;
             }
+            let mut spec = self.check(&request);
+            let named = spec.as_ref().ok().copied().or_else(|| table::find(&request[0]));
+            let command = named.and_then(|spec| Known::of(spec, &request));
+            if spec.is_ok() && command.is_some_and(|command| self.is_held_back(command)) {
+                self.tell(&mut awaited, &mut pipeline, output).await?;
+                return Ok([request].into_iter().chain(requests).collect());
+            }
             self.replies = self.replies.advance();
             let audit = self.begin_audit(&request);
-            let mut spec = self.check(&request);
             if spec.as_ref().is_ok_and(|spec| spec.is_call()) {
                 let found = calls::look_up(&self.service.scripts, &request, &mut has_catalog);
                 spec = Box::pin(found).await.and(spec);
@@ -65,12 +73,16 @@ impl Session {
                 self.await_subscribers().await;
             }
             let planned = spec.and_then(|spec| self.plan(spec, &request));
-            let value = match planned.unwrap_or_else(|error| self.refuse(&request, error)) {
+            let operation = planned.unwrap_or_else(|error| self.refuse(&request, error));
+            let call = Call { command, words: request, database: self.selection.database() };
+            let value = match operation {
                 Operation::Reply(value) if pipeline.is_empty() => Some(value),
                 Operation::Keyed(keyed) => {
                     if is_alone && let Some(value) = self.ask_with_others(&keyed).await {
                         self.service.stats.commands.fetch_add(1, Ordering::Relaxed);
                         audit.finish(&value);
+                        let took = self.observer.take_time(output);
+                        self.report(&call, &value, took);
                         if self.replies == Replies::All {
                             output.put(&value, self.resp).await?;
                         }
@@ -86,7 +98,7 @@ impl Session {
                     self.tell(&mut awaited, &mut pipeline, output).await?;
                     let is_silent = self.replies != Replies::All;
                     self.trail.blocked = audit;
-                    Box::pin(self.block(blocking, is_silent, output)).await?;
+                    Box::pin(self.block(blocking, call, is_silent, output)).await?;
                     if self.blocked.is_some() {
                         return Ok(requests.collect());
                     }
@@ -95,14 +107,15 @@ impl Session {
                 operation => {
                     // It may change how replies are told, and must see earlier writes. Even `PING` orders a pipeline.
                     self.tell(&mut awaited, &mut pipeline, output).await?;
-                    let request = Request { name, words: &request };
+                    let request = Request { name, words: &call.words };
                     // Boxed, so that the future of the commands on keys stays small.
                     Some(Box::pin(self.execute(operation, &request, output)).await?)
                 }
             };
             // Confirmations of subscriptions are pushes, which `CLIENT REPLY` does not silence.
             let is_silent = self.replies != Replies::All && !matches!(value, Some(Value::Raw(_)));
-            awaited.push(Awaited { value, is_silent, audit });
+            let call = self.report_unless_awaited(call, value.as_ref(), output);
+            awaited.push(Awaited { value, is_silent, audit, call });
             if self.is_over {
                 break;
             }
@@ -130,7 +143,7 @@ impl Session {
     fn may_share_batches(&self) -> bool {
         // A batch belongs to no trace.
         let is_traced = self.service.spans.is_some() && spans::current().is_some();
-        !self.signs() && self.access.is_confirmed() && !is_traced
+        !self.signs() && !self.access.is_no_touch() && self.access.is_confirmed() && !is_traced
     }
 
     /// Carries out a pipeline, and adds all awaited replies to the output.
@@ -140,22 +153,29 @@ impl Session {
         pipeline: &mut Vec<Keyed>,
         output: &mut Output,
     ) -> io::Result<()> {
+        let has_commands = !pipeline.is_empty();
         self.stamp_pipeline(pipeline);
         let mut pipeline = Pipeline::of_client(self.port, std::mem::take(pipeline));
         self.service.stats.commands.fetch_add(awaited.len() as u64, Ordering::Relaxed);
         if self.may_share_batches() {
             pipeline.ask_with_others(&self.batcher, self.keyspace()).await;
         }
-        for Awaited { value, is_silent, audit } in awaited.drain(..) {
-            let value = match value {
+        for Awaited { value, is_silent, audit, call } in awaited.iter_mut() {
+            let value = match value.take() {
                 Some(value) => value,
                 None => pipeline.next(self.keyspace()).await,
             };
-            audit.finish(&value);
-            if !is_silent {
+            std::mem::take(audit).finish(&value);
+            call.take_if(|call| !self.report_reply(call, &value));
+            if !*is_silent {
                 output.put(&value, self.resp).await?;
             }
         }
+        if has_commands {
+            let took = self.observer.take_time(output);
+            self.report_times(awaited.iter().filter_map(|it| it.call.as_ref()), took);
+        }
+        awaited.clear();
         Ok(())
     }
 
@@ -176,9 +196,7 @@ impl Session {
 
     /// Parses a request, and queues it if a transaction is open.
     fn plan(&mut self, spec: &'static Spec, request: &[Bytes]) -> Parsed<Operation> {
-        if std::mem::replace(&mut self.last_command, spec.name) != spec.name {
-            self.client.about().last_command = spec.name;
-        }
+        self.check_monitor(spec, request)?;
         match self.answer_subscriber(spec, request) {
             Some(Value::Error(error)) => return Err(error),
             Some(value) => return Ok(Operation::Reply(value)),

@@ -44,7 +44,7 @@ impl Session {
             }
             Local::Client => match self.respond_on_tracking(request).await {
                 Some(value) => value,
-                None => about_node::client(self, &request[1], &request[2..]),
+                None => self.respond_on_clients(request).await.unwrap_or_else(Value::Error),
             },
             Local::Cluster => match cluster::respond(self, request) {
                 Ok(value) => value,
@@ -55,6 +55,11 @@ impl Session {
             Local::Function => self.with_access(functions::respond(registry, request)).await,
             Local::Hello => login::hello(self, request).await,
             Local::Info => info::info(self, request).await,
+            Local::Latency => {
+                let monitoring = &self.service.monitoring;
+                monitoring.latency.respond(&monitoring.counters, request)
+            }
+            Local::Monitor => self.monitor(),
             Local::PubSub => pubsub::respond(&*self.access, request).await,
             Local::Quit => {
                 self.is_over = true;
@@ -70,6 +75,7 @@ impl Session {
             }
             Local::Sentinel => sentinel::respond(self, request),
             Local::Shutdown => shutdown::respond(self, &request[1..]),
+            Local::SlowLog => self.service.monitoring.slow_log.respond(request),
             Local::Subscribe(kind) | Local::Unsubscribe(kind) => {
                 let command = Subscription {
                     name: request.name,

@@ -4,7 +4,7 @@ use std::io;
 
 use bytes::Bytes;
 
-use super::about_node::is_name;
+use super::client::is_name;
 use super::state::Session;
 use crate::access::{NO_AUTH, REVOKED};
 use crate::answer::{self, REDIS_VERSION};
@@ -139,7 +139,10 @@ impl Session {
     /// nothing, stays open so that it can log in.
     pub(crate) async fn end_access(&mut self, output: &mut Output) -> io::Result<()> {
         let was_blocked = self.blocked.take().is_some();
-        let has_begun = was_blocked || self.is_in_transaction() || self.subscriber.is_active();
+        let has_begun = was_blocked
+            || self.is_in_transaction()
+            || self.subscriber.is_active()
+            || self.is_monitoring();
         if has_begun || self.access.login().is_some() {
             self.service.say_closed(&self.client, REVOKED);
             self.subscriber.leave();

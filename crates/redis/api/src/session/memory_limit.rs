@@ -8,53 +8,11 @@ use std::time::Duration;
 use quorate_redis::eviction::{Eviction, Settings, Usage};
 use quorate_redis::{Reply, Slot, SlotRange};
 
-use super::state::Session;
 use crate::keyspace::{Keyspace, Unavailable};
-use crate::port::Port;
-use crate::settings::policy_name;
 
 /// How often a slot that moves is asked for, and the pause between two tries.
 const MOVED_MAX: usize = 1000;
 const PAUSE: Duration = Duration::from_millis(5);
-
-/// Lines for two sections of `INFO`.
-pub(crate) struct Info {
-    pub(crate) memory: String,
-    pub(crate) stats: String,
-}
-
-/// What the shards of some slots tell together. Without slots or an answer, the lines that need them are left out.
-pub(crate) async fn info(
-    session: &Session,
-    slots: Option<&[SlotRange]>,
-    resident_bytes: i64,
-) -> Info {
-    let shards = match slots {
-        Some(slots) => survey(&*session.access, slots).await.ok(),
-        None => None,
-    };
-    let resident = format!("used_memory_rss:{resident_bytes}\r\n");
-    let Some(shards) = shards else {
-        let memory = format!("used_memory:{resident_bytes}\r\n{resident}");
-        return Info { memory, stats: String::new() };
-    };
-    let sum = |of: fn(&Usage) -> u64| shards.iter().map(of).fold(0, u64::saturating_add);
-    let settings = newest(&shards);
-    let limit = match session.port {
-        Port::Any => settings.bytes_max,
-        Port::Cluster => sum(|shard| shard.share_bytes),
-    };
-    let used = match settings.bytes_max {
-        0 => resident_bytes.unsigned_abs(),
-        _ => sum(|shard| shard.used_bytes),
-    };
-    let memory = format!(
-        "used_memory:{used}\r\n{resident}maxmemory:{limit}\r\nmaxmemory_policy:{}\r\nmaxmemory_counting_shards:{}\r\n",
-        policy_name(settings.policy),
-        sum(|shard| shard.is_counting.into()),
-    );
-    Info { memory, stats: format!("evicted_keys:{}\r\n", sum(|shard| shard.evicted_keys)) }
-}
 
 /// The settings, once all shards have them.
 pub(super) async fn get(keyspace: &dyn Keyspace) -> Result<Settings, Unavailable> {
@@ -82,7 +40,10 @@ async fn spread(keyspace: &dyn Keyspace, settings: Settings) -> Result<(), Unava
 }
 
 /// The usage of the shards that have some slots. If the first of them was never given settings, no other is asked.
-async fn survey(keyspace: &dyn Keyspace, slots: &[SlotRange]) -> Result<Vec<Usage>, Unavailable> {
+pub(super) async fn survey(
+    keyspace: &dyn Keyspace,
+    slots: &[SlotRange],
+) -> Result<Vec<Usage>, Unavailable> {
     let mut shards = Vec::new();
     for range in slots {
         let mut next = Some(range.first);
@@ -116,6 +77,6 @@ async fn ask(keyspace: &dyn Keyspace, slot: Slot, command: Eviction) -> Result<U
     Err(Unavailable::NotDone(format!("no shard takes slot {slot}")))
 }
 
-fn newest(shards: &[Usage]) -> Settings {
+pub(super) fn newest(shards: &[Usage]) -> Settings {
     shards.iter().map(|shard| shard.settings).max_by_key(|it| it.version).unwrap_or_default()
 }

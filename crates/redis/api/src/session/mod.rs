@@ -6,7 +6,7 @@
 //! | `transactions.rs`, `blocked.rs` | execute transactions, and commands that wait |
 //! | `local.rs` | chooses the handler of a command on the connection or the node |
 //! | the other files | are those handlers |
-//! | `stamps.rs` | numbers the connection's messages |
+//! | `stamps.rs`, `observer.rs` | number the connection's messages; report its commands to monitoring |
 //! | `state.rs`, `queue.rs`, `conflicts.rs` | hold the connection's state and its open transaction |
 //! | `attempt.rs` | executes one attempt of a command that waits |
 
@@ -14,6 +14,7 @@ mod about_node;
 mod attempt;
 mod audit;
 mod blocked;
+mod client;
 mod cluster;
 mod config;
 mod conflicts;
@@ -24,8 +25,10 @@ mod local;
 mod login;
 mod memory_limit;
 mod notifications;
+mod observer;
 mod queue;
 mod sentinel;
+mod shard_figures;
 mod shutdown;
 mod stamps;
 pub(crate) mod state;

@@ -9,6 +9,7 @@ use quorate_redis::database::Database;
 use super::conflicts::Conflicts;
 use crate::commands::selection::Selection;
 use crate::commands::spec::{Flag, Spec};
+use crate::monitoring::call::Call;
 use crate::operation::{Keyed, Local, Operation, Walk};
 use crate::parse::limits::is_limit;
 use crate::parse::words::Parsed;
@@ -96,7 +97,7 @@ impl Transaction {
         if let Some(queue) = &mut self.queue
             && !self.is_aborted
         {
-            self.size.add(bytes, size_of::<Queued>() + size_of_val(words))?;
+            self.size.add(bytes, size_of::<Queued>() + size_of::<Call>() + size_of_val(words))?;
             if let Queued::Local(Local::Script, ..) = queued {
                 self.scripts.add(words);
             }

@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use super::attempt;
 use super::audit::Trail;
+use super::observer::Observer;
 use super::queue::Transaction;
 use crate::access::Access;
 use crate::batcher::Batcher;
@@ -36,8 +37,7 @@ pub(crate) struct Session {
     pub(crate) subscriber: Subscriber,
     /// Whether the connection ends when the replies are sent.
     pub(crate) is_over: bool,
-    /// What `CLIENT LIST` has as its last command. To write the same again would take a lock for each command.
-    pub(super) last_command: &'static str,
+    pub(crate) observer: Observer,
     pub(super) batcher: Arc<Batcher>,
     pub(super) transaction: Transaction,
     pub(super) trail: Trail,
@@ -118,8 +118,7 @@ impl Session {
             wishes: Wishes::default(),
             replies: Replies::All,
             is_over: false,
-            last_command: "",
-
+            observer: Observer::new(),
             blocked: None,
         }
     }

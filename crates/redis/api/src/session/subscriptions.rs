@@ -157,10 +157,10 @@ impl Session {
     pub(crate) async fn push(&mut self, output: &mut Output) -> io::Result<()> {
         let client = self.client.clone();
         let overflow = || {
-            tracing::info!(client = client.id, "closes a subscriber that does not read");
+            tracing::info!(client = client.id, "closes a subscriber or monitor that does not read");
             Err(io::Error::other("the client does not read its messages"))
         };
-        for _ in 0..=client.inbox.len() {
+        for _ in 0..=client.inbox.size().0 {
             let next = match client.inbox.take() {
                 Ok(Some(push)) if !self.access.is_confirmed() => {
                     restrict(push, &self.access).await.map(Some)
@@ -177,7 +177,7 @@ impl Session {
                         "closes a subscriber that may miss messages"
                     );
                     self.subscriber.leave();
-                    (self.is_over, self.blocked) = (true, None);
+                    self.is_over = true;
                     break;
                 }
             };
@@ -196,6 +196,7 @@ impl Session {
             Push::Message(shared, pattern) => (shared, pattern),
             Push::Invalidation(key) => return self.invalidation(key),
             Push::Redirected(key) => return self.redirected(key),
+            Push::Monitored(line) => return self.is_monitoring().then_some(Value::Raw(line)),
         };
         let message = &shared.message;
         let kind = match (&pattern, message.is_sharded) {
@@ -214,7 +215,9 @@ impl Session {
 /// must not wait, so it names no key and flushes the whole cache.
 async fn restrict(push: Push, access: &Access) -> Result<Push, End> {
     match push {
-        Push::Message(..) => access.confirm().await.map(|()| push).map_err(|_| End::Gap),
+        Push::Message(..) | Push::Monitored(_) => {
+            access.confirm().await.map(|()| push).map_err(|_| End::Gap)
+        }
         Push::Invalidation(_) => Ok(Push::Invalidation(None)),
         Push::Redirected(_) => Ok(Push::Redirected(None)),
     }

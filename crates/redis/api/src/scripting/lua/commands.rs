@@ -137,7 +137,9 @@ impl<'a> Commands<'a> {
                 Value::Integer(Slot::of(key).number().into())
             }
             (Local::Command, _) => describe::respond(request),
-            (Local::Info, _) => info_text::render(self.call.scope == Scope::Slot, &[], request),
+            (Local::Info, _) => {
+                info_text::render(self.call.scope == Scope::Slot, |_| String::new(), request)
+            }
             (Local::PubSub, _) => match message::query(request) {
                 Ok(query) => self.pubsub(query)?,
                 Err(error) => Value::Error(error),

@@ -1,0 +1,244 @@
+//! Reports a connection's commands to [monitoring](crate::monitoring), and holds them back during a pause.
+//!
+//! The time of a command runs from when the connection turns to it until its reply is known. Waiting for an element, for a pause,
+//! or for a client that does not read is left out. Commands that are executed together share their time equally.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use quorate_redis::message::TopicKind;
+
+use super::state::Session;
+use crate::clients::{Gauge, Modes};
+use crate::commands::spec::{Flag, Spec};
+use crate::monitoring::call::{Call, Known};
+use crate::monitoring::pause::Pause;
+use crate::output::Output;
+use crate::resp::value::{ErrorText, Value};
+use crate::service::Service;
+
+/// What a connection keeps for monitoring.
+pub(crate) struct Observer {
+    /// Up to when its time is counted.
+    counted_upto: Instant,
+    /// What `CLIENT LIST` has as its last command. To write the same again would take a lock for each command.
+    last_command: &'static str,
+    /// The commands of the open transaction. As in Redis, they are reported at its `EXEC`.
+    queued: Vec<Call>,
+    has_queued_write: bool,
+    /// The command that the client is blocked by, and the time of its attempts.
+    pub(super) blocked: Option<(Call, Duration)>,
+    /// The pause that the next command waits for.
+    pub(crate) pause: Option<Pause>,
+    monitor: Option<Monitor>,
+    pub(super) no_evict: bool,
+}
+
+/// A client monitors until this is dropped.
+struct Monitor {
+    service: Arc<Service>,
+    id: u64,
+}
+
+impl Drop for Monitor {
+    fn drop(&mut self) {
+        self.service.monitoring.monitors.remove(self.id);
+    }
+}
+
+impl Observer {
+    pub(super) fn new() -> Self {
+        Observer {
+            counted_upto: Instant::now(),
+            last_command: "",
+            queued: Vec::new(),
+            has_queued_write: false,
+            blocked: None,
+            pause: None,
+            monitor: None,
+            no_evict: false,
+        }
+    }
+
+    /// The time that is not counted yet.
+    pub(super) fn take_time(&mut self, output: &mut Output) -> Duration {
+        let before = std::mem::replace(&mut self.counted_upto, Instant::now());
+        (self.counted_upto - before).saturating_sub(output.take_wait())
+    }
+}
+
+impl Session {
+    /// Begins to time requests that have arrived together.
+    pub(super) fn begin_requests(&mut self, output: &mut Output) {
+        self.observer.take_time(output);
+        self.client.about().last_seen = self.observer.counted_upto;
+    }
+
+    /// Notes the command that the connection turns to. Returns whether a pause holds it back.
+    pub(super) fn is_held_back(&mut self, command: &Known) -> bool {
+        let name = command.spec.name;
+        if std::mem::replace(&mut self.observer.last_command, name) != name {
+            self.client.about().last_command = name;
+        }
+        self.meets_pause(command.may_write || (self.observer.has_queued_write && name == "exec"))
+    }
+
+    /// Whether a pause holds a command back. If not, a write counts as in flight until [`Session::end_writes`].
+    pub(super) fn meets_pause(&mut self, may_write: bool) -> bool {
+        let was_writing = may_write && self.client.is_writing();
+        if may_write {
+            self.client.set_writing(true);
+        }
+        let pause = self.service.monitoring.pauses.current().filter(|it| it.is_total || may_write);
+        // A session without a connection only reads, and cannot wait.
+        let pause = pause.filter(|_| self.client.endpoints.descriptor.is_some());
+        if pause.is_some() {
+            self.set_pause(pause);
+            if may_write {
+                self.client.set_writing(was_writing);
+            }
+        }
+        pause.is_some()
+    }
+
+    pub(crate) fn set_pause(&mut self, pause: Option<Pause>) {
+        self.observer.pause = pause;
+        self.client.about().is_paused = pause.is_some();
+    }
+
+    /// All commands that have begun have ended, unless one is blocked in a transaction.
+    pub(crate) fn end_writes(&self) {
+        if self.blocked.as_ref().is_none_or(|blocked| blocked.transaction.is_none()) {
+            self.client.set_writing(false);
+        }
+    }
+
+    /// Reports a command that has its reply, and may have changed the connection's state. Returns one that has none yet.
+    pub(super) fn report_unless_awaited(
+        &mut self,
+        mut call: Call,
+        reply: Option<&Value>,
+        output: &mut Output,
+    ) -> Option<Call> {
+        let Some(reply) = reply else { return Some(call) };
+        call.database = self.next_selection().database();
+        if !self.is_in_transaction() || *reply != Value::Simple("QUEUED") {
+            let took = self.observer.take_time(output);
+            let is_exec = call.command.is_some_and(|it| it.spec.name == "exec");
+            if let (true, Value::Array(replies)) = (is_exec, reply) {
+                let queued = self.observer.queued.iter().zip(replies);
+                let executed: Vec<_> =
+                    queued.filter(|(call, reply)| self.report_reply(call, reply)).collect();
+                self.report_times(executed.iter().map(|(call, _)| *call), took);
+            }
+            self.report(&call, reply, took);
+        } else {
+            self.observer.has_queued_write |= call.command.is_some_and(|it| it.may_write);
+            self.observer.queued.push(call);
+        }
+        // Only a transaction that can still be executed is limited in size.
+        if !self.is_in_transaction() || self.transaction.is_aborted {
+            (self.observer.queued, self.observer.has_queued_write) = (Vec::new(), false);
+        }
+        self.publish_modes();
+        None
+    }
+
+    /// Reports a command with its own time.
+    pub(super) fn report(&self, call: &Call, reply: &Value, took: Duration) {
+        if self.report_reply(call, reply) {
+            self.report_times([call].into_iter(), took);
+        }
+    }
+
+    /// Counts a reply, and shows its command to the monitors. Returns whether the command was executed.
+    pub(super) fn report_reply(&self, call: &Call, reply: &Value) -> bool {
+        let is_executed = self.client.counters.count_reply(call, reply);
+        if is_executed {
+            self.show(call);
+        }
+        is_executed
+    }
+
+    pub(super) fn show(&self, call: &Call) {
+        self.service.monitoring.monitors.show(&self.client, call, &self.service.hub.limits);
+    }
+
+    /// Counts commands that took a time together. If only all of them are slow, the log has one that may be the cause.
+    pub(super) fn report_times<'a>(
+        &self,
+        calls: impl Iterator<Item = &'a Call> + Clone,
+        took: Duration,
+    ) {
+        let (count, monitoring) = (calls.clone().count(), &self.service.monitoring);
+        let Some(share) = took.checked_div(count as u32) else { return };
+        self.client.raise(Gauge::Commands, count);
+        for command in calls.clone().filter_map(|call| call.command) {
+            self.client.counters.count_call(command, share);
+        }
+        monitoring.latency.add(took, || calls.clone().all(|call| call.is(Flag::Fast)));
+        let (log, logged) = (&monitoring.slow_log, calls.filter(|it| !it.is(Flag::SkipSlowlog)));
+        if log.is_slow(share) {
+            logged.for_each(|call| log.add(&self.client, &call.words, share, 0));
+        } else if log.is_slow(took)
+            && let Some(call) = logged.min_by_key(|it| (it.is(Flag::Fast), is_on_one_string(it)))
+        {
+            log.add(&self.client, &call.words, took, count - 1);
+        }
+    }
+
+    /// Copies the connection's state to where other clients see it.
+    pub(super) fn publish_modes(&self) {
+        let (subscriber, tracking) = (&self.subscriber, self.subscriber.tracking.as_deref());
+        // Patterns come behind channels.
+        let patterns = subscriber.topics.iter().rev();
+        let patterns = patterns.take_while(|topic| topic.kind == TopicKind::Pattern).count();
+        self.client.about().modes = Modes {
+            channels: subscriber.topics.len().saturating_sub(patterns),
+            patterns,
+            shard_channels: subscriber.sharded.len(),
+            queued: self.transaction.queue.as_ref().map(Vec::len),
+            queued_bytes: self.transaction.size.memory(),
+            watched: self.transaction.watched.len(),
+            redirect: tracking.map(|it| it.options.redirect.unwrap_or_default()),
+            is_redirect_broken: tracking.is_some_and(|it| it.is_redirect_broken),
+            broadcasts: tracking.is_some_and(|it| it.options.broadcasts),
+            is_monitor: self.is_monitoring(),
+            no_evict: self.observer.no_evict,
+            no_touch: self.access.is_no_touch(),
+        };
+    }
+
+    /// `MONITOR`. As in Redis, a second one gets no reply.
+    pub(super) fn monitor(&mut self) -> Value {
+        if self.is_monitoring() {
+            return Value::Raw(Bytes::new());
+        }
+        self.service.monitoring.monitors.add(&self.client);
+        self.observer.monitor = Some(Monitor { service: self.service.clone(), id: self.client.id });
+        Value::OK
+    }
+
+    pub(crate) fn is_monitoring(&self) -> bool {
+        self.observer.monitor.is_some()
+    }
+
+    /// Refuses a monitor's command on data, as Redis does.
+    pub(super) fn check_monitor(
+        &self,
+        spec: &'static Spec,
+        words: &[Bytes],
+    ) -> Result<(), ErrorText> {
+        let uses_data = |it: &Known| it.may_write || it.spec.is(Flag::ReadOnly);
+        match self.is_monitoring() && Known::of(spec, words).is_some_and(uses_data) {
+            true => Err("ERR Replica can't interact with the keyspace".into()),
+            false => Ok(()),
+        }
+    }
+}
+
+/// `SET` lacks the flag of fast commands, and is still seldom the slow one of a pipeline.
+fn is_on_one_string(call: &Call) -> bool {
+    call.command.is_some_and(|it| matches!(it.spec.name, "set" | "setex" | "psetex"))
+}
