@@ -78,7 +78,7 @@ impl Filter {
                     return Err(format!("ERR No such user '{}'", quoted(value)).into());
                 }
                 _ => {
-                    filter.conditions.insert(key, Condition::parse(name, value)?);
+                    filter.conditions.insert(key, Condition::parse(name, is_negated, value)?);
                 }
             }
             words = &words[taken..];
@@ -93,14 +93,17 @@ impl Filter {
 }
 
 impl Condition {
-    fn parse(name: &[u8], value: &Bytes) -> Result<Self, ErrorText> {
+    fn parse(name: &[u8], is_negated: bool, value: &Bytes) -> Result<Self, ErrorText> {
         let number = |what: &str| {
             integer(value).map_err(|_| format!("ERR {what} is not an integer or out of range"))
         };
         let unknown = |what: &str| {
-            Err(format!("ERR Unknown {what} found in the provided filter: {}", quoted(value))
+            let filter =
+                if is_negated { format!("NOT-{}", what.to_uppercase()) } else { "provided".into() };
+            Err(format!("ERR Unknown {what} found in the {filter} filter: {}", quoted(value))
                 .into())
         };
+        let db = if is_negated { "NOT-DB" } else { "DB" };
         Ok(match name {
             b"type" => Condition::Type(match value.to_ascii_lowercase().as_slice() {
                 b"normal" => Some(false),
@@ -115,8 +118,8 @@ impl Condition {
             b"name" => Condition::Name(value.clone()),
             b"lib-name" => Condition::Library(value.clone()),
             b"lib-ver" => Condition::LibraryVersion(value.clone()),
-            b"db" => Condition::Database(Database::new(number("DB")?).ok_or_else(|| {
-                format!("ERR DB number should be between 0 and {}", DATABASES - 1)
+            b"db" => Condition::Database(Database::new(number(db)?).ok_or_else(|| {
+                format!("ERR {db} number should be between 0 and {}", DATABASES - 1)
             })?),
             b"flags" if !value.iter().all(|flag| FLAGS.contains(flag)) => return unknown("flags"),
             b"flags" => Condition::Flags(value.iter().copied().collect()),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_frontend::clock::now;
 use tokio::time::{Instant, sleep};
 
 use super::blocked::NEVER;
@@ -115,6 +116,9 @@ impl Session {
         };
         let ms = integer(timeout).map_err(|_| "ERR timeout is not an integer or out of range")?;
         let ms = u64::try_from(ms).map_err(|_| "ERR timeout is negative")?;
+        if ms > i64::MAX.unsigned_abs() - now().0 {
+            return Err("ERR timeout is out of range".into());
+        }
         let (pauses, began) = (&self.service.monitoring.pauses, Instant::now());
         pauses.begin(Pause { until: began + Duration::from_millis(ms).min(NEVER), is_total });
         // The earlier commands of this connection have their replies.
@@ -143,11 +147,12 @@ pub(super) fn is_name(text: &[u8]) -> Result<String, ErrorText> {
 
 fn set_info(client: &Client, what: &[u8], text: &[u8]) -> Parsed<()> {
     let mut about = client.about();
-    let (name, place) = match what.to_ascii_lowercase().as_slice() {
-        b"lib-name" => ("lib-name", &mut about.library),
-        b"lib-ver" => ("lib-ver", &mut about.library_version),
+    let place = match what.to_ascii_lowercase().as_slice() {
+        b"lib-name" => &mut about.library,
+        b"lib-ver" => &mut about.library_version,
         _ => return Err(format!("ERR Unrecognized option '{}'", quoted(what)).into()),
     };
+    let name = quoted(what);
     let invalid = |_| format!("ERR {name} cannot contain spaces, newlines or special characters.");
     *place = is_name(text).map_err(invalid)?;
     Ok(())

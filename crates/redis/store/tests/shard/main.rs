@@ -13,6 +13,7 @@ mod lock;
 mod message;
 mod packed;
 mod script;
+mod statistics;
 mod store;
 mod stream;
 mod task;
