@@ -126,3 +126,9 @@ pub(crate) fn listed<T: Debug>(things: impl IntoIterator<Item = T>) -> String {
         [first @ .., last] => format!("{} and {last}", first.join(", ")),
     }
 }
+
+/// The first of some facts, and how many more there are.
+pub(crate) fn first(count: usize, facts: impl ExactSizeIterator<Item = Fact>) -> Vec<Fact> {
+    let more = facts.len().checked_sub(count).filter(|more| *more > 0);
+    facts.take(count).chain(more.map(|more| Fact::value("…", format!("{more} more")))).collect()
+}

@@ -11,7 +11,7 @@ const SPAN = 4.5;
 const STAMPS_MAX = 2;
 
 function draw(root, { recording, nodes }) {
-  heading(root, 'Clocks', 'A node knows only that the true time lies within its bar.');
+  heading(root, 'Clocks', 'A node knows only: the time is in its bar.');
   const frame = element('div', '', root, 'scrolls');
   legend(root, [['', '◇ a timestamp that waits'], ['', '◆ one that is done'], ['', 'times in ms']]);
   const [earliest, latest, origin] = recording.happened('interval')[0].fields;

@@ -19,6 +19,7 @@ function draw(root, { recording, nodes }) {
   const letters = Math.max(0, ...lines.flatMap(({ entries }) => entries.map(([text]) => text.length)));
   const count = Math.max(2, Math.min(COLUMNS_MAX, Math.floor((root.clientWidth - NAMES) / Math.max(COLUMN_MIN, letters * 8 + 16))));
   grid.style.gridTemplateColumns = `${NAMES}px repeat(${count}, minmax(0, 1fr))`;
+  root.classList.toggle('blank', lines.every(({ entries }) => !entries.length));
   if (!lines.length) return;
   const oldest = Math.min(...lines.map(({ first }) => first));
   const from = Math.max(oldest, Math.max(...lines.map(({ last }) => last)) - count + 1);

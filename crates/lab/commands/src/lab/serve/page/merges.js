@@ -7,10 +7,10 @@ import { lastUpTo } from './recording.js';
 const partsIn = shapes => shapes.filter(([kind]) => kind === 'part').map(shape => shape.slice(1));
 
 function draw(root, { recording, row, nodes }) {
-  heading(root, 'Replicas', 'What each keeps, in the colour of the node that wrote it.');
+  heading(root, 'Replicas', 'Their states, coloured by author.');
   const names = nodes.map(node => node.all('part')).find(parts => parts.length).map(([name]) => name);
   const frame = element('div', '', root, 'scrolls'), grid = element('div', '', frame, 'grid');
-  grid.style.gridTemplateColumns = `max-content repeat(${names.length}, auto)`;
+  grid.style.gridTemplateColumns = `5.4rem repeat(${names.length}, auto)`;
   for (const name of ['', ...names]) element('span', name, grid, 'index');
   const states = nodes.map(node => JSON.stringify(node.all('part')));
   for (const node of nodes) {

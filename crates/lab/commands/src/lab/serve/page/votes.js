@@ -33,7 +33,7 @@ function draw(root, { recording, row, nodes }) {
   const counted = step => step.votes.filter(vote => vote.row <= row && vote.row >= starts[vote.lane] && !lies(nodes[vote.lane]));
   const changed = steps.map(step => counted(step).at(-1)?.row ?? -1);
   const newest = changed.lastIndexOf(changed.reduce((a, b) => Math.max(a, b), 0));
-  heading(root, 'Votes', 'What each correct node has counted, and from whom.');
+  heading(root, 'Votes', 'What each correct node has counted.');
   const isWrapped = correct.length > COLUMNS_MAX;
   root.style.setProperty('--columns', isWrapped ? 'auto-fill, minmax(7rem, 1fr)' : `${correct.length}, minmax(0, 1fr)`);
   const head = element('div', '', root, 'tallies heads');

@@ -62,7 +62,11 @@ fn draw(raft: &Raft) -> Vec<Fact> {
 /// What an entry says, as far as there is room.
 fn letters(entry: &LogEntry) -> String {
     match (&entry.origin, &entry.membership) {
-        (Some(_), _) => words::plain(&entry.payload).chars().take(LETTERS_MAX).collect(),
+        (Some(_), _) => {
+            let text = words::plain(&entry.payload);
+            let mark = (text.chars().count() > LETTERS_MAX).then_some('…');
+            text.chars().take(LETTERS_MAX).chain(mark).collect()
+        }
         (None, Some(_)) => "who".to_owned(),
         (None, None) => "–".to_owned(),
     }

@@ -4,7 +4,7 @@ use quorate_core::{Input, NodeId};
 use quorate_protocols::system::task_scheduler::{Effect, Message, Status, TaskScheduler, Timer};
 use quorate_trace::{Entry, Fact};
 
-use crate::portrayal::{Moved, Portrayal};
+use crate::portrayal::{Moved, Portrayal, first};
 
 pub(super) const PORTRAYAL: Portrayal<TaskScheduler> = Portrayal::new(tell, draw);
 
@@ -27,10 +27,10 @@ fn draw(node: &TaskScheduler) -> Vec<Fact> {
             vec![Fact::role("store"), Fact::newest("effects", 1, effects.collect())]
         }
         TaskScheduler::Worker(worker) => {
-            let attempts = worker.attempts.iter().take(3);
+            let attempts = worker.attempts.iter();
             let attempts = attempts
                 .map(|(task, (token, _))| Fact::value("attempt", format!("{task:?}, {token:?}")));
-            [Fact::role("worker")].into_iter().chain(attempts).collect()
+            [Fact::role("worker")].into_iter().chain(first(3, attempts)).collect()
         }
     }
 }

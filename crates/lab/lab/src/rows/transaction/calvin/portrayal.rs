@@ -4,7 +4,7 @@ use quorate_core::{Input, NodeId};
 use quorate_protocols::transaction::calvin::{Calvin, Key, Message, Timer};
 use quorate_trace::{Entry, Fact};
 
-use crate::portrayal::{Moved, Portrayal, aligned};
+use crate::portrayal::{Moved, Portrayal, aligned, first};
 
 pub(super) const PORTRAYAL: Portrayal<Calvin> =
     Portrayal::new(tell, draw).pictured(|_| aligned("", "moved the money", "changed nothing"));
@@ -16,10 +16,11 @@ fn draw(node: &Calvin) -> Vec<Fact> {
         _ => "collects transactions",
     };
     let mut facts = vec![Fact::Role(role.to_owned())];
-    for (Key(key), balance) in node.balances().iter().take(2) {
+    let balances = node.balances().iter().map(|(Key(key), balance)| {
         let name = if *key == 1 { "account 1" } else { "another account" };
-        facts.push(Fact::Value { name, value: balance.to_string() });
-    }
+        Fact::value(name, balance)
+    });
+    facts.extend(first(2, balances));
     let results = node.results().iter().map(|(position, is_moved)| Entry {
         text: format!("{position:?}"),
         group: position.sequencer as u64 + 1,

@@ -6,7 +6,7 @@ use quorate_protocols::transaction::percolator::{
 };
 use quorate_trace::Fact;
 
-use crate::portrayal::{Moved, Portrayal, listed};
+use crate::portrayal::{Moved, Portrayal, first, listed};
 
 pub(super) const PORTRAYAL: Portrayal<Percolator> = Portrayal::new(tell, draw);
 
@@ -15,10 +15,8 @@ fn draw(node: &Percolator) -> Vec<Fact> {
     let mut facts = vec![Fact::Role(newest.map_or("idle", |it| it.stage().doing()).to_owned())];
     let start = newest.filter(|it| it.stage() != Stage::Starting).map(|it| it.start());
     facts.extend(start.map(|start| Fact::Value { name: "start", value: format!("{start:?}") }));
-    let rows = node.rows().iter().take(3);
-    facts.extend(
-        rows.map(|(key, row)| Fact::Value { name: "row", value: format!("{key:?} {row}") }),
-    );
+    let rows = node.rows().iter();
+    facts.extend(first(3, rows.map(|(key, row)| Fact::value("row", format!("{key:?} {row}")))));
     facts
 }
 
