@@ -170,7 +170,8 @@ async function sizes(browser, home, rows) {
       await page.evaluate((name) => { location.hash = name; }, `#${row.name}${words}`);
       await page.waitForFunction((title) => document.querySelector("#title").innerText === title
         && document.querySelector("#chip").innerText !== "Running…", row.title);
-      await page.waitForTimeout(50);
+      // A view that has just appeared is laid out in the next frame.
+      await page.evaluate(() => new Promise((drawn) => requestAnimationFrame(() => setTimeout(drawn))));
       for (const share of [0, 0.6, 1]) {
         assert.deepEqual(await page.evaluate(misfits, share), [], `${row.name} at ${width} × ${height}, at ${share} of the run`);
       }

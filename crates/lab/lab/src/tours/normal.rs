@@ -222,7 +222,7 @@ const OWN: &[(&str, Scenario)] = &[
     (
         "chord",
         own(
-            "nodes=16&joining=0&period=0&successors=2&asks=n5@10&lasts=50&delay=10-10",
+            "nodes=16&joining=0&period=300&successors=2&asks=n5@10&lasts=50&delay=10-10",
             "n5 looks up a key. Each hop follows the longest pointer that does not pass the key, until a node finds it before its successor.",
         ),
     ),

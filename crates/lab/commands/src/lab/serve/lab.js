@@ -116,7 +116,7 @@ new Picture($('picture'), player, isRecorded ? null : onNode);
 
 for (const [id, title, offer, none] of [
   ['drop', 'Drop one message', drops, 'No message is under way or still to come. Go back a few steps.'],
-  ['fire', 'Fire one timeout now', fires, 'No node has a timer set at this step.'],
+  ['fire', 'Fire one timeout now', fires, 'No timer can fire at this step.'],
 ]) {
   $(id).addEventListener('click', () => struckAt(() => {
     const { left, top } = $(id).getBoundingClientRect();

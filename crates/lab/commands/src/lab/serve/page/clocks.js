@@ -11,7 +11,7 @@ const SPAN = 4.5;
 const STAMPS_MAX = 2;
 
 function draw(root, { recording, nodes }) {
-  heading(root, 'Clocks', 'A node knows only: the time is in its bar.');
+  heading(root, 'Clocks', 'The true time is somewhere in each bar.');
   const frame = element('div', '', root, 'scrolls');
   legend(root, [['', '◇ a timestamp that waits'], ['', '◆ one that is done'], ['', 'times in ms']]);
   const [earliest, latest, origin] = recording.happened('interval')[0].fields;
@@ -46,7 +46,7 @@ function drawAxis(image, { from, to, x, width }, bottom, now) {
 
 /** Writes around a point, or as near to it as the edges allow. */
 function write(parent, text, [x, y], width, kind) {
-  const half = text.length * 3.5;
+  const half = text.length * 3.8;
   figure('text', parent, { class: `halo ${kind}`, x: Math.max(half, Math.min(x, width - half)), y }, text);
 }
 
@@ -66,13 +66,14 @@ function drawNode(group, node, { from, to, x, width }, now) {
     if (name === 'commit' && !isFirm && !isPast) figure('path', group, { class: 'wait', d: `M${x(earliest)} 32H${at}` });
     if (ms >= from && ms <= to) figure('path', group, { class: isFirm ? 'stamp firm' : 'stamp', d: `M${at} 23l8 9l-8 9l-8 -9z` });
     const more = place === STAMPS_MAX - 1 && stamps.length > STAMPS_MAX ? ` (and ${stamps.length - STAMPS_MAX} more)` : '';
-    const text = `${ms < from ? '◂ ' : ''}${name} at ${ms}${name === 'commit' ? outlook(isFirm, isPast) : ''}${more}`;
+    const text = `${ms < from ? '◂ ' : ''}${name} at ${ms}${name === 'commit' ? outlook(isFirm, isPast, isWrong) : ''}${more}`;
     write(group, text, [at, 56 + 15 * place], width, name === 'commit' && isFirm && !isPast ? 'bad' : isFirm ? '' : 'strong');
   });
 }
 
-function outlook(isFirm, isPast) {
-  if (isFirm) return isPast ? ': certainly past' : ': told before it was certainly past';
+function outlook(isFirm, isPast, isWrong) {
+  if (isPast && isWrong) return ': past, by its wrong clock';
+  if (isFirm) return isPast ? ': certainly past' : ': told too early';
   return isPast ? ': past, but not done' : ': waits for the bar to pass';
 }
 

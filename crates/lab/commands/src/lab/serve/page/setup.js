@@ -25,7 +25,7 @@ function parse(word) {
 }
 
 /** When the run's trouble is over: later, nothing can strike. */
-const endOfTrouble = setup => Math.max(number(setup, 'lasts'), number(setup, 'until'));
+export const endOfTrouble = setup => Math.max(number(setup, 'lasts'), number(setup, 'until'));
 
 /** Where a strike can go that is meant for that millisecond, and the setup for it. Once the run's trouble is over, everything is
     mended: so a strike that comes later goes there, and what was mended stays so. */
@@ -50,10 +50,10 @@ export function struck(setup, kind, whom, at) {
   return prolonged(setup, at).set('faults', faults.join(','));
 }
 
-/** The same setup with one more event under `drop` or `fire`. Such an event also applies once the run's trouble is over; a longer
-    trouble would then change what came before it. */
-export function withEvent(setup, name, word, at) {
-  const changed = at <= endOfTrouble(setup) ? prolonged(setup, at) : new Map(setup);
+/** The same setup with one more event under `drop` or `fire`, at that millisecond of a run that ends at `last`. Such an event
+    also applies once the run's trouble is over; a longer trouble would then change what came before it. */
+export function withEvent(setup, name, word, [at, last]) {
+  const changed = at < endOfTrouble(setup) || last <= endOfTrouble(setup) ? prolonged(setup, at) : new Map(setup);
   return changed.set(name, [...list(setup, name), word].join(','));
 }
 

@@ -26,9 +26,7 @@ fn draw(node: &Calvin) -> Vec<Fact> {
         group: position.sequencer as u64 + 1,
         is_firm: *is_moved,
     });
-    if !node.results().is_empty() {
-        facts.push(Fact::newest("carried out", 1, results.collect()));
-    }
+    facts.push(Fact::newest("carried out", 1, results.collect()));
     facts
 }
 
