@@ -243,7 +243,7 @@ async function bugs(page, home) {
   await ran(page, "Leader completeness is broken");
   holds("Raft's deliberate bugs run, in the scenario that shows them", (await page.inputValue("#scenario")) === "figure_8");
   await page.selectOption("#mutant", "");
-  await ran(page, "Every claim held");
+  await ran(page, "claims held");
   holds("and without the bug it is the scenario again", page.url().endsWith("#raft?scenario=figure_8"));
   await show(page, `${home}#lease_lock?scenario=a_store_without_fencing`);
   holds("a scenario that has a bug of its own names it", (await page.inputValue("#mutant")) !== "");
@@ -257,7 +257,12 @@ async function bugs(page, home) {
   holds("a run is found that shows a rare bug", true);
   await show(page, `${home}#paxos?scenario=duelling_proposers`);
   await ran(page, "as it must be here");
-  holds("a claim that no protocol can keep is said to be one", (await page.locator("#chip.expected").count()) === 1);
+  holds("a boundary is said to be one", (await page.locator("#chip.expected").count()) === 1);
+  holds("and says what this protocol does not promise", (await verdict(page)).includes("Paxos does not promise"));
+  await show(page, `${home}#tendermint?scenario=amnesia`);
+  await ran(page, "2 of 4 claims held");
+  holds("a claim that was not checked has no tick", /Agreement[^]*Not checked/.test(await page.locator(".claim.unchecked").first().innerText()));
+  holds("too many liars give a warning", (await page.locator("#verdict .warning").count()) === 1);
 }
 
 async function settings(page, home) {

@@ -61,12 +61,19 @@ pub struct Claim {
     pub name: &'static str,
     /// One sentence.
     pub what: &'static str,
+    /// Whether the protocol promises it at all. If not, the claim is there to show a boundary.
+    pub is_promised: bool,
 }
 
 impl Claim {
     /// A claim by its name, and in one sentence.
     pub const fn new(name: &'static str, what: &'static str) -> Self {
-        Claim { name, what }
+        Claim { name, what, is_promised: true }
+    }
+
+    /// A claim that the protocol does not make. A setting switches its check on, and a scenario breaks it.
+    pub const fn unpromised(name: &'static str, what: &'static str) -> Self {
+        Claim { name, what, is_promised: false }
     }
 }
 
@@ -246,6 +253,27 @@ impl About {
     /// The header of its source.
     pub fn header(&self) -> Header {
         Header::read(self.source)
+    }
+
+    /// Why a claim breaks in a scenario or an exploration that is there to break it. `mutant` is the bug that is switched on.
+    pub fn boundary(&self, claim: &str, mutant: Option<&str>) -> String {
+        if let Some(mutant) = mutant.and_then(|name| self.mutant(name)) {
+            return format!(
+                "This run has a deliberate bug, which the protocol does not have. {}",
+                mutant.what
+            );
+        }
+        let (header, name) = (self.header(), claim.replace('_', " "));
+        let is_promised = self.claim(claim).is_some_and(|claim| claim.is_promised);
+        let when = if is_promised { " in this situation" } else { "" };
+        let limit = header.part("Boundary").map(|limit| format!(" Its boundary: {limit}"));
+        format!("{} does not promise “{name}”{when}.{}", header.title, limit.unwrap_or_default())
+    }
+
+    /// What its tests found of a claim in the seeds and drawn settings, such as `held in 380 of 400 runs`.
+    pub fn finding(&self, claim: &Claim) -> Option<&'static str> {
+        let head = format!("claim {}: ", claim.name);
+        self.status.lines().find_map(|line| line.strip_prefix(&head))
     }
 
     /// The claim of that name.

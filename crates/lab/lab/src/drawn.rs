@@ -17,9 +17,11 @@ const SETTINGS: u64 = 0x7365_7474;
 const OWN_SETTINGS: u64 = 0x6f77_6e73;
 /// The same of the choice of a harsh setup.
 const HARSH: u64 = 0x6861_7273;
+/// The same of the nodes that crash for good.
+const OUTAGE: u64 = 0x6f75_7467;
 
 /// How long a message takes at the most where there is no bound.
-const DELAY_MAX_MS: u64 = 60_000;
+pub(crate) const DELAY_MAX_MS: u64 = 60_000;
 
 /// How many requests are many, for a row that has fewer.
 const REQUESTS_MANY: u32 = 50;
@@ -33,6 +35,8 @@ pub enum Crashes {
     Minority,
     /// So many, the last by name.
     Last(u64),
+    /// Any but one, which lives throughout a run.
+    AllButOne,
     /// Any node, also all of them at the same time.
     All,
 }
@@ -127,8 +131,9 @@ impl Allowed {
         (!self.harsh.is_empty() && rng.below(8) == 0).then(|| *rng.pick(self.harsh))
     }
 
-    /// The setup that a seed draws, from the usual one of a row.
-    pub(crate) fn draw(&self, usual: Setup, seed: u64) -> Setup {
+    /// The setup that a seed draws, from the usual one of a row. If the row `tolerates` nodes that stay down, one seed in four
+    /// has such nodes.
+    pub(crate) fn draw(&self, usual: Setup, seed: u64, tolerates: bool) -> Setup {
         let mut rng = Rng::for_purpose(seed, SETTINGS);
         let mut setup = Setup { seed, ..usual.calm() };
         let tenths = *rng.pick(&[1, 10, 10, 40]);
@@ -162,6 +167,17 @@ impl Allowed {
             let fault = self.fault(*rng.pick(&kinds), &setup, &crashing, &mut rng);
             setup.faults.push((at, fault));
         }
+        let mut rng = Rng::for_purpose(seed, OUTAGE);
+        if tolerates && !crashing.is_empty() && rng.below(4) == 0 {
+            let down = Duration::from_millis(setup.lasts_ms);
+            for _ in 0..(setup.nodes.saturating_sub(1) / 2).clamp(1, 2) {
+                let at = Duration::from_millis(rng.below(setup.lasts_ms / 2 + 1));
+                setup.faults.push((
+                    at,
+                    Fault::Crash { node: *rng.pick(&crashing), down, mid_write: false },
+                ));
+            }
+        }
         setup.faults.sort_by_key(|(at, _)| *at);
         setup
     }
@@ -190,6 +206,7 @@ impl Allowed {
             Crashes::None => Vec::new(),
             Crashes::Last(count) => all.split_off(nodes.saturating_sub(count) as usize),
             Crashes::All => all,
+            Crashes::AllButOne => all.split_off(1),
             Crashes::Minority => {
                 while all.len() as u64 > nodes.saturating_sub(1) / 2 {
                     all.swap_remove(rng.below(all.len() as u64) as usize);

@@ -1,6 +1,8 @@
 //! A harness in the explorer: its model, and the run that a counterexample shows.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use quorate_core::NodeId;
@@ -11,9 +13,11 @@ use quorate_explore::{
 use quorate_sim::{Describe, Fault};
 use quorate_trace::{MessageId, StepLog};
 
+use crate::check::{Checks, checked_if};
 use crate::erased::{AnyConfig, AnyDurable, AnyHarness, AnyProtocol, AnyScope, AnyTimer, AnyValue};
-use crate::harness::{Broken, Members};
+use crate::harness::{Broken, Members, Outside};
 use crate::setup::Setup;
+use crate::verdict::Verdicts;
 
 /// A harness within a scope.
 pub(crate) struct Explorable {
@@ -23,13 +27,44 @@ pub(crate) struct Explorable {
     faults: Vec<(Duration, Fault)>,
     prelude: Vec<(usize, AnyTimer)>,
     scope: AnyScope,
+    /// The checks that ran, on any thread.
+    checks: Mutex<Checks>,
+    /// [`Checks::known`] of those, so that a state which adds nothing needs no lock.
+    known: AtomicU64,
 }
 
 impl Explorable {
     fn new(harness: Box<dyn AnyHarness>, setup: &Setup, scope: AnyScope) -> Self {
         let nodes = setup.ids().map(|node| (node, harness.config(node))).collect();
         let (prelude, faults) = (harness.prelude(), setup.faults.clone());
-        Explorable { harness, nodes, faults, prelude, scope }
+        let checks = Mutex::new(Checks::of_exploration(harness.about().claims, 0));
+        Explorable { harness, nodes, faults, prelude, scope, checks, known: AtomicU64::new(0) }
+    }
+
+    /// Records the checks that `judge` makes.
+    fn recording<T>(&self, judge: impl FnOnce() -> T) -> T {
+        let known = self.known.load(Ordering::Relaxed);
+        let mut checks = Checks::of_exploration(self.harness.about().claims, known);
+        let judged = checks.during(judge);
+        if checks.known() != known {
+            self.known.fetch_or(checks.known(), Ordering::Relaxed);
+            self.checks.lock().unwrap_or_else(PoisonError::into_inner).merge(checks);
+        }
+        judged
+    }
+
+    /// The verdicts of an exploration. A claim of liveness was checked if some state had to wait for it, and no run was cut off.
+    fn verdicts(&self, report: &Report<AnyProtocol>, broken: Option<&Broken>) -> Verdicts {
+        let mut checks = self.checks.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let is_exhausted = matches!(report.verdict, Verdict::Exhausted);
+        for awaited in &report.awaited {
+            let claim = Broken::read(awaited.name).claim;
+            checks.during(|| checked_if(&claim, || awaited.pending > 0));
+            if awaited.cut > 0 || !is_exhausted {
+                checks.skip(&claim, "Some runs were not followed to their end.");
+            }
+        }
+        Verdicts::new(&checks, broken, "This exploration has nothing that checks it.")
     }
 
     /// The nodes of an explored cluster, to look at.
@@ -43,7 +78,7 @@ impl Explorable {
             let position = node.0.checked_sub(1).filter(|at| *at < count)?;
             Some(cluster.state(position as usize))
         };
-        look(&Members { count, of: &of })
+        look(&Members { count, of: &of, outside: Outside::default() })
     }
 }
 
@@ -130,7 +165,9 @@ impl Model for Explorable {
         let node = self.nodes[moved].0;
         let observed = self.look(cluster, |members| {
             let before = cluster.history();
-            self.harness.explore(members, node, &cluster.happened(), before, history)
+            self.recording(|| {
+                self.harness.explore(members, node, &cluster.happened(), before, history)
+            })
         });
         observed.map_err(|broken| broken.to_string())
     }
@@ -163,6 +200,8 @@ pub struct Found {
     pub awaited: Option<(usize, bool)>,
     /// The claim that broke, and a shortest run that breaks it: in words, and as a log to be drawn.
     pub broken: Option<Shortest>,
+    /// What came of each claim, in the states that were found.
+    pub verdicts: Verdicts,
     /// The claim that must break.
     pub breaks: Option<&'static str>,
     /// How long it took.
@@ -219,6 +258,7 @@ pub(crate) fn run(
         awaited: (!report.awaited.is_empty() && broken.is_none())
             .then(|| (report.awaited.len(), report.awaited.iter().any(|it| it.cut > 0))),
         missed: if broken.is_none() { missed(&report) } else { Vec::new() },
+        verdicts: model.verdicts(&report, broken.as_ref().map(|shortest| &shortest.broken)),
         broken,
         breaks,
         took: began.elapsed(),

@@ -2,7 +2,8 @@
 //!
 //! The protocol is a state machine that does not depend on the lab. A harness adds the clients' requests, the claims that must
 //! hold after each step ([`Harness::observe`]) and in the end ([`Harness::settled`]), and the bounds of explorations. The same
-//! claims judge simulations and explorations.
+//! claims judge simulations and explorations. A check that returns no error has not yet made its claim hold: it also has to
+//! report that it had something to judge (`check.rs`).
 
 use std::collections::BTreeSet;
 use std::fmt::{self, Debug};
@@ -16,6 +17,7 @@ use quorate_sim::Rng;
 use quorate_trace::StepLog;
 
 use crate::about::About;
+use crate::check::checked_if;
 use crate::drawn::Allowed;
 use crate::erased::AnyProtocol;
 use crate::explored::Explorable;
@@ -64,6 +66,18 @@ impl fmt::Display for Broken {
 pub struct Members<'a, P> {
     pub(crate) count: u64,
     pub(crate) of: &'a dyn Fn(NodeId) -> Option<&'a P>,
+    pub(crate) outside: Outside<'a>,
+}
+
+/// What a simulation knows without asking any node. In an exploration it is empty.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Outside<'a> {
+    /// The nodes that are kept down while liveness is checked.
+    pub(crate) kept_down: &'a [NodeId],
+    /// The node of a client that waits for an answer.
+    pub(crate) awaited: Option<NodeId>,
+    /// Whether any client has had an answer.
+    pub(crate) has_answered: bool,
 }
 
 impl<'a, P> Members<'a, P> {
@@ -80,6 +94,82 @@ impl<'a, P> Members<'a, P> {
     /// The nodes that are not down, with their states.
     pub fn live(&self) -> impl Iterator<Item = (NodeId, &'a P)> {
         (1..=self.count).map(NodeId).filter_map(|node| Some((node, self.state(node)?)))
+    }
+
+    /// The nodes that stay down while [`Harness::settled`] is asked. What needs them is not due yet.
+    pub fn kept_down(&self) -> &'a [NodeId] {
+        self.outside.kept_down
+    }
+
+    /// Whether any client of a simulation has had an answer.
+    pub fn has_answered(&self) -> bool {
+        self.outside.has_answered
+    }
+
+    /// Checks a claim that every client is answered unless its node crashes. It goes by the clients, not by the nodes' queues.
+    pub fn are_answered(&self, claim: &str) -> Result<(), Broken> {
+        checked_if(claim, || self.has_answered());
+        let waits = |node| Err(Broken::new(claim, format!("a client of {node} has no answer")));
+        self.outside.awaited.map_or(Ok(()), waits)
+    }
+}
+
+/// Nodes that would stay down, and the others.
+pub struct Down<'a, 'm, P> {
+    /// The nodes that would stay down.
+    pub nodes: &'a [NodeId],
+    /// All nodes. Some that are down now are about to restart.
+    pub members: &'a Members<'m, P>,
+}
+
+impl<P> Down<'_, '_, P> {
+    /// Whether a node is up, or about to restart.
+    pub fn spares(&self, node: NodeId) -> bool {
+        !self.nodes.contains(&node)
+    }
+
+    /// The number of such nodes.
+    pub fn spared(&self) -> usize {
+        self.members.count as usize - self.nodes.len()
+    }
+
+    /// Whether a majority is left.
+    pub fn is_minority(&self) -> bool {
+        self.spared() > self.nodes.len()
+    }
+
+    /// Whether all nodes up to this one are left: in many rows the first nodes are the servers.
+    pub fn spares_up_to(&self, last: NodeId) -> bool {
+        self.nodes.iter().all(|node| *node > last)
+    }
+}
+
+/// Whether a protocol promises progress while these nodes stay down.
+pub type Tolerates<E> = fn(&E, &Down<'_, '_, <E as Harness>::Protocol>) -> bool;
+
+/// An answer to a simulated client, with its request.
+pub struct Answer<'a, P: Protocol> {
+    /// The node that answers.
+    pub node: NodeId,
+    /// Its state.
+    pub state: &'a P,
+    /// What the client has asked.
+    pub request: &'a P::Request,
+    /// What it is told.
+    pub response: &'a P::Response,
+}
+
+impl<P: Protocol<Request: Debug, Response: Debug>> Answer<'_, P> {
+    /// Checks a claim that is broken unless the answer `is_true`.
+    pub fn demand(&self, claim: &str, is_true: bool) -> Result<(), Broken> {
+        if is_true {
+            return Ok(());
+        }
+        let Answer { node, request, response, .. } = self;
+        Err(Broken::new(
+            claim,
+            format!("{node} answers {request:?} with {response:?}, which is not what happened"),
+        ))
     }
 }
 
@@ -220,12 +310,26 @@ pub trait Harness: Sized + Send + Sync + 'static {
     /// one, so that a run which writes again and again may come back to where it was.
     const COUNTS_RECORDS: bool = true;
 
+    /// Which nodes may stay down. When the faults end, a simulation keeps such nodes down until the claims of liveness hold
+    /// without them. Then it restarts them, and checks the claims again. None: progress needs every node.
+    const TOLERATES: Option<Tolerates<Self>> = None;
+
     /// The setup in which its claims are tried, unless another is given.
     fn setup() -> Setup;
 
     /// What may go wrong in its model, for settings that seeds draw.
     fn allowed() -> Allowed {
         Allowed::default()
+    }
+
+    /// What may go wrong in its model with this setup, for warnings. Seeds may draw less than that.
+    fn model(_setup: &Setup) -> Allowed {
+        Self::allowed()
+    }
+
+    /// A fault that the row's own settings ask for and its model excludes, such as too many liars. It is a clause of a warning.
+    fn excess(_setup: &Setup) -> Option<String> {
+        None
     }
 
     /// The harness for a setup. An error is a sentence that names the bound that the setup breaks.
@@ -284,6 +388,16 @@ pub trait Harness: Sized + Send + Sync + 'static {
         _id: RequestId,
         _response: &<Self::Protocol as Protocol>::Response,
         _facts: &mut Self::Facts,
+    ) -> Result<(), Broken> {
+        Ok(())
+    }
+
+    /// Judges whether an answer is true of its request, by the state that [`Harness::observe`] judges. This ties the claims about
+    /// states to what clients see. Only simulations ask.
+    fn vouch(
+        &self,
+        _answer: &Answer<'_, Self::Protocol>,
+        _facts: &Self::Facts,
     ) -> Result<(), Broken> {
         Ok(())
     }

@@ -18,13 +18,17 @@
 //! Scenarios end as they say, also those that break a claim. Costs are those of the header. The test writes its results to
 //! `status.txt`. `quorate lab list` shows them from there, and runs nothing.
 //!
+//! A run has one of three [verdicts](Verdict) for each claim. A claim has held only if its check has reported that it ran on
+//! something (`check.rs`). Otherwise it is broken, or not checked.
+//!
 //! # A new row
 //!
 //! 1. The state machine: `crates/lab/protocols/src/FAMILY/NAME.rs`, with the usual header. Its mutants ask
 //!    [`quorate_core::LabMutants`]. Once production runs it, its source is compiled twice, as that of Raft is in
 //!    `crates/lab/flawed`.
 //! 2. The harness: `rows/FAMILY/NAME/mod.rs`, with an empty `status.txt`, and its line in the family's `ROWS`. Its [`About`]
-//!    begins with `about!`, and its setup usually with [`Setup::faulty`].
+//!    begins with `about!`, and its setup usually with [`Setup::faulty`]. Each check calls `checked` where it has something
+//!    to judge. A claim about clients is checked against their requests and answers, not against a node's account of them.
 //! 3. Its name in `tests/lab/shown.rs`. Then run `QUORATE_RECORD=1 cargo test -p quorate-lab NAME`, and read what was recorded.
 //! 4. Its [`Portrayal`], in `portrayal.rs` beside it, named by [`Harness::PORTRAYAL`]. The page uses it to tell steps, draw nodes
 //!    and label messages, and for the picture of the whole cluster. `tests/lab/told.rs` says what people must not read.
@@ -46,11 +50,13 @@ pub mod about;
 pub mod by_hand;
 pub mod catalogue;
 pub mod caught;
+mod check;
 pub mod curve;
 pub mod drawn;
 mod erased;
 pub mod explored;
 pub mod harness;
+mod model;
 pub mod names;
 pub mod page;
 pub mod plot;
@@ -65,12 +71,15 @@ pub mod shrunk;
 mod simulation;
 pub mod tours;
 pub mod typing;
+pub mod verdict;
 
 pub use about::{About, Claim, Family, Header, Mutant, Parameter};
 pub use curve::{Curve, Points, Series};
 pub use drawn::{Allowed, Crashes};
 pub use explored::{Found, Shortest};
-pub use harness::{Asking, Broken, Eventually, Goal, Harness, Members, Moment, Scope};
+pub use harness::{
+    Answer, Asking, Broken, Down, Eventually, Goal, Harness, Members, Moment, Scope, Tolerates,
+};
 pub use portrayal::{Moved, Pictured, Portrayal};
 pub use refusal::Refusal;
 pub use row::{Adapter, GoOn, Limits, Row, TO_THE_END};
@@ -78,3 +87,4 @@ pub use scenario::{Expected, Scenario};
 pub use setup::Setup;
 pub use shrunk::Shrunk;
 pub use simulation::{Ran, TRACED_MAX, UNDER_WAY_MAX};
+pub use verdict::{Count, Tally, Verdict, Verdicts};

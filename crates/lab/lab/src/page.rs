@@ -32,7 +32,10 @@ fn section(text: &mut String, row: &dyn Row) {
         "`{}`: {}{production} [Source](../../{}).\n",
         about.name, header.what, about.path
     ));
-    line("| claim | what | broken by |\n|---|---|---|".to_owned());
+    line(
+        "| claim | what | in the seeds and drawn settings | broken by |\n|---|---|---|---|"
+            .to_owned(),
+    );
     for claim in about.claims {
         let mutants = about.mutants.iter().filter(|mutant| mutant.breaks == claim.name);
         let mut breakers: Vec<String> =
@@ -49,9 +52,10 @@ fn section(text: &mut String, row: &dyn Row) {
             _ => None,
         }));
         line(format!(
-            "| {} | {} | {} |",
+            "| {} | {} | {} | {} |",
             claim.name.replace('_', " "),
             claim.what,
+            about.finding(claim).unwrap_or_default(),
             breakers.join(", ")
         ));
     }
@@ -63,7 +67,7 @@ fn section(text: &mut String, row: &dyn Row) {
     {
         line(format!("- {part}: {words}"));
     }
-    for found in about.status.lines() {
+    for found in about.status.lines().filter(|line| !line.starts_with("claim ")) {
         // The setup of the seeds is long, and `quorate lab list` shows it.
         let found = if found.starts_with("held") {
             found.split(" of ").next().unwrap_or(found)

@@ -16,6 +16,7 @@ use crate::refusal::{Refusal, nearest};
 use crate::scenario::Scenario;
 use crate::setup::Setup;
 use crate::simulation::{self, Ran};
+use crate::verdict::Tally;
 
 /// Is told what has happened after each step of a run, and may end it.
 pub type GoOn<'a> = &'a (dyn Fn(&Counters) -> bool + Sync);
@@ -36,6 +37,12 @@ pub trait Row: Sync {
 
     /// What may go wrong in its model.
     fn allowed(&self) -> Allowed;
+
+    /// Whether it promises progress while some nodes stay down. See [`Harness::TOLERATES`].
+    fn tolerates_outages(&self) -> bool;
+
+    /// One sentence for each kind of fault that a setup has and its model excludes.
+    fn warnings(&self, setup: &Setup) -> Vec<String>;
 
     /// Whether it can be run with that setup. Nothing is run.
     fn check(&self, setup: &Setup) -> Result<(), Refusal>;
@@ -112,6 +119,20 @@ impl dyn Row + '_ {
         })
     }
 
+    /// Runs it once, and returns what broke. If nothing did, the verdicts are added to `tally`.
+    pub fn count(
+        &self,
+        setup: &Setup,
+        tally: &mut Tally,
+        go_on: GoOn<'_>,
+    ) -> Result<Option<Broken>, Refusal> {
+        let ran = quietly(|| self.run(setup, false, go_on))?;
+        if ran.result.is_ok() {
+            tally.add(&ran.verdicts, !ran.stayed_down.is_empty());
+        }
+        Ok(ran.result.err())
+    }
+
     /// The first of some seeds with which a claim breaks, that one or any, and how; none if there is no such seed.
     pub fn first_broken(
         &self,
@@ -145,6 +166,9 @@ pub struct Adapter {
     about: &'static About,
     setup: fn() -> Setup,
     allowed: fn() -> Allowed,
+    model: fn(&Setup) -> Allowed,
+    excess: fn(&Setup) -> Option<String>,
+    tolerates_outages: bool,
     new: NewHarness,
     scopes: fn() -> Vec<AnyScope>,
     cost: fn(u64) -> Option<(f64, u64)>,
@@ -160,6 +184,9 @@ impl Adapter {
             about: const { &E::ABOUT },
             setup: E::setup,
             allowed: E::allowed,
+            model: E::model,
+            excess: E::excess,
+            tolerates_outages: E::TOLERATES.is_some(),
             new: |setup, mutants| Ok(Box::new(E::new(setup, mutants)?)),
             scopes: || E::scopes().into_iter().map(AnyScope::new).collect(),
             cost: E::cost,
@@ -223,7 +250,20 @@ impl Row for Adapter {
             return Setup { seed, ..setup.expect("the settings of a row are its own") };
         }
         let usual = (self.setup)().read(allowed.draw_settings(seed), self.about);
-        allowed.draw(usual.expect("the settings of a row are its own"), seed)
+        allowed.draw(
+            usual.expect("the settings of a row are its own"),
+            seed,
+            self.tolerates_outages,
+        )
+    }
+
+    fn tolerates_outages(&self) -> bool {
+        self.tolerates_outages
+    }
+
+    fn warnings(&self, setup: &Setup) -> Vec<String> {
+        let excluded = (self.model)(setup).excluded(setup).into_iter().chain((self.excess)(setup));
+        excluded.map(|what| format!("Outside this protocol's model: {what}.")).collect()
     }
 
     fn check(&self, setup: &Setup) -> Result<(), Refusal> {

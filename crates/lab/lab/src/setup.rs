@@ -261,14 +261,19 @@ impl Setup {
             plan.mix.disk.sync.end = Duration::from_millis(self.sync_ms);
             plan.mix.disk.inline = false;
         }
-        let mut faults = self.faults.clone();
-        faults.extend(self.drawn());
-        faults.sort_by_key(|(at, _)| *at);
-        let scheduled = faults.into_iter().zip(0..);
+        let scheduled = self.all_faults().into_iter().zip(0..);
         plan.faults = scheduled
             .map(|((at, fault), index)| Scheduled { index, at: Time::from(at), fault })
             .collect();
         plan
+    }
+
+    /// The faults at set times and those that the seed draws, in the order of their times.
+    pub(crate) fn all_faults(&self) -> Vec<(Duration, Fault)> {
+        let mut faults = self.faults.clone();
+        faults.extend(self.drawn());
+        faults.sort_by_key(|(at, _)| *at);
+        faults
     }
 
     /// The faults that the seed draws.

@@ -1,6 +1,6 @@
 //! A harness in the simulator: its clients, its checks, and a run.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::time::Duration;
 
@@ -9,11 +9,13 @@ use quorate_explore::Explored;
 use quorate_sim::{Clients, Cluster, Counters, Describe, RecordDisk, Rule, Simulation, Workload};
 use quorate_trace::{Label, StepLog};
 
+use crate::check::Checks;
 use crate::erased::{AnyHarness, AnyProtocol, AnyValue};
-use crate::harness::{Asking, Broken, Members};
+use crate::harness::{Answer, Asking, Broken, Members, Outside};
 use crate::refusal::Refusal;
 use crate::row::GoOn;
 use crate::setup::Setup;
+use crate::verdict::{NO_SUBJECT, Verdicts};
 
 /// How long a client waits with a request for a node that is down.
 const RETRY: Duration = Duration::from_millis(20);
@@ -28,8 +30,12 @@ pub const TRACED_MAX: u64 = 2_000_000;
 
 /// What came of a run.
 pub struct Ran {
-    /// Whether every claim held.
+    /// What broke, if anything did. That nothing broke does not mean that a claim held: see `verdicts`.
     pub result: Result<(), Broken>,
+    /// What came of each claim.
+    pub verdicts: Verdicts,
+    /// The nodes that were still down when the claims of liveness first held.
+    pub stayed_down: Vec<NodeId>,
     /// When a claim was found broken, or the end of the run, in virtual time.
     pub ended_at: Duration,
     /// When all had happened that was to happen, if it did.
@@ -71,6 +77,12 @@ pub(crate) fn run(
         facts: harness.blank_facts(),
         harness,
         asked: 0,
+        deferred: BTreeSet::new(),
+        open: BTreeMap::new(),
+        has_answered: false,
+        has_patience: setup.patience_ms > 0,
+        kept_down: Vec::new(),
+        stayed_down: Vec::new(),
         broken: None,
         settled: None,
         measures: Vec::new(),
@@ -86,7 +98,8 @@ pub(crate) fn run(
         (true, None) => simulation.tracing(describe),
         (true, Some(explain)) => simulation.tracing(describe).explaining(explain),
     };
-    let outcome = simulation.run();
+    let mut checks = Checks::of_run(about.claims);
+    let outcome = checks.during(|| simulation.run());
     let runner = outcome.workload;
     if let Some(refusal) = runner.given_up {
         return Err(refusal);
@@ -113,7 +126,17 @@ pub(crate) fn run(
         measures.push(("messages", messages as f64));
         measures.push(("settled_ms", at.as_secs_f64() * 1e3));
     }
-    Ok(Ran { result, ended_at, settled_at, counters: runner.counters, measures, log })
+    let verdicts = Verdicts::new(&checks, result.as_ref().err(), NO_SUBJECT);
+    Ok(Ran {
+        result,
+        verdicts,
+        stayed_down: runner.stayed_down,
+        ended_at,
+        settled_at,
+        counters: runner.counters,
+        measures,
+        log,
+    })
 }
 
 /// How a protocol's words look in a trace: as they print, with nodes by their short names.
@@ -173,6 +196,17 @@ struct Runner<'a> {
     also: Vec<(Duration, NodeId, usize)>,
     facts: AnyValue,
     asked: u32,
+    /// The tokens of the requests that have found their node down, and are tried again.
+    deferred: BTreeSet<u64>,
+    /// The requests that wait for an answer.
+    open: BTreeMap<(NodeId, RequestId), AnyValue>,
+    has_answered: bool,
+    /// Whether the run goes on after its faults.
+    has_patience: bool,
+    /// The nodes that are not restarted before the others have made progress without them.
+    kept_down: Vec<NodeId>,
+    /// The nodes without which they have made it.
+    stayed_down: Vec<NodeId>,
     broken: Option<Broken>,
     /// When all had happened that was to happen, and how many messages that took.
     settled: Option<(Duration, u64)>,
@@ -187,9 +221,10 @@ struct Runner<'a> {
 fn members<T>(
     cluster: &Cluster<'_, AnyProtocol>,
     count: u64,
+    outside: Outside<'_>,
     look: impl FnOnce(&Members<'_, AnyProtocol>) -> T,
 ) -> T {
-    look(&Members { count, of: &|node| cluster.state(node) })
+    look(&Members { count, of: &|node| cluster.state(node), outside })
 }
 
 /// Whether a node is not judged now, because a crash would undo its last steps.
@@ -217,6 +252,7 @@ impl Runner<'_> {
                 request.map(|request| (*node, request))
             }
         };
+        self.deferred.remove(&token);
         let Some((node, request)) = next else {
             self.asked += 1;
             return;
@@ -225,22 +261,58 @@ impl Runner<'_> {
             Some(id) => {
                 self.asked += 1;
                 self.harness.asked(node, id, &request, &mut self.facts);
+                self.open.insert((node, id), request);
             }
-            None => clients.wake_after(RETRY, token),
+            None => {
+                self.deferred.insert(token);
+                clients.wake_after(RETRY, token);
+            }
         }
     }
 
     /// What had settled may be unsettled by a crash.
     fn look_whether_settled(&mut self, cluster: &Cluster<'_, AnyProtocol>) {
-        let is_settled = u64::from(self.asked) >= u64::from(self.requests) + self.also.len() as u64
-            && members(cluster, self.nodes, |members| {
-                self.harness.settled(members, &self.facts).is_ok()
-            });
-        if !is_settled {
+        if !self.kept_down.is_empty() {
+            return self.look_whether_to_restart(cluster);
+        }
+        if !self.is_settled(cluster, 0) {
             self.settled = None;
         } else if self.settled.is_none() {
             self.settled = Some((cluster.now().since_start(), self.counters.sent));
         }
+    }
+
+    /// Whether all requests but `excused` were sent, and the claims of liveness hold.
+    fn is_settled(&self, cluster: &Cluster<'_, AnyProtocol>, excused: usize) -> bool {
+        let is_sent = self.asked as usize + excused >= self.requests as usize + self.also.len();
+        // This is only a look. What counts for the verdict is the check at the end.
+        is_sent
+            && Checks::of_run(&[]).during(|| {
+                members(cluster, self.nodes, self.outside(), |members| {
+                    self.harness.settled(members, &self.facts).is_ok()
+                })
+            })
+    }
+
+    /// Lets the nodes restart that are kept down, once the others have done without them, or no longer have to.
+    fn look_whether_to_restart(&mut self, cluster: &Cluster<'_, AnyProtocol>) {
+        let are_others_up = cluster.live().count() + self.kept_down.len() == self.nodes as usize;
+        if !self.tolerates(cluster, &self.kept_down) {
+            self.kept_down.clear();
+        } else if are_others_up && self.is_settled(cluster, self.deferred.len()) {
+            self.stayed_down = std::mem::take(&mut self.kept_down);
+        }
+    }
+
+    fn tolerates(&self, cluster: &Cluster<'_, AnyProtocol>, down: &[NodeId]) -> bool {
+        members(cluster, self.nodes, Outside::default(), |members| {
+            self.harness.tolerates(down, members)
+        })
+    }
+
+    fn outside(&self) -> Outside<'_> {
+        let awaited = self.open.keys().next().map(|(node, _)| *node);
+        Outside { kept_down: &self.kept_down, awaited, has_answered: self.has_answered }
     }
 
     /// Why the run can't go on, if it can't.
@@ -287,6 +359,9 @@ impl Workload<AnyProtocol> for Runner<'_> {
 
     fn wake(&mut self, token: u64, clients: &mut Clients<'_, AnyProtocol>) {
         self.ask(clients, token);
+        if !self.kept_down.is_empty() {
+            self.look_whether_to_restart(&clients.cluster());
+        }
     }
 
     fn reply(
@@ -294,9 +369,17 @@ impl Workload<AnyProtocol> for Runner<'_> {
         node: NodeId,
         id: RequestId,
         response: AnyValue,
-        _: &mut Clients<'_, AnyProtocol>,
+        clients: &mut Clients<'_, AnyProtocol>,
     ) {
-        if let Err(broken) = self.harness.answered(node, id, &response, &mut self.facts) {
+        self.has_answered = true;
+        let request = self.open.remove(&(node, id));
+        let judged = self.harness.answered(node, id, &response, &mut self.facts).and_then(|()| {
+            let Some((state, request)) = clients.cluster().state(node).zip(request.as_ref()) else {
+                return Ok(());
+            };
+            self.harness.vouch(&Answer { node, state, request, response: &response }, &self.facts)
+        });
+        if let Err(broken) = judged {
             self.broken.get_or_insert(broken);
         }
     }
@@ -307,6 +390,7 @@ impl Workload<AnyProtocol> for Runner<'_> {
         orphans: &BTreeSet<RequestId>,
         _: &mut Clients<'_, AnyProtocol>,
     ) {
+        self.open.retain(|(at, _), _| *at != node);
         self.harness.crashed(node, orphans, &mut self.facts);
     }
 
@@ -319,7 +403,25 @@ impl Workload<AnyProtocol> for Runner<'_> {
     }
 
     fn healed(&mut self, clients: &mut Clients<'_, AnyProtocol>) {
-        self.look_whether_settled(&clients.cluster());
+        let cluster = clients.cluster();
+        self.look_whether_settled(&cluster);
+        let mut down = Vec::new();
+        for node in cluster.nodes().filter(|node| cluster.state(*node).is_none()) {
+            down.push(node);
+            if !self.tolerates(&cluster, &down) {
+                down.pop();
+            }
+        }
+        if self.settled.is_some() {
+            self.stayed_down = down;
+        } else if self.has_patience && !down.is_empty() {
+            self.kept_down = down;
+            self.look_whether_to_restart(&cluster);
+        }
+    }
+
+    fn keeps_down(&self, node: NodeId) -> bool {
+        self.kept_down.contains(&node)
     }
 
     fn invariant(
@@ -337,7 +439,7 @@ impl Workload<AnyProtocol> for Runner<'_> {
             if may_be_undone(&*self.harness, cluster, stepped) {
                 return Ok(());
             }
-            members(cluster, self.nodes, |members| {
+            members(cluster, self.nodes, Outside::default(), |members| {
                 self.harness.observe(members, stepped, &mut self.facts)
             })
         });
@@ -353,19 +455,33 @@ impl Workload<AnyProtocol> for Runner<'_> {
     }
 
     fn verdict(&mut self, cluster: &Cluster<'_, AnyProtocol>) -> Result<(), String> {
-        let (settled, measures) = members(cluster, self.nodes, |members| {
-            let settled = self.harness.settled(members, &self.facts);
-            let measures = self.harness.measures(members, &self.facts);
-            // What waited for a sync may be the last decision. It is judged for safety only: the others had no time to follow.
-            let mut unjudged = (1..=self.nodes)
-                .map(NodeId)
-                .filter(|node| may_be_undone(&*self.harness, cluster, *node));
-            let judged = settled.and_then(|()| {
-                unjudged.try_for_each(|node| self.harness.observe(members, node, &mut self.facts))
-            });
-            (judged, measures)
+        let (settled, measures) = members(cluster, self.nodes, self.outside(), |members| {
+            (
+                self.harness.settled(members, &self.facts),
+                self.harness.measures(members, &self.facts),
+            )
         });
         self.measures = measures;
-        self.judge(settled)
+        let settled = settled.map_err(|broken| match &self.kept_down[..] {
+            [] => broken,
+            down => {
+                let down: Vec<String> = down.iter().map(NodeId::to_string).collect();
+                let what = format!(
+                    "{}, with {} still down, which must not stop it",
+                    broken.what,
+                    down.join(" and ")
+                );
+                Broken { what, ..broken }
+            }
+        });
+        // What waited for a sync may be the last decision. It is judged for safety only: the others had no time to follow.
+        let mut unjudged =
+            cluster.nodes().filter(|node| may_be_undone(&*self.harness, cluster, *node));
+        let judged = settled.and_then(|()| {
+            members(cluster, self.nodes, Outside::default(), |members| {
+                unjudged.try_for_each(|node| self.harness.observe(members, node, &mut self.facts))
+            })
+        });
+        self.judge(judged)
     }
 }

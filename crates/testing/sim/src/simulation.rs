@@ -41,6 +41,8 @@ pub struct Simulation<P: Protocol, D, W> {
     pub(crate) workload: W,
     stamp: Option<Stamp<P::Message>>,
     steps: u64,
+    /// The places of the nodes whose boot waits for the workload. See [`Workload::keeps_down`].
+    kept_down: Vec<usize>,
 }
 
 /// Writes the time of its arrival into a message.
@@ -125,6 +127,7 @@ where
             workload,
             stamp: None,
             steps: 0,
+            kept_down: Vec::new(),
         }
     }
 
@@ -226,6 +229,9 @@ where
             if self.shared.ruined.is_to_mend {
                 self.mend()?;
             }
+            if !self.kept_down.is_empty() {
+                self.boot_released()?;
+            }
         }
         let cluster = Cluster { now: self.shared.now, hosts: &self.hosts };
         let verdict = self.workload.verdict(&cluster);
@@ -259,7 +265,7 @@ where
                 let machine = self.shared.machines.machine_of(process.id());
                 let is_retired = self.shared.retired.contains(&machine);
                 if process.boot == boot && !process.is_up && !is_retired {
-                    self.boot(node as usize)
+                    self.boot_or_keep_down(node as usize)
                 } else {
                     Ok(())
                 }
@@ -464,6 +470,30 @@ where
             let cluster = Cluster { now: self.shared.now, hosts: &self.hosts };
             let held = self.workload.invariant(id, &cluster);
             held.map_err(|what| Broken { rule: Rule::Invariant, what })?;
+        }
+        Ok(())
+    }
+
+    fn boot_or_keep_down(&mut self, place: usize) -> Result<(), Broken> {
+        let id = self.processes[place].id();
+        if !self.shared.is_healed || !self.workload.keeps_down(id) {
+            return self.boot(place);
+        }
+        if !self.kept_down.contains(&place) {
+            self.kept_down.push(place);
+            self.note(format_args!("{id} stays down, and the others must go on without it"));
+        }
+        Ok(())
+    }
+
+    /// Boots the nodes that the workload no longer keeps down.
+    fn boot_released(&mut self) -> Result<(), Broken> {
+        for place in std::mem::take(&mut self.kept_down) {
+            if self.workload.keeps_down(self.processes[place].id()) {
+                self.kept_down.push(place);
+            } else {
+                self.boot(place)?;
+            }
         }
         Ok(())
     }

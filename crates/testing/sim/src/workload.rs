@@ -62,6 +62,12 @@ pub trait Workload<P: Protocol> {
     /// Everything is well from here on: progress may be demanded.
     fn healed(&mut self, _clients: &mut Clients<'_, P>) {}
 
+    /// Whether a node that is down stays down although everything has healed, so that the others must make progress without it.
+    /// It boots as soon as this is false.
+    fn keeps_down(&self, _node: NodeId) -> bool {
+        false
+    }
+
     /// Looks at all live nodes after a step of one of them. An error ends the run as a failure.
     fn invariant(&mut self, _stepped: NodeId, _cluster: &Cluster<'_, P>) -> Result<(), String> {
         Ok(())

@@ -8,6 +8,7 @@ use quorate_lab::{Found, Limits, Row};
 use quorate_terminal::{CommandError, positive_seconds, print};
 use serde_json::json;
 
+use super::verdicts;
 use crate::drawing::Drawing;
 use crate::simulate::report::grouped;
 use crate::simulate::{say, stop_at_interrupt};
@@ -16,7 +17,7 @@ use crate::simulate::{say, stop_at_interrupt};
 #[derive(Debug, Args)]
 #[command(
     after_help = "Any message may arrive late or never; a counterexample is a shortest one.\n\
-Exit codes: 0 every claim held, or broke where it must, 1 one was broken, 2 misuse.\n\n\
+Exit codes: 0 no claim was broken, or only where it must, 1 one was broken, 2 misuse.\n\n\
 Examples:\n  quorate lab explore paxos\n  quorate lab explore paxos --mutant promises_before_durable --html lost.html"
 )]
 pub(crate) struct ExploreArgs {
@@ -95,7 +96,7 @@ pub(crate) fn run(args: &ExploreArgs) -> Result<(), CommandError> {
                 broken.get_or_insert(shortest.broken.claim.clone());
             }
         }
-        all.push(as_json(&found));
+        all.push(as_json(row, &found));
     }
     if args.json {
         print(&format!("{:#}\n", json!(all)))?;
@@ -113,23 +114,22 @@ fn as_text(row: &dyn Row, found: &Found) -> String {
     let states = grouped(*states);
     let took = found.took.as_secs_f64();
     let speed = grouped((found.states as f64 / took.max(1e-9)) as u64);
+    let summary = found.verdicts.summary();
     let mut text = format!("{nodes} nodes, {what}: ");
     match &found.broken {
         None if found.is_exhausted => {
-            text += &format!("every claim held in all {states} states, {depth} steps deep");
+            text += &format!("all {states} states, {depth} steps deep: {summary}");
             text += match found.awaited {
                 None => "",
-                Some((_, false)) => ", and every fair run comes to what it is due",
-                Some((_, true)) => ", and no fair run within the bounds misses what it is due",
+                Some((_, false)) => "; every fair run comes to what it is due",
+                Some((_, true)) => "; no fair run within the bounds misses what it is due",
             };
         }
-        None => text += &format!("every claim held in {states} states; there are more"),
+        None => text += &format!("{states} states, and there are more: {summary}"),
         Some(shortest) => {
-            let must = if found.breaks == Some(shortest.broken.claim.as_str()) {
-                ", as it must: this is the boundary of what can be had"
-            } else {
-                ""
-            };
+            let must = boundary(row, found)
+                .map(|why| format!(", as it must.\n  {why}"))
+                .unwrap_or_default();
             let (steps, claim) = (shortest.steps, &shortest.broken.claim);
             let promise = row.about().claim(claim).map_or("", |claim| claim.what);
             text += &format!(
@@ -138,21 +138,33 @@ fn as_text(row: &dyn Row, found: &Found) -> String {
             );
         }
     }
-    text += &format!("\n  {took:.2} s, {speed} states a second\n");
+    text += &format!(
+        "\n{}  {took:.2} s, {speed} states a second\n",
+        verdicts::as_text(&found.verdicts)
+    );
     for goal in &found.missed {
         text += &format!("  NOT REACHED: {goal}\n");
     }
     text
 }
 
+/// Why a claim was broken, if the scope is there to break it.
+fn boundary(row: &dyn Row, found: &Found) -> Option<String> {
+    let claim = found.broken.as_ref()?.broken.claim.as_str();
+    (found.breaks == Some(claim)).then(|| row.about().boundary(claim, None))
+}
+
 /// An exploration, for programs and for the page.
-pub(super) fn as_json(found: &Found) -> serde_json::Value {
+pub(super) fn as_json(row: &dyn Row, found: &Found) -> serde_json::Value {
     json!({
         "what": found.what,
         "nodes": found.nodes,
         "states": found.states,
         "depth": found.depth,
         "is_exhausted": found.is_exhausted,
+        "summary": found.verdicts.summary(),
+        "claims": verdicts::as_json(&found.verdicts),
+        "boundary": boundary(row, found),
         "must_break": found.breaks,
         "fair_runs_come_to_what_is_due": found.awaited.map(|(_, is_cut)| !is_cut),
         "not_reached": found.missed,

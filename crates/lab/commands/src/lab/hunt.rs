@@ -19,7 +19,7 @@ use crate::simulate::{drawn_seed, say, stop_at_interrupt};
 #[command(
     after_help = "Each seed draws a setup of its own: delays beyond every timeout, repeated messages, crashes, links that fail one way, \
 wrong clocks.\nThe first run that breaks a claim is made small, and printed with the command that shows it again.\n\
-Exit codes: 0 every claim held, 1 one was broken, 2 misuse.\n\n\
+Exit codes: 0 no claim was broken, 1 one was broken, 2 misuse.\n\n\
 Examples:\n  quorate lab hunt --minutes 60\n  quorate lab hunt multi_paxos zab --minutes 5 --seed 0"
 )]
 pub(crate) struct HuntArgs {

@@ -54,8 +54,8 @@ fn table(rows: &[&'static dyn Row]) -> String {
     let header = [
         ("FAMILY", Align::Left),
         ("PROTOCOL", Align::Left),
-        ("CLAIMS", Align::Right),
-        ("SEEDS", Align::Left),
+        ("CLAIMS HELD", Align::Right),
+        ("SEEDS", Align::Right),
         ("STATES", Align::Right),
         ("MUTANTS", Align::Right),
         ("SCENARIOS", Align::Right),
@@ -64,13 +64,15 @@ fn table(rows: &[&'static dyn Row]) -> String {
     let line = |row: &&dyn Row| {
         let about = row.about();
         let held = findings(*row, "held").next().and_then(|line| line.split(' ').nth(1));
+        let findings_of_claims = about.claims.iter().filter_map(|claim| about.finding(claim));
+        let checked = findings_of_claims.filter(|found| found.starts_with("held")).count();
         let caught = findings(*row, "mutant").count();
         let played = findings(*row, "scenario").count();
         vec![
             about.family.name().to_owned(),
             about.name.to_owned(),
-            about.claims.len().to_string(),
-            held.map_or("not tested".to_owned(), |seeds| format!("{seeds} held")),
+            format!("{checked} of {}", about.claims.len()),
+            held.unwrap_or("not tested").to_owned(),
             crate::simulate::report::grouped(states(*row)),
             format!("{caught} of {} caught", about.mutants.len()),
             format!("{played} of {}", about.scenarios.len()),
@@ -81,7 +83,7 @@ fn table(rows: &[&'static dyn Row]) -> String {
     let count = rows.len();
     table::render(&header, &lines)
         + &format!(
-            "{count} protocols, as their tests found them; `quorate lab list NAME` has the rest.\n"
+            "{count} protocols, as their tests found them. The other claims were not checked by these seeds; `quorate lab list NAME` says why.\n"
         )
 }
 
@@ -97,7 +99,8 @@ fn in_full(row: &dyn Row) -> String {
     }
     text += "\nClaims\n";
     for claim in about.claims {
-        text += &format!("  {}: {}\n", claim.name, claim.what);
+        let mark = if claim.is_promised { "" } else { " (not promised)" };
+        text += &format!("  {}{mark}: {}\n", claim.name, claim.what);
     }
     if !about.mutants.is_empty() {
         text += "\nMutants\n";
@@ -186,7 +189,9 @@ pub(super) fn as_json(row: &dyn Row) -> serde_json::Value {
         "header_order": order,
         "path": about.path,
         "is_in_production": about.is_in_production,
-        "claims": about.claims.iter().map(|claim| named(claim.name, claim.what)).collect::<Vec<_>>(),
+        "claims": about.claims.iter().map(|claim| json!({
+            "name": claim.name, "what": claim.what, "is_promised": claim.is_promised, "tested": about.finding(claim),
+        })).collect::<Vec<_>>(),
         "mutants": about.mutants.iter().map(|mutant| json!({
             "name": mutant.name, "what": mutant.what, "breaks": mutant.breaks, "setup": mutant.setup,
         })).collect::<Vec<_>>(),

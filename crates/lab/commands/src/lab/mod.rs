@@ -11,6 +11,7 @@ mod node;
 mod plot;
 pub(crate) mod run;
 pub(crate) mod serve;
+mod verdicts;
 
 use clap::{Args, Subcommand};
 use quorate_lab::{Curve, Refusal, Row, catalogue};

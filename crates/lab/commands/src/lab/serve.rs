@@ -341,7 +341,7 @@ fn diagram(query: &Query<'_>, time: &Time) -> Result<Answer, Refusal> {
     let row = query.row()?;
     let setup = query.setup(row)?;
     let ran = row.run(&setup, true, &|_| time.is_left(PATIENCE))?;
-    let title = runs::verdict(row, &ran.result);
+    let title = runs::verdict(row, &ran);
     Ok(Answer::html(draw(ran.log.as_ref(), &title, &runs::command(row, &setup))))
 }
 
@@ -354,24 +354,23 @@ fn seeds(query: &Query<'_>, time: &Time) -> Result<Answer, Refusal> {
     let row = query.row()?;
     let setup = query.setup(row)?;
     let count = query.number("count").unwrap_or(SEEDS_MAX).min(SEEDS_MAX);
-    let mut held = 0;
-    while held < count && time.is_left(PATIENCE) {
-        let seed = setup.seed.wrapping_add(held);
-        let seeds = seed..seed.saturating_add(1);
-        let broken = match row.first_broken(&setup, seeds, None, &|_| time.is_left(PATIENCE)) {
-            Err(Refusal::TooLong { .. }) if held > 0 => break,
+    let mut tally = quorate_lab::Tally::new(row.about().claims);
+    while tally.runs < count && time.is_left(PATIENCE) {
+        let setup = Setup { seed: setup.seed.wrapping_add(tally.runs), ..setup.clone() };
+        let broken = match row.count(&setup, &mut tally, &|_| time.is_left(PATIENCE)) {
+            Err(Refusal::TooLong { .. }) if tally.runs > 0 => break,
             broken => broken?,
         };
-        if let Some((seed, broken)) = broken {
-            let setup = Setup { seed, ..setup };
+        if let Some(broken) = broken {
             let broken = json!({ "claim": broken.claim, "what": broken.what });
             return Ok(Answer::json(
-                &json!({ "held": held, "setup": setup.to_string(), "broken": broken }),
+                &json!({ "held": tally.runs, "setup": setup.to_string(), "broken": broken }),
             ));
         }
-        held += 1;
     }
-    Ok(Answer::json(&json!({ "held": held, "seconds": time.began.elapsed().as_secs_f64() })))
+    let (claims, seconds) =
+        (super::verdicts::tally_as_json(&tally), time.began.elapsed().as_secs_f64());
+    Ok(Answer::json(&json!({ "held": tally.runs, "claims": claims, "seconds": seconds })))
 }
 
 /// Looks for a run that shows the bug of a setup.
@@ -388,7 +387,7 @@ fn explored(query: &Query<'_>, time: &Time) -> Result<Answer, Refusal> {
     let limits = Limits { threads: super::threads(), states_max: Some(STATES_MAX) };
     let found = row.explore(scope, mutant.as_deref(), limits, &mut |_| time.is_left(PATIENCE))?;
     if query.get("draw").is_none() {
-        return Ok(Answer::json(&explore::as_json(&found)));
+        return Ok(Answer::json(&explore::as_json(row, &found)));
     }
     let Some(shortest) = &found.broken else { return Ok(Answer::html(String::new())) };
     if query.get("steps").is_some() {

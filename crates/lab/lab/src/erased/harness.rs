@@ -11,7 +11,7 @@ use super::protocol::input_of;
 use super::{AnyConfig, AnyDurable, AnyProtocol, AnyRecord, AnyTimer, AnyValue};
 use crate::about::About;
 use crate::explored::Explorable;
-use crate::harness::{Asking, Broken, Harness, Members, Moment, Predicate, Scope};
+use crate::harness::{Answer, Asking, Broken, Down, Harness, Members, Moment, Predicate, Scope};
 use crate::portrayal::{Moved, Pictured, describe};
 
 /// A [`Harness`] as simulations and explorations use it. The methods are the same.
@@ -49,6 +49,8 @@ pub(crate) trait AnyHarness: Send + Sync {
         response: &AnyValue,
         facts: &mut AnyValue,
     ) -> Result<(), Broken>;
+    fn vouch(&self, answer: &Answer<'_, AnyProtocol>, facts: &AnyValue) -> Result<(), Broken>;
+    fn tolerates(&self, down: &[NodeId], members: &Members<'_, AnyProtocol>) -> bool;
     fn crashed(&self, node: NodeId, orphans: &BTreeSet<RequestId>, facts: &mut AnyValue);
     fn settled(&self, members: &Members<'_, AnyProtocol>, facts: &AnyValue) -> Result<(), Broken>;
     fn counts_records(&self) -> bool;
@@ -68,7 +70,8 @@ fn typed<P: 'static, T>(
     members: &Members<'_, AnyProtocol>,
     look: impl FnOnce(&Members<'_, P>) -> T,
 ) -> T {
-    look(&Members { count: members.count, of: &|node| members.state(node).map(AnyProtocol::get) })
+    let of = |node| members.state(node).map(AnyProtocol::get);
+    look(&Members { count: members.count, of: &of, outside: members.outside })
 }
 
 /// Has a harness explain a step.
@@ -179,6 +182,23 @@ impl<E: Harness> AnyHarness for E {
         facts: &mut AnyValue,
     ) -> Result<(), Broken> {
         Harness::answered(self, node, id, response.get(), facts.get_mut())
+    }
+
+    fn vouch(&self, answer: &Answer<'_, AnyProtocol>, facts: &AnyValue) -> Result<(), Broken> {
+        let Answer { node, state, request, response } = *answer;
+        let answer = Answer::<E::Protocol> {
+            node,
+            state: state.get(),
+            request: request.get(),
+            response: response.get(),
+        };
+        Harness::vouch(self, &answer, facts.get())
+    }
+
+    fn tolerates(&self, nodes: &[NodeId], members: &Members<'_, AnyProtocol>) -> bool {
+        E::TOLERATES.is_some_and(|tolerates| {
+            typed(members, |members| tolerates(self, &Down { nodes, members }))
+        })
     }
 
     fn crashed(&self, node: NodeId, orphans: &BTreeSet<RequestId>, facts: &mut AnyValue) {

@@ -9,6 +9,7 @@ mod system;
 mod told;
 mod tours;
 mod typing;
+mod verdicts;
 mod words;
 
 /// As in the binary: simulations are slower with the C library's allocator.

@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use quorate_lab::plot::points;
 use quorate_lab::{
-    About, Broken, Curve, Expected, Limits, Mutant, Row, Scenario, Setup, TO_THE_END, catalogue,
+    About, Broken, Count, Curve, Expected, Limits, Mutant, Row, Scenario, Setup, TO_THE_END, Tally,
+    Verdicts, catalogue,
 };
 use quorate_trace::story::{Story, folded};
 
@@ -145,16 +146,30 @@ fn everything(row: &dyn Row) {
     }
     let mut found = String::new();
     let mut note = |line: String| writeln!(found, "{line}").expect("a string takes all");
-    note(seeds(row));
-    note(drawn_settings(row));
+    let mut tally = Tally::new(about.claims);
+    note(seeds(row, &mut tally));
+    note(drawn_settings(row, &mut tally));
+    tally.counts.iter().for_each(|count| note(claim(count, tally.runs)));
+    if row.tolerates_outages() {
+        assert!(tally.with_nodes_down > 0, "{}: no run keeps a node down", about.name);
+        note(format!(
+            "liveness was checked with nodes still down in {} runs",
+            tally.with_nodes_down
+        ));
+    }
     for scope in 1..=row.scopes().len() {
         note(explored(row, scope));
     }
-    let mut held = BTreeSet::new();
+    // The usual setup was tried above.
+    let mut held = BTreeSet::from([""]);
     for mutant in about.mutants {
         // The same without the bug holds: it is the bug that is caught.
         if held.insert(mutant.setup) {
-            hold(row, &row.setup_with(mutant.setup).expect("the setup of a mutant is sound"));
+            hold(
+                row,
+                &row.setup_with(mutant.setup).expect("the setup of a mutant is sound"),
+                &mut tally,
+            );
         }
         note(caught(row, mutant));
     }
@@ -168,6 +183,7 @@ fn everything(row: &dyn Row) {
         note(drawn(row, curve));
     }
     every_claim_is_broken_by_something(row);
+    every_promise_holds_somewhere(row, &tally);
     compare(&folder(row).join("status.txt"), &found);
 }
 
@@ -200,17 +216,54 @@ fn every_claim_is_broken_by_something(row: &dyn Row) {
     }
 }
 
-fn seeds(row: &dyn Row) -> String {
+/// A check that never reports that it ran is no check either.
+fn every_promise_holds_somewhere(row: &dyn Row, tally: &Tally) {
+    let holds_in_a_scenario = |claim: &str| {
+        row.about().scenarios.iter().any(|scenario| {
+            let setup =
+                row.calm_setup_with(scenario.setup).expect("the setup of a scenario is sound");
+            let ran = row.run(&setup, false, TO_THE_END).expect("it can be run");
+            ran.verdicts.held().any(|held| held == claim)
+        })
+    };
+    for Count { claim, held, .. } in tally.counts.iter().filter(|count| count.claim.is_promised) {
+        assert!(
+            *held > 0 || holds_in_a_scenario(claim.name),
+            "{}: no run checks {}",
+            row.about().name,
+            claim.name
+        );
+    }
+}
+
+fn claim(count: &Count, runs: u64) -> String {
+    match count.held {
+        0 => {
+            format!("claim {}: not checked. {}", count.claim.name, count.reason.unwrap_or_default())
+        }
+        held if held == runs => format!("claim {}: held in all {runs} runs", count.claim.name),
+        held => format!(
+            "claim {}: held in {held} runs, not checked in {}",
+            count.claim.name, count.not_checked
+        ),
+    }
+}
+
+/// The end of a line, if some claims were not checked.
+fn not_checked(verdicts: &Verdicts) -> String {
+    let names: Vec<&str> = verdicts.not_checked().map(|(name, _)| name).collect();
+    if names.is_empty() { String::new() } else { format!("; not checked: {}", names.join(", ")) }
+}
+
+fn seeds(row: &dyn Row, tally: &mut Tally) -> String {
     let setup = row.setup();
-    hold(row, &setup);
+    hold(row, &setup, tally);
     format!("held {SEEDS} seeds of {setup}")
 }
 
-/// Demands that every claim holds under whatever the protocol's model allows.
-fn drawn_settings(row: &dyn Row) -> String {
-    if let Some((setup, broken)) = first_drawn(row, DRAWN, None, None) {
-        panic!("{broken}\nsee it again: quorate lab run {} '{setup}'", row.about().name);
-    }
+/// Demands that no claim breaks under whatever the protocol's model allows.
+fn drawn_settings(row: &dyn Row, tally: &mut Tally) -> String {
+    (0..DRAWN).for_each(|seed| count(row, &row.drawn_setup(seed), tally));
     format!("held {DRAWN} drawn settings")
 }
 
@@ -230,11 +283,14 @@ fn first_drawn(
     })
 }
 
-/// Demands that every claim holds under a setup, whatever the seed.
-fn hold(row: &dyn Row, setup: &Setup) {
-    let broken = row.first_broken(setup, 0..SEEDS, None, TO_THE_END).expect("the setup is sound");
-    if let Some((seed, broken)) = broken {
-        let setup = Setup { seed, ..setup.clone() };
+/// Demands that no claim breaks under a setup, whatever the seed.
+fn hold(row: &dyn Row, setup: &Setup, tally: &mut Tally) {
+    (0..SEEDS).for_each(|seed| count(row, &Setup { seed, ..setup.clone() }, tally));
+}
+
+/// Demands that no claim breaks in one run, and counts its verdicts.
+fn count(row: &dyn Row, setup: &Setup, tally: &mut Tally) {
+    if let Some(broken) = row.count(setup, tally, TO_THE_END).expect("the setup is sound") {
         panic!("{broken}\nsee it again: quorate lab run {} '{setup}'", row.about().name);
     }
 }
@@ -265,7 +321,11 @@ fn explored(row: &dyn Row, scope: usize) -> String {
         }
         Some((_, false)) => ", every fair run comes to what it is due",
     };
-    format!("explored {nodes} nodes, {}: {states} states, {depth} steps deep{awaited}", found.what)
+    let rest = not_checked(&found.verdicts);
+    format!(
+        "explored {nodes} nodes, {}: {states} states, {depth} steps deep{awaited}{rest}",
+        found.what
+    )
 }
 
 fn caught(row: &dyn Row, mutant: &Mutant) -> String {
@@ -301,7 +361,7 @@ fn played(row: &dyn Row, scenario: &Scenario) -> String {
     let setup = row.calm_setup_with(scenario.setup).expect("the setup of a scenario is sound");
     let ran = row.run(&setup, true, TO_THE_END).expect("the setup of a scenario is sound");
     let outcome = match (&ran.result, scenario.expected) {
-        (Ok(()), Expected::Holds) => "holds".to_owned(),
+        (Ok(()), Expected::Holds) => format!("holds{}", not_checked(&ran.verdicts)),
         (Err(broken), Expected::Breaks(claim)) if broken.claim == claim => {
             format!("breaks {claim}, as it must")
         }

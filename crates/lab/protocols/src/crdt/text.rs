@@ -268,6 +268,7 @@ impl Object for Text {
                 });
             }
         };
+        let index = if mutants.has("types_at_the_end") { length } else { index };
         self.insert_with(at, index, char, mutants)
     }
 

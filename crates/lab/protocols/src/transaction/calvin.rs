@@ -382,7 +382,8 @@ impl Calvin {
             out.send(config.node_of(other), Message::Read(position, is_moved));
         }
         if let Some(client) = self.clients.remove(&position) {
-            out.reply(client, Some((position, is_moved)));
+            let told = is_moved || config.mutants.has("always_reports_a_move");
+            out.reply(client, Some((position, told)));
         }
     }
 

@@ -108,7 +108,7 @@ impl Site<'_> {
         let recorded = Recording::of(row, &setup, TO_THE_END).map_err(refused)?;
         self.write(&format!("{name}.json"), &recorded.as_json(row, &setup).map_err(refused)?)?;
         let log = recorded.ran.log.as_ref().expect("it was traced");
-        let title = runs::verdict(row, &recorded.ran.result);
+        let title = runs::verdict(row, &recorded.ran);
         let diagram = Diagram::new(log, &title).caption(scenario.what);
         self.write(&format!("{name}.html"), &diagram.command(&runs::command(row, &setup)).html())
     }

@@ -45,6 +45,11 @@ impl Coalition {
         self.liars.contains(&node)
     }
 
+    /// Whether the liars and the nodes that are down are together less than a third.
+    pub(super) fn tolerates(&self, down: &[NodeId]) -> bool {
+        is_within_a_third(self.nodes.len(), &self.liars, down)
+    }
+
     pub(super) fn correct(&self) -> impl Iterator<Item = NodeId> + use<'_> {
         self.nodes.iter().copied().filter(|node| !self.lies(*node))
     }
@@ -53,4 +58,20 @@ impl Coalition {
     pub(super) fn known_to(&self, node: NodeId) -> Vec<NodeId> {
         if self.lies(node) { self.liars.clone() } else { Vec::new() }
     }
+}
+
+/// Whether the liars and the nodes that are down are together less than a third of so many nodes.
+pub(super) fn is_within_a_third(nodes: usize, liars: &[NodeId], down: &[NodeId]) -> bool {
+    3 * (liars.len() + down.iter().filter(|node| !liars.contains(node)).count()) < nodes
+}
+
+/// The clause of a warning, if a third of the nodes or more lie. The row must have the parameter `liars`.
+pub(in crate::rows) fn too_many_liars(setup: &Setup, about: &About) -> Option<String> {
+    too_many(setup.counts(about)("liars"), setup.nodes)
+}
+
+/// The same, of so many liars among so many nodes.
+pub(super) fn too_many(liars: u64, nodes: u64) -> Option<String> {
+    (3 * liars >= nodes)
+        .then(|| format!("{liars} of {nodes} nodes may lie, and it must be less than a third"))
 }

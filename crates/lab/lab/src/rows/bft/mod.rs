@@ -2,7 +2,7 @@
 
 mod byzantine_generals;
 mod casper_ffg;
-mod coalition;
+pub(super) mod coalition;
 mod common_coin;
 mod hotstuff;
 mod pbft;

@@ -12,6 +12,7 @@ use quorate_protocols::broadcast::total_order_broadcast::TotalOrderBroadcast;
 use quorate_protocols::broadcast::{Line, Parcel, ParcelId};
 
 use crate::about::Claim;
+use crate::check::checked_if;
 use crate::harness::{Broken, Eventually, Goal, Harness, Members, Moment, Scope, each_node};
 use crate::setup::{Setup, ms};
 
@@ -42,6 +43,14 @@ macro_rules! clients {
         ) -> Result<(), Broken> {
             said.promise(*id);
             Ok(())
+        }
+
+        fn vouch(
+            &self,
+            answer: &$crate::harness::Answer<'_, Self::Protocol>,
+            said: &Self::Facts,
+        ) -> Result<(), Broken> {
+            answer.demand("integrity", said.may_say(*answer.response, answer.request))
         }
 
         const PORTRAYAL: Option<$crate::portrayal::Portrayal<Self::Protocol>> =
@@ -131,6 +140,11 @@ impl Said {
     pub(crate) fn promise(&mut self, id: ParcelId) {
         self.promised.insert(id);
     }
+
+    /// Whether the parcel that a client is told of has the line that it asked for, as far as the parcel is known.
+    pub(crate) fn may_say(&self, id: ParcelId, line: &Line) -> bool {
+        self.lines.get(&id).is_none_or(|said| said == line)
+    }
 }
 
 impl Conversation {
@@ -173,6 +187,7 @@ pub(crate) fn integrity(
     delivered: &[Parcel<Line>],
     said: &mut Said,
 ) -> Result<(), Broken> {
+    checked_if(INTEGRITY.name, || !delivered.is_empty());
     let own = come.filter(|parcel| parcel.id.origin == node);
     said.lines.extend(own.map(|Parcel { id, content }| (id, content)));
     let mut before = BTreeSet::new();
@@ -198,6 +213,7 @@ pub(crate) fn fifo_order(
     for Parcel { id, .. } in delivered {
         let count = counts.entry(id.origin).or_default();
         *count += 1;
+        checked_if(claim, || id.number > 1);
         if id.number != *count {
             let what = format!("{node} delivered {id:?} before {}.{count}", id.origin);
             return Err(Broken::new(claim, what));
@@ -219,6 +235,9 @@ pub(crate) fn causal_order(
         if id.origin == node {
             said.before.insert(*id, seen.clone());
         }
+        checked_if(claim, || {
+            id.origin != node && said.before.get(id).is_some_and(|it| !it.is_empty())
+        });
         let mut needed = said.before.get(id).into_iter().flatten();
         if let Some(missing) = needed.find(|before| !seen.contains(before)) {
             let what = format!(
@@ -239,6 +258,7 @@ pub(crate) fn total_order<'a>(
     others: impl Iterator<Item = (NodeId, &'a [Parcel<Line>])>,
 ) -> Result<(), Broken> {
     for (other, theirs) in others {
+        checked_if(claim, || delivered.len().min(theirs.len()) > 1);
         let mut both = delivered.iter().zip(theirs);
         if let Some((ours, theirs)) = both.find(|(ours, theirs)| ours.id != theirs.id) {
             let (ours, theirs) = (ours.id, theirs.id);
@@ -255,7 +275,9 @@ pub(crate) fn agreement<P: Hears>(members: &Members<'_, P>, said: &Said) -> Resu
     let names = |node: &P| -> BTreeSet<ParcelId> {
         node.delivered().iter().map(|parcel| parcel.id).collect()
     };
+    // A parcel may be only at its origin.
     let mut due = said.promised.clone();
+    due.retain(|id| !members.kept_down().contains(&id.origin));
     members.live().for_each(|(_, node)| due.extend(names(node)));
     for (id, node) in members.live() {
         if let Some(missing) = due.difference(&names(node)).next() {
@@ -263,7 +285,8 @@ pub(crate) fn agreement<P: Hears>(members: &Members<'_, P>, said: &Said) -> Resu
             return Err(Broken::new(AGREEMENT.name, what));
         }
     }
-    match members.live().find(|(_, node)| !node.is_quiet()) {
+    checked_if(AGREEMENT.name, || !due.is_empty());
+    match members.live().find(|(_, node)| members.kept_down().is_empty() && !node.is_quiet()) {
         Some((id, _)) => {
             let what = format!("{id} doesn't know that all others have its parcels");
             Err(Broken::new(AGREEMENT.name, what))

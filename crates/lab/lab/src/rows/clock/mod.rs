@@ -11,6 +11,7 @@ mod version_vector;
 use quorate_core::NodeId;
 
 use crate::about::Parameter;
+use crate::check::applies;
 use crate::row::{Adapter, Row};
 
 pub(crate) const ROWS: &[&dyn Row] = &[
@@ -34,3 +35,13 @@ const JUDGED: Parameter = Parameter::new(
     1,
     "0 if runs go on when claims break, to measure by how much they break",
 );
+
+/// Returns `is_on`, the value of [`JUDGED`]. If it is off, no claim of the row is checked.
+fn is_judged(about: &crate::about::About, is_on: bool) -> bool {
+    if !is_on {
+        for claim in about.claims {
+            applies(claim.name, false, "With judged=0 the run only measures.");
+        }
+    }
+    is_on
+}

@@ -65,3 +65,13 @@ pub(crate) fn interval(clock: Moment, epsilon_ms: u64) -> Shape {
     let Interval { earliest, latest } = Interval::around(clock, epsilon_ms);
     Shape::Interval { earliest: earliest.0, latest: latest.0, origin: MORNING_MS }
 }
+
+/// Why claims are not checked once clocks [are too far apart](are_too_far_apart).
+pub(crate) const TOO_FAR_APART: &str =
+    "With within=1 the checks stop when clocks are further apart than the model allows.";
+
+/// The clause of a warning, if a clock is set to run fast. The row must have [`FAST`].
+pub(crate) fn too_fast(setup: &Setup, about: &About) -> Option<String> {
+    let fast = setup.parameter(about, FAST.name);
+    (fast > 0).then(|| format!("the clock of n1 runs {fast} % fast, and so leaves its bound"))
+}

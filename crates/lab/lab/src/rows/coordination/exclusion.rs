@@ -7,7 +7,8 @@ use quorate_explore::Explored;
 use quorate_sim::Describe;
 
 use crate::about::{About, Claim, Parameter};
-use crate::harness::Broken;
+use crate::check::checked_if;
+use crate::harness::{Broken, Members};
 use crate::setup::Setup;
 use crate::simulation::printed;
 
@@ -30,7 +31,9 @@ pub(crate) fn stays(setup: &Setup, about: &About) -> Duration {
 pub(crate) fn judge<'a, P: 'a>(
     mut inside: impl Iterator<Item = (NodeId, &'a P)>,
 ) -> Result<(), Broken> {
-    match (inside.next(), inside.next()) {
+    let first = inside.next();
+    checked_if(EXCLUSION.name, || first.is_some());
+    match (first, inside.next()) {
         (Some((one, _)), Some((other, _))) => {
             Err(Broken::new(EXCLUSION.name, format!("{one} and {other} are both inside")))
         }
@@ -38,13 +41,14 @@ pub(crate) fn judge<'a, P: 'a>(
     }
 }
 
-/// Checks starvation, given the nodes that want to enter or to leave.
-pub(crate) fn nobody_waits<'a, P: 'a>(
-    mut wanting: impl Iterator<Item = (NodeId, &'a P)>,
+/// Checks starvation, given whether a node wants to enter or to leave.
+pub(crate) fn nobody_waits<P>(
+    members: &Members<'_, P>,
+    wants: impl Fn(&P) -> bool,
 ) -> Result<(), Broken> {
-    match wanting.next() {
+    match members.live().find(|(_, state)| wants(state)) {
         Some((node, _)) => Err(is_due(node, "waits still")),
-        None => Ok(()),
+        None => members.are_answered(NO_STARVATION.name),
     }
 }
 

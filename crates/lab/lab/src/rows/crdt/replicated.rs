@@ -3,7 +3,7 @@
 //! A row adds what its type means ([`Kind::judge`]): what a replica shows is a function of the updates that it knows, and of
 //! which of them knew of which. The judges compute it from the history, and never merge anything.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Debug;
 use std::marker::PhantomData;
 
@@ -16,8 +16,9 @@ use quorate_protocols::crdt::replica::{Config, Replica, Share, Update};
 use quorate_trace::Fact;
 
 use crate::about::{About, Claim, Mutant, Parameter};
+use crate::check::checked_if;
 use crate::drawn::Allowed;
-use crate::harness::{Broken, Eventually, Goal, Harness, Members, Moment, Scope};
+use crate::harness::{Broken, Eventually, Goal, Harness, Members, Moment, Scope, Tolerates};
 use crate::portrayal::{Moved, Portrayal};
 use crate::setup::{Setup, ms};
 
@@ -51,6 +52,9 @@ pub(super) const BEYOND: Parameter = Parameter::new(
     "0 to judge what the type promises, 1 to judge also what no such type can promise",
 );
 
+/// Why a claim that a type does not promise is not checked.
+pub(super) const NOT_PROMISED: &str = "It is not promised, and checked with beyond=1.";
+
 /// A type that replicas keep, with what it takes to show it.
 pub(crate) trait Kind:
     Object<Operation: Send + Sync, Done: Send + Sync> + super::picture::Parts + Send + Sync + 'static
@@ -62,6 +66,13 @@ pub(crate) trait Kind:
 
     /// What a client may ask of a replica, after so many requests.
     fn operations(asked: u32, node: NodeId, is_beyond: bool) -> Vec<Self::Operation>;
+
+    /// The claim that breaks if a replica does something else than its client has asked.
+    const MEANING: &'static str;
+
+    /// Whether a replica has done what its client asked. This is its state right after the update.
+    fn is_as_asked(replica: &Replica<Self>, operation: &Self::Operation, done: &Self::Done)
+    -> bool;
 
     /// Judges what a replica shows that knows these updates.
     fn judge(&self, known: &Known<'_, Self::Done>, is_beyond: bool) -> Result<(), Broken>;
@@ -87,23 +98,63 @@ impl<'a, D> Known<'a, D> {
 
 /// What has happened.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Observed<D> {
+pub(crate) struct Observed<D, O = D> {
     /// Every update, by its replica and its number there.
     updates: BTreeMap<Dot, Update<D>>,
     /// How many updates of each replica its clients were told are done.
     answered: BTreeMap<NodeId, u64>,
+    /// What clients have asked of each replica, and it has not done yet. Only simulations tell.
+    asked: BTreeMap<NodeId, VecDeque<O>>,
 }
 
-impl<D> Default for Observed<D> {
+impl<D, O> Default for Observed<D, O> {
     fn default() -> Self {
-        Observed { updates: BTreeMap::new(), answered: BTreeMap::new() }
+        Observed { updates: BTreeMap::new(), answered: BTreeMap::new(), asked: BTreeMap::new() }
     }
 }
 
-impl<D> Observed<D> {
+impl<D, O> Observed<D, O> {
     /// A client was told that an update of this replica is done.
     pub(super) fn answer(&mut self, node: NodeId) {
         *self.answered.entry(node).or_default() += 1;
+    }
+
+    /// A client has asked a replica for an operation.
+    pub(super) fn ask(&mut self, node: NodeId, operation: O) {
+        self.asked.entry(node).or_default().push_back(operation);
+    }
+
+    /// A replica has crashed, and will not do what it was asked.
+    pub(super) fn crash(&mut self, node: NodeId) {
+        self.asked.remove(&node);
+    }
+
+    /// Checks that an update which a replica has just made is the one that its client asked for. All other checks go by the
+    /// replica's account of its updates, and this one makes that account the clients' own.
+    pub(super) fn judge_update<P: Carries<Done = D>>(
+        &mut self,
+        members: &Members<'_, P>,
+        moved: NodeId,
+        claim: &str,
+        is_as_asked: impl FnOnce(&P, &O, &D) -> bool,
+    ) -> Result<(), Broken>
+    where
+        O: Debug,
+    {
+        let Some(replica) = members.state(moved) else { return Ok(()) };
+        let dot = Dot { of: moved, number: replica.updates().len() as u64 };
+        let Some(update) = replica.updates().last().filter(|_| !self.updates.contains_key(&dot))
+        else {
+            return Ok(());
+        };
+        match self.asked.get_mut(&moved).and_then(VecDeque::pop_front) {
+            Some(operation) if !is_as_asked(replica, &operation, &update.done) => {
+                let what =
+                    format!("{moved} was asked to {operation:?}, and has {:?}", replica.object());
+                Err(Broken::new(claim, what))
+            }
+            _ => Ok(()),
+        }
     }
 }
 
@@ -142,15 +193,16 @@ impl<T: Object> Carries for Replica<T> {
 }
 
 /// Takes note of the updates of a replica, and judges what it has: beside the other replicas, and by what it means.
-pub(super) fn judge_replicas<P: Carries>(
+pub(super) fn judge_replicas<P: Carries, O>(
     members: &Members<'_, P>,
     moved: NodeId,
-    history: &mut Observed<P::Done>,
+    history: &mut Observed<P::Done, O>,
     judge: impl FnOnce(&P::Object, &Known<'_, P::Done>) -> Result<(), Broken>,
 ) -> Result<(), Broken> {
     let Some(replica) = members.state(moved) else { return Ok(()) };
     let count = replica.updates().len() as u64;
     let answered = history.answered.get(&moved).copied().unwrap_or(0);
+    checked_if(DURABILITY.name, || answered > 0);
     if count < answered {
         let what = format!("{moved} has {count} updates of its clients, which know of {answered}");
         return Err(Broken::new(DURABILITY.name, what));
@@ -160,6 +212,10 @@ pub(super) fn judge_replicas<P: Carries>(
     for (update, number) in replica.updates().iter().zip(1..) {
         history.updates.insert(Dot { of: moved, number }, update.clone());
     }
+    checked_if(STRONG_CONVERGENCE.name, || {
+        replica.known().entries() > 0
+            && members.live().any(|(node, other)| node != moved && other.known() == replica.known())
+    });
     let is_equal =
         |other: &P| other.known() != replica.known() || other.object() == replica.object();
     if let Some((other, its)) = members.live().find(|(_, other)| !is_equal(other)) {
@@ -178,6 +234,9 @@ pub(super) fn judge_replicas<P: Carries>(
 pub(super) fn know_the_same<P: Carries>(members: &Members<'_, P>) -> Result<(), Broken> {
     let mut live = members.live();
     let Some((one, first)) = live.next() else { return Ok(()) };
+    checked_if(EVENTUAL_DELIVERY.name, || {
+        first.known().entries() > 0 && members.live().count() > 1
+    });
     match live.find(|(_, other)| other.known() != first.known()) {
         Some((other, _)) => {
             let what = format!("{one} and {other} do not know the same updates");
@@ -220,9 +279,11 @@ impl<E: Harness<Protocol: Carries>> Due<E> {
 
 impl<T: Kind> Harness for Replicated<T> {
     type Protocol = Replica<T>;
-    type Facts = Observed<T::Done>;
+    type Facts = Observed<T::Done, T::Operation>;
 
     const ABOUT: About = T::ABOUT;
+
+    const TOLERATES: Option<Tolerates<Self>> = Some(|_, down| down.spared() > 0);
 
     fn setup() -> Setup {
         usual_setup()
@@ -253,9 +314,24 @@ impl<T: Kind> Harness for Replicated<T> {
         moved: NodeId,
         history: &mut Self::Facts,
     ) -> Result<(), Broken> {
+        history.judge_update(members, moved, T::MEANING, T::is_as_asked)?;
         judge_replicas(members, moved, history, |object: &T, known| {
             object.judge(known, self.is_beyond)
         })
+    }
+
+    fn asked(
+        &self,
+        node: NodeId,
+        _: RequestId,
+        operation: &T::Operation,
+        history: &mut Self::Facts,
+    ) {
+        history.ask(node, operation.clone());
+    }
+
+    fn crashed(&self, node: NodeId, _: &BTreeSet<RequestId>, history: &mut Self::Facts) {
+        history.crash(node);
     }
 
     fn answered(

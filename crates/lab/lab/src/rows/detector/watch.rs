@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_core::{NodeId, Protocol};
 
 use crate::about::{Mutant, Parameter};
+use crate::check::{applies, checked_if};
 use crate::harness::{Broken, Harness, Members, Moment};
 
 /// How long a tick is, in milliseconds.
@@ -73,8 +74,10 @@ pub(super) struct Demands<'a, P> {
     pub(super) known_after: u64,
     /// Whether times and mistakes are counted. If not, the judge remembers no more in the long run than at first.
     pub(super) is_timed: bool,
-    /// The claim that a mistake breaks, if none is allowed.
-    pub(super) flawless: Option<&'static str>,
+    /// The claim that a mistake breaks.
+    pub(super) accuracy: &'static str,
+    /// Whether that claim is made.
+    pub(super) is_flawless: bool,
 }
 
 /// What the judge has seen.
@@ -101,6 +104,12 @@ impl Watch {
         demands: &Demands<'_, P>,
     ) -> Result<(), Broken> {
         let Some(detector) = members.state(moved) else { return Ok(()) };
+        let is_flawless = applies(
+            demands.accuracy,
+            demands.is_flawless,
+            "The settings of this run allow mistakes.",
+        );
+        checked_if(demands.accuracy, || detector.now() > 0 && members.live().count() > 1);
         let now = detector.now();
         let suspects = detector.suspects();
         let before = self.suspects.remove(&moved).unwrap_or_default();
@@ -120,6 +129,7 @@ impl Watch {
                 self.noticed.1 += 1;
             }
             let allowed = (demands.detects_within)(detector, node);
+            checked_if("completeness", || is_suspected);
             if !is_suspected && now - since > allowed {
                 let what =
                     format!("{moved} trusts {node}, which has been down for {}", now - since);
@@ -134,9 +144,9 @@ impl Watch {
                     self.mistakes += 1;
                     self.mistaken_at.insert(moved, now);
                 }
-                if let Some(claim) = demands.flawless {
+                if is_flawless {
                     return Err(Broken::new(
-                        claim,
+                        demands.accuracy,
                         format!("{moved} suspects {node}, which is up"),
                     ));
                 }
@@ -160,7 +170,9 @@ impl Watch {
         quiet: u64,
     ) -> Result<(), String> {
         for (node, detector) in members.live() {
-            if let Some(suspect) = detector.suspects().first() {
+            if let Some(suspect) =
+                detector.suspects().iter().find(|it| !members.kept_down().contains(it))
+            {
                 return Err(format!("{node} suspects {suspect}"));
             }
             let mistaken_at = self.mistaken_at.get(&node).copied();
@@ -179,6 +191,7 @@ impl Watch {
         members: &Members<'_, P>,
         quiet: u64,
     ) -> Result<(), Broken> {
+        checked_if("eventual_accuracy", || members.live().count() > 1);
         self.settled(members, quiet).map_err(|what| Broken::new("eventual_accuracy", what))
     }
 

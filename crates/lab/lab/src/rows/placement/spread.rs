@@ -11,8 +11,9 @@ use quorate_protocols::placement::slots::{
 
 use super::portrayal;
 use crate::about::{About, Claim, Parameter};
+use crate::check::checked_if;
 use crate::drawn::Allowed;
-use crate::harness::{Asking, Broken, Eventually, Goal, Harness, Members, Scope};
+use crate::harness::{Answer, Asking, Broken, Eventually, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
 use crate::setup::{Setup, ms};
 
@@ -109,6 +110,10 @@ impl<H: Hashing> Hashed<H> {
     ) -> Result<(), Broken> {
         let Some(state) = members.state(moved) else { return Ok(()) };
         let others: Vec<_> = members.live().filter(|(node, _)| *node != moved).collect();
+        checked_if(ONE_OWNER.name, || !state.held().0.is_empty());
+        checked_if(NO_LOST_WRITE.name, || {
+            facts.answered.keys().any(|slot| state.held().0.contains_key(slot))
+        });
         for (slot, writes) in &state.held().0 {
             if let Some((other, _)) =
                 others.iter().find(|(_, other)| other.held().0.contains_key(slot))
@@ -282,6 +287,14 @@ impl<H: Hashing> Harness for Hashed<H> {
         Ok(())
     }
 
+    fn vouch(&self, answer: &Answer<'_, Slots>, _: &Self::Facts) -> Result<(), Broken> {
+        let (Request::Write(asked), Response::Written(slot, _)) = (answer.request, answer.response)
+        else {
+            return Ok(());
+        };
+        answer.demand(NO_LOST_WRITE.name, asked == slot)
+    }
+
     fn answered(
         &self,
         _: NodeId,
@@ -297,7 +310,8 @@ impl<H: Hashing> Harness for Hashed<H> {
     }
 
     fn settled(&self, members: &Members<'_, Slots>, _: &Facts) -> Result<(), Broken> {
-        is_at_rest(self, members)
+        is_at_rest(self, members)?;
+        members.are_answered(ARRIVAL.name)
     }
 
     const PORTRAYAL: Option<Portrayal<Slots>> = Some(portrayal::PORTRAYAL);

@@ -8,6 +8,7 @@ use quorate_core::{NodeId, RequestId};
 use quorate_protocols::replication::{Request, Response, Value};
 
 use crate::about::Claim;
+use crate::check::{applies, checked, checked_if};
 use crate::harness::{Asking, Broken};
 
 pub(crate) const LINEARIZABILITY: Claim = Claim::new(
@@ -48,6 +49,14 @@ pub(super) use heard;
 
 /// After how many steps the judge gives a history up. Few take a thousand.
 const STEPS_MAX: u64 = 20_000;
+
+/// Whether the search for an order has found that there is none. A search that gave up leaves the claim not checked.
+pub(crate) fn is_violation(claim: &str, verdict: &quorate_check::Verdict) -> bool {
+    let is_decided = verdict.is_linearizable() || verdict.is_violation();
+    applies(claim, is_decided, "The search for an order of the requests gave up.");
+    checked(claim);
+    verdict.is_violation()
+}
 
 /// What a client may ask next. Each write has a value of its own.
 pub(crate) fn requests(asked: u32) -> Vec<Request> {
@@ -122,8 +131,8 @@ impl Clients {
             return Ok(());
         }
         let Response::Holds(value) = response else { return Ok(()) };
-        // A history that is too hard counts as one that holds. It is judged again with the next read.
-        if !check_within(&Register, &self.history(), STEPS_MAX).is_violation() {
+        if !is_violation(LINEARIZABILITY.name, &check_within(&Register, &self.history(), STEPS_MAX))
+        {
             return Ok(());
         }
         let value = value.map_or("nothing".to_owned(), |value| format!("{value:?}"));
@@ -165,6 +174,7 @@ impl Clients {
 
     /// Checks that every client has its answer.
     pub(crate) fn are_answered(&self) -> Result<(), Broken> {
+        checked_if(TERMINATION.name, || self.operations.iter().any(|it| it.answered.is_some()));
         match self.operations.iter().find_map(|operation| operation.awaited) {
             Some((node, _)) => {
                 Err(Broken::new(TERMINATION.name, format!("a client of {node} has no answer")))

@@ -96,7 +96,7 @@ impl Fault {
                     Crashes::Last(count) => {
                         (0..count).any(|back| victim == format!("n{}", nodes.saturating_sub(back)))
                     }
-                    Crashes::Minority | Crashes::All => true,
+                    Crashes::Minority | Crashes::AllButOne | Crashes::All => true,
                 };
                 (may_crash, format!("crash:{victim}"))
             }
@@ -105,7 +105,7 @@ impl Fault {
     }
 }
 
-/// Runs an entry with one kind of request, or idle. None if its model excludes the fault. Every claim must hold in every run.
+/// Runs an entry with one kind of request, or idle. None if its model excludes the fault. No claim may break in any run.
 pub(super) fn measure(entry: &Entry, ask: Option<&str>, fault: Option<Fault>) -> Option<Measured> {
     let row = catalogue::row(entry.row).expect("it is in the catalogue");
     let sound = |words: &str| {

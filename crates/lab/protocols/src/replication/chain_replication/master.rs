@@ -35,6 +35,11 @@ impl Master {
         &self.chain
     }
 
+    /// Whether a server has ever reported. Only then can the master take it out of the chain.
+    pub fn has_heard_of(&self, server: NodeId) -> bool {
+        self.started.contains(&server)
+    }
+
     pub(super) fn step(&mut self, config: &Config, input: Input<Node>, out: &mut Out<'_, Node>) {
         match input {
             Input::Deliver { from, message: Message::Alive(run, known) } => {

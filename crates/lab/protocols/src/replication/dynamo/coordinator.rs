@@ -37,7 +37,12 @@ impl Dynamo {
         let (key, write) = match request {
             Request::Get(key) => (key, None),
             Request::Put(key, value) => {
+                let unread = config
+                    .mutants
+                    .has("replaces_what_it_stores")
+                    .then(|| self.siblings(key).known());
                 let known = self.contexts.entry(key).or_default();
+                known.extend(unread.into_iter().flatten());
                 let version = Version { value, past: known.clone() };
                 // What its clients write next replaces this.
                 known.insert(name);

@@ -27,6 +27,11 @@ impl ViewService {
         self.view
     }
 
+    /// Whether the primary has said that its backup has everything.
+    pub fn is_backup_ready(&self) -> bool {
+        self.is_backup_ready
+    }
+
     pub(super) fn step(&mut self, config: &Config, input: Input<Node>, out: &mut Out<'_, Node>) {
         match input {
             Input::Deliver { from, message: Message::Ping(known, ready) } => {

@@ -6,52 +6,74 @@ import { ask, spelt } from './source.js';
 
 const SEEDS = 1000;
 
-/** The verdict beside the title, and in full below. */
-export function showVerdict(kind, headline, text = '') {
+/** The verdict beside the title, and in full below, with a warning for each fault outside the protocol's model. */
+export function showVerdict(kind, headline, text = '', warnings = []) {
   for (const id of ['verdict', 'chip']) $(id).className = kind;
-  $('chip').textContent = { held: '✓ ', broken: '✗ ' }[kind] ? `${{ held: '✓', broken: '✗' }[kind]} ${headline}` : headline;
-  if (kind) element('small', `${kind === 'held' ? 'A claim' : 'That'} is a promise of the protocol`, $('chip'));
+  const mark = { held: '✓ ', broken: '✗ ' }[kind] ?? '';
+  $('chip').textContent = mark + headline;
+  const promise = kind === 'broken' ? 'That is a promise of the protocol' : 'A claim is a promise of the protocol';
+  const note = kind === 'expected' ? 'That is not promised here' : promise;
+  if (kind) element('small', warnings.length ? '⚠ A fault is outside the protocol’s model' : note, $('chip'));
   $('verdict').replaceChildren();
   element('strong', headline, $('verdict'));
+  for (const warning of warnings) element('span', `⚠ ${warning}`, $('verdict'), 'warning');
   if (text) element('span', text, $('verdict'));
 }
 
-/** The claims, each with whether it held in this run. */
-export function showClaims(row, broken) {
+/** The claims, each with its verdict as the server gave it. A claim without one was not checked. */
+export function showClaims(row, verdicts) {
   $('claims').replaceChildren();
-  if (row.claims.length) element('p', 'A claim is a promise of the protocol. Every run is checked against these:', $('claims'), 'hint');
+  if (row.claims.length) element('p', 'A claim is a promise of the protocol. It gets a tick only if it was checked:', $('claims'), 'hint');
   for (const claim of row.claims) {
-    const state = claim.name === broken ? 'broken' : broken ? 'open' : 'held';
+    const { verdict, reason, note } = verdicts?.find(one => one.name === claim.name) ?? {};
+    const state = ['held', 'broken'].includes(verdict) ? verdict : 'unchecked';
     const line = element('div', '', $('claims'), `claim ${state}`);
-    element('span', { broken: '✗', open: '·', held: '✓' }[state], line);
+    element('span', { broken: '✗', unchecked: '–', held: '✓' }[state], line);
     element('b', sentence(spoken(claim.name)), line);
-    element('span', claim.what, line);
+    const what = element('span', claim.what, line);
+    if (state === 'unchecked') element('i', ` Not checked. ${reason ?? ''}`, what);
+    else if (note) element('i', ` ${note}`, what);
   }
+}
+
+/** Shows verdicts of which none is "broken". `where` ends the headline. */
+function showUnbroken(row, verdicts, where, text, warnings) {
+  const held = verdicts.filter(one => one.verdict === 'held').length;
+  const some = held ? `${held} of ${verdicts.length} claims held` : 'No claim was checked';
+  const rest = held && held < verdicts.length ? 'The others were not checked.\n' : '';
+  showVerdict(held ? 'held' : 'unchecked', (held === verdicts.length ? 'Every claim held' : some) + where, rest + text, warnings);
+  showClaims(row, verdicts);
 }
 
 const listed = values => Object.entries(values).map(([name, value]) => `${spoken(name)} ${Math.round(value * 1000) / 1000}`).join(', ');
 
-/** Says what came of a run. A scenario may be there to show a claim that cannot be kept. */
+/** Says what came of a run. A scenario may be there to show what the protocol does not promise. */
 export function judge(row, run, scenario) {
-  const { broken } = run;
-  const challenge = row.challenges.find(one => one.breaks === broken?.claim);
+  const { broken, warnings } = run;
   if (!broken) {
-    showVerdict('held', 'Every claim held', [listed(run.measures), listed(run.counters)].filter(Boolean).join('\n'));
-  } else if (scenario?.breaks === broken.claim) {
-    showVerdict('expected', `${sentence(spoken(broken.claim))} is broken, as it must be here`,
-      `${sentence(broken.what)}.\nThis is the boundary of what the protocol can do: no protocol can keep the claim in this situation.`);
-  } else {
-    const done = challenge ? `\nChallenge done: ${challenge.task}` : '';
-    showVerdict('broken', `${sentence(spoken(broken.claim))} is broken`, `${sentence(broken.what)}.${done}`);
+    const down = run.stayed_down.length ? `Liveness was checked with ${run.stayed_down.join(', ')} still down.` : '';
+    showUnbroken(row, run.claims, '', [down, listed(run.measures), listed(run.counters)].filter(Boolean).join('\n'), warnings);
+    return;
   }
-  showClaims(row, broken?.claim);
+  const name = sentence(spoken(broken.claim));
+  const isPromised = row.claims.find(one => one.name === broken.claim)?.is_promised ?? true;
+  if (run.boundary && scenario?.breaks === broken.claim) {
+    showVerdict('expected', `${name} is broken, as it must be here`, `${sentence(broken.what)}.\n${run.boundary}`, warnings);
+  } else if (!isPromised) {
+    showVerdict('expected', `${name} is broken`, `${sentence(broken.what)}.\n${row.title} does not promise this.`, warnings);
+  } else {
+    const challenge = row.challenges.find(one => one.breaks === broken.claim);
+    const done = challenge ? `\nChallenge done: ${challenge.task}` : '';
+    showVerdict('broken', `${name} is broken`, `${sentence(broken.what)}.${done}`, warnings);
+  }
+  showClaims(row, run.claims);
 }
 
 /** The search that found nothing last: the setup without its seed, and the first seed that was not tried. */
 let searched = { words: '', next: 0 };
 
 /** Tries seeds from the next on, and goes on where the last search ended. Returns the setup of the first that breaks a claim; none
-    if all held. */
+    if no seed does. */
 export async function hunt(row, setup) {
   const whole = spelt(row, setup);
   const seed = Number(whole.get('seed') ?? 0);
@@ -61,7 +83,9 @@ export async function hunt(row, setup) {
   const found = await ask('seeds', { row: row.name, setup: words(whole.set('seed', String(from))), count: SEEDS });
   if (found.broken) return read(found.setup);
   searched = { words: searches, next: from + found.held };
-  showVerdict('held', `All claims held with ${found.held} seeds`,
+  const verdicts = found.claims.map(({ name, held, reason }) => (
+    { name, reason, verdict: held ? 'held' : 'not_checked', note: `Checked with ${held} of ${found.held} seeds.` }));
+  showUnbroken(row, verdicts, ` in a search of ${found.held} seeds`,
     `From seed ${from} on. It took ${found.seconds.toFixed(1)} s. Search again to go on from there.`);
   return null;
 }
@@ -70,7 +94,7 @@ export async function hunt(row, setup) {
 export async function showBug(row, setup) {
   const found = await ask('bug', { row: row.name, setup: words(spelt(row, setup)) });
   if (!found.broken) {
-    showVerdict('held', 'No run was found that shows this bug', `It took ${found.seconds.toFixed(1)} s.`);
+    showVerdict('unchecked', 'No run was found that shows this bug', `It took ${found.seconds.toFixed(1)} s.`);
     return null;
   }
   return { setup: read(found.setup), isElsewhere: found.is_elsewhere };
@@ -82,13 +106,12 @@ export async function explore(row, setup, scope) {
   const found = await ask('explore', question);
   const where = `${found.nodes} nodes, ${found.what}: ${found.states.toLocaleString('en')} states, ${found.depth} steps deep, ${found.seconds.toFixed(1)} s`;
   if (!found.broken) {
-    showVerdict('held', found.is_exhausted ? 'Every claim held in every state' : 'Every claim held in what was seen; there is more', where);
-    showClaims(row, null);
+    showUnbroken(row, found.claims, found.is_exhausted ? ' in every state' : ' in what was seen; there is more', where);
     return null;
   }
   const must = found.must_break === found.broken.claim;
   showVerdict(must ? 'expected' : 'broken', `${sentence(spoken(found.broken.claim))} was broken in ${found.broken.steps} steps; no fewer do`,
-    `${sentence(found.broken.what)}.${must ? ' This is the boundary: no protocol can keep it here.' : ''}\n${where}`);
-  showClaims(row, found.broken.claim);
+    `${sentence(found.broken.what)}.${must ? ` ${found.boundary}` : ''}\n${where}`);
+  showClaims(row, found.claims);
   return { ...question, draw: 1 };
 }

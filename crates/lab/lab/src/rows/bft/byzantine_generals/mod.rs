@@ -12,6 +12,7 @@ use quorate_protocols::bft::byzantine_generals::{
 };
 
 use crate::about::{About, Claim, Parameter, about, mutants};
+use crate::check::checked_if;
 use crate::curve::{Curve, Points, Series};
 use crate::drawn::{Allowed, Crashes};
 use crate::harness::{Broken, Eventually, Harness, Members, Scope};
@@ -178,6 +179,22 @@ impl Harness for Generals {
         Allowed { settings, crashes: Crashes::None, ..Allowed::synchronous() }
     }
 
+    /// A general that crashes counts as a traitor, so one may if there is room for another traitor.
+    fn model(setup: &Setup) -> Allowed {
+        let count = setup.counts(&Self::ABOUT);
+        let crashes = if count("traitors") < count("m") { Crashes::All } else { Crashes::None };
+        Allowed { crashes, ..Allowed::synchronous() }
+    }
+
+    fn excess(setup: &Setup) -> Option<String> {
+        let count = setup.counts(&Self::ABOUT);
+        let (traitors, m) = (count("traitors"), count("m"));
+        if traitors > m {
+            return Some(format!("there are {traitors} traitors, and m is {m}"));
+        }
+        super::coalition::too_many(traitors, setup.nodes).filter(|_| count("signed") == 0)
+    }
+
     fn new(setup: &Setup, mutants: LabMutants) -> Result<Self, String> {
         let number = |name| setup.parameter(&Self::ABOUT, name) as u64;
         let (nodes, m, traitors) = (setup.nodes, number("m"), number("traitors"));
@@ -225,12 +242,14 @@ impl Harness for Generals {
         let lieutenants = members.live().filter(|(node, _)| *node != COMMANDER && is_loyal(*node));
         let mut first = None;
         for (node, order) in lieutenants.filter_map(|(node, it)| Some((node, it.decided()?))) {
+            checked_if("validity", || is_loyal(COMMANDER));
             if is_loyal(COMMANDER) && order != self.army.order {
                 let given = self.army.order;
                 let what = format!("{node} decides to {order:?}, and the order was to {given:?}");
                 return Err(Broken::new("validity", what));
             }
             let (other, theirs) = *first.get_or_insert((node, order));
+            checked_if("agreement", || other != node);
             if theirs != order {
                 let what = format!("{other} decides to {theirs:?}, and {node} to {order:?}");
                 return Err(Broken::new("agreement", what));
@@ -240,6 +259,9 @@ impl Harness for Generals {
     }
 
     fn settled(&self, members: &Members<'_, General>, crashed: &Crashed) -> Result<(), Broken> {
+        checked_if("termination", || {
+            members.live().any(|(node, _)| node != COMMANDER && self.is_loyal(node, crashed))
+        });
         match members
             .live()
             .find(|(node, it)| self.is_loyal(*node, crashed) && it.decided().is_none())

@@ -12,8 +12,9 @@ use quorate_protocols::bft::casper_ffg::{
 
 use super::coalition::{Coalition, FIRST_LIAR, FORKS};
 use crate::about::{About, Claim, Parameter, about, mutants};
+use crate::check::{applies, checked, checked_if};
 use crate::drawn::Allowed;
-use crate::harness::{Broken, Goal, Harness, Members, Scope};
+use crate::harness::{Broken, Goal, Harness, Members, Scope, Tolerates};
 use crate::portrayal::Portrayal;
 use crate::scenario::scenarios;
 use crate::setup::{Setup, ms};
@@ -39,6 +40,9 @@ pub(crate) struct Facts {
     is_audited: bool,
 }
 
+const FORKS_ALLOWED: &str =
+    "With forks=1 conflicting checkpoints may be final, and only the slashing is checked.";
+
 const FINAL: &[Goal<Gadget>] =
     &[("a checkpoint is final", |cluster| cluster.facts().finalised.height() > 0)];
 
@@ -51,6 +55,7 @@ fn validators<'a>(members: &Members<'a, Casper>) -> impl Iterator<Item = &'a Val
 
 impl Gadget {
     fn slashes_a_third(&self, tally: &Tally) -> Result<(), Broken> {
+        checked("accountable_safety");
         let slashed: u64 = tally.slashable().iter().filter_map(|node| self.stakes.get(node)).sum();
         let total: u64 = self.stakes.values().sum();
         if 3 * slashed >= total {
@@ -136,6 +141,13 @@ impl Harness for Gadget {
 
     const COUNTS_RECORDS: bool = false;
 
+    /// Over two thirds of the stake are correct and up.
+    const TOLERATES: Option<Tolerates<Self>> = Some(|gadget, down| {
+        let up = gadget.coalition.correct().filter(|node| down.spares(*node));
+        3 * up.map(|node| gadget.stakes[&node]).sum::<u64>()
+            > 2 * gadget.stakes.values().sum::<u64>()
+    });
+
     fn setup() -> Setup {
         Setup { nodes: 4, requests: 2, lasts_ms: 400, patience_ms: 20_000, ..Setup::faulty() }
     }
@@ -151,6 +163,14 @@ impl Harness for Gadget {
             "nodes=3&stake=50&forks=1&tactic=2&faults=link:n2.n3@0+400",
         ];
         Allowed { settings, ..Allowed::default() }
+    }
+
+    fn excess(setup: &Setup) -> Option<String> {
+        let count = setup.counts(&Self::ABOUT);
+        let stake = if count("liars") > 0 { count("stake") } else { 0 };
+        (3 * stake >= 100).then(|| {
+            format!("liars hold {stake} % of the stake, and finality needs less than a third")
+        })
     }
 
     fn new(setup: &Setup, mutants: LabMutants) -> Result<Self, String> {
@@ -198,6 +218,9 @@ impl Harness for Gadget {
         facts: &mut Facts,
     ) -> Result<(), Broken> {
         let Some(node) = members.state(moved).and_then(Casper::validator) else { return Ok(()) };
+        checked_if("innocence", || node.tally().votes().next().is_some());
+        applies("finality", !self.may_fork, FORKS_ALLOWED);
+        checked_if("finality", || node.finalised().height() > 0);
         if let Some((innocent, _)) =
             node.tally().offences().iter().find(|(it, _)| !self.coalition.lies(*it))
         {
@@ -236,6 +259,8 @@ impl Harness for Gadget {
     }
 
     fn settled(&self, members: &Members<'_, Casper>, facts: &Facts) -> Result<(), Broken> {
+        applies("progress", !self.may_fork, FORKS_ALLOWED);
+        checked_if("progress", || members.has_answered());
         if facts.is_forked {
             return validators(members).try_for_each(|node| self.slashes_a_third(node.tally()));
         }

@@ -10,9 +10,10 @@ use quorate_protocols::bft::common_coin::{Bit, CommonCoin, Config, Message, Tact
 use quorate_sim::Rng;
 
 use crate::about::{About, Claim, Parameter, about, mutants};
+use crate::check::{checked, checked_if};
 use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
-use crate::harness::{Broken, Eventually, Goal, Harness, Members, Scope};
+use crate::harness::{Broken, Eventually, Goal, Harness, Members, Scope, Tolerates};
 use crate::portrayal::Portrayal;
 use crate::scenario::scenarios;
 use crate::setup::Setup;
@@ -149,6 +150,7 @@ fn votes(voter: &Voter) -> impl Iterator<Item = Bit> {
 fn stable(node: NodeId, voter: &Voter, facts: &mut Facts) -> Result<(), Broken> {
     facts.round = facts.round.into_iter().chain(voter.decided_in()).min();
     let (Some(bit), Some(decided_in)) = (facts.decided, facts.round) else { return Ok(()) };
+    checked_if("stability", || voter.round() > decided_in);
     let strays = |message: &&Message| matches!(message, Message::Round(round, Word::Estimate(it)) if *round > decided_in && *it != bit);
     voter.said().iter().find(strays).map_or(Ok(()), |message| {
         let what =
@@ -203,6 +205,15 @@ impl Harness for Agreement {
 
     const COUNTS_RECORDS: bool = false;
 
+    const TOLERATES: Option<Tolerates<Self>> = Some(|agreement, down| {
+        let nodes = &agreement.shared.nodes;
+        super::coalition::is_within_a_third(
+            nodes.len(),
+            &nodes[agreement.proposals.len()..],
+            down.nodes,
+        )
+    });
+
     fn setup() -> Setup {
         let faults = Setup { loss: 10, duplicates: 10, crashes: 2, ..Setup::default() };
         Setup { nodes: 4, requests: 0, lasts_ms: 300, ..faults }
@@ -223,6 +234,10 @@ impl Harness for Agreement {
             "nodes=7&liars=2",
         ];
         Allowed { settings, ..Allowed::default() }
+    }
+
+    fn excess(setup: &Setup) -> Option<String> {
+        super::coalition::too_many_liars(setup, &Self::ABOUT)
     }
 
     fn new(setup: &Setup, mutants: LabMutants) -> Result<Self, String> {
@@ -279,6 +294,10 @@ impl Harness for Agreement {
         facts: &mut Facts,
     ) -> Result<(), Broken> {
         let Some(voter) = members.state(moved).and_then(CommonCoin::correct) else { return Ok(()) };
+        checked_if("validity", || votes(voter).chain(voter.decided()).next().is_some());
+        checked_if("agreement", || {
+            members.live().filter_map(|(_, it)| it.correct()?.decided()).count() > 1
+        });
         if let Some(bit) =
             votes(voter).chain(voter.decided()).find(|it| !self.proposals.contains(it))
         {
@@ -295,6 +314,7 @@ impl Harness for Agreement {
     }
 
     fn settled(&self, members: &Members<'_, CommonCoin>, facts: &Facts) -> Result<(), Broken> {
+        checked("termination");
         let mut correct = members.live().filter_map(|(node, it)| Some((node, it.correct()?)));
         // A decision is judged once it is durable. A run must not end before that with two different ones.
         let is_open = |voter: &Voter| voter.decided().is_none() || voter.decided() != facts.decided;

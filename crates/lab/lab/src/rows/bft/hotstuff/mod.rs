@@ -13,9 +13,12 @@ use quorate_protocols::bft::hotstuff::{
 
 use super::coalition::{Coalition, FIRST_LIAR};
 use crate::about::{About, Claim, Parameter, about, mutants};
+use crate::check::checked_if;
 use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
-use crate::harness::{Asking, Broken, Eventually, Goal, Harness, Members, Moment, Scope};
+use crate::harness::{
+    Answer, Asking, Broken, Eventually, Goal, Harness, Members, Moment, Scope, Tolerates,
+};
 use crate::portrayal::Portrayal;
 use crate::scenario::scenarios;
 use crate::setup::Setup;
@@ -111,6 +114,7 @@ fn replicas<'a>(cluster: &Moment<'a, Chained>) -> impl Iterator<Item = &'a Repli
 
 impl Facts {
     fn certify(&mut self, certificate: &Certificate) -> Result<(), Broken> {
+        checked_if("one_block_per_view", || certificate.view() > 0);
         let view = certificate.view();
         let known = self.certified.entry(view).or_insert_with(|| certificate.clone());
         if known == certificate {
@@ -123,6 +127,7 @@ impl Facts {
 
     fn commit(&mut self, node: NodeId, replica: &Replica) -> Result<(), Broken> {
         let (committed, executed) = (replica.committed(), replica.executed());
+        checked_if("at_most_once", || !executed.is_empty());
         if committed.conflicts_with(&self.committed) {
             let what = format!(
                 "{node} committed {committed:?}, which conflicts with {:?}",
@@ -218,6 +223,10 @@ impl Harness for Chained {
 
     const COUNTS_RECORDS: bool = false;
 
+    /// A commit needs a correct leader for four views in a row.
+    const TOLERATES: Option<Tolerates<Self>> =
+        Some(|chained, down| chained.tenure >= 4 && chained.coalition.tolerates(down.nodes));
+
     fn setup() -> Setup {
         Setup { nodes: 4, requests: 6, lasts_ms: 1_000, ..Setup::faulty() }
     }
@@ -236,6 +245,10 @@ impl Harness for Chained {
             "liars=1&timeout=10",
         ];
         Allowed { settings, ..Allowed::default() }
+    }
+
+    fn excess(setup: &Setup) -> Option<String> {
+        super::coalition::too_many_liars(setup, &Self::ABOUT)
     }
 
     fn new(setup: &Setup, mutants: LabMutants) -> Result<Self, String> {
@@ -284,6 +297,11 @@ impl Harness for Chained {
     ) -> Result<(), Broken> {
         match members.state(moved) {
             Some(HotStuff::Correct(replica)) => {
+                let has_executed = |it: &Replica| !it.executed().is_empty();
+                checked_if("agreement", || {
+                    members.live().filter(|(_, it)| it.replica().is_some_and(has_executed)).count()
+                        > 1
+                });
                 facts.certify(replica.high())?;
                 facts.commit(moved, replica)
             }
@@ -292,6 +310,12 @@ impl Harness for Chained {
             }
             None => Ok(()),
         }
+    }
+
+    fn vouch(&self, answer: &Answer<'_, HotStuff>, _: &Self::Facts) -> Result<(), Broken> {
+        let Some(replica) = answer.state.replica() else { return Ok(()) };
+        let executed = replica.executed().get((*answer.response as usize).wrapping_sub(1));
+        answer.demand("agreement", executed == Some(answer.request))
     }
 
     fn judges_durable_states(&self) -> bool {
@@ -320,6 +344,7 @@ impl Harness for Chained {
     }
 
     fn settled(&self, members: &Members<'_, HotStuff>, facts: &Facts) -> Result<(), Broken> {
+        checked_if("progress", || members.has_answered());
         if let Some((node, _)) = facts.waiting.first() {
             return Err(Broken::new("progress", format!("a client of {node} has no answer")));
         }

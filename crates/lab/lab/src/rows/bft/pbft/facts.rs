@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_core::{NodeId, RequestId};
 use quorate_protocols::bft::pbft::{Operation, Proposal, Replica};
 
+use crate::check::{checked, checked_if};
 use crate::harness::Broken;
 
 /// What replicas may forget.
@@ -34,6 +35,8 @@ impl Facts {
         at: u64,
         operation: Operation,
     ) -> Result<(), Broken> {
+        checked("validity");
+        checked("at_most_once");
         let (claim, why) = match self.executed.get(&at) {
             Some(first) if *first == operation => return Ok(()),
             Some(first) => ("agreement", format!("where {first:?} was executed")),
@@ -101,6 +104,7 @@ impl Facts {
         let view = replica.view();
         let due = self.chosen.range(replica.stable() + 1..).map(|(_, chosen)| chosen);
         let mut due = due.filter(|chosen| chosen.view < view && !replica.is_changing_view());
+        checked_if("survival", || due.clone().next().is_some());
         match due.find(|chosen| replica.accepted().all(|it| it != Proposal { view, ..**chosen })) {
             Some(lost) => {
                 let what =

@@ -13,8 +13,11 @@ use quorate_protocols::bft::pbft::{
 
 use self::facts::Facts;
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
+use crate::check::checked_if;
 use crate::drawn::Allowed;
-use crate::harness::{Asking, Broken, Eventually, Goal, Harness, Members, Moment, Scope};
+use crate::harness::{
+    Asking, Broken, Eventually, Goal, Harness, Members, Moment, Scope, Tolerates,
+};
 use crate::portrayal::Portrayal;
 use crate::scenario::{Scenario, scenarios};
 use crate::setup::{Setup, ms};
@@ -142,6 +145,10 @@ impl Harness for Practical {
 
     const COUNTS_RECORDS: bool = false;
 
+    const TOLERATES: Option<Tolerates<Self>> = Some(|pbft, down| {
+        super::coalition::is_within_a_third(pbft.nodes.len(), &pbft.liars, down.nodes)
+    });
+
     fn setup() -> Setup {
         let faults =
             Setup { loss: 5, duplicates: 5, crashes: 2, partitions: 2, ..Setup::default() };
@@ -162,6 +169,10 @@ impl Harness for Practical {
             "nodes=2&checkpoint=1",
         ];
         Allowed { settings, ..Allowed::default() }
+    }
+
+    fn excess(setup: &Setup) -> Option<String> {
+        super::coalition::too_many_liars(setup, &Self::ABOUT)
     }
 
     fn new(setup: &Setup, mutants: LabMutants) -> Result<Self, String> {
@@ -252,6 +263,14 @@ impl Harness for Practical {
         facts: &mut Facts,
     ) -> Result<(), Broken> {
         let Some(replica) = members.state(moved).and_then(Pbft::correct) else { return Ok(()) };
+        checked_if("agreement", || {
+            members
+                .live()
+                .filter(|(_, it)| it.correct().is_some_and(|it| !it.executed().is_empty()))
+                .count()
+                > 1
+        });
+        checked_if("bounded_log", || replica.accepted().next().is_some());
         facts.agree(moved, replica)?;
         let n = self.nodes.len();
         let quorum = (n + (n - 1) / 3) / 2 + 1;
@@ -272,6 +291,7 @@ impl Harness for Practical {
     }
 
     fn settled(&self, members: &Members<'_, Pbft>, facts: &Facts) -> Result<(), Broken> {
+        checked_if("termination", || !facts.due.is_empty());
         facts.served()?;
         let mut correct = members.live().filter_map(|(node, it)| Some((node, it.correct()?)));
         // What a replica executes is judged once it is durable. A run must not end before that.

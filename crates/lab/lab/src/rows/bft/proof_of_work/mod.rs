@@ -10,8 +10,9 @@ use quorate_explore::Bounds;
 use quorate_protocols::bft::proof_of_work::{Attack, Chain, Config, ProofOfWork, Timer};
 
 use crate::about::{About, Claim, Parameter, about, mutants};
+use crate::check::{applies, checked, checked_if};
 use crate::drawn::Allowed;
-use crate::harness::{Broken, Goal, Harness, Members, Scope};
+use crate::harness::{Broken, Goal, Harness, Members, Scope, Tolerates};
 use crate::portrayal::Portrayal;
 use crate::scenario::scenarios;
 use crate::setup::Setup;
@@ -155,6 +156,10 @@ impl Harness for Nakamoto {
 
     const COUNTS_RECORDS: bool = false;
 
+    /// Half of the nodes keep mining, so the chain grows within the patience of a run.
+    const TOLERATES: Option<Tolerates<Self>> =
+        Some(|nakamoto, down| nakamoto.share < 0.9 && down.is_minority());
+
     fn setup() -> Setup {
         Setup { nodes: 4, requests: 0, lasts_ms: 1_500, ..Setup::faulty() }
     }
@@ -220,11 +225,19 @@ impl Harness for Nakamoto {
         facts: &mut Facts,
     ) -> Result<(), Broken> {
         let Some(node @ ProofOfWork::Correct(_)) = members.state(moved) else { return Ok(()) };
+        applies(
+            "persistence",
+            self.is_persistence_judged,
+            "It is only probable, and checked with persists=1.",
+        );
         let new = node.chain();
         let old = facts.chains.insert(moved, new.clone()).unwrap_or_default();
         if *new == old {
             return Ok(());
         }
+        checked("work");
+        checked("longest_chain");
+        checked_if("persistence", || old.height() >= self.confirmations);
         let common = new.common_height(&old);
         if let Some(block) = new.above(common).find(|block| block.zeros < self.difficulty) {
             return Err(Broken::new(
@@ -258,6 +271,7 @@ impl Harness for Nakamoto {
         }) {
             return missing("the correct nodes have different chains");
         }
+        checked_if("convergence", || longest.height() > 0);
         if longest.height() < self.blocks {
             return missing("the chain is too short");
         }

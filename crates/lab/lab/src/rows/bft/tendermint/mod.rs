@@ -13,9 +13,10 @@ use quorate_protocols::bft::tendermint::{
 
 use super::coalition::{Coalition, FIRST_LIAR, FORKS};
 use crate::about::{About, Claim, Parameter, about, mutants};
+use crate::check::{applies, checked, checked_if};
 use crate::curve::{Curve, Series};
 use crate::drawn::Allowed;
-use crate::harness::{Broken, Eventually, Goal, Harness, Members, Scope};
+use crate::harness::{Broken, Eventually, Goal, Harness, Members, Scope, Tolerates};
 use crate::portrayal::Portrayal;
 use crate::scenario::scenarios;
 use crate::setup::Setup;
@@ -36,6 +37,9 @@ pub(crate) struct Facts {
     /// Whether the logs were examined after a fork.
     is_audited: bool,
 }
+
+const FORKS_ALLOWED: &str =
+    "With forks=1 correct nodes may decide differently, and the run checks who is to blame.";
 
 const DECIDES: &[Goal<OneHeight>] =
     &[("a node decides", |cluster| !cluster.facts().decided.is_empty())];
@@ -76,6 +80,7 @@ impl OneHeight {
         is_forked: bool,
     ) -> Result<(), Broken> {
         let culprits = log.culprits();
+        checked_if("accountability", || is_forked || log.signed().next().is_some());
         let what = match culprits.iter().find(|node| !self.coalition.lies(**node)) {
             Some(node) => format!("the log of {whose} blames {node}, which is correct"),
             None if is_forked && culprits.len() <= (self.coalition.nodes.len() - 1) / 3 => {
@@ -180,6 +185,9 @@ impl Harness for OneHeight {
 
     const COUNTS_RECORDS: bool = false;
 
+    const TOLERATES: Option<Tolerates<Self>> =
+        Some(|height, down| height.coalition.tolerates(down.nodes));
+
     fn setup() -> Setup {
         Setup { nodes: 4, requests: 0, lasts_ms: 300, patience_ms: 30_000, ..Setup::faulty() }
     }
@@ -198,6 +206,10 @@ impl Harness for OneHeight {
             "nodes=7&liars=4&forks=1",
         ];
         Allowed { settings, ..Allowed::default() }
+    }
+
+    fn excess(setup: &Setup) -> Option<String> {
+        super::coalition::too_many_liars(setup, &Self::ABOUT)
     }
 
     fn new(setup: &Setup, mutants: LabMutants) -> Result<Self, String> {
@@ -239,7 +251,10 @@ impl Harness for OneHeight {
         let Some(node) = members.state(moved).and_then(Tendermint::validator) else {
             return Ok(());
         };
+        applies("agreement", !self.may_fork, FORKS_ALLOWED);
         if let Some(value) = node.decision() {
+            checked("validity");
+            checked_if("agreement", || facts.decided.keys().any(|other| *other != moved));
             if value == Value::INVALID {
                 return Err(Broken::new(
                     "validity",
@@ -266,6 +281,8 @@ impl Harness for OneHeight {
     }
 
     fn settled(&self, members: &Members<'_, Tendermint>, facts: &Facts) -> Result<(), Broken> {
+        applies("termination", !self.may_fork, FORKS_ALLOWED);
+        checked("termination");
         let undecided = validators(members).find(|(_, node)| node.decision().is_none());
         if let (Some((node, _)), false) = (undecided, self.may_fork) {
             return Err(Broken::new("termination", format!("{node} has not decided")));

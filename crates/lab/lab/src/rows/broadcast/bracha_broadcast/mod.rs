@@ -9,9 +9,10 @@ use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::broadcast::bracha_broadcast::{self, Config, Repeat, Value};
 
 use crate::about::{About, Claim, Parameter, about, mutants};
+use crate::check::{applies, checked_if};
 use crate::curve::{Curve, Series};
 use crate::drawn::Allowed;
-use crate::harness::{Broken, Eventually, Goal, Harness, Members, Moment, Scope};
+use crate::harness::{Broken, Eventually, Goal, Harness, Members, Moment, Scope, Tolerates};
 use crate::portrayal::Portrayal;
 use crate::scenario::scenarios;
 use crate::setup::{Setup, ms};
@@ -160,6 +161,13 @@ impl Harness for Bracha {
 
     const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal::PORTRAYAL);
 
+    /// Liars and nodes that are down are at most f together.
+    const TOLERATES: Option<Tolerates<Self>> = Some(|bracha, down| {
+        let faulty =
+            bracha.liars.len() + down.nodes.iter().filter(|node| bracha.is_correct(**node)).count();
+        faulty <= bracha.f && bracha.nodes.len() > 3 * bracha.f
+    });
+
     fn setup() -> Setup {
         let asks = vec![(Duration::ZERO, SENDER, 0)];
         Setup {
@@ -178,6 +186,13 @@ impl Harness for Bracha {
 
     fn allowed() -> Allowed {
         Allowed { settings: &["", "sender_lies=0", "nodes=7&f=2&liars=2"], ..Allowed::default() }
+    }
+
+    fn excess(setup: &Setup) -> Option<String> {
+        let count = setup.counts(&Self::ABOUT);
+        let (liars, f) = (count("liars"), count("f"));
+        let beyond_f = (liars > f).then(|| format!("{liars} nodes lie, and f is {f}"));
+        beyond_f.or_else(|| crate::rows::bft::coalition::too_many_liars(setup, &Self::ABOUT))
     }
 
     fn new(setup: &Setup, mutants: LabMutants) -> Result<Self, String> {
@@ -223,6 +238,9 @@ impl Harness for Bracha {
         let correct = || members.live().filter(|(node, _)| self.is_correct(*node));
         let mut delivered = correct().filter_map(|(id, node)| Some((id, node.delivered()?)));
         let Some((one, value)) = delivered.next() else { return Ok(()) };
+        checked_if("agreement", || {
+            correct().filter(|(_, node)| node.delivered().is_some()).count() > 1
+        });
         if let Some((other, theirs)) = delivered.find(|(_, theirs)| *theirs != value) {
             let what = format!("{one} delivered {value:?} and {other} {theirs:?}");
             return Err(Broken::new("agreement", what));
@@ -239,6 +257,11 @@ impl Harness for Bracha {
         members: &Members<'_, bracha_broadcast::Bracha>,
         (): &(),
     ) -> Result<(), Broken> {
+        let has_delivered =
+            members.live().any(|(id, node)| self.is_correct(id) && node.delivered().is_some());
+        checked_if("totality", || has_delivered);
+        applies("validity", self.is_correct(SENDER), "The sender is a liar.");
+        checked_if("validity", || has_delivered);
         let correct = || members.live().filter(|(node, _)| self.is_correct(*node));
         let missing = correct().find(|(_, node)| node.delivered().is_none());
         let Some((missing, _)) = missing else { return Ok(()) };

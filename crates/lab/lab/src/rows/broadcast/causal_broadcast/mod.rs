@@ -6,7 +6,7 @@ use quorate_protocols::broadcast::causal_broadcast::CausalBroadcast;
 
 use super::conversation::{self, AGREEMENT, Conversation, INTEGRITY, SENDER_DIES, Said};
 use crate::about::{About, Claim, about, mutants};
-use crate::harness::{Broken, Goal, Harness, Members, Scope};
+use crate::harness::{Broken, Goal, Harness, Members, Scope, Tolerates};
 use crate::scenario::scenarios;
 use crate::setup::Setup;
 
@@ -41,6 +41,8 @@ impl Harness for Causal {
         },
         ..about!(Broadcast, "causal_broadcast", "broadcast/causal_broadcast.rs")
     };
+
+    const TOLERATES: Option<Tolerates<Self>> = Some(|_, down| down.spared() > 0);
 
     fn new(setup: &Setup, mutants: LabMutants) -> Result<Self, String> {
         Ok(Causal(Conversation::new(setup, mutants)))

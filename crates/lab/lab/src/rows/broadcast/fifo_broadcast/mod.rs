@@ -6,7 +6,8 @@ use quorate_protocols::broadcast::fifo_broadcast::FifoBroadcast;
 
 use super::conversation::{self, AGREEMENT, Conversation, INTEGRITY, SENDER_DIES, Said};
 use crate::about::{About, Claim, Parameter, about, mutants};
-use crate::harness::{Broken, Goal, Harness, Members, Scope};
+use crate::check::applies;
+use crate::harness::{Broken, Goal, Harness, Members, Scope, Tolerates};
 use crate::scenario::scenarios;
 use crate::setup::Setup;
 
@@ -25,12 +26,17 @@ const GOALS: &[Goal<Fifo>] = &[
 const FIFO_ORDER: Claim =
     Claim::new("fifo_order", "No node delivers a parcel before all earlier ones of its origin.");
 
+const CAUSAL_ORDER: Claim = Claim::unpromised(
+    "causal_order",
+    "No node delivers a parcel before those that its origin had delivered.",
+);
+
 impl Harness for Fifo {
     type Protocol = FifoBroadcast<Line>;
     conversation::clients!(conversation);
 
     const ABOUT: About = About {
-        claims: &[INTEGRITY, AGREEMENT, FIFO_ORDER],
+        claims: &[INTEGRITY, AGREEMENT, FIFO_ORDER, CAUSAL_ORDER],
         mutants: mutants! {
             "delivers_out_of_turn" breaks "fifo_order": "A node delivers a parcel as soon as it arrives.";
             "does_not_relay" breaks "agreement" in SENDER_DIES:
@@ -52,6 +58,8 @@ impl Harness for Fifo {
         ..about!(Broadcast, "fifo_broadcast", "broadcast/fifo_broadcast.rs")
     };
 
+    const TOLERATES: Option<Tolerates<Self>> = Some(|_, down| down.spared() > 0);
+
     fn new(setup: &Setup, mutants: LabMutants) -> Result<Self, String> {
         let judges_causal = setup.parameter(&Self::ABOUT, "judges_causal") == 1;
         Ok(Fifo { conversation: Conversation::new(setup, mutants), judges_causal })
@@ -65,8 +73,12 @@ impl Harness for Fifo {
     ) -> Result<(), Broken> {
         let Some(node) = members.state(moved) else { return Ok(()) };
         conversation::integrity(moved, node.delivered().iter().cloned(), node.delivered(), said)?;
-        if self.judges_causal {
-            conversation::causal_order("causal_order", moved, node.delivered(), said)?;
+        if applies(
+            CAUSAL_ORDER.name,
+            self.judges_causal,
+            "FIFO order does not promise it. It is checked with judges_causal=1.",
+        ) {
+            conversation::causal_order(CAUSAL_ORDER.name, moved, node.delivered(), said)?;
         }
         conversation::fifo_order(FIFO_ORDER.name, moved, node.delivered())
     }

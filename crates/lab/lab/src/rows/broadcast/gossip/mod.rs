@@ -10,6 +10,7 @@ use quorate_explore::Bounds;
 use quorate_protocols::broadcast::gossip::{self, Config, Round, Rumour, Way};
 
 use crate::about::{About, Claim, Parameter, about, mutants};
+use crate::check::checked;
 use crate::curve::{Curve, Points, Series};
 use crate::drawn::{Allowed, Crashes};
 use crate::harness::{Broken, Goal, Harness, Members, Scope};
@@ -210,12 +211,14 @@ impl Harness for Gossip {
         // Of a thousand nodes, only the one that moved is looked at.
         let Some(node) = members.state(moved) else { return Ok(()) };
         let Some(rumour) = node.rumour() else { return Ok(()) };
+        checked("integrity");
         if rumour != RUMOUR {
             let what = format!("{moved} knows {rumour:?}, which no node started");
             return Err(Broken::new("integrity", what));
         }
         facts.informed.insert(moved);
         let Some(round) = node.learnt_in() else { return Ok(()) };
+        checked("log_rounds");
         facts.last_round = facts.last_round.max(round);
         if round as f64 > rounds_max(self.nodes) {
             let what = format!("{moved} learnt it in round {round} of {} nodes", self.nodes);
@@ -225,6 +228,7 @@ impl Harness for Gossip {
     }
 
     fn settled(&self, _: &Members<'_, gossip::Gossip>, facts: &Facts) -> Result<(), Broken> {
+        checked("everyone");
         let ignorant = self.nodes - facts.informed.len() as u64;
         if ignorant == 0 {
             return Ok(());

@@ -9,9 +9,10 @@ use quorate_explore::Bounds;
 use quorate_protocols::broadcast::merkle_anti_entropy::{Config, Key, MerkleReplica, Round, Stamp};
 
 use crate::about::{About, Claim, Parameter, about, mutants};
+use crate::check::{checked, checked_if};
 use crate::curve::{Curve, Series};
 use crate::drawn::Allowed;
-use crate::harness::{Broken, Goal, Harness, Members, Scope};
+use crate::harness::{Broken, Goal, Harness, Members, Scope, Tolerates};
 use crate::portrayal::Portrayal;
 use crate::scenario::scenarios;
 use crate::setup::{Setup, ms};
@@ -158,6 +159,8 @@ impl Harness for Merkle {
 
     const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal::PORTRAYAL);
 
+    const TOLERATES: Option<Tolerates<Self>> = Some(|_, down| down.spared() > 0);
+
     fn setup() -> Setup {
         Setup { requests: 6, loss: 10, crashes: 2, partitions: 1, ..Setup::default() }
     }
@@ -198,6 +201,7 @@ impl Harness for Merkle {
         let Some(node) = members.state(moved) else { return Ok(()) };
         facts.keys.extend(node.written());
         let allowed = (2 * facts.keys.len() as u64).max(1);
+        checked_if("thrift", || node.longest() > 0);
         if node.longest() > allowed {
             let what = format!(
                 "{moved} spoke of {} places, and {} keys were written",
@@ -226,6 +230,7 @@ impl Harness for Merkle {
     fn settled(&self, members: &Members<'_, MerkleReplica>, facts: &Facts) -> Result<(), Broken> {
         let mut live = members.live();
         let Some((one, first)) = live.next() else { return Ok(()) };
+        checked_if("convergence", || !facts.keys.is_empty() && members.live().count() > 1);
         for (other, node) in live {
             let mut both = (0..).zip(first.entries().iter().zip(node.entries()));
             if first.entries() != node.entries()
@@ -235,7 +240,9 @@ impl Harness for Merkle {
                 return Err(Broken::new("convergence", what));
             }
         }
-        for (key, promised) in &facts.promised {
+        // A write may be only at a node that is down.
+        for (key, promised) in facts.promised.iter().filter(|_| members.kept_down().is_empty()) {
+            checked("no_loss");
             let has = first.entries().get(key.0 as usize).map(|entry| entry.stamp);
             if has < Some(*promised) {
                 let what = format!("of {key:?}, what was written at {promised:?} is gone");

@@ -6,7 +6,7 @@ use quorate_protocols::broadcast::reliable_broadcast::ReliableBroadcast;
 
 use super::conversation::{self, AGREEMENT, Conversation, INTEGRITY, SENDER_DIES, Said};
 use crate::about::{About, about, mutants};
-use crate::harness::{Broken, Goal, Harness, Members, Scope};
+use crate::harness::{Broken, Goal, Harness, Members, Scope, Tolerates};
 use crate::scenario::scenarios;
 use crate::setup::Setup;
 
@@ -35,6 +35,8 @@ impl Harness for Reliable {
         },
         ..about!(Broadcast, "reliable_broadcast", "broadcast/reliable_broadcast.rs")
     };
+
+    const TOLERATES: Option<Tolerates<Self>> = Some(|_, down| down.spared() > 0);
 
     fn new(setup: &Setup, mutants: LabMutants) -> Result<Self, String> {
         Ok(Reliable(Conversation::new(setup, mutants)))

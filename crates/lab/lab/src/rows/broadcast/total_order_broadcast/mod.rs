@@ -9,7 +9,7 @@ use quorate_protocols::broadcast::total_order_broadcast::TotalOrderBroadcast;
 use super::conversation::{self, AGREEMENT, Conversation, INTEGRITY, Said};
 use crate::about::{About, Claim, about, mutants};
 use crate::harness::{
-    Asking, Broken, Eventually, Goal, Harness, Members, Moment, Scope, each_node,
+    Asking, Broken, Eventually, Goal, Harness, Members, Moment, Scope, Tolerates, each_node,
 };
 use crate::scenario::scenarios;
 use crate::setup::Setup;
@@ -62,6 +62,9 @@ impl Harness for Total {
         },
         ..about!(Broadcast, "total_order_broadcast", "broadcast/total_order_broadcast.rs")
     };
+
+    /// The sequencer is up.
+    const TOLERATES: Option<Tolerates<Self>> = Some(|_, down| down.spares(NodeId(1)));
 
     fn new(setup: &Setup, mutants: LabMutants) -> Result<Self, String> {
         Ok(Total(Conversation::new(setup, mutants)))

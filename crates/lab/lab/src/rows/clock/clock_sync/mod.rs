@@ -11,9 +11,10 @@ use quorate_protocols::clock::clock_sync::{Clock, Config, Micros, Sync, Timer, W
 use quorate_sim::Rng;
 
 use crate::about::{About, Claim, Parameter, about, mutants};
+use crate::check::{checked_if, lapsed};
 use crate::curve::{Curve, Points, Series};
 use crate::drawn::{Allowed, Crashes};
-use crate::harness::{Broken, Eventually, Goal, Harness, Members, Moment, Scope};
+use crate::harness::{Broken, Eventually, Goal, Harness, Members, Moment, Scope, Tolerates};
 use crate::portrayal::Portrayal;
 use crate::scenario::scenarios;
 use crate::setup::Setup;
@@ -193,6 +194,10 @@ impl Harness for Synchronisation {
 
     const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal::PORTRAYAL);
 
+    /// The server or master is up, and has a client.
+    const TOLERATES: Option<Tolerates<Self>> =
+        Some(|_, down| down.spares(NodeId(1)) && down.spared() > 1);
+
     fn setup() -> Setup {
         Setup {
             requests: 6,
@@ -213,6 +218,11 @@ impl Harness for Synchronisation {
             settings: &["", "way=1", "way=2"],
             ..Allowed::default()
         }
+    }
+
+    /// Every node but the first is a client.
+    fn model(setup: &Setup) -> Allowed {
+        Allowed { crashes: Crashes::Last(setup.nodes - 1), ..Self::allowed() }
     }
 
     fn new(setup: &Setup, mutants: LabMutants) -> Result<Self, String> {
@@ -279,10 +289,17 @@ impl Harness for Synchronisation {
             let apart = gone().max().unwrap_or(0) - gone().min().unwrap_or(0);
             facts.is_off |= apart > TICK.0;
         }
+        if facts.is_off {
+            lapsed(
+                &["half_the_round_trip"],
+                "The oscillators were further apart than the model allows.",
+            );
+        }
         let server = members.state(NodeId(1)).filter(|_| !facts.is_off);
         let Some(server) = server else { return Ok(()) };
         for (node, clock) in members.live().filter(|(node, _)| *node != NodeId(1)) {
             let error = Micros((clock.shows().0 - server.shows().0).abs());
+            checked_if("half_the_round_trip", || self.granted(clock).is_some());
             if let Some(granted) = self.granted(clock).filter(|granted| error.0 > *granted) {
                 let granted = Micros(granted);
                 let what = format!("{node} is off by {error:?}, of {granted:?} granted");
@@ -293,6 +310,7 @@ impl Harness for Synchronisation {
     }
 
     fn settled(&self, members: &Members<'_, Clock>, _: &Facts) -> Result<(), Broken> {
+        checked_if("convergence", || members.live().count() > 1);
         let (spread, close) = (Micros(spread(members)), Micros(self.close()));
         if spread > close {
             let what = format!("clocks are {spread:?} apart, and should be within {close:?}");

@@ -10,8 +10,9 @@ use quorate_protocols::clock::hybrid_logical_clock::{
     Config, Event, Hybrid, Physical, Request, Stamp, Tick,
 };
 
-use super::{JUDGED, others};
+use super::{JUDGED, is_judged, others};
 use crate::about::{About, Claim, Parameter, about, mutants};
+use crate::check::checked;
 use crate::curve::{Curve, Points, Series};
 use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
@@ -56,10 +57,14 @@ fn judge(a: (NodeId, &Event), b: (NodeId, &Event)) -> Result<(), Broken> {
     let number = a.1.past.get(a.0);
     let is_same = a.0 == b.0 && number == b.1.past.get(a.0);
     let is_before = !is_same && b.1.past.get(a.0) >= number;
-    if !is_before || a.1.stamp < b.1.stamp {
+    if !is_before {
         return Ok(());
     }
     let claim = if a.0 == b.0 { "monotone" } else { "clock_condition" };
+    checked(claim);
+    if a.1.stamp < b.1.stamp {
+        return Ok(());
+    }
     let (at, other_at) = (a.1.stamp, b.1.stamp);
     let what =
         format!("an event of {} at {at:?} happened before one of {} at {other_at:?}", a.0, b.0);
@@ -82,6 +87,7 @@ fn is_bounded(members: &Members<'_, Hybrid>, moved: NodeId, newest: &Event) -> R
         is_before && event.stamp.physical == physical
     });
     let counted = counted.count() as u64;
+    checked("bounded");
     if counter <= counted {
         return Ok(());
     }
@@ -246,7 +252,9 @@ impl Harness for HybridClock {
         (): &mut (),
     ) -> Result<(), Broken> {
         let newest = members.state(moved).and_then(|state| state.events().last());
-        let Some(newest) = newest.filter(|_| self.is_judged) else { return Ok(()) };
+        let Some(newest) = newest.filter(|_| is_judged(&Self::ABOUT, self.is_judged)) else {
+            return Ok(());
+        };
         for (node, state) in members.live() {
             for event in state.events() {
                 judge((node, event), (moved, newest))?;
@@ -254,6 +262,7 @@ impl Harness for HybridClock {
             }
         }
         is_bounded(members, moved, newest)?;
+        checked("close");
         if (newest.reading..=newest.newest).contains(&newest.stamp.physical) {
             return Ok(());
         }

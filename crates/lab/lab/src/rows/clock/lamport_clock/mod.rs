@@ -8,7 +8,8 @@ use quorate_protocols::clock::lamport_clock::{self, Config, Request};
 
 use super::others;
 use crate::about::{About, Claim, about, mutants};
-use crate::harness::{Broken, Goal, Harness, Members, Scope};
+use crate::check::checked_if;
+use crate::harness::{Answer, Broken, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
 use crate::scenario::scenarios;
 use crate::setup::Setup;
@@ -70,7 +71,23 @@ impl Harness for Lamport {
         (): &mut (),
     ) -> Result<(), Broken> {
         let nodes: Vec<_> = members.live().collect();
+        let events = || nodes.iter().flat_map(|(_, state)| state.events());
+        checked_if("total_order", || events().count() > 1);
+        checked_if("clock_condition", || {
+            events().any(|event| event.past.values().sum::<u64>() > 1)
+        });
         lamport_clock::judge(nodes.into_iter()).map_err(|(claim, what)| Broken::new(claim, what))
+    }
+
+    fn vouch(
+        &self,
+        answer: &Answer<'_, lamport_clock::Lamport>,
+        _: &Self::Facts,
+    ) -> Result<(), Broken> {
+        answer.demand(
+            "clock_condition",
+            answer.state.events().iter().any(|event| event.stamp == *answer.response),
+        )
     }
 
     fn scopes() -> Vec<Scope<Self>> {

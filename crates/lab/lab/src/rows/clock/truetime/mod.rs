@@ -5,13 +5,14 @@ mod portrayal;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_core::{LabMutants, NodeId};
+use quorate_core::{LabMutants, NodeId, RequestId};
 use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::clock::truetime::{self, Begin, Config, Moment, Timer};
 
 use super::others;
 use super::uncertainty::{self, EPSILON, FAST, MORNING_MS, WITHIN, WORST, are_too_far_apart};
 use crate::about::{About, Claim, Parameter, about, mutants};
+use crate::check::{checked_if, lapsed};
 use crate::curve::{Curve, Points, Series};
 use crate::drawn::{Allowed, Crashes};
 use crate::harness::{Broken, Eventually, Goal, Harness, Members, Scope, each_node};
@@ -63,6 +64,10 @@ pub(crate) struct Facts {
     begun: BTreeMap<NodeId, u64>,
     /// Clocks have been further apart than the model allows.
     is_off: bool,
+    /// The greatest timestamp that a client was told. Only simulations tell.
+    told: Option<Moment>,
+    /// What that was when each open request began.
+    open: BTreeMap<(NodeId, RequestId), Option<Moment>>,
 }
 
 const GOALS: &[Goal<TrueTime>] = &[
@@ -163,6 +168,10 @@ impl Harness for TrueTime {
         Allowed { crashes: Crashes::None, pauses: false, clocks: false, ..Allowed::default() }
     }
 
+    fn excess(setup: &Setup) -> Option<String> {
+        uncertainty::too_fast(setup, &Self::ABOUT)
+    }
+
     fn new(setup: &Setup, mutants: LabMutants) -> Result<Self, String> {
         let parameter = |name| setup.parameter(&Self::ABOUT, name) as u64;
         let epsilon_ms = parameter("epsilon");
@@ -211,10 +220,14 @@ impl Harness for TrueTime {
             let clocks = members.live().map(|(_, state)| state.clock().0);
             facts.is_off |= are_too_far_apart(clocks, self.epsilon_ms);
         }
+        if facts.is_off {
+            lapsed(&["external_consistency"], uncertainty::TOO_FAR_APART);
+        }
         let Some(state) = members.state(moved).filter(|_| !facts.is_off) else { return Ok(()) };
         let begun = facts.begun.entry(moved).or_default();
         for (number, transaction) in state.transactions().range(*begun + 1..) {
             *begun = *number;
+            checked_if("external_consistency", || facts.newest.is_some());
             let timestamp = transaction.timestamp;
             if let Some((before, node)) = facts.newest.filter(|(before, _)| timestamp <= *before) {
                 let what = format!(
@@ -229,6 +242,29 @@ impl Harness for TrueTime {
         Ok(())
     }
 
+    fn asked(&self, node: NodeId, id: RequestId, _: &Begin, facts: &mut Facts) {
+        facts.open.insert((node, id), facts.told);
+    }
+
+    fn answered(
+        &self,
+        node: NodeId,
+        id: RequestId,
+        &truetime::Committed(at): &truetime::Committed,
+        facts: &mut Facts,
+    ) -> Result<(), Broken> {
+        facts.told = facts.told.max(Some(at));
+        match facts.open.remove(&(node, id)).flatten() {
+            Some(before) if at <= before && !facts.is_off => {
+                let what = format!(
+                    "a client of {node} is told {at:?}, and began when another had been told {before:?}"
+                );
+                Err(Broken::new("external_consistency", what))
+            }
+            _ => Ok(()),
+        }
+    }
+
     fn settled(&self, members: &Members<'_, truetime::TrueTime>, _: &Facts) -> Result<(), Broken> {
         for (node, state) in members.live() {
             let mut all = state.transactions().iter();
@@ -237,7 +273,7 @@ impl Harness for TrueTime {
                 return Err(Broken::new("commits", what));
             }
         }
-        Ok(())
+        members.are_answered("commits")
     }
 
     fn scopes() -> Vec<Scope<Self>> {

@@ -6,8 +6,9 @@ use quorate_core::{LabMutants, NodeId};
 use quorate_explore::Bounds;
 use quorate_protocols::clock::vector_clock::{self, Config, Event, Say};
 
-use super::{JUDGED, others};
+use super::{JUDGED, is_judged, others};
 use crate::about::{About, Claim, Parameter, about, mutants};
+use crate::check::checked_if;
 use crate::curve::{Curve, Points, Series};
 use crate::harness::{Broken, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
@@ -50,6 +51,8 @@ fn is_before((at, event): (NodeId, &Event), (other_at, other): (NodeId, &Event))
 fn judge(a: (NodeId, &Event), b: (NodeId, &Event)) -> Result<(), Broken> {
     let tell =
         |what: &str| format!("{what}: {:?} of {} and {:?} of {}", a.1.vector, a.0, b.1.vector, b.0);
+    checked_if("clock_condition", || is_before(a, b));
+    checked_if("concurrency", || a.0 != b.0 && !is_before(a, b));
     match (is_before(a, b), a.1.vector < b.1.vector) {
         (true, false) => Err(Broken::new(
             "clock_condition",
@@ -148,7 +151,9 @@ impl Harness for VectorClock {
         (): &mut (),
     ) -> Result<(), Broken> {
         let newest = members.state(moved).and_then(|state| state.events().last());
-        let Some(newest) = newest.filter(|_| self.is_judged) else { return Ok(()) };
+        let Some(newest) = newest.filter(|_| is_judged(&Self::ABOUT, self.is_judged)) else {
+            return Ok(());
+        };
         for (node, state) in members.live() {
             for event in state.events() {
                 judge((node, event), (moved, newest))?;

@@ -6,11 +6,14 @@ use quorate_core::{LabMutants, NodeId};
 use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::clock::version_vector::{Config, Node, Replica, Request, Tags, Timer};
 
-use super::JUDGED;
+use super::{JUDGED, is_judged};
 use crate::about::{About, Claim, Parameter, about, mutants};
+use crate::check::checked_if;
 use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
-use crate::harness::{Asking, Broken, Eventually, Goal, Harness, Members, Moment, Scope};
+use crate::harness::{
+    Asking, Broken, Eventually, Goal, Harness, Members, Moment, Scope, Tolerates,
+};
 use crate::portrayal::Portrayal;
 use crate::scenario::scenarios;
 use crate::setup::{Setup, ms};
@@ -72,6 +75,8 @@ impl VersionVector {
     fn judge(&self, node: NodeId, state: &Node) -> Result<(), Broken> {
         let Some(replica) = state.replica() else { return Ok(()) };
         let versions = replica.versions();
+        checked_if("no_false_conflict", || replica.known().len() > 1);
+        checked_if("no_false_overwrite", || replica.known().len() > 1);
         for (place, a) in versions.iter().enumerate() {
             for b in &versions[place + 1..] {
                 if a.value == b.value || a.seen.contains(&b.value) || b.seen.contains(&a.value) {
@@ -192,6 +197,10 @@ impl Harness for VersionVector {
 
     const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal::PORTRAYAL);
 
+    /// A client waits for the replica that it has asked.
+    const TOLERATES: Option<Tolerates<Self>> =
+        Some(|vector, down| down.spares_up_to(NodeId(vector.replicas)));
+
     fn setup() -> Setup {
         Setup { nodes: 5, requests: 12, ..Setup::faulty() }
     }
@@ -250,7 +259,7 @@ impl Harness for VersionVector {
         moved: NodeId,
         (): &mut (),
     ) -> Result<(), Broken> {
-        match members.state(moved).filter(|_| self.is_judged) {
+        match members.state(moved).filter(|_| is_judged(&Self::ABOUT, self.is_judged)) {
             Some(state) => self.judge(moved, state),
             None => Ok(()),
         }
@@ -267,7 +276,7 @@ impl Harness for VersionVector {
             Some((node, _)) => {
                 Err(Broken::new("convergence", format!("{node} does not keep what n1 keeps")))
             }
-            None => Ok(()),
+            None => members.are_answered("convergence"),
         }
     }
 

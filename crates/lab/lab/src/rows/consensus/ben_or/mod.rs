@@ -8,9 +8,10 @@ use quorate_protocols::consensus::ben_or::{self, Bit, Phase, Remind, Tie};
 use quorate_protocols::consensus::flp::{Config, Scheduled, Timer};
 
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
+use crate::check::{applies, checked, checked_if};
 use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
-use crate::harness::{Asking, Broken, Eventually, Goal, Harness, Members, Scope};
+use crate::harness::{Asking, Broken, Eventually, Goal, Harness, Members, Scope, Tolerates};
 use crate::portrayal::Portrayal;
 use crate::scenario::{Scenario, scenarios};
 use crate::setup::{Setup, ms};
@@ -110,6 +111,9 @@ impl Vote {
         decided: &mut Decided,
     ) -> Result<(), Broken> {
         let bit = members.state(moved).and_then(|state| state.process().decided());
+        checked_if("agreement", || {
+            members.live().filter_map(|(_, it)| it.process().decided()).count() > 1
+        });
         match (bit, *decided) {
             (Some(bit), Some(before)) if bit != before => {
                 let what = format!("{moved} decided {bit:?}, and {before:?} was decided before");
@@ -127,9 +131,15 @@ impl Vote {
     /// n − f votes.
     pub(super) fn settled(members: &Members<'_, Scheduled>) -> Result<(), Broken> {
         let without_input = members.live().filter(|(_, state)| state.process().round() == 0);
-        if without_input.count() as u64 > (members.count() - 1) / 2 {
+        let absent = without_input.count() + members.kept_down().len();
+        if !applies(
+            "termination",
+            absent as u64 <= (members.count() - 1) / 2,
+            "Too few nodes had a value to propose.",
+        ) {
             return Ok(());
         }
+        checked("termination");
         let votes = members.live().map(|(node, state)| (node, state.process()));
         let mut undecided =
             votes.filter(|(_, process)| process.round() > 0 && process.decided().is_none());
@@ -252,6 +262,8 @@ impl Harness for BenOr {
 
     const COUNTS_RECORDS: bool = false;
 
+    const TOLERATES: Option<Tolerates<Self>> = Some(|_, down| down.is_minority());
+
     fn setup() -> Setup {
         Setup { loss: 10, duplicates: 10, crashes: 2, lasts_ms: 300, ..Setup::default() }
     }
@@ -287,6 +299,7 @@ impl Harness for BenOr {
         decided: &mut Decided,
     ) -> Result<(), Broken> {
         Vote::agree(members, moved, decided)?;
+        checked_if("validity", || decided.is_some());
         match *decided {
             Some(bit) if !self.0.inputs.contains(&bit) => {
                 let what = format!("{moved} decided {bit:?}, which no node proposed");

@@ -10,8 +10,9 @@ use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::consensus::epaxos::{Attributes, Command, Config, EPaxos, Instance, Timer};
 
 use crate::about::{About, Claim, Parameter, about, mutants};
+use crate::check::{checked, checked_if};
 use crate::drawn::Allowed;
-use crate::harness::{Broken, Eventually, Goal, Harness, Members, Scope};
+use crate::harness::{Answer, Broken, Eventually, Goal, Harness, Members, Scope, Tolerates};
 use crate::portrayal::Portrayal;
 use crate::scenario::scenarios;
 use crate::setup::{Setup, ms};
@@ -43,6 +44,11 @@ impl Facts {
     fn is_linear(&self, moved: NodeId, order: &[Command]) -> Result<(), Broken> {
         let mut latest: Option<(usize, Command)> = None;
         for command in order {
+            checked_if("linearizability", || {
+                self.committed_after.get(command).is_some_and(|then| {
+                    order.iter().any(|other| self.asked.get(other) > Some(then))
+                })
+            });
             if let (Some((asked, first)), Some(then)) = (latest, self.committed_after.get(command))
                 && asked > *then
             {
@@ -60,6 +66,7 @@ impl Facts {
 
 /// Whether of two orders of commands one is the beginning of the other.
 fn agree(moved: NodeId, order: &[Command], other: &[Command]) -> Result<(), Broken> {
+    checked_if("consistency", || order.len().min(other.len()) > 1);
     let differs = order.iter().zip(other).find(|(one, other)| one != other);
     differs.map_or(Ok(()), |(one, other)| {
         let what = format!("{moved} has executed {one:?} where another executed {other:?}");
@@ -176,6 +183,11 @@ impl Harness for Egalitarian {
 
     const COUNTS_RECORDS: bool = false;
 
+    /// Some node that is up recovers instances.
+    const TOLERATES: Option<Tolerates<Self>> = Some(|epaxos, down| {
+        down.is_minority() && epaxos.recoverer.is_none_or(|node| down.spares(node))
+    });
+
     fn setup() -> Setup {
         Setup {
             nodes: 5,
@@ -232,6 +244,8 @@ impl Harness for Egalitarian {
         let others = || members.live().filter(|(node, _)| *node != moved).map(|(_, other)| other);
         for (instance, attributes) in replica.committed() {
             let elsewhere: Vec<_> = others().filter_map(|other| other.decided(instance)).collect();
+            checked_if("agreement", || !elsewhere.is_empty());
+            checked("no_livelock");
             let known = facts.committed.get(&instance).into_iter();
             let mut known = known.chain(elsewhere.iter().copied());
             if let Some(first) = known.find(|first| *first != attributes) {
@@ -270,6 +284,11 @@ impl Harness for Egalitarian {
         Ok(())
     }
 
+    fn vouch(&self, answer: &Answer<'_, EPaxos>, _: &Self::Facts) -> Result<(), Broken> {
+        let is_executed = answer.state.executed().contains(answer.request);
+        answer.demand("consistency", is_executed && answer.response == answer.request)
+    }
+
     fn asked(&self, _: NodeId, _: RequestId, command: &Command, facts: &mut Facts) {
         let number = facts.asked.len() + 1;
         facts.asked.insert(*command, number);
@@ -290,7 +309,7 @@ impl Harness for Egalitarian {
         let behind = members.live().find(|(_, replica)| replica.executed().len() < all.len());
         match behind {
             Some((node, _)) => lacks(format!("{node} has not executed all that others have")),
-            None => Ok(()),
+            None => members.are_answered("termination"),
         }
     }
 

@@ -3,7 +3,7 @@
 mod portrayal;
 
 use quorate_core::quorum::majority;
-use quorate_core::{LabMutants, NodeId};
+use quorate_core::{LabMutants, NodeId, RequestId};
 use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::consensus::flexible_paxos::{Quorum, Quorums};
 use quorate_protocols::consensus::paxos::{Config, Paxos, Timer, Value};
@@ -12,7 +12,7 @@ use super::paxos::{self, Facts};
 use crate::about::{About, Claim, Parameter, about, mutants};
 use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
-use crate::harness::{Broken, Eventually, Goal, Harness, Members, Scope};
+use crate::harness::{Answer, Broken, Eventually, Goal, Harness, Members, Scope, Tolerates};
 use crate::portrayal::Portrayal;
 use crate::scenario::scenarios;
 use crate::setup::Setup;
@@ -149,6 +149,13 @@ impl Harness for Flexible {
 
     const COUNTS_RECORDS: bool = false;
 
+    /// A quorum of each phase is up.
+    const TOLERATES: Option<Tolerates<Self>> = Some(|Flexible { nodes, quorums, .. }, down| {
+        [quorums.phase_1, quorums.phase_2]
+            .iter()
+            .all(|it| it.is_met(nodes, |node| down.spares(*node)))
+    });
+
     fn setup() -> Setup {
         Setup { nodes: 5, ..paxos::SingleDecree::setup() }
     }
@@ -187,6 +194,14 @@ impl Harness for Flexible {
         facts: &mut Facts,
     ) -> Result<(), Broken> {
         facts.judge(members, moved)
+    }
+
+    fn asked(&self, _: NodeId, _: RequestId, value: &Value, facts: &mut Facts) {
+        facts.asked.insert(*value);
+    }
+
+    fn vouch(&self, answer: &Answer<'_, Paxos>, _: &Self::Facts) -> Result<(), Broken> {
+        answer.demand("agreement", answer.state.decided() == Some(*answer.response))
     }
 
     fn judges_durable_states(&self) -> bool {

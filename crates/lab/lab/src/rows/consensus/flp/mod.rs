@@ -139,6 +139,11 @@ impl Harness for Flp {
         Allowed::reliable()
     }
 
+    /// The nodes send again what was lost, and ignore what comes twice.
+    fn model(_: &Setup) -> Allowed {
+        Allowed { losses: true, cuts: true, duplicates: true, ..Allowed::reliable() }
+    }
+
     fn new(setup: &Setup, mutants: LabMutants) -> Result<Self, String> {
         let rounds = setup.parameter(&Self::ABOUT, "rounds") as u32;
         let mut vote = Vote::new(setup, &Self::ABOUT, mutants)?;

@@ -11,9 +11,12 @@ use quorate_protocols::consensus::multi_paxos::{
 };
 
 use crate::about::{About, Claim, Parameter, about, mutants};
+use crate::check::checked_if;
 use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
-use crate::harness::{Asking, Broken, Eventually, Goal, Harness, Members, Scope};
+use crate::harness::{
+    Answer, Asking, Broken, Eventually, Goal, Harness, Members, Scope, Tolerates,
+};
 use crate::portrayal::Portrayal;
 use crate::scenario::scenarios;
 use crate::setup::{Setup, ms};
@@ -187,6 +190,11 @@ impl Harness for Commands {
 
     const COUNTS_RECORDS: bool = false;
 
+    /// A majority is up, and every node that may lead or else n1.
+    const TOLERATES: Option<Tolerates<Self>> = Some(|commands, down| {
+        down.is_minority() && (commands.leaders >= commands.nodes.len() || down.spares(NodeId(1)))
+    });
+
     fn setup() -> Setup {
         Setup { requests: 6, lasts_ms: 1_000, ..Setup::faulty() }
     }
@@ -245,6 +253,9 @@ impl Harness for Commands {
             }
         }
         let performed = replica.performed();
+        checked_if("one_command_per_slot", || !replica.decisions().is_empty());
+        checked_if("in_order", || !performed.is_empty());
+        checked_if("exactly_once", || !performed.is_empty());
         if let Some(command) = has_twice(performed) {
             let what = format!("{moved} performed {command:?} twice");
             return Err(Broken::new("exactly_once", what));
@@ -255,6 +266,12 @@ impl Harness for Commands {
             return Err(Broken::new("in_order", what));
         }
         Ok(())
+    }
+
+    fn vouch(&self, answer: &Answer<'_, MultiPaxos>, _: &Self::Facts) -> Result<(), Broken> {
+        let performed =
+            answer.state.replica().performed().get((*answer.response as usize).wrapping_sub(1));
+        answer.demand("in_order", performed == Some(answer.request))
     }
 
     fn judges_durable_states(&self) -> bool {
@@ -273,7 +290,7 @@ impl Harness for Commands {
                 return Err(Broken::new("progress", format!("{node} has not performed all")));
             }
         }
-        Ok(())
+        members.are_answered("progress")
     }
 
     fn scopes() -> Vec<Scope<Self>> {

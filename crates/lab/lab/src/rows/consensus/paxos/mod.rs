@@ -4,14 +4,15 @@ pub(crate) mod portrayal;
 
 use std::collections::BTreeSet;
 
-use quorate_core::{LabMutants, NodeId};
+use quorate_core::{LabMutants, NodeId, RequestId};
 use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::consensus::flexible_paxos::Quorums;
 use quorate_protocols::consensus::paxos::{Config, Paxos, Timer, Value};
 
 use crate::about::{About, Claim, Parameter, about, mutants};
+use crate::check::{checked, checked_if};
 use crate::drawn::Allowed;
-use crate::harness::{Broken, Eventually, Goal, Harness, Members, Scope};
+use crate::harness::{Answer, Broken, Eventually, Goal, Harness, Members, Scope, Tolerates};
 use crate::portrayal::Portrayal;
 use crate::scenario::scenarios;
 use crate::setup::{Setup, ms};
@@ -28,6 +29,8 @@ pub(crate) struct SingleDecree {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Facts {
     proposed: BTreeSet<Value>,
+    /// The values that clients have sent. Only simulations tell, and then only these count as proposed.
+    pub(super) asked: BTreeSet<Value>,
     decided: Option<Value>,
 }
 
@@ -46,7 +49,10 @@ impl Facts {
         let Some(paxos) = members.state(moved) else { return Ok(()) };
         self.proposed.extend(paxos.proposal());
         let Some(decided) = paxos.decided() else { return Ok(()) };
-        if !self.proposed.contains(&decided) {
+        checked("validity");
+        checked_if("agreement", || members.live().filter_map(|(_, it)| it.decided()).count() > 1);
+        let proposed = if self.asked.is_empty() { &self.proposed } else { &self.asked };
+        if !proposed.contains(&decided) {
             let what = format!("{moved} decided {}, which no node proposed", decided.0);
             return Err(Broken::new("validity", what));
         }
@@ -68,12 +74,13 @@ impl Facts {
 pub(super) fn has_terminated(members: &Members<'_, Paxos>) -> Result<(), Broken> {
     // A proposal that was lost in a crash before it was durable has no effect.
     let is_due = |paxos: &Paxos| paxos.proposal().is_some() || paxos.decided().is_some();
+    checked_if("termination", || members.live().any(|(_, paxos)| is_due(paxos)));
     let undecided = members.live().find(|(_, paxos)| paxos.decided().is_none());
     match undecided {
         Some((node, _)) if members.live().any(|(_, paxos)| is_due(paxos)) => {
             Err(Broken::new("termination", format!("{node} has not decided")))
         }
-        _ => Ok(()),
+        _ => members.are_answered("termination"),
     }
 }
 
@@ -183,6 +190,8 @@ impl Harness for SingleDecree {
 
     const COUNTS_RECORDS: bool = false;
 
+    const TOLERATES: Option<Tolerates<Self>> = Some(|_, down| down.is_minority());
+
     fn setup() -> Setup {
         Setup::faulty()
     }
@@ -227,6 +236,14 @@ impl Harness for SingleDecree {
         facts: &mut Facts,
     ) -> Result<(), Broken> {
         facts.judge(members, moved)
+    }
+
+    fn asked(&self, _: NodeId, _: RequestId, value: &Value, facts: &mut Facts) {
+        facts.asked.insert(*value);
+    }
+
+    fn vouch(&self, answer: &Answer<'_, Paxos>, _: &Self::Facts) -> Result<(), Broken> {
+        answer.demand("agreement", answer.state.decided() == Some(*answer.response))
     }
 
     fn judges_durable_states(&self) -> bool {

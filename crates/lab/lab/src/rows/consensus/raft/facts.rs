@@ -7,6 +7,7 @@ use quorate_core::{NodeId, RequestId};
 use quorate_explore::raft as model;
 use quorate_flawed::raft::{Index, Raft, Response, Term};
 
+use crate::check::{checked, checked_if};
 use crate::harness::{Broken, Members};
 
 /// What members may forget.
@@ -43,6 +44,7 @@ impl Facts {
         moved: NodeId,
     ) -> Result<(), Broken> {
         let Some(raft) = members.state(moved) else { return Ok(()) };
+        note_subjects(members, moved, raft);
         self.leader_append_only(moved, raft)?;
         let others = members.live().filter(|(node, _)| *node != moved).map(|(_, raft)| raft);
         let judged = model::judge(moved, raft, others, &self.of_raft);
@@ -66,6 +68,7 @@ impl Facts {
         let terms = (1..=log.last_index().0).filter_map(|at| log.term_at(Index(at))).collect();
         let Some((led, before)) = self.leading.insert(node, (term, terms)) else { return Ok(()) };
         let terms = &self.leading[&node].1;
+        checked_if("leader_append_only", || led == term);
         if led == term && !terms.starts_with(&before) {
             let what =
                 format!("{node} leads term {term}, and its log is {terms:?} after {before:?}");
@@ -96,6 +99,7 @@ impl Facts {
             return Ok(());
         }
         self.read = self.read.max(*index);
+        checked("linearizable_reads");
         if *index < known_then {
             let what = format!(
                 "{node} lets {id} read at {index}; {known_then} was answered before it came"
@@ -124,6 +128,21 @@ impl Facts {
     pub(crate) fn was_led(&self) -> bool {
         self.was_led
     }
+}
+
+/// Records which checks of [`model::judge`] have something to judge at this member.
+fn note_subjects(members: &Members<'_, Raft>, moved: NodeId, raft: &Raft) {
+    let has_entries = |raft: &Raft| raft.log().last_index() > Index(0);
+    let committed = || (1..=raft.commit().0).filter_map(|at| raft.log().get(Index(at)));
+    checked_if("election_safety", || raft.is_leader());
+    checked_if("log_matching", || {
+        has_entries(raft) && members.live().any(|(node, other)| node != moved && has_entries(other))
+    });
+    checked_if("leader_completeness", || {
+        raft.is_leader() && committed().next().is_some_and(|first| first.term < raft.term())
+    });
+    checked_if("state_machine_safety", || raft.commit() > Index(0));
+    checked_if("at_most_once", || committed().any(|entry| entry.origin.is_some()));
 }
 
 /// Whether all that take part have committed all that they hold, and the same.

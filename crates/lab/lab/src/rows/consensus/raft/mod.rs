@@ -14,8 +14,9 @@ use quorate_core::{LabMutants, NodeId, RequestId};
 use quorate_flawed::raft::{self, Config, Lease, Membership, Message, Request, Response, Timer};
 
 use crate::about::{About, Claim, Parameter, about};
+use crate::check::checked_if;
 use crate::drawn::Allowed;
-use crate::harness::{Asking, Broken, Harness, Members, Scope};
+use crate::harness::{Answer, Asking, Broken, Harness, Members, Scope, Tolerates};
 use crate::portrayal::Portrayal;
 use crate::setup::Setup;
 
@@ -54,6 +55,15 @@ impl Harness for Raft {
 
     const PORTRAYAL: Option<Portrayal<raft::Raft>> =
         Some(Portrayal { describe: clients::describe, ..portrayal::PORTRAYAL });
+
+    /// A majority is up in every membership that a live member knows.
+    const TOLERATES: Option<Tolerates<Self>> = Some(|_, down| {
+        let mut memberships = down
+            .members
+            .live()
+            .flat_map(|(_, raft)| [raft.membership(), raft.committed_membership()]);
+        down.is_minority() && memberships.all(|it| it.has_majority(|node| down.spares(node)))
+    });
 
     fn setup() -> Setup {
         Setup {
@@ -138,6 +148,16 @@ impl Harness for Raft {
         facts.observe(members, moved)
     }
 
+    fn vouch(&self, answer: &Answer<'_, raft::Raft>, _: &Self::Facts) -> Result<(), Broken> {
+        let (Request::Propose(payload), Response::Committed(index)) =
+            (answer.request, answer.response)
+        else {
+            return Ok(());
+        };
+        let entry = answer.state.log().get(*index).filter(|_| *index <= answer.state.commit());
+        answer.demand("state_machine_safety", entry.is_none_or(|entry| entry.payload == *payload))
+    }
+
     fn asked(&self, node: NodeId, id: RequestId, _: &Request, facts: &mut Facts) {
         facts.asked(node, id);
     }
@@ -158,6 +178,7 @@ impl Harness for Raft {
 
     /// If there are no requests, a leader is enough.
     fn settled(&self, members: &Members<'_, raft::Raft>, facts: &Facts) -> Result<(), Broken> {
+        checked_if("progress", || self.requests == 0 || members.has_answered());
         if self.requests == 0 {
             let waits = || Broken::new("progress", "no member has ever led");
             return facts.was_led().then_some(()).ok_or_else(waits);

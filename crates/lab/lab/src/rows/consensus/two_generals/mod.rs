@@ -9,6 +9,7 @@ use quorate_explore::Bounds;
 use quorate_protocols::consensus::two_generals::{Config, Dawn, Deed, General};
 
 use crate::about::{About, Claim, Parameter, about};
+use crate::check::{checked, checked_if};
 use crate::drawn::{Allowed, Crashes};
 use crate::harness::{Broken, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
@@ -66,6 +67,11 @@ impl Harness for TwoGenerals {
         }
     }
 
+    /// Messengers may be caught. That no plan survives this is the theorem.
+    fn model(_: &Setup) -> Allowed {
+        Allowed { losses: true, cuts: true, ..Self::allowed() }
+    }
+
     fn new(setup: &Setup, _: LabMutants) -> Result<Self, String> {
         if setup.nodes != 2 {
             return Err(format!(
@@ -92,6 +98,7 @@ impl Harness for TwoGenerals {
         (): &mut (),
     ) -> Result<(), Broken> {
         let deeds: Vec<Deed> = members.live().filter_map(|(_, general)| general.deed()).collect();
+        checked_if("coordination", || deeds.len() == 2);
         match deeds[..] {
             [one, other] if one != other => Err(Broken::new(
                 "coordination",
@@ -102,6 +109,7 @@ impl Harness for TwoGenerals {
     }
 
     fn settled(&self, members: &Members<'_, General>, (): &()) -> Result<(), Broken> {
+        checked("attack");
         match members.live().find(|(_, general)| general.deed() != Some(Deed::Attacks)) {
             Some((node, _)) => Err(Broken::new("attack", format!("{node} does not attack"))),
             None => Ok(()),

@@ -11,8 +11,11 @@ use quorate_protocols::consensus::viewstamped_replication::{
 };
 
 use crate::about::{About, Claim, Parameter, about, mutants};
+use crate::check::checked_if;
 use crate::drawn::{Allowed, Crashes};
-use crate::harness::{Asking, Broken, Eventually, Goal, Harness, Members, Moment, Scope};
+use crate::harness::{
+    Answer, Asking, Broken, Eventually, Goal, Harness, Members, Moment, Scope, Tolerates,
+};
 use crate::portrayal::Portrayal;
 use crate::scenario::scenarios;
 use crate::setup::{Setup, ms};
@@ -31,6 +34,8 @@ pub(crate) struct Facts {
     committed: Vec<(Operation, View)>,
     /// How far each replica had come when it last took part: its view, and how much of its log.
     known: BTreeMap<NodeId, (View, usize)>,
+    /// The replicas that have had to recover.
+    crashed: BTreeSet<NodeId>,
     /// What clients were told, by op-number. Only simulations show it.
     told: BTreeMap<usize, Operation>,
 }
@@ -135,6 +140,13 @@ impl Harness for ViewstampedReplication {
 
     const COUNTS_RECORDS: bool = false;
 
+    /// A replica that recovers, or is about to, counts as one that is down.
+    const TOLERATES: Option<Tolerates<Self>> = Some(|_, down| {
+        let whole =
+            down.members.live().filter(|(_, replica)| replica.status() != Status::Recovering);
+        2 * whole.count() as u64 > down.members.count()
+    });
+
     fn setup() -> Setup {
         Setup {
             nodes: 5,
@@ -207,8 +219,15 @@ impl Harness for ViewstampedReplication {
         if replica.status() == Status::Normal {
             whole(moved, replica, facts)?;
             self.survived(moved, replica, facts)?;
+            checked_if("wholeness", || facts.crashed.contains(&moved));
+        } else if replica.status() == Status::Recovering && facts.known.contains_key(&moved) {
+            facts.crashed.insert(moved);
         }
         let executed = replica.executed();
+        checked_if("at_most_once", || !executed.is_empty());
+        checked_if("agreement", || {
+            members.live().filter(|(_, it)| !it.executed().is_empty()).count() > 1
+        });
         let mut once = BTreeSet::new();
         for (at, operation) in executed.iter().enumerate() {
             if !once.insert(operation) {
@@ -234,6 +253,11 @@ impl Harness for ViewstampedReplication {
             }
             None => Ok(()),
         }
+    }
+
+    fn vouch(&self, answer: &Answer<'_, Replica>, _: &Self::Facts) -> Result<(), Broken> {
+        let is_of_another = matches!(answer.response, Response::Executed(operation, _) if operation != answer.request);
+        answer.demand("agreement", !is_of_another)
     }
 
     fn answered(
@@ -272,7 +296,7 @@ impl Harness for ViewstampedReplication {
         if views.len() > 1 {
             return lacks(format!("there are {} views", views.len()));
         }
-        Ok(())
+        members.are_answered("termination")
     }
 
     fn judges_durable_states(&self) -> bool {
@@ -362,6 +386,7 @@ impl ViewstampedReplication {
         }
         let before = facts.committed.iter().enumerate().filter(|(_, (_, when))| *when <= view);
         for (at, (operation, when)) in before {
+            checked_if("survival", || *when < view);
             if replica.log().get(at) != Some(operation) {
                 let what = format!(
                     "{operation:?}, committed at {} in {when:?}, is not in the log of {node}, the primary of {view:?}",

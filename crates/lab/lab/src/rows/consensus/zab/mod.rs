@@ -9,8 +9,11 @@ use quorate_protocols::consensus::zab::{
 };
 
 use crate::about::{About, Claim, Parameter, about, mutants};
+use crate::check::checked_if;
 use crate::drawn::Allowed;
-use crate::harness::{Asking, Broken, Eventually, Goal, Harness, Members, Scope};
+use crate::harness::{
+    Answer, Asking, Broken, Eventually, Goal, Harness, Members, Scope, Tolerates,
+};
 use crate::portrayal::Portrayal;
 use crate::scenario::scenarios;
 use crate::setup::{Setup, ms};
@@ -133,6 +136,8 @@ impl Harness for Broadcast {
 
     const COUNTS_RECORDS: bool = false;
 
+    const TOLERATES: Option<Tolerates<Self>> = Some(|_, down| down.is_minority());
+
     fn setup() -> Setup {
         Setup {
             requests: 6,
@@ -184,6 +189,10 @@ impl Harness for Broadcast {
     ) -> Result<(), Broken> {
         let Some(zab) = members.state(moved) else { return Ok(()) };
         let delivered = zab.delivered();
+        checked_if("prefix", || !delivered.is_empty());
+        checked_if("total_order", || {
+            members.live().filter(|(_, it)| !it.delivered().is_empty()).count() > 1
+        });
         let start = [Transaction(Zxid::default(), Change(0))];
         let before = start.iter().chain(delivered);
         if let Some((before, next)) = before.zip(delivered).find(|(a, b)| !follows(a.0, b.0)) {
@@ -191,6 +200,9 @@ impl Harness for Broadcast {
             return Err(Broken::new("prefix", what));
         }
         if let Some(epoch) = zab.broadcasts() {
+            checked_if("primary_integrity", || {
+                facts.delivered.first().is_some_and(|it| it.0.0 < epoch)
+            });
             let mut earlier = facts.delivered.iter().take_while(|it| it.0.0 < epoch);
             let mut own = zab.history().iter();
             if let Some(lacks) = earlier.find(|it| own.next() != Some(it)) {
@@ -209,6 +221,13 @@ impl Harness for Broadcast {
         Ok(())
     }
 
+    fn vouch(&self, answer: &Answer<'_, Zab>, _: &Self::Facts) -> Result<(), Broken> {
+        answer.demand(
+            "total_order",
+            answer.state.delivered().contains(&Transaction(*answer.response, *answer.request)),
+        )
+    }
+
     fn judges_durable_states(&self) -> bool {
         true
     }
@@ -225,7 +244,7 @@ impl Harness for Broadcast {
                 return Err(Broken::new("progress", format!("{node} has not delivered all")));
             }
         }
-        Ok(())
+        members.are_answered("progress")
     }
 
     fn scopes() -> Vec<Scope<Self>> {

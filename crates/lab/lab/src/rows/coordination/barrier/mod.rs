@@ -10,8 +10,9 @@ use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::coordination::barrier::{self, Config, Door, Phase, Timer, Verdict};
 
 use crate::about::{About, Claim, Parameter, about, mutants};
+use crate::check::{checked, checked_if};
 use crate::harness::{
-    Asking, Broken, Eventually, Goal, Harness, Members, Moment, Scope, each_node,
+    Asking, Broken, Eventually, Goal, Harness, Members, Moment, Scope, Tolerates, each_node,
 };
 use crate::portrayal::Portrayal;
 use crate::scenario::scenarios;
@@ -100,6 +101,10 @@ impl Harness for Barrier {
 
     const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal::PORTRAYAL);
 
+    /// The counter is up, and breaks a door at which a member is missing.
+    const TOLERATES: Option<Tolerates<Self>> =
+        Some(|barrier, down| barrier.timeout.is_some() && down.spares(COUNTER));
+
     fn setup() -> Setup {
         Setup {
             nodes: 4,
@@ -157,6 +162,8 @@ impl Harness for Barrier {
         }
         let Some((door, verdict)) = member.told() else { return Ok(()) };
         let came = facts.came.get(&door).map_or(0, BTreeSet::len);
+        checked_if("all_have_come", || verdict == Verdict::Open);
+        checked("one_verdict");
         if verdict == Verdict::Open && came < self.members.len() {
             let what = format!("{moved} passes {door:?}, and only {came} have come to it");
             return Err(Broken::new("all_have_come", what));
@@ -176,7 +183,7 @@ impl Harness for Barrier {
                 let what = format!("{node} is {}", quorate_core::Protocol::view(member));
                 Err(Broken::new("everyone_is_told", what))
             }
-            None => Ok(()),
+            None => members.are_answered("everyone_is_told"),
         }
     }
 

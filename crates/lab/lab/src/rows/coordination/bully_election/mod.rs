@@ -9,9 +9,10 @@ use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::coordination::bully_election::{self, Config, Role, Timer};
 
 use crate::about::{About, Claim, Parameter, about, mutants};
+use crate::check::{checked, checked_if};
 use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
-use crate::harness::{Asking, Broken, Eventually, Goal, Harness, Members, Scope};
+use crate::harness::{Asking, Broken, Eventually, Goal, Harness, Members, Scope, Tolerates};
 use crate::portrayal::Portrayal;
 use crate::rows::coordination::election;
 use crate::scenario::scenarios;
@@ -137,6 +138,8 @@ impl Harness for Bully {
     const PORTRAYAL: Option<Portrayal<Self::Protocol>> =
         Some(Portrayal { describe: election::describe, ..portrayal::PORTRAYAL });
 
+    const TOLERATES: Option<Tolerates<Self>> = Some(|_, down| down.spared() > 0);
+
     fn setup() -> Setup {
         Setup { requests: 4, duplicates: 10, crashes: 3, ..Setup::default() }
     }
@@ -189,6 +192,7 @@ impl Harness for Bully {
             facts.up_since.entry(moved).or_insert_with(|| higher.collect());
             return Ok(());
         }
+        checked_if("no_usurper", || facts.up_since.contains_key(&moved));
         let up_since = facts.up_since.remove(&moved).unwrap_or_default();
         match up_since.last() {
             Some(higher) if bully.role() == Role::Leads => {
@@ -212,6 +216,7 @@ impl Harness for Bully {
         _: &Facts,
     ) -> Result<(), Broken> {
         let Some((highest, _)) = members.live().last() else { return Ok(()) };
+        checked("one_leader");
         for (node, bully) in members.live() {
             let due = if node == highest { Role::Leads } else { Role::Follows(Some(highest)) };
             if bully.role() != due {

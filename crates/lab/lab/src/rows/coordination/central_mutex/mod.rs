@@ -11,6 +11,7 @@ use quorate_protocols::coordination::central_mutex::{Central, Config, Leave};
 
 use super::exclusion::{self, STAYS};
 use crate::about::{About, Claim, about, mutants};
+use crate::check::checked_if;
 use crate::drawn::Allowed;
 use crate::harness::{
     Asking, Broken, Eventually, Goal, Harness, Members, Moment, Scope, each_node,
@@ -128,6 +129,7 @@ impl Harness for CentralMutex {
         };
         let now = Facts { holder: coordinator.holder(), queue: coordinator.queue().clone() };
         let before = std::mem::replace(facts, now);
+        checked_if("in_turn", || !before.queue.is_empty() && before.holder != facts.holder);
         match (before.queue.front(), facts.holder) {
             (Some(next), Some(holder)) if before.holder != Some(holder) && *next != holder => {
                 Err(Broken::new("in_turn", format!("{holder} is let in, and {next} was first")))
@@ -137,7 +139,7 @@ impl Harness for CentralMutex {
     }
 
     fn settled(&self, members: &Members<'_, Central>, _: &Facts) -> Result<(), Broken> {
-        exclusion::nobody_waits(members.live().filter(|(_, central)| central.wants()))?;
+        exclusion::nobody_waits(members, |central| central.wants())?;
         match members.state(COORDINATOR).and_then(Central::holder) {
             Some(holder) => Err(exclusion::is_due(holder, "has not left")),
             None => Ok(()),

@@ -10,7 +10,8 @@ use quorate_explore::Bounds;
 use quorate_protocols::coordination::lease_lock::{self, Config, Stored, Timer, Token, Value};
 
 use crate::about::{About, Claim, Parameter, about, mutants};
-use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope};
+use crate::check::checked;
+use crate::harness::{Answer, Asking, Broken, Goal, Harness, Members, Scope, Tolerates};
 use crate::portrayal::Portrayal;
 use crate::scenario::scenarios;
 use crate::setup::{Setup, ms};
@@ -86,6 +87,9 @@ impl Harness for LeaseLock {
 
     const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal::PORTRAYAL);
 
+    /// The service and the store are up.
+    const TOLERATES: Option<Tolerates<Self>> = Some(|_, down| down.spares_up_to(STORE));
+
     fn setup() -> Setup {
         Setup {
             nodes: 5,
@@ -140,6 +144,7 @@ impl Harness for LeaseLock {
     ) -> Result<(), Broken> {
         let Some(state) = members.state(moved) else { return Ok(()) };
         if let Some(token) = state.holds() {
+            checked("one_holder_a_token");
             let holder = *facts.holders.entry(token).or_insert(moved);
             if holder != moved {
                 let what = format!("{holder} and {moved} both have {token:?}");
@@ -159,6 +164,8 @@ impl Harness for LeaseLock {
         facts.writes.truncate(version as usize - 1);
         let before = facts.writes.last().copied();
         facts.writes.push(token);
+        checked("fenced");
+        checked("no_lost_update");
         match before {
             Some(before) if before > token => {
                 let what =
@@ -181,6 +188,15 @@ impl Harness for LeaseLock {
         }
     }
 
+    /// The store has accepted a write under the lease that a client is told of.
+    fn vouch(
+        &self,
+        answer: &Answer<'_, lease_lock::LeaseLock>,
+        facts: &Self::Facts,
+    ) -> Result<(), Broken> {
+        answer.demand("no_lost_update", facts.writes.contains(answer.response))
+    }
+
     fn settled(
         &self,
         members: &Members<'_, lease_lock::LeaseLock>,
@@ -188,7 +204,7 @@ impl Harness for LeaseLock {
     ) -> Result<(), Broken> {
         match members.live().find(|(_, state)| state.wants()) {
             Some((node, _)) => Err(Broken::new("progress", format!("{node} has not written"))),
-            None => Ok(()),
+            None => members.are_answered("progress"),
         }
     }
 

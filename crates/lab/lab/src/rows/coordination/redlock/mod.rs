@@ -11,7 +11,7 @@ use quorate_protocols::coordination::redlock::{self, Config, Timer};
 use super::exclusion::{self, STAYS};
 use crate::about::{About, Parameter, about, mutants};
 use crate::drawn::{Allowed, Crashes};
-use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope};
+use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope, Tolerates};
 use crate::portrayal::Portrayal;
 use crate::scenario::scenarios;
 use crate::setup::{Setup, ms};
@@ -69,6 +69,12 @@ impl Harness for Redlock {
 
     const PORTRAYAL: Option<Portrayal<Self::Protocol>> =
         Some(Portrayal { describe: exclusion::describe, ..portrayal::PORTRAYAL });
+
+    /// A majority of the servers is up.
+    const TOLERATES: Option<Tolerates<Self>> = Some(|redlock, down| {
+        2 * redlock.servers.iter().filter(|node| down.spares(**node)).count()
+            > redlock.servers.len()
+    });
 
     fn setup() -> Setup {
         Setup { nodes: 5, requests: 8, lasts_ms: 500, loss: 10, duplicates: 10, ..Setup::default() }
@@ -130,7 +136,7 @@ impl Harness for Redlock {
     }
 
     fn settled(&self, members: &Members<'_, redlock::Redlock>, (): &()) -> Result<(), Broken> {
-        exclusion::nobody_waits(members.live().filter(|(_, state)| state.wants()))
+        exclusion::nobody_waits(members, |state| state.wants())
     }
 
     fn scopes() -> Vec<Scope<Self>> {

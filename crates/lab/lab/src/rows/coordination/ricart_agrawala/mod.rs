@@ -10,6 +10,7 @@ use quorate_protocols::coordination::ricart_agrawala::{self, Config, Leave, Stam
 
 use super::exclusion::{self, STAYS};
 use crate::about::{About, Claim, about, mutants};
+use crate::check::checked_if;
 use crate::drawn::{Allowed, Crashes};
 use crate::harness::{Broken, Eventually, Goal, Harness, Members, Moment, Scope, each_node};
 use crate::portrayal::Portrayal;
@@ -106,6 +107,9 @@ impl Harness for RicartAgrawala {
         let Some(inside) = members.state(moved).filter(|state| state.is_inside()) else {
             return Ok(());
         };
+        checked_if("in_turn", || {
+            members.live().any(|(node, state)| node != moved && state.asked_at().is_some())
+        });
         let entered = (inside.asked_at(), moved);
         let waits_since = |node, state: &ricart_agrawala::RicartAgrawala| {
             state.asked_at().map(|stamp| (Some(stamp), node))
@@ -124,7 +128,7 @@ impl Harness for RicartAgrawala {
         members: &Members<'_, ricart_agrawala::RicartAgrawala>,
         (): &(),
     ) -> Result<(), Broken> {
-        exclusion::nobody_waits(members.live().filter(|(_, state)| state.asked_at().is_some()))
+        exclusion::nobody_waits(members, |state| state.asked_at().is_some())
     }
 
     fn scopes() -> Vec<Scope<Self>> {

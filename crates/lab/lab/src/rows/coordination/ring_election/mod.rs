@@ -8,10 +8,11 @@ use quorate_protocols::coordination::ring_election::{self, Begin, Config};
 use quorate_sim::Rng;
 
 use crate::about::{About, Claim, Parameter, about, mutants};
+use crate::check::{checked, checked_if};
 use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
 use crate::harness::{
-    Asking, Broken, Eventually, Goal, Harness, Members, Moment, Scope, each_node,
+    Answer, Asking, Broken, Eventually, Goal, Harness, Members, Moment, Scope, each_node,
 };
 use crate::portrayal::Portrayal;
 use crate::rows::coordination::election;
@@ -184,6 +185,7 @@ impl Harness for Ring {
         (): &mut (),
     ) -> Result<(), Broken> {
         let leader = members.state(moved).and_then(ring_election::Ring::leader);
+        checked_if("only_the_highest", || leader.is_some());
         match leader {
             Some(leader) if leader != NodeId(members.count()) => {
                 let what = format!("{moved} takes {leader} to be elected");
@@ -193,7 +195,16 @@ impl Harness for Ring {
         }
     }
 
+    fn vouch(
+        &self,
+        answer: &Answer<'_, ring_election::Ring>,
+        _: &Self::Facts,
+    ) -> Result<(), Broken> {
+        answer.demand("only_the_highest", Some(answer.response) == self.order.iter().max())
+    }
+
     fn settled(&self, members: &Members<'_, ring_election::Ring>, (): &()) -> Result<(), Broken> {
+        checked("everybody_knows");
         match members.live().find(|(_, ring)| ring.leader().is_none()) {
             Some((node, _)) => {
                 Err(Broken::new("everybody_knows", format!("{node} knows of no leader")))

@@ -114,6 +114,14 @@ impl Harness for TokenRing {
         }
     }
 
+    /// The watch waits for the longest delay of the setup. Without it, nothing may be lost.
+    fn model(setup: &Setup) -> Allowed {
+        match setup.parameter(&Self::ABOUT, "watched") {
+            1 => Allowed { delay_max_ms: setup.delay_ms.1, ..Self::allowed() },
+            _ => Allowed::reliable(),
+        }
+    }
+
     fn new(setup: &Setup, mutants: LabMutants) -> Result<Self, String> {
         if setup.nodes < 2 {
             return Err(format!("nodes={}: a ring needs two nodes", setup.nodes));
@@ -149,7 +157,7 @@ impl Harness for TokenRing {
     }
 
     fn settled(&self, members: &Members<'_, token_ring::TokenRing>, (): &()) -> Result<(), Broken> {
-        exclusion::nobody_waits(members.live().filter(|(_, state)| state.wants()))
+        exclusion::nobody_waits(members, |state| state.wants())
     }
 
     fn scopes() -> Vec<Scope<Self>> {

@@ -2,12 +2,14 @@
 
 use quorate_core::NodeId;
 use quorate_protocols::crdt::counters::{Count, PnCounter};
+use quorate_protocols::crdt::replica::Replica;
 
 use super::replicated::{
-    ANSWERS_EARLY, BEYOND, DURABILITY, EVENTUAL_DELIVERY, Kind, Known, Replicated, SENDS_ONCE,
-    STRONG_CONVERGENCE,
+    ANSWERS_EARLY, BEYOND, DURABILITY, EVENTUAL_DELIVERY, Kind, Known, NOT_PROMISED, Replicated,
+    SENDS_ONCE, STRONG_CONVERGENCE,
 };
 use crate::about::{About, Claim, about, mutants};
+use crate::check::{applies, checked_if};
 use crate::harness::{Broken, Goal};
 use crate::scenario::scenarios;
 
@@ -21,7 +23,7 @@ impl Kind for PnCounter {
             ),
             DURABILITY,
             EVENTUAL_DELIVERY,
-            Claim::new(
+            Claim::unpromised(
                 "never_negative",
                 "If each replica takes only what it sees, no more is taken than was there.",
             ),
@@ -61,13 +63,25 @@ impl Kind for PnCounter {
         vec![Count::Up, if is_beyond { Count::Take } else { Count::Down }]
     }
 
+    const MEANING: &'static str = "exact";
+
+    fn is_as_asked(_: &Replica<Self>, count: &Count, change: &i8) -> bool {
+        match count {
+            Count::Up => *change == 1,
+            Count::Down => *change == -1,
+            Count::Take => (-1..=0).contains(change),
+        }
+    }
+
     fn judge(&self, known: &Known<'_, i8>, is_beyond: bool) -> Result<(), Broken> {
         let sum: i128 = known.iter().map(|(_, change)| i128::from(*change)).sum();
+        checked_if("exact", || known.iter().next().is_some());
+        checked_if("never_negative", || known.iter().any(|(_, change)| *change < 0));
         if self.value() != sum {
             let what = format!("has {self:?}, and the updates that it knows make {sum}");
             return Err(Broken::new("exact", what));
         }
-        if is_beyond && sum < 0 {
+        if applies("never_negative", is_beyond, NOT_PROMISED) && sum < 0 {
             let what = format!("has {self:?}: more was taken than was there");
             return Err(Broken::new("never_negative", what));
         }

@@ -1,5 +1,7 @@
 //! Delta-state replication on show.
 
+use std::collections::BTreeSet;
+
 use quorate_core::{Input, LabMutants, NodeId, RequestId};
 use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::clock::vector_clock::Vector;
@@ -16,7 +18,7 @@ use super::sets::{ADD_WINS, add_wins, has_addition_won, has_removal_come};
 use crate::about::{About, about, mutants};
 use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
-use crate::harness::{Broken, Goal, Harness, Members, Scope};
+use crate::harness::{Broken, Goal, Harness, Members, Scope, Tolerates};
 use crate::portrayal::{Moved, Portrayal};
 use crate::scenario::scenarios;
 use crate::setup::{Setup, ms};
@@ -86,6 +88,8 @@ impl Harness for DeltaState {
     const PORTRAYAL: Option<Portrayal<DeltaReplica>> =
         Some(Portrayal::new(tell, draw).pictured(super::picture::of_deltas));
 
+    const TOLERATES: Option<Tolerates<Self>> = Some(|_, down| down.spared() > 0);
+
     const COUNTS_RECORDS: bool = false;
 
     fn setup() -> Setup {
@@ -115,9 +119,18 @@ impl Harness for DeltaState {
         moved: NodeId,
         history: &mut Observed<Change>,
     ) -> Result<(), Broken> {
+        history.judge_update(members, moved, ADD_WINS.name, |_, asked, done| asked == done)?;
         judge_replicas(members, moved, history, |set, known| {
             add_wins(known, &set.iter().copied().collect())
         })
+    }
+
+    fn asked(&self, node: NodeId, _: RequestId, operation: &Change, history: &mut Self::Facts) {
+        history.ask(node, *operation);
+    }
+
+    fn crashed(&self, node: NodeId, _: &BTreeSet<RequestId>, history: &mut Self::Facts) {
+        history.crash(node);
     }
 
     fn answered(

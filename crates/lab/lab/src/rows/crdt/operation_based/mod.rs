@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_core::{Input, LabMutants, NodeId};
+use quorate_core::{Input, LabMutants, NodeId, RequestId};
 use quorate_explore::{Bounds, UNBOUNDED};
 use quorate_protocols::broadcast::ParcelId;
 use quorate_protocols::broadcast::reliable_broadcast::{Config, Message, Resend};
@@ -20,7 +20,7 @@ use super::replicated::{
 use super::sets::{ADD_WINS, add_wins, has_addition_won};
 use crate::about::{About, about, mutants};
 use crate::drawn::Allowed;
-use crate::harness::{Broken, Goal, Harness, Members, Scope};
+use crate::harness::{Broken, Goal, Harness, Members, Scope, Tolerates};
 use crate::portrayal::{Moved, Portrayal};
 use crate::scenario::scenarios;
 use crate::setup::{Setup, ms};
@@ -78,6 +78,8 @@ impl Harness for OperationBased {
     const PORTRAYAL: Option<Portrayal<OperationReplica>> =
         Some(Portrayal::new(tell, draw).pictured(super::picture::of_operations));
 
+    const TOLERATES: Option<Tolerates<Self>> = Some(|_, down| down.spared() > 0);
+
     const COUNTS_RECORDS: bool = false;
 
     fn setup() -> Setup {
@@ -107,9 +109,18 @@ impl Harness for OperationBased {
         moved: NodeId,
         history: &mut Observed<Change>,
     ) -> Result<(), Broken> {
+        history.judge_update(members, moved, ADD_WINS.name, |_, asked, done| asked == done)?;
         judge_replicas(members, moved, history, |elements, known| {
             add_wins(known, &elements.iter().map(|(element, _)| *element).collect())
         })
+    }
+
+    fn asked(&self, node: NodeId, _: RequestId, operation: &Change, history: &mut Self::Facts) {
+        history.ask(node, *operation);
+    }
+
+    fn crashed(&self, node: NodeId, _: &BTreeSet<RequestId>, history: &mut Self::Facts) {
+        history.crash(node);
     }
 
     fn settled(
@@ -118,7 +129,10 @@ impl Harness for OperationBased {
         _: &Observed<Change>,
     ) -> Result<(), Broken> {
         know_the_same(members)?;
-        match members.live().find(|(_, replica)| !replica.is_quiet()) {
+        match members
+            .live()
+            .find(|(_, replica)| members.kept_down().is_empty() && !replica.is_quiet())
+        {
             Some((node, _)) => {
                 let what = format!("{node} doesn't know that all others have its operations");
                 Err(Broken::new(EVENTUAL_DELIVERY.name, what))

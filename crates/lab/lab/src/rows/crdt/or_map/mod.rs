@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 
 use quorate_core::NodeId;
 use quorate_protocols::crdt::or_map::{Edit, Lists};
-use quorate_protocols::crdt::replica::Update;
+use quorate_protocols::crdt::replica::{Replica, Update};
 
 use super::replicated::{
     ANSWERS_EARLY, DURABILITY, EVENTUAL_DELIVERY, Kind, Known, Replicated, SENDS_ONCE,
     STRONG_CONVERGENCE,
 };
 use crate::about::{About, Claim, about, mutants};
+use crate::check::checked_if;
 use crate::harness::{Broken, Goal};
 use crate::scenario::scenarios;
 
@@ -71,6 +72,12 @@ impl Kind for Lists {
         ]
     }
 
+    const MEANING: &'static str = "write_wins";
+
+    fn is_as_asked(_: &Replica<Self>, asked: &Edit, done: &Edit) -> bool {
+        asked == done
+    }
+
     fn judge(&self, known: &Known<'_, Edit>, _: bool) -> Result<(), Broken> {
         let covers = |edit: &Edit, list, item| match *edit {
             Edit::Write(l, i, _) | Edit::RemoveItem(l, i) => (l, i) == (list, item),
@@ -84,6 +91,9 @@ impl Kind for Lists {
                 due.insert((list, item, amount));
             }
         }
+        let writes = || known.iter().filter(|(_, edit)| matches!(edit, Edit::Write(..))).count();
+        checked_if("write_wins", || !due.is_empty());
+        checked_if("removed", || writes() > due.len());
         let items = self.0.get().iter().flat_map(|(list, items)| {
             items.iter().map(move |(item, amounts)| (*list, *item, amounts))
         });

@@ -2,13 +2,14 @@
 
 use quorate_core::NodeId;
 use quorate_protocols::crdt::registers::{Registers, Write};
-use quorate_protocols::crdt::replica::Update;
+use quorate_protocols::crdt::replica::{Replica, Update};
 
 use super::replicated::{
-    ANSWERS_EARLY, BEYOND, DURABILITY, EVENTUAL_DELIVERY, Kind, Known, Replicated, SENDS_ONCE,
-    STRONG_CONVERGENCE,
+    ANSWERS_EARLY, BEYOND, DURABILITY, EVENTUAL_DELIVERY, Kind, Known, NOT_PROMISED, Replicated,
+    SENDS_ONCE, STRONG_CONVERGENCE,
 };
 use crate::about::{About, Claim, about, mutants};
+use crate::check::{applies, checked_if};
 use crate::harness::{Broken, Goal};
 use crate::scenario::scenarios;
 
@@ -26,7 +27,7 @@ impl Kind for Registers {
             ),
             DURABILITY,
             EVENTUAL_DELIVERY,
-            Claim::new(
+            Claim::unpromised(
                 "no_lost_write",
                 "No register discards a write that no other writer had seen.",
             ),
@@ -67,10 +68,20 @@ impl Kind for Registers {
         vec![Write(asked + 1)]
     }
 
+    const MEANING: &'static str = "last_writer_wins";
+
+    fn is_as_asked(_: &Replica<Self>, Write(asked): &Write, written: &u32) -> bool {
+        asked == written
+    }
+
     fn judge(&self, known: &Known<'_, u32>, is_beyond: bool) -> Result<(), Broken> {
         let current = known.iter().filter(|(dot, _)| !known.is_followed(*dot, |_| true));
         let mut current: Vec<u32> = current.map(|(_, value)| *value).collect();
         current.sort_unstable();
+        applies("no_lost_write", is_beyond, NOT_PROMISED);
+        for claim in ["last_writer_wins", "all_concurrent", "no_lost_write"] {
+            checked_if(claim, || !current.is_empty());
+        }
         let last: Vec<u32> = self.last.get().copied().into_iter().collect();
         let is_current = last.iter().all(|value| current.contains(value));
         if !is_current || last.is_empty() != current.is_empty() {

@@ -5,14 +5,15 @@ use std::collections::BTreeSet;
 use quorate_core::NodeId;
 use quorate_protocols::clock::version_vector::Dot;
 use quorate_protocols::crdt::causal::Versions;
-use quorate_protocols::crdt::replica::Update;
+use quorate_protocols::crdt::replica::{Replica, Update};
 use quorate_protocols::crdt::sets::{Change, Sets};
 
 use super::replicated::{
-    ANSWERS_EARLY, BEYOND, Carries, DURABILITY, EVENTUAL_DELIVERY, Kind, Known, Replicated,
-    SENDS_ONCE, STRONG_CONVERGENCE,
+    ANSWERS_EARLY, BEYOND, Carries, DURABILITY, EVENTUAL_DELIVERY, Kind, Known, NOT_PROMISED,
+    Replicated, SENDS_ONCE, STRONG_CONVERGENCE,
 };
 use crate::about::{About, Claim, about, mutants};
+use crate::check::{applies, checked, checked_if};
 use crate::harness::{Broken, Goal, Harness, Moment};
 use crate::scenario::scenarios;
 
@@ -39,7 +40,7 @@ const CLAIMS: &[Claim] = &[
     ),
     DURABILITY,
     EVENTUAL_DELIVERY,
-    Claim::new("back_again", "An element that is added after its removal is there again."),
+    Claim::unpromised("back_again", "An element that is added after its removal is there again."),
 ];
 
 impl Kind for Sets {
@@ -85,7 +86,14 @@ impl Kind for Sets {
         vec![Change::Add(element), Change::Remove(element)]
     }
 
+    const MEANING: &'static str = "add_wins";
+
+    fn is_as_asked(_: &Replica<Self>, asked: &Change, done: &Change) -> bool {
+        asked == done
+    }
+
     fn judge(&self, known: &Known<'_, Change>, is_beyond: bool) -> Result<(), Broken> {
+        applies("back_again", is_beyond, NOT_PROMISED);
         let elements: BTreeSet<char> = known.iter().map(|(_, change)| *change.element()).collect();
         for element in elements {
             judge_element(self, element, known, is_beyond)?;
@@ -163,6 +171,7 @@ where
 
 /// Checks that a set has the elements whose addition no known removal knew of, and no others.
 pub(super) fn add_wins(known: &Known<'_, Change>, there: &BTreeSet<char>) -> Result<(), Broken> {
+    checked_if(ADD_WINS.name, || known.iter().next().is_some());
     let additions = known.iter().filter_map(|(dot, change)| match change {
         Change::Add(element) => Some((dot, *element)),
         Change::Remove(_) => None,
@@ -183,7 +192,8 @@ fn judge_element(
     known: &Known<'_, Change>,
     is_beyond: bool,
 ) -> Result<(), Broken> {
-    let demand = |claim, holds: bool, set: &str, has: bool| {
+    let demand = |claim: &str, holds: bool, set: &str, has: bool| {
+        checked(claim);
         let has = if has { "has" } else { "lacks" };
         let broken = || Broken::new(claim, format!("{has} {element} in its {set} set"));
         if holds { Ok(()) } else { Err(broken()) }
@@ -198,7 +208,9 @@ fn judge_element(
     let stays = !added.is_empty() && !added.iter().any(is_removed);
     demand("two_phase", has == stays, "two-phase", has)?;
     let is_back = has || added.iter().all(is_removed);
-    demand("back_again", is_back || !is_beyond, "two-phase", has)?;
+    if is_beyond && added.iter().any(is_removed) {
+        demand("back_again", is_back, "two-phase", has)?;
+    }
 
     let has = sets.last.iter().any(|it| *it == element);
     let is_last = |dot| !known.is_followed(dot, |later| *later.element() == element);
@@ -208,6 +220,7 @@ fn judge_element(
 
     let dots = sets.observed.get().get(&element);
     let of: Vec<NodeId> = dots.into_iter().flat_map(Versions::dots).map(|dot| dot.of).collect();
+    checked_if("no_litter", || !added.is_empty());
     if of.windows(2).any(|pair| pair[0] == pair[1]) {
         let what = format!("keeps several dots of one replica for {element}: {of:?}");
         return Err(Broken::new("no_litter", what));

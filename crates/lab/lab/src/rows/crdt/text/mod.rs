@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::NodeId;
 use quorate_protocols::broadcast::merkle_anti_entropy::Stamp;
+use quorate_protocols::crdt::replica::Replica;
 use quorate_protocols::crdt::text::{Edit, Edited, Text};
 
 use super::replicated::{
@@ -11,6 +12,7 @@ use super::replicated::{
     STRONG_CONVERGENCE,
 };
 use crate::about::{About, Claim, about, mutants};
+use crate::check::{checked, checked_if};
 use crate::harness::{Broken, Goal};
 use crate::scenario::scenarios;
 
@@ -37,6 +39,8 @@ impl Kind for Text {
                 "Of letters that were typed at one place, the one that arrives first is first.";
             "always_goes_right" breaks "in_place":
                 "A letter knows its left neighbour alone, so that what is typed before another letter may go behind it.";
+            "types_at_the_end" breaks "in_place":
+                "A replica puts each letter at the end of its text, wherever the client has typed it.";
             "goes_right_newest_first" breaks "no_interleaving":
                 "A letter goes directly behind its left neighbour, and the newest is first, as in RGA. Words that were typed backwards mix.";
         },
@@ -70,11 +74,49 @@ impl Kind for Text {
         vec![Edit::Next(char), Edit::Before(char), Edit::Insert(place, char), Edit::Delete(place)]
     }
 
+    const MEANING: &'static str = "in_place";
+
+    fn is_as_asked(replica: &Replica<Self>, edit: &Edit, edited: &Edited) -> bool {
+        let letters: Vec<(Stamp, bool)> = replica.object().letters().collect();
+        let place = |id: Stamp| letters.iter().position(|(letter, _)| *letter == id);
+        // Where a reader of the text finds a place.
+        let shown_before =
+            |place: usize| letters[..place].iter().filter(|(_, is_there)| *is_there).count();
+        let length = shown_before(letters.len());
+        let (id, after, before) = match (*edit, *edited) {
+            (Edit::Delete(_), Edited::Nothing) => return length == 0,
+            (Edit::Delete(index), Edited::Deleted(id)) => {
+                return place(id)
+                    .is_some_and(|at| !letters[at].1 && shown_before(at) == index % (length + 1));
+            }
+            (_, Edited::Typed { id, after, before }) => (id, after, before),
+            _ => return false,
+        };
+        let Some(at) = place(id).filter(|at| letters[*at].1) else { return false };
+        let index = shown_before(at);
+        let earlier = replica.updates().iter().rev().filter_map(|it| Typed::read(&it.done)).nth(1);
+        let cursor = earlier.and_then(|typed| place(typed.id));
+        // How many letters of the text before the edit are to the left of a place.
+        let left_of = |place: usize| shown_before(place) - usize::from(at < place);
+        let (wanted, char) = match *edit {
+            Edit::Next(char) => (cursor.map_or(length - 1, |at| left_of(at + 1)), char),
+            Edit::Before(char) => (cursor.map_or(0, left_of), char),
+            Edit::Insert(index, char) => (index % length, char),
+            Edit::Delete(_) => return false,
+        };
+        let left = letters[..at].iter().rfind(|(_, is_there)| *is_there).map(|(id, _)| *id);
+        let right = letters.get(at + 1).map(|(id, _)| *id);
+        index == wanted
+            && replica.object().chars().nth(index) == Some(char)
+            && (after, before) == (left, right)
+    }
+
     fn judge(&self, known: &Known<'_, Edited>, _: bool) -> Result<(), Broken> {
         let letters: Vec<(Stamp, bool)> = self.letters().collect();
         let places: BTreeMap<Stamp, usize> = letters.iter().map(|(id, _)| *id).zip(0..).collect();
         let deleted: BTreeSet<Stamp> = known.iter().filter_map(|(_, it)| it.deleted()).collect();
         let typed: Vec<Typed> = known.iter().filter_map(|(_, it)| Typed::read(it)).collect();
+        checked_if("in_place", || !typed.is_empty());
         let in_place = |id: Stamp, why: &str| Err(Broken::new("in_place", format!("{why} {id:?}")));
         if let Some((id, _)) = letters.iter().find(|(id, _)| typed.iter().all(|it| it.id != *id)) {
             return in_place(*id, "has a letter that nobody typed,");
@@ -127,6 +169,7 @@ fn do_runs_stay_whole(
     let is_alone =
         |is_such: &dyn Fn(&Typed) -> bool| typed.iter().filter(|it| is_such(it)).count() == 1;
     let stand_together = |one: Stamp, next: Stamp| {
+        checked("no_interleaving");
         let place = |id| places.get(&id).copied().unwrap_or_default();
         if place(one) + 1 == place(next) { Ok(()) } else { Err((one, next)) }
     };

@@ -13,7 +13,7 @@ use super::watch::{
 use crate::about::{About, Claim, Mutant, Parameter, about};
 use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
-use crate::harness::{Broken, Eventually, Goal, Harness, Members, Moment, Scope};
+use crate::harness::{Broken, Eventually, Goal, Harness, Members, Moment, Scope, Tolerates};
 use crate::portrayal::Portrayal;
 use crate::rows::detector::portrayal::portrayal;
 use crate::scenario::{Scenario, scenarios};
@@ -213,6 +213,8 @@ impl Harness for Heartbeats {
 
     const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal());
 
+    const TOLERATES: Option<Tolerates<Self>> = Some(|_, down| down.spared() > 0);
+
     fn setup() -> Setup {
         Setup { requests: 0, crashes: 2, lasts_ms: 3_000, ..Setup::default() }
     }
@@ -220,6 +222,15 @@ impl Harness for Heartbeats {
     /// There is a bound on delays.
     fn allowed() -> Allowed {
         Allowed { settings: &["", "adaptive=1"], ..Allowed::synchronous() }
+    }
+
+    /// A fixed timeout knows the bound on delays. One that adapts does not need to.
+    fn model(setup: &Setup) -> Allowed {
+        let count = setup.counts(&Self::ABOUT);
+        let known = count("timeout").saturating_sub(count("interval"));
+        let delay_max_ms =
+            if count("adaptive") == 1 { Allowed::default().delay_max_ms } else { known };
+        Allowed { delay_max_ms, ..Allowed::synchronous() }
     }
 
     fn new(setup: &Setup, mutants: LabMutants) -> Result<Self, String> {
@@ -258,7 +269,8 @@ impl Harness for Heartbeats {
             detects_within: &|heartbeat: &Heartbeat, node| heartbeat.timeout(node) + self.interval,
             known_after: DELAY,
             is_timed: self.is_timed,
-            flawless: self.is_flawless.then_some("accuracy"),
+            accuracy: "accuracy",
+            is_flawless: self.is_flawless,
         };
         watch.observe(members, moved, &demands)
     }

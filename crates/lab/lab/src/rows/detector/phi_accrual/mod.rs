@@ -13,7 +13,7 @@ use super::watch::{
 use crate::about::{About, Claim, Mutant, Parameter, about};
 use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
-use crate::harness::{Broken, Goal, Harness, Members, Scope};
+use crate::harness::{Broken, Goal, Harness, Members, Scope, Tolerates};
 use crate::portrayal::Portrayal;
 use crate::rows::detector::portrayal::portrayal;
 use crate::scenario::{Scenario, scenarios};
@@ -194,6 +194,8 @@ impl Harness for Phi {
 
     const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal());
 
+    const TOLERATES: Option<Tolerates<Self>> = Some(|_, down| down.spared() > 0);
+
     fn setup() -> Setup {
         Setup { requests: 0, crashes: 1, lasts_ms: 5_000, delay_ms: (1, 90), ..Setup::default() }
     }
@@ -201,6 +203,11 @@ impl Harness for Phi {
     /// Delays have a distribution that changes slowly. A node that is cut off for a time is suspected, and rightly.
     fn allowed() -> Allowed {
         Allowed { delay_max_ms: 90, settings: &["flawless=0"], ..Allowed::default() }
+    }
+
+    /// Delays have no fixed bound.
+    fn model(_: &Setup) -> Allowed {
+        Allowed::default()
     }
 
     fn new(setup: &Setup, mutants: LabMutants) -> Result<Self, String> {
@@ -237,7 +244,8 @@ impl Harness for Phi {
             detects_within: &|_: &PhiAccrual, _| within,
             known_after: self.interval + DELAY,
             is_timed: true,
-            flawless: self.is_flawless.then_some("tracking"),
+            accuracy: "tracking",
+            is_flawless: self.is_flawless,
         };
         watch.observe(members, moved, &demands)
     }

@@ -12,9 +12,10 @@ use quorate_sim::Fault;
 
 use super::watch::{Demands, Detector, Watch};
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
+use crate::check::{applies, checked_if};
 use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
-use crate::harness::{Broken, Goal, Harness, Members, Scope};
+use crate::harness::{Broken, Goal, Harness, Members, Scope, Tolerates};
 use crate::portrayal::Portrayal;
 use crate::scenario::{Scenario, scenarios};
 use crate::setup::Setup;
@@ -268,6 +269,8 @@ impl Harness for Swim {
 
     const PORTRAYAL: Option<Portrayal<Self::Protocol>> = Some(portrayal::PORTRAYAL);
 
+    const TOLERATES: Option<Tolerates<Self>> = Some(|_, down| down.spared() > 1);
+
     fn setup() -> Setup {
         let down = Duration::from_secs(4);
         let crash = Fault::Crash { node: NodeId(2), down, mid_write: false };
@@ -329,6 +332,7 @@ impl Harness for Swim {
             facts.incarnations.insert(moved, state.incarnation());
         }
         for (node, _, incarnation) in state.known() {
+            checked_if("incarnation", || incarnation > Incarnation(0));
             let reached = facts.incarnations.get(&node).copied().unwrap_or_default();
             if incarnation > reached {
                 let what =
@@ -337,7 +341,10 @@ impl Harness for Swim {
             }
         }
         facts.note_news(moved, state);
-        if self.strict == 2 && state.suspicions() > 0 {
+        checked_if("one_bad_link", || state.period() > 0);
+        if applies("one_bad_link", self.strict == 2, "It is checked with strict=2.")
+            && state.suspicions() > 0
+        {
             return Err(Broken::new("one_bad_link", format!("{moved} suspects a node")));
         }
         let round = 2 * members.count();
@@ -347,12 +354,14 @@ impl Harness for Swim {
             detects_within: &|_: &swim::Swim, _| round + longest + SPREAD + 2 * self.under_way,
             known_after: KNOWN,
             is_timed: true,
-            flawless: (self.strict > 0).then_some("accuracy"),
+            accuracy: "accuracy",
+            is_flawless: self.strict > 0,
         };
         facts.watch.observe(members, moved, &demands)
     }
 
     fn settled(&self, members: &Members<'_, swim::Swim>, facts: &Facts) -> Result<(), Broken> {
+        checked_if("refutation", || members.live().count() > 1);
         let settled = facts.watch.settled(members, QUIET);
         settled.map_err(|what| Broken::new("refutation", what))
     }

@@ -19,9 +19,10 @@ use quorate_protocols::placement::hash;
 use quorate_protocols::placement::ticket::Ticket;
 
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
+use crate::check::{applies, checked, lapsed};
 use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
-use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope};
+use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope, Tolerates};
 use crate::portrayal::Portrayal;
 use crate::scenario::{Scenario, scenarios};
 use crate::setup::Setup;
@@ -75,6 +76,9 @@ const CLAIMS: &[Claim] = &[
         "In the end every node that has not left is a member, all lists and predecessors are right, and every lookup has ended.",
     ),
 ];
+
+const ASSUMPTION_VIOLATED: &str =
+    "A failure violated Zave's assumption, and nothing is claimed while that lasts.";
 
 const MUTANTS: &[Mutant] = mutants! {
     "one_successor_only" breaks "live_successor": "A member keeps its first successor and no other.";
@@ -267,6 +271,10 @@ impl Harness for Chord {
 
     const COUNTS_RECORDS: bool = false;
 
+    /// To the ring, a node that stays down has left. A node that still has to join may know only that one.
+    const TOLERATES: Option<Tolerates<Self>> =
+        Some(|_, down| down.members.live().all(|(_, node)| node.is_member() || node.has_left()));
+
     fn setup() -> Setup {
         Setup {
             nodes: 9,
@@ -368,8 +376,14 @@ impl Harness for Chord {
             && self.violates_the_assumption(facts);
         if facts.is_outside_the_model {
             facts.was_outside_the_model = true;
+            lapsed(&["live_successor", "principals", "one_ring", "lookup"], ASSUMPTION_VIOLATED);
             return Ok(());
         }
+        for claim in ["live_successor", "principals"] {
+            applies(claim, self.judges_the_invariant, "It is checked with invariant=1.");
+            checked(claim);
+        }
+        checked("one_ring");
         if self.judges_the_invariant {
             ring::has_invariant(&facts.lists, &[], self.config.successors)?;
         }
@@ -392,6 +406,7 @@ impl Harness for Chord {
     ) -> Result<(), Broken> {
         let key = facts.lookups.remove(&(node, id)).flatten();
         let (Some(key), Response::Owner(named, hops)) = (key, *response) else { return Ok(()) };
+        checked("lookup");
         facts.answers += 1;
         facts.hops += u64::from(hops);
         match facts.lists.keys().min_by_key(|it| self.identifier(**it).wrapping_sub(key)) {
@@ -410,10 +425,14 @@ impl Harness for Chord {
     }
 
     fn settled(&self, members: &Members<'_, Node>, facts: &Facts) -> Result<(), Broken> {
-        if facts.is_outside_the_model {
+        if !applies("heals", !facts.is_outside_the_model, ASSUMPTION_VIOLATED) {
             return Ok(());
         }
-        if !facts.is_ideal || !facts.lookups.is_empty() || !facts.down.is_empty() {
+        checked("heals");
+        if !facts.is_ideal
+            || !facts.lookups.is_empty()
+            || facts.down.len() > members.kept_down().len()
+        {
             return Err(Broken::new("heals", "a successor list is wrong, or a lookup is open"));
         }
         for (node, state) in members.live().filter(|(_, state)| !state.has_left()) {

@@ -7,6 +7,7 @@ use super::spread::{
     ARRIVAL, Hashed, Hashing, JOINING, NO_LOST_WRITE, ONE_OWNER, SLOTS, Spread, WRITES,
 };
 use crate::about::{About, Claim, Parameter, about, mutants};
+use crate::check::{applies, checked};
 use crate::curve::{Curve, Points, Series};
 use crate::harness::Broken;
 use crate::scenario::scenarios;
@@ -132,8 +133,12 @@ impl Hashing for Ring {
 
     fn judge(scheme: Scheme, before: Option<&Spread>, after: &Spread) -> Result<(), Broken> {
         let Scheme::Ring(Rules { epsilon: Some(epsilon), points, .. }) = scheme else {
+            for claim in ["load", "few_moves"] {
+                applies(claim, false, "With bound=0 the load has no bound.");
+            }
             return Ok(());
         };
+        checked("load");
         let (slots, count) = (after.owners.len(), after.members.len());
         let allowed =
             |share: usize, of: usize| (slots * share * (100 + epsilon as usize)).div_ceil(100 * of);
@@ -145,7 +150,10 @@ impl Hashing for Ring {
         let Some(before) = before else { return Ok(()) };
         let (moved, count) = (before.moved(after).count(), count.max(before.members.len()));
         let is_claimed = slots >= 64 && points >= 16 && epsilon >= 10;
-        if is_claimed && moved > allowed(2, count) {
+        checked("few_moves");
+        if applies("few_moves", is_claimed, "There are too few slots or points, or ε is too small.")
+            && moved > allowed(2, count)
+        {
             let what = format!("{moved} of {slots} slots move with one of {count} members");
             return Err(Broken::new("few_moves", what));
         }

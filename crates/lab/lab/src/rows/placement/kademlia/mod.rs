@@ -15,9 +15,10 @@ use quorate_protocols::placement::ticket::Ticket;
 use quorate_trace::named;
 
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
+use crate::check::{applies, checked, checked_if};
 use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
-use crate::harness::{Asking, Broken, Eventually, Goal, Harness, Members, Scope};
+use crate::harness::{Asking, Broken, Eventually, Goal, Harness, Members, Scope, Tolerates};
 use crate::portrayal::Portrayal;
 use crate::scenario::{Scenario, scenarios};
 use crate::setup::Setup;
@@ -185,6 +186,8 @@ impl Harness for Kademlia {
 
     const PORTRAYAL: Option<Portrayal<Node>> = Some(portrayal::PORTRAYAL);
 
+    const TOLERATES: Option<Tolerates<Self>> = Some(|_, down| down.spared() > 0);
+
     fn setup() -> Setup {
         Setup {
             nodes: 20,
@@ -265,6 +268,7 @@ impl Harness for Kademlia {
         let mut contacts: Vec<NodeId> = state.contacts().collect();
         contacts.sort_unstable();
         let before = facts.contacts.entry(moved).or_default();
+        checked_if("keeps_contacts", || !before.is_empty());
         let is_evicted = |node: &&NodeId| contacts.binary_search(node).is_err();
         if let Some(node) = before.iter().filter(is_evicted).find(|it| !facts.failed.contains(it)) {
             return Err(Broken::new(
@@ -293,6 +297,7 @@ impl Harness for Kademlia {
         let (Some((key, gone)), Response::Closest(found, hops)) = (lookup, response) else {
             return Ok(());
         };
+        checked_if("alive", || !gone.is_empty());
         if let Some(dead) = found.iter().find(|it| gone.contains(it)) {
             return Err(Broken::new("alive", format!("{node} returns {dead}, which is gone")));
         }
@@ -303,8 +308,9 @@ impl Harness for Kademlia {
         facts.answers += 1;
         facts.hits += u64::from(found.first() == closest.first());
         facts.hops += u64::from(*hops);
-        if facts.failed.is_empty() && self.config.founders == self.config.nodes && *found != closest
-        {
+        let is_intact = facts.failed.is_empty() && self.config.founders == self.config.nodes;
+        checked_if("closest", || is_intact);
+        if is_intact && *found != closest {
             let what = format!("{node} returns {}, and not {}", named(found), named(&closest));
             return Err(Broken::new("closest", what));
         }
@@ -319,11 +325,14 @@ impl Harness for Kademlia {
     }
 
     fn settled(&self, members: &Members<'_, Node>, facts: &Facts) -> Result<(), Broken> {
+        checked_if("termination", || facts.answers > 0);
         if let Some((node, _)) = facts.lookups.keys().next() {
             return Err(Broken::new("termination", format!("a lookup of {node} has not ended")));
         }
         let Config { nodes, founders, .. } = self.config;
         let is_due = founders + 1 == nodes && facts.failed.is_empty();
+        applies("joins", is_due, "It is checked if exactly one node joins and none fails.");
+        checked("joins");
         if is_due && !has_joined(nodes, &|node| members.state(node)) {
             let what = format!(
                 "n{nodes} is unknown to its nearest neighbour, or lacks a contact in some bucket"

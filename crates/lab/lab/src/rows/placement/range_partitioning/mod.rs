@@ -11,8 +11,9 @@ use quorate_protocols::placement::range_partitioning::{
 };
 
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
+use crate::check::checked_if;
 use crate::drawn::Allowed;
-use crate::harness::{Asking, Broken, Eventually, Goal, Harness, Members, Scope};
+use crate::harness::{Answer, Asking, Broken, Eventually, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
 use crate::scenario::{Scenario, scenarios};
 use crate::setup::{Setup, ms};
@@ -173,6 +174,8 @@ impl Harness for RangePartitioning {
     ) -> Result<(), Broken> {
         let Some(state) = members.state(moved) else { return Ok(()) };
         let others: Vec<_> = members.live().filter(|(node, _)| *node != moved).collect();
+        checked_if("one_owner", || state.parts().next().is_some());
+        checked_if("no_lost_write", || answered.keys().any(|key| state.writes(*key).is_some()));
         let are_all_up = others.len() + 1 == self.nodes.len();
         for key in (0..self.keys).map(Key) {
             let elsewhere = others.iter().find(|(_, other)| other.writes(key).is_some());
@@ -205,6 +208,14 @@ impl Harness for RangePartitioning {
         Ok(())
     }
 
+    fn vouch(&self, answer: &Answer<'_, Ranges>, _: &Self::Facts) -> Result<(), Broken> {
+        let (Request::Write(asked), Response::Written(key, _)) = (answer.request, answer.response)
+        else {
+            return Ok(());
+        };
+        answer.demand("no_lost_write", asked == key)
+    }
+
     fn answered(
         &self,
         _: NodeId,
@@ -222,7 +233,7 @@ impl Harness for RangePartitioning {
     fn settled(&self, members: &Members<'_, Ranges>, _: &Answered) -> Result<(), Broken> {
         match members.live().find(|(_, state)| state.is_waiting()) {
             Some((node, _)) => Err(Broken::new("arrival", format!("{node} waits for an answer"))),
-            None => Ok(()),
+            None => members.are_answered("arrival"),
         }
     }
 

@@ -8,6 +8,7 @@ use super::spread::{
     ARRIVAL, Hashed, Hashing, JOINING, NO_LOST_WRITE, ONE_OWNER, SLOTS, Spread, WRITES,
 };
 use crate::about::{About, Claim, Parameter, about, mutants};
+use crate::check::checked;
 use crate::curve::{Curve, Points, Series};
 use crate::harness::Broken;
 use crate::scenario::scenarios;
@@ -130,6 +131,7 @@ impl Hashing for Rendezvous {
 
     fn judge(_: Scheme, before: Option<&Spread>, after: &Spread) -> Result<(), Broken> {
         let Some(before) = before else { return Ok(()) };
+        checked("minimal_disruption");
         let stays = |node: &NodeId| before.members.contains(node) && after.members.contains(node);
         match before.moved(after).find(|(from, to)| stays(from) && stays(to)) {
             Some((from, to)) => {

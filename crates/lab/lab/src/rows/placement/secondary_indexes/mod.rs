@@ -13,6 +13,7 @@ use quorate_protocols::placement::secondary_indexes::{
 };
 
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
+use crate::check::{applies, checked, checked_if};
 use crate::drawn::Allowed;
 use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope};
 use crate::portrayal::{Portrayal, listed};
@@ -122,6 +123,8 @@ fn with_colour(rows: &BTreeMap<Key, Colour>, colour: Colour) -> Vec<Key> {
 }
 
 fn judge(level: Level, colour: Colour, found: &[Key], truths: &Truths) -> Result<(), Broken> {
+    checked("atomic");
+    checked("fresh");
     let is_never_right =
         |key: &&Key| truths.iter().all(|it| it.contains(key) != found.contains(key));
     let rows = || listed(found);
@@ -233,10 +236,21 @@ impl Harness for SecondaryIndexes {
         facts: &mut Facts,
     ) -> Result<(), Broken> {
         let Some(state) = members.state(moved) else { return Ok(()) };
+        applies(
+            "fresh",
+            !matches!(self.level, Level::Anything),
+            "An asynchronous index does not promise it. It is checked with beyond=1.",
+        );
+        applies(
+            "atomic",
+            matches!(self.level, Level::Atomic),
+            "Only a transactional index promises it.",
+        );
         // A crash may have undone a write that was not durable.
         facts.rows.retain(|key, _| self.config.owner(*key) != moved);
         facts.rows.extend(state.rows());
         for (key, colours) in facts.written.iter().filter(|it| self.config.owner(*it.0) == moved) {
+            checked("written");
             if !facts.rows.get(key).is_some_and(|colour| colours.contains(colour)) {
                 return Err(Broken::new("written", format!("{key:?} lacks a confirmed write")));
             }
@@ -292,9 +306,11 @@ impl Harness for SecondaryIndexes {
     }
 
     fn settled(&self, members: &Members<'_, Node>, facts: &Facts) -> Result<(), Broken> {
+        checked_if("termination", || members.has_answered());
         if let Some((node, _)) = facts.writes.keys().chain(facts.queries.keys()).next() {
             return Err(Broken::new("termination", format!("a client of {node} has no answer")));
         }
+        checked_if("converges", || !facts.rows.is_empty());
         let mut rows = facts.rows.clone();
         for entry in members.live().flat_map(|(_, node)| node.index()) {
             let is_right = match entry.mark {

@@ -12,8 +12,9 @@ use quorate_protocols::replication::{Request, Response, Value};
 
 use super::clients::{self, Clients};
 use crate::about::{About, Claim, Parameter, about, mutants};
+use crate::check::checked_if;
 use crate::drawn::Allowed;
-use crate::harness::{Broken, Eventually, Goal, Harness, Members, Scope};
+use crate::harness::{Broken, Eventually, Goal, Harness, Members, Scope, Tolerates};
 use crate::portrayal::Portrayal;
 use crate::scenario::{Scenario, scenarios};
 use crate::setup::{Setup, ms};
@@ -115,6 +116,10 @@ impl Harness for AbdRegister {
 
     const COUNTS_RECORDS: bool = false;
 
+    /// Both quorums are up.
+    const TOLERATES: Option<Tolerates<Self>> =
+        Some(|abd, down| down.spared() >= abd.read_quorum.max(abd.write_quorum));
+
     fn setup() -> Setup {
         Setup { nodes: 3, requests: 12, ..Setup::faulty() }
     }
@@ -169,6 +174,7 @@ impl Harness for AbdRegister {
         _: &mut Clients,
     ) -> Result<(), Broken> {
         let Some(own) = members.state(moved).map(|state| state.version()) else { return Ok(()) };
+        checked_if("one_value_per_tag", || own.tag.number > 0);
         let differs = |(_, state): &(NodeId, &abd_register::AbdRegister)| {
             state.version().tag == own.tag && state.version() != own
         };

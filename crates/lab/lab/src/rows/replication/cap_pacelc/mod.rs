@@ -12,9 +12,10 @@ use quorate_protocols::replication::{Request, Response, Value};
 
 use super::clients::{self, Clients};
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
+use crate::check::{applies, checked_if};
 use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
-use crate::harness::{Broken, Eventually, Goal, Harness, Members, Scope};
+use crate::harness::{Broken, Eventually, Goal, Harness, Members, Scope, Tolerates};
 use crate::portrayal::Portrayal;
 use crate::scenario::{Scenario, scenarios};
 use crate::setup::Setup;
@@ -157,6 +158,10 @@ impl Harness for CapPacelc {
 
     const COUNTS_RECORDS: bool = false;
 
+    /// A node that waits only so long answers alone.
+    const TOLERATES: Option<Tolerates<Self>> =
+        Some(|cap, down| cap.wait_max.is_some() && down.spared() > 0);
+
     fn setup() -> Setup {
         let usual = Setup { nodes: 2, requests: 12, lasts_ms: 1_000, ..Setup::default() };
         Setup { loss: 10, duplicates: 10, crashes: 1, partitions: 2, ..usual }
@@ -211,7 +216,8 @@ impl Harness for CapPacelc {
         response: &Response,
         clients: &mut Clients,
     ) -> Result<(), Broken> {
-        if self.is_strict {
+        let why = "Nodes that answer alone do not promise it. It is checked with beyond=1.";
+        if applies(clients::LINEARIZABILITY.name, self.is_strict, why) {
             return clients.answered(node, id, *response);
         }
         clients.note(node, id, *response);
@@ -227,10 +233,13 @@ impl Harness for CapPacelc {
         members: &Members<'_, cap_pacelc::CapPacelc>,
         clients: &Clients,
     ) -> Result<(), Broken> {
+        checked_if("availability", || members.has_answered());
         clients.are_answered().map_err(|broken| Broken::new("availability", broken.what))?;
         let version = |node| members.state(NodeId(node)).map(cap_pacelc::CapPacelc::version);
+        let heals = applies("convergence", self.heals, "With heals=0 the network need not heal.");
+        checked_if("convergence", || members.has_answered());
         match (version(1), version(2)) {
-            _ if !self.heals => Ok(()),
+            _ if !heals || !members.kept_down().is_empty() => Ok(()),
             (Some(first), Some(second)) if first == second => Ok(()),
             _ => Err(Broken::new("convergence", "n1 and n2 do not hold the same value")),
         }

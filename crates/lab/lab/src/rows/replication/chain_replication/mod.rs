@@ -15,8 +15,9 @@ use quorate_sim::Describe;
 use super::clients::{self, Clients};
 use super::label;
 use crate::about::{About, Claim, about, mutants};
+use crate::check::checked_if;
 use crate::drawn::{Allowed, Crashes};
-use crate::harness::{Asking, Broken, Eventually, Goal, Harness, Members, Scope};
+use crate::harness::{Asking, Broken, Eventually, Goal, Harness, Members, Scope, Tolerates};
 use crate::portrayal::Portrayal;
 use crate::scenario::{Scenario, scenarios};
 use crate::setup::{Setup, ms};
@@ -104,6 +105,14 @@ impl Harness for ChainReplication {
 
     const COUNTS_RECORDS: bool = false;
 
+    /// The master is up and knows the servers that are down, and a server with the history is up.
+    const TOLERATES: Option<Tolerates<Self>> = Some(|_, down| {
+        let Some(Node::Master(master)) = down.members.state(MASTER) else { return false };
+        let has_history = |node: &Node| node.replica().is_some_and(|it| it.history().is_some());
+        down.nodes.iter().all(|node| master.has_heard_of(*node))
+            && down.members.live().any(|(_, node)| has_history(node))
+    });
+
     fn setup() -> Setup {
         Setup { nodes: 4, requests: 12, duplicates: 10, ..Setup::default() }
     }
@@ -111,6 +120,11 @@ impl Harness for ChainReplication {
     /// A server that is silent has stopped, the master never does, and one server keeps the history.
     fn allowed() -> Allowed {
         Allowed { crashes: Crashes::Last(2), settings: &["", "nodes=5"], ..Allowed::synchronous() }
+    }
+
+    /// Any server may crash.
+    fn model(setup: &Setup) -> Allowed {
+        Allowed { crashes: Crashes::Last(setup.nodes - 1), ..Allowed::synchronous() }
     }
 
     fn new(setup: &Setup, mutants: LabMutants) -> Result<Self, String> {
@@ -152,6 +166,7 @@ impl Harness for ChainReplication {
             let other = other.replica().and_then(|other| placed(other, chain));
             let Some((at, theirs)) = other else { continue };
             let (before, after) = if at < place { (theirs, own) } else { (own, theirs) };
+            checked_if("propagation", || !after.is_empty());
             if !before.starts_with(after) {
                 let what = format!("the histories of {moved} and {node} differ");
                 return Err(Broken::new("propagation", what));

@@ -1,23 +1,26 @@
 //! Dynamo on show.
 
+mod clients;
 mod portrayal;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use quorate_core::quorum::majority;
 use quorate_core::{LabMutants, NodeId, RequestId};
 use quorate_explore::Bounds;
 use quorate_protocols::placement::consistent_hashing::{Member, Rules, place};
+use quorate_protocols::replication::Value;
 use quorate_protocols::replication::dynamo::{
     self, Config, Key, Message, Request, Response, Siblings, Timer,
 };
-use quorate_protocols::replication::{Name, Value};
 use quorate_sim::Describe;
 
+use self::clients::Clients;
 use super::label;
 use crate::about::{About, Claim, Parameter, about, mutants};
+use crate::check::{applies, checked_if};
 use crate::drawn::Allowed;
-use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope};
+use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope, Tolerates};
 use crate::portrayal::Portrayal;
 use crate::scenario::{Scenario, scenarios};
 use crate::setup::{Setup, ms};
@@ -37,25 +40,9 @@ pub(crate) struct Dynamo {
     mutants: LabMutants,
 }
 
-/// What nodes may forget.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Facts {
-    /// The writes that were answered.
-    kept: BTreeSet<(Key, Name)>,
-    /// The same, as it was when a read was put that is to find them.
-    reads: BTreeMap<(NodeId, RequestId), BTreeSet<(Key, Name)>>,
-    /// How many writes each node knew when it last moved.
-    known: BTreeMap<NodeId, usize>,
-}
-
-/// All writes that a node knows under a key, and for whom it keeps them does not matter.
-fn known(state: &dynamo::Dynamo) -> BTreeSet<(Key, Name)> {
-    let of_key = |(key, siblings): (Key, &Siblings)| {
-        siblings.known().into_iter().map(move |name| (key, name)).collect::<Vec<_>>()
-    };
-    let data = state.data().iter().map(|(key, siblings)| (*key, siblings));
-    let hints = state.hints().iter().map(|((_, key), siblings)| (*key, siblings));
-    data.chain(hints).flat_map(of_key).collect()
+/// The values that a node has, under each key. For whom it keeps them does not matter.
+fn stored(state: &dynamo::Dynamo) -> impl Iterator<Item = Value> {
+    state.data().values().chain(state.hints().values()).flat_map(Siblings::values)
 }
 
 const CLAIMS: &[Claim] = &[
@@ -129,7 +116,7 @@ impl Dynamo {
     fn are_equal(
         &self,
         members: &Members<'_, dynamo::Dynamo>,
-        facts: &Facts,
+        clients: &Clients,
         key: Key,
     ) -> Result<(), Broken> {
         let home = self.orders[key.0 as usize].iter().take(self.replicas);
@@ -139,12 +126,12 @@ impl Dynamo {
             let what = format!("{node} does not have what {first} has under {key:?}");
             return Err(Broken::new("convergence", what));
         }
-        let known = siblings.known();
-        let mut kept = facts.kept.iter().filter(|(of, _)| *of == key);
-        match kept.find(|(_, name)| !known.contains(name)) {
-            Some((_, name)) => {
-                Err(Broken::new("no_loss", format!("no home node of {key:?} knows of {name:?}")))
-            }
+        checked_if("convergence", || siblings.values().next().is_some());
+        match clients.lost(Some(key), siblings.values()) {
+            Some(value) => Err(Broken::new(
+                "no_loss",
+                format!("no home node of {key:?} has {value:?}, or a value whose writer knew it"),
+            )),
             None => Ok(()),
         }
     }
@@ -152,13 +139,15 @@ impl Dynamo {
 
 impl Harness for Dynamo {
     type Protocol = dynamo::Dynamo;
-    type Facts = Facts;
+    type Facts = Clients;
 
     const ABOUT: About = About {
         claims: CLAIMS,
         mutants: mutants! {
             "the_last_write_wins" breaks "no_loss":
                 "A node keeps one of two concurrent versions, and drops the other.";
+            "replaces_what_it_stores" breaks "no_loss":
+                "A write replaces all versions that its node stores, although no client of the node has read them.";
             "keeps_hints_in_memory" breaks "no_loss" in "replicas=1&crashes=12":
                 "A node forgets in a crash what it keeps for others.";
             "does_not_hand_over" breaks "convergence":
@@ -175,6 +164,14 @@ impl Harness for Dynamo {
         Some(Portrayal { describe, ..portrayal::PORTRAYAL });
 
     const COUNTS_RECORDS: bool = false;
+
+    /// A quorum is up: of any nodes if they may stand in, and else of the home nodes of each key.
+    const TOLERATES: Option<Tolerates<Self>> = Some(|dynamo, down| {
+        let candidates = if dynamo.is_sloppy { usize::MAX } else { dynamo.replicas };
+        let up =
+            |order: &[NodeId]| order.iter().take(candidates).filter(|it| down.spares(**it)).count();
+        dynamo.orders.iter().all(|order| up(order) >= dynamo.read_quorum.max(dynamo.write_quorum))
+    });
 
     fn setup() -> Setup {
         Setup { nodes: 5, requests: 12, ..Setup::faulty() }
@@ -240,33 +237,30 @@ impl Harness for Dynamo {
         &self,
         members: &Members<'_, dynamo::Dynamo>,
         moved: NodeId,
-        facts: &mut Facts,
+        clients: &mut Clients,
     ) -> Result<(), Broken> {
         let Some(state) = members.state(moved) else { return Ok(()) };
-        let count = known(state).len();
-        let before = facts.known.insert(moved, count);
-        let are_all_up = members.live().count() as u64 == members.count();
-        if before <= Some(count) || !are_all_up {
+        applies(
+            "freshness",
+            self.is_fresh,
+            "A sloppy quorum does not promise it. It is checked with fresh=1.",
+        );
+        let has_dropped = clients.note_stored(moved, stored(state).collect());
+        if !has_dropped || members.live().count() as u64 != members.count() {
             return Ok(());
         }
-        // It knows less than before. Then others have to know what is gone.
-        let all: BTreeSet<(Key, Name)> =
-            members.live().flat_map(|(_, state)| known(state)).collect();
-        match facts.kept.difference(&all).next() {
-            Some((key, name)) => {
-                Err(Broken::new("no_loss", format!("no node knows of {name:?} under {key:?}")))
-            }
+        // A value is gone here. Then it has to be elsewhere, or replaced.
+        match clients.lost(None, members.live().flat_map(|(_, state)| stored(state))) {
+            Some(value) => Err(Broken::new(
+                "no_loss",
+                format!("no node has {value:?}, or a value whose writer knew it"),
+            )),
             None => Ok(()),
         }
     }
 
-    fn asked(&self, node: NodeId, id: RequestId, request: &Request, facts: &mut Facts) {
-        if let Request::Get(key) = request
-            && self.is_fresh
-        {
-            let kept = facts.kept.iter().filter(|(of, _)| of == key).copied().collect();
-            facts.reads.insert((node, id), kept);
-        }
+    fn asked(&self, node: NodeId, id: RequestId, request: &Request, clients: &mut Clients) {
+        clients.ask(node, id, *request, self.is_fresh);
     }
 
     fn answered(
@@ -274,34 +268,30 @@ impl Harness for Dynamo {
         node: NodeId,
         id: RequestId,
         response: &Response,
-        facts: &mut Facts,
+        clients: &mut Clients,
     ) -> Result<(), Broken> {
-        match response {
-            Response::Kept(key, name) => _ = facts.kept.insert((*key, *name)),
-            Response::There(siblings) => {
-                let known = siblings.known();
-                let before = facts.reads.remove(&(node, id)).unwrap_or_default();
-                if let Some((_, name)) = before.iter().find(|(_, name)| !known.contains(name)) {
-                    let what = format!("{node} reads, and does not find {name:?}");
-                    return Err(Broken::new("freshness", what));
-                }
-            }
-        }
-        Ok(())
+        clients.hear(node, id, response)
     }
 
-    fn settled(&self, members: &Members<'_, dynamo::Dynamo>, facts: &Facts) -> Result<(), Broken> {
-        if let Some((node, _)) = members.live().find(|(_, state)| state.waiting() > 0) {
-            return Err(Broken::new("availability", format!("a client of {node} has no answer")));
-        }
-        if !self.heals {
+    fn crashed(&self, node: NodeId, _: &BTreeSet<RequestId>, clients: &mut Clients) {
+        clients.forget(node);
+    }
+
+    fn settled(
+        &self,
+        members: &Members<'_, dynamo::Dynamo>,
+        clients: &Clients,
+    ) -> Result<(), Broken> {
+        members.are_answered("availability")?;
+        let heals = applies("convergence", self.heals, "With heals=0 the network need not heal.");
+        if !heals || !members.kept_down().is_empty() {
             return Ok(());
         }
         if let Some((node, _)) = members.live().find(|(_, state)| !state.hints().is_empty()) {
             let what = format!("{node} still keeps what is another node's");
             return Err(Broken::new("convergence", what));
         }
-        self.keys().try_for_each(|key| self.are_equal(members, facts, key))
+        self.keys().try_for_each(|key| self.are_equal(members, clients, key))
     }
 
     fn scopes() -> Vec<Scope<Self>> {

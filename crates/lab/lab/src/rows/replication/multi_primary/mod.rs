@@ -14,8 +14,9 @@ use quorate_protocols::replication::multi_primary::{
 use quorate_sim::Describe;
 
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
+use crate::check::{applies, checked_if};
 use crate::drawn::Allowed;
-use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope};
+use crate::harness::{Answer, Asking, Broken, Goal, Harness, Members, Scope, Tolerates};
 use crate::portrayal::{Portrayal, listed};
 use crate::scenario::{Scenario, scenarios};
 use crate::setup::Setup;
@@ -94,21 +95,30 @@ const CONFLICT: &[Goal<MultiPrimary>] = &[("a node has two concurrent changes", 
 })];
 
 impl MultiPrimary {
+    fn keeps_updates(&self) -> bool {
+        self.is_beyond || self.resolution != Resolution::LastWriteWins
+    }
+
+    fn keeps_removals(&self) -> bool {
+        self.is_beyond || self.resolution == Resolution::Replay
+    }
+
     /// Compares a cart that has all changes with what clients were told.
     fn judge(&self, cart: &Cart, facts: &Facts) -> Result<(), Broken> {
+        checked_if("no_lost_update", || !facts.added.is_empty());
+        checked_if("removed_stays_removed", || !facts.removed.is_empty());
         let may_be_gone = |item| facts.removed.contains(item) || facts.in_doubt.contains_key(item);
         let lost = facts.added.difference(cart).find(|item| !may_be_gone(*item));
-        if let Some(item) =
-            lost.filter(|_| self.is_beyond || self.resolution != Resolution::LastWriteWins)
-        {
+        if let Some(item) = lost.filter(|_| self.keeps_updates()) {
             let what =
                 format!("{item:?} was added and never removed, and the cart has {}", listed(cart));
             return Err(Broken::new("no_lost_update", what));
         }
         match facts.removed.intersection(cart).next() {
-            Some(item) if self.is_beyond || self.resolution == Resolution::Replay => Err(
-                Broken::new("removed_stays_removed", format!("{item:?} was removed, and is back")),
-            ),
+            Some(item) if self.keeps_removals() => Err(Broken::new(
+                "removed_stays_removed",
+                format!("{item:?} was removed, and is back"),
+            )),
             _ => Ok(()),
         }
     }
@@ -133,6 +143,8 @@ impl Harness for MultiPrimary {
         Some(Portrayal { describe, ..portrayal::PORTRAYAL });
 
     const COUNTS_RECORDS: bool = false;
+
+    const TOLERATES: Option<Tolerates<Self>> = Some(|_, down| down.spared() > 0);
 
     fn setup() -> Setup {
         let usual =
@@ -186,6 +198,9 @@ impl Harness for MultiPrimary {
         moved: NodeId,
         facts: &mut Facts,
     ) -> Result<(), Broken> {
+        let why = "This rule for conflicts does not promise it. It is checked with beyond=1.";
+        applies("no_lost_update", self.keeps_updates(), why);
+        applies("removed_stays_removed", self.keeps_removals(), why);
         let Some(own) = members.state(moved) else { return Ok(()) };
         if straggler(members).is_none() {
             self.judge(own.cart(), facts)?;
@@ -200,6 +215,21 @@ impl Harness for MultiPrimary {
             }
             None => Ok(()),
         }
+    }
+
+    fn vouch(
+        &self,
+        answer: &Answer<'_, multi_primary::MultiPrimary>,
+        _: &Self::Facts,
+    ) -> Result<(), Broken> {
+        let is_of_its_item = match (*answer.request, *answer.response) {
+            (Request::Add(asked), Response::Added(item))
+            | (Request::Remove(asked), Response::Removed(item) | Response::Absent(item)) => {
+                asked == item
+            }
+            _ => false,
+        };
+        answer.demand("no_lost_update", is_of_its_item)
     }
 
     fn asked(&self, node: NodeId, id: RequestId, request: &Request, facts: &mut Facts) {
@@ -238,9 +268,15 @@ impl Harness for MultiPrimary {
         members: &Members<'_, multi_primary::MultiPrimary>,
         facts: &Facts,
     ) -> Result<(), Broken> {
+        checked_if("termination", || members.has_answered());
         if let Some((node, _)) = facts.open.first() {
             return Err(Broken::new("termination", format!("a client of {node} has no answer")));
         }
+        if !members.kept_down().is_empty() {
+            // The claim of convergence speaks of all nodes.
+            return Ok(());
+        }
+        checked_if("convergence", || !facts.added.is_empty());
         match straggler(members) {
             Some(node) => Err(Broken::new(
                 "convergence",

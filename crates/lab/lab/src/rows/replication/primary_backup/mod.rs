@@ -13,7 +13,8 @@ use quorate_sim::Describe;
 use super::clients::{self, Clients};
 use super::label;
 use crate::about::{About, Claim, about, mutants};
-use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope};
+use crate::check::checked_if;
+use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope, Tolerates};
 use crate::portrayal::Portrayal;
 use crate::scenario::{Scenario, scenarios};
 use crate::setup::{Setup, ms};
@@ -82,6 +83,16 @@ impl Harness for PrimaryBackup {
 
     const COUNTS_RECORDS: bool = false;
 
+    /// The view service is up, and so is the primary, or a backup that is known to be ready.
+    const TOLERATES: Option<Tolerates<Self>> = Some(|_, down| {
+        let Some(Node::ViewService(service)) = down.members.state(VIEW_SERVICE) else {
+            return false;
+        };
+        let view = service.view();
+        down.spares(view.primary)
+            || (service.is_backup_ready() && view.backup.is_some_and(|node| down.spares(node)))
+    });
+
     fn setup() -> Setup {
         Setup { nodes: 4, requests: 12, ..Setup::faulty() }
     }
@@ -126,6 +137,7 @@ impl Harness for PrimaryBackup {
         let (Some(one), Some(other)) = (in_view(view.primary), in_view(backup)) else {
             return Ok(());
         };
+        checked_if("copy", || other.is_ready_backup(backup) && !other.history().is_empty());
         if other.is_ready_backup(backup) && !one.history().starts_with(other.history()) {
             let what = format!("{backup} has requests that {}, its primary, has not", view.primary);
             return Err(Broken::new("copy", what));

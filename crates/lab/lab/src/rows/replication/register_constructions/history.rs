@@ -6,7 +6,9 @@ use quorate_core::NodeId;
 use quorate_protocols::replication::register_constructions::{Level, Response, WRITER};
 use quorate_protocols::replication::{Request, Value};
 
+use crate::check::{checked, checked_if};
 use crate::harness::Broken;
+use crate::rows::replication::clients::is_violation;
 
 /// After how many steps the search for a linearization is given up. With one operation of each process at a time, it is short.
 const STEPS_MAX: u64 = 1_000_000;
@@ -144,6 +146,8 @@ impl History {
             such.filter_map(Operation::written)
         };
         let (process, last) = (read.process, writes(true).next_back().unwrap_or(Value(0)));
+        checked_if("safe", || writes(false).next().is_none());
+        checked("regular");
         if value == last {
             Ok(())
         } else if writes(false).next().is_none() {
@@ -178,7 +182,7 @@ impl History {
                 history.complete(id, output, operation.ended + 1);
             }
         }
-        !check_within(&Register, &history, STEPS_MAX).is_violation()
+        !is_violation("atomic", &check_within(&Register, &history, STEPS_MAX))
     }
 
     /// Searches for an order of all updates and scans in which each scan returns what the processes hold.
@@ -195,7 +199,10 @@ impl History {
                 history.complete(id, (), operation.ended);
             }
         }
-        !check_within(&SnapshotObject { processes }, &history, STEPS_MAX).is_violation()
+        !is_violation(
+            "atomic_snapshot",
+            &check_within(&SnapshotObject { processes }, &history, STEPS_MAX),
+        )
     }
 }
 

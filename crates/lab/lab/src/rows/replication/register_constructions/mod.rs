@@ -11,6 +11,7 @@ use quorate_protocols::replication::register_constructions::{
 use quorate_protocols::replication::{Request, Value};
 
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
+use crate::check::{applies, checked};
 use crate::drawn::Allowed;
 use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
@@ -255,6 +256,14 @@ impl Harness for RegisterConstructions {
         response: &Response,
         history: &mut History,
     ) -> Result<(), Broken> {
+        let why = "This construction does not promise it.";
+        applies("regular", self.level() != Level::Safe, why);
+        applies("atomic", self.level() == Level::Atomic, why);
+        applies("atomic_snapshot", self.construction == Construction::Snapshot, why);
+        for claim in ["safe", "regular"] {
+            applies(claim, self.has_one_writer(), "It is defined for one writer.");
+        }
+        checked("wait_freedom");
         history.answered(node, response, self.level(), self.has_one_writer(), self.processes.len())
     }
 

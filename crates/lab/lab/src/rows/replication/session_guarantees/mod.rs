@@ -6,16 +6,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{LabMutants, NodeId, RequestId};
 use quorate_explore::Bounds;
-use quorate_protocols::replication::Value;
 use quorate_protocols::replication::session_guarantees::{
     Client, Config, Errand, Guarantees, Log, Message, Node, Replica, Response, Timer,
 };
+use quorate_protocols::replication::{Request, Value};
 use quorate_sim::Describe;
 
 use super::{clients, label};
 use crate::about::{About, Claim, Parameter, about, mutants};
+use crate::check::checked_if;
 use crate::drawn::Allowed;
-use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope};
+use crate::harness::{Answer, Asking, Broken, Goal, Harness, Members, Scope, Tolerates};
 use crate::portrayal::Portrayal;
 use crate::scenario::{Scenario, scenarios};
 use crate::setup::{Setup, ms};
@@ -119,6 +120,7 @@ const GOALS: &[Goal<SessionGuarantees>] = &[
 /// Whether a replica has all that the writers of its values had seen, in that order.
 fn judge(node: NodeId, log: &Log, facts: &Facts) -> Result<(), Broken> {
     let places: BTreeMap<Value, usize> = log.values().copied().zip(0..).collect();
+    checked_if("once", || !places.is_empty());
     if places.len() < log.len() {
         return Err(Broken::new("once", format!("{node} has a write twice")));
     }
@@ -128,6 +130,7 @@ fn judge(node: NodeId, log: &Log, facts: &Facts) -> Result<(), Broken> {
         let of_session =
             [("writes_follow_reads", &before.read), ("monotonic_writes", &before.written)];
         for (claim, values) in of_session {
+            checked_if(claim, || !values.is_empty());
             if let Some(first) = values.iter().find(lacks) {
                 let what = format!("{node} has {value:?}, and not {first:?} before it");
                 return Err(Broken::new(claim, what));
@@ -162,6 +165,10 @@ impl Harness for SessionGuarantees {
     const PORTRAYAL: Option<Portrayal<Node>> = Some(Portrayal { describe, ..portrayal::PORTRAYAL });
 
     const COUNTS_RECORDS: bool = false;
+
+    /// A client does not leave a replica that is silent.
+    const TOLERATES: Option<Tolerates<Self>> =
+        Some(|sessions, down| down.spares_up_to(NodeId(sessions.replicas as u64)));
 
     fn setup() -> Setup {
         Setup { nodes: 4, requests: 16, ..Setup::faulty() }
@@ -236,6 +243,16 @@ impl Harness for SessionGuarantees {
         judge(moved, replica.log(), facts)
     }
 
+    fn vouch(&self, answer: &Answer<'_, Node>, _: &Self::Facts) -> Result<(), Broken> {
+        let is_its_own = match (answer.request.1, answer.response) {
+            (Request::Write(asked), Response::Written(value)) => asked == *value,
+            (request, response) => {
+                request == Request::Read && matches!(response, Response::Holds(_))
+            }
+        };
+        answer.demand("read_your_writes", is_its_own)
+    }
+
     fn answered(
         &self,
         node: NodeId,
@@ -254,6 +271,7 @@ impl Harness for SessionGuarantees {
                 let of_session =
                     [("read_your_writes", &session.written), ("monotonic_reads", &session.read)];
                 for (claim, values) in of_session {
+                    checked_if(claim, || !values.is_empty());
                     if let Some(lost) = values.difference(&found).next() {
                         return Err(Broken::new(
                             claim,
@@ -280,7 +298,7 @@ impl Harness for SessionGuarantees {
             Some((node, _)) => {
                 Err(Broken::new("convergence", format!("{node} does not have what n1 has")))
             }
-            None => Ok(()),
+            None => members.are_answered("convergence"),
         }
     }
 

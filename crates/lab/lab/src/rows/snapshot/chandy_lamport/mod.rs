@@ -11,6 +11,7 @@ use quorate_protocols::snapshot::chandy_lamport::{self, Config, Part, Request};
 
 use super::payments;
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
+use crate::check::{applies, checked, checked_if};
 use crate::drawn::Allowed;
 use crate::harness::{Asking, Broken, Eventually, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
@@ -49,7 +50,7 @@ const CLAIMS: &[Claim] = &[
         "Each recorded state is one that its node has had, between the beginning of the snapshot and its end.",
     ),
     Claim::new("termination", "In the end every node has completed its part of every snapshot."),
-    Claim::new(
+    Claim::unpromised(
         "occurred",
         "Only with `beyond=1`, since it does not hold: all nodes were in their recorded states at the same moment.",
     ),
@@ -79,6 +80,7 @@ const SCENARIOS: &[Scenario] = scenarios! {
 
 /// Whether a node's part lies on its way from the beginning of the snapshot to now.
 fn is_reachable(node: NodeId, state: &Node, part: &Part, began: usize) -> Result<(), Broken> {
+    checked("reachable");
     let recorded = &part.account.bookings;
     if recorded.len() >= began && state.account().bookings.starts_with(recorded) {
         return Ok(());
@@ -89,6 +91,8 @@ fn is_reachable(node: NodeId, state: &Node, part: &Part, began: usize) -> Result
 
 /// Judges a snapshot whose parts are all complete. They are in the order of their nodes.
 fn is_a_global_state(number: u64, parts: &[&Part]) -> Result<(), Broken> {
+    checked("consistent");
+    checked("in_flight");
     let of = |node: NodeId| parts[node.0 as usize - 1];
     for payment in parts.iter().flat_map(|part| part.account.received()) {
         if !of(payment.from).account.has_sent(payment) {
@@ -144,6 +148,11 @@ impl Harness for ChandyLamport {
         Allowed { duplicates: true, settings: &["", "nodes=2", "nodes=5"], ..Allowed::reliable() }
     }
 
+    fn excess(setup: &Setup) -> Option<String> {
+        (setup.parameter(&Self::ABOUT, "fifo") == 0)
+            .then(|| "channels do not keep the order".to_owned())
+    }
+
     fn new(setup: &Setup, mutants: LabMutants) -> Result<Self, String> {
         let is_on = |name| setup.parameter(&Self::ABOUT, name) == 1;
         let (is_fifo, judges_occurrence) = (is_on("fifo"), is_on("beyond"));
@@ -175,6 +184,11 @@ impl Harness for ChandyLamport {
         facts: &mut Facts,
     ) -> Result<(), Broken> {
         let Some(state) = members.state(moved) else { return Ok(()) };
+        applies(
+            "occurred",
+            self.judges_occurrence,
+            "It is not promised, and checked with beyond=1.",
+        );
         let now = || members.live().map(|(_, node)| node.account().bookings.len()).collect::<Cut>();
         if state.parts().contains_key(&(facts.begun + 1)) {
             facts.begun += 1;
@@ -196,6 +210,7 @@ impl Harness for ChandyLamport {
             }
             is_a_global_state(*number, &parts)?;
             let cut: Cut = parts.iter().map(|part| part.account.bookings.len()).collect();
+            checked("occurred");
             if self.judges_occurrence && !states.contains(&cut) {
                 let what = format!("the nodes were never all as snapshot {number} has them");
                 return Err(Broken::new("occurred", what));
@@ -207,6 +222,7 @@ impl Harness for ChandyLamport {
     }
 
     fn settled(&self, _: &Members<'_, Node>, facts: &Facts) -> Result<(), Broken> {
+        checked_if("termination", || facts.begun > 0);
         match facts.open.keys().next() {
             Some(number) => Err(Broken::new("termination", format!("snapshot {number} is open"))),
             None => Ok(()),

@@ -13,6 +13,7 @@ use quorate_protocols::snapshot::checkpoint_recovery::{self, Config, Interval, R
 
 use super::payments;
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
+use crate::check::{checked, checked_if};
 use crate::drawn::Allowed;
 use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
@@ -94,6 +95,7 @@ fn is_consistent(members: &Members<'_, Node>, moved: NodeId, epoch: u64) -> Resu
     for (node, _) in members.live() {
         let Some(account) = account_in(members, node, epoch) else { continue };
         for payment in account.received().filter(|it| node == moved || it.from == moved) {
+            checked("consistent");
             let from = payment.from;
             let what = if account_in(members, from, epoch).is_some_and(|it| !it.has_sent(payment)) {
                 format!("{node} has {payment:?}, which {from} has not sent")
@@ -110,6 +112,8 @@ fn is_consistent(members: &Members<'_, Node>, moved: NodeId, epoch: u64) -> Resu
 
 /// Whether an account is as clients were told.
 fn is_as_told(node: NodeId, epoch: u64, account: &Account, facts: &Facts) -> Result<(), Broken> {
+    checked_if("nothing_lost", || facts.kept.keys().any(|it| it.from == node));
+    checked_if("undone", || facts.undone.iter().any(|it| it.from == node));
     for (payment, kept_in) in &facts.kept {
         let is_lost = (payment.from == node && !account.has_sent(*payment))
             || (payment.to == node
@@ -237,6 +241,7 @@ impl Harness for CheckpointRecovery {
     }
 
     fn settled(&self, members: &Members<'_, Node>, facts: &Facts) -> Result<(), Broken> {
+        checked_if("recovery", || members.has_answered());
         let broken = |what: String| Err(Broken::new("recovery", what));
         if let Some((node, _)) = facts.waiting.keys().next() {
             return broken(format!("a client of {node} has no answer"));

@@ -12,8 +12,9 @@ use quorate_protocols::system::bigtable::{
 use quorate_sim::Fault;
 
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
+use crate::check::{applies, checked, checked_if};
 use crate::drawn::Allowed;
-use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope};
+use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope, Tolerates};
 use crate::portrayal::Portrayal;
 use crate::scenario::{Scenario, scenarios};
 use crate::setup::{Setup, ms};
@@ -58,6 +59,9 @@ const CLAIMS: &[Claim] = &[
     ),
     Claim::new("progress", "Every request is answered in the end, unless its client crashes."),
 ];
+
+const NEEDS_TIME: &str =
+    "It needs right clocks and no pauses. With judges_locks=2 it is checked all the same.";
 
 const MUTANTS: &[Mutant] = mutants! {
     "skips_the_replay" breaks "no_loss": "A server loads the SSTables of a tablet, and not its commit log.";
@@ -113,6 +117,7 @@ fn has(table: &Table, (row, stamp): (&Row, &Stamp)) -> bool {
 fn is_nothing_lost(members: &Members<'_, Node>, facts: &Facts) -> Result<(), Broken> {
     let Some(Node::FileSystem(file_system)) = members.state(FILE_SYSTEM) else { return Ok(()) };
     for write @ (row, stamp) in &facts.acknowledged {
+        checked("no_loss");
         let lost = |at| Err(Broken::new("no_loss", format!("{at} lacks {stamp:?} of {row:?}")));
         let Some(files) = file_system.tablets.get(&row.tablet()) else { return lost(FILE_SYSTEM) };
         let is_logged = files.log.iter().any(|logged| logged.0 == *row && logged.1 >= *stamp);
@@ -142,6 +147,7 @@ fn is_served_once(members: &Members<'_, Node>) -> Result<(), Broken> {
     for (node, state) in members.live() {
         let Node::Server(server) = state else { continue };
         for tablet in server.loaded.keys().filter(|_| server.has_lock()) {
+            checked("one_server");
             if let Some(other) = served.insert(*tablet, node) {
                 return Err(Broken::new(
                     "one_server",
@@ -172,6 +178,11 @@ impl Harness for Bigtable {
     const PORTRAYAL: Option<Portrayal<Node>> = Some(portrayal::PORTRAYAL);
 
     const COUNTS_RECORDS: bool = false;
+
+    /// The lock service, the file system and a tablet server are up.
+    const TOLERATES: Option<Tolerates<Self>> = Some(|table, down| {
+        down.spares_up_to(FILE_SYSTEM) && table.config.servers.iter().any(|node| down.spares(*node))
+    });
 
     fn setup() -> Setup {
         let usual = Setup { nodes: 5, requests: 12, lasts_ms: 1_500, ..Setup::default() };
@@ -254,7 +265,11 @@ impl Harness for Bigtable {
             return Ok(());
         }
         is_nothing_lost(members, facts)?;
-        if self.judges_servers { is_served_once(members) } else { Ok(()) }
+        if applies("one_server", self.judges_servers, NEEDS_TIME) {
+            is_served_once(members)
+        } else {
+            Ok(())
+        }
     }
 
     fn asked(&self, node: NodeId, id: RequestId, request: &Request, facts: &mut Facts) {
@@ -279,7 +294,9 @@ impl Harness for Bigtable {
             }
             Some((Request::Read(row, _), before)) => {
                 let is_written = *found == Stamp(0) || facts.written.contains(&(row, *found));
-                if !is_written || (self.judges_reads && *found < before) {
+                checked("fresh_reads");
+                let must_be_fresh = applies("fresh_reads", self.judges_reads, NEEDS_TIME);
+                if !is_written || (must_be_fresh && *found < before) {
                     let what = format!(
                         "a read of {row:?} finds {found:?} after {before:?} was acknowledged"
                     );
@@ -295,7 +312,8 @@ impl Harness for Bigtable {
         facts.waiting.retain(|(client, _), _| *client != node);
     }
 
-    fn settled(&self, _: &Members<'_, Node>, facts: &Facts) -> Result<(), Broken> {
+    fn settled(&self, members: &Members<'_, Node>, facts: &Facts) -> Result<(), Broken> {
+        checked_if("progress", || members.has_answered());
         let Some((request, _)) = facts.waiting.values().next() else { return Ok(()) };
         Err(Broken::new("progress", format!("{request:?} has no answer")))
     }

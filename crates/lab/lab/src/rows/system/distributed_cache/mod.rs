@@ -13,9 +13,10 @@ use quorate_protocols::system::distributed_cache::{
 use quorate_sim::Ppm;
 
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
+use crate::check::{applies, checked_if, lapsed};
 use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
-use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope};
+use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope, Tolerates};
 use crate::portrayal::Portrayal;
 use crate::scenario::{Scenario, scenarios};
 use crate::setup::Setup;
@@ -151,6 +152,9 @@ impl Harness for DistributedCache {
 
     const COUNTS_RECORDS: bool = false;
 
+    /// The database and the cache are up.
+    const TOLERATES: Option<Tolerates<Self>> = Some(|_, down| down.spares_up_to(CACHE));
+
     fn setup() -> Setup {
         Setup {
             nodes: 5,
@@ -226,6 +230,12 @@ impl Harness for DistributedCache {
                 let has_restarted = incarnation != before;
                 facts.emptied += u32::from(has_restarted || (is_empty && !was_empty));
                 if has_restarted && self.may_lose_writes {
+                    if facts.acknowledged > Value(0) {
+                        lapsed(
+                            &["fresh"],
+                            "The cache crashed, and write-behind may then lose acknowledged writes.",
+                        );
+                    }
                     facts.acknowledged = Value(0);
                     facts.open.clear();
                 }
@@ -238,7 +248,10 @@ impl Harness for DistributedCache {
         } else {
             facts.counted.remove(&moved);
         }
-        if self.judges_loaders && facts.loaders > facts.emptied {
+        checked_if("one_loader", || facts.loaders > 0);
+        if applies("one_loader", self.judges_loaders, "It is checked with loaders=1.")
+            && facts.loaders > facts.emptied
+        {
             let Facts { loaders, emptied, .. } = facts;
             let what =
                 format!("{loaders} reads have gone to the database, where {emptied} would do");
@@ -268,6 +281,7 @@ impl Harness for DistributedCache {
                 format!("{node} reads {value:?}, which was never written"),
             ));
         }
+        checked_if("fresh", || matches!(facts.open.get(&(node, id)), Some(Some(_))));
         match facts.open.remove(&(node, id)) {
             Some(Some(least)) if *value < least => {
                 let what = format!("{node} reads {value:?} after {least:?} was acknowledged");
@@ -283,6 +297,9 @@ impl Harness for DistributedCache {
         if members.live().any(|(_, node)| matches!(node, Node::Server(it) if it.open() > 0)) {
             return Err(Broken::new("progress", "a request is not answered"));
         }
+        checked_if("convergence", || {
+            members.has_answered() && members.state(DATABASE).and(members.state(CACHE)).is_some()
+        });
         if let Some(Node::Database(stored)) = members.state(DATABASE)
             && let Some(Node::Cache(cache)) = members.state(CACHE)
             && let Slot::Filled(cached) = cache.slot()
@@ -291,7 +308,7 @@ impl Harness for DistributedCache {
             let what = format!("the cache has {cached:?}, and the database {stored:?}");
             return Err(Broken::new("convergence", what));
         }
-        Ok(())
+        members.are_answered("progress")
     }
 
     fn scopes() -> Vec<Scope<Self>> {

@@ -11,8 +11,9 @@ use quorate_protocols::system::gfs::{
 };
 
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
+use crate::check::{applies, checked, checked_if};
 use crate::drawn::Allowed;
-use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope};
+use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope, Tolerates};
 use crate::portrayal::Portrayal;
 use crate::scenario::{Scenario, scenarios};
 use crate::setup::{Setup, ms};
@@ -46,7 +47,7 @@ const CLAIMS: &[Claim] = &[
         "re_replication",
         "In the end the chunk has its full number of replicas that are not stale.",
     ),
-    Claim::new(
+    Claim::unpromised(
         "once",
         "Only with `beyond=1`, since it does not hold: no record is in a replica twice.",
     ),
@@ -120,6 +121,12 @@ impl Harness for Gfs {
 
     const COUNTS_RECORDS: bool = false;
 
+    /// The master and an up-to-date replica are up, and enough chunkservers for all replicas.
+    const TOLERATES: Option<Tolerates<Self>> = Some(|Gfs { config, .. }, down| {
+        let up = config.chunkservers.iter().filter(|node| down.spares(**node)).count();
+        up >= config.replicas && !current(down.members).is_empty()
+    });
+
     fn setup() -> Setup {
         let usual = Setup { nodes: 6, requests: 6, lasts_ms: 1_500, ..Setup::default() };
         Setup { loss: 5, duplicates: 5, crashes: 3, partitions: 1, ..usual }
@@ -174,6 +181,8 @@ impl Harness for Gfs {
         facts: &mut Facts,
     ) -> Result<(), Broken> {
         if let Some(Node::Chunkserver(server)) = members.state(moved) {
+            checked_if("one_primary", || server.is_primary());
+            checked_if("once", || !server.chunk.is_empty());
             if server.is_primary()
                 && *facts.primaries.entry(server.version).or_insert(moved) != moved
             {
@@ -181,7 +190,7 @@ impl Harness for Gfs {
                 return Err(Broken::new("one_primary", what));
             }
             let mut seen = BTreeSet::new();
-            if self.judges_beyond
+            if applies("once", self.judges_beyond, "It is not promised, and checked with beyond=1.")
                 && let Some(data) = server.chunk.values().find(|data| !seen.insert(**data))
             {
                 return Err(Broken::new("once", format!("{moved} has {data:?} twice")));
@@ -191,6 +200,7 @@ impl Harness for Gfs {
         let is_server = self.config.chunkservers.contains(&moved);
         for (node, server) in current(members).into_iter().filter(|it| !is_server || it.0 == moved)
         {
+            checked_if("defined", || !facts.appended.is_empty());
             let mut appended = facts.appended.iter();
             if let Some((data, offset)) =
                 appended.find(|(data, at)| server.chunk.get(at) != Some(data))
@@ -224,9 +234,11 @@ impl Harness for Gfs {
     }
 
     fn settled(&self, members: &Members<'_, Node>, facts: &Facts) -> Result<(), Broken> {
+        checked_if("at_least_once", || members.has_answered());
         if let Some(data) = facts.waiting.values().next() {
             return Err(Broken::new("at_least_once", format!("{data:?} is not appended")));
         }
+        checked("re_replication");
         match (current(members).len(), self.config.replicas) {
             (has, needs) if has < needs => Err(Broken::new(
                 "re_replication",

@@ -12,9 +12,10 @@ use quorate_protocols::system::mapreduce::{
 };
 
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
+use crate::check::{applies, checked_if};
 use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
-use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope};
+use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope, Tolerates};
 use crate::portrayal::Portrayal;
 use crate::scenario::{Scenario, scenarios};
 use crate::setup::Setup;
@@ -144,6 +145,8 @@ impl MapReduce {
     }
 
     fn is_sequential(&self, files: &Files) -> Result<(), Broken> {
+        checked_if("same_output", || !files.is_empty());
+        checked_if("one_run", || !files.is_empty());
         let all = (1 << self.config.splits.len()) - 1;
         let runs = || if self.config.samples { 0..=all } else { all..=all };
         for (file, counts) in files {
@@ -155,7 +158,10 @@ impl MapReduce {
             }
         }
         let writes_all = |run| files.iter().all(|(file, it)| self.sequential(*file, run) == *it);
-        if (self.judges_beyond || !self.config.samples) && !runs().any(writes_all) {
+        let why = "A map function that samples does not promise it. It is checked with beyond=1.";
+        if applies("one_run", self.judges_beyond || !self.config.samples, why)
+            && !runs().any(writes_all)
+        {
             let what = format!("no sequential run writes {:?}", Vec::from_iter(files.values()));
             return Err(Broken::new("one_run", what));
         }
@@ -176,6 +182,10 @@ impl Harness for MapReduce {
     const PORTRAYAL: Option<Portrayal<Node>> = Some(portrayal::PORTRAYAL);
 
     const COUNTS_RECORDS: bool = false;
+
+    /// The master, the file system and a worker are up.
+    const TOLERATES: Option<Tolerates<Self>> =
+        Some(|_, down| down.spares_up_to(FILE_SYSTEM) && down.spared() > 2);
 
     fn setup() -> Setup {
         let usual = Setup { nodes: 5, requests: 2, lasts_ms: 500, ..Setup::default() };
@@ -238,6 +248,7 @@ impl Harness for MapReduce {
         facts.has_begun |=
             matches!(members.state(moved), Some(Node::Worker(it)) if !it.mapping.is_empty());
         let Some(Node::FileSystem(files)) = members.state(FILE_SYSTEM) else { return Ok(()) };
+        checked_if("complete", || facts.is_told);
         if facts.is_told && files.len() < self.config.partitions {
             let (has, needs) = (files.len(), self.config.partitions);
             return Err(Broken::new(
@@ -265,6 +276,7 @@ impl Harness for MapReduce {
     }
 
     fn settled(&self, members: &Members<'_, Node>, facts: &Facts) -> Result<(), Broken> {
+        checked_if("termination", || facts.has_begun);
         let is_written = matches!(members.state(FILE_SYSTEM), Some(Node::FileSystem(files)) if files.len() == self.config.partitions);
         if facts.has_begun && !is_written {
             return Err(Broken::new("termination", "the job has not written all its files"));

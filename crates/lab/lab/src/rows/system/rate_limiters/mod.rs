@@ -9,9 +9,10 @@ use quorate_explore::Bounds;
 use quorate_protocols::system::rate_limiters::{Algorithm, Config, RateLimiter, Timer, Verdict};
 
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
+use crate::check::{applies, checked};
 use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
-use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope};
+use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope, Tolerates};
 use crate::portrayal::Portrayal;
 use crate::scenario::{Scenario, scenarios};
 use crate::setup::Setup;
@@ -182,6 +183,8 @@ impl Harness for RateLimiters {
 
     const PORTRAYAL: Option<Portrayal<RateLimiter>> = Some(portrayal::PORTRAYAL);
 
+    const TOLERATES: Option<Tolerates<Self>> = Some(|_, down| down.spares(LIMITER));
+
     fn setup() -> Setup {
         Setup {
             requests: 40,
@@ -265,7 +268,13 @@ impl Harness for RateLimiters {
             }
             facts.now = facts.started.0 + ticks;
         }
+        applies(
+            "no_needless_refusal",
+            self.gateways == 0,
+            "Gateways do not promise it. It is checked with nodes=1.",
+        );
         for verdict in std::mem::take(&mut facts.verdicts) {
+            checked(if verdict == Verdict::Admitted { "limit" } else { "no_needless_refusal" });
             if verdict == Verdict::Admitted {
                 if let Some((count, ticks)) = self.excess(&facts.admitted, facts.now) {
                     let (first, last) = (facts.now - ticks, facts.now);
@@ -295,7 +304,7 @@ impl Harness for RateLimiters {
     fn settled(&self, members: &Members<'_, RateLimiter>, _: &Facts) -> Result<(), Broken> {
         match members.live().find(|(_, state)| state.waiting() > 0) {
             Some((node, _)) => Err(Broken::new("progress", format!("a request waits at {node}"))),
-            None => Ok(()),
+            None => members.are_answered("progress"),
         }
     }
 

@@ -13,8 +13,9 @@ use quorate_protocols::system::replicated_log::{
 use quorate_sim::Ppm;
 
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
+use crate::check::{checked, checked_if};
 use crate::drawn::Allowed;
-use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope};
+use crate::harness::{Answer, Asking, Broken, Goal, Harness, Members, Scope, Tolerates};
 use crate::portrayal::Portrayal;
 use crate::scenario::{Scenario, scenarios};
 use crate::setup::Setup;
@@ -104,6 +105,8 @@ const SCENARIOS: &[Scenario] = scenarios! {
 fn is_in_order(node: NodeId, log: &[Entry]) -> Result<(), Broken> {
     // A log is judged after each record that a leader appends, and followers only copy.
     let Some((last, earlier)) = log.split_last() else { return Ok(()) };
+    checked("once");
+    checked_if("order", || earlier.iter().any(|it| it.sequence.producer == last.sequence.producer));
     if earlier.iter().any(|entry| entry.value == last.value) {
         return Err(Broken::new("once", format!("{node} has {:?} twice", last.value)));
     }
@@ -120,6 +123,8 @@ fn is_in_order(node: NodeId, log: &[Entry]) -> Result<(), Broken> {
 /// Whether the offset of the group has moved as it may.
 fn has_moved_rightly(group: Group, facts: &mut Facts) -> Result<(), Broken> {
     for offset in std::mem::replace(&mut facts.offset, group.offset)..group.offset {
+        checked("at_least_once");
+        checked("fenced");
         if !facts.processed.iter().any(|(processed, _)| *processed == offset) {
             let what = format!("the group has passed offset {offset}, which was not processed");
             return Err(Broken::new("at_least_once", what));
@@ -161,6 +166,14 @@ impl Harness for ReplicatedLog {
     const PORTRAYAL: Option<Portrayal<Node>> = Some(portrayal::PORTRAYAL);
 
     const COUNTS_RECORDS: bool = false;
+
+    /// The controller and an in-sync replica are up.
+    const TOLERATES: Option<Tolerates<Self>> = Some(|_, down| {
+        let Some(Node::Controller(controller)) = down.members.state(CONTROLLER) else {
+            return false;
+        };
+        controller.partition().isr.iter().any(|node| down.spares(*node))
+    });
 
     fn setup() -> Setup {
         Setup {
@@ -242,6 +255,7 @@ impl Harness for ReplicatedLog {
         let Some(Node::Controller(controller)) = members.state(CONTROLLER) else { return Ok(()) };
         for replica in &controller.partition().isr {
             let Some(Node::Broker(broker)) = members.state(*replica) else { continue };
+            checked_if("durability", || !facts.visible.is_empty());
             let has = |offset: usize| broker.log().get(offset).map(|entry| entry.value);
             if let Some((offset, value)) = facts.visible.iter().find(|it| has(it.0) != Some(it.1)) {
                 let what = format!("{replica} is in sync, and lacks {value:?} at offset {offset}");
@@ -249,6 +263,15 @@ impl Harness for ReplicatedLog {
             }
         }
         Ok(())
+    }
+
+    fn vouch(&self, answer: &Answer<'_, Node>, _: &Self::Facts) -> Result<(), Broken> {
+        let (Request::Produce(asked), Response::Committed(value, _)) =
+            (answer.request, answer.response)
+        else {
+            return Ok(());
+        };
+        answer.demand("durability", asked == value)
     }
 
     fn answered(
@@ -275,7 +298,7 @@ impl Harness for ReplicatedLog {
                 return Err(Broken::new("progress", "the group has not consumed every record"));
             }
         }
-        Ok(())
+        members.are_answered("progress")
     }
 
     fn scopes() -> Vec<Scope<Self>> {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use quorate_core::NodeId;
 use quorate_protocols::system::resilience::{Balancer, Config, Message, Outcome, Timer};
 
+use crate::check::{applies, checked_if};
 use crate::harness::Broken;
 
 /// Among how many pauses a retry must pick for jitter to be judged.
@@ -101,6 +102,18 @@ impl Account {
         Ok(())
     }
 
+    /// Records which checks had something to judge. An exploration takes its steps apart from its checks, so this goes by
+    /// what the steps have left.
+    pub(super) fn note_subjects(&self, config: &Config) {
+        let is_calling = || !self.under_way.is_empty();
+        checked_if("attempts", is_calling);
+        checked_if("balance", is_calling);
+        checked_if("backoff", || self.attempts.values().any(|attempts| *attempts > 1));
+        checked_if("breaker", || self.failures.keys().any(|it| self.has_tripped(config, *it)));
+        applies("bulkhead", config.bulkhead.is_some(), "With bulkhead=0 there is none.");
+        checked_if("bulkhead", is_calling);
+    }
+
     fn ended(&mut self, config: &Config, number: u32, has_succeeded: bool) {
         let Some(server) = self.under_way.remove(&number) else { return };
         if self.has_tripped(config, server) {
@@ -166,6 +179,7 @@ impl Account {
         if retry > 1 || config.jitter < JITTER_MAX || pause.is_zero() {
             return Ok(());
         }
+        checked_if("jitter", || self.pauses.1 > 0 && self.pauses.0 != pause);
         self.pauses = (pause, if self.pauses.0 == pause { self.pauses.1 + 1 } else { 1 });
         if self.pauses.1 < EQUAL_PAUSES {
             return Ok(());

@@ -14,9 +14,10 @@ use quorate_protocols::system::resilience::{Balancer, Breaker, Config, Outcome, 
 use self::judge::JITTER_MAX;
 use self::watched::Watched as Node;
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
+use crate::check::{applies, checked_if};
 use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
-use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope};
+use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope, Tolerates};
 use crate::portrayal::Portrayal;
 use crate::scenario::{Scenario, scenarios};
 use crate::setup::Setup;
@@ -70,7 +71,7 @@ const CLAIMS: &[Claim] = &[
         "progress",
         "In the end every call has ended, and no breaker is open. Many retries with long pauses need more `patience`.",
     ),
-    Claim::new(
+    Claim::unpromised(
         "once",
         "Only with `once=1`, since it does not hold: no two attempts of a call are executed.",
     ),
@@ -194,6 +195,8 @@ impl Harness for Resilience {
 
     const PORTRAYAL: Option<Portrayal<Node>> = Some(portrayal::PORTRAYAL);
 
+    const TOLERATES: Option<Tolerates<Self>> = Some(|_, down| down.spared() > 0);
+
     fn setup() -> Setup {
         Setup {
             nodes: 4,
@@ -272,7 +275,11 @@ impl Harness for Resilience {
         if let Some((claim, what)) = &state.broken {
             return Err(Broken::new(claim, what));
         }
-        match state.node.executed().filter(|_| self.judges_once) {
+        state.account.note_subjects(&self.configs[moved.0 as usize - 1]);
+        let judges_once =
+            applies("once", self.judges_once, "It is not promised, and checked with once=1.");
+        checked_if("once", || state.node.executed().is_some());
+        match state.node.executed().filter(|_| judges_once) {
             Some((call, attempt)) if *facts.executed.entry(call).or_insert(attempt) != attempt => {
                 Err(Broken::new("once", format!("call {call} is executed twice")))
             }
@@ -287,6 +294,7 @@ impl Harness for Resilience {
         outcome: &Outcome,
         facts: &mut Facts,
     ) -> Result<(), Broken> {
+        checked_if("no_needless_rejection", || *outcome == Outcome::Rejected);
         facts.successes += u32::from(*outcome == Outcome::Succeeded);
         Ok(())
     }
@@ -300,7 +308,7 @@ impl Harness for Resilience {
                 return Err(Broken::new("progress", "a breaker stays open"));
             }
         }
-        Ok(())
+        members.are_answered("progress")
     }
 
     /// No node crashes here: a caller keeps nothing, and to a caller a crashed server is a lost message.

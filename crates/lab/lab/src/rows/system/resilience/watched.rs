@@ -9,7 +9,7 @@ use super::judge::{Account, Act, Cause};
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Watched {
     pub(super) node: Resilience,
-    account: Account,
+    pub(super) account: Account,
     /// The first claim that it has broken, and how.
     pub(super) broken: Option<(String, String)>,
 }

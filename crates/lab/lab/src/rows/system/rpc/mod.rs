@@ -10,8 +10,9 @@ use quorate_explore::Bounds;
 use quorate_protocols::system::rpc::{self, Argument, Config, Outcome, Position, Retry, Semantics};
 
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
+use crate::check::{applies, checked, checked_if};
 use crate::drawn::Allowed;
-use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope};
+use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope, Tolerates};
 use crate::portrayal::Portrayal;
 use crate::scenario::{Scenario, scenarios};
 use crate::setup::Setup;
@@ -101,13 +102,21 @@ impl Rpc {
     /// Counts the executions that are new in the server's list.
     fn count_executions(&self, list: &[Argument], facts: &mut Facts) -> Result<(), Broken> {
         let has_table = self.semantics != Semantics::AtLeastOnce;
+        let why = "These semantics do not promise it. It is checked with beyond=1.";
+        let has_one_effect = applies("effect_once", has_table || self.judges_beyond, why);
+        let runs_once = applies(
+            "runs_once",
+            self.semantics == Semantics::AtMostOnce || self.judges_beyond,
+            why,
+        );
         for (place, argument) in list.iter().enumerate().skip(facts.seen) {
-            if (has_table || self.judges_beyond) && list[..place].contains(argument) {
+            checked("effect_once");
+            checked("runs_once");
+            if has_one_effect && list[..place].contains(argument) {
                 let what = format!("the call with {argument:?} has taken effect twice");
                 return Err(Broken::new("effect_once", what));
             }
-            let is_judged = self.semantics == Semantics::AtMostOnce || self.judges_beyond;
-            if is_judged && !facts.ran.insert(*argument) {
+            if runs_once && !facts.ran.insert(*argument) {
                 let what = format!("the call with {argument:?} runs for the second time");
                 return Err(Broken::new("runs_once", what));
             }
@@ -127,6 +136,8 @@ impl Harness for Rpc {
     const PORTRAYAL: Option<Portrayal<rpc::Rpc>> = Some(portrayal::PORTRAYAL);
 
     const COUNTS_RECORDS: bool = false;
+
+    const TOLERATES: Option<Tolerates<Self>> = Some(|_, down| down.spares(SERVER));
 
     fn setup() -> Setup {
         let usual = Setup { requests: 8, lasts_ms: 1_000, ..Setup::default() };
@@ -176,6 +187,7 @@ impl Harness for Rpc {
     ) -> Result<(), Broken> {
         let Some(rpc::Rpc::Server(server)) = members.state(SERVER) else { return Ok(()) };
         self.count_executions(&server.list, facts)?;
+        checked_if("own_result", || facts.ended.values().any(|it| *it != Outcome::Unknown));
         for (argument, outcome) in &facts.ended {
             if let Outcome::Returned(Position(at)) = *outcome
                 && server.list.get((at as usize).wrapping_sub(1)) != Some(argument)
@@ -215,6 +227,7 @@ impl Harness for Rpc {
     }
 
     fn settled(&self, _: &Members<'_, rpc::Rpc>, facts: &Facts) -> Result<(), Broken> {
+        checked_if("termination", || !facts.ended.is_empty());
         // Otherwise a server that refuses every call would keep all claims.
         let crashes = |node| facts.crashes.get(&node).copied().unwrap_or_default();
         for (client, refusals) in &facts.refusals {

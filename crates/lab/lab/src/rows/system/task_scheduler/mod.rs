@@ -12,8 +12,9 @@ use quorate_protocols::system::task_scheduler::{
 };
 
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
+use crate::check::{applies, checked, checked_if};
 use crate::drawn::Allowed;
-use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope};
+use crate::harness::{Answer, Asking, Broken, Goal, Harness, Members, Scope, Tolerates};
 use crate::portrayal::Portrayal;
 use crate::scenario::{Scenario, scenarios};
 use crate::setup::Setup;
@@ -43,7 +44,10 @@ const CLAIMS: &[Claim] = &[
     Claim::new("done_is_done", "A task that is marked as done has taken effect."),
     Claim::new("accepted_is_kept", "The scheduler never forgets a task that it has accepted."),
     Claim::new("at_least_once", "In the end every accepted task is marked as done."),
-    Claim::new("runs_once", "Only with `beyond=1`, since it does not hold: no task runs twice."),
+    Claim::unpromised(
+        "runs_once",
+        "Only with `beyond=1`, since it does not hold: no task runs twice.",
+    ),
 ];
 
 const MUTANTS: &[Mutant] = mutants! {
@@ -97,10 +101,12 @@ fn running(node: &Node) -> impl Iterator<Item = (Task, Token)> {
 /// Judges what the scheduler says against what its clients were told, and against the store.
 fn is_truthful(members: &Members<'_, Node>, facts: &Facts) -> Result<(), Broken> {
     let Some(Node::Scheduler(scheduler)) = members.state(SCHEDULER) else { return Ok(()) };
+    checked_if("accepted_is_kept", || !facts.accepted.is_empty());
     if let Some(task) = facts.accepted.iter().find(|task| !scheduler.tasks.contains_key(task)) {
         return Err(Broken::new("accepted_is_kept", format!("{task:?} is forgotten")));
     }
     let Some(Node::Store(store)) = members.state(STORE) else { return Ok(()) };
+    checked_if("done_is_done", || scheduler.tasks.values().any(|it| *it == Status::Done));
     for (task, status) in &scheduler.tasks {
         if *status == Status::Done && !store.effects.iter().any(|effect| effect.0 == *task) {
             let what = format!("{task:?} is marked as done, and has not taken effect");
@@ -120,6 +126,10 @@ impl Harness for TaskScheduler {
     const PORTRAYAL: Option<Portrayal<Node>> = Some(portrayal::PORTRAYAL);
 
     const COUNTS_RECORDS: bool = false;
+
+    /// The scheduler, the store and a worker are up.
+    const TOLERATES: Option<Tolerates<Self>> =
+        Some(|_, down| down.spares_up_to(STORE) && down.spared() > 2);
 
     fn setup() -> Setup {
         let usual = Setup { nodes: 4, requests: 6, lasts_ms: 1_000, ..Setup::default() };
@@ -175,8 +185,10 @@ impl Harness for TaskScheduler {
         moved: NodeId,
         facts: &mut Facts,
     ) -> Result<(), Broken> {
+        applies("runs_once", self.judges_beyond, "It is not promised, and checked with beyond=1.");
         match members.state(moved) {
             Some(Node::Store(store)) => {
+                checked_if("effect_once", || !store.effects.is_empty());
                 // A step adds one effect at the most.
                 if let Some((Effect(task, token, _), earlier)) = store.effects.split_last()
                     && let Some(Effect(_, first, _)) = earlier.iter().find(|it| it.0 == *task)
@@ -187,6 +199,7 @@ impl Harness for TaskScheduler {
             }
             Some(worker @ Node::Worker(_)) => {
                 for (task, token) in running(worker).filter(|_| self.judges_beyond) {
+                    checked("runs_once");
                     if *facts.first_runs.entry(task).or_insert(token) != token {
                         return Err(Broken::new("runs_once", format!("{task:?} runs again")));
                     }
@@ -196,6 +209,10 @@ impl Harness for TaskScheduler {
             _ => {}
         }
         is_truthful(members, facts)
+    }
+
+    fn vouch(&self, answer: &Answer<'_, Node>, _: &Self::Facts) -> Result<(), Broken> {
+        answer.demand("accepted_is_kept", answer.request == answer.response)
     }
 
     fn answered(
@@ -210,6 +227,7 @@ impl Harness for TaskScheduler {
     }
 
     fn settled(&self, members: &Members<'_, Node>, facts: &Facts) -> Result<(), Broken> {
+        checked_if("at_least_once", || !facts.accepted.is_empty());
         let open = match members.state(SCHEDULER) {
             Some(Node::Scheduler(scheduler)) => {
                 scheduler.tasks.iter().find(|(_, status)| **status != Status::Done).map(|it| it.0)

@@ -11,6 +11,7 @@ use quorate_protocols::transaction::calvin::{
 };
 
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
+use crate::check::{checked, checked_if};
 use crate::drawn::Allowed;
 use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
@@ -30,8 +31,12 @@ pub(crate) struct Calvin {
 pub(crate) struct Facts {
     /// The last place in the order of a transaction that was answered.
     newest: Option<Position>,
-    /// What that was when a request was put that is still open.
-    begun: BTreeMap<(NodeId, RequestId), Option<Position>>,
+    /// The open requests, each with what that was when it was put.
+    begun: BTreeMap<(NodeId, RequestId), (Transfer, Option<Position>)>,
+    /// How often clients have asked for each transfer.
+    asked: BTreeMap<Transfer, usize>,
+    /// What clients were told: the place of their transfer, and whether it moved a unit.
+    told: BTreeMap<Position, (Transfer, bool)>,
 }
 
 const CLAIMS: &[Claim] = &[
@@ -54,6 +59,8 @@ const MUTANTS: &[Mutant] = mutants! {
     "sends_before_durable" breaks "replicas_agree" in "crashes=6": "A sequencer sends a batch before it is durable, and makes another for the same epoch after a crash.";
     "tosses_a_coin" breaks "replicas_agree": "What a transaction does depends on more than what it reads.";
     "ignores_locks" breaks "serializability" in "keys=1&balance=1": "A transaction overtakes one that has locked the same key and waits for another partition.";
+    "always_reports_a_move" breaks "serializability" in "keys=1&balance=1":
+        "A node tells its client that a unit was moved, although the account was empty.";
     "takes_batches_as_they_come" breaks "real_time": "A node does not wait for the batches of all sequencers, so an earlier transaction may still come.";
     "sends_once" breaks "termination": "A node does not repeat what was not answered.";
 };
@@ -87,6 +94,9 @@ fn agree(
         );
         return Err(Broken::new("replicas_agree", what));
     }
+    checked_if("replicas_agree", || {
+        one != other && state.results().keys().any(|it| other_state.results().contains_key(it))
+    });
     let differs = |(position, result): &(&Position, &bool)| {
         other_state.results().get(position).is_some_and(|it| it != *result)
     };
@@ -109,6 +119,58 @@ const TWO: &[Goal<Calvin>] = &[
             .all(|state| state.results().values().filter(|is_moved| **is_moved).count() == 2)
     }),
 ];
+
+impl Calvin {
+    /// Executes the order that a node knows, one transfer after another. Checks that clients have asked for these transfers, and
+    /// that they and the node have these results. Returns the balances that have changed.
+    fn replay(
+        &self,
+        node: NodeId,
+        state: &calvin::Calvin,
+        facts: &Facts,
+    ) -> Result<BTreeMap<Account, u64>, Broken> {
+        let broken = |what: String| Err(Broken::new("serializability", what));
+        let mut balances: BTreeMap<Account, u64> = BTreeMap::new();
+        let mut unused = facts.asked.clone();
+        for (position, transfer @ Transfer { from, to }) in state.log().order(self.partitions) {
+            match unused.get_mut(&transfer) {
+                Some(count) if *count > 0 => *count -= 1,
+                _ => {
+                    return broken(format!(
+                        "{node} has a transfer in {position:?} that no client asked for"
+                    ));
+                }
+            }
+            let mut balance = |account| *balances.entry(account).or_insert(self.balance);
+            let (left, gained) = (balance(from), balance(to));
+            if left > 0 {
+                balances.extend([(from, left - 1), (to, gained + 1)]);
+            }
+            let found = if left > 0 { "nothing to move" } else { "a unit" };
+            let serial = || {
+                format!(
+                    "{found} in {position:?}, and one after another there is {left} in {from:?}"
+                )
+            };
+            if state.results().get(&position).is_some_and(|is_moved| *is_moved != (left > 0)) {
+                return broken(format!("{node} finds {}", serial()));
+            }
+            match facts.told.get(&position) {
+                Some((asked, _)) if *asked != transfer => {
+                    return broken(format!(
+                        "{node} has another transfer in {position:?} than its client"
+                    ));
+                }
+                Some((_, is_moved)) if *is_moved != (left > 0) => {
+                    return broken(format!("a client is told of {}", serial()));
+                }
+                Some(_) => checked("serializability"),
+                None => {}
+            }
+        }
+        Ok(balances)
+    }
+}
 
 impl Harness for Calvin {
     type Protocol = calvin::Calvin;
@@ -191,31 +253,16 @@ impl Harness for Calvin {
         &self,
         members: &Members<'_, calvin::Calvin>,
         moved: NodeId,
-        _: &mut Facts,
+        facts: &mut Facts,
     ) -> Result<(), Broken> {
         let Some(state) = members.state(moved) else { return Ok(()) };
         members.live().try_for_each(|other| agree((moved, state), other))?;
-        // What one after another would come to, as far as this node knows the order.
-        let mut balances: BTreeMap<Account, u64> = BTreeMap::new();
-        for (position, Transfer { from, to }) in state.log().order(self.partitions) {
-            let mut balance = |account| *balances.entry(account).or_insert(self.balance);
-            let (left, gained) = (balance(from), balance(to));
-            if left > 0 {
-                balances.extend([(from, left - 1), (to, gained + 1)]);
-            }
-            if state.results().get(&position).is_some_and(|is_moved| *is_moved != (left > 0)) {
-                let what = format!(
-                    "{moved} finds {} in {position:?}, and one after another there is {left} in {from:?}",
-                    if left > 0 { "nothing to move" } else { "a unit" }
-                );
-                return Err(Broken::new("serializability", what));
-            }
-        }
-        Ok(())
+        self.replay(moved, state, facts).map(|_| ())
     }
 
-    fn asked(&self, node: NodeId, id: RequestId, _: &Transfer, facts: &mut Facts) {
-        facts.begun.insert((node, id), facts.newest);
+    fn asked(&self, node: NodeId, id: RequestId, transfer: &Transfer, facts: &mut Facts) {
+        facts.begun.insert((node, id), (*transfer, facts.newest));
+        *facts.asked.entry(*transfer).or_default() += 1;
     }
 
     fn answered(
@@ -225,26 +272,58 @@ impl Harness for Calvin {
         answer: &Option<(Position, bool)>,
         facts: &mut Facts,
     ) -> Result<(), Broken> {
-        let before = facts.begun.remove(&(node, id)).flatten();
-        let position = answer.map(|(position, _)| position);
-        if let (Some(before), Some(position)) = (before, position)
-            && position < before
-        {
+        let Some(((transfer, before), (position, is_moved))) =
+            facts.begun.remove(&(node, id)).zip(*answer)
+        else {
+            return Ok(());
+        };
+        if facts.told.insert(position, (transfer, is_moved)).is_some() {
+            return Err(Broken::new(
+                "serializability",
+                format!("two clients are told of the place {position:?}"),
+            ));
+        }
+        checked_if("real_time", || before.is_some());
+        if let Some(before) = before.filter(|before| position < *before) {
             let what =
                 format!("{position:?} began when {before:?} was answered, and comes before it");
             return Err(Broken::new("real_time", what));
         }
-        facts.newest = facts.newest.max(position);
+        facts.newest = facts.newest.max(Some(position));
         Ok(())
     }
 
-    fn settled(&self, members: &Members<'_, calvin::Calvin>, _: &Facts) -> Result<(), Broken> {
-        match members.live().find(|(node, state)| !state.is_idle(&self.config(*node))) {
-            Some((node, _)) => {
-                Err(Broken::new("termination", format!("{node} has not done its part everywhere")))
-            }
-            None => Ok(()),
+    fn settled(&self, members: &Members<'_, calvin::Calvin>, facts: &Facts) -> Result<(), Broken> {
+        if let Some((node, _)) =
+            members.live().find(|(node, state)| !state.is_idle(&self.config(*node)))
+        {
+            return Err(Broken::new(
+                "termination",
+                format!("{node} has not done its part everywhere"),
+            ));
         }
+        members.are_answered("termination")?;
+        for (node, state) in members.live() {
+            let order: Vec<Position> =
+                state.log().order(self.partitions).map(|(position, _)| position).collect();
+            if let Some(position) = facts.told.keys().find(|it| order.binary_search(it).is_err()) {
+                return Err(Broken::new(
+                    "termination",
+                    format!("a client was told of {position:?}, and {node} does not have it"),
+                ));
+            }
+            let partition = (node.0 as usize - 1) % self.partitions;
+            for (account @ Account(of, key), due) in self.replay(node, state, facts)? {
+                let has = state.balances().get(&key).copied().unwrap_or(self.balance);
+                if of == partition && has != due {
+                    let what = format!(
+                        "{node} has {has} in {account:?}, and one after another there is {due}"
+                    );
+                    return Err(Broken::new("serializability", what));
+                }
+            }
+        }
+        Ok(())
     }
 
     fn scopes() -> Vec<Scope<Self>> {

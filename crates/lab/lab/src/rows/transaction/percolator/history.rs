@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_core::{NodeId, RequestId};
 use quorate_protocols::transaction::percolator::{Cell, Done, Outcome, Percolator, Timestamp};
 
+use crate::check::{checked, checked_if};
 use crate::harness::Broken;
 
 /// What has happened. Transactions go by their start timestamps.
@@ -40,6 +41,7 @@ impl History {
         done: &Done,
     ) -> Result<(), Broken> {
         let (before, start) = (self.open.remove(&(node, id)).unwrap_or_default(), done.start);
+        checked_if("external_consistency", || before.0 > 0);
         if start <= before {
             let what = format!(
                 "a transaction of {node} starts at {start:?}, after a commit at {before:?}"
@@ -101,11 +103,13 @@ impl History {
         };
         let mut rest: Vec<&Done> =
             self.answers().filter(|it| it.outcome != Outcome::Aborted).collect();
+        checked_if("serializability", || rest.len() > 1);
         while let Some(free) =
             rest.iter().position(|it| !rest.iter().any(|other| precedes(other, it)))
         {
             rest.remove(free);
         }
+
         if rest.is_empty() {
             return Ok(());
         }
@@ -131,6 +135,7 @@ impl History {
     ) -> Result<bool, Broken> {
         let is_new = self.writers.entry(cell).or_default().insert(start);
         let Some(outcome) = outcome else { return Ok(is_new) };
+        checked_if("atomicity", || self.outcomes.contains_key(&start));
         match self.outcomes.insert(start, outcome) {
             Some(known) if known != outcome => {
                 let what =
@@ -149,6 +154,7 @@ impl History {
             };
             let versions: Vec<(Timestamp, Timestamp)> =
                 writers.iter().filter_map(committed).collect();
+            checked_if("no_lost_update", || writers.len() > 1 && !versions.is_empty());
             if let Some([(first, _), (second, _)]) =
                 versions.windows(2).find(|two| two[1].0 < two[0].1)
             {
@@ -163,6 +169,7 @@ impl History {
                 let Some(seen) = done.seen.get(cell).filter(is_known) else { continue };
                 let due = versions.iter().rfind(|(_, at)| *at <= done.start);
                 let due = due.map(|(start, _)| *start).unwrap_or_default();
+                checked("snapshot");
                 if *seen != due {
                     let start = done.start;
                     let what = format!(

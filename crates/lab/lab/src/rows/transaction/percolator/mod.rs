@@ -14,8 +14,9 @@ use quorate_protocols::transaction::percolator::{
 
 use super::asked::{COORDINATORS, last_coordinator};
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
+use crate::check::{applies, checked_if};
 use crate::drawn::Allowed;
-use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope};
+use crate::harness::{Answer, Asking, Broken, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
 use crate::scenario::{Scenario, scenarios};
 use crate::setup::Setup;
@@ -45,7 +46,7 @@ const CLAIMS: &[Claim] = &[
         "What begins after a transaction has committed for its client has a later timestamp.",
     ),
     Claim::new("termination", "In the end every request is answered, unless its node has crashed."),
-    Claim::new(
+    Claim::unpromised(
         "serializability",
         "The committed transactions could have run one after the other. Percolator does not promise this.",
     ),
@@ -195,7 +196,23 @@ impl Harness for Percolator {
         moved: NodeId,
         history: &mut History,
     ) -> Result<(), Broken> {
+        applies(
+            "serializability",
+            self.is_serial,
+            "It is not promised, and checked with serial=1.",
+        );
         members.state(moved).map_or(Ok(()), |state| history.look_at(moved, state))
+    }
+
+    fn vouch(
+        &self,
+        answer: &Answer<'_, percolator::Percolator>,
+        _: &Self::Facts,
+    ) -> Result<(), Broken> {
+        let Answer { request, response: done, .. } = answer;
+        answer.demand("atomicity", done.writes == request.writes)?;
+        let has_read_all = request.reads.iter().all(|cell| done.seen.contains_key(cell));
+        answer.demand("snapshot", has_read_all || done.outcome == Outcome::Aborted)
     }
 
     fn judges_durable_states(&self) -> bool {
@@ -224,9 +241,10 @@ impl Harness for Percolator {
     /// Locks may remain. They are in the way only of a reader, which removes them.
     fn settled(
         &self,
-        _: &Members<'_, percolator::Percolator>,
+        members: &Members<'_, percolator::Percolator>,
         history: &History,
     ) -> Result<(), Broken> {
+        checked_if("termination", || members.has_answered());
         history.are_answered()?;
         history.are_reads_known()
     }

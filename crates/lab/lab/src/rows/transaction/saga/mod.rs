@@ -12,8 +12,9 @@ use quorate_protocols::transaction::saga::{self, Config, Outcome, Phase, Retry, 
 
 use super::asked::{COORDINATORS, last_coordinator};
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
+use crate::check::{applies, checked, checked_if};
 use crate::drawn::Allowed;
-use crate::harness::{Asking, Broken, Eventually, Goal, Harness, Members, Scope};
+use crate::harness::{Answer, Asking, Broken, Eventually, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
 use crate::scenario::{Scenario, scenarios};
 use crate::setup::Setup;
@@ -49,7 +50,7 @@ const CLAIMS: &[Claim] = &[
         "A step takes one unit, and its compensation gives back one, however often they arrive. No node gives away more than it has.",
     ),
     Claim::new("termination", "In the end every saga has ended."),
-    Claim::new(
+    Claim::unpromised(
         "isolation",
         "Only with `isolated=1`, since it does not hold: no saga is refused because of a step that is compensated later.",
     ),
@@ -101,6 +102,7 @@ fn are_in_order(
     for (place, node) in steps.iter().enumerate() {
         let step = Step(id, place);
         let Some(state) = members.state(*node) else { continue };
+        checked_if("in_order", || place > 0 && state.steps().contains_key(&step));
         match (missing, state.steps().get(&step)) {
             (Some(missing), Some(Status::Done)) => {
                 let what = format!("{step:?} is in effect, and {missing:?} is not");
@@ -124,6 +126,7 @@ fn are_as_it_ended(
         let step = Step(id, place);
         let Some(state) = members.state(*node) else { continue };
         let is_done = state.steps().get(&step) == Some(&Status::Done);
+        checked("all_or_none");
         if is_done != (outcome == Outcome::Completed) {
             let which = if is_done { "in effect" } else { "not in effect" };
             let what = format!("{id:?} is {outcome:?}, and {step:?} is {which}");
@@ -143,6 +146,7 @@ fn is_refused_for_good(
         steps.map(|(Step(id, _), _)| *id)
     };
     for refused in with(Status::Refused) {
+        checked("isolation");
         refused_for.entry(refused).or_insert_with(|| with(Status::Done).collect());
     }
     for undone in with(Status::Compensated) {
@@ -271,6 +275,7 @@ impl Harness for Saga {
         }
         let Some(state) = members.state(moved) else { return Ok(()) };
         let in_effect = state.steps().values().filter(|status| **status == Status::Done).count();
+        checked_if("once", || !state.steps().is_empty());
         if state.taken() != in_effect as u64 {
             let what = format!(
                 "{in_effect} steps are in effect at {moved}, and {} units are taken",
@@ -283,11 +288,21 @@ impl Harness for Saga {
             let what = format!("{moved} has {units} units, and {} are taken", state.taken());
             return Err(Broken::new("once", what));
         }
-        if self.judges_isolation {
+        if applies(
+            "isolation",
+            self.judges_isolation,
+            "It is not promised, and checked with isolated=1.",
+        ) {
             is_refused_for_good(state, &mut facts.refused_for)
         } else {
             Ok(())
         }
+    }
+
+    fn vouch(&self, answer: &Answer<'_, saga::Saga>, _: &Self::Facts) -> Result<(), Broken> {
+        let Some((name, _)) = answer.response else { return Ok(()) };
+        let saga = answer.state.sagas().get(&name.number);
+        answer.demand("all_or_none", saga.is_some_and(|saga| saga.steps == *answer.request))
     }
 
     fn answered(
@@ -309,7 +324,7 @@ impl Harness for Saga {
                 return Err(Broken::new("termination", what));
             }
         }
-        Ok(())
+        members.are_answered("termination")
     }
 
     fn scopes() -> Vec<Scope<Self>> {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use quorate_core::{NodeId, RequestId};
 use quorate_protocols::transaction::sequencer::{Event, Request, Response, Revision, Write};
 
+use crate::check::{checked, checked_if};
 use crate::harness::Broken;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -61,6 +62,7 @@ impl Clients {
         let Some((request, known)) = self.open.remove(&(node, id)) else {
             return Err(Broken::new("termination", format!("{node} answers a request twice")));
         };
+        checked_if("real_time", || known > Revision(0) && request != Request::Watch);
         match (request, response) {
             (Request::Write(_, write), Response::Written(event)) if event.1 == write => {
                 self.see(*event)
@@ -104,6 +106,7 @@ impl Clients {
 
     /// An answer shows a write with its revision.
     fn see(&mut self, event: Event) -> Result<(), Broken> {
+        checked("uniqueness");
         let Event(revision, write) = event;
         let broken = |claim, how: String| Err(Broken::new(claim, format!("{event:?} {how}")));
         match self.seen.insert(revision, write) {
@@ -129,6 +132,7 @@ impl Clients {
         events.iter().try_for_each(|event| self.see(*event))?;
         let due: Vec<Event> =
             self.seen.range(..=at).map(|(at, write)| Event(*at, *write)).collect();
+        checked("snapshot");
         if due != events {
             let what = format!("a read at {at:?} returns {events:?} instead of {due:?}");
             return Err(Broken::new("snapshot", what));
@@ -140,6 +144,8 @@ impl Clients {
     fn watch(&mut self, node: NodeId, events: &[Event], progress: Revision) -> Result<(), Broken> {
         let (mut last, reported) = self.watches.get(&node).copied().unwrap_or_default();
         let broken = |claim, how| Err(Broken::new(claim, format!("the watch of {node} {how}")));
+        checked("progress");
+        checked_if("watch_order", || !events.is_empty());
         for event in events {
             self.see(*event)?;
             if self.first_after(last) != Some(*event) {

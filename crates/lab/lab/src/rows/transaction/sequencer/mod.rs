@@ -13,9 +13,10 @@ use quorate_protocols::transaction::sequencer::{
 };
 
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
+use crate::check::checked_if;
 use crate::curve::{Curve, Points, Series};
 use crate::drawn::Allowed;
-use crate::harness::{Asking, Broken, Harness, Members, Scope};
+use crate::harness::{Asking, Broken, Harness, Members, Scope, Tolerates};
 use crate::portrayal::Portrayal;
 use crate::scenario::{Scenario, scenarios};
 use crate::setup::Setup;
@@ -195,6 +196,14 @@ impl Harness for Sequencer {
 
     const COUNTS_RECORDS: bool = false;
 
+    /// A majority of root and of each shard is up.
+    const TOLERATES: Option<Tolerates<Self>> = Some(|sequencer, down| {
+        let has_majority = |voters: &[NodeId]| {
+            2 * voters.iter().filter(|node| down.spares(**node)).count() > voters.len()
+        };
+        sequencer.config.groups.iter().all(|group| has_majority(&group.voters))
+    });
+
     /// Late messages are left to the drawn settings: a link leaves out `late=0`, so it could not turn them off.
     fn setup() -> Setup {
         let faulty = Setup { crashes: 1, partitions: 2, pauses: 1, loss: 10, ..Setup::default() };
@@ -295,7 +304,9 @@ impl Harness for Sequencer {
         clients.forget(node);
     }
 
-    fn settled(&self, _: &Members<'_, Node>, clients: &Clients) -> Result<(), Broken> {
+    fn settled(&self, members: &Members<'_, Node>, clients: &Clients) -> Result<(), Broken> {
+        checked_if("watch_liveness", || clients.watched() > 0);
+        checked_if("termination", || members.has_answered());
         if let Some((node, event)) = clients.held_back() {
             let what = format!("the watch of {node} waits, and has not delivered {event:?}");
             return Err(Broken::new("watch_liveness", what));

@@ -11,8 +11,9 @@ use quorate_protocols::transaction::spanner::{self, Config, Done, Key, Moment, R
 
 use super::asked::{COORDINATORS, last_coordinator};
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
+use crate::check::{checked, checked_if, lapsed};
 use crate::drawn::{Allowed, Crashes};
-use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope};
+use crate::harness::{Answer, Asking, Broken, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
 use crate::rows::clock::uncertainty::{self, EPSILON, FAST, WITHIN, WORST, are_too_far_apart};
 use crate::scenario::{Scenario, scenarios};
@@ -104,30 +105,41 @@ const TWO: &[Goal<Spanner>] = &[
     }),
 ];
 
-impl Spanner {
-    /// Compares what clients were told with what the groups have.
-    fn judge(&self, members: &Members<'_, spanner::Spanner>, done: &Done) -> Result<(), Broken> {
-        for ((node, key), seen) in &done.seen {
-            let Some(state) = members.state(*node) else { continue };
-            // A transaction does not see its own.
-            let upto = if done.is_write { Moment(done.at.0 - 1) } else { done.at };
-            let versions = state.versions().get(key);
-            let newest = versions.and_then(|all| all.range(..=upto).next_back()).copied();
-            let newest = newest.unwrap_or_default();
-            if newest != *seen {
-                let (claim, what) = match done.is_write {
-                    true => ("serializability", "a transaction"),
-                    false => ("snapshot", "a read"),
-                };
-                let what = format!(
-                    "{what} at {:?} has seen {key:?} of {node} as of {seen:?}, and the newest was {newest:?}",
-                    done.at
-                );
-                return Err(Broken::new(claim, what));
+impl Facts {
+    /// Compares an answer with those that clients have had before. A client hears of a commit before any node shows its
+    /// version, so the answers are the whole history of each key.
+    fn judge(&self, done: &Done) -> Result<(), Broken> {
+        for (cell, seen) in &done.seen {
+            let others = || self.done.iter().filter(|other| other.seen.contains_key(cell));
+            // Of two writes with one timestamp, neither can have seen the other.
+            let writes = others().filter(|other| other.is_write && other.at <= done.at);
+            let newest = writes.map(|write| write.at).max().unwrap_or_default();
+            checked(claim_of(done));
+            if newest != *seen || (done.is_write && newest == done.at) {
+                return Err(has_missed(done, cell, newest));
+            }
+            let mut later = others().filter(|other| done.is_write && other.at >= done.at);
+            if let Some(other) = later.find(|other| other.seen[cell] < done.at) {
+                return Err(has_missed(other, cell, done.at));
             }
         }
         Ok(())
     }
+}
+
+/// The claim that says what a transaction or a read has to see.
+fn claim_of(done: &Done) -> &'static str {
+    if done.is_write { "serializability" } else { "snapshot" }
+}
+
+/// That a transaction or a read has not seen the newest version of a key.
+fn has_missed(done: &Done, cell @ (node, key): &(NodeId, Key), newest: Moment) -> Broken {
+    let (what, at, seen) =
+        (if done.is_write { "a transaction" } else { "a read" }, done.at, done.seen[cell]);
+    let what = format!(
+        "{what} at {at:?} has seen {key:?} of {node} as of {seen:?}, and the newest other write is at {newest:?}"
+    );
+    Broken::new(claim_of(done), what)
 }
 
 impl Harness for Spanner {
@@ -160,6 +172,10 @@ impl Harness for Spanner {
             settings: &["", "epsilon=20&worst=1", "keys=1&epsilon=20", "nodes=5"],
             ..Allowed::default()
         }
+    }
+
+    fn excess(setup: &Setup) -> Option<String> {
+        uncertainty::too_fast(setup, &Self::ABOUT)
     }
 
     fn new(setup: &Setup, mutants: LabMutants) -> Result<Self, String> {
@@ -237,9 +253,23 @@ impl Harness for Spanner {
             facts.is_off |= are_too_far_apart(clocks, self.epsilon_ms);
         }
         if facts.is_off {
-            return Ok(());
+            lapsed(
+                &["external_consistency", "snapshot", "serializability"],
+                uncertainty::TOO_FAR_APART,
+            );
         }
-        facts.done.iter().try_for_each(|done| self.judge(members, done))
+        Ok(())
+    }
+
+    fn vouch(&self, answer: &Answer<'_, spanner::Spanner>, _: &Self::Facts) -> Result<(), Broken> {
+        let Some(done) = answer.response else { return Ok(()) };
+        let (Request::Write(keys) | Request::Read(keys)) = answer.request;
+        let has_its_keys =
+            keys.iter().map(|(node, key)| (*node, *key)).eq(done.seen.keys().copied());
+        answer.demand(
+            claim_of(done),
+            has_its_keys && done.is_write == matches!(answer.request, Request::Write(_)),
+        )
     }
 
     fn asked(&self, node: NodeId, id: RequestId, _: &Request, facts: &mut Facts) {
@@ -255,12 +285,16 @@ impl Harness for Spanner {
     ) -> Result<(), Broken> {
         let before = facts.begun.remove(&(node, id)).unwrap_or_default();
         let Some(done) = answer else { return Ok(()) };
+        checked_if("external_consistency", || before > Moment(0) && !facts.is_off);
         if done.at <= before && !facts.is_off {
             let what = format!(
                 "a request of {node} has the timestamp {:?}, and began when one at {before:?} had committed",
                 done.at
             );
             return Err(Broken::new("external_consistency", what));
+        }
+        if !facts.is_off {
+            facts.judge(done)?;
         }
         if done.is_write {
             facts.newest = facts.newest.max(done.at);
@@ -277,7 +311,7 @@ impl Harness for Spanner {
             Some((node, _)) => {
                 Err(Broken::new("termination", format!("something has not ended at {node}")))
             }
-            None => Ok(()),
+            None => members.are_answered("termination"),
         }
     }
 

@@ -12,8 +12,9 @@ use quorate_protocols::transaction::three_phase_commit::{
 
 use super::asked::{COORDINATORS, last_coordinator};
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
+use crate::check::checked_if;
 use crate::drawn::{Allowed, Crashes};
-use crate::harness::{Asking, Broken, Goal, Harness, Members, Scope};
+use crate::harness::{Answer, Asking, Broken, Goal, Harness, Members, Scope, Tolerates};
 use crate::portrayal::Portrayal;
 use crate::scenario::{Scenario, scenarios};
 use crate::setup::{Setup, ms};
@@ -116,6 +117,10 @@ impl Harness for ThreePhaseCommit {
 
     const COUNTS_RECORDS: bool = false;
 
+    /// n1 stands for the node that lives throughout.
+    const TOLERATES: Option<Tolerates<Self>> =
+        Some(|_, down| down.members.state(NodeId(1)).is_some());
+
     fn setup() -> Setup {
         Setup { nodes: 4, requests: 8, duplicates: 10, crashes: 2, ..Setup::default() }
     }
@@ -127,6 +132,11 @@ impl Harness for ThreePhaseCommit {
             settings: &["", "nodes=5", "nodes=6"],
             ..Allowed::synchronous()
         }
+    }
+
+    /// Which node never fails does not matter.
+    fn model(_: &Setup) -> Allowed {
+        Allowed { crashes: Crashes::AllButOne, ..Allowed::synchronous() }
     }
 
     fn new(setup: &Setup, mutants: LabMutants) -> Result<Self, String> {
@@ -180,6 +190,8 @@ impl Harness for ThreePhaseCommit {
                 return Err(Broken::new("agreement", what));
             }
             for (node, other) in members.live() {
+                checked_if("agreement", || node != moved && other.ended().contains_key(id));
+                checked_if("unanimity", || *outcome == Outcome::Committed);
                 if let Some(known) = other.ended().get(id).filter(|known| *known != outcome) {
                     let what =
                         format!("{id:?} is {outcome:?} for {moved}, and {known:?} for {node}");
@@ -192,6 +204,16 @@ impl Harness for ThreePhaseCommit {
             }
         }
         Ok(())
+    }
+
+    /// A client whose transaction some node cannot do is never told of a commit.
+    fn vouch(
+        &self,
+        answer: &Answer<'_, three_phase_commit::ThreePhaseCommit>,
+        _: &Self::Facts,
+    ) -> Result<(), Broken> {
+        answer
+            .demand("unanimity", answer.request.is_none() || answer.response.1 == Outcome::Aborted)
     }
 
     fn answered(
@@ -220,7 +242,7 @@ impl Harness for ThreePhaseCommit {
                     format!("{node} does not know how each transaction ended: {}", state.view());
                 Err(Broken::new("termination", what))
             }
-            None => Ok(()),
+            None => members.are_answered("termination"),
         }
     }
 

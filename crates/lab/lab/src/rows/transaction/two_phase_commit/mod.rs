@@ -12,6 +12,7 @@ use quorate_protocols::transaction::two_phase_commit::{
 
 use super::asked::{COORDINATORS, last_coordinator};
 use crate::about::{About, Claim, Mutant, Parameter, about, mutants};
+use crate::check::{checked, checked_if};
 use crate::drawn::Allowed;
 use crate::harness::{Asking, Broken, Eventually, Goal, Harness, Members, Scope};
 use crate::portrayal::Portrayal;
@@ -44,6 +45,7 @@ impl Facts {
         id: TransactionId,
         outcome: Outcome<Revision>,
     ) -> Result<(), Broken> {
+        checked_if("agreement", || self.outcomes.contains_key(&id));
         let before = self.outcomes.get(&id).copied().unwrap_or(outcome);
         if before == outcome {
             return Ok(());
@@ -73,6 +75,7 @@ fn has_all_votes(
     for (id, commit) in state.commits().iter() {
         for node in &commit.unacknowledged {
             let Some(participant) = members.state(*node) else { continue };
+            checked("unanimity");
             let status = participant.branches().status(id);
             if matches!(status, Status::Unknown | Status::Ended(Outcome::Aborted)) {
                 let what = format!("{id:?} is committed, and {node} has not voted for it");
@@ -89,6 +92,9 @@ fn has_done_its_parts(
     node: NodeId,
     state: &two_phase_commit::TwoPhaseCommit,
 ) -> Result<(), Broken> {
+    checked_if("effect", || {
+        state.branches().ended().any(|(_, it)| matches!(it, Outcome::Committed(_)))
+    });
     let newest = state.written().map(|(_, revision, _)| revision).max();
     for (id, outcome) in state.branches().ended() {
         if let Outcome::Committed(revision) = outcome
@@ -266,6 +272,7 @@ impl Harness for TwoPhaseCommit {
             if written.get(&revision) == Some(&id) {
                 continue;
             }
+            checked_if("order", || !written.is_empty());
             if let Some((before, other)) = written.last_key_value()
                 && *before >= revision
             {
@@ -308,7 +315,7 @@ impl Harness for TwoPhaseCommit {
                 let which = id.map_or("a transaction".to_owned(), |id| format!("{id:?}"));
                 Err(Broken::new("termination", format!("{node} is {what} {which}")))
             }
-            None => Ok(()),
+            None => members.are_answered("termination"),
         }
     }
 
