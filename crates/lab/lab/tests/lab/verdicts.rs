@@ -1,11 +1,9 @@
 //! Verdicts can be trusted: "held" needs a check that ran, liveness is checked with nodes down, and faults beyond a model warn.
 
-use std::time::Duration;
-
 use quorate_core::NodeId;
 use quorate_lab::{Expected, Limits, Parameter, Ran, Row, Setup, TO_THE_END, Verdict, catalogue};
 use quorate_sim::Counters;
-use quorate_trace::log::Event;
+use quorate_trace::log::{Event, What};
 
 fn setup(name: &str, words: &str) -> (&'static dyn Row, Setup) {
     let row = catalogue::row(name).expect("it is in the catalogue");
@@ -20,10 +18,10 @@ fn run(name: &str, words: &str) -> Ran {
 /// Settings that change what a claim demands, and not whether it is checked.
 const CHANGES_THE_CLAIM: [(&str, &str); 1] = [("rate_limiters", "exact")];
 
-/// What a run does before some time.
-fn events_before(row: &dyn Row, setup: &Setup, end: Duration) -> Vec<Event> {
+/// What the nodes do in a run.
+fn events(row: &dyn Row, setup: &Setup) -> Vec<Event> {
     let log = row.run(setup, true, TO_THE_END).expect("it can be run").log.expect("it was traced");
-    log.events().iter().take_while(|event| event.at < end).cloned().collect()
+    log.events().iter().filter(|event| !matches!(event.what, What::Note { .. })).cloned().collect()
 }
 
 /// The same setup with one of the row's switches changed, in each possible way.
@@ -67,9 +65,7 @@ fn no_setting_turns_a_broken_claim_into_one_that_held() {
                 else {
                     continue;
                 };
-                if events_before(row, &other, broken.ended_at)
-                    == events_before(row, &setup, broken.ended_at)
-                {
+                if events(row, &other).starts_with(&events(row, &setup)) {
                     compared += 1;
                     if verdicts.of(claim) == Some(Verdict::Held) {
                         wrong.push(format!(

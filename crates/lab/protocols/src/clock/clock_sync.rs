@@ -9,7 +9,7 @@
 //! does. A message that arrives between two ticks counts as arriving at the first, so all bounds are accurate to two ticks.
 //! Safety: after a client has set its clock by a server's, the two differ by at most half of the round trip, plus the drift
 //! since then.
-//! Liveness: all clocks come close to each other. Needs: messages that arrive.
+//! Liveness: all clocks come close to each other. Needs: messages that arrive, and with a master, every node up.
 //! Departures: clocks jump to the new time, where real ones are slewed so that they never go back; a server answers
 //! immediately, so two of NTP's four timestamps are the same.
 //! Omitted: crashes of the server, whose clock would have to go on meanwhile; Berkeley's exclusion of clocks that are far

@@ -240,7 +240,8 @@ impl Harness for Gfs {
         }
         checked("re_replication");
         match (current(members).len(), self.config.replicas) {
-            (has, needs) if has < needs => Err(Broken::new(
+            // The master learns of a dead replica only when it grants the next lease.
+            (has, needs) if has < needs && members.kept_down().is_empty() => Err(Broken::new(
                 "re_replication",
                 format!("the chunk has {has} of {needs} replicas"),
             )),
